@@ -22,7 +22,7 @@ func (c calendar) of(job, tenant string) calendar { return calendar{c.cron.of(jo
 // of the calendar: the first of two instants, and the end of the gap when there is none.
 func (c calendar) next(after time.Time) (time.Time, error) {
 	at := after.In(c.zone)
-	begin, end := at.ZoneBounds()
+	begin, end := zoneBounds(at)
 	offset := offsetAt(at)
 	wall := at.UTC().Add(offset)
 	if !c.cron.steady && !begin.IsZero() {
@@ -50,14 +50,24 @@ func (c calendar) next(after time.Time) (time.Time, error) {
 				return time.Time{}, err
 			}
 		}
-		_, end = change.ZoneBounds()
+		_, end = zoneBounds(change)
 	}
 	return time.Time{}, fmt.Errorf("schedule: %q in %s has no slot after %s within %d changes of the clocks",
 		c.cron.expr, c.zone, after.UTC().Format(time.RFC3339), maxChanges)
 }
 
-// maxChanges is 100 years' worth of summer times.
-const maxChanges = 200
+// maxChanges covers 100 years: two clock changes a year, and up to two period ends at New Year; see zoneBounds.
+const maxChanges = 400
+
+// zoneBounds is t.ZoneBounds with an end that is zero or after t. Where Go computes transitions from a rule, it ends the
+// last period of a year after 365 days, which on 31 December of a leap year is in the past.
+func zoneBounds(t time.Time) (begin, end time.Time) {
+	begin, end = t.ZoneBounds()
+	if !end.IsZero() && !end.After(t) {
+		end = time.Date(t.UTC().Year()+1, time.January, 1, 0, 0, 0, 0, time.UTC)
+	}
+	return begin, end
+}
 
 func offsetAt(t time.Time) time.Duration {
 	_, seconds := t.Zone()
