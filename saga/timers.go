@@ -21,7 +21,7 @@ import (
 const timerWorkers = 2
 
 // newTimers makes the runner of a saga's timers. Every process runs one: timers are claimed one by one.
-func (u *unit) newTimers(db func() *pgxpool.Pool) (*timers.Runner, error) {
+func (u *unit) newTimers(db func() *pgxpool.Pool) (r *timers.Runner, err error) {
 	cfg := timers.Config{
 		Schema: u.schema, Queue: timerQueue(u.name), Lease: u.cfg.Lease, Poll: u.cfg.Poll, Batch: min(u.cfg.BatchSize, 1000),
 		Workers: timerWorkers, Retry: u.cfg.policy(), Clock: u.cfg.Clock, Logger: u.log, Probe: u.cfg.Probe,
@@ -29,12 +29,13 @@ func (u *unit) newTimers(db func() *pgxpool.Pool) (*timers.Runner, error) {
 	if poll := u.cfg.Lease / 4; cfg.Poll > poll { // what is claimed ahead must not outlive its lease
 		cfg.Poll = poll
 	}
-	return timers.NewRunner(cfg, func(ctx context.Context, due []timers.Timer) error { return u.fire(ctx, db(), due) })
+	r, err = timers.NewRunner(cfg, func(ctx context.Context, due []timers.Timer) error { return u.fire(ctx, db(), r, due) })
+	return r, err
 }
 
 // fire lets instances react to timers that are due, as far as everything before them is taken; see [unit.settle]. The others
 // are given back, without an attempt. What the database alone is to blame for counts as no attempt either.
-func (u *unit) fire(ctx context.Context, db *pgxpool.Pool, due []timers.Timer) error {
+func (u *unit) fire(ctx context.Context, db *pgxpool.Pool, runner *timers.Runner, due []timers.Timer) error {
 	// Those that came together were set for different times perhaps, and by one transaction or several: time decides.
 	slices.SortStableFunc(due, func(a, b timers.Timer) int { return a.Due.Compare(b.Due) })
 	ready, later, err := u.settle(ctx, db, due)
@@ -44,10 +45,7 @@ func (u *unit) fire(ctx context.Context, db *pgxpool.Pool, due []timers.Timer) e
 	if err != nil || len(later) == 0 {
 		return u.excused(err, len(due) == 1)
 	}
-	b := &pgx.Batch{}
-	b.Queue(planSQL)
-	timers.Release(b, u.schema, later)
-	err = db.SendBatch(ctx, b).Close()
+	err = runner.Release(ctx, db, later)
 	u.wakeTimers()
 	if err != nil && len(ready) == 0 {
 		return fmt.Errorf("saga: put off timers of %q: %w", u.name, err)

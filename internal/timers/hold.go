@@ -156,8 +156,14 @@ func (r *Runner) renew(in *run) {
 	for i, e := range asked {
 		list[i] = e.Timer
 	}
+	select {
+	case r.leaseWrite <- struct{}{}:
+	case <-ctx.Done():
+		return
+	}
 	sent := r.now()
 	held, err := Renew(ctx, in.db, r.cfg.Schema, r.param(), r.cfg.Lease, list)
+	<-r.leaseWrite
 	if err != nil {
 		r.away(in, err)
 		return

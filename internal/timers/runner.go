@@ -38,6 +38,8 @@ type Runner struct {
 	room  chan struct{} // there may be room for more
 	quiet chan struct{} // the last call has ended
 
+	leaseWrite chan struct{} // a lock: held while leases are renewed or released
+
 	all sync.WaitGroup // of what ends with Run
 
 	mu       sync.Mutex
@@ -69,6 +71,7 @@ func NewRunner(cfg Config, handle Handler) (*Runner, error) {
 	return &Runner{
 		cfg: cfg, handle: handle, log: cfg.Logger.With("queue", cfg.Queue), calls: map[*call]struct{}{},
 		woken: make(chan struct{}, 1), moved: make(chan struct{}, 1), room: make(chan struct{}, 1), quiet: make(chan struct{}, 1),
+		leaseWrite: make(chan struct{}, 1),
 	}, nil
 }
 
