@@ -144,7 +144,11 @@ func (s *settlement) note(due []timers.Timer, n int, why string, now time.Time, 
 		return false, false
 	}
 	first := due[0]
-	since := now.Add(-max(first.ClaimedAt.Sub(first.Visible), 0)) // that the clocks differ does not matter
+	eligible := first.Visible
+	if first.Attempts == 0 && first.Due.Before(eligible) { // an expired lease moves Visible, but the wait began earlier
+		eligible = first.Due
+	}
+	since := now.Add(-max(first.ClaimedAt.Sub(eligible), 0)) // that the clocks differ does not matter
 	switch {
 	case over, first.Due.Before(w.first), now.Sub(w.told) > silence:
 		w.since, w.first, w.told = since, first.Due, now

@@ -315,6 +315,9 @@ func TestTimersThatWaitAreOverdue(t *testing.T) {
 		"nobody takes events": {func(w *scriptWorld) func() {
 			w.die("saga-script", "1 hour")
 			w.poke("x")
+			// Backdate the event so that it stays before the timer's backdated due time.
+			w.exec(`ALTER TABLE daybook.events DISABLE TRIGGER refuse_change;
+				UPDATE daybook.events SET recorded_at = recorded_at - interval '10 minutes'`)
 			return func() { w.die("saga-script", "-1 second") }
 		}, "has not taken"},
 	} {
@@ -338,7 +341,7 @@ func TestTimersThatWaitAreOverdue(t *testing.T) {
 				return eventstore.Health{}
 			}
 			due := func(ago string) int64 { // behind what it waits for, claimed by nobody since then, and taken from whoever has it
-				return w.exec("UPDATE daybook.timers SET token = token + 1, owner = '', due_at = clock_timestamp(), visible_at = clock_timestamp() - $1::interval", ago)
+				return w.exec("UPDATE daybook.timers SET token = token + 1, owner = '', due_at = now() - $1::interval, visible_at = now() - $1::interval", ago)
 			}
 			due("0 seconds")
 			livetest.Eventually(t, "it says that they wait", func() bool { return strings.Contains(part().Reason, c.cause) })
@@ -378,6 +381,7 @@ func TestSinceWhenTimersWait(t *testing.T) {
 	timer := func(due, visible, claimed int) timers.Timer {
 		return timers.Timer{Due: after(due), Visible: after(visible), ClaimedAt: after(claimed)}
 	}
+	retried := func(t timers.Timer) timers.Timer { t.Attempts = 1; return t }
 	s := &settlement{}
 	for n, c := range []struct {
 		at           int
@@ -388,12 +392,12 @@ func TestSinceWhenTimersWait(t *testing.T) {
 	}{
 		{10, []timers.Timer{timer(2, 2, 10)}, 0, true, false, 2},
 		{12, []timers.Timer{timer(9, 9, 12), timer(10, 10, 12)}, 0, false, false, 2},
-		{13, []timers.Timer{timer(1, 12, 13)}, 1, false, false, 2}, // one that is tried again ends no wait
+		{13, []timers.Timer{retried(timer(1, 12, 13))}, 1, false, false, 2}, // one that is tried again ends no wait
 		{14, []timers.Timer{timer(2, 2, 14)}, 0, false, false, 2},
 		{18, []timers.Timer{timer(9, 9, 18)}, 0, false, false, 2},
 		{20, []timers.Timer{timer(9, 9, 20)}, 0, false, false, 9}, // the first was cancelled
-		{21, []timers.Timer{timer(2, 5, 21)}, 0, false, false, 5},
-		{22, []timers.Timer{timer(2, 5, 22), timer(9, 9, 22)}, 2, false, true, -1},
+		{21, []timers.Timer{retried(timer(2, 5, 21))}, 0, false, false, 5},
+		{22, []timers.Timer{retried(timer(2, 5, 22)), timer(9, 9, 22)}, 2, false, true, -1},
 		{23, []timers.Timer{timer(24, 24, 23)}, 0, true, false, 23}, // claimed ahead
 		{30, []timers.Timer{timer(29, 29, 30)}, 0, true, false, 29}, // nobody has waited for a while
 		{31, []timers.Timer{timer(28, 28, 31), timer(30, 30, 31)}, 1, false, false, 29},
@@ -409,6 +413,10 @@ func TestSinceWhenTimersWait(t *testing.T) {
 	}
 	if s.waits.over(after(35), 5*time.Second) || !s.waits.over(after(36), 5*time.Second) {
 		t.Error("it does not end with silence")
+	}
+	s.note([]timers.Timer{timer(40, 70, 71)}, 0, "", after(71), 5*time.Second)
+	if !s.waits.since.Equal(after(40)) {
+		t.Errorf("after an expired lease the wait began at %v, want the due time, 40s", s.waits.since.Sub(start))
 	}
 }
 
