@@ -18,9 +18,9 @@ import (
 func TestModelOfPivotsThatWereGivenUp(t *testing.T) {
 	t.Parallel()
 	found := map[string]int{}
-	for n, left := 0, testscale.N(300); left > 0; n++ {
+	for n, left := 0, testscale.N(300); left > 0 || len(found) < 3; n++ {
 		if n == 200_000 {
-			t.Fatalf("%d are missing: %v", left, found)
+			t.Fatalf("too few cases, or none for one of the three answers: %v", found)
 		}
 		w := &modelWorld{
 			rand: rand.New(rand.NewPCG(uint64(n), 11)), timers: map[string]bool{}, sent: map[uuid.UUID]flow.Command{},
@@ -48,9 +48,6 @@ func TestModelOfPivotsThatWereGivenUp(t *testing.T) {
 			t.Fatalf("seed %d, %T: %v\n%s", n, answer, fault, strings.Join(w.lines, "\n"))
 		}
 		found[fmt.Sprintf("%T", answer)]++
-	}
-	if len(found) != 3 {
-		t.Errorf("there was none for some answers: %v", found)
 	}
 }
 
