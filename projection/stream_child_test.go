@@ -145,6 +145,7 @@ func (p *pipes) Publish(topic string, messages ...*message.Message) error {
 		if err != nil {
 			return err
 		}
+		line = append(line, '\n') // once: the subscribers share the bytes
 		to := p.to
 		if p.shared && len(to) > 0 {
 			p.turn++
@@ -152,7 +153,7 @@ func (p *pipes) Publish(topic string, messages ...*message.Message) error {
 		}
 		for _, one := range to {
 			select {
-			case one <- append(line, '\n'):
+			case one <- line:
 			default:
 			}
 		}
