@@ -2,12 +2,16 @@ package postgrestest
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"sync"
 	"time"
 
+	docker "github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
 	"github.com/testcontainers/testcontainers-go"
 	container "github.com/testcontainers/testcontainers-go/modules/postgres"
 
@@ -56,13 +60,11 @@ func sources() []pgserver.Source {
 }
 
 func runContainer(ctx context.Context) (pgserver.Handle, error) {
-	if err := engineAnswers(ctx); err != nil {
+	host, err := engineHost(ctx)
+	if err != nil {
 		return pgserver.Handle{}, &pgserver.NotHereError{Reason: err.Error()}
 	}
-	c, err := container.Run(ctx, image,
-		container.WithDatabase("postgres"), container.WithUsername("postgres"),
-		container.BasicWaitStrategies(),
-		testcontainers.WithCmdArgs("-c", "max_connections=300", "-c", "max_prepared_transactions=100"))
+	c, err := container.Run(ctx, image, containerOptions(host)...)
 	if err != nil {
 		return pgserver.Handle{}, fmt.Errorf("run %s: %w", image, err)
 	}
@@ -73,10 +75,30 @@ func runContainer(ctx context.Context) (pgserver.Handle, error) {
 	return pgserver.Handle{URL: url, Detail: "container of " + image}, nil
 }
 
-// engineAnswers asks the container engine for a sign of life.
-func engineAnswers(ctx context.Context) error {
+// containerOptions sets a random password and publishes the port on 127.0.0.1. An engine on another host, as with
+// Docker-in-Docker, keeps its default binding, because its loopback address is unreachable from here.
+func containerOptions(engineHost string) []testcontainers.ContainerCustomizer {
+	options := []testcontainers.ContainerCustomizer{
+		container.WithDatabase("postgres"), container.WithUsername("postgres"), container.WithPassword(rand.Text()),
+		container.BasicWaitStrategies(),
+		testcontainers.WithCmdArgs("-c", "max_connections=300", "-c", "max_prepared_transactions=100"),
+	}
+	if engineHost == "localhost" {
+		engineHost = "127.0.0.1"
+	}
+	if ip, err := netip.ParseAddr(engineHost); err == nil && ip.IsLoopback() {
+		options = append(options, testcontainers.WithHostConfigModifier(func(c *docker.HostConfig) {
+			c.PortBindings = network.PortMap{network.MustParsePort("5432/tcp"): {{HostIP: ip}}}
+		}))
+	}
+	return options
+}
+
+// engineHost checks that the container engine answers, and returns the host on which it publishes ports.
+func engineHost(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, enginePatience)
 	defer cancel()
+	var host string // read only after the answer
 	answer := make(chan error, 1)
 	go func() {
 		// The library panics where it finds no engine at all.
@@ -90,15 +112,18 @@ func engineAnswers(ctx context.Context) error {
 			answer <- err
 			return
 		}
-		answer <- errors.Join(p.Health(ctx), p.Close())
+		if err = p.Health(ctx); err == nil {
+			host, err = p.DaemonHost(ctx)
+		}
+		answer <- errors.Join(err, p.Close())
 	}()
 	select {
 	case err := <-answer:
 		if err != nil {
-			return errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
+			return "", errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
-		return nil
+		return host, nil
 	case <-ctx.Done():
-		return fmt.Errorf("does not answer within %s", enginePatience)
+		return "", fmt.Errorf("does not answer within %s", enginePatience)
 	}
 }
