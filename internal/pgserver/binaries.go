@@ -73,7 +73,7 @@ func pickBinaries(ctx context.Context, dirs []string, version func(context.Conte
 	if len(refused) > 0 {
 		return nil, notHere("none of version %d or newer: %s", minMajor, strings.Join(refused, ", "))
 	}
-	return nil, notHere("initdb, postgres and pg_ctl are not in PATH, pg_config's folder, /usr/lib/postgresql or Homebrew's folders")
+	return nil, notHere("initdb, postgres and pg_ctl are not in PATH, pg_config's folder, /usr/lib/postgresql, Homebrew's folders or Postgres.app")
 }
 
 func missingProgram(dir string) string {
@@ -108,6 +108,13 @@ func binaryDirs(ctx context.Context) []string {
 			dirs = append(dirs, strings.TrimSpace(string(out)))
 		}
 	}
+	return append(dirs, installDirs("/")...)
+}
+
+// installDirs lists the standard installation folders that exist under root.
+func installDirs(root string) []string {
+	var dirs []string
+	version := func(dir string) int { return folderNumber(strings.TrimPrefix(dir, root)) }
 	for _, pattern := range []string{
 		"/usr/lib/postgresql/*/bin",
 		"/usr/pgsql-*/bin",
@@ -116,9 +123,12 @@ func binaryDirs(ctx context.Context) []string {
 		"/opt/homebrew/opt/postgresql@*/bin",
 		"/usr/local/opt/postgresql@*/bin",
 		"/home/linuxbrew/.linuxbrew/opt/postgresql@*/bin",
+		"/Applications/Postgres.app/Contents/Versions/*/bin",
+		"/Library/PostgreSQL/*/bin",      // EDB's installer
+		"/opt/local/lib/postgresql*/bin", // MacPorts
 	} {
-		matches, _ := filepath.Glob(pattern) // the patterns are constants and well formed
-		sort.Slice(matches, func(i, j int) bool { return folderNumber(matches[i]) > folderNumber(matches[j]) })
+		matches, _ := filepath.Glob(filepath.Join(root, pattern)) // the patterns are constants and well formed
+		sort.Slice(matches, func(i, j int) bool { return version(matches[i]) > version(matches[j]) })
 		dirs = append(dirs, matches...)
 	}
 	return dirs

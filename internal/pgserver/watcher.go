@@ -43,7 +43,16 @@ while [ $n -lt 50 ] && ! rm -rf "$1"; do sleep 0.1; n=$((n + 1)); done
 `
 
 func startWatcher(script string, args ...string) (*watcher, error) {
-	cmd := exec.Command("/bin/sh", append([]string{"-c", script, "daybook-pg-watcher"}, args...)...)
+	return startWatcherIn("/bin/sh", script, args...)
+}
+
+// startWatcherIn returns a nil watcher, which does nothing, when the shell is missing, as on Windows. A normal exit and
+// Ctrl-C still clean up; only a killed process leaves its server behind.
+func startWatcherIn(shell, script string, args ...string) (*watcher, error) {
+	if _, err := exec.LookPath(shell); err != nil {
+		return nil, nil
+	}
+	cmd := exec.Command(shell, append([]string{"-c", script, "daybook-pg-watcher"}, args...)...)
 	detach(cmd)
 	cmd.Dir = "/"
 	pipe, err := cmd.StdinPipe()
@@ -58,10 +67,17 @@ func startWatcher(script string, args ...string) (*watcher, error) {
 
 // watch names the process to end. A watcher that is gone is no reason to stop:
 // the next start sweeps.
-func (w *watcher) watch(pid int) { _, _ = fmt.Fprintln(w.pipe, pid) }
+func (w *watcher) watch(pid int) {
+	if w != nil {
+		_, _ = fmt.Fprintln(w.pipe, pid)
+	}
+}
 
 // dismiss ends the watcher after everything was removed.
 func (w *watcher) dismiss() error {
+	if w == nil {
+		return nil
+	}
 	_, _ = fmt.Fprintln(w.pipe, "closed")
 	if err := w.pipe.Close(); err != nil {
 		return err
