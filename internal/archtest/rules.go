@@ -79,7 +79,7 @@ var rules = []rule{
 
 	// What tests import: the package it is for, the core, testing.
 	{pkg: "eventstore/eventstoretest", may: []string{"eventstore", "internal/testscale"}, foreign: [][]string{ids, testTools, small}},
-	{pkg: "eventstore/postgres/postgrestest", may: []string{"eventstore/postgres", "internal/pgserver"}, foreign: [][]string{pgx, {testcontainers}}},
+	{pkg: "eventstore/postgres/postgrestest", may: []string{"eventstore/postgres", "internal/pgserver"}, foreign: [][]string{pgx, {testcontainers, "github.com/moby/moby/api"}}},
 	{pkg: "snapshot/snapshottest", may: []string{"snapshot", "eventstore"}, foreign: [][]string{ids, testTools}},
 	{pkg: "aggregate/aggregatetest", may: []string{"aggregate", "eventstore", "snapshot"}, foreign: [][]string{ids, testTools}},
 	{pkg: "projection/projectiontest", may: []string{"projection", "eventstore"}, foreign: [][]string{ids, pgx, testTools}},
@@ -103,6 +103,8 @@ var rules = []rule{
 	{pkg: "internal/panics"},
 	{pkg: "internal/archtest"},
 	{pkg: "internal/docs"},
+	{pkg: "internal/release"},
+	{pkg: "internal/release/bank", may: []string{"..."}, foreign: [][]string{pgx, small, watermill}},
 	{pkg: "cmd/...", may: []string{"..."}, foreign: [][]string{{anything}}},
 	{pkg: "examples/...", may: []string{"..."}, foreign: [][]string{{anything}}},
 
@@ -145,7 +147,7 @@ var ownedBy = []struct {
 }{
 	{testcontainers, []string{"eventstore/postgres/postgrestest"}, nil},
 	// Programs choose a broker, and measure with one; nothing else of the product knows that there is any.
-	{watermill[0], []string{"outbox", "outbox/inbox", "examples", "bench", "integration"}, []string{"projection"}},
+	{watermill[0], []string{"outbox", "outbox/inbox", "examples", "bench", "integration", "internal/release"}, []string{"projection"}},
 }
 
 func ruleFor(pkg string) (rule, bool) {

@@ -1,0 +1,116 @@
+package release_test
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/release"
+	"github.com/daybook-go/daybook/internal/testscale"
+)
+
+const (
+	root = "../.."
+	bank = "./internal/release/bank"
+)
+
+const finished = `loaded: {560 4 [100 200 300 -40]} from a snapshot: true
+repeated: [true true true]
+at the token: {25 3 [13 7 5]}
+checking: {1559 6 [100 200 300 -40 -1 1000]} 1559
+savings: {1065 5 [13 7 5 40 1000]} 1065
+audited: 2624 received: 13
+`
+
+// One version leaves events, snapshots, idempotency keys, a view, an inbox, an unsent outbox row, a dead letter, a running
+// saga and timers. The working tree migrates the database, and one version finishes the work.
+func TestUpgrade(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	source := extract(t)
+	if err := os.CopyFS(filepath.Join(source, bank), os.DirFS("bank")); err != nil {
+		t.Fatal(err)
+	}
+	released, current := build(t, source), build(t, root)
+	for name, c := range map[string]struct{ begins, finishes string }{
+		"upgrade":                        {released, current},
+		"release on the migrated schema": {released, released},
+		"rollback":                       {current, released},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url := postgrestest.URL(postgrestest.Empty(t))
+			run := func(program string, args ...string) string {
+				t.Helper()
+				cmd := exec.CommandContext(t.Context(), program, args...)
+				cmd.Env = append(os.Environ(), "DAYBOOK_DATABASE_URL="+url)
+				return output(t, cmd)
+			}
+			run(c.begins, "migrate")
+			token := run(c.begins, "begin")
+			run(current, "migrate")
+			run(c.finishes, "migrate") // applications commonly migrate at every start
+			if got := run(c.finishes, "finish", token); got != finished {
+				t.Errorf("got:\n%swant:\n%s", got, finished)
+			}
+		})
+	}
+}
+
+func TestReleasedMigrationsAreUnchanged(t *testing.T) {
+	testscale.Long(t) // needs the git history, which make test does not
+	t.Parallel()
+	const dir = "eventstore/postgres/migrations"
+	files, err := filepath.Glob(filepath.Join(extract(t), dir, "*.sql"))
+	if err != nil || len(files) != 8 {
+		t.Fatalf("the release has the migrations %v, %v, want 8", files, err)
+	}
+	for _, file := range files {
+		want, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := os.ReadFile(filepath.Join(root, dir, filepath.Base(file))); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s differs from the release (%v): restore it and add a new migration", filepath.Base(file), err)
+		}
+	}
+}
+
+func TestExtractWithoutHistoryNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	err := release.Extract(t.Context(), t.TempDir(), t.TempDir())
+	if err == nil || !strings.Contains(err.Error(), "git fetch --unshallow") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func extract(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := release.Extract(t.Context(), root, dir); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func build(t *testing.T, module string) string {
+	t.Helper()
+	program := filepath.Join(t.TempDir(), "bank.exe") // Windows requires the suffix
+	output(t, exec.CommandContext(t.Context(), "go", "build", "-C", module, "-ldflags=-w", "-o", program, bank))
+	return program
+}
+
+func output(t *testing.T, cmd *exec.Cmd) string {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
+	}
+	return string(out)
+}
