@@ -33,6 +33,18 @@ func (d *dev) command(ctx context.Context, dir string, env []string, argv ...str
 	return exitCode(argv, err)
 }
 
+// output runs a program in dir and returns its trimmed standard output.
+func (d *dev) output(ctx context.Context, dir string, argv ...string) (string, error) {
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Dir, cmd.Stderr = dir, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w: %s", strings.Join(argv, " "), err, bytes.TrimSpace(stderr.Bytes()))
+	}
+	return string(bytes.TrimSpace(out)), nil
+}
+
 // exitCode turns the end of a command into ours.
 func exitCode(argv []string, err error) error {
 	var exit *exec.ExitError

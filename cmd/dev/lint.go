@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"strings"
 
@@ -16,7 +17,7 @@ const staticcheck = "honnef.co/go/tools/cmd/staticcheck@v0.8.2"
 func (d *dev) lintCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "lint",
-		Short: "Check gofmt, vet, staticcheck and go.mod of all modules",
+		Short: "Check format, build, vet, staticcheck, go.mod, file sizes and API compatibility",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return d.lint(cmd.Context()) },
 	}
@@ -36,8 +37,11 @@ func (d *dev) lint(ctx context.Context) error {
 		}
 	}
 	check("gofmt", d.gofmt(ctx))
+	check("file sizes", d.checkFileSizes(ctx))
+	check("API compatibility", d.checkAPI(ctx))
 	for _, dir := range dirs {
 		for _, argv := range [][]string{
+			{"go", "build", "-o", os.DevNull, "./..."},
 			{"go", "vet", "./..."},
 			{"go", "run", staticcheck, "./..."},
 			{"go", "mod", "tidy", "-diff"},
@@ -49,7 +53,7 @@ func (d *dev) lint(ctx context.Context) error {
 		}
 	}
 	if failed > 0 {
-		fmt.Fprintf(d.out, "lint: %d of %d checks failed\n", failed, 1+3*len(dirs))
+		fmt.Fprintf(d.out, "lint: %d of %d checks failed\n", failed, 3+4*len(dirs))
 		return &exitError{1}
 	}
 	fmt.Fprintf(d.out, "lint: ok, %d modules\n", len(dirs))

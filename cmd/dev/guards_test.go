@@ -1,0 +1,57 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"github.com/daybook-go/daybook/internal/testscale"
+)
+
+func writeTree(t *testing.T, files fstest.MapFS) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, files); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func TestLargeTrackedFilesAreRejected(t *testing.T) {
+	t.Parallel()
+	large := make([]byte, maxFileSize+1)
+	d := &dev{root: writeTree(t, fstest.MapFS{"a/too large": {Data: large}, "fits": {Data: large[1:]}, "untracked": {Data: large}})}
+	for _, argv := range [][]string{{"git", "init"}, {"git", "add", "a", "fits"}} {
+		if _, err := d.output(t.Context(), d.root, argv...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const want = `"a/too large" has 1000001 bytes, the limit is 1000000: remove it with git rm --cached`
+	if err := d.checkFileSizes(t.Context()); err == nil || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
+	}
+}
+
+func TestIncompatibleAPIChangesAreRejected(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	module := func(public, internal string) string {
+		return writeTree(t, fstest.MapFS{
+			"go.mod":                {Data: []byte("module example.com/m\ngo 1.26\n")},
+			"p/p.go":                {Data: []byte(`package p; import "example.com/m/internal/flow"; type Alias = flow.Reply;` + public)},
+			"internal/flow/flow.go": {Data: []byte("package flow;" + internal)},
+		})
+	}
+	d := &dev{}
+	old := module("func F() {}; type I interface{ M() }", "type Reply struct{ A int }; func Private() {}")
+	if err := d.compareAPI(t.Context(), old, module("func F() {}; func G() {}; type I interface{ M() }", "type Reply struct{ A, B int }")); err != nil {
+		t.Errorf("additions and internal changes: %v", err)
+	}
+	err := d.compareAPI(t.Context(), old, module("type I interface{ M(); N() }", "type Reply struct{ B int }"))
+	for _, want := range []string{"F: removed", "I.N: added", "Reply.A: removed"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
