@@ -1,7 +1,7 @@
 # Every target calls `go run ./cmd/dev`, which works without make as well.
 
 .DEFAULT_GOAL := help
-.PHONY: run run-checkout test race integration lint fuzz figures stop help
+.PHONY: run run-checkout test torture race integration lint fuzz figures stop help
 
 run: ## import the example ledger and print its balances
 	go run ./cmd/dev run
@@ -9,16 +9,19 @@ run: ## import the example ledger and print its balances
 run-checkout: ## let sagas bring 2,000 orders to their ends; ARGS="-chaos -seed 7 -orders 500", or a file
 	go run ./cmd/dev checkout $(ARGS)
 
-test: ## all tests with the race detector, long ones at a tenth of their size; ARGS="-run X ./eventstore/..."
+test: ## the quick tests of every package, on real PostgreSQL; ARGS="-run X ./eventstore/..."
 	go run ./cmd/dev test -- $(ARGS)
 
-race: ## all tests with the race detector at full size (up to an hour)
-	FULL=1 go run ./cmd/dev test -- $(ARGS)
+torture: ## all tests, crash suites included, with the race detector, at a tenth of their size
+	go run ./cmd/dev torture -- $(ARGS)
 
-integration: ## the tests with real brokers, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
+race: ## torture at full size (up to an hour)
+	FULL=1 go run ./cmd/dev torture -- $(ARGS)
+
+integration: ## the tests with real brokers, PgBouncer and a standby, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
 	go run ./cmd/dev integration -- $(ARGS)
 
-lint: ## gofmt, vet, staticcheck and go.mod of all modules
+lint: ## gofmt, build, vet, staticcheck, go.mod, file sizes and API compatibility
 	go run ./cmd/dev lint
 
 fuzz: ## every fuzz target for TIME (default 10s)

@@ -3,11 +3,12 @@
 //
 //	go run ./cmd/dev run               import the example ledger and print its balances
 //	go run ./cmd/dev checkout [ARGS]   let sagas bring orders to their ends, and add everything up
-//	go run ./cmd/dev test [-- ARGS]    all tests, ARGS go to go test
-//	go run ./cmd/dev integration       the tests with real message brokers
+//	go run ./cmd/dev test [-- ARGS]    the quick tests, ARGS go to go test
+//	go run ./cmd/dev torture [-- ARGS] all tests, with the race detector
+//	go run ./cmd/dev integration       the tests with real brokers, PgBouncer and a standby
 //	go run ./cmd/dev stop              stop the server that run keeps
 //	go run ./cmd/dev url               print its URL, for psql
-//	go run ./cmd/dev lint              gofmt, vet, staticcheck, tidy check
+//	go run ./cmd/dev lint              gofmt, vet, staticcheck, tidy check, release guards
 //	go run ./cmd/dev fuzz              every fuzz target for a while
 //	go run ./cmd/dev figures [GROUP]   measure, and compare with the bounds
 //
@@ -58,7 +59,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	root.SetArgs(args)
 	root.SetOut(out)
 	root.SetErr(errOut)
-	root.AddCommand(d.runCommand(), d.checkoutCommand(), d.testCommand(), d.integrationCommand(), d.stopCommand(), d.urlCommand(), d.lintCommand(), d.fuzzCommand(), d.figuresCommand())
+	root.AddCommand(d.runCommand(), d.checkoutCommand(), d.testCommand(), d.tortureCommand(), d.integrationCommand(), d.stopCommand(), d.urlCommand(), d.lintCommand(), d.fuzzCommand(), d.figuresCommand())
 
 	err := root.ExecuteContext(ctx)
 	var exit *exitError

@@ -1,10 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,22 +19,57 @@ import (
 func (d *dev) testCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "test [-- ARGS]",
-		Short: "Run all tests with the race detector; ARGS go to go test",
-		Long: `Run all tests with the race detector. ARGS go to go test, packages included:
+		Short: "Run the quick tests of every package; ARGS go to go test",
+		Long: `Run the quick tests of every package. ARGS go to go test, packages included:
 
   go run ./cmd/dev test -- -run TestAppend ./eventstore/...
 
 The server is the one that DAYBOOK_TEST_DATABASE_URL names, else a throw-away
 server, which all packages share and which is gone afterwards, also after Ctrl-C.
-DAYBOOK_DATABASE_URL is never looked at. Long tests run at a tenth of their size;
-FULL=1 runs them at full size, and lets each package take an hour.`,
+DAYBOOK_DATABASE_URL is never looked at.
+
+Tests run at 1 % of their full size, without the race detector. Long tests run
+only when -run selects them or FULL=1 is set; "dev torture" runs them all.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return d.test(cmd.Context(), args)
 		},
 	}
 }
 
+func (d *dev) tortureCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "torture [-- ARGS]",
+		Short: "Run all tests, crash suites included, with the race detector; ARGS go to go test",
+		Long: `Run all tests, crash suites included, with the race detector. ARGS and the server
+are as for "dev test". Tests run at 10 % of their full size; FULL=1 runs them at
+full size and allows each package an hour.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return d.torture(cmd.Context(), args)
+		},
+	}
+}
+
 func (d *dev) test(ctx context.Context, args []string) error {
+	return d.withTestServer(ctx, func(env []string) error {
+		if os.Getenv("FULL") != "1" {
+			env = append(env, "DAYBOOK_TEST_SCALE="+cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01"))
+			args = quickArgs(args)
+		}
+		return d.command(ctx, ".", env, testArgs(false, timeLimit(), args)...)
+	})
+}
+
+// quickArgs leaves vet to lint, and skips long tests unless the caller selects tests by name. Tests often wait, so the
+// parallelism exceeds two cores; it is fixed so that many cores do not exhaust the server's connections.
+func quickArgs(args []string) []string {
+	flags := []string{"-vet=off", "-p=3", "-parallel=3"}
+	if !slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(strings.TrimLeft(a, "-"), "run") }) {
+		flags = append(flags, "-short")
+	}
+	return append(flags, args...)
+}
+
+func (d *dev) torture(ctx context.Context, args []string) error {
 	race, why := raceDetector(ctx)
 	err := d.withTestServer(ctx, func(env []string) error {
 		return d.command(ctx, ".", env, testArgs(race, timeLimit(), args)...)
@@ -44,7 +82,7 @@ func (d *dev) test(ctx context.Context, args []string) error {
 
 // withTestServer calls run with the environment of tests, while there is a server for them.
 func (d *dev) withTestServer(ctx context.Context, run func(env []string) error) (err error) {
-	own := pgserver.Own(pgserver.Options{})
+	own := pgserver.Own(pgserver.Options{Dir: memoryDir()})
 	found, err := pgserver.Find(ctx,
 		pgserver.FromEnv(pgserver.TestVariable), own, pgserver.Container(), pgserver.SystemPackages(d.out, own))
 	if err != nil {
