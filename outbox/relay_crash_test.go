@@ -17,6 +17,7 @@ import (
 // R-OB03, R-OB08: a relay killed at every place where it hurts, again and again: everything arrives, in order, and what
 // arrives twice is the same message.
 func TestRelayKilledAtEveryPlace(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const page = 20
 	rounds, n := 4, testscale.N(5000)/4
@@ -103,6 +104,7 @@ func TestRelaysKilledAtRandom(t *testing.T) {
 // R-OB01: two relays, one of them frozen in the middle of a page for twice its lease. The other takes over; the frozen
 // one cannot move the cursor when it wakes, and what it still publishes says the same as before.
 func TestRelayFrozen(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const lease = time.Second
 	w := newRelayWorld(t)

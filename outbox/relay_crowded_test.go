@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -59,6 +60,7 @@ func TestRelayWaitsUntilThereIsRoom(t *testing.T) {
 // What a page has set aside is written when there is no room any more, also when all of it is in one page: operators can do
 // something about it.
 func TestRelayWritesWhatItHasSetAsideBeforeItWaits(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	const room = 3

@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -23,6 +24,7 @@ import (
 // Then the first goes on, and publishes what it had in hand, from before the parking. After the redrive a subscription has
 // everything once and in order, however the broker shuffles, and a plain subscriber has the late one in addition.
 func TestRelayFrozenSinceBeforeTheParking(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.keep()

@@ -11,6 +11,7 @@ import (
 // R-OB09: five relays under load. Four share the work, nobody fights: without a fault each message is sent once, and nothing
 // is logged but who works and who waits.
 func TestRelaysAreManyAndFourWork(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.keep()

@@ -17,6 +17,7 @@ import (
 
 // Relays that come and go in order share the segments fairly, soon, and each message is sent once.
 func TestRelaysJoinAndLeave(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const lease = 6 * time.Second // with heartbeats of 2 s
 	numbers := []int{2, 3, 4, 7}
@@ -72,6 +73,7 @@ func TestRelaysJoinAndLeave(t *testing.T) {
 
 // What a killed relay owned is taken over within a lease and the time between two looks, and its row goes.
 func TestRelayDies(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const lease = 2 * time.Second
 	w := newRelayWorld(t)

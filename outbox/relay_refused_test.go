@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -185,6 +186,7 @@ func TestRelayOfAnUnknownTopic(t *testing.T) {
 // R-DL08: the broker is down for 30 minutes, and 1,000 messages wait. All of them are delivered, without anybody's doing and
 // without an attempt that counts.
 func TestRelayThroughALongOutage(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	var down atomic.Bool

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // load appends events to a few streams and keeps what the rows must become.
@@ -57,6 +58,7 @@ func (l *load) checkLog() {
 
 // A process killed at every place where it hurts, again and again, applies everything once (R-PR13).
 func TestKilledAtEveryPlace(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, crashView, crashHandlers)
 	l := &load{w: w}
@@ -110,6 +112,7 @@ func TestKilledAtRandom(t *testing.T) {
 // Two runners, one of them frozen in the middle of a batch for twice its lease: the other takes over within about a
 // lease, and the frozen one writes nothing when it wakes.
 func TestFrozenOwner(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const lease = 3 * time.Second
 	for _, what := range []string{"view", "handlers"} {

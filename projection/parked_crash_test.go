@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // crashFailing applies one number in four at its third attempt only.
@@ -55,6 +56,7 @@ func (l *load) rest(token eventstore.Token) {
 // A process killed at every place where it hurts while things fail: what was set aside is tried again, drained and released
 // by the next, in order, and once.
 func TestKilledWhileThingsFail(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, crashFailing)
 	l := &load{w: w}

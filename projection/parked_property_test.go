@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -193,6 +194,7 @@ func (tr *trial) run(source func() Source) {
 // Whatever fails, and whoever is started, ended, cut off and overtaken meanwhile: of each partition key what is applied is
 // always its beginning, in order and once; and when all is mended and redriven, everything is.
 func TestKeysStayInOrderWhateverFails(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	mapped := eventstore.Route{Topic: topicAll, Map: func(_ eventstore.StreamID, e eventstore.EventData) (eventstore.EventData, error) {
 		return eventstore.EventData{Type: e.Type, SchemaVersion: e.SchemaVersion, ContentType: e.ContentType, Data: e.Data}, nil

@@ -18,6 +18,7 @@ import (
 // 64 writers, or fewer at a small scale, queue for one hot stream; a quiet stream's events come into the read model nearly as soon as without them. In
 // the control the writers register before they wait, and hold the head while they do.
 func TestQuietStreamBesideAHotOne(t *testing.T) {
+	testscale.Long(t)
 	v := counts("quiet_beside_hot")
 	w := openWorld(t, postgrestest.New(t, postgrestest.WithMaxConns(68)), v)
 	busy, err := postgres.New(t.Context(), w.pool, postgres.Config{MaxConns: 66})

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -67,6 +68,7 @@ func (m *moody) Close() error { return nil }
 
 // A broker that is away costs latency and nothing else: from the start, or from the middle on, loudly or silently.
 func TestStreamBrokerAway(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct{ fromTheStart, silent bool }{
 		"from the start": {true, false}, "in the middle": {false, false}, "silently": {false, true},

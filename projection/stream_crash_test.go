@@ -13,12 +13,14 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
 // A process that follows the stream, killed between its handlers and the commit, and behind the commit: each event counts
 // once. Another process than the projection's waits for it.
 func TestStreamKilledAtEveryPlace(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newStreamWorld(t, crashStrict, crashCounts)
 	w.expect(crashStrict.Name, crashStrict)
@@ -69,6 +71,7 @@ func (w *streamWorld) finish(f *traffic, what string) {
 // A process that is frozen in the middle of a batch for twice its lease: another takes over, and nothing of the batch
 // takes effect when the first wakes.
 func TestStreamFrozenOwner(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const lease = time.Second
 	for _, what := range []string{crashStrict.Name, crashCounts.Name} {
@@ -159,6 +162,7 @@ func TestStreamSharedGroup(t *testing.T) {
 
 // PostgreSQL killed and started again under relay and consumers.
 func TestStreamSurvivesPostgres(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	server, err := pgserver.Start(t.Context(), pgserver.Options{})
 	if err != nil {

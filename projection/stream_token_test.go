@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -86,6 +87,7 @@ func TestStreamWaitInsideAHandler(t *testing.T) {
 
 // Everything ends within two seconds under load, and leaves no goroutine. Not parallel: it counts.
 func TestStreamShutdown(t *testing.T) {
+	testscale.Long(t)
 	watching := logged("watching", func(ctx context.Context, _ pgx.Tx, _ Event[added]) error {
 		timer := time.NewTimer(10 * time.Millisecond)
 		defer timer.Stop()

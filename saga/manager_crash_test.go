@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // errand carries out commands as a dispatcher does, each once, and answers with what the saga does next.
@@ -117,6 +118,7 @@ func (w *scriptWorld) dying(place string, visit int, definitions ...Definition) 
 // A manager that dies wherever it hurts leaves what the next one brings to the same end: what has happened is the same, and
 // each command that takes effect is the same, once.
 func TestManagersThatDie(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, place := range []string{"taken", "claimed", "handled", "reacted", "fired", "acted", "applied", "committed"} {
 		t.Run(place, func(t *testing.T) {

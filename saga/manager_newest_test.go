@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // earlier is version 1 of the script, which does not read yet what is found by key.
@@ -200,6 +201,7 @@ func TestWithdrawnVersionsHaveTheirTime(t *testing.T) {
 
 // The newest version dies whenever it has taken the events: health of the others says so all the same, until one commits.
 func TestTheNewestVersionDiesAgainAndAgain(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1), script(2))
 	m := w.manager(quick(), script(1))

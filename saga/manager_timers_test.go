@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // heldClaim is a configuration whose first claim of timers is held up: claimed is closed when it has come, and it is handed out
@@ -120,6 +121,7 @@ func TestTimersThatCannotBeWritten(t *testing.T) {
 
 // What the database alone is to blame for uses up no attempt of a timer, however long it lasts.
 func TestTimersOutlastTheDatabase(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, code := range []string{"57014", "40001", "53300", "58030", "08006"} {
 		t.Run(code, func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/timers"
 )
 
@@ -422,6 +423,7 @@ func TestSinceWhenTimersWait(t *testing.T) {
 
 // While it is known that timers wait they are seldom claimed, and fire as soon as they may.
 func TestTimersThatWaitAreSeldomClaimed(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	cfg := quick()

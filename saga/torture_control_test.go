@@ -53,6 +53,7 @@ func (w *tortureWorld) notices(n int, what, text string) {
 
 // Eight managers and two dispatchers in one process: no deadlock, nothing twice. What is made wrong afterwards is noticed.
 func TestTortureManagersSideBySide(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	n := testscale.N(1000)
 	if testscale.Factor() < 1 { // all fates
@@ -117,6 +118,7 @@ func TestTortureNoticesIDsByAttempt(t *testing.T) {
 // When receivers do not know what they have carried out, what a worker had in hand when it was killed happens twice, and that
 // is noticed.
 func TestTortureNoticesForgetfulReceivers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const n = 2 * page
 	w := newTortureWorld(t)

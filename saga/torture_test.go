@@ -247,6 +247,7 @@ const (
 // as it must, within ten times the time that it takes without that, and nothing has happened twice. Leases are half a second, so that what a
 // worker had in hand when it was killed waits about as long as there is between two kills.
 func TestTorture(t *testing.T) {
+	testscale.Long(t)
 	n, often, shares := testscale.N(10_000), tortureOften, 0
 	if testscale.Factor() < 1 { // processes and leases do not shrink with it, but it must not be over before it is disturbed
 		n, often, shares = testscale.N(1_500), tortureOften/2, 6

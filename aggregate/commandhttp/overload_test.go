@@ -23,6 +23,7 @@ import (
 // bounded, what is served is served soon, health is always answered, nothing that was sent away ran, and two seconds
 // after the end everything is as it was before.
 func TestTenfoldOverload(t *testing.T) {
+	testscale.Long(t)
 	const (
 		service  = 10 * time.Millisecond
 		capacity = 100 // a second, one at a time

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -107,6 +108,7 @@ func (b *broken) bus(store *postgres.Store) *bus.Bus {
 
 // Every command that is offered for what keeps a saga is one that is accepted, for every reason.
 func TestRemediesAreAccepted(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	store, err := postgres.New(t.Context(), pool, postgres.Config{})

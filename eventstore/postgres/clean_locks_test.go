@@ -116,6 +116,7 @@ func TestNoAppendWaitsForTheCleaning(t *testing.T) {
 // R-LB03 with its figures, and only at full size: four processes clean two million messages while 500 appends a second go
 // on; 99 in 100 of them take less than twice as long as without.
 func TestCleaningBesideFiveHundredAppendsASecond(t *testing.T) {
+	testscale.Long(t)
 	full := testscale.Factor() >= 1
 	messages, length := 2_000_000, 30*time.Second
 	if !full {

@@ -78,6 +78,7 @@ func openQuietly(pool *pgxpool.Pool) (*postgres.Store, error) {
 }
 
 func TestOtherClusters(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	from, to := startServer(t), startServer(t)
 	t.Run("dump and restore", func(t *testing.T) { testDumpAndRestore(t, from, to) })

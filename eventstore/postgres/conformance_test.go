@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 var features = eventstoretest.Features{
@@ -25,6 +26,7 @@ func TestConformance(t *testing.T) {
 }
 
 func TestConformanceOfARoleWithoutDDLRights(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	eventstoretest.Run(t, func(t testing.TB) eventstore.Store {
 		return openStore(t, rolePool(t, postgrestest.New(t), "daybook"), postgres.Config{})
@@ -33,6 +35,7 @@ func TestConformanceOfARoleWithoutDDLRights(t *testing.T) {
 
 // R-PG04: the suite through a pooler in transaction mode.
 func TestConformanceBehindATransactionPooler(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	eventstoretest.Run(t, func(t testing.TB) eventstore.Store {
 		pool := pooled(t, postgrestest.New(t), 4, func(c *pgxpool.Config) {

@@ -22,6 +22,7 @@ import (
 // which take turns; held by all that wait it would be that of 64 and of those that come meanwhile. In the control the writers
 // register before they wait, as an append in one statement would.
 func TestWritersThatWaitDoNotHoldTheHead(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMaxConns(66))
 	store := openStore(t, pool, postgres.Config{})

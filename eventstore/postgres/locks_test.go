@@ -9,10 +9,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // With 200 ranges a reading near the head locks few of them: the lock table of a server has room for some thousands.
 func TestReadingsNearTheHeadLockFewRanges(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const size, ranges, most = 1000, 200, 40
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: size}))

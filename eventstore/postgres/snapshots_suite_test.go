@@ -5,6 +5,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/snapshot"
 	"github.com/daybook-go/daybook/snapshot/snapshottest"
 )
@@ -20,6 +21,7 @@ func TestSnapshotSuite(t *testing.T) {
 
 // On a log of many ranges the events behind a snapshot are read by another statement.
 func TestSnapshotSuiteOverManyRanges(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	snapshottest.Run(t, func(t *testing.T) (eventstore.Store, snapshot.Store) {
 		pool := smallRanges(t)

@@ -127,6 +127,7 @@ func tortureOpen(t *testing.T, url, application string, conns int32) *pgxpool.Po
 // transactions open, leave prepared ones behind and attach ranges; readers follow meanwhile. Nothing may be lost,
 // doubled or reordered. Two wrong readers run with them and must be caught, or the test would prove nothing.
 func TestTorture(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	main := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: tortureRange}))
 	url := postgrestest.URL(main)

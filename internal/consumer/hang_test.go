@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // hangs makes the handler of some values hang until they are let go, whatever their contexts say.
@@ -71,6 +72,7 @@ func bounded(most int) *calls { return &calls{most: most} }
 // R-LB06: one handler hangs for ever and ignores the end of its context. All others take effect, it is named, and it is
 // released when it ends at last. What it writes then is nowhere.
 func TestAHandlerThatHangsHoldsNobody(t *testing.T) {
+	testscale.Long(t)
 	w := newWorld(t)
 	w.append("warm", "up")
 	before := goleak.IgnoreCurrent()
@@ -135,6 +137,7 @@ func TestAHandlerThatHangsHoldsNobody(t *testing.T) {
 // While a handler still runs its event waits for people when it has had its attempts, for which no other is begun. A redrive
 // begins another.
 func TestAHandlerThatHangsForLongIsParked(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.hanging("hung")
@@ -158,6 +161,7 @@ func TestAHandlerThatHangsForLongIsParked(t *testing.T) {
 
 // A handler that watches its context has failed like any other when its time is over; events that are only slow together are not.
 func TestTimeIsOverForAHandlerThatWatches(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	var slow atomic.Bool

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // An event that finds something away is rolled back alone, also while events are applied one by one: what it has done by
@@ -100,6 +101,7 @@ func TestReasonThatIsNoText(t *testing.T) {
 
 // A plan's rate is a number like any other: none keeps the consumer from its work.
 func TestRatesThatNobodyMeans(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	rates := []float64{1e-308, 1e-300, 1e-12, 1e10, 1e300}
 	w, bad, _ := parkedWorld(t, 2*len(rates), Config{Classify: permanent})

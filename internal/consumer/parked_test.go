@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // R-DL01: later events of a key whose event failed wait for it, also those that come while it is tried again.
@@ -195,6 +196,7 @@ func TestPoisonHoldsNobody(t *testing.T) {
 
 // R-DL07: what always fails is not tried in a hot loop.
 func TestFailingIsNoHotLoop(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, bad, clock := newWorld(t), turned("v"), newSteps()
 	w.failing(bad)

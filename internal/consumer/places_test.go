@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // places are where an owner can be lost while something is set aside, tried again, drained, and released.
@@ -87,6 +88,7 @@ func (tr *trouble) mend() {
 
 // An owner that stands still at any of these places while another takes over does no harm when it goes on.
 func TestFrozenAtEveryPlace(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, visit := range []int64{1, 2} {
 		t.Run(fmt.Sprint("visit ", visit), func(t *testing.T) {
@@ -129,6 +131,7 @@ func TestFrozenAtEveryPlace(t *testing.T) {
 
 // The same with all connections of the worker ended at that place.
 func TestTerminatedAtEveryPlace(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	all := troubles(w)

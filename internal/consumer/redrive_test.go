@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // items are the states of a plan's items, in their order.
@@ -128,6 +129,7 @@ func TestPlanSkipsWhatIsNotOpen(t *testing.T) {
 
 // A plan's rate is kept, by the owner's clock.
 func TestPlanKeepsItsRate(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	clock := newSteps()
 	w, bad, _ := parkedWorld(t, 3, Config{Clock: clock.time})

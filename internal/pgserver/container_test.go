@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // fakeEngine puts a docker into PATH that writes down its arguments and runs the
@@ -37,6 +38,7 @@ func fakeEngine(t *testing.T, script string) (calls func() string) {
 }
 
 func TestContainerEngineThatDoesNotAnswer(t *testing.T) {
+	testscale.Long(t)
 	fakeEngine(t, "exec sleep 60\n")
 	_, err := pgserver.Container().Open(t.Context())
 	var no *pgserver.NotHereError

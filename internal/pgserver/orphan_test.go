@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 const ownerVariable = "DAYBOOK_TEST_OWNER_DIR"
@@ -40,6 +41,7 @@ func ownAServer(dir string) int {
 }
 
 func TestServerDiesWithItsOwner(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, end := range map[string]func(*osexec.Cmd) error{
 		"SIGKILL":            func(c *osexec.Cmd) error { return c.Process.Signal(syscall.SIGKILL) },

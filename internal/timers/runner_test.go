@@ -133,6 +133,7 @@ func TestFiveRunnersFireEachOnce(t *testing.T) {
 
 // R-LB06: one handler that hangs for ever, alone or in a group, and 100 others that are due.
 func TestHungHandlerStopsNoOthers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, group := range []int{1, 200} {
 		t.Run(fmt.Sprint("groups of ", group), func(t *testing.T) {

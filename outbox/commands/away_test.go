@@ -16,11 +16,13 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // PostgreSQL killed under the dispatcher, at the named places, and away for longer than all attempts of a command last:
 // it is waited for, every command is done, and the time of its absence is nobody's.
 func TestADatabaseThatIsAwayIsWaitedFor(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	server, err := pgserver.Start(t.Context(), pgserver.Options{})
 	if err != nil {

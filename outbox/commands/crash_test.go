@@ -68,6 +68,7 @@ func (s *sender) allDone() {
 
 // A dispatcher killed at every place where it hurts, again and again.
 func TestKilledAtEveryPlace(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	rounds, n := 3, max(testscale.N(1000)/3, 30)
 	if testscale.Factor() < 1 {
@@ -132,6 +133,7 @@ func TestKilledAtRandom(t *testing.T) {
 // A dispatcher frozen with its batch carried out, and another that takes over: the frozen one tells nobody anything, and
 // takes no effect, when it wakes.
 func TestFrozenAndOvertaken(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, place := range []string{atDeciding, probeRan, probeReplied} {
 		t.Run(place, func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A target all of whose commands hang keeps others waiting for twice the time of one, whatever their number: those that
@@ -64,6 +65,7 @@ func TestATargetThatHangsIsLeft(t *testing.T) {
 // R-LB06: a handler that hangs for ever keeps neither other targets nor its own from going on, beyond its time; it is
 // named, and what it does at last takes no effect.
 func TestAHungHandlerDelaysNobodyForLong(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	release := make(chan struct{})
@@ -189,6 +191,7 @@ func TestATimeoutIsForAllAttempts(t *testing.T) {
 
 // A command whose handler meets its deadline ends as expired, and one that had taken effect before as done.
 func TestADeadlineWhileItRuns(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.puts(func(ctx context.Context, place string, c put) {

@@ -76,6 +76,7 @@ func (w *world) spawn(t *testing.T, what, at string) *livetest.Process {
 
 // R-OB10: killed at every place where it hurts, again and again. Effect and mark are committed together, or neither is.
 func TestKilledAtEveryPlace(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	deaths := 3
 	if testscale.Factor() < 1 {

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -90,6 +91,7 @@ func shuffled(random *rand.Rand, messages []*message.Message, window int) []*mes
 
 // R-OB04: whoever is slow is not taken for dead, and what it has in hand is not handled twice.
 func TestHandlerSlowerThanTheLease(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	cfg := w.config()

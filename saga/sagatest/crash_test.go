@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
@@ -140,9 +141,11 @@ func consistent(ctx context.Context, w sagatest.World, ended sagatest.State) err
 }
 
 func TestCrashEverywhereCompleted(t *testing.T) {
+	testscale.Long(t)
 	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: plan(""), Check: consistent})
 }
 
 func TestCrashEverywhereCompensated(t *testing.T) {
+	testscale.Long(t)
 	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: plan("car"), Check: consistent})
 }

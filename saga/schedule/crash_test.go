@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // The crash test runs this test binary again as a process of its own, which runs a job and kills itself at a named place.
@@ -71,6 +72,7 @@ func child() error {
 
 // A process is killed at each place; the slots that came are all there, each with one effect.
 func TestKilled(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec(`CREATE TABLE effects (slot timestamptz)`)

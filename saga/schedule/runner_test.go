@@ -175,6 +175,7 @@ func TestARollingDeploy(t *testing.T) {
 
 // One job hangs for ever; a hundred others run, and it is reported.
 func TestAHungJob(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	release := make(chan struct{})
