@@ -39,6 +39,9 @@ type OutboxQuery struct {
 	// Limit is the greatest number of messages, from 1. Messages at the position of the last one, on other topics, come
 	// in addition, so that a page never ends between them.
 	Limit int
+	// PageBytes limits the payloads and headers of the page: it ends at the position whose messages reach this size. A page
+	// with fewer than Limit messages is then not the end; continue from its Through. 0 means no limit.
+	PageBytes int
 }
 
 // Validate reports what keeps the query from being answered. The error is an [*InvalidError].
@@ -66,6 +69,8 @@ func (q OutboxQuery) Validate() error {
 		return &InvalidError{
 			Field: "OutboxQuery.PartitionKey", Value: q.PartitionKey, Reason: "needs a topic and a partition", Remedy: "give Topic and the Partition of the key",
 		}
+	case q.PageBytes < 0:
+		return negativeBound("OutboxQuery.PageBytes", int64(q.PageBytes))
 	case q.Limit < 1:
 		return &InvalidError{
 			Field: "OutboxQuery.Limit", Value: strconv.Itoa(q.Limit), Reason: "is below 1", Remedy: "ask for at least one message",

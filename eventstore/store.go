@@ -99,6 +99,10 @@ type Filter struct {
 	Types      []string
 	// Limit is the greatest number of events; 0 means no limit.
 	Limit int
+	// PageBytes limits the payloads and headers of one [Page]: the page ends with the event that reaches this size. A page
+	// with fewer events than requested is then not the end of the log; continue from its Through. 0 means no limit.
+	// ReadAll ignores it and limits its own pages.
+	PageBytes int
 }
 
 // Validate reports a negative limit, and text that no event can have. Every engine calls it before it reads. The error
@@ -106,6 +110,9 @@ type Filter struct {
 func (f Filter) Validate() error {
 	if f.Limit < 0 {
 		return negativeBound("Filter.Limit", int64(f.Limit))
+	}
+	if f.PageBytes < 0 {
+		return negativeBound("Filter.PageBytes", int64(f.PageBytes))
 	}
 	for _, category := range f.Categories {
 		if err := checkText("Filter.Categories", category); err != nil {

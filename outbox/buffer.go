@@ -5,12 +5,15 @@ import (
 	"errors"
 	"slices"
 	"sync"
+
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // errBufferClosed ends those who wait at a buffer.
 var errBufferClosed = errors.New("outbox: buffer closed")
 
-// buffer stands between one receiver and many readers and holds at most credit entries. Entries are numbered as they
+// buffer stands between one receiver and many readers and holds at most credit entries or
+// [pagesize.BufferBytes]. Entries are numbered as they
 // arrive, every reader gets all of them in that order, and what each reader has had goes.
 //
 // A buffer that is full holds the receiver back, which is how a broker learns to wait. It does so for the sake of the
@@ -27,12 +30,24 @@ type buffer[T any] struct {
 	room    chan struct{} // holds a token when it may be worth trying to put again
 	done    chan struct{} // closed by close
 	closed  bool
+	size    func(*T) int
+	bytes   int // of the entries held
 }
 
 // newBuffer returns a buffer of at most credit entries; fewer than one count as one.
 func newBuffer[T any](credit int) *buffer[T] {
-	return &buffer[T]{ring: make([]T, max(credit, 1)), room: make(chan struct{}, 1), done: make(chan struct{})}
+	return &buffer[T]{ring: make([]T, max(credit, 1)), room: make(chan struct{}, 1), done: make(chan struct{}), size: func(*T) int { return 0 }}
 }
+
+// newItemBuffer returns a buffer for messages, which counts their bytes.
+func newItemBuffer(credit int) *buffer[item] {
+	b := newBuffer[item](credit)
+	b.size = func(it *item) int { return pagesize.Of(&it.event) }
+	return b
+}
+
+// at returns the slot of entry n.
+func (b *buffer[T]) at(n uint64) *T { return &b.ring[n%uint64(len(b.ring))] }
 
 // put adds an entry. While the buffer is full it waits for room, until ctx ends or the buffer is closed; then the entry
 // has not been added.
@@ -62,10 +77,13 @@ func (b *buffer[T]) add(entry T) (bool, error) {
 	if b.closed {
 		return false, errBufferClosed
 	}
-	if b.full() && !b.makeRoom() {
-		return false, nil
+	for b.full() {
+		if !b.makeRoom() {
+			return false, nil
+		}
 	}
-	b.ring[b.next%uint64(len(b.ring))] = entry
+	*b.at(b.next) = entry
+	b.bytes += b.size(b.at(b.next))
 	b.next++
 	for _, r := range b.readers {
 		signal(r.more)
@@ -76,7 +94,9 @@ func (b *buffer[T]) add(entry T) (bool, error) {
 	return true, nil
 }
 
-func (b *buffer[T]) full() bool { return b.next-b.first == uint64(len(b.ring)) }
+func (b *buffer[T]) full() bool {
+	return b.next-b.first == uint64(len(b.ring)) || b.bytes >= pagesize.BufferBytes
+}
 
 // makeRoom lets the oldest entries of a full buffer go, if nobody reads or some reader has read everything. For a reader
 // a quarter goes at once: one by one, the reader that keeps up would get its entries one by one as well.
@@ -88,7 +108,7 @@ func (b *buffer[T]) makeRoom() bool {
 	if !slices.ContainsFunc(b.readers, func(r *reader[T]) bool { return r.cursor == b.next }) {
 		return false
 	}
-	b.release(b.first + uint64(max(len(b.ring)/4, 1)))
+	b.release(b.first + max((b.next-b.first)/4, 1))
 	return true
 }
 
@@ -96,7 +116,8 @@ func (b *buffer[T]) makeRoom() bool {
 func (b *buffer[T]) release(n uint64) {
 	var none T
 	for ; b.first < n; b.first++ {
-		b.ring[b.first%uint64(len(b.ring))] = none
+		b.bytes -= b.size(b.at(b.first))
+		*b.at(b.first) = none
 	}
 }
 
@@ -148,7 +169,7 @@ func (b *buffer[T]) reader() *reader[T] {
 	return r
 }
 
-// take moves the next entries into batch, as many as there are and fit, and returns how many; it does not wait. overrun
+// take moves the next entries into batch, up to its length or [pagesize.Bytes], and returns how many; it does not wait. overrun
 // reports that entries between the last batch and this one went to make room: what follows begins at the oldest held.
 func (r *reader[T]) take(batch []T) (n int, overrun bool) {
 	n, overrun, _ = r.look(batch)
@@ -166,8 +187,9 @@ func (r *reader[T]) look(batch []T) (n int, overrun, end bool) {
 	if overrun = r.cursor < b.first; overrun {
 		r.cursor = b.first
 	}
-	for ; n < len(batch) && r.cursor < b.next; n++ {
-		batch[n] = b.ring[r.cursor%uint64(len(b.ring))]
+	for size := 0; n < len(batch) && size < pagesize.Bytes && r.cursor < b.next; n++ {
+		batch[n] = *b.at(r.cursor)
+		size += b.size(&batch[n])
 		r.cursor++
 	}
 	if n > 0 || overrun {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // holdFor is how long a message is held for its predecessor before that is read from the outbox.
@@ -63,9 +64,13 @@ func (h *held) until() time.Time {
 	return h.oldest().since.Add(holdFor)
 }
 
-// due reports whether something has been held for long enough, or more than limit is.
+// due reports whether something has been held for long enough, or the messages fill a batch by count or by bytes.
 func (h *held) due(now time.Time, limit int) bool {
-	return len(h.items) > 0 && (len(h.items) >= limit || !now.Before(h.until()))
+	size := 0
+	for i := range h.items {
+		size += pagesize.Of(&h.items[i].event)
+	}
+	return len(h.items) > 0 && (len(h.items) >= limit || size >= pagesize.Bytes || !now.Before(h.until()))
 }
 
 func (h *held) oldest() heldItem {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/internal/parking"
 )
 
@@ -23,6 +24,7 @@ func (l *publishing) drain(ctx context.Context, seq parking.Sequence) error {
 	after := eventstore.PositionAt(seq.First.Ordinal() - 1)
 	page, err := l.rows.ReadPage(l.tenure.Work(), eventstore.OutboxQuery{
 		Topic: seq.Topic, Partition: seq.Partition, PartitionKey: seq.Sequence, After: after, UpTo: l.through, Limit: drainPage,
+		PageBytes: pagesize.Bytes,
 	})
 	switch {
 	case err != nil:
@@ -140,7 +142,7 @@ func (l *publishing) before(m *eventstore.OutboxMessage, after eventstore.Positi
 func (l *publishing) lastIn(m *eventstore.OutboxMessage, after, upTo eventstore.Position) (last eventstore.Position, err error) {
 	for after.Before(upTo) {
 		page, err := l.rows.ReadPage(l.tenure.Work(), eventstore.OutboxQuery{
-			Topic: m.Topic, Partition: m.Partition, After: after, UpTo: upTo, Limit: l.cfg.BatchSize,
+			Topic: m.Topic, Partition: m.Partition, After: after, UpTo: upTo, Limit: l.cfg.BatchSize, PageBytes: pagesize.Bytes,
 		})
 		if err != nil {
 			return last, fmt.Errorf("outbox: read what precedes position %s: %w", m.Position, err)

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/internal/retry"
 )
 
@@ -189,6 +190,10 @@ func (k *keeper) cannot(ctx context.Context, p place, f *failing, cause error) e
 	return err
 }
 
+var inputsSQL = pagesize.SQL("input, body",
+	`SELECT input, body FROM {schema}.saga_inputs WHERE saga = $1 AND key = $2 AND run = $3 ORDER BY input LIMIT $4`,
+	"input", "octet_length(body)", pagesize.Bytes)
+
 const (
 	cannotSQL = `
 UPDATE {schema}.sagas s
@@ -200,8 +205,6 @@ UPDATE {schema}.sagas s
 SELECT input, body FROM {schema}.saga_inputs WHERE saga = $1 AND key = $2 AND run = $3 AND input > $4 AND kind = 'timer' ORDER BY input`
 
 	dropHeldSQL = `DELETE FROM {schema}.saga_inputs WHERE saga = $1 AND key = $2 AND run = $3 AND input = ANY ($4::bigint[])`
-
-	inputsSQL = `SELECT input, body FROM {schema}.saga_inputs WHERE saga = $1 AND key = $2 AND run = $3 ORDER BY input LIMIT $4`
 
 	takenSQL = `
 WITH gone AS (DELETE FROM {schema}.saga_inputs WHERE saga = $1 AND key = $2 AND run = $3 AND input <= $4)

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/internal/timers"
 )
 
@@ -295,6 +296,7 @@ type reached struct {
 // consumer that is too far behind to see that has everything before it.
 func (r reached) untaken(ctx context.Context, source Source, filter eventstore.Filter) (*time.Time, error) {
 	after := eventstore.PositionAt(r.floor)
+	filter.PageBytes = pagesize.Bytes
 	for range settlePages {
 		page, err := source.ReadPage(ctx, after, filter, settlePage)
 		if err != nil {

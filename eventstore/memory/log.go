@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // Log is the store's log as consumers read it: page by page, waiting at the end.
@@ -20,13 +21,14 @@ func (l *Log) ReadPage(
 	if err := l.check(ctx, after, f, limit); err != nil {
 		return eventstore.Page{}, err
 	}
-	page := eventstore.Page{Through: after}
+	page, size := eventstore.Page{Through: after}, 0
 	for _, e := range l.store.after(after) {
 		if matches(f, e) {
-			if len(page.Events) == limit {
+			if len(page.Events) == limit || f.PageBytes > 0 && size >= f.PageBytes {
 				break
 			}
 			page.Events = append(page.Events, clone(e))
+			size += pagesize.Of(&e)
 		}
 		page.Through = e.Position
 	}
@@ -48,15 +50,16 @@ func (l *Log) ReadSequence(
 	if end := l.store.end(); upTo.IsZero() || upTo.After(end) {
 		upTo = end
 	}
-	page := eventstore.Page{Through: after}
+	page, size := eventstore.Page{Through: after}, 0
 	for _, e := range l.store.after(after) {
 		if e.Position.After(upTo) {
 			break
 		}
 		if e.Partition == partition && e.PartitionKey == sequence && matches(f, e) {
 			page.Events = append(page.Events, clone(e))
+			size += pagesize.Of(&e)
 		}
-		if page.Through = e.Position; len(page.Events) == limit {
+		if page.Through = e.Position; len(page.Events) == limit || f.PageBytes > 0 && size >= f.PageBytes {
 			return page, nil
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 const (
@@ -39,7 +40,8 @@ type Log struct {
 func (s *Store) Log() *Log { return &Log{store: s} }
 
 // ReadPage returns the next events after a position that f selects, at most limit (f.Limit is ignored), in one round
-// trip. A page may be empty although more follows: go on from its Through until that does not move. A position beyond
+// trip. Set f.PageBytes to limit its size too.
+// A page may be empty although more follows: go on from its Through until that does not move. A position beyond
 // the end of the log is an [*eventstore.HistoryError].
 func (l *Log) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	if err := f.Validate(); err != nil {
@@ -89,7 +91,7 @@ func (l *Log) untilDue(after eventstore.Position) time.Duration {
 }
 
 // ReadAll reads the log up to the safe head at the time of the call; see [eventstore.AllReader]. It fetches pages of
-// 5,000 events and keeps no transaction open while the caller works.
+// 5,000 events or 4 MiB and keeps no transaction open while the caller works.
 func (s *Store) ReadAll(ctx context.Context, after eventstore.Position, f eventstore.Filter) iter.Seq2[eventstore.RecordedEvent, error] {
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
 		if err := f.Validate(); err != nil {
@@ -101,6 +103,8 @@ func (s *Store) ReadAll(ctx context.Context, after eventstore.Position, f events
 			yield(eventstore.RecordedEvent{}, err)
 			return
 		}
+		f := f
+		f.PageBytes = pagesize.Bytes
 		for left := f.Limit; after.Before(end); {
 			want := logPage
 			if f.Limit > 0 {
@@ -141,7 +145,7 @@ func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, 
 	}
 	var got headReading
 	s.queueHead(p, known, &got)
-	var page eventstore.Page
+	var page eventPage
 	s.queuePage(p, after, after+window, f, limit, 0, &page)
 	if err := s.run(ctx, p); err != nil {
 		return eventstore.Page{}, fmt.Errorf("postgres: read the log: %w", err)
@@ -156,7 +160,7 @@ func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, 
 	if got.safe != nil {
 		through = max(after, min(after+window, *got.safe))
 	}
-	return finishPage(page, through, limit), nil
+	return page.upTo(through, limit, byteLimit(f.PageBytes)), nil
 }
 
 // beyondEnd is the answer to a position that the log has not reached.
@@ -168,7 +172,7 @@ func beyondEnd(after, end int64) error {
 }
 
 func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int) (eventstore.Page, error) {
-	var page eventstore.Page
+	var page eventPage
 	p := newPipeline()
 	if s.cfg.TransactionPooler {
 		p.add(s.sql.guard, nil)
@@ -178,28 +182,19 @@ func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Fi
 	if err := s.run(ctx, p); err != nil {
 		return eventstore.Page{}, fmt.Errorf("postgres: read the log: %w", err)
 	}
-	return finishPage(page, upTo, limit), nil
+	return page.upTo(upTo, limit, byteLimit(f.PageBytes)), nil
 }
 
-func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, limit, sizeHint int, page *eventstore.Page) {
+func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, limit, sizeHint int, page *eventPage) {
 	collect := func(rows pgx.Rows) (err error) {
-		page.Events, err = collectEvents(rows, sizeHint)
+		*page, err = collectPage(rows, sizeHint)
 		return err
 	}
 	if len(f.Categories) == 0 && len(f.Types) == 0 {
-		p.add(s.sql.page, collect, after, upTo, limit)
+		p.add(s.sql.page, collect, after, upTo, limit, byteLimit(f.PageBytes))
 		return
 	}
-	p.add(s.sql.pageFiltered, collect, after, upTo, limit, notNilText(f.Types), notNilText(f.Categories))
-}
-
-// finishPage sets how far the page is complete: a full page only as far as its last event.
-func finishPage(page eventstore.Page, through int64, limit int) eventstore.Page {
-	page.Through = eventstore.PositionAt(through)
-	if len(page.Events) == limit {
-		page.Through = page.Events[limit-1].Position
-	}
-	return page
+	p.add(s.sql.pageFiltered, collect, after, upTo, limit, notNilText(f.Types), notNilText(f.Categories), byteLimit(f.PageBytes))
 }
 
 func notNilText(list []string) []string {
@@ -212,20 +207,20 @@ func notNilText(list []string) []string {
 // pageSQL has both bounds as parameters: planned with their values, where there are many ranges, it looks at those between
 // them only. The safe head is a setting made by the statement before; it is empty on a connection that has made it in an
 // earlier transaction only.
-const pageSQL = `
-SELECT ` + eventColumns + `
+var pageSQL = limitBytes("position", "$4::bigint", `
+SELECT `+eventColumns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
- ORDER BY e.position LIMIT $3`
+ ORDER BY e.position LIMIT $3`)
 
 // pageFilteredSQL compares the category as an expression on purpose: by an index on streams the planner would collect
 // and sort a whole category for each page.
-const pageFilteredSQL = `
-SELECT ` + eventColumns + `
+var pageFilteredSQL = limitBytes("position", "$6::bigint", `
+SELECT `+eventColumns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
    AND (cardinality($4::text[]) = 0 OR e.type = ANY ($4::text[]))
    AND (cardinality($5::text[]) = 0 OR split_part(e.stream_id, '-', 1) = ANY ($5::text[]))
- ORDER BY e.position LIMIT $3`
+ ORDER BY e.position LIMIT $3`)

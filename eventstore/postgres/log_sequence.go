@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 const (
@@ -48,17 +49,17 @@ func (l *Log) ReadSequence(ctx context.Context, partition int, sequence string, 
 	if from >= to {
 		return eventstore.Page{Through: after}, nil
 	}
-	r := sequenceReading{}
+	r, maxBytes := sequenceReading{}, byteLimit(f.PageBytes)
 	types, categories := notNilText(f.Types), notNilText(f.Categories)
-	err := s.readSequence(ctx, sequence, s.sql.sequence, r.collect, from, to, limit, sequence, partition, types, categories, max(limit, sequenceLook))
+	err := s.readSequence(ctx, sequence, s.sql.sequence, r.collect, from, to, limit, sequence, partition, types, categories, max(limit, sequenceLook), maxBytes)
 	if err == nil && r.streams > sequenceStreams {
 		r.through = min(from+window, to)
-		err = s.readSequence(ctx, sequence, s.sql.sequenceScan, r.collectScan, from, r.through, limit, sequence, partition, types, categories)
+		err = s.readSequence(ctx, sequence, s.sql.sequenceScan, r.collectScan, from, r.through, limit, sequence, partition, types, categories, maxBytes)
 	}
 	if err != nil {
 		return eventstore.Page{}, err
 	}
-	return finishPage(eventstore.Page{Events: r.events}, r.through, limit), nil
+	return r.upTo(r.through, limit, maxBytes), nil
 }
 
 func checkSequence(sequence string, partition, partitions, limit int) error {
@@ -92,7 +93,7 @@ func (s *Store) readSequence(ctx context.Context, sequence, sql string, read fun
 type sequenceReading struct {
 	through int64
 	streams int // with the key, counted up to one more than are read one by one
-	events  []eventstore.RecordedEvent
+	eventPage
 }
 
 // collect reads the answer: at least one row, which may hold no event. It may be called again when the pipeline runs again.
@@ -114,11 +115,12 @@ func (r *sequenceReading) collect(rows pgx.Rows) error {
 		}
 		r.events = append(r.events, e)
 	}
+	r.bytes = d.bytes
 	return rows.Err()
 }
 
 func (r *sequenceReading) collectScan(rows pgx.Rows) (err error) {
-	r.events, err = collectEvents(rows, 0)
+	r.eventPage, err = collectPage(rows, 0)
 	return err
 }
 
@@ -127,7 +129,9 @@ const (
 	// and would read all that lies between them: with no sort to be had, it takes the events of a stream by their index.
 	sequenceSettingsSQL = `
 SELECT set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`
+)
 
+var (
 	// sequenceSQL takes the streams with key $4 one by one. Positions rise with versions, so that the first version beyond
 	// $1 is found by bisection: a long history before it costs nothing. Of each stream up to $8 events are looked at; where
 	// there are that many, the page is complete up to the last of them only.
@@ -139,7 +143,7 @@ WITH keys AS MATERIALIZED (
     SELECT s.stream_id, s.version FROM {schema}.streams s WHERE s.partition_key = $4::text AND s.partition_key <> '') x
    LIMIT 65),
 found AS MATERIALIZED (
-  SELECT k.stream_id, e.position, e.type
+  SELECT k.stream_id, e.position, e.type, ` + pagesize.EventSize + ` AS size
     FROM keys k
    CROSS JOIN LATERAL (
      WITH RECURSIVE b(lo, hi) AS (
@@ -151,7 +155,7 @@ found AS MATERIALIZED (
                 WHERE v.stream_id = k.stream_id AND v.version = y.mid AND v.position > $1::bigint) AS beyond) x)
      SELECT min(b.hi) AS version FROM b) f
    CROSS JOIN LATERAL (
-     SELECT v.position, v.type FROM {schema}.events v
+     SELECT v.position, v.type, v.headers, v.data FROM {schema}.events v
       WHERE v.stream_id = k.stream_id AND v.version >= f.version AND v.position > $1::bigint AND v.position <= $2::bigint
         AND v.partition = $5::bigint
       ORDER BY v.version LIMIT $8::bigint) e
@@ -159,12 +163,12 @@ found AS MATERIALIZED (
 cut AS MATERIALIZED (
   SELECT coalesce(min(x.last), $2::bigint) AS upto
     FROM (SELECT max(f.position) AS last FROM found f GROUP BY f.stream_id HAVING count(*) >= $8::bigint) x),
-m AS MATERIALIZED (
-  SELECT f.position FROM found f, cut
+m AS MATERIALIZED (` + pagesize.SQL("e.position", `
+  SELECT f.position, f.size FROM found f, cut
    WHERE f.position <= cut.upto
      AND (cardinality($6::text[]) = 0 OR f.type = ANY ($6::text[]))
      AND (cardinality($7::text[]) = 0 OR split_part(f.stream_id, '-', 1) = ANY ($7::text[]))
-   ORDER BY f.position LIMIT $3)
+   ORDER BY f.position LIMIT $3`, "position", "e.size", "$9::bigint") + `)
 SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventColumns + `
   FROM cut LEFT JOIN (m CROSS JOIN LATERAL (
     SELECT v.* FROM {schema}.events v
@@ -172,12 +176,12 @@ SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventColumns + `
  ORDER BY e.position`
 
 	// sequenceScanSQL reads the log itself.
-	sequenceScanSQL = `
-SELECT ` + eventColumns + `
+	sequenceScanSQL = limitBytes("position", "$8::bigint", `
+SELECT `+eventColumns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint AND e.partition = $5::bigint
    AND (e.partition_key = $4::text OR e.partition_key = '' AND e.stream_id = $4::text)
    AND (cardinality($6::text[]) = 0 OR e.type = ANY ($6::text[]))
    AND (cardinality($7::text[]) = 0 OR split_part(e.stream_id, '-', 1) = ANY ($7::text[]))
- ORDER BY e.position LIMIT $3`
+ ORDER BY e.position LIMIT $3`)
 )

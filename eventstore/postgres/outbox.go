@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // Outbox is what the store has to publish, as relays and consumers read it. Make one for each consumer: it remembers how
@@ -54,6 +55,7 @@ type outboxReading struct {
 	after, upTo, end int64
 	page             eventstore.OutboxPage
 	through, cleaned int64
+	bytes            int // of the payloads and headers in page
 }
 
 func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (eventstore.OutboxPage, error) {
@@ -80,7 +82,7 @@ func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (event
 		}
 	}
 	n := len(r.page.Messages)
-	if n >= r.query.Limit {
+	if n >= r.query.Limit || r.bytes >= byteLimit(r.query.PageBytes) {
 		r.through = r.page.Messages[n-1].Position.Ordinal()
 	}
 	r.page.Through, r.page.Cleaned = eventstore.PositionAt(max(r.through, r.after)), eventstore.PositionAt(r.cleaned)
@@ -89,7 +91,7 @@ func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (event
 
 // queue adds the reading of the messages and, as a later statement, of how far they were cleaned.
 func (r *outboxReading) queue(p *pipeline, s *Store) {
-	args := []any{r.after, r.end, r.query.Limit}
+	args := []any{r.after, r.end, r.query.Limit, byteLimit(r.query.PageBytes)}
 	sql := s.sql.outbox
 	switch topic, one := r.query.Topic, r.query.Partition != eventstore.AllPartitions; {
 	case r.query.PartitionKey != "":
@@ -139,6 +141,7 @@ func (r *outboxReading) collect(rows pgx.Rows) error {
 		}
 		r.page.Messages = append(r.page.Messages, eventstore.OutboxMessage{RecordedEvent: e, Topic: d.intern(topic)})
 	}
+	r.bytes = d.bytes
 	return rows.Err()
 }
 
@@ -224,22 +227,24 @@ m AS MATERIALIZED (
       FROM cut, w WHERE w.data IS NOT NULL AND w.first_position > $1::bigint AND w.first_position <= cut.upto) z
    ORDER BY z.position FETCH FIRST ($3::bigint) ROWS WITH TIES)
 SELECT cut.upto, e.topic, ` + eventColumns + `
-  FROM cut LEFT JOIN m e ON true
+  FROM cut LEFT JOIN (
+    SELECT e.*, sum(` + pagesize.EventSize + `) OVER (ORDER BY e.position GROUPS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
+      FROM m e) e ON coalesce(e.bytes_before, 0) < $4::bigint
  ORDER BY e.position, e.topic`
 
 	outboxSQL               = outboxA + outboxB + outboxC
-	outboxPartitionSQL      = outboxA + ` AND o.partition = $4::bigint` + outboxB + ` AND o.partition = $4::bigint` + outboxC
-	outboxTopicSQL          = outboxA + ` AND o.topic = $4::text` + outboxB + ` AND o.topic = $4::text` + outboxC
-	outboxPartitionTopicSQL = outboxA + ` AND o.partition = $4::bigint AND o.topic = $5::text` +
-		outboxB + ` AND o.partition = $4::bigint AND o.topic = $5::text` + outboxC
+	outboxPartitionSQL      = outboxA + ` AND o.partition = $5::bigint` + outboxB + ` AND o.partition = $5::bigint` + outboxC
+	outboxTopicSQL          = outboxA + ` AND o.topic = $5::text` + outboxB + ` AND o.topic = $5::text` + outboxC
+	outboxPartitionTopicSQL = outboxA + ` AND o.partition = $5::bigint AND o.topic = $6::text` +
+		outboxB + ` AND o.partition = $5::bigint AND o.topic = $6::text` + outboxC
 
 	// A range of partitions is picked out of what is read in order of position: by the index on partitions the planner would
 	// collect and sort a whole backlog for each page. That is why the partition is an expression.
 	outboxRangeSQL = outboxA + inRange + outboxB + inRange + outboxC
-	inRange        = ` AND o.partition + 0 BETWEEN $4::bigint AND $5::bigint AND ($6::text = '' OR o.topic = $6::text)`
+	inRange        = ` AND o.partition + 0 BETWEEN $5::bigint AND $6::bigint AND ($7::text = '' OR o.topic = $7::text)`
 
-	outboxKeySQL = outboxA + ` AND o.partition = $4::bigint AND o.topic = $5::text AND o.key = $6::text` +
-		outboxB + ` AND o.partition = $4::bigint AND o.topic = $5::text AND o.key = $6::text` + outboxC
+	outboxKeySQL = outboxA + ` AND o.partition = $5::bigint AND o.topic = $6::text AND o.key = $7::text` +
+		outboxB + ` AND o.partition = $5::bigint AND o.topic = $6::text AND o.key = $7::text` + outboxC
 
 	// By the key of its one row: a scan that enable_seqscan = off makes expensive would be compiled each time (jit).
 	outboxCleanedSQL = `SELECT s.outbox_cleaned FROM {schema}.store s WHERE s.singleton`

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // streamPage is the number of events fetched at a time when a stream is read.
@@ -23,7 +24,7 @@ type eventQuerier interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }
 
-// ReadStream reads one stream in pages of 1,000 events, each a statement of its own, so that no transaction stays open
+// ReadStream reads one stream in pages of 1,000 events or 4 MiB, each a statement of its own, so that no transaction stays open
 // while the caller works; see [eventstore.StreamReader]. Pages agree because a stream only grows.
 func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	return s.readStream(ctx, s.pool, stream, r)
@@ -53,24 +54,23 @@ func (s *Store) readStream(ctx context.Context, q eventQuerier, stream eventstor
 		var after int64
 		for {
 			want := min(streamPage, left)
-			events, err := s.streamPage(ctx, q, stream, from, to, want, after)
+			page, err := s.streamPage(ctx, q, stream, from, to, want, after)
 			if q == eventQuerier(s.pool) && s.renewed(err) {
-				events, err = s.streamPage(ctx, q, stream, from, to, want, after)
+				page, err = s.streamPage(ctx, q, stream, from, to, want, after)
 			}
 			if err != nil {
 				yield(eventstore.RecordedEvent{}, fmt.Errorf("postgres: read stream %q: %w", stream, err))
 				return
 			}
-			for _, e := range events {
+			for _, e := range page.events {
 				if !yield(e, nil) {
 					return
 				}
 			}
-			if len(events) < want || left == want {
+			if left -= len(page.events); left == 0 || !page.full(want, pagesize.Bytes) {
 				return
 			}
-			left -= want
-			last := events[len(events)-1]
+			last := page.events[len(page.events)-1]
 			from, after = int64(last.Version)+1, last.Position.Ordinal()
 		}
 	}
@@ -79,13 +79,13 @@ func (s *Store) readStream(ctx context.Context, q eventQuerier, stream eventstor
 // streamPage reads one page. With few ranges the statement is prepared and finds the stream's lowest position by
 // itself; with many, its plan would lock every range of the log, so the lowest position is read first and the statement
 // is planned with its value.
-func (s *Store) streamPage(ctx context.Context, q eventQuerier, stream eventstore.StreamID, from, to int64, limit int, after int64) ([]eventstore.RecordedEvent, error) {
+func (s *Store) streamPage(ctx context.Context, q eventQuerier, stream eventstore.StreamID, from, to int64, limit int, after int64) (eventPage, error) {
 	args := []any{stream.String(), from, to, limit, after}
 	if s.ranges.many() {
 		if after == 0 {
 			var floor int64
 			if err := q.QueryRow(ctx, s.sql.floorPosition, stream.String()).Scan(&floor); err != nil {
-				return nil, err
+				return eventPage{}, err
 			}
 			args[4] = floor
 		}
@@ -96,20 +96,20 @@ func (s *Store) streamPage(ctx context.Context, q eventQuerier, stream eventstor
 	}
 	rows, err := q.Query(ctx, s.sql.readStream, args...)
 	if err != nil {
-		return nil, err
+		return eventPage{}, err
 	}
-	return collectEvents(rows, min(limit, 64))
+	return collectPage(rows, min(limit, 64))
 }
 
 // streamPageUnnamed gets values in binary form: as text they would depend on the role's DateStyle and bytea_output.
-func (s *Store) streamPageUnnamed(ctx context.Context, limit int, args []any) (events []eventstore.RecordedEvent, err error) {
+func (s *Store) streamPageUnnamed(ctx context.Context, limit int, args []any) (page eventPage, err error) {
 	p := newPipeline()
 	p.add(s.sql.readStream, func(rows pgx.Rows) (err error) {
-		events, err = collectEvents(rows, min(limit, 64))
+		page, err = collectPage(rows, min(limit, 64))
 		return err
 	}, args...)
 	err = s.run(ctx, p)
-	return events, err
+	return page, err
 }
 
 func checkRange(stream eventstore.StreamID, r eventstore.Range) error {
@@ -120,17 +120,8 @@ func checkRange(stream eventstore.StreamID, r eventstore.Range) error {
 }
 
 func collectEvents(rows pgx.Rows, sizeHint int) ([]eventstore.RecordedEvent, error) {
-	defer rows.Close()
-	events := make([]eventstore.RecordedEvent, 0, sizeHint)
-	var d decoder
-	for rows.Next() {
-		e, err := d.event(rows)
-		if err != nil {
-			return nil, err
-		}
-		events = append(events, e)
-	}
-	return events, rows.Err()
+	page, err := collectPage(rows, sizeHint)
+	return page.events, err
 }
 
 // decoder makes events of rows. It remembers the last value of columns that repeat from row to row, so that a page of a
@@ -141,6 +132,7 @@ type decoder struct {
 	headers                                                                  []byte
 	streamText, typ, contentType, tenant, correlation, causation, actor, key pgtype.DriverBytes
 	interned                                                                 map[string]string
+	bytes                                                                    int // of all payloads and headers read
 }
 
 // event reads a row of eventColumns, which may follow others that go to before.
@@ -153,6 +145,7 @@ func (d *decoder) event(rows pgx.Rows, before ...any) (eventstore.RecordedEvent,
 	if err != nil {
 		return e, err
 	}
+	d.bytes += len(e.Data) + len(d.headers)
 	text := string(d.streamText)
 	category, id, _ := strings.Cut(text, "-")
 	e.Stream = eventstore.StreamID{Category: category, ID: id}
@@ -194,13 +187,11 @@ func (d *decoder) intern(b []byte) string {
 const eventColumns = `e.position, e.version, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, e.stream_id, e.partition_key, e.type,
        e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.data`
 
-const (
-	readStreamSQL = `
-SELECT ` + eventColumns + `
+var readStreamSQL = limitBytes("version", pagesize.Bytes, `
+SELECT `+eventColumns+`
   FROM {schema}.events e
  WHERE e.stream_id = $1 AND e.version BETWEEN $2 AND $3
    AND e.position > $5 AND e.position > coalesce((SELECT s.floor_position FROM {schema}.streams s WHERE s.stream_id = $1), 0)
- ORDER BY e.version LIMIT $4`
+ ORDER BY e.version LIMIT $4`)
 
-	floorPositionSQL = `SELECT coalesce((SELECT floor_position FROM {schema}.streams WHERE stream_id = $1), 0)`
-)
+const floorPositionSQL = `SELECT coalesce((SELECT floor_position FROM {schema}.streams WHERE stream_id = $1), 0)`

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -37,10 +38,10 @@ func (s *Snapshots) Load(
 	if s.store.ranges.many() {
 		fetch = s.fetchPruned
 	}
-	events, err := fetch(ctx, &snap, before)
+	page, err := fetch(ctx, &snap, before)
 	if err != nil && s.store.renewed(err) {
 		snap = snapshot.Snapshot{Stream: stream, Fingerprint: fingerprint}
-		events, err = fetch(ctx, &snap, before)
+		page, err = fetch(ctx, &snap, before)
 	}
 	if err != nil {
 		return snapshot.Snapshot{}, nil, fmt.Errorf("postgres: load snapshot of %q: %w", stream, err)
@@ -48,16 +49,16 @@ func (s *Snapshots) Load(
 	if snap.Version == 0 {
 		snap = snapshot.Snapshot{}
 	}
-	if first := max(snap.Version, 1); len(events) == 0 && first > 1 || len(events) > 0 && events[0].Version != first {
+	if first, events := max(snap.Version, 1), page.events; len(events) == 0 && first > 1 || len(events) > 0 && events[0].Version != first {
 		// Between the two statements a snapshot was saved or deleted, or its position is not that of its version: what
 		// belongs to the snapshot at hand is read by version alone.
 		return snap, s.store.ReadStream(ctx, stream, eventstore.Range{From: first}), nil
 	}
-	return snap, s.rest(ctx, stream, events), nil
+	return snap, s.rest(ctx, stream, page), nil
 }
 
 // fetch reads a snapshot and the events from its version on in one round trip.
-func (s *Snapshots) fetch(ctx context.Context, snap *snapshot.Snapshot, before eventstore.Version) (events []eventstore.RecordedEvent, err error) {
+func (s *Snapshots) fetch(ctx context.Context, snap *snapshot.Snapshot, before eventstore.Version) (page eventPage, err error) {
 	b := &pgx.Batch{}
 	if s.store.cfg.TransactionPooler {
 		b.Queue(s.store.sql.guard)
@@ -65,18 +66,19 @@ func (s *Snapshots) fetch(ctx context.Context, snap *snapshot.Snapshot, before e
 	stream := snap.Stream.String()
 	b.Queue(s.store.sql.snapshotLoad, stream, snap.Fingerprint, int64(before)).QueryRow(func(row pgx.Row) error { return scanSnapshot(row, snap) })
 	b.Queue(s.store.sql.snapshotEvents, stream, snap.Fingerprint, int64(before), streamPage).Query(func(rows pgx.Rows) (err error) {
-		events, err = collectEvents(rows, 16)
+		page, err = collectPage(rows, 16)
 		return err
 	})
-	return events, s.store.pool.SendBatch(ctx, b).Close()
+	err = s.store.pool.SendBatch(ctx, b).Close()
+	return page, err
 }
 
 // fetchPruned does the same on a log of many ranges, in one round trip more: the plan of the second statement would lock
 // every range if it did not know the snapshot's position.
-func (s *Snapshots) fetchPruned(ctx context.Context, snap *snapshot.Snapshot, before eventstore.Version) ([]eventstore.RecordedEvent, error) {
+func (s *Snapshots) fetchPruned(ctx context.Context, snap *snapshot.Snapshot, before eventstore.Version) (eventPage, error) {
 	row := s.store.pool.QueryRow(ctx, s.store.sql.snapshotLoad, snap.Stream.String(), snap.Fingerprint, int64(before))
 	if err := scanSnapshot(row, snap); err != nil {
-		return nil, err
+		return eventPage{}, err
 	}
 	after := max(snap.Position.Ordinal()-1, 0)
 	return s.store.streamPage(ctx, s.store.pool, snap.Stream, int64(max(snap.Version, 1)), math.MaxInt64, streamPage, after)
@@ -94,17 +96,17 @@ func scanSnapshot(row pgx.Row, snap *snapshot.Snapshot) error {
 }
 
 // rest yields the page at hand and reads on behind it.
-func (s *Snapshots) rest(ctx context.Context, stream eventstore.StreamID, events []eventstore.RecordedEvent) iter.Seq2[eventstore.RecordedEvent, error] {
+func (s *Snapshots) rest(ctx context.Context, stream eventstore.StreamID, page eventPage) iter.Seq2[eventstore.RecordedEvent, error] {
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
-		for _, e := range events {
+		for _, e := range page.events {
 			if !yield(e, nil) {
 				return
 			}
 		}
-		if len(events) < streamPage {
+		if !page.full(streamPage, pagesize.Bytes) {
 			return
 		}
-		for e, err := range s.store.ReadStream(ctx, stream, eventstore.Range{From: events[len(events)-1].Version + 1}) {
+		for e, err := range s.store.ReadStream(ctx, stream, eventstore.Range{From: page.events[len(page.events)-1].Version + 1}) {
 			if !yield(e, err) {
 				return
 			}
@@ -176,14 +178,9 @@ func (s *Snapshots) deleteStep(ctx context.Context, sql, from, to string, n *int
 	return s.store.pool.SendBatch(ctx, b).Close()
 }
 
-const (
-	snapshotLoadSQL = `
-SELECT version, position, content_type, data, taken_at FROM {schema}.stream_snapshots
- WHERE stream_id = $1 AND fingerprint = $2 AND version < $3 ORDER BY version DESC LIMIT 1`
-
-	// The snapshot's own event comes first, at its very position: older ranges need not be looked at.
-	snapshotEventsSQL = `
-SELECT ` + eventColumns + `
+// The snapshot's own event comes first, at its very position: older ranges need not be looked at.
+var snapshotEventsSQL = limitBytes("version", pagesize.Bytes, `
+SELECT `+eventColumns+`
   FROM {schema}.events e
  WHERE e.stream_id = $1
    AND e.version >= coalesce((SELECT s.version FROM {schema}.stream_snapshots s
@@ -191,7 +188,12 @@ SELECT ` + eventColumns + `
    AND e.position >= coalesce((SELECT s.position FROM {schema}.stream_snapshots s
                                 WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version < $3 ORDER BY s.version DESC LIMIT 1),
                               (SELECT h.floor_position FROM {schema}.streams h WHERE h.stream_id = $1), 0)
- ORDER BY e.version LIMIT $4`
+ ORDER BY e.version LIMIT $4`)
+
+const (
+	snapshotLoadSQL = `
+SELECT version, position, content_type, data, taken_at FROM {schema}.stream_snapshots
+ WHERE stream_id = $1 AND fingerprint = $2 AND version < $3 ORDER BY version DESC LIMIT 1`
 
 	snapshotSaveSQL = `
 INSERT INTO {schema}.stream_snapshots (stream_id, fingerprint, version, position, content_type, data, taken_at)

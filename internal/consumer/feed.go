@@ -10,12 +10,14 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // Source is a log as consumers read it. The logs of the engines satisfy it.
 type Source interface {
 	// ReadPage returns at most limit events after a position that f selects, and how far the page is complete. An
-	// error that matches [eventstore.ErrHistory] stops the consumer; any other is waited out.
+	// error that matches [eventstore.ErrHistory] stops the consumer; any other is waited out. A source that ignores
+	// f.PageBytes works, but its pages are limited by count only.
 	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
 	// Wait returns when the log may have something beyond a position, or when ctx ends.
 	Wait(ctx context.Context, after eventstore.Position) error
@@ -198,8 +200,14 @@ const lookAnyway = 2 * time.Second
 func FollowLog(ctx context.Context, source Source, f Follower) *LogFeed {
 	ctx, stop := context.WithCancel(ctx)
 	return &LogFeed{
-		source: source, filter: f.Filter, limit: f.Limit, applied: f.Applied, read: f.Applied.Floor(), ctx: ctx, stop: stop,
+		source: source, filter: paged(f.Filter), limit: f.Limit, applied: f.Applied, read: f.Applied.Floor(), ctx: ctx, stop: stop,
 	}
+}
+
+// paged adds the byte limit of a batch to a filter.
+func paged(f eventstore.Filter) eventstore.Filter {
+	f.PageBytes = pagesize.Bytes
+	return f
 }
 
 // Close implements [Feed].
@@ -231,7 +239,7 @@ func (f *LogFeed) Next(ctx context.Context, until time.Time) (Batch, error) {
 	if r.err != nil {
 		return Batch{}, r.err
 	}
-	f.atEnd = len(r.page.Events) < f.limit
+	f.atEnd = !pagesize.Full(r.page.Events, f.limit)
 	f.read, f.looked = r.page.Through, time.Now()
 	if !f.atEnd {
 		ahead, from := make(chan pageResult, 1), f.read

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -155,13 +156,6 @@ const (
 SELECT partition, position, previous, held_at FROM {schema}.held
  WHERE consumer = $1 AND version = $2 AND topic = '` + gapTopic + `' ORDER BY partition, position`
 
-	storedSQL = `
-SELECT position, previous, present, sequence, held_at, id, stream_id, stream_version, type, schema_version, flags, content_type, tenant,
-       correlation_id, causation_id, actor, headers, data, recorded_at
-  FROM {schema}.held
- WHERE consumer = $1 AND version = $2 AND topic = '` + gapTopic + `' AND partition = $3 AND position > $4
- ORDER BY position LIMIT $5`
-
 	storeSQL = `
 INSERT INTO {schema}.held AS h (consumer, version, topic, sequence, position, previous, partition, present, id, stream_id, stream_version,
        type, schema_version, flags, content_type, tenant, correlation_id, causation_id, actor, headers, data, recorded_at)
@@ -180,3 +174,9 @@ DELETE FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = '` + 
 	dropStoredSQL = `
 DELETE FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = '` + gapTopic + `' AND partition = $3 AND position <= $4`
 )
+
+var storedSQL = pagesize.SQL(`position, previous, present, sequence, held_at, id, stream_id, stream_version, type, schema_version, flags,
+       content_type, tenant, correlation_id, causation_id, actor, headers, data, recorded_at`, `
+SELECT * FROM {schema}.held
+ WHERE consumer = $1 AND version = $2 AND topic = '`+gapTopic+`' AND partition = $3 AND position > $4
+ ORDER BY position LIMIT $5`, "position", pagesize.EventSize, pagesize.Bytes)
