@@ -17,7 +17,13 @@ type Write struct {
 	// fixed by the stream's first event and ignored afterwards. All streams of one key are delivered in order of
 	// position, by one worker at a time.
 	PartitionKey string
+	// NewIDs promises that the event IDs were generated for this write and are only ever sent with this exact
+	// expected version. The store then skips the search within [RepeatWindow]. Repositories set it.
+	NewIDs bool
 }
+
+// RepeatWindow is the number of most recent events of a stream in which an append looks for its own event IDs.
+const RepeatWindow = 100
 
 // To appends events to s if the claim holds.
 func To(s StreamID, expected ExpectedVersion, events ...EventData) Write {
@@ -48,9 +54,10 @@ type AppendResult struct {
 // see the package's table for the rest. An append without events checks its claims and returns. Naming one stream
 // twice is refused.
 //
-// Repeating: an append whose events carry ids of the caller's own, and whose claims are exact ([NoStream] or
-// [Exactly]), may be sent again, for example after [ErrUnconfirmed]. If its events are stored already the call returns
-// the first result with Repeated set; the same ids with other content give [ErrReusedID].
+// Retries: an append whose events all carry caller-supplied IDs may be sent again, for example after [ErrUnconfirmed].
+// If its events are already stored, the call returns the first result with Repeated set. With the original exact
+// expected version this holds at any time. With any other except [NoStream] it holds while the last event of each write
+// is within [RepeatWindow]. The same IDs with other content, or mixed with new IDs, give [ErrReusedID] or a conflict.
 //
 // Append is safe for concurrent use.
 type Appender interface {
