@@ -225,7 +225,7 @@ u AS (
      SET owner = $4, epoch = s.epoch + 1, expires_at = clock_timestamp() + make_interval(secs => $5)
     FROM c
    WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3 AND c.state <> 'paused'
-     AND (s.expires_at < clock_timestamp() OR s.expires_at > clock_timestamp() + interval '25 hours' OR s.owner = $4)
+     AND (s.expires_at < clock_timestamp() OR s.expires_at > clock_timestamp() + interval '25 hours' OR s.owner IN ($4, ''))
   RETURNING s.epoch, s.parked_rev, s.floor, s.first_partition, s.last_partition),
 r AS (
   UPDATE {schema}.consumers AS x SET state = 'running', reason = '', since = clock_timestamp()
@@ -246,8 +246,9 @@ UPDATE {schema}.segments AS s SET expires_at = clock_timestamp() + make_interval
    AND c.consumer = s.consumer AND c.version = s.version
 RETURNING c.state`
 
+// releaseSQL records when the lease ended, which tells operators since when no worker runs.
 const releaseSQL = `
-UPDATE {schema}.segments SET owner = '', expires_at = '-infinity'
+UPDATE {schema}.segments SET owner = '', expires_at = clock_timestamp()
  WHERE consumer = $1 AND version = $2 AND segment = $3 AND epoch = $4`
 
 const stopSQL = `
