@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/parking"
@@ -126,9 +127,9 @@ func queueChanges(b *pgx.Batch, c *parking.Changes, n *noting) {
 		return
 	}
 	// Nothing of the user's is planned any more in this transaction.
-	b.Queue("SELECT set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)").QueryRow(func(pgx.Row) error { n.begun = true; return nil })
+	b.Queue("SELECT set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)").Exec(func(pgconn.CommandTag) error { n.begun = true; return nil })
 	c.Queue(b)
-	b.Queue("SELECT 1").QueryRow(func(pgx.Row) error { n.ended = true; return nil })
+	b.Queue("SELECT 1").Exec(func(pgconn.CommandTag) error { n.ended = true; return nil })
 }
 
 // noting tells whether a transaction failed at what is written down of failures, for which no event is to blame.
