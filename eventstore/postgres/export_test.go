@@ -55,7 +55,7 @@ func (s *Store) HeadSteps(ctx context.Context, tx pgx.Tx, after int64, between f
 	if between != nil {
 		between()
 	}
-	var page eventstore.Page
+	var page eventPage
 	p = newPipeline()
 	s.queuePage(p, after, after+window, eventstore.Filter{}, logPage, 0, &page)
 	if err := p.unnamed(ctx, tx.Conn()); err != nil {
@@ -64,7 +64,7 @@ func (s *Store) HeadSteps(ctx context.Context, tx pgx.Tx, after int64, between f
 	if got.safe != nil {
 		safe = *got.safe
 	}
-	return safe, page.Events, nil
+	return safe, page.events, nil
 }
 
 // FirstReading looks for the end of the log as New does, on a transaction of the caller's.
