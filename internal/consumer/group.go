@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // patience is how long Run waits for handlers after ctx has ended.
@@ -29,8 +31,10 @@ func Pool(ctx context.Context, pool *pgxpool.Pool, workers int) (*pgxpool.Pool, 
 	cfg.MaxConns = int32(workers + 2) // one for each worker's batch, two for leases
 	cfg.MinConns, cfg.MinIdleConns = 0, 0
 	// A connection that broke while it rested costs one repeat; asking it first would cost a round trip per batch.
-	cfg.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
-	own, err := pgxpool.NewWithConfig(ctx, cfg)
+	if cfg.ShouldPing == nil {
+		cfg.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
+	}
+	own, err := pgsql.NewPool(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("consumer: open connections: %w", err)
 	}

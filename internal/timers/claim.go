@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // ClaimRequest says what to claim.
@@ -53,6 +56,9 @@ func claim(ctx context.Context, db DB, request ClaimRequest, begin from) ([]Time
 		err = closing
 	}
 	if err != nil {
+		if pool, ok := db.(*pgxpool.Pool); ok { // schedules poll on the application's pool
+			pgsql.ResetIfReadOnly(pool, err)
+		}
 		return nil, fmt.Errorf("timers: claim of %q: %w", request.Queue, err)
 	}
 	slices.SortFunc(claimed, earlier)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -110,6 +111,7 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 		return outbox.Schema(q.schema).Enqueue(ctx, tx, m)
 	})
 	if err != nil {
+		pgsql.ResetIfReadOnly(q.pool, err)
 		return uuid.Nil, err
 	}
 	if added {

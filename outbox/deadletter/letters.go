@@ -14,6 +14,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 const (
@@ -170,6 +172,7 @@ func (l *Letters) inTx(ctx context.Context, what string, opts pgx.TxOptions, f f
 
 // fail says what could not be done. What names itself stays as it is.
 func (l *Letters) fail(what string, err error) error {
+	pgsql.ResetIfReadOnly(l.pool, err)
 	var pg *pgconn.PgError
 	switch {
 	case errors.Is(err, ErrRefused) || errors.Is(err, ErrNotFound) || strings.HasPrefix(err.Error(), "deadletter: "):

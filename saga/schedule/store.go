@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/timers"
 )
 
@@ -76,7 +77,9 @@ func in(schema, sql string) string {
 const briefly = `BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = 10000; SET LOCAL enable_seqscan = off; SET LOCAL jit = off`
 
 func (r *Runner) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
-	return pgx.BeginTxFunc(ctx, r.pool, pgx.TxOptions{BeginQuery: briefly}, f)
+	err := pgx.BeginTxFunc(ctx, r.pool, pgx.TxOptions{BeginQuery: briefly}, f)
+	pgsql.ResetIfReadOnly(r.pool, err)
+	return err
 }
 
 func (r *Runner) sql(text string) string { return in(r.cfg.Schema, text) }

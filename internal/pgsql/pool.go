@@ -1,0 +1,80 @@
+package pgsql
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// readOnlyLifetime is how long a read-only connection is reused. Such connections are not refused, because an
+// application that only reads may have no others.
+const readOnlyLifetime = time.Second
+
+// openedKey is the key of a connection's opening time in its custom data.
+const openedKey = "daybook.opened"
+
+// NewPool opens a pool that recovers from a failover. It replaces all connections when the server rejects a write as
+// read-only, and any read-only connection after a second. The hooks of cfg stay in effect.
+func NewPool(ctx context.Context, cfg *pgxpool.Config) (*pgxpool.Pool, error) {
+	own := cfg.Copy()
+	var opened atomic.Pointer[pgxpool.Pool] // MinConns connects before NewWithConfig returns
+	Configure(own, func(c *pgx.ConnConfig) {
+		next := c.OnPgError
+		c.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {
+			if pool := opened.Load(); pool != nil {
+				ResetIfReadOnly(pool, err)
+			}
+			return next == nil || next(conn, err)
+		}
+	})
+	AfterConnect(own, func(_ context.Context, conn *pgx.Conn) error {
+		conn.PgConn().CustomData()[openedKey] = time.Now()
+		return nil
+	})
+	prepare := PrepareHook(own)
+	own.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+		if at, _ := conn.PgConn().CustomData()[openedKey].(time.Time); ReadOnly(conn) && time.Since(at) > readOnlyLifetime {
+			return false, nil
+		}
+		if prepare == nil {
+			return true, nil
+		}
+		return prepare(ctx, conn)
+	}
+	pool, err := pgxpool.NewWithConfig(ctx, own)
+	opened.Store(pool)
+	return pool, err
+}
+
+// WithConn calls f with a dedicated connection. A temporary pool opens and closes it, so every hook of cfg runs.
+func WithConn(ctx context.Context, cfg *pgxpool.Config, f func(*pgx.Conn) error) error {
+	cfg = cfg.Copy()
+	cfg.MaxConns, cfg.MinConns, cfg.MinIdleConns = 1, 0, 0
+	pool, err := pgxpool.NewWithConfig(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	return pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { return f(conn.Conn()) })
+}
+
+// ReadOnly reports whether the server has announced that conn is read-only. It sends nothing.
+func ReadOnly(conn *pgx.Conn) bool {
+	status := conn.PgConn().ParameterStatus
+	return status("default_transaction_read_only") == "on" || status("in_hot_standby") == "on"
+}
+
+// ResetIfReadOnly replaces the connections of pool if err says that the server is read-only. Connections in use are
+// closed when they are released.
+func ResetIfReadOnly(pool *pgxpool.Pool, err error) {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	// A standby answers BEGIN READ WRITE with feature_not_supported, from the check of transaction_read_only.
+	if ok && (pgErr.Code == "25006" || pgErr.Code == "0A000" && pgErr.Routine == "call_bool_check_hook") {
+		pool.Reset()
+	}
+}
