@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
 )
@@ -64,7 +64,7 @@ type heldRows struct {
 	positions, previous, versions                                           []int64
 	partitions, schemas, flags                                              []int32
 	present, fill                                                           []bool
-	ids                                                                     []*uuid.UUID
+	ids                                                                     []pgtype.UUID
 	streams, types, contentTypes, tenants, correlations, causations, actors []string
 	headers, data                                                           [][]byte
 	recorded                                                                []time.Time
@@ -72,10 +72,10 @@ type heldRows struct {
 
 func (w *heldRows) add(h Held) {
 	e := h.Message
-	var id *uuid.UUID
+	var id pgtype.UUID
 	stream := ""
 	if h.Present {
-		id = &e.ID
+		id = pgtype.UUID{Bytes: e.ID, Valid: true}
 		if e.Stream != (eventstore.StreamID{}) {
 			stream = e.Stream.String()
 		}

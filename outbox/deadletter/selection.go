@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 )
 
 // Selection says which open letters are meant. Its zero value selects nothing, and is refused.
@@ -89,7 +90,7 @@ func (l *Letters) Preview(ctx context.Context, s Selection) (Preview, error) {
 			return err
 		}
 		p = Preview{Consumer: f.Consumer, Version: f.Version, Examples: []Letter{}}
-		var first []uuid.UUID
+		var first []pgtype.UUID
 		sql, args := f.matchSQL(letter, `
 SELECT count(*), count(*) FILTER (WHERE NOT first), count(*) FILTER (WHERE first AND planned), coalesce(sum(queued), 0)::bigint,
        (SELECT array_agg(k.letter) FROM (SELECT letter FROM m ORDER BY position, topic LIMIT 10) k) FROM m`)
