@@ -42,7 +42,7 @@ func TestOtherEncodingsAreRefused(t *testing.T) {
 		admin := postgrestest.Empty(t)
 		cfg := admin.Config()
 		name := "other_" + strings.ToLower(encoding) + fmt.Sprint(time.Now().UnixNano())
-		mustExec(t, admin, "CREATE DATABASE "+name+" ENCODING '"+encoding+"' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0")
+		mustExec(t, admin, "CREATE DATABASE "+name+" ENCODING '"+encoding+"' LOCALE_PROVIDER libc LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0")
 		cfg.ConnConfig.Database = name
 		other, err := pgxpool.NewWithConfig(t.Context(), cfg)
 		if err != nil {

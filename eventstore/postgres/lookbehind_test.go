@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -34,12 +35,7 @@ func losingPool(t *testing.T) (pool *pgxpool.Pool, left *atomic.Int64) {
 	t.Helper()
 	left = new(atomic.Int64)
 	return postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
-		dial := c.ConnConfig.DialFunc
-		c.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := dial(ctx, network, address)
-			if err != nil {
-				return nil, err
-			}
+		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
 			return &losing{Conn: conn, left: left}, nil
 		}
 	})), left

@@ -75,12 +75,7 @@ func TestOutcomeWhoseAnswerWasLost(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Bool
 	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
-		dial := c.ConnConfig.DialFunc
-		c.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := dial(ctx, network, address)
-			if err != nil {
-				return nil, err
-			}
+		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
 			return &lossy{Conn: conn, armed: &armed}, nil
 		}
 	}))

@@ -52,7 +52,7 @@ func pooled(t testing.TB, direct *pgxpool.Pool, n int, change func(*pgxpool.Conf
 	cfg := direct.Config()
 	host, port := p.address()
 	cfg.ConnConfig.Host, cfg.ConnConfig.Port = host, port
-	cfg.ConnConfig.Fallbacks = nil
+	cfg.ConnConfig.TLSConfig, cfg.ConnConfig.Fallbacks = nil, nil // the pooler speaks plain text to its clients
 	if change != nil {
 		change(cfg)
 	}
@@ -176,7 +176,8 @@ func (p *pooler) cancel(pid uint32) error {
 	if client.server == nil {
 		return nil
 	}
-	conn, err := net.Dial("tcp", client.server.Conn.RemoteAddr().String())
+	address := client.server.Conn.RemoteAddr()
+	conn, err := net.Dial(address.Network(), address.String())
 	if err != nil {
 		return err
 	}
