@@ -41,6 +41,8 @@ type settings struct {
 	out, errOut io.Writer
 	// terminal reports whether somebody at in can be asked; nil for nobody.
 	terminal func() bool
+	// pooler is set by connect when the URL leads through a connection pooler.
+	pooler bool
 	// every is how often a plan that is followed is looked at. Default 1 s.
 	every time.Duration
 	// find finds the database that no flag names: pgserver.ForRun.
@@ -97,6 +99,10 @@ func (s *settings) connect(ctx context.Context) (pool *pgxpool.Pool, release fun
 	if cfg.ConnConfig.RuntimeParams["application_name"] == "" {
 		cfg.ConnConfig.RuntimeParams["application_name"] = "daybook"
 	}
+	if s.pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {
+		stop()
+		return nil, nil, err
+	}
 	if pool, err = pgxpool.NewWithConfig(ctx, cfg); err != nil {
 		stop()
 		return nil, nil, err
@@ -116,7 +122,7 @@ func (s *settings) withPool(ctx context.Context, f func(*pgxpool.Pool, *postgres
 		return err
 	}
 	defer release()
-	store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.schema, MaxConns: 2})
+	store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler})
 	if err != nil {
 		return err
 	}

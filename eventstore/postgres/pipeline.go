@@ -42,6 +42,12 @@ func (p *pipeline) add(sql string, read func(pgx.Rows) error, args ...any) {
 
 // run sends everything on a connection of the store's own and reads every result; the first error is returned.
 func (s *Store) run(ctx context.Context, p *pipeline) error {
+	if s.cfg.TransactionPooler {
+		isolated := &pipeline{types: p.types}
+		isolated.add(readCommittedSQL, nil)
+		isolated.statements = append(isolated.statements, p.statements...)
+		p = isolated
+	}
 	err := s.runOnce(ctx, p)
 	if s.renewed(err) {
 		err = s.runOnce(ctx, p)

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -53,6 +54,13 @@ func (p *ownPool) waitsForItself(ctx context.Context, stream string) error {
 func (p *ownPool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
 	h := p.held(ctx)
 	if h == nil {
+		if p.owner.cfg.TransactionPooler {
+			rows := &batchRows{results: p.sendOne(ctx, sql, args)}
+			if rows.Rows, rows.err = rows.results.Query(); rows.err != nil {
+				rows.Close()
+			}
+			return rows, rows.err
+		}
 		return p.Pool.Query(ctx, sql, args...)
 	}
 	h.mu.Lock()
@@ -68,6 +76,9 @@ func (p *ownPool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows,
 func (p *ownPool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 	h := p.held(ctx)
 	if h == nil {
+		if p.owner.cfg.TransactionPooler {
+			return batchRow{p.sendOne(ctx, sql, args)}
+		}
 		return p.Pool.QueryRow(ctx, sql, args...)
 	}
 	h.mu.Lock()
@@ -78,6 +89,11 @@ func (p *ownPool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 func (p *ownPool) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	h := p.held(ctx)
 	if h == nil {
+		if p.owner.cfg.TransactionPooler {
+			results := p.sendOne(ctx, sql, args)
+			tag, err := results.Exec()
+			return tag, cmp.Or(err, results.Close())
+		}
 		return p.Pool.Exec(ctx, sql, args...)
 	}
 	h.mu.Lock()
@@ -89,6 +105,9 @@ func (p *ownPool) Exec(ctx context.Context, sql string, args ...any) (pgconn.Com
 func (p *ownPool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	h := p.held(ctx)
 	if h == nil {
+		if p.owner.cfg.TransactionPooler {
+			return p.sendReadCommitted(ctx, b)
+		}
 		return p.Pool.SendBatch(ctx, b)
 	}
 	h.mu.Lock()

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Hook runs inside the transaction of every append, after its events are written and before it commits. It gets the
@@ -36,7 +37,7 @@ type Config struct {
 	// TransactionPooler says that connections go through a pooler in transaction mode (PgBouncer and the like). The
 	// store then keeps no state on connections and does not listen for notifications: readers in other processes see
 	// new events by polling. Prepared statements follow the query mode of the pool passed to [New], which must be one
-	// that the pooler supports. Default false.
+	// that the pooler supports; see [AdaptToPooler]. Default false.
 	TransactionPooler bool
 	// Observer is told of appends. Default none.
 	Observer eventstore.Observer
@@ -130,14 +131,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, sql: newStatements(cfg.Schema), notify: make(chan struct{}, 1), id: uuid.NewString()}
-	own := pool.Config()
-	own.MaxConns = cfg.MaxConns
-	own.MinConns = min(own.MinConns, own.MaxConns)
-	own.MinIdleConns = min(own.MinIdleConns, own.MaxConns)
-	if !cfg.TransactionPooler {
-		own.AfterConnect = s.afterConnect(own.AfterConnect)
-	}
-	pool, err = pgxpool.NewWithConfig(ctx, own)
+	pool, err = pgsql.NewPool(ctx, ownConfig(pool, cfg))
 	if err != nil {
 		return nil, fmt.Errorf("postgres: open pool: %w", err)
 	}
@@ -149,33 +143,6 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 		return nil, err
 	}
 	return s, nil
-}
-
-// afterConnect prepares a connection of the store's own. An empty store that was analysed makes the planner choose
-// sequential scans for cached plans, which stay when the tables grow. Where there is nothing else to choose, their price is so
-// high that the plan would be compiled (jit), which takes far longer than to read the few rows. An append that is acknowledged
-// must be on disk, or a crash could hand out its positions again. And events read with the snapshot that the head was read
-// with, as under REPEATABLE READ, would miss those committed in between.
-func (s *Store) afterConnect(theirs func(context.Context, *pgx.Conn) error) func(context.Context, *pgx.Conn) error {
-	return func(ctx context.Context, conn *pgx.Conn) error {
-		if theirs != nil {
-			if err := theirs(ctx, conn); err != nil {
-				return err
-			}
-		}
-		var standby bool
-		var backend uint32
-		if err := conn.QueryRow(ctx, connectSQL, pgx.QueryExecModeExec).Scan(&standby, &backend); err != nil {
-			return fmt.Errorf("postgres: prepare connection: %w", err)
-		}
-		if standby {
-			return ErrStandby
-		}
-		if backend != conn.PgConn().PID() {
-			return ErrPooler
-		}
-		return nil
-	}
 }
 
 func (s *Store) open(ctx context.Context) error {
@@ -267,18 +234,6 @@ func newStatements(schema string) statements {
 }
 
 const (
-	connectSQL = `
-SELECT pg_is_in_recovery(), pg_backend_pid()
-  FROM (SELECT set_config('daybook.seqscan_outside', current_setting('enable_seqscan'), false),
-               set_config('enable_seqscan', 'off', false),
-               set_config('daybook.jit_outside', current_setting('jit'), false),
-               set_config('jit', 'off', false),
-               set_config('default_transaction_isolation', 'read committed', false),
-               set_config('synchronous_commit',
-                          CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END,
-                          false)
-        OFFSET 0) AS settings`
-
 	// guard makes the settings of connectSQL for one transaction that runs code of others too, and unguard undoes them.
 	guardSQL = `
 SELECT set_config('daybook.seqscan', coalesce(nullif(current_setting('daybook.seqscan_outside', true), ''), current_setting('enable_seqscan')), true),

@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // notifyEvery is the shortest time between two notifications of one process. A notification takes a lock over the whole
@@ -152,7 +155,7 @@ func (s *Store) listen(ctx context.Context) error {
 		if time.Since(start) > time.Minute {
 			backoff = pollMin
 		}
-		if !interrupted {
+		if err != nil && !interrupted {
 			interrupted = true
 			s.cfg.Logger.Warn("daybook: listening for notifications interrupted; polling until it is back", "error", err)
 		}
@@ -164,16 +167,26 @@ func (s *Store) listen(ctx context.Context) error {
 	return nil
 }
 
-func (s *Store) listenOnce(ctx context.Context, begun func()) (err error) {
-	conn, err := pgx.ConnectConfig(ctx, s.pool.Config().ConnConfig)
-	if err != nil {
-		return err
-	}
-	defer func() {
-		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		err = errors.Join(err, conn.Close(closing))
-	}()
+// listenOnce listens on one connection. It returns nil when the connection is healthy but should be replaced.
+func (s *Store) listenOnce(ctx context.Context, begun func()) error {
+	channel := expand(channelName, s.cfg.Schema)
+	cfg := s.pool.Config()
+	pgsql.Configure(cfg, func(c *pgx.ConnConfig) {
+		theirs := c.OnNotification
+		c.OnNotification = func(conn *pgconn.PgConn, note *pgconn.Notification) {
+			switch {
+			case note.Channel == channel && note.Payload != s.id: // an append of this Store has woken its readers
+				s.wake.broadcast()
+			case note.Channel != channel && theirs != nil:
+				theirs(conn, note)
+			}
+		}
+	})
+	return pgsql.WithConn(ctx, cfg, func(conn *pgx.Conn) error { return s.receive(ctx, conn, begun) })
+}
+
+// receive reads from conn, whose OnNotification handles the notifications.
+func (s *Store) receive(ctx context.Context, conn *pgx.Conn, begun func()) error {
 	if _, err := conn.Exec(ctx, expand(listenSQL, s.cfg.Schema)); err != nil {
 		return err
 	}
@@ -183,19 +196,18 @@ func (s *Store) listenOnce(ctx context.Context, begun func()) (err error) {
 	for {
 		// A connection that died silently gives no error; asking it now and then does.
 		wait, cancel := context.WithTimeout(ctx, time.Minute)
-		note, err := conn.WaitForNotification(wait)
+		err := conn.PgConn().WaitForNotification(wait)
 		cancel()
 		switch {
 		case err == nil:
-			if note.Payload != s.id { // readers here were woken by the append itself
-				s.wake.broadcast()
-			}
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case !errors.Is(err, context.DeadlineExceeded):
 			return err
 		case conn.IsClosed():
 			return fmt.Errorf("postgres: connection closed while waiting: %w", err)
+		case pgsql.ReadOnly(conn): // the writers may have moved to another server
+			return nil
 		default:
 			if err := conn.Ping(ctx); err != nil {
 				return err
@@ -216,7 +228,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 const (
-	listenSQL = `LISTEN "daybook_{tag}"`
+	channelName = "daybook_{tag}"
+	listenSQL   = `LISTEN "` + channelName + `"`
 	// A notification is a hint: its commit need not wait for the disk, which the next append is waiting for.
-	notifySQL = `SELECT set_config('synchronous_commit', 'off', true), pg_notify('daybook_{tag}', $1)`
+	notifySQL = `SELECT set_config('synchronous_commit', 'off', true), pg_notify('` + channelName + `', $1)`
 )

@@ -1,0 +1,91 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+// restoreTimeout bounds restoring the session settings after an AfterRelease hook, which has no context.
+const restoreTimeout = 10 * time.Second
+
+// ownConfig derives the configuration of the store's pool from the application's pool.
+func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
+	own := pool.Config()
+	own.MaxConns = cfg.MaxConns
+	own.MinConns = min(own.MinConns, own.MaxConns)
+	own.MinIdleConns = min(own.MinIdleConns, own.MaxConns)
+	pgsql.AfterConnect(own, func(ctx context.Context, conn *pgx.Conn) error {
+		standby, pooler, err := inspectConn(ctx, conn)
+		switch {
+		case err != nil:
+			return fmt.Errorf("postgres: prepare connection: %w", err)
+		case standby:
+			return ErrStandby
+		case cfg.TransactionPooler:
+			return nil
+		case pooler:
+			return ErrPooler
+		}
+		return setSession(ctx, conn)
+	})
+	if !cfg.TransactionPooler {
+		restoreSessionAfterHooks(own)
+	}
+	return own
+}
+
+// inspectConn leaves no state on the server. A pooler announces a process ID of its own instead of the backend's.
+func inspectConn(ctx context.Context, conn *pgx.Conn) (standby, pooler bool, err error) {
+	var backend uint32
+	if err := conn.QueryRow(ctx, `SELECT pg_is_in_recovery(), pg_backend_pid()`, pgx.QueryExecModeExec).Scan(&standby, &backend); err != nil {
+		return false, false, err
+	}
+	return standby, backend != conn.PgConn().PID(), nil
+}
+
+// restoreSessionAfterHooks keeps the store's settings when a hook of the application resets the session (RESET ALL).
+func restoreSessionAfterHooks(cfg *pgxpool.Config) {
+	if prepare := pgsql.PrepareHook(cfg); prepare != nil {
+		cfg.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+			if ok, err := prepare(ctx, conn); !ok || err != nil {
+				return ok, err
+			}
+			err := setSession(ctx, conn)
+			return err == nil, err
+		}
+	} else if release := cfg.AfterRelease; release != nil {
+		cfg.AfterRelease = func(conn *pgx.Conn) bool {
+			ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
+			defer cancel()
+			return release(conn) && setSession(ctx, conn) == nil
+		}
+	}
+}
+
+// setSession applies the store's settings to a direct connection. It is idempotent.
+//
+//   - enable_seqscan: a plan cached while the tables were empty would keep its sequential scan as they grow.
+//   - jit: an unavoidable sequential scan then looks so costly that it would be compiled.
+//   - isolation: events read with the snapshot of the head would miss those committed in between.
+//   - synchronous_commit: after a crash, the positions of an acknowledged append could be assigned again.
+func setSession(ctx context.Context, conn *pgx.Conn) error {
+	if _, err := conn.Exec(ctx, connectSQL); err != nil {
+		return fmt.Errorf("postgres: prepare connection: %w", err)
+	}
+	return nil
+}
+
+const connectSQL = `
+SELECT set_config('daybook.seqscan_outside', coalesce(nullif(current_setting('daybook.seqscan_outside', true), ''), current_setting('enable_seqscan')), false),
+       set_config('enable_seqscan', 'off', false),
+       set_config('daybook.jit_outside', coalesce(nullif(current_setting('daybook.jit_outside', true), ''), current_setting('jit')), false),
+       set_config('jit', 'off', false),
+       set_config('default_transaction_isolation', 'read committed', false),
+       set_config('synchronous_commit',
+                  CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END, false)`
