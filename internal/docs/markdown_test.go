@@ -31,7 +31,7 @@ type line struct {
 	text   string
 }
 
-var marker = regexp.MustCompile(`^<!-- from: (\S+) -->$`)
+var marker = regexp.MustCompile(`^<!-- from: (.+) -->$`)
 
 func parse(name, text string) page {
 	p := page{name: name}

@@ -16,6 +16,9 @@ import (
 )
 
 func TestSnippets(t *testing.T) {
+	if *update {
+		updateSnippets(t) // before the parallel tests read the pages
+	}
 	t.Parallel()
 	marked := 0
 	for _, p := range pages(t) {
@@ -58,11 +61,13 @@ func checkSnippet(root string, b block) error {
 	return nil
 }
 
+var regionComment = regexp.MustCompile(`(?m)^\t*// (region \S+|endregion)\n+`)
+
 // region cuts a named part out of a file; see the package comment.
 func region(file, text, name string) (string, error) {
 	switch {
 	case name == "":
-		return text, nil
+		return regionComment.ReplaceAllString(text, ""), nil
 	case strings.HasSuffix(file, ".sql"):
 		return statement(text, name)
 	case strings.HasPrefix(name, "Example"):
@@ -199,6 +204,7 @@ func ExampleF() {
 	for _, c := range []struct{ file, text, name, want string }{
 		{"x.go", source, "readme", "if ready {\n\ta()\n}\n\nb()"},
 		{"x.go", source, "ExampleF", "c()"},
+		{"x.go", "a()\n// region r\n\nb()\n// endregion\n", "", "a()\nb()\n"},
 		{"x.sql", script, "a", "CREATE TABLE {schema}.a (\n  x int -- one; two\n);"},
 		{"x.sql", script, "b", "CREATE TABLE {schema}.b (\n  y int\n) WITH (fillfactor = 70);"},
 	} {
