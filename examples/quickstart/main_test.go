@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/aggregatetest"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/projectiontest"
+)
+
+func Example() {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		return errors.Join(run(ctx, pool), run(ctx, pool))
+	})
+	// Output:
+	// withdrawal: insufficient funds
+	// balance: 100
+	// withdrawal: insufficient funds
+	// balance: 200
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// afterRun runs the program on an empty database, which leaves 100 cents in account "ada".
+func afterRun(t *testing.T) (*pgxpool.Pool, *postgres.Store) {
+	t.Helper()
+	pool := postgrestest.Empty(t)
+	check(t, run(t.Context(), pool))
+	store, err := postgres.New(t.Context(), pool, postgres.Config{})
+	check(t, err)
+	t.Cleanup(func() { store.Close() })
+	return pool, store
+}
+
+func readBalance(r *http.Request, pool *pgxpool.Pool, timeout time.Duration) (Balance, error) {
+	// region token
+	token, err := eventstore.ParseToken(r.Header.Get("Consistency-Token"))
+	if err != nil {
+		return Balance{}, err
+	}
+	return Balances.Get(r.Context(), pool, r.PathValue("id"), projection.AtLeast(token), projection.Within(timeout))
+	// endregion
+}
+
+func TestQuickstart(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	pool, store := afterRun(t)
+	result, err := aggregate.NewRepository(store, AccountType).Handle(ctx, "ada", Withdraw{Cents: 30}.Decide)
+	if err != nil || result.State.Balance != 70 || result.Version != 2 {
+		t.Fatalf("%+v, %v; want 70 at version 2", result, err)
+	}
+
+	request := httptest.NewRequestWithContext(ctx, http.MethodGet, "/balances/ada", nil)
+	request.SetPathValue("id", "ada")
+	request.Header.Set("Consistency-Token", result.Token.String())
+	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
+	check(t, err)
+	defer livetest.Start(t, runner.Run)()
+	if row, err := readBalance(request, pool, time.Minute); err != nil || row.Cents != 70 {
+		t.Errorf("row %+v, %v; want 70", row, err)
+	}
+
+	// region replay
+	rows, err := Balances.Replay(store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}))
+	// endregion
+	if err != nil || rows["ada"].Cents != 70 {
+		t.Errorf("replay: %v, %v", rows, err)
+	}
+}
+
+func TestIdempotencyKey(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	accounts := aggregate.NewRepository(memory.New(memory.Config{}), AccountType)
+	send := func(key string, command Withdraw, body []byte) (bool, error) {
+		// region key
+		result, err := accounts.Handle(ctx, "ada", command.Decide,
+			aggregate.WithIdempotencyKey(key, aggregate.ForRequest(body)),
+			aggregate.Refuses("insufficient_funds", ErrFunds))
+		// endregion
+		return result.Repeated, err
+	}
+	for _, want := range []bool{false, true} {
+		if repeated, err := send("rent", Withdraw{Cents: 40}, []byte("40")); repeated != want || !errors.Is(err, ErrFunds) {
+			t.Errorf("repeated %v, %v; want %v and the refusal", repeated, err, want)
+		}
+	}
+	var reused *eventstore.ReusedKeyError
+	if _, err := send("rent", Withdraw{Cents: 41}, []byte("41")); !errors.As(err, &reused) {
+		t.Errorf("another request under the key: %v", err)
+	}
+}
+
+// region decisions
+
+func TestWithdraw(t *testing.T) {
+	t.Parallel()
+	given := aggregatetest.For(t, AccountType).Given(Deposited{Cents: 100})
+	given.When(Withdraw{Cents: 40}.Decide).Then(Withdrawn{Cents: 40})
+	given.When(Withdraw{Cents: 101}.Decide).ThenError(ErrFunds)
+	given.When(Withdraw{Cents: -1}.Decide).ThenError(ErrAmount)
+}
+
+// endregion
+
+// region views
+
+func TestBalances(t *testing.T) {
+	t.Parallel()
+	// In memory.
+	rows := projectiontest.Fold(t, Balances, projectiontest.In("account-ada", Deposited{Cents: 100}))
+	if rows["ada"].Cents != 100 {
+		t.Errorf("rows: %+v", rows)
+	}
+	// Through a real table.
+	projectiontest.For(t, postgrestest.New(t), Balances).
+		Given("account-ada", Deposited{Cents: 100}, Withdrawn{Cents: 30}).
+		Then(map[string]Balance{"ada": {Cents: 70}})
+}
+
+// endregion

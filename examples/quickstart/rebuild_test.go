@@ -1,0 +1,84 @@
+package main
+
+import (
+	"context"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/projection"
+)
+
+// region build
+
+// build installs a projection and returns once it has processed every event committed so far.
+func build(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, next projection.Definition) error {
+	if err := projection.Install(ctx, pool, next); err != nil {
+		return err
+	}
+	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, next)
+	if err != nil {
+		return err
+	}
+	head, err := store.HeadToken(ctx)
+	if err != nil {
+		return err
+	}
+	return runner.CatchUp(ctx, head)
+}
+
+// endregion
+
+// The steps of the rebuild guide: a reader of its own SQL view sees complete data after each one.
+func TestRebuildBesideTheOldVersion(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	pool, store := afterRun(t)
+	next := Balances
+	next.Version = 2
+	exec := func(sql string) func() { return func() { livetest.Exec(t, pool, sql) } }
+	for i, step := range []func(){
+		exec("CREATE VIEW readmodels.balance_live AS SELECT key, cents FROM readmodels.balance_v1"),
+		func() { check(t, projection.Install(ctx, pool, next)) },
+		func() { check(t, build(ctx, pool, store, next)) },
+		exec("CREATE OR REPLACE VIEW readmodels.balance_live AS SELECT key, cents FROM readmodels.balance_v2"),
+		exec("DROP TABLE readmodels.balance_v1"),
+		exec("DELETE FROM daybook.consumers WHERE consumer = 'balance' AND version = 1"),
+	} {
+		step()
+		if got := livetest.Ask[int64](t, pool, "SELECT cents FROM readmodels.balance_live"); got != 100 {
+			t.Fatalf("step %d: balance %d, want 100", i+1, got)
+		}
+	}
+}
+
+func TestHandlerProjection(t *testing.T) {
+	t.Parallel()
+	// region handlers
+	deposits := projection.Projection{
+		Name: "deposits", Version: 1, Events: Events,
+		Setup: func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, "CREATE TABLE readmodels.deposits_v1 (account text, cents bigint)")
+			return err
+		},
+		Handlers: []projection.Handler{
+			projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[Deposited]) error {
+				_, err := tx.Exec(ctx, "INSERT INTO readmodels.deposits_v1 VALUES ($1, $2)", e.Stream.ID, e.Payload.Cents)
+				return err
+			}),
+		},
+	}
+	// endregion
+	pool, store := afterRun(t)
+	check(t, build(t.Context(), pool, store, deposits))
+	deposits.Version = 2
+	if err := build(t.Context(), pool, store, deposits); err == nil {
+		t.Error("version 2 was built on the table of version 1")
+	}
+	if got := livetest.Ask[int64](t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits_v1"); got != 100 {
+		t.Errorf("sum %d, want 100", got)
+	}
+}
