@@ -116,7 +116,7 @@ func TestEveryGuaranteeNamesATest(t *testing.T) {
 	rows := 0
 	for _, l := range parse("", read(t, "docs/guarantees.md")).prose {
 		text := strings.TrimSpace(l.text)
-		if !strings.HasPrefix(text, "|") || strings.HasPrefix(text, "|--") || strings.HasPrefix(text, "| feature ") || strings.HasPrefix(text, "| promise ") {
+		if !strings.HasPrefix(text, "|") || strings.HasPrefix(text, "|--") || strings.HasPrefix(text, "| Guarantee ") {
 			continue
 		}
 		rows++
