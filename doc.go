@@ -1,36 +1,67 @@
-// Package daybook is the front page of Daybook: event sourcing and CQRS for Go on PostgreSQL. It holds no code.
+// Package daybook is an event sourcing and CQRS framework for Go on PostgreSQL 15 or newer. This package is an overview;
+// the code is in the packages below.
 //
-// In bookkeeping a daybook is the book of first entry: everything is written there in order, nothing is torn out, and
-// the ledgers are posted from it. Here one append-only log is the truth, and every table that people query is made from
-// it.
+//	command ──► aggregate ──► event store ──► projection ──► read model
+//	                              ├─────────► saga ──► further commands
+//	                              └─────────► outbox ──► relay ──► broker
 //
-//	command ──► aggregate ──► event store ──► projection ──► table
-//	            decides       one append      one transaction   can be waited for by token
-//	                              │
-//	                              └────► outbox ──► relay ──► broker, which projections can follow too
+// # Define an aggregate
+//
+// An aggregate is a state, a function that applies an event to it, and decisions that return new events. A catalog gives
+// each event type its stored name. Domain code compiles without a database driver.
+//
+//	var Events = eventstore.NewCatalog(eventstore.TypeOf[Deposited]("account.deposited"))
+//	var AccountType = aggregate.Define("account", Account.Evolve, Events)
+//
+// # Handle a command
+//
+// A repository loads the state, calls the decision and appends its events. It retries after a concurrent write. Error
+// handling is omitted here; examples/quickstart is the complete program.
+//
+//	err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{})
+//	store, err := postgres.New(ctx, pool, postgres.Config{})
+//	go store.Run(ctx)
+//
+//	accounts := aggregate.NewRepository(store, AccountType)
+//	result, err := accounts.Handle(ctx, "ada", Deposit{Cents: 100}.Decide)
+//
+// # Read your write
+//
+// A projection.View folds events into a table. It is eventually consistent, and a read can wait for a command's token.
+//
+//	err := projection.Install(ctx, pool, Balances)
+//	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
+//	go runner.Run(ctx)
+//
+//	row, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(result.Token))
 //
 // # Packages
 //
-//   - [github.com/daybook-go/daybook/eventstore]: events, streams, versions, positions, tokens, catalogs. No database.
-//   - [github.com/daybook-go/daybook/eventstore/postgres]: the log on PostgreSQL 15 or later.
-//   - [github.com/daybook-go/daybook/eventstore/memory]: the same behaviour in memory, for tests and examples.
-//   - [github.com/daybook-go/daybook/aggregate]: state, decisions, commands over one or several aggregates.
-//   - [github.com/daybook-go/daybook/snapshot]: cached states of long streams.
-//   - [github.com/daybook-go/daybook/projection]: read models that follow the log, and waiting for them.
-//   - [github.com/daybook-go/daybook/outbox]: publishing what was stored, to any broker, and following what is published.
-//   - …test packages: aggregatetest, projectiontest, postgrestest and, for engines, eventstoretest and snapshottest.
-//   - cmd/daybook: migrate, grants, status, epoch, check.
+//   - [github.com/daybook-go/daybook/eventstore]: events, streams, catalogs and tokens.
+//   - [github.com/daybook-go/daybook/eventstore/postgres]: the event store.
+//   - [github.com/daybook-go/daybook/eventstore/memory]: an in-memory store for tests.
+//   - [github.com/daybook-go/daybook/aggregate]: repositories, transactions and idempotency keys.
+//   - [github.com/daybook-go/daybook/aggregate/bus]: command routing and middleware.
+//   - [github.com/daybook-go/daybook/aggregate/admission]: load shedding.
+//   - [github.com/daybook-go/daybook/aggregate/commandhttp]: commands over HTTP.
+//   - [github.com/daybook-go/daybook/snapshot]: snapshots of long streams.
+//   - [github.com/daybook-go/daybook/projection]: read models.
+//   - [github.com/daybook-go/daybook/outbox]: publishing to brokers, and subscriptions.
+//   - [github.com/daybook-go/daybook/outbox/inbox]: idempotent consumers in other services.
+//   - [github.com/daybook-go/daybook/outbox/commands]: asynchronous commands.
+//   - [github.com/daybook-go/daybook/outbox/deadletter]: inspecting, redriving and discarding dead letters.
+//   - [github.com/daybook-go/daybook/saga]: processes with compensation, and delayed commands.
+//   - [github.com/daybook-go/daybook/saga/schedule]: cron jobs.
+//   - [github.com/daybook-go/daybook/cmd/daybook]: migrate, grants, status, check, epoch, deadletter and saga commands.
 //
-// A domain package needs eventstore and aggregate only, and compiles without a database driver.
+// Test helpers are in aggregatetest, projectiontest, sagatest and postgrestest.
 //
 // # Guarantees
 //
-//   - An append to one or several streams is stored whole or not at all, at the versions that were expected.
-//   - Readers of the log see every event once, in order, whatever other transactions do meanwhile.
-//   - What is stored never changes: the database refuses it.
-//   - What is to be published is written by the append itself, and published in order per key, at least once.
-//   - A projection's rows and its place in the log commit together, so every event takes effect once.
-//   - A command returns a token; a read that is given it sees what the command wrote.
+//   - An append is atomic across streams, and stored events never change.
+//   - Log readers see every event once, in order, even when transactions commit out of order.
+//   - A projection's writes commit with its checkpoint, so each event takes effect once.
+//   - Messages are published at least once, in order per partition key.
 //
-// The file docs/guarantees.md lists each with the tests that prove it, and docs/when-not.md says what Daybook is not for.
+// The manual starts at docs/README.md in the repository. It lists the tests behind each guarantee, and the limits.
 package daybook
