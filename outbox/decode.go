@@ -84,11 +84,15 @@ func (r *received) public() Received {
 // [*HeaderError].
 func decode(msg *message.Message) (received, error) {
 	d := decoder{msg: msg}
+	topicHeader, contentTypeHeader := HeaderTopic, HeaderDataContentType
+	if d.verbatim = msg.Metadata[headerKafkaTopic] != ""; d.verbatim {
+		topicHeader, contentTypeHeader = headerKafkaTopic, HeaderContentType
+	}
 	if v := d.required(HeaderSpecVersion); v != specVersion {
 		d.refuse(HeaderSpecVersion, "is not the version of CloudEvents that is known here, "+specVersion, "deploy the release of the relay here too")
 	}
 	r := received{
-		kind: Kind(d.required(HeaderKind)), epoch: d.uuid(HeaderEpoch), topic: d.required(HeaderTopic),
+		kind: Kind(d.required(HeaderKind)), epoch: d.uuid(HeaderEpoch), topic: d.required(topicHeader),
 		partition: int(d.number(HeaderPartition, 0, 1<<31-1)),
 		position:  eventstore.PositionAt(d.number(HeaderPosition, 1, 1<<63-1)),
 		previous:  eventstore.PositionAt(d.number(HeaderPrevious, 0, 1<<63-1)),
@@ -119,7 +123,7 @@ func decode(msg *message.Message) (received, error) {
 	e.ID = d.uuid(HeaderID)
 	e.RecordedAt = d.time(HeaderTime)
 	e.Type = d.required(HeaderType)
-	e.ContentType = d.text(HeaderDataContentType)
+	e.ContentType = d.text(contentTypeHeader)
 	e.PartitionKey = d.text(HeaderPartitionKey)
 	e.SchemaVersion = int(d.optional(HeaderSchemaVersion, 1, 1<<31-1))
 	e.Flags = eventstore.Flags(d.optional(HeaderFlags, -1<<31, 1<<31-1))
@@ -133,8 +137,9 @@ func decode(msg *message.Message) (received, error) {
 
 // decoder reads headers until one cannot be read.
 type decoder struct {
-	msg *message.Message
-	err error
+	msg      *message.Message
+	err      error
+	verbatim bool // values are not percent-encoded; see KafkaBinding
 }
 
 func (d *decoder) refuse(header, reason, remedy string) {
@@ -143,14 +148,23 @@ func (d *decoder) refuse(header, reason, remedy string) {
 	}
 }
 
-func (d *decoder) text(header string) string { return d.unescape(header, d.msg.Metadata[header]) }
+func (d *decoder) text(header string) string {
+	if d.verbatim {
+		return d.validText(header, d.msg.Metadata[header])
+	}
+	return d.unescape(header, d.msg.Metadata[header])
+}
 
 func (d *decoder) unescape(header, value string) string {
 	text, ok := unescape(value)
-	switch {
-	case !ok:
+	if !ok {
 		d.refuse(header, "has a percent sign without two hexadecimal digits", changed)
-	case !utf8.ValidString(text) || strings.IndexByte(text, 0) >= 0:
+	}
+	return d.validText(header, text)
+}
+
+func (d *decoder) validText(header, text string) string {
+	if !utf8.ValidString(text) || strings.IndexByte(text, 0) >= 0 {
 		d.refuse(header, "is not UTF-8 text without zero bytes", changed)
 	}
 	return text
@@ -221,7 +235,7 @@ func (d *decoder) headers() map[string]string {
 		}
 		headers[name] = value
 	}
-	for header, value := range d.msg.Metadata {
+	for header := range d.msg.Metadata {
 		name, ok := strings.CutPrefix(header, HeaderPrefix)
 		if !ok {
 			continue
@@ -230,7 +244,7 @@ func (d *decoder) headers() map[string]string {
 		if _, twice := headers[name]; twice {
 			d.refuse(header, "is there twice, written in two ways", changed)
 		}
-		add(name, d.unescape(header, value))
+		add(name, d.text(header))
 	}
 	for _, name := range [...]string{eventstore.HeaderTraceparent, eventstore.HeaderTracestate} {
 		if value := d.msg.Metadata[name]; bare(name, value) {

@@ -6,7 +6,7 @@ package outbox
 //
 // Values are percent-encoded as the HTTP protocol binding says (§3.1.3.2): a space, a double quote, a percent sign and
 // every byte outside printable ASCII become %XX. So no broker's rules for headers can split or lose them. A header whose
-// value would be empty is left out.
+// value would be empty is left out. The Kafka binding itself has no percent-encoding: see [KafkaBinding].
 const (
 	HeaderSpecVersion     = "ce_specversion"     // "1.0"
 	HeaderID              = "ce_id"              // the event's id, also the UUID of the message
@@ -35,7 +35,7 @@ const (
 
 const (
 	// HeaderContentType repeats [HeaderDataContentType] for brokers and tools that know no CloudEvents, as it is; it is
-	// never read, and left out when its value is not printable ASCII.
+	// left out when its value is not printable ASCII. With [KafkaBinding] it is the only content type.
 	HeaderContentType = "content-type"
 	// HeaderPrefix precedes the name of every other header of the event's metadata. In the name what is no token
 	// character of RFC 9110 (§5.6.2) is percent-encoded too. The headers traceparent and tracestate stand without prefix
