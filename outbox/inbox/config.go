@@ -40,8 +40,9 @@ type Start int
 const (
 	// AtBeginning: with the first message of the topic. What the broker no longer has is missing then, and shows as a gap.
 	AtBeginning Start = iota
-	// AtHead: each partition with the first head message that comes; see package outbox. What lies before it is never
-	// applied. Heads are sent for topics that are followed in the publishing store.
+	// AtHead: each partition with its first head message (see package outbox), or with its first message that was recorded
+	// after the inbox was installed, whichever arrives first. Earlier messages are never applied. The times compared are
+	// those of the two databases' clocks.
 	AtHead
 )
 

@@ -88,6 +88,9 @@ func (d *feed) spill(s *step) {
 		if len(d.early[p]) == 0 || !crowded && d.gaps[p] == nil && now.Sub(d.early[p].oldest()) < d.in.cfg.HoldFor {
 			continue
 		}
+		if !d.begun[p] && d.beginWithRecent(p) {
+			continue // the next step resumes the partition
+		}
 		rest := d.early[p]
 		d.early[p] = nil
 		for _, it := range rest {

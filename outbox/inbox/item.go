@@ -15,6 +15,7 @@ type item struct {
 	deliveries []delivery // to be acknowledged with it; none when it was stored
 	since      time.Time  // when it came
 	patient    bool       // it has waited for what should have come before it
+	recent     bool       // it can begin its partition; see AtHead
 }
 
 // arrival is what is judged. What has been patient stands for itself and for the marker that has not come.

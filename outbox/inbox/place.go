@@ -43,11 +43,12 @@ func (d *feed) place(ctx context.Context, s *step, it *item) (outcome, error) {
 	p := it.Partition
 	if !d.begun[p] {
 		if it.Kind != outbox.KindHead {
-			d.hold(it)
-			return held, nil
+			return held, d.holdUntilBegun(ctx, it)
 		}
-		d.begun[p] = true
-		it.Previous = eventstore.Position{} // what lies before the head is never applied
+		if !d.beginWithRecent(p) {
+			d.begun[p] = true
+			it.Previous = eventstore.Position{} // what lies before the head is never applied
+		}
 	}
 	known := Known{Applied: d.read[p]}
 	if it.Kind != outbox.KindHead && d.awaited[it.PartitionKey] && !it.Position.After(known.Applied) {
