@@ -215,6 +215,9 @@ func (d *feed) take() consumer.Batch {
 	for len(d.pending) > 0 && d.pending[0].err == nil && len(batch.Events) < d.f.Limit && !d.pending[0].position.After(d.end) {
 		it := d.pending[0]
 		d.pending = d.pending[1:]
+		if it.notice {
+			continue
+		}
 		d.judge(it, &batch)
 		d.resume(it.partition, &batch)
 	}
@@ -260,8 +263,13 @@ func (d *feed) judge(it item, batch *consumer.Batch) {
 	}
 }
 
-// marked adds what has moved to a batch.
+// marked advances the partitions that have received all that the relay published, and adds what has moved to a batch.
 func (d *feed) marked(batch consumer.Batch) consumer.Batch {
+	for p, relay := range d.sub.relayProgress() {
+		if judge(d.read[p], relay.tail, relay.through) == apply {
+			d.read[p], d.changed[p] = relay.through, true
+		}
+	}
 	for p, changed := range d.changed {
 		if changed {
 			batch.Marks = append(batch.Marks, eventstore.Mark{Partition: p, Position: d.read[p]})

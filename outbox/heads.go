@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -14,6 +15,7 @@ type sent struct {
 	tail      eventstore.Position // the last message
 	announced eventstore.Position // the last message or head
 	moved     bool                // the tail is not committed
+	needsHead bool                // no head has followed the tail, or the broker refused the last head
 }
 
 // chains are what a relay knows of all topics and of the partitions of a segment. They are facts of the log only as long as nobody else
@@ -64,14 +66,14 @@ func (c *chains) at(topic string, partition int) *sent {
 // restore sets the last message as it was committed.
 func (c *chains) restore(topic string, partition int, tail eventstore.Position) {
 	s := c.at(topic, partition)
-	s.tail, s.announced = tail, tail
+	s.tail, s.announced, s.needsHead = tail, tail, true
 }
 
 // link makes m the last of its chain and returns the one before it.
 func (c *chains) link(m *eventstore.OutboxMessage) (previous eventstore.Position) {
 	s := c.at(m.Topic, m.Partition)
 	previous = s.tail
-	s.tail, s.announced = m.Position, m.Position
+	s.tail, s.announced, s.needsHead = m.Position, m.Position, true
 	if !s.moved {
 		s.moved = true
 		c.moved = append(c.moved, s)
@@ -79,27 +81,16 @@ func (c *chains) link(m *eventstore.OutboxMessage) (previous eventstore.Position
 	return previous
 }
 
-// heads are the head messages that say: everything up to a position is published. They are due for every partition that
-// was last told less.
-func (c *chains) heads(through eventstore.Position, add func(job)) (n int) {
-	for _, topic := range c.followed {
+// behind yields the partitions of a followed topic whose last message or head is before through.
+func (c *chains) behind(topic string, through eventstore.Position) iter.Seq[*sent] {
+	return func(yield func(*sent) bool) {
 		of := c.byTopic[topic]
 		for p := c.first; p <= c.last; p++ {
-			if s := of[p]; s.announced.Before(through) {
-				add(job{topic: topic, partition: p, position: through, previous: s.tail})
-				s.announced = through
-				n++
+			if s := of[p]; s.announced.Before(through) && !yield(s) {
+				return
 			}
 		}
 	}
-	return n
-}
-
-// untell takes back that a partition of a topic was told how far it is complete. It reports whether it is to be told again.
-func (c *chains) untell(topic string, partition int) bool {
-	s := c.at(topic, partition)
-	s.announced = s.tail
-	return slices.Contains(c.followed, topic)
 }
 
 // tails are the rows of the chains that have moved, in the order in which every relay locks them.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -26,10 +27,11 @@ const (
 	complainEvery = time.Minute
 )
 
-// item is what waits in the buffer: a message, or the error that ends everybody who follows.
+// item is what waits in the buffer: a message, a notice, or the error that ends everybody who follows.
 type item struct {
 	received
-	err error
+	err    error
+	notice bool // no message: the relay's progress has changed
 }
 
 // receiver moves messages from the broker into the buffer while somebody follows.
@@ -38,6 +40,7 @@ type receiver struct {
 	buffer *buffer[item]
 	stop   context.CancelFunc
 	done   chan struct{}
+	relay  relayProgress // guarded by sub.mu
 
 	overflowing bool
 	complained  time.Time
@@ -54,6 +57,9 @@ func (s *Subscription) attach() *reader[item] {
 		s.receiver = r
 		go func() {
 			defer close(r.done)
+			var watching sync.WaitGroup
+			defer watching.Wait()
+			watching.Go(func() { r.watchRelay(ctx) })
 			r.run(ctx)
 		}()
 	}

@@ -16,7 +16,6 @@ const (
 	defaultLanes     = 8
 	maxLanes         = 1024
 	defaultPage      = 500
-	defaultHeadEvery = 50 * time.Millisecond
 	defaultRetention = 7 * 24 * time.Hour
 	defaultClean     = time.Minute
 	defaultParked    = 10_000
@@ -44,7 +43,11 @@ type Config struct {
 	// HeadTopics get head messages although no subscription of this store follows them: topics that inboxes follow. Topics
 	// that a subscription follows get them in any case.
 	HeadTopics []string
-	// HeadEvery is the shortest time between two rounds of head messages. Default 50 ms.
+	// HeadEvery is the shortest time between two rounds of head messages. A round sends one head to every partition
+	// of every followed topic, so a short interval is expensive. Subscriptions do not depend on rounds.
+	//
+	// By default rounds are one to five minutes apart while the log moves. In addition, a partition gets one head
+	// after its last message when its topic has been quiet for a second, so that an inbox detects the loss of that message.
 	HeadEvery time.Duration
 	// Retention is how long a subscriber may stay behind before it is declared lost, by name in the log, and the outbox
 	// no longer keeps messages for it. Default 7 days.
@@ -111,7 +114,7 @@ func (c Config) validate() error {
 		name       string
 		value, def time.Duration
 	}{
-		{"HeadEvery", c.HeadEvery, defaultHeadEvery}, {"Retention", c.Retention, defaultRetention}, {"CleanEvery", c.CleanEvery, defaultClean},
+		{"HeadEvery", c.HeadEvery, busyRoundEvery}, {"Retention", c.Retention, defaultRetention}, {"CleanEvery", c.CleanEvery, defaultClean},
 	} {
 		if d.value < 0 {
 			fault("Config.%s: %v: must be positive, or 0 for %v", d.name, d.value, d.def)
@@ -124,7 +127,6 @@ func (c Config) withDefaults() Config {
 	c.HeadTopics = slices.Clone(c.HeadTopics)
 	c.BatchSize = cmp.Or(c.BatchSize, defaultPage)
 	c.Lanes = cmp.Or(c.Lanes, defaultLanes)
-	c.HeadEvery = cmp.Or(c.HeadEvery, defaultHeadEvery)
 	c.MaxParked = cmp.Or(c.MaxParked, defaultParked)
 	c.Retention = cmp.Or(c.Retention, defaultRetention)
 	c.CleanEvery = cmp.Or(c.CleanEvery, defaultClean)

@@ -229,7 +229,7 @@ func TestRelayHeadsForFollowers(t *testing.T) {
 	t.Parallel()
 	w := newRelayWorld(t)
 	b := &tape{}
-	w.start(w.relay(b, Config{}))
+	w.start(w.relay(b, Config{HeadEvery: time.Millisecond}))
 	w.append("foreign", "f", 1)
 	w.sent()
 	w.exec("INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('c', 1, 'projection')")
@@ -256,7 +256,7 @@ func TestRelayHeadsAfterTakeover(t *testing.T) {
 	w.send(3, "t", 3)
 	w.sent()
 	stop()
-	w.start(w.relay(second, Config{}))
+	w.start(w.relay(second, Config{HeadEvery: time.Millisecond}))
 	w.everybodyTold(second, "t", w.head()-3) // and partition 3 by the message that it had
 	for _, h := range second.heads() {
 		if want := told(first.messages(), "t")[h.partition]; h.previous.Ordinal() != want {

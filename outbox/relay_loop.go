@@ -28,6 +28,7 @@ type publishing struct {
 	tenure      *consumer.Tenure
 	epoch       uuid.UUID
 	chains      *chains
+	heads       *headSchedule
 	lanes       *lanes
 	putAside
 
@@ -37,10 +38,6 @@ type publishing struct {
 	moved   time.Time           // of the cursor
 	unsaved bool                // messages were published since
 	broken  bool                // chains hold what was not published
-	headed  eventstore.Position // heads say so for all partitions
-	heads   time.Time           // when that was
-	fresh   bool                // a topic became known since
-	untold  bool                // the broker did not take some of them
 	looked  time.Time           // for topics
 
 	rest    eventstore.OutboxPage // what is left of the page in hand
@@ -57,6 +54,7 @@ func (r *segment) begin(ctx context.Context, t *consumer.Tenure) (*publishing, e
 		segment: r, tenure: t, epoch: r.rows.Epoch(), chains: newChains(first, last), through: t.Floor(), read: t.Floor(),
 		first: first, last: last,
 	}
+	l.heads = newHeadSchedule(time.Now(), l.chains, r.cfg, r.rows.Partitions(), t.Floor())
 	if last == r.rows.Partitions()-1 {
 		l.last = math.MaxInt32 // a row made by hand must not be passed by in silence
 	}
@@ -110,7 +108,7 @@ func (l *publishing) look(ctx context.Context) error {
 	}
 	topics = append(topics, l.cfg.HeadTopics...)
 	slices.Sort(topics)
-	l.fresh = l.chains.follow(slices.Compact(topics)) || l.fresh
+	l.heads.follow(time.Now(), slices.Compact(topics))
 	l.looked = time.Now()
 	return nil
 }
@@ -136,15 +134,12 @@ func (l *publishing) step(ctx context.Context) error {
 		}
 	}
 	page = l.cut(page)
+	l.heads.observe(time.Now(), page.Messages)
 	for i := range page.Messages {
 		l.queue(&page.Messages[i])
 	}
 	l.tenure.Budget().First(l.tenure.Now(), len(page.Messages))
-	heads := 0
-	if at := l.headsAt(page.Through); !at.IsZero() && !time.Now().Before(at) {
-		heads = l.chains.heads(page.Through, l.lanes.add)
-		l.headed, l.heads, l.fresh, l.untold = page.Through, time.Now(), false, false
-	}
+	heads := l.heads.queue(time.Now(), page.Through, l.lanes.add)
 	if len(page.Messages)+heads > 0 {
 		if err := l.publish(ctx, page.Through); err != nil {
 			l.broken = true
@@ -160,17 +155,6 @@ func (l *publishing) step(ctx context.Context) error {
 		return nil
 	}
 	return l.commit()
-}
-
-// headsAt is when heads are due, because some partition may have been told less than a position; zero when none has.
-func (l *publishing) headsAt(through eventstore.Position) time.Time {
-	switch {
-	case l.fresh, len(l.chains.followed) > 0 && l.headed.Before(through):
-		return l.heads.Add(l.cfg.HeadEvery)
-	case l.untold:
-		return l.heads.Add(max(l.cfg.HeadEvery, lookEvery))
-	}
-	return time.Time{}
 }
 
 // publish returns when the broker has taken all that is in the lanes, or what stands in its place. It waits for the broker

@@ -41,6 +41,7 @@ func (l *publishing) next(ctx context.Context) (eventstore.OutboxPage, error) {
 	case l.atEnd:
 		r = l.tail.read(ctx, l.read)
 		full = len(r.page.Messages) >= l.cfg.BatchSize
+		l.heads.observe(time.Now(), r.page.Messages) // includes the messages of other segments
 		r.page.Messages = l.own(r.page.Messages)
 	default:
 		r = l.readPage(l.read)
@@ -158,7 +159,7 @@ func (l *publishing) due() (at time.Time) {
 	if l.tenure.Floor().Before(l.through) {
 		at = l.moved.Add(l.rests())
 	}
-	if heads := l.headsAt(l.through); !heads.IsZero() && (at.IsZero() || heads.Before(at)) {
+	if heads := l.heads.dueAt(l.through); !heads.IsZero() && (at.IsZero() || heads.Before(at)) {
 		at = heads
 	}
 	if tend := l.tendAt(); !tend.IsZero() && (at.IsZero() || tend.Before(at)) {

@@ -123,8 +123,8 @@ func (l *publishing) setAside(at *lane, who blame, kind eventstore.FailureKind) 
 	at.tries = 0
 	if !j.isMessage() {
 		j.done = true // the next one says more
-		if j.message == nil && l.chains.untell(j.topic, j.partition) {
-			l.untold = true
+		if j.message == nil {
+			l.heads.refused(time.Now(), j.topic, j.partition)
 		}
 		return
 	}

@@ -85,7 +85,7 @@ func (c SubscriptionConfig) validate() error {
 // Subscription is the published stream as consumers follow it, over any Watermill subscriber: pass it to a projection
 // runner where store.Log() would stand. It hands out every message of its topic once and in order per partition key,
 // whatever the broker loses, repeats or shuffles: each message says which one comes before it, and what is missing is
-// read from the outbox.
+// read from the outbox. Partitions without messages advance with the relay's checkpoint, which it reads from the store.
 //
 // It subscribes while a consumer follows it, and only then, so that processes that stand by take no messages away.
 // A message is acknowledged when it has reached the buffer: what is lost from there is found missing like any other.
@@ -108,6 +108,7 @@ type Subscription struct {
 	receiver  *receiver
 	state     eventstore.Health
 	counts    counts
+	pools     map[consumer.Ref]*pgxpool.Pool // from Begin, for reading the relay's progress
 }
 
 // counts are what [Stats] shows.
@@ -157,6 +158,7 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	s := &Subscription{rows: rows, cfg: cfg, log: cfg.Logger.With("topic", cfg.Topic, "group", cfg.Group)}
+	s.pools = map[consumer.Ref]*pgxpool.Pool{}
 	s.state = eventstore.Health{Component: s.component(), Ready: true, State: "standby", Reason: "nobody follows", Since: time.Now()}
 	return s, nil
 }
@@ -255,6 +257,9 @@ func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer
 	if err != nil {
 		return head, fmt.Errorf("outbox: register %s with group %q of topic %q: %w", ref, s.cfg.Group, s.cfg.Topic, err)
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pools[ref] = db
 	return eventstore.PositionAt(start), nil
 }
 

@@ -1,0 +1,123 @@
+package outbox
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+const (
+	// progressDelay gives the relay time to commit after the log has moved.
+	progressDelay = 5 * time.Millisecond
+	// progressEvery and progressBackoff are the shortest and longest intervals between two reads of the relay's progress.
+	progressEvery, progressBackoff = 20 * time.Millisecond, time.Second
+)
+
+// relayProgress is the relays' committed progress on one topic, by partition. It is immutable.
+type relayProgress []partitionProgress
+
+// partitionProgress states the same as a head message: the partition has no message in (tail, through].
+type partitionProgress struct{ tail, through eventstore.Position }
+
+// checkpoint is the position up to which all partitions are published.
+func (r relayProgress) checkpoint() eventstore.Position {
+	if len(r) == 0 {
+		return eventstore.Position{}
+	}
+	return slices.MinFunc(r, func(a, b partitionProgress) int { return a.through.Compare(b.through) }).through
+}
+
+// relayProgress returns the progress that was read last, or nil. The caller must be attached.
+func (s *Subscription) relayProgress() relayProgress {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.receiver.relay
+}
+
+// watchRelay reads the relay's progress whenever the log is ahead of it, until ctx ends. One query replaces a head message
+// for every partition. It only retries after a failure: feeds ask the store after Silence, and report its errors.
+func (r *receiver) watchRelay(ctx context.Context) {
+	var (
+		known            relayProgress
+		head             eventstore.Position
+		readAt, advanced time.Time
+	)
+	for ctx.Err() == nil {
+		if published := known.checkpoint(); !published.Before(head) {
+			head, advanced = r.sub.nextHead(ctx, published), time.Now()
+			continue
+		}
+		backoff := min(time.Since(advanced)/2, progressBackoff)
+		if !rest(ctx, max(progressDelay, progressEvery-time.Since(readAt), backoff)) {
+			return
+		}
+		readAt = time.Now()
+		if progress := r.sub.readRelayProgress(ctx); progress != nil && !slices.Equal(progress, known) {
+			known, advanced = progress, time.Now()
+			r.sub.mu.Lock()
+			r.relay = progress
+			r.sub.mu.Unlock()
+			r.buffer.tryPut(item{notice: true}) // if the buffer is full, no feed is waiting
+		}
+	}
+}
+
+// nextHead waits until the log may have moved and returns a position it has reached. After a failure it backs off and returns after.
+func (s *Subscription) nextHead(ctx context.Context, after eventstore.Position) eventstore.Position {
+	if s.rows.Wait(ctx, after) == nil {
+		// Unlike SafeHead, ReadPage rearms Wait. The partition does not exist, so no payload is read.
+		q := eventstore.OutboxQuery{Partition: s.rows.Partitions(), After: after, Limit: 1}
+		if page, err := s.rows.ReadPage(ctx, q); err == nil {
+			return page.Through
+		}
+	}
+	rest(ctx, progressBackoff)
+	return after
+}
+
+// readRelayProgress uses the pool of any consumer: that of a stopped runner is closed. It returns nil if none answers, or
+// if no relay has run in this epoch.
+func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
+	s.mu.Lock()
+	pools := slices.Collect(maps.Values(s.pools))
+	s.mu.Unlock()
+	for _, db := range pools {
+		progress, err := s.queryRelayProgress(ctx, db)
+		if err != nil {
+			continue
+		}
+		if len(progress) != s.rows.Partitions() {
+			return nil
+		}
+		return progress
+	}
+	return nil
+}
+
+func (s *Subscription) queryRelayProgress(ctx context.Context, db *pgxpool.Pool) (relayProgress, error) {
+	sql := strings.ReplaceAll(relayProgressSQL, "{schema}", quoted(s.rows.Schema()))
+	rows, err := db.Query(ctx, sql, relayName, relayVersion, s.cfg.Topic, s.rows.Epoch().String())
+	if err != nil {
+		return nil, err
+	}
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (partitionProgress, error) {
+		var tail, through int64
+		err := row.Scan(&tail, &through)
+		return partitionProgress{eventstore.PositionAt(tail), eventstore.PositionAt(through)}, err
+	})
+}
+
+// A relay commits its checkpoint and its tails in one transaction, so one statement sees a consistent pair.
+const relayProgressSQL = `
+SELECT coalesce(t.position, 0), g.floor
+  FROM {schema}.segments g CROSS JOIN generate_series(g.first_partition, g.last_partition) AS p(n)
+  LEFT JOIN {schema}.outbox_tails t ON t.consumer = $1::text AND t.version = $2::int AND t.topic = $3::text AND t.partition = p.n
+ WHERE g.consumer = $1::text AND g.version = $2::int AND (SELECT s.epoch::text FROM {schema}.store s WHERE s.singleton) = $4::text
+ ORDER BY p.n`
