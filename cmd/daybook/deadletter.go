@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"time"
 
@@ -203,6 +201,9 @@ func showCommand(s *settings) *cobra.Command {
 // writeRaw gives the file to its owner only.
 func (s *settings) writeRaw(name string, data []byte) error {
 	if name == "-" {
+		if f, ok := s.out.(*os.File); ok && isTerminal(f) && !printable(data) {
+			return printPayload(s.out, data)
+		}
 		_, err := s.out.Write(data)
 		return err
 	}
@@ -243,10 +244,4 @@ func parseID(what, text string) (uuid.UUID, error) {
 		return id, fmt.Errorf("%q is not the id of a %s, which looks like 0190f5fe-7c00-7a00-8000-000000000000", text, what)
 	}
 	return id, nil
-}
-
-func printJSON(out io.Writer, v any) error {
-	enc := json.NewEncoder(out)
-	enc.SetIndent("", "  ")
-	return enc.Encode(v)
 }

@@ -46,7 +46,7 @@ func redriveCommand(s *settings) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(s.out, "plan %s: %s of %s v%d\n", plan.ID, counted(plan.Items, "letter"), clean(plan.Consumer, 200), plan.Version)
+				printf(s.out, "plan %s: %s of %s v%d\n", plan.ID, counted(plan.Items, "letter"), clean(plan.Consumer, 200), plan.Version)
 				if !wait {
 					return nil
 				}
@@ -71,15 +71,15 @@ func (s *settings) preview(ctx context.Context, letters *deadletter.Letters, ver
 		return 0, false, err
 	}
 	if act.dryRun {
-		fmt.Fprintf(s.out, "%s of %s v%d, with %s queued behind", counted(p.Letters, "letter"), clean(p.Consumer, 200), p.Version, counted(p.Queued, "message"))
+		printf(s.out, "%s of %s v%d, with %s queued behind", counted(p.Letters, "letter"), clean(p.Consumer, 200), p.Version, counted(p.Queued, "message"))
 		if p.NotFirst+p.Planned > 0 {
-			fmt.Fprintf(s.out, "; %d are behind others of their sequences, %d in plans that are running", p.NotFirst, p.Planned)
+			printf(s.out, "; %d are behind others of their sequences, %d in plans that are running", p.NotFirst, p.Planned)
 		}
-		fmt.Fprintln(s.out)
+		printLine(s.out)
 		if err := printLetters(s.out, deadletter.Page{Letters: p.Examples}, time.Now()); err != nil {
 			return 0, false, err
 		}
-		fmt.Fprintln(s.out, "nothing was changed")
+		printLine(s.out, "nothing was changed")
 		return 0, true, nil
 	}
 	expect, err = s.confirm(ctx, verb, p, act.yes)
@@ -98,7 +98,7 @@ func (s *settings) follow(ctx context.Context, letters *deadletter.Letters, plan
 	for {
 		if text := progress(plan); text != said {
 			said = text
-			fmt.Fprintln(s.out, text)
+			printLine(s.out, text)
 		}
 		if plan.Settled() {
 			return ending(s.out, plan)
@@ -142,7 +142,7 @@ func progress(p deadletter.Plan) string {
 // ending says what failed, and makes it the exit code.
 func ending(out io.Writer, p deadletter.Plan) error {
 	for _, f := range p.Failures {
-		fmt.Fprintf(out, "failed again: letter %s, sequence %s: %s\n", f.Letter, clean(f.Sequence, 200), clean(f.Error, 200))
+		printf(out, "failed again: letter %s, sequence %s: %s\n", f.Letter, clean(f.Sequence, 200), clean(f.Error, 200))
 	}
 	switch {
 	case p.State != "done":
@@ -181,10 +181,10 @@ func discardCommand(s *settings) *cobra.Command {
 				o.Expect = expect
 				d, err := letters.Discard(cmd.Context(), selection, o)
 				if n := len(d.Letters); n > 0 {
-					fmt.Fprintf(s.out, "discarded %s; daybook deadletter undo takes one back as long as nothing later of its sequence has taken effect\n", counted(n, "letter"))
+					printf(s.out, "discarded %s; daybook deadletter undo takes one back as long as nothing later of its sequence has taken effect\n", counted(n, "letter"))
 				}
 				if d.Left > 0 {
-					fmt.Fprintf(s.out, "left %s, which others have changed meanwhile\n", counted(d.Left, "letter"))
+					printf(s.out, "left %s, which others have changed meanwhile\n", counted(d.Left, "letter"))
 				}
 				return err
 			})
@@ -211,7 +211,7 @@ func undoCommand(s *settings) *cobra.Command {
 				if err := letters.Undo(cmd.Context(), id, act.options()); err != nil {
 					return err
 				}
-				_, err := fmt.Fprintf(s.out, "letter %s waits again: redrive it, or discard it\n", id)
+				_, err := printf(s.out, "letter %s waits again: redrive it, or discard it\n", id)
 				return err
 			})
 		},
@@ -252,10 +252,10 @@ func plansCommand(s *settings) *cobra.Command {
 				case asJSON:
 					return printJSON(s.out, plan)
 				}
-				fmt.Fprintf(s.out, "plan %s of %s v%d: %s\nby %s at %s: %s\n%s\n", plan.ID, clean(plan.Consumer, 200), plan.Version, clean(plan.Selection, whole),
+				printf(s.out, "plan %s of %s v%d: %s\nby %s at %s: %s\n%s\n", plan.ID, clean(plan.Consumer, 200), plan.Version, clean(plan.Selection, whole),
 					clean(plan.Actor, 200), plan.CreatedAt.Format(time.RFC3339), clean(orNone(plan.Reason), whole), progress(plan))
 				for _, f := range plan.Failures {
-					fmt.Fprintf(s.out, "failed again: letter %s, sequence %s: %s\n", f.Letter, clean(f.Sequence, 200), clean(f.Error, 200))
+					printf(s.out, "failed again: letter %s, sequence %s: %s\n", f.Letter, clean(f.Sequence, 200), clean(f.Error, 200))
 				}
 				return nil
 			})
@@ -270,13 +270,13 @@ func plansCommand(s *settings) *cobra.Command {
 
 func printPlans(out io.Writer, plans []deadletter.Plan, now time.Time) error {
 	if len(plans) == 0 {
-		_, err := fmt.Fprintln(out, "no plans")
+		_, err := printLine(out, "no plans")
 		return err
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "PLAN\tCONSUMER\tSTATE\tLETTERS\tSUCCEEDED\tFAILED\tTRYING\tLEFT\tTIME LEFT\tMADE\tBY\tSELECTION")
+	printHeader(w, "PLAN", "CONSUMER", "STATE", "LETTERS", "SUCCEEDED", "FAILED", "TRYING", "LEFT", "TIME LEFT", "MADE", "BY", "SELECTION")
 	for _, p := range plans {
-		fmt.Fprintf(w, "%s\t%s v%d\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\n", p.ID, clean(p.Consumer, 60), p.Version, p.State, p.Items, p.Succeeded, p.Failed,
+		printf(w, "%s\t%s v%d\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\n", p.ID, clean(p.Consumer, 60), p.Version, p.State, p.Items, p.Succeeded, p.Failed,
 			p.Trying, p.Left(), orNone(p.ETA), ago(p.CreatedAt, now), clean(p.Actor, 60), clean(p.Selection, 80))
 	}
 	return w.Flush()
@@ -301,7 +301,7 @@ func cancelCommand(s *settings) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				_, err = fmt.Fprintf(s.out, "%s\n", progress(plan))
+				_, err = printf(s.out, "%s\n", progress(plan))
 				return err
 			})
 		},

@@ -15,27 +15,6 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
-// clean makes text that others wrote safe for a terminal, and cuts it.
-func clean(text string, most int) string {
-	var b strings.Builder
-	n := 0
-	for _, r := range text {
-		if n == most {
-			b.WriteRune('…')
-			break
-		}
-		if !unicode.IsPrint(r) {
-			r = '�'
-		}
-		b.WriteRune(r)
-		n++
-	}
-	return b.String()
-}
-
-// whole is what no line is long enough for.
-const whole = 10_000
-
 func ago(t, now time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -62,43 +41,43 @@ func span(d time.Duration) string {
 
 func printLetters(out io.Writer, page deadletter.Page, now time.Time) error {
 	if len(page.Letters) == 0 && page.Next == "" {
-		_, err := fmt.Fprintln(out, "no letters")
+		_, err := printLine(out, "no letters")
 		return err
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "LETTER\tCONSUMER\tSEQUENCE\tPOSITION\tSTATE\tKIND\tTRIED\tFAILED\tTYPE\tGROUP\tERROR")
+	printHeader(w, "LETTER", "CONSUMER", "SEQUENCE", "POSITION", "STATE", "KIND", "TRIED", "FAILED", "TYPE", "GROUP", "ERROR")
 	for _, l := range page.Letters {
 		sequence := l.Sequence
 		if l.Topic != "" {
 			sequence = l.Topic + " " + sequence
 		}
-		fmt.Fprintf(w, "%s\t%s v%d\t%s\t%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", l.ID, clean(l.Consumer, 60), l.Version, clean(sequence, 60), l.Position,
+		printf(w, "%s\t%s v%d\t%s\t%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", l.ID, clean(l.Consumer, 60), l.Version, clean(sequence, 60), l.Position,
 			l.State, l.Kind, l.Attempts, ago(l.LastFailedAt, now), clean(l.Type, 60), clean(l.Fingerprint, 16), clean(l.Error, 80))
 	}
 	if err := w.Flush(); err != nil || page.Next == "" {
 		return err
 	}
-	_, err := fmt.Fprintf(out, "more: --after %s\n", page.Next)
+	_, err := printf(out, "more: --after %s\n", page.Next)
 	return err
 }
 
 func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error {
 	if len(groups) == 0 {
-		_, err := fmt.Fprintln(out, "no letters")
+		_, err := printLine(out, "no letters")
 		return err
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "GROUP\tCONSUMER\tLETTERS\tOLDEST\tNEWEST\tTYPE\tEXAMPLE\tERROR")
+	printHeader(w, "GROUP", "CONSUMER", "LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR")
 	more := false
 	for _, g := range groups {
 		more = more || g.More
-		fmt.Fprintf(w, "%s\t%s v%d\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(g.Fingerprint, 16), clean(g.Consumer, 60), g.Version, count(g.Letters, g.More),
+		printf(w, "%s\t%s v%d\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(g.Fingerprint, 16), clean(g.Consumer, 60), g.Version, count(g.Letters, g.More),
 			ago(g.Oldest, now), ago(g.Newest, now), clean(g.Type, 60), g.Example, clean(g.Error, 100))
 	}
 	if err := w.Flush(); err != nil || !more {
 		return err
 	}
-	_, err := fmt.Fprintln(out, "+: there are more letters, which were not counted")
+	_, err := printLine(out, "+: there are more letters, which were not counted")
 	return err
 }
 
@@ -116,13 +95,13 @@ func count(n int64, more bool) string {
 
 func printDeadStatus(out io.Writer, status []deadletter.ConsumerStatus, now time.Time) error {
 	if len(status) == 0 {
-		_, err := fmt.Fprintln(out, "nothing is set aside")
+		_, err := printLine(out, "nothing is set aside")
 		return err
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "CONSUMER\tRETRYING\tPARKED\tDRAINING\tQUEUED\tOLDEST\tPLANS")
+	printHeader(w, "CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS")
 	for _, s := range status {
-		fmt.Fprintf(w, "%s v%d\t%d\t%d\t%d\t%d\t%s\t%d\n", clean(s.Consumer, 60), s.Version, s.Retrying, s.Parked, s.Draining, s.Queued, ago(s.Oldest, now), s.Plans)
+		printf(w, "%s v%d\t%d\t%d\t%d\t%d\t%s\t%d\n", clean(s.Consumer, 60), s.Version, s.Retrying, s.Parked, s.Draining, s.Queued, ago(s.Oldest, now), s.Plans)
 	}
 	return w.Flush()
 }
@@ -130,7 +109,7 @@ func printDeadStatus(out io.Writer, status []deadletter.ConsumerStatus, now time
 func printDetail(out io.Writer, d deadletter.Detail, now time.Time) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) {
-		fmt.Fprintf(w, "%s\t%s\n", name, clean(fmt.Sprintf(format, args...), whole))
+		printf(w, "%s\t%s\n", name, clean(fmt.Sprintf(format, args...), whole))
 	}
 	when := func(t time.Time) string { return t.Format(time.RFC3339) + " (" + ago(t, now) + ")" }
 	line("letter", "%s", d.ID)
@@ -228,28 +207,28 @@ const mostShown = 64 << 10
 
 // printPayload prints text as it is, all else as a dump.
 func printPayload(out io.Writer, data []byte) error {
-	fmt.Fprintf(out, "\n%d bytes:\n", len(data))
+	printf(out, "\n%d bytes:\n", len(data))
 	shown := data[:min(len(data), mostShown)]
 	if printable(data) {
 		for len(shown) < len(data) && !utf8.RuneStart(data[len(shown)]) {
 			shown = shown[:len(shown)-1]
 		}
 		if len(shown) > 0 {
-			fmt.Fprintln(out, strings.TrimSuffix(string(shown), "\n"))
+			printVerbatim(out, strings.TrimSuffix(string(shown), "\n")+"\n")
 		}
 	} else {
-		fmt.Fprint(out, hex.Dump(shown))
+		printVerbatim(out, hex.Dump(shown))
 	}
 	if len(shown) < len(data) {
-		fmt.Fprintf(out, "… %d bytes more: --raw FILE has them all\n", len(data)-len(shown))
+		printf(out, "… %d bytes more: --raw FILE has them all\n", len(data)-len(shown))
 	}
 	return nil
 }
 
 // printable: a terminal shows it and does nothing else.
 func printable(data []byte) bool {
-	return utf8.Valid(data) && !strings.ContainsFunc(string(data), func(r rune) bool {
-		return !unicode.IsPrint(r) && r != '\n' && r != '\t' && r != '\r' || r == utf8.RuneError
+	return utf8.Valid(data) && !strings.ContainsFunc(strings.ReplaceAll(string(data), "\r\n", "\n"), func(r rune) bool {
+		return !unicode.IsPrint(r) && r != '\n' && r != '\t' || r == utf8.RuneError
 	})
 }
 

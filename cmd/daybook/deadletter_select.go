@@ -162,7 +162,7 @@ func (s *settings) ask(ctx context.Context, question, selected, verb string) err
 	if s.terminal == nil || !s.terminal() {
 		return &exitError{exitRefused, fmt.Errorf("%s, and there is no terminal to ask: give --yes to %s them all", selected, verb)}
 	}
-	fmt.Fprintf(s.errOut, "%s [y/N] ", question)
+	printf(s.errOut, "%s [y/N] ", question)
 	answer := make(chan string, 1)
 	go func() { // a terminal cannot be told to give up
 		text, _ := bufio.NewReader(s.in).ReadString('\n') // what ends without an answer is no

@@ -52,7 +52,7 @@ func (s *settings) epoch(ctx context.Context, action postgres.EpochAction) error
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
+	printf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
 	if !info.Settled() {
 		return fmt.Errorf("the store was restored or copied: run `daybook epoch keep` if everything came along and nothing was written meanwhile, else `daybook epoch new`")
 	}

@@ -28,7 +28,7 @@ func migrateCommand(s *settings) *cobra.Command {
 			if print {
 				script, err := postgres.MigrationScript(cfg)
 				if err == nil {
-					_, err = fmt.Fprint(s.out, script)
+					_, err = printVerbatim(s.out, script)
 				}
 				return err
 			}
@@ -52,7 +52,7 @@ func migrateCommand(s *settings) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
+			_, err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
 				info.Epoch, info.Partitions, s.schema, outcome(before, after), s.where(pool))
 			return err
 		},
@@ -88,7 +88,7 @@ func grantsCommand(s *settings) *cobra.Command {
 			}
 			script, err := postgres.GrantsScript(s.schema, role)
 			if err == nil {
-				_, err = fmt.Fprint(s.out, script)
+				_, err = printVerbatim(s.out, script)
 			}
 			return err
 		},

@@ -81,12 +81,12 @@ func (s *settings) decision(use, short, step string, stepNeeded bool, more func(
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(s.out, "plan %s: %s %s of %s\n", plan.ID, plan.Action, counted(plan.Items, "instance"), clean(plan.Saga, 100))
+				printf(s.out, "plan %s: %s %s of %s\n", plan.ID, plan.Action, counted(plan.Items, "instance"), clean(plan.Saga, 100))
 				if out := preview.LeftOut(); out != "" {
-					fmt.Fprintf(s.out, "left out: %s\n", out)
+					printf(s.out, "left out: %s\n", out)
 				}
 				if plan.Waits != "" && !a.wait {
-					fmt.Fprintf(s.out, "it waits: %s\n", clean(plan.Waits, 200))
+					printf(s.out, "it waits: %s\n", clean(plan.Waits, 200))
 				}
 				if !a.wait {
 					return nil
@@ -113,11 +113,11 @@ func (s *settings) previewSagas(ctx context.Context, o saga.Operator, verb strin
 	}
 	switch {
 	case act.dryRun:
-		fmt.Fprintln(s.out, text)
+		printLine(s.out, text)
 		for _, i := range p.Examples {
-			fmt.Fprintf(s.out, "  %s run %d, %s %s %s\n", clean(i.Key, 100), i.Run, i.State, i.Reason, clean(i.Step, 60))
+			printf(s.out, "  %s run %d, %s %s %s\n", clean(i.Key, 100), i.Run, i.State, i.Reason, clean(i.Step, 60))
 		}
-		fmt.Fprintln(s.out, "nothing was changed")
+		printLine(s.out, "nothing was changed")
 		return p, 0, true, nil
 	case p.Instances <= 1 || act.yes:
 		return p, 0, false, nil

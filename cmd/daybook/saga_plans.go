@@ -80,7 +80,7 @@ func cancelPlanCommand(s *settings) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				_, err = fmt.Fprintln(s.out, sagaProgress(plan))
+				_, err = printLine(s.out, sagaProgress(plan))
 				return err
 			})
 		},
@@ -104,7 +104,7 @@ func (s *settings) followSaga(ctx context.Context, db saga.DB, plan saga.Plan) e
 	for {
 		if text := sagaProgress(plan); text != said {
 			said = text
-			fmt.Fprintln(s.out, text)
+			printLine(s.out, text)
 		}
 		if !plan.Running() {
 			return sagaEnding(s.out, plan)
@@ -142,7 +142,7 @@ func sagaEnding(out io.Writer, p saga.Plan) error {
 	case p.State != "done":
 		return &exitError{exitPlan, fmt.Errorf("plan %s is %s, with %s left as they are", p.ID, p.State, counted(p.Left(), "instance"))}
 	case p.Refused == 0 && p.Action == "retry":
-		fmt.Fprintf(out, "its step was begun again; how that ends: daybook saga why %s KEY\n", clean(p.Saga, 100))
+		printf(out, "its step was begun again; how that ends: daybook saga why %s KEY\n", clean(p.Saga, 100))
 	case p.Refused > 0:
 		return &exitError{exitPlan, fmt.Errorf("plan %s: %d of %s refused", p.ID, p.Refused, counted(p.Items, "instance"))}
 	}
@@ -151,7 +151,7 @@ func sagaEnding(out io.Writer, p saga.Plan) error {
 
 func printRefusals(out io.Writer, p saga.Plan) {
 	for _, r := range p.Refusals {
-		fmt.Fprintf(out, "refused: %s run %d: %s\n", clean(r.Key, 100), r.Run, clean(r.Result, 300))
+		printf(out, "refused: %s run %d: %s\n", clean(r.Key, 100), r.Run, clean(r.Result, 300))
 	}
 }
 
@@ -160,10 +160,10 @@ func printSagaPlan(out io.Writer, p saga.Plan) error {
 	if p.Step != "" {
 		what += " " + clean(p.Step, 100)
 	}
-	fmt.Fprintf(out, "plan %s: %s, %s\nby %s at %s: %s\n%s\n", p.ID, what, clean(p.Selection, whole),
+	printf(out, "plan %s: %s, %s\nby %s at %s: %s\n%s\n", p.ID, what, clean(p.Selection, whole),
 		clean(p.Actor, 200), p.CreatedAt.Format(time.RFC3339), clean(p.Reason, whole), sagaProgress(p))
 	if p.EndedBy != "" {
-		fmt.Fprintf(out, "cancelled by %s at %s: %s\n", clean(p.EndedBy, 200), p.EndedAt.Format(time.RFC3339), clean(p.EndedWhy, whole))
+		printf(out, "cancelled by %s at %s: %s\n", clean(p.EndedBy, 200), p.EndedAt.Format(time.RFC3339), clean(p.EndedWhy, whole))
 	}
 	printRefusals(out, p)
 	return nil
@@ -171,13 +171,13 @@ func printSagaPlan(out io.Writer, p saga.Plan) error {
 
 func printSagaPlans(out io.Writer, plans []saga.Plan, now time.Time) error {
 	if len(plans) == 0 {
-		_, err := fmt.Fprintln(out, "no plans")
+		_, err := printLine(out, "no plans")
 		return err
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "PLAN\tSAGA\tACTION\tSTEP\tSTATE\tINSTANCES\tDONE\tREFUSED\tLEFT\tMADE\tBY\tREASON\tSELECTION\tWAITS")
+	printHeader(w, "PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "MADE", "BY", "REASON", "SELECTION", "WAITS")
 	for _, p := range plans {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", p.ID, clean(p.Saga, 60), p.Action, clean(orNone(p.Step), 60), p.State, p.Items,
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", p.ID, clean(p.Saga, 60), p.Action, clean(orNone(p.Step), 60), p.State, p.Items,
 			p.Done, p.Refused, p.Left(), ago(p.CreatedAt, now), clean(p.Actor, 60), clean(p.Reason, 60), clean(p.Selection, 80), clean(orNone(p.Waits), 80))
 	}
 	return w.Flush()

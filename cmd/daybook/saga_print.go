@@ -11,11 +11,11 @@ import (
 )
 
 func printWhy(out io.Writer, e saga.Explanation) error {
-	fmt.Fprintln(out, clean(e.Sentence, whole))
-	fmt.Fprintln(out)
+	printLine(out, clean(e.Sentence, whole))
+	printLine(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) {
-		fmt.Fprintf(w, "%s\t%s\n", name, clean(fmt.Sprintf(format, args...), whole))
+		printf(w, "%s\t%s\n", name, clean(fmt.Sprintf(format, args...), whole))
 	}
 	for i, p := range e.Problems {
 		if i > 0 {
@@ -116,16 +116,16 @@ func commandLine(c saga.CommandInfo, now time.Time) string {
 
 func printTimeline(out io.Writer, e saga.Explanation) error {
 	if e.Earlier > 0 {
-		fmt.Fprintf(out, "%s before these are left out\n", counted(e.Earlier, "line"))
+		printf(out, "%s before these are left out\n", counted(e.Earlier, "line"))
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "AT\tWHAT\tSTEP\tTEXT\tEVENT\tBY\tREASON")
+	printHeader(w, "AT", "WHAT", "STEP", "TEXT", "EVENT", "BY", "REASON")
 	for _, h := range e.Timeline {
 		event := "-"
 		if h.Position != "" {
 			event = h.Position
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.At.Format(time.RFC3339Nano), clean(h.Kind, 30), clean(orNone(h.Step), 60), clean(orNone(h.Text), 200), event,
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.At.Format(time.RFC3339Nano), clean(h.Kind, 30), clean(orNone(h.Step), 60), clean(orNone(h.Text), 200), event,
 			clean(orNone(h.Actor), 60), clean(orNone(h.Reason), 200))
 	}
 	return w.Flush()
@@ -140,14 +140,14 @@ func printSagas(out io.Writer, f saga.Filter, page saga.Page, now time.Time) err
 		case f != saga.Filter{Saga: f.Saga}:
 			text += " that fit"
 		}
-		fmt.Fprintln(out, text)
+		printLine(out, text)
 		return seeLetters(out, f)
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "KEY\tRUN\tSTATE\tREASON\tSTEP\tFOR\tSTARTED\tCHANGED\tAWAITS")
+	printHeader(w, "KEY", "RUN", "STATE", "REASON", "STEP", "FOR", "STARTED", "CHANGED", "AWAITS")
 	for _, i := range page.Sagas {
 		i.Reason = strings.Join(i.Reasons, ", ")
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(i.Key, 80), i.Run, i.State, orNone(i.Reason), clean(orNone(i.Step), 60),
+		printf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(i.Key, 80), i.Run, i.State, orNone(i.Reason), clean(orNone(i.Step), 60),
 			ago(i.StuckSince, now), ago(i.StartedAt, now), ago(i.ChangedAt, now), clean(orNone(i.Awaits), 80))
 	}
 	if err := w.Flush(); err != nil {
@@ -156,7 +156,7 @@ func printSagas(out io.Writer, f saga.Filter, page saga.Page, now time.Time) err
 	if err := seeLetters(out, f); err != nil || page.Next == "" {
 		return err
 	}
-	_, err := fmt.Fprintf(out, "more: --after %s\n", page.Next)
+	_, err := printf(out, "more: --after %s\n", page.Next)
 	return err
 }
 
@@ -165,7 +165,7 @@ func seeLetters(out io.Writer, f saga.Filter) error {
 	if !f.Stuck {
 		return nil
 	}
-	_, err := fmt.Fprintln(out, "see also: daybook deadletter list")
+	_, err := printLine(out, "see also: daybook deadletter list")
 	return err
 }
 
@@ -174,19 +174,19 @@ func printCounts(out io.Writer, counts []saga.Count, now time.Time) error {
 	if len(counts) == 0 {
 		return nil
 	}
-	fmt.Fprintln(out)
+	printLine(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "SAGA\tRUNNING\tCOMPENSATING\tSTUCK\tSTUCK FOR\tPAUSED\tOVERDUE TIMERS\tOVERDUE FOR")
+	printHeader(w, "SAGA", "RUNNING", "COMPENSATING", "STUCK", "STUCK FOR", "PAUSED", "OVERDUE TIMERS", "OVERDUE FOR")
 	stuck := false
 	for _, c := range counts {
 		stuck = stuck || c.Stuck > 0
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(c.Saga, 60), capped(c.Running), capped(c.Compensating), capped(c.Stuck), ago(c.StuckSince, now),
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(c.Saga, 60), capped(c.Running), capped(c.Compensating), capped(c.Stuck), ago(c.StuckSince, now),
 			capped(c.Paused), capped(c.Timers), ago(c.OverdueSince, now))
 	}
 	if err := w.Flush(); err != nil || !stuck {
 		return err
 	}
-	_, err := fmt.Fprintln(out, "\nsome sagas are stuck: see daybook saga list SAGA --stuck, and daybook saga why SAGA KEY")
+	_, err := printLine(out, "\nsome sagas are stuck: see daybook saga list SAGA --stuck, and daybook saga why SAGA KEY")
 	return err
 }
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -28,7 +27,7 @@ func withdrawCommand(s *settings) *cobra.Command {
 				if err := o.Withdraw(cmd.Context(), args[0], newest); err != nil {
 					return err
 				}
-				fmt.Fprintf(s.out, "version %d is the newest of %s: programs that have it take its events soon, unless one with a newer version still runs\n", newest, clean(args[0], 100))
+				printf(s.out, "version %d is the newest of %s: programs that have it take its events soon, unless one with a newer version still runs\n", newest, clean(args[0], 100))
 				return nil
 			})
 		},

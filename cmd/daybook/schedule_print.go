@@ -17,12 +17,12 @@ func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
 	if s.Schedules == 0 {
 		return nil
 	}
-	if _, err := fmt.Fprintf(out, "\nschedules   %d, %s late, %s failed the last time\n", s.Schedules, ofThem(s.Late), ofThem(s.Failed)); err != nil || len(s.Troubled) == 0 {
+	if _, err := printf(out, "\nschedules   %d, %s late, %s failed the last time\n", s.Schedules, ofThem(s.Late), ofThem(s.Failed)); err != nil || len(s.Troubled) == 0 {
 		return err
 	}
-	fmt.Fprintln(out)
+	printLine(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "JOB\tTENANT\tLATE\tAS\tFAILED\tERROR")
+	printHeader(w, "JOB", "TENANT", "LATE", "AS", "FAILED", "ERROR")
 	for _, t := range s.Troubled {
 		late, failed := "-", "-"
 		if t.Late > 0 {
@@ -31,12 +31,12 @@ func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
 		if !t.Failed.IsZero() {
 			failed = t.Failed.Format(time.RFC3339)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", clean(t.Job, 80), clean(orNone(t.Tenant), 80), late, orNone(whyLate(t, now)), failed, clean(orNone(t.Error), 200))
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", clean(t.Job, 80), clean(orNone(t.Tenant), 80), late, orNone(whyLate(t, now)), failed, clean(orNone(t.Error), 200))
 	}
 	if err := w.Flush(); err != nil || s.More == 0 {
 		return err
 	}
-	_, err := fmt.Fprintf(out, "and %d more\n", s.More)
+	_, err := printf(out, "and %d more\n", s.More)
 	return err
 }
 

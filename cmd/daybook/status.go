@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -104,31 +103,31 @@ func timeLeft(before, after postgres.Status, took time.Duration) map[place]strin
 
 // printStatus prints how much time is left where that is known: left is nil when nobody asked.
 func printStatus(out io.Writer, st postgres.Status, left map[place]string, now time.Time) error {
-	fmt.Fprintf(out, "schema      %q, version %d\n", st.Schema, st.SchemaVersion)
-	fmt.Fprintf(out, "epoch       %s, %d partitions, since %s\n", st.Epoch.Epoch, st.Epoch.Partitions, st.Epoch.CreatedAt.UTC().Format(time.RFC3339))
-	fmt.Fprintf(out, "safe head   %s of %s\n", st.SafeHead, st.Highest)
+	printf(out, "schema      %q, version %d\n", st.Schema, st.SchemaVersion)
+	printf(out, "epoch       %s, %d partitions, since %s\n", st.Epoch.Epoch, st.Epoch.Partitions, st.Epoch.CreatedAt.UTC().Format(time.RFC3339))
+	printf(out, "safe head   %s of %s\n", st.SafeHead, st.Highest)
 	if st.Blocker != nil {
-		fmt.Fprintf(out, "held by     %s\n", st.Blocker)
+		printf(out, "held by     %s\n", st.Blocker)
 	}
 	for _, slot := range st.Slots {
 		read := "nobody reads it"
 		if slot.Active {
 			read = "who reads it is behind"
 		}
-		fmt.Fprintf(out, "slot        %q keeps %.1f GB of write-ahead log, and %s: the disk fills until it moves or is dropped\n",
+		printf(out, "slot        %q keeps %.1f GB of write-ahead log, and %s: the disk fills until it moves or is dropped\n",
 			slot.Name, float64(slot.Kept)/(1<<30), read)
 	}
 	if len(st.Consumers) == 0 {
-		_, err := fmt.Fprintln(out, "consumers   none")
+		_, err := printLine(out, "consumers   none")
 		return err
 	}
-	fmt.Fprintln(out)
+	printLine(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	columns := []string{"CONSUMER", "VERSION", "SEGMENT", "KIND", "STATE", "APPLIED", "BEHIND", "OLDEST", "LEFT", "PARKED", "OWNER", "REASON"}
 	if left == nil {
 		columns = slices.Delete(columns, 8, 9)
 	}
-	fmt.Fprintln(w, strings.Join(columns, "\t"))
+	printHeader(w, columns...)
 	var parked int64
 	for _, c := range st.Consumers {
 		behind, oldest, owner := fmt.Sprintf("%d positions", c.Positions), "-", "-"
@@ -141,11 +140,15 @@ func printStatus(out io.Writer, st postgres.Status, left map[place]string, now t
 		if c.Owner != "" {
 			owner = c.Owner
 		}
-		fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t", c.Consumer, c.Version, c.Segment, c.Kind, c.State, c.Applied, behind, oldest)
-		if left != nil {
-			fmt.Fprintf(w, "%s\t", cmp.Or(left[placeOf(c)], "-"))
+		if c.State == "running" && !c.NoWorkerSince.IsZero() {
+			c.State = "no worker"
+			c.Reason = fmt.Sprintf("no worker is running since %s (%s)", c.NoWorkerSince.Format(time.RFC3339), span(max(now.Sub(c.NoWorkerSince), 0)))
 		}
-		fmt.Fprintf(w, "%d\t%s\t%s\n", c.Parked, owner, c.Reason)
+		printf(w, "%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t", c.Consumer, c.Version, c.Segment, c.Kind, c.State, c.Applied, behind, oldest)
+		if left != nil {
+			printf(w, "%s\t", cmp.Or(left[placeOf(c)], "-"))
+		}
+		printf(w, "%d\t%s\t%s\n", c.Parked, owner, c.Reason)
 		parked += c.Parked
 	}
 	if err := w.Flush(); err != nil || parked == 0 {
@@ -155,7 +158,7 @@ func printStatus(out io.Writer, st postgres.Status, left map[place]string, now t
 	if parked == 1 {
 		are = "is"
 	}
-	_, err := fmt.Fprintf(out, "\n%s %s set aside: see daybook deadletter status\n", counted(parked, "sequence"), are)
+	_, err := printf(out, "\n%s %s set aside: see daybook deadletter status\n", counted(parked, "sequence"), are)
 	return err
 }
 
@@ -172,12 +175,12 @@ func checkCommand(s *settings) *cobra.Command {
 					return err
 				}
 				for _, d := range defects {
-					fmt.Fprintln(s.out, d)
+					printLine(s.out, d)
 				}
 				if len(defects) > 0 {
 					return fmt.Errorf("check: %d defects (at most %d are shown): something wrote past the store; see docs/operations.md", len(defects), most)
 				}
-				_, err = fmt.Fprintln(s.out, "no defects")
+				_, err = printLine(s.out, "no defects")
 				return err
 			})
 		},

@@ -92,8 +92,8 @@ func TestStatusShowsConsumers(t *testing.T) {
 		}
 		tokens = append(tokens, result.Token)
 	}
-	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"VERSION": "3", "KIND": "projection", "STATE": "running",
-		"APPLIED": "0", "BEHIND": "10 positions", "OWNER": "-", "REASON": ""})
+	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"VERSION": "3", "KIND": "projection", "STATE": "no worker",
+		"APPLIED": "0", "BEHIND": "10 positions", "OWNER": "-"})
 
 	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, followed)
 	if err != nil {
@@ -103,7 +103,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 		t.Fatal(err)
 	}
 	row := consumerRow(t, url, "balances")
-	wantRow(t, row, map[string]string{"STATE": "running", "APPLIED": "6", "BEHIND": "4 positions", "OWNER": "-", "REASON": ""})
+	wantRow(t, row, map[string]string{"STATE": "no worker", "APPLIED": "6", "BEHIND": "4 positions", "OWNER": "-"})
 	if !strings.HasSuffix(row["OLDEST"], "s") {
 		t.Errorf("OLDEST is %q, want the age of the event at position 7", row["OLDEST"])
 	}

@@ -40,11 +40,14 @@ type ConsumerStatus struct {
 	Version        int
 	// Segment is the number of a range of partitions, from 0. A relay has four, anything else has one.
 	Segment int
-	// State is running, paused or stopped; Reason says why.
+	// State is running, paused or stopped; Reason says why. Running means enabled, with or without a worker.
 	State, Reason string
 	Since         time.Time
 	// Owner is who works on it now; empty when nobody does.
 	Owner string
+	// NoWorkerSince is when the last worker's lease ended or, if that is unknown, the last commit or change of State. It is
+	// zero while a worker holds the lease, and for an inline projection, which needs no worker.
+	NoWorkerSince time.Time
 	// Applied is the position at or below which everything has taken effect; for an inline projection that is always all.
 	Applied eventstore.Position
 	// Positions is the distance to the safe head, an upper bound of the number of events behind.
@@ -105,8 +108,11 @@ func (s *Store) Status(ctx context.Context) (Status, error) {
 func consumerStatus(row pgx.CollectableRow, head int64) (ConsumerStatus, error) {
 	var c ConsumerStatus
 	var applied int64
-	var oldest *time.Time
-	err := row.Scan(&c.Consumer, &c.Version, &c.Kind, &c.Segment, &c.State, &c.Reason, &c.Since, &c.Owner, &applied, &oldest, &c.Parked)
+	var oldest, noWorker *time.Time
+	err := row.Scan(&c.Consumer, &c.Version, &c.Kind, &c.Segment, &c.State, &c.Reason, &c.Since, &c.Owner, &applied, &oldest, &c.Parked, &noWorker)
+	if noWorker != nil {
+		c.NoWorkerSince = noWorker.UTC()
+	}
 	c.Applied = eventstore.PositionAt(applied)
 	if c.Foreign() {
 		return c, err
@@ -140,7 +146,7 @@ const oldestUnsent = `
 const consumersSQL = `
 WITH aside AS MATERIALIZED (SELECT consumer, version, partition, count(*) AS n FROM {schema}.parked GROUP BY consumer, version, partition)
 SELECT c.consumer, c.version, c.kind, coalesce(g.segment, 0), c.state, c.reason, c.since,
-       CASE WHEN g.expires_at > clock_timestamp() THEN g.owner ELSE '' END, coalesce(g.floor, $1::bigint),
+       CASE WHEN g.expires_at > statement_timestamp() THEN g.owner ELSE '' END, coalesce(g.floor, $1::bigint),
        CASE WHEN g.floor < $1::bigint AND c.kind = 'relay' THEN` + oldestUnsent + `
             WHEN g.floor < $1::bigint AND c.source LIKE 'topic %' THEN
          (SELECT coalesce(min(x.recorded_at) FILTER (WHERE x.topic = substr(c.source, 7)),
@@ -152,6 +158,7 @@ SELECT c.consumer, c.version, c.kind, coalesce(g.segment, 0), c.state, c.reason,
             WHEN g.floor < $1::bigint THEN
          (SELECT e.recorded_at FROM {schema}.events e WHERE e.position > g.floor AND e.position <= $1::bigint ORDER BY e.position LIMIT 1) END,
        (SELECT coalesce(sum(a.n), 0)::bigint FROM aside a WHERE a.consumer = c.consumer AND a.version = c.version
-           AND a.partition BETWEEN g.first_partition AND g.last_partition)
+           AND a.partition BETWEEN g.first_partition AND g.last_partition),
+       CASE WHEN g.expires_at <= statement_timestamp() THEN greatest(g.expires_at, g.committed_at, c.since) END
   FROM {schema}.consumers c LEFT JOIN {schema}.segments g USING (consumer, version)
  ORDER BY c.consumer, c.version, g.segment`
