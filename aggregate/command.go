@@ -199,8 +199,8 @@ func (c *command) repeat(outcome eventstore.Outcome) (Receipt, error) {
 
 // reused answers when the key turned out to be that of another request, or of this one, which has expired meanwhile.
 func (c *command) reused(ctx context.Context, err error) (Receipt, error) {
-	first, expired, err := c.key.expired(ctx, err)
-	if !expired {
+	first, found, err := c.key.underAlias(ctx, err)
+	if !found {
 		return Receipt{}, classify(c.operation, err)
 	}
 	return c.repeat(first)

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keydetail"
 )
 
 type (
@@ -16,12 +17,14 @@ type (
 // one call. It is for what stands in front of a handler and knows the key but not the call, such as a middleware. An
 // option of the call wins; an empty key takes the context's key away, for a command within a command.
 //
+// Pass [ForRequest], so that a different command under the same key is an error. A command bus does that by itself.
+//
 // One key is for one Handle or Transact, which may be tried again after an error. A second one, when an outcome of the
 // first is stored, is refused with an error that matches [ErrMisuse] and leaves the first as it is: what belongs together
 // is one [Transact].
 func ContextWithIdempotencyKey(ctx context.Context, key string, opts ...KeyOption) context.Context {
 	option := WithIdempotencyKey(key, opts...)
-	option.inContext = new(contextUse)
+	option.inContext = &contextUse{inHandler: keydetail.From(ctx) != nil}
 	return context.WithValue(ctx, contextKey{}, &option)
 }
 
@@ -33,6 +36,7 @@ func ContextWithVersion(ctx context.Context, v eventstore.ExpectedVersion) conte
 
 // contextUse is what has become of a key in a context.
 type contextUse struct {
+	inHandler    bool // the handler of a bus command set the key
 	taken, ended atomic.Bool
 	refusal      atomic.Pointer[string] // the code
 }

@@ -11,25 +11,33 @@ import (
 )
 
 // A client that got no answer sends its command again under the same key. It takes effect once; the refusal that it had
-// had stands, though there is money by now.
+// had stands, though there is money by now. ForRequest makes a different command under a used key an error.
 func ExampleWithIdempotencyKey() {
 	ctx := context.Background()
 	accounts := aggregate.NewRepository(memory.New(memory.Config{}), Type)
 
-	send := func(key string, decide func(Account) ([]Event, error)) {
-		result, err := accounts.Handle(ctx, "ada", decide,
-			aggregate.WithIdempotencyKey(key), aggregate.Refuses("insufficient_funds", ErrFunds))
+	send := func(key string, command interface {
+		Decide(Account) ([]Event, error)
+	}) {
+		request := fmt.Appendf(nil, "%T%+v", command, command) // in a server: the route and body of the request
+		result, err := accounts.Handle(ctx, "ada", command.Decide,
+			aggregate.WithIdempotencyKey(key, aggregate.ForRequest(request)), aggregate.Refuses("insufficient_funds", ErrFunds))
+		if errors.Is(err, eventstore.ErrReusedKey) {
+			fmt.Printf("%s: the key belongs to a different command\n", key)
+			return
+		}
 		fmt.Printf("%s: balance %d at version %d, repeated: %v, error: %v\n", key, result.State.Balance, result.Version, result.Repeated, err)
 		var refused *aggregate.RefusedError
 		if errors.As(err, &refused) {
 			fmt.Println("  known as", refused.Code, errors.Is(err, ErrFunds))
 		}
 	}
-	send("too-early", Withdraw{Cents: 40}.Decide)
-	send("salary", Deposit{Cents: 100}.Decide)
-	send("rent", Withdraw{Cents: 70}.Decide)
-	send("salary", Deposit{Cents: 100}.Decide)
-	send("too-early", Withdraw{Cents: 40}.Decide)
+	send("too-early", Withdraw{Cents: 40})
+	send("salary", Deposit{Cents: 100})
+	send("rent", Withdraw{Cents: 70})
+	send("salary", Deposit{Cents: 100})
+	send("too-early", Withdraw{Cents: 40})
+	send("salary", Deposit{Cents: 99900})
 	// Output:
 	// too-early: balance 0 at version 0, repeated: false, error: account: not enough money
 	// salary: balance 100 at version 1, repeated: false, error: <nil>
@@ -37,6 +45,7 @@ func ExampleWithIdempotencyKey() {
 	// salary: balance 100 at version 1, repeated: true, error: <nil>
 	// too-early: balance 0 at version 0, repeated: true, error: account: not enough money
 	//   known as insufficient_funds true
+	// salary: the key belongs to a different command
 }
 
 // A deposit meets a withdrawal of another process. It is not decided again, since no withdrawal can make it wrong; its

@@ -7,19 +7,26 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keydetail"
 )
 
 // WithIdempotencyKey gives a command a name, so that it takes effect once however often it is sent, by whichever
 // process: the first outcome is stored with its events, and the same command gets it again, marked as Repeated. That
 // holds for refusals too: a [*RefusedError] is the answer also when the rule would allow the command by now.
 //
+// Always pass [ForRequest]. Handle and Transact see only a function, so without it they cannot tell a retry from a
+// different command that reuses the key, and report that one as Repeated too:
+//
+//	aggregate.WithIdempotencyKey(key, aggregate.ForRequest(body))
+//
 // The key belongs to the caller (see [InScope]) and to one request: the same key with another operation or other bytes
-// ([ForRequest]) is an [*eventstore.ReusedKeyError]. While the first call is being executed, others of this process
-// wait for it, or are told; see [TellIfRunning].
+// is an [*eventstore.ReusedKeyError]. While the first call is being executed, others of this process wait for it, or are
+// told; see [TellIfRunning].
 //
 // Not remembered is what says nothing about the command: errors of the store, the end of the context, [Transient]
 // errors, a [*VersionError], and a panic. Keys need a store that is an [eventstore.OnceAppender], and are kept as
@@ -104,6 +111,8 @@ type keyed struct {
 	claim    eventstore.Claim
 	option   *IdempotencyOption
 	refusals []Refusal
+	// aliases are other requests under which the same command may be stored.
+	aliases [][]byte
 	// doubtful: there is reason to think that an outcome is stored, so it is looked for before anything is decided.
 	doubtful bool
 	refused  bool // this call has stored a refusal
@@ -125,31 +134,43 @@ func newKeyed(ctx context.Context, store any, option *IdempotencyOption, operati
 		}
 		use.taken.Store(true)
 	}
-	return &keyed{store: once, claim: claim, option: option, refusals: refusals}, nil
+	k := &keyed{store: once, claim: claim, option: option, refusals: refusals}
+	k.aliases = [][]byte{requestOf(expiring, option.request)} // Expire does not know the operation
+	if detail := option.detail(ctx); detail != nil && operation != expiring {
+		k.aliases = append(k.aliases, claim.Request) // as stored by earlier releases
+		k.claim.Request = slices.Concat(claim.Request, detail)
+	}
+	return k, nil
+}
+
+// detail returns what a command bus adds to the request, or nil.
+func (o *IdempotencyOption) detail(ctx context.Context) []byte {
+	describe := keydetail.From(ctx)
+	if describe == nil {
+		return nil
+	}
+	return describe(keydetail.Key{Name: o.key, Inherited: o.inContext != nil && !o.inContext.inHandler, HasRequest: o.request != nil})
 }
 
 // first looks up the first outcome.
 func (k *keyed) first(ctx context.Context) (eventstore.Outcome, bool, error) {
 	outcome, found, err := k.store.FirstOutcome(ctx, k.claim)
 	if errors.Is(err, eventstore.ErrReusedKey) {
-		return k.expired(ctx, err)
+		return k.underAlias(ctx, err)
 	}
 	return outcome, found, err
 }
 
-// expired tells whether a key that was used for "another request" was used by [Expire], which does not know the
-// operation.
-func (k *keyed) expired(ctx context.Context, reused error) (eventstore.Outcome, bool, error) {
+// underAlias looks for the outcome of a key that the store reports as reused. It returns reused if no alias matches.
+func (k *keyed) underAlias(ctx context.Context, reused error) (eventstore.Outcome, bool, error) {
 	claim := k.claim
-	claim.Request = requestOf(expiring, k.option.request)
-	outcome, found, err := k.store.FirstOutcome(ctx, claim)
-	switch {
-	case errors.Is(err, eventstore.ErrReusedKey), err == nil && !found:
-		return eventstore.Outcome{}, false, reused
-	case err != nil: // it may have expired
-		return eventstore.Outcome{}, false, err
+	for _, claim.Request = range k.aliases {
+		outcome, found, err := k.store.FirstOutcome(ctx, claim)
+		if !errors.Is(err, eventstore.ErrReusedKey) && (found || err != nil) {
+			return outcome, err == nil, err
+		}
 	}
-	return outcome, true, nil
+	return eventstore.Outcome{}, false, reused
 }
 
 // ended notes that an outcome is stored under the key, for who gave it by a context.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keydetail"
 )
 
 // ErrExpired: the command came too late to begin, and was not executed. It is [aggregate.ErrExpired]. Details are in
@@ -35,7 +36,31 @@ func handlerContext(ctx context.Context, c *Command) context.Context {
 	if !c.run.keyed && (nested || c.run.route.withoutKey) {
 		ctx = aggregate.ContextWithIdempotencyKey(ctx, "")
 	}
+	ctx = keydetail.With(ctx, c.keyDetail)
 	return context.WithValue(c.describe(ctx), commandKey{}, c)
+}
+
+// keyDetail returns the part of the command that the request of the sender's key lacks. Keys that a handler derives itself
+// get none, because different commands may share them on purpose.
+func (c *Command) keyDetail(key keydetail.Key) []byte {
+	if !key.Inherited && key.Name != c.Key {
+		return nil
+	}
+	var detail []byte
+	route := c.run.route
+	if !key.HasRequest {
+		encoded := *c
+		if route.write(&encoded) != nil { // a local command need not be encodable
+			return nil
+		}
+		detail = requestOf(&encoded)
+	}
+	// The target is covered if the payload or the operation names it. A command keyed by its ID keeps the plain form, so
+	// that a dispatcher of an earlier release recognizes it.
+	if c.Target != "" && route.says == nil && route.stream == nil && key.Name != c.ID.String() {
+		detail = append(detail, keydetail.Target(c.Target)...)
+	}
+	return detail
 }
 
 // outlive returns a context with the values of ctx that ends with base instead.

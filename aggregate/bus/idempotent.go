@@ -26,7 +26,7 @@ type idempotent struct {
 
 // Idempotent lets each command take effect once, however often it is sent: under its key and scope, the first outcome is
 // stored in one transaction with the events, and a repeat gets that outcome again, refusals included. What was asked is
-// compared by type and data, so a repeat is sent in the same form. The same key with another request is an
+// compared by type, data and [To], so a repeat is sent in the same form. The same key with another request is an
 // [*eventstore.ReusedKeyError]. store must be the one that the handlers' repositories use, and the handler of a command
 // must do what it does in one Repository.Handle or aggregate.Transact, with its own context. A handler that succeeds
 // without either is a [*KeyUnusedError], unless its type is declared [WithoutKey].

@@ -1,0 +1,79 @@
+package bus_test
+
+import (
+	"cmp"
+	"context"
+	"testing"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+func wantRepeated(t *testing.T, want bool) func(bus.Reply, error) {
+	return func(reply bus.Reply, err error) {
+		t.Helper()
+		if err != nil || reply.Repeated != want {
+			t.Errorf("Repeated is %v, want %v; error: %v", reply.Repeated, want, err)
+		}
+	}
+}
+
+func TestContextKeyIsComparedWithTheCommand(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, bus.Config{}, bare)
+	send := func(key string, cents int64) (bus.Reply, error) {
+		return w.Send(aggregate.ContextWithIdempotencyKey(t.Context(), key), payIn{"a", cents})
+	}
+	wantRepeated(t, false)(send("k", 100))
+	wantRepeated(t, true)(send("k", 100))
+	_, err := send("k", 99900)
+	wantError(t, err, eventstore.ErrReusedKey)
+
+	// Earlier releases stored such a key without a request.
+	if _, err := w.tills.Handle(t.Context(), "a", payIn{"a", 100}.Decide, aggregate.WithIdempotencyKey("old")); err != nil {
+		t.Fatal(err)
+	}
+	wantRepeated(t, true)(send("old", 100))
+}
+
+func TestKeyPassedOnByAHandler(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, bus.Config{}, bare)
+	derived := ""
+	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+		c, _ := bus.CommandFrom(ctx)
+		result, err := w.tills.Handle(aggregate.ContextWithIdempotencyKey(ctx, cmp.Or(derived, c.Key)), "a", payIn{Cents: 1}.Decide)
+		return bus.Reply{Repeated: result.Repeated}, err
+	}
+	wantRepeated(t, false)(w.Send(t.Context(), anything{"100"}, bus.WithKey("k")))
+	_, err := w.Send(t.Context(), anything{"99900"}, bus.WithKey("k"))
+	wantError(t, err, eventstore.ErrReusedKey)
+
+	derived = "welcome bonus" // shared by different commands on purpose
+	wantRepeated(t, false)(w.Send(t.Context(), anything{"sign up"}))
+	wantRepeated(t, true)(w.Send(t.Context(), anything{"first order"}))
+}
+
+func TestKeyIsComparedWithTheAddress(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, bus.Config{}, idempotent)
+	send := func(key, to string) (bus.Reply, error) {
+		return w.Send(t.Context(), anything{}, bus.WithKey(key), bus.To(to))
+	}
+	wantRepeated(t, false)(send("k", "ada"))
+	wantRepeated(t, true)(send("k", "ada"))
+	_, err := send("k", "bob")
+	wantError(t, err, eventstore.ErrReusedKey)
+
+	// Earlier releases stored type and data only.
+	c, err := w.Encode(anything{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	old := aggregate.WithIdempotencyKey("old", aggregate.ForRequest(append([]byte(c.Type+"\x00"), c.Data...)))
+	if _, err := w.tills.Handle(t.Context(), "any", payIn{Cents: 1}.Decide, old); err != nil {
+		t.Fatal(err)
+	}
+	wantRepeated(t, true)(send("old", "ada"))
+}

@@ -1,0 +1,33 @@
+// Package keydetail lets the command bus add what it knows about a command to the request that package aggregate stores
+// with an idempotency key.
+package keydetail
+
+import "context"
+
+// Key describes the idempotency key of a Handle or Transact call.
+type Key struct {
+	Name string
+	// Inherited: the key was in the context before the handler was called.
+	Inherited bool
+	// HasRequest: the key was given with ForRequest.
+	HasRequest bool
+}
+
+// Func returns the bytes to append to the request of a key, or nil.
+type Func func(Key) []byte
+
+type contextKey struct{}
+
+// With returns the context for a command's handler.
+func With(ctx context.Context, f Func) context.Context {
+	return context.WithValue(ctx, contextKey{}, f)
+}
+
+// From returns nil outside a handler.
+func From(ctx context.Context) Func {
+	f, _ := ctx.Value(contextKey{}).(Func)
+	return f
+}
+
+// Target is the detail of a command whose target is not part of its payload. Its hash is stored: do not change the form.
+func Target(target string) []byte { return []byte("\x00to\x00" + target) }
