@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/account"
+	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
 func (p *program) openCommand() *cobra.Command {
@@ -25,6 +26,9 @@ The import opens accounts by itself unless it is strict; this command is for the
 terms that an account shall have.`,
 		Args: oneArgument("account", "ledger open ACCOUNT"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := journal.CheckAccount(args[0]); err != nil {
+				return err
+			}
 			return p.withLedger(cmd.Context(), func(ctx context.Context, l *ledger) error {
 				result, err := l.book.Open(ctx, args[0], terms)
 				switch {

@@ -20,7 +20,7 @@ func (p *program) balancesCommand() *cobra.Command {
 		Short: "Print the balance of every account and commodity",
 		Long: `Print the balance of every account and commodity that is not zero.
 
-With --before only entries dated before that day count.`,
+With --before only postings dated before that day count.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			date, err := dateFlag("before", before)
@@ -40,7 +40,7 @@ With --before only entries dated before that day count.`,
 			})
 		},
 	}
-	command.Flags().StringVar(&before, "before", "", "only entries dated before this `DATE`, YYYY-MM-DD")
+	command.Flags().StringVar(&before, "before", "", "only postings dated before this `DATE`, YYYY-MM-DD")
 	command.Flags().StringVarP(&output, "output", "o", "table", "`FORMAT`: table or csv")
 	return command
 }
@@ -82,6 +82,14 @@ func writeTable(w io.Writer, lines []reports.Line) error {
 	return table.Flush()
 }
 
+// asText puts an apostrophe before a name that a spreadsheet would evaluate as a formula.
+func asText(name string) string {
+	if strings.IndexAny(strings.TrimSpace(name), "=+-@") == 0 {
+		return "'" + name
+	}
+	return name
+}
+
 // writeCSV quotes every field, as hledger does.
 func writeCSV(w io.Writer, lines []reports.Line) error {
 	var text strings.Builder
@@ -93,7 +101,7 @@ func writeCSV(w io.Writer, lines []reports.Line) error {
 	}
 	row("account", "commodity", "balance")
 	for _, line := range lines {
-		row(line.Account, line.Commodity, line.Balance.String())
+		row(asText(line.Account), asText(line.Commodity), line.Balance.String())
 	}
 	_, err := io.WriteString(w, text.String())
 	return err

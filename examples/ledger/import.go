@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,7 +17,7 @@ import (
 )
 
 func (p *program) importCommand() *cobra.Command {
-	var strict bool
+	var strict, asIs bool
 	from := fromStream
 	command := &cobra.Command{
 		Use:   "import FILE",
@@ -26,6 +27,9 @@ func (p *program) importCommand() *cobra.Command {
 Entries are posted in the order of the file, each whole or not at all. The first
 one that cannot be read or breaks a rule ends the import; what was posted before
 it stays. Importing a file again posts only what is new in it.
+
+The export omits costs and display precision. An entry that balances only with
+them, such as a stock split, is refused unless --as-is is given.
 
 What is posted is published, and the read models follow that; with --source log
 they follow what is stored, and nothing is published meanwhile.`,
@@ -43,7 +47,7 @@ they follow what is stored, and nothing is published meanwhile.`,
 			p.observer = lag.watching(p.observer)
 			return p.withReports(cmd.Context(), from, func(ctx context.Context, l *ledger, k *keeper) error {
 				k.begun(ctx)
-				i := &importing{ledger: l, keeper: k, lag: lag, progress: newProgress(p.notes, file), began: p.now()}
+				i := &importing{ledger: l, keeper: k, lag: lag, progress: newProgress(p.notes, file), began: p.now(), asIs: asIs}
 				if !strict {
 					i.options = append(i.options, book.OpeningAccounts())
 				}
@@ -55,6 +59,7 @@ they follow what is stored, and nothing is published meanwhile.`,
 		},
 	}
 	command.Flags().BoolVar(&strict, "strict", false, "refuse entries to accounts that are not open, instead of opening them")
+	command.Flags().BoolVar(&asIs, "as-is", false, "skip the balance and commodity checks, for an export that hledger has checked")
 	sourceFlag(command, &from)
 	return command
 }
@@ -67,6 +72,7 @@ type importing struct {
 	progress progress
 	options  []book.PostOption
 	began    time.Time
+	asIs     bool
 
 	posted, known int              // entries
 	token         eventstore.Token // of everything that was posted
@@ -75,12 +81,17 @@ type importing struct {
 // post posts the entries of a file until the first that cannot be.
 func (i *importing) post(ctx context.Context, file *os.File) error {
 	defer i.progress.done()
-	keys := journal.NewKeyer()
+	keys, accents := journal.NewKeyer(), newAccentKeys()
 	for entry, err := range journal.Read(io.TeeReader(file, i.progress), file.Name()) {
 		if err != nil {
 			return err
 		}
-		posted, err := i.ledger.book.Post(ctx, keys.Key(entry), entry, i.options...)
+		entry.AsIs = i.asIs
+		key := keys.Key(entry)
+		var posted book.Posted
+		if posted.Already, err = accents.stored(ctx, i.ledger.book, key, entry); err == nil && !posted.Already {
+			posted, err = i.ledger.book.Post(ctx, key, entry, i.options...)
+		}
 		if err != nil {
 			return err
 		}
@@ -102,6 +113,10 @@ func (i *importing) explain(err error) error {
 	fate := "whether that entry was stored is not certain; run the same command again"
 	if refused(err) {
 		fate = "nothing of that entry was stored; correct the file and import it again"
+	}
+	var rule *journal.RuleError
+	if errors.As(err, &rule) && slices.Contains([]string{journal.RuleZeroSum, journal.RuleBothSides, journal.RuleCommodity}, rule.Rule) {
+		err = fmt.Errorf("%w\nif hledger accepts the entry (its export omits costs and rounding), import with --as-is", err)
 	}
 	return fmt.Errorf("%w\nthe %d entries before it are in the ledger (%d new, %d already imported); %s: it goes on there",
 		err, i.posted+i.known, i.posted, i.known, fate)

@@ -155,10 +155,9 @@ func TestBadInput(t *testing.T) {
 	stored := eventsIn(t, pool)
 	for name, c := range map[string]badInput{
 		"missing column": {text: "txnidx,date,description,account,commodity\n", says: []string{"line 1", `column "amount"`}},
-		"semicolons":     {text: strings.ReplaceAll(header+good, ",", ";"), says: []string{"line 1", "semicolons"}},
 		"empty":          {text: "", says: []string{"line 1", "the file is empty"}},
-		"bad number": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,\"-4,00\",EUR\n",
-			says: []string{"line 5", `column "amount"`, "-4,00", "write digits"}},
+		"bad number": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,\"-4,0,0\",EUR\n",
+			says: []string{"line 5", `column "amount"`, "-4,0,0", "write digits"}},
 		"bad date": {text: header + good + strings.ReplaceAll(row, "2025-01-02", "2025-02-30"),
 			says: []string{"line 4", `column "date"`, "2025-02-30", "YYYY-MM-DD"}},
 		"truncated": {text: header + good + row + "2,2025-01-02,Lunch,ass",
@@ -173,6 +172,8 @@ func TestBadInput(t *testing.T) {
 			says: []string{"line 5", `column "account"`}},
 		"not zero in sum": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,-4.01,EUR\n",
 			says: []string{"line 4", "rule zero-sum", "-0.01"}},
+		"space around a commodity": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,-40.00,EUR \n",
+			says: []string{"line 5", "space around"}},
 		"one-sided": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,4.01,USD\n",
 			says: []string{"line 4", "rule both-sides"}},
 	} {
@@ -207,6 +208,8 @@ func TestHarmlessInput(t *testing.T) {
 	for name, text := range map[string]string{
 		"CRLF":            strings.ReplaceAll(plain, "\n", "\r\n"),
 		"byte order mark": "\ufeff" + plain,
+		"semicolons":      strings.ReplaceAll(plain, `","`, `";"`),
+		"decomposed":      strings.ReplaceAll(plain, "é", "e\u0301"),
 		"header alone":    header,
 	} {
 		if out := s.must(t, "import", fileOf(t, text)); !strings.HasPrefix(out, "already imported: 0 new\n") {

@@ -41,7 +41,7 @@ type Opened struct {
 
 // Posted: an entry moved an amount into the account, or out of it when the amount is negative.
 type Posted struct {
-	// Entry is the key of the entry, Date and Description are the entry's own.
+	// Entry is the key of the entry, and Description is the entry's. Date is the posting's own date, or else the entry's.
 	Entry       string
 	Date        journal.Date
 	Description string
@@ -175,7 +175,8 @@ func (c Post) Decide(a Account) ([]Event, error) {
 
 // plus is the holding after an amount, or an error where a sum would have to be rounded.
 func (h Holding) plus(amount decimal.Decimal) (Holding, error) {
-	turnover, err := h.Turnover.AddExact(amount.Abs(), max(h.Turnover.Scale(), amount.Scale()))
+	size := amount.Abs().Trim(0) // hledger pads amounts with zeros, which need no room in a sum
+	turnover, err := h.Turnover.AddExact(size, max(h.Turnover.Scale(), size.Scale()))
 	if err != nil {
 		return h, err
 	}

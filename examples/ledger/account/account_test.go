@@ -45,7 +45,7 @@ func TestPostKeepsTheDigits(t *testing.T) {
 		When(euros("-2.250").Decide).
 		Then(posted("-2.250")).
 		ThenState(account.Account{Open: true, Holdings: map[string]account.Holding{
-			"EUR": {Balance: decimal.MustParse("-0.750"), Turnover: decimal.MustParse("3.750")},
+			"EUR": {Balance: decimal.MustParse("-0.750"), Turnover: decimal.MustParse("3.75")},
 		}})
 }
 

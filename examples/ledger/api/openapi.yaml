@@ -590,6 +590,8 @@ components:
         account: {type: string, description: The full name.}
         amount: {type: string, description: 'A plain number of at most 19 digits.', example: "-12.50"}
         commodity: {type: string, example: EUR}
+        kind: {type: string, readOnly: true, enum: [virtual, balanced-virtual], description: Marks an imported virtual posting.}
+        date: {type: string, readOnly: true, format: date, description: The date of an imported posting that has its own.}
     NewEntry:
       type: object
       additionalProperties: false

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
 	"github.com/daybook-go/daybook/examples/ledger/entry"
+	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 )
 
@@ -42,14 +43,21 @@ type found[S any] struct {
 
 func (f found[S]) version() eventstore.Version { return f.Version }
 
+// postingAnswer is the JSON of a stored posting. Only imported postings have a kind or a date.
+type postingAnswer struct {
+	commands.Posting
+	Kind journal.Kind `json:"kind,omitempty"`
+	Date journal.Date `json:"date,omitzero"`
+}
+
 // entryAnswer is the JSON of an entry.
 type entryAnswer struct {
-	Key         string             `json:"key"`
-	Date        string             `json:"date"`
-	Description string             `json:"description"`
-	Postings    []commands.Posting `json:"postings"`
-	Reverses    string             `json:"reverses,omitempty"`
-	ReversedBy  string             `json:"reversedBy,omitempty"`
+	Key         string          `json:"key"`
+	Date        string          `json:"date"`
+	Description string          `json:"description"`
+	Postings    []postingAnswer `json:"postings"`
+	Reverses    string          `json:"reverses,omitempty"`
+	ReversedBy  string          `json:"reversedBy,omitempty"`
 }
 
 func (a *API) entry(ctx context.Context, r *http.Request) (f found[entry.Entry], err error) {
@@ -66,7 +74,8 @@ func entryView(f found[entry.Entry]) entryAnswer {
 	e := f.State
 	answer := entryAnswer{Key: f.name, Date: e.Date.String(), Description: e.Description, Reverses: e.Reverses, ReversedBy: e.ReversedBy}
 	for _, p := range e.Postings {
-		answer.Postings = append(answer.Postings, commands.Posting{Account: p.Account, Amount: p.Amount.String(), Commodity: p.Commodity})
+		posting := commands.Posting{Account: p.Account, Amount: p.Amount.String(), Commodity: p.Commodity}
+		answer.Postings = append(answer.Postings, postingAnswer{Posting: posting, Kind: p.Kind, Date: p.Date})
 	}
 	return answer
 }

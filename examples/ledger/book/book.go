@@ -1,6 +1,7 @@
 package book
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -48,6 +49,7 @@ func New(store aggregate.Store, snapshots snapshot.Store, logger *slog.Logger, o
 	}
 	policy := snapshot.Or(snapshot.Every(snapshotEvery), snapshot.And(snapshot.WhenReplayed(longWay), snapshot.After(inAWhile)))
 	policy.Logger = logger
+	policy.Revision = 1 // snapshots of revision 0 count trailing zeros in the turnover
 	accounts := []aggregate.Option{aggregate.WithSnapshots(snapshots, policy)}
 	if o.cache > 0 {
 		accounts = append(accounts, aggregate.WithCache(o.cache))
@@ -107,6 +109,13 @@ func (b *Book) Post(ctx context.Context, key string, e journal.Entry, opts ...Po
 		opt(&p)
 	}
 	receipt, err := b.transact(ctx, func(w *aggregate.Work) error { return b.post(w, p) })
+	if errors.Is(err, journal.ErrRule) && !p.compares {
+		// An entry that was recorded as is, or under earlier rules, is still a duplicate.
+		stored, loadErr := b.entries.Load(ctx, key)
+		if loadErr != nil || stored.Exists() {
+			return Posted{Key: key, Already: loadErr == nil}, loadErr
+		}
+	}
 	if errors.Is(err, aggregate.ErrExists) {
 		return Posted{Key: key, Already: true}, nil
 	}
@@ -155,7 +164,7 @@ func (b *Book) post(w *aggregate.Work, p posting) error {
 			}
 		}
 		post := account.Post{
-			Entry: p.key, Date: p.entry.Date, Description: p.entry.Description,
+			Entry: p.key, Date: cmp.Or(part.Date, p.entry.Date), Description: p.entry.Description,
 			Amount: part.Amount, Commodity: part.Commodity,
 		}
 		if err := member.Decide(post.Decide); err != nil {
@@ -188,7 +197,9 @@ func (b *Book) Reverse(ctx context.Context, key string, date journal.Date) (Post
 		if err != nil {
 			return err
 		}
-		return b.post(w, posting{key: by, entry: recorded.Opposite(date), reverses: key})
+		opposite := recorded.Opposite(date)
+		opposite.AsIs = true // it balances exactly as well as the original
+		return b.post(w, posting{key: by, entry: opposite, reverses: key})
 	})
 	return posted(by, receipt), err
 }

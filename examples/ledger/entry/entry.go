@@ -57,6 +57,9 @@ type Posting struct {
 	Account   string
 	Amount    decimal.Decimal
 	Commodity string
+	// Kind and Date are zero for a real posting on the entry's date.
+	Kind journal.Kind `msgpack:",omitempty"`
+	Date journal.Date `msgpack:",omitempty"`
 }
 
 // Type is the kind of aggregate; an entry's id is its key.
@@ -99,7 +102,7 @@ func (c Record) Decide(Entry) ([]Event, error) {
 	}
 	recorded := Recorded{Date: c.Entry.Date, Description: c.Entry.Description, Reverses: c.Reverses}
 	for _, p := range c.Entry.Postings {
-		recorded.Postings = append(recorded.Postings, Posting{Account: p.Account, Amount: p.Amount, Commodity: p.Commodity})
+		recorded.Postings = append(recorded.Postings, Posting{Account: p.Account, Amount: p.Amount, Commodity: p.Commodity, Kind: p.Kind, Date: p.Date})
 	}
 	return []Event{recorded}, nil
 }
@@ -139,16 +142,16 @@ func (c Reverse) Decide(e Entry) ([]Event, error) {
 func (r Recorded) Content() journal.Entry {
 	e := journal.Entry{Date: r.Date, Description: r.Description}
 	for _, p := range r.Postings {
-		e.Postings = append(e.Postings, journal.Posting{Account: p.Account, Amount: p.Amount, Commodity: p.Commodity})
+		e.Postings = append(e.Postings, journal.Posting{Account: p.Account, Amount: p.Amount, Commodity: p.Commodity, Kind: p.Kind, Date: p.Date})
 	}
 	return e
 }
 
-// Opposite is the entry that takes e back: the same postings with the other sign.
+// Opposite is the entry that takes e back: the same postings with the other sign, all on the given date.
 func (e Entry) Opposite(date journal.Date) journal.Entry {
 	opposite := journal.Entry{Date: date, Description: "Reversal of: " + e.Description}
 	for _, p := range e.Postings {
-		opposite.Postings = append(opposite.Postings, journal.Posting{Account: p.Account, Amount: p.Amount.Neg(), Commodity: p.Commodity})
+		opposite.Postings = append(opposite.Postings, journal.Posting{Account: p.Account, Amount: p.Amount.Neg(), Commodity: p.Commodity, Kind: p.Kind})
 	}
 	return opposite
 }

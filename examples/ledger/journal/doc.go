@@ -27,7 +27,8 @@
 //   - Memory holds one entry, at most [MaxPostings] postings whose rows are at
 //     most [MaxRow] bytes, plus two small numbers per entry read (to notice a
 //     txnidx that comes back). A [Keyer] keeps 32 bytes and a number per
-//     distinct entry.
+//     distinct entry. An ambiguous date or amount buffers up to 10,000 further
+//     rows or 4 MiB.
 //   - A key depends on what an entry says and on how many equal entries stand
 //     before it in its file. Line ends, a byte order mark, the order of the
 //     columns, columns that are not read, txnidx and the number of zeros
@@ -36,12 +37,22 @@
 // # Input
 //
 // Columns are found by name in the header: txnidx, date, description, account,
-// amount and commodity, in any order and among any others. Text is UTF-8, with
-// or without a byte order mark; lines end in LF or CRLF; blank lines are
-// skipped. A header without rows is an empty journal; a file without a header
-// is an error. A date is YYYY-MM-DD, an amount is digits with at most one
-// point and a minus sign in front. An empty commodity is accepted: hledger
-// prints one for a bare number.
+// amount and commodity, in any order and among any others. Text is UTF-8 or
+// UTF-16, separated by commas, semicolons or tabs. Header case, title lines and
+// blank rows are ignored. A header without rows is an empty journal; a file
+// without a header is an error. An empty commodity is accepted: hledger prints
+// one for a bare number.
+//
+// An account in brackets or parentheses marks a virtual posting; see [Kind]. In
+// the optional column posting-comment, "date:DATE" or "[DATE]" dates a posting.
+//
+// A date has a four-digit year: 2025-01-31, 2025/1/31, 31.01.2025, 31 Jan 2025.
+// 01/02/2025 is accepted only if other dates of the file show the order.
+//
+// An amount has a decimal point or comma and may group its digits. In 1,250 and
+// 1.250 the mark is a decimal mark if the file's other amounts show that, or if
+// the file is as hledger wrote it. In a comma-separated file without decimal
+// commas, a point always is one. Otherwise the amount is refused as ambiguous.
 //
 // # Caveats
 //

@@ -16,6 +16,10 @@ type Entry struct {
 	Description string
 	// Postings keep the order of the file.
 	Postings []Posting
+	// AsIs exempts the entry from RuleZeroSum, RuleBothSides and RuleCommodity.
+	// An export omits costs, so a valid entry such as a stock split can look
+	// unbalanced. AsIs is not part of the entry's key.
+	AsIs bool
 }
 
 // Posting moves an amount of one commodity into an account, or out of it when
@@ -30,6 +34,11 @@ type Posting struct {
 	Amount decimal.Decimal
 	// Commodity is a currency, a share, hours, or empty for a bare number.
 	Commodity string
+	// Kind tells whether the posting is virtual. Account excludes the brackets.
+	Kind Kind
+	// Date is the posting's own date, or zero if the entry's date applies. It
+	// is not part of the entry's key.
+	Date Date
 }
 
 // Mixed reports whether the entry moves more than one commodity. A posting of

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
-	"unicode/utf8"
+
+	"github.com/daybook-go/daybook/examples/internal/table"
 )
 
 var (
@@ -31,15 +31,8 @@ type SyntaxError struct {
 }
 
 func (e *SyntaxError) Error() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "journal: read %s: line %d", e.File, e.Line)
-	if e.Column != "" {
-		fmt.Fprintf(&b, ", column %q", e.Column)
-	}
-	if e.Value != "" {
-		fmt.Fprintf(&b, ", value \"%s\"", e.Value)
-	}
-	return b.String() + ": " + e.Reason + ": " + e.Remedy
+	cause := table.Error{Line: e.Line, Column: e.Column, Value: e.Value, Reason: e.Reason, Remedy: e.Remedy}
+	return "journal: read " + e.File + ": " + cause.Error()
 }
 
 // Is matches ErrSyntax.
@@ -71,22 +64,9 @@ func (e *RuleError) Error() string {
 // Is matches ErrRule.
 func (e *RuleError) Is(target error) bool { return target == ErrRule }
 
-const shownBytes = 40
-
 // Shorten makes a text from outside safe to show: at most 40 bytes, and those of control characters escaped.
 func Shorten(s string) string { return show(s) }
 
 // show shortens and escapes a value from a file: an error may be printed on a
 // terminal, and the value may be a megabyte of control characters.
-func show(s string) string {
-	more := ""
-	if len(s) > shownBytes {
-		cut := shownBytes
-		for cut > shownBytes-utf8.UTFMax && !utf8.RuneStart(s[cut]) {
-			cut--
-		}
-		s, more = s[:cut], "…"
-	}
-	quoted := strconv.Quote(s)
-	return quoted[1:len(quoted)-1] + more
-}
+func show(s string) string { return table.Show(s) }

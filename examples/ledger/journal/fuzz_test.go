@@ -27,7 +27,7 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, input []byte) {
 		postings, failed := 0, false
 		keyer, keys := NewKeyer(), make(map[string]bool)
-		lines := bytes.Count(input, []byte("\n")) + 1
+		lines := bytes.Count(input, []byte("\n")) + bytes.Count(input, []byte("\r")) + 1
 		line := 1
 		for e, err := range Read(bytes.NewReader(input), "fuzz.csv") {
 			if failed {

@@ -15,14 +15,15 @@ const canonicalFormat = "daybook-journal-entry-1"
 // with account, value and commodity. Each part is written as its length in
 // bytes in decimal, a colon and the part, so no part can run into the next:
 // the format's name, the date, the description, the number of postings, and
-// for each posting account, amount as [CanonicalAmount], commodity.
+// for each posting account, amount as [CanonicalAmount], commodity. The account
+// of a virtual posting is written with its brackets.
 func Canonical(e Entry) []byte {
 	b := appendPart(nil, canonicalFormat)
 	b = appendPart(b, e.Date.String())
 	b = appendPart(b, e.Description)
 	b = appendPart(b, strconv.Itoa(len(e.Postings)))
 	for _, p := range e.Postings {
-		b = appendPart(b, p.Account)
+		b = appendPart(b, p.bracketed())
 		b = appendPart(b, CanonicalAmount(p.Amount))
 		b = appendPart(b, p.Commodity)
 	}

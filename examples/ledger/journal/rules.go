@@ -3,6 +3,7 @@ package journal
 import (
 	"fmt"
 	"math/big"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -29,6 +30,9 @@ const (
 	// above zero and at least one below. Its commodities need not sum to zero
 	// each: it may exchange one for another, at a price the rows do not carry.
 	RuleBothSides = "both-sides"
+	// RuleCommodity: a commodity has no space around it, and an entry does not
+	// balance one spelling of it against another, such as "eur" against "EUR".
+	RuleCommodity = "commodity-name"
 )
 
 // MaxAccount is the longest name of an account, in bytes.
@@ -36,7 +40,7 @@ const MaxAccount = 400
 
 // Check returns a [*RuleError] for the first rule that the entry breaks, or
 // nil. It is a pure function. A posting of zero is accepted and counts for no
-// rule about amounts.
+// rule about amounts. [Real] and [BalancedVirtual] postings balance separately.
 func Check(e Entry) error {
 	if len(e.Postings) == 0 {
 		return &RuleError{Rule: RulePostings, Line: e.Line, Field: "postings", Detail: "the entry has no posting", Remedy: "add its postings or remove it"}
@@ -52,6 +56,21 @@ func Check(e Entry) error {
 			return err
 		}
 	}
+	if e.AsIs {
+		return nil
+	}
+	if err := checkCommodities(e); err != nil {
+		return err
+	}
+	if err := checkBalance(e, Real); err != nil {
+		return err
+	}
+	return checkBalance(e, BalancedVirtual)
+}
+
+// checkBalance checks the postings of one kind.
+func checkBalance(e Entry, kind Kind) error {
+	e.Postings = slices.DeleteFunc(slices.Clone(e.Postings), func(p Posting) bool { return p.Kind != kind })
 	if e.Mixed() {
 		return checkBothSides(e)
 	}

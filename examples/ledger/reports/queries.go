@@ -49,7 +49,7 @@ func Of(ctx context.Context, db projection.Querier, account string) ([]Line, err
 
 const ofSQL = `SELECT account, commodity, amount::text FROM readmodels.balances WHERE account = $1`
 
-// Before returns the balances that are not zero of the entries dated before a day, in the order of [Compare].
+// Before returns the balances that are not zero of the postings dated before a day, in the order of [Compare].
 func Before(ctx context.Context, db projection.Querier, date journal.Date) ([]Line, error) {
 	return collect(ctx, db, "balances before "+date.String(), beforeSQL, date.String())
 }

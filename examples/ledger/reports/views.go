@@ -15,7 +15,7 @@ type Place struct {
 	Commodity string
 }
 
-// Day is a place on one day: the entry's own date, not the day of the import.
+// Day is a place on one day: the posting's date, not the day of the import.
 type Day struct {
 	Account   string
 	Commodity string

@@ -1,4 +1,4 @@
-package journal
+package table
 
 import (
 	"errors"
@@ -10,18 +10,17 @@ const (
 	MaxField = 64 << 10
 	// MaxRow is the longest row in bytes, all its lines together.
 	MaxRow = 256 << 10
-	// MaxPostings is the largest number of postings in one entry.
-	MaxPostings = 1000
 )
 
-var errLimit = errors.New("journal: limit reached")
+var errLimit = errors.New("table: limit reached")
 
 // guard stands before the CSV parser, which reads a row of any length into
 // memory, and ends the input where a field or a row grows past its limit. It
 // follows quotes only, which is all it takes: in well-formed CSV an odd number
 // of them means "inside a field", and the parser refuses any other.
 type guard struct {
-	src io.Reader
+	src       io.Reader
+	separator byte
 
 	line      int    // current line, from 1
 	field     int    // index of the current field in its row
@@ -37,8 +36,8 @@ type guard struct {
 	cause error // the source's own error
 }
 
-func newGuard(src io.Reader) *guard {
-	return &guard{src: src, line: 1, fieldLine: 1, head: make([]byte, 0, shownBytes+1)}
+func newGuard(src io.Reader, separator byte) *guard {
+	return &guard{src: src, separator: separator, line: 1, fieldLine: 1, head: make([]byte, 0, shownBytes+1)}
 }
 
 func (g *guard) Read(p []byte) (int, error) {
@@ -72,7 +71,7 @@ func (g *guard) next(c byte) {
 	if c == '\n' {
 		g.line++
 	}
-	if !g.quoted && (c == ',' || c == '\n') {
+	if !g.quoted && (c == g.separator || c == '\n') {
 		g.field++
 		g.rowSize++
 		if c == '\n' {

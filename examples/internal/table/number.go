@@ -1,0 +1,68 @@
+package table
+
+import (
+	"regexp"
+	"strings"
+)
+
+// Number is a decimal number as a field spells it.
+type Number struct {
+	// Plain has only digits, an optional minus sign and an optional decimal point.
+	Plain string
+	// Mark is the decimal mark that the spelling uses or implies: '.', ',' or 0 for none.
+	Mark byte
+	// Ambiguous reports that the mark could also separate thousands, as in 1,250. Plain treats it as a decimal mark.
+	Ambiguous bool
+}
+
+var (
+	ungrouped = regexp.MustCompile(`^(\d+)(?:([.,])(\d+))?$`)
+	// grouped has the submatches of ungrouped. Commas may also form Indian groups, as in 12,34,567.
+	grouped   = regexp.MustCompile(`^([1-9]\d{0,2}(?:(?:\.\d{3})+|(?:,\d{3})+|(?:,\d\d)+,\d{3}|(?:[\p{Zs}'’]\d{3})+))(?:([.,])(\d+))?$`)
+	ambiguous = regexp.MustCompile(`^[1-9]\d{0,2}[.,]\d{3}$`)
+	nonDigit  = regexp.MustCompile(`\D`)
+)
+
+// ParseNumber reads a number with either decimal mark and optional digit groups. A negative number is written -5, 5-
+// or (5). Exponents are refused, because spreadsheets drop digits when they write one.
+func ParseNumber(field string) (Number, bool) {
+	sign, s := cutSign(strings.ReplaceAll(strings.TrimSpace(field), "\u2212", "-"))
+	m := ungrouped.FindStringSubmatch(s)
+	if m == nil {
+		m = grouped.FindStringSubmatch(s)
+	}
+	if m == nil {
+		return Number{}, false
+	}
+	whole, mark, fraction := m[1], m[2], m[3]
+	n := Number{Plain: sign + nonDigit.ReplaceAllString(whole, ""), Ambiguous: ambiguous.MatchString(s)}
+	switch {
+	case mark != "" && strings.Contains(whole, mark):
+		return Number{}, false
+	case mark != "":
+		n.Plain, n.Mark = n.Plain+"."+fraction, mark[0]
+	case strings.Contains(whole, ","):
+		n.Mark = '.'
+	case strings.Contains(whole, "."):
+		n.Mark = ','
+	}
+	return n, true
+}
+
+func cutSign(s string) (sign, digits string) {
+	switch {
+	case strings.HasPrefix(s, "-"):
+		return "-", s[1:]
+	case strings.HasSuffix(s, "-"):
+		return "-", s[:len(s)-1]
+	case strings.HasPrefix(s, "(") && strings.HasSuffix(s, ")"):
+		return "-", s[1 : len(s)-1]
+	}
+	return "", strings.TrimPrefix(s, "+")
+}
+
+// Integer returns the sign and digits of a number that is unambiguously whole, such as 12 or 12.0.
+func (n Number) Integer() (string, bool) {
+	whole, fraction, _ := strings.Cut(n.Plain, ".")
+	return whole, whole != "" && !n.Ambiguous && strings.Trim(fraction, "0") == ""
+}

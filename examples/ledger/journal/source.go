@@ -1,0 +1,87 @@
+package journal
+
+import (
+	"hash/maphash"
+
+	"github.com/daybook-go/daybook/examples/internal/table"
+)
+
+// Limits of the rows that are buffered to resolve an ambiguous date or amount.
+const (
+	lookAheadRows  = 10_000
+	lookAheadBytes = 4 << 20
+)
+
+// source yields rows and learns the file's date order and decimal marks from its unambiguous values.
+type source struct {
+	rows     *table.Reader
+	buffered []table.Row
+	size     int   // of buffered, in bytes
+	err      error // follows the buffered rows
+
+	dayFirst, monthFirst bool
+	fileMarks            marks
+	commodityMarks       map[uint64]marks // by hash, so that long names are not retained
+	seed                 maphash.Seed
+}
+
+// marks is a set of decimal marks.
+type marks uint8
+
+var markOf = map[byte]marks{'.': 1, ',': 2}
+
+func newSource(rows *table.Reader) *source {
+	return &source{rows: rows, commodityMarks: make(map[uint64]marks), seed: maphash.MakeSeed()}
+}
+
+func (s *source) next() (table.Row, error) {
+	if len(s.buffered) == 0 && s.err == nil {
+		s.fetch()
+	}
+	if len(s.buffered) == 0 {
+		return table.Row{}, s.err
+	}
+	row := s.buffered[0]
+	s.buffered[0] = table.Row{}
+	s.buffered, s.size = s.buffered[1:], s.size-row.Size
+	return row, nil
+}
+
+func (s *source) lookAhead() {
+	for s.err == nil && len(s.buffered) < lookAheadRows && s.size < lookAheadBytes {
+		s.fetch()
+	}
+}
+
+func (s *source) fetch() {
+	var row table.Row
+	if row, s.err = s.rows.Read(); s.err != nil {
+		return
+	}
+	s.buffered, s.size = append(s.buffered, row), s.size+row.Size
+	if dayFirst, monthFirst := dateReadings(row.Get("date")); dayFirst.IsZero() != monthFirst.IsZero() {
+		s.dayFirst, s.monthFirst = s.dayFirst || monthFirst.IsZero(), s.monthFirst || dayFirst.IsZero()
+	}
+	if n, ok := table.ParseNumber(row.Get("amount")); ok && !n.Ambiguous {
+		s.fileMarks |= markOf[n.Mark]
+		s.commodityMarks[s.commodity(row)] |= markOf[n.Mark]
+	}
+}
+
+func (s *source) commodity(row table.Row) uint64 { return maphash.String(s.seed, row.Get("commodity")) }
+
+// isDecimalMark reports whether the mark in an amount such as 1,250 is known to be a decimal mark.
+func (s *source) isDecimalMark(mark byte, row table.Row) bool {
+	s.lookAhead()
+	commas := s.rows.Separator() == ','
+	switch own := s.commodityMarks[s.commodity(row)]; {
+	case own != 0: // hledger chooses the mark per commodity
+		return own == markOf[mark]
+	case commas && row.Quoted && row.Has("posting-comment"):
+		// hledger quotes the txnidx, which spreadsheets do not, and it never groups digits.
+		return true
+	case s.fileMarks != 0:
+		return s.fileMarks == markOf[mark]
+	}
+	return commas && mark == '.'
+}
