@@ -86,8 +86,8 @@ func TestReadRefuses(t *testing.T) {
 		file, text, says string
 		row              int
 	}{
-		"kind of file":  {"orders.txt", "", "rename the file", 0},
-		"empty":         {"orders.csv", "", "its first line must name", 0},
+		"kind of file":  {"orders.xlsx", "", "rename the file", 0},
+		"empty":         {"orders.csv", "", "a header must name", 0},
 		"no orders":     {"orders.csv", header, "no order", 0},
 		"column":        {"orders.csv", "account,sku\nann,cup\n", "quantity", 0},
 		"number":        {"orders.csv", header + "ann,cup,2,1790,visa,DE\nann,cup,two,1790,visa,DE\n", "whole numbers", 2},

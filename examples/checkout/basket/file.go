@@ -1,103 +1,72 @@
 package basket
 
 import (
-	"encoding/csv"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 
 	"github.com/daybook-go/daybook/examples/checkout/order"
+	"github.com/daybook-go/daybook/examples/internal/table"
 )
-
-// row is an order as files have it.
-type row struct {
-	Account  string `json:"account"`
-	SKU      string `json:"sku"`
-	Quantity int64  `json:"quantity"`
-	Cents    int64  `json:"cents"`
-	Card     string `json:"card"`
-	Country  string `json:"country"`
-}
 
 var columns = []string{"account", "sku", "quantity", "cents", "card", "country"}
 
-// Read reads the orders of a file whose name ends in .csv or .json.
+// Read reads the orders of a file whose name ends in .csv, .tsv, .txt or .json. It returns all of them or an error.
 func Read(path string) ([]order.Place, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close() // it was only read
-	read := map[string]func(io.Reader, string) ([]order.Place, error){".csv": readCSV, ".json": readJSON}[strings.ToLower(filepath.Ext(path))]
-	if read == nil {
-		return nil, fmt.Errorf("basket: %s: the name ends neither in .csv nor in .json: rename the file", path)
+	f := &orderFile{name: filepath.Base(path)}
+	switch strings.ToLower(filepath.Ext(path)) {
+	case ".csv", ".tsv", ".txt": // Excel names tab-separated files .txt
+		err = f.readTable(file)
+	case ".json":
+		err = f.readJSON(file)
+	default:
+		err = f.fileError(errors.New("the name does not end in .csv, .tsv, .txt or .json: save it as CSV or rename the file"))
 	}
-	orders, err := read(file, filepath.Base(path))
-	if err == nil && len(orders) == 0 {
-		err = fmt.Errorf("basket: %s: there is no order in it", path)
-	}
-	return orders, err
-}
-
-func readJSON(r io.Reader, name string) ([]order.Place, error) {
-	decoder := json.NewDecoder(r)
-	decoder.DisallowUnknownFields()
-	var rows []row
-	if err := decoder.Decode(&rows); err != nil {
-		return nil, fmt.Errorf("basket: %s: %w: it must be an array of objects with the names %s", name, err, strings.Join(columns, ", "))
-	}
-	orders := make([]order.Place, 0, len(rows))
-	for i, r := range rows {
-		p := order.Place(r)
-		if err := checked(p); err != nil {
-			return nil, &RowError{File: name, Row: i + 1, Err: err}
-		}
-		orders = append(orders, p)
-	}
-	return orders, nil
-}
-
-func readCSV(r io.Reader, name string) ([]order.Place, error) {
-	reader := csv.NewReader(r)
-	header, err := reader.Read()
 	if err != nil {
-		return nil, fmt.Errorf("basket: %s: its first line must name the columns %s: %w", name, strings.Join(columns, ", "), err)
+		return nil, err
 	}
-	at := make(map[string]int, len(header))
-	for i, column := range header {
-		at[strings.TrimSpace(column)] = i
+	if len(f.orders) == 0 {
+		return nil, f.fileError(errors.New("there is no order in it"))
 	}
-	for _, column := range columns {
-		if _, ok := at[column]; !ok {
-			return nil, fmt.Errorf("basket: %s: its first line does not name the column %s", name, column)
-		}
+	return f.orders, nil
+}
+
+// orderFile collects the orders of one file.
+type orderFile struct {
+	name            string
+	orders          []order.Place
+	quantity, cents int64 // totals
+}
+
+func (f *orderFile) fileError(err error) error { return fmt.Errorf("basket: %s: %w", f.name, err) }
+
+func (f *orderFile) rowError(err error) error {
+	return &RowError{File: f.name, Row: len(f.orders) + 1, Err: err}
+}
+
+func (f *orderFile) readTable(r io.Reader) error {
+	rows, err := table.Open(r, table.Format{Required: columns, Remedy: "a header must name the columns " + strings.Join(columns, ", ")})
+	if err != nil {
+		return f.fileError(err)
 	}
-	var orders []order.Place
 	for {
-		fields, err := reader.Read()
-		if errors.Is(err, io.EOF) {
-			return orders, nil
+		row, err := rows.Read()
+		if err == io.EOF {
+			return nil
 		}
-		row := len(orders) + 1
+		if err == nil {
+			err = f.add(row)
+		}
 		if err != nil {
-			return nil, &RowError{File: name, Row: row, Err: err}
+			return f.rowError(err)
 		}
-		field := func(column string) string { return strings.TrimSpace(fields[at[column]]) }
-		p := order.Place{Account: field("account"), SKU: field("sku"), Card: field("card"), Country: field("country")}
-		quantity, wrong := strconv.ParseInt(field("quantity"), 10, 64)
-		cents, wrongToo := strconv.ParseInt(field("cents"), 10, 64)
-		p.Quantity, p.Cents = quantity, cents
-		if err := errors.Join(wrong, wrongToo); err != nil {
-			return nil, &RowError{File: name, Row: row, Err: fmt.Errorf("quantity and cents must be whole numbers: %w", err)}
-		}
-		if err := checked(p); err != nil {
-			return nil, &RowError{File: name, Row: row, Err: err}
-		}
-		orders = append(orders, p)
 	}
 }

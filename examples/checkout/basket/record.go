@@ -1,0 +1,88 @@
+package basket
+
+import (
+	"math"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/daybook-go/daybook/examples/checkout/order"
+	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/examples/checkout/shipping"
+	"github.com/daybook-go/daybook/examples/checkout/stock"
+	"github.com/daybook-go/daybook/examples/internal/table"
+)
+
+// record is one order of a CSV or JSON file.
+type record interface {
+	Get(column string) string
+	Invalid(column, reason, remedy string) error
+}
+
+// add validates a record and appends its order.
+func (f *orderFile) add(r record) (err error) {
+	for _, column := range columns {
+		switch value := strings.TrimSpace(r.Get(column)); {
+		case len(value) > table.MaxField:
+			return r.Invalid(column, "the field is longer than 64 KiB", "shorten it")
+		case strings.ContainsFunc(value, unicode.IsControl):
+			return r.Invalid(column, "the field has a control character", "write it as one line of plain text")
+		}
+	}
+	p := order.Place{
+		Account: normalize(r.Get("account")),
+		SKU:     normalize(r.Get("sku"), SoldOut),
+		Card:    normalize(r.Get("card"), provider.CardDeclined, provider.CardSilent),
+		Country: normalize(r.Get("country"), shipping.NoCarrier),
+	}
+	if p.Quantity, err = integer(r, "quantity", f.quantity); err != nil {
+		return err
+	}
+	if p.Cents, err = integer(r, "cents", f.cents); err != nil {
+		return err
+	}
+	if err := checked(p); err != nil {
+		return err
+	}
+	if stock.Type.Stream(p.SKU).Validate() != nil {
+		return r.Invalid("sku", "the name is too long for a stream ID", "shorten it")
+	}
+	f.orders, f.quantity, f.cents = append(f.orders, p), f.quantity+p.Quantity, f.cents+p.Cents
+	return nil
+}
+
+// normalize trims a field, composes its accents and replaces no-break spaces. Keywords match in any case and width,
+// and with a final period.
+func normalize(field string, keywords ...string) string {
+	field = strings.TrimSpace(strings.ReplaceAll(field, "\u00a0", " "))
+	for _, keyword := range keywords {
+		if strings.EqualFold(strings.TrimSuffix(norm.NFKC.String(field), "."), keyword) {
+			return keyword
+		}
+	}
+	return strings.Clone(norm.NFC.String(field))
+}
+
+// integer reads a whole number that can be added to the column's total. An empty field is zero.
+func integer(r record, column string, total int64) (int64, error) {
+	if strings.TrimSpace(r.Get(column)) == "" {
+		return 0, nil
+	}
+	n, _ := table.ParseNumber(r.Get(column))
+	digits, whole := n.Integer()
+	switch {
+	case n.Ambiguous:
+		return 0, r.Invalid(column, "ambiguous: the mark may be a decimal mark or separate thousands", "write digits only")
+	case column == "cents" && len(n.Plain) == len(digits)+len(".00"):
+		return 0, r.Invalid(column, "ambiguous: two decimals suggest a price that is not in cents", "write whole numbers of cents, such as 1999 for 19.99")
+	case !whole:
+		return 0, r.Invalid(column, "quantity and cents must be whole numbers", "write digits only")
+	}
+	value, err := strconv.ParseInt(digits, 10, 64)
+	if err != nil || value > math.MaxInt64-total {
+		return 0, r.Invalid(column, "the total of the column does not fit 64 bits", "use a smaller number")
+	}
+	return value, nil
+}
