@@ -23,8 +23,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asProgram) == "" {
 		os.Exit(m.Run())
 	}
-	// With the race detector, beside other tests, an answer takes its time; no answer is to come from those who give none.
-	p := program{out: os.Stdout, notes: os.Stderr, executable: os.Executable, clientPatience: 2 * time.Second}
+	p := program{out: os.Stdout, notes: os.Stderr, executable: os.Executable}
 	os.Exit(p.run(context.Background(), os.Args[1:]))
 }
 

@@ -30,6 +30,8 @@ const (
 	writers = 8
 	// connections are for the customers, the payment provider and its webhooks.
 	connections = 16
+	// gatewayTimeout is when the provider reports that a silent card got no answer.
+	gatewayTimeout = 750 * time.Millisecond
 )
 
 // checkout is a run of the program.
@@ -124,7 +126,7 @@ func (r *running) listen(ctx context.Context) error {
 	}
 	r.doors = append(r.doors, shopDoor)
 	r.provider, err = provider.Open(ctx, r.pool, provider.Config{
-		Webhook: shopDoor.url() + shop.WebhookPath, Secret: secret, Seed: r.seed, Logger: r.logger(r.verbose),
+		Webhook: shopDoor.url() + shop.WebhookPath, Secret: secret, Seed: r.seed, GatewayTimeout: gatewayTimeout, Logger: r.logger(r.verbose),
 	})
 	if err != nil {
 		return err

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -31,8 +30,9 @@ const (
 	// silence is how long the sagas wait for the channel before they ask the store: the channel is within this process, and
 	// silent when another one publishes.
 	silence = 250 * time.Millisecond
-	// clientPatience is how long a handler waits for the payment provider.
-	clientPatience = 750 * time.Millisecond
+	// clientTimeout is how long a handler waits for the payment provider. It must far exceed a slow answer: repeated
+	// timeouts cancel a good order.
+	clientTimeout = 30 * time.Second
 	// attempts is how often it asks before nobody knows what became of the money.
 	attempts = 2
 	// atOnce is how many commands are carried out at the same time: most of their time is waiting for the provider.
@@ -158,7 +158,7 @@ func (p *program) work(ctx context.Context, providerURL string) error {
 
 // client asks the payment provider.
 func (p *program) client(url string) *provider.Client {
-	return provider.NewClient(url, cmp.Or(p.clientPatience, clientPatience))
+	return provider.NewClient(url, clientTimeout)
 }
 
 // What tells a worker that it shall print what it logs, and that commands come from the broker.

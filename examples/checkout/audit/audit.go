@@ -74,7 +74,11 @@ func (b *Books) Surprises(prefix string) []string {
 	f := &faults{}
 	for _, id := range slices.Sorted(maps.Keys(b.Orders)) {
 		if o := b.Orders[id]; strings.HasPrefix(id, prefix) && o.Reason != basket.Expect(o.Placed) {
-			f.add("order %s is %s %q, and must be cancelled %q", id, o.Status, o.Reason, basket.Expect(o.Placed))
+			want := "confirmed"
+			if why := basket.Expect(o.Placed); why != "" {
+				want = fmt.Sprintf("cancelled %q", why)
+			}
+			f.add("order %s is %s %q, and must be %s", id, o.Status, o.Reason, want)
 		}
 	}
 	return f.texts

@@ -5,7 +5,7 @@
 //	server := &http.Server{Handler: p.Handler()}
 //	err = p.Run(ctx) // sends the webhooks
 //
-//	client := provider.NewClient(url, time.Second)
+//	client := provider.NewClient(url, 30*time.Second)
 //	answer, err := client.Charge(ctx, key, provider.Charge{Order: "812", Account: "ann", Card: "visa", Cents: 9000})
 //	refund, err := client.Refund(ctx, "undo:"+key, key)
 //
@@ -31,6 +31,6 @@
 // # Errors
 //
 //	ErrVoid       the charge was refunded before it came
-//	*StatusError  any other answer that is none
+//	*StatusError  any other answer that is none; with status 500 or above the result is unknown
 //	others        there was no answer: nobody knows what became of it; ask again under the same key, or refund
 package provider

@@ -1,6 +1,7 @@
 package provider
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,8 +15,7 @@ import (
 // KeyHeader is the header with the key of a request.
 const KeyHeader = "Idempotency-Key"
 
-// maxHeld is how long an answer is held that never comes, should the client wait for longer.
-const maxHeld = 10 * time.Second
+const defaultGatewayTimeout = 10 * time.Second
 
 // Config of a [Provider]. The zero value works, but for the webhook.
 type Config struct {
@@ -25,6 +25,8 @@ type Config struct {
 	Secret string
 	// Seed is what chance begins with.
 	Seed int64
+	// GatewayTimeout is how long a charge whose answer is lost waits before it gets status 504. Default: 10 s.
+	GatewayTimeout time.Duration
 	// Logger gets a line for each webhook that was not taken. Default: none.
 	Logger *slog.Logger
 }
@@ -69,7 +71,7 @@ type problem struct {
 	Reason string `json:"reason"`
 }
 
-// Handler answers POST /charges and POST /refunds. An answer that never comes ends with the client's patience.
+// Handler answers POST /charges and POST /refunds. A lost answer becomes status 504 after Config.GatewayTimeout.
 func (p *Provider) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /charges", handle(p.answerCharge))
@@ -117,7 +119,8 @@ func (p *Provider) answerCharge(ctx context.Context, key string, c Charge) (int,
 		p.notify()
 	}
 	if booked.held && (booked.fresh || c.Card == CardSilent) && booked.outcome != void {
-		hold(ctx)
+		hold(ctx, cmp.Or(p.cfg.GatewayTimeout, defaultGatewayTimeout))
+		return http.StatusGatewayTimeout, problem{"the bank did not answer; ask again under the same key, or refund"}, nil
 	}
 	switch booked.outcome {
 	case declined:
@@ -130,8 +133,8 @@ func (p *Provider) answerCharge(ctx context.Context, key string, c Charge) (int,
 	return http.StatusAccepted, struct{}{}, nil
 }
 
-func hold(ctx context.Context) {
-	timer := time.NewTimer(maxHeld)
+func hold(ctx context.Context, d time.Duration) {
+	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-ctx.Done(): // the client has gone
