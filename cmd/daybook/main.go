@@ -8,7 +8,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"os"
@@ -29,7 +28,7 @@ func main() {
 	defer stop()
 	s := &settings{in: os.Stdin, out: os.Stdout, errOut: os.Stderr, terminal: onTerminal, find: pgserver.ForRun}
 	if err := command(s).ExecuteContext(ctx); err != nil {
-		fmt.Fprintln(os.Stderr, "daybook:", err)
+		printError(os.Stderr, err)
 		os.Exit(exitCode(err))
 	}
 }
