@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // Held is a message that is queued behind others of its sequence, where it cannot be read again from the log.
@@ -22,7 +23,7 @@ type Held struct {
 	Fill bool
 }
 
-// ReadHeld reads the first messages of a sequence that are held, in their order.
+// ReadHeld reads the first messages of a sequence that are held, in their order, up to limit or [pagesize.Bytes].
 func ReadHeld(ctx context.Context, q Querier, o Owner, k Key, limit int) ([]Held, error) {
 	rows, err := q.Query(ctx, textsFor(o).held, o.Consumer, o.Version, k.Topic, k.Sequence, limit)
 	if err != nil {
@@ -122,8 +123,7 @@ DELETE FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AN
 const forgetSQL = `
 DELETE FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 AND position = $5 AND NOT present`
 
-const heldSQL = `
-SELECT position, previous, partition, present, id, stream_id, stream_version, type, schema_version, flags, content_type, tenant, correlation_id,
-       causation_id, actor, headers, data, recorded_at
-  FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4
- ORDER BY position LIMIT $5`
+var heldSQL = pagesize.SQL(`position, previous, partition, present, id, stream_id, stream_version, type, schema_version, flags, content_type, tenant, correlation_id,
+       causation_id, actor, headers, data, recorded_at`, `
+SELECT * FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4
+ ORDER BY position LIMIT $5`, "position", pagesize.EventSize, pagesize.Bytes)
