@@ -148,8 +148,12 @@ func (q *Queue) request(ctx context.Context, c bus.Command) ([]byte, error) {
 		secret = &own
 		q.secret.Store(secret)
 	}
+	return requestHash(*secret, c), nil
+}
+
+func requestHash(secret []byte, c bus.Command) []byte {
 	// Type and data, as for a command that is carried out at once: a repeat under another precondition is a repeat.
-	h := hmac.New(sha256.New, *secret)
+	h := hmac.New(sha256.New, secret)
 	parts := [][]byte{[]byte("operation"), []byte(c.Type), c.Data}
 	if c.To != "" { // else the data says it
 		parts = append(parts, []byte(c.To))
@@ -160,7 +164,7 @@ func (q *Queue) request(ctx context.Context, c bus.Command) ([]byte, error) {
 		h.Write(size[:])
 		h.Write(part)
 	}
-	return h.Sum(nil), nil
+	return h.Sum(nil)
 }
 
 const (
