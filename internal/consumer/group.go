@@ -34,6 +34,7 @@ func Pool(ctx context.Context, pool *pgxpool.Pool, workers int) (*pgxpool.Pool, 
 	if cfg.ShouldPing == nil {
 		cfg.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
 	}
+	pgsql.Configure(cfg, watchConn)
 	own, err := pgsql.NewPool(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("consumer: open connections: %w", err)
