@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -40,7 +41,7 @@ func start(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	pool, err := pgxpool.New(ctx, url)
+	pool, err := database.Connect(ctx, url, nil)
 	if err != nil {
 		return err
 	}
@@ -111,7 +112,7 @@ func open(ctx context.Context, pool *pgxpool.Pool) (*postgres.Store, error) {
 	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{}); err != nil {
 		return nil, err
 	}
-	return postgres.New(ctx, pool, postgres.Config{})
+	return database.OpenStore(ctx, pool, postgres.Config{})
 }
 
 // catchUp applies the log up to a token. A service lets a projection.Runner run all the time instead.

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
+	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -45,14 +46,9 @@ func (p *program) checkout(ctx context.Context, s settings) error {
 		return err
 	}
 	defer release()
-	config, err := pgxpool.ParseConfig(url)
+	pool, err := database.Connect(ctx, url, func(c *pgxpool.Config) { c.MaxConns = max(c.MaxConns, connections) })
 	if err != nil {
-		return fmt.Errorf("the database's URL: %w", err)
-	}
-	config.MaxConns = max(config.MaxConns, connections)
-	pool, err := pgxpool.NewWithConfig(ctx, config)
-	if err != nil {
-		return fmt.Errorf("connect to the database: %w", err)
+		return err
 	}
 	defer pool.Close()
 

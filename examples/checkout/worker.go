@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
+	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -127,7 +128,7 @@ func (w *worker) close(ctx context.Context) {
 }
 
 func openStore(ctx context.Context, pool *pgxpool.Pool, logger *slog.Logger) (*postgres.Store, error) {
-	return postgres.New(ctx, pool, postgres.Config{Routes: []eventstore.Route{{Topic: topic}}, Logger: logger})
+	return database.OpenStore(ctx, pool, postgres.Config{Routes: []eventstore.Route{{Topic: topic}}, Logger: logger})
 }
 
 // work is the program as a worker, until its standard input ends: that of a process whose parent has died does.
@@ -138,7 +139,7 @@ func (p *program) work(ctx context.Context, providerURL string) error {
 		_, _ = io.Copy(io.Discard, os.Stdin) // however it ends
 		stop()
 	}()
-	pool, err := pgxpool.New(ctx, os.Getenv(pgserver.RunVariable))
+	pool, err := database.Connect(ctx, os.Getenv(pgserver.RunVariable), nil)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
@@ -36,7 +37,7 @@ func openLedger(ctx context.Context, pool *pgxpool.Pool, publisher message.Publi
 	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{}); err != nil {
 		return nil, err
 	}
-	store, err := postgres.New(ctx, pool, postgres.Config{Routes: []eventstore.Route{
+	store, err := database.OpenStore(ctx, pool, postgres.Config{Routes: []eventstore.Route{
 		{Topic: topic, Categories: []string{"account"}, Types: []string{"account.posted"}, Map: public},
 	}})
 	if err != nil {

@@ -25,6 +25,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/internal/pgserver"
 )
@@ -47,12 +48,12 @@ func start(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	books, err := pgxpool.New(ctx, url)
+	books, err := database.Connect(ctx, url, nil)
 	if err != nil {
 		return err
 	}
 	defer books.Close()
-	notices, err := pgxpool.New(ctx, cmp.Or(os.Getenv("NOTIFIER_DATABASE_URL"), url))
+	notices, err := database.Connect(ctx, cmp.Or(os.Getenv("NOTIFIER_DATABASE_URL"), url), nil)
 	if err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 	"github.com/daybook-go/daybook/internal/pgserver"
@@ -45,16 +45,9 @@ func (p *program) withLedger(ctx context.Context, do func(context.Context, *ledg
 		defer release()
 		url = found
 	}
-	config, err := pgxpool.ParseConfig(url)
+	pool, err := database.Connect(ctx, url, p.pool)
 	if err != nil {
-		return fmt.Errorf("the database's URL: %w", err)
-	}
-	if p.pool != nil {
-		p.pool(config)
-	}
-	pool, err := pgxpool.NewWithConfig(ctx, config)
-	if err != nil {
-		return fmt.Errorf("connect to the database: %w", err)
+		return err
 	}
 	defer pool.Close()
 	l, err := p.open(ctx, pool, opts)
@@ -109,7 +102,7 @@ func (p *program) open(ctx context.Context, pool *pgxpool.Pool, opts []book.Opti
 	logger := slog.New(slog.NewTextHandler(p.notes, &slog.HandlerOptions{Level: level}))
 	config := p.store
 	config.Logger, config.Routes = logger, []eventstore.Route{{Topic: topic}}
-	store, err := postgres.New(ctx, pool, config)
+	store, err := database.OpenStore(ctx, pool, config)
 	if err != nil {
 		return nil, err
 	}

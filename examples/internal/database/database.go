@@ -1,0 +1,36 @@
+// Package database connects the examples to PostgreSQL, directly or through a pooler such as PgBouncer.
+package database
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+)
+
+// Connect returns a pool with a query mode that suits the server at url. configure may be nil.
+func Connect(ctx context.Context, url string, configure func(*pgxpool.Config)) (*pgxpool.Pool, error) {
+	config, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, fmt.Errorf("the database's URL: %w", err)
+	}
+	if configure != nil {
+		configure(config)
+	}
+	if _, err := postgres.AdaptToPooler(ctx, config); err != nil {
+		return nil, err
+	}
+	return pgxpool.NewWithConfig(ctx, config)
+}
+
+// OpenStore calls [postgres.New], and sets TransactionPooler if the pool connects to a pooler.
+func OpenStore(ctx context.Context, pool *pgxpool.Pool, config postgres.Config) (*postgres.Store, error) {
+	pooler, err := postgres.AdaptToPooler(ctx, pool.Config())
+	if err != nil {
+		return nil, err
+	}
+	config.TransactionPooler = config.TransactionPooler || pooler
+	return postgres.New(ctx, pool, config)
+}
