@@ -24,6 +24,7 @@ const (
 // session is a connection on which handlers work, in a goroutine of their own. Only one goroutine at a time uses conn; the
 // pool's part of it is only touched under the lock of the call.
 type session struct {
+	db     *pgxpool.Pool
 	pooled *pgxpool.Conn
 	conn   *pgx.Conn
 	gone   bool // it is the handler's that nobody waits for any more
@@ -37,7 +38,8 @@ func (t *Tenure) acquire(ctx context.Context) (*session, error) {
 	if err != nil {
 		return nil, t.unavailable(err)
 	}
-	return &session{pooled: pooled, conn: pooled.Conn()}, nil
+	watchOf(pooled.Conn().PgConn()).reset()
+	return &session{db: t.db, pooled: pooled, conn: pooled.Conn()}, nil
 }
 
 // cut takes the connection from whoever uses it: out of the pool, and its network connection closed, so that nothing that is
@@ -163,9 +165,9 @@ func (t *Tenure) atMost(n int) int {
 }
 
 // judged says what it means that an attempt has failed.
-func (t *Tenure) judged(m made, dead bool, n int) error {
+func (t *Tenure) judged(m made, conn connStatus, n int) error {
 	if !m.late || !m.user || t.work.Err() != nil {
-		return t.judge(m.err, dead, m.user)
+		return t.judge(m.err, conn, m.user)
 	}
 	err := spoken(m.err)
 	if errors.Is(err, ErrEnding) {

@@ -58,6 +58,9 @@ func (c *call) end() bool {
 		return true
 	}
 	if c.s != nil {
+		if beforeClose := c.s.db.Config().BeforeClose; beforeClose != nil { // the pool no longer owns the connection
+			beforeClose(c.s.conn)
+		}
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		_ = c.s.conn.Close(ctx) // its network connection is closed
 		cancel()

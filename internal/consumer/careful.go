@@ -155,9 +155,8 @@ var afterEvent = [...]string{
 // one applies one event within a transaction that has others.
 func (t *Tenure) one(s *session, tx pgx.Tx, e eventstore.RecordedEvent) (Plan, error) {
 	fail := func(m made) error {
-		dead, _ := connState(s.conn)
 		m.user = true // whatever the database refuses here, it is of the event
-		return t.judged(m, dead, 1)
+		return t.judged(m, inspect(t.work, s.conn, m.err), 1)
 	}
 	m, err := t.attempt(t.work, s, []eventstore.RecordedEvent{e}, func(ctx context.Context, c *call) (m made) {
 		m.s = s

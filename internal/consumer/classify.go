@@ -48,7 +48,7 @@ func classify(err error, dead bool) kind {
 	}
 	var pg *pgconn.PgError
 	if errors.As(err, &pg) {
-		return classifyCode(pg.Code)
+		return classifyServer(pg)
 	}
 	if dead || errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) {
 		return environment
@@ -76,8 +76,9 @@ func Away(err error) bool {
 // make it smaller. The driver has no type or value for this error.
 func tooLarge(err error) bool { return strings.Contains(err.Error(), "message body too large") }
 
-// classifyCode follows the table of SQLSTATE codes in PostgreSQL's manual.
-func classifyCode(code string) kind {
+// classifyServer follows the table of SQLSTATE codes in PostgreSQL's manual.
+func classifyServer(err *pgconn.PgError) kind {
+	code := err.Code
 	switch code {
 	case codeFenced, codeCheckpoint:
 		return fenced
@@ -87,6 +88,10 @@ func classifyCode(code string) kind {
 		return environment
 	case "25006": // read-only transaction: the server became a standby
 		return environment
+	case "0A000":
+		if err.Routine == "call_bool_check_hook" { // a standby's answer to BEGIN READ WRITE
+			return environment
+		}
 	}
 	for _, class := range [...]string{
 		"08",   // connection
@@ -101,18 +106,31 @@ func classifyCode(code string) kind {
 	return failure
 }
 
-// classifyHandler judges what user code returned. A handler whose own context ended has failed like any other; only
-// the worker's context means that the worker is asked to end, and that is checked before.
-func classifyHandler(err error, dead bool) kind {
-	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+// classifyStatement judges a failure of the consumer's own statements. They encode and decode users' values, so an error on
+// a live connection is no outage unless the server sent it.
+func classifyStatement(err error, conn connStatus) kind {
+	if _, server := errors.AsType[*pgconn.PgError](err); !server && !conn.dead {
 		return failure
 	}
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) && (pg.Code == codeFenced || pg.Code == codeCheckpoint) {
-		return failure // not our fence: the handler called something of its own
-	}
-	if k := classify(err, dead); k != history {
-		return k
+	return classify(err, conn.dead)
+}
+
+// classifyHandler judges what user code returned, by the state of the consumer's connection. The error's type proves no
+// outage: it may come from a parser, an HTTP client or another database. A handler whose own context ended has failed like
+// any other; the worker's context is checked before.
+func classifyHandler(err error, conn connStatus) kind {
+	_, server := errors.AsType[*pgconn.PgError](err)
+	switch {
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), tooLarge(err):
+		return failure
+	case conn.rejected != nil:
+		if classifyServer(conn.rejected) == environment { // not fenced: a handler does not run the consumer's fence
+			return environment
+		}
+	case conn.dead && !conn.interrupted:
+		return environment
+	case errors.Is(err, eventstore.ErrBusy) && !server: // an append in this transaction asks for a retry
+		return environment
 	}
 	return failure
 }

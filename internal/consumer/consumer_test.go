@@ -44,9 +44,9 @@ func TestClassify(t *testing.T) {
 		"unique":                {code("23505"), false, failure, failure},
 		"syntax":                {code("42601"), false, failure, failure},
 		"dead":                  {errors.New("conn closed"), true, environment, environment},
-		"network":               {&net.OpError{Op: "read", Err: errors.New("reset")}, false, environment, environment},
+		"network":               {&net.OpError{Op: "read", Err: errors.New("reset")}, false, environment, failure},
 		"over a gigabyte":       {fmt.Errorf("apply: %w", errors.New("write failed: message body too large")), true, failure, failure},
-		"end of file":           {fmt.Errorf("read: %w", io.ErrUnexpectedEOF), false, environment, environment},
+		"end of file":           {fmt.Errorf("read: %w", io.ErrUnexpectedEOF), false, environment, failure},
 		"busy":                  {fmt.Errorf("append: %w", eventstore.ErrBusy), false, environment, environment},
 		"history":               {&eventstore.HistoryError{Reason: "x"}, false, history, failure},
 		"user":                  {errors.New("no"), false, failure, failure},
@@ -56,7 +56,8 @@ func TestClassify(t *testing.T) {
 		if got := classify(c.err, c.dead); got != c.want {
 			t.Errorf("%s: classify gives %d, want %d", name, got, c.want)
 		}
-		if got := classifyHandler(c.err, c.dead); got != c.handler {
+		own, _ := errors.AsType[*pgconn.PgError](c.err)
+		if got := classifyHandler(c.err, connStatus{dead: c.dead, rejected: own}); got != c.handler {
 			t.Errorf("%s: classifyHandler gives %d, want %d", name, got, c.handler)
 		}
 	}

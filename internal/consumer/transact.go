@@ -39,8 +39,11 @@ func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent
 	switch {
 	case m.err != nil && m.s == nil && !m.user: // no connection
 		return m.err
+	case m.err != nil && m.s == nil:
+		return t.judged(m, planStatus(m.err), len(events))
 	case m.err != nil:
-		return t.judged(m, m.s != nil && t.clear(m.s), len(events))
+		defer t.clear(m.s)
+		return t.judged(m, inspect(t.work, m.s.conn, m.err), len(events))
 	}
 	if err := t.conclude(m.s, m.last, to, c); err != nil {
 		return err
@@ -49,6 +52,14 @@ func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent
 		c.Committed()
 	}
 	return nil
+}
+
+// planStatus stands in for the connection's state when Plan fails, which has no transaction. Errors of user code are an
+// [*EventError]; any other comes from the Applier's own queries.
+func planStatus(err error) connStatus {
+	err = spoken(err)
+	_, user := errors.AsType[*EventError](err)
+	return connStatus{dead: !user && classify(err, false) == environment}
 }
 
 // prepare does the work of an attempt up to the point where it is to be committed.
@@ -146,13 +157,14 @@ func (t *Tenure) commit(to Progress, c *parking.Changes, queue func(*pgx.Batch))
 
 // rollback ends the transaction, so that its locks are gone before the next attempt, and judges what went wrong.
 func (t *Tenure) rollback(s *session, cause error, handler bool) error {
-	return t.judge(cause, t.clear(s), handler)
+	defer t.clear(s)
+	return t.judge(cause, inspect(t.work, s.conn, cause), handler)
 }
 
-// clear ends the transaction, if there is one. It reports whether the connection was gone.
-func (t *Tenure) clear(s *session) (dead bool) {
+// clear ends the transaction, if there is one.
+func (t *Tenure) clear(s *session) {
 	if s.gone {
-		return true
+		return
 	}
 	dead, state := connState(s.conn)
 	if !dead && state != 'I' {
@@ -160,11 +172,10 @@ func (t *Tenure) clear(s *session) (dead bool) {
 		_, _ = s.conn.Exec(ctx, "rollback") // when it fails the pool closes the connection, which ends the transaction too
 		cancel()
 	}
-	return dead
 }
 
 // judge turns what went wrong into a *failedError, errLost, a *stopError, or an error that is waited out.
-func (t *Tenure) judge(err error, dead, handler bool) error {
+func (t *Tenure) judge(err error, conn connStatus, handler bool) error {
 	if t.work.Err() != nil {
 		return context.Cause(t.work)
 	}
@@ -177,12 +188,12 @@ func (t *Tenure) judge(err error, dead, handler bool) error {
 	switch {
 	case errors.As(err, &at):
 		index = at.Index
-		kind = classifyHandler(at.Err, dead)
+		kind = classifyHandler(at.Err, conn)
 		err = at.Err
 	case handler:
-		kind = classifyHandler(err, dead)
+		kind = classifyHandler(err, conn)
 	default:
-		kind = classify(err, dead)
+		kind = classifyStatement(err, conn)
 	}
 	switch kind {
 	case fenced:

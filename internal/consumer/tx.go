@@ -29,6 +29,8 @@ func CheckOpen(tx pgx.Tx) error {
 	switch {
 	case dead:
 		return errors.New("consumer: the handler returned nil, but the connection was closed: return the error of the statement that failed")
+	case tx.Conn().PgConn().IsBusy():
+		return errors.New("consumer: the handler returned nil, but left a result unread: close its Rows and BatchResults, and scan each Row")
 	case state == 'E':
 		return errors.New("consumer: the handler returned nil, but a statement had failed: return its error, or run it in a savepoint (tx.Begin)")
 	case state != 'T':

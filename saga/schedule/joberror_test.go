@@ -1,0 +1,28 @@
+package schedule
+
+import (
+	"context"
+	"io"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+func TestJobErrorIsNoOutage(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	var jobs []Job
+	for name, err := range map[string]error{
+		"eof": io.EOF, "net": &net.DNSError{Err: "no such host"}, "canceled": context.Canceled, "other": &pgconn.PgError{Code: "57P01"},
+	} {
+		jobs = append(jobs, Job{Name: name, Cron: "* * * * *", Attempts: 1, Run: func(context.Context, Firing) error { return err }})
+	}
+	w.start(w.runner(w.config(), jobs...))
+	w.registered(len(jobs))
+	w.clock.to(at(time.Minute))
+	w.eventually("every job has failed", func() bool {
+		return ask[int](w, "SELECT count(*) FROM daybook.schedule_firings WHERE state = 'failed'") == len(jobs)
+	})
+}
