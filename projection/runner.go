@@ -28,10 +28,10 @@ type Source = consumer.Source
 
 // Config of a [Runner]. The zero value works.
 type Config struct {
-	// Lease is how long a process that fell silent keeps the others from taking over its projections. A transaction
-	// that rests longer is ended by the server. Default 10 s.
+	// Lease is how long a process that fell silent keeps the others from taking over its projections. It does not
+	// limit handlers; Timeout does. Default 10 s.
 	Lease time.Duration
-	// BatchSize is the greatest number of events that one transaction applies. Default 500.
+	// BatchSize is the greatest number of events that one transaction applies. A batch also ends at 4 MiB. Default 500.
 	BatchSize int
 	// OnFailure says what becomes of an event that fails. Default [Park].
 	OnFailure OnFailure

@@ -31,6 +31,7 @@ type application struct {
 }
 
 func applyEvents(t *Tenure) error {
+	t.w.evict(t.held, t.db, t.lease)
 	if err := t.w.follow(t.held, t.db, t.lease); err != nil {
 		return err
 	}

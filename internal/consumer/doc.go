@@ -29,5 +29,5 @@
 //     64 in a process the consumer that adds to them stops.
 //   - Without Config.Timeout an Applier that hangs holds its segment.
 //   - A consumer whose source is not the whole log keeps the messages that are queued, with their bytes, in the store.
-//   - A transaction that rests longer than the lease is ended by the server.
+//   - The transaction of a frozen process is terminated by the next owner, or by the server after Timeout plus Lease.
 package consumer

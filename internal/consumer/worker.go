@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"strings"
 	"sync"
 	"time"
@@ -47,13 +48,13 @@ type Worker struct {
 	status Status
 }
 
-type statements struct{ settings, take, ahead, follow, renew, release, stop, commit string }
+type statements struct{ settings, take, ahead, follow, renew, release, stop, commit, evict string }
 
 // New returns a worker that applies the events of source. It does nothing until it is run. cfg must be valid.
 func New(spec Spec, source Source, cfg Config) *Worker {
 	w := newWorker(spec, cfg, applyEvents)
 	w.source = source
-	w.sql.settings = settingsSQL(w.cfg.Lease, spec.Applier.Relaxed())
+	w.sql.settings = settingsSQL(spec, w.cfg)
 	return w
 }
 
@@ -66,7 +67,7 @@ func newWorker(spec Spec, cfg Config, loop func(*Tenure) error) *Worker {
 		log: cfg.Logger.With("consumer", spec.Name, "version", spec.Version),
 		sql: statements{
 			take: in(takeSQL), ahead: in(aheadSQL), follow: in(followSQL), renew: in(renewSQL), release: in(releaseSQL),
-			stop: in(stopSQL), commit: in(commitSQL),
+			stop: in(stopSQL), commit: in(commitSQL), evict: in(evictSQL),
 		},
 	}
 	if spec.Applier == nil { // of several segments
@@ -190,11 +191,13 @@ func (w *Worker) stop(ctx context.Context, db *pgxpool.Pool, l *lease, reason st
 
 // settingsSQL bounds what a process that stands still can hold, for this transaction only. lock_timeout is shorter
 // than statement_timeout, so that waiting for somebody's lock is not taken for a statement that is too slow.
-func settingsSQL(lease time.Duration, relaxed bool) string {
-	ms := lease.Milliseconds()
+// Handlers get all of Config.Timeout, in or between statements; the advisory lock lets [Worker.evict] act sooner.
+func settingsSQL(spec Spec, cfg Config) string {
+	lease := cfg.Lease.Milliseconds()
+	limit := min(lease+cfg.Timeout.Milliseconds(), math.MaxInt32)
 	sql := fmt.Sprintf("SELECT set_config('idle_in_transaction_session_timeout', '%d', true), set_config('statement_timeout', '%d', true), "+
-		"set_config('lock_timeout', '%d', true)", ms, ms, max(ms/2, 1))
-	if relaxed {
+		"set_config('lock_timeout', '%d', true), pg_try_advisory_xact_lock_shared(%d)", limit, limit, max(lease/2, 1), spec.lockKey())
+	if spec.Applier.Relaxed() {
 		// Only for the tables of views: their plans must not turn into scans when a table was analysed while it was empty,
 		// nor be made anew for each batch, which takes longer than running them, nor be compiled because what is off makes
 		// them look dear (jit). And a commit that a crash takes back is applied again from the log.

@@ -1,0 +1,73 @@
+package consumer
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
+)
+
+func TestHandlerMayOutlastTheLease(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for name, slow := range map[string]txFunc{
+		"computing": func(context.Context, pgx.Tx) error {
+			<-time.After(3 * time.Second)
+			return nil
+		},
+		"in a statement": func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, "SELECT pg_sleep(3)")
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			w.handle = func(ctx context.Context, tx pgx.Tx, _ eventstore.RecordedEvent) error { return slow(ctx, tx) }
+			for range 2 {
+				w.run(w.worker(Config{Lease: time.Second, Classify: permanent}))
+			}
+			w.reaches(w.append("a", "slow"))
+			if got := w.seen(); !slices.Equal(got, []string{"slow"}) {
+				t.Errorf("applied %q\n%s", got, w.picture())
+			}
+		})
+	}
+}
+
+// The first owner freezes with a row lock that the second needs. The server would wait for two hours.
+func TestNewOwnerEvictsFrozenTransaction(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exec("CREATE UNIQUE INDEX ON seen (position)")
+	frozen, thaw := make(chan struct{}), make(chan struct{})
+	freeze := sync.OnceFunc(func() {
+		close(frozen)
+		select {
+		case <-thaw:
+		case <-t.Context().Done():
+		}
+	})
+	first := w.worker(Config{Lease: time.Hour, Timeout: time.Hour, Classify: permanent, Probe: func(place string) {
+		if place == ProbeApplied {
+			freeze()
+		}
+	}})
+	at := w.append("a", "once")
+	stop := w.run(first)
+	<-frozen
+	w.exec("UPDATE daybook.segments SET expires_at = '-infinity'")
+	w.run(w.worker(Config{Lease: time.Second, Classify: permanent}))
+	w.reaches(at)
+	close(thaw)
+	stop()
+	if got := w.seen(); !slices.Equal(got, []string{"once"}) || w.state("a") != "" {
+		t.Errorf("applied %q\n%s", got, w.picture())
+	}
+}
