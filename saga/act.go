@@ -210,7 +210,10 @@ func (k *keeper) do(ctx context.Context, tx pgx.Tx, b *pgx.Batch, t *turn, i *pl
 			return nil, fmt.Errorf("saga: revive timers of %s: %w", in.facts.Ref, err)
 		}
 	}
-	reaction := t.apply(ctx, in, s)
+	var reaction error
+	if err := k.u.keepAlive(ctx, tx, func() error { reaction = t.apply(ctx, in, s); return nil }); err != nil {
+		return nil, err
+	}
 	switch {
 	case reaction == nil:
 	case revived == 0:

@@ -25,7 +25,7 @@ const (
 // Config of a [Manager]. The zero value works.
 type Config struct {
 	// Lease is how long a process that fell silent keeps the others from taking over: its sagas' events and replies, and
-	// the timers that it has claimed. A transaction that rests longer is ended by the server. Default 10 s.
+	// the timers that it has claimed. It does not limit definitions; Timeout does. Default 10 s.
 	Lease time.Duration
 	// BatchSize is the greatest number of events, replies or timers of one transaction. Default 500.
 	BatchSize int
@@ -51,8 +51,8 @@ type Config struct {
 	// the context that Senders got ends, and they have failed. Those that do not return then either are left to themselves
 	// where they hold up events or replies: their transaction is rolled back, what they do takes no effect any more, and
 	// everything else goes on. What took too long together is tried again one by one, each with a time of its own, and is set
-	// aside like what fails. Health says which still run; beyond 64 in a process the saga stops. Timers have Lease for the
-	// same. Default 30 s.
+	// aside like what fails. Health says which still run; beyond 64 in a process the saga stops. Timers have Timeout or Lease,
+	// whichever is longer. Default 30 s.
 	Timeout time.Duration
 	// Clock says what time it is, for definitions, due times and everything that is written down. Default: the clock of the
 	// database. It is for tests.

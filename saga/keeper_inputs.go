@@ -86,27 +86,12 @@ func (k *keeper) takeSome(ctx context.Context, p place, limit int) (taken, at in
 		if err != nil {
 			return err
 		}
-		had := map[sight]bool{}
-		for n, s := range inputs {
-			if s.Event != nil {
-				id := sight{p, s.Event.ID}
-				if seen[id] || had[id] {
-					continue
-				}
-				had[id] = true
-			}
-			if s.Timer != "" && (in.ended() || in.touched(s.Timer)) {
-				t.counts.timersIgnored++
-				continue
-			}
-			apply := t.apply
-			if s.Event != nil && !slices.Contains(u.reads[in.version], s.Event.Type) {
-				apply = t.passBy
-			}
-			if err := apply(ctx, in, s); err != nil {
-				at = n
-				return faultyReaction{err}
-			}
+		err = u.keepAlive(ctx, tx, func() (err error) {
+			at, err = t.applyInputs(ctx, in, inputs, seen)
+			return err
+		})
+		if err != nil {
+			return err
 		}
 		gone, err := k.timersBehind(ctx, tx, in, last)
 		if err != nil {
@@ -127,6 +112,32 @@ func (k *keeper) takeSome(ctx context.Context, p place, limit int) (taken, at in
 		u.committed(t)
 	}
 	return taken, at, err
+}
+
+// applyInputs applies buffered inputs in order and skips duplicates. at is the index of the one that failed, or -1.
+func (t *turn) applyInputs(ctx context.Context, in *instance, inputs []stimulus, seen map[sight]bool) (at int, err error) {
+	had := map[sight]bool{}
+	for n, s := range inputs {
+		if s.Event != nil {
+			id := sight{in.place, s.Event.ID}
+			if seen[id] || had[id] {
+				continue
+			}
+			had[id] = true
+		}
+		if s.Timer != "" && (in.ended() || in.touched(s.Timer)) {
+			t.counts.timersIgnored++
+			continue
+		}
+		apply := t.apply
+		if s.Event != nil && !slices.Contains(t.u.reads[in.version], s.Event.Type) {
+			apply = t.passBy
+		}
+		if err := apply(ctx, in, s); err != nil {
+			return n, faultyReaction{err}
+		}
+	}
+	return -1, nil
 }
 
 // timersBehind are the timers among the inputs behind the last one that is taken now that what is taken has cancelled or set

@@ -25,6 +25,7 @@ func (u *unit) newTimers(db func() *pgxpool.Pool) (r *timers.Runner, err error) 
 	cfg := timers.Config{
 		Schema: u.schema, Queue: timerQueue(u.name), Lease: u.cfg.Lease, Poll: u.cfg.Poll, Batch: min(u.cfg.BatchSize, 1000),
 		Workers: timerWorkers, Retry: u.cfg.policy(), Clock: u.cfg.Clock, Logger: u.log, Probe: u.cfg.Probe,
+		Timeout: max(u.cfg.Timeout, u.cfg.Lease),
 	}
 	if poll := u.cfg.Lease / 4; cfg.Poll > poll { // what is claimed ahead must not outlive its lease
 		cfg.Poll = poll
@@ -72,10 +73,16 @@ func (u *unit) fireNow(ctx context.Context, db *pgxpool.Pool, due []timers.Timer
 		}
 		t.counts.timersIgnored += int64(len(due) - len(held)) // cancelled, set anew or taken over
 		slices.SortStableFunc(held, func(a, b timers.Timer) int { return a.Due.Compare(b.Due) })
-		for n, timer := range held {
-			if err := u.ring(ctx, t, timer, n); err != nil {
-				return err
+		err = u.keepAlive(ctx, tx, func() error {
+			for n, timer := range held {
+				if err := u.ring(ctx, t, timer, n); err != nil {
+					return err
+				}
 			}
+			return nil
+		})
+		if err != nil {
+			return err
 		}
 		timers.Finish(b, u.schema, held)
 		u.cfg.Probe(ProbeFired)
@@ -86,6 +93,11 @@ func (u *unit) fireNow(ctx context.Context, db *pgxpool.Pool, due []timers.Timer
 		return nil
 	}
 	if timer := due[0]; len(due) == 1 && unwritable(err) && u.policy.Spent(timer.Attempts+1) {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) { // the reaction used up the time
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+			defer cancel()
+		}
 		return u.spent(ctx, db, timer, names[timer.Name], err)
 	}
 	return err
@@ -108,7 +120,9 @@ func atFault(err error) bool {
 func (u *unit) excused(err error, alone bool) error {
 	var pg *pgconn.PgError
 	switch {
-	case err == nil, unwritable(err), timers.Lost(err):
+	case unwritable(err):
+		return timers.Failed(err)
+	case err == nil, timers.Lost(err):
 		return err
 	case errors.As(err, &pg) && ofTheDatabase(pg.Code), alone && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)

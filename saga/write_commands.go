@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
@@ -115,6 +116,9 @@ func (t *turn) enqueue(ctx context.Context, tx pgx.Tx) error {
 			metas[n], commands[n] = s.meta, s.Command
 		}
 		if err := t.u.sender.Enqueue(ctx, tx, t.u.name, metas, commands); err != nil {
+			if ctx.Err() == nil && !consumer.FromConn(ctx, tx.Conn(), err) {
+				err = faultyReaction{err}
+			}
 			return fmt.Errorf("saga: send commands of %q: %w", t.u.name, err)
 		}
 	}

@@ -182,9 +182,19 @@ func (r *Runner) giveUp(c *call, cause error, after time.Duration) {
 	}
 }
 
+// Failed marks an error of user code. It counts as an attempt even if it looks like a database outage.
+func Failed(err error) error { return failedError{err} }
+
+type failedError struct{ error }
+
+func (e failedError) Unwrap() error { return e.error }
+
 // away reports whether err says that a database cannot be reached, is not up or is busy: what waiting mends, and no timer
 // is to blame for.
 func away(err error) bool {
+	if _, failed := errors.AsType[failedError](err); failed {
+		return false
+	}
 	if errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) { // so says a handler that knows better
 		return true
 	}
