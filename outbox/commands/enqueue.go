@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -24,13 +25,17 @@ func Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command) error {
 // another keeps its own, and gets one if it has none. What was enqueued before, by id or by scope and key, takes no
 // second effect.
 //
-// Its operation can be asked for once the command has ended, and not before; with ReplyTo the sender is told. It costs one
+// A caller's key (bus.WithKey) that was enqueued with a different command is an [*eventstore.ReusedKeyError]: roll tx back.
+// That check costs two more round trips, and the operation can be queried as soon as tx commits.
+//
+// Without such a key the operation can be queried once the command has ended; with ReplyTo the sender is told. It costs one
 // round trip, and the dispatcher looks within a second, or at once when Wake of the store is called after the commit. The context's metadata is joined with that of the commands.
 //
 // The error is an [*eventstore.InvalidError] for what cannot be sent; then tx goes on as before. Otherwise tx is broken;
 // see [outbox.Schema.Enqueue], whose advice holds here too.
 func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command) error {
 	messages := make([]outbox.Message, len(commands))
+	keyed := keyedCommands{tx: tx, schema: cmp.Or(string(s), string(outbox.DefaultSchema))}
 	for i, c := range commands {
 		c, err := named(ctx, c)
 		var m outbox.Message
@@ -41,8 +46,18 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command)
 			return fmt.Errorf("commands: enqueue %q: %w", c.Type, err)
 		}
 		messages[i] = m
+		if tx != nil && hasCallerKey(c) { // the outbox reports a nil tx
+			keyed.commands = append(keyed.commands, c)
+		}
 	}
-	if err := outbox.Schema(s).Enqueue(ctx, tx, messages...); err != nil {
+	err := keyed.check(ctx)
+	if err == nil {
+		err = outbox.Schema(s).Enqueue(ctx, tx, messages...)
+	}
+	if err == nil {
+		err = keyed.record(ctx)
+	}
+	if err != nil {
 		return fmt.Errorf("commands: enqueue: %w", err)
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 
 // settleUnheard is settle for a command whose handler cannot be asked, because there is none here, or because the command
 // does not get to it: another program may have carried it out, or be in its midst. It is ended by its key alone. What it came
-// to before is read from the store, whatever was asked: there is one command under its id. The verdict is v, unless it had
+// to before is read from the store, unless a different command succeeded under its key. The verdict is v, unless it had
 // succeeded or been refused before.
 func (d *Dispatcher) settleUnheard(ctx context.Context, c bus.Command, v verdict) (settled, error) {
 	for attempt := 1; ; {
@@ -59,12 +59,16 @@ func (d *Dispatcher) outcome(ctx context.Context, c bus.Command) (verdict, bool,
 	var kind eventstore.OutcomeKind
 	var code, reason, stream string
 	var version int64
-	err := d.db.QueryRow(ctx, d.sql.outcome, scopeOf(c), keyOf(c)).Scan(&kind, &code, &reason, &stream, &version)
+	var request, secret []byte
+	err := d.db.QueryRow(ctx, d.sql.outcome, scopeOf(c), keyOf(c)).Scan(&kind, &code, &reason, &stream, &version, &request, &secret)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return verdict{}, false, nil
 	case err != nil:
 		return verdict{}, false, err
+	case kind == eventstore.OutcomeDone && hasCallerKey(c) && !producedOutcome(c, stream, secret, request):
+		reused := &eventstore.ReusedKeyError{Scope: scopeOf(c), Key: c.Key}
+		return verdict{state: bus.OperationFailed, code: CodeReusedKey, reason: reused.Error()}, true, nil
 	}
 	v := verdict{stored: true}
 	if id, err := eventstore.ParseStreamID(stream); err == nil {
@@ -84,5 +88,5 @@ func (d *Dispatcher) outcome(ctx context.Context, c bus.Command) (verdict, bool,
 // outcomeSQL reads by the primary key. The stream is told when there is one.
 const outcomeSQL = `
 SELECT o.kind, o.code, o.reason, CASE WHEN cardinality(o.streams) = 1 THEN o.streams[1] ELSE '' END,
-       CASE WHEN cardinality(o.streams) = 1 THEN o.versions[1] ELSE 0 END
+       CASE WHEN cardinality(o.streams) = 1 THEN o.versions[1] ELSE 0 END, o.request, (` + secretSQL + `)
   FROM {schema}.outcomes o WHERE o.scope = $1 AND o.key = $2 LIMIT 1`

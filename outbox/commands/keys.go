@@ -1,0 +1,118 @@
+package commands
+
+import (
+	"bytes"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keydetail"
+)
+
+// hasCallerKey reports whether a command has an idempotency key other than its ID.
+func hasCallerKey(c bus.Command) bool { return keyOf(c) != c.ID.String() }
+
+// keyedCommands are commands with a caller's key that are enqueued in the caller's transaction.
+type keyedCommands struct {
+	tx       pgx.Tx
+	schema   string
+	commands []bus.Command
+
+	// Set by check.
+	secret []byte
+	unseen []bus.Command
+}
+
+// check returns an [*eventstore.ReusedKeyError] if a key belongs to a different command. It writes nothing.
+func (k *keyedCommands) check(ctx context.Context) error {
+	if len(k.commands) == 0 {
+		return nil
+	}
+	ids := make([]string, len(k.commands))
+	for i, c := range k.commands {
+		ids[i] = c.ID.String()
+	}
+	requests := map[string][]byte{}
+	b := &pgx.Batch{}
+	b.Queue(inSchema(secretSQL, k.schema)).QueryRow(func(row pgx.Row) error { return row.Scan(&k.secret) })
+	b.Queue(inSchema(requestsSQL, k.schema), ids).Query(func(rows pgx.Rows) error {
+		var id string
+		var request []byte
+		_, err := pgx.ForEachRow(rows, []any{&id, &request}, func() error {
+			requests[id] = request
+			return nil
+		})
+		return err
+	})
+	if err := k.tx.SendBatch(ctx, b).Close(); err != nil {
+		return err
+	}
+	k.unseen = nil
+	for i, c := range k.commands {
+		request := requestHash(k.secret, c)
+		switch first, seen := requests[ids[i]]; {
+		case !seen:
+			requests[ids[i]], k.unseen = request, append(k.unseen, c)
+		case len(first) > 0 && !bytes.Equal(first, request): // an operation that a dispatcher created has no request
+			return &eventstore.ReusedKeyError{Scope: c.Scope, Key: c.Key}
+		}
+	}
+	return nil
+}
+
+// record stores the operations of new keys. If a concurrent transaction stored one first, it checks again.
+func (k *keyedCommands) record(ctx context.Context) error {
+	if len(k.unseen) == 0 {
+		return nil
+	}
+	slices.SortFunc(k.unseen, func(x, y bus.Command) int { return bytes.Compare(x.ID[:], y.ID[:]) }) // the lock order
+	b, add, raced := &pgx.Batch{}, inSchema(addSQL, k.schema), false
+	for _, c := range k.unseen {
+		var deadline *time.Time
+		if !c.Deadline.IsZero() {
+			deadline = &c.Deadline
+		}
+		b.Queue(add, c.ID.String(), c.Scope, c.Type, requestHash(k.secret, c), deadline).Exec(func(tag pgconn.CommandTag) error {
+			raced = raced || tag.RowsAffected() == 0
+			return nil
+		})
+	}
+	if err := k.tx.SendBatch(ctx, b).Close(); err != nil || !raced {
+		return markBusy(err)
+	}
+	return k.check(ctx)
+}
+
+// markBusy marks a deadlock, serialization failure or lock timeout as retryable.
+func markBusy(err error) error {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && slices.Contains([]string{"40P01", "40001", "55P03"}, pg.Code) {
+		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
+	}
+	return err
+}
+
+// producedOutcome reports whether the request hash of a successful outcome is that of c. It is for commands that reach no
+// handler, so it tries each form in which a handler could have stored c.
+func producedOutcome(c bus.Command, stream string, secret, stored []byte) bool {
+	for _, operation := range []string{"handle " + stream, "transact"} {
+		for _, detail := range [][]byte{nil, keydetail.Target(c.Target)} {
+			mac := hmac.New(sha256.New, secret)
+			fmt.Fprintf(mac, "%s\x00%s\x00%s\x00%s\x00%s%s", scopeOf(c), keyOf(c), operation, c.Type, c.Data, detail)
+			if hmac.Equal(mac.Sum(nil), stored) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+const requestsSQL = `SELECT o.id::text, o.request FROM {schema}.operations o WHERE o.id = ANY ($1::text[]::uuid[])`

@@ -1,0 +1,109 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
+)
+
+func (w *world) addWithKey(key string, n int64) bus.Command {
+	w.t.Helper()
+	c, err := w.bus.Encode(add{key, n}, bus.WithKey(key))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return c
+}
+
+func (w *world) enqueueInTx(commands ...bus.Command) error {
+	return pgx.BeginFunc(w.t.Context(), w.pool, func(tx pgx.Tx) error { return Enqueue(w.t.Context(), tx, commands...) })
+}
+
+func TestEnqueueRejectsAReusedKey(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.run(Config{})
+	ways := map[string]func(bus.Command) error{
+		"tx": func(c bus.Command) error { return w.enqueueInTx(c) },
+		"queue": func(c bus.Command) error {
+			_, err := w.queue.Enqueue(t.Context(), c)
+			return err
+		},
+	}
+	for a, first := range ways {
+		for b, second := range ways {
+			key := a + " then " + b
+			if err := errors.Join(first(w.addWithKey(key, 100)), second(w.addWithKey(key, 100))); err != nil {
+				t.Fatalf("%s: %v", key, err)
+			}
+			if err := second(w.addWithKey(key, 99900)); !errors.Is(err, eventstore.ErrReusedKey) {
+				t.Errorf("%s: %v, want ErrReusedKey", key, err)
+			}
+			w.ends(OperationID("", key), bus.OperationDone)
+			w.exec("UPDATE daybook.operations SET request = ''") // as earlier releases left it
+			if err := second(w.addWithKey(key, 100)); err != nil {
+				t.Errorf("%s, retry of an old operation: %v", key, err)
+			}
+			if got := w.numbers(key); len(got) != 1 || got[0] != 100 {
+				t.Errorf("%s: applied %v", key, got)
+			}
+		}
+	}
+	if err := w.enqueueInTx(w.addWithKey("k", 100), w.addWithKey("k", 99900)); !errors.Is(err, eventstore.ErrReusedKey) {
+		t.Errorf("in one call: %v, want ErrReusedKey", err)
+	}
+}
+
+func TestConcurrentEnqueueRejectsAReusedKey(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	other, result := w.addWithKey("k", 99900), make(chan error, 1)
+	w.inTx(func(tx pgx.Tx) error {
+		err := Enqueue(t.Context(), tx, w.addWithKey("k", 100))
+		go func() { result <- w.enqueueInTx(other) }()
+		livetest.Eventually(t, "the second transaction waits", func() bool {
+			return ask[int](w, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'") == 1
+		})
+		return err
+	})
+	if err := <-result; !errors.Is(err, eventstore.ErrReusedKey) {
+		t.Errorf("%v, want ErrReusedKey", err)
+	}
+}
+
+// The dispatcher has no handler, so it reads the result from the outcome stored under the key.
+func TestUnhandledCommandGetsOnlyItsOwnOutcome(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	type addressed struct{ N int64 }
+	bus.Handle(w.bus, bus.TypeOf[addressed]("till.addressed"), func(ctx context.Context, c addressed) (bus.Reply, error) {
+		_, err := aggregate.Transact(ctx, w.store, func(work *aggregate.Work) error { return w.tills.In(work, "a").Decide(add{N: c.N}.Decide) })
+		return bus.Reply{}, err
+	})
+	cases := map[string]struct {
+		first, second any
+		want          bus.OperationState
+	}{
+		"retry":           {add{"a", 100}, add{"a", 100}, bus.OperationDone},
+		"addressed retry": {addressed{100}, addressed{100}, bus.OperationDone},
+		"other amount":    {add{"a", 100}, add{"a", 99900}, bus.OperationFailed},
+	}
+	for key, c := range cases {
+		if _, err := w.bus.Send(t.Context(), c.first, bus.WithKey(key), bus.To("a")); err != nil {
+			t.Fatal(err)
+		}
+		w.send(c.second, bus.WithKey(key), bus.To("a"))
+	}
+	w.bus = bus.New(bus.Config{}, bus.Idempotent(w.store))
+	w.run(Config{})
+	for key, c := range cases {
+		w.ends(OperationID("", key), c.want)
+	}
+}
