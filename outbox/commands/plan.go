@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // applier makes a consumer of a dispatcher: commands are carried out while no transaction of the consumer is open, and
@@ -69,7 +70,10 @@ type batch struct {
 	groups  [][]*entry // by ordering key, in order
 	asking  []*entry   // commands of sagas
 
+	reporting sync.Mutex // serializes tell
+
 	mu      sync.Mutex
+	results int                  // bytes of the results that are not stored yet
 	telling map[uuid.UUID]*entry // what the transaction of the checkpoint tells
 	replies []*entry             // whose end took effect there
 }
@@ -202,7 +206,12 @@ func (b *batch) end(ctx context.Context, e *entry, left allowance) {
 	}
 	b.mu.Lock()
 	e.verdict = &v
+	b.results += len(v.result)
+	flush := b.results >= pagesize.Bytes
 	b.mu.Unlock()
+	if flush {
+		_ = b.tell(ctx) // on failure the results are stored with the checkpoint
+	}
 }
 
 // Load implements [consumer.Plan]: the ends that are not told yet become those of the operations.

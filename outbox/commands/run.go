@@ -158,7 +158,7 @@ func (d *Dispatcher) waitOut(ctx context.Context, err error) (bool, error) {
 		}
 		return true, nil
 	}
-	if !consumer.Away(err) || d.ping(ctx) == nil {
+	if errors.Is(err, errHung) || d.ping(ctx) == nil {
 		return false, nil
 	}
 	d.waits(err)
@@ -173,10 +173,11 @@ func (d *Dispatcher) waitOut(ctx context.Context, err error) (bool, error) {
 	}
 }
 
+// ping checks that the database accepts writes. It changes no row.
 func (d *Dispatcher) ping(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_, err := d.db.Exec(ctx, "SELECT 1")
+	_, err := d.db.Exec(ctx, inSchema("UPDATE {schema}.operations SET revision = revision WHERE false", d.schema))
 	return err
 }
 

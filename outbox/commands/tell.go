@@ -37,6 +37,8 @@ func (b *batch) tellWhileRunning(ctx context.Context) {
 }
 
 func (b *batch) tell(ctx context.Context) error {
+	b.reporting.Lock()
+	defer b.reporting.Unlock()
 	ends := b.ends(func(e *entry) bool { return !e.told && e.verdict.stored })
 	running := b.running()
 	if len(ends)+len(running) == 0 {
@@ -81,7 +83,10 @@ func (b *batch) tell(ctx context.Context) error {
 		r.toldRunning = r.toldRunning || err == nil
 	}
 	for _, e := range ends {
-		e.told = err == nil
+		if e.told = err == nil; e.told {
+			b.results -= len(e.verdict.result)
+			e.verdict.result = nil
+		}
 	}
 	b.mu.Unlock()
 	if err != nil {
