@@ -12,8 +12,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// tooLarge is what a stream says of a message that is larger than its MaxMsgSize allows.
-const tooLarge nats.ErrorCode = 10054
+// Error codes of the server that the client has no names for.
+const (
+	tooLarge        nats.ErrorCode = 10054 // the stream's MaxMsgSize
+	storeFailed     nats.ErrorCode = 10077 // the description has the cause
+	headersTooLarge nats.ErrorCode = 10097 // 64 KiB
+)
 
 // region classify
 
@@ -25,7 +29,8 @@ func Classify(err error) eventstore.FailureKind {
 	case errors.Is(err, nats.ErrMaxPayload), // the server's max_payload
 		errors.Is(err, nats.ErrBadSubject), errors.Is(err, nats.ErrBadHeaderMsg):
 		return eventstore.Permanent
-	case errors.As(err, &said) && said.ErrorCode == tooLarge: // the stream's MaxMsgSize
+	case errors.As(err, &said) && (said.ErrorCode == tooLarge || said.ErrorCode == headersTooLarge ||
+		said.ErrorCode == storeFailed && said.Description == "message too large"):
 		return eventstore.Permanent
 	case errors.As(err, &noStream): // not nats.ErrNoStreamResponse, which also says that it has no leader now
 		return eventstore.Permanent
@@ -60,13 +65,13 @@ type publisher struct {
 }
 
 func (p publisher) Publish(topic string, messages ...*message.Message) error {
-	err := p.Publisher.Publish(topic, messages...)
+	err := p.Publisher.Publish(subject(topic), messages...)
 	if !errors.Is(err, nats.ErrNoStreamResponse) {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), askPatience)
 	defer cancel()
-	if _, asked := p.js.StreamNameBySubject(topic, nats.Context(ctx)); errors.Is(asked, nats.ErrNoMatchingStream) {
+	if _, asked := p.js.StreamNameBySubject(subject(topic), nats.Context(ctx)); errors.Is(asked, nats.ErrNoMatchingStream) {
 		return &NoStreamError{topic, err}
 	}
 	return err

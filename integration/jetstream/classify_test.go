@@ -1,6 +1,7 @@
 package jetstream
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -12,7 +13,7 @@ import (
 
 func TestClassify(t *testing.T) {
 	t.Parallel()
-	s, err := start(&server.Options{Port: server.RANDOM_PORT, StoreDir: t.TempDir(), MaxPayload: 10_000})
+	s, err := start(&server.Options{Port: server.RANDOM_PORT, StoreDir: t.TempDir(), MaxPayload: 100_000})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,10 +46,13 @@ func TestClassify(t *testing.T) {
 		}
 	}()
 	brokertest.Taken(t, p, "plain", brokertest.Message(5000))
-	brokertest.Refused(t, p, "plain", brokertest.Message(20_000), nats.ErrMaxPayload.Error(), Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "plain", brokertest.Message(200_000), nats.ErrMaxPayload.Error(), Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "small", brokertest.Message(5000), "message size exceeds maximum allowed", Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "nobody", brokertest.Message(10), "no stream takes this subject", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "two words", brokertest.Message(10), nats.ErrBadSubject.Error(), Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "two words", brokertest.Message(10), "no stream takes this subject", Classify, eventstore.Permanent)
+	headers := brokertest.Message(10)
+	headers.Metadata["large"] = strings.Repeat("x", 70_000)
+	brokertest.Refused(t, p, "plain", headers, "header size exceeds", Classify, eventstore.Permanent)
 	brokertest.Taken(t, p, "full", brokertest.Message(10))
 	brokertest.Refused(t, p, "full", brokertest.Message(10), "maximum messages exceeded", Classify, eventstore.Environment)
 	s.Close()

@@ -16,7 +16,8 @@ import (
 // region stream
 
 // MakeStream makes the stream of a topic, on as many servers as replicas says, or adapts the one that is there. It
-// belongs where you migrate: a topic without a stream is not published.
+// belongs where you migrate: a topic without a stream is not published. Stream and subject are named like the topic.
+// Where NATS forbids that name, as it does a stream name with a dot, a readable prefix with a hash is used.
 func MakeStream(ctx context.Context, url, topic string, replicas int) error {
 	conn, err := nats.Connect(url)
 	if err != nil {
@@ -28,7 +29,7 @@ func MakeStream(ctx context.Context, url, topic string, replicas int) error {
 		return fmt.Errorf("jetstream: make stream %q: %w", topic, err)
 	}
 	cfg := &nats.StreamConfig{
-		Name: topic, Subjects: []string{topic}, // one subject, one stream: one order for all partitions
+		Name: assetName(topic), Subjects: []string{subject(topic)}, // one subject, one stream: one order for all partitions
 		Storage: nats.FileStorage, Replicas: replicas,
 		Retention: nats.LimitsPolicy, MaxAge: 24 * time.Hour, // the outbox keeps what followers lack
 	}

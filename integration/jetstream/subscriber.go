@@ -32,7 +32,7 @@ type Subscriber struct {
 // only one might be given to a node that is lost.
 func NewSubscriber(url string) (*Subscriber, error) {
 	return newSubscriber(url, false, func(ctx context.Context, js jetstream.JetStream, topic string) (jetstream.Consumer, error) {
-		stream, err := js.Stream(ctx, topic)
+		stream, err := js.Stream(ctx, assetName(topic))
 		if err != nil {
 			return nil, err
 		}
@@ -49,8 +49,8 @@ func NewSubscriber(url string) (*Subscriber, error) {
 // it is acknowledged.
 func NewDurable(url, name string) (*Subscriber, error) {
 	return newSubscriber(url, true, func(ctx context.Context, js jetstream.JetStream, topic string) (jetstream.Consumer, error) {
-		return js.CreateOrUpdateConsumer(ctx, topic, jetstream.ConsumerConfig{
-			Durable: name, DeliverPolicy: jetstream.DeliverAllPolicy, AckPolicy: jetstream.AckExplicitPolicy, AckWait: 10 * time.Second,
+		return js.CreateOrUpdateConsumer(ctx, assetName(topic), jetstream.ConsumerConfig{
+			Durable: assetName(name), DeliverPolicy: jetstream.DeliverAllPolicy, AckPolicy: jetstream.AckExplicitPolicy, AckWait: 10 * time.Second,
 		})
 	})
 }
@@ -120,7 +120,7 @@ func (s *Subscriber) forget(js jetstream.JetStream, topic string, consumer jetst
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = js.DeleteConsumer(ctx, topic, consumer.CachedInfo().Name)
+	_ = js.DeleteConsumer(ctx, assetName(topic), consumer.CachedInfo().Name)
 }
 
 // quietFor is how long nothing may come before a follower looks whether there would have been something.
@@ -128,7 +128,7 @@ const quietFor = 5 * time.Second
 
 // last is the number of the last message in the stream of a topic, or 0 when the server does not say.
 func last(ctx context.Context, js jetstream.JetStream, topic string) uint64 {
-	stream, err := js.Stream(ctx, topic)
+	stream, err := js.Stream(ctx, assetName(topic))
 	if err != nil {
 		return 0
 	}

@@ -10,6 +10,25 @@ import (
 	"github.com/daybook-go/daybook/integration/brokertest"
 )
 
+func TestClassifyErrorCodes(t *testing.T) {
+	t.Parallel()
+	_, noBrokers := sarama.NewClient(nil, nil)
+	for want, all := range map[eventstore.FailureKind][]error{
+		eventstore.Permanent: {sarama.ErrMessageSetSizeTooLarge, sarama.ErrInvalidRecord, sarama.ErrInvalidTopic},
+		eventstore.Transient: {sarama.ErrInvalidMessage, sarama.ErrUnknownTopicOrPartition},
+		eventstore.Environment: {
+			sarama.ErrLeaderNotAvailable, sarama.ErrNotLeaderForPartition, sarama.ErrRequestTimedOut, sarama.ErrNotEnoughReplicas,
+			sarama.ErrNotEnoughReplicasAfterAppend, sarama.ErrKafkaStorageError, noBrokers,
+		},
+	} {
+		for _, err := range all {
+			if got := Classify(&sarama.ProducerError{Err: err}); got != want {
+				t.Errorf("%v is %s, want %s", err, got, want)
+			}
+		}
+	}
+}
+
 func TestClassify(t *testing.T) {
 	t.Parallel()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "plain"), kfake.BrokerConfigs(map[string]string{"message.max.bytes": "10000"}))
@@ -29,7 +48,7 @@ func TestClassify(t *testing.T) {
 	brokertest.Taken(t, p, "plain", brokertest.Message(5000))
 	brokertest.Refused(t, p, "plain", brokertest.Message(20_000), sarama.ErrMessageSizeTooLarge.Error(), Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "plain", brokertest.Message(2<<20), "MaxMessageBytes", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "nobody", brokertest.Message(10), sarama.ErrUnknownTopicOrPartition.Error(), Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "nobody", brokertest.Message(10), sarama.ErrUnknownTopicOrPartition.Error(), Classify, eventstore.Transient)
 	brokertest.Taken(t, p, "plain", brokertest.Message(10))
 	cluster.Close()
 	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment)

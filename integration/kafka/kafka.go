@@ -3,6 +3,7 @@ package kafka
 
 import (
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -16,6 +17,7 @@ import (
 // region publisher
 
 // NewPublisher connects the publisher of a relay. Publish returns when all replicas in sync have the message.
+// Wrap it in [outbox.KafkaBinding] for consumers that use a CloudEvents SDK.
 func NewPublisher(brokers ...string) (message.Publisher, error) {
 	settings := kafka.DefaultSaramaSyncPublisherConfig()
 	settings.Producer.RequiredAcks = sarama.WaitForAll
@@ -25,7 +27,7 @@ func NewPublisher(brokers ...string) (message.Publisher, error) {
 	settings.Metadata.Retry.Backoff = 250 * time.Millisecond
 	return kafka.NewPublisher(kafka.PublisherConfig{
 		Brokers: brokers, OverwriteSaramaConfig: settings,
-		Marshaler: kafka.NewWithPartitioningMarshaler(outbox.PartitionKey),
+		Marshaler: marshaler{kafka.NewWithPartitioningMarshaler(outbox.PartitionKey)},
 	}, nil)
 }
 
@@ -44,29 +46,31 @@ func newSubscriber(brokers []string, from int64) (message.Subscriber, error) {
 	settings.Consumer.Offsets.Initial = from
 	settings.Consumer.Retry.Backoff = 250 * time.Millisecond
 	settings.Metadata.Retry.Backoff = 250 * time.Millisecond
-	return kafka.NewSubscriber(kafka.SubscriberConfig{
+	s, err := kafka.NewSubscriber(kafka.SubscriberConfig{
 		Brokers: brokers, OverwriteSaramaConfig: settings, Unmarshaler: kafka.DefaultMarshaler{}, ConsumerGroup: "",
 	}, nil)
+	if err != nil {
+		return nil, err
+	}
+	return subscriber{s}, nil
 }
 
 // endregion
 
 // region classify
 
-// Classify judges errors of the publisher, for outbox.Config. A topic that does not exist is Permanent; where topics are
-// made while relays run, make that Transient.
+// Classify judges errors of the publisher, for outbox.Config. No error that sarama retries is Permanent.
 func Classify(err error) eventstore.FailureKind {
 	var settings sarama.ConfigurationError
-	for _, refused := range []error{
-		sarama.ErrMessageSizeTooLarge, sarama.ErrInvalidTopic, sarama.ErrInvalidRecord, sarama.ErrInvalidMessage,
-		sarama.ErrUnknownTopicOrPartition,
-	} {
-		if errors.Is(err, refused) {
-			return eventstore.Permanent
-		}
-	}
-	if errors.As(err, &settings) { // larger than Producer.MaxMessageBytes
+	switch {
+	case errors.Is(err, sarama.ErrMessageSizeTooLarge), errors.Is(err, sarama.ErrMessageSetSizeTooLarge),
+		errors.Is(err, sarama.ErrInvalidTopic), errors.Is(err, sarama.ErrInvalidRecord):
 		return eventstore.Permanent
+	case errors.As(err, &settings) && strings.Contains(string(settings), "larger than configured Producer.MaxMessageBytes"):
+		return eventstore.Permanent // any other ConfigurationError affects every message
+	case errors.Is(err, sarama.ErrInvalidMessage), // a failed checksum
+		errors.Is(err, sarama.ErrUnknownTopicOrPartition): // also while a topic is created or a partition moves
+		return eventstore.Transient
 	}
 	return eventstore.Environment // no brokers, no leader, too few replicas, rights, …
 }

@@ -1,6 +1,7 @@
 package rabbitmq
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -52,6 +53,13 @@ func TestClassify(t *testing.T) {
 	brokertest.Taken(t, p, "plain", brokertest.Message(5000))
 	brokertest.Refused(t, p, "plain", brokertest.Message(MaxMessage), "are allowed", Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "other", brokertest.Message(10), "PRECONDITION_FAILED", Classify, eventstore.Permanent)
+	longName, largest, tooLarge := brokertest.Message(10), brokertest.Message(10), brokertest.Message(10)
+	longName.Metadata[strings.Repeat("x", maxName+1)] = "x"
+	largest.Metadata = map[string]string{"x": strings.Repeat("x", maxHeaders-headerOverhead-1)}
+	tooLarge.Metadata["x"] = strings.Repeat("x", 2*maxHeaders)
+	brokertest.Refused(t, p, "plain", longName, "use at most", Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "plain", tooLarge, "use at most", Classify, eventstore.Permanent)
+	brokertest.Taken(t, p, "plain", largest)
 
 	// Without Limit: the server closes the channel, and the client does not say why.
 	cfg := settings(s.Address(), "")
@@ -73,6 +81,7 @@ func TestClassify(t *testing.T) {
 		t.Error("the queue takes more than it may")
 	}
 	brokertest.Refused(t, p, "full", brokertest.Message(10), "delivery not confirmed", Classify, eventstore.Environment)
+	brokertest.Refused(t, bare, "plain", tooLarge, "", Classify, eventstore.Environment) // without headerLimit
 
 	s.(brokertest.Killer).Kill()
 	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment)

@@ -22,7 +22,8 @@ const MaxMessage = 16 << 20
 
 // settings are those of both sides: a topic is a fanout exchange, and each follower has a queue of its own.
 func settings(url, name string) amqp.Config {
-	cfg := amqp.NewDurablePubSubConfig(url, func(topic string) string { return topic + "." + name })
+	cfg := amqp.NewDurablePubSubConfig(url, func(topic string) string { return queueName(topic, name) })
+	cfg.Exchange.GenerateName = exchangeName
 	cfg.Connection.Reconnect = &amqp.ReconnectConfig{
 		BackoffInitialInterval: 250 * time.Millisecond, BackoffMultiplier: 1.5, BackoffMaxInterval: 5 * time.Second,
 	}
@@ -38,7 +39,7 @@ func NewPublisher(url string) (message.Publisher, error) {
 	if err != nil {
 		return nil, err
 	}
-	return integration.Limit(p, MaxMessage), nil
+	return integration.Limit(headerLimit{p}, MaxMessage), nil
 }
 
 // endregion
@@ -47,6 +48,8 @@ func NewPublisher(url string) (message.Publisher, error) {
 
 // NewSubscriber connects a follower, which gets what is published from its first subscription on, in order. The name is
 // that of a runner in a process. A queue that nobody reads is removed after an hour.
+//
+// The queue is named topic.name, so "a.b" with "c" shares the queue of "a" with "b.c". Names without dots never collide.
 func NewSubscriber(url, name string) (message.Subscriber, error) {
 	cfg := settings(url, name)
 	cfg.Queue.Arguments = amqp091.Table{
@@ -69,7 +72,7 @@ func Classify(err error) eventstore.FailureKind {
 	switch {
 	case errors.As(err, &large):
 		return eventstore.Permanent
-	case errors.Is(err, amqp091.ErrFieldType): // a header that cannot be sent
+	case errors.Is(err, amqp091.ErrFieldType), errors.Is(err, errHeaders): // a header that cannot be sent
 		return eventstore.Permanent
 	case errors.As(err, &said) && (said.Code == amqp091.PreconditionFailed || said.Code == amqp091.ContentTooLarge):
 		return eventstore.Permanent // the topic's exchange is of another kind, or the message too large

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -41,7 +43,16 @@ func TestClassify(t *testing.T) {
 	long.UUID = strings.Repeat("x", 100)
 	brokertest.Refused(t, p, "plain", long, "22001", Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "nobody", brokertest.Message(10), "42P01", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "two words", brokertest.Message(10), "topic name", Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "two words", brokertest.Message(10), "42P01", Classify, eventstore.Permanent)
+
+	misconfigured := pool.Config().ConnConfig
+	misconfigured.RuntimeParams["statement_timeout"] = "soon"
+	_, refused := pgx.ConnectConfig(t.Context(), misconfigured)
+	for _, err := range []error{refused, &pgconn.PgError{Code: "54000", Routine: "GetNewTransactionId"}} {
+		if got := Classify(err); err == nil || got != eventstore.Environment {
+			t.Errorf("%v is %s", err, got)
+		}
+	}
 
 	if _, err := pool.Exec(t.Context(), `ALTER DATABASE postgres SET default_transaction_read_only = on`); err != nil {
 		t.Fatal(err)

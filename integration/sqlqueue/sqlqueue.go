@@ -5,6 +5,7 @@ package sqlqueue
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
@@ -40,7 +41,7 @@ func NewPublisher(url string) (message.Publisher, error) {
 		pool.Close()
 		return nil, err
 	}
-	return publisher{p, pool}, nil
+	return publisher{p, &tableNames{pool: pool}}, nil
 }
 
 // endregion
@@ -56,24 +57,34 @@ func NewSubscriber(url, name string) (message.Subscriber, error) {
 	}
 	s, err := sql.NewSubscriber(sql.BeginnerFromPgx(pool), sql.SubscriberConfig{
 		ConsumerGroup: name, SchemaAdapter: tables(), OffsetsAdapter: sql.DefaultPostgreSQLOffsetsAdapter{},
-		InitializeSchema: true,
-		PollInterval:     50 * time.Millisecond, // the default of a second is the latency
-		ResendInterval:   100 * time.Millisecond,
-		RetryInterval:    250 * time.Millisecond,
+		PollInterval:   50 * time.Millisecond, // the default of a second is the latency
+		ResendInterval: 100 * time.Millisecond,
+		RetryInterval:  250 * time.Millisecond,
 	}, nil)
 	if err != nil {
 		pool.Close()
 		return nil, err
 	}
-	return subscriber{s, pool}, nil
+	return subscriber{s, &tableNames{pool: pool}}, nil
 }
 
 // endregion
 
-// publisher and subscriber close their pools.
+// publisher and subscriber map topics to table names and close their pools.
 type publisher struct {
 	message.Publisher
-	pool *pgxpool.Pool
+	*tableNames
+}
+
+func (p publisher) Publish(topic string, messages ...*message.Message) error {
+	if len(messages) == 0 {
+		return nil
+	}
+	name, err := p.lookUp(messages[0].Context(), topic)
+	if err != nil {
+		return err
+	}
+	return p.Publisher.Publish(name, messages...)
 }
 
 func (p publisher) Close() error {
@@ -83,23 +94,41 @@ func (p publisher) Close() error {
 }
 
 type subscriber struct {
-	message.Subscriber
-	pool *pgxpool.Pool
+	inner *sql.Subscriber
+	*tableNames
+}
+
+func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	name, err := s.createTables(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	return s.inner.Subscribe(ctx, name)
+}
+
+func (s subscriber) createTables(ctx context.Context, topic string) (string, error) {
+	name, err := s.create(ctx, topic, s.inner.SubscribeInitialize)
+	if err != nil {
+		return "", fmt.Errorf("sqlqueue: create the tables of topic %q: %w", topic, err)
+	}
+	return name, nil
 }
 
 func (s subscriber) Close() error {
-	err := s.Subscriber.Close()
+	err := s.inner.Close()
 	s.pool.Close()
 	return err
 }
 
 // MakeTable makes the table of a topic. It belongs where you migrate: a topic without a table is not published.
+// The table is watermill_<topic>. If that name is invalid or taken by another topic, a readable prefix with a hash is used.
 func MakeTable(url, topic string) error {
 	s, err := NewSubscriber(url, "")
 	if err != nil {
 		return err
 	}
-	return errors.Join(s.(subscriber).Subscriber.(*sql.Subscriber).SubscribeInitialize(topic), s.Close())
+	_, err = s.(subscriber).createTables(context.Background(), topic)
+	return errors.Join(err, s.Close())
 }
 
 // region classify
@@ -107,13 +136,16 @@ func MakeTable(url, topic string) error {
 // Classify judges errors of the publisher, for outbox.Config.
 func Classify(err error) eventstore.FailureKind {
 	var pg *pgconn.PgError
+	var connect *pgconn.ConnectError
 	switch {
 	case errors.Is(err, sql.ErrInvalidTopicName):
 		return eventstore.Permanent
-	case !errors.As(err, &pg):
+	case errors.As(err, &connect), !errors.As(err, &pg):
 		return eventstore.Environment // no connection
 	}
 	switch class := pg.Code[:2]; {
+	case pg.Routine == "GetNewTransactionId": // wraparound protection stops all writes, with class 54
+		return eventstore.Environment
 	case class == "22", class == "23", class == "54": // the value, a constraint, or a limit of the program
 		return eventstore.Permanent
 	case pg.Code == "42P01": // the topic has no table

@@ -1,0 +1,39 @@
+package jetstream
+
+import (
+	"testing"
+
+	"github.com/daybook-go/daybook/integration/internal/topictest"
+)
+
+func TestTopics(t *testing.T) {
+	b, err := Open(t.Context(), t.TempDir(), topictest.Topics()...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Server.Close()
+	durable, err := NewDurable(b.URL(), "stock.v1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	topictest.Run(t, b.Publisher, durable)
+	p, err := NewPublisher(b.URL())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := b.Subscriber()
+	if err != nil {
+		t.Fatal(err)
+	}
+	topictest.Run(t, p, s)
+}
+
+func TestUsableNamesAreKept(t *testing.T) {
+	for _, c := range [][2]string{
+		{assetName("Café_0-$"), "Café_0-$"}, {subject("Café_0-$"), "Café_0-$"}, {subject("ledger.postings"), "ledger.postings"},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("%q became %q", c[1], c[0])
+		}
+	}
+}

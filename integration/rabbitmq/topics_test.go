@@ -1,0 +1,34 @@
+package rabbitmq
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/integration/internal/topictest"
+)
+
+func TestTopics(t *testing.T) {
+	url := serve(t, "").Address()
+	// With the longest topics, these names reach and exceed the limit for a queue name.
+	for _, name := range []string{strings.Repeat("n", 54), strings.Repeat("n", 60)} {
+		p, err := NewPublisher(url)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := NewSubscriber(url, name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		topictest.Run(t, p, s)
+	}
+}
+
+func TestUsableNamesAreKept(t *testing.T) {
+	for _, c := range [][2]string{
+		{exchangeName("Café 0"), "Café 0"}, {queueName("ledger.postings", "a"), "ledger.postings.a"},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("%q became %q", c[1], c[0])
+		}
+	}
+}

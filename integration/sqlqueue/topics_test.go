@@ -1,0 +1,52 @@
+package sqlqueue
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/integration/internal/topictest"
+	"github.com/daybook-go/daybook/internal/livetest"
+)
+
+func TestTopics(t *testing.T) {
+	pool := postgrestest.New(t)
+	url := postgrestest.URL(pool)
+	p, err := NewPublisher(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := NewSubscriber(url, "topics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	topictest.Run(t, p, s)
+	const offsets = `SELECT count(*)::int FROM pg_attribute WHERE attname = 'offset_acked'`
+	if n := livetest.Ask[int](t, pool, offsets); n != len(topictest.Topics()) {
+		t.Errorf("%d offset tables for %d topics", n, len(topictest.Topics()))
+	}
+	if n := livetest.Ask[int](t, pool, `SELECT count(*)::int FROM "watermill_ledger.postings"`); n != 2 {
+		t.Errorf("%d messages under the topic's own name", n)
+	}
+}
+
+// A truncated table without a comment stays with the topic of its messages, even if another topic is set up first.
+func TestExistingTableKeepsItsTopic(t *testing.T) {
+	pool := postgrestest.New(t)
+	old, added := strings.Repeat("x", 60)+"a", strings.Repeat("x", 60)+"b"
+	err := MakeTable(postgrestest.URL(pool), old)
+	if err != nil {
+		t.Fatal(err)
+	}
+	livetest.Exec(t, pool, "COMMENT ON TABLE "+messagesTable(old)+" IS NULL")
+	livetest.Exec(t, pool, "INSERT INTO "+messagesTable(old)+
+		" (uuid, metadata, transaction_id) VALUES ('1', json_build_object('ce_topic', $1::text), pg_current_xact_id())", old)
+	for _, topic := range []string{added, old} {
+		if err := MakeTable(postgrestest.URL(pool), topic); err != nil {
+			t.Fatal(err)
+		}
+		if name, err := (&tableNames{pool: pool}).lookUp(t.Context(), topic); err != nil || (name == topic) != (topic == old) {
+			t.Errorf("topic %q has the name %q, %v", topic, name, err)
+		}
+	}
+}
