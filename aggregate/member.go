@@ -197,6 +197,7 @@ func (m *memberOf[S, E]) forget() { m.repository.forget(m.id) }
 
 func (m *memberOf[S, E]) write() (eventstore.Write, bool) {
 	write := eventstore.To(m.id, eventstore.Exactly(m.base.version), m.pending...)
+	write.NewIDs = true
 	if key := m.repository.typ.partitionKey; key != nil {
 		write.PartitionKey = key(m.id.ID)
 	}

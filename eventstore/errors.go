@@ -30,7 +30,8 @@ var (
 	// ErrUnconfirmed: the connection broke while an append was being committed, so it may or may not be stored. An
 	// append whose events carry their own ids may be sent again as it is; see [Appender].
 	ErrUnconfirmed = errors.New("eventstore: append not confirmed")
-	// ErrReusedID: an append carries the event ids of an earlier one, but other content.
+	// ErrReusedID: an append carries the event ids of an earlier one, but is no retry of it: its content, its events or its
+	// idempotency key differ.
 	ErrReusedID = errors.New("eventstore: event ids used before with other content")
 )
 

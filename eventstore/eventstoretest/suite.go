@@ -47,6 +47,7 @@ func Run(t *testing.T, open Open, features Features) {
 		"SeveralStreams":   testSeveralStreams,
 		"Conflicts":        testConflicts,
 		"Repeated":         testRepeated,
+		"RepeatWindow":     testRepeatWindow,
 		"Metadata":         testMetadata,
 		"Refused":          testRefused,
 		"Sizes":            testSizes,

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -17,7 +18,7 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventst
 	}
 	var result eventstore.AppendResult
 	lockErr := s.exclusively(ctx, append(streamLocks(prepared), logLock), func() {
-		if err = s.check(ctx, prepared); err != nil {
+		if err = s.check(ctx, prepared, ownIDs); err != nil {
 			result, err = s.earlier(prepared, ownIDs, err)
 			return
 		}
@@ -42,8 +43,8 @@ func prepare(ctx context.Context, writes []eventstore.Write) (prepared []eventst
 	return prepared, ownIDs, err
 }
 
-// check returns the error of a context that has ended, or the conflict of an append, or nil. The mutex is held.
-func (s *Store) check(ctx context.Context, writes []eventstore.Write) error {
+// check returns the error of a context that has ended, or why an append is refused, or nil. The mutex is held.
+func (s *Store) check(ctx context.Context, writes []eventstore.Write, ownIDs bool) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("memory: append: %w", err)
 	}
@@ -52,7 +53,31 @@ func (s *Store) check(ctx context.Context, writes []eventstore.Write) error {
 			return &eventstore.ConflictError{Stream: w.Stream, Expected: w.Expected, Actual: actual}
 		}
 	}
+	if !ownIDs {
+		return nil
+	}
+	for _, w := range writes {
+		if _, found := s.storedAfter(w); found {
+			return fmt.Errorf("%w: stream %q already has an event ID of this append: retry the original append, or use new IDs",
+				eventstore.ErrReusedID, w.Stream)
+		}
+	}
 	return nil
+}
+
+// storedAfter looks for the event IDs of w within [eventstore.RepeatWindow]. base is the version that w followed, if it is
+// stored whole. The mutex is held.
+func (s *Store) storedAfter(w eventstore.Write) (base eventstore.Version, found bool) {
+	st := s.streams[w.Stream]
+	if expected, exact := w.Expected.Exact(); st == nil || w.NewIDs || exact && expected == 0 {
+		return 0, false
+	}
+	for i := max(len(st.at)-eventstore.RepeatWindow, 0); i < len(st.at); i++ {
+		if k := slices.IndexFunc(w.Events, func(e eventstore.EventData) bool { return e.ID == s.log[st.at[i]].ID }); k >= 0 {
+			return eventstore.Version(i - k), true
+		}
+	}
+	return 0, false
 }
 
 // batch is an append that has been checked and is not seen yet.
@@ -128,8 +153,8 @@ func markOf(e eventstore.RecordedEvent) eventstore.Mark {
 }
 
 // earlier looks for an append whose repetition this is. It is one when the events stand, with their ids, where the
-// claims say that they would have been put. Metadata is no part of the comparison: a call that is made again belongs
-// to another trace. The mutex is held.
+// claims say that they would have been put, or where storedAfter finds them. Metadata is no part of the comparison: a
+// call that is made again belongs to another trace. The mutex is held.
 func (s *Store) earlier(writes []eventstore.Write, ownIDs bool, conflict error) (eventstore.AppendResult, error) {
 	if !ownIDs {
 		return eventstore.AppendResult{}, conflict
@@ -141,7 +166,12 @@ func (s *Store) earlier(writes []eventstore.Write, ownIDs bool, conflict error) 
 	var reused error
 	for _, w := range writes {
 		base, exact := w.Expected.Exact()
-		if !exact {
+		switch after, found := s.storedAfter(w); {
+		case found && after >= 0:
+			base = after
+		case !exact && len(w.Events) == 0:
+			base = s.version(w.Stream)
+		case !exact:
 			return eventstore.AppendResult{}, conflict
 		}
 		last := base + eventstore.Version(len(w.Events))

@@ -67,7 +67,7 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 	}
 	l.store.mu.Lock()
 	defer l.store.mu.Unlock()
-	if err := l.store.check(ctx, prepared); err != nil {
+	if err := l.store.check(ctx, prepared, ownIDs); err != nil {
 		return l.store.earlier(prepared, ownIDs, err)
 	}
 	l.done, l.batch = true, l.store.build(prepared)
@@ -78,7 +78,7 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 func (l *lockedStreams) AppendOnce(
 	ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write,
 ) (eventstore.Outcome, error) {
-	prepared, err := prepareOnce(ctx, claim, outcome, writes)
+	prepared, ownIDs, err := prepareOnce(ctx, claim, outcome, writes)
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}
@@ -90,7 +90,7 @@ func (l *lockedStreams) AppendOnce(
 	if first, found, err := l.store.first(claim); found || err != nil {
 		return first, err
 	}
-	if err := l.store.check(ctx, prepared); err != nil {
+	if err := l.store.check(ctx, prepared, ownIDs); err != nil {
 		return eventstore.Outcome{}, err
 	}
 	l.done, l.batch = true, l.store.build(prepared)

@@ -42,7 +42,7 @@ func keyLock(c eventstore.Claim) string { return keyPrefix + c.Scope + "\x00" + 
 func (s *Store) AppendOnce(
 	ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write,
 ) (eventstore.Outcome, error) {
-	prepared, err := prepareOnce(ctx, claim, outcome, writes)
+	prepared, ownIDs, err := prepareOnce(ctx, claim, outcome, writes)
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}
@@ -52,7 +52,7 @@ func (s *Store) AppendOnce(
 		if got, found, err = s.first(claim); found || err != nil {
 			return
 		}
-		if err = s.check(ctx, prepared); err != nil {
+		if err = s.check(ctx, prepared, ownIDs); err != nil {
 			return
 		}
 		b := s.build(prepared)
@@ -69,12 +69,11 @@ func (s *Store) AppendOnce(
 
 func prepareOnce(
 	ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write,
-) ([]eventstore.Write, error) {
+) (prepared []eventstore.Write, ownIDs bool, err error) {
 	if err := eventstore.ValidateOnce(claim, outcome, writes); err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	prepared, _, err := prepare(ctx, writes)
-	return prepared, err
+	return prepare(ctx, writes)
 }
 
 // FirstOutcome returns the outcome stored under the claim; see [eventstore.OnceAppender].

@@ -36,7 +36,7 @@ const (
 WITH h AS (
   UPDATE {schema}.streams SET version = version + $2::int
    WHERE stream_id = $1 AND version = `
-	headExistingB = `::bigint AND version > 0 AND NOT closed
+	headExistingB = `::bigint AND version > 0 AND NOT closed AND ` + noStoredIDs + `
   RETURNING version - $2::int AS base, partition, partition_key, coalesce($3::timestamptz, clock_timestamp()) AS at),`
 
 	headNewA = `
@@ -80,7 +80,8 @@ WITH w AS MATERIALIZED (
          AS u(stream_id, kind, expected, n, partition, partition_key, ord)
     LEFT JOIN LATERAL (SELECT x.version, x.closed FROM {schema}.streams x WHERE x.stream_id = u.stream_id LIMIT 1) s ON true),
 verdict AS MATERIALIZED (
-  SELECT coalesce(bool_and(coalesce(w.ok, false)), false) AS ok, coalesce($7::timestamptz, clock_timestamp()) AS at,
+  SELECT coalesce(bool_and(coalesce(w.ok, false)), false) AND ` + noStoredIDs + ` AS ok,
+         coalesce($7::timestamptz, clock_timestamp()) AS at,
          coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) AS drawn
     FROM w),
 h AS (

@@ -1,8 +1,6 @@
 package postgres_test
 
 import (
-	"log/slog"
-	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -47,16 +45,5 @@ func TestDefaultIsolationOfTheUserIsNotTheStores(t *testing.T) {
 	}
 	if got := value[string](t, pool, `SHOW transaction_isolation`); got != "repeatable read" {
 		t.Errorf("the user's pool has %s", got)
-	}
-}
-
-func TestPoolerWithAnotherDefaultIsolationIsRefused(t *testing.T) {
-	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
-		c.ConnConfig.RuntimeParams["default_transaction_isolation"] = "serializable"
-	}))
-	_, err := postgres.New(t.Context(), pool, postgres.Config{TransactionPooler: true, Logger: slog.New(slog.DiscardHandler)})
-	if err == nil || !strings.Contains(err.Error(), "default_transaction_isolation") {
-		t.Errorf("got %v", err)
 	}
 }

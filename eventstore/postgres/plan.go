@@ -44,6 +44,8 @@ type outcome struct {
 	last         int64              // position of its last event
 	closed       bool
 	accepted     bool
+	storedID     bool               // the stream already has one of the write's event IDs
+	storedAfter  eventstore.Version // the version that the write followed, if it is stored whole
 }
 
 // columns are the events of an append, one array per column.
@@ -160,7 +162,7 @@ func (p *plan) reset() {
 	}
 	for i := range p.outcomes {
 		o := &p.outcomes[i]
-		o.accepted, o.closed, o.actual, o.version = false, false, 0, 0
+		o.accepted, o.closed, o.actual, o.version, o.storedID = false, false, 0, 0, false
 	}
 }
 
@@ -222,6 +224,9 @@ func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 	} else {
 		b.Queue(p.sql.lockOne, stream)
 	}
+	if p.queueIDSearch(b) {
+		defer b.Queue(endIDSearchSQL)
+	}
 	sql, args := p.pub.one(p.events, &p.sql.appendExisting, args)
 	b.Queue(sql, append(args, int64(expected))...).QueryRow(scan)
 }
@@ -244,6 +249,9 @@ func (p *plan) queueMany(b *pgx.Batch) {
 	}
 	c := &p.columns
 	b.Queue(p.sql.lockAll, streams, partitions)
+	if p.queueIDSearch(b) {
+		defer b.Queue(endIDSearchSQL)
+	}
 	sql, args := p.pub.many(p.sql.appendMany, p.sql.appendManyThin, p.sql.appendManyOwn, []any{
 		streams, kinds, expected, counts, partitions, keys, p.at,
 		c.streams, c.offsets, c.ids, c.types, c.contentTypes, c.schemaVersions, c.flags, c.tenants,
@@ -292,6 +300,11 @@ func (p *plan) verdict() error {
 		}
 		if !w.Expected.Holds(o.actual) {
 			return &eventstore.ConflictError{Stream: w.Stream, Expected: w.Expected, Actual: o.actual}
+		}
+	}
+	for _, o := range p.outcomes {
+		if o.storedID {
+			return &storedIDError{o.stream}
 		}
 	}
 	if !accepted {

@@ -11,21 +11,25 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// explain looks behind a conflict, or behind a stream that is closed by now: when the events of the append are stored
-// already, by their ids, the call is a repeat and gets the first result. Only appends with the caller's own ids and exact
-// claims can be repeats. When it cannot look, the error is no conflict: who sends again would take that as proof that
-// nothing is stored.
+// explain checks whether a refused append is a retry. If all its events are stored under the caller's IDs, it returns the
+// first result. If the check fails, the error is no conflict: the caller would take that as proof that nothing is stored.
 func (s *Store) explain(ctx context.Context, q eventQuerier, p *plan, cause error) (eventstore.AppendResult, error) {
 	cause = p.explained(ctx, q, cause)
-	if !errors.Is(cause, eventstore.ErrConflict) && !errors.Is(cause, eventstore.ErrStreamClosed) || !p.ownIDs {
+	_, storedID := cause.(*storedIDError)
+	if !storedID && !errors.Is(cause, eventstore.ErrConflict) && !errors.Is(cause, eventstore.ErrStreamClosed) || !p.ownIDs {
 		return eventstore.AppendResult{}, cause
 	}
 	for i, w := range p.writes {
 		expected, exact := w.Expected.Exact()
-		if !exact {
+		o := &p.outcomes[i]
+		switch {
+		case o.storedID && o.storedAfter >= 0:
+			expected = o.storedAfter
+		case !exact && o.events == 0:
+			expected = o.actual
+		case !exact:
 			return eventstore.AppendResult{}, cause
 		}
-		o := &p.outcomes[i]
 		o.version = expected // of a stream that was only checked: as it was then
 		if o.events == 0 {
 			continue

@@ -121,7 +121,7 @@ var (
 // New opens the store that [Migrate] installed in the database of pool. It reads, and never migrates: an older schema
 // is a [*SchemaError], as is a newer one that does not serve this release, a standby [ErrStandby], a pooler that was not
 // announced [ErrPooler], a database that was copied or restored elsewhere an [*eventstore.HistoryError] until its epoch is
-// settled (see [SetEpoch]).
+// settled (see [SetEpoch]). It advances the position sequence after a failover, and if it is behind the log.
 func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	if pool == nil {
 		return nil, errors.New("postgres: pool is nil: pass the pool of the store's database")
@@ -166,10 +166,6 @@ func (s *Store) open(ctx context.Context) error {
 	if err := info.check(); err != nil {
 		return err
 	}
-	if s.cfg.TransactionPooler && info.isolation != "read committed" {
-		return fmt.Errorf("postgres: default_transaction_isolation is %q: behind a transaction pooler the store cannot choose it; "+
-			"set it to read committed for this role or database", info.isolation)
-	}
 	s.epoch, s.partitions = info.Epoch, info.Partitions
 	if err := s.pool.QueryRow(ctx, s.sql.secret).Scan(&s.secret); err != nil {
 		return fmt.Errorf("postgres: read secret: %w", err)
@@ -194,7 +190,7 @@ type statements struct {
 	appendExisting, appendNew                                                         oneStream
 	lockOne, lockAll, appendMany, appendManyThin, appendManyOwn                       string
 	guard, unguard, outside                                                           string
-	readStream, floorPosition, appended, streamHead                                   string
+	readStream, floorPosition, appended, searchIDs, streamHead                        string
 	safeHead, page, pageFiltered, lastDrawn                                           string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
 	blocker, ensureRanges, rangesTop, notify, consumers, check, relayHealth           string
@@ -214,7 +210,7 @@ func newStatements(schema string) statements {
 		appendNew:      oneStream{x(appendNewSQL), x(appendNewWholeSQL), x(appendNewThinSQL), x(appendNewOwnSQL)},
 		lockOne:        x(lockOneSQL), lockAll: x(lockAllSQL),
 		appendMany: x(appendManySQL), guard: x(guardSQL), unguard: x(unguardSQL), outside: x(outsideSQL),
-		appendManyThin: x(appendManyThinSQL), appendManyOwn: x(appendManyOwnSQL),
+		appendManyThin: x(appendManyThinSQL), appendManyOwn: x(appendManyOwnSQL), searchIDs: x(searchIDsSQL),
 		readStream: x(readStreamSQL), floorPosition: x(floorPositionSQL), appended: x(appendedSQL), streamHead: x(streamHeadSQL),
 		safeHead: x(safeHeadSQL), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(lastDrawnSQL),
 		sequence: x(sequenceSQL), sequenceScan: x(sequenceScanSQL), sequenceSettings: x(sequenceSettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
