@@ -60,7 +60,7 @@ func (s *Store) again(ctx context.Context, room int, once func() error) error {
 		if s.renewed(err) && attempt <= busyRetries {
 			continue
 		}
-		if errors.Is(err, ErrNoRange) && rooms <= roomRetries {
+		if (errors.Is(err, ErrNoRange) || positionTaken(err)) && rooms <= roomRetries {
 			rooms, attempt = rooms+1, attempt-1
 			if roomErr := s.makeRoom(ctx, room); roomErr != nil {
 				return errors.Join(err, roomErr)
@@ -87,6 +87,7 @@ func (s *Store) appendOwn(ctx context.Context, p *plan) error {
 	if len(s.cfg.Hooks) == 0 || p.events == 0 {
 		b := &pgx.Batch{}
 		if s.cfg.TransactionPooler {
+			b.Queue(readCommittedSQL)
 			b.Queue(s.sql.guard)
 		}
 		p.queue(b)
@@ -121,7 +122,7 @@ func (s *Store) runIn(ctx context.Context, tx pgx.Tx, p *plan) error {
 	p.queue(b)
 	b.Queue(s.sql.unguard)
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
-		return fmt.Errorf("postgres: append: %w", mapError(err))
+		return wrapAppend(err)
 	}
 	if err := p.verdict(); err != nil || len(s.cfg.Hooks) == 0 || p.events == 0 {
 		return err

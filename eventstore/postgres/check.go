@@ -9,24 +9,35 @@ import (
 
 // Defect is something in the stored data that no program of ours can have written.
 type Defect struct {
-	Stream string
+	Stream string // empty for a defect of a sequence
 	Detail string
 }
 
 // String is one line for people.
-func (d Defect) String() string { return fmt.Sprintf("stream %q: %s", d.Stream, d.Detail) }
+func (d Defect) String() string {
+	if d.Stream == "" {
+		return d.Detail
+	}
+	return fmt.Sprintf("stream %q: %s", d.Stream, d.Detail)
+}
 
 // Check reads the whole log and compares it with the heads of the streams: versions without gaps, rising with positions,
 // the head at the last version, every event in its partition; and rows of the outbox with the events that they name. It
 // finds what was inserted by hand past the heads, and returns at most limit defects. It takes as long as reading the log;
-// nothing is locked.
+// nothing is locked. It also reports every sequence that is behind its rows and that the role may read.
 func (s *Store) Check(ctx context.Context, limit int) ([]Defect, error) {
 	defects, err := s.defects(ctx, s.sql.check, s.partitions, limit)
 	if err != nil || len(defects) >= limit {
 		return defects, err
 	}
-	more, err := s.defects(ctx, s.sql.checkOutbox, limit-len(defects))
-	return append(defects, more...), err
+	for _, sql := range []string{s.sql.checkOutbox, expand(checkSequencesSQL, s.cfg.Schema)} {
+		more, err := s.defects(ctx, sql, limit-len(defects))
+		if err != nil {
+			return defects, err
+		}
+		defects = append(defects, more...)
+	}
+	return defects, nil
 }
 
 func (s *Store) defects(ctx context.Context, sql string, args ...any) ([]Defect, error) {
@@ -40,6 +51,12 @@ func (s *Store) defects(ctx context.Context, sql string, args ...any) ([]Defect,
 	}
 	return defects, nil
 }
+
+const checkSequencesSQL = `
+SELECT '', format('sequence %s is behind its rows, which reach %s: run "daybook epoch keep"', x.sequence, x.used)
+  FROM (SELECT '{schema}.log_position' AS sequence, t.used FROM {schema}.sequence_target() AS t(used) WHERE t.used IS NOT NULL
+        UNION ALL SELECT i.sequence, i.used FROM {schema}.lagging_identities() i) x
+ LIMIT $1`
 
 const checkOutboxSQL = `
 SELECT o.stream_id, format('the outbox row of topic %s at %s names versions %s to %s, which do not lie there', o.topic, o.first_position, o.from_version, o.to_version)

@@ -32,7 +32,7 @@ type EpochInfo struct {
 	// MadeFor and Found name the cluster and database that the epoch was made for, and those of the connection.
 	MadeFor, Found string
 	standby        bool
-	isolation      string // that transactions on this connection have by default
+	readOnly       bool
 }
 
 // Settled reports whether the database is the one that the epoch was made for.
@@ -75,7 +75,7 @@ func readEpoch(ctx context.Context, q querier, schema string) (EpochInfo, error)
 	var epoch pgtype.UUID
 	var madeSystem, system int64
 	var madeDatabase, database uint32
-	err := q.QueryRow(ctx, expand(readEpochSQL, schema)).Scan(&epoch, &i.CreatedAt, &i.Partitions, &madeSystem, &madeDatabase, &system, &database, &i.standby, &i.isolation)
+	err := q.QueryRow(ctx, expand(readEpochSQL, schema)).Scan(&epoch, &i.CreatedAt, &i.Partitions, &madeSystem, &madeDatabase, &system, &database, &i.standby, &i.readOnly)
 	if err != nil {
 		return i, fmt.Errorf("postgres: read epoch: %w", err)
 	}
@@ -86,8 +86,8 @@ func readEpoch(ctx context.Context, q querier, schema string) (EpochInfo, error)
 }
 
 // SetEpoch settles where the store in schema ("" for "daybook") lives, after a move or a restore, and returns what holds
-// now. Stop all programs first. It also moves the sequence of positions behind the highest one stored, which logical
-// copies leave behind. The error is a [*SchemaError] when there is no store.
+// now. Stop all programs first. It also advances every sequence of the store past its stored rows, which logical
+// replication does not do. The error is a [*SchemaError] when there is no store.
 func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action EpochAction) (EpochInfo, error) {
 	schema, err := schemaName(schema)
 	if err != nil {
@@ -99,7 +99,15 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	if err := mustExist(ctx, pool, schema); err != nil {
 		return EpochInfo{}, err
 	}
-	for _, sql := range []string{setEpochSQL, advanceSequenceSQL} {
+	version, err := schemaVersion(ctx, pool, schema)
+	if err != nil {
+		return EpochInfo{}, err
+	}
+	steps := []string{setEpochSQL, advanceSequenceSQL}
+	if version >= timelinesVersion { // a restored store may be settled before it is migrated
+		steps = []string{adoptTimelineSQL, advanceSequencesSQL, setEpochSQL}
+	}
+	for _, sql := range steps {
 		args := []any{}
 		if sql == setEpochSQL {
 			args = append(args, action == EpochNew)
@@ -111,10 +119,21 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	return readEpoch(ctx, pool, schema)
 }
 
+// timelinesVersion is the first schema version that records timelines.
+const timelinesVersion = 9
+
 const (
+	// The timeline of another cluster is no sign of a failover.
+	adoptTimelineSQL = `
+UPDATE {schema}.store s SET timeline = {schema}.wal_timeline() FROM pg_control_system() c WHERE s.system_identifier <> c.system_identifier`
+
+	advanceSequencesSQL = `
+SELECT setval('{schema}.log_position', {schema}.sequence_target())
+UNION ALL SELECT setval(i.sequence, i.used) FROM {schema}.lagging_identities() i`
+
 	readEpochSQL = `
 SELECT s.epoch, s.created_at, s.partitions, s.system_identifier, s.database_oid, c.system_identifier, d.oid, pg_is_in_recovery(),
-       current_setting('default_transaction_isolation')
+       current_setting('transaction_read_only')::boolean
   FROM {schema}.store s, pg_control_system() c, pg_database d WHERE s.singleton AND d.datname = current_database()`
 
 	// A restore takes fences back too. With new history they begin anew at a random distance, so that a process that was

@@ -18,7 +18,8 @@ var ErrPooler = errors.New("postgres: the connection goes through a pooler: set 
 
 // ErrNoRange: the log has come to a position that no range of the tables holds, and Append could not add one. Nothing
 // was written. Call the function ensure_ranges of the store's schema, and keep [Store.Run] running, which does so in
-// time. In a transaction of the caller's ([Store.WithTx]) it only means: run the transaction again.
+// time. In a transaction of the caller's ([Store.WithTx]) it only means: run the transaction again. The first
+// such transaction after a failover can get it too, until the position sequence has been advanced.
 var ErrNoRange = errors.New("postgres: no range for the next position: run ensure_ranges")
 
 // SchemaError: the schema is older than this release needs (or newer than it knows). Run `daybook migrate`. Have is 0 when

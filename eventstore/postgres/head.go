@@ -25,6 +25,8 @@ type head struct {
 	// safe is the greatest safe head seen. A later reading may be lower (a writer registers a moment after X was
 	// current); that is harmless, since everything at or below the maximum is decided.
 	safe atomic.Int64
+	// timelineStart is store.timeline_start at the last reading, or the maximum while a failover is not yet recorded.
+	timelineStart atomic.Int64
 }
 
 func raise(v *atomic.Int64, to int64) {
@@ -45,17 +47,32 @@ func (s *Store) queueHead(p *pipeline, known int64, got *headReading) {
 			return rows.Err()
 		}
 		var setting string
-		return rows.Scan(&got.highest, &got.safe, &setting)
+		return rows.Scan(&got.highest, &got.safe, &got.timelineStart, &got.repair, &got.knownLost, &setting)
 	}, known)
 }
 
-type headReading struct{ highest, safe *int64 }
+type headReading struct {
+	highest, safe *int64
+	timelineStart int64
+	repair        bool // the sequence must be advanced
+	knownLost     bool // the highest position known was lost in a failover
+}
 
 // take records a reading. ok is false when nothing was found at or above the highest position known, which has to be
 // looked into: see lost.
 func (s *Store) take(got headReading, known int64) (safe int64, ok bool) {
+	// Before the head: whoever sees a position of a new timeline must also see its start.
+	s.head.timelineStart.Store(got.timelineStart)
+	if got.repair {
+		s.ensureRangesSoon()
+	}
 	if got.highest == nil {
 		return 0, known == 0
+	}
+	if (got.knownLost || *got.highest < known) && known > 0 && s.head.highest.CompareAndSwap(known, *got.highest) {
+		s.head.safe.Store(max(*got.safe, 0))
+		s.cfg.Logger.Error("daybook: commits were lost in a failover or recovery; reconcile external systems that received them",
+			"lost_position", known)
 	}
 	raise(&s.head.highest, *got.highest)
 	if got.safe != nil {
@@ -74,7 +91,7 @@ func (s *Store) lost(known int64) error {
 }
 
 // SafeHead returns the position at or below which nothing can appear any more, as far as a reader at this moment can
-// know. It never falls during the life of a Store.
+// know. It never falls during the life of a Store, unless a failover loses commits.
 func (s *Store) SafeHead(ctx context.Context) (eventstore.Position, error) {
 	known := s.head.highest.Load()
 	var got headReading
@@ -96,6 +113,9 @@ const startDistance = 1_000
 // startHead finds the highest committed position for the first time. The last position drawn is a hint where to look:
 // only when nothing lies near it (after many rollbacks) the whole log is searched.
 func (s *Store) startHead(ctx context.Context) error {
+	if err := s.repairSequence(ctx); err != nil {
+		return err
+	}
 	var drawn int64
 	if err := s.pool.QueryRow(ctx, s.sql.lastDrawn).Scan(&drawn); err != nil {
 		return fmt.Errorf("postgres: read last position: %w", err)
@@ -188,15 +208,28 @@ const (
        AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())`
 
 	// The reference to h.h inside the lateral query makes PostgreSQL read H before the locks; the other order loses
-	// events.
+	// events. The head also stays at or below the sequence, which is read after the statement's snapshot was taken.
+	// The whole log is searched only if a failover lost position $1.
 	safeHeadSQL = `
-WITH h AS MATERIALIZED (
-  SELECT greatest((SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint),
-                  (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint)) AS h),
+WITH t AS MATERIALIZED (
+  SELECT CASE WHEN x.timeline <> nullif({schema}.wal_timeline(), 0) THEN ` + unrecorded + ` ELSE x.timeline_start END AS start,
+         (` + lastDrawnSQL + `) AS drawn
+    FROM {schema}.store x WHERE x.singleton),
+h AS MATERIALIZED (
+  SELECT coalesce(greatest((SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint),
+                           (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint)),
+                  CASE WHEN $1::bigint BETWEEN 1 AND t.start THEN {schema}.log_end(0) END) AS h, t.start, t.drawn
+    FROM t),
 s AS MATERIALIZED (
-  SELECT h.h, least(h.h, x.x) AS safe
+  SELECT h.h, least(h.h, x.x, CASE WHEN h.drawn < h.h THEN h.drawn END) AS safe, h.start, h.drawn
     FROM h, LATERAL (SELECT min(` + registeredX + `) AS x FROM pg_locks l WHERE ` + registeredLocks + `) x)
-SELECT s.h, s.safe, set_config('daybook.safe', coalesce(s.safe, 0)::text, true) FROM s`
+SELECT s.h, s.safe, s.start, s.drawn < greatest(s.h, s.start),
+       CASE WHEN $1::bigint BETWEEN 1 AND s.start AND s.h > $1::bigint THEN {schema}.position_lost($1::bigint) ELSE false END,
+       set_config('daybook.safe', coalesce(s.safe, 0)::text, true)
+  FROM s`
+
+	// unrecorded stands for the start of a timeline that ensure_timeline has not recorded yet.
+	unrecorded = `9223372036854775807`
 
 	lastDrawnSQL = `SELECT coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)`
 

@@ -18,7 +18,8 @@ const unsentTooLong = 30 * time.Second
 const heldTooLong = 10 * time.Second
 
 // Health reports whether appends and reads can work: the database answers, its epoch is settled, ranges lie ahead, and
-// nothing holds the head of the log. It asks the database and ends with ctx.
+// nothing holds the head of the log. It asks the database and ends with ctx. A position sequence that is behind is
+// advanced, as by [Store.EnsureRanges]; the store is not ready if that fails.
 //
 // Where a relay is known, a part "relay" says how it is with its messages: it is not ready when one has waited for more
 // than 30 seconds in a segment that no process owns. The store itself stays ready then: appends and reads work.
@@ -37,11 +38,17 @@ func (s *Store) health(ctx context.Context, patience time.Duration) eventstore.H
 	if info.standby {
 		return bad("standby", ErrStandby.Error())
 	}
+	if info.readOnly {
+		return bad("read-only", "the connection is read-only: wait for the failover to end, or check default_transaction_read_only")
+	}
 	if err := info.check(); err != nil {
 		return bad("moved", err.Error())
 	}
 	if info.Epoch != s.epoch {
 		return bad("moved", "the epoch of the store changed while the program ran: restart it")
+	}
+	if err := s.repairSequence(ctx); err != nil {
+		return bad("sequence behind", err.Error())
 	}
 	var drawn, count, top, size int64
 	if err := s.pool.QueryRow(ctx, s.sql.lastDrawn).Scan(&drawn); err != nil {

@@ -163,13 +163,13 @@ func (m migration) apply(ctx context.Context, tx pgx.Tx, cfg MigrateConfig) erro
 		}
 	}
 	var done bool
-	if err := tx.QueryRow(ctx, expand(migrateDoneSQL, cfg.Schema), m.version).Scan(&done); err != nil || done {
+	if err := tx.QueryRow(ctx, expand(migrateDoneSQL, cfg.Schema), pgx.QueryExecModeExec, m.version).Scan(&done); err != nil || done {
 		return err
 	}
 	if _, err := tx.Exec(ctx, m.expand(cfg), pgx.QueryExecModeSimpleProtocol); err != nil {
 		return err
 	}
-	_, err := tx.Exec(ctx, expand(migrateRecordSQL, cfg.Schema), m.version, m.name, m.serves)
+	_, err := tx.Exec(ctx, expand(migrateRecordSQL, cfg.Schema), pgx.QueryExecModeExec, m.version, m.name, m.serves)
 	return err
 }
 
@@ -229,14 +229,14 @@ func SchemaVersion(ctx context.Context, pool *pgxpool.Pool, schema string) (int,
 // the second can only be planned when the table exists.
 func schemaVersion(ctx context.Context, q querier, schema string) (int, error) {
 	var exists bool
-	if err := q.QueryRow(ctx, migrationsExistSQL, schema).Scan(&exists); err != nil {
+	if err := q.QueryRow(ctx, migrationsExistSQL, pgx.QueryExecModeExec, schema).Scan(&exists); err != nil {
 		return 0, fmt.Errorf("postgres: read schema version: %w", err)
 	}
 	if !exists {
 		return 0, nil
 	}
 	var version int
-	if err := q.QueryRow(ctx, expand(versionSQL, schema)).Scan(&version); err != nil {
+	if err := q.QueryRow(ctx, expand(versionSQL, schema), pgx.QueryExecModeExec).Scan(&version); err != nil {
 		return 0, fmt.Errorf("postgres: read schema version: %w", err)
 	}
 	return version, nil
@@ -247,7 +247,7 @@ func schemaVersion(ctx context.Context, q querier, schema string) (int, error) {
 func checkVersion(ctx context.Context, q querier, schema string, have, want int) error {
 	if have > want {
 		var serves int
-		if err := q.QueryRow(ctx, expand(servesSQL, schema), want).Scan(&serves); err != nil {
+		if err := q.QueryRow(ctx, expand(servesSQL, schema), pgx.QueryExecModeExec, want).Scan(&serves); err != nil {
 			return fmt.Errorf("postgres: read schema version: %w", err)
 		}
 		if serves <= want {

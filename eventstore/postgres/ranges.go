@@ -27,13 +27,21 @@ func (r *ranges) many() bool { return r.count.Load() > manyRanges }
 func (r *ranges) low(position int64) bool { return position >= r.lowAt.Load() }
 
 // EnsureRanges adds ranges of positions until enough of them lie ahead. [Store.Run] and Append do so by themselves; it
-// may be called by any number of processes at once, also by a role without DDL rights.
+// may be called by any number of processes at once, also by a role without DDL rights. It also advances the position
+// sequence after a failover, and when the sequence is behind the log.
 func (s *Store) EnsureRanges(ctx context.Context) error { return s.ensureRanges(ctx, rangesAhead) }
 
 func (s *Store) ensureRanges(ctx context.Context, ahead int64) error {
+	fault, err := s.sequenceFault(ctx)
+	if err != nil {
+		return err
+	}
 	var added int
 	if err := s.pool.QueryRow(ctx, s.sql.ensureRanges, ahead).Scan(&added); err != nil {
 		return fmt.Errorf("postgres: add ranges: %w", err)
+	}
+	if fault != "" {
+		s.cfg.Logger.Warn("daybook: advanced the position sequence", "reason", fault)
 	}
 	if added > 0 {
 		s.cfg.Logger.Info("daybook: ranges added ahead of the log", "ranges", added)
