@@ -45,8 +45,9 @@ func NewWaiter(db Querier, cfg WaiterConfig) *Waiter {
 // WaitFor returns nil as soon as everything that token stands for has been applied by each of in. The zero token is
 // met at once. It returns at once with an error when waiting is in vain: a [*StoppedError] for a projection that is
 // stopped or paused before the token, a [*ParkedError] for one that has set a sequence aside which the token may concern,
-// a [*eventstore.HistoryError] for a token of another history or beyond the log, a [*NotInstalledError] for an unknown
-// projection, [ErrInsideHandler] for a handler that waits for itself. When ctx ends first the error is a [*StaleError].
+// a [*eventstore.HistoryError] for a token of another history, of a commit lost in a failover or beyond the log, a
+// [*NotInstalledError] for an unknown projection, [ErrInsideHandler] for a handler that waits for itself.
+// When ctx ends first the error is a [*StaleError].
 func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, in ...Named) error {
 	if token.IsZero() || len(in) == 0 {
 		return nil
@@ -184,6 +185,8 @@ func (q *question) local(db Querier) (moves <-chan struct{}, known knowledge, se
 			known = unknown
 		case !q.reached(reached.Applied):
 			return moved, onTheWay, &behindBy{name: ref.Name, version: ref.Version, have: q.lowest(reached.Applied)}
+		case slices.Min(q.positions) <= reached.TimelineStart: // only the database knows whether it survived the failover
+			known = unknown
 		case reached.Home != db || q.aside(reached.Aside): // perhaps a standby, which may not have it yet
 			known = unknown
 		}
@@ -276,10 +279,10 @@ func (q *question) answer(rows pgx.Rows) (behind *behindBy, aside *consumer.Ref,
 		epoch, name, kind, state, reason string
 		version                          int
 		since                            time.Time
-		reached, owned, parked           bool
+		reached, owned, parked, lost     bool
 		have                             int64
 	)
-	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked); err != nil {
+	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked, &lost); err != nil {
 		return nil, nil, fmt.Errorf("projection: wait: %w", err)
 	}
 	switch {
@@ -287,6 +290,11 @@ func (q *question) answer(rows pgx.Rows) (behind *behindBy, aside *consumer.Ref,
 		return nil, nil, &eventstore.HistoryError{
 			Reason: fmt.Sprintf("the token is of epoch %s, the store of %s", q.token.Epoch(), epoch),
 			Remedy: "drop the token and read again what it stood for",
+		}
+	case lost:
+		return nil, nil, &eventstore.HistoryError{
+			Reason: "the token's commit was lost in a failover or recovery",
+			Remedy: "drop the token, read the current state and send the command again if it still applies",
 		}
 	case kind == "":
 		return nil, nil, &NotInstalledError{name, version, missingRow}
@@ -339,7 +347,10 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
        coalesce(a.owned, false),
        EXISTS (SELECT FROM {schema}.parked p JOIN unnest($3::int[], $4::bigint[]) AS m(partition, position)
                            ON m.partition = p.partition AND p.first_position <= m.position
-                WHERE p.consumer = r.consumer AND p.version = r.version)
+                WHERE p.consumer = r.consumer AND p.version = r.version),
+       EXISTS (SELECT FROM {schema}.store s, unnest($4::bigint[]) AS m(position)
+                WHERE s.singleton AND CASE WHEN s.timeline <> nullif({schema}.wal_timeline(), 0) THEN {schema}.log_end(m.position - 1) < m.position
+                                           WHEN m.position <= s.timeline_start THEN {schema}.position_lost(m.position) END)
   FROM unnest($1::text[], $2::int[]) AS r(consumer, version)
   LEFT JOIN LATERAL (SELECT * FROM {schema}.consumers c WHERE c.consumer = r.consumer AND c.version = r.version LIMIT 1) c ON true
   LEFT JOIN LATERAL (

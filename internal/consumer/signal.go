@@ -35,6 +35,8 @@ type Reached struct {
 	Home any
 	// Aside are the partitions of which sequences are set aside, so that Applied is not all of them. It is not changed.
 	Aside map[int]struct{}
+	// TimelineStart is where the log resumed after its latest failover. Positions up to it may have been lost.
+	TimelineStart int64
 }
 
 // ReachedBy returns how far a worker of this process has come with the first segment, the only one of what applies events, and a channel that is closed at its next commit, or when
