@@ -56,6 +56,7 @@ func (t *tail) enter() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.segments++
+	clear(t.reads) // a page read before this lease may have been lost in a failover
 }
 
 func (t *tail) leave() {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // feed is what the owner of an inbox has received and not applied. One goroutine uses it, between the transactions.
@@ -21,6 +22,7 @@ type feed struct {
 
 	read    []eventstore.Position // of each partition: everything up to here was handed out
 	begun   []bool                // partitions that have a beginning; see AtHead
+	tails   []eventstore.Position // of each partition: the last message handed out; heads do not count
 	early   []holds
 	waiting int // messages in early that the broker waits for
 	gaps    map[int]*storedGap
@@ -38,6 +40,8 @@ type step struct {
 	changed map[int]bool
 	queue   []func(*pgx.Batch)
 	touched map[string]bool // partition keys whose rows it changes
+	tails   map[int]bool    // partitions whose last message it changes
+	bytes   int             // of the messages in batch
 	full    bool
 	again   bool // the message that was judged last is for the next step
 }
@@ -62,6 +66,9 @@ func (in *Inbox) open(ctx context.Context, f consumer.Follower) (*feed, error) {
 		return nil, err
 	}
 	if err := d.readAwaited(ctx); err != nil {
+		return nil, err
+	}
+	if err := d.readTails(ctx); err != nil {
 		return nil, err
 	}
 	d.report()
@@ -119,7 +126,7 @@ func (d *feed) settle() {
 func (d *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error) {
 	d.settle()
 	for {
-		s := &step{changed: map[int]bool{}, touched: map[string]bool{}}
+		s := &step{changed: map[int]bool{}, touched: map[string]bool{}, tails: map[int]bool{}}
 		if err := d.fill(ctx, s); err != nil {
 			return consumer.Batch{}, err
 		}
@@ -152,6 +159,7 @@ func (d *feed) hand(s *step) consumer.Batch {
 		s.queue = append(s.queue, func(b *pgx.Batch) { b.Queue(d.in.sql.dropStored, d.in.ref.Name, d.in.ref.Version, p, at) })
 	}
 	clear(d.stale)
+	d.queueTails(s)
 	if len(s.queue) > 0 {
 		b.Queue = func(b *pgx.Batch) {
 			for _, queue := range s.queue {
@@ -171,8 +179,10 @@ func (d *feed) fill(ctx context.Context, s *step) error {
 	if err := d.resumeAll(ctx, s); err != nil {
 		return err
 	}
-	for !s.full && (len(d.pending) > 0 || d.poll()) {
+	// Duplicates and early messages are not in the batch, but stay in memory until the step ends.
+	for received := 0; !s.full && received < pagesize.Bytes && (len(d.pending) > 0 || d.poll()); {
 		it := d.pending[0]
+		received += it.size()
 		switch done, err := d.admit(ctx, s, it); {
 		case err != nil:
 			return err
