@@ -106,9 +106,9 @@ func (r *outboxReading) queue(p *pipeline, s *Store) {
 		sql, args = s.sql.outboxTopic, append(args, topic)
 	}
 	p.add(sql, r.collect, args...)
-	cleaned := func(rows pgx.Rows) error {
-		rows.Next()
-		return rows.Scan(&r.cleaned)
+	cleaned := func(rows pgx.Rows) (err error) {
+		r.cleaned, err = pgx.CollectOneRow(rows, pgx.RowTo[int64])
+		return err
 	}
 	if r.query.Topic != "" {
 		p.add(s.sql.outboxCleanedTopic, cleaned, r.query.Topic)
