@@ -153,7 +153,7 @@ func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, 
 	if _, ok := s.take(got, known); !ok {
 		return eventstore.Page{}, s.lost(known)
 	}
-	if end := s.head.highest.Load(); after > end {
+	if end := s.head.highest.Load(); after > s.reachable() {
 		return eventstore.Page{}, beyondEnd(after, end)
 	}
 	through := after

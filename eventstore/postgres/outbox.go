@@ -77,7 +77,7 @@ func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (event
 		if _, ok := s.take(got, known); !ok {
 			return eventstore.OutboxPage{}, s.lost(known)
 		}
-		if end := s.head.highest.Load(); r.after > end {
+		if end := s.head.highest.Load(); r.after > s.reachable() {
 			return eventstore.OutboxPage{}, beyondEnd(r.after, end)
 		}
 	}

@@ -30,6 +30,8 @@ type lease struct {
 	parked     *parking.Set
 	filter     eventstore.Filter
 
+	timelineStart int64 // see Reached
+
 	until atomic.Pointer[time.Time] // as far as this process knows
 }
 
@@ -74,6 +76,10 @@ func (w *Worker) take(ctx context.Context, db *pgxpool.Pool) (*lease, State, err
 		resumed: state == string(Stopped),
 	}
 	l.renewed(began, w.cfg.Lease)
+	if err := db.QueryRow(ctx, w.sql.timeline).Scan(&l.timelineStart); err != nil {
+		w.release(ctx, db, l)
+		return nil, Waiting, fmt.Errorf("consumer: take the lease of %s: %w", w.spec.Ref, err)
+	}
 	// In a statement of its own: that of the takeover may have waited for the last commit of the owner before, and would
 	// see these rows as they were before it.
 	l.applied, err = w.ahead(ctx, db, *floor, l)
@@ -234,6 +240,9 @@ SELECT c.state, u.epoch, u.parked_rev, u.floor, u.first_partition, u.last_partit
        (SELECT partitions FROM {schema}.store),
        EXISTS (SELECT 1 FROM {schema}.segments s WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3)
   FROM c LEFT JOIN u ON true`
+
+// timelineSQL records a failover that nobody has recorded yet.
+const timelineSQL = `SELECT {schema}.ensure_timeline()`
 
 const aheadSQL = `SELECT partition, applied FROM {schema}.checkpoints WHERE consumer = $1 AND version = $2 AND topic = '' AND partition BETWEEN $3 AND $4`
 

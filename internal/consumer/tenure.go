@@ -89,7 +89,7 @@ func (t *Tenure) committed(to Progress) {
 }
 
 func (t *Tenure) reachedNow() Reached {
-	return Reached{Applied: t.applied, Home: t.w.cfg.Home, Aside: t.aside}
+	return Reached{Applied: t.applied, Home: t.w.cfg.Home, Aside: t.aside, TimelineStart: t.lease.timelineStart}
 }
 
 func (t *Tenure) note() {

@@ -48,7 +48,7 @@ type Worker struct {
 	status Status
 }
 
-type statements struct{ settings, take, ahead, follow, renew, release, stop, commit, evict string }
+type statements struct{ settings, take, timeline, ahead, follow, renew, release, stop, commit, evict string }
 
 // New returns a worker that applies the events of source. It does nothing until it is run. cfg must be valid.
 func New(spec Spec, source Source, cfg Config) *Worker {
@@ -67,7 +67,7 @@ func newWorker(spec Spec, cfg Config, loop func(*Tenure) error) *Worker {
 		log: cfg.Logger.With("consumer", spec.Name, "version", spec.Version),
 		sql: statements{
 			take: in(takeSQL), ahead: in(aheadSQL), follow: in(followSQL), renew: in(renewSQL), release: in(releaseSQL),
-			stop: in(stopSQL), commit: in(commitSQL), evict: in(evictSQL),
+			timeline: in(timelineSQL), stop: in(stopSQL), commit: in(commitSQL), evict: in(evictSQL),
 		},
 	}
 	if spec.Applier == nil { // of several segments
