@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // feed is one consumer's view of a subscription. It is in one of three moods: it reads the topic like a log while it is
@@ -193,6 +194,9 @@ func (d *feed) ask(ctx context.Context) error {
 // that a restore took back. What is published is committed, so that a message is never ahead of a reading that began when
 // it had come.
 func (d *feed) checkEnd(ctx context.Context) error {
+	// What was published before a failover may have been lost in it. The rest of it is read from the outbox.
+	start := timelineStart(d.sub.rows)
+	d.pending = slices.DeleteFunc(d.pending, func(it item) bool { return it.err == nil && !it.position.After(start) })
 	beyond := func(it item) bool { return it.err == nil && it.position.After(d.end) }
 	if d.end = d.sub.rows.Highest(); !slices.ContainsFunc(d.pending, beyond) {
 		return nil
@@ -214,6 +218,7 @@ func (d *feed) take() consumer.Batch {
 	var batch consumer.Batch
 	for len(d.pending) > 0 && d.pending[0].err == nil && len(batch.Events) < d.f.Limit && !d.pending[0].position.After(d.end) {
 		it := d.pending[0]
+		d.pending[0] = item{} // space must not retain the payload
 		d.pending = d.pending[1:]
 		if it.notice {
 			continue
@@ -285,7 +290,7 @@ func (d *feed) fill(ctx context.Context) (consumer.Batch, error) {
 	m := d.missing
 	after := d.read[m.partition]
 	page, err := d.sub.rows.ReadPage(ctx, eventstore.OutboxQuery{
-		Topic: d.sub.cfg.Topic, Partition: m.partition, After: after, UpTo: m.upTo, Limit: d.f.Limit,
+		Topic: d.sub.cfg.Topic, Partition: m.partition, After: after, UpTo: m.upTo, Limit: d.f.Limit, PageBytes: pagesize.Bytes,
 	})
 	if err != nil {
 		return consumer.Batch{}, err
@@ -304,7 +309,7 @@ func (d *feed) fill(ctx context.Context) (consumer.Batch, error) {
 	}
 	d.read[m.partition], d.changed[m.partition] = page.Through, true
 	if !page.Through.Before(m.upTo) {
-		if m.found != m.upTo {
+		if m.found != m.upTo && m.upTo.After(timelineStart(d.sub.rows)) {
 			return consumer.Batch{}, consumer.Stop(fmt.Errorf("outbox: %s: the message at position %s of partition %d of topic %q was published, "+
 				"and its row is gone from the outbox: rows were removed by hand; find out which, then let the consumer begin anew",
 				d.f.Ref, m.upTo, m.partition, d.sub.cfg.Topic))

@@ -53,7 +53,7 @@ func (s *Subscription) attach() *reader[item] {
 	defer s.mu.Unlock()
 	if s.followers++; s.followers == 1 {
 		ctx, stop := context.WithCancel(context.Background())
-		r := &receiver{sub: s, buffer: newBuffer[item](s.cfg.Buffer), stop: stop, done: make(chan struct{})}
+		r := &receiver{sub: s, buffer: newItemBuffer(s.cfg.Buffer), stop: stop, done: make(chan struct{})}
 		s.receiver = r
 		go func() {
 			defer close(r.done)

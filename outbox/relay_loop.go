@@ -32,6 +32,8 @@ type publishing struct {
 	lanes       *lanes
 	putAside
 
+	timeline eventstore.Position // timelineStart when the chains were read
+
 	through eventstore.Position // everything up to here is published
 	read    eventstore.Position // and read
 	atEnd   bool                // the last page was not full
@@ -58,6 +60,7 @@ func (r *segment) begin(ctx context.Context, t *consumer.Tenure) (*publishing, e
 	if last == r.rows.Partitions()-1 {
 		l.last = math.MaxInt32 // a row made by hand must not be passed by in silence
 	}
+	l.timeline = timelineStart(r.rows)
 	rows, err := t.DB().Query(ctx, r.sql(tailsSQL), r.ref.Name, r.ref.Version, l.first, l.last)
 	if err != nil {
 		return nil, fmt.Errorf("outbox: read the last messages sent: %w", err)
@@ -124,6 +127,9 @@ func (l *publishing) step(ctx context.Context) error {
 			return consumer.Stop(fmt.Errorf("outbox: read after position %s: %w", l.read, err))
 		}
 		return fmt.Errorf("outbox: read after position %s: %w", l.read, err)
+	}
+	if timelineStart(l.rows) != l.timeline {
+		return errFailover
 	}
 	if err := l.tenure.Hold(); err != nil {
 		return err

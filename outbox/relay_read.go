@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 type pageRead struct {
@@ -37,15 +38,15 @@ func (l *publishing) next(ctx context.Context) (eventstore.OutboxPage, error) {
 			return eventstore.OutboxPage{}, ctx.Err()
 		}
 		l.ahead = nil
-		full = len(r.page.Messages) >= l.cfg.BatchSize
+		full = pagesize.FullOutbox(r.page.Messages, l.cfg.BatchSize)
 	case l.atEnd:
 		r = l.tail.read(ctx, l.read)
-		full = len(r.page.Messages) >= l.cfg.BatchSize
+		full = pagesize.FullOutbox(r.page.Messages, l.cfg.BatchSize)
 		l.heads.observe(time.Now(), r.page.Messages) // includes the messages of other segments
 		r.page.Messages = l.own(r.page.Messages)
 	default:
 		r = l.readPage(l.read)
-		full = len(r.page.Messages) >= l.cfg.BatchSize
+		full = pagesize.FullOutbox(r.page.Messages, l.cfg.BatchSize)
 	}
 	if r.err == nil && r.page.Cleaned.After(l.read) {
 		r.err = fmt.Errorf("the outbox is cleaned up to %s, which only follows a cursor: another relay has gone on from here, "+
@@ -101,6 +102,7 @@ func (l *publishing) readPage(after eventstore.Position) pageRead {
 }
 
 func readPage(ctx context.Context, rows Rows, q eventstore.OutboxQuery) pageRead {
+	q.PageBytes = pagesize.Bytes
 	page, err := rows.ReadPage(ctx, q)
 	if err == nil && page.Through.Before(q.After) {
 		page.Through = q.After

@@ -188,7 +188,7 @@ func (s *Subscription) ReadPage(ctx context.Context, after eventstore.Position, 
 		return s.cfg.CatchUp.ReadPage(ctx, after, f, limit)
 	}
 	page, err := s.rows.ReadPage(ctx, eventstore.OutboxQuery{
-		Topic: s.cfg.Topic, Partition: eventstore.AllPartitions, After: after, Limit: limit,
+		Topic: s.cfg.Topic, Partition: eventstore.AllPartitions, After: after, Limit: limit, PageBytes: f.PageBytes,
 	})
 	switch {
 	case err != nil:

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 // hold keeps a message that came before its predecessor.
@@ -83,7 +85,7 @@ func (d *feed) resumeStored(ctx context.Context, s *step, partition int) (bool, 
 // spill stores what has waited for long enough, or is too much, so that the broker may bring what it waits for.
 func (d *feed) spill(s *step) {
 	now := d.in.now()
-	crowded := d.waiting > d.in.cfg.HoldAtMost
+	crowded := d.waiting > d.in.cfg.HoldAtMost || d.earlyBytes() >= pagesize.BufferBytes
 	for p := range d.early {
 		if len(d.early[p]) == 0 || !crowded && d.gaps[p] == nil && now.Sub(d.early[p].oldest()) < d.in.cfg.HoldFor {
 			continue

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -32,6 +33,9 @@ func (d *feed) admit(ctx context.Context, s *step, it *item) (outcome, error) {
 		d.handed = append(d.handed, it.deliveries...)
 		return done, nil
 	case d.in.cfg.Mode == Latest:
+		if diverged, err := d.diverged(s, it); diverged {
+			return later, err
+		}
 		d.takeLatest(s, it)
 		return done, nil
 	}
@@ -49,6 +53,9 @@ func (d *feed) place(ctx context.Context, s *step, it *item) (outcome, error) {
 			d.begun[p] = true
 			it.Previous = eventstore.Position{} // what lies before the head is never applied
 		}
+	}
+	if diverged, err := d.diverged(s, it); diverged {
+		return later, err
 	}
 	known := Known{Applied: d.read[p]}
 	if it.Kind != outbox.KindHead && d.awaited[it.PartitionKey] && !it.Position.After(known.Applied) {
@@ -77,13 +84,14 @@ func (d *feed) place(ctx context.Context, s *step, it *item) (outcome, error) {
 				return later, nil
 			}
 			s.batch.Events = append(s.batch.Events, it.RecordedEvent)
+			s.bytes += it.size()
 		} else if it.Kind == outbox.KindSkip { // unlike a head it is sent once, and must be committed like a message
 			s.queue = append(s.queue, func(*pgx.Batch) {})
 		}
 		d.move(s, it)
 	}
 	d.handed = append(d.handed, it.deliveries...)
-	s.full = s.full || len(s.batch.Events) >= d.f.Limit
+	s.full = s.full || len(s.batch.Events) >= d.f.Limit || s.bytes >= pagesize.Bytes
 	return done, nil
 }
 
@@ -102,6 +110,7 @@ func (d *feed) known(ctx context.Context, it *item) (Known, error) {
 func (d *feed) move(s *step, it *item) {
 	if p := it.Partition; it.Position.After(d.read[p]) {
 		d.read[p] = it.Position
+		d.moveTail(s, it)
 		s.changed[p] = true
 	}
 }
@@ -110,12 +119,13 @@ func (d *feed) move(s *step, it *item) {
 func (d *feed) takeLatest(s *step, it *item) {
 	if it.Kind.IsMessage() {
 		s.batch.Events = append(s.batch.Events, it.RecordedEvent)
+		s.bytes += it.size()
 	}
 	if it.Kind != outbox.KindSkip {
 		d.move(s, it)
 	}
 	d.handed = append(d.handed, it.deliveries...)
-	s.full = s.full || len(s.batch.Events) >= d.f.Limit
+	s.full = s.full || len(s.batch.Events) >= d.f.Limit || s.bytes >= pagesize.Bytes
 }
 
 // change hands on what happens to the rows of a partition key.
@@ -131,6 +141,7 @@ func (d *feed) change(s *step, it *item, verdict Verdict) {
 	}
 	s.touched[it.PartitionKey] = true
 	s.batch.Held = append(s.batch.Held, h)
+	s.bytes += it.size()
 }
 
 const (
