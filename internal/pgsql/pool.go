@@ -72,9 +72,7 @@ func ReadOnly(conn *pgx.Conn) bool {
 // ResetIfReadOnly replaces the connections of pool if err says that the server is read-only. Connections in use are
 // closed when they are released.
 func ResetIfReadOnly(pool *pgxpool.Pool, err error) {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	// A standby answers BEGIN READ WRITE with feature_not_supported, from the check of transaction_read_only.
-	if ok && (pgErr.Code == "25006" || pgErr.Code == "0A000" && pgErr.Routine == "call_bool_check_hook") {
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && Code(pgErr) == "25006" {
 		pool.Reset()
 	}
 }
