@@ -210,8 +210,8 @@ func (k *keeper) do(ctx context.Context, tx pgx.Tx, b *pgx.Batch, t *turn, i *pl
 			return nil, fmt.Errorf("saga: revive timers of %s: %w", in.facts.Ref, err)
 		}
 	}
-	var reaction error
-	if err := k.u.keepAlive(ctx, tx, func() error { reaction = t.apply(ctx, in, s); return nil }); err != nil {
+	reaction := k.u.keepAlive(ctx, tx, func() error { return t.apply(ctx, in, s) })
+	if err := ctx.Err(); err != nil { // a timeout does not refuse an operator's action: it is retried
 		return nil, err
 	}
 	switch {
