@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/retry"
 )
 
@@ -137,7 +138,7 @@ func (k *keeper) refuse(ctx context.Context, i *planItem, cause error) error {
 // does not take. Trying again changes nothing.
 func unwritable(err error) bool {
 	var pg *pgconn.PgError
-	if errors.As(err, &pg) && (strings.HasPrefix(pg.Code, "22") || strings.HasPrefix(pg.Code, "23")) {
+	if errors.As(err, &pg) && (strings.HasPrefix(pgsql.Code(pg), "22") || strings.HasPrefix(pgsql.Code(pg), "23")) {
 		return true // data exception, violated constraint
 	}
 	return atFault(err)

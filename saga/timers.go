@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/timers"
 )
 
@@ -124,7 +125,7 @@ func (u *unit) excused(err error, alone bool) error {
 		return timers.Failed(err)
 	case err == nil, timers.Lost(err):
 		return err
-	case errors.As(err, &pg) && ofTheDatabase(pg.Code), alone && errors.Is(err, context.DeadlineExceeded):
+	case errors.As(err, &pg) && ofTheDatabase(pgsql.Code(pg)), alone && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 	}
 	return err

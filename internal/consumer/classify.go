@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // kind is what a failed attempt means.
@@ -78,7 +79,7 @@ func tooLarge(err error) bool { return strings.Contains(err.Error(), "message bo
 
 // classifyServer follows the table of SQLSTATE codes in PostgreSQL's manual.
 func classifyServer(err *pgconn.PgError) kind {
-	code := err.Code
+	code := pgsql.Code(err)
 	switch code {
 	case codeFenced, codeCheckpoint:
 		return fenced
@@ -88,10 +89,6 @@ func classifyServer(err *pgconn.PgError) kind {
 		return environment
 	case "25006": // read-only transaction: the server became a standby
 		return environment
-	case "0A000":
-		if err.Routine == "call_bool_check_hook" { // a standby's answer to BEGIN READ WRITE
-			return environment
-		}
 	}
 	for _, class := range [...]string{
 		"08",   // connection

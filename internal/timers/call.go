@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/panics"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 const (
@@ -200,12 +201,12 @@ func away(err error) bool {
 	}
 	var pg *pgconn.PgError
 	if errors.As(err, &pg) {
-		switch pg.Code {
+		switch pgsql.Code(pg) {
 		case "40001", "40P01", "55P03", "25006": // serialization failure, deadlock, lock timeout, read-only
 			return true
 		}
 		for _, class := range [...]string{"08", "53", "57P0", "58"} {
-			if strings.HasPrefix(pg.Code, class) {
+			if strings.HasPrefix(pgsql.Code(pg), class) {
 				return true
 			}
 		}
