@@ -1,0 +1,280 @@
+package roundtrip
+
+import (
+	"bytes"
+	"encoding/json"
+	"math"
+	"math/big"
+	"reflect"
+	"strings"
+	"time"
+	"unicode/utf8"
+	"unsafe"
+)
+
+var (
+	timeType     = reflect.TypeFor[time.Time]()
+	locationType = reflect.TypeFor[time.Location]()
+	bigIntType   = reflect.TypeFor[big.Int]()
+	bigRatType   = reflect.TypeFor[big.Rat]()
+	numberType   = reflect.TypeFor[json.Number]()
+)
+
+const (
+	changed    = "does not read back as it was: export it, give it a unique name without \"-\", and check the marshal methods around it"
+	zoneLost   = "the time zone is not stored: call UTC, and keep the zone's name in another field"
+	emptyLost  = "nil and empty are stored alike: remove omitempty, or use nil for empty"
+	sharedLost = "shares memory with another part of the state, and would read back as a copy: clone it, or refer to it by ID"
+)
+
+// loss is a difference between a value and its copy.
+type loss struct{ path, reason string }
+
+func (l *loss) Error() string {
+	if l.path == "" {
+		return "value: " + l.reason
+	}
+	return "field " + strings.TrimPrefix(l.path, ".") + ": " + l.reason
+}
+
+func (l *loss) at(step string) *loss {
+	if l != nil {
+		l.path = step + l.path
+	}
+	return l
+}
+
+func (l *loss) err() error {
+	if l == nil {
+		return nil
+	}
+	return l
+}
+
+func unless(same bool, reason string) *loss {
+	if same {
+		return nil
+	}
+	return &loss{reason: reason}
+}
+
+// Lost returns an error when back, the decoded copy of value, lacks some of its data. Types that declare one of the
+// trusted methods are not compared. Times compare by instant, nil equals empty, and fields tagged json:"-" are ignored.
+func Lost(value, back reflect.Value, trusted Methods) error {
+	return (&comparer{trusted: trusted}).diff(addressable(value), addressable(back)).err()
+}
+
+// LostInJSON returns an error when encoding/json would silently drop or alter a part of value, encoded by address.
+func LostInJSON(value any) error {
+	defer func() { _ = recover() }() // of an unmarshal method, which nothing else calls
+	return (&comparer{trusted: WriteJSON}).viaJSON(Copy(reflect.ValueOf(value)).Addr()).err()
+}
+
+// comparer walks two addressable values of one type.
+type comparer struct {
+	strict  bool
+	trusted Methods
+	seen    map[visit]bool // ends cycles
+}
+
+type visit struct {
+	a, b unsafe.Pointer
+	t    reflect.Type
+}
+
+func (c *comparer) viaJSON(v reflect.Value) *loss {
+	data, err := json.Marshal(v.Interface())
+	back := reflect.New(v.Type())
+	if err != nil || json.Unmarshal(data, back.Interface()) != nil {
+		return nil // a write-only type has no copy to compare
+	}
+	return c.diff(addressable(v), back.Elem())
+}
+
+func (c *comparer) diff(a, b reflect.Value) *loss {
+	t := a.Type()
+	if t == timeType {
+		return c.times(*pointer[time.Time](a), *pointer[time.Time](b))
+	}
+	if !c.strict && c.trusts(t) {
+		return nil
+	}
+	switch t.Kind() {
+	case reflect.Struct:
+		return c.structs(a, b)
+	case reflect.Array:
+		return c.elements(a, b)
+	case reflect.Slice, reflect.Map:
+		switch {
+		case a.Len() != b.Len():
+			return &loss{reason: changed}
+		case a.Len() == 0:
+			return unless(!c.strict || a.IsNil() == b.IsNil(), emptyLost)
+		case t.Kind() == reflect.Map:
+			return c.entries(a, b)
+		case t.Elem() == reflect.TypeFor[byte]():
+			return unless(bytes.Equal(a.Bytes(), b.Bytes()), changed)
+		}
+		return c.elements(a, b)
+	case reflect.Pointer:
+		if a.IsNil() || b.IsNil() {
+			if !c.strict && !a.IsNil() { // a pointer to a null value reads back as nil
+				return c.diff(a.Elem(), reflect.New(t.Elem()).Elem())
+			}
+			return unless(a.IsNil() == b.IsNil(), changed)
+		}
+		if c.visited(a, b) {
+			return nil
+		}
+		return c.diff(a.Elem(), b.Elem())
+	case reflect.Interface:
+		switch {
+		case a.IsNil():
+			return unless(b.IsNil(), changed)
+		case c.trusted == WriteJSON:
+			return c.viaJSON(a.Elem())
+		case b.IsNil() || a.Elem().Type() != b.Elem().Type():
+			return &loss{reason: "reads back as another type: use a concrete type"}
+		}
+		return c.diff(addressable(a.Elem()), addressable(b.Elem()))
+	case reflect.Float32, reflect.Float64:
+		x, y := a.Float(), b.Float()
+		return unless(x == y && (!c.strict || math.Signbit(x) == math.Signbit(y)) || math.IsNaN(x) && math.IsNaN(y), changed)
+	case reflect.Func:
+		return unless(a.Pointer() == b.Pointer(), changed)
+	case reflect.String:
+		if a.String() != b.String() && !utf8.ValidString(a.String()) {
+			return &loss{reason: "the text is not valid UTF-8: convert it, or use []byte"}
+		}
+	}
+	return unless(a.Equal(b), changed)
+}
+
+// trusts reports whether the methods of t decide what is stored of it.
+func (c *comparer) trusts(t reflect.Type) bool {
+	var writers Methods
+	if c.trusted&UnmarshalJSON != 0 {
+		writers |= MarshalJSON
+	}
+	if c.trusted&UnmarshalText != 0 {
+		writers |= MarshalText
+	}
+	if t.Kind() == reflect.Struct && (t.NumField() != 1 || !t.Field(0).Anonymous) {
+		return declares(t, c.trusted) && !Promoted(t, writers)
+	}
+	// A single value has no field to overlook. A marshal method that rounds it does so on purpose.
+	return t == numberType || declares(t, c.trusted) || declares(t, writers)
+}
+
+func (c *comparer) visited(a, b reflect.Value) bool {
+	v := visit{a.UnsafePointer(), b.UnsafePointer(), a.Type()}
+	if v.a == v.b || c.seen[v] {
+		return true
+	}
+	if c.seen == nil {
+		c.seen = map[visit]bool{}
+	}
+	c.seen[v] = true
+	return false
+}
+
+func (c *comparer) times(a, b time.Time) *loss {
+	_, x := a.Zone()
+	_, y := b.Zone()
+	if !a.Equal(b) && x%60 == 0 {
+		return &loss{reason: changed}
+	}
+	return unless(a.Equal(b) && (!c.strict || x == y && a.Location().String() == b.Location().String()), zoneLost)
+}
+
+func (c *comparer) structs(a, b reflect.Value) *loss {
+	t := a.Type()
+	// These types have several representations of one value.
+	switch {
+	case t == bigIntType:
+		return unless(pointer[big.Int](a).Cmp(pointer[big.Int](b)) == 0, changed)
+	case t == bigRatType:
+		return unless(pointer[big.Rat](a).Cmp(pointer[big.Rat](b)) == 0, changed)
+	case t == locationType:
+		return unless(pointer[time.Location](a).String() == pointer[time.Location](b).String(), zoneLost)
+	case t.PkgPath() == shopspring:
+		type decimal interface {
+			Coefficient() *big.Int
+			Exponent() int32
+		}
+		if x, ok := a.Interface().(decimal); ok {
+			y := b.Interface().(decimal)
+			return unless(x.Exponent() == y.Exponent() && x.Coefficient().Cmp(y.Coefficient()) == 0,
+				"the decimal's scale is not stored: use the Msgpack codec, without omitempty")
+		}
+	}
+	for i := range t.NumField() {
+		found := c.diff(field(a, i), field(b, i))
+		if found == nil || !c.strict && t.Field(i).Tag.Get("json") == "-" {
+			continue
+		}
+		if Promoted(t, c.trusted) && !t.Field(i).Anonymous {
+			found.reason = "is hidden by the marshal methods of an embedded type: give the embedded type a field name"
+		}
+		return found.at("." + t.Field(i).Name)
+	}
+	return nil
+}
+
+func (c *comparer) elements(a, b reflect.Value) *loss {
+	for i := range a.Len() {
+		if found := c.diff(a.Index(i), b.Index(i)); found != nil {
+			return found.at("[]")
+		}
+	}
+	return nil
+}
+
+func (c *comparer) entries(a, b reflect.Value) *loss {
+	if c.visited(a, b) {
+		return nil
+	}
+	t := a.Type()
+	key, x, y := reflect.New(t.Key()).Elem(), reflect.New(t.Elem()).Elem(), reflect.New(t.Elem()).Elem()
+	for entry := a.MapRange(); entry.Next(); {
+		key.SetIterKey(entry)
+		other := b.MapIndex(key)
+		if !other.IsValid() {
+			if Has(t.Key(), c.trusted) {
+				continue // the key's type chose another representation
+			}
+			return &loss{reason: "a map key does not read back as it was: use integers or valid UTF-8"}
+		}
+		x.SetIterValue(entry)
+		y.Set(other)
+		if found := c.diff(x, y); found != nil {
+			return found.at("[]")
+		}
+	}
+	return nil
+}
+
+func pointer[T any](v reflect.Value) *T { return (*T)(unsafe.Pointer(v.UnsafeAddr())) }
+
+// field returns field i of an addressable struct, readable even when it is unexported.
+func field(v reflect.Value, i int) reflect.Value {
+	f := v.Field(i)
+	if f.CanInterface() {
+		return f
+	}
+	return reflect.NewAt(f.Type(), unsafe.Pointer(f.UnsafeAddr())).Elem()
+}
+
+func addressable(v reflect.Value) reflect.Value {
+	if v.CanAddr() {
+		return v
+	}
+	return Copy(v)
+}
+
+// Copy returns an addressable shallow copy of v.
+func Copy(v reflect.Value) reflect.Value {
+	c := reflect.New(v.Type()).Elem()
+	c.Set(v)
+	return c
+}

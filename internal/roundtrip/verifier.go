@@ -1,0 +1,124 @@
+package roundtrip
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"reflect"
+	"strings"
+)
+
+// Verifier checks that encoded copies of values of one type are exact. It is safe for concurrent use.
+type Verifier struct {
+	opaque bool // only a decoded copy shows what the codec keeps
+	times  bool // a time zone can be lost
+	shares bool // two references can lead to the same memory
+	shape  string
+}
+
+// NewVerifier analyses t for the built-in codec that reads the struct tag "msgpack" or "json". The codec must accept t.
+// An empty tag stands for an unknown codec.
+func NewVerifier(t reflect.Type, tag string) Verifier {
+	hash := sha256.New()
+	a := analysis{tag: tag, text: hash, inside: map[reflect.Type]bool{}, targets: map[[2]reflect.Type]bool{}}
+	a.opaque = tag == ""
+	a.visit(t, false)
+	a.shares = a.shares || a.interior && len(a.targets) > 1
+	a.shape = fmt.Sprintf("%x", hash.Sum(nil)[:8])
+	return a.Verifier
+}
+
+// Exact reports whether the codec copies every value of the type exactly.
+func (v Verifier) Exact() bool { return !v.opaque && !v.times && !v.shares }
+
+// Shape is a digest of all fields of the type, including those that the codec does not see.
+func (v Verifier) Shape() string { return v.shape }
+
+// Verify returns an error when code could tell *value from its encoded copy. It calls decode, which returns a pointer to
+// the copy, only when the value alone does not show that the copy is exact.
+func (v Verifier) Verify(value any, decode func() (any, error)) error {
+	if v.Exact() {
+		return nil
+	}
+	if !v.opaque {
+		if s := surveyOf(value, v.shares); !s.zoned && len(s.overlaps()) == 0 {
+			return nil
+		}
+	}
+	back, err := decode()
+	if err != nil {
+		return err
+	}
+	return v.Compare(value, back)
+}
+
+// Compare returns an error when code could tell *value from *back, other than by addresses and slice capacities.
+func (v Verifier) Compare(value, back any) error {
+	found := (&comparer{strict: true}).diff(reflect.ValueOf(value).Elem(), reflect.ValueOf(back).Elem())
+	if found != nil || !v.shares {
+		return found.err()
+	}
+	// A type's own unmarshal method may restore the sharing.
+	if shared := surveyOf(value, true).overlaps(); len(shared) > 0 && len(shared) != len(surveyOf(back, true).overlaps()) {
+		return &loss{path: shared[0].name(), reason: sharedLost}
+	}
+	return nil
+}
+
+// analysis walks a type for NewVerifier.
+type analysis struct {
+	Verifier
+	tag      string
+	text     io.Writer
+	inside   map[reflect.Type]bool
+	targets  map[[2]reflect.Type]bool // key and element types of the references
+	interior bool                     // a reference can point into the middle of another's memory
+}
+
+// visit analyses t. Repeated means that t lies in a collection.
+func (a *analysis) visit(t reflect.Type, repeated bool) {
+	fmt.Fprintf(a.text, "%s:%s;", t, t.Kind())
+	if Immutable(t) || t == bigIntType || t == bigRatType {
+		a.times = a.times || t == timeType
+		a.opaque = a.opaque || a.tag == "json" && t.PkgPath() == shopspring
+		return
+	}
+	if inside, seen := a.inside[t]; inside || seen && a.shares {
+		a.shares = true
+		return
+	}
+	a.inside[t] = true
+	defer func() { a.inside[t] = false }()
+	a.opaque = a.opaque || Has(t, ^Scan) || t == numberType
+	switch t.Kind() {
+	case reflect.Interface:
+		a.opaque, a.shares = true, true
+	case reflect.Array:
+		a.interior = true
+		a.visit(t.Elem(), true)
+	case reflect.Pointer, reflect.Slice, reflect.Map:
+		target := [2]reflect.Type{nil, t.Elem()}
+		if t.Kind() == reflect.Map {
+			target[0] = t.Key()
+			a.visit(t.Key(), true)
+			a.opaque = a.opaque || t.Key().Kind() == reflect.Struct // it may hold a pointer, which == compares
+		}
+		a.shares = a.shares || repeated || a.targets[target]
+		a.targets[target] = true
+		a.interior = a.interior || t.Kind() == reflect.Pointer
+		a.visit(t.Elem(), repeated || t.Kind() != reflect.Pointer)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			fmt.Fprintf(a.text, "%s %q ", f.Name, f.Tag)
+			tag := f.Tag.Get(a.tag)
+			a.opaque = a.opaque || tag == "-" || strings.Contains(tag, "omit") && !omitsOnlyZero(f.Type)
+			a.visit(f.Type, repeated)
+		}
+	}
+}
+
+// omitsOnlyZero reports whether omitempty and omitzero drop nothing but the zero value of t.
+func omitsOnlyZero(t reflect.Type) bool {
+	zeroer := reflect.TypeFor[interface{ IsZero() bool }]()
+	return (t.Kind() <= reflect.Uint64 || t.Kind() == reflect.String) && !reflect.PointerTo(t).Implements(zeroer)
+}
