@@ -82,6 +82,9 @@ func checkJSON(p *plan, v reflect.Value, depth int) error {
 		if _, offset := t.Zone(); offset%60 != 0 {
 			return &fieldError{reason: "the time's zone has an offset with seconds, which JSON cuts off", remedy: "call UTC() on it"}
 		}
+		if year := t.Year(); year < 0 || year > 9999 {
+			return &fieldError{reason: "the year is outside 0 to 9999", remedy: "store the type with Msgpack"}
+		}
 	case shapeWrap:
 		return checkJSON(p.elem, v.Field(0), depth)
 	case shapePointer:

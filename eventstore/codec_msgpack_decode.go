@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/vmihailenco/msgpack/v5"
 )
 
@@ -334,6 +335,9 @@ func (r *msgpackReader) own(p *plan, v reflect.Value, code byte, depth int) erro
 		if data, err = whole.text(); err == nil && kind == ownText {
 			err = x.(encoding.TextUnmarshaler).UnmarshalText(data)
 		} else if err == nil {
+			if _, ok := x.(*uuid.NullUUID); ok && len(data) == 0 {
+				return nil // it writes its null value as no bytes, and refuses to read them
+			}
 			err = x.(encoding.BinaryUnmarshaler).UnmarshalBinary(data)
 		}
 	}
