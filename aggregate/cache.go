@@ -2,6 +2,7 @@ package aggregate
 
 import (
 	"context"
+	"log/slog"
 	"math"
 	"strings"
 	"sync"
@@ -23,6 +24,8 @@ import (
 //
 // States of plain fields are kept as they are. Those with maps, slices or pointers are kept encoded, so that nobody
 // changes them; [NewRepository] panics when they could not be brought back as they were, and names the field.
+// A single state that would not read back exactly, such as one with a time that is not in UTC, is not cached. The first
+// is reported to the snapshot policy's logger, or to [slog.Default].
 func WithCache(maxBytes int) Option {
 	return optionFunc(func(c *repositoryConfig) { c.cacheBytes = maxBytes })
 }
@@ -47,7 +50,8 @@ func (k keptState[S]) size(stream eventstore.StreamID) int {
 
 // cache holds the states of a repository. It is safe for concurrent use.
 type cache[S any] struct {
-	max int
+	max    int
+	warned sync.Once // about a state that cannot be cached
 
 	mu    sync.Mutex
 	lru   *simplelru.LRU[eventstore.StreamID, cached[S]]
@@ -144,6 +148,15 @@ func (r *Repository[S, E]) aside(l loaded[S]) (keptState[S], bool) {
 		return keptState[S]{}, false
 	}
 	state, err := r.vault.keep(l.state)
+	if err != nil && r.cache != nil {
+		r.cache.warned.Do(func() {
+			logger := slog.Default()
+			if r.snapshots != nil {
+				logger = r.snapshots.policy.Logger
+			}
+			logger.Warn("aggregate: state cannot be cached", "category", r.typ.category, "error", err.Error())
+		})
+	}
 	return keptState[S]{state: state, trail: l.trail}, err == nil
 }
 

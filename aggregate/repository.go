@@ -43,6 +43,9 @@ func (f optionFunc) applyRepository(c *repositoryConfig) { f(c) }
 // WithSnapshots keeps the states of long streams in s, which must read the same events as the repository's store:
 // take it from there, as in store.Snapshots(). Policy says how often: snapshot.Every(100).
 //
+// A state that would not read back exactly gets no snapshot, and a warning names the field. Examples are a value in a
+// field tagged "-", a time that is not in UTC, and two references to one map.
+//
 // They are stored beside the commands, one after the other; see [Repository.Snapshots], whose Drain waits for them before
 // a program closes its store. When more are due than fit into Policy.Queue, the rest is dropped and due again later.
 //
@@ -95,6 +98,9 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 			panic(fmt.Sprintf("aggregate: new repository %q: snapshots: %v", typ.category, err))
 		}
 		r.snapshots = kept
+		if r.vault == nil { // a snapshot is made from a copy that no decision has touched
+			r.vault = kept.vault
+		}
 	}
 	return r
 }

@@ -8,12 +8,16 @@ import (
 	"reflect"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
 // snapshotTimeout bounds how long one snapshot may keep others waiting.
 const snapshotTimeout = 2 * time.Second
+
+var errNewerSnapshot = errors.New("it is newer than the stream")
 
 // snapshots keeps the states of one repository.
 type snapshots[S any] struct {
@@ -23,6 +27,9 @@ type snapshots[S any] struct {
 	bound       int // the most events that the policy lets a load fold; negative: it promises nothing
 	trouble     troubleLog
 	queue       *snapshotQueue
+	vault       *vault[S]                                            // encodes with the policy's codec
+	exact       bool                                                 // see exactFormat
+	audited     *lru.Cache[eventstore.StreamID, eventstore.Position] // unverified snapshots that matched a replay
 }
 
 func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, save func(snapshotJob) bool) (*snapshots[S], error) {
@@ -35,16 +42,21 @@ func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, save func
 		bound = -1
 	}
 	fingerprint := snapshot.Fingerprint(reflect.TypeFor[S](), policy.Codec.ContentType(), policy.Revision)
+	audited, err := lru.New[eventstore.StreamID, eventstore.Position](maxAudited)
+	if err != nil {
+		return nil, err
+	}
 	return &snapshots[S]{
 		store: store, policy: policy, fingerprint: fingerprint, bound: bound,
 		trouble: troubleLog{logger: policy.Logger, clock: policy.Clock},
 		queue:   newSnapshotQueue(policy.Queue, save),
+		vault:   encodingVault[S](policy.Codec), exact: exactFormat[S](policy.Codec.ContentType()), audited: audited,
 	}, nil
 }
 
 func (s *snapshots[S]) encode(state S) (data []byte, err error) {
-	defer recoverAs(&err, "encode the state")
-	return s.policy.Codec.Marshal(&state)
+	k, err := s.vault.keep(state)
+	return k.data, err
 }
 
 func (s *snapshots[S]) decode(data []byte) (state S, err error) {
@@ -72,6 +84,11 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 			break
 		}
 		s.trouble.worked(ctx, cannotRead, stream)
+		if !kept.IsZero() && !s.verified(stream, kept) {
+			state, err := r.audit(ctx, stream, kept)
+			state.unusable = state.unusable || unusable
+			return state, err
+		}
 		var state loaded[S]
 		var why error
 		if kept.IsZero() {
@@ -128,7 +145,7 @@ func (r *Repository[S, E]) fromSnapshot(
 		}
 	}
 	if !proved {
-		return loaded[S]{}, errors.New("it is newer than the stream"), nil
+		return loaded[S]{}, errNewerSnapshot, nil
 	}
 	return state, nil, nil
 }
@@ -232,7 +249,7 @@ func (r *Repository[S, E]) saveSnapshot(ctx context.Context, j snapshotJob) (err
 	}
 	return s.store.Save(ctx, snapshot.Snapshot{
 		Stream: j.stream, Fingerprint: s.fingerprint, Version: j.version, Position: last.Position,
-		ContentType: s.policy.Codec.ContentType(), Data: j.data, TakenAt: j.takenAt.UTC(),
+		ContentType: s.contentType(), Data: j.data, TakenAt: j.takenAt.UTC(),
 	}, s.policy.Keep)
 }
 

@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 // vault keeps states aside so that nobody can change them: neither a caller who was given the state, nor an Evolve
@@ -15,9 +16,14 @@ import (
 //
 // States of plain fields are kept by assignment. Others are kept encoded, if the codec is sure to bring back all of it.
 type vault[S any] struct {
-	plain bool
-	texts bool // a plain state with strings, whose size depends on the value
-	codec eventstore.Codec
+	plain    bool
+	texts    bool // a plain state with strings, whose size depends on the value
+	codec    eventstore.Codec
+	verifier roundtrip.Verifier
+}
+
+func encodingVault[S any](codec eventstore.Codec) *vault[S] {
+	return &vault[S]{codec: codec, verifier: verifierFor[S](codec)}
 }
 
 // newVault returns an error, with a remedy, when states of the type cannot be kept.
@@ -26,7 +32,7 @@ func newVault[S any]() (*vault[S], error) {
 	if texts, plain := plainType(t); plain {
 		return &vault[S]{plain: true, texts: texts}, nil
 	}
-	v := &vault[S]{codec: eventstore.Msgpack}
+	v := encodingVault[S](eventstore.Msgpack)
 	if err := checkState[S](v.codec); err != nil {
 		return nil, err
 	}
@@ -43,14 +49,21 @@ type kept[S any] struct {
 	data  []byte
 }
 
-// keep returns the state as it is now. The state remains the caller's.
+// keep returns the state as it is now. The state remains the caller's. It fails when the copy would not be exact.
 func (v *vault[S]) keep(state S) (k kept[S], err error) {
 	if v.plain {
 		return kept[S]{vault: v, plain: state}, nil
 	}
 	defer recoverAs(&err, "encode the state")
 	data, err := v.codec.Marshal(&state)
-	return kept[S]{vault: v, data: data}, err
+	if err != nil {
+		return k, err
+	}
+	k = kept[S]{vault: v, data: data}
+	return k, v.verifier.Verify(&state, func() (any, error) {
+		back, err := k.open()
+		return &back, err
+	})
 }
 
 // open returns a state of the caller's own.
@@ -128,7 +141,7 @@ func textBytes(v reflect.Value) (n int) {
 }
 
 // lossy looks for what would not come back as it was although the codec accepts it. Types that marshal themselves are
-// believed.
+// verified value by value, in keep.
 type lossy struct {
 	pointers map[reflect.Type]bool // seen
 	inside   map[reflect.Type]int  // being looked at; how many pointers lead there
@@ -140,7 +153,7 @@ func twoPlaces(path string, t reflect.Type) error {
 }
 
 func (l *lossy) check(t reflect.Type, path string) error {
-	if marshalsItself(t) {
+	if roundtrip.Has(t, roundtrip.EncodeMsgpack|roundtrip.MarshalMsgpack|roundtrip.MarshalBinary|roundtrip.MarshalText) {
 		return nil
 	}
 	if depth, found := l.inside[t]; found {
@@ -183,16 +196,4 @@ func (l *lossy) check(t reflect.Type, path string) error {
 		}
 	}
 	return nil
-}
-
-func marshalsItself(t reflect.Type) bool {
-	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface {
-		return false
-	}
-	for _, name := range [...]string{"EncodeMsgpack", "MarshalMsgpack", "MarshalBinary", "MarshalText"} {
-		if _, found := reflect.PointerTo(t).MethodByName(name); found {
-			return true
-		}
-	}
-	return false
 }
