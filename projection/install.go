@@ -73,6 +73,11 @@ func (d *definition) installIn(ctx context.Context, tx pgx.Tx) error {
 		return err
 	}
 	fail := func(what string, err error) error { return fmt.Errorf("projection: install %s: %s: %w", d, what, err) }
+	if d.table != nil && missing.Missing == missingRow {
+		if err := d.table.lossy(); err != nil {
+			return fail("check the types", err)
+		}
+	}
 	if d.inline {
 		var late bool
 		if err := tx.QueryRow(ctx, inStore(lateSQL, d.ref.Store), d.types).Scan(&late); err != nil {

@@ -44,7 +44,7 @@ func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[K]S)
 	p, err := c.plan(events)
 	if err == nil {
 		for i, k := range p.keys {
-			p.rows[i].state, p.rows[i].stored = rows[k], false
+			p.rows[i].state, p.rows[i].stored = rows[k]
 		}
 		err = p.fold()
 	}

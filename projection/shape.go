@@ -25,10 +25,12 @@ func partsOf(t reflect.Type, scalar, path string, key bool) ([]part, error) {
 	var err error
 	if isScalar(t) {
 		var p part
-		p, err = partFor(t, scalar, "", path, nil)
+		p, err = partFor(t, scalar, "", path, nil, key)
 		parts = []part{p}
-	} else {
-		parts, err = structParts(t, path, nil)
+	} else if parts, err = structParts(t, path, nil, key); err != nil {
+		if w, ok := methodWire(t, path); ok {
+			parts, err = []part{{wire: w, name: scalar, field: path}}, nil
+		}
 	}
 	if err != nil {
 		return nil, err
@@ -51,7 +53,7 @@ func partsOf(t reflect.Type, scalar, path string, key bool) ([]part, error) {
 	return parts, nil
 }
 
-func structParts(t reflect.Type, path string, at []int) ([]part, error) {
+func structParts(t reflect.Type, path string, at []int, key bool) ([]part, error) {
 	var parts []part
 	var faults []error
 	for f := range t.Fields() {
@@ -61,7 +63,7 @@ func structParts(t reflect.Type, path string, at []int) ([]part, error) {
 		name, option, _ := strings.Cut(tag, ",")
 		switch {
 		case f.Anonymous && !tagged && f.Type.Kind() == reflect.Struct && !isScalar(f.Type):
-			inner, err := structParts(f.Type, here, index)
+			inner, err := structParts(f.Type, here, index, key)
 			parts, faults = append(parts, inner...), append(faults, err)
 			continue
 		case !f.IsExported():
@@ -73,18 +75,22 @@ func structParts(t reflect.Type, path string, at []int) ([]part, error) {
 		case name == "":
 			name = snake(f.Name)
 		}
-		p, err := partFor(f.Type, name, option, here, index)
+		p, err := partFor(f.Type, name, option, here, index, key)
 		parts, faults = append(parts, p), append(faults, err)
 	}
 	return parts, errors.Join(faults...)
 }
 
-func partFor(t reflect.Type, name, option, path string, index []int) (part, error) {
+func partFor(t reflect.Type, name, option, path string, index []int, key bool) (part, error) {
 	null := t.Kind() == reflect.Pointer
 	if null {
 		t = t.Elem()
 	}
 	w, err := wireFor(t, option, path)
+	if key && !w.key && option == "" && t.Kind() == reflect.Array && t.ConvertibleTo(uuidType) { // as in: type OrderID uuid.UUID
+		w = uuidWire()
+	}
+	w.nullable = w.nullable && !key
 	return part{wire: w, name: name, path: index, field: path, null: null}, err
 }
 
@@ -95,7 +101,7 @@ func (p *part) declaration(key bool) string {
 	switch {
 	case key && p.text:
 		return p.quoted() + ` text COLLATE "C" NOT NULL`
-	case p.null:
+	case p.null || p.nullable:
 		return p.quoted() + " " + p.sql
 	}
 	return p.quoted() + " " + p.sql + " NOT NULL"
@@ -115,6 +121,16 @@ func (p *part) cast(expr string) string {
 		return expr
 	}
 	return expr + "::" + p.sql
+}
+
+// keyCast is cast for a comparison with the primary key of table. The index is used only if the expression has the
+// column's own type, so where that type varies it is taken from the table's row type.
+func (p *part) keyCast(expr, table string) string {
+	if p.formerSQL == "" {
+		return p.cast(expr)
+	}
+	name := "E'" + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(p.name) + "'"
+	return "(jsonb_populate_record(NULL::" + table + ", jsonb_build_object(" + name + ", " + expr + ")))." + p.quoted()
 }
 
 // in is the part's field in v; for a nil pointer ok is false.
@@ -140,25 +156,29 @@ func (p *part) collect(v reflect.Value, into columnData) error {
 	return p.named(into.add(field))
 }
 
-func (p *part) settleIn(v reflect.Value) error {
-	if p.settle == nil {
-		return nil
-	}
+// settleIn makes the part's field in v what the table would return. Doc is the field's state from the previous call.
+func (p *part) settleIn(v reflect.Value, doc *docNode) error {
 	field, ok := p.in(v)
 	if !ok {
 		return nil
 	}
-	if p.null { // what the pointer points to may be shared with an event
-		fresh := reflect.New(field.Type())
-		fresh.Elem().Set(field)
-		whole := v
-		if p.path != nil {
-			whole = v.FieldByIndex(p.path)
-		}
-		whole.Set(fresh)
-		field = fresh.Elem()
+	if p.path != nil {
+		v = v.FieldByIndex(p.path)
 	}
-	return p.named(p.settle(field))
+	if p.null { // what the pointer points to may be shared with an event
+		v.Set(detached(v))
+		field = v.Elem()
+	}
+	var err error
+	switch {
+	case p.document != nil:
+		err = docWalk{}.settle(p.document(), doc, field)
+	case p.settle != nil:
+		if err = p.settle(field); p.nullable && errors.Is(err, errNull) {
+			err = setNull(v)
+		}
+	}
+	return p.named(err)
 }
 
 func (p *part) restore(v reflect.Value, c cell) error {
@@ -166,11 +186,10 @@ func (p *part) restore(v reflect.Value, c cell) error {
 		v = v.FieldByIndex(p.path)
 	}
 	if c.isNull() {
-		if !p.null {
+		if !p.null && !p.nullable {
 			return p.named(errors.New("the column is NULL"))
 		}
-		v.SetZero()
-		return nil
+		return p.named(setNull(v))
 	}
 	if p.null {
 		v.Set(reflect.New(v.Type().Elem()))

@@ -1,11 +1,15 @@
 package projection
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // table is where a view's rows are, and every statement on it.
@@ -66,11 +70,13 @@ func (t *table) build() {
 	quoted := func(_ int, p *part) string { return p.quoted() }
 	arrays := func(i int, p *part) string { return fmt.Sprintf("$%d::%s[]", i+1, p.wire.name) }
 	alias := func(i int, _ *part) string { return fmt.Sprintf("c%d", i) }
-	sameKey := list(t.keys, " AND ", func(i int, p *part) string { return "x." + p.quoted() + " = " + p.cast(fmt.Sprintf("u.c%d", i)) })
+	sameKey := list(t.keys, " AND ", func(i int, p *part) string {
+		return "x." + p.quoted() + " = " + p.keyCast(fmt.Sprintf("u.c%d", i), t.quoted)
+	})
 
-	t.fingerprint = list(t.keys, ", ", func(_ int, p *part) string { return p.name + " " + p.sql + " key" })
+	t.fingerprint = list(t.keys, ", ", func(_ int, p *part) string { return p.name + " " + cmp.Or(p.formerSQL, p.sql) + " key" })
 	for i := range t.values {
-		t.fingerprint += ", " + t.values[i].name + " " + t.values[i].sql
+		t.fingerprint += ", " + t.values[i].name + " " + cmp.Or(t.values[i].formerSQL, t.values[i].sql)
 		if t.values[i].null {
 			t.fingerprint += " null"
 		}
@@ -113,7 +119,7 @@ func (t *table) build() {
 
 	t.get = "SELECT " + strings.TrimPrefix(selected("x")+", 1", ", ") + " FROM " + t.quoted + " x WHERE " +
 		list(t.keys, " AND ", func(i int, p *part) string {
-			return "x." + p.quoted() + " = " + p.cast(fmt.Sprintf("$%d::%s", i+1, p.wire.name))
+			return "x." + p.quoted() + " = " + p.keyCast(fmt.Sprintf("$%d::%s", i+1, p.wire.name), t.quoted)
 		})
 	t.all = "SELECT " + list(t.keys, ", ", func(_ int, p *part) string { return p.selected("x") }) + selected("x") +
 		" FROM " + t.quoted + " x ORDER BY " + list(t.keys, ", ", func(_ int, p *part) string { return "x." + p.quoted() })
@@ -151,11 +157,35 @@ func restoreAll(parts []part, cells []cell, v reflect.Value) error {
 	return nil
 }
 
+// settleAll settles a key, which has no documents.
 func settleAll(parts []part, v reflect.Value) error {
 	for i := range parts {
-		if err := parts[i].settleIn(v); err != nil {
+		if err := parts[i].settleIn(v, nil); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// lossy returns why the table should not be created; see wire.lossy.
+func (t *table) lossy() (err error) {
+	for _, p := range slices.Concat(t.keys, t.values) {
+		err = errors.Join(err, p.lossy)
+	}
+	return err
+}
+
+// narrowColumn adds the remedy to the error for a value that only a table of an earlier release cannot hold.
+func (t *table) narrowColumn(err error) error {
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok {
+		return err
+	}
+	for _, p := range slices.Concat(t.keys, t.values) {
+		// numeric_value_out_of_range, not_null_violation
+		if pg.Code == "22003" && p.formerSQL != "" || pg.Code == "23502" && p.nullable {
+			return fmt.Errorf("projection: a value does not fit table %s: if an earlier release created it, raise the view's Version: %w", t.quoted, err)
+		}
+	}
+	return err
 }

@@ -19,18 +19,26 @@ import (
 //
 //	string                            text (valid UTF-8 without zero bytes)
 //	bool                              boolean
-//	integers                          bigint
+//	uint, uint64                      numeric(20)
+//	other integers                    bigint
 //	float32, float64                  double precision
 //	time.Time                         timestamptz: UTC, microseconds
 //	[]byte                            bytea
 //	uuid.UUID                         uuid
 //	a type named …Decimal             numeric, exact, by MarshalText and UnmarshalText
-//	another type with MarshalText     text
+//	big.Int                           numeric
+//	another type with MarshalText     text; also url.URL
+//	uuid.NullUUID and the like        text or numeric, NULL for the null value
+//	unexported fields, Value and Scan the type that Value returns, NULL for nil
 //	other structs, slices, maps       jsonb
 //	a pointer                         the same, NULL for nil
 //
 // The options `db:"balance,numeric"` and `db:"lines,jsonb"` choose by hand. After each event a fold's result becomes
-// what the table would give back, so rows do not depend on how the log was cut into batches.
+// what the table would give back, so rows do not depend on how the log was cut into batches. A row is encoded
+// once per batch; after an event only the changed elements of its lists and maps are.
+//
+// [Install] refuses a new view whose types would lose data: a field that is unexported, tagged "-", shadowed, or next to
+// an embedded type whose marshal methods the struct inherits. A type that declares its own methods decides what it stores.
 //
 // A View is immutable, and its methods are safe for concurrent use.
 type View[K comparable, S any] struct {

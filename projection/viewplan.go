@@ -30,9 +30,43 @@ type step[S any] struct {
 
 type row[S any] struct {
 	state  S
-	stored bool // in the table
-	gone   bool // after the last event
-	seen   int  // 1 + the last event that touched it
+	stored bool      // in the table
+	gone   bool      // after the last event
+	seen   int       // 1 + the last event that touched it
+	steps  int       // folds still to run
+	docs   []docNode // by column
+}
+
+// adopt records the documents of a stored row, which are settled already.
+func (r *row[S]) adopt(columns []part) error {
+	for i := range columns {
+		if v, ok := columns[i].in(reflect.ValueOf(&r.state).Elem()); ok && columns[i].document != nil {
+			if err := (docWalk{adopt: true}).settle(columns[i].document(), r.doc(columns, i), v); err != nil {
+				return columns[i].named(err)
+			}
+		}
+	}
+	return nil
+}
+
+// settle makes the state what the table would return.
+func (r *row[S]) settle(columns []part) error {
+	for i := range columns {
+		if err := columns[i].settleIn(reflect.ValueOf(&r.state).Elem(), r.doc(columns, i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *row[S]) doc(columns []part, i int) *docNode {
+	if columns[i].document == nil {
+		return nil
+	}
+	if r.docs == nil {
+		r.docs = make([]docNode, len(columns))
+	}
+	return &r.docs[i]
 }
 
 // Relaxed: a view is nothing but rows that the log can give again.
@@ -118,7 +152,7 @@ func (p *viewPlan[K, S]) Load(b *pgx.Batch) {
 				return fmt.Errorf("projection: read a row of %s: %w", p.c.table.quoted, err)
 			}
 		}
-		return rows.Err()
+		return p.c.table.narrowColumn(rows.Err())
 	})
 }
 
@@ -154,7 +188,10 @@ func (p *viewPlan[K, S]) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error 
 	if err != nil {
 		return &consumer.EventError{Index: p.rows[kept[bad]].seen - 1, Err: err}
 	}
-	b.Queue(p.c.table.upsert, append(args, values...)...)
+	b.Queue(p.c.table.upsert, append(args, values...)...).Fn = func(results pgx.BatchResults) error {
+		_, err := results.Exec()
+		return p.c.table.narrowColumn(err)
+	}
 	return nil
 }
 
@@ -164,6 +201,9 @@ func (p *viewPlan[K, S]) stateAt(i int) reflect.Value {
 
 // fold runs all steps, event by event.
 func (p *viewPlan[K, S]) fold() error {
+	for _, s := range p.steps {
+		p.rows[s.key].steps++
+	}
 	for from := 0; from < len(p.steps); {
 		to := from + 1
 		for to < len(p.steps) && p.steps[to].event == p.steps[from].event {
@@ -181,6 +221,11 @@ func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
 	defer recovered("a fold of view "+p.c.view.Name, &err)
 	for _, s := range steps {
 		r := &p.rows[s.key]
+		if r.seen == 0 && r.stored {
+			if err := r.adopt(p.c.table.values); err != nil {
+				return err
+			}
+		}
 		r.state, r.seen = s.fold(r.state), s.event+1
 	}
 	for _, s := range steps {
@@ -188,8 +233,11 @@ func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
 		if r.seen != s.event+1 {
 			continue
 		}
-		if err := settleAll(p.c.table.values, p.stateAt(s.key)); err != nil {
+		if err := r.settle(p.c.table.values); err != nil {
 			return err
+		}
+		if r.steps--; r.steps == 0 {
+			r.docs = nil
 		}
 		r.gone = p.c.view.Gone != nil && p.c.view.Gone(r.state)
 		if r.gone {

@@ -21,7 +21,19 @@ type wire struct {
 	key bool
 	// text: the column is text, which has a collation.
 	text bool
+	// nullable: the type has a value for NULL, for which encoding and settling return errNull.
+	nullable bool
+	// formerSQL is the column's type in tables of an earlier release, if it differs. Fingerprints keep it, and statements
+	// work with both types.
+	formerSQL string
+	// lossy says why some values of the type would lose data. Install creates no table for such a type. An existing table
+	// stays in use, and settling refuses the affected values; only fields tagged json:"-" are still cleared.
+	lossy error
+	// document replaces settle for jsonb.
+	document func() *docPlan
 }
+
+var errNull = errors.New("the value is null, which a key cannot be: return a valid key")
 
 // columnData collects one column's values for unnest.
 type columnData interface {
@@ -53,6 +65,10 @@ type column[T any] struct {
 
 func (c *column[T]) add(v reflect.Value) error {
 	t, err := c.encode(v)
+	if errors.Is(err, errNull) {
+		c.addNull()
+		return nil
+	}
 	if err == nil {
 		c.all = append(c.all, t)
 	}

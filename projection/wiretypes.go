@@ -3,11 +3,10 @@ package projection
 import (
 	"encoding"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"math"
+	"math/big"
 	"reflect"
-	"strings"
+	"strconv"
 	"time"
 
 	"github.com/google/uuid"
@@ -16,6 +15,8 @@ import (
 var (
 	timeType            = reflect.TypeFor[time.Time]()
 	uuidType            = reflect.TypeFor[uuid.UUID]()
+	bigIntType          = reflect.TypeFor[big.Int]()
+	bigFloatType        = reflect.TypeFor[big.Float]()
 	textMarshalerType   = reflect.TypeFor[encoding.TextMarshaler]()
 	textUnmarshalerType = reflect.TypeFor[encoding.TextUnmarshaler]()
 	jsonMarshalerType   = reflect.TypeFor[json.Marshaler]()
@@ -38,10 +39,10 @@ func wireFor(t reflect.Type, option, path string) (wire, error) {
 	switch option {
 	case "":
 	case "numeric":
-		if !hasText(t) {
+		if !hasTextByAddress(t) {
 			return wire{}, fmt.Errorf("%s: numeric needs a type with MarshalText and UnmarshalText, not %s", path, t)
 		}
-		return numericWire(), nil
+		return textWire(t, path, true), nil
 	case "jsonb":
 		return jsonWire(t, path)
 	default:
@@ -52,10 +53,8 @@ func wireFor(t reflect.Type, option, path string) (wire, error) {
 		return timeWire(), nil
 	case t == uuidType:
 		return uuidWire(), nil
-	case hasText(t) && strings.HasSuffix(t.Name(), "Decimal"):
-		return numericWire(), nil
 	case hasText(t):
-		return marshaledWire("text", true), nil
+		return textWire(t, path, isDecimal(t)), nil
 	}
 	switch t.Kind() {
 	case reflect.String:
@@ -66,8 +65,10 @@ func wireFor(t reflect.Type, option, path string) (wire, error) {
 		w.key = true
 		return w, nil
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
-		reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
+		reflect.Uint8, reflect.Uint16, reflect.Uint32:
 		return intWire(), nil
+	case reflect.Uint, reflect.Uint64:
+		return uint64Wire(), nil
 	case reflect.Float32, reflect.Float64:
 		return wireOf("double precision", "double precision", func(v reflect.Value) (float64, error) { return v.Float(), nil },
 			func(f float64, v reflect.Value) error { v.SetFloat(f); return nil }), nil
@@ -75,8 +76,13 @@ func wireFor(t reflect.Type, option, path string) (wire, error) {
 		if t.Elem().Kind() == reflect.Uint8 {
 			return bytesWire(), nil
 		}
-		return jsonWire(t, path)
+		fallthrough
 	case reflect.Struct, reflect.Map, reflect.Array:
+		if checkJSON(t, path, false).unsupported != nil {
+			if w, ok := methodWire(t, path); ok {
+				return w, nil
+			}
+		}
 		return jsonWire(t, path)
 	}
 	return wire{}, fmt.Errorf("%s: %s cannot be stored in a column: use a concrete type, or give it MarshalText and UnmarshalText", path, t)
@@ -95,9 +101,6 @@ func intWire() wire {
 		if v.CanInt() {
 			return v.Int(), nil
 		}
-		if v.Uint() > math.MaxInt64 {
-			return 0, fmt.Errorf("%d is greater than bigint holds: use a decimal", v.Uint())
-		}
 		return int64(v.Uint()), nil
 	}
 	w := wireOf("bigint", "bigint", encode, func(n int64, v reflect.Value) error {
@@ -111,8 +114,22 @@ func intWire() wire {
 		}
 		return nil
 	})
-	w.settle = func(v reflect.Value) error { _, err := encode(v); return err }
 	w.key = true
+	return w
+}
+
+// uint64Wire also serves tables that an earlier release created with a bigint column.
+func uint64Wire() wire {
+	w := wireOf("text", "numeric(20)", func(v reflect.Value) (string, error) { return strconv.FormatUint(v.Uint(), 10), nil },
+		func(s string, v reflect.Value) error {
+			n, err := strconv.ParseUint(s, 10, v.Type().Bits())
+			if err != nil {
+				return fmt.Errorf("%s does not fit %s", s, v.Type())
+			}
+			v.SetUint(n)
+			return nil
+		})
+	w.key, w.formerSQL = true, "bigint"
 	return w
 }
 
@@ -121,22 +138,22 @@ func bytesWire() wire {
 		func(v reflect.Value) ([]byte, error) { return append([]byte{}, v.Bytes()...), nil }, // never nil: that would be NULL
 		func(b []byte, v reflect.Value) error { v.SetBytes(b); return nil })
 	w.settle = func(v reflect.Value) error {
-		if v.IsNil() {
-			v.SetBytes([]byte{})
-		}
+		v.SetBytes(append([]byte{}, v.Bytes()...)) // the bytes may be shared with an event or another row
 		return nil
 	}
 	return w
 }
 
-func timeWire() wire {
-	settled := func(v reflect.Value) (time.Time, error) {
-		t := v.Interface().(time.Time).UTC().Truncate(time.Microsecond)
-		if year := t.Year(); year < minYear || year > maxYear {
-			return t, fmt.Errorf("the year %d lies outside %d to %d, which timestamptz can hold", year, minYear, maxYear)
-		}
-		return t, nil
+func storedTime(t time.Time) (time.Time, error) {
+	t = t.UTC().Truncate(time.Microsecond)
+	if year := t.Year(); year < minYear || year > maxYear {
+		return t, fmt.Errorf("the year %d lies outside %d to %d, which timestamptz can hold: limit it in the fold", year, minYear, maxYear)
 	}
+	return t, nil
+}
+
+func timeWire() wire {
+	settled := func(v reflect.Value) (time.Time, error) { return storedTime(v.Interface().(time.Time)) }
 	w := wireOf("timestamptz", "timestamptz", settled,
 		func(t time.Time, v reflect.Value) error { v.Set(reflect.ValueOf(t.UTC())); return nil })
 	w.settle = func(v reflect.Value) error {
@@ -149,111 +166,12 @@ func timeWire() wire {
 }
 
 func uuidWire() wire {
-	w := wireOf("text", "uuid", func(v reflect.Value) (string, error) { return v.Interface().(uuid.UUID).String(), nil },
+	w := wireOf("text", "uuid", func(v reflect.Value) (string, error) { return uuid.UUID(v.Bytes()).String(), nil },
 		func(s string, v reflect.Value) error {
 			id, err := uuid.Parse(s)
-			v.Set(reflect.ValueOf(id))
+			copy(v.Bytes(), id[:])
 			return err
 		})
 	w.key = true
 	return w
-}
-
-func numericWire() wire { return marshaledWire("numeric", false) }
-
-func marshaledWire(sql string, key bool) wire {
-	encode := func(v reflect.Value) (string, error) {
-		b, err := v.Interface().(encoding.TextMarshaler).MarshalText()
-		if err != nil {
-			return "", err
-		}
-		return string(b), checkText(string(b))
-	}
-	decode := func(s string, v reflect.Value) error {
-		return v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(s))
-	}
-	w := wireOf("text", sql, encode, decode)
-	w.settle = func(v reflect.Value) error {
-		s, err := encode(v)
-		if err != nil {
-			return err
-		}
-		return decode(s, v)
-	}
-	w.key, w.text = key, key
-	return w
-}
-
-// jsonWire settles by way of the bytes, so that a fold never sees more than the table will give back.
-func jsonWire(t reflect.Type, path string) (wire, error) {
-	if err := checkJSON(t, path, map[reflect.Type]bool{}); err != nil {
-		return wire{}, err
-	}
-	encode := func(v reflect.Value) (string, error) {
-		b, err := json.Marshal(v.Interface())
-		if err != nil {
-			return "", err
-		}
-		if hasZeroEscape(b) {
-			return "", errors.New("a text in it contains a zero byte, which jsonb cannot store: remove it in the fold")
-		}
-		return string(b), nil
-	}
-	decode := func(s string, v reflect.Value) error {
-		fresh := reflect.New(t)
-		if err := json.Unmarshal([]byte(s), fresh.Interface()); err != nil {
-			return err
-		}
-		v.Set(fresh.Elem())
-		return nil
-	}
-	w := wireOf("text", "jsonb", encode, decode)
-	w.settle = func(v reflect.Value) error {
-		s, err := encode(v)
-		if err != nil {
-			return err
-		}
-		return decode(s, v)
-	}
-	return w, nil
-}
-
-// checkJSON refuses what encoding/json would drop without a word, or could not read back.
-func checkJSON(t reflect.Type, path string, seen map[reflect.Type]bool) error {
-	if seen[t] || hasText(t) || t.Implements(jsonMarshalerType) {
-		return nil
-	}
-	seen[t] = true
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return checkJSON(t.Elem(), path, seen)
-	case reflect.Map:
-		return errors.Join(checkJSON(t.Key(), path+" key", seen), checkJSON(t.Elem(), path, seen))
-	case reflect.Struct:
-		for f := range t.Fields() {
-			if !f.IsExported() {
-				return fmt.Errorf("%s.%s: the field is unexported and would be lost: export it, or give %s MarshalJSON", path, f.Name, t)
-			}
-			if err := checkJSON(f.Type, path+"."+f.Name, seen); err != nil {
-				return err
-			}
-		}
-	case reflect.Interface, reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
-		return fmt.Errorf("%s: %s cannot be read back from jsonb: use a concrete type", path, t)
-	}
-	return nil
-}
-
-// hasZeroEscape finds \u0000 whose backslash is not itself escaped.
-func hasZeroEscape(b []byte) bool {
-	for i := 0; i+6 <= len(b); i++ {
-		if b[i] != '\\' {
-			continue
-		}
-		if string(b[i:i+6]) == `\u0000` {
-			return true
-		}
-		i++
-	}
-	return false
 }

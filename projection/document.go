@@ -1,0 +1,218 @@
+package projection
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"unsafe"
+
+	"github.com/daybook-go/daybook/internal/roundtrip"
+)
+
+// After each event a jsonb value is settled: it becomes what the table would return, so that folds cannot see batch
+// borders. Encoding the whole value each time would make a growing list quadratic. Instead the value is split at its
+// slices and maps, and only the parts that a fold has changed are encoded and decoded.
+
+// maxDocDepth is the nesting limit of encoding/json. It also ends cycles.
+const maxDocDepth = 10_000
+
+var errDocDepth = errors.New("the value is cyclic or nested too deeply: refer to its parts by ID")
+
+// docKey is everything that decides how encoding/json treats a part of a document.
+type docKey struct {
+	typ         reflect.Type
+	options     string // of the field's json tag
+	addressable bool
+}
+
+// docPlan says how one part of a document is settled. It is immutable.
+type docPlan struct {
+	docKey
+	box        reflect.Type // a struct with the part as its only field, so that the options apply
+	seesSyntax bool
+	omitEmpty  bool
+	split      bool
+	parts      []*docPlan // the fields, or the one element type
+}
+
+type docPlans map[docKey]*docPlan
+
+func (all docPlans) of(key docKey) *docPlan {
+	if p, ok := all[key]; ok {
+		return p
+	}
+	t := key.typ
+	check := checkJSON(t, "", key.addressable)
+	p := &docPlan{
+		docKey: key, seesSyntax: check.seesSyntax, omitEmpty: strings.Contains(key.options, "omitempty"),
+		box: reflect.StructOf([]reflect.StructField{{Name: "V", Type: t, Tag: reflect.StructTag(fmt.Sprintf("json:%q", "v,"+key.options))}}),
+	}
+	all[key] = p
+	const own = roundtrip.WriteJSON | roundtrip.ReadJSON
+	// With omitzero a named type may decide for itself when it is left out.
+	if roundtrip.Has(t, own) || strings.Contains(key.options, "omitzero") && (t.Name() != "" || t.NumMethod() > 0) {
+		return p
+	}
+	switch t.Kind() {
+	case reflect.Slice:
+		p.split = t.Elem().Kind() != reflect.Uint8
+		p.parts = []*docPlan{all.of(docKey{typ: t.Elem(), addressable: true})}
+	case reflect.Map:
+		p.split = t.Key() == uuidType || plainKey(t.Key()) && !roundtrip.Has(t.Key(), own)
+		p.parts = []*docPlan{all.of(docKey{typ: t.Elem()})}
+	case reflect.Pointer:
+		p.parts = []*docPlan{all.of(docKey{typ: t.Elem(), addressable: true})}
+		p.split = t.Elem().Kind() == reflect.Struct && p.parts[0].split
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if check.lossy != nil || !f.IsExported() || f.Anonymous && (f.Type.Kind() == reflect.Pointer || roundtrip.Has(f.Type, own)) {
+				return p // its fields are not independent of each other
+			}
+			_, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+			p.parts = append(p.parts, all.of(docKey{f.Type, options, key.addressable}))
+		}
+		p.split = slices.ContainsFunc(p.parts, func(f *docPlan) bool { return f.split })
+	}
+	return p
+}
+
+// whole reports whether v is settled in one piece.
+func (p *docPlan) whole(v reflect.Value) bool {
+	return !p.split || v.Kind() != reflect.Struct && (v.IsNil() || p.omitEmpty && v.Kind() != reflect.Pointer && v.Len() == 0)
+}
+
+// docNode remembers a part of a document as it was last settled. The zero value remembers nothing.
+type docNode struct {
+	watch roundtrip.Watch
+	// owned is the memory of a slice, map or pointer that only this part refers to. Any other memory may be shared with
+	// an event or another row, and is copied first.
+	owned   unsafe.Pointer
+	parts   []*docNode
+	entries reflect.Value // of a map: its keys to *docNode
+}
+
+// docWalk is one pass over a document.
+type docWalk struct {
+	adopt bool // the value comes from the table, and is only recorded
+	depth int
+}
+
+func (w docWalk) settle(p *docPlan, n *docNode, v reflect.Value) (err error) {
+	if n.watch.Unchanged(v) {
+		return nil
+	}
+	if p.whole(v) {
+		if !w.adopt {
+			if err := p.roundTripJSON(v); err != nil {
+				return err
+			}
+		}
+		*n = docNode{watch: roundtrip.WatchDeep(v)}
+		return nil
+	}
+	if w.depth++; w.depth > maxDocDepth {
+		return errDocDepth
+	}
+	if v.Kind() != reflect.Struct && v.UnsafePointer() != n.owned {
+		if !w.adopt {
+			v.Set(detached(v))
+		}
+		n.owned = v.UnsafePointer()
+	}
+	switch v.Kind() {
+	case reflect.Slice:
+		err = w.elements(p.parts[0], n, v)
+	case reflect.Map:
+		err = w.entries(p.parts[0], n, v)
+	case reflect.Pointer:
+		err = w.settle(p.parts[0], n.part(0), v.Elem())
+	default:
+		for i := 0; err == nil && i < len(p.parts); i++ {
+			if err = w.settle(p.parts[i], n.part(i), v.Field(i)); err != nil && !errors.Is(err, errDocDepth) {
+				err = fmt.Errorf("%s: %w", p.typ.Field(i).Name, err)
+			}
+		}
+	}
+	if !n.watch.Same(v) {
+		n.watch = roundtrip.WatchShallow(v)
+	}
+	return err
+}
+
+// part returns child i, which is at most one past the last.
+func (n *docNode) part(i int) *docNode {
+	if i == len(n.parts) {
+		n.parts = append(n.parts, &docNode{})
+	}
+	return n.parts[i]
+}
+
+func (w docWalk) elements(p *docPlan, n *docNode, v reflect.Value) error {
+	count := v.Len()
+	for i := range count {
+		elem, node := v.Index(i), n.part(i)
+		if node.watch.Unchanged(elem) {
+			continue
+		}
+		// Follow the insertion or removal of an element, so that those behind it still count as unchanged.
+		switch {
+		case node.watch.Same(elem):
+		case i+1 < len(n.parts) && n.parts[i+1].watch.Same(elem):
+			n.parts = slices.Delete(n.parts, i, i+1)
+		case i+1 < count && node.watch.Same(v.Index(i+1)):
+			n.parts = slices.Insert(n.parts, i, &docNode{})
+		}
+		if err := w.settle(p, n.parts[i], elem); err != nil {
+			return err
+		}
+	}
+	n.parts = n.parts[:count]
+	return nil
+}
+
+func (w docWalk) entries(p *docPlan, n *docNode, v reflect.Value) error {
+	key, elem := reflect.New(v.Type().Key()).Elem(), reflect.New(p.typ).Elem()
+	// Starting again drops the nodes of deleted keys.
+	if !n.entries.IsValid() || n.entries.Len() > 2*v.Len() {
+		n.entries = reflect.MakeMapWithSize(reflect.MapOf(key.Type(), reflect.TypeFor[*docNode]()), v.Len())
+	}
+	for entry := v.MapRange(); entry.Next(); {
+		key.SetIterKey(entry)
+		elem.SetIterValue(entry)
+		found := n.entries.MapIndex(key)
+		if !found.IsValid() {
+			if key.Kind() == reflect.String {
+				if err := checkText(key.String()); err != nil {
+					return fmt.Errorf("map key: %w", err)
+				}
+			}
+			found = reflect.ValueOf(&docNode{})
+			n.entries.SetMapIndex(key, found)
+		}
+		if node := found.Interface().(*docNode); !node.watch.Unchanged(elem) {
+			if err := w.settle(p, node, elem); err != nil {
+				return err
+			}
+			v.SetMapIndex(key, elem)
+		}
+	}
+	return nil
+}
+
+// detached returns a shallow copy of a slice, map or pointer in new memory.
+func detached(v reflect.Value) reflect.Value {
+	switch v.Kind() {
+	case reflect.Slice:
+		return reflect.AppendSlice(reflect.MakeSlice(v.Type(), 0, min(v.Cap(), 2*v.Len())), v)
+	case reflect.Map:
+		m := reflect.MakeMapWithSize(v.Type(), v.Len())
+		for key, elem := range v.Seq2() {
+			m.SetMapIndex(key, elem)
+		}
+		return m
+	default:
+		return roundtrip.Copy(v.Elem()).Addr()
+	}
+}

@@ -1,0 +1,213 @@
+package projection
+
+import (
+	"bytes"
+	"database/sql"
+	"database/sql/driver"
+	"encoding"
+	"errors"
+	"fmt"
+	"net/url"
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/roundtrip"
+)
+
+// sqlValue is a pointer to a type that converts itself for database/sql.
+type sqlValue interface {
+	driver.Valuer
+	sql.Scanner
+}
+
+// methodWire stores a type whose fields cannot be stored through its methods, if it has suitable ones.
+func methodWire(t reflect.Type, path string) (w wire, ok bool) {
+	switch {
+	case t == reflect.TypeFor[url.URL]():
+		return convertedWire("text", "text", roundtrip.MarshalBinary,
+			func(v reflect.Value) (string, error) {
+				s := v.Addr().Interface().(*url.URL).String()
+				return s, checkText(s)
+			},
+			func(s string, v reflect.Value) error {
+				if v.Addr().Interface().(*url.URL).UnmarshalBinary([]byte(s)) != nil {
+					return errors.New("the URL is malformed") // the parser's error would quote it
+				}
+				return nil
+			}), true
+	case hasTextByAddress(t):
+		w = textWire(t, path, t == bigIntType || isDecimal(t))
+		w.key = false // == may compare pointers in it
+	default:
+		if w, ok = valuerWire(t); !ok {
+			return w, false
+		}
+		w.lossy = checkPromoted(t, path, roundtrip.Scan)
+	}
+	return w, w.lossy == nil
+}
+
+func isDecimal(t reflect.Type) bool { return strings.HasSuffix(t.Name(), "Decimal") }
+
+func hasTextByAddress(t reflect.Type) bool {
+	p := reflect.PointerTo(t)
+	return p.Implements(textMarshalerType) && p.Implements(textUnmarshalerType) && t != bigFloatType
+}
+
+// convertedWire is a wire for a type that converts itself with the given method. Decode always gets a zero value.
+func convertedWire[T any](
+	name, sqlType string, method roundtrip.Methods, encode func(reflect.Value) (T, error), decode func(T, reflect.Value) error,
+) wire {
+	w := wireOf(name, sqlType, encode, func(stored T, v reflect.Value) error { v.SetZero(); return decode(stored, v) })
+	w.settle = func(v reflect.Value) error {
+		stored, err := encode(v)
+		if err != nil {
+			return err
+		}
+		back := reflect.New(v.Type()).Elem()
+		if err := decode(stored, back); err != nil {
+			return fmt.Errorf("%s cannot be read back: %w: set a valid value in the fold, or use a pointer", v.Type(), err)
+		}
+		err = roundtrip.Lost(v, back, method)
+		v.Set(back)
+		return err
+	}
+	return w
+}
+
+// textWire stores a type with MarshalText and UnmarshalText as text or numeric.
+func textWire(t reflect.Type, path string, numeric bool) wire {
+	encode := func(v reflect.Value) (string, error) {
+		b, err := v.Addr().Interface().(encoding.TextMarshaler).MarshalText()
+		if err != nil {
+			return "", err
+		}
+		s := string(b)
+		if numeric {
+			s = plainNumber(s)
+		}
+		return s, checkText(s)
+	}
+	decode := func(s string, v reflect.Value) error {
+		return v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(s))
+	}
+	// Types like uuid.NullUUID have a null value with no text that the column could return.
+	nullable := succeeds(func() bool {
+		zero := reflect.New(t).Elem()
+		if !isNull(zero) {
+			return false
+		}
+		s, err := encode(zero)
+		return err != nil || numeric && (s == "" || s == "null") || decode(s, zero) != nil
+	})
+	sqlType := "text"
+	if numeric {
+		sqlType = "numeric"
+	}
+	w := convertedWire("text", sqlType, roundtrip.UnmarshalText, func(v reflect.Value) (string, error) {
+		if nullable && isNull(v) {
+			return "", errNull
+		}
+		return encode(v)
+	}, decode)
+	w.key, w.text, w.nullable = !numeric, !numeric, nullable
+	w.lossy = checkPromoted(t, path, roundtrip.UnmarshalText)
+	return w
+}
+
+func isNull(v reflect.Value) bool {
+	valuer, ok := v.Addr().Interface().(driver.Valuer)
+	if !ok {
+		return false
+	}
+	value, err := valuer.Value()
+	return value == nil && err == nil
+}
+
+// succeeds runs methods of the user's on a sample value, which they need not expect.
+func succeeds(try func() bool) bool {
+	defer func() { _ = recover() }()
+	return try()
+}
+
+// valuerWire chooses the column by what Value returns for the zero value, or else for the first sample that Scan accepts.
+func valuerWire(t reflect.Type) (wire, bool) {
+	for _, sample := range []any{nil, "1", uuid.Max.String(), int64(1), 1.5, true, time.Unix(1, 0), []byte("{}")} {
+		probe, ok := reflect.New(t).Interface().(sqlValue)
+		if !ok {
+			break
+		}
+		var value driver.Value
+		if !succeeds(func() bool {
+			if sample != nil && probe.Scan(sample) != nil {
+				return false
+			}
+			var err error
+			value, err = probe.Value()
+			return err == nil
+		}) {
+			continue
+		}
+		switch value.(type) {
+		case string:
+			return scannedWire("text", func(s string) (string, error) { return s, checkText(s) }), true
+		case []byte:
+			return scannedWire("bytea", func(b []byte) ([]byte, error) {
+				if b == nil {
+					return nil, errNull
+				}
+				return bytes.Clone(b), nil
+			}), true
+		case time.Time:
+			return scannedWire("timestamptz", storedTime), true
+		case int64:
+			return scannedWire("bigint", unchanged[int64]), true
+		case float64:
+			return scannedWire("double precision", unchanged[float64]), true
+		case bool:
+			return scannedWire("boolean", unchanged[bool]), true
+		}
+	}
+	return wire{}, false
+}
+
+func unchanged[T any](v T) (T, error) { return v, nil }
+
+// scannedWire stores a type whose Value returns a T or nil. Stored returns a T as the column holds it.
+func scannedWire[T any](sqlType string, stored func(T) (T, error)) wire {
+	w := convertedWire(sqlType, sqlType, roundtrip.Scan,
+		func(v reflect.Value) (T, error) {
+			value, err := v.Addr().Interface().(sqlValue).Value()
+			typed, ok := value.(T)
+			switch {
+			case err != nil:
+				return typed, err
+			case value == nil:
+				return typed, errNull
+			case !ok:
+				return typed, fmt.Errorf("%s.Value returned %T for a %s column: always return %T or nil", v.Type(), value, sqlType, typed)
+			}
+			return stored(typed)
+		},
+		func(value T, v reflect.Value) error {
+			value, err := stored(value)
+			if err != nil {
+				return err
+			}
+			return v.Addr().Interface().(sqlValue).Scan(value)
+		})
+	w.nullable = true
+	return w
+}
+
+// setNull gives v, a pointer or a nullable type, the value for NULL.
+func setNull(v reflect.Value) error {
+	v.SetZero()
+	if scanner, ok := v.Addr().Interface().(sql.Scanner); ok && !isNull(v) {
+		return scanner.Scan(nil)
+	}
+	return nil
+}
