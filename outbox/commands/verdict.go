@@ -4,12 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 // The codes of commands that failed, in Operation.Code and Reply.Code. Codes of refusals are those of the domain, besides
@@ -137,6 +139,11 @@ func succeeded(reply bus.Reply) verdict {
 		return v
 	}
 	v.result, v.contentType = data, contentType
+	if contentType == eventstore.JSON.ContentType() {
+		if err := roundtrip.LostInJSON(reply.Result); err != nil {
+			v.reason = fmt.Sprintf("it was carried out; its result is incomplete: %v", err)
+		}
+	}
 	return v
 }
 
@@ -152,8 +159,9 @@ func encodeResult(result any) (data []byte, contentType string, err error) {
 	default:
 		contentType = eventstore.JSON.ContentType()
 		if data, err = eventstore.JSON.Marshal(result); err != nil {
-			if data, err = json.Marshal(result); err != nil {
-				return nil, "", err
+			// By address, so that marshal methods with a pointer receiver are called, as in the codec.
+			if data, err = json.Marshal(roundtrip.Copy(reflect.ValueOf(result)).Addr().Interface()); err != nil {
+				return nil, "", fmt.Errorf("%w: return a value that JSON can hold, or []byte", err)
 			}
 		}
 	}
