@@ -33,6 +33,7 @@ type docPlan struct {
 	box        reflect.Type // a struct with the part as its only field, so that the options apply
 	seesSyntax bool
 	omitEmpty  bool
+	verbatim   bool // a bool, integer or string that JSON does not alter
 	split      bool
 	parts      []*docPlan // the fields, or the one element type
 }
@@ -55,6 +56,7 @@ func (all docPlans) of(key docKey) *docPlan {
 	if roundtrip.Has(t, own) || strings.Contains(key.options, "omitzero") && (t.Name() != "" || t.NumMethod() > 0) {
 		return p
 	}
+	p.verbatim = (t.Kind() == reflect.Bool || plainKey(t)) && !p.seesSyntax
 	switch t.Kind() {
 	case reflect.Slice:
 		p.split = t.Elem().Kind() != reflect.Uint8

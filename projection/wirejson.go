@@ -114,6 +114,9 @@ func plainNumber(s string) string {
 
 // roundTripJSON replaces v by the value that a jsonb column would return for it. It fails when data would be lost.
 func (p *docPlan) roundTripJSON(v reflect.Value) error {
+	if p.verbatim && (v.Kind() != reflect.String || checkText(v.String()) == nil) {
+		return nil
+	}
 	box := reflect.New(p.box).Elem()
 	box.Field(0).Set(v)
 	data, err := encodeJSON(box, p.addressable)
