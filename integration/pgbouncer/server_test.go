@@ -1,0 +1,132 @@
+//go:build unix
+
+package pgbouncer
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/integration/brokertest"
+)
+
+const (
+	poolSize = 20 // PgBouncer's default
+	timeout  = 2 * time.Minute
+)
+
+// With server_round_robin, consecutive transactions of a client run on different backends.
+const configuration = `[databases]
+app = host=%s port=%d dbname=%s user=%s %s
+[pgbouncer]
+listen_addr = 127.0.0.1
+listen_port = %s
+unix_socket_dir =
+auth_type = md5
+auth_file = users.txt
+pool_mode = transaction
+default_pool_size = %d
+max_client_conn = 300
+server_round_robin = 1
+server_tls_sslmode = prefer
+log_connections = 0
+log_disconnections = 0
+`
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// serve starts PgBouncer in front of an empty database with the given default isolation, and returns its plain URL.
+func serve(t *testing.T, isolation string) string {
+	t.Helper()
+	program := brokertest.Installed(t, "pgbouncer", "on Debian and Ubuntu, apt-get install pgbouncer", "/usr/sbin")
+	direct := postgrestest.Empty(t)
+	db := direct.Config().ConnConfig
+	quote := func(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
+	_, err := direct.Exec(t.Context(), "ALTER DATABASE "+pgx.Identifier{db.Database}.Sanitize()+" SET default_transaction_isolation = "+quote(isolation))
+	check(t, err)
+
+	address, password, serverPassword := brokertest.FreeAddress(t), rand.Text(), ""
+	_, port, err := net.SplitHostPort(address)
+	check(t, err)
+	if db.Password != "" {
+		serverPassword = "password=" + quote(db.Password)
+	}
+	args, owner := []string{"pgbouncer.ini"}, os.Geteuid()
+	if owner == 0 { // PgBouncer does not run as root
+		nobody, err := user.Lookup("nobody")
+		check(t, err)
+		owner, err = strconv.Atoi(nobody.Uid)
+		check(t, err)
+		args = append([]string{"--user=nobody"}, args...)
+	}
+	folder := t.TempDir()
+	check(t, os.Chown(folder, owner, -1))
+	for name, text := range map[string]string{
+		"pgbouncer.ini": fmt.Sprintf(configuration, quote(db.Host), db.Port, quote(db.Database), quote(db.User), serverPassword, port, poolSize),
+		"users.txt":     fmt.Sprintf("%q %q\n", "app", password),
+	} {
+		check(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600))
+		check(t, os.Chown(filepath.Join(folder, name), owner, -1))
+	}
+	url := "postgres://app:" + password + "@" + address + "/app"
+	brokertest.ServeCommand(t, folder, address, func() *exec.Cmd {
+		cmd := exec.Command(program, args...)
+		cmd.Dir = folder
+		return cmd
+	}, func(ctx context.Context, _ string) error {
+		conn, err := pgx.Connect(ctx, url)
+		if err != nil {
+			return err
+		}
+		return conn.Close(ctx)
+	})
+	t.Cleanup(func() { checkNoLeaks(t, url, isolation) })
+	return url
+}
+
+// PgBouncer itself sets application_name for each client. transaction_isolation keeps the source of its last change, so
+// its value is compared instead.
+const leaksSQL = `
+SELECT current_setting('transaction_isolation'), ARRAY(
+  SELECT name || ' = ' || setting FROM pg_settings WHERE source = 'session' AND name NOT IN ('application_name', 'transaction_isolation')
+  UNION ALL SELECT n FROM unnest('{daybook.safe,daybook.seqscan,daybook.seqscan_outside}'::text[]) n WHERE current_setting(n, true) <> ''
+  UNION ALL SELECT 'PREPARE ' || statement FROM pg_prepared_statements
+  UNION ALL SELECT 'LISTEN ' || pg_listening_channels()
+  UNION ALL SELECT 'temporary table ' || relname FROM pg_class WHERE relnamespace = pg_my_temp_schema()
+  UNION ALL SELECT 'advisory lock' FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())`
+
+// checkNoLeaks inspects every backend of the pooler, by holding a transaction on each.
+func checkNoLeaks(t *testing.T, url, want string) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	for range poolSize {
+		conn, err := pgx.Connect(ctx, url)
+		check(t, err)
+		defer conn.Close(ctx)
+		tx, err := conn.Begin(ctx)
+		check(t, err)
+		var isolation string
+		var leaks []string
+		check(t, tx.QueryRow(ctx, leaksSQL, pgx.QueryExecModeExec).Scan(&isolation, &leaks))
+		if isolation != want || len(leaks) > 0 {
+			t.Errorf("the next client gets %s and %q, want %s and no session state", isolation, leaks, want)
+		}
+	}
+}
