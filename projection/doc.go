@@ -40,7 +40,7 @@
 //     with the place in the log, and they are made again; the log itself is never affected. Handlers commit as usual.
 //   - Changing a fold without raising Version leaves the rows of old events as they are.
 //   - A token must be waited for on the primary.
-//   - A handler that rests longer than the lease between statements loses its transaction.
+//   - A handler that runs longer than Config.Timeout loses its transaction.
 //
 // # Errors
 //

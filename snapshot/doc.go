@@ -26,8 +26,8 @@
 //   - Nothing can notice that Evolve means something else than before. Whoever changes what it does without changing
 //     the state's fields raises [Policy].Revision; the old snapshots are then ignored. When it was a mistake that is
 //     mended, aggregate.SnapshotKeeper rebuilds or drops what was taken.
-//   - A snapshot holds what the codec stores. Two pointers to one value come back as two values, and what the tag "-"
-//     or a method of its own leaves out is gone.
+//   - A state that encoding would change gets no snapshot and is replayed from its events. Examples are two pointers to
+//     one value, a non-zero field tagged "-" and a time that is not in UTC.
 //   - A snapshot store must read the same events as the repository's store. A repository on a store that is bound to
 //     a caller's transaction must not have aggregate.WithSnapshots: its own events are not visible from outside the
 //     transaction, which snapshots would use beside the caller.
