@@ -13,6 +13,7 @@ import (
 // Whether commands are read from the outbox or come through relay, broker and subscription: orders end in the same way. The
 // second run takes over from the first in the midst of the topic.
 func TestOutcomesAreTheSameOverTheBroker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s := newShell(t)
 	rows := slices.Repeat([]string{"ann,cup,1,895,visa,DE", "bob,lamp,2,17880,visa,FR"}, 2+testscale.N(4))

@@ -84,6 +84,7 @@ func (s shell) ends(t *testing.T, run int) map[string]string {
 
 // Every order ends, with and without workers that are killed, and it is the same end.
 func TestOutcomesAreTheSameUnderChaos(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.Empty(t) // the program installs what it needs
 	s := shell{url: postgrestest.URL(pool), pool: pool}
@@ -150,6 +151,7 @@ func checkStory(t *testing.T, story string) {
 
 // What is interrupted goes on with the next run. And a cent that the provider gave back to somebody is found.
 func TestGoesOnAfterAnInterrupt(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s := newShell(t)
 	const placed = 8

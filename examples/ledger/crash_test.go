@@ -18,6 +18,7 @@ import (
 )
 
 func TestKillAtEveryPoint(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	path := ownSample(t).journal
 	for point, nths := range map[string][]int{
@@ -46,6 +47,7 @@ func TestKillAtEveryPoint(t *testing.T) {
 // The points are spread over the whole import: each kill waits until another part of it is stored, a twentieth at full size,
 // and then for a random moment. Some come while the program starts.
 func TestKillAtRandomPoints(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	seed := seeded(t)
 	path := longJournal(t)
@@ -145,6 +147,7 @@ func (s shell) strike(
 // The server is killed in the middle of the import, at points spread over all of it; the program ends with an error, and
 // goes on when it is called again.
 func TestKillTheServer(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	seed := seeded(t)
 	path := longJournal(t)

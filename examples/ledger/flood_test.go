@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/examples/ledger/api"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // More comes than can be done. What is sent away is told when to come back and was not carried out; whoever asks after the
@@ -127,6 +128,7 @@ func TestClientOfAServerThatDies(t *testing.T) {
 
 // The worker is killed while it carries out a command; another one does, once.
 func TestClientOfAWorkerThatDies(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	_, c := s.caller(t, newTally(t))

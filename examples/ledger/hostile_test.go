@@ -92,6 +92,7 @@ func (h *hostile) Publish(topic string, messages ...*message.Message) error {
 
 // Whatever the broker does, each entry counts once, and nothing gives up its work.
 func TestHostileBroker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	path := longJournal(t)
 	for seed := range testscale.N(20) {

@@ -178,6 +178,7 @@ func journalFor(t *testing.T, nth int) string {
 
 // The process that publishes and keeps the read models is killed while another one imports; that one takes over.
 func TestKillTheWorker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for point, nths := range named {
 		for _, nth := range nths[:testscale.N(len(nths))] {
@@ -198,6 +199,7 @@ func TestKillTheWorker(t *testing.T) {
 
 // The server is killed at the same points; the worker outlives it.
 func TestKillTheServerAtEveryPoint(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for point, nths := range named {
 		for _, nth := range nths[:testscale.N(len(nths))] {
@@ -289,6 +291,7 @@ var partState = regexp.MustCompile(`msg="consumer (\w+)" consumer=(\S+ version=\
 
 // While the database is away the two say so, and not again and again, and afterwards they go on.
 func TestDatabaseAway(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	server, s, _ := ownServer(t)
 	working := s.work(t)

@@ -99,6 +99,7 @@ func TestUnknownSource(t *testing.T) {
 
 // The source changes again and again while a journal is imported, once by an end in good order, once by a crash.
 func TestChangeOfSource(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	path := longJournal(t)
 	total := eventsOf(t, path)

@@ -177,6 +177,7 @@ func takeOut(books *audit.Books) error {
 
 // Whatever happens while an order is brought to its end, it is the same end, and every item and cent is accounted for.
 func TestCrashEverywhere(t *testing.T) {
+	testscale.Long(t)
 	happy := order.Place{Account: "ann", SKU: "cup", Quantity: 2, Cents: 1790, Card: "visa", Country: "DE"}
 	with := func(change func(*order.Place)) order.Place {
 		p := happy
