@@ -41,6 +41,9 @@ type rule struct {
 	foreign [][]string
 }
 
+// basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
+var basics = []string{"internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/roundtrip"}
+
 // rules are tried in order, the first that fits counts.
 var rules = []rule{
 	// The core, which a user's domain compiles with.
@@ -99,6 +102,11 @@ var rules = []rule{
 	{pkg: "internal/livetest", may: []string{"eventstore/postgres", "eventstore/postgres/postgrestest"}, foreign: [][]string{pgx}},
 	{pkg: "internal/retry", may: []string{"eventstore"}},
 	{pkg: "internal/retry/retrytest", may: []string{"eventstore", "internal/retry"}},
+	{pkg: "internal/keydetail"},
+	{pkg: "internal/pagesize", may: []string{"eventstore"}},
+	{pkg: "internal/pgsql", foreign: [][]string{pgx}},
+	{pkg: "internal/roundtrip"},
+	{pkg: "internal/valuetest"},
 	{pkg: "internal/owner"},
 	{pkg: "internal/panics"},
 	{pkg: "internal/archtest"},
@@ -165,7 +173,7 @@ func (r rule) allows(path string) bool {
 	if own, ok := strings.CutPrefix(path, module); ok || path+"/" == module {
 		return slices.ContainsFunc(r.may, func(m string) bool {
 			return m == "..." || m == own || strings.HasSuffix(m, "/...") && within(own, strings.TrimSuffix(m, "/..."))
-		}) || isBelow(own, r.pkg)
+		}) || isBelow(own, r.pkg) || slices.Contains(basics, own)
 	}
 	for _, group := range r.foreign {
 		for _, prefix := range group {
