@@ -160,7 +160,7 @@ func TestKnownAnswers(t *testing.T) {
 }
 
 func knownAnswers(t *testing.T, seed uint64, classified bool) {
-	messages := testscale.N(1000)
+	messages := max(testscale.N(1000), 100)
 	start := time.Date(2031, 5, 1, 12, 0, 0, 0, time.UTC)
 	seen := attempts{at: map[int]map[int]time.Time{}}
 	var source *steppedLog

@@ -64,7 +64,7 @@ func TestNoAppendWaitsForTheCleaning(t *testing.T) {
 	cleaning := openStore(t, postgrestestPool(t, pool, "cleaner"), postgres.Config{})
 	relays(t, pool, 0)
 	followed(t, pool)
-	last := publish(t, pool, testscale.N(200_000))
+	last := publish(t, pool, max(testscale.N(200_000), 20_000))
 	var stop atomic.Bool
 	var writers sync.WaitGroup
 	for range 4 {

@@ -330,7 +330,7 @@ func TestOutboxPagesAgree(t *testing.T) {
 	store, pool := freshStore(t, postgres.Config{Routes: routes()})
 	rng := rand.New(rand.NewPCG(1, 2))
 	texts := []string{"1", "x", "!", "x!", "xx"}
-	for range testscale.N(400) {
+	for range max(testscale.N(400), 40) {
 		switch rng.IntN(4) {
 		case 0:
 			insertMessage(t, pool, []string{"some", "commands"}[rng.IntN(2)], fmt.Sprint("k", rng.IntN(5)), "c")
