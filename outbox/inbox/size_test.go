@@ -1,0 +1,35 @@
+package inbox
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pagesize"
+)
+
+func TestEarlyMessagesAndBatchesAreLimitedByBytes(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.broker.lanes = 20
+	cfg := w.config()
+	cfg.HoldFor, cfg.Lease = time.Hour, time.Minute
+	all := w.pub.several(1+2*pagesize.BufferBytes/pagesize.Bytes, func(int) int { return 1 })
+	messages, half := events(all), make([]byte, pagesize.Bytes/2)
+	for i, m := range messages {
+		m.Payload, all[i].data = half, ""
+	}
+	w.start(w.inbox(cfg, func(ctx context.Context, tx pgx.Tx, m Message) error {
+		m.Data = nil
+		return write(ctx, tx, m)
+	}))
+	w.broker.send(messages[1:]...)
+	w.drained() // only the byte limit moves them from memory to the database
+	w.broker.send(messages[0])
+	w.exact(all)
+	if n := ask[int](w, "SELECT count(*) FROM applied GROUP BY xmin::text ORDER BY 1 DESC LIMIT 1"); n != 2 {
+		t.Errorf("the largest transaction has %d messages, want 2", n)
+	}
+}

@@ -1,0 +1,90 @@
+package outbox
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/pagesize"
+)
+
+func TestSubscriptionBuffersAreLimitedByBytes(t *testing.T) {
+	t.Parallel()
+	var half item
+	half.event.Data = make([]byte, pagesize.Bytes/2)
+	b := newItemBuffer(1000)
+	fast, slow := b.reader(), b.reader()
+	for b.tryPut(half) {
+	}
+	const capacity = 2 * pagesize.BufferBytes / pagesize.Bytes
+	if n := b.held(); n != capacity {
+		t.Fatalf("the buffer holds %d messages, want %d", n, capacity)
+	}
+	batch := make([]item, 500)
+	for range capacity / 2 {
+		if n, _ := fast.take(batch); n != 2 {
+			t.Fatalf("a batch has %d messages, want 2", n)
+		}
+	}
+	if !b.tryPut(half) || b.held() > capacity {
+		t.Errorf("no room was made for the fast reader: %d messages", b.held())
+	}
+	if _, overrun := slow.take(batch); !overrun {
+		t.Error("the slow reader was not told of dropped messages")
+	}
+
+	var early held
+	now := time.Now()
+	for i, want := range []bool{false, true} {
+		half.position = eventstore.PositionAt(int64(i + 1))
+		if early.add(half, now); early.due(now, 500) != want {
+			t.Errorf("%d early messages: due is not %v", i+1, want)
+		}
+	}
+}
+
+// twoPerPage fails the test if a page has more than two messages.
+type twoPerPage struct {
+	Rows
+	t *testing.T
+}
+
+func (r twoPerPage) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
+	page, err := r.Rows.ReadPage(ctx, q)
+	if len(page.Messages) > 2 {
+		r.t.Errorf("a page has %d messages", len(page.Messages))
+	}
+	return page, err
+}
+
+func TestRelayAndDirectPagesAreLimitedByBytes(t *testing.T) {
+	t.Parallel()
+	w := newRelayWorld(t)
+	messages := slices.Repeat([]Message{{Topic: "t", Key: "k", Type: "saved", Data: make([]byte, pagesize.Bytes/2)}}, 5)
+	if err := pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error { return Enqueue(t.Context(), tx, messages...) }); err != nil {
+		t.Fatal(err)
+	}
+	direct, err := NewDirect(w.store.Outbox(), SubscriptionConfig{Topic: "t", Group: "g"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := direct.ReadPage(t.Context(), eventstore.Position{}, eventstore.Filter{PageBytes: pagesize.Bytes}, 500)
+	if err != nil || len(page.Events) != 2 {
+		t.Errorf("a direct page has %d messages, want 2: %v", len(page.Events), err)
+	}
+	published := &tape{}
+	relay, err := NewRelay(w.pool, twoPerPage{w.store.Outbox(), t}, published, Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	livetest.Start(t, relay.Run)
+	w.sent()
+	if n := checkChains(t, published.all()); n != len(messages) {
+		t.Errorf("published %d messages, want %d", n, len(messages))
+	}
+}
