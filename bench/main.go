@@ -85,6 +85,7 @@ var groups = []group{
 	{"append", appendFigures},
 	{"read", readFigures},
 	{"latency", latencyFigures},
+	{"views", viewFigures},
 	{"hot", hotFigures},
 	{"commands", commandFigures},
 	{"stream", streamFigures},
@@ -132,7 +133,7 @@ func run(ctx context.Context, only string) error {
 		figures = append(figures, list...)
 	}
 	if !known {
-		return fmt.Errorf("bench: no group %q; there are append, read, latency, hot, commands, stream, streamlatency, relays, letters, timers, sagas", only)
+		return fmt.Errorf("bench: no group %q; there are append, read, latency, views, hot, commands, stream, streamlatency, relays, letters, timers, sagas", only)
 	}
 	return write(figures, only == "")
 }
