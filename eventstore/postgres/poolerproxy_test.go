@@ -13,15 +13,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
-
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
 // pooler is a connection pooler in transaction mode: each transaction of a client runs on the backend that has been idle
 // longest, so two transactions of a client hardly ever meet the same one. It follows neither prepared statements nor
 // settings, and answers with a process id of its own.
 type pooler struct {
-	url      string
+	server   *pgconn.Config
 	listener net.Listener
 	idle     chan *pgconn.HijackedConn
 	ending   atomic.Bool
@@ -48,7 +46,7 @@ type poolerClient struct {
 // pooled gives a pool whose connections go through a pooler with n backends.
 func pooled(t testing.TB, direct *pgxpool.Pool, n int, change func(*pgxpool.Config)) *pgxpool.Pool {
 	t.Helper()
-	p := startPooler(t, postgrestest.URL(direct), n)
+	p := startPooler(t, &direct.Config().ConnConfig.Config, n)
 	cfg := direct.Config()
 	host, port := p.address()
 	cfg.ConnConfig.Host, cfg.ConnConfig.Port = host, port
@@ -64,13 +62,13 @@ func pooled(t testing.TB, direct *pgxpool.Pool, n int, change func(*pgxpool.Conf
 	return pool
 }
 
-func startPooler(t testing.TB, url string, n int) *pooler {
+func startPooler(t testing.TB, server *pgconn.Config, n int) *pooler {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &pooler{url: url, listener: listener, idle: make(chan *pgconn.HijackedConn, n),
+	p := &pooler{server: server, listener: listener, idle: make(chan *pgconn.HijackedConn, n),
 		clients: make(map[uint32]*poolerClient), open: make(map[net.Conn]struct{})}
 	p.nextPID.Store(1 << 24)
 	t.Cleanup(p.close)
@@ -126,7 +124,7 @@ func (p *pooler) close() {
 }
 
 func (p *pooler) addServer() error {
-	conn, err := pgconn.Connect(context.Background(), p.url)
+	conn, err := pgconn.ConnectConfig(context.Background(), p.server)
 	if err != nil {
 		return err
 	}

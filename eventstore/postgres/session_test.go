@@ -133,3 +133,30 @@ func TestRefusedPoolerKeepsItsSettings(t *testing.T) {
 		t.Errorf("the next client has %s", got)
 	}
 }
+
+func TestReadCommittedBehindAPoolerWithAnotherDefault(t *testing.T) {
+	t.Parallel()
+	direct := postgrestest.New(t)
+	mustExec(t, direct, `ALTER TABLE daybook.streams ADD CHECK (current_setting('transaction_isolation') = 'read committed')`)
+	alterDatabase(t, direct, "SET default_transaction_isolation = serializable")
+	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
+		pool := pooled(t, direct, 1, func(c *pgxpool.Config) {
+			c.ConnConfig.DefaultQueryExecMode = mode
+			c.ConnConfig.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { t.Errorf("%v: notice %q", mode, n.Message) }
+		})
+		store := openStore(t, pool, postgres.Config{TransactionPooler: true})
+		mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
+		const want = "read committed"
+		got, err := store.QueryEachWay(t.Context(), `SELECT current_setting('transaction_isolation')`)
+		if err != nil || got != [4]string{want, want, want, want} {
+			t.Errorf("%v: %q, %v", mode, got, err)
+		}
+		_, err = store.QueryEachWay(t.Context(), `SELECT missing`)
+		if held := store.Pool().Stat().AcquiredConns(); err == nil || held != 0 {
+			t.Errorf("%v: a bad statement gave %v and holds %d connections", mode, err, held)
+		}
+		if got := value[string](t, pool, sessionSettingsSQL); got != "on, serializable" {
+			t.Errorf("%v: the next client has %s", mode, got)
+		}
+	}
+}

@@ -94,7 +94,7 @@ func TestPruneLeavesWhatIsOpen(t *testing.T) {
 	}
 	k.take()
 	p := must[Plan](t)(w.letters.Redrive(t.Context(), One(open), ann))
-	w.exec(`UPDATE daybook.letters SET closed_at = closed_at - interval '8 days' WHERE letter = ANY($1)`, closed[:2])
+	w.exec(`UPDATE daybook.letters SET closed_at = closed_at - interval '8 days' WHERE letter IN ($1, $2)`, closed[0], closed[1])
 	// Damaged by hand: an open letter with a time of closing is still open.
 	w.exec(`UPDATE daybook.letters SET closed_at = '1970-01-01' WHERE letter = $1`, open)
 	if n := must[int64](t)(w.letters.Prune(t.Context(), 7*24*time.Hour)); n != 2 {
