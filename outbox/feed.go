@@ -196,7 +196,7 @@ func (d *feed) ask(ctx context.Context) error {
 func (d *feed) checkEnd(ctx context.Context) error {
 	// What was published before a failover may have been lost in it. The rest of it is read from the outbox.
 	start := timelineStart(d.sub.rows)
-	d.pending = slices.DeleteFunc(d.pending, func(it item) bool { return it.err == nil && !it.position.After(start) })
+	d.pending = slices.DeleteFunc(d.pending, func(it item) bool { return it.err == nil && !it.notice && !it.position.After(start) })
 	beyond := func(it item) bool { return it.err == nil && it.position.After(d.end) }
 	if d.end = d.sub.rows.Highest(); !slices.ContainsFunc(d.pending, beyond) {
 		return nil

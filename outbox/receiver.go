@@ -55,11 +55,14 @@ func (s *Subscription) attach() *reader[item] {
 		ctx, stop := context.WithCancel(context.Background())
 		r := &receiver{sub: s, buffer: newItemBuffer(s.cfg.Buffer), stop: stop, done: make(chan struct{})}
 		s.receiver = r
+		hasPool := len(s.pools) > 0
 		go func() {
 			defer close(r.done)
 			var watching sync.WaitGroup
 			defer watching.Wait()
-			watching.Go(func() { r.watchRelay(ctx) })
+			if hasPool {
+				watching.Go(func() { r.watchRelay(ctx) })
+			}
 			r.run(ctx)
 		}()
 	}
