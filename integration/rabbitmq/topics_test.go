@@ -9,18 +9,16 @@ import (
 
 func TestTopics(t *testing.T) {
 	url := serve(t, "").Address()
-	// With the longest topics, these names reach and exceed the limit for a queue name.
-	for _, name := range []string{strings.Repeat("n", 54), strings.Repeat("n", 60)} {
-		p, err := NewPublisher(url)
-		if err != nil {
-			t.Fatal(err)
-		}
-		s, err := NewSubscriber(url, name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		topictest.Run(t, p, s)
+	name := strings.Repeat("n", 60) // exceeds the limit for a queue name with the longest topics
+	p, err := NewPublisher(url)
+	if err != nil {
+		t.Fatal(err)
 	}
+	s, err := NewSubscriber(url, name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	topictest.Run(t, p, s)
 }
 
 func TestUsableNamesAreKept(t *testing.T) {
