@@ -1,0 +1,48 @@
+package main
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/outbox"
+)
+
+type headCounter struct {
+	message.Publisher
+	heads, events atomic.Int64
+}
+
+func (c *headCounter) Publish(topic string, messages ...*message.Message) error {
+	for _, m := range messages {
+		if m.Metadata[outbox.HeaderKind] == string(outbox.KindHead) {
+			c.heads.Add(1)
+		} else {
+			c.events.Add(1)
+		}
+	}
+	return c.Publisher.Publish(topic, messages...)
+}
+
+// The bound holds however often a busy machine pauses the import. outbox.TestHeadCounts has the bounds for given rates.
+func TestImportSendsFewHeads(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	s, _ := newShell(t)
+	counter, notes := &headCounter{}, newOutput()
+	p := program{out: newOutput(), notes: notes, now: time.Now, database: s.url, broker: func(b broker) broker {
+		counter.Publisher = b.Publisher
+		return broker{counter, b.Subscriber}
+	}}
+	if code := p.run(t.Context(), []string{"import", longJournal(t)}); code != 0 {
+		t.Fatalf("exit code %d:\n%s", code, notes)
+	}
+	heads, events := counter.heads.Load(), counter.events.Load()
+	t.Logf("%d heads for %d events", heads, events)
+	if events == 0 || heads > events {
+		t.Error("want at most one head per event")
+	}
+}
