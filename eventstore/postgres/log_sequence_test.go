@@ -202,8 +202,8 @@ func TestReadSequenceCostsWhatItReads(t *testing.T) {
 		statements := postgres.Statements("daybook")
 		mustExec(t, tx, statements["sequenceSettings"])
 		mustExec(t, tx, `SET LOCAL plan_cache_mode = `+mode)
-		mustExec(t, tx, `PREPARE explained (bigint, bigint, bigint, text, bigint, text[], text[], bigint) AS `+statements["sequence"], pgx.QueryExecModeSimpleProtocol)
-		rowsOf, err := tx.Query(t.Context(), fmt.Sprintf(`EXPLAIN (ANALYZE, BUFFERS, TIMING OFF) EXECUTE explained(%d, %d, 100, 'order-1', %d, '{}', '{}', 500)`,
+		mustExec(t, tx, `PREPARE explained (bigint, bigint, bigint, text, bigint, text[], text[], bigint, bigint) AS `+statements["sequence"], pgx.QueryExecModeSimpleProtocol)
+		rowsOf, err := tx.Query(t.Context(), fmt.Sprintf(`EXPLAIN (ANALYZE, BUFFERS, TIMING OFF) EXECUTE explained(%d, %d, 100, 'order-1', %d, '{}', '{}', 500, 4194304)`,
 			from, end, eventstore.PartitionOf("order-1", 64)), pgx.QueryExecModeSimpleProtocol)
 		if err != nil {
 			t.Fatal(err)
