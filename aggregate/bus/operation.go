@@ -98,7 +98,7 @@ type NoOperationError struct {
 // Error names the operation, and what may be the reason.
 func (e *NoOperationError) Error() string {
 	return fmt.Sprintf("bus: operation %s of scope %q is not known: it may have another scope, or have been removed after its end; "+
-		"a command that was sent in a transaction (commands.Enqueue) has an operation only from its end on", e.ID, e.Scope)
+		"a command that was sent in a transaction (commands.Enqueue) without a key has an operation only from its end on", e.ID, e.Scope)
 }
 
 // Is matches [ErrNoOperation].

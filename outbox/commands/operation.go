@@ -18,7 +18,7 @@ import (
 
 // Operation returns the operation as it is now. One that is not there, was removed after its end, or belongs to another
 // scope is a [*bus.NoOperationError]. A command that was sent in a transaction of its sender's, by the function
-// [Enqueue], has an operation only from its end on.
+// [Enqueue], has an operation only from its end on, unless it has a key of the caller's.
 func (q *Queue) Operation(ctx context.Context, scope string, id uuid.UUID) (bus.Operation, error) {
 	o, err := q.operation(ctx, scope, id)
 	if errors.Is(err, bus.ErrNoOperation) {
