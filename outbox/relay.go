@@ -172,7 +172,7 @@ func (r *Relay) register(ctx context.Context, db *pgxpool.Pool) error {
 	var known bool
 	err := db.QueryRow(ctx, r.sql(knownRelaySQL), r.ref.Name, r.ref.Version).Scan(&known)
 	if err == nil && !known {
-		err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+		err = pgx.BeginTxFunc(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, r.sql(lockRelaySQL)); err != nil {
 				return err
 			}

@@ -45,7 +45,7 @@ func TestLedgerImport(t *testing.T) {
 	}
 	want, err := os.ReadFile(filepath.Join(folder, balances))
 	check(t, err)
-	ledger, url := build(t, "./examples/ledger"), serve(t, "serializable")
+	ledger, url := build(t, "./examples/ledger"), serve(t)
 	ledger.run(t, url, "", "import", filepath.Join(folder, journal))
 	got := ledger.run(t, url, "", "balances", "--output", "csv")
 	if !slices.Equal(slices.Sorted(strings.Lines(got)), slices.Sorted(strings.Lines(string(want)))) {
@@ -54,7 +54,7 @@ func TestLedgerImport(t *testing.T) {
 }
 
 func TestCheckout(t *testing.T) {
-	checkout, url := build(t, "./examples/checkout"), serve(t, "read committed")
+	checkout, url := build(t, "./examples/checkout"), serve(t)
 	checkout.run(t, url, "nothing is missing", "-orders", "40")
 	checkout.run(t, url, "nothing is missing", "-orders", "10", "-chaos") // workers in processes of their own
 }

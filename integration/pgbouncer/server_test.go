@@ -23,8 +23,9 @@ import (
 )
 
 const (
-	poolSize = 20 // PgBouncer's default
-	timeout  = 2 * time.Minute
+	poolSize  = 20 // PgBouncer's default
+	timeout   = 2 * time.Minute
+	isolation = "serializable"
 )
 
 // With server_round_robin, consecutive transactions of a client run on different backends.
@@ -52,8 +53,8 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// serve starts PgBouncer in front of an empty database with the given default isolation, and returns its plain URL.
-func serve(t *testing.T, isolation string) string {
+// serve starts PgBouncer in front of an empty database whose default isolation is serializable, and returns its plain URL.
+func serve(t *testing.T) string {
 	t.Helper()
 	program := brokertest.Installed(t, "pgbouncer", "on Debian and Ubuntu, apt-get install pgbouncer", "/usr/sbin")
 	direct := postgrestest.Empty(t)
@@ -97,7 +98,7 @@ func serve(t *testing.T, isolation string) string {
 		}
 		return conn.Close(ctx)
 	})
-	t.Cleanup(func() { checkNoLeaks(t, url, isolation) })
+	t.Cleanup(func() { checkNoLeaks(t, url) })
 	return url
 }
 
@@ -113,7 +114,7 @@ SELECT current_setting('transaction_isolation'), ARRAY(
   UNION ALL SELECT 'advisory lock' FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())`
 
 // checkNoLeaks inspects every backend of the pooler, by holding a transaction on each.
-func checkNoLeaks(t *testing.T, url, want string) {
+func checkNoLeaks(t *testing.T, url string) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	for range poolSize {
@@ -122,11 +123,11 @@ func checkNoLeaks(t *testing.T, url, want string) {
 		defer conn.Close(ctx)
 		tx, err := conn.Begin(ctx)
 		check(t, err)
-		var isolation string
+		var got string
 		var leaks []string
-		check(t, tx.QueryRow(ctx, leaksSQL, pgx.QueryExecModeExec).Scan(&isolation, &leaks))
-		if isolation != want || len(leaks) > 0 {
-			t.Errorf("the next client gets %s and %q, want %s and no session state", isolation, leaks, want)
+		check(t, tx.QueryRow(ctx, leaksSQL, pgx.QueryExecModeExec).Scan(&got, &leaks))
+		if got != isolation || len(leaks) > 0 {
+			t.Errorf("the next client gets %s and %q, want %s and no session state", got, leaks, isolation)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func TestService(t *testing.T) {
 		"plain URL": "", "exec": "?default_query_exec_mode=exec", "simple_protocol": "?default_query_exec_mode=simple_protocol",
 	} {
 		t.Run(name, func(t *testing.T) {
-			url := serve(t, "serializable")
+			url := serve(t)
 			cli.run(t, url+options, "", "migrate")
 			cfg, err := pgxpool.ParseConfig(url + options)
 			check(t, err)
@@ -88,7 +88,7 @@ func TestService(t *testing.T) {
 }
 
 func TestUnannouncedPoolerIsRefusedWithoutLeaks(t *testing.T) {
-	pool, err := pgxpool.New(t.Context(), serve(t, "serializable"))
+	pool, err := pgxpool.New(t.Context(), serve(t))
 	check(t, err)
 	defer pool.Close()
 	check(t, postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}))

@@ -11,9 +11,12 @@ import (
 // errOther: the key was used for another request.
 var errOther = errors.New("provider: the key is that of another request")
 
+// readCommitted overrides the default of the database: concurrent charges must not fail with serialization errors.
+var readCommitted = pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
+
 // install makes the tables; processes that do so at the same time wait for each other.
 func (p *Provider) install(ctx context.Context) error {
-	return pgx.BeginFunc(ctx, p.pool, func(tx pgx.Tx) error {
+	return pgx.BeginTxFunc(ctx, p.pool, readCommitted, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock(hashtext('payment_provider'))"); err != nil {
 			return fmt.Errorf("provider: install: %w", err)
 		}
@@ -58,7 +61,7 @@ type booked struct {
 
 // charge books a charge, once.
 func (p *Provider) charge(ctx context.Context, key string, c Charge) (b booked, err error) {
-	err = pgx.BeginFunc(ctx, p.pool, func(tx pgx.Tx) error {
+	err = pgx.BeginTxFunc(ctx, p.pool, readCommitted, func(tx pgx.Tx) error {
 		var again bool
 		if err := tx.QueryRow(ctx, "SELECT EXISTS (SELECT FROM payment_provider.charges WHERE order_id = $1 AND charge <> $2)",
 			c.Order, key).Scan(&again); err != nil {
@@ -98,7 +101,7 @@ func (b *booked) known(ctx context.Context, tx pgx.Tx, key string, c Charge) err
 // refund gives back what a charge took, once, and sees to it that a charge that is not known never takes anything.
 func (p *Provider) refund(ctx context.Context, key, charge string) (r Refund, err error) {
 	r.Charge = charge
-	err = pgx.BeginFunc(ctx, p.pool, func(tx pgx.Tx) error {
+	err = pgx.BeginTxFunc(ctx, p.pool, readCommitted, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, `INSERT INTO payment_provider.charges (charge, order_id, account, card, cents, outcome)
 			VALUES ($1, '', '', '', 0, $2) ON CONFLICT DO NOTHING`, charge, void); err != nil {
 			return err
