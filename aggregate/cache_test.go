@@ -307,6 +307,7 @@ func heapAfter(f func() any) int {
 
 // R-RL06. It runs alone, because it measures the heap of the process.
 func TestCacheIsBoundedByBytes(t *testing.T) {
+	testscale.Long(t)
 	streams := max(testscale.N(200_000), 20_000)
 	if testscale.Factor() < 1 {
 		streams = streams * 3 / 5 // which is still several times what a cache takes

@@ -227,6 +227,7 @@ func TestTwoProcessesWithOneKey(t *testing.T) {
 
 // Writers of another process that never rest cannot starve a command: its last try locks them out.
 func TestNobodyStarves(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	onEngines(t, func(t *testing.T, stores [2]aggregate.Store) {
 		others := aggregate.NewRepository(stores[1], Type, aggregate.WithoutLanes(), // nothing is merged here

@@ -58,6 +58,7 @@ func TestModel(t *testing.T) {
 
 // TestModelRefused: nor when the broker refuses messages, and takes them later or never.
 func TestModelRefused(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	modelHolds(t, refusedWorld)
 }
@@ -83,6 +84,7 @@ func modelHolds(t *testing.T, world modelWorld) {
 
 // TestModelRules: the model notices every rule that is left out, but those that only save work.
 func TestModelRules(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, v := range modelVariants() {
 		t.Run(v.name, func(t *testing.T) {
@@ -126,6 +128,7 @@ func TestModelRules(t *testing.T) {
 // TestModelRulesKept: in each world of the table nothing goes wrong with all rules, so that what goes wrong there is due to
 // the one that is left out.
 func TestModelRulesKept(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, world := range map[string]modelWorld{
 		"restored": restoredWorld, "taken": takenWorld, "frozen": frozenWorld, "late": lateWorld, "cleaned": cleanedWorld, "refused": refusedWorld,

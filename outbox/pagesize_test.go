@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestSubscriptionBuffersAreLimitedByBytes(t *testing.T) {
@@ -63,6 +64,7 @@ func (r twoPerPage) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eve
 }
 
 func TestRelayAndDirectPagesAreLimitedByBytes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	messages := slices.Repeat([]Message{{Topic: "t", Key: "k", Type: "saved", Data: make([]byte, pagesize.Bytes/2)}}, 5)

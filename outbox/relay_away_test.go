@@ -19,6 +19,7 @@ import (
 
 // PostgreSQL killed and started again under the relay, at the named places: everything arrives.
 func TestRelaySurvivesPostgres(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	server, err := pgserver.Start(t.Context(), pgserver.Options{})
 	if err != nil {
@@ -117,6 +118,7 @@ func seldom(is func() bool) func() bool {
 // However long the backlog is, a page is published and one is read ahead; nothing else is kept. With a broker that
 // blocks, not one page more is read.
 func TestRelayMemoryIsFlat(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	n := manyMessages()

@@ -16,6 +16,7 @@ import (
 
 // A relay that waits because too much is set aside learns what operators do about it.
 func TestRelayWaitsUntilThereIsRoom(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	keys := keysOf(11, 64, 4)

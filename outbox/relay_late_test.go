@@ -61,6 +61,7 @@ type touched struct{ N int }
 // One message is refused, of a hundred of one partition. All others reach a projection that follows the topic, and a plain
 // listener, at once: nobody waits for the redrive. The projection has what is set aside as well.
 func TestOneRefusedMessageHoldsNobody(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const streams, each = 20, 5
 	w := newRelayWorld(t)
@@ -185,6 +186,7 @@ func (f forward) Publish(topic string, messages ...*message.Message) error {
 
 // When too much is set aside it is the broker's set-up and not the messages: the relay waits, says so, and goes on by itself.
 func TestRelayWaitsWhenTooMuchIsSetAside(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	keys := keysOf(11, 64, 3)

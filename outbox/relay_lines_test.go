@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // The relay logs a line when a sequence is parked, with its topic, and one when it is released.
 func TestRelayLogsWhatItParks(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	key := keysOf(3, 64, 1)[0]

@@ -171,6 +171,7 @@ func TestRelaysFrozenAndKilledAtRandom(t *testing.T) {
 // A relay that stood still between two pages for longer than its lease publishes no further one, although it has it in
 // memory.
 func TestRelayAwakePublishesNoFurtherPage(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const lease = 500 * time.Millisecond
 	w := newRelayWorld(t)
@@ -207,6 +208,7 @@ func (l *lookedRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (ev
 
 // A process that owns all segments looks once for an append, not once for each.
 func TestRelayLooksOnceForAll(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.keep()

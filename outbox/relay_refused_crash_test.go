@@ -15,6 +15,7 @@ import (
 // that is redriven and what queues behind it goes on. Everything arrives: of each key in order, with markers in between, and
 // a subscription has all of it once.
 func TestRelayKilledWhileMessagesAreRefused(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const each, refused = 12, 4
 	w := newRelayWorld(t)

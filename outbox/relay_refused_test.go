@@ -229,6 +229,7 @@ func TestRelayThroughALongOutage(t *testing.T) {
 // One message is refused. Plain subscribers get all other keys of its partition at once, and its key when it is mended:
 // everything, in order, and then the key goes on as before.
 func TestRelayRedrivesInOrder(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	keys := keysOf(3, 64, 3)
@@ -276,6 +277,7 @@ func TestRelayRedrivesInOrder(t *testing.T) {
 
 // A message that is refused now and then is set aside, and tried again by the clock until its attempts are over.
 func TestRelayTriesAgain(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	keys := keysOf(5, 64, 2)
@@ -307,6 +309,7 @@ func TestRelayTriesAgain(t *testing.T) {
 
 // What somebody has discarded is told to those who wait for it, and what is queued behind goes on.
 func TestRelayTellsOfWhatIsDiscarded(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	b := newPicky(isNumber("a", "2"))
@@ -342,6 +345,7 @@ func TestRelayTellsOfWhatIsDiscarded(t *testing.T) {
 // Broken off between the broker's word for a marker and the commit, by another owner: what follows is the message or the
 // marker again, and a subscription applies everything once.
 func TestRelayFencedBehindAMarker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, mended := range []bool{false, true} {
 		t.Run(fmt.Sprint("mended ", mended), func(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // R-OB02: a message that the broker refused is repeated before those that follow it, and others are not held back.
@@ -198,6 +199,7 @@ func TestRelayWaitsForTheBroker(t *testing.T) {
 
 // R-OB12: while a broker blocks, no transaction is open, the lease is kept and nobody else publishes.
 func TestRelayHoldsNoTransaction(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["application_name"] = "relay"
@@ -314,6 +316,7 @@ func TestRelayShutdownUnderLoad(t *testing.T) {
 
 // R-RL05: a publisher that ignores the end of its context cannot keep Run, nor move the cursor afterwards.
 func TestRelayWithADeafPublisher(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	entered, release := make(chan struct{}), make(chan struct{})
@@ -437,6 +440,7 @@ func TestRelayWithoutTables(t *testing.T) {
 
 // A history that changed under the program stops the relay, and Health says what to do.
 func TestRelayStopsAtAnotherHistory(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	b := &tape{}

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // timedPublisher knows how long the broker was held by one message.
@@ -67,6 +68,7 @@ func heap() int {
 // However long the backlog is, a consumer that reads it, while the relay publishes it, has two pages and a buffer in
 // memory. Not parallel: it measures the heap.
 func TestStreamMemoryIsFlat(t *testing.T) {
+	testscale.Long(t)
 	w := newRelayWorld(t)
 	n := manyMessages()
 	for left := n; left > 0; left -= 25_000 {
@@ -100,6 +102,7 @@ func TestStreamMemoryIsFlat(t *testing.T) {
 // A consumer that stands still holds the broker for about a second, once, and nobody else on the same channel after
 // that. When it goes on, it finds what passed by.
 func TestStreamConsumerThatStandsStill(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	const n = 2000

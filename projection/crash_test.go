@@ -188,6 +188,7 @@ func TestOvertakenOwnerIsFenced(t *testing.T) {
 
 // R-PR14: stopped and started under load, there is never more than one writer.
 func TestStopAndStart(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var one sync.Mutex
 	p := logged("restarted", func(ctx context.Context, _ pgx.Tx, _ Event[added]) error {
@@ -225,6 +226,7 @@ func TestStopAndStart(t *testing.T) {
 
 // R-PR10: backends terminated under load, with two runners.
 func TestTerminatedBackends(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, crashView, crashHandlers)
 	l := &load{w: w}

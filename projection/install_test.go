@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestInstallByManyAtOnce(t *testing.T) {
@@ -260,6 +261,7 @@ func TestSetupFindsItsSchemaWhateverIsInstalledFirst(t *testing.T) {
 
 // A transaction that has read the plain view and stays open must not make the readers that come later wait for it.
 func TestInstallOfAVersionLetsReadersIn(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	view := counts("repointed")
 	w := newWorld(t, view)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestViewFollowsTheLog(t *testing.T) {
@@ -137,6 +138,7 @@ func (s *recordingSource) first() eventstore.Position {
 
 // R-PR03: positions have gaps where appends were rolled back; the place in the log is a position, not a count.
 func TestGapsDoNotRepeatEvents(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	p := logged("gaps")
 	w := newWorld(t, p)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -213,6 +214,7 @@ func TestTheRestOfTheKeyWaits(t *testing.T) {
 
 // R-DL08: what all need is away for half an hour by the clock. Nobody has used up an attempt, and everything comes.
 func TestWhatAllNeedIsAway(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	errAway := errors.New("away")
 	var now atomic.Int64

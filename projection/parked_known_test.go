@@ -147,6 +147,7 @@ func (a *attempts) note(message, attempt int, at time.Time) {
 // for, none waits for longer than the policy lets it, and none waits for another. After a redrive what was only unlucky goes
 // through, as its fate says.
 func TestKnownAnswers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		seed       uint64

@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A fold that panics, a value that the database refuses, a constraint of its own, and an event that cannot be decoded set
@@ -136,6 +137,7 @@ func TestFailedStatementsDoNotSpoilTheNeighbours(t *testing.T) {
 // Whoever waits never sees a row that is older than the token, although handlers fail now and then: what is set aside is
 // said at once, and then it is waited out.
 func TestNeverOlderThanTheTokenAlthoughFoldsFail(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -88,6 +89,7 @@ func TestStreamRowsStayForEveryGroup(t *testing.T) {
 // A group that is down for longer than the retention is lost by name, and holds nothing back. Of a topic that carries
 // the log it heals; of another it stops, and skips nothing. The same holds for consumers that come first after that.
 func TestStreamLostGroups(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const retention = 4 * time.Second // far longer than a busy machine keeps a consumer from its place
 	steady, whole, part := logged("steady"), logged("whole"), logged("part")

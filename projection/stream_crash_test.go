@@ -145,6 +145,7 @@ func TestStreamOvertakenOwnerIsFenced(t *testing.T) {
 // Two processes share one group of the broker, so that each message goes to one of them only. Both projections become
 // complete: what went to the other is found in the outbox.
 func TestStreamSharedGroup(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newStreamWorld(t, crashStrict, crashCounts)
 	w.expect(crashStrict.Name, crashStrict)

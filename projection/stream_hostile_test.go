@@ -52,6 +52,7 @@ func (m *mischief) Publish(topic string, messages ...*message.Message) error {
 
 // Whatever the broker does, rows are exact, and no projection begins anew or stops.
 func TestStreamHostileBroker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for seed := range uint64(max(2, testscale.N(20))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

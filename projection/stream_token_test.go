@@ -24,6 +24,7 @@ func gone(name string) View[string, count] {
 // R-RW02: a token of an event that the projection never sees is met: by heads, which the relay sends, or, when the
 // broker is away, by asking the store.
 func TestStreamTokenOfAnEventNotOnTheTopic(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		silence time.Duration

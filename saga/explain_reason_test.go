@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestExplainReplyOverdue(t *testing.T) {
@@ -256,6 +257,7 @@ func TestExplainDeadLetters(t *testing.T) {
 
 // A store with many instances, and a store that was empty when the planner looked.
 func TestExplainAndListGoByIndexes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRowWorld(t)
 	w.runs(after(5))

@@ -231,6 +231,7 @@ func (w *crowd) stuckAre(want map[string]string) {
 
 // What Explain calls stuck is what a list of those that are stuck has, for every reason, and nothing else.
 func TestListsAgreeWithExplain(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newCrowd(t, 40)
 	stuck := map[string]string{
@@ -285,6 +286,7 @@ func TestListsAgreeWithExplain(t *testing.T) {
 
 // Among very many instances that wait, a list of those that do not go on reads these and hardly more; see R-LB02.
 func TestListsOfStuckInstancesReadNoOthers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	n := 20_000
 	if testscale.Factor() >= 1 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // many are instances k01 to k12, one a second from noon on: every third is stuck, every fourth has ended.
@@ -35,6 +36,7 @@ func many(t *testing.T) *rowWorld {
 }
 
 func TestListGoesThroughEverythingOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := many(t)
 	for _, c := range []struct {

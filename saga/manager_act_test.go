@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // steppedClock is a clock that stands still.
@@ -147,6 +148,7 @@ func TestRateOfAPlan(t *testing.T) {
 
 // What comes for an instance that is paused is taken in order when it is resumed; timers wait, and are shifted or not.
 func TestPauseAndResume(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, shift := range []bool{true, false} {
 		t.Run(fmt.Sprint("shift ", shift), func(t *testing.T) {

@@ -104,6 +104,7 @@ func walk() Definition {
 
 // R-ST16: a manager that dies in the middle of a compensation goes on with what is left of it, in order.
 func TestCompensationGoesOn(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, walk())
 	d, err := walkEvents.Encode(began{})

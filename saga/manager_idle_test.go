@@ -79,6 +79,7 @@ WHERE schemaname = 'daybook' AND (relname LIKE 'saga%' OR relname = 'timers') AN
 // Among very many instances that wait everything is found by an index, also when the planner was told of the tables while
 // they were empty; looking for timers that are due reads those and hardly more.
 func TestAMillionIdleSagas(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1), again{})
 	w.exec("ANALYZE daybook.sagas, daybook.saga_commands, daybook.saga_history, daybook.timers, daybook.saga_inputs, daybook.saga_plans, daybook.saga_plan_items")

@@ -89,6 +89,7 @@ func TestVersionsThatRunAreKnown(t *testing.T) {
 
 // A version that does not come back leaves the events to nobody, which health says, until an operator withdraws it.
 func TestWithdrawnVersions(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	old := earlier{script(1)}
 	w := newScriptWorld(t, old)

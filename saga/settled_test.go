@@ -47,6 +47,7 @@ func (w *scriptWorld) overdue(n int) {
 
 // What was recorded before a timer was due takes effect before it, however late it is read.
 func TestTimersWaitForEvents(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	stop := w.start(w.manager(quick(), script(1)))
@@ -456,6 +457,7 @@ func TestTimersThatWaitAreSeldomClaimed(t *testing.T) {
 
 // What waits is given back with no attempt counted, and costs next to nothing.
 func TestTimersThatWait(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	stop := w.start(w.manager(quick(), script(1)))

@@ -107,6 +107,7 @@ func (r renaming) Enqueue(ctx context.Context, tx pgx.Tx, name string, meta []ev
 
 // When what is tried again has another id, it happens twice, and that is noticed.
 func TestTortureNoticesIDsByAttempt(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const n = 20
 	w := newTortureWorld(t)

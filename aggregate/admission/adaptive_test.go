@@ -67,6 +67,7 @@ func pressed(t *testing.T, cfg admission.Config, phases []phase) []phase {
 // The limit comes down when requests get in each other's way, keeps the throughput near what the best fixed limit has,
 // and comes up again.
 func TestAdaptiveLimitFollowsTheBackend(t *testing.T) {
+	testscale.Long(t)
 	healthy, ill := phase{crosstalk: 2000, during: 40 * time.Second}, phase{crosstalk: 20000, during: 40 * time.Second}
 	// For these crosstalks the best limits are near the root of 0.98 over it.
 	best := func(limit int, p phase) float64 {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A tenant with a thousand waiting requests delays another one by one turn, whenever that one comes.
@@ -66,6 +67,7 @@ func TestOneTurnPerTenant(t *testing.T) {
 // Nine tenants ask for less than their share and one for ten times as much as there is: they get what they ask for, and
 // it gets what is left.
 func TestTenTenantsOneFloods(t *testing.T) {
+	testscale.Long(t)
 	for _, seed := range seeds {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(newGate(t, one(admission.Config{})))

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -277,6 +278,7 @@ func TestDeadLettersFromAFailureToItsEnd(t *testing.T) {
 
 // What is queued behind a discarded letter goes on in order, and then it is too late for an undo; before, it is not.
 func TestDiscardAndUndoBesideAWorker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s := newShop(t)
 	s.trouble(1, 2)

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -163,6 +164,7 @@ func over(e saga.Explanation) bool { return e.State == "completed" }
 
 // Sagas get stuck, somebody asks why, mends the cause and tries again: they complete.
 func TestStuckSagasFromAFailureToTheirEnd(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	d := newDepot(t)
 	d.dispatch()
@@ -217,6 +219,7 @@ func TestStuckSagasFromAFailureToTheirEnd(t *testing.T) {
 
 // What only the place of a command says: nobody carries commands out.
 func TestASagaIsPausedAndItsCommandWaits(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	d := newDepot(t)
 	d.manage()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -147,6 +148,7 @@ func TestSagaList(t *testing.T) {
 }
 
 func TestSagaActionsBecomePlans(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	d := newDesk(t)
 	for verb, args := range map[string][]string{

@@ -7,10 +7,12 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
 func TestStatusReportsMissingWorkers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	f := letters(t)
 	for _, kind := range []string{"projection", "relay", "inbox", "saga", "dispatcher"} {

@@ -35,6 +35,7 @@ func outboxSize(t testing.TB, pool *pgxpool.Pool) (bytes, emptied int64) {
 // time is cleaned behind it, in one range that is never full, and in ranges that are emptied one after the other. While a
 // relay has a message set aside the outbox grows by what comes after it; the release gives all of it back.
 func TestTheOutboxStaysAsSmallAsWhatIsUnderway(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	step, rounds := testscale.N(10_000), 40 // 40,000 messages, with the usual scale
 	if testscale.Factor() >= 1 {

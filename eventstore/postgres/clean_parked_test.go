@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // relays makes the consumer of the relays with its four segments at floor.
@@ -103,6 +104,7 @@ func TestARelaySetsAsideWhileTheCursorsAreRead(t *testing.T) {
 
 // Relays set aside and release at random while several clean: nothing of what is set aside ever goes.
 func TestSettingAsideRacesWithTheCleaning(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 500}))
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})

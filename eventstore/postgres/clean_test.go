@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // subscribe makes a consumer with one segment at floor; with a topic it is a subscriber.
@@ -332,6 +333,7 @@ func TestReadersSeeWhatWasCleaned(t *testing.T) {
 
 // The role of a program cleans, and cannot take away anything else.
 func TestRoleCleansTheOutbox(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const schema = "Day-Book"
 	owner := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))

@@ -120,6 +120,7 @@ func TestRolledBackAppendDelaysNobody(t *testing.T) {
 
 // R-OG05: whatever commits between the steps of a reading, what was read as complete stays complete.
 func TestCommitsBetweenTheStepsOfAReading(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMaxConns(40))
 	store := openStore(t, pool, postgres.Config{})

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // oldCommit is what a worker of version 3 sends at the end of each batch.
@@ -22,6 +23,7 @@ const oldCommit = `SELECT {schema}.commit_batch($1, 1, 0, $2, 0, $3, $4, '{}', '
 // A store of version 3 with a projection and a relay that are running is brought up: the relays of the new release go on
 // where the old one was, in more segments; programs of the old release commit nothing any more, and say why.
 func TestUpgradeFromVersionThree(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, c := range []struct {
 		partitions int

@@ -42,6 +42,7 @@ func readSequence(t testing.TB, log *postgres.Log, key string, after, upTo event
 
 // A sequence is what has its key, in the order of the log, whichever streams it is in, and whatever pages it is read in.
 func TestReadSequenceAgreesWithTheLog(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, size := range map[string]int64{"one range": 10_000_000, "many ranges": 100} {
 		t.Run(name, func(t *testing.T) {
@@ -178,6 +179,7 @@ func TestReadSequenceStaysBelowTheSafeHead(t *testing.T) {
 // A page of a stream with a long history behind it, and with much else between its events, touches little: the same few
 // pages of memory with ten times as much of both, with plans made with and without the values.
 func TestReadSequenceCostsWhatItReads(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	touched := func(rows int, mode string) int {
 		pool := postgrestest.New(t)

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 const migrateVariable = "DAYBOOK_TEST_MIGRATE_URL"
@@ -128,6 +129,7 @@ func TestMigrateAndTheScriptGiveTheSame(t *testing.T) {
 
 // R-OP02: two stores in one database, whatever the search path, and nothing anywhere else.
 func TestTwoStoresInOneDatabase(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, path := range map[string]string{"default": `"$user", public`, "empty": ``, "first": `a, "B-x y"`, "second": `"B-x y", a, public`} {
 		t.Run(name, func(t *testing.T) {

@@ -13,11 +13,13 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // An installed store of the first version, with data, is brought up by many at once or by a script; what it ends with is
 // what a new installation has.
 func TestUpgradeFromTheFirstVersion(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	cfg := postgres.MigrateConfig{Schema: "Day-Book", RangeSize: 500}
 	expanded := func(sql string) string { return strings.ReplaceAll(sql, "{schema}", `"Day-Book"`) }

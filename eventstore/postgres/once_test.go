@@ -107,6 +107,7 @@ func TestOutcomeWhoseAnswerWasLost(t *testing.T) {
 
 // Backends are killed at random moments; each command takes effect once, however often it has to be sent.
 func TestBackendsKilledUnderCommands(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	victim := openStore(t, postgrestestPool(t, pool, "victim"), postgres.Config{MaxConns: 2})
@@ -174,6 +175,7 @@ func postgrestestPool(t *testing.T, pool *pgxpool.Pool, name string) *pgxpool.Po
 
 // R-LB07: requests with few distinct keys and many writers. The look-up reads as much at the end as at the beginning.
 func TestLookUpsStayFlat(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{MaxConns: 16})
 	requests := 1_200

@@ -62,6 +62,7 @@ func clockedStore(t *testing.T, keep time.Duration) (*postgres.Store, *pgxpool.P
 
 // No key goes within the retention, at whatever moments it was stored and the parts are seen to; and all go afterwards.
 func TestKeysAreKeptAndGo(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const keep = time.Hour
 	for name, longest := range map[string]time.Duration{"often": keep / 16, "now and then": keep / 3, "rarely": 3 * keep} {
@@ -211,6 +212,7 @@ func TestClockThatJumpsBack(t *testing.T) {
 
 // Commands are sent twice, and some thrice, while parts turn under them.
 func TestAppendOnceWhilePartsTurn(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const keep = time.Hour
 	store, pool, clock := clockedStore(t, keep)

@@ -9,10 +9,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A store of version 2 with snapshots is brought up while programs of version 2 go on, and are started again.
 func TestUpgradeFromVersionTwo(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	cfg := postgres.MigrateConfig{Schema: "Day-Book"}
 	expanded := func(sql string) string { return strings.ReplaceAll(sql, "{schema}", `"Day-Book"`) }

@@ -245,6 +245,7 @@ SELECT n, n, daybook.partition_of($2, 64), $1, $2, gen_random_uuid(), 'test.comm
 
 // Rows never cross a border of 4,096 positions, so whoever begins in the middle of a row finds it.
 func TestRowsAreCutAtBlocks(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100_000}))
 	store := openStore(t, pool, postgres.Config{Routes: routes()})
@@ -326,6 +327,7 @@ func TestMessagesComeInOrderOfPosition(t *testing.T) {
 
 // Every selection gives its part of the whole, whatever the size of its pages and where they begin.
 func TestOutboxPagesAgree(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: routes()})
 	rng := rand.New(rand.NewPCG(1, 2))

@@ -217,6 +217,7 @@ SELECT c.relname::text, string_agg(t.tgname || ' ' || (t.tgtype & 1)::text, ',' 
 }
 
 func TestStreamOverManyRanges(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := smallRanges(t)
 	store := openStore(t, pool, postgres.Config{})

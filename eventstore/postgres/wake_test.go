@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // runStore runs a store until the function returned is called, which waits for its end.
@@ -86,6 +87,7 @@ func arrival(t testing.TB, arrived <-chan time.Time) time.Time {
 
 // A reader in another process hears of an append long before it would look by itself.
 func TestOtherProcessesAreWoken(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	writer, pool := freshStore(t, postgres.Config{})
 	reader := openStore(t, pool, postgres.Config{})

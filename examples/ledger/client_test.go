@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/examples/ledger/api"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // tally is a transport that counts what it has seen, by method, path of the description and status, and holds every request
@@ -183,6 +184,7 @@ func (s shell) caller(t *testing.T, seen *tally) (*daemon, caller) {
 
 // Everything that a client meets, in one session over real HTTP with both processes.
 func TestClientSession(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	seen := newTally(t)
@@ -260,6 +262,7 @@ func TestClientSession(t *testing.T) {
 
 // Commands whose callers do not wait: serve takes them also when nobody works, and whoever works carries them out.
 func TestClientDoesNotWait(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	seen := newTally(t)

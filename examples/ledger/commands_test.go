@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // eventsIn counts what is stored; a database without the store has nothing.
@@ -18,6 +20,7 @@ func eventsIn(t *testing.T, pool *pgxpool.Pool) int {
 }
 
 func TestReverse(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	path := journalFile(t,
@@ -72,6 +75,7 @@ func keyOf(t *testing.T, s shell, account, description string) string {
 }
 
 func TestHistory(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, _ := newShell(t)
 	s.must(t, "open", "--never-below-zero", "assets:cash")

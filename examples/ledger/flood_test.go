@@ -91,6 +91,7 @@ func (b caller) insist(t *testing.T, key, name string) (statuses []int) {
 // The server is killed between a request and its answer, before and after the entry is stored. The client sends the same
 // again to another process, and the entry is there once.
 func TestClientOfAServerThatDies(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, point := range []string{atWritten, atStored} {
 		t.Run(point, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // The expected values are those of "hledger balance", version 1.25, for testdata/features.journal.
@@ -44,6 +45,7 @@ func canonical(balances string) string {
 }
 
 func TestImportAsIs(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	split := journalFile(t, "1,2025-01-01,Split,shares,-10,ACME", "1,2025-01-01,Split,shares,30,ACME")

@@ -63,6 +63,7 @@ func checkImport(t *testing.T, want sample) {
 
 // Two programs install the store and import the same file at once: each entry is posted by one of them.
 func TestTwoImportsAtOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	want := ownSample(t)
 	s, pool := emptyShell(t)
@@ -85,6 +86,7 @@ func TestTwoImportsAtOnce(t *testing.T) {
 }
 
 func TestStrictImportNeedsOpenAccounts(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	path := journalFile(t,
@@ -147,6 +149,7 @@ type badInput struct {
 }
 
 func TestBadInput(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	good := "1,2025-01-01,Start,assets:cash,10.00,EUR\n1,2025-01-01,Start,equity,-10.00,EUR\n"
 	row := "2,2025-01-02,Lunch,expenses:food,4.00,EUR\n"
@@ -200,6 +203,7 @@ func TestBadInput(t *testing.T) {
 
 // What only looks different is the same journal.
 func TestHarmlessInput(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	plain := read(t, "testdata", "journal.csv")
 	s, pool := newShell(t)

@@ -7,10 +7,13 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // Ctrl-C ends an import between two statements of the program, and the next one goes on.
 func TestInterrupt(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	path := longJournal(t)
 	s, pool := newShell(t)

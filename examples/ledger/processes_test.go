@@ -28,6 +28,7 @@ func entryJSON(key, to, from, amount string) string {
 
 // R-RW05: one process writes and asks, another one keeps what is asked for. A read is never older than its token.
 func TestServeAndWork(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	working := s.work(t)

@@ -61,6 +61,7 @@ func sameReadModels(t *testing.T, got, want string) {
 }
 
 func TestBothSourcesMakeTheSameReadModels(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	journals := samples(t)
 	if testscale.Factor() < 1 {

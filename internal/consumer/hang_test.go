@@ -254,6 +254,7 @@ func BenchmarkAttempt(b *testing.B) {
 
 // With OnFailure Stop a handler that hangs has its attempts in place, and then the consumer stops just before it.
 func TestAHandlerThatHangsStopsTheConsumer(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.hanging("hung")
@@ -281,6 +282,7 @@ func TestAHandlerThatHangsStopsTheConsumer(t *testing.T) {
 
 // Handlers that hang are bounded: beyond that the consumer stops, and names them.
 func TestTooManyHandlersHang(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.hanging("hung")
@@ -304,6 +306,7 @@ func TestTooManyHandlersHang(t *testing.T) {
 
 // A handler that hangs at something that is queued is found there, too: what lies before it takes effect, one by one.
 func TestAHandlerThatHangsInAQueue(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.hanging("hung")

@@ -153,6 +153,7 @@ func (h *hot) run(workers, total int, unfenced bool) {
 // A hot key whose events fail again and again, and are redriven while others come: nothing is out of order, nothing is left
 // behind; also when owners are replaced in the middle.
 func TestHotKey(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, workers := range map[string]int{"one owner": 1, "owners that are replaced": 2} {
 		t.Run(name, func(t *testing.T) {

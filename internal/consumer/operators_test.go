@@ -22,6 +22,7 @@ import (
 // Whatever operators decide while events come, fail, and are taken over by another owner: each event of a key takes effect
 // once and in order, unless it stays discarded, and nothing is left behind.
 func TestOperatorsAgainstOwners(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	people, err := deadletter.New(w.pool, deadletter.Config{})

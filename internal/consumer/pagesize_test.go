@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // sizeChecker fails the test if a batch has more than two events, and passes on the first byte of each.
@@ -30,6 +31,7 @@ type carried struct{ Source }
 func (carried) Carries() string { return "topic test" }
 
 func TestBatchesAndRedrivesAreLimitedByBytes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, wrap := range map[string]func(Source) Source{
 		"by key":       func(s Source) Source { return s },

@@ -47,6 +47,7 @@ func parkedWorld(t *testing.T, n int, cfg Config) (w *world, bad *switches, stop
 
 // A plan stops at its canary, whatever may fail beyond.
 func TestCanaryStopsThePlan(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, bad, _ := parkedWorld(t, 6, Config{})
 	bad.off("v00", "v02", "v03", "v04", "v05")
@@ -68,6 +69,7 @@ func TestCanaryStopsThePlan(t *testing.T) {
 
 // Of a canary one begins at a time: while it is tried again the others wait, and when it has failed nothing else was tried.
 func TestCanaryBeginsOneAtATime(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, bad, clock := newWorld(t), turned("v0", "v1", "v2", "v3"), newSteps()
 	w.failing(bad)
@@ -209,6 +211,7 @@ func TestOwnerSeesWhatOperatorsChange(t *testing.T) {
 
 // What is queued goes on page by page, stops at an event that fails, and goes on behind it when that is redriven.
 func TestDrainStopsAtTheNextFailure(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, source := range map[string]func(w *world) Source{
 		"by sequence": func(w *world) Source { return w.store.Log() },

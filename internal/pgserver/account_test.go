@@ -8,10 +8,13 @@ import (
 	"strconv"
 	"syscall"
 	"testing"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // Machines without a user postgres have nobody.
 func TestServerAsNobody(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	as := account{uid: os.Geteuid(), gid: os.Getegid()}
 	if as.uid == 0 { // others cannot change to another user, and need not

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func openKept(t *testing.T, dir string) pgserver.Handle {
@@ -45,6 +46,7 @@ func TestKeptFolderThatCannotBeMade(t *testing.T) {
 }
 
 func TestKeptServerIsSharedAndKeepsItsData(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	dir := filepath.Join(openFolder(t), "kept")
 	if stopKept(t, dir) {
@@ -144,6 +146,7 @@ func TestKeptServerOfAnotherVersion(t *testing.T) {
 }
 
 func TestForRunPrintsOneLineAndFindsTheServerAgain(t *testing.T) {
+	testscale.Long(t)
 	dir := filepath.Join(openFolder(t), "kept")
 	t.Setenv("DAYBOOK_SERVER_DIR", dir)
 	t.Setenv(pgserver.RunVariable, "")

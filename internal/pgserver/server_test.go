@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func startIn(t *testing.T, dir string, opts pgserver.Options) *pgserver.Server {
@@ -84,6 +85,7 @@ func entries(t *testing.T, dir string) []string {
 }
 
 func TestServerKeepsCommitsOverKill(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s := startIn(t, openFolder(t), pgserver.Options{Fsync: true})
 	url, pid := s.URL(), s.PID()
@@ -126,6 +128,7 @@ func TestServerKeepsCommitsOverKill(t *testing.T) {
 }
 
 func TestServerSettings(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s := startIn(t, openFolder(t), pgserver.Options{Settings: map[string]string{"wal_level": "logical", "max_connections": "50"}})
 	for setting, want := range map[string]string{
@@ -186,6 +189,7 @@ func TestServerLeavesNothingBehind(t *testing.T) {
 }
 
 func TestStartSweepsFoldersOfDeadOwners(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	dir := openFolder(t)
 	living := startIn(t, dir, pgserver.Options{})

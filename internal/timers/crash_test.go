@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/timers"
 )
 
@@ -24,6 +25,7 @@ const crashLease = 2 * time.Second
 // R-ST03: a process is killed in its handler, whose effect is not committed. Another handles the timer when the lease has
 // passed, and it has its effect once.
 func TestKilledInTheHandler(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := newPool(t)
 	execute(t, pool, firedSQL)
@@ -74,6 +76,7 @@ func self(t testing.TB, pool *pgxpool.Pool) *exec.Cmd {
 // R-ST11: all connections are cut again and again while timers fire. Nothing is lost and nothing happens twice, and what
 // the database's end did to a call is no failure of its timers.
 func TestConnectionsThatBreak(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := newPool(t)
 	execute(t, pool, firedSQL)

@@ -98,6 +98,7 @@ func count(t testing.TB, pool *pgxpool.Pool, table string) int {
 
 // R-ST07: five runners and 1,000 timers that are due within a second: each has its effect once, on time.
 func TestFiveRunnersFireEachOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := newPool(t)
 	execute(t, pool, firedSQL)
@@ -195,6 +196,7 @@ func TestRunnerHoldsUntilDue(t *testing.T) {
 
 // R-ST11: nothing wakes the runner of an idle system but its poll; a timer in 2 s and a retry in 3 s.
 func TestIdleRunnerNeedsNoNews(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := newPool(t)
 	execute(t, pool, firedSQL)

@@ -87,6 +87,7 @@ func TestADatabaseThatIsAwayIsWaitedFor(t *testing.T) {
 
 // Connections that the server ends again and again: every command is done once.
 func TestConnectionsThatBreak(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	s := newSender(w)

@@ -101,6 +101,7 @@ func TestCarriedOutCommandsGo(t *testing.T) {
 
 // A program with nothing but the rights of the grants can do it all.
 func TestTheRightsOfAProgramAreEnough(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	owner := newWorld(t)
 	role, password := "App-"+uuid.NewString()[:8], uuid.NewString()

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -48,6 +49,7 @@ func (w *world) published() Source {
 
 // A program goes from one source to the other and back while commands flow: each takes effect once, and in order.
 func TestSwitchingSources(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	s := newSender(w)
@@ -115,6 +117,7 @@ func TestSourcesThatWouldLoseCommands(t *testing.T) {
 // Of several dispatchers, of whichever sources, one works; when it goes another takes over at once, and when it falls
 // silent, within its lease.
 func TestOneDispatcherWorks(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const lease = 600 * time.Millisecond
 	w := newWorld(t)

@@ -22,6 +22,7 @@ import (
 // A target all of whose commands hang keeps others waiting for twice the time of one, whatever their number: those that
 // were not begun by then never run, and their senders are told so.
 func TestATargetThatHangsIsLeft(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	release := make(chan struct{})

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -54,6 +55,7 @@ func (w *sagaWorld) stored(topic string) int {
 // The rows of a saga's commands, and of their ends, go where no relay runs and where one does: when the dispatcher has passed
 // the ones, and the saga the others.
 func TestRowsOfSagasGo(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, relay := range map[string]bool{"without a relay": false, "with a relay": true} {
 		t.Run(name, func(t *testing.T) {
@@ -96,6 +98,7 @@ func TestRowsOfSagasGo(t *testing.T) {
 // Where no relay has run, only that goes which no relay has to publish: not a message, nor what is named like the topic of a
 // saga and is none.
 func TestWhatWaitsForARelayStays(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, topic := range []string{"news", sagaReplies("another"), sagaReplies(checkout) + "x"} {
 		t.Run(topic, func(t *testing.T) {

@@ -73,6 +73,7 @@ func (w *world) looked(f Filter) (rows float64, pages int, plan string) {
 
 // R-LB01: groups of a million letters are found without looking at them all. What is not counted is said.
 func TestGroupsOfManyLetters(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	w.worker("orders")

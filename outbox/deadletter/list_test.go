@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestListAndShow(t *testing.T) {
@@ -65,6 +66,7 @@ func TestListAndShow(t *testing.T) {
 
 // Every letter is on one page, in one order, whatever a page looks at and however small it is.
 func TestPagesOfAList(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	orders, bills := w.worker("orders"), w.worker("bills")

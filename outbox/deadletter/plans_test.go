@@ -16,6 +16,7 @@ import (
 
 // R-LB01: with a million open letters, a hundred thousand sequences set aside, half a million closed letters and five million events, nothing that people or scrapes ask for reads the letters or the events whole. Times are logged.
 func TestReadingIsBounded(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{Fresh: time.Nanosecond})
 	w.worker("orders")

@@ -58,6 +58,7 @@ func TestWhatIsAppliedIsARepeatForTheNextOwner(t *testing.T) {
 
 // A broker that repeats and shuffles what it brings, over several subscriptions.
 func TestBrokerThatRepeatsAndShuffles(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, seed := range seeds(4) {
 		w := newWorld(t)

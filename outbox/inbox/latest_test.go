@@ -11,10 +11,13 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // What carries its whole state: the last version counts, whatever is lost, repeated or late. Nothing is held.
 func TestLatest(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec("CREATE TABLE articles (key text PRIMARY KEY, state bigint)")

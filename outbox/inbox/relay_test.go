@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
@@ -226,6 +227,7 @@ func (s *shop) redrive(l deadletter.Letter) {
 // message that is discarded never comes, and what is behind it does. Nothing takes effect twice. R-DL10: relay, inbox and
 // people are roles that may not make anything, on stores that were only migrated.
 func TestARefusedMessageFromTheRelayToTheInbox(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)

@@ -10,6 +10,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // held counts the places that are kept for messages that their relay has set aside.
@@ -117,6 +119,7 @@ func TestAFailureBeforeAndBehindAMarker(t *testing.T) {
 // Redrives that are repeated, shuffled among everything else, and a relay that was frozen and publishes late what was set
 // aside meanwhile; with owners that come and go.
 func TestHostileRedrives(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, seed := range seeds(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // long is a job that runs until it is told to end, or until its context ends.
@@ -35,6 +37,7 @@ func (l *long) run(ctx context.Context, f Firing) error {
 
 // A job that runs longer than three slots waits for its end; then the policy decides about those that waited.
 func TestOverlapForbid(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for missed, want := range map[Missed]string{
 		Once: "60:done 120:missed 180:missed 240:done",

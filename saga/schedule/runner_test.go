@@ -15,6 +15,7 @@ import (
 // Two years of a daily job of Berlin, with outages, under every policy: what ran and what was missed, by slot. The expected
 // slots are those of a walk through every minute. At the usual scale the quiet months are one outage each.
 func TestTwoYearsUnderEveryPolicy(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	from, to := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), time.Date(2029, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -221,6 +222,7 @@ func some(n int) func(context.Context) ([]string, error) {
 
 // Five runners, one slot: one effect. So for fifty tenants, each at its own minute.
 func TestFiveRunners(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	var seen calls

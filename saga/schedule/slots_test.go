@@ -160,6 +160,7 @@ var zones = []string{"Europe/Berlin", "America/New_York", "Australia/Lord_Howe"}
 // Two years, each minute of them looked at by the other way. At the usual scale it is the days around the changes of the
 // clocks, of the year with a 29 February.
 func TestTwoYearsOfSlots(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	day := func(year, month, day int) time.Time {
 		return time.Date(year, time.Month(month), day, 0, 0, 0, 0, time.UTC)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func value[T any](t *testing.T, pool *pgxpool.Pool, sql string, args ...any) T {
@@ -133,6 +134,7 @@ const childVariable = "DAYBOOK_TEST_CHILD"
 
 // Many test processes begin on one fresh server at once, as go test does.
 func TestManyProcessesMakeOneTemplate(t *testing.T) {
+	testscale.Long(t)
 	if os.Getenv(childVariable) != "" {
 		pool := postgrestest.New(t)
 		fmt.Println("database", value[string](t, pool, nameSQL))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 const (
@@ -262,6 +263,7 @@ func TestWebhookNotTaken(t *testing.T) {
 
 // Who does not wait for long does not learn what became of the charge. Repeating tells, unless the card is silent for good.
 func TestNoAnswer(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	hasty := provider.NewClient(w.url, 50*time.Millisecond)

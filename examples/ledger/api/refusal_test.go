@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/api"
+	"github.com/daybook-go/daybook/internal/testscale"
 	later "github.com/daybook-go/daybook/outbox/commands"
 )
 
@@ -35,6 +36,7 @@ func (w *world) work(t *testing.T) {
 
 // A rule says the same to whoever waits, to whoever asks again, and as the end of an operation.
 func TestRefusalsOfOperations(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.work(t)
