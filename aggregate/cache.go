@@ -23,8 +23,8 @@ import (
 // belongs to the caller, as without a cache.
 //
 // States of plain fields are kept as they are. Those with maps, slices or pointers are kept encoded, so that nobody
-// changes them; [NewRepository] panics when they could not be brought back as they were, and names the field.
-// A single state that would not read back exactly, such as one with a time that is not in UTC, is not cached. The first
+// changes them; [NewRepository] panics when the codec rejects their type, and names the field.
+// An encoded state that would not read back exactly, such as one with a time that is not in UTC, is not cached. The first
 // is reported to the snapshot policy's logger, or to [slog.Default].
 func WithCache(maxBytes int) Option {
 	return optionFunc(func(c *repositoryConfig) { c.cacheBytes = maxBytes })

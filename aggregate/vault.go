@@ -3,7 +3,6 @@ package aggregate
 import (
 	"fmt"
 	"reflect"
-	"strings"
 	"time"
 	"unsafe"
 
@@ -35,9 +34,6 @@ func newVault[S any]() (*vault[S], error) {
 	v := encodingVault[S](eventstore.Msgpack)
 	if err := checkState[S](v.codec); err != nil {
 		return nil, err
-	}
-	if err := (&lossy{pointers: map[reflect.Type]bool{}, inside: map[reflect.Type]int{}}).check(t, t.String()); err != nil {
-		return nil, fmt.Errorf("state %w", err)
 	}
 	return v, nil
 }
@@ -138,62 +134,4 @@ func textBytes(v reflect.Value) (n int) {
 		}
 	}
 	return n
-}
-
-// lossy looks for what would not come back as it was although the codec accepts it. Types that marshal themselves are
-// verified value by value, in keep.
-type lossy struct {
-	pointers map[reflect.Type]bool // seen
-	inside   map[reflect.Type]int  // being looked at; how many pointers lead there
-	depth    int                   // how many pointers lead here
-}
-
-func twoPlaces(path string, t reflect.Type) error {
-	return fmt.Errorf("%s: a second place for a pointer to %s: two of them could be one, and would come back as two: hold values, or ids", path, t)
-}
-
-func (l *lossy) check(t reflect.Type, path string) error {
-	if roundtrip.Has(t, roundtrip.EncodeMsgpack|roundtrip.MarshalMsgpack|roundtrip.MarshalBinary|roundtrip.MarshalText) {
-		return nil
-	}
-	if depth, found := l.inside[t]; found {
-		if l.depth > depth {
-			return twoPlaces(path, t)
-		}
-		return nil
-	}
-	l.inside[t] = l.depth
-	defer delete(l.inside, t)
-	switch t.Kind() {
-	case reflect.Pointer:
-		if l.pointers[t] {
-			return twoPlaces(path, t.Elem())
-		}
-		l.pointers[t] = true
-		l.depth++
-		defer func() { l.depth-- }()
-		return l.check(t.Elem(), path)
-	case reflect.Map:
-		if err := l.check(t.Key(), path); err != nil {
-			return err
-		}
-		return l.check(t.Elem(), path+"[]")
-	case reflect.Slice, reflect.Array:
-		return l.check(t.Elem(), path+"[]")
-	case reflect.Struct:
-		for i := range t.NumField() {
-			field := t.Field(i)
-			name, options, _ := strings.Cut(field.Tag.Get("msgpack"), ",")
-			switch {
-			case name == "-":
-				return fmt.Errorf("%s.%s: its tag keeps it from being stored: give it a name, or leave it out of the state", path, field.Name)
-			case strings.Contains(options, "omitempty"):
-				return fmt.Errorf("%s.%s: omitempty turns empty into nil: leave it out of the tag", path, field.Name)
-			}
-			if err := l.check(field.Type, path+"."+field.Name); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }

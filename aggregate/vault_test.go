@@ -85,17 +85,31 @@ func refusal[S any]() string {
 	return ""
 }
 
+// keepError returns why a value of an accepted type cannot be cached.
+func keepError[S any](state S) string {
+	v, err := newVault[S]()
+	if err != nil {
+		return "type rejected"
+	}
+	if _, err := v.keep(state); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
 func TestWhatCannotBeKept(t *testing.T) {
 	t.Parallel()
+	shared, node, inner := &struct{ N int }{1}, &vaultNode{}, &vaultInner{}
+	node.Next, inner.Steps = node, []vaultStep{{inner}}
 	for name, test := range map[string]struct {
 		got   string
 		parts []string
 	}{
-		"tag":        {refusal[vaultHidden](), []string{"vaultHidden.Index", "tag", "leave it out"}},
-		"omitempty":  {refusal[[]vaultOmitted](), []string{"[].Stock", "omitempty"}},
-		"two places": {refusal[vaultTwice](), []string{"vaultTwice.Others[]", "second place", "hold values"}},
-		"recursive":  {refusal[vaultNode](), []string{"vaultNode.Next", "second place"}},
-		"loop":       {refusal[vaultLoop](), []string{"Steps", "second place"}},
+		"tag":        {keepError(vaultHidden{Index: map[string]int{"a": 1}}), []string{"Index"}},
+		"omitempty":  {keepError([]vaultOmitted{{map[string]int{}}}), []string{"Stock"}},
+		"two places": {keepError(vaultTwice{[]*struct{ N int }{shared}, []*struct{ N int }{shared}}), []string{"shares memory"}},
+		"recursive":  {keepError(*node), []string{"deep"}},
+		"loop":       {keepError(vaultLoop{inner.Steps}), []string{"deep"}},
 		"unexported": {refusal[vaultUnexported](), []string{"index"}},
 		"interface":  {refusal[vaultAny](), []string{"Value"}},
 	} {
@@ -108,6 +122,8 @@ func TestWhatCannotBeKept(t *testing.T) {
 	for name, got := range map[string]string{
 		"plain": refusal[vaultPlain](), "deep": refusal[vaultDeep](), "pointer": refusal[*vaultDeep](), "map": refusal[map[string]int](),
 		"itself": refusal[vaultPanics](), "tree": refusal[vaultTree](),
+		"two pointers": keepError(struct{ Paid, Shipped *time.Time }{new(time.Unix(1, 0).UTC()), new(time.Unix(2, 0).UTC())}),
+		"list":         keepError(vaultNode{&vaultNode{}}), "unset skipped field": keepError(vaultHidden{}),
 	} {
 		if got != "" {
 			t.Errorf("%s: %s", name, got)
