@@ -42,7 +42,8 @@ func (b *planBuilder) structFields(p *plan, byName map[string]int, t reflect.Typ
 			}
 		}
 		if !f.IsExported() {
-			b.refuse(here, "is unexported, so its value would be lost", "export it, or tag it `"+b.tagName()+":\"-\"`")
+			b.refuse(here, "is unexported, so its value would be lost", "export it, or tag it `"+b.tagName()+":\"-\"`; "+
+				"if it belongs to another package, use that package's type or an alias, so that its marshal methods apply")
 			continue
 		}
 		made := fieldPlan{name: tag.name, goName: f.Name, index: place, omit: tag.omit}
