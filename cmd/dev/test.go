@@ -61,8 +61,9 @@ func (d *dev) test(ctx context.Context, args []string) error {
 
 // quickArgs leaves vet to lint, and skips long tests unless the caller selects tests by name. Tests often wait, so the
 // parallelism exceeds two cores; it is fixed so that many cores do not exhaust the server's connections.
+// Daybook's own packages are compiled without optimisation, which saves more time than it costs.
 func quickArgs(args []string) []string {
-	flags := []string{"-vet=off", "-p=3", "-parallel=3"}
+	flags := []string{"-vet=off", "-gcflags=-N -l -dwarf=false", "-p=3", "-parallel=3"}
 	if !slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(strings.TrimLeft(a, "-"), "run") }) {
 		flags = append(flags, "-short")
 	}
