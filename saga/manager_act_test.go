@@ -110,6 +110,7 @@ func TestPlansAreCarriedOut(t *testing.T) {
 	if got := w.planEnds(w.plan(flow.ActionAnswer, "complete", `{"type":"script.unknown","payload":{}}`, "a")); !strings.Contains(got, "script.unknown") {
 		t.Errorf("the plan: %s", got)
 	}
+	livetest.Eventually(t, "the commit is counted", func() bool { s := m.Stats()[0]; return s.Acted >= 7 && s.Refused >= 4 })
 	if s := m.Stats()[0]; s.Acted != 7 || s.Refused != 4 {
 		t.Errorf("%d were acted on, %d refused", s.Acted, s.Refused)
 	}

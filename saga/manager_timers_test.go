@@ -77,6 +77,7 @@ func TestTimersOfOneMoment(t *testing.T) {
 	if got := w.value("SELECT string_agg(kind || ' ' || text, ', ') FROM daybook.saga_history WHERE kind = 'stuck'"); !strings.Contains(got, "failed 3 times") {
 		t.Errorf("the history says %q", got)
 	}
+	livetest.Eventually(t, "the commit is counted", func() bool { return m.Stats()[0].TimersFailed > 0 })
 	if m.Stats()[0].TimersFailed != 1 {
 		t.Errorf("%d timers were given up", m.Stats()[0].TimersFailed)
 	}
@@ -110,6 +111,7 @@ func TestTimersThatCannotBeWritten(t *testing.T) {
 	if got := w.value("SELECT string_agg(text, '') FROM daybook.saga_history WHERE kind = 'stuck'"); !strings.Contains(got, want) {
 		t.Errorf("the history says %q", got)
 	}
+	livetest.Eventually(t, "the commit is counted", func() bool { return m.Stats()[0].TimersFailed > 0 })
 	if n := m.Stats()[0].TimersFailed; n != 1 {
 		t.Errorf("%d timers were given up", n)
 	}

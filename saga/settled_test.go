@@ -174,6 +174,7 @@ func TestTimersWaitForWhatIsWritten(t *testing.T) {
 			w.becomes("timers that are left", "0", "SELECT count(*)::text FROM daybook.timers")
 			w.open("y", "timer soon 1ms") // it does not wait any more
 			w.sees("y", 1, "opened; timer soon")
+			livetest.Eventually(t, "the commit is counted", func() bool { return m.Stats()[0].TimersFired > 0 })
 			if n := m.Stats()[0].TimersFired; n != 1 || w.log("x", 1) != "opened; poked" {
 				t.Errorf("%d timers have fired, and it has seen %s", n, w.log("x", 1))
 			}

@@ -127,6 +127,7 @@ func TestTimeoutsAreFailuresAndOneLetter(t *testing.T) {
 			t.Errorf("the letter of %s is %+v", key, got)
 		}
 	}
+	w.eventually("the commit is counted", func() bool { return worker.Status().Parked.Parked >= 2 })
 	if s := worker.Status(); s.State != Running || s.Parked.Parked != 2 {
 		t.Errorf("the worker is %+v", s)
 	}

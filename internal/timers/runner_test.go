@@ -251,7 +251,7 @@ func TestFailingTimerFailsNoOthers(t *testing.T) {
 		}
 		return ok(ctx, due)
 	})
-	eventually(t, "all have fired", func() bool { return count(t, pool, "fired") == 22 })
+	eventually(t, "all have fired", func() bool { return count(t, pool, "fired") == 22 && r.Status().Fired >= 22 })
 	mu.Lock()
 	defer mu.Unlock()
 	if !slices.Equal(attempts, []int{0, 1, 2, 3, 4}) {
