@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // told is how far each partition of a topic was told to be complete.
@@ -85,6 +86,7 @@ func TestRelayHeadsOfATopicThatIsNamed(t *testing.T) {
 // Heads tell every partition of every topic that is followed how far it is complete, also when only others write, and when the system
 // goes idle right after a message; when nothing moves there are none.
 func TestRelayHeads(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	b := &tape{}
@@ -226,6 +228,7 @@ func TestRelayDoesWhatItPutOff(t *testing.T) {
 
 // A topic that nobody has published on has heads as soon as somebody follows it, also on an idle system.
 func TestRelayHeadsForFollowers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	b := &tape{}

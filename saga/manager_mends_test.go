@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // choosy is a post that does not take commands whose step is "unfit", and addresses those whose step is "nul" to what the
@@ -138,6 +139,7 @@ func TestKeptOfATypeThatIsNotRead(t *testing.T) {
 
 // Instances that cannot take what was kept for them hold up no others, however many they are, and say what the matter is.
 func TestThoseThatFailHideNoOthers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	stop := w.start(w.manager(quick(), script(1)))

@@ -17,6 +17,7 @@ import (
 // More comes than can be done. What is sent away is told when to come back and was not carried out; whoever asks after the
 // health is answered all the while; and a caller who asks for little gets in although another one asks for everything.
 func TestClientUnderAFlood(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	seen := newTally(t)

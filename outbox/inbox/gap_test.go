@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // failures is an observer that keeps what failed.
@@ -214,6 +215,7 @@ func TestStartAtHead(t *testing.T) {
 
 // A broker that repeats, shuffles, and loses messages until they are sent again much later, while owners come and go.
 func TestHostileBroker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, seed := range seeds(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
