@@ -11,7 +11,7 @@
 //	sqlqueue     tables of another PostgreSQL, by watermill-sql
 //	gochannel    Watermill's channel within one process
 //
-// Package brokertest is what they have in common. docs/brokers.md says what each broker can and cannot promise.
+// Package brokertest is what they have in common. docs/reference/brokers.md says what each broker can and cannot promise.
 //
 //	go run ./cmd/dev integration           a tenth of the size
 //	FULL=1 go run ./cmd/dev integration    all of it

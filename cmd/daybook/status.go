@@ -178,7 +178,7 @@ func checkCommand(s *settings) *cobra.Command {
 					printLine(s.out, d)
 				}
 				if len(defects) > 0 {
-					return fmt.Errorf("check: %d defects (at most %d are shown): something wrote past the store; see docs/operations.md", len(defects), most)
+					return fmt.Errorf("check: %d defects (at most %d are shown): something wrote past the store; see docs/operations/runbooks.md", len(defects), most)
 				}
 				_, err = printLine(s.out, "no defects")
 				return err
