@@ -166,7 +166,7 @@ func TestStatesOfWhatIsSetAside(t *testing.T) {
 	}
 
 	w.exec("UPDATE daybook.parked SET state = 'draining', due_at = NULL")
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	stale := mustBe[*StaleError](t, w.waiter().WaitFor(ctx, token, v))
 	if stale.Have.Ordinal() != e.Position.Ordinal()-1 {

@@ -65,7 +65,7 @@ func TestServeAndWork(t *testing.T) {
 
 	working.stop(t)
 	posted := c.post(t, entryJSON("alone", "expenses:food:0", "assets:cash:0", "0.50"))
-	late := c.read(t, "/balances/expenses:food:0?wait=200ms", posted.token())
+	late := c.read(t, "/balances/expenses:food:0?wait=2s", posted.token())
 	if late.status != http.StatusServiceUnavailable || late.header.Get("Retry-After") == "" || late.body.Behind < 1 || late.body.Working == nil || *late.body.Working {
 		t.Errorf("without a process that works: %d %v %s", late.status, late.header, late.text)
 	}

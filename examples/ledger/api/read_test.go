@@ -63,14 +63,15 @@ func TestStaleReads(t *testing.T) {
 	w.catchUp(t, first.header.Get(api.TokenHeader))
 	second := w.post(t, strings.Replace(lunch, "k1", "k2", 1))
 
-	a := w.send(t, http.MethodGet, cash+"?wait=120ms", "", tokenOf(second))
+	// The lag is exact only if the database answers within the wait; otherwise it is an upper bound.
+	a := w.send(t, http.MethodGet, cash+"?wait=2s", "", tokenOf(second))
 	a.says(t, http.StatusServiceUnavailable, map[string]any{
 		"type": "stale", "detail": "no process works on it", "working": false, "remedy": "do not post again", "behind": float64(3),
 	})
-	if a.header.Get("Retry-After") == "" || a.took < 100*time.Millisecond || a.body["want"] == a.body["have"] {
+	if a.header.Get("Retry-After") == "" || a.took < 2*time.Second || a.body["want"] == a.body["have"] {
 		t.Errorf("after %s: %v %s", a.took, a.header, a.text)
 	}
-	a = w.send(t, http.MethodGet, cash+"?wait=0", "", tokenOf(second), "Prefer: foo; bar, handling=lenient")
+	a = w.send(t, http.MethodGet, cash+"?wait=2s", "", tokenOf(second), "Prefer: foo; bar, handling=lenient")
 	a.says(t, http.StatusOK, nil)
 	if !strings.Contains(a.text, `"amount":"-4.00"`) || !strings.Contains(a.text, `"stale":{"want":`) ||
 		a.header.Get("Preference-Applied") != "handling=lenient" || a.header.Get(api.LagHeader) != "3" {
