@@ -339,15 +339,17 @@ func TestRoleCleansTheOutbox(t *testing.T) {
 	owner := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
 	pool := rolePool(t, owner, schema)
 	store := openStore(t, pool, postgres.Config{Schema: schema, Routes: routes()})
+	// An append that finds no table partition leaves a gap. Without gaps, the 28th append ends at position 8400.
+	mustExec(t, pool, `SELECT "Day-Book".ensure_ranges(100)`)
 	for range 30 {
 		mustAppend(t, store, eventstore.To(newStream("order"), eventstore.NoStream, manyEvents(300)...))
 	}
 	mustExec(t, pool, `INSERT INTO "Day-Book".consumers (consumer, version, kind) VALUES ('outbox-relay', 2, 'relay')`)
-	mustExec(t, pool, `INSERT INTO "Day-Book".segments (consumer, version, segment, first_partition, last_partition, floor) VALUES ('outbox-relay', 2, 0, 0, 63, 8500)`)
+	mustExec(t, pool, `INSERT INTO "Day-Book".segments (consumer, version, segment, first_partition, last_partition, floor) VALUES ('outbox-relay', 2, 0, 0, 63, 8400)`)
 	mustExec(t, pool, `INSERT INTO "Day-Book".outbox_tails (consumer, version, topic, partition, position) VALUES ('outbox-relay', 2, 't', 0, 5)`)
 	mustExec(t, pool, `INSERT INTO "Day-Book".subscribers (topic, group_name, consumer, version) SELECT unnest(ARRAY['all', 'some', 'public']), 'g', 'outbox-relay', 2`)
 	report := mustClean(t, store)
-	if report.Ranges < 40 || report.Cleaned.Ordinal() != 8500 {
+	if report.Ranges < 40 || report.Cleaned.Ordinal() != 8400 {
 		t.Errorf("%+v", report)
 	}
 	if _, _, err := store.Outbox().Epochs(t.Context()); err != nil {
