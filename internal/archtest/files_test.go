@@ -19,12 +19,14 @@ const (
 // unwanted are texts that no file may contain. They are put together here, so
 // that this file does not contain them.
 var unwanted = []struct {
+	literal string // part of every match; searching for it first is much faster
 	pattern *regexp.Regexp
 	why     string
 }{
-	{regexp.MustCompile(`/wo` + `rk/`), "a path of one machine"},
-	{regexp.MustCompile(`\b[tb]\.Sk` + `ip(f|Now)?\(`), "a test that does not run proves nothing: let it fail, and say what it needs"},
-	{regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME)\b`), "finish it, or file it"},
+	{"/wo", regexp.MustCompile(`/wo` + `rk/`), "a path of one machine"},
+	{".Sk", regexp.MustCompile(`\b[tb]\.Sk` + `ip(f|Now)?\(`), "a test that does not run proves nothing: let it fail, and say what it needs"},
+	{"TOD", regexp.MustCompile(`\bTO` + `DO\b`), "finish it, or file it"},
+	{"FIX", regexp.MustCompile(`\bFIX` + `ME\b`), "finish it, or file it"},
 }
 
 // textual are the files whose text is ours; data may contain what it likes.
@@ -92,6 +94,9 @@ func checkFile(path string, text []byte) []string {
 	}
 	for i, line := range strings.Split(string(text), "\n") {
 		for _, u := range unwanted {
+			if !strings.Contains(line, u.literal) {
+				continue
+			}
 			if m := u.pattern.FindString(line); m != "" {
 				faults = append(faults, fmt.Sprintf("%s:%d: %q: %s", path, i+1, m, u.why))
 			}
