@@ -139,6 +139,7 @@ type question struct {
 	refs       []consumer.Ref
 	names      []string
 	versions   []int32
+	seenBehind []bool // by ref: its worker in this process was behind during this wait
 	patient    bool
 	looked     bool // at what is set aside, whether or not all have arrived
 }
@@ -161,6 +162,7 @@ func (q *question) add(ref consumer.Ref) error {
 		}
 	}
 	q.store, q.refs = ref.Store, append(q.refs, ref)
+	q.seenBehind = append(q.seenBehind, false)
 	q.names, q.versions = append(q.names, ref.Name), append(q.versions, int32(ref.Version))
 	return nil
 }
@@ -174,17 +176,20 @@ const (
 	onTheWay           // one of them has not
 )
 
-// local asks the workers of this process: nobody needs the database to tell that they have arrived, or that they have
-// not. moves is closed when one that is on the way moves; seen is how far it has come.
+// local asks the workers of this process, which saves a query when they are behind or commit the token during the wait.
+// moves is closed when one that is on the way moves; seen is how far it has come.
 func (q *question) local(db Querier) (moves <-chan struct{}, known knowledge, seen *behindBy) {
 	known = arrived
-	for _, ref := range q.refs {
+	for i, ref := range q.refs {
 		reached, moved := consumer.ReachedBy(ref, q.token.Epoch())
 		switch {
 		case moved == nil:
 			known = unknown
 		case !q.reached(reached.Applied):
+			q.seenBehind[i] = true
 			return moved, onTheWay, &behindBy{name: ref.Name, version: ref.Version, have: q.lowest(reached.Applied)}
+		case !q.seenBehind[i]: // a crash or failover may have undone an earlier commit
+			known = unknown
 		case slices.Min(q.positions) <= reached.TimelineStart: // only the database knows whether it survived the failover
 			known = unknown
 		case reached.Home != db || q.aside(reached.Aside): // perhaps a standby, which may not have it yet
