@@ -83,6 +83,6 @@ func TestClassify(t *testing.T) {
 	brokertest.Refused(t, p, "full", brokertest.Message(10), "delivery not confirmed", Classify, eventstore.Environment)
 	brokertest.Refused(t, bare, "plain", tooLarge, "", Classify, eventstore.Environment) // without headerLimit
 
-	s.(brokertest.Killer).Kill()
+	s.Server.(brokertest.Killer).Kill()
 	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment)
 }

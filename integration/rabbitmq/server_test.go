@@ -7,11 +7,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
 	"testing"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 const remedy = "apt-get install --no-install-recommends rabbitmq-server (its service is not needed, and need not run)"
@@ -21,7 +25,7 @@ var folders = []string{"/usr/lib/rabbitmq/bin", "/usr/sbin", "/usr/local/sbin", 
 
 // serve starts a node with all its files in a folder of the test. It listens on 127.0.0.1 only: the broker itself, the
 // port between nodes, and the name server of Erlang, which is one of its own too.
-func serve(t *testing.T, settings string) brokertest.Server {
+func serve(t *testing.T, settings string) node {
 	t.Helper()
 	// The script of the distribution insists on the user rabbitmq; the one below it does not.
 	program := brokertest.Installed(t, "/usr/lib/rabbitmq/bin/rabbitmq-server", remedy, folders...)
@@ -70,7 +74,7 @@ func serve(t *testing.T, settings string) brokertest.Server {
 		}
 		return conn.Close()
 	})
-	return brokertest.ServeCommand(t, folder, fmt.Sprintf("amqp://guest:guest@127.0.0.1:%s/", nodePort), func() *exec.Cmd {
+	server := brokertest.ServeCommand(t, folder, fmt.Sprintf("amqp://guest:guest@127.0.0.1:%s/", nodePort), func() *exec.Cmd {
 		cmd := exec.Command(program)
 		cmd.Dir, cmd.Env = folder, env
 		return cmd
@@ -81,4 +85,36 @@ func serve(t *testing.T, settings string) brokertest.Server {
 		}
 		return conn.Close()
 	})
+	return node{server, filepath.Join(folder, "pid")}
+}
+
+type node struct {
+	brokertest.Server
+	pidFile string
+}
+
+// restartCleanly shuts the node down, which writes all its state to disk, and starts it again.
+func (n node) restartCleanly(t *testing.T) {
+	t.Helper()
+	text, err := os.ReadFile(n.pidFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	livetest.Eventually(t, "the node exits", func() bool {
+		exited, err := syscall.Wait4(pid, nil, syscall.WNOHANG, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return exited == pid
+	})
+	if err := n.Restart(); err != nil {
+		t.Fatal(err)
+	}
 }
