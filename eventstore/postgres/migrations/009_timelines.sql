@@ -146,6 +146,27 @@ CREATE FUNCTION {schema}.ensure_timeline() RETURNS bigint LANGUAGE sql AS $$
   SELECT s.timeline_start FROM {schema}.store s WHERE s.singleton;
 $$;
 
+-- Whether sequence_target is not NULL, for the append path. Planning log_end takes longer than an append, so this reads the
+-- last row of each table partition that matters directly. It needs the rights of the tables' owner.
+CREATE FUNCTION {schema}.sequence_behind() RETURNS boolean LANGUAGE plpgsql SET enable_sort = off AS $$
+DECLARE
+  drawn  bigint := coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0);
+  used   bigint := (SELECT s.timeline_start FROM {schema}.store s WHERE s.singleton);
+  part   regclass;
+  key    text;
+  stored bigint;
+BEGIN
+  FOR part, key IN SELECT to_regclass('{schema}.' || t.prefix || r.first_position), t.key
+                     FROM {schema}.ranges r, (VALUES ('events_', 'position'), ('outbox_', 'first_position')) AS t(prefix, key)
+                    WHERE r.next_position > drawn + 1 LOOP
+    IF pg_relation_size(part) > 0 THEN
+      EXECUTE format('SELECT %I FROM %s ORDER BY 1 DESC LIMIT 1', key, part) INTO stored;
+      used := greatest(used, stored);
+    END IF;
+  END LOOP;
+  RETURN used > coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0);  -- read again, as in sequence_target
+END $$;
+
 -- As before, but it refuses an unsafe sequence. The error has the form of a missing table partition, to which programs of
 -- every version respond with ensure_ranges and a retry. A trigger cannot attach a partition to its own table.
 --
@@ -162,7 +183,7 @@ DECLARE
 BEGIN
   IF coalesce(current_setting('daybook.registered_{tag}', true), '') <> '1' THEN
     SELECT s.timeline, q.log_cnt INTO recorded, reserved FROM {schema}.store s, {schema}.log_position q WHERE s.singleton;
-    IF recorded <> nullif({schema}.wal_timeline(), 0) OR reserved = 0 AND {schema}.sequence_target() IS NOT NULL THEN
+    IF recorded <> nullif({schema}.wal_timeline(), 0) OR reserved = 0 AND {schema}.sequence_behind() THEN
       RAISE EXCEPTION 'daybook: the position sequence must be advanced after a failover, restore or copy'
         USING ERRCODE = 'check_violation', TABLE = TG_TABLE_NAME, HINT = 'Call ensure_ranges(2), then retry the transaction.';
     END IF;
@@ -190,4 +211,4 @@ CREATE TRIGGER fence_timeline BEFORE UPDATE OF epoch, expires_at, committed_at O
 -- Stated for databases whose default privileges withhold it. These functions have their caller's rights.
 GRANT EXECUTE ON FUNCTION {schema}.wal_timeline(), {schema}.log_end(bigint), {schema}.position_lost(bigint), {schema}.sequence_target(),
   {schema}.lagging_identities(), {schema}.ensure_timeline(), {schema}.start_timeline() TO PUBLIC;
-REVOKE EXECUTE ON FUNCTION {schema}.register_position() FROM PUBLIC;
+REVOKE EXECUTE ON FUNCTION {schema}.register_position(), {schema}.sequence_behind() FROM PUBLIC;
