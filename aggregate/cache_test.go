@@ -374,7 +374,7 @@ func TestCacheCountsItsOverhead(t *testing.T) {
 	const limit = 4 << 20
 	grown := heapAfter(func() any {
 		shelves := newShelves(&endless{data}, aggregate.WithCache(limit))
-		for i := range testscale.N(100_000) {
+		for i := range max(testscale.N(100_000), 10_000) {
 			must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), fmt.Sprintf("%030d", i)))
 		}
 		return shelves

@@ -138,7 +138,7 @@ func TestManyClients(t *testing.T) {
 			}
 			history[i] = append(history[i], porcupine.Operation{ClientId: clients, Input: o, Output: answer, Call: called, Return: c.now.Add(1)})
 		}
-		total := testscale.N(10_000)
+		total := max(testscale.N(10_000), 1000)
 		var next atomic.Int64
 		var all sync.WaitGroup
 		crowd := make([]*client, clients)

@@ -72,6 +72,7 @@ func TestRelayKilledAtEveryPlace(t *testing.T) {
 
 // Relays killed at random moments, always two of them at work.
 func TestRelaysKilledAtRandom(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)

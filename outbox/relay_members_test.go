@@ -109,6 +109,7 @@ func TestRelayDies(t *testing.T) {
 // Relays that are killed, frozen and woken at random: each tenure of a segment has one owner, whose commits are over when
 // the next one's begin, and everything arrives.
 func TestRelaysFrozenAndKilledAtRandom(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -150,6 +151,10 @@ func TestRelaysFrozenAndKilledAtRandom(t *testing.T) {
 	}
 	w.sent()
 	w.balanced(len(relays))
+	for partition := range 64 { // every relay now owns a segment, so each one commits
+		w.send(1, "t", partition)
+	}
+	w.sent()
 	for _, p := range relays {
 		p.Kill()
 		p.Dies()

@@ -105,6 +105,7 @@ func TestKilledAtEveryPlace(t *testing.T) {
 
 // Dispatchers killed at random moments, always two of them at work.
 func TestKilledAtRandom(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
