@@ -302,7 +302,6 @@ func (c *poolerClient) drop() {
 	}
 	_ = server.Conn.Close()
 	<-done
-	if !c.pooler.ending.Load() {
-		_ = c.pooler.addServer() // without a backend the next client waits, and its test fails by time
-	}
+	// Also during shutdown: close waits for sessions that are waiting for a backend.
+	_ = c.pooler.addServer() // without a backend the next client waits, and its test fails by time
 }
