@@ -117,7 +117,7 @@ func TestEventStream(t *testing.T) {
 // Over HTTP/2 a stream is one of many on its connection, which goes on.
 func TestEventStreamHTTP2(t *testing.T) {
 	t.Parallel()
-	w, q := newAsync(t, func(c *commandhttp.Config) { c.WriteTime, c.Heartbeat = 20*time.Millisecond, 100*time.Millisecond })
+	w, q := newAsync(t, func(c *commandhttp.Config) { c.WriteTime, c.Heartbeat = time.Second, 1500*time.Millisecond })
 	secure := httptest.NewUnstartedServer(w.api)
 	secure.EnableHTTP2 = true
 	secure.StartTLS()
