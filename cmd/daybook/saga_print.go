@@ -186,7 +186,7 @@ func printCounts(out io.Writer, counts []saga.Count, now time.Time) error {
 	if err := w.Flush(); err != nil || !stuck {
 		return err
 	}
-	_, err := printLine(out, "\nsome sagas are stuck: see daybook saga list SAGA --stuck, and daybook saga why SAGA KEY")
+	_, err := printf(out, "\nsome sagas are stuck: see daybook saga list SAGA --stuck, and daybook saga why SAGA KEY\n")
 	return err
 }
 
