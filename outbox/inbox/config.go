@@ -41,8 +41,8 @@ const (
 	// AtBeginning: with the first message of the topic. What the broker no longer has is missing then, and shows as a gap.
 	AtBeginning Start = iota
 	// AtHead: each partition with its first head message (see package outbox), or with its first message that was recorded
-	// after the inbox was installed, whichever arrives first. Earlier messages are never applied. The times compared are
-	// those of the two databases' clocks.
+	// after the inbox was installed or last resumed from a stop, whichever arrives first. Earlier messages are never
+	// applied. The times compared are those of the two databases' clocks.
 	AtHead
 )
 

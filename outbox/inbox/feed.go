@@ -22,6 +22,7 @@ type feed struct {
 
 	read    []eventstore.Position // of each partition: everything up to here was handed out
 	begun   []bool                // partitions that have a beginning; see AtHead
+	since   time.Time             // a later message can begin its partition; read on first use
 	tails   []eventstore.Position // of each partition: the last message handed out; heads do not count
 	early   []holds
 	waiting int // messages in early that the broker waits for

@@ -3,17 +3,17 @@ package inbox
 import (
 	"context"
 	"fmt"
-	"time"
 )
 
 // holdUntilBegun holds a message of a partition that has no starting position yet; see [AtHead]. Heads are rare, so a recent
 // message does not wait for one. It waits Config.HoldFor, for a predecessor that the broker may deliver late.
 func (d *feed) holdUntilBegun(ctx context.Context, it *item) error {
-	var since time.Time
-	if err := d.db.QueryRow(ctx, inSchema(sinceSQL, d.in.cfg.Schema), d.in.ref.Name, d.in.ref.Version).Scan(&since); err != nil {
-		return fmt.Errorf("inbox: read the start time of %s: %w", d.in.ref, err)
+	if d.since.IsZero() {
+		if err := d.db.QueryRow(ctx, inSchema(sinceSQL, d.in.cfg.Schema), d.in.ref.Name, d.in.ref.Version).Scan(&d.since); err != nil {
+			return fmt.Errorf("inbox: read the start time of %s: %w", d.in.ref, err)
+		}
 	}
-	it.recent = !it.Redriven && it.RecordedAt.After(since)
+	it.recent = !it.Redriven && it.RecordedAt.After(d.since)
 	d.hold(it)
 	if it.Previous.IsZero() {
 		d.beginWithRecent(it.Partition)
