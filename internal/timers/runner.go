@@ -8,8 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 )
 
 const (
@@ -182,10 +180,7 @@ func (r *Runner) release(in *run, list []Timer) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(in.work), lastWrite)
 	defer cancel()
-	b := &pgx.Batch{}
-	b.Queue(indexesSQL)
-	Release(b, r.cfg.Schema, list)
-	if err := in.db.SendBatch(ctx, b).Close(); err != nil {
+	if err := r.Release(ctx, in.db, list); err != nil {
 		r.log.Warn("timers could not be given back: others have them when the leases pass", "timers", len(list), "error", err.Error())
 	}
 }
