@@ -112,6 +112,9 @@ func TestAppendsRecoverFromReadOnlyConnections(t *testing.T) {
 	if got := len(logEvents(t, store, eventstore.Position{})); got != 1 {
 		t.Errorf("read %d events on a read-only connection, want 1", got)
 	}
+	if h := store.Health(t.Context()); h.Ready || h.State != "read-only" {
+		t.Errorf("health on a read-only connection: %+v", h)
+	}
 	write := eventstore.To(newStream("s"), eventstore.NoStream, newEvent("2"))
 	_, err := store.Append(t.Context(), write)
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); !ok || pgErr.Code != "25006" || errors.Is(err, eventstore.ErrUnconfirmed) {
@@ -119,6 +122,9 @@ func TestAppendsRecoverFromReadOnlyConnections(t *testing.T) {
 	}
 	alterDatabase(t, pool, "RESET default_transaction_read_only")
 	mustAppend(t, store, write)
+	if h := store.Health(t.Context()); !h.Ready {
+		t.Errorf("health after recovery: %+v", h)
+	}
 }
 
 func TestRefusedPoolerKeepsItsSettings(t *testing.T) {
@@ -126,7 +132,7 @@ func TestRefusedPoolerKeepsItsSettings(t *testing.T) {
 	direct := postgrestest.New(t)
 	alterDatabase(t, direct, "SET default_transaction_isolation = serializable")
 	pool := pooled(t, direct, 1, nil)
-	if _, err := openQuietly(pool); !errors.Is(err, postgres.ErrPooler) {
+	if _, err := postgres.New(t.Context(), pool, postgres.Config{}); !errors.Is(err, postgres.ErrPooler) {
 		t.Fatalf("got %v, want ErrPooler", err)
 	}
 	if got := value[string](t, pool, sessionSettingsSQL); got != "on, serializable" {
