@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
@@ -171,7 +172,7 @@ func (a *application) wantLost(token eventstore.Token) {
 func (a *application) wantReceived(n int) {
 	a.t.Helper()
 	var all, distinct int
-	eventually(a.t, fmt.Sprintf("a ready inbox with %d messages", n), func() bool {
+	livetest.Eventually(a.t, fmt.Sprintf("a ready inbox with %d messages", n), func() bool {
 		check(a.t, a.remote.QueryRow(a.t.Context(), "SELECT count(*), count(DISTINCT id) FROM received").Scan(&all, &distinct))
 		return distinct >= n && a.inbox.Health(a.t.Context()).Ready
 	})
@@ -183,7 +184,7 @@ func (a *application) wantReceived(n int) {
 // acceptLoss waits until the inbox reports lost commits, and resumes it as an operator would.
 func (a *application) acceptLoss() {
 	a.t.Helper()
-	eventually(a.t, "the inbox to report lost commits", func() bool {
+	livetest.Eventually(a.t, "the inbox to report lost commits", func() bool {
 		h := a.inbox.Health(a.t.Context())
 		return !h.Ready && strings.Contains(h.Reason, "inbox.AcceptLoss")
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgserver"
 )
 
@@ -73,7 +74,7 @@ func (c *cluster) exec(s *pgserver.Server, sql string) string {
 
 func (c *cluster) await(s *pgserver.Server, condition string) {
 	c.t.Helper()
-	eventually(c.t, condition, func() bool { return c.exec(s, "SELECT "+condition) == "t" })
+	livetest.Eventually(c.t, condition, func() bool { return c.exec(s, "SELECT "+condition) == "t" })
 }
 
 func (c *cluster) standby(settings map[string]string) *pgserver.Server {
@@ -107,12 +108,3 @@ func check(t *testing.T, err error) {
 }
 
 const timeout = time.Minute
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -188,6 +189,6 @@ func TestSubscriptionIgnoresLostMessagesInTheBroker(t *testing.T) {
 	a.stop()
 	a.promote(standby)
 	a.start()
-	eventually(t, "the redelivery", func() bool { return a.subscription.Stats().Received >= 20 })
+	livetest.Eventually(t, "the redelivery", func() bool { return a.subscription.Stats().Received >= 20 })
 	a.wantTotal(a.deposit(5, 1), 5)
 }

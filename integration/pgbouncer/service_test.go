@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -104,15 +105,6 @@ func background(t *testing.T, run func(context.Context) error) {
 	t.Cleanup(func() { check(t, <-ended) })
 }
 
-func (s service) await(what string, holds func() bool) {
-	s.Helper()
-	for deadline := time.Now().Add(timeout); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			s.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
-
 func (s service) daybook(want string, args ...string) {
 	s.Helper()
 	s.cli.run(s.T, s.url, want, args...)
@@ -183,7 +175,7 @@ func testInbox(s service) {
 			})
 		check(s.T, err)
 		background(s.T, in.Run)
-		s.await("the subscription", func() bool { return in.Lag().Subscribed })
+		livetest.Eventually(s.T, "the subscription", func() bool { return in.Lag().Subscribed })
 		relay, err := outbox.NewRelay(s.pool, s.store.Outbox(), broker, outbox.Config{})
 		check(s.T, err)
 		background(s.T, relay.Run)
@@ -208,7 +200,7 @@ func testDeadLetters(s service, name string, start func(recorder)) {
 		return err
 	})
 	applied := func(want string) {
-		s.await("the rows "+want, func() (same bool) {
+		livetest.Eventually(s.T, "the rows "+want, func() (same bool) {
 			check(s.T, s.pool.QueryRow(s.Context(), "SELECT coalesce(string_agg(id || version, ' ' ORDER BY n), '') = $1 FROM "+name, want).Scan(&same))
 			return same
 		})
@@ -220,7 +212,7 @@ func testDeadLetters(s service, name string, start func(recorder)) {
 	letters, err := deadletter.New(s.pool, deadletter.Config{})
 	check(s.T, err)
 	var page deadletter.Page
-	s.await("two dead letters", func() bool {
+	livetest.Eventually(s.T, "two dead letters", func() bool {
 		page, err = letters.List(s.Context(), deadletter.Filter{Consumer: name, State: deadletter.Parked})
 		check(s.T, err)
 		return len(page.Letters) == 2
@@ -261,7 +253,7 @@ func testSagas(s service) {
 	check(s.T, err)
 	background(s.T, dispatcher.Run)
 	reaches := func(order, state string, stockVersion int) {
-		s.await("order "+order+" to be "+state, func() bool {
+		livetest.Eventually(s.T, "order "+order+" to be "+state, func() bool {
 			e, err := saga.Explain(s.Context(), s.pool, "delivery", order)
 			if errors.Is(err, saga.ErrNoInstance) {
 				return false

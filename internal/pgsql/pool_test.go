@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/timers"
@@ -91,9 +92,11 @@ func TestReadOnlyConnectionIsReplacedWithoutAWrite(t *testing.T) {
 	defer pool.Close()
 	check(t, pool.Ping(ctx))
 	promoted.Store(true)
-	for readOnly := "on"; readOnly == "on"; time.Sleep(20 * time.Millisecond) {
+	livetest.Eventually(t, "the pool has a writable connection", func() bool {
+		var readOnly string
 		check(t, pool.QueryRow(ctx, "SHOW transaction_read_only").Scan(&readOnly))
-	}
+		return readOnly == "off"
+	})
 }
 
 func TestAcquireHooksStayInEffect(t *testing.T) {
