@@ -31,7 +31,7 @@ func (u *unit) keepAlive(ctx context.Context, tx pgx.Tx, f func() error) error {
 	})
 	err := f()
 	if err == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return faultyReaction{fmt.Errorf("saga: %q exceeded Config.Timeout (%v): %w", u.name, u.cfg.Timeout, ctx.Err())}
+		return faultyReaction{fmt.Errorf("saga: %q exceeded Config.Timeout (%v): %w: shorten the reaction or raise the timeout", u.name, u.cfg.Timeout, ctx.Err())}
 	}
 	return err
 }

@@ -46,7 +46,7 @@ func (s *Store) repairSequence(ctx context.Context) error {
 		return err
 	}
 	if err := s.EnsureRanges(ctx); err != nil {
-		return fmt.Errorf("postgres: %s: %w", fault, err)
+		return fmt.Errorf("postgres: %s, and advancing the sequence failed: %w: call ensure_ranges(2) on the primary as the schema's owner", fault, err)
 	}
 	return nil
 }

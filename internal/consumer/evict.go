@@ -26,7 +26,8 @@ func (w *Worker) evict(ctx context.Context, db *pgxpool.Pool, l *lease) {
 	tag, err := db.Exec(bounded, w.sql.evict, w.spec.Name, w.spec.Version, w.spec.Segment, l.epoch, w.spec.lockKey(), w.cfg.Lease.Seconds()/2)
 	switch {
 	case err != nil && ctx.Err() == nil:
-		w.log.Warn("consumer could not terminate the previous owner's transactions", "error", err.Error())
+		w.log.Warn("consumer could not terminate the previous owner's transactions", "error", err.Error(),
+			"remedy", "if permission was denied, run all workers under one role or grant pg_signal_backend")
 	case tag.RowsAffected() > 0:
 		w.log.Warn("consumer terminated the previous owner's transactions", "count", tag.RowsAffected())
 	}
