@@ -59,8 +59,8 @@
 //     the two; the bus makes a new id each time.
 //   - What was asked is compared by type and data. A repeat in another form, JSON instead of msgpack, or encoded by code
 //     with another field, is another request. Who repeats sends the stored bytes.
-//   - The address is no part of that. A key that was used for one aggregate is another request for another, but a command
-//     that expired under it is answered as expired, whomever it is addressed to.
+//   - A key from [WithKey] that is reused for another aggregate or another [To] is a different request. A command that
+//     expired under the key is reported as expired, whatever its address.
 //   - A deadline ends the handler's context, too; what a handler has begun may still be stored after it. Such a command
 //     ends in an error of the context, and only a repeat tells its outcome.
 //   - A command whose deadline passes before it reaches Idempotent, in a check or while it waits at the gate, ends with the
