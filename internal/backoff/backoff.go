@@ -1,0 +1,43 @@
+// Package backoff provides cancellable sleeps, jitter and exponential delays. It uses only the standard library.
+package backoff
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+// Sleep waits for d. It returns false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool { return SleepOrWake(ctx, d, nil) }
+
+// SleepOrWake waits for d or for a receive from wake. It returns false if ctx ends first.
+func SleepOrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	select {
+	case <-ctx.Done():
+	case <-wake:
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
+
+// Jitter returns a random duration in [d/2, d], so that processes do not retry together. d must not be negative.
+func Jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }
+
+// Exponential yields jittered delays whose upper limit doubles from Min (default 50 ms) to Max (default 5 s).
+type Exponential struct {
+	Min, Max time.Duration
+	limit    time.Duration
+}
+
+// Next returns the next delay.
+func (e *Exponential) Next() time.Duration {
+	e.limit = min(max(2*e.limit, cmp.Or(e.Min, 50*time.Millisecond)), cmp.Or(e.Max, 5*time.Second))
+	return Jitter(e.limit)
+}
+
+// Sleep waits for the next delay. It returns false if ctx ends first.
+func (e *Exponential) Sleep(ctx context.Context) bool { return Sleep(ctx, e.Next()) }
+
+// Reset starts again from Min.
+func (e *Exponential) Reset() { e.limit = 0 }
