@@ -88,7 +88,7 @@ func check(p listed) []string {
 		owned := func(paths []string, by ...string) {
 			for _, path := range paths {
 				if within(path, o.prefix) && !slices.ContainsFunc(by, func(pkg string) bool { return within(name, pkg) }) {
-					fault("must not import ", path, ": only ", strings.Join(by, " and "), " may")
+					fault("must not import ", path, ": only ", displayAll(by), " may")
 				}
 			}
 		}
@@ -108,6 +108,14 @@ func check(p listed) []string {
 	return faults
 }
 
+func displayAll(names []string) string {
+	shown := make([]string, len(names))
+	for i, name := range names {
+		shown[i] = display(name)
+	}
+	return strings.Join(shown, " and ")
+}
+
 func display(name string) string {
 	if name == "" {
 		return "the root package"
@@ -125,9 +133,9 @@ func TestCheckFindsFaults(t *testing.T) {
 		"must not import " + module + "aggregate": {ImportPath: module + "saga", Imports: []string{module + "aggregate"}},
 		"must never reach github.com/jackc":       {ImportPath: module + "snapshot", Deps: []string{"github.com/jackc/pgx/v5"}},
 		"reaches testing":                         {ImportPath: module + "projection", Deps: []string{"testing"}},
-		"only outbox and outbox/inbox and examples and bench and integration and internal/release may": {ImportPath: module + "projection", Imports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
-		"only projection and outbox": {ImportPath: module + "aggregate", XTestImports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
-		"postgrestest may":           {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
+		"only the root package and daybooktest and outbox and examples and bench and integration and internal/release may": {ImportPath: module + "projection", Imports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
+		"only projection and the root": {ImportPath: module + "aggregate", XTestImports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
+		"postgrestest may":             {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
 	} {
 		if got := strings.Join(check(p), "\n"); !strings.Contains(got, text) {
 			t.Errorf("%s: want %q, got %q", p.ImportPath, text, got)

@@ -42,43 +42,62 @@ type rule struct {
 }
 
 // basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/roundtrip"}
+var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/roundtrip", "internal/text"}
+
+// library is every package except the commands and examples.
+var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
+
+// runtimeAnd returns the packages that every kind of consumer is built on, and more.
+func runtimeAnd(more ...string) []string {
+	return append(more, "eventstore", "internal/consumer", "internal/panics", "internal/parking", "internal/registry", "internal/retry", "internal/service")
+}
+
+// broker is the rule of a broker adapter with the given client modules.
+func broker(name string, clients ...string) rule {
+	return rule{pkg: "outbox/" + name, may: []string{"eventstore", "outbox", "outbox/internal/..."}, foreign: [][]string{ids, small, watermill, clients}}
+}
 
 // rules are tried in order, the first that fits counts.
 var rules = []rule{
+	// App and its test helper wire the library together.
+	{pkg: "", may: library, foreign: [][]string{ids, pgx, small, watermill}},
+	{pkg: "daybooktest", may: append([]string{""}, library...), foreign: [][]string{ids, pgx, small, watermill, testTools}},
+
 	// The core, which a user's domain compiles with.
-	{pkg: "", may: nil},
-	{pkg: "eventstore", foreign: [][]string{ids, codecs}},
+	{pkg: "eventstore", may: []string{"eventstore/internal/codec"}, foreign: [][]string{ids, codecs}},
+	{pkg: "eventstore/internal/codec", foreign: [][]string{ids, codecs}},
 	{pkg: "eventstore/memory", may: []string{"eventstore", "snapshot"}, foreign: [][]string{ids}},
 	{pkg: "snapshot", may: []string{"eventstore"}},
 	{pkg: "aggregate", may: []string{"eventstore", "snapshot"}, foreign: [][]string{ids, small, caches}},
 	{pkg: "aggregate/admission", may: []string{"eventstore"}, foreign: [][]string{limiters}},
 
 	// PostgreSQL.
-	{pkg: "eventstore/postgres", may: []string{"eventstore", "snapshot"}, foreign: [][]string{ids, pgx, small}},
-	{pkg: "internal/parking", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},
-	{pkg: "internal/consumer", may: []string{"eventstore", "internal/owner", "internal/retry", "internal/parking", "internal/panics"}, foreign: [][]string{ids, pgx, small}},
-	{pkg: "projection", may: []string{"eventstore", "internal/consumer", "internal/parking", "internal/retry"}, foreign: [][]string{ids, pgx, small, codecs}},
+	{pkg: "eventstore/postgres", may: []string{"eventstore", "snapshot", "internal/registry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "internal/registry", may: []string{"eventstore"}, foreign: [][]string{pgx}},
+	{pkg: "internal/service", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry"}, foreign: [][]string{pgx, small}},
+	{pkg: "internal/parking", may: []string{"eventstore", "internal/registry", "internal/retry"}, foreign: [][]string{ids, pgx}},
+	{pkg: "internal/consumer", may: runtimeAnd("internal/owner"), foreign: [][]string{ids, pgx, small}},
+	{pkg: "projection", may: runtimeAnd(), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "internal/flow", may: []string{"eventstore"}, foreign: [][]string{ids}},
-	{pkg: "internal/timers", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "internal/timers", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "saga", may: runtimeAnd("internal/flow", "internal/timers", "saga/admin", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
+	{pkg: "saga/admin", may: runtimeAnd("internal/flow", "internal/timers", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
+	{pkg: "saga/internal/...", may: runtimeAnd("internal/flow", "internal/timers"), foreign: [][]string{ids, pgx, small, codecs}},
+	{pkg: "outbox", may: runtimeAnd(), foreign: [][]string{ids, pgx, small, watermill}},
+	{pkg: "outbox/inbox", may: runtimeAnd("outbox"), foreign: [][]string{ids, pgx, small, watermill}},
+	{pkg: "outbox/deadletter", may: []string{"eventstore", "internal/parking", "internal/registry", "internal/retry", "internal/service"}, foreign: [][]string{ids, pgx}},
 	{
-		pkg: "saga", may: []string{"eventstore", "internal/consumer", "internal/flow", "internal/panics", "internal/parking", "internal/retry", "internal/timers"},
+		pkg: "outbox/commands", may: runtimeAnd("internal/flow", "outbox", "aggregate", "aggregate/bus", "aggregate/admission"),
 		foreign: [][]string{ids, pgx, small, codecs},
 	},
-	{
-		pkg: "outbox", may: []string{"eventstore", "internal/consumer", "internal/panics", "internal/parking", "internal/retry"},
-		foreign: [][]string{ids, pgx, small, watermill},
-	},
-	{
-		pkg: "outbox/inbox", may: []string{"eventstore", "internal/consumer", "internal/panics", "internal/parking", "internal/retry", "outbox"},
-		foreign: [][]string{ids, pgx, small, watermill},
-	},
-	{pkg: "outbox/deadletter", may: []string{"eventstore", "internal/parking", "internal/retry"}, foreign: [][]string{ids, pgx}},
 
-	{
-		pkg: "outbox/commands", may: []string{"eventstore", "internal/consumer", "internal/flow", "outbox", "aggregate", "aggregate/bus", "aggregate/admission"},
-		foreign: [][]string{ids, pgx, small, codecs},
-	},
+	// Broker adapters import their own client and no server.
+	broker("internal/..."),
+	broker("jetstream", watermill[0]+"-nats", "github.com/nats-io/nats.go"),
+	broker("kafka", watermill[0]+"-kafka", "github.com/IBM/sarama"),
+	broker("rabbitmq", watermill[0]+"-amqp", "github.com/rabbitmq/amqp091-go"),
+	broker("redisstream", watermill[0]+"-redisstream", "github.com/redis/go-redis"),
+	broker("sqlqueue", watermill[0]+"-sql", pgx[0]),
 
 	// What tests import: the package it is for, the core, testing.
 	{pkg: "eventstore/eventstoretest", may: []string{"eventstore", "internal/testscale"}, foreign: [][]string{ids, testTools, small}},
@@ -90,7 +109,7 @@ var rules = []rule{
 		// Scenarios with crashes run on PostgreSQL, with a bus and a dispatcher.
 		pkg: "saga/sagatest", may: []string{
 			"saga", "eventstore", "eventstore/postgres", "eventstore/postgres/postgrestest", "aggregate", "aggregate/bus", "outbox",
-			"outbox/commands", "outbox/deadletter", "internal/flow", "internal/timers", "internal/testscale",
+			"outbox/commands", "outbox/deadletter", "internal/flow", "internal/registry", "internal/timers", "internal/testscale", "saga/admin", "saga/internal/...",
 		},
 		foreign: [][]string{ids, pgx, testTools},
 	},
@@ -102,6 +121,8 @@ var rules = []rule{
 	{pkg: "internal/livetest", may: []string{"eventstore/postgres", "eventstore/postgres/postgrestest"}, foreign: [][]string{pgx}},
 	{pkg: "internal/retry", may: []string{"eventstore"}},
 	{pkg: "internal/retry/retrytest", may: []string{"eventstore", "internal/retry"}},
+	{pkg: "internal/backoff"},
+	{pkg: "internal/text"},
 	{pkg: "internal/keydetail"},
 	{pkg: "internal/pagesize", may: []string{"eventstore"}},
 	{pkg: "internal/pgsql", foreign: [][]string{pgx}},
@@ -120,7 +141,7 @@ var rules = []rule{
 	{pkg: "eventstore/privacy/...", may: []string{"eventstore"}, foreign: [][]string{ids, {"github.com/tink-crypto/tink-go/v2"}}},
 	{pkg: "aggregate/...", may: []string{"aggregate", "eventstore", "snapshot", "internal/panics"}, foreign: [][]string{ids, small}},
 	{pkg: "projection/...", may: []string{"projection", "eventstore", "internal/consumer"}, foreign: [][]string{ids, pgx, small, codecs}},
-	{pkg: "saga/...", may: []string{"saga", "eventstore", "internal/consumer", "internal/owner", "internal/panics", "internal/retry", "internal/timers"}, foreign: [][]string{ids, pgx, small, codecs, {"github.com/adhocore/gronx"}}},
+	{pkg: "saga/...", may: runtimeAnd("internal/owner", "internal/timers"), foreign: [][]string{ids, pgx, small, codecs, {"github.com/adhocore/gronx"}}},
 	{pkg: "telemetry/...", may: []string{"..."}, foreign: [][]string{telemetry}},
 }
 
@@ -155,7 +176,7 @@ var ownedBy = []struct {
 }{
 	{testcontainers, []string{"eventstore/postgres/postgrestest"}, nil},
 	// Programs choose a broker, and measure with one; nothing else of the product knows that there is any.
-	{watermill[0], []string{"outbox", "outbox/inbox", "examples", "bench", "integration", "internal/release"}, []string{"projection"}},
+	{watermill[0], []string{"", "daybooktest", "outbox", "examples", "bench", "integration", "internal/release"}, []string{"projection"}},
 }
 
 func ruleFor(pkg string) (rule, bool) {
@@ -170,7 +191,8 @@ func ruleFor(pkg string) (rule, bool) {
 // allows says whether the rule lets a package import a path that is not of the
 // standard library.
 func (r rule) allows(path string) bool {
-	if own, ok := strings.CutPrefix(path, module); ok || path+"/" == module {
+	if own, ok := strings.CutPrefix(path+"/", module); ok {
+		own = strings.TrimSuffix(own, "/")
 		return slices.ContainsFunc(r.may, func(m string) bool {
 			return m == "..." || m == own || strings.HasSuffix(m, "/...") && within(own, strings.TrimSuffix(m, "/..."))
 		}) || isBelow(own, r.pkg) || slices.Contains(basics, own)
