@@ -1,6 +1,41 @@
 package pgsql
 
-import "github.com/jackc/pgx/v5/pgconn"
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// SQLSTATE codes that several packages test for.
+const (
+	ReadOnlyTransaction   = "25006"
+	InFailedTransaction   = "25P02"
+	IdleInTransaction     = "25P03"
+	Deadlock              = "40P01"
+	InsufficientPrivilege = "42501"
+	LockNotAvailable      = "55P03"
+	QueryCanceled         = "57014"
+)
+
+// Is reports whether err wraps a server error with one of the codes. A prefix such as "08" matches its whole class.
+func Is(err error, codes ...string) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && slices.ContainsFunc(codes, func(code string) bool { return strings.HasPrefix(Code(pgErr), code) })
+}
+
+// IsMissing reports whether a table or its schema does not exist.
+func IsMissing(err error) bool { return Is(err, "42P01", "3F000") }
+
+// IsContention reports a serialization failure, a deadlock or a lock timeout. A new transaction may succeed.
+func IsContention(err error) bool { return Is(err, "40001", Deadlock, LockNotAvailable) }
+
+// IsTransient reports a server error that the statement did not cause: contention, a read-only server, a connection
+// failure (08), exhausted resources (53), a shutdown or start (57P0) or an I/O error (58).
+func IsTransient(err error) bool {
+	return IsContention(err) || Is(err, ReadOnlyTransaction, "08", "53", "57P0", "58")
+}
 
 // Code returns the SQLSTATE by which to classify err. It differs from err.Code where the server's code hides the cause.
 func Code(err *pgconn.PgError) string {
@@ -10,7 +45,7 @@ func Code(err *pgconn.PgError) string {
 		return "22021" // character_not_in_repertoire, as in the other modes
 	case err.Code == "0A000" && err.Routine == "call_bool_check_hook":
 		// A standby rejects BEGIN READ WRITE.
-		return "25006" // read_only_sql_transaction
+		return ReadOnlyTransaction
 	}
 	return err.Code
 }

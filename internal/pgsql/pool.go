@@ -2,7 +2,6 @@ package pgsql
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"time"
 
@@ -72,7 +71,7 @@ func ReadOnly(conn *pgx.Conn) bool {
 // ResetIfReadOnly replaces the connections of pool if err says that the server is read-only. Connections in use are
 // closed when they are released.
 func ResetIfReadOnly(pool *pgxpool.Pool, err error) {
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && Code(pgErr) == "25006" {
+	if Is(err, ReadOnlyTransaction) {
 		pool.Reset()
 	}
 }

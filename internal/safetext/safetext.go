@@ -1,0 +1,28 @@
+// Package safetext checks and repairs text for storage. PostgreSQL rejects NUL bytes and invalid UTF-8.
+package safetext
+
+import (
+	"strings"
+	"unicode/utf8"
+)
+
+// Valid reports whether text can be stored unchanged.
+func Valid(text string) bool { return utf8.ValidString(text) && !strings.Contains(text, "\x00") }
+
+// Clean replaces NUL bytes and invalid UTF-8 with U+FFFD.
+func Clean(text string) string {
+	return strings.ReplaceAll(strings.ToValidUTF8(text, "\uFFFD"), "\x00", "\uFFFD")
+}
+
+// Truncate cleans text and shortens it to at most limit bytes, including a final "…". limit must be at least 3.
+func Truncate(text string, limit int) string {
+	long := len(text) > 4*limit
+	if long { // bounds the work for a huge text
+		text = text[:4*limit]
+	}
+	text = Clean(text)
+	if !long && len(text) <= limit {
+		return text
+	}
+	return strings.ToValidUTF8(text[:min(limit-len("…"), len(text))], "") + "…"
+}
