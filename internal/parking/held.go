@@ -21,30 +21,30 @@ type Held struct {
 	Present bool
 	// Fill: it is kept only where a place is kept for it.
 	Fill bool
+	// Since is when the row was stored. Only reads set it.
+	Since time.Time
 }
 
 // ReadHeld reads the first messages of a sequence that are held, in their order, up to limit or [pagesize.Bytes].
 func ReadHeld(ctx context.Context, q Querier, o Owner, k Key, limit int) ([]Held, error) {
-	rows, err := q.Query(ctx, textsFor(o).held, o.Consumer, o.Version, k.Topic, k.Sequence, limit)
-	if err != nil {
-		return nil, fmt.Errorf("parking: read what is held of %q: %w", k.Sequence, err)
-	}
-	all, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (Held, error) {
-		h := Held{Key: k}
-		var m message
-		var previous int64
-		var partition int
-		err := row.Scan(append([]any{&m.position, &previous, &partition, &h.Present}, m.targets()...)...)
-		if err == nil {
-			h.Previous = eventstore.PositionAt(previous)
-			h.Message, err = m.event(partition, k.Sequence)
-		}
-		return h, err
-	})
+	rows, _ := q.Query(ctx, textsFor(o).held, o.Consumer, o.Version, k.Topic, k.Sequence, limit)
+	all, err := pgx.CollectRows(rows, scanHeld)
 	if err != nil {
 		return nil, fmt.Errorf("parking: read what is held of %q: %w", k.Sequence, err)
 	}
 	return all, nil
+}
+
+func scanHeld(row pgx.CollectableRow) (h Held, err error) {
+	var m message
+	var previous int64
+	var partition int
+	err = row.Scan(append([]any{&h.Topic, &h.Sequence, &h.Since, &m.position, &previous, &partition, &h.Present}, m.targets()...)...)
+	if err == nil {
+		h.Previous = eventstore.PositionAt(previous)
+		h.Message, err = m.event(partition, h.Sequence)
+	}
+	return h, err
 }
 
 func queueHeld(b *pgx.Batch, o Owner, x *texts, all []Held) {
@@ -123,7 +123,11 @@ DELETE FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AN
 const forgetSQL = `
 DELETE FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 AND position = $5 AND NOT present`
 
-var heldSQL = pagesize.SQL(`position, previous, partition, present, id, stream_id, stream_version, type, schema_version, flags, content_type, tenant, correlation_id,
-       causation_id, actor, headers, data, recorded_at`, `
-SELECT * FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4
- ORDER BY position LIMIT $5`, "position", pagesize.EventSize, pagesize.Bytes)
+var heldSQL = heldPage(`{schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4`)
+
+// heldPage selects at most $5 rows for scanHeld.
+func heldPage(from string) string {
+	return pagesize.SQL(`topic, sequence, held_at, position, previous, partition, present, id, stream_id, stream_version, type,
+       schema_version, flags, content_type, tenant, correlation_id, causation_id, actor, headers, data, recorded_at`,
+		`SELECT * FROM `+from+` ORDER BY position LIMIT $5`, "position", pagesize.EventSize, pagesize.Bytes)
+}

@@ -156,8 +156,8 @@ func (d *feed) hand(s *step) consumer.Batch {
 		}
 	}
 	for p := range d.stale {
-		at := d.read[p].Ordinal()
-		s.queue = append(s.queue, func(b *pgx.Batch) { b.Queue(d.in.sql.dropStored, d.in.ref.Name, d.in.ref.Version, p, at) })
+		at := d.read[p]
+		s.queue = append(s.queue, func(b *pgx.Batch) { d.in.owner().DropGap(b, p, at) })
 	}
 	clear(d.stale)
 	d.queueTails(s)

@@ -47,7 +47,7 @@ type Inbox struct {
 }
 
 type statements struct {
-	register, check, record, gaps, stored, store, dropHeads, dropStored, awaited, known, versions, keep string
+	register, check, record, gaps, awaited, known, versions, keep string
 }
 
 // New checks its configuration; it touches neither database nor broker. The pool is that of the inbox's own database,
@@ -75,8 +75,7 @@ func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler 
 	in.state.log = cfg.Logger.With("inbox", cfg.Name, "version", in.ref.Version, "topic", cfg.Topic)
 	x := func(sql string) string { return inSchema(sql, cfg.Schema) }
 	in.sql = statements{
-		register: x(registerSQL), check: x(checkSQL), record: x(recordSQL), gaps: x(gapsSQL), stored: x(storedSQL), store: x(storeSQL),
-		dropHeads: x(dropHeadsSQL), dropStored: x(dropStoredSQL), awaited: x(awaitedSQL), known: x(knownSQL),
+		register: x(registerSQL), check: x(checkSQL), record: x(recordSQL), gaps: x(gapsSQL), awaited: x(awaitedSQL), known: x(knownSQL),
 		versions: x(versionsSQL), keep: x(keepSQL),
 	}
 	in.worker = consumer.New(consumer.Spec{
