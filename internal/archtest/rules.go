@@ -72,7 +72,7 @@ var rules = []rule{
 	{pkg: "aggregate/admission", may: []string{"eventstore"}, foreign: [][]string{limiters}},
 
 	// PostgreSQL.
-	{pkg: "eventstore/postgres", may: []string{"eventstore", "snapshot", "internal/registry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "eventstore/postgres", may: []string{"eventstore", "snapshot", "internal/logtail", "internal/registry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "internal/registry", may: []string{"eventstore"}, foreign: [][]string{pgx}},
 	{pkg: "internal/service", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry"}, foreign: [][]string{pgx, small}},
 	{pkg: "internal/parking", may: []string{"eventstore", "internal/registry", "internal/retry"}, foreign: [][]string{ids, pgx}},
@@ -122,6 +122,7 @@ var rules = []rule{
 	{pkg: "internal/retry", may: []string{"eventstore"}},
 	{pkg: "internal/retry/retrytest", may: []string{"eventstore", "internal/retry"}},
 	{pkg: "internal/backoff"},
+	{pkg: "internal/logtail", may: []string{"eventstore"}, foreign: [][]string{small}},
 	{pkg: "internal/text"},
 	{pkg: "internal/keydetail"},
 	{pkg: "internal/pagesize", may: []string{"eventstore"}},
