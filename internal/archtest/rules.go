@@ -42,7 +42,7 @@ type rule struct {
 }
 
 // basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/roundtrip", "internal/text"}
+var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/roundtrip", "internal/safetext"}
 
 // library is every package except the commands and examples.
 var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
@@ -72,7 +72,9 @@ var rules = []rule{
 	{pkg: "aggregate/admission", may: []string{"eventstore"}, foreign: [][]string{limiters}},
 
 	// PostgreSQL.
-	{pkg: "eventstore/postgres", may: []string{"eventstore", "snapshot", "internal/logtail", "internal/registry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/logtail", "internal/registry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "eventstore/postgres/internal/...", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
+	{pkg: "internal/bulk", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/registry", may: []string{"eventstore"}, foreign: [][]string{pgx}},
 	{pkg: "internal/service", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry"}, foreign: [][]string{pgx, small}},
 	{pkg: "internal/parking", may: []string{"eventstore", "internal/registry", "internal/retry"}, foreign: [][]string{ids, pgx}},
@@ -81,11 +83,11 @@ var rules = []rule{
 	{pkg: "internal/flow", may: []string{"eventstore"}, foreign: [][]string{ids}},
 	{pkg: "internal/timers", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "saga", may: runtimeAnd("internal/flow", "internal/timers", "saga/admin", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
-	{pkg: "saga/admin", may: runtimeAnd("internal/flow", "internal/timers", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
+	{pkg: "saga/admin", may: runtimeAnd("internal/bulk", "internal/flow", "internal/timers", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "saga/internal/...", may: runtimeAnd("internal/flow", "internal/timers"), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "outbox", may: runtimeAnd(), foreign: [][]string{ids, pgx, small, watermill}},
 	{pkg: "outbox/inbox", may: runtimeAnd("outbox"), foreign: [][]string{ids, pgx, small, watermill}},
-	{pkg: "outbox/deadletter", may: []string{"eventstore", "internal/parking", "internal/registry", "internal/retry", "internal/service"}, foreign: [][]string{ids, pgx}},
+	{pkg: "outbox/deadletter", may: []string{"eventstore", "internal/bulk", "internal/parking", "internal/registry", "internal/retry", "internal/service"}, foreign: [][]string{ids, pgx}},
 	{
 		pkg: "outbox/commands", may: runtimeAnd("internal/flow", "outbox", "aggregate", "aggregate/bus", "aggregate/admission"),
 		foreign: [][]string{ids, pgx, small, codecs},
@@ -118,12 +120,12 @@ var rules = []rule{
 	// Plumbing and programs.
 	{pkg: "internal/pgserver", foreign: [][]string{pgx}},
 	{pkg: "internal/testscale"},
-	{pkg: "internal/livetest", may: []string{"eventstore/postgres", "eventstore/postgres/postgrestest"}, foreign: [][]string{pgx}},
+	{pkg: "internal/livetest", may: []string{"eventstore/...", "internal/testscale"}, foreign: [][]string{pgx, testTools}},
 	{pkg: "internal/retry", may: []string{"eventstore"}},
 	{pkg: "internal/retry/retrytest", may: []string{"eventstore", "internal/retry"}},
 	{pkg: "internal/backoff"},
 	{pkg: "internal/logtail", may: []string{"eventstore"}, foreign: [][]string{small}},
-	{pkg: "internal/text"},
+	{pkg: "internal/safetext"},
 	{pkg: "internal/keydetail"},
 	{pkg: "internal/pagesize", may: []string{"eventstore"}},
 	{pkg: "internal/pgsql", foreign: [][]string{pgx}},
