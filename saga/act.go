@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // planItem is an instance for which an operator has decided something.
@@ -99,7 +100,7 @@ func (k *keeper) act(ctx context.Context) (did bool, err error) {
 		}
 	}
 	u.committed(t)
-	if i.action == actionResume || i.kept {
+	if i.action == flow.ActionResume || i.kept {
 		u.glance()
 	}
 	return true, nil
@@ -154,7 +155,7 @@ func (k *keeper) item(ctx context.Context, tx pgx.Tx, t *turn, i *planItem) erro
 		return nil
 	}
 	b := &pgx.Batch{}
-	t.load(b, nil, nil, []place{{*i.key, *i.run}})
+	t.load(b, nil, nil, []instanceID{{*i.key, *i.run}})
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return fmt.Errorf("saga: lock an instance of plan %s: %w", i.plan, err)
 	}
@@ -164,20 +165,20 @@ func (k *keeper) item(ctx context.Context, tx pgx.Tx, t *turn, i *planItem) erro
 // do carries out an item. refused says why it is not done; then nothing has changed. Behind an error the transaction is
 // rolled back: something may have been queued.
 func (k *keeper) do(ctx context.Context, tx pgx.Tx, b *pgx.Batch, t *turn, i *planItem) (refused, err error) {
-	in := t.instances[place{*i.key, *i.run}]
+	in := t.instances[instanceID{*i.key, *i.run}]
 	if in == nil {
 		return errors.New("it is not there any more"), nil
 	}
-	var args planArguments
+	var args store.PlanArguments
 	if len(i.arguments) > 0 {
 		if err := json.Unmarshal(i.arguments, &args); err != nil {
 			return fmt.Errorf("its arguments cannot be read: %w", err), nil
 		}
 	}
 	switch i.action {
-	case actionPause:
+	case flow.ActionPause:
 		return k.pause(b, t, in, i), nil
-	case actionResume:
+	case flow.ActionResume:
 		return k.resume(b, t, in, i, args.Shift), nil
 	}
 	switch {
@@ -190,11 +191,11 @@ func (k *keeper) do(ctx context.Context, tx pgx.Tx, b *pgx.Batch, t *turn, i *pl
 	case in.held > 0 && i.action == flow.ActionRetry:
 		k.retryKept(b, t, in, i)
 		return nil, nil
-	case in.held > 0 && i.action == actionSkip:
+	case in.held > 0 && i.action == flow.ActionSkip:
 		return k.skip(ctx, tx, b, t, in, i)
 	case in.held > 0 && i.action != flow.ActionCancel:
 		return errors.New("what was kept for it comes first, and fails: mend the program, pass by what fails with skip, or cancel"), nil
-	case i.action == actionSkip:
+	case i.action == flow.ActionSkip:
 		return errors.New("nothing that was kept for it fails: there is nothing to pass by"), nil
 	}
 	s := stimulus{}
@@ -206,7 +207,7 @@ func (k *keeper) do(ctx context.Context, tx pgx.Tx, b *pgx.Batch, t *turn, i *pl
 	}
 	revived := 0
 	if i.action == flow.ActionRetry {
-		if err := tx.QueryRow(ctx, k.u.sql.revive, timerQueue(k.u.name), timerPrefix(in.facts.Ref), timersAfter(in.facts.Ref), k.u.clock()).
+		if err := tx.QueryRow(ctx, k.u.sql.revive, store.TimerQueue(k.u.name), store.TimerPrefix(in.facts.Ref), store.TimersEnd(in.facts.Ref), k.u.clock()).
 			Scan(&revived); err != nil {
 			return nil, fmt.Errorf("saga: revive timers of %s: %w", in.facts.Ref, err)
 		}
@@ -236,7 +237,7 @@ func (k *keeper) do(ctx context.Context, tx pgx.Tx, b *pgx.Batch, t *turn, i *pl
 }
 
 // byHand makes the event of an answer by hand. Its id is the same however often the item is tried.
-func (k *keeper) byHand(t *turn, in *instance, i *planItem, args planArguments) (*eventstore.RecordedEvent, any, error) {
+func (k *keeper) byHand(t *turn, in *instance, i *planItem, args store.PlanArguments) (*eventstore.RecordedEvent, any, error) {
 	plan, err := uuid.Parse(i.plan)
 	if err != nil {
 		return nil, nil, err

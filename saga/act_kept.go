@@ -16,7 +16,7 @@ import (
 func (in *instance) keptFails() bool { return keptFails(in.facts.Stuck) }
 
 func keptFails(s flow.Stuck) bool {
-	return s.Reason == flow.DeadLetter && strings.HasPrefix(s.Text, keptFailed)
+	return s.Reason == flow.DeadLetter && strings.HasPrefix(s.Text, flow.InputFailedText)
 }
 
 // unfail forgets that it cannot take what was kept for it: it is stuck for what it was before, as its progress has it.
@@ -27,11 +27,11 @@ func (t *turn) unfail(in *instance) {
 
 // keepStanding adds a timer that was given up to the progress, if that is in the row only; see [recorder.standing].
 func keepStanding(stored []byte, stuck flow.Stuck) []byte {
-	found := standingForm.FindStringSubmatch(stuck.Text)
+	found := flow.TimerFailedForm.FindStringSubmatch(stuck.Text)
 	if stuck.Reason != flow.DeadLetter || stuck.Step != "" || found == nil {
 		return stored
 	}
-	var p progress
+	var p flow.Progress
 	if json.Unmarshal(stored, &p) != nil { // the definition cannot read it either
 		return stored
 	}
@@ -47,7 +47,7 @@ func keepStanding(stored []byte, stuck flow.Stuck) []byte {
 
 // retryKept lets what was kept be tried at once.
 func (k *keeper) retryKept(b *pgx.Batch, t *turn, in *instance, i *planItem) {
-	delete(k.failed, in.place)
+	delete(k.failed, in.instanceID)
 	i.kept = true
 	in.history = append(in.history, flow.Entry{Kind: "action", Text: i.action + ": what was kept for it is tried again", Actor: i.actor, Reason: i.reason})
 	t.change(in, 0)
@@ -89,7 +89,7 @@ func (k *keeper) cancelKept(ctx context.Context, tx pgx.Tx, b *pgx.Batch, t *tur
 		k.passKept(in, i, first)
 		last, passed = first.input, 1
 	}
-	delete(k.failed, in.place)
+	delete(k.failed, in.instanceID)
 	i.kept = true
 	gone, err := k.timersBehind(ctx, tx, in, last)
 	if err != nil {
@@ -138,7 +138,7 @@ func (k *keeper) passKept(in *instance, i *planItem, first keptInput) {
 	}
 	entry.Text += ", which was kept for it and could not be taken, is passed by"
 	in.history = append(in.history, entry)
-	delete(k.failed, in.place)
+	delete(k.failed, in.instanceID)
 	i.kept = true
 }
 

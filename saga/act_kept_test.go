@@ -15,11 +15,11 @@ func (w *scriptWorld) keptFails(key string) {
 	w.t.Helper()
 	w.open(key)
 	w.sees(key, 1, "opened")
-	w.planEnds(w.plan(actionPause, "", "", key))
+	w.planEnds(w.plan(flow.ActionPause, "", "", key))
 	w.poke(key, "fail")
 	w.poke(key, "send two")
 	w.becomes("what is kept", "2", "SELECT held::text FROM daybook.sagas WHERE key = $1", key)
-	w.planEnds(w.plan(actionResume, "", "", key))
+	w.planEnds(w.plan(flow.ActionResume, "", "", key))
 	w.becomes("stuck", "dead_letter", "SELECT stuck FROM daybook.sagas WHERE key = $1", key)
 }
 
@@ -30,7 +30,7 @@ func TestOperatorsPassByWhatFails(t *testing.T) {
 	w := newScriptWorld(t, script(1))
 	stop := w.start(w.manager(quick(), script(1)))
 	for _, c := range []struct{ action, sees string }{
-		{actionSkip, "opened; poked"},
+		{flow.ActionSkip, "opened; poked"},
 		{flow.ActionCancel, "opened; action cancel send three; poked"},
 	} {
 		w.keptFails(c.action)
@@ -57,7 +57,7 @@ func TestOperatorsPassByWhatFails(t *testing.T) {
 		if got := w.column(c.action, 1, "entries"); got != w.value("SELECT count(*)::text FROM daybook.saga_history WHERE key = $1", c.action) {
 			t.Errorf("the row counts %s lines of history", got)
 		}
-		if got := w.planEnds(w.plan(actionSkip, "", "", c.action)); !strings.Contains(got, "nothing that was kept for it fails") {
+		if got := w.planEnds(w.plan(flow.ActionSkip, "", "", c.action)); !strings.Contains(got, "nothing that was kept for it fails") {
 			t.Errorf("the plan: %s", got)
 		}
 	}
@@ -67,7 +67,7 @@ func TestOperatorsPassByWhatFails(t *testing.T) {
 	w.start(w.manager(quick(), script(1)))
 	w.open("z")
 	w.sees("z", 1, "opened")
-	if got := w.log(actionSkip, 1); got != "opened; poked" {
+	if got := w.log(flow.ActionSkip, 1); got != "opened; poked" {
 		t.Errorf("it has seen %s", got)
 	}
 }
@@ -123,18 +123,18 @@ func TestWhatWasKeptFailsForOneThatIsStuck(t *testing.T) {
 	} {
 		w.open(c.key, c.first)
 		w.becomes("before", c.before, reason, c.key)
-		w.planEnds(w.plan(actionPause, "", "", c.key))
+		w.planEnds(w.plan(flow.ActionPause, "", "", c.key))
 		for _, op := range c.kept {
 			w.poke(c.key, op)
 		}
 		w.becomes("what is kept", fmt.Sprint(len(c.kept)), "SELECT held::text FROM daybook.sagas WHERE key = $1", c.key)
-		w.planEnds(w.plan(actionResume, "", "", c.key))
+		w.planEnds(w.plan(flow.ActionResume, "", "", c.key))
 		w.becomes("what fails", fmt.Sprintf(fails, 2), reason, c.key)
 		e, err := Explain(t.Context(), w.pool, "script", c.key)
 		if err != nil || len(e.Problems) == 0 || !strings.Contains(e.Problems[0].Text, "a bug") || !strings.Contains(strings.Join(e.Problems[0].Commands, "; "), "daybook saga skip") {
 			t.Errorf("%v, %+v", err, e.Problems)
 		}
-		action := actionSkip
+		action := flow.ActionSkip
 		if c.key == "cancel" {
 			action = flow.ActionCancel
 		}
@@ -186,7 +186,7 @@ func TestTimersAreNotPassedBy(t *testing.T) {
 	broken.Store(true)
 	w.start(w.manager(quick(), pay(1), pay(2)))
 	w.becomes("stuck", "dead_letter", "SELECT stuck FROM daybook.sagas")
-	if got := w.planEnds(w.plan(actionSkip, "", "", "x")); !strings.Contains(got, "what fails is timer pay/deadline") {
+	if got := w.planEnds(w.plan(flow.ActionSkip, "", "", "x")); !strings.Contains(got, "what fails is timer pay/deadline") {
 		t.Errorf("the plan: %s", got)
 	}
 	if got := w.column("x", 1, "stuck || held"); got != "dead_letter1" {
@@ -217,15 +217,15 @@ func TestCancellingDropsTimersThatWereKept(t *testing.T) {
 	} {
 		w.open(c.key)
 		w.sees(c.key, 1, "opened")
-		w.planEnds(w.plan(actionPause, "", "", c.key))
+		w.planEnds(w.plan(flow.ActionPause, "", "", c.key))
 		w.poke(c.key, "script fail")
 		w.poke(c.key, "fail")
 		w.becomes("what is kept", "2", "SELECT held::text FROM daybook.sagas WHERE key = $1", c.key)
-		w.planEnds(w.plan(actionResume, "", "", c.key))
+		w.planEnds(w.plan(flow.ActionResume, "", "", c.key))
 		w.sees(c.key, 1, "opened; poked")
 		w.becomes("what fails, and the timer", "2 dead_letter", reason, c.key)
 		if c.first {
-			w.planEnds(w.plan(actionSkip, "", "", c.key))
+			w.planEnds(w.plan(flow.ActionSkip, "", "", c.key))
 			w.becomes("the timer", "1 dead_letter", reason, c.key)
 		}
 		if got := w.planEnds(w.plan(flow.ActionCancel, c.cancels, "", c.key)); !strings.HasPrefix(got, "1 done") {

@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // goOn notes that timers that had been given up come again.
@@ -32,7 +33,7 @@ func (k *keeper) pause(b *pgx.Batch, t *turn, in *instance, i *planItem) error {
 	}
 	u := k.u
 	b.Queue(u.sql.pause, u.name, in.key, in.run, u.clock(), i.actor, i.reason)
-	b.Queue(u.sql.freeze, timerQueue(u.name), timerPrefix(in.facts.Ref), timersAfter(in.facts.Ref), frozen, u.clock())
+	b.Queue(u.sql.freeze, store.TimerQueue(u.name), store.TimerPrefix(in.facts.Ref), store.TimersEnd(in.facts.Ref), frozen, u.clock())
 	k.tell(b, t, in, i, "paused")
 	return nil
 }
@@ -48,7 +49,7 @@ func (k *keeper) resume(b *pgx.Batch, t *turn, in *instance, i *planItem, shift 
 		text = "resumed; timers are shifted by as long as it was paused"
 	}
 	// Before the row: it says since when it was paused.
-	b.Queue(u.sql.thaw, timerQueue(u.name), timerPrefix(in.facts.Ref), timersAfter(in.facts.Ref), u.name, in.key, in.run, shift, u.clock(), frozen)
+	b.Queue(u.sql.thaw, store.TimerQueue(u.name), store.TimerPrefix(in.facts.Ref), store.TimersEnd(in.facts.Ref), u.name, in.key, in.run, shift, u.clock(), frozen)
 	b.Queue(u.sql.resume, u.name, in.key, in.run, u.clock())
 	k.tell(b, t, in, i, text)
 	t.counts.timersSet++ // perhaps

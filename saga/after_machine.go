@@ -137,7 +137,7 @@ func (m *afterMachine) React(ctx context.Context, prep flow.Preparer, i *flow.In
 		r.ignore("", "too late, or once more: "+in.Event.Type)
 	case in.Reply != nil:
 		m.reply(r, s)
-	case in.Timer == dueTimer && s == nil, in.Timer == sendStep+retryTimer && s != nil && s.State == flow.RetryLater:
+	case in.Timer == dueTimer && s == nil, in.Timer == sendStep+flow.RetryTimer && s != nil && s.State == flow.RetryLater:
 		m.send(r)
 	default:
 		r.fx.Ignored++
@@ -158,7 +158,7 @@ func (m *afterMachine) send(r *recorder) {
 		ID: flow.CommandID(r.i.Ref, sendStep, flow.Do, s.Intent), Step: sendStep, Direction: flow.Do, Intent: s.Intent,
 		Type: d.Type, Target: d.Target, ContentType: d.ContentType, Data: d.Data,
 	})
-	r.cancel(dueTimer, sendStep+retryTimer)
+	r.cancel(dueTimer, sendStep+flow.RetryTimer)
 	r.note("sent", sendStep, s.Sent)
 }
 
@@ -181,7 +181,7 @@ func (m *afterMachine) reply(r *recorder, s *flow.Step) {
 		s.State, s.Text = flow.RetryLater, text
 		wait := pause(Retry{}, s.Attempts, flow.CommandID(r.i.Ref, sendStep, flow.Do, s.Intent))
 		r.closeDo(sendStep, s.Intent)
-		r.timer(flow.Timer{Name: sendStep + retryTimer, After: wait, Does: "sends " + s.Sent + " again"})
+		r.timer(flow.Timer{Name: sendStep + flow.RetryTimer, After: wait, Does: "sends " + s.Sent + " again"})
 		r.note("failed", sendStep, text)
 		r.note("retry", sendStep, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
 	}

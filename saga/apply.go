@@ -182,7 +182,7 @@ func (p *eventPlan) one(ctx context.Context, i int, seen map[sight]bool) error {
 	s := stimulus{Input: flow.Input{Event: c.event}, index: i, cause: c.event.ID.String()}
 	told := map[*instance]bool{}
 	tell := func(in *instance, v *view, s stimulus) error {
-		if told[in] || seen[sight{in.place, c.event.ID}] {
+		if told[in] || seen[sight{in.instanceID, c.event.ID}] {
 			return nil
 		}
 		told[in] = true
@@ -192,7 +192,7 @@ func (p *eventPlan) one(ctx context.Context, i int, seen map[sight]bool) error {
 		return t.react(ctx, in, s)
 	}
 	if o, ok := t.origins[c.cause]; ok {
-		if in := t.instances[o.place]; in != nil {
+		if in := t.instances[o.instanceID]; in != nil {
 			if v := c.of(in.machine); v != nil && v.answers || in.machine == nil {
 				s := s
 				s.Origin, s.ByKey = o.Origin, c.names(v, in.key)
@@ -205,7 +205,7 @@ func (p *eventPlan) one(ctx context.Context, i int, seen map[sight]bool) error {
 	for n := range c.views {
 		v := &c.views[n]
 		if v.starts {
-			if seen[sight{place{key: v.start}, c.event.ID}] {
+			if seen[sight{instanceID{key: v.start}, c.event.ID}] {
 				continue // it began a run, or was noted by one
 			}
 			if err := p.start(ctx, v, s, tell, told); err != nil {
@@ -234,7 +234,7 @@ func (p *eventPlan) earlier(c *concern, in *instance, seen map[sight]bool) bool 
 	if o, ok := p.turn.origins[c.cause]; ok && o.key == in.key && o.run != in.run {
 		return true
 	}
-	return c.event.Position.Ordinal() <= in.began || seen[sight{place{key: in.key}, c.event.ID}]
+	return c.event.Position.Ordinal() <= in.began || seen[sight{instanceID{key: in.key}, c.event.ID}]
 }
 
 // start begins an instance, unless one is under way, which sees the event then.
@@ -272,7 +272,7 @@ func (in *instance) ended() bool {
 
 // sight is an event that an instance has seen; with run 0, any run of it.
 type sight struct {
-	place
+	instanceID
 	event uuid.UUID
 }
 
@@ -283,20 +283,20 @@ func (p *eventPlan) repeats(ctx context.Context, tx pgx.Tx) (map[sight]bool, err
 	var suspects []sight
 	suspect := func(in *instance, e *eventstore.RecordedEvent) {
 		if in != nil && e.Position.Ordinal() <= in.position {
-			suspects = append(suspects, sight{in.place, e.ID})
+			suspects = append(suspects, sight{in.instanceID, e.ID})
 		}
 	}
 	for _, c := range p.events {
 		if o, ok := t.origins[c.cause]; ok {
-			suspect(t.instances[o.place], c.event)
+			suspect(t.instances[o.instanceID], c.event)
 		}
 		for _, v := range c.views {
 			if last := t.latest[v.start]; v.starts && last != nil && c.event.Position.Ordinal() <= last.position {
-				suspects = append(suspects, sight{last.place, c.event.ID}, sight{place{key: v.start}, c.event.ID})
+				suspects = append(suspects, sight{last.instanceID, c.event.ID}, sight{instanceID{key: v.start}, c.event.ID})
 			}
 			for _, key := range v.keys {
 				if last := t.latest[key]; last != nil && c.event.Position.Ordinal() <= last.position {
-					suspects = append(suspects, sight{last.place, c.event.ID}, sight{place{key: key}, c.event.ID})
+					suspects = append(suspects, sight{last.instanceID, c.event.ID}, sight{instanceID{key: key}, c.event.ID})
 				}
 			}
 		}
@@ -323,7 +323,7 @@ func (u *unit) seen(ctx context.Context, tx pgx.Tx, suspects []sight) (map[sight
 	var run int
 	_, err = pgx.ForEachRow(rows, []any{&key, &run, &event}, func() error {
 		id, err := uuid.Parse(event)
-		seen[sight{place{key, run}, id}] = true
+		seen[sight{instanceID{key, run}, id}] = true
 		return err
 	})
 	if err != nil {

@@ -12,15 +12,12 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// maxKey bounds the keys of instances, which are in the names of timers and in indexes.
-const maxKey = 400
-
 func keyFault(key string) string {
 	switch {
 	case key == "":
 		return "is empty"
-	case len(key) > maxKey:
-		return fmt.Sprintf("has %d bytes, more than %d", len(key), maxKey)
+	case len(key) > flow.MaxKey:
+		return fmt.Sprintf("has %d bytes, more than %d", len(key), flow.MaxKey)
 	case !utf8.ValidString(key) || strings.ContainsRune(key, 0):
 		return "is not text that the database stores"
 	}
@@ -47,7 +44,7 @@ func (c *checks) joined() error { return errors.Join(c.faults...) }
 // named checks what all definitions have: a name, a version and a catalog.
 func (c *checks) named() {
 	switch {
-	case !nameForm.MatchString(c.saga):
+	case !flow.NameForm.MatchString(c.saga):
 		c.fault("", "use 1 to 40 of a-z, 0-9 and dashes, a letter first", "field Name: %q is no name", c.saga)
 	case strings.HasSuffix(c.saga, "-replies"):
 		c.fault("", "use another ending", "field Name: %q ends in \"-replies\", which names the replies of another saga", c.saga)

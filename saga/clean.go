@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // clean removes instances that have ended Config.KeepEnded ago, some at a time, with all that belongs to them. It reports
@@ -25,7 +27,7 @@ func (k *keeper) clean(ctx context.Context) (bool, error) {
 	b.Queue(k.u.settings)
 	b.Queue(planSQL)
 	b.Queue(customSQL)
-	b.Queue(sql, k.u.name, k.u.clock(), k.u.cfg.KeepEnded, cleanAtOnce, consumerName(k.u.name)).QueryRow(func(row pgx.Row) error { return row.Scan(what) })
+	b.Queue(sql, k.u.name, k.u.clock(), k.u.cfg.KeepEnded, cleanAtOnce, store.EventsConsumer(k.u.name)).QueryRow(func(row pgx.Row) error { return row.Scan(what) })
 	b.Queue("commit")
 	if err := k.db.SendBatch(ctx, b).Close(); err != nil {
 		return false, fmt.Errorf("saga: remove what has ended of %q: %w", k.u.name, err)

@@ -258,10 +258,6 @@ func (m *processMachine) noWayBack(i *flow.Instance) (step, reason, remedy strin
 	return "", "", ""
 }
 
-// onwardExtra is kept beside the steps of an instance that refuses to be cancelled: who explains it without knowing its
-// definition does not advise that.
-const onwardExtra = "onward:"
-
 // onward notes whether an instance refuses to be cancelled.
 func onward(m flow.Machine, i *flow.Instance) {
 	refuses := false
@@ -276,10 +272,10 @@ func onward(m flow.Machine, i *flow.Instance) {
 	}
 	switch {
 	case !refuses || i.State.Over():
-		delete(i.Extra, onwardExtra)
+		delete(i.Extra, flow.NoCancelExtra)
 	case i.Extra == nil:
-		i.Extra = map[string]string{onwardExtra: "1"}
+		i.Extra = map[string]string{flow.NoCancelExtra: "1"}
 	default:
-		i.Extra[onwardExtra] = "1"
+		i.Extra[flow.NoCancelExtra] = "1"
 	}
 }

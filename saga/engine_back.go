@@ -155,7 +155,7 @@ func (c *course) undoReply(step *stepPlan, s *flow.Step, text string) error {
 	}
 	s.State = flow.UndoLater
 	wait := pause(c.m.undoRetry, s.UndoAttempts, flow.CommandID(c.i.Ref, step.name, flow.Undo, s.UndoIntent))
-	c.timer(flow.Timer{Name: step.name + undoTimer, After: wait, Does: "undoes " + step.name + ", again"})
+	c.timer(flow.Timer{Name: step.name + flow.UndoTimer, After: wait, Does: "undoes " + step.name + ", again"})
 	c.note("failed", step.name, "undoing: "+text)
 	c.note("retry", step.name, fmt.Sprintf("attempt %d to undo it follows in %v", s.UndoAttempts+1, wait))
 	return nil

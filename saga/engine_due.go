@@ -16,7 +16,7 @@ func (c *course) due() error {
 	}
 	name, which := c.in.Timer[:slash], c.in.Timer[slash:]
 	s, step := c.i.Step(name), c.m.byName[name]
-	if step == nil && s != nil && which == retryTimer && s.State == flow.RetryLater {
+	if step == nil && s != nil && which == flow.RetryTimer && s.State == flow.RetryLater {
 		return c.sendEnd(s)
 	}
 	if s == nil || step == nil {
@@ -24,9 +24,9 @@ func (c *course) due() error {
 		return nil
 	}
 	switch {
-	case which == retryTimer && s.State == flow.RetryLater && c.i.State == flow.Running:
+	case which == flow.RetryTimer && s.State == flow.RetryLater && c.i.State == flow.Running:
 		return c.sendDo(step, s, step.behind)
-	case which == undoTimer && s.State == flow.UndoLater:
+	case which == flow.UndoTimer && s.State == flow.UndoLater:
 		return c.sendUndo(step, s, false)
 	case which == undoDeadlineTimer && (s.State == flow.Undoing || s.State == flow.UndoLater):
 		c.note("timer", name, "undoing it takes too long")
@@ -71,4 +71,11 @@ func (c *course) overdue(step *stepPlan, s *flow.Step) error {
 		c.i.Extra[whyExtra+step.name] = flow.ReplyOverdue
 	}
 	return c.sendUndo(step, s, true) // what has a deadline has an undo
+}
+
+func (*core) HasDeadline(*flow.Step) bool { return false }
+
+func (m *processMachine) HasDeadline(s *flow.Step) bool {
+	step := m.byName[s.Name] // nil: the final command
+	return step != nil && (s.State == flow.Undoing || step.deadline > 0)
 }

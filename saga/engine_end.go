@@ -63,7 +63,7 @@ func (c *course) endReply(text string) error {
 		s.Attempts++
 		s.State, s.Text = flow.RetryLater, text
 		wait := pause(Retry{}, s.Attempts, flow.CommandID(c.i.Ref, s.Name, flow.End, s.Intent))
-		c.timer(flow.Timer{Name: s.Name + retryTimer, After: wait, Does: "sends the last command again"})
+		c.timer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Does: "sends the last command again"})
 		c.note("failed", s.Name, text)
 		c.note("retry", s.Name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
 	}

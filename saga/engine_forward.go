@@ -9,8 +9,6 @@ import (
 // The timers of a step.
 const (
 	deadlineTimer     = "/deadline"
-	retryTimer        = "/retry"
-	undoTimer         = "/undo"
 	undoDeadlineTimer = "/undo-deadline"
 )
 
@@ -161,10 +159,10 @@ func (c *course) cancelTimes(step *stepPlan, s *flow.Step) {
 
 func (c *course) cancelRetries(s *flow.Step) {
 	if s.Attempts > 0 {
-		c.cancel(s.Name + retryTimer)
+		c.cancel(s.Name + flow.RetryTimer)
 	}
 	if s.UndoAttempts > 0 {
-		c.cancel(s.Name + undoTimer)
+		c.cancel(s.Name + flow.UndoTimer)
 	}
 }
 
@@ -210,7 +208,7 @@ func (c *course) later(step *stepPlan, s *flow.Step) {
 		c.closeDo(step.name, s.Intent)
 	}
 	wait := pause(step.retry, s.Attempts, flow.CommandID(c.i.Ref, step.name, flow.Do, s.Intent))
-	c.timer(flow.Timer{Name: step.name + retryTimer, After: wait, Does: "sends " + step.name + " again"})
+	c.timer(flow.Timer{Name: step.name + flow.RetryTimer, After: wait, Does: "sends " + step.name + " again"})
 	c.note("retry", step.name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
 }
 

@@ -105,14 +105,6 @@ func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Insta
 	return i
 }
 
-// progress is the stored form of Steps and Extra. Plan has the names of all steps in their order, for who explains an
-// instance without knowing its definition.
-type progress struct {
-	Steps []flow.Step       `json:"steps"`
-	Extra map[string]string `json:"extra,omitempty"`
-	Plan  []string          `json:"plan,omitempty"`
-}
-
 func (c *core) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {
 	return c.encode(i, nil)
 }
@@ -130,7 +122,7 @@ func (c *core) encode(i *flow.Instance, plan []string) (data []byte, contentType
 	if data, err = c.state.encode(i.Data); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the state of %s: %w", i.Ref, err)
 	}
-	if steps, err = json.Marshal(progress{i.Steps, i.Extra, plan}); err != nil {
+	if steps, err = json.Marshal(flow.Progress{Steps: i.Steps, Extra: i.Extra, Plan: plan}); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the steps of %s: %w", i.Ref, err)
 	}
 	return data, eventstore.Msgpack.ContentType(), steps, nil
@@ -140,7 +132,7 @@ func (c *core) Restore(i *flow.Instance, data []byte, contentType string, steps 
 	if want := eventstore.Msgpack.ContentType(); contentType != want {
 		return fmt.Errorf("saga: restore %s: its state is stored as %q, not %q", i.Ref, contentType, want)
 	}
-	var p progress
+	var p flow.Progress
 	if err := json.Unmarshal(steps, &p); err != nil {
 		return fmt.Errorf("saga: restore the steps of %s: %w", i.Ref, err)
 	}

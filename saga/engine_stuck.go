@@ -3,7 +3,6 @@ package saga
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -54,7 +53,7 @@ func (r *recorder) stuckAt(reason, step, text string) {
 // instance's row only, where anything that comes later takes its place.
 func (r *recorder) standing() {
 	if s := r.i.Stuck; s.Reason == flow.DeadLetter && s.Step == "" {
-		if found := standingForm.FindStringSubmatch(s.Text); found != nil {
+		if found := flow.TimerFailedForm.FindStringSubmatch(s.Text); found != nil {
 			r.i.Extra[standingExtra+found[1]] = s.Text
 		}
 	}
@@ -76,8 +75,6 @@ func (r *recorder) standing() {
 func standingText(timer string, attempts int, cause error) string {
 	return retry.Text(fmt.Sprintf("timer %s failed %d times: %v", timer, attempts, cause))
 }
-
-var standingForm = regexp.MustCompile(`(?s)^timer (.+?) failed \d+ times: `)
 
 // Awaits says what the instance waits for.
 func (m *processMachine) Awaits(i *flow.Instance) string {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // heldInput is an input that waits in the store.
@@ -18,16 +19,6 @@ type heldInput struct {
 	kind string
 	body []byte
 }
-
-// The kinds of inputs that are kept.
-const (
-	heldEvent = "event"
-	heldReply = "reply"
-	heldTimer = "timer"
-)
-
-// keptFailed begins the text of an instance that is stuck because it cannot take what was kept for it.
-const keptFailed = "what was kept for it failed"
 
 // heldForm is the stored form of an input. Names never change.
 type heldForm struct {
@@ -81,13 +72,13 @@ func hold(in *instance, s stimulus) (heldInput, error) {
 	if o := s.Origin; o.ID != uuid.Nil {
 		f.Origin = originForm{o.ID.String(), o.Step, string(o.Direction), o.Intent}
 	}
-	kind := heldTimer
+	kind := store.InputTimer
 	switch {
 	case s.Event != nil:
-		kind, f.Event = heldEvent, formOf(s.Event)
+		kind, f.Event = store.InputEvent, formOf(s.Event)
 	case s.Reply != nil:
 		r := s.Reply
-		kind, f.Reply = heldReply, &replyForm{r.Command.String(), string(r.State), r.Code, r.Reason, r.At}
+		kind, f.Reply = store.InputReply, &replyForm{r.Command.String(), string(r.State), r.Code, r.Reason, r.At}
 	}
 	body, err := eventstore.Msgpack.Marshal(f)
 	return heldInput{kind, body}, err

@@ -11,6 +11,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // consumerKind is that of sagas in the store's table of consumers.
@@ -21,7 +24,7 @@ type Schema string
 
 func (s Schema) name() string {
 	if s == "" {
-		return explainDefaultSchema
+		return pgsql.DefaultSchema
 	}
 	return string(s)
 }
@@ -71,7 +74,7 @@ func (s Schema) Install(ctx context.Context, pool *pgxpool.Pool, definitions ...
 		case !errors.As(err, &missing) || missing.Missing != missingRows:
 			return err
 		default:
-			if _, err := tx.Exec(ctx, inSchema(registerSQL, s.name()), saga, consumerVersion, consumerKind, consumerName(saga), repliesName(saga)); err != nil {
+			if _, err := tx.Exec(ctx, inSchema(registerSQL, s.name()), saga, store.ConsumerVersion, consumerKind, store.EventsConsumer(saga), store.RepliesConsumer(saga)); err != nil {
 				return fmt.Errorf("saga: install %q: %w", saga, err)
 			}
 		}
@@ -132,7 +135,7 @@ func check(ctx context.Context, db rowQuerier, schema, saga string) error {
 	}
 	var kinds string
 	var rows int
-	err := db.QueryRow(ctx, inSchema(checkSQL, schema), saga, consumerVersion, consumerName(saga), repliesName(saga)).Scan(&kinds, &rows)
+	err := db.QueryRow(ctx, inSchema(checkSQL, schema), saga, store.ConsumerVersion, store.EventsConsumer(saga), store.RepliesConsumer(saga)).Scan(&kinds, &rows)
 	var pg *pgconn.PgError
 	switch {
 	case errors.As(err, &pg) && pg.Code == "42501":

@@ -11,6 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 const (
@@ -31,7 +33,7 @@ const (
 type keeper struct {
 	u       *unit
 	db      *pgxpool.Pool
-	failed  map[place]*failing // of inputs that were kept
+	failed  map[instanceID]*failing // of inputs that were kept
 	cleaned time.Time
 
 	mu      sync.Mutex
@@ -98,7 +100,7 @@ func (k *keeper) note(err error) {
 
 // turn does some of what there is to do, and reports whether there may be more.
 func (k *keeper) turn(ctx context.Context) (more bool, err error) {
-	var held []place
+	var held []instanceID
 	var planned bool
 	b := &pgx.Batch{}
 	b.Queue("begin isolation level read committed read only")
@@ -106,7 +108,7 @@ func (k *keeper) turn(ctx context.Context) (more bool, err error) {
 	b.Queue(customSQL)
 	most := takeAtOnce + len(k.failed) // those that fail are found too, and must hide no others
 	b.Queue(k.u.sql.look, k.u.name, k.u.versions(), most).Query(func(rows pgx.Rows) error {
-		var p place
+		var p instanceID
 		_, err := pgx.ForEachRow(rows, []any{&p.key, &p.run}, func() error {
 			held = append(held, p)
 			return nil
@@ -115,7 +117,7 @@ func (k *keeper) turn(ctx context.Context) (more bool, err error) {
 	})
 	b.Queue(k.u.sql.planned, k.u.name, k.u.clock()).QueryRow(func(row pgx.Row) error { return row.Scan(&planned) })
 	var late *time.Time
-	b.Queue(k.u.sql.late, timerQueue(k.u.name), k.u.clock(), overdueAfter).QueryRow(func(row pgx.Row) error { return row.Scan(&late) })
+	b.Queue(k.u.sql.late, store.TimerQueue(k.u.name), k.u.clock(), overdueAfter).QueryRow(func(row pgx.Row) error { return row.Scan(&late) })
 	var stuck stuckCount
 	b.Queue(k.u.sql.stuckCount, k.u.name, stuckCap).QueryRow(stuck.scan)
 	b.Queue("commit")

@@ -21,7 +21,7 @@ type failing struct {
 }
 
 // take lets an instance take what was kept for it, in order. It reports whether it took some.
-func (k *keeper) take(ctx context.Context, p place) (bool, error) {
+func (k *keeper) take(ctx context.Context, p instanceID) (bool, error) {
 	f := k.failed[p]
 	if f != nil && time.Now().Before(f.next) {
 		return false, nil
@@ -46,11 +46,11 @@ func (k *keeper) take(ctx context.Context, p place) (bool, error) {
 }
 
 // takeSome takes at most limit inputs. at is the one that failed, from 0; less: it is not known.
-func (k *keeper) takeSome(ctx context.Context, p place, limit int) (taken, at int, err error) {
+func (k *keeper) takeSome(ctx context.Context, p instanceID, limit int) (taken, at int, err error) {
 	u := k.u
 	t := u.turn()
 	at = -1
-	err = k.transact(ctx, func(b *pgx.Batch) { t.load(b, nil, nil, []place{p}) }, func(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	err = k.transact(ctx, func(b *pgx.Batch) { t.load(b, nil, nil, []instanceID{p}) }, func(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		in := t.instances[p]
 		if in == nil || in.paused || in.machine == nil || in.held == 0 {
 			return errNothing
@@ -119,7 +119,7 @@ func (t *turn) applyInputs(ctx context.Context, in *instance, inputs []stimulus,
 	had := map[sight]bool{}
 	for n, s := range inputs {
 		if s.Event != nil {
-			id := sight{in.place, s.Event.ID}
+			id := sight{in.instanceID, s.Event.ID}
 			if seen[id] || had[id] {
 				continue
 			}
@@ -167,7 +167,7 @@ func (k *keeper) timersBehind(ctx context.Context, tx pgx.Tx, in *instance, last
 // cannot puts an instance off that cannot take its next input. When it has failed often enough it is stuck, and is still
 // tried, seldom: a program that is mended lets it go on. That takes the place of what it was stuck for before, which can only
 // be decided about behind it, and which the progress brings back.
-func (k *keeper) cannot(ctx context.Context, p place, f *failing, cause error) error {
+func (k *keeper) cannot(ctx context.Context, p instanceID, f *failing, cause error) error {
 	if f == nil {
 		f = &failing{}
 		k.failed[p] = f
@@ -178,9 +178,9 @@ func (k *keeper) cannot(ctx context.Context, p place, f *failing, cause error) e
 		return nil
 	}
 	f.next = time.Now().Add(k.u.cfg.policy().WithDefaults().Cap)
-	text := retry.Text(fmt.Sprintf(keptFailed+" %d times: %v", f.attempts, cause))
+	text := retry.Text(fmt.Sprintf(flow.InputFailedText+" %d times: %v", f.attempts, cause))
 	t := k.u.turn()
-	err := k.transact(ctx, func(b *pgx.Batch) { t.load(b, nil, nil, []place{p}) }, func(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
+	err := k.transact(ctx, func(b *pgx.Batch) { t.load(b, nil, nil, []instanceID{p}) }, func(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
 		in := t.instances[p]
 		if in == nil || in.held == 0 || in.paused || in.keptFails() { // others have done something meanwhile
 			return errNothing

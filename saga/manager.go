@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/timers"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // Manager runs sagas: it follows the events that concern them, sends their commands, takes what became of those, lets due
@@ -138,13 +139,13 @@ func (m *Manager) equip(u *unit, source Source, sender Sender) error {
 	u.settlement.reads(m.schema, source, told)
 	inner := m.cfg.inner(u.name)
 	ref := func(name string) consumer.Ref {
-		return consumer.Ref{Store: m.schema, Name: name, Version: consumerVersion}
+		return consumer.Ref{Store: m.schema, Name: name, Version: store.ConsumerVersion}
 	}
 	u.worker = func() *consumer.Worker {
-		return consumer.New(consumer.Spec{Ref: ref(consumerName(u.name)), Select: u.filter, Applier: eventApplier{u}, Abstains: u.outdated}, source, inner)
+		return consumer.New(consumer.Spec{Ref: ref(store.EventsConsumer(u.name)), Select: u.filter, Applier: eventApplier{u}, Abstains: u.outdated}, source, inner)
 	}
 	u.events.Store(u.worker())
-	u.replies = consumer.New(consumer.Spec{Ref: ref(repliesName(u.name)), Applier: replyApplier{u, decode}}, told, inner)
+	u.replies = consumer.New(consumer.Spec{Ref: ref(store.RepliesConsumer(u.name)), Applier: replyApplier{u, decode}}, told, inner)
 	if u.reactor != nil {
 		m.runners = append(m.runners, nil)
 		return nil
@@ -208,7 +209,7 @@ func (m *Manager) runAll(ctx context.Context, db *pgxpool.Pool, workers []*consu
 	errs := make([]error, len(m.units))
 	keepers := make([]*keeper, len(m.units))
 	for n, u := range m.units {
-		keepers[n] = &keeper{u: u, db: m.db, failed: map[place]*failing{}}
+		keepers[n] = &keeper{u: u, db: m.db, failed: map[instanceID]*failing{}}
 		all.Go(func() { keepers[n].run(ctx) })
 		if r := m.runners[n]; r != nil {
 			all.Go(func() { errs[n] = r.Run(ctx, m.db) })

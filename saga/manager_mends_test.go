@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // choosy is a post that does not take commands whose step is "unfit", and addresses those whose step is "nul" to what the
@@ -70,8 +71,8 @@ func TestPlanThatCannotBeWritten(t *testing.T) {
 // rewind sets the place in the log back to the begin.
 func (w *scriptWorld) rewind(saga string) {
 	w.t.Helper()
-	w.exec("UPDATE daybook.segments SET floor = 0 WHERE consumer = $1", consumerName(saga))
-	w.exec("DELETE FROM daybook.checkpoints WHERE consumer = $1", consumerName(saga))
+	w.exec("UPDATE daybook.segments SET floor = 0 WHERE consumer = $1", store.EventsConsumer(saga))
+	w.exec("DELETE FROM daybook.checkpoints WHERE consumer = $1", store.EventsConsumer(saga))
 }
 
 // What named the key in the time of an earlier run is not for the next one, when it comes again.
@@ -158,7 +159,7 @@ func TestThoseThatFailHideNoOthers(t *testing.T) {
 	w.start(w.manager(quick(), script(1)))
 	w.sees("z", 1, "opened; poked; poked")
 	w.becomes("what the others are", "dead_letter", "SELECT stuck FROM daybook.sagas WHERE key = 'bad'")
-	if got := w.column("bad", 1, "stuck_text"); !strings.HasPrefix(got, keptFailed) || !strings.Contains(got, "as the script says") {
+	if got := w.column("bad", 1, "stuck_text"); !strings.HasPrefix(got, flow.InputFailedText) || !strings.Contains(got, "as the script says") {
 		t.Errorf("the reason is %q", got)
 	}
 }

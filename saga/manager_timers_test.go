@@ -11,6 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
+var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
+
 // heldClaim is a configuration whose first claim of timers is held up: claimed is closed when it has come, and it is handed out
 // when going is.
 func heldClaim() (cfg Config, claimed, going chan struct{}) {

@@ -209,6 +209,8 @@ func (m *scripted) Restore(i *flow.Instance, data []byte, _ string, _ []byte) er
 	return err
 }
 
+func (m *scripted) HasDeadline(*flow.Step) bool { return false }
+
 func (m *scripted) Awaits(*flow.Instance) string { return "what the script says" }
 
 // post is a Sender that keeps commands in a table and lets tests say how they end.

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // The store knows the newest version of each saga. A program that lacks it does not know what begins instances by now, nor all
@@ -44,7 +44,7 @@ func enrol(ctx context.Context, db enroller, schema, saga string, newest int, ty
 	if types == nil {
 		types = []string{}
 	}
-	if _, err := db.Exec(ctx, inSchema(enrolSQL, schema), saga, types, newest, consumerName(saga), consumerVersion); err != nil {
+	if _, err := db.Exec(ctx, inSchema(enrolSQL, schema), saga, types, newest, store.EventsConsumer(saga), store.ConsumerVersion); err != nil {
 		return fmt.Errorf("saga: note the versions of %q: %w", saga, err)
 	}
 	return nil
@@ -111,7 +111,7 @@ func (u *unit) outdated(ctx context.Context, db *pgxpool.Pool) (string, error) {
 	var epoch int64
 	var committed *time.Time
 	look := func() error {
-		err := db.QueryRow(ctx, u.sql.newest, u.name, consumerName(u.name), consumerVersion, u.cfg.Lease.Seconds()).
+		err := db.QueryRow(ctx, u.sql.newest, u.name, store.EventsConsumer(u.name), store.ConsumerVersion, u.cfg.Lease.Seconds()).
 			Scan(&newest, &types, &by, &because, &fresh, &owned, &epoch, &committed)
 		if err != nil {
 			return fmt.Errorf("saga: look for the newest version of %q: %w", u.name, err)
@@ -177,44 +177,6 @@ func (u *unit) told() (why string, missing time.Time) {
 // patience is how long nobody may take the events before health says so.
 func (u *unit) patience() time.Duration { return 6 * u.cfg.Lease }
 
-// Withdraw decides that a version is the newest of a saga, in place of a higher one that was installed, or has run, and does
-// not come back. Programs that have it take the events again, without what the higher one alone reads: it is passed by, for
-// good, so do not withdraw a version that is only late. Instances that began with a higher version wait for a program that
-// has it.
-//
-// First stop the programs that have a higher version. One that still runs, or runs again, says so with a line in its log, and
-// its version is the newest again; for Config.Lease the others leave the events alone, so that nothing is lost meanwhile.
-//
-// Who and why are kept with the saga. The error is a [*OperatorError] when the newest version is not higher.
-func (o Operator) Withdraw(ctx context.Context, saga string, newest int) error {
-	if err := o.validate(); err != nil {
-		return err
-	}
-	switch {
-	case !nameForm.MatchString(saga):
-		return opInvalid("saga", fmt.Sprintf("%.100q", saga), "is no name of a saga", "name one")
-	case newest < 1:
-		return opInvalid("newest", fmt.Sprint(newest), "is no version", "name the one that programs have, from 1")
-	}
-	e := o.explaining()
-	const action = "withdraw"
-	return e.write(ctx, o.DB, action, func(tx pgx.Tx) error {
-		tag, err := tx.Exec(ctx, e.sql(withdrawSQL), saga, newest, o.Actor, o.Reason, consumerName(saga), consumerVersion)
-		if err != nil || tag.RowsAffected() == 1 {
-			return err
-		}
-		var is int
-		switch err := tx.QueryRow(ctx, e.sql(`SELECT coalesce((SELECT n.newest FROM {schema}.saga_names n WHERE n.saga = $1), -1)`), saga).Scan(&is); {
-		case err != nil:
-			return err
-		case is < 0:
-			return opRefuse(action, "no saga %q is installed", saga)
-		default:
-			return opRefuse(action, "the newest version of %q is %d", saga, is)
-		}
-	})
-}
-
 const (
 	// enrolSQL writes only what is new. The row is locked first: another program may add to it at the same time.
 	enrolSQL = `
@@ -236,14 +198,4 @@ SELECT n.newest, n.types, n.newest_by, n.newest_why,
        coalesce(g.expires_at > clock_timestamp(), false), coalesce(g.epoch, 0), g.committed_at
   FROM {schema}.saga_names n LEFT JOIN {schema}.segments g ON g.consumer = $2 AND g.version = $3
  WHERE n.saga = $1`
-
-	// withdrawSQL raises the epoch, so that an owner that has the version comes to ask.
-	withdrawSQL = `
-WITH n AS (
-  UPDATE {schema}.saga_names SET newest = $2, newest_since = clock_timestamp(), newest_by = $3, newest_why = $4 WHERE saga = $1 AND newest > $2
-  RETURNING saga),
-g AS (
-  UPDATE {schema}.segments g SET owner = '', epoch = g.epoch + 1, expires_at = '-infinity'
-    FROM n WHERE g.consumer = $5 AND g.version = $6)
-SELECT FROM n`
 )

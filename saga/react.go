@@ -43,7 +43,7 @@ func (u *unit) planReactor(ctx context.Context, events []eventstore.RecordedEven
 			meta.CorrelationID = e.ID.String()
 		}
 		for _, c := range commands {
-			p.all = append(p.all, send{Command: c, place: place{key: e.ID.String()}, meta: meta, position: e.Position.Ordinal()})
+			p.all = append(p.all, send{Command: c, instanceID: instanceID{key: e.ID.String()}, meta: meta, position: e.Position.Ordinal()})
 		}
 	}
 	return p, nil

@@ -78,7 +78,7 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 			ids, states, codes, reasons, at = append(ids, ""), append(states, ""), append(codes, ""), append(reasons, ""), append(at, r.At)
 		}
 		ids[n], states[n], codes[n], reasons[n], at[n] = r.Command.String(), string(r.State), storable(r.Code), storable(r.Reason), r.At
-		in := t.instances[o.place]
+		in := t.instances[o.instanceID]
 		if in == nil { // of a reactor
 			continue
 		}

@@ -64,7 +64,4 @@ func (d *definition) Parts() (flow.Parts, error) {
 	return d.parts, nil
 }
 
-var (
-	nameForm = regexp.MustCompile(`^[a-z][a-z0-9-]{0,39}$`)
-	stepForm = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,47}$`)
-)
+var stepForm = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,47}$`)

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // Source is what sagas follow: the log of an engine, such as *postgres.Log, or an *outbox.Subscription. It is an interface
@@ -41,4 +42,4 @@ type Sender interface {
 }
 
 // ReplyTopic is the topic of the outbox on which the ends of a saga's commands are told.
-func ReplyTopic(saga string) string { return "saga-" + saga + "-replies" }
+func ReplyTopic(saga string) string { return store.RepliesConsumer(saga) }

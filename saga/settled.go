@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/internal/timers"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 const (
@@ -223,12 +224,12 @@ type outlook struct {
 // outlook looks for what the saga has not taken of events and replies. While transactions that had begun to append at the
 // earlier look are under way, and at this one, nothing is known.
 func (u *unit) outlook(ctx context.Context, db *pgxpool.Pool, earlier *mark) (o outlook, err error) {
-	names := []string{consumerName(u.name), repliesName(u.name)}
+	names := []string{store.EventsConsumer(u.name), store.RepliesConsumer(u.name)}
 	var drawn *int64
 	if earlier != nil {
 		drawn = &earlier.drawn
 	}
-	rows, err := db.Query(ctx, u.settlement.sql, names, consumerVersion, u.name, drawn)
+	rows, err := db.Query(ctx, u.settlement.sql, names, store.ConsumerVersion, u.name, drawn)
 	if err != nil {
 		return o, fmt.Errorf("saga: read how far %q is: %w", u.name, err)
 	}

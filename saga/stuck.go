@@ -19,14 +19,14 @@ const (
 
 // became is an instance that a transaction leaves stuck, which it was not before, or for something else.
 type became struct {
-	place
+	instanceID
 	reason, step string
 }
 
 // sticks notes that an instance becomes stuck.
 func (t *turn) sticks(in *instance, to flow.Stuck) {
 	if was := in.facts.Stuck; to.Reason != "" && (in.fresh || was.Reason != to.Reason || was.Step != to.Step) {
-		t.stuck = append(t.stuck, became{in.place, to.Reason, to.Step})
+		t.stuck = append(t.stuck, became{in.instanceID, to.Reason, to.Step})
 	}
 }
 

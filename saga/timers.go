@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/timers"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // timerWorkers is how many transactions of due timers of one saga run at once in a process.
@@ -24,7 +25,7 @@ const timerWorkers = 2
 // newTimers makes the runner of a saga's timers. Every process runs one: timers are claimed one by one.
 func (u *unit) newTimers(db func() *pgxpool.Pool) (r *timers.Runner, err error) {
 	cfg := timers.Config{
-		Schema: u.schema, Queue: timerQueue(u.name), Lease: u.cfg.Lease, Poll: u.cfg.Poll, Batch: min(u.cfg.BatchSize, 1000),
+		Schema: u.schema, Queue: store.TimerQueue(u.name), Lease: u.cfg.Lease, Poll: u.cfg.Poll, Batch: min(u.cfg.BatchSize, 1000),
 		Workers: timerWorkers, Retry: u.cfg.policy(), Clock: u.cfg.Clock, Logger: u.log, Probe: u.cfg.Probe,
 		Timeout: max(u.cfg.Timeout, u.cfg.Lease),
 	}
@@ -58,12 +59,12 @@ func (u *unit) fire(ctx context.Context, db *pgxpool.Pool, runner *timers.Runner
 // fireNow lets instances react to timers in one transaction. Of several one that fails fails them all, and then each comes
 // alone.
 func (u *unit) fireNow(ctx context.Context, db *pgxpool.Pool, due []timers.Timer) error {
-	var places []place
+	var places []instanceID
 	names := map[string]flow.Ref{}
 	for _, timer := range due {
-		if ref, _, ok := parseTimer(u.name, timer.Name); ok {
+		if ref, _, ok := store.ParseTimer(u.name, timer.Name); ok {
 			names[timer.Name] = ref
-			places = append(places, place{ref.Key, ref.Run})
+			places = append(places, instanceID{ref.Key, ref.Run})
 		}
 	}
 	t := u.turn()
@@ -147,8 +148,8 @@ func ofTheDatabase(code string) bool {
 
 // ring lets an instance react to one timer.
 func (u *unit) ring(ctx context.Context, t *turn, timer timers.Timer, n int) error {
-	ref, name, ok := parseTimer(u.name, timer.Name)
-	in := t.instances[place{ref.Key, ref.Run}]
+	ref, name, ok := store.ParseTimer(u.name, timer.Name)
+	in := t.instances[instanceID{ref.Key, ref.Run}]
 	switch {
 	case !ok, in == nil, in.ended():
 		t.counts.timersIgnored++
@@ -168,9 +169,9 @@ func (u *unit) ring(ctx context.Context, t *turn, timer timers.Timer, n int) err
 
 // spent gives up a timer whose reaction fails: its instance is stuck, and the timer does nothing until an operator retries.
 func (u *unit) spent(ctx context.Context, db *pgxpool.Pool, timer timers.Timer, ref flow.Ref, cause error) error {
-	text := standingText(timer.Name[len(timerPrefix(ref)):], timer.Attempts+1, cause)
+	text := standingText(timer.Name[len(store.TimerPrefix(ref)):], timer.Attempts+1, cause)
 	t := u.turn()
-	places := []place{{ref.Key, ref.Run}}
+	places := []instanceID{{ref.Key, ref.Run}}
 	given := false
 	err := u.transact(ctx, db, func(b *pgx.Batch) { t.load(b, nil, nil, places) }, func(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		held, err := timers.Held(ctx, tx, u.schema, []timers.Timer{timer})
@@ -178,7 +179,7 @@ func (u *unit) spent(ctx context.Context, db *pgxpool.Pool, timer timers.Timer, 
 			return err
 		}
 		given = true
-		timers.Retry(b, u.schema, u.clock(), []timers.Failure{{Timer: timer, After: never, Err: cause}})
+		timers.Retry(b, u.schema, u.clock(), []timers.Failure{{Timer: timer, After: store.Never, Err: cause}})
 		in := t.instances[places[0]]
 		if in == nil || in.machine == nil {
 			return nil
@@ -202,8 +203,6 @@ func (u *unit) spent(ctx context.Context, db *pgxpool.Pool, timer timers.Timer, 
 }
 
 const (
-	// never is when a timer comes again that was given up.
-	never = 250 * 365 * 24 * time.Hour
 	// frozen is how long after it is due a timer of a paused instance would come: by it those are known from what was given up.
 	frozen = 260 * 365 * 24 * time.Hour
 )

@@ -14,15 +14,15 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// place names a run of an instance within its saga.
-type place struct {
+// instanceID names a run of an instance within its saga.
+type instanceID struct {
 	key string
 	run int
 }
 
 // instance is a run of an instance as one transaction has locked it, and what is to become of it.
 type instance struct {
-	place
+	instanceID
 	version int
 	machine flow.Machine   // nil: no definition of its version is here
 	state   *flow.Instance // restored when it is needed first
@@ -50,14 +50,14 @@ type instance struct {
 // origin is which command of which instance an event or a reply belongs to.
 type origin struct {
 	flow.Origin
-	place
+	instanceID
 	state string // of the command
 }
 
 // send is a command that goes out.
 type send struct {
 	flow.Command
-	place
+	instanceID
 	meta     eventstore.Metadata
 	position int64 // of a reactor's
 }
@@ -70,7 +70,7 @@ type turn struct {
 	cleaned int64 // events up to here do not begin anything
 	runs    int   // the highest number of a run that was removed: no number is used twice
 
-	instances map[place]*instance
+	instances map[instanceID]*instance
 	latest    map[string]*instance // by key, the last run
 	origins   map[uuid.UUID]origin
 
@@ -83,7 +83,7 @@ type turn struct {
 
 func (u *unit) turn() *turn {
 	return &turn{
-		u: u, instances: map[place]*instance{}, latest: map[string]*instance{}, origins: map[uuid.UUID]origin{},
+		u: u, instances: map[instanceID]*instance{}, latest: map[string]*instance{}, origins: map[uuid.UUID]origin{},
 	}
 }
 
@@ -132,7 +132,7 @@ func (t *turn) begin(ctx context.Context, m flow.Machine, key string, s stimulus
 	if last := t.latest[key]; last != nil {
 		run, in.position = max(run, last.run+1), last.position // what is beyond that was seen by no run
 	}
-	in.place = place{key, run}
+	in.instanceID = instanceID{key, run}
 	ref := flow.Ref{Saga: t.u.name, Key: key, Run: run}
 	if err := checkKey(key); err != nil {
 		return fmt.Errorf("saga: begin %s: %w", ref, err)
@@ -154,7 +154,7 @@ func (t *turn) begin(ctx context.Context, m flow.Machine, key string, s stimulus
 		in.state.StartedAt = t.now
 	}
 	in.facts = *in.state
-	t.instances[in.place], t.latest[key] = in, in
+	t.instances[in.instanceID], t.latest[key] = in, in
 	t.counts.started++
 	t.took(in, s, fx)
 	return nil
@@ -211,7 +211,7 @@ func (t *turn) took(in *instance, s stimulus, fx flow.Effects) {
 				meta.CausationID = c.Undoes.String()
 			}
 		}
-		t.sends = append(t.sends, send{Command: c, place: in.place, meta: meta})
+		t.sends = append(t.sends, send{Command: c, instanceID: in.instanceID, meta: meta})
 	}
 	for _, id := range fx.Closed {
 		t.closed = append(t.closed, id.String())
@@ -276,7 +276,7 @@ func actorOf(saga string) string { return "saga:" + saga }
 
 // load queues what finds and locks instances: the last runs of keys, those that have sent the commands that caused something,
 // and those that are named.
-func (t *turn) load(b *pgx.Batch, keys []string, causes []string, places []place) {
+func (t *turn) load(b *pgx.Batch, keys []string, causes []string, places []instanceID) {
 	u := t.u
 	b.Queue(planSQL)
 	var named []string

@@ -61,15 +61,6 @@ func newStatements(schema string) statements {
 	}
 }
 
-// consumerName is under which name a saga keeps its place in the events.
-func consumerName(saga string) string { return "saga-" + saga }
-
-// repliesName is under which name a saga keeps its place in the replies.
-func repliesName(saga string) string { return "saga-" + saga + "-replies" }
-
-// consumerVersion of all sagas: their definitions have versions of their own.
-const consumerVersion = 1
-
 // counts are what one transaction has done.
 type counts struct{ started, ended, reactions, ignored, held, sent, timersSet, timersFired, timersIgnored int64 }
 

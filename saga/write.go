@@ -9,6 +9,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/flow"
 )
 
 // faultyInput says which input an instance cannot be written after.
@@ -110,7 +112,7 @@ func (r *rows) add(in *instance, data []byte, contentType string, progress []byt
 	r.types, r.data, r.progress = append(r.types, contentType), append(r.data, some(data)), append(r.progress, some(progress))
 	r.entries, r.positions = append(r.entries, in.entries+int64(len(in.history))), append(r.positions, in.position)
 	r.over = append(r.over, i.State.Over())
-	waits, retries := waits(in.machine, i)
+	waits, retries := flow.WaitingSince(in.machine, i)
 	r.waits, r.retries = append(r.waits, waits), append(r.retries, retries)
 	if in.fresh {
 		r.kinds, r.startedBy = append(r.kinds, in.machine.Kind()), append(r.startedBy, i.StartedBy.String())

@@ -54,7 +54,7 @@ func (t *turn) bytesOf(ctx context.Context, tx pgx.Tx) error {
 		c, ok := stored[s.ID]
 		if !ok {
 			err := fmt.Errorf("saga: send again: command %s of %s %q run %d is not stored", s.ID, t.u.name, s.key, s.run)
-			return &faultyInput{t.instances[s.place].last, err}
+			return &faultyInput{t.instances[s.instanceID].last, err}
 		}
 		s.Type, s.Target, s.ContentType, s.Data, s.Undoes, s.Payload = c.Type, c.Target, c.ContentType, c.Data, c.Undoes, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/timers"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // writeTimers removes before it sets: what is cancelled and set anew is there. What is removed are ranges of names, of one
@@ -15,14 +16,14 @@ func (t *turn) writeTimers(b *pgx.Batch) {
 	type span struct{ first, behind string }
 	var gone []span
 	var set []timers.Setting
-	queue := timerQueue(t.u.name)
+	queue := store.TimerQueue(t.u.name)
 	for _, in := range t.order {
 		ref := in.facts.Ref
 		if in.cancelAll && !in.fresh {
-			gone = append(gone, span{timerPrefix(ref), timersAfter(ref)})
+			gone = append(gone, span{store.TimerPrefix(ref), store.TimersEnd(ref)})
 		}
 		for name, timer := range in.timers {
-			full := timerName(ref, name)
+			full := store.TimerName(ref, name)
 			if timer == nil {
 				gone = append(gone, span{full, full + "\x01"})
 				continue

@@ -176,12 +176,15 @@ type Action struct {
 	Reason string
 }
 
-// The names of actions that machines take. Pause and resume are the manager's.
+// Operator actions. The runtime handles pause, resume and skip; machines handle the rest.
 const (
 	ActionRetry  = "retry"  // do the step now: what waits is sent again under the same id, what has failed with a new intent
 	ActionAnswer = "answer" // take the step as answered
 	ActionCancel = "cancel" // compensate
 	ActionMark   = "mark"   // take the step as undone
+	ActionPause  = "pause"
+	ActionResume = "resume"
+	ActionSkip   = "skip" // drop the buffered input that fails
 )
 
 // Input is one thing that an instance reacts to. One of Event, Reply, Timer and Action is set.
@@ -281,6 +284,8 @@ type Machine interface {
 	Restore(i *Instance, data []byte, contentType string, progress []byte) error
 	// Awaits says in words what the instance waits for, such as "an answer to take-payment (TakePayment to 42)".
 	Awaits(i *Instance) string
+	// HasDeadline reports whether a timer of the machine limits the wait of a step.
+	HasDeadline(s *Step) bool
 }
 
 // Reactor is a definition without instances: an event in, commands out, once.
