@@ -27,6 +27,10 @@ type head struct {
 	safe atomic.Int64
 	// timelineStart is store.timeline_start at the last reading, or the maximum while a failover is not yet recorded.
 	timelineStart atomic.Int64
+	// wakeUps is the count of Store.wake when the latest reading began. Only later wake-ups call for another reading.
+	wakeUps atomic.Int64
+	// risen is broadcast when safe rises, so that one reader's poll serves all.
+	risen signal
 }
 
 func raise(v *atomic.Int64, to int64) {
@@ -42,6 +46,7 @@ func raise(v *atomic.Int64, to int64) {
 // need a newer snapshot; the head reaches them as a setting of the transaction. H is read above the highest one known, so
 // that a reading planned with that value (see pipeline) locks the newest ranges only.
 func (s *Store) queueHead(p *pipeline, known int64, got *headReading) {
+	got.wakeUps = int64(s.wake.now())
 	p.add(s.sql.safeHead, func(rows pgx.Rows) error {
 		if !rows.Next() {
 			return rows.Err()
@@ -54,6 +59,7 @@ func (s *Store) queueHead(p *pipeline, known int64, got *headReading) {
 type headReading struct {
 	highest, safe *int64
 	timelineStart int64
+	wakeUps       int64
 	repair        bool // the sequence must be advanced
 	knownLost     bool // the highest position known was lost in a failover
 }
@@ -61,8 +67,11 @@ type headReading struct {
 // take records a reading. ok is false when nothing was found at or above the highest position known, which has to be
 // looked into: see lost.
 func (s *Store) take(got headReading, known int64) (safe int64, ok bool) {
+	defer raise(&s.head.wakeUps, got.wakeUps)
 	// Before the head: whoever sees a position of a new timeline must also see its start.
-	s.head.timelineStart.Store(got.timelineStart)
+	if s.head.timelineStart.Swap(got.timelineStart) != got.timelineStart {
+		defer s.tail.Reset()
+	}
 	if got.repair {
 		s.ensureRangesSoon()
 	}
@@ -75,8 +84,9 @@ func (s *Store) take(got headReading, known int64) (safe int64, ok bool) {
 			"lost_position", known)
 	}
 	raise(&s.head.highest, *got.highest)
-	if got.safe != nil {
+	if got.safe != nil && *got.safe > s.head.safe.Load() {
 		raise(&s.head.safe, *got.safe)
+		s.head.risen.broadcast()
 	}
 	return s.head.safe.Load(), true
 }

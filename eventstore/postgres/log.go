@@ -25,9 +25,9 @@ const (
 )
 
 // Log is the log as consumers read it. Make one for each consumer: it remembers how long the consumer has been idle.
+// Projections and sagas that follow logs of one [Store] share the reading of its head and of its newest events.
 type Log struct {
 	store *Store
-	noted noted
 
 	mu    sync.Mutex
 	after eventstore.Position // where the consumer waited last
@@ -47,27 +47,29 @@ func (l *Log) ReadPage(ctx context.Context, after eventstore.Position, f eventst
 	if err := f.Validate(); err != nil {
 		return eventstore.Page{}, err
 	}
-	count := l.store.wake.now()
-	page, err := l.store.readPage(ctx, after.Ordinal(), f, limit)
-	if err == nil {
-		l.noted.note(page.Through.Ordinal(), count)
-	}
-	return page, err
+	return l.store.tail.ReadPage(ctx, after.Ordinal(), f, limit)
 }
 
 // Wait returns nil when there may be something after a position that it has not returned for before, or when it is time
 // to look (after 50 ms, backing off to 1 s while nothing comes); and the error of ctx when that ends first.
 func (l *Log) Wait(ctx context.Context, after eventstore.Position) error {
-	woken := l.store.wake.after(l.noted.count(after.Ordinal(), l.store.wake.now()))
-	if l.store.head.safe.Load() > after.Ordinal() {
+	s := l.store
+	s.tail.Throttle(ctx, after.Ordinal())
+	// Both are read before the safe head, which take sets first.
+	risen, wakeUps := s.head.risen.after(s.head.risen.now()), s.head.wakeUps.Load()
+	switch safe := s.head.safe.Load(); {
+	case safe > after.Ordinal():
 		return ctx.Err()
+	case safe < after.Ordinal(): // the position comes from no reading of this Store
+		wakeUps = int64(s.wake.now())
 	}
 	timer := time.NewTimer(l.untilDue(after))
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-woken:
+	case <-s.wake.after(uint64(wakeUps)):
+	case <-risen:
 	case <-timer.C:
 		l.mu.Lock()
 		l.told = true

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/logtail"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -104,6 +105,7 @@ type Store struct {
 	locking    chan struct{} // one element for each call of WithStreamsLocked that goes on
 	partitions int
 	head       head
+	tail       logtail.Tail
 	held       holder
 	wake       signal
 	ranges     ranges
@@ -138,6 +140,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	s.pool, s.locking = &ownPool{pool, s}, make(chan struct{}, max(1, cfg.MaxConns/2))
 	s.turns.begin(s.turnEvery())
 	s.idleLimit = idleLimit
+	s.tail.Read, s.tail.Head = s.readPage, s.head.safe.Load
 	if err := s.open(ctx); err != nil {
 		s.pool.Close()
 		return nil, err

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -61,35 +62,6 @@ var closed = func() chan struct{} {
 	return c
 }()
 
-// maxNoted bounds what a reader remembers: far more than consumers share one.
-const maxNoted = 128
-
-// noted are the ends that reads have come to, with the broadcasts that there had been when each began. The zero value is
-// ready.
-type noted struct {
-	mu   sync.Mutex
-	ends map[int64]uint64
-}
-
-func (n *noted) note(through int64, count uint64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.ends == nil || len(n.ends) >= maxNoted {
-		n.ends = make(map[int64]uint64, maxNoted)
-	}
-	n.ends[through] = count
-}
-
-// count is what was noted for an end; what is not known counts as seen.
-func (n *noted) count(through int64, now uint64) uint64 {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if count, ok := n.ends[through]; ok {
-		return count
-	}
-	return now
-}
-
 // Wake tells readers, in this process at once and in others by a notification, that something was committed. Append
 // does so by itself; after an append with [Store.WithTx], or a message of outbox.Enqueue, the caller does, once he has
 // committed.
@@ -129,7 +101,7 @@ func (s *Store) notifyOthers(ctx context.Context) error {
 			failing = false
 			s.cfg.Logger.Info("daybook: notifications are sent again")
 		}
-		if !sleep(ctx, notifyEvery) {
+		if !backoff.Sleep(ctx, notifyEvery) {
 			return nil
 		}
 	}
@@ -138,7 +110,7 @@ func (s *Store) notifyOthers(ctx context.Context) error {
 // listen wakes readers of this process for what others append. After every (re)connection readers look once, since
 // notifications in between are lost; while there is no connection they poll.
 func (s *Store) listen(ctx context.Context) error {
-	backoff := pollMin
+	delay := pollMin
 	interrupted := false
 	for ctx.Err() == nil {
 		start := time.Now()
@@ -153,16 +125,16 @@ func (s *Store) listen(ctx context.Context) error {
 			return nil
 		}
 		if time.Since(start) > time.Minute {
-			backoff = pollMin
+			delay = pollMin
 		}
 		if err != nil && !interrupted {
 			interrupted = true
 			s.cfg.Logger.Warn("daybook: listening for notifications interrupted; polling until it is back", "error", err)
 		}
-		if !sleep(ctx, backoff) {
+		if !backoff.Sleep(ctx, delay) {
 			return nil
 		}
-		backoff = min(2*backoff, 30*time.Second)
+		delay = min(2*delay, 30*time.Second)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/logtail"
 	"github.com/daybook-go/daybook/internal/parking"
 )
 
@@ -44,7 +46,7 @@ func applyEvents(t *Tenure) error {
 			return err
 		}
 	}
-	feed, err := t.open()
+	reading, feed, err := t.open()
 	if err != nil {
 		return t.lookedAt(err)
 	}
@@ -61,7 +63,7 @@ func applyEvents(t *Tenure) error {
 		if err != nil {
 			return err
 		}
-		batch, err := feed.Next(t.held, earliest(a.due(), until))
+		batch, err := feed.Next(reading, earliest(a.due(), until))
 		if err != nil {
 			return t.lookedAt(err)
 		}
@@ -76,12 +78,15 @@ func applyEvents(t *Tenure) error {
 	}
 }
 
-func (t *Tenure) open() (Feed, error) {
+// open returns the feed and the context for its reads.
+func (t *Tenure) open() (context.Context, Feed, error) {
 	f := Follower{Ref: t.w.spec.Ref, Filter: t.lease.filter, Applied: t.applied, Limit: t.w.cfg.BatchSize}
 	if stream, ok := t.w.source.(Stream); ok {
-		return stream.Follow(t.held, f)
+		feed, err := stream.Follow(t.held, f)
+		return t.held, feed, err
 	}
-	return FollowLog(t.held, t.w.source, f), nil
+	ctx := logtail.Follow(t.held)
+	return ctx, FollowLog(ctx, t.w.source, f), nil
 }
 
 // due is when a move of the progress may not be put off any longer.

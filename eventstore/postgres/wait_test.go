@@ -1,0 +1,38 @@
+package postgres
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// A wake-up that no reading of the head has covered ends a wait at once: nothing else may come for long.
+func TestNoBroadcastFallsBetweenReadingAndWaiting(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := new(Store)
+		readHead := func(head int64, meanwhile func()) {
+			got := headReading{highest: &head, safe: &head}
+			s.queueHead(newPipeline(), 0, &got)
+			meanwhile()
+			s.take(got, 0)
+		}
+		wait := func(name string, after int64, want time.Duration) {
+			began := time.Now()
+			if err := s.Log().Wait(t.Context(), eventstore.PositionAt(after)); err != nil || time.Since(began) != want {
+				t.Errorf("%s: waited %v, want %v; error %v", name, time.Since(began), want, err)
+			}
+		}
+		readHead(7, s.Wake)
+		wait("wake-up during the reading", 7, 0)
+		wait("position beyond the head", 8, pollMin)
+		readHead(7, func() {})
+		wait("no wake-up since the reading", 7, pollMin)
+		time.AfterFunc(time.Millisecond, func() { readHead(8, func() {}) })
+		wait("another reader finds an event", 7, time.Millisecond)
+		time.AfterFunc(time.Millisecond, s.Wake)
+		wait("wake-up during the wait", 8, time.Millisecond)
+	})
+}
