@@ -11,16 +11,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
-)
-
-// The crash tests run this test binary again as a process of its own, which runs a relay and can be killed or stopped at
-// a named place. Its broker is its standard output.
-const (
-	relayChildURL  = "DAYBOOK_OUTBOX_TEST_URL"
-	relayChildAt   = "DAYBOOK_OUTBOX_TEST_AT"   // "place:n:signal": send yourself a signal at the n-th visit of the place
-	relayChildOpts = "DAYBOOK_OUTBOX_TEST_OPTS" // lease and batch size, and if there is a third word, the payload that is refused
 )
 
 // atBroker is the place within Publish, before the broker has the message.
@@ -60,24 +51,13 @@ func (b wireBroker) Publish(topic string, messages ...*message.Message) error {
 
 func (wireBroker) Close() error { return nil }
 
-func relayChild() error {
-	ctx := context.Background()
-	pool, err := livetest.Pool(ctx, os.Getenv(relayChildURL), 4)
-	if err != nil {
-		return err
-	}
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		return err
-	}
+// relayChild runs a relay in the process of a crash test. Its broker is standard output, and refuses the payload c.Extra.
+func relayChild(ctx context.Context, c livetest.Worker) error {
 	run := Config{Logger: slog.New(slog.NewTextHandler(os.Stdout, nil)), Classify: permanent}
-	var refuses string
-	if run.Lease, run.BatchSize, refuses, err = livetest.LeaseAndBatch(os.Getenv(relayChildOpts)); err != nil {
-		return err
-	}
-	reached := livetest.Reaching(os.Getenv(relayChildAt))
+	run.Lease, run.BatchSize = c.Lease, c.BatchSize
+	reached := livetest.Reaching(c.At)
 	run.probe = reached
-	r, err := NewRelay(pool, store.Outbox(), wireBroker{reached, refuses}, run)
+	r, err := NewRelay(c.Pool, c.Store.Outbox(), wireBroker{reached, c.Extra}, run)
 	if err != nil {
 		return err
 	}
@@ -89,7 +69,7 @@ func relayChild() error {
 func (w *relayWorld) spawnRelay(t *testing.T, b *tape, at, opts string) *livetest.Process {
 	t.Helper()
 	return livetest.Spawn(t, livetest.Child{
-		Env: []string{relayChildURL + "=" + w.pool.Config().ConnString(), relayChildAt + "=" + at, relayChildOpts + "=" + opts},
+		DB: w.pool, At: at, Options: opts,
 		Takes: func(line string) bool {
 			if !strings.HasPrefix(line, "{") {
 				return false

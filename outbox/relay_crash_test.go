@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -126,7 +125,7 @@ func TestRelayFrozen(t *testing.T) {
 	owners := w.owners()
 	<-time.After(time.Until(asleep.Add(2 * lease)))
 	before := len(late.messages())
-	frozen.Signal(syscall.SIGCONT)
+	frozen.Resume()
 	frozen.Says("awake")
 	frozen.Says("another owner has taken over")
 	w.balanced(2) // it is there again, and has its part
@@ -162,7 +161,7 @@ func TestRelayOvertakenIsFenced(t *testing.T) {
 	w.send(5, "t", 1)
 	w.sent()
 	cursor, tail := w.cursor(), relayAsk[int64](w, "SELECT position FROM daybook.outbox_tails")
-	frozen.Signal(syscall.SIGCONT)
+	frozen.Resume()
 	frozen.Says("awake")
 	if line := frozen.Says("another owner has taken over"); !strings.Contains(line, "DB002") {
 		t.Errorf("%s: want it refused by the fence", line)

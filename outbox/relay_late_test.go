@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -36,7 +35,7 @@ func TestRelayFrozenSinceBeforeTheParking(t *testing.T) {
 	w.start(w.relay(b, Config{Classify: permanent, Lease: time.Second}))
 	livetest.Eventually(t, "the sequence is parked", func() bool { return w.aside("parked") == 1 })
 	before := len(late.messages())
-	frozen.Signal(syscall.SIGCONT)
+	frozen.Resume()
 	frozen.Says("awake")
 	livetest.Eventually(t, "its message in hand arrives late", func() bool { return len(late.messages()) > before })
 	frozen.Kill()

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -134,10 +133,10 @@ func TestRelaysFrozenAndKilledAtRandom(t *testing.T) {
 		}
 		switch i := random.IntN(len(relays)); {
 		case frozen >= 0:
-			relays[frozen].Signal(syscall.SIGCONT)
+			relays[frozen].Resume()
 			frozen = -1
 		case random.IntN(2) == 0:
-			relays[i].Signal(syscall.SIGSTOP)
+			relays[i].Suspend()
 			frozen = i
 		default:
 			relays[i].Kill()
@@ -147,7 +146,7 @@ func TestRelaysFrozenAndKilledAtRandom(t *testing.T) {
 		<-time.After(time.Duration(100+random.IntN(500)) * time.Millisecond)
 	}
 	if frozen >= 0 {
-		relays[frozen].Signal(syscall.SIGCONT)
+		relays[frozen].Resume()
 	}
 	w.sent()
 	w.balanced(len(relays))
@@ -188,7 +187,7 @@ func TestRelayAwakePublishesNoFurtherPage(t *testing.T) {
 	w.start(w.relay(b, Config{Lease: lease}))
 	w.sent()
 	before := len(late.messages())
-	frozen.Signal(syscall.SIGCONT)
+	frozen.Resume()
 	frozen.Says("awake")
 	frozen.Says("another owner has taken over")
 	w.balanced(2)

@@ -3,23 +3,12 @@ package projection
 import (
 	"context"
 	"fmt"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
-)
-
-// The crash tests run this test binary again as a process of its own, which runs one projection and can be killed or
-// stopped at a named place.
-const (
-	childEnv  = "DAYBOOK_PROJECTION_TEST_CHILD" // "view", "handlers", "failing"
-	childURL  = "DAYBOOK_PROJECTION_TEST_URL"
-	childAt   = "DAYBOOK_PROJECTION_TEST_AT"   // "place:n:signal": send yourself a signal at the n-th visit of the place; awake, tell of the next batch
-	childOpts = "DAYBOOK_PROJECTION_TEST_OPTS" // lease and batch size
 )
 
 var (
@@ -27,31 +16,23 @@ var (
 	crashHandlers = logged("crash_log")
 )
 
-func child(what string) error {
-	ctx := context.Background()
-	pool, err := livetest.Pool(ctx, os.Getenv(childURL), 4)
-	if err != nil {
-		return err
+// child runs one projection in the process of a crash test. The roles "view", "handlers" and "failing" read the log.
+func child(ctx context.Context, c livetest.Worker) error {
+	if c.Role == crashStrict.Name || c.Role == crashCounts.Name {
+		return followInChild(ctx, c)
 	}
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		return err
-	}
-	var run Config
-	if run.Lease, run.BatchSize, _, err = livetest.LeaseAndBatch(os.Getenv(childOpts)); err != nil {
-		return err
-	}
+	run := Config{Lease: c.Lease, BatchSize: c.BatchSize}
 	var awake batchTeller
 	run.Observer = &awake
-	run.probe = livetest.Reaching(os.Getenv(childAt), awake.tell)
+	run.probe = livetest.Reaching(c.At, awake.tell)
 	var def Definition = crashView
-	switch what {
+	switch c.Role {
 	case "handlers":
 		def = crashHandlers
 	case "failing":
 		def, run = crashFailing, soon(run)
 	}
-	r, err := NewRunner(pool, store.Log(), run, def)
+	r, err := NewRunner(c.Pool, c.Store.Log(), run, def)
 	if err != nil {
 		return err
 	}
@@ -78,9 +59,5 @@ func (b *batchTeller) ObserveBatch(o eventstore.BatchObservation) {
 
 func (w *world) spawn(t *testing.T, what, at, opts string) *livetest.Process {
 	t.Helper()
-	return livetest.Spawn(t, livetest.Child{Env: append(w.childEnv(at, opts), childEnv+"="+what)})
-}
-
-func (w *world) childEnv(at, opts string) []string {
-	return []string{childURL + "=" + w.pool.Config().ConnString(), childAt + "=" + at, childOpts + "=" + opts}
+	return livetest.Spawn(t, livetest.Child{DB: w.pool, Role: what, At: at, Options: opts})
 }

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -137,7 +136,7 @@ func TestFrozenOwner(t *testing.T) {
 			}
 			epoch := ask[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = $1", def.ConsumerRef().Name)
 			<-time.After(time.Until(asleep.Add(2 * lease)))
-			frozen.Signal(syscall.SIGCONT)
+			frozen.Resume()
 			frozen.Says("awake")
 			if got := frozen.Says(batchLine); got == batchLine+"<nil>" {
 				t.Error("the frozen process committed its batch")
@@ -172,7 +171,7 @@ func TestOvertakenOwnerIsFenced(t *testing.T) {
 		}
 		w.start(w.runner(Config{}, def))
 		w.wait(l.append(5), def)
-		frozen.Signal(syscall.SIGCONT)
+		frozen.Resume()
 		frozen.Says("awake")
 		if got := frozen.Says(batchLine); !strings.Contains(got, "another owner has taken over") || !strings.Contains(got, "DB002") {
 			t.Errorf("%s, %s: want it refused by the fence", what, got)

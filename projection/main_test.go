@@ -187,13 +187,7 @@ func visits() int {
 }
 
 func TestMain(m *testing.M) {
-	if place := os.Getenv(childEnv); place != "" {
-		if err := child(place); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(3)
-		}
-		os.Exit(0)
-	}
+	livetest.RunChild(child)
 	// A check of the property test needs the database; the flag may still say another number.
 	if err := flag.Set("rapid.checks", fmt.Sprint(testscale.N(250))); err != nil {
 		fmt.Fprintln(os.Stderr, err)

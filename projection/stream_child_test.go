@@ -13,29 +13,14 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
-
-// streamChild names the projection that this process follows the published stream with; empty in the test itself. Its
-// broker is its standard input. The other settings are those of the children that read the log.
-const streamChild = "DAYBOOK_PROJECTION_TEST_STREAM"
 
 var (
 	crashStrict = strict("crash_strict")
 	crashCounts = counts("crash_counts")
 )
-
-func init() {
-	if what := os.Getenv(streamChild); what != "" {
-		if err := followInChild(what); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(3)
-		}
-		os.Exit(0)
-	}
-}
 
 // letter is a message on its way to another process.
 type letter struct {
@@ -87,39 +72,28 @@ func (l letters) Subscribe(ctx context.Context, _ string) (<-chan *message.Messa
 
 func (letters) Close() error { return nil }
 
-func followInChild(what string) error {
-	ctx := context.Background()
-	pool, err := livetest.Pool(ctx, os.Getenv(childURL), 4)
-	if err != nil {
-		return err
-	}
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		return err
-	}
+// followInChild runs the projection named c.Role on the published stream. Its broker is standard input.
+func followInChild(ctx context.Context, c livetest.Worker) error {
 	broker := letters{make(chan *message.Message, 1000)}
 	go broker.read(os.Stdin)
-	s, err := outbox.NewSubscription(store.Outbox(), broker, outbox.SubscriptionConfig{Topic: topicAll, Group: what, Silence: 300 * time.Millisecond})
+	s, err := outbox.NewSubscription(c.Store.Outbox(), broker, outbox.SubscriptionConfig{Topic: topicAll, Group: c.Role, Silence: 300 * time.Millisecond})
 	if err != nil {
 		return err
 	}
-	var run Config
-	if run.Lease, run.BatchSize, _, err = livetest.LeaseAndBatch(os.Getenv(childOpts)); err != nil {
-		return err
-	}
+	run := Config{Lease: c.Lease, BatchSize: c.BatchSize}
 	var awake batchTeller
 	run.Observer = &awake
-	reached := livetest.Reaching(os.Getenv(childAt), awake.tell)
+	reached := livetest.Reaching(c.At, awake.tell)
 	run.probe = func(place string) {
 		if s.Stats().Received > 0 { // visits count from when the broker has brought something
 			reached(place)
 		}
 	}
 	var def Definition = crashCounts
-	if what == crashStrict.Name {
+	if c.Role == crashStrict.Name {
 		def = crashStrict
 	}
-	r, err := NewRunner(pool, s, run, def)
+	r, err := NewRunner(c.Pool, s, run, def)
 	if err != nil {
 		return err
 	}
@@ -192,7 +166,7 @@ func (p *pipes) join(t *testing.T, stdin io.WriteCloser) {
 func (w *streamWorld) spawnFollower(t *testing.T, b *pipes, what, at, opts string) *livetest.Process {
 	t.Helper()
 	return livetest.Spawn(t, livetest.Child{
-		Env: append(w.childEnv(at, opts), streamChild+"="+what), Input: func(in io.WriteCloser) { b.join(t, in) },
+		DB: w.pool, Role: what, At: at, Options: opts, Input: func(in io.WriteCloser) { b.join(t, in) },
 	})
 }
 

@@ -4,15 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -94,7 +91,7 @@ func TestStreamFrozenOwner(t *testing.T) {
 			f.append(10)
 			w.finish(f, what)
 			<-time.After(time.Until(asleep.Add(2 * lease)))
-			frozen.Signal(syscall.SIGCONT)
+			frozen.Resume()
 			frozen.Says("awake")
 			if got := frozen.Says(batchLine); got == batchLine+"<nil>" {
 				t.Error("the frozen process committed its batch")
@@ -133,7 +130,7 @@ func TestStreamOvertakenOwnerIsFenced(t *testing.T) {
 	w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Group: crashCounts.Name}), Config{}, crashCounts)
 	f.append(10)
 	w.finish(f, crashCounts.Name)
-	frozen.Signal(syscall.SIGCONT)
+	frozen.Resume()
 	frozen.Says("awake")
 	if got := frozen.Says(batchLine); !strings.Contains(got, "another owner has taken over") || !strings.Contains(got, "DB002") {
 		t.Errorf("%s: want it refused by the fence", got)
@@ -165,23 +162,7 @@ func TestStreamSharedGroup(t *testing.T) {
 func TestStreamSurvivesPostgres(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	server, err := pgserver.Start(t.Context(), pgserver.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := server.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	pool, err := pgxpool.New(t.Context(), server.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(pool.Close)
-	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}); err != nil {
-		t.Fatal(err)
-	}
+	server, pool := livetest.Server(t)
 	p, v := strict("survivor"), counts("survivor_view")
 	w := openStreamWorld(t, pool, p, v)
 	w.run(w.relay(w.channel, outbox.Config{BatchSize: 20}))

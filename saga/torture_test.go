@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -180,7 +179,7 @@ func (w *tortureWorld) disturb() {
 	for i, p := range w.alive {
 		if !p.wakes.IsZero() && now.After(p.wakes) {
 			p.wakes = time.Time{}
-			p.Signal(syscall.SIGCONT)
+			p.Resume()
 		}
 		if p.wakes.IsZero() && p.up.Load() {
 			standing = append(standing, i)
@@ -196,7 +195,7 @@ func (w *tortureWorld) disturb() {
 	}
 	if now.After(w.nextStop) && len(standing) > 1 {
 		p := w.alive[standing[w.chance.IntN(len(standing))]]
-		p.Signal(syscall.SIGSTOP)
+		p.Suspend()
 		p.wakes = now.Add(stopFor)
 		w.stops++
 		w.nextStop = w.within(w.often * stopOften / tortureOften)

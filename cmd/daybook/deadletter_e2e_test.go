@@ -5,30 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
-// workerURL makes the test binary a program that runs the projection, and can be killed.
-const workerURL = "DAYBOOK_DEADLETTER_TEST_WORKER"
-
 func TestMain(m *testing.M) {
-	if url := os.Getenv(workerURL); url != "" {
-		fmt.Fprintln(os.Stderr, work(url))
-		os.Exit(3)
-	}
+	livetest.RunChild(work)
 	os.Exit(m.Run())
 }
 
@@ -63,17 +56,9 @@ func orders() projection.Projection {
 	}
 }
 
-func work(url string) error {
-	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, url)
-	if err != nil {
-		return err
-	}
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		return err
-	}
-	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{
+// work runs the projection in a process that can be killed.
+func work(ctx context.Context, c livetest.Worker) error {
+	runner, err := projection.NewRunner(c.Pool, c.Store.Log(), projection.Config{
 		Lease: time.Second, BatchSize: 20,
 		Classify: func(err error) eventstore.FailureKind {
 			if errors.Is(err, errBad) {
@@ -92,7 +77,7 @@ func work(url string) error {
 type shop struct {
 	*failed
 	store  *postgres.Store
-	worker *exec.Cmd
+	worker *livetest.Process
 }
 
 func newShop(t *testing.T) *shop {
@@ -112,19 +97,14 @@ func newShop(t *testing.T) *shop {
 
 func (s *shop) start() {
 	s.t.Helper()
-	s.worker = exec.Command(os.Args[0])
-	s.worker.Env = append(os.Environ(), workerURL+"="+s.url)
-	s.worker.Stderr = os.Stderr
-	if err := s.worker.Start(); err != nil {
-		s.t.Fatal(err)
-	}
+	s.worker = livetest.Spawn(s.t, livetest.Child{DB: s.pool})
 }
 
 // kill is a kill -9.
 func (s *shop) kill() {
 	if s.worker != nil {
-		_ = s.worker.Process.Kill()
-		_ = s.worker.Wait()
+		s.worker.Kill()
+		s.worker.Dies()
 		s.worker = nil
 	}
 }
@@ -155,20 +135,7 @@ func (s *shop) mend(order int) {
 // until waits for a condition of the database.
 func (s *shop) until(what, sql string, args ...any) {
 	s.t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(time.Minute); ; <-tick.C {
-		var ok bool
-		if err := s.pool.QueryRow(s.t.Context(), sql, args...).Scan(&ok); err != nil {
-			s.t.Fatal(err)
-		}
-		if ok {
-			return
-		}
-		if time.Now().After(end) {
-			s.t.Fatalf("never: %s", what)
-		}
-	}
+	livetest.Until(s.t, s.pool, what, sql, args...)
 }
 
 // wait runs the command of a person who waits for a plan.

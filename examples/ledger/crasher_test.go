@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -76,7 +75,8 @@ func (c *crasher) reached(point string) {
 		return
 	}
 	if c.ask == "" {
-		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+		self, _ := os.FindProcess(os.Getpid()) // this process exists
+		_ = self.Kill()
 		select {} // the signal is on its way
 	}
 	if err := os.WriteFile(c.ask, nil, 0o600); err != nil {

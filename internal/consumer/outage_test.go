@@ -16,12 +16,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 type txFunc func(context.Context, pgx.Tx) error
 
-func raise(ctx context.Context, db livetest.DB, code string) error {
+func raise(ctx context.Context, db pgsql.DB, code string) error {
 	_, err := db.Exec(ctx, "DO $$ BEGIN RAISE EXCEPTION 'test' USING ERRCODE = '"+code+"'; END $$")
 	return err
 }

@@ -7,13 +7,10 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Patience bounds every wait.
-const Patience = 30 * time.Second
+const Patience = time.Minute
 
 // Start runs something until stop is called, or the test ends. It must return nil within two seconds of the end of its
 // context.
@@ -62,32 +59,6 @@ func Eventually(t testing.TB, what string, is func() bool, more ...func() string
 			t.Fatalf("%s: not within %v%s", what, Patience, now.String())
 		}
 	}
-}
-
-// DB is a pool, a connection or a transaction.
-type DB interface {
-	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-}
-
-// Exec runs a statement and returns how many rows it was about.
-func Exec(t testing.TB, db DB, sql string, args ...any) int64 {
-	t.Helper()
-	tag, err := db.Exec(context.Background(), sql, args...)
-	if err != nil {
-		t.Fatalf("%s: %v", sql, err)
-	}
-	return tag.RowsAffected()
-}
-
-// Ask returns the one value that a query finds.
-func Ask[T any](t testing.TB, db DB, sql string, args ...any) T {
-	t.Helper()
-	var v T
-	if err := db.QueryRow(context.Background(), sql, args...).Scan(&v); err != nil {
-		t.Fatalf("%s: %v", sql, err)
-	}
-	return v
 }
 
 // Lines keeps what is logged. The zero value is ready.

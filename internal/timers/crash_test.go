@@ -1,11 +1,8 @@
 package timers_test
 
 import (
-	"bufio"
 	"context"
 	"fmt"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/timers"
 )
@@ -30,23 +28,10 @@ func TestKilledInTheHandler(t *testing.T) {
 	pool := newPool(t)
 	execute(t, pool, firedSQL)
 	set(t, pool, nil, timers.Setting{Name: "x"})
-	cmd := self(t, pool)
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	lines := bufio.NewScanner(out)
-	for lines.Scan() && lines.Text() != "handling" {
-	}
-	if err := cmd.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Wait(); err == nil || !strings.Contains(err.Error(), "killed") {
-		t.Fatalf("the child ended with %v", err)
-	}
+	p := livetest.Spawn(t, livetest.Child{DB: pool})
+	p.Says("handling")
+	p.Kill()
+	p.Dies()
 	if n := count(t, pool, "fired"); n != 0 {
 		t.Fatalf("%d effects of a transaction that was not committed", n)
 	}
@@ -59,18 +44,6 @@ func TestKilledInTheHandler(t *testing.T) {
 	if by := value[string](t, pool, `SELECT string_agg(runner, ',') FROM fired`); by != "next" {
 		t.Errorf("effects by %s", by)
 	}
-}
-
-func self(t testing.TB, pool *pgxpool.Pool) *exec.Cmd {
-	t.Helper()
-	path, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(t.Context(), path)
-	cmd.Env = append(os.Environ(), childURL+"="+postgrestest.URL(pool))
-	cmd.Stderr = os.Stderr
-	return cmd
 }
 
 // R-ST11: all connections are cut again and again while timers fire. Nothing is lost and nothing happens twice, and what

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/timers"
@@ -78,18 +79,7 @@ func run(t testing.TB, db timers.DB, cfg timers.Config, handle timers.Handler) r
 	return running{runner, stop}
 }
 
-// eventually asks until it is so. The question is to the database, so that asking takes time.
-func eventually(t testing.TB, what string, ask func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(patience); time.Now().Before(end); <-tick.C {
-		if ask() {
-			return
-		}
-	}
-	t.Fatalf("not within %s: %s", patience, what)
-}
+var eventually = livetest.Eventually
 
 func count(t testing.TB, pool *pgxpool.Pool, table string) int {
 	t.Helper()

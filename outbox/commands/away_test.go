@@ -9,13 +9,10 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -24,23 +21,7 @@ import (
 func TestADatabaseThatIsAwayIsWaitedFor(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	server, err := pgserver.Start(t.Context(), pgserver.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := server.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	pool, err := pgxpool.New(t.Context(), server.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(pool.Close)
-	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}); err != nil {
-		t.Fatal(err)
-	}
+	server, pool := livetest.Server(t)
 	w, err := openWorld(t.Context(), pool)
 	if err != nil {
 		t.Fatal(err)

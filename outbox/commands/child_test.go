@@ -11,28 +11,16 @@ import (
 	"github.com/daybook-go/daybook/internal/livetest"
 )
 
-// The crash tests run this test binary again as a process of its own, which runs a dispatcher and can be killed or stopped
-// at a named place.
-const (
-	childURL   = "DAYBOOK_COMMANDS_TEST_URL"
-	childAt    = "DAYBOOK_COMMANDS_TEST_AT"    // "place:n:signal": send yourself a signal at the n-th visit of the place
-	childLease = "DAYBOOK_COMMANDS_TEST_LEASE" // and the size of batches
-)
-
 // slowly is how long every fourth command takes, so that batches tell of the others before.
 const slowly = 2 * tellEvery
 
-func child() error {
-	ctx := context.Background()
-	pool, err := livetest.Pool(ctx, os.Getenv(childURL), 8)
+// child runs a dispatcher in the process of a crash test.
+func child(ctx context.Context, c livetest.Worker) error {
+	w, err := openWorld(ctx, c.Pool)
 	if err != nil {
 		return err
 	}
-	w, err := openWorld(ctx, pool)
-	if err != nil {
-		return err
-	}
-	reached := livetest.Reaching(os.Getenv(childAt))
+	reached := livetest.Reaching(c.At)
 	w.puts(func(_ context.Context, place string, c put) {
 		if place == atDeciding && c.N%4 == 0 {
 			<-time.After(slowly)
@@ -40,10 +28,8 @@ func child() error {
 		reached(place)
 	})
 	run := Config{Logger: slog.New(slog.NewTextHandler(os.Stdout, nil)), probe: reached}
-	if run.Lease, run.BatchSize, _, err = livetest.LeaseAndBatch(os.Getenv(childLease)); err != nil {
-		return err
-	}
-	d, err := NewDispatcher(pool, Local(w.store.Outbox()), w.bus, run)
+	run.Lease, run.BatchSize = c.Lease, c.BatchSize
+	d, err := NewDispatcher(c.Pool, Local(w.store.Outbox()), w.bus, run)
 	if err != nil {
 		return err
 	}
@@ -53,5 +39,5 @@ func child() error {
 
 func (w *world) spawn(t *testing.T, at, lease string) *livetest.Process {
 	t.Helper()
-	return livetest.Spawn(t, livetest.Child{Env: []string{childURL + "=" + w.pool.Config().ConnString(), childAt + "=" + at, childLease + "=" + lease}})
+	return livetest.Spawn(t, livetest.Child{DB: w.pool, At: at, Options: lease})
 }

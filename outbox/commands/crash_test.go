@@ -3,7 +3,6 @@ package commands
 import (
 	"fmt"
 	"math/rand/v2"
-	"syscall"
 	"testing"
 	"time"
 
@@ -157,7 +156,7 @@ func TestFrozenAndOvertaken(t *testing.T) {
 				t.Errorf("the takeover took %v with a lease of %v", took, lease)
 			}
 			epoch := ask[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = 'commands'")
-			frozen.Signal(syscall.SIGCONT)
+			frozen.Resume()
 			frozen.Says("awake")
 			frozen.Says("consumer standby")
 			s.put("0")

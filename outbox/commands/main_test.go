@@ -1,20 +1,14 @@
 package commands
 
 import (
-	"fmt"
-	"os"
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv(childURL) != "" { // this process is the dispatcher of a crash test
-		if err := child(); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(3)
-		}
-		os.Exit(0)
-	}
+	livetest.RunChild(child)
 	goleak.VerifyTestMain(m)
 }

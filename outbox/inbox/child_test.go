@@ -3,7 +3,6 @@ package inbox
 import (
 	"context"
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
@@ -13,14 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
-)
-
-// The crash tests run this test binary again as a process of its own, which runs one inbox over all that was published and
-// can be killed at a named place.
-const (
-	childURL  = "DAYBOOK_INBOX_TEST_URL"
-	childAt   = "DAYBOOK_INBOX_TEST_AT" // see livetest.Reaching
-	childWhat = "DAYBOOK_INBOX_TEST_WHAT"
 )
 
 // crashMessages is how many messages the children get. Some are lost at first, some set aside by their relay.
@@ -45,19 +36,16 @@ func crashLog(what string) (want []*sent, first, second []*message.Message) {
 	return want, first, second
 }
 
-func child() error {
-	pool, err := livetest.Pool(context.Background(), os.Getenv(childURL), 4)
-	if err != nil {
-		return err
-	}
+// child runs an inbox over crashLog in the process of a crash test.
+func child(ctx context.Context, c livetest.Worker) error {
 	b := newBroker(4)
-	_, first, second := crashLog(os.Getenv(childWhat))
+	_, first, second := crashLog(c.Role)
 	b.send(first...)
 	b.send(second...)
 	run := Config{Name: "stock", Topic: topic, Partitions: 8, Lease: 300 * time.Millisecond, HoldFor: 5 * time.Millisecond, BatchSize: 7}
-	reached := livetest.Reaching(os.Getenv(childAt))
+	reached := livetest.Reaching(c.At)
 	run.probe = reached
-	in, err := New(pool, b, run, func(ctx context.Context, tx pgx.Tx, m Message) error {
+	in, err := New(c.Pool, b, run, func(ctx context.Context, tx pgx.Tx, m Message) error {
 		err := write(ctx, tx, m)
 		reached("handled")
 		return err
@@ -66,12 +54,12 @@ func child() error {
 		return err
 	}
 	fmt.Println("running")
-	return in.Run(context.Background())
+	return in.Run(ctx)
 }
 
 func (w *world) spawn(t *testing.T, what, at string) *livetest.Process {
 	t.Helper()
-	return livetest.Spawn(t, livetest.Child{Env: []string{childURL + "=" + w.pool.Config().ConnString(), childAt + "=" + at, childWhat + "=" + what}})
+	return livetest.Spawn(t, livetest.Child{DB: w.pool, Role: what, At: at})
 }
 
 // R-OB10: killed at every place where it hurts, again and again. Effect and mark are committed together, or neither is.

@@ -1,28 +1,15 @@
 package schedule
 
 import (
-	"bufio"
 	"context"
-	"fmt"
-	"os"
-	"os/exec"
-	"strconv"
-	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
-)
-
-// The crash test runs this test binary again as a process of its own, which runs a job and kills itself at a named place.
-const (
-	childURL = "DAYBOOK_SCHEDULE_TEST_URL"
-	childAt  = "DAYBOOK_SCHEDULE_TEST_AT" // "place:n": at the n-th visit of the place
 )
 
 // secondly has an effect for each slot, once, by the database's own clock.
@@ -41,29 +28,11 @@ func childConfig() Config {
 	return Config{Lease: 300 * time.Millisecond, Poll: 20 * time.Millisecond}
 }
 
-func child() error {
-	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, os.Getenv(childURL))
-	if err != nil {
-		return err
-	}
-	place, n, _ := strings.Cut(os.Getenv(childAt), ":")
-	visits, err := strconv.Atoi(n)
-	if err != nil {
-		return err
-	}
+// child runs a job in the process of the crash test.
+func child(ctx context.Context, c livetest.Worker) error {
 	cfg := childConfig()
-	cfg.probe = func(at string) {
-		if at != place {
-			return
-		}
-		if visits--; visits == 0 {
-			fmt.Println("at", place)
-			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
-			select {}
-		}
-	}
-	r, err := NewRunner(pool, cfg, secondly(pool))
+	cfg.probe = livetest.Reaching(c.At)
+	r, err := NewRunner(c.Pool, cfg, secondly(c.Pool))
 	if err != nil {
 		return err
 	}
@@ -76,28 +45,10 @@ func TestKilled(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.exec(`CREATE TABLE effects (slot timestamptz)`)
-	exe, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
 	for _, place := range []string{probeDecided, probeBegun, probeRan, probeEnded} {
-		cmd := exec.Command(exe, "-test.run=^$")
-		cmd.Env = append(os.Environ(), childURL+"="+postgrestest.URL(w.pool), childAt+"="+place+":2")
-		cmd.Stderr = os.Stderr
-		out, err := cmd.StdoutPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
-		timer := time.AfterFunc(patience, func() { _ = cmd.Process.Kill() })
-		reached := bufio.NewScanner(out).Scan()
-		_ = cmd.Wait()
-		timer.Stop()
-		if !reached {
-			t.Fatalf("the process did not come to %s", place)
-		}
+		p := livetest.Spawn(t, livetest.Child{DB: w.pool, At: place + ":2:kill"})
+		p.Says("at " + place)
+		p.Dies()
 	}
 	stop := w.start(w.runner(childConfig(), secondly(w.pool)))
 	w.eventually("all that was due has ended", func() bool {

@@ -3,7 +3,6 @@ package schedule
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -14,19 +13,14 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 // patience bounds every wait of these tests; none is expected to come near it.
 const patience = 60 * time.Second
 
 func TestMain(m *testing.M) {
-	if os.Getenv(childURL) != "" { // this process is the runner of a crash test
-		if err := child(); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(3)
-		}
-		os.Exit(0)
-	}
+	livetest.RunChild(child)
 	goleak.VerifyTestMain(m)
 }
 
@@ -88,25 +82,7 @@ func (w *world) runner(cfg Config, jobs ...Job) *Runner {
 // start runs r until stop is called, or the test ends.
 func (w *world) start(r *Runner) (stop func()) {
 	w.t.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- r.Run(ctx) }()
-	var once sync.Once
-	stop = func() {
-		once.Do(func() {
-			cancel()
-			select {
-			case err := <-ended:
-				if err != nil {
-					w.t.Errorf("Run: %v", err)
-				}
-			case <-time.After(patience):
-				w.t.Error("Run did not end")
-			}
-		})
-	}
-	w.t.Cleanup(stop)
-	return stop
+	return livetest.Start(w.t, r.Run)
 }
 
 // registered waits until the store knows n schedules.
@@ -142,16 +118,7 @@ func (w *world) told(job string) string {
 
 func (w *world) eventually(what string, is func() bool) {
 	w.t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	late := time.After(patience)
-	for !is() {
-		select {
-		case <-tick.C:
-		case <-late:
-			w.t.Fatalf("%s: not within %v; it is %s\n%s", what, patience, w.clock.time().Format(time.TimeOnly), w.state())
-		}
-	}
+	livetest.Eventually(w.t, what, is, func() string { return "it is " + w.clock.time().Format(time.TimeOnly) }, w.state)
 }
 
 // state is for the texts of failures.
@@ -163,18 +130,12 @@ func (w *world) state() string {
 
 func ask[T any](w *world, sql string, args ...any) T {
 	w.t.Helper()
-	var v T
-	if err := w.pool.QueryRow(context.Background(), sql, args...).Scan(&v); err != nil {
-		w.t.Fatalf("%s: %v", sql, err)
-	}
-	return v
+	return livetest.Ask[T](w.t, w.pool, sql, args...)
 }
 
 func (w *world) exec(sql string, args ...any) {
 	w.t.Helper()
-	if _, err := w.pool.Exec(context.Background(), sql, args...); err != nil {
-		w.t.Fatalf("%s: %v", sql, err)
-	}
+	livetest.Exec(w.t, w.pool, sql, args...)
 }
 
 // calls notes what jobs were called for.

@@ -1,0 +1,110 @@
+package livetest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	ossignal "os/signal"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+)
+
+// The environment through which Spawn passes a Child to RunChild.
+const (
+	envURL     = "DAYBOOK_LIVETEST_URL"
+	envRole    = "DAYBOOK_LIVETEST_ROLE"
+	envAt      = "DAYBOOK_LIVETEST_AT"
+	envOptions = "DAYBOOK_LIVETEST_OPTIONS"
+)
+
+// Worker is the child process's view of the [Child] that started it.
+type Worker struct {
+	Pool     *pgxpool.Pool
+	Store    *postgres.Store
+	Role, At string
+	// Lease, BatchSize and Extra come from [Child.Options].
+	Lease     time.Duration
+	BatchSize int
+	Extra     string
+}
+
+// RunChild calls run and exits if [Spawn] started this process with a database. Otherwise it returns. Call it first in
+// TestMain.
+func RunChild(run func(context.Context, Worker) error) {
+	if os.Getenv(envURL) == "" {
+		return
+	}
+	w, err := openWorker(context.Background())
+	if err == nil {
+		err = run(context.Background(), w)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(3)
+	}
+	os.Exit(0)
+}
+
+func openWorker(ctx context.Context) (w Worker, err error) {
+	words := append(strings.SplitN(cmp.Or(os.Getenv(envOptions), "0 0"), " ", 3), "", "")
+	w.Role, w.At, w.Extra = os.Getenv(envRole), os.Getenv(envAt), words[2]
+	if w.Lease, err = time.ParseDuration(words[0]); err != nil {
+		return w, err
+	}
+	if w.BatchSize, err = strconv.Atoi(words[1]); err != nil {
+		return w, err
+	}
+	if w.Pool, err = Pool(ctx, os.Getenv(envURL), 8); err != nil {
+		return w, err
+	}
+	w.Store, err = postgres.New(ctx, w.Pool, postgres.Config{})
+	return w, err
+}
+
+// Pool opens connections for such a process, at most n.
+func Pool(ctx context.Context, url string, n int32) (*pgxpool.Pool, error) {
+	cfg, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	cfg.MaxConns = n
+	return pgxpool.NewWithConfig(ctx, cfg)
+}
+
+// Reaching returns a function that sends this process a signal when it is called for a place the nth time. at is
+// "place:n:kill" or "place:n:stop"; empty: never. A process that was stopped and goes on says "awake" before the call
+// returns; then is called before that.
+func Reaching(at string, then ...func()) func(place string) {
+	if at == "" {
+		return func(string) {}
+	}
+	parts := strings.Split(at, ":")
+	visit, _ := strconv.Atoi(parts[1])
+	signal := os.Kill
+	if parts[2] == "stop" {
+		signal = sigStop
+	}
+	var visits atomic.Int64
+	return func(place string) {
+		if place != parts[0] || visits.Add(1) != int64(visit) {
+			return
+		}
+		woken := make(chan os.Signal, 1)
+		ossignal.Notify(woken, sigContinue)
+		fmt.Println("at", place)
+		self, _ := os.FindProcess(os.Getpid()) // cannot fail on Unix
+		_ = self.Signal(signal)
+		<-woken // the signal may be taken by another thread, and this one would go on for a moment; killed, it never comes
+		for _, f := range then {
+			f()
+		}
+		fmt.Println("awake")
+	}
+}

@@ -1,0 +1,8 @@
+//go:build !unix
+
+package livetest
+
+import "os"
+
+// Processes cannot be suspended here, so Spawn skips the test.
+var sigStop, sigContinue os.Signal
