@@ -54,7 +54,7 @@ func runtimeAnd(more ...string) []string {
 
 // broker is the rule of a broker adapter with the given client modules.
 func broker(name string, clients ...string) rule {
-	return rule{pkg: "outbox/" + name, may: []string{"eventstore", "outbox", "outbox/internal/..."}, foreign: [][]string{ids, small, watermill, clients}}
+	return rule{pkg: "outbox/" + name, may: []string{"eventstore", "outbox", "internal/broker"}, foreign: [][]string{ids, small, watermill, clients}}
 }
 
 // rules are tried in order, the first that fits counts.
@@ -94,7 +94,7 @@ var rules = []rule{
 	},
 
 	// Broker adapters import their own client and no server.
-	broker("internal/..."),
+	{pkg: "internal/broker", may: []string{"eventstore"}, foreign: [][]string{watermill}},
 	broker("jetstream", watermill[0]+"-nats", "github.com/nats-io/nats.go"),
 	broker("kafka", watermill[0]+"-kafka", "github.com/IBM/sarama"),
 	broker("rabbitmq", watermill[0]+"-amqp", "github.com/rabbitmq/amqp091-go"),
@@ -179,7 +179,7 @@ var ownedBy = []struct {
 }{
 	{testcontainers, []string{"eventstore/postgres/postgrestest"}, nil},
 	// Programs choose a broker, and measure with one; nothing else of the product knows that there is any.
-	{watermill[0], []string{"", "daybooktest", "outbox", "examples", "bench", "integration", "internal/release"}, []string{"projection"}},
+	{watermill[0], []string{"", "daybooktest", "outbox", "examples", "bench", "integration", "internal/broker", "internal/release"}, []string{"projection"}},
 }
 
 func ruleFor(pkg string) (rule, bool) {
