@@ -13,12 +13,11 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
-const (
-	defaultStoreSchema = "daybook"
-	defaultSchema      = "readmodels"
-)
+const defaultSchema = "readmodels"
 
 // The kinds of rows in the store's table of consumers.
 const (
@@ -36,6 +35,8 @@ type Named interface {
 // Definition is what can be installed and run: a [View] or a [Projection].
 type Definition interface {
 	Named
+	// IsInline reports whether it belongs in the [Inline] hook instead of a [Runner].
+	IsInline() bool
 	define() (*definition, error)
 }
 
@@ -57,11 +58,11 @@ type locker interface {
 	lockKeys() []int64
 }
 
-func (d *definition) kind() string {
+func (d *definition) spec() registry.Spec {
 	if d.inline {
-		return kindInline
+		return registry.Spec{Kind: kindInline, Fingerprint: d.fingerprint}
 	}
-	return kindProjection
+	return registry.Spec{Kind: kindProjection, Fingerprint: d.fingerprint, Segments: 1}
 }
 
 func (d *definition) String() string { return fmt.Sprintf("%q version %d", d.ref.Name, d.ref.Version) }
@@ -136,5 +137,5 @@ func define(all []Definition) ([]*definition, error) {
 }
 
 func refFor(store, name string, version int) consumer.Ref {
-	return consumer.Ref{Store: cmp.Or(store, defaultStoreSchema), Name: name, Version: version}
+	return consumer.Ref{Store: cmp.Or(store, pgsql.DefaultSchema), Name: name, Version: version}
 }

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 )
@@ -46,12 +44,11 @@ type NotInstalledError struct {
 
 // Error names the projection, what is missing and the remedy.
 func (e *NotInstalledError) Error() string {
+	remedy := "call projection.Install with a role that may create tables, or pass it to App.Project and call App.Migrate"
 	if e.Missing == missingStore {
-		return fmt.Sprintf("projection: %q version %d is not installed (%s): call postgres.Migrate or run `daybook migrate` first",
-			e.Projection, e.Version, e.Missing)
+		remedy = "call postgres.Migrate or run `daybook migrate` first"
 	}
-	return fmt.Sprintf("projection: %q version %d is not installed (%s): call projection.Install with a role that may create tables",
-		e.Projection, e.Version, e.Missing)
+	return fmt.Sprintf("projection: %q version %d is not installed (%s): %s", e.Projection, e.Version, e.Missing, remedy)
 }
 
 // ShapeError says that a version is installed with other columns, or in another way, than the program has.
@@ -111,9 +108,3 @@ func (e *StaleError) Error() string {
 
 // Unwrap returns the context's error.
 func (e *StaleError) Unwrap() error { return e.Err }
-
-// missing reports whether PostgreSQL knows no such table or schema.
-func missing(err error) bool {
-	var pg *pgconn.PgError
-	return errors.As(err, &pg) && (pg.Code == "42P01" || pg.Code == "3F000")
-}

@@ -64,6 +64,9 @@ func Attempt(ctx context.Context) int { return consumer.Attempt(ctx) }
 // ConsumerRef implements [Named].
 func (p Projection) ConsumerRef() consumer.Ref { return refFor(p.StoreSchema, p.Name, p.Version) }
 
+// IsInline implements [Definition].
+func (p Projection) IsInline() bool { return p.Inline }
+
 func (p Projection) define() (*definition, error) {
 	faults := []error{checkName(p.Name, p.Version)}
 	h := &handlers{name: p.Name, catalog: p.Events, byType: map[reflect.Type][]Handler{}}

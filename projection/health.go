@@ -110,7 +110,7 @@ func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
 // topic that it follows when that does not carry all of the log; its rows begin in the block of positions that the floor is
 // in, and do not overlap. It is planned each time.
 const lagSQL = `
-SELECT c.state, c.reason, CASE WHEN s.expires_at > clock_timestamp() THEN s.owner ELSE '' END, s.floor,
+SELECT c.state, c.reason, coalesce(s.owners, ''), s.floor,
        coalesce(CASE WHEN c.source LIKE 'topic %' THEN
          (SELECT o.last_position FROM {schema}.outbox o
            WHERE o.first_position >= (s.floor >> 12) << 12 AND o.last_position > s.floor AND o.topic = substr(c.source, 7)
@@ -123,7 +123,8 @@ SELECT c.state, c.reason, CASE WHEN s.expires_at > clock_timestamp() THEN s.owne
        ELSE (SELECT e.recorded_at FROM {schema}.events e WHERE e.position > s.floor ORDER BY e.position LIMIT 1) END), 0), 0)::double precision,
        p.retrying, p.parked, p.draining, p.oldest
   FROM {schema}.consumers c
-  JOIN {schema}.segments s ON s.consumer = c.consumer AND s.version = c.version AND s.segment = 0
+  JOIN LATERAL (SELECT min(g.floor) AS floor, string_agg(DISTINCT g.owner, ', ') FILTER (WHERE g.expires_at > clock_timestamp()) AS owners
+                  FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) s ON s.floor IS NOT NULL
   CROSS JOIN LATERAL (
     SELECT count(*) FILTER (WHERE x.state = 'retrying') AS retrying, count(*) FILTER (WHERE x.state = 'parked') AS parked,
            count(*) FILTER (WHERE x.state = 'draining') AS draining, min(x.since) AS oldest

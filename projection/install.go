@@ -4,14 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/fnv"
-	"math/rand/v2"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 // Install creates the tables of projections and registers them in the store; what is there already stays as it is. It
@@ -37,12 +39,19 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 		return fmt.Errorf("projection: install: %w", err)
 	}
 	defer func() { _ = tx.Rollback(context.WithoutCancel(ctx)) }() // after the commit it does nothing
-	if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", installLock(defined[0].ref.Store)); err != nil {
+	if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook projection install\x00"+defined[0].ref.Store)); err != nil {
 		return fmt.Errorf("projection: install: %w", err)
 	}
-	for _, d := range defined {
-		if err := d.installIn(ctx, tx); err != nil {
-			return err
+	faults, err := inspect(ctx, tx, defined)
+	if err != nil {
+		return err
+	}
+	for i, fault := range faults {
+		if missing, ok := errors.AsType[*NotInstalledError](fault); ok && missing.Missing != missingStore {
+			fault = defined[i].install(ctx, tx, missing.Missing != missingRow)
+		}
+		if fault != nil {
+			return fault
 		}
 	}
 	if err := tx.Commit(ctx); err != nil {
@@ -51,29 +60,12 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 	return nil
 }
 
-func installLock(store string) int64 {
-	h := fnv.New64a()
-	h.Write([]byte("daybook projection install\x00" + store))
-	return int64(h.Sum64())
-}
+func inStore(sql, store string) string { return pgsql.Expand(sql, store) }
 
-func inStore(sql, store string) string {
-	return strings.ReplaceAll(sql, "{schema}", pgx.Identifier{store}.Sanitize())
-}
-
-func (d *definition) installIn(ctx context.Context, tx pgx.Tx) error {
-	err := d.check(ctx, tx)
-	var missing *NotInstalledError
-	switch {
-	case err == nil:
-		return nil
-	case !errors.As(err, &missing):
-		return err
-	case missing.Missing == missingStore:
-		return err
-	}
+// install creates a projection. If it is registered already, its table was dropped and it restarts from the beginning.
+func (d *definition) install(ctx context.Context, tx pgx.Tx, registered bool) error {
 	fail := func(what string, err error) error { return fmt.Errorf("projection: install %s: %s: %w", d, what, err) }
-	if d.table != nil && missing.Missing == missingRow {
+	if d.table != nil && !registered {
 		if err := d.table.lossy(); err != nil {
 			return fail("check the types", err)
 		}
@@ -92,8 +84,11 @@ func (d *definition) installIn(ctx context.Context, tx pgx.Tx) error {
 			return fail("create "+d.table.quoted, err)
 		}
 	}
-	if missing.Missing != missingRow { // registered before, and only the table was gone
-		return d.restart(ctx, tx)
+	if registered {
+		if err := d.restart(ctx, tx); err != nil {
+			return fail("start again", err)
+		}
+		return nil
 	}
 	if d.setup != nil {
 		if err := makeSchema(ctx, tx, defaultSchema); err != nil { // where its tables usually go, whatever is installed first
@@ -103,23 +98,26 @@ func (d *definition) installIn(ctx context.Context, tx pgx.Tx) error {
 			return fail("Setup", err)
 		}
 	}
-	if _, err := tx.Exec(ctx, inStore(registerSQL, d.ref.Store), d.ref.Name, d.ref.Version, d.kind(), d.fingerprint); err != nil {
+	if err := registry.Register(ctx, tx, registry.Ref(d.ref), d.spec()); err != nil {
 		return fail("register", err)
 	}
 	return nil
 }
 
-// restart begins at the beginning of the log: the table was dropped by hand, and is empty.
+// restart replays the log into an empty table. Every event is delivered again, so no key stays blocked.
 func (d *definition) restart(ctx context.Context, tx pgx.Tx) error {
+	if err := registry.Fence(ctx, tx, registry.Ref(d.ref)); err != nil {
+		return err
+	}
+	if err := registry.Reset(ctx, tx, registry.Ref(d.ref), eventstore.Position{}); err != nil {
+		return err
+	}
 	b := &pgx.Batch{}
 	b.Queue(guardSQL)
-	b.Queue(inStore(restartLockSQL, d.ref.Store), d.ref.Name, d.ref.Version)
-	b.Queue(inStore(restartSQL, d.ref.Store), d.ref.Name, d.ref.Version)
+	owner := parking.Owner{Schema: d.ref.Store, Consumer: d.ref.Name, Version: d.ref.Version}
+	owner.Reset(b, parking.By{Actor: "projection.Install", Reason: "the projection was started again from the beginning of the log"})
 	b.Queue(unguardSQL)
-	if err := tx.SendBatch(ctx, b).Close(); err != nil {
-		return fmt.Errorf("projection: install %s: start again: %w", d, err)
-	}
-	return nil
+	return tx.SendBatch(ctx, b).Close()
 }
 
 // makeSchema looks first: a role that may create tables in a schema need not have the right to create schemas.
@@ -128,18 +126,17 @@ func makeSchema(ctx context.Context, tx pgx.Tx, schema string) error {
 	if err := tx.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1)", schema).Scan(&there); err != nil || there {
 		return err
 	}
-	_, err := tx.Exec(ctx, "CREATE SCHEMA IF NOT EXISTS "+pgx.Identifier{schema}.Sanitize())
+	_, err := tx.Exec(ctx, "CREATE SCHEMA IF NOT EXISTS "+pgsql.Quote(schema))
 	return err
 }
 
 func (t *table) install(ctx context.Context, tx pgx.Tx, name string) error {
-	plain := pgx.Identifier{t.schema, name}.Sanitize()
+	plain := pgsql.Quote(t.schema, name)
 	if err := makeSchema(ctx, tx, t.schema); err != nil {
 		return err
 	}
 	if _, err := tx.Exec(ctx, t.create); err != nil {
-		var pg *pgconn.PgError
-		if errors.As(err, &pg) && pg.Code == "42P07" {
+		if pgsql.Is(err, "42P07") { // duplicate_table
 			// Its rows are of events that this consumer has not read: folding the log onto them would count twice.
 			return fmt.Errorf("the table is there, but was not made by this projection of this store: "+
 				"drop it if nothing uses it any more, or set Schema: %w", err)
@@ -156,48 +153,43 @@ const repointPatience = 200 * time.Millisecond
 // transaction that has read the view, all new readers queue behind it: so it gives up soon, and tries again until ctx
 // ends.
 func pointView(ctx context.Context, tx pgx.Tx, plain, table string) error {
+	view := "VIEW " + plain + " AS SELECT * FROM " + table
+	var exists bool
+	var timeout string
+	if err := tx.QueryRow(ctx, "SELECT to_regclass($1) IS NOT NULL, current_setting('lock_timeout')", plain).Scan(&exists, &timeout); err != nil {
+		return err
+	}
+	if !exists { // no readers to wait for
+		_, err := tx.Exec(ctx, "CREATE "+view)
+		return err
+	}
 	for {
-		err := pgx.BeginFunc(ctx, tx, func(sp pgx.Tx) error { return replaceView(ctx, sp, plain, table) })
-		var pg *pgconn.PgError
-		if !errors.As(err, &pg) || pg.Code != "55P03" { // lock_not_available
+		err := pgx.BeginFunc(ctx, tx, func(sp pgx.Tx) error { return replaceView(ctx, sp, plain, view, timeout) })
+		if !pgsql.Is(err, pgsql.LockNotAvailable) {
 			return err
 		}
-		timer := time.NewTimer(repointPatience/2 + rand.N(repointPatience))
-		select {
-		case <-ctx.Done():
-			timer.Stop()
+		if !backoff.Sleep(ctx, backoff.Jitter(repointPatience*3/2)) {
 			return fmt.Errorf("replace the view %s: a transaction that has read it stays open: %w", plain, ctx.Err())
-		case <-timer.C:
 		}
 	}
 }
 
-func replaceView(ctx context.Context, tx pgx.Tx, plain, table string) error {
-	var before string
-	if err := tx.QueryRow(ctx, "SELECT current_setting('lock_timeout')").Scan(&before); err != nil {
-		return err
-	}
+// replaceView runs under a short lock timeout, then restores the one from before.
+func replaceView(ctx context.Context, tx pgx.Tx, plain, view, before string) error {
 	const setTimeout = "SELECT set_config('lock_timeout', $1, true)"
 	if _, err := tx.Exec(ctx, setTimeout, fmt.Sprint(repointPatience.Milliseconds())); err != nil {
 		return err
 	}
 	// Replacing works unless columns differ; then the view is made anew, which fails if somebody built on it.
-	replace := "VIEW " + plain + " AS SELECT * FROM " + table
 	err := pgx.BeginFunc(ctx, tx, func(sp pgx.Tx) error {
-		_, err := sp.Exec(ctx, "CREATE OR REPLACE "+replace)
+		_, err := sp.Exec(ctx, "CREATE OR REPLACE "+view)
 		return err
 	})
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) && pg.Code != "55P03" {
-		for _, sql := range []string{"DROP VIEW IF EXISTS " + plain, "CREATE " + replace} {
-			if _, err = tx.Exec(ctx, sql); err != nil {
-				err = fmt.Errorf("replace the view %s: %w", plain, err)
-				break
-			}
-		}
+	if err != nil && !pgsql.Is(err, pgsql.LockNotAvailable) {
+		_, err = tx.Exec(ctx, "DROP VIEW IF EXISTS "+plain+"; CREATE "+view)
 	}
 	if err != nil {
-		return err
+		return fmt.Errorf("replace the view %s: %w", plain, err)
 	}
 	_, err = tx.Exec(ctx, setTimeout, before)
 	return err
@@ -208,75 +200,66 @@ const (
 	missingRow   = "it is not registered in the store"
 )
 
-type rowQuerier interface {
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
+// Check verifies that projections, inline ones included, are installed as defined. It changes nothing and takes two
+// statements for any number of them. The error joins a [*NotInstalledError] or [*ShapeError] for each that is not.
+func Check(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) error {
+	defined, err := define(projections)
+	if err != nil || len(defined) == 0 {
+		return err
+	}
+	return check(ctx, pool, defined)
 }
 
-// check compares what is installed with what the program has.
-func (d *definition) check(ctx context.Context, db rowQuerier) error {
-	var store bool
-	name := pgx.Identifier{d.ref.Store, "consumers"}.Sanitize()
-	if err := db.QueryRow(ctx, "SELECT to_regclass($1) IS NOT NULL", name).Scan(&store); err != nil {
-		return fmt.Errorf("projection: check %s: %w", d, err)
+func check(ctx context.Context, db pgsql.DB, defined []*definition) error {
+	faults, err := inspect(ctx, db, defined)
+	return errors.Join(append(faults, err)...)
+}
+
+func (d *definition) check(ctx context.Context, db pgsql.DB) error {
+	return check(ctx, db, []*definition{d})
+}
+
+// inspect returns for each definition how the database differs from it, or nil.
+func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]error, error) {
+	refs, faults := make([]registry.Ref, len(defined)), make([]error, len(defined))
+	for i, d := range defined {
+		refs[i] = registry.Ref(d.ref)
 	}
-	if !store {
-		return &NotInstalledError{d.ref.Name, d.ref.Version, missingStore}
-	}
-	var kind, fingerprint string
-	var segments int
-	err := db.QueryRow(ctx, inStore(checkSQL, d.ref.Store), d.ref.Name, d.ref.Version).Scan(&kind, &fingerprint, &segments)
-	var pg *pgconn.PgError
+	found, err := registry.LookupAll(ctx, db, refs...)
 	switch {
-	case errors.Is(err, pgx.ErrNoRows):
-		return &NotInstalledError{d.ref.Name, d.ref.Version, missingRow}
-	case errors.As(err, &pg) && pg.Code == "42501":
-		return fmt.Errorf("projection: check %s: the role may not read the store: grant it what the store's grants file lists: %w", d, err)
+	case pgsql.IsMissing(err):
+		for i, ref := range refs {
+			faults[i] = &NotInstalledError{ref.Name, ref.Version, missingStore}
+		}
+		return faults, nil
+	case pgsql.Is(err, pgsql.InsufficientPrivilege):
+		return nil, fmt.Errorf("projection: check: the role may not read the store: grant it what the store's grants file lists: %w", err)
 	case err != nil:
-		return fmt.Errorf("projection: check %s: %w", d, err)
-	case kind != d.kind() || fingerprint != d.fingerprint:
-		return &ShapeError{d.ref.Name, d.ref.Version, kind + ": " + fingerprint, d.kind() + ": " + d.fingerprint}
-	case segments != 1 && !d.inline:
-		return &ShapeError{d.ref.Name, d.ref.Version, fmt.Sprintf("%d segments", segments), "1 segment"}
-	case d.table == nil:
-		return nil
+		return nil, fmt.Errorf("projection: check: %w", err)
 	}
-	var table bool
-	if err := db.QueryRow(ctx, "SELECT to_regclass($1) IS NOT NULL", d.table.quoted).Scan(&table); err != nil {
-		return fmt.Errorf("projection: check %s: %w", d, err)
+	tables := make([]string, len(defined))
+	for i, d := range defined {
+		switch have, want := found[i], d.spec(); {
+		case have.Kind == "":
+			faults[i] = &NotInstalledError{d.ref.Name, d.ref.Version, missingRow}
+		case have.Kind != want.Kind || have.Fingerprint != want.Fingerprint:
+			faults[i] = &ShapeError{d.ref.Name, d.ref.Version, have.Kind + ": " + have.Fingerprint, want.Kind + ": " + want.Fingerprint}
+		case have.Segments != want.Segments && !d.inline:
+			faults[i] = &ShapeError{d.ref.Name, d.ref.Version, fmt.Sprintf("%d segments", have.Segments), "1 segment"}
+		case d.table != nil:
+			tables[i] = d.table.quoted
+		}
 	}
-	if !table {
-		return &NotInstalledError{d.ref.Name, d.ref.Version, "table " + d.table.quoted + " is not there"}
+	var dropped []int
+	if err := db.QueryRow(ctx, droppedSQL, tables).Scan(&dropped); err != nil {
+		return nil, fmt.Errorf("projection: check: %w", err)
 	}
-	return nil
+	for _, i := range dropped {
+		faults[i] = &NotInstalledError{refs[i].Name, refs[i].Version, "table " + tables[i] + " is not there"}
+	}
+	return faults, nil
 }
 
-const checkSQL = `
-SELECT c.kind, c.fingerprint,
-       (SELECT count(*) FROM {schema}.segments s WHERE s.consumer = c.consumer AND s.version = c.version)::int
-  FROM {schema}.consumers c WHERE c.consumer = $1 AND c.version = $2`
-
-const registerSQL = `
-WITH c AS (
-  INSERT INTO {schema}.consumers (consumer, version, kind, fingerprint) VALUES ($1, $2, $3, $4)
-  RETURNING consumer, version, kind)
-INSERT INTO {schema}.segments (consumer, version, segment, first_partition, last_partition)
-SELECT c.consumer, c.version, 0, 0, s.partitions - 1 FROM c, {schema}.store s WHERE c.kind <> 'inline'`
-
-// restartLockSQL is a statement of its own: the one behind it sees all that an owner has committed until then, who sets
-// sequences aside all the time where the table is gone.
-const restartLockSQL = `SELECT FROM {schema}.segments WHERE consumer = $1 AND version = $2 FOR UPDATE`
-
-// restartSQL raises the epoch, so that a worker that still has the old place cannot commit. All events come again, so
-// nothing is set aside any more: letters that are open are closed, and one whose message fails again goes on.
-const restartSQL = `
-WITH gone AS (DELETE FROM {schema}.checkpoints WHERE consumer = $1 AND version = $2),
-aside AS (DELETE FROM {schema}.parked WHERE consumer = $1 AND version = $2),
-queued AS (DELETE FROM {schema}.held WHERE consumer = $1 AND version = $2),
-closed AS (
-  UPDATE {schema}.letters SET state = 'taken over', closed_at = clock_timestamp(), closed_by = 'projection.Install',
-         reason = 'the projection was started again from the beginning of the log'
-   WHERE consumer = $1 AND version = $2 AND state IN ('retrying', 'parked'))
-UPDATE {schema}.segments SET floor = 0, epoch = epoch + 1, parked_rev = parked_rev + 1, owner = '', expires_at = '-infinity'
- WHERE consumer = $1 AND version = $2`
+const droppedSQL = `SELECT array_agg(nth - 1) FROM unnest($1::text[]) WITH ORDINALITY AS t(name, nth) WHERE name <> '' AND to_regclass(nullif(name, '')) IS NULL`
 
 const lateSQL = `SELECT EXISTS (SELECT 1 FROM {schema}.events WHERE type = ANY ($1))`

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // ReadOption changes how a view is read.
@@ -149,7 +150,7 @@ func (v View[K, S]) forReading(ctx context.Context, db Querier, opts []ReadOptio
 }
 
 func (v View[K, S]) readError(err error) error {
-	if missing(err) {
+	if pgsql.IsMissing(err) {
 		return &NotInstalledError{v.Name, v.Version, "its table is not there"}
 	}
 	return fmt.Errorf("projection: read %q version %d: %w", v.Name, v.Version, err)

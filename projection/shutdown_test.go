@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/parking"
 )
 
 // readerOfPgx belongs to a connection, which may rest in a pool that lives on.
@@ -187,12 +188,12 @@ func TestPlansHaveNoScan(t *testing.T) {
 		}
 		// The tables of a few rows per consumer are read whole by right.
 		small := []string{"store", "consumers", "segments", "checkpoints", "parked"}
-		for name, sql := range map[string]string{"parked": parkedSQL, "letter": openLetterSQL, "restart": restartSQL} {
+		restart := &pgx.Batch{}
+		parking.Owner{Schema: "daybook"}.Reset(restart, parking.By{})
+		for name, sql := range map[string]string{"parked": parkedSQL, "letter": openLetterSQL, "restart": restart.QueuedQueries[0].SQL} {
 			explain(t, w, name, inStore(sql, "daybook"), "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 		}
-		for name, sql := range map[string]string{"ask": askSQL, "check": checkSQL, "register": registerSQL} {
-			explain(t, w, name, inStore(sql, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
-		}
+		explain(t, w, "ask", inStore(askSQL, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 	}
 	// Planned each time, with their values: what they do on a log that has grown counts.
 	for range 20 {

@@ -63,6 +63,9 @@ type View[K comparable, S any] struct {
 // ConsumerRef implements [Named].
 func (v View[K, S]) ConsumerRef() consumer.Ref { return refFor(v.StoreSchema, v.Name, v.Version) }
 
+// IsInline implements [Definition].
+func (v View[K, S]) IsInline() bool { return v.Inline }
+
 func (v View[K, S]) table() (*table, error) {
 	if reflect.TypeFor[S]().Kind() == reflect.Pointer {
 		return nil, fmt.Errorf("state %s: is a pointer: use the value type", reflect.TypeFor[S]())
