@@ -18,14 +18,10 @@ import (
 // again afterwards. Its checkpoints stay, so it processes every new message once. The versions that [Latest] compares are
 // deleted, because the publisher will use them again.
 func AcceptLoss(ctx context.Context, pool *pgxpool.Pool, ref Ref, by By) error {
-	if err := by.validate("accept a loss"); err != nil {
-		return err
-	}
-	return ref.change(ctx, pool, "accept a loss", AllPartitions, func(tx pgx.Tx, sql func(string) string, applied int64) error {
-		if _, err := tx.Exec(ctx, sql(forgetVersionsSQL), ref.Name, ref.Version); err != nil {
-			return err
-		}
-		return note(ctx, tx, sql, ref, "accept loss", by, fmt.Sprintf("applied up to %d", applied))
+	return ref.operate(ctx, pool, "accept a loss", AllPartitions, by, func(o *operation) error {
+		o.forgetVersions()
+		o.audit("accept loss", fmt.Sprintf("applied up to %d", o.applied))
+		return nil
 	})
 }
 
@@ -61,7 +57,7 @@ func (d *feed) readTails(ctx context.Context) error {
 	for p := range keys {
 		keys[p] = tailKey(p)
 	}
-	rows, _ := d.db.Query(ctx, d.in.sql.versions, d.in.ref.Name, d.in.ref.Version, keys) // ForEachRow returns the error
+	rows, _ := d.db.Query(ctx, d.in.sql(versionsSQL), d.in.ref.Name, d.in.ref.Version, keys) // ForEachRow returns the error
 	stored := map[string]int64{}
 	var key string
 	var position int64
@@ -83,5 +79,5 @@ func (d *feed) queueTails(s *step) {
 	for p := range s.tails {
 		keys, positions = append(keys, tailKey(p)), append(positions, d.tails[p].Ordinal())
 	}
-	s.queue = append(s.queue, func(b *pgx.Batch) { b.Queue(d.in.sql.keep, d.in.ref.Name, d.in.ref.Version, keys, positions) })
+	s.queue = append(s.queue, func(b *pgx.Batch) { b.Queue(d.in.sql(keepSQL), d.in.ref.Name, d.in.ref.Version, keys, positions) })
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 // epochs are the histories of the publishing store that an inbox knows, as they stand in the record of what it follows:
@@ -110,8 +111,8 @@ func (d *feed) adopt(ctx context.Context, epoch uuid.UUID) error {
 	in := d.in
 	carries := source{in}.Carries()
 	next := epochs{current: epoch}
-	var record string
-	if err := d.db.QueryRow(ctx, in.sql.record, in.ref.Name, in.ref.Version, carries, next.record(carries)).Scan(&record); err != nil {
+	record, err := registry.SwapSource(ctx, d.db, registry.Ref(in.ref), carries, next.record(carries))
+	if err != nil {
 		return fmt.Errorf("inbox: record the epoch that %s follows: %w", in.ref, err)
 	}
 	known, ok := parseRecord(carries, record)
@@ -121,6 +122,3 @@ func (d *feed) adopt(ctx context.Context, epoch uuid.UUID) error {
 	in.epochs = known
 	return nil
 }
-
-const recordSQL = `
-UPDATE {schema}.consumers SET source = CASE WHEN source = $3 THEN $4 ELSE source END WHERE consumer = $1 AND version = $2 RETURNING source`

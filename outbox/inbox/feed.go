@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 // feed is what the owner of an inbox has received and not applied. One goroutine uses it, between the transactions.
@@ -78,7 +79,7 @@ func (in *Inbox) open(ctx context.Context, f consumer.Follower) (*feed, error) {
 }
 
 func (d *feed) readAwaited(ctx context.Context) error {
-	rows, err := d.db.Query(ctx, d.in.sql.awaited, d.in.ref.Name, d.in.ref.Version)
+	rows, err := d.db.Query(ctx, d.in.sql(awaitedSQL), d.in.ref.Name, d.in.ref.Version)
 	if err != nil {
 		return fmt.Errorf("inbox: read what %s waits for: %w", d.in.ref, err)
 	}
@@ -157,7 +158,7 @@ func (d *feed) hand(s *step) consumer.Batch {
 	}
 	for p := range d.stale {
 		at := d.read[p]
-		s.queue = append(s.queue, func(b *pgx.Batch) { d.in.owner().DropGap(b, p, at) })
+		s.queue = append(s.queue, func(b *pgx.Batch) { ownerOf(registry.Ref(d.in.ref)).DropGap(b, p, at) })
 	}
 	clear(d.stale)
 	d.queueTails(s)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -28,7 +29,7 @@ type storedGap struct {
 // readGaps reads what earlier owners have stored and not applied. Rows that were applied, because a batch was committed in
 // parts, are named too: they go with the next batch.
 func (in *Inbox) readGaps(ctx context.Context, db *pgxpool.Pool, applied func(int) eventstore.Position) (map[int]*storedGap, map[int]bool, error) {
-	rows, err := db.Query(ctx, in.sql.gaps, in.ref.Name, in.ref.Version)
+	rows, err := db.Query(ctx, in.sql(gapsSQL), in.ref.Name, in.ref.Version)
 	if err != nil {
 		return nil, nil, fmt.Errorf("inbox: read the gaps of %s: %w", in.ref, err)
 	}
@@ -61,7 +62,7 @@ func (in *Inbox) readGaps(ctx context.Context, db *pgxpool.Pool, applied func(in
 
 // readStored reads the next rows of a partition.
 func (in *Inbox) readStored(ctx context.Context, db *pgxpool.Pool, partition int, after eventstore.Position, limit int) ([]*item, error) {
-	rows, err := in.owner().ReadGap(ctx, db, partition, after, limit)
+	rows, err := ownerOf(registry.Ref(in.ref)).ReadGap(ctx, db, partition, after, limit)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: read what is stored of partition %d of %s: %w", partition, in.ref, err)
 	}
@@ -87,7 +88,7 @@ func (in *Inbox) readStored(ctx context.Context, db *pgxpool.Pool, partition int
 // queueStore stores a message or a marker that arrived after a gap.
 func (in *Inbox) queueStore(b *pgx.Batch, it *item) {
 	if it.Kind.IsMessage() {
-		in.owner().StoreGap(b, it.RecordedEvent, it.Previous, true)
+		ownerOf(registry.Ref(in.ref)).StoreGap(b, it.RecordedEvent, it.Previous, true)
 		return
 	}
 	marker := eventstore.RecordedEvent{Position: it.Position, Partition: it.Partition, RecordedAt: it.since}
@@ -98,13 +99,13 @@ func (in *Inbox) queueStore(b *pgx.Batch, it *item) {
 			marker.Type = typeSkip
 		}
 	case outbox.KindHead: // the latest head supersedes earlier ones
-		in.owner().DropHeads(b, it.Partition, it.Position)
+		ownerOf(registry.Ref(in.ref)).DropHeads(b, it.Partition, it.Position)
 	}
-	in.owner().StoreGap(b, marker, it.Previous, false)
+	ownerOf(registry.Ref(in.ref)).StoreGap(b, marker, it.Previous, false)
 }
 
-func (in *Inbox) owner() parking.Owner {
-	return parking.Owner{Schema: in.ref.Store, Consumer: in.ref.Name, Version: in.ref.Version}
+func ownerOf(ref registry.Ref) parking.Owner {
+	return parking.Owner{Schema: ref.Store, Consumer: ref.Name, Version: ref.Version}
 }
 
 const gapsSQL = `

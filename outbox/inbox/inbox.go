@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +14,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/outbox"
 )
 
 // Message is what a handler gets: an event as it stands in the log of the publishing store, or a message of its own, which
@@ -38,7 +39,6 @@ type Inbox struct {
 	cfg        Config
 	ref        consumer.Ref
 	now        func() time.Time
-	sql        statements
 	worker     *consumer.Worker
 	state      state
 	epochs     epochs // of the tenure in hand
@@ -46,13 +46,11 @@ type Inbox struct {
 	db         atomic.Pointer[pgxpool.Pool]
 }
 
-type statements struct {
-	register, check, record, gaps, awaited, known, versions, keep string
-}
-
 // New checks its configuration; it touches neither database nor broker. The pool is that of the inbox's own database,
 // which has been migrated with postgres.Migrate; the inbox opens three connections of its own with its settings. The
 // subscriber stays the caller's, who closes it. The errors of all faults are joined.
+//
+// With an [outbox.Broker] the inbox uses a durable consumer named after Config.Name and Config.Version.
 func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler Handler) (*Inbox, error) {
 	faults := []error{cfg.validate()}
 	if pool == nil {
@@ -68,25 +66,25 @@ func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler 
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
+	if broker, ok := subscriber.(outbox.Broker); ok {
+		name := cfg.Name
+		if cfg.Version > 1 {
+			name = fmt.Sprintf("%s@v%d", name, cfg.Version)
+		}
+		subscriber = broker.Durable(name)
+	}
 	in := &Inbox{pool: pool, subscriber: subscriber, cfg: cfg, ref: cfg.ref(), now: time.Now}
 	if cfg.Clock != nil {
 		in.now = cfg.Clock
 	}
 	in.state.log = cfg.Logger.With("inbox", cfg.Name, "version", in.ref.Version, "topic", cfg.Topic)
-	x := func(sql string) string { return inSchema(sql, cfg.Schema) }
-	in.sql = statements{
-		register: x(registerSQL), check: x(checkSQL), record: x(recordSQL), gaps: x(gapsSQL), awaited: x(awaitedSQL), known: x(knownSQL),
-		versions: x(versionsSQL), keep: x(keepSQL),
-	}
 	in.worker = consumer.New(consumer.Spec{
 		Ref: in.ref, Partitions: cfg.Partitions, Applier: &applier{in: in, handle: handler},
 	}, source{in}, cfg.inner(pool))
 	return in, nil
 }
 
-func inSchema(sql, schema string) string {
-	return strings.ReplaceAll(sql, "{schema}", pgx.Identifier{schema}.Sanitize())
-}
+func (in *Inbox) sql(text string) string { return pgsql.Expand(text, in.ref.Store) }
 
 // inner is the configuration of the worker.
 func (c Config) inner(home *pgxpool.Pool) consumer.Config {

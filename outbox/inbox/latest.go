@@ -45,7 +45,7 @@ func (p *latestPlan) Load(b *pgx.Batch) {
 	keys := slices.Compact(slices.Sorted(slices.Values(p.keys)))
 	p.seen = make(map[string]int64, len(keys))
 	in := p.a.in
-	b.Queue(in.sql.versions, in.ref.Name, in.ref.Version, keys).Query(func(rows pgx.Rows) error {
+	b.Queue(in.sql(versionsSQL), in.ref.Name, in.ref.Version, keys).Query(func(rows pgx.Rows) error {
 		var key string
 		var version int64
 		_, err := pgx.ForEachRow(rows, []any{&key, &version}, func() error { p.seen[key] = version; return nil })
@@ -76,7 +76,7 @@ func (p *latestPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		keys, versions = append(keys, key), append(versions, version)
 	}
 	in := p.a.in
-	b.Queue(in.sql.keep, in.ref.Name, in.ref.Version, keys, versions)
+	b.Queue(in.sql(keepSQL), in.ref.Name, in.ref.Version, keys, versions)
 	return nil
 }
 

@@ -99,7 +99,7 @@ func (d *feed) place(ctx context.Context, s *step, it *item) (outcome, error) {
 func (d *feed) known(ctx context.Context, it *item) (Known, error) {
 	k := Known{Applied: d.read[it.Partition]}
 	var lowest int64
-	err := d.db.QueryRow(ctx, d.in.sql.known, d.in.ref.Name, d.in.ref.Version, it.PartitionKey, it.Position.Ordinal()).Scan(&k.Own, &lowest)
+	err := d.db.QueryRow(ctx, d.in.sql(knownSQL), d.in.ref.Name, d.in.ref.Version, it.PartitionKey, it.Position.Ordinal()).Scan(&k.Own, &lowest)
 	if err != nil {
 		return k, fmt.Errorf("inbox: read what %s waits for: %w", d.in.ref, err)
 	}

@@ -3,15 +3,19 @@ package inbox
 import (
 	"context"
 	"fmt"
+
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 // holdUntilBegun holds a message of a partition that has no starting position yet; see [AtHead]. Heads are rare, so a recent
 // message does not wait for one. It waits Config.HoldFor, for a predecessor that the broker may deliver late.
 func (d *feed) holdUntilBegun(ctx context.Context, it *item) error {
 	if d.since.IsZero() {
-		if err := d.db.QueryRow(ctx, inSchema(sinceSQL, d.in.cfg.Schema), d.in.ref.Name, d.in.ref.Version).Scan(&d.since); err != nil {
+		stored, err := registry.Lookup(ctx, d.db, registry.Ref(d.in.ref))
+		if err != nil {
 			return fmt.Errorf("inbox: read the start time of %s: %w", d.in.ref, err)
 		}
+		d.since = stored.Since
 	}
 	it.recent = !it.Redriven && it.RecordedAt.After(d.since)
 	d.hold(it)
@@ -31,5 +35,3 @@ func (d *feed) beginWithRecent(partition int) bool {
 	}
 	return false
 }
-
-const sinceSQL = `SELECT since FROM {schema}.consumers WHERE consumer = $1 AND version = $2`
