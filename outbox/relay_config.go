@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -43,6 +44,9 @@ type Config struct {
 	// HeadTopics get head messages although no subscription of this store follows them: topics that inboxes follow. Topics
 	// that a subscription follows get them in any case.
 	HeadTopics []string
+	// LocalTopics are never sent to the broker: their consumers read the outbox, as [Direct] does. An entry may contain one
+	// "*", which matches any text. Give every relay of a store the same list.
+	LocalTopics []string
 	// HeadEvery is the shortest time between two rounds of head messages. A round sends one head to every partition
 	// of every followed topic, so a short interval is expensive. Subscriptions do not depend on rounds.
 	//
@@ -65,7 +69,8 @@ type Config struct {
 	// [eventstore.Permanent]: the message's sequence, its topic and partition key, is parked, and everything else goes on.
 	// [eventstore.Transient]: the same, and it is tried again after a pause.
 	//
-	// Default: by trial. A message is to blame, for the time being, when the broker takes something harmless on the same topic
+	// Default: the publisher's Classify method, which a [Broker] has.
+	// Without one: by trial. A message is to blame, for the time being, when the broker takes something harmless on the same topic
 	// and partition and then refuses the message again; a topic, when the broker takes nothing on it and something on another.
 	// Otherwise it is environment.
 	Classify eventstore.Classifier
@@ -110,6 +115,11 @@ func (c Config) validate() error {
 			fault("Config.HeadTopics: %w", err)
 		}
 	}
+	for _, pattern := range c.LocalTopics {
+		if pattern == "" || strings.Count(pattern, "*") > 1 {
+			fault("Config.LocalTopics: %q: use a topic name with at most one *", pattern)
+		}
+	}
 	for _, d := range []struct {
 		name       string
 		value, def time.Duration
@@ -125,6 +135,7 @@ func (c Config) validate() error {
 
 func (c Config) withDefaults() Config {
 	c.HeadTopics = slices.Clone(c.HeadTopics)
+	c.LocalTopics = slices.Clone(c.LocalTopics)
 	c.BatchSize = cmp.Or(c.BatchSize, defaultPage)
 	c.Lanes = cmp.Or(c.Lanes, defaultLanes)
 	c.MaxParked = cmp.Or(c.MaxParked, defaultParked)
@@ -142,4 +153,12 @@ func (c Config) withDefaults() Config {
 		c.probe = func(string) {}
 	}
 	return c
+}
+
+func (c *Config) isLocal(topic string) bool {
+	return slices.ContainsFunc(c.LocalTopics, func(pattern string) bool {
+		prefix, suffix, wildcard := strings.Cut(pattern, "*")
+		rest, ok := strings.CutPrefix(topic, prefix)
+		return topic == pattern || wildcard && ok && strings.HasSuffix(rest, suffix)
+	})
 }

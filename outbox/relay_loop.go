@@ -109,7 +109,7 @@ func (l *publishing) look(ctx context.Context) error {
 			Remedy: "restart the program",
 		})
 	}
-	topics = append(topics, l.cfg.HeadTopics...)
+	topics = slices.DeleteFunc(append(topics, l.cfg.HeadTopics...), l.cfg.isLocal)
 	slices.Sort(topics)
 	l.heads.follow(time.Now(), slices.Compact(topics))
 	l.looked = time.Now()
@@ -145,8 +145,8 @@ func (l *publishing) step(ctx context.Context) error {
 		l.queue(&page.Messages[i])
 	}
 	l.tenure.Budget().First(l.tenure.Now(), len(page.Messages))
-	heads := l.heads.queue(time.Now(), page.Through, l.lanes.add)
-	if len(page.Messages)+heads > 0 {
+	l.heads.queue(time.Now(), page.Through, l.lanes.add)
+	if slices.ContainsFunc(l.lanes.all, func(at *lane) bool { return len(at.jobs) > 0 }) {
 		if err := l.publish(ctx, page.Through); err != nil {
 			l.broken = true
 			return err

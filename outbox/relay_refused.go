@@ -197,5 +197,7 @@ func (l *publishing) queue(m *eventstore.OutboxMessage) {
 			l.change().Passed(seq.Key, m.Position)
 		}
 	}
-	l.lanes.add(j)
+	if !l.cfg.isLocal(m.Topic) { // a local topic keeps its chain, or subscriptions would take it for empty
+		l.lanes.add(j)
+	}
 }

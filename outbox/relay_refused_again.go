@@ -161,6 +161,9 @@ func (l *publishing) release(c *parking.Changes, seq parking.Sequence) {
 // again publishes a message as redriven, its marker before it: who has missed that one would wait for it. It says who is to
 // blame if that does not succeed; after a refusal for which the broker is to blame it has rested.
 func (l *publishing) again(ctx context.Context, j *job) (blame, eventstore.FailureKind, error) {
+	if l.cfg.isLocal(j.topic) { // blocked before the topic became local
+		return blameNobody, 0, nil
+	}
 	defer l.lanes.clear()
 	l.reach = l.through
 	for _, as := range []form{asSkip, asRedriven} {

@@ -75,6 +75,9 @@ func (l *publishing) drain(ctx context.Context, seq parking.Sequence) error {
 // the broker does not take it: nothing may pass it.
 func (l *publishing) tellDiscarded(ctx context.Context, seq parking.Sequence) (previous eventstore.Position, told bool, err error) {
 	previous = seq.Previous
+	if l.cfg.isLocal(seq.Topic) {
+		return previous, true, nil
+	}
 	rows, err := l.tenure.DB().Query(l.tenure.Work(), l.sql(discardedSQL), l.ref.Name, l.ref.Version, seq.Topic, seq.Sequence,
 		seq.Previous.Ordinal(), seq.First.Ordinal())
 	if err != nil {
