@@ -6,10 +6,13 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 // EpochAction says how to settle a database that is not the one that its epoch was made for.
@@ -103,18 +106,20 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	if err != nil {
 		return EpochInfo{}, err
 	}
-	steps := []string{setEpochSQL, advanceSequenceSQL}
+	steps := []string{advanceSequenceSQL}
 	if version >= timelinesVersion { // a restored store may be settled before it is migrated
-		steps = []string{adoptTimelineSQL, advanceSequencesSQL, setEpochSQL}
+		steps = []string{adoptTimelineSQL, advanceSequencesSQL}
 	}
+	b := &pgx.Batch{} // one transaction
 	for _, sql := range steps {
-		args := []any{}
-		if sql == setEpochSQL {
-			args = append(args, action == EpochNew)
-		}
-		if _, err := pool.Exec(ctx, expand(sql, schema), args...); err != nil {
-			return EpochInfo{}, fmt.Errorf("postgres: set epoch: %w", err)
-		}
+		b.Queue(pgsql.Expand(sql, schema))
+	}
+	b.Queue(pgsql.Expand(setEpochSQL, schema), action == EpochNew)
+	if action == EpochNew {
+		registry.QueueFenceAll(b, schema)
+	}
+	if err := pool.SendBatch(ctx, b).Close(); err != nil {
+		return EpochInfo{}, fmt.Errorf("postgres: set epoch: %w", err)
 	}
 	return readEpoch(ctx, pool, schema)
 }
@@ -136,11 +141,7 @@ SELECT s.epoch, s.created_at, s.partitions, s.system_identifier, s.database_oid,
        current_setting('transaction_read_only')::boolean
   FROM {schema}.store s, pg_control_system() c, pg_database d WHERE s.singleton AND d.datname = current_database()`
 
-	// A restore takes fences back too. With new history they begin anew at a random distance, so that a process that was
-	// cut off before it cannot meet one that it knows, and commit what belongs to the history that is gone.
 	setEpochSQL = `
-WITH fenced AS (
-  UPDATE {schema}.segments SET epoch = epoch + 1 + floor(random() * 1e12)::bigint, owner = '', expires_at = '-infinity' WHERE $1)
 UPDATE {schema}.store s
    SET epoch = CASE WHEN $1 THEN gen_random_uuid() ELSE s.epoch END, system_identifier = c.system_identifier, database_oid = d.oid
   FROM pg_control_system() c, pg_database d WHERE d.datname = current_database()`
