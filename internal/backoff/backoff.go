@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// The default limits of an exponential delay.
+const DefaultMin, DefaultMax = 50 * time.Millisecond, 5 * time.Second
+
 // Sleep waits for d. It returns false if ctx ends first.
 func Sleep(ctx context.Context, d time.Duration) bool { return SleepOrWake(ctx, d, nil) }
 
@@ -24,6 +27,9 @@ func SleepOrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) boo
 // Jitter returns a random duration in [d/2, d], so that processes do not retry together. d must not be negative.
 func Jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }
 
+// Nth returns delay number n, counted from 1, of a default [Exponential].
+func Nth(n int) time.Duration { return Jitter(min(DefaultMin<<min(n-1, 8), DefaultMax)) }
+
 // Exponential yields jittered delays whose upper limit doubles from Min (default 50 ms) to Max (default 5 s).
 type Exponential struct {
 	Min, Max time.Duration
@@ -32,7 +38,7 @@ type Exponential struct {
 
 // Next returns the next delay.
 func (e *Exponential) Next() time.Duration {
-	e.limit = min(max(2*e.limit, cmp.Or(e.Min, 50*time.Millisecond)), cmp.Or(e.Max, 5*time.Second))
+	e.limit = min(max(2*e.limit, cmp.Or(e.Min, DefaultMin)), cmp.Or(e.Max, DefaultMax))
 	return Jitter(e.limit)
 }
 
