@@ -174,7 +174,7 @@ func (r *Runner) giveUp(c *call, cause error, after time.Duration) {
 	b := &pgx.Batch{}
 	b.Queue(indexesSQL)
 	Retry(b, r.cfg.Schema, r.param(), failures)
-	if err := r.sendBetweenRenewals(ctx, c.in.db, b); err != nil {
+	if err := r.sendBetweenRenewals(ctx, c.in.leases, b); err != nil {
 		r.away(c.in, err)
 		return
 	}

@@ -48,7 +48,7 @@ func claim(ctx context.Context, db DB, request ClaimRequest, begin from) ([]Time
 	}
 	b := &pgx.Batch{}
 	b.Queue(inOrderSQL)
-	b.Queue(in(request.Schema, claimSQL), request.Queue, micros(request.Now), request.Ahead.Truncate(time.Microsecond), request.Limit,
+	b.Queue(pgsql.Expand(claimSQL, request.Schema), request.Queue, micros(request.Now), request.Ahead.Truncate(time.Microsecond), request.Limit,
 		request.Owner, request.Lease.Truncate(time.Microsecond), since, id, begin.recent)
 	results := db.SendBatch(ctx, b)
 	claimed, err := readClaim(results, request.Queue)
@@ -90,7 +90,7 @@ func earlier(a, b Timer) int {
 // that transaction ends.
 func Renew(ctx context.Context, db DB, schema string, now *time.Time, lease time.Duration, timers []Timer) ([]Timer, error) {
 	return still(ctx, "renew", timers, func(k keys) (pgx.Rows, error) {
-		return db.Query(ctx, in(schema, renewSQL), k.queues, k.names, k.ids, k.tokens, micros(now), lease.Truncate(time.Microsecond))
+		return db.Query(ctx, pgsql.Expand(renewSQL, schema), k.queues, k.names, k.ids, k.tokens, micros(now), lease.Truncate(time.Microsecond))
 	})
 }
 
@@ -98,7 +98,7 @@ func Renew(ctx context.Context, db DB, schema string, now *time.Time, lease time
 // set anew, nor taken over. Until the transaction ends they stay so, and [Finish] cannot fail because of them.
 func Held(ctx context.Context, tx pgx.Tx, schema string, timers []Timer) ([]Timer, error) {
 	return still(ctx, "lock", timers, func(k keys) (pgx.Rows, error) {
-		return tx.Query(ctx, in(schema, heldSQL), k.queues, k.names, k.ids, k.tokens)
+		return tx.Query(ctx, pgsql.Expand(heldSQL, schema), k.queues, k.names, k.ids, k.tokens)
 	})
 }
 

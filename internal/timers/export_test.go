@@ -3,6 +3,8 @@ package timers
 import (
 	"context"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // The settings that runners send statements with, and claims.
@@ -14,11 +16,11 @@ const (
 // Statements are all that the package sends, in a schema.
 func Statements(schema string) map[string]string {
 	texts := map[string]string{
-		"set": setSQL, "cancel": cancelSQL, "cancelPrefix": cancelPrefixSQL, "shift": shiftSQL, "claim": claimSQL, "renew": renewSQL,
-		"held": heldSQL, "finish": finishSQL, "retry": retrySQL, "release": releaseSQL, "overdue": overdueSQL, "list": listSQL,
+		"set": setSQL, "cancel": cancelSQL, "pause": pauseSQL, "resume": resumeSQL, "claim": claimSQL, "renew": renewSQL,
+		"held": heldSQL, "finish": finishSQL, "retry": retrySQL, "release": releaseSQL, "revive": reviveSQL,
 	}
 	for name, sql := range texts {
-		texts[name] = in(schema, sql)
+		texts[name] = pgsql.Expand(sql, schema)
 	}
 	return texts
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/retry"
 )
 
@@ -25,7 +26,7 @@ func Lost(err error) bool {
 // as nobody has taken the timer over.
 func Finish(b *pgx.Batch, schema string, timers []Timer) *pgx.QueuedQuery {
 	k := keysOf(timers)
-	return b.Queue(in(schema, finishSQL), k.queues, k.names, k.ids, k.tokens)
+	return b.Queue(pgsql.Expand(finishSQL, schema), k.queues, k.names, k.ids, k.tokens)
 }
 
 // Failure is a timer whose handling has failed.
@@ -49,7 +50,7 @@ func Retry(b *pgx.Batch, schema string, now *time.Time, failures []Failure) *pgx
 		}
 	}
 	k := keysOf(list)
-	return b.Queue(in(schema, retrySQL), k.queues, k.names, k.ids, k.tokens, micros(now), after, texts)
+	return b.Queue(pgsql.Expand(retrySQL, schema), k.queues, k.names, k.ids, k.tokens, micros(now), after, texts)
 }
 
 // Release queues one statement that gives timers back as they were before the claim: whoever claims next has them, under
@@ -60,7 +61,7 @@ func Release(b *pgx.Batch, schema string, timers []Timer) *pgx.QueuedQuery {
 	for i, t := range timers {
 		visible[i] = t.Visible
 	}
-	return b.Queue(in(schema, releaseSQL), k.queues, k.names, k.ids, k.tokens, visible)
+	return b.Queue(pgsql.Expand(releaseSQL, schema), k.queues, k.names, k.ids, k.tokens, visible)
 }
 
 const (

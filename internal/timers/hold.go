@@ -162,7 +162,7 @@ func (r *Runner) renew(in *run) {
 		return
 	}
 	sent := r.now()
-	held, err := Renew(ctx, in.db, r.cfg.Schema, r.param(), r.cfg.Lease, list)
+	held, err := Renew(ctx, in.leases, r.cfg.Schema, r.param(), r.cfg.Lease, list)
 	<-r.leaseWrite
 	if err != nil {
 		r.away(in, err)

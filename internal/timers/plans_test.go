@@ -95,9 +95,9 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 	pool := newPool(t)
 	texts, ids, times, spans := []string{"a"}, []int64{1}, []time.Time{*at(0)}, []time.Duration{0}
 	args := map[string][]any{
-		"set": {at(0), texts, texts, spans, times, texts, [][]byte{nil}}, "cancel": {"q", texts}, "cancelPrefix": {"q", "a", "b"}, "shift": {"q", "a", "b", time.Hour},
+		"set": {at(0), texts, texts, spans, times, texts, [][]byte{nil}}, "cancel": {"q", texts}, "pause": {"q", "a", "b", nil, time.Hour}, "resume": {"q", "a", "b", nil, time.Hour, nil},
 		"claim": claimArgs(nil, 10), "renew": {texts, texts, ids, ids, nil, time.Minute}, "held": {texts, texts, ids, ids}, "finish": {texts, texts, ids, ids},
-		"retry": {texts, texts, ids, ids, nil, spans, texts}, "release": {texts, texts, ids, ids, times}, "overdue": {"q", nil, time.Second, 10}, "list": {"q", "a", "b", 10},
+		"retry": {texts, texts, ids, ids, nil, spans, texts}, "release": {texts, texts, ids, ids, times}, "revive": {"q", "a", "b", nil},
 	}
 	// The planner believes that the queue is small, or that there are no timers: it looks nothing up by name in the other index.
 	for _, state := range []string{"never analysed", "analysed while empty", "analysed with another queue", "analysed with a timer of the queue"} {
@@ -116,7 +116,7 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 				t.Errorf("%s scans the table (%s):\n%s", name, state, p)
 			}
 			want, other := "timers_pkey", "timers_visible"
-			if name == "claim" || name == "overdue" {
+			if name == "claim" {
 				want, other = other, want
 			}
 			if name != "set" && name != "finish" && (!strings.Contains(p, want) || strings.Contains(p, other)) {

@@ -87,7 +87,7 @@ func (r *Runner) claim(in *run, limit int, begin from) ([]Timer, error) {
 	ctx, cancel := context.WithTimeout(in.work, r.cfg.Lease)
 	defer cancel()
 	sent := r.now()
-	list, err := claim(ctx, in.db, ClaimRequest{
+	list, err := claim(ctx, in.claims, ClaimRequest{
 		Schema: r.cfg.Schema, Queue: r.cfg.Queue, Owner: r.cfg.Owner, Now: r.param(), Ahead: r.cfg.Ahead, Limit: limit, Lease: r.cfg.Lease,
 	}, begin)
 	if err != nil {

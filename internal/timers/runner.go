@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
@@ -52,8 +54,8 @@ type Runner struct {
 
 // run is what Run was called with. A call of the handler that outlives it keeps it.
 type run struct {
-	db   DB
-	work context.Context // of calls and of statements; ends after that of Run
+	claims, leases DB
+	work           context.Context // of calls and of statements; ends after that of Run
 }
 
 // NewRunner checks the configuration; it touches no database.
@@ -81,14 +83,21 @@ func (r *Runner) Wake() { tell(r.woken) }
 // Run claims and handles timers until ctx ends, and then returns within two seconds: calls have one second to end, then
 // their contexts end; timers that are held are given back. A database that is away is waited for. The error is nil or a
 // [*ShutdownError]. db is a pool.
-func (r *Runner) Run(ctx context.Context, db DB) error {
+func (r *Runner) Run(ctx context.Context, db DB) error { return r.runOn(ctx, db, db) }
+
+// RunShared is [Runner.Run] on the reserved connections of pool.
+func (r *Runner) RunShared(ctx context.Context, pool *service.Pool) error {
+	return r.runOn(ctx, pool.Background, pool.Leases)
+}
+
+func (r *Runner) runOn(ctx context.Context, claims, leases DB) error {
 	if !r.running.CompareAndSwap(false, true) {
 		return errors.New("timers: run: the runner runs already: make another, or call Run once")
 	}
 	defer r.running.Store(false)
 	work, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
-	in := &run{db, work}
+	in := &run{claims, leases, work}
 	r.begin(in)
 	r.all.Go(func() { r.claims(ctx, in) })
 	r.all.Go(func() { r.handsOut(ctx) })
@@ -180,7 +189,7 @@ func (r *Runner) release(in *run, list []Timer) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(in.work), lastWrite)
 	defer cancel()
-	if err := r.Release(ctx, in.db, list); err != nil {
+	if err := r.Release(ctx, in.leases, list); err != nil {
 		r.log.Warn("timers could not be given back: others have them when the leases pass", "timers", len(list), "error", err.Error())
 	}
 }

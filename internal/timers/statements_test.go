@@ -50,10 +50,9 @@ func TestStatements(t *testing.T) {
 		{"setting anew replaces", settingAnewReplaces},
 		{"same name is another timer", sameNameIsAnotherTimer},
 		{"prefixes", prefixes},
-		{"shift", shift},
+		{"pause, resume and revive", pauseResumeRevive},
 		{"times are cut off", timesAreCutOff},
 		{"spread", spread},
-		{"overdue counts what is overdue", overdueCountsWhatIsOverdue},
 		{"ahead cuts no lease", aheadCutsNoLease},
 	} {
 		execute(t, pool, `DELETE FROM daybook.timers`)
@@ -214,11 +213,9 @@ func prefixes(t *testing.T, pool *pgxpool.Pool) {
 			}
 		}
 		set(t, pool, at(0), append(settings, timers.Setting{Queue: "other", Name: c.prefix + "x"})...)
-		list, err := timers.List(t.Context(), pool, schema, queue, c.prefix, 100)
-		if err != nil || len(list) != want {
-			t.Errorf("%q: %d are listed, want %d: %v", c.prefix, len(list), want, err)
-		}
-		if n := affected(t, pool, func(b *pgx.Batch) *pgx.QueuedQuery { return timers.CancelPrefix(b, schema, queue, c.prefix) }); n != int64(want) {
+		if n := affected(t, pool, func(b *pgx.Batch) *pgx.QueuedQuery {
+			return timers.CancelRanges(b, schema, queue, []timers.Range{timers.Prefix(c.prefix)})
+		}); n != int64(want) {
 			t.Errorf("%q: %d were cancelled, want %d", c.prefix, n, want)
 		}
 		if n := value[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE queue = $1 AND starts_with(name, $2)`, queue, c.prefix); n != 0 {
@@ -227,35 +224,6 @@ func prefixes(t *testing.T, pool *pgxpool.Pool) {
 		if n := count(t, pool, "daybook.timers"); n != len(all)-want+1 {
 			t.Errorf("%q: %d others are left", c.prefix, n)
 		}
-	}
-}
-
-// After a pause of an hour: what waits, what waits for another attempt, and what is claimed.
-func shift(t *testing.T, pool *pgxpool.Pool) {
-	set(t, pool, at(0), timers.Setting{Name: "i/claimed", After: 10 * time.Second}, timers.Setting{Name: "i/retried", After: 11 * time.Second},
-		timers.Setting{Name: "i/waits", After: 20 * time.Second}, timers.Setting{Name: "j", After: 20 * time.Second})
-	claimed := claim(t, pool, "A", at(12), time.Minute)
-	send(t, pool, func(b *pgx.Batch) {
-		timers.Retry(b, schema, at(13), []timers.Failure{{Timer: claimed[1], After: 5 * time.Second, Err: errors.New("no\x00t yet")}})
-	})
-	send(t, pool, func(b *pgx.Batch) { timers.Shift(b, schema, queue, "i/", time.Hour) })
-	if err := finish(pool, claimed[0]); !timers.Lost(err) {
-		t.Errorf("what was claimed before finishes: %v", err)
-	}
-	list, err := timers.List(t.Context(), pool, schema, queue, "i/", 10)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var texts []string
-	for _, p := range list {
-		texts = append(texts, fmt.Sprintf("%s due %g visible %g attempts %d %s%s", p.Name, p.Due.Sub(second0).Seconds(), p.Visible.Sub(second0).Seconds(), p.Attempts, p.Error, p.Owner))
-	}
-	want := []string{"i/claimed due 3610 visible 3610 attempts 0 ", "i/retried due 3611 visible 3618 attempts 1 no\ufffdt yet", "i/waits due 3620 visible 3620 attempts 0 "}
-	if !slices.Equal(texts, want) {
-		t.Errorf("%q, want %q", texts, want)
-	}
-	if early := claim(t, pool, "A", at(3609), time.Minute); len(early) != 1 || early[0].Name != "j" {
-		t.Errorf("before the shifted times: %v", told(early))
 	}
 }
 
@@ -305,38 +273,6 @@ func spread(t *testing.T, pool *pgxpool.Pool) {
 	}
 }
 
-// R-ST19: what waits for its due time, a pause or a handler is not overdue.
-func overdueCountsWhatIsOverdue(t *testing.T, pool *pgxpool.Pool) {
-	const grace = 10 * time.Second
-	overdue := func(now float64) (int, time.Time) {
-		t.Helper()
-		n, since, err := timers.Overdue(t.Context(), pool, schema, queue, at(now), grace)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return n, since
-	}
-	set(t, pool, at(0), timers.Setting{Name: "tomorrow", After: 24 * time.Hour}, timers.Setting{Queue: "other", Name: "x", After: -time.Hour})
-	if n, since := overdue(1); n != 0 || !since.IsZero() {
-		t.Errorf("one in 24 h: %d since %s", n, since)
-	}
-	set(t, pool, at(0), timers.Setting{Name: "handled"}, timers.Setting{Name: "retried"})
-	claimed := claim(t, pool, "A", at(1), 10*time.Minute)
-	send(t, pool, func(b *pgx.Batch) {
-		timers.Retry(b, schema, at(2), []timers.Failure{{Timer: claimed[1], After: 10 * time.Minute}})
-	})
-	set(t, pool, at(0), timers.Setting{Name: "forgotten", After: 10 * time.Second})
-	if n, _ := overdue(20); n != 0 {
-		t.Errorf("within the grace: %d", n)
-	}
-	if n, since := overdue(310); n != 1 || !since.Equal(*at(10)) {
-		t.Errorf("overdue by 5 minutes: %d since %s", n, since)
-	}
-	if n, _, err := timers.Overdue(t.Context(), pool, schema, queue, nil, 0); err != nil || n != 0 {
-		t.Errorf("by the database's clock, which is far behind: %d, %v", n, err)
-	}
-}
-
 // A timer is claimed ahead, a lease is not.
 func aheadCutsNoLease(t *testing.T, pool *pgxpool.Pool) {
 	set(t, pool, at(0), timers.Setting{Name: "a"}, timers.Setting{Name: "b", After: 30 * time.Second})
@@ -355,4 +291,36 @@ func aheadCutsNoLease(t *testing.T, pool *pgxpool.Pool) {
 	if list := claim(t, pool, "C", at(30), time.Minute); !slices.Equal(told(list), []string{"b token 3 until 90"}) {
 		t.Errorf("given back: %v", told(list))
 	}
+}
+
+func pauseResumeRevive(t *testing.T, pool *pgxpool.Pool) {
+	set(t, pool, at(0), timers.Setting{Name: "i/claimed", After: 10 * time.Second}, timers.Setting{Name: "i/exhausted", After: 11 * time.Second},
+		timers.Setting{Name: "i/waits", After: 20 * time.Second}, timers.Setting{Name: "j", After: 20 * time.Second})
+	claimed, instance := claim(t, pool, "A", at(12), time.Minute), timers.Prefix("i/")
+	send(t, pool, func(b *pgx.Batch) {
+		timers.Retry(b, schema, at(13), []timers.Failure{{Timer: claimed[1], After: timers.Never, Err: errors.New("no\x00t yet")}})
+		timers.Pause(b, schema, queue, instance, at(15))
+	})
+	if err := finish(pool, claimed[0]); !timers.Lost(err) {
+		t.Errorf("finishing a claim from before the pause: %v", err)
+	}
+	onlyDue := func(now *time.Time, want string) {
+		t.Helper()
+		if got := claim(t, pool, "A", now, time.Hour); len(got) != 1 || got[0].Name != want || got[0].Attempts != 0 {
+			t.Errorf("claimed %v, want %s", told(got), want)
+		}
+	}
+	onlyDue(at(100), "j")
+	send(t, pool, func(b *pgx.Batch) { timers.Resume(b, schema, queue, instance, at(115), at(15)) })
+	onlyDue(at(119), "i/claimed")
+	onlyDue(at(120), "i/waits")
+	var revived int
+	err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) (err error) {
+		revived, err = timers.Revive(t.Context(), tx, schema, queue, instance, at(121))
+		return err
+	})
+	if err != nil || revived != 1 {
+		t.Fatalf("revived %d, %v", revived, err)
+	}
+	onlyDue(at(121), "i/exhausted")
 }

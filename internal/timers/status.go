@@ -78,8 +78,7 @@ func (r *Runner) Status() Status {
 }
 
 // Health says how the runner does, as this process knows it; it touches no database. It is not ready while it waits for the
-// database, and when so many handlers hang that nothing else can run. One that hangs is a reason, no more. Whether timers
-// are overdue all the same, because too few run or none, [Overdue] says.
+// database, and when so many handlers hang that nothing else can run. One that hangs is a reason, no more.
 func (r *Runner) Health(context.Context) eventstore.Health {
 	s := r.Status()
 	h := eventstore.Health{Component: "timers " + r.cfg.Queue, Ready: s.State == Running, State: string(s.State), Reason: s.Reason, Since: s.Since}

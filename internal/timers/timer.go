@@ -4,11 +4,11 @@ import (
 	"context"
 	"hash/fnv"
 	"math/bits"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Timer is a timer as it was claimed.
@@ -77,7 +77,7 @@ func Set(b *pgx.Batch, schema string, now *time.Time, settings []Setting) *pgx.Q
 		does = append(does, s.Does)
 		payloads = append(payloads, s.Payload)
 	}
-	return b.Queue(in(schema, setSQL), micros(now), queues, names, after, from, does, payloads)
+	return b.Queue(pgsql.Expand(setSQL, schema), micros(now), queues, names, after, from, does, payloads)
 }
 
 // place is where in its spread the timer comes.
@@ -104,35 +104,7 @@ func Cancel(b *pgx.Batch, schema, queue string, names []string) *pgx.QueuedQuery
 	if names == nil {
 		names = []string{}
 	}
-	return b.Queue(in(schema, cancelSQL), queue, names)
-}
-
-// CancelPrefix queues one statement that removes all timers of the queue whose names begin with prefix, as [Cancel] does.
-// With an empty prefix these are all.
-func CancelPrefix(b *pgx.Batch, schema, queue, prefix string) *pgx.QueuedQuery {
-	return b.Queue(in(schema, cancelPrefixSQL), queue, prefix, behind(prefix))
-}
-
-// Shift queues one statement that moves all timers of the queue whose names begin with prefix: those that wait as they
-// are, those that are claimed by their due times. Claims that are under way cannot finish any more. by may be negative.
-func Shift(b *pgx.Batch, schema, queue, prefix string, by time.Duration) *pgx.QueuedQuery {
-	return b.Queue(in(schema, shiftSQL), queue, prefix, behind(prefix), by.Truncate(time.Microsecond))
-}
-
-// behind is the least name behind all that begin with the prefix, by bytes. UTF-8 orders as its code points do.
-func behind(prefix string) string {
-	for prefix != "" {
-		r, size := utf8.DecodeLastRuneInString(prefix)
-		prefix = prefix[:len(prefix)-size]
-		if r == utf8.MaxRune {
-			continue
-		}
-		if r++; r >= 0xD800 && r <= 0xDFFF { // no characters
-			r = 0xE000
-		}
-		return prefix + string(r)
-	}
-	return strings.Repeat(string(utf8.MaxRune), 8) // no name begins so: these are no characters
+	return b.Queue(pgsql.Expand(cancelSQL, schema), queue, names)
 }
 
 // micros cuts a time off as PostgreSQL stores it; rounding could make it another day.
@@ -142,10 +114,6 @@ func micros(t *time.Time) *time.Time {
 	}
 	cut := t.Truncate(time.Microsecond)
 	return &cut
-}
-
-func in(schema, sql string) string {
-	return strings.ReplaceAll(sql, "{schema}", pgx.Identifier{schema}.Sanitize())
 }
 
 const (
@@ -160,11 +128,5 @@ SELECT queue, name, due, due, does, payload FROM s
 ON CONFLICT (queue, name) DO UPDATE SET due_at = excluded.due_at, visible_at = excluded.visible_at, token = t.token + 1, owner = '',
        attempts = 0, error = '', does = excluded.does, payload = excluded.payload, set_at = excluded.set_at`
 
-	cancelSQL       = `DELETE FROM {schema}.timers WHERE queue = $1 AND name = ANY($2::text[])`
-	cancelPrefixSQL = `DELETE FROM {schema}.timers WHERE queue = $1 AND name >= $2 AND name < $3`
-
-	shiftSQL = `
-UPDATE {schema}.timers SET due_at = due_at + $4::interval, visible_at = CASE owner WHEN '' THEN visible_at ELSE due_at END + $4::interval,
-       token = token + 1, owner = ''
- WHERE queue = $1 AND name >= $2 AND name < $3`
+	cancelSQL = `DELETE FROM {schema}.timers WHERE queue = $1 AND name = ANY($2::text[])`
 )
