@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // The relay's rows in the store. The functions that clean the outbox know them.
@@ -57,7 +57,7 @@ type Relay struct {
 	member    *consumer.Member
 	segments  []*segment
 	log       *slog.Logger
-	running   atomic.Bool
+	life      service.Lifecycle
 	tail      *tail // of this Run
 	took      takenTopics
 }
@@ -137,24 +137,15 @@ func (s slots) Publish(topic string, messages ...*message.Message) error {
 // waited for. When the log is not the one that was published before, the relay stops, leaves its partitions to others,
 // and Health says what to do.
 func (r *Relay) Run(ctx context.Context) error {
-	if !r.running.CompareAndSwap(false, true) {
-		return errors.New("outbox: run: the relay runs already: make another Relay, or call Run once")
-	}
-	defer r.running.Store(false)
-	db, err := consumer.Pool(context.WithoutCancel(ctx), r.pool, 2)
-	if err != nil {
-		return fmt.Errorf("outbox: run: %w", err)
-	}
-	if err := consumer.Patiently(ctx, func(ctx context.Context) error { return r.register(ctx, db) }); err != nil {
-		db.Close()
-		if ctx.Err() != nil {
-			return nil
+	return r.life.Run(ctx, "outbox: run: the relay", r.pool, r.register, func(pool *service.Pool) error {
+		r.tail = newTail(ctx, r.rows, r.cfg.BatchSize)
+		defer r.tail.close()
+		var workers []*consumer.Worker
+		for _, s := range r.segments {
+			workers = append(workers, s.worker)
 		}
-		return err
-	}
-	r.tail = newTail(ctx, r.rows, r.cfg.BatchSize)
-	defer r.tail.close()
-	return shutDown(r.member.Run(ctx, db))
+		return shutDown(consumer.Run(ctx, pool, workers...))
+	})
 }
 
 // forget ends what troubled the segment, without claiming that the broker is well again.

@@ -22,7 +22,7 @@ import (
 // counts it. How long messages wait is what [Relay.Lag] tells, and the health of the store.
 func (r *Relay) Health(context.Context) eventstore.Health {
 	h := eventstore.Health{Component: "relay"}
-	if !r.running.Load() {
+	if !r.life.Running() {
 		h.State, h.Reason = "not running", "call Run"
 		return h
 	}

@@ -21,7 +21,7 @@ import (
 // the numbers for an alert. Handlers that ignore the end of their context, and still run, are counted in the reason too, with the
 // one that has done so for longest; see Config.Timeout.
 func (r *Runner) Health(context.Context) eventstore.Health {
-	h := eventstore.Health{Component: "projections", Ready: r.running.Load(), State: "running"}
+	h := eventstore.Health{Component: "projections", Ready: r.life.Running(), State: "running"}
 	if !h.Ready {
 		h.State, h.Reason = "not running", "call Run"
 	}

@@ -3,16 +3,15 @@ package projection
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // Source is what projections follow. The logs of the engines, such as *postgres.Log, satisfy it, and so does
@@ -94,38 +93,31 @@ type Runner struct {
 	inner   consumer.Config
 	defined []*definition
 	workers []*consumer.Worker
-	running atomic.Bool
+	life    service.Lifecycle
 }
 
-// NewRunner checks definitions and configuration; it does not touch the database. The runner opens connections of its
-// own with pool's settings: one per projection and two for leases. The errors of all faults are joined.
+// NewRunner checks definitions and configuration; it does not touch the database. All running components made from
+// pool share one bounded set of connections, opened with its settings. The errors of all faults are joined.
 func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Definition) (*Runner, error) {
 	inner := consumer.Config{
 		Lease: cfg.Lease, BatchSize: cfg.BatchSize, OnFailure: cfg.OnFailure, Attempts: cfg.Attempts, RetryBase: cfg.RetryBase,
 		RetryCap: cfg.RetryCap, Classify: cfg.Classify, MaxParked: cfg.MaxParked, Clock: cfg.Clock, Logger: cfg.Logger,
 		Timeout: cmp.Or(cfg.Timeout, consumer.DefaultTimeout), Observer: cfg.Observer, Probe: cfg.probe, Home: pool,
 	}
-	var faults []error
-	if pool == nil {
-		faults = append(faults, errors.New("projection: new runner: pool is nil: pass the pool of the read models' database"))
-	}
-	if source == nil {
-		faults = append(faults, errors.New("projection: new runner: source is nil: pass the store's Log, or an outbox.Subscription"))
-	}
-	if len(projections) == 0 {
-		faults = append(faults, errors.New("projection: new runner: there are no projections: pass at least one"))
-	}
-	if err := inner.Validate(); err != nil {
-		faults = append(faults, fmt.Errorf("projection: new runner: %w", err))
-	}
+	f := service.Faults{Prefix: "projection: new runner: "}
+	f.Require(pool != nil, "pool is nil: pass the pool of the read models' database")
+	f.Require(source != nil, "source is nil: pass the store's Log, or an outbox.Subscription")
+	f.Require(len(projections) > 0, "there are no projections: pass at least one")
+	err := inner.Validate()
+	f.Require(err == nil, "%w", err)
 	defined, err := define(projections)
-	faults = append(faults, err)
+	f.Add(err)
 	for _, d := range defined {
 		if d.inline {
-			faults = append(faults, fmt.Errorf("projection: define %s: Inline: is true: pass it to the Inline hook, not to a Runner", d))
+			f.Add(fmt.Errorf("projection: define %s: Inline: is true: pass it to the Inline hook, not to a Runner", d))
 		}
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := f.Err(); err != nil {
 		return nil, err
 	}
 	return newRunner(pool, source, inner, defined), nil
@@ -146,27 +138,8 @@ func newRunner(pool *pgxpool.Pool, source Source, inner consumer.Config, defined
 // different, and with a [*ShutdownError] when a handler ignores the end of its context. A database that is away is
 // waited for.
 func (r *Runner) Run(ctx context.Context) error {
-	if !r.running.CompareAndSwap(false, true) {
-		return errors.New("projection: run: the runner runs already: make another Runner, or call Run once")
-	}
-	defer r.running.Store(false)
-	db, err := consumer.Pool(context.WithoutCancel(ctx), r.pool, len(r.workers))
-	if err != nil {
-		return fmt.Errorf("projection: run: %w", err)
-	}
-	err = consumer.Patiently(ctx, func(ctx context.Context) error {
-		var faults []error
-		for _, d := range r.defined {
-			faults = append(faults, d.check(ctx, db))
-		}
-		return errors.Join(faults...)
+	setup := func(ctx context.Context, db *pgxpool.Pool) error { return check(ctx, db, r.defined) }
+	return r.life.Run(ctx, "projection: run: the runner", r.pool, setup, func(pool *service.Pool) error {
+		return consumer.Run(ctx, pool, r.workers...)
 	})
-	if err != nil {
-		db.Close()
-		if ctx.Err() != nil {
-			return nil
-		}
-		return err
-	}
-	return consumer.Run(ctx, db, r.workers...)
 }

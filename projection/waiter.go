@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // Querier runs queries: a *pgxpool.Pool, a pgx.Tx, a *pgx.Conn.
@@ -85,7 +86,7 @@ func (w *Waiter) waitFor(ctx context.Context, token eventstore.Token, in []Named
 	timer := time.NewTimer(firstPoll)
 	defer timer.Stop()
 	behind := &behindBy{name: q.refs[0].Name, version: q.refs[0].Version}
-	asked := 0
+	asked, announced := 0, false
 	// The database is asked at a certain time, however often a worker moves until then: it may never reach the token.
 	var next time.Time
 	for delay := firstPoll; ; {
@@ -118,6 +119,10 @@ func (w *Waiter) waitFor(ctx context.Context, token eventstore.Token, in []Named
 				}
 			}
 			next, delay = time.Now().Add(delay), min(delay*3/2, lastPoll)
+		}
+		if !announced {
+			announced = true
+			defer service.BeginWait(ctx)()
 		}
 		timer.Reset(time.Until(next))
 		select {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
@@ -27,11 +28,11 @@ func (a *application) carefully(batch Batch, n int) (o outcome) {
 		o.err = err
 		return o
 	}
-	defer s.release()
+	defer s.Release()
 	first := &pgx.Batch{}
 	first.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
 	first.Queue(a.w.sql.settings)
-	begun := s.conn.SendBatch(a.work, first)
+	begun := s.SendBatch(a.work, first)
 	w := walk{a: a, s: s, tx: begun.Tx(), began: time.Now(), changes: a.lease.parked.Change(), o: &o}
 	if err := begun.Close(); err != nil {
 		o.err = a.rollback(s, err, false)
@@ -63,7 +64,7 @@ func (a *application) carefully(batch Batch, n int) (o outcome) {
 // walk goes over events one by one.
 type walk struct {
 	a       *application
-	s       *session
+	s       *service.Conn
 	tx      pgx.Tx
 	began   time.Time
 	changes *parking.Changes
@@ -153,28 +154,28 @@ var afterEvent = [...]string{
 }
 
 // one applies one event within a transaction that has others.
-func (t *Tenure) one(s *session, tx pgx.Tx, e eventstore.RecordedEvent) (Plan, error) {
+func (t *Tenure) one(s *service.Conn, tx pgx.Tx, e eventstore.RecordedEvent) (Plan, error) {
 	fail := func(m made) error {
 		m.user = true // whatever the database refuses here, it is of the event
-		return t.judged(m, inspect(t.work, s.conn, m.err), 1)
+		return t.judged(m, inspect(t.work, s.Conn, m.err), 1)
 	}
-	m, err := t.attempt(t.work, s, []eventstore.RecordedEvent{e}, func(ctx context.Context, c *call) (m made) {
-		m.s = s
+	events := []eventstore.RecordedEvent{e}
+	m, err := t.attempt(t.work, events, func(ctx context.Context, m *made) {
+		s.Attach(ctx)
 		first := &pgx.Batch{}
 		first.Queue(beforeEvent)
 		var planned error
-		if m.plan, planned = t.w.spec.Applier.Plan(ctx, c.events); planned == nil {
+		if m.plan, planned = t.w.spec.Applier.Plan(ctx, events); planned == nil {
 			m.plan.Load(first)
 		}
-		if m.err = s.conn.SendBatch(ctx, first).Close(); m.err != nil {
-			return m
+		if m.err = s.SendBatch(ctx, first).Close(); m.err != nil {
+			return
 		}
 		if m.err = planned; planned != nil {
-			return m
+			return
 		}
 		m.last = &pgx.Batch{}
 		m.err = m.plan.Apply(ctx, tx, m.last)
-		return m
 	})
 	if err != nil {
 		return nil, err
@@ -185,23 +186,23 @@ func (t *Tenure) one(s *session, tx pgx.Tx, e eventstore.RecordedEvent) (Plan, e
 	for _, sql := range afterEvent {
 		m.last.Queue(sql)
 	}
-	if err := s.conn.SendBatch(t.work, m.last).Close(); err != nil {
+	if err := s.SendBatch(t.work, m.last).Close(); err != nil {
 		return nil, fail(made{err: err})
 	}
 	return m.plan, nil
 }
 
 // undo rolls back the event that failed, and reports false when the transaction around it is gone.
-func (t *Tenure) undo(s *session) bool {
-	if s.gone {
+func (t *Tenure) undo(s *service.Conn) bool {
+	if s.Gone() {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.work), time.Second)
 	defer cancel()
-	if dead, state := connState(s.conn); dead || state == 'I' {
+	if dead, state := connState(s.Conn); dead || state == 'I' {
 		return false
 	}
-	_, err := s.conn.PgConn().Exec(ctx, undoEvent).ReadAll()
-	dead, state := connState(s.conn)
+	_, err := s.PgConn().Exec(ctx, undoEvent).ReadAll()
+	dead, state := connState(s.Conn)
 	return err == nil && !dead && state == 'T'
 }

@@ -3,8 +3,6 @@ package consumer
 import (
 	"context"
 	"errors"
-	"io"
-	"net"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -12,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // kind is what a failed attempt means.
@@ -32,7 +31,6 @@ const (
 const (
 	codeFenced     = "DB002"
 	codeCheckpoint = "DB003"
-	codeOld        = "DB006" // this program is older than the schema
 )
 
 // classify judges an error of the database or of the source. dead says that the connection is gone.
@@ -43,19 +41,10 @@ func classify(err error, dead bool) kind {
 	if tooLarge(err) {
 		return failure
 	}
-	var connect *pgconn.ConnectError
-	if errors.As(err, &connect) {
-		return environment
+	if pgsql.Is(err, codeFenced, codeCheckpoint) {
+		return fenced
 	}
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
-		return classifyServer(pg)
-	}
-	if dead || errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) {
-		return environment
-	}
-	var network net.Error
-	if errors.As(err, &network) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || pgconn.SafeToRetry(err) {
+	if _, server := errors.AsType[*pgconn.PgError](err); dead && !server || service.Unavailable(err) {
 		return environment
 	}
 	return failure
@@ -63,45 +52,12 @@ func classify(err error, dead bool) kind {
 
 // Away reports whether err says that a database cannot be reached or is not up: what waiting mends, and no repeat.
 func Away(err error) bool {
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
-		switch pg.Code {
-		case "40001", "40P01", "55P03": // somebody else's transaction
-			return false
-		}
-	}
-	return classify(err, false) == environment && !errors.Is(err, eventstore.ErrBusy) && !errors.Is(err, eventstore.ErrUnconfirmed)
+	return !pgsql.IsContention(err) && classify(err, false) == environment && !errors.Is(err, eventstore.ErrBusy) && !errors.Is(err, eventstore.ErrUnconfirmed)
 }
 
 // tooLarge: the driver sends no message over a gigabyte, and says that it may be sent again. Only fewer events at a time
 // make it smaller. The driver has no type or value for this error.
 func tooLarge(err error) bool { return strings.Contains(err.Error(), "message body too large") }
-
-// classifyServer follows the table of SQLSTATE codes in PostgreSQL's manual.
-func classifyServer(err *pgconn.PgError) kind {
-	code := pgsql.Code(err)
-	switch code {
-	case codeFenced, codeCheckpoint:
-		return fenced
-	case codeOld: // no event is to blame; the reason says that the program must be restarted
-		return environment
-	case "40001", "40P01", "55P03": // serialization failure, deadlock, lock timeout
-		return environment
-	case "25006": // read-only transaction: the server became a standby
-		return environment
-	}
-	for _, class := range [...]string{
-		"08",   // connection
-		"53",   // out of disk, memory, connections
-		"57P0", // shut down, restarted, starting up
-		"58",   // input/output of the server
-	} {
-		if strings.HasPrefix(code, class) {
-			return environment
-		}
-	}
-	return failure
-}
 
 // classifyStatement judges a failure of the consumer's own statements. They encode and decode users' values, so an error on
 // a live connection is no outage unless the server sent it.
@@ -121,7 +77,7 @@ func classifyHandler(err error, conn connStatus) kind {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), tooLarge(err):
 		return failure
 	case conn.rejected != nil:
-		if classifyServer(conn.rejected) == environment { // not fenced: a handler does not run the consumer's fence
+		if service.Unavailable(conn.rejected) { // not fenced: a handler does not run the consumer's fence
 			return environment
 		}
 	case conn.dead && !conn.interrupted:
@@ -138,4 +94,16 @@ func connState(conn *pgx.Conn) (dead bool, tx byte) {
 		return true, 0
 	}
 	return false, conn.PgConn().TxStatus()
+}
+
+// judged says what it means that an attempt has failed.
+func (t *Tenure) judged(m made, conn connStatus, n int) error {
+	if !m.late || !m.user || t.work.Err() != nil {
+		return t.judge(m.err, conn, m.user)
+	}
+	err := spoken(m.err)
+	if errors.Is(err, ErrEnding) {
+		return err
+	}
+	return t.late(err, n)
 }

@@ -2,13 +2,12 @@ package consumer
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
@@ -66,8 +65,8 @@ type Config struct {
 	// Probe, for tests, is called with the name of each place where a crash would hurt most. Default: none.
 	Probe func(place string)
 
-	calls    *calls // handlers that were left; those of the process
-	unfenced bool   // for tests that show what the fence is for: whoever commits, commits
+	calls    *abandoned // handlers that were left; those of the process
+	unfenced bool       // for tests that show what the fence is for: whoever commits, commits
 }
 
 // OnFailure says what becomes of an event that fails.
@@ -102,32 +101,16 @@ const (
 
 // Validate joins all faults.
 func (c Config) Validate() error {
-	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
-	if c.Lease != 0 && c.Lease < minLease {
-		fault("Config.Lease: %v is too short: want at least %v, or 0 for %v", c.Lease, minLease, defaultLease)
-	}
-	if c.Lease > maxLease {
-		fault("Config.Lease: %v is too long: want at most %v, or 0 for %v", c.Lease, maxLease, defaultLease)
-	}
-	if c.BatchSize < 0 || c.BatchSize > maxBatch {
-		fault("Config.BatchSize: %d: must be between 1 and %d, or 0 for %d", c.BatchSize, maxBatch, defaultBatch)
-	}
-	if c.Attempts < 0 {
-		fault("Config.Attempts: %d: must be at least 1, or 0 for %d", c.Attempts, defaultAttempts)
-	} else if err := c.policy().Validate(); err != nil {
-		fault("Config.RetryBase, Config.RetryCap: %v, %v: %w", c.RetryBase, c.RetryCap, err)
-	}
-	if c.Timeout < 0 {
-		fault("Config.Timeout: %v: must be positive, or 0", c.Timeout)
-	}
-	if c.OnFailure > StopConsumer {
-		fault("Config.OnFailure: %d: must be ParkSequence or StopConsumer", c.OnFailure)
-	}
-	if c.MaxParked < 0 || c.MaxParked > maxParked {
-		fault("Config.MaxParked: %d: must be between 1 and %d, or 0 for %d", c.MaxParked, maxParked, defaultParked)
-	}
-	return errors.Join(faults...)
+	var f service.Faults
+	service.InRange(&f, "Config.Lease", c.Lease, minLease, maxLease, defaultLease)
+	service.InRange(&f, "Config.BatchSize", c.BatchSize, 1, maxBatch, defaultBatch)
+	service.NonNegative(&f, "Config.Attempts", c.Attempts, defaultAttempts)
+	err := c.policy().Validate()
+	f.Require(err == nil || c.Attempts < 0, "Config.RetryBase, Config.RetryCap: %v, %v: %w", c.RetryBase, c.RetryCap, err)
+	service.NonNegative(&f, "Config.Timeout", c.Timeout, DefaultTimeout)
+	f.Require(c.OnFailure <= StopConsumer, "Config.OnFailure: %d: must be ParkSequence or StopConsumer", c.OnFailure)
+	service.InRange(&f, "Config.MaxParked", c.MaxParked, 1, maxParked, defaultParked)
+	return f.Err()
 }
 
 func (c Config) policy() retry.Policy {
@@ -143,7 +126,7 @@ func (c Config) withDefaults() Config {
 	c.BatchSize = cmp.Or(c.BatchSize, defaultBatch)
 	c.Attempts = cmp.Or(c.Attempts, defaultAttempts)
 	if c.calls == nil {
-		c.calls = leftHere
+		c.calls = processAbandoned
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

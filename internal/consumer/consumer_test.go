@@ -8,8 +8,6 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -61,46 +59,6 @@ func TestClassify(t *testing.T) {
 			t.Errorf("%s: classifyHandler gives %d, want %d", name, got, c.handler)
 		}
 	}
-}
-
-func TestBackoffGrowsAndEnds(t *testing.T) {
-	t.Parallel()
-	var b backoff
-	for _, want := range []time.Duration{50, 100, 200, 400, 800, 1600, 3200, 5000, 5000} {
-		want *= time.Millisecond
-		if got := b.next(); got < want/2 || got > want {
-			t.Errorf("the pause is %v, want between %v and %v", got, want/2, want)
-		}
-	}
-	b.reset()
-	if got := b.next(); got > firstPause {
-		t.Errorf("after a reset the pause is %v", got)
-	}
-}
-
-func TestPatientlyWaitsOutTheEnvironment(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		n := 0
-		err := Patiently(t.Context(), func(context.Context) error {
-			if n++; n < 20 {
-				return &pgconn.PgError{Code: "57P03"}
-			}
-			return nil
-		})
-		if err != nil || n != 20 {
-			t.Errorf("%v after %d calls", err, n)
-		}
-		bad := errors.New("not installed")
-		if err := Patiently(t.Context(), func(context.Context) error { return bad }); !errors.Is(err, bad) {
-			t.Errorf("another error gives %v", err)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		if err := Patiently(ctx, func(context.Context) error { return &pgconn.PgError{Code: "57P03"} }); err == nil {
-			t.Error("the end of the context gives no error")
-		}
-	})
 }
 
 func TestSignals(t *testing.T) {

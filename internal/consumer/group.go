@@ -7,9 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
-	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // patience is how long Run waits for handlers after ctx has ended.
@@ -24,36 +22,20 @@ func (e *ShutdownError) Error() string {
 		strings.Join(e.Consumers, ", "))
 }
 
-// Pool returns a pool of connections of its own, with the settings of pool, so that whatever the program does with its
-// pool cannot keep consumers from renewing their leases. The caller closes it.
-func Pool(ctx context.Context, pool *pgxpool.Pool, workers int) (*pgxpool.Pool, error) {
-	cfg := pool.Config()
-	cfg.MaxConns = int32(workers + 2) // one for each worker's batch, two for leases
-	cfg.MinConns, cfg.MinIdleConns = 0, 0
-	// A connection that broke while it rested costs one repeat; asking it first would cost a round trip per batch.
-	if cfg.ShouldPing == nil {
-		cfg.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
-	}
-	pgsql.Configure(cfg, watchConn)
-	own, err := pgsql.NewPool(ctx, cfg)
-	if err != nil {
-		return nil, fmt.Errorf("consumer: open connections: %w", err)
-	}
-	return own, nil
-}
-
 // Run runs workers on db until ctx ends, and then ends within two seconds. Workers that have stopped do not end it. The
-// error is nil or a [*ShutdownError], also for handlers that were left before. db is closed.
-func Run(ctx context.Context, db *pgxpool.Pool, workers ...*Worker) error {
-	return runBeside(ctx, db, func() {}, workers...)
-}
-
-// runBeside is Run with something beside the workers that uses db too, and ends soon after ctx.
-func runBeside(ctx context.Context, db *pgxpool.Pool, beside func(), workers ...*Worker) error {
+// error is nil or a [*ShutdownError], also for handlers that were left before.
+func Run(ctx context.Context, pool any, workers ...*Worker) error {
+	db, closePool := adapt(pool)
+	defer closePool()
 	var all sync.WaitGroup
-	all.Go(beside)
+	members := map[*Member]bool{}
 	running := make([]chan struct{}, len(workers))
 	for i, w := range workers {
+		if m := w.member; m != nil && !members[m] {
+			members[m] = true
+			m.reset()
+			all.Go(func() { m.beat(ctx, db.Leases) })
+		}
 		running[i] = make(chan struct{})
 		all.Go(func() {
 			defer close(running[i])
@@ -63,23 +45,15 @@ func runBeside(ctx context.Context, db *pgxpool.Pool, beside func(), workers ...
 	done := make(chan struct{})
 	go func() {
 		all.Wait()
-		<-ctx.Done()
-		db.Close()
 		close(done)
 	}()
 	<-ctx.Done()
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
-	select {
-	case <-done:
-	case <-timer.C:
-	}
+	backoff.SleepOrWake(context.Background(), patience, done)
 	late := &ShutdownError{}
 	for i, w := range workers {
-		_, hung := w.cfg.calls.of(w)
 		select {
 		case <-running[i]:
-			if hung == 0 {
+			if w.hung() == "" {
 				continue
 			}
 		default:
@@ -91,19 +65,4 @@ func runBeside(ctx context.Context, db *pgxpool.Pool, beside func(), workers ...
 		return nil
 	}
 	return late
-}
-
-// Patiently calls f until it succeeds, waiting out a database that is away. It returns f's error when that is of
-// another kind, and the context's when ctx ends first.
-func Patiently(ctx context.Context, f func(context.Context) error) error {
-	var retry backoff
-	for {
-		err := f(ctx)
-		if err == nil || ctx.Err() != nil || classify(err, false) != environment {
-			return err
-		}
-		if !pause(ctx, retry.next()) {
-			return ctx.Err()
-		}
-	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -57,17 +58,15 @@ func (h *hangs) end() {
 	}
 }
 
-func (w *world) nothingHangs(c *calls) {
+func (w *world) nothingHangs(c *abandoned) {
 	w.t.Helper()
 	w.eventually("the handlers end", func() bool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return len(c.left) == 0
+		return len(c.Hung()) == 0
 	})
 }
 
 // bounded is a registry of a test's own.
-func bounded(most int) *calls { return &calls{most: most} }
+func bounded(most int) *abandoned { return &abandoned{limit: most} }
 
 // R-LB06: one handler hangs for ever and ignores the end of its context. All others take effect, it is named, and it is
 // released when it ends at last. What it writes then is nowhere.
@@ -229,7 +228,7 @@ func TestAHandlerThatEndsItsGoroutine(t *testing.T) {
 	w.run(w.worker(Config{RetryBase: time.Millisecond, RetryCap: 2 * time.Millisecond, Attempts: 8}))
 	w.reaches(at)
 	w.becomes("bad", "parked")
-	if l := w.letter("bad"); l.Attempts != 8 || l.Errors[0] != errGone.Error() {
+	if l := w.letter("bad"); l.Attempts != 8 || l.Errors[0] != service.ErrGoexit.Error() {
 		t.Errorf("the letter is %+v", l)
 	}
 	bad.off("bad")
@@ -244,7 +243,7 @@ func BenchmarkAttempt(b *testing.B) {
 			t := &Tenure{w: &Worker{cfg: Config{Timeout: timeout}.withDefaults()}, work: context.Background()}
 			events := make([]eventstore.RecordedEvent, 1)
 			for b.Loop() {
-				if _, err := t.attempt(t.work, nil, events, func(context.Context, *call) made { return made{} }); err != nil {
+				if _, err := t.attempt(t.work, events, func(context.Context, *made) {}); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -349,16 +348,12 @@ func TestAHandlerThatHangsAtTheEnd(t *testing.T) {
 	calls := bounded(5)
 	worker := w.worker(Config{Timeout: time.Hour, Lease: time.Minute, calls: calls})
 	ctx, cancel := context.WithCancel(t.Context())
-	db, err := Pool(ctx, w.pool, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
 	done := make(chan error, 1)
-	go func() { done <- Run(ctx, db, worker) }()
+	go func() { done <- runAlone(ctx, w.pool, worker) }()
 	w.eventually("it hangs", func() bool { return h.began.Load() == 1 })
 	asked := time.Now()
 	cancel()
-	err = <-done
+	err := <-done
 	if took := time.Since(asked); took > 2*time.Second {
 		t.Errorf("Run took %v to end", took)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
 )
 
@@ -165,7 +166,7 @@ func (l *lease) expired() bool {
 // renew keeps the lease until ctx ends, and calls lose when it is gone, paused, or could not be renewed in time.
 func (w *Worker) renew(ctx context.Context, db *pgxpool.Pool, l *lease, lose func(error)) {
 	every := w.cfg.Lease / 3
-	for next := every; pause(ctx, next); {
+	for next := every; backoff.Sleep(ctx, next); {
 		err := w.renewOnce(ctx, db, l, every)
 		switch {
 		case ctx.Err() != nil:

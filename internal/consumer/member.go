@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/owner"
 )
 
@@ -18,13 +19,12 @@ import (
 // at a third of the lease, and everybody works out from the same rows who owns what. A segment that falls to another is
 // released when the page in hand is done. The leases alone decide who may commit; members only decide who tries.
 //
-// Workers become the member's own with [Member.Add]; [Member.Run] runs them. Missing is safe for concurrent use.
+// Workers become the member's own with [Member.Add]; [Run] runs them. Missing is safe for concurrent use.
 type Member struct {
-	ref     Ref
-	cfg     Config
-	name    string
-	sql     memberStatements
-	workers []*Worker
+	ref  Ref
+	cfg  Config
+	name string
+	sql  memberStatements
 
 	mu      sync.Mutex
 	names   []string  // who is there, sorted; empty when this process is not
@@ -60,16 +60,13 @@ func (m *Member) Add(workers ...*Worker) {
 	for _, w := range workers {
 		w.member, w.owner = m, m.name
 	}
-	m.workers = append(m.workers, workers...)
 }
 
-// Run runs the workers until ctx ends; see [Run].
-func (m *Member) Run(ctx context.Context, db *pgxpool.Pool) error {
+// reset forgets the previous run.
+func (m *Member) reset() {
 	m.mu.Lock()
-	m.names, m.err, m.left, m.missing = nil, nil, false, nil
-	m.asked = time.Time{}
-	m.mu.Unlock()
-	return runBeside(ctx, db, func() { m.beat(ctx, db) }, m.workers...)
+	defer m.mu.Unlock()
+	m.names, m.err, m.left, m.missing, m.asked = nil, nil, false, nil, time.Time{}
 }
 
 // Lease is that of the workers.
@@ -177,7 +174,7 @@ func (m *Member) beat(ctx context.Context, db *pgxpool.Pool) {
 	var next time.Time // of the heartbeat
 	for ctx.Err() == nil {
 		began := time.Now()
-		rest := jitter(min(m.cfg.Lease/4, time.Second))
+		rest := backoff.Jitter(min(m.cfg.Lease/4, time.Second))
 		switch beats, err := m.once(ctx, db, !began.Before(next), every); {
 		case err != nil:
 			rest = min(every/4, time.Second)

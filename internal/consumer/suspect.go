@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
 )
 
@@ -53,8 +54,7 @@ func (a *application) suspected(event eventstore.RecordedEvent, cause error, nex
 	if !next || a.suspect.attempts >= a.w.cfg.Attempts {
 		return nil
 	}
-	retry := backoff{step: firstPause << min(a.suspect.attempts, 8) / 4}
-	if !pause(a.held, retry.next()) {
+	if !backoff.Sleep(a.held, backoff.Nth(a.suspect.attempts)) {
 		return a.held.Err()
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
 )
 
@@ -97,7 +98,7 @@ func (a *application) step() (did bool, err error) {
 
 // runs reports whether a handler that was left still runs for the message of a letter.
 func (a *application) runs(seq parking.Sequence) bool {
-	return a.w.cfg.calls.runs(a.w.spec.Ref, seq.First)
+	return a.w.hangsAt(seq.First)
 }
 
 // watch keeps a clock that was ahead, of this owner or of one before, from making a sequence wait for it: no pause is
@@ -247,7 +248,7 @@ func (a *application) drain(seq parking.Sequence) error {
 			if a.keeps { // a message that has a place, and no bytes
 				set.Await(seq.Key)
 			} else {
-				set.PutOff(seq.Key, a.w.now().Add(firstPause))
+				set.PutOff(seq.Key, a.w.now().Add(backoff.DefaultMin))
 			}
 			return nil
 		case n == 0:

@@ -9,13 +9,16 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // Tenure is one period of ownership. One goroutine runs it.
 type Tenure struct {
 	w       *Worker
-	db      *pgxpool.Pool
+	pool    *service.Pool
+	db      *pgxpool.Pool // pool.Work
 	lease   *lease
 	held    context.Context // ends when the lease is lost, the segment falls to another, or the worker is asked to end
 	work    context.Context // the same, but a batch in hand gets its grace unless the lease is lost
@@ -30,7 +33,7 @@ type Tenure struct {
 
 // tenure runs the worker's loop until the lease is lost, the worker is asked to end, or something fails that needs the
 // lease to be taken again; the error says which.
-func (w *Worker) tenure(ctx context.Context, db *pgxpool.Pool, l *lease, settled func()) error {
+func (w *Worker) tenure(ctx context.Context, pool *service.Pool, l *lease, settled func()) error {
 	held, lose := context.WithCancelCause(ctx)
 	work, abandon := context.WithCancelCause(context.WithoutCancel(ctx))
 	var background sync.WaitGroup
@@ -39,7 +42,7 @@ func (w *Worker) tenure(ctx context.Context, db *pgxpool.Pool, l *lease, settled
 	defer lose(errShutdown)
 
 	background.Go(func() {
-		w.renew(work, db, l, func(err error) { // nothing that is under way can commit
+		w.renew(work, pool.Leases, l, func(err error) { // nothing that is under way can commit
 			lose(err)
 			abandon(err)
 		})
@@ -55,11 +58,11 @@ func (w *Worker) tenure(ctx context.Context, db *pgxpool.Pool, l *lease, settled
 				return
 			}
 		}
-		pause(work, grace)
+		backoff.Sleep(work, grace)
 	})
 
 	t := &Tenure{
-		w: w, db: db, lease: l, held: held, work: within(work, w.spec.Ref), settled: settled,
+		w: w, pool: pool, db: pool.Work, lease: l, held: held, work: within(work, w.spec.Ref), settled: settled,
 		place: place{w.spec.Ref, w.spec.Segment, l.store}, applied: l.applied,
 		plans: plans{some: true},
 	}

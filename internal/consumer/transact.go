@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // failedError is an attempt that failed through an event or its code. index is -1 when nobody can say which event.
@@ -29,12 +30,12 @@ func (e *failedError) Unwrap() error { return e.err }
 // transact applies events, moves the progress and changes what is set aside, in one transaction of two round trips: BEGIN
 // with what must be read, then the effects with the fence and COMMIT. Handlers add their own statements in between.
 func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) error {
-	m, err := t.attempt(ctx, nil, events, func(ctx context.Context, c *call) made { return t.prepare(ctx, c) })
+	m, err := t.attempt(ctx, events, func(ctx context.Context, m *made) { t.prepare(ctx, events, m) })
 	if err != nil {
 		return err
 	}
 	if m.s != nil {
-		defer m.s.release()
+		defer m.s.Release()
 	}
 	switch {
 	case m.err != nil && m.s == nil && !m.user: // no connection
@@ -43,7 +44,7 @@ func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent
 		return t.judged(m, planStatus(m.err), len(events))
 	case m.err != nil:
 		defer t.clear(m.s)
-		return t.judged(m, inspect(t.work, m.s.conn, m.err), len(events))
+		return t.judged(m, inspect(t.work, m.s.Conn, m.err), len(events))
 	}
 	if err := t.conclude(m.s, m.last, to, c); err != nil {
 		return err
@@ -63,41 +64,36 @@ func planStatus(err error) connStatus {
 }
 
 // prepare does the work of an attempt up to the point where it is to be committed.
-func (t *Tenure) prepare(ctx context.Context, c *call) (m made) {
-	if m.plan, m.err = t.w.spec.Applier.Plan(ctx, c.events); m.err != nil {
+func (t *Tenure) prepare(ctx context.Context, events []eventstore.RecordedEvent, m *made) {
+	if m.plan, m.err = t.w.spec.Applier.Plan(ctx, events); m.err != nil {
 		m.user = true
-		return m
+		return
 	}
 	if m.s, m.err = t.acquire(ctx); m.err != nil {
-		return m
-	}
-	if !c.has(m.s) {
-		m.s.release()
-		return m
+		return
 	}
 	first := &pgx.Batch{}
 	first.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
 	first.Queue(t.w.sql.settings)
 	m.plan.Load(first)
-	begun := m.s.conn.SendBatch(ctx, first)
+	begun := m.s.SendBatch(ctx, first)
 	m.tx = begun.Tx()
 	if m.err = begun.Close(); m.err != nil {
-		return m
+		return
 	}
 	m.last = &pgx.Batch{}
 	m.err = m.plan.Apply(ctx, m.tx, m.last)
 	m.user = true
-	return m
 }
 
 // conclude sends the last effects with the fence and COMMIT.
-func (t *Tenure) conclude(s *session, last *pgx.Batch, to Progress, c *parking.Changes) error {
+func (t *Tenure) conclude(s *service.Conn, last *pgx.Batch, to Progress, c *parking.Changes) error {
 	t.w.cfg.Probe(ProbeApplied)
 	var n noting
 	t.queueFence(last, to, c)
 	queueChanges(last, c, &n)
 	last.Queue("commit")
-	if err := s.conn.SendBatch(t.work, last).Close(); err != nil {
+	if err := s.SendBatch(t.work, last).Close(); err != nil {
 		return t.unnoted(t.rollback(s, err, false), n)
 	}
 	t.w.cfg.Probe(ProbeCommitted)
@@ -130,11 +126,11 @@ func (t *Tenure) move(to Progress) error { return t.commit(to, nil, func(*pgx.Ba
 // commit commits progress and changes together with what queue adds, in one round trip. The transaction is an explicit one
 // because the role's default isolation may be any.
 func (t *Tenure) commit(to Progress, c *parking.Changes, queue func(*pgx.Batch)) error {
-	s, err := t.acquire(t.work)
+	s, err := t.pool.AcquireShort(t.work)
 	if err != nil {
-		return err
+		return t.unavailable(err)
 	}
-	defer s.release()
+	defer s.Release()
 	b := &pgx.Batch{}
 	b.Queue("begin isolation level read committed read write")
 	queue(b)
@@ -142,7 +138,7 @@ func (t *Tenure) commit(to Progress, c *parking.Changes, queue func(*pgx.Batch))
 	t.queueFence(b, to, c)
 	queueChanges(b, c, &n)
 	b.Queue("commit")
-	if err := s.conn.SendBatch(t.work, b).Close(); err != nil {
+	if err := s.SendBatch(t.work, b).Close(); err != nil {
 		err = t.unnoted(t.rollback(s, err, false), n)
 		var failed *failedError
 		if errors.As(err, &failed) { // no event is to blame
@@ -156,20 +152,20 @@ func (t *Tenure) commit(to Progress, c *parking.Changes, queue func(*pgx.Batch))
 }
 
 // rollback ends the transaction, so that its locks are gone before the next attempt, and judges what went wrong.
-func (t *Tenure) rollback(s *session, cause error, handler bool) error {
+func (t *Tenure) rollback(s *service.Conn, cause error, handler bool) error {
 	defer t.clear(s)
-	return t.judge(cause, inspect(t.work, s.conn, cause), handler)
+	return t.judge(cause, inspect(t.work, s.Conn, cause), handler)
 }
 
 // clear ends the transaction, if there is one.
-func (t *Tenure) clear(s *session) {
-	if s.gone {
+func (t *Tenure) clear(s *service.Conn) {
+	if s.Gone() {
 		return
 	}
-	dead, state := connState(s.conn)
+	dead, state := connState(s.Conn)
 	if !dead && state != 'I' {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.work), time.Second)
-		_, _ = s.conn.Exec(ctx, "rollback") // when it fails the pool closes the connection, which ends the transaction too
+		_, _ = s.Exec(ctx, "rollback") // when it fails the pool closes the connection, which ends the transaction too
 		cancel()
 	}
 }
@@ -180,7 +176,7 @@ func (t *Tenure) judge(err error, conn connStatus, handler bool) error {
 		return context.Cause(t.work)
 	}
 	err = spoken(err)
-	if errors.Is(err, ErrEnding) {
+	if errors.Is(err, ErrEnding) || errors.Is(err, service.ErrYield) {
 		return err
 	}
 	kind, index := failure, -1

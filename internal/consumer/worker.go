@@ -13,8 +13,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/owner"
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 var (
@@ -82,7 +84,7 @@ func (w *Worker) Status() Status {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := w.status
-	s.Hung, _ = w.cfg.calls.of(w)
+	s.Hung = w.hung()
 	return s
 }
 
@@ -110,8 +112,9 @@ func (w *Worker) become(state State, reason string) {
 }
 
 // run owns the consumer whenever it can, until ctx ends or the consumer has stopped.
-func (w *Worker) run(ctx context.Context, db *pgxpool.Pool) {
-	var pauses backoff
+func (w *Worker) run(ctx context.Context, pool *service.Pool) {
+	db := pool.Leases
+	var pauses backoff.Exponential
 	for w.turn(ctx) {
 		l, state, why, err := w.enter(ctx, db)
 		switch {
@@ -119,18 +122,18 @@ func (w *Worker) run(ctx context.Context, db *pgxpool.Pool) {
 			return
 		case err != nil:
 			w.become(Waiting, err.Error())
-			pause(ctx, pauses.next())
+			pauses.Sleep(ctx)
 			continue
 		case l == nil:
 			w.become(state, why)
-			pause(ctx, jitter(min(w.cfg.Lease/4, time.Second)))
+			backoff.Sleep(ctx, backoff.Jitter(min(w.cfg.Lease/4, time.Second)))
 			continue
 		}
 		if l.resumed {
 			w.log.Info("consumer resumed: it had stopped, and this process tries again", "position", l.applied.Floor())
 		}
 		w.cfg.Probe(ProbeTaken)
-		err = w.tenure(ctx, db, l, pauses.reset)
+		err = w.tenure(ctx, pool, l, pauses.Reset)
 		var stop *stopError
 		switch {
 		case errors.As(err, &stop):
@@ -155,7 +158,7 @@ func (w *Worker) run(ctx context.Context, db *pgxpool.Pool) {
 			// The outcome of the last commit may be unknown: only the floor tells, and taking the lease again reads it.
 			w.become(Waiting, err.Error())
 			w.probing = true
-			pause(ctx, pauses.next())
+			pauses.Sleep(ctx)
 		}
 	}
 }
@@ -172,7 +175,7 @@ func (e *stopError) Unwrap() error { return e.err }
 func (w *Worker) stop(ctx context.Context, db *pgxpool.Pool, l *lease, reason string) bool {
 	reason = retry.Text(reason)
 	w.become(Stopped, reason)
-	var pauses backoff
+	var pauses backoff.Exponential
 	for {
 		switch err := w.writeStop(ctx, db, l, reason); {
 		case err == nil:
@@ -183,7 +186,7 @@ func (w *Worker) stop(ctx context.Context, db *pgxpool.Pool, l *lease, reason st
 		default:
 			w.log.Warn("consumer could not record why it stopped", "error", err.Error())
 		}
-		if !pause(ctx, pauses.next()) {
+		if !pauses.Sleep(ctx) {
 			return true
 		}
 	}

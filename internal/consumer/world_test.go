@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const testConsumer = "tested"
@@ -132,13 +133,17 @@ func (w *world) reading(source Source, cfg Config) *Worker {
 // run runs a worker until stop is called, or the test ends.
 func (w *world) run(worker *Worker) (stop func()) {
 	w.t.Helper()
-	return livetest.Start(w.t, func(ctx context.Context) error {
-		db, err := Pool(ctx, w.pool, 1)
-		if err != nil {
-			return err
-		}
-		return Run(ctx, db, worker)
-	})
+	return livetest.Start(w.t, func(ctx context.Context) error { return runAlone(ctx, w.pool, worker) })
+}
+
+// runAlone runs workers on the smallest pool, which they share with nobody, like a process of their own.
+func runAlone(ctx context.Context, user *pgxpool.Pool, workers ...*Worker) error {
+	pool, err := service.Open(user, user.Config(), service.MinConns)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	return Run(ctx, pool, workers...)
 }
 
 func (w *world) exec(sql string, args ...any) int64 {

@@ -33,6 +33,8 @@ type Pool struct {
 	Leases *pgxpool.Pool
 	// Background serves setup, polling, cleanup and health checks.
 	Background *pgxpool.Pool
+	// Shared holds the state of packages that batch statements across components, under keys of their own.
+	Shared sync.Map
 
 	user     *pgxpool.Pool
 	slots    chan struct{} // one per running handler

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -50,7 +51,7 @@ type Dispatcher struct {
 	sql      statements
 	slots    chan struct{}
 	calls    calls
-	running  atomic.Bool
+	life     service.Lifecycle
 	bare     atomic.Bool // the bus has no bus.Idempotent
 
 	// Set by Run.
@@ -121,25 +122,14 @@ func inSchema(sql, schema string) string {
 // A database that is away is waited for. When the log is not the one that was read before, or commands were lost because
 // no dispatcher ran for longer than the outbox keeps them, the dispatcher stops, and Health says what to do.
 func (d *Dispatcher) Run(ctx context.Context) error {
-	if !d.running.CompareAndSwap(false, true) {
-		return errors.New("commands: run: the dispatcher runs already: make another, or call Run once")
-	}
-	defer d.running.Store(false)
-	db, err := consumer.Pool(context.WithoutCancel(ctx), d.pool, 2)
-	if err != nil {
-		return fmt.Errorf("commands: run: %w", err)
-	}
-	if err := consumer.Patiently(ctx, func(ctx context.Context) error { return d.install(ctx, db) }); err != nil {
-		db.Close()
-		if ctx.Err() != nil {
-			return nil
-		}
-		return err
-	}
-	d.db, d.held = db, ctx
+	return d.life.Run(ctx, "commands: run: the dispatcher", d.pool, d.install, func(pool *service.Pool) error { return d.run(ctx, pool) })
+}
+
+func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
+	d.db, d.held = pool.Work, ctx
 	var background sync.WaitGroup
 	background.Go(func() { d.clean(ctx) })
-	err = consumer.Run(ctx, db, d.worker)
+	err := consumer.Run(ctx, pool, d.worker)
 	background.Wait()
 	if late := d.calls.running(); len(late) > 0 {
 		return &ShutdownError{Commands: late}
@@ -173,7 +163,7 @@ func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 // else can run, and when the bus turned out to have no [bus.Idempotent]. One that waits while another process works is ready in state "standby".
 func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	h := eventstore.Health{Component: "dispatcher"}
-	if !d.running.Load() {
+	if !d.life.Running() {
 		h.State, h.Reason = "not running", "call Run"
 		return h
 	}

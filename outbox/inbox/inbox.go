@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -42,7 +43,7 @@ type Inbox struct {
 	worker     *consumer.Worker
 	state      state
 	epochs     epochs // of the tenure in hand
-	running    atomic.Bool
+	life       service.Lifecycle
 	db         atomic.Pointer[pgxpool.Pool]
 }
 
@@ -99,22 +100,9 @@ func (c Config) inner(home *pgxpool.Pool) consumer.Config {
 // begun with another topic, mode or number of partitions; and with a [*ShutdownError] when a handler ignores the end of its
 // context. A database or broker that is away is waited for.
 func (in *Inbox) Run(ctx context.Context) error {
-	if !in.running.CompareAndSwap(false, true) {
-		return errors.New("inbox: run: the inbox runs already: make another one, or call Run once")
-	}
-	defer in.running.Store(false)
-	db, err := consumer.Pool(context.WithoutCancel(ctx), in.pool, 1)
-	if err != nil {
-		return fmt.Errorf("inbox: run: %w", err)
-	}
-	if err := consumer.Patiently(ctx, func(ctx context.Context) error { return in.install(ctx, db) }); err != nil {
-		db.Close()
-		if ctx.Err() != nil {
-			return nil
-		}
-		return err
-	}
-	return consumer.Run(ctx, db, in.worker)
+	return in.life.Run(ctx, "inbox: run: the inbox", in.pool, in.install, func(pool *service.Pool) error {
+		return consumer.Run(ctx, pool, in.worker)
+	})
 }
 
 // source is an inbox as its worker reads it.

@@ -85,7 +85,7 @@ func (in *Inbox) Health(context.Context) eventstore.Health {
 	case consumer.Running, consumer.Standby, consumer.Paused:
 		h.Ready = true
 	}
-	if !in.running.Load() {
+	if !in.life.Running() {
 		h.Ready, h.State, h.Reason = false, "not running", "call Run"
 		return h
 	}
