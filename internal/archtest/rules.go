@@ -120,7 +120,7 @@ var rules = []rule{
 	// Plumbing and programs.
 	{pkg: "internal/pgserver", foreign: [][]string{pgx}},
 	{pkg: "internal/testscale"},
-	{pkg: "internal/livetest", may: []string{"eventstore/...", "internal/testscale"}, foreign: [][]string{pgx, testTools}},
+	{pkg: "internal/livetest", may: []string{"eventstore/...", "internal/pgserver", "internal/testscale"}, foreign: [][]string{pgx, testTools}},
 	{pkg: "internal/retry", may: []string{"eventstore"}},
 	{pkg: "internal/retry/retrytest", may: []string{"eventstore", "internal/retry"}},
 	{pkg: "internal/backoff"},
