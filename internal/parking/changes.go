@@ -3,7 +3,6 @@ package parking
 import (
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -116,7 +115,7 @@ func (c *Changes) Park(f Failure) {
 	ch.seq.First, ch.seq.Previous = f.Message.Position, f.Previous
 	ch.seq.Last = later(ch.seq.Last, f.Message.Position)
 	ch.fail(f)
-	c.letter(c.set.texts.park, f, 1)
+	c.letter(parkSQL, f, 1)
 	c.parks(f, 1)
 }
 
@@ -128,7 +127,7 @@ func (c *Changes) Failed(l Letter, f Failure, redriven bool) {
 	if redriven {
 		round = 1
 	}
-	c.letter(c.set.texts.failed, f, round)
+	c.letter(failedSQL, f, round)
 	c.parks(f, l.Attempts+1)
 }
 
@@ -148,13 +147,13 @@ func (c *Changes) letter(sql string, f Failure, round int) {
 	}
 	args := []any{
 		LetterID(o, f.Topic, f.Message.Position), string(state), f.Kind.String(), round, retry.Fingerprint(f.Handler, f.Kind, f.Err),
-		retry.Chain(f.Err), f.At, f.Handler, Program(),
+		retry.Chain(f.Err), f.At, f.Handler, program(),
 	}
-	if sql == c.set.texts.park {
+	if sql == parkSQL {
 		args = append(args, o.Consumer, o.Version, f.Topic, f.Message.PartitionKey, f.Message.Partition, f.Message.Position.Ordinal())
 		args = append(args, columnsOf(f.Message)...)
 	}
-	c.letters = append(c.letters, func(b *pgx.Batch) { b.Queue(sql, args...) })
+	c.letters = append(c.letters, func(b *pgx.Batch) { b.Queue(o.sql(sql), args...) })
 }
 
 // Passed counts a message of a sequence that is set aside, which is passed by.
@@ -166,17 +165,11 @@ func (c *Changes) Passed(k Key, at eventstore.Position) {
 
 // Applied closes a letter: its message has taken effect in this transaction. What is queued behind is next.
 func (c *Changes) Applied(l Letter, at time.Time) {
-	c.Close(l.ID, LetterApplied, "", "", at)
+	c.letters = append(c.letters, func(b *pgx.Batch) { b.Queue(c.set.owner.sql(closeSQL), l.ID, at) })
 	ch := c.of(l.Key)
 	ch.altered = true
 	ch.seq.State, ch.seq.DueAt = Draining, time.Time{}
 	ch.seq.First = eventstore.PositionAt(l.Message.Position.Ordinal() + 1)
-}
-
-// Close closes a letter that is open.
-func (c *Changes) Close(letter uuid.UUID, state, by, reason string, at time.Time) {
-	sql := c.set.texts.closed
-	c.letters = append(c.letters, func(b *pgx.Batch) { b.Queue(sql, letter, state, at, by, reason) })
 }
 
 // Advance notes that n messages of what is queued have taken effect in this transaction, and everything up to a position.
@@ -237,8 +230,8 @@ func (c *Changes) Hold(h Held) {
 
 // Forget gives up the place that is kept for a message, unless its bytes are there. What is queued behind may be next.
 func (c *Changes) Forget(k Key, at eventstore.Position) {
-	o, x := c.set.owner, c.set.texts
-	c.ends = append(c.ends, func(b *pgx.Batch) { b.Queue(x.forget, o.Consumer, o.Version, k.Topic, k.Sequence, at.Ordinal()) })
+	o := c.set.owner
+	c.ends = append(c.ends, func(b *pgx.Batch) { o.queue(b, forgetSQL, k.Topic, k.Sequence, at.Ordinal()) })
 	c.of(k).wake = true
 }
 
@@ -254,35 +247,35 @@ func (c *Changes) Drop(k Key, through eventstore.Position) { c.of(k).dropTo = th
 
 // Queue adds the statements. Call it once, behind commit_batch.
 func (c *Changes) Queue(b *pgx.Batch) {
-	o, x := c.set.owner, c.set.texts
+	o := c.set.owner
 	var counted counts
 	for _, k := range c.order {
 		ch := c.byKey[k]
 		s := ch.seq
 		switch {
 		case ch.gone && ch.before:
-			b.Queue(x.remove, o.Consumer, o.Version, k.Topic, k.Sequence)
+			o.queue(b, removeSQL, k.Topic, k.Sequence)
 		case ch.gone:
 		case !ch.before && ch.altered:
-			b.Queue(x.add, o.Consumer, o.Version, k.Topic, k.Sequence, s.Partition, string(s.State), dueOf(s), s.First.Ordinal(),
+			o.queue(b, addSQL, k.Topic, k.Sequence, s.Partition, string(s.State), dueOf(s), s.First.Ordinal(),
 				s.Last.Ordinal(), s.Previous.Ordinal(), s.Queued, s.Since, hash(k.Sequence))
 		case ch.altered:
-			b.Queue(x.alter, o.Consumer, o.Version, k.Topic, k.Sequence, string(s.State), dueOf(s), s.First.Ordinal(), s.Last.Ordinal(), s.Previous.Ordinal(),
+			o.queue(b, alterSQL, k.Topic, k.Sequence, string(s.State), dueOf(s), s.First.Ordinal(), s.Last.Ordinal(), s.Previous.Ordinal(),
 				s.Queued)
 		case ch.before:
 			counted.add(s)
 		}
 	}
 	if len(counted.topics) > 0 {
-		b.Queue(x.count, o.Consumer, o.Version, counted.topics, counted.sequences, counted.queued, counted.last)
+		o.queue(b, countSQL, counted.topics, counted.sequences, counted.queued, counted.last)
 	}
 	for _, queue := range c.letters {
 		queue(b)
 	}
-	queueHeld(b, o, x, c.held)
+	queueHeld(b, o, c.held)
 	for _, k := range c.order {
 		if ch := c.byKey[k]; !ch.dropTo.IsZero() {
-			b.Queue(x.drop, o.Consumer, o.Version, k.Topic, k.Sequence, ch.dropTo.Ordinal())
+			o.queue(b, dropSQL, k.Topic, k.Sequence, ch.dropTo.Ordinal())
 		}
 	}
 	for _, queue := range c.ends {

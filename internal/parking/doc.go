@@ -1,5 +1,5 @@
 // Package parking keeps what is set aside so that others go on: sequences that wait, letters of messages that failed, what
-// is queued behind them, and plans to try letters again. It reads rows and queues statements. When something is tried
+// is queued behind them, and plans to try letters again. It is the only writer of their tables. When something is tried
 // again, how often, and by whom is decided by its callers.
 //
 //	set, err := parking.Load(ctx, db, owner, 0, 63)    // after the lease is taken

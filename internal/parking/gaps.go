@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 const (
@@ -39,7 +40,7 @@ func (o Owner) DropGap(b *pgx.Batch, partition int, through eventstore.Position)
 }
 
 // ReadGap reads the gap rows of a partition after a position, up to limit or [pagesize.Bytes].
-func (o Owner) ReadGap(ctx context.Context, db Querier, partition int, after eventstore.Position, limit int) ([]Held, error) {
+func (o Owner) ReadGap(ctx context.Context, db pgsql.DB, partition int, after eventstore.Position, limit int) ([]Held, error) {
 	rows, _ := db.Query(ctx, o.sql(readGapSQL), o.Consumer, o.Version, partition, after.Ordinal(), limit)
 	return pgx.CollectRows(rows, scanHeld)
 }

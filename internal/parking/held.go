@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Held is a message that is queued behind others of its sequence, where it cannot be read again from the log.
@@ -26,8 +27,8 @@ type Held struct {
 }
 
 // ReadHeld reads the first messages of a sequence that are held, in their order, up to limit or [pagesize.Bytes].
-func ReadHeld(ctx context.Context, q Querier, o Owner, k Key, limit int) ([]Held, error) {
-	rows, _ := q.Query(ctx, textsFor(o).held, o.Consumer, o.Version, k.Topic, k.Sequence, limit)
+func ReadHeld(ctx context.Context, q pgsql.DB, o Owner, k Key, limit int) ([]Held, error) {
+	rows, _ := q.Query(ctx, o.sql(heldSQL), o.Consumer, o.Version, k.Topic, k.Sequence, limit)
 	all, err := pgx.CollectRows(rows, scanHeld)
 	if err != nil {
 		return nil, fmt.Errorf("parking: read what is held of %q: %w", k.Sequence, err)
@@ -47,7 +48,7 @@ func scanHeld(row pgx.CollectableRow) (h Held, err error) {
 	return h, err
 }
 
-func queueHeld(b *pgx.Batch, o Owner, x *texts, all []Held) {
+func queueHeld(b *pgx.Batch, o Owner, all []Held) {
 	if len(all) == 0 {
 		return
 	}
@@ -55,7 +56,7 @@ func queueHeld(b *pgx.Batch, o Owner, x *texts, all []Held) {
 	for _, h := range all {
 		w.add(h)
 	}
-	b.Queue(x.hold, o.Consumer, o.Version, w.topics, w.sequences, w.positions, w.previous, w.partitions, w.present, w.ids, w.streams, w.versions,
+	o.queue(b, holdSQL, w.topics, w.sequences, w.positions, w.previous, w.partitions, w.present, w.ids, w.streams, w.versions,
 		w.types, w.schemas, w.flags, w.contentTypes, w.tenants, w.correlations, w.causations, w.actors, w.headers, w.data, w.recorded, w.fill)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Letter is a message that failed, unchanged, and what is known of its failures.
@@ -34,8 +35,8 @@ type Letter struct {
 }
 
 // OpenLetter reads the open letter of a sequence. It returns [ErrNotOpen] when there is none.
-func OpenLetter(ctx context.Context, q Querier, o Owner, k Key) (Letter, error) {
-	l, err := scanLetter(q.QueryRow(ctx, textsFor(o).open, o.Consumer, o.Version, k.Topic, k.Sequence))
+func OpenLetter(ctx context.Context, q pgsql.DB, o Owner, k Key) (Letter, error) {
+	l, err := ScanLetter(q.QueryRow(ctx, o.sql(openLetterSQL), o.Consumer, o.Version, k.Topic, k.Sequence))
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return Letter{}, ErrNotOpen
@@ -52,9 +53,7 @@ const LetterColumns = `l.letter, l.topic, l.sequence, l.partition, l.position, l
        l.causation_id, l.actor, l.headers, l.data, l.recorded_at`
 
 // ScanLetter reads one row of [LetterColumns].
-func ScanLetter(row pgx.Row) (Letter, error) { return scanLetter(row) }
-
-func scanLetter(row pgx.Row) (Letter, error) {
+func ScanLetter(row pgx.Row) (Letter, error) {
 	var l Letter
 	var m message
 	var kind string

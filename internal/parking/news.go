@@ -41,18 +41,18 @@ func (c *Changes) parks(f Failure, attempts int) {
 
 // tally counts an item that has ended. Whether that stops the plan, among several owners, its locked row says.
 func (c *Changes) tally(b *pgx.Batch, i Item, outcome string, now time.Time) {
-	x := c.set.texts
+	o := c.set.owner
 	if outcome != ItemFailed {
-		b.Queue(x.tally, i.Redrive, i.Item, outcome, now)
+		b.Queue(o.sql(tallySQL), i.Redrive, i.Item, outcome, now)
 		return
 	}
 	var was, is string
 	var failed int
-	b.Queue(x.lock, i.Redrive).Query(func(rows pgx.Rows) error {
+	b.Queue(o.sql(lockSQL), i.Redrive).Query(func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, []any{&was}, func() error { return nil })
 		return err
 	})
-	b.Queue(x.tally, i.Redrive, i.Item, outcome, now).Query(func(rows pgx.Rows) error {
+	b.Queue(o.sql(tallySQL), i.Redrive, i.Item, outcome, now).Query(func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, []any{&is, &failed}, func() error { return nil })
 		if err == nil && was == "running" && is == "stopped" {
 			c.news.Stopped = append(c.news.Stopped, StoppedNews{i.Redrive, failed})

@@ -1,7 +1,6 @@
 package parking
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"hash/fnv"
@@ -11,9 +10,9 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // ErrNotOpen: a sequence has no open letter.
@@ -41,13 +40,6 @@ const (
 	Draining State = "draining"
 )
 
-// The states of letters that are closed. Open ones are [Retrying] or [Parked].
-const (
-	LetterApplied   = "applied"
-	LetterDiscarded = "discarded"
-	LetterTakenOver = "taken over"
-)
-
 // Sequence is what is known of one that is set aside.
 type Sequence struct {
 	Key
@@ -62,12 +54,6 @@ type Sequence struct {
 	// Queued is how many messages are known behind the one that failed.
 	Queued int64
 	Since  time.Time
-}
-
-// Querier is a pool, a connection or a transaction.
-type Querier interface {
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }
 
 // letterSpace is the namespace of the identifiers of letters.
@@ -92,9 +78,7 @@ func hash(sequence string) int64 {
 	return int64(h.Sum32())
 }
 
-// Program names the running binary: its main module, version, and revision where they are known.
-func Program() string { return program() }
-
+// program names the running binary: its main module, version, and revision where they are known.
 var program = sync.OnceValue(func() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -115,6 +99,4 @@ var program = sync.OnceValue(func() string {
 	return name
 })
 
-func (o Owner) sql(text string) string {
-	return strings.ReplaceAll(text, "{schema}", pgx.Identifier{o.Schema}.Sanitize())
-}
+func (o Owner) sql(text string) string { return pgsql.Expand(text, o.Schema) }

@@ -30,7 +30,7 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 			t.Fatalf("%s: %v", sql, err)
 		}
 	}
-	x := textsFor(Owner{Schema: "daybook"})
+	o := Owner{Schema: "daybook"}
 	now := time.Now()
 	for _, analysed := range []bool{false, true} {
 		if analysed {
@@ -43,20 +43,20 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 			index []string
 			args  []any
 		}{
-			"alter":  {x.alter, []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s", "parked", nil, int64(1), int64(1), int64(0), int64(0)}},
-			"remove": {x.remove, []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s"}},
-			"count":  {x.count, []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, []string{""}, []string{"s"}, []int64{1}, []int64{1}}},
-			"open":   {x.open, []string{"letters_open"}, []any{"c", 1, "", "s"}},
-			"closed": {x.closed, []string{"letters_pkey"}, []any{uuid.New(), "applied", now, "", ""}},
-			"failed": {x.failed, []string{"letters_pkey"}, []any{uuid.New(), "parked", "permanent", 1, "f", []string{}, now, "h", "p"}},
-			"held":   {x.held, []string{"held_pkey"}, []any{"c", 1, "", "s", 10}},
-			"drop":   {x.drop, []string{"held_pkey"}, []any{"c", 1, "", "s", int64(1)}},
-			"look":   {x.look, []string{"redrives_running", "redrive_items_"}, []any{"c", 1, 0, 0, 63, now, 10}},
-			"item":   {x.item, []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1}},
-			"begin":  {x.begin, []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1, now}},
-			"end":    {x.end, []string{"redrive_items_"}, []any{uuid.New(), 1, "failed", now}},
-			"tally":  {x.tally, []string{"redrives_pkey"}, []any{uuid.New(), 1, "failed", now}},
-			"done":   {x.done, []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), now}},
+			"alter":  {o.sql(alterSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s", "parked", nil, int64(1), int64(1), int64(0), int64(0)}},
+			"remove": {o.sql(removeSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s"}},
+			"count":  {o.sql(countSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, []string{""}, []string{"s"}, []int64{1}, []int64{1}}},
+			"open":   {o.sql(openLetterSQL), []string{"letters_open"}, []any{"c", 1, "", "s"}},
+			"closed": {o.sql(closeSQL), []string{"letters_pkey"}, []any{uuid.New(), now}},
+			"failed": {o.sql(failedSQL), []string{"letters_pkey"}, []any{uuid.New(), "parked", "permanent", 1, "f", []string{}, now, "h", "p"}},
+			"held":   {o.sql(heldSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", 10}},
+			"drop":   {o.sql(dropSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", int64(1)}},
+			"look":   {o.sql(lookSQL), []string{"redrives_running", "redrive_items_"}, []any{"c", 1, 0, 0, 63, now, 10}},
+			"item":   {o.sql(itemSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1}},
+			"begin":  {o.sql(beginSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1, now}},
+			"end":    {o.sql(endSQL), []string{"redrive_items_"}, []any{uuid.New(), 1, "failed", now}},
+			"tally":  {o.sql(tallySQL), []string{"redrives_pkey"}, []any{uuid.New(), 1, "failed", now}},
+			"done":   {o.sql(doneSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), now}},
 		} {
 			rows, err := conn.Query(ctx, "EXPLAIN "+c.sql, c.args...)
 			if err != nil {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Item is one letter of a plan to try letters again.
@@ -49,19 +51,16 @@ type Look struct {
 
 // LookFor reads which items of running plans are for the owner of a segment. Items behind the canary do not show before
 // all of the canary have ended well, and none of the canary while one of it is being tried.
-func LookFor(ctx context.Context, q Querier, o Owner, segment, first, last int, now time.Time) (Look, error) {
+func LookFor(ctx context.Context, q pgsql.DB, o Owner, segment, first, last int, now time.Time) (Look, error) {
 	var look Look
-	rows, err := q.Query(ctx, textsFor(o).look, o.Consumer, o.Version, segment, first, last, now, maxItems)
-	if err != nil {
-		return look, fmt.Errorf("parking: look for redrives of %q: %w", o.Consumer, err)
-	}
+	rows, _ := q.Query(ctx, o.sql(lookSQL), o.Consumer, o.Version, segment, first, last, now, maxItems)
 	var plan, letter *uuid.UUID
 	var item, partition *int
 	var topic, sequence, state *string
 	var rate *float64
 	var from *time.Time
 	n := map[uuid.UUID]int{}
-	_, err = pgx.ForEachRow(rows, []any{&look.ParkedRev, &plan, &rate, &from, &item, &letter, &topic, &sequence, &partition, &state}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&look.ParkedRev, &plan, &rate, &from, &item, &letter, &topic, &sequence, &partition, &state}, func() error {
 		look.Running = look.Running || plan != nil
 		if item == nil {
 			return nil
@@ -83,9 +82,9 @@ func LookFor(ctx context.Context, q Querier, o Owner, segment, first, last int, 
 // MayBegin says whether an item may still begin now. Put it off to again when the rate says so; again is zero when it may
 // not begin at all, or not before another one has ended: of a canary one begins at a time, whoever owns its partition, so
 // that what was not mended fails once.
-func MayBegin(ctx context.Context, q Querier, o Owner, i Item, now time.Time) (may bool, again time.Time, err error) {
+func MayBegin(ctx context.Context, q pgsql.DB, o Owner, i Item, now time.Time) (may bool, again time.Time, err error) {
 	var next time.Time
-	err = q.QueryRow(ctx, textsFor(o).item, i.Redrive, i.Item).Scan(&next)
+	err = q.QueryRow(ctx, o.sql(itemSQL), i.Redrive, i.Item).Scan(&next)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return false, time.Time{}, nil
@@ -102,8 +101,8 @@ func (c *Changes) Begin(i Item, now time.Time) {
 	i.Begun = true
 	ch := c.of(i.Key)
 	ch.item, ch.begins = &i, true
-	x := c.set.texts
-	c.ends = append(c.ends, func(b *pgx.Batch) { b.Queue(x.begin, i.Redrive, i.Item, now) })
+	o := c.set.owner
+	c.ends = append(c.ends, func(b *pgx.Batch) { b.Queue(o.sql(beginSQL), i.Redrive, i.Item, now) })
 }
 
 // End ends an item, as one of [ItemSucceeded], [ItemFailed] and [ItemSkipped], counts it, and ends the plan when nothing
@@ -111,11 +110,11 @@ func (c *Changes) Begin(i Item, now time.Time) {
 func (c *Changes) End(i Item, outcome string, now time.Time) {
 	ch := c.of(i.Key)
 	ch.begins, ch.leaves = false, true
-	x := c.set.texts
+	o := c.set.owner
 	c.ends = append(c.ends, func(b *pgx.Batch) {
-		b.Queue(x.end, i.Redrive, i.Item, outcome, now)
+		b.Queue(o.sql(endSQL), i.Redrive, i.Item, outcome, now)
 		c.tally(b, i, outcome, now)
-		b.Queue(x.done, i.Redrive, now)
+		b.Queue(o.sql(doneSQL), i.Redrive, now)
 	})
 }
 

@@ -9,12 +9,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Set is what an owner knows of its sequences that are set aside. One goroutine uses it.
 type Set struct {
 	owner   Owner
-	texts   *texts
 	byKey   map[Key]*entry
 	due     dueHeap
 	perPart map[int]int // how many, by partition
@@ -39,16 +39,13 @@ type Counts struct {
 }
 
 // Load reads the sequences of the partitions from first to last, inclusive. Call it after the lease is taken.
-func Load(ctx context.Context, q Querier, o Owner, first, last int) (*Set, error) {
-	s := &Set{owner: o, texts: textsFor(o), byKey: map[Key]*entry{}, perPart: map[int]int{}}
-	rows, err := q.Query(ctx, s.texts.load, o.Consumer, o.Version, first, last)
-	if err != nil {
-		return nil, fmt.Errorf("parking: read what %q has set aside: %w", o.Consumer, err)
-	}
+func Load(ctx context.Context, q pgsql.DB, o Owner, first, last int) (*Set, error) {
+	s := &Set{owner: o, byKey: map[Key]*entry{}, perPart: map[int]int{}}
+	rows, _ := q.Query(ctx, o.sql(loadSQL), o.Consumer, o.Version, first, last)
 	var x Sequence
 	var due *time.Time
 	var from, to, previous int64
-	_, err = pgx.ForEachRow(rows, []any{&x.Topic, &x.Sequence, &x.Partition, &x.State, &due, &from, &to, &previous, &x.Queued, &x.Since}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&x.Topic, &x.Sequence, &x.Partition, &x.State, &due, &from, &to, &previous, &x.Queued, &x.Since}, func() error {
 		x.First, x.Last, x.Previous = eventstore.PositionAt(from), eventstore.PositionAt(to), eventstore.PositionAt(previous)
 		x.DueAt = time.Time{}
 		if due != nil {
@@ -87,15 +84,6 @@ func (s *Set) Get(k Key) (Sequence, bool) {
 		return e.Sequence, true
 	}
 	return Sequence{}, false
-}
-
-// All calls f for each sequence, in no order, until f returns false.
-func (s *Set) All(f func(Sequence) bool) {
-	for _, e := range s.byKey {
-		if !f(e.Sequence) {
-			return
-		}
-	}
 }
 
 // Due returns the sequence for which there has been something to do the longest: a letter that is due, or what is queued.

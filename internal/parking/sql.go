@@ -1,28 +1,5 @@
 package parking
 
-import "sync"
-
-// texts are the statements for one schema.
-type texts struct {
-	load, open, add, alter, count, remove, park, failed, closed, hold, drop, forget, held, look, item, begin, end, lock, tally, done string
-}
-
-var known sync.Map // of schemas
-
-func textsFor(o Owner) *texts {
-	if t, ok := known.Load(o.Schema); ok {
-		return t.(*texts)
-	}
-	t := &texts{
-		load: o.sql(loadSQL), open: o.sql(openLetterSQL), add: o.sql(addSQL), alter: o.sql(alterSQL), count: o.sql(countSQL),
-		remove: o.sql(removeSQL), park: o.sql(parkSQL), failed: o.sql(failedSQL), closed: o.sql(closeSQL), hold: o.sql(holdSQL),
-		drop: o.sql(dropSQL), forget: o.sql(forgetSQL), held: o.sql(heldSQL), look: o.sql(lookSQL), item: o.sql(itemSQL), begin: o.sql(beginSQL),
-		end: o.sql(endSQL), lock: o.sql(lockSQL), tally: o.sql(tallySQL), done: o.sql(doneSQL),
-	}
-	known.Store(o.Schema, t)
-	return t
-}
-
 const addSQL = `
 INSERT INTO {schema}.parked (consumer, version, topic, sequence, partition, state, due_at, first_position, last_position, previous, queued, since, hash)
 VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`
@@ -77,5 +54,4 @@ UPDATE {schema}.letters
  WHERE letter = $1 AND closed_at IS NULL`
 
 const closeSQL = `
-UPDATE {schema}.letters SET state = $2, closed_at = $3, closed_by = $4, reason = $5
- WHERE letter = $1 AND closed_at IS NULL`
+UPDATE {schema}.letters SET state = 'applied', closed_at = $2 WHERE letter = $1 AND closed_at IS NULL`

@@ -3,14 +3,16 @@ package deadletter
 import (
 	"context"
 	"errors"
-	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 // Discards is what [Letters.Discard] did.
@@ -35,45 +37,43 @@ func (l *Letters) Discard(ctx context.Context, s Selection, o Options) (Discards
 	if err := errors.Join(s.validate(), o.validate(true)); err != nil {
 		return d, err
 	}
-	var found []candidate
-	err := l.read(ctx, "discard", func(tx pgx.Tx) error {
-		f, letter, err := l.resolve(ctx, tx, "discard", s)
+	m, err := read(ctx, l, "discard", func(tx pgx.Tx) (matches, error) {
+		owner, err := l.resolve(ctx, tx, "discard", s)
 		if err != nil {
-			return err
+			return matches{}, err
 		}
-		sql, args := f.matchSQL(letter, `SELECT letter, first FROM m ORDER BY position, topic`)
-		rows, err := tx.Query(ctx, l.sql(sql), args...)
-		if err != nil {
-			return err
-		}
-		found, err = pgx.CollectRows(rows, pgx.RowToStructByPos[candidate])
-		return err
+		return l.match(ctx, tx, "discard", s, owner, "first", o.Expect)
 	})
 	switch {
 	case err != nil:
 		return d, err
-	case len(found) == 0:
-		return d, fmt.Errorf("%w: no open letter of %s", ErrNotFound, s)
-	case o.Expect > 0 && len(found) > o.Expect:
-		return d, refuse("discard", uuid.Nil, "%d letters are selected by now, not %d: look again", len(found), o.Expect)
+	case m.NotFirst > 0 && s.filter == nil:
+		return d, refuse("discard", s.letter, "another open letter is before it in its sequence: redrive or discard that one first")
 	}
-	for len(found) > 0 {
-		some, began := found[:min(len(found), discardBatch)], time.Now()
-		found = found[len(some):]
-		var done Discards
-		err := l.write(ctx, "discard", func(tx pgx.Tx) (err error) {
-			done, err = l.discardSome(ctx, tx, some, s.filter != nil, o)
-			return err
+	d.Left = m.NotFirst
+	var rest time.Duration
+	for batch := range slices.Chunk(m.ids, discardBatch) {
+		if !backoff.Sleep(ctx, rest) {
+			return d, l.wrap("discard", ctx.Err())
+		}
+		began := time.Now()
+		var done []uuid.UUID
+		err := l.write(ctx, "discard", func(tx pgx.Tx) error {
+			done = nil
+			for _, id := range batch {
+				if err := l.discard(ctx, tx, id.Bytes, o); err == nil {
+					done = append(done, id.Bytes)
+				} else if s.filter == nil || !errors.Is(err, ErrRefused) {
+					return err
+				}
+			}
+			return nil
 		})
 		if err != nil {
 			return d, err
 		}
-		d.Letters, d.Left = append(d.Letters, done.Letters...), d.Left+done.Left
-		if len(found) > 0 {
-			if err := rest(ctx, max(time.Since(began), discardRest)); err != nil {
-				return d, fmt.Errorf("deadletter: discard: %w", err)
-			}
-		}
+		d.Letters, d.Left = append(d.Letters, done...), d.Left+len(batch)-len(done)
+		rest = max(time.Since(began), discardRest)
 	}
 	return d, nil
 }
@@ -85,158 +85,47 @@ const (
 	discardRest  = 100 * time.Millisecond
 )
 
-func rest(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
-}
-
-// candidate is a letter that was selected. First: its sequence stood at it.
-type candidate struct {
-	Letter uuid.UUID
-	First  bool
-}
-
-// discardSome discards in one transaction. What is refused has changed nothing: of several it is left out.
-func (l *Letters) discardSome(ctx context.Context, tx pgx.Tx, some []candidate, several bool, o Options) (d Discards, err error) {
-	for _, c := range some {
-		if c.First {
-			err = l.discard(ctx, tx, c.Letter, o)
-		} else {
-			err = refuse("discard", c.Letter, "another open letter is before it in its sequence: redrive or discard that one first")
-		}
-		switch {
-		case err == nil:
-			d.Letters = append(d.Letters, c.Letter)
-		case several && errors.Is(err, ErrRefused):
-			d.Left++
-		default:
-			return d, err
-		}
-	}
-	return d, nil
-}
-
-// held is a letter as it was read, and its sequence, with the row of the segment locked.
-type held struct {
-	letter    uuid.UUID
-	consumer  string
-	version   int
-	key       parking.Key
-	partition int
-	position  eventstore.Position
-	state     State
-	attempts  int
-	closedAt  *time.Time
-
-	segment  *int // nil: the consumer is gone
-	sequence *parking.Sequence
-}
-
-// lock reads a letter, then locks the segment that has its partition, and then reads the sequence: from then on nobody
-// commits anything of it. What was read of the letter before guards the change.
-func (l *Letters) lock(ctx context.Context, tx pgx.Tx, letter uuid.UUID, before func(*held) error) (*held, error) {
-	h := &held{letter: letter}
-	var position int64
-	err := tx.QueryRow(ctx, l.sql(letterSQL), letter).
-		Scan(&h.consumer, &h.version, &h.key.Topic, &h.key.Sequence, &h.partition, &position, &h.state, &h.attempts, &h.closedAt)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return nil, notFound("letter", letter)
-	} else if err != nil {
-		return nil, err
-	}
-	h.position = eventstore.PositionAt(position)
-	if err := before(h); err != nil {
-		return nil, err
-	}
-	if err := tx.QueryRow(ctx, l.sql(lockSQL), h.consumer, h.version, h.partition).Scan(&h.segment); err != nil && !errors.Is(err, pgx.ErrNoRows) {
-		return nil, err
-	}
-	var q parking.Sequence
-	var first, last int64
-	err = tx.QueryRow(ctx, l.sql(sequenceSQL), h.consumer, h.version, h.key.Topic, h.key.Sequence).Scan(&q.State, &first, &last, &q.Queued)
-	switch {
-	case err == nil:
-		q.First, q.Last = eventstore.PositionAt(first), eventstore.PositionAt(last)
-		h.sequence = &q
-	case !errors.Is(err, pgx.ErrNoRows):
-		return nil, err
-	}
-	return h, nil
-}
-
-const letterSQL = `
-SELECT consumer, version, topic, sequence, partition, position, state, attempts, closed_at FROM {schema}.letters WHERE letter = $1`
-
-const lockSQL = `
-SELECT segment FROM {schema}.segments
- WHERE consumer = $1 AND version = $2 AND first_partition <= $3 AND last_partition >= $3 ORDER BY segment LIMIT 1 FOR UPDATE`
-
-const sequenceSQL = `
-SELECT state, first_position, last_position, queued FROM {schema}.parked
- WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 FOR UPDATE`
-
 // discard locks the segment of the letter, and changes nothing when it refuses.
-func (l *Letters) discard(ctx context.Context, tx pgx.Tx, letter uuid.UUID, o Options) error {
-	h, err := l.lock(ctx, tx, letter, func(h *held) error {
-		if !h.state.Open() {
-			return refuse("discard", letter, "it is %s, no longer open", h.state)
-		}
+func (l *Letters) discard(ctx context.Context, tx pgx.Tx, id uuid.UUID, o Options) error {
+	d, err := l.loadOpen(ctx, tx, "discard", id)
+	if err != nil {
+		return err
+	}
+	segment, waiting, err := l.lock(ctx, tx, d)
+	switch {
+	case err != nil:
+		return err
+	case segment != nil && (waiting == nil || waiting.First != d.Position):
+		return refuse("discard", id, "its sequence does not stand at it: look again")
+	}
+	switch ok, err := l.owner(d.Consumer, d.Version).Discard(ctx, tx, d.stored(), o.by()); {
+	case err != nil:
+		return err
+	case !ok:
+		return refuse("discard", id, "it has changed meanwhile: look again")
+	case segment == nil:
 		return nil
-	})
-	switch {
-	case err != nil:
-		return err
-	case h.segment != nil && (h.sequence == nil || h.sequence.First != h.position):
-		return refuse("discard", letter, "its sequence does not stand at it: look again")
 	}
-	tag, err := tx.Exec(ctx, l.sql(discardSQL), letter, string(h.state), h.attempts, o.Actor, o.Reason)
-	switch {
-	case err != nil:
-		return err
-	case tag.RowsAffected() == 0:
-		return refuse("discard", letter, "it has changed meanwhile: look again")
-	}
-	if h.segment != nil {
-		next := l.sql(goOnSQL)
-		if _, err := tx.Exec(ctx, next, h.consumer, h.version, h.key.Topic, h.key.Sequence, h.position.Ordinal()+1); err != nil {
-			return err
-		}
-		if err := l.raise(ctx, tx, h, false); err != nil {
-			return err
-		}
-	}
-	_, err = tx.Exec(ctx, l.sql(actSQL), o.Actor, "discard", h.consumer, h.version, letter, nil, o.Reason)
-	return err
+	return registry.ParkedChanged(ctx, tx, l.ref(d), *segment, false)
 }
 
-const discardSQL = `
-UPDATE {schema}.letters SET state = 'discarded', closed_at = clock_timestamp(), closed_by = $4, reason = $5
- WHERE letter = $1 AND state = $2 AND attempts = $3`
-
-// goOnSQL releases a sequence behind which nothing is known, else lets it go on behind the letter. A relay has to tell
-// consumers of it first: they wait for the message.
-const goOnSQL = `
-WITH gone AS (
-  DELETE FROM {schema}.parked p WHERE p.consumer = $1 AND p.version = $2 AND p.topic = $3 AND p.sequence = $4 AND p.queued = 0
-     AND p.consumer <> 'outbox-relay' AND NOT EXISTS (SELECT FROM {schema}.held h WHERE h.consumer = $1 AND h.version = $2 AND h.topic = $3 AND h.sequence = $4))
-UPDATE {schema}.parked p SET state = 'draining', due_at = NULL, first_position = $5
- WHERE p.consumer = $1 AND p.version = $2 AND p.topic = $3 AND p.sequence = $4
-   AND (p.queued > 0 OR p.consumer = 'outbox-relay' OR EXISTS (SELECT FROM {schema}.held h WHERE h.consumer = $1 AND h.version = $2 AND h.topic = $3 AND h.sequence = $4))`
-
-// raise tells the owner of the segment that what it knows of its sequences is old: it cannot commit before it has read them
-// again. An owner that has nothing set aside and nothing to commit would not notice for a long time; with newEpoch its lease
-// cannot be renewed either, and it takes a new one.
-func (l *Letters) raise(ctx context.Context, tx pgx.Tx, h *held, newEpoch bool) error {
-	_, err := tx.Exec(ctx, l.sql(raiseSQL), h.consumer, h.version, *h.segment, newEpoch)
-	return err
+// lock locks the segment of a dead letter, so that its owner cannot commit, and then reads the state of its key.
+// segment is nil if the consumer is no longer installed.
+func (l *Letters) lock(ctx context.Context, tx pgx.Tx, d Letter) (segment *int, waiting *Waiting, err error) {
+	if segment, err = registry.LockPartition(ctx, tx, l.ref(d), d.Partition); err == nil {
+		waiting, err = l.waiting(ctx, tx, d, waitingSQL+" FOR UPDATE")
+	}
+	return segment, waiting, err
 }
 
-const raiseSQL = `
-UPDATE {schema}.segments SET parked_rev = parked_rev + 1, epoch = epoch + $4::bool::int
- WHERE consumer = $1 AND version = $2 AND segment = $3`
+func (l *Letters) ref(d Letter) registry.Ref {
+	return registry.Ref{Store: l.cfg.Schema, Name: d.Consumer, Version: d.Version}
+}
+
+// stored returns the fields that locate a dead letter and guard a change to it.
+func (l *Letter) stored() parking.Letter {
+	return parking.Letter{
+		ID: l.ID, Key: parking.Key{Topic: l.Topic, Sequence: l.Sequence}, Partition: l.Partition,
+		Message: eventstore.RecordedEvent{Position: l.Position}, State: string(l.State), Attempts: l.Attempts, ClosedAt: l.ClosedAt,
+	}
+}

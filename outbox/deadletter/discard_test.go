@@ -121,13 +121,10 @@ func TestChangesAreGuardedByWhatWasRead(t *testing.T) {
 	for _, change := range []string{`attempts = attempts + 1`, `state = 'retrying'`} {
 		tx := must[pgx.Tx](t)(w.pool.Begin(t.Context()))
 		defer func() { _ = tx.Rollback(context.Background()) }()
-		h := must[*held](t)(w.letters.lock(t.Context(), tx, id, func(*held) error {
-			w.exec(`UPDATE daybook.letters SET `+change+` WHERE letter = $1`, id) // after it was read
-			return nil
-		}))
-		tag, err := tx.Exec(t.Context(), w.letters.sql(discardSQL), id, string(h.state), h.attempts, "a", "b")
-		if err != nil || tag.RowsAffected() != 0 {
-			t.Errorf("%s: %v, %v", change, tag, err)
+		d := must[Letter](t)(w.letters.load(t.Context(), tx, id))
+		w.exec(`UPDATE daybook.letters SET `+change+` WHERE letter = $1`, id) // after it was read
+		if done, err := w.letters.owner(d.Consumer, d.Version).Discard(t.Context(), tx, d.stored(), ann.by()); err != nil || done {
+			t.Errorf("%s: %v, %v", change, done, err)
 		}
 		if err := tx.Rollback(t.Context()); err != nil {
 			t.Fatal(err)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/bulk"
 )
 
 var (
@@ -46,6 +46,4 @@ func notFound(kind string, id uuid.UUID) error {
 	return fmt.Errorf("%w: %s %s", ErrNotFound, kind, id)
 }
 
-func invalid(field, value, reason, remedy string) error {
-	return fmt.Errorf("deadletter: %w", &eventstore.InvalidError{Field: field, Value: value, Reason: reason, Remedy: remedy})
-}
+const check bulk.Validator = "deadletter"

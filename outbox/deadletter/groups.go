@@ -7,6 +7,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/bulk"
 )
 
 const (
@@ -45,28 +47,19 @@ func (l *Letters) Groups(ctx context.Context, f Filter) ([]Group, error) {
 		return nil, err
 	}
 	if f.Topic != "" || f.Sequence != "" || f.Type != "" || f.Kind != "" || f.After != "" || f.State != "" && f.State != Open {
-		return nil, invalid("Filter", f.String(), "has more than groups are found by",
+		return nil, check.Invalid("Filter", f.String(), "has more than groups are found by",
 			"leave consumer, version, group, since and until, and list the letters of a group with the rest")
 	}
-	var groups []Group
-	sql, args := f.groupsSQL()
-	err := l.read(ctx, "groups", func(tx pgx.Tx) error {
+	return read(ctx, l, "groups", func(tx pgx.Tx) ([]Group, error) {
 		if _, err := tx.Exec(ctx, groupsPlanSQL); err != nil {
-			return err
+			return nil, err
 		}
-		rows, err := tx.Query(ctx, l.sql(sql), args...)
-		if err != nil {
-			return err
-		}
-		groups, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (Group, error) {
-			var g Group
-			err := row.Scan(&g.Consumer, &g.Version, &g.Fingerprint, &g.Letters, &g.More, &g.Oldest, &g.Newest, &g.Example, &g.Type, &g.Error)
-			g.Oldest, g.Newest = g.Oldest.UTC(), g.Newest.UTC()
-			return g, err
+		sql, args := f.groupsSQL()
+		rows, _ := tx.Query(ctx, l.sql(sql), args...)
+		return bulk.Collect(rows, func(g *Group) []any {
+			return []any{&g.Consumer, &g.Version, &g.Fingerprint, &g.Letters, &g.More, &g.Oldest, &g.Newest, &g.Example, &g.Type, &g.Error}
 		})
-		return err
 	})
-	return groups, err
 }
 
 // groupsPlanSQL: only the index of groups has their order. Another one, and a sort, would read all letters.
@@ -76,29 +69,12 @@ const groupsPlanSQL = `SELECT set_config('enable_sort', 'off', true), set_config
 // groupsSQL goes through the index of groups from each to the next, counts in the index alone, and looks at one letter of each
 // group that it returns.
 func (f Filter) groupsSQL() (string, []any) {
-	var first, in where // of the letter that the walk begins with, and of the letters of one group
-	first.conditions = append(first.conditions, isOpen)
-	goesOn := "" // no condition of the index: it would begin again at the consumer's first letter
-	if f.Consumer != "" {
-		first.add("l.consumer = %s", f.Consumer)
-		goesOn += fmt.Sprintf(" AND n.consumer = $%d", len(first.args))
-	}
-	if f.Version != 0 {
-		first.add("l.version = %s::int", f.Version)
-		goesOn += fmt.Sprintf(" AND n.version = $%d::int", len(first.args))
-	}
-	in.args = first.args
-	in.conditions = append(in.conditions, isOpen, "l.consumer = g.consumer", "l.version = g.version", "l.fingerprint = g.fingerprint")
-	if !f.Since.IsZero() {
-		in.add("l.last_failed_at >= %s::timestamptz", f.Since)
-	}
-	if !f.Until.IsZero() {
-		in.add("l.last_failed_at < %s::timestamptz", f.Until)
-	}
-	wanted := "true"
-	if f.Fingerprint != "" {
-		wanted = "g.fingerprint = " + in.arg(f.Fingerprint)
-	}
+	// The indexed conditions find the first group. The residual ones select the dead letters within a group.
+	q := Filter{Consumer: f.Consumer, Version: f.Version, Since: f.Since, Until: f.Until}.query()
+	q.Residual = append(q.Residual, isOpen, "l.consumer = g.consumer", "l.version = g.version", "l.fingerprint = g.fingerprint")
+	// As an index condition, this would restart each step at the consumer's first dead letter.
+	goesOn := q.Bind(" AND %s::text IN ('', n.consumer) AND %s::int IN (0, n.version)", f.Consumer, f.Version)
+	wanted, limit := q.Bind("%s::text IN ('', g.fingerprint)", f.Fingerprint), q.Bind("%s", f.limit())
 	return fmt.Sprintf(`
 WITH RECURSIVE every AS (
   (SELECT l.consumer, l.version, l.fingerprint, 1 AS nth FROM {schema}.letters l WHERE %[1]s
@@ -126,5 +102,5 @@ SELECT g.consumer, g.version, g.fingerprint, least(g.n, most.n), g.n > most.n, o
        LATERAL (SELECT l.last_failed_at, l.letter, l.type, l.errors FROM {schema}.letters l WHERE %[2]s
                  ORDER BY l.consumer DESC, l.version DESC, l.fingerprint DESC, l.last_failed_at DESC LIMIT 1) e
  ORDER BY g.n DESC, g.consumer, g.version, g.fingerprint`,
-		&first, &in, wanted, in.arg(f.limit()), maxGroups, maxCount, allCounts, leastCount, goesOn), in.args
+		q.Indexed, q.Residual, wanted, limit, maxGroups, maxCount, allCounts, leastCount, goesOn), q.Args
 }

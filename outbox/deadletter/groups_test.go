@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
@@ -30,7 +31,7 @@ func (w *world) crowd(consumer string, sizes ...int) {
 func (w *world) looked(f Filter) (rows float64, pages int, plan string) {
 	w.t.Helper()
 	sql, args := f.groupsSQL()
-	err := w.letters.read(w.t.Context(), "explain", func(tx pgx.Tx) error {
+	err := bulk.Tx{ReadOnly: true}.Run(w.t.Context(), w.pool, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(w.t.Context(), groupsPlanSQL); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/bulk"
 )
 
 // State is what a letter waits for, or how it ended.
@@ -72,26 +73,15 @@ type Letter struct {
 	RecordedAt    time.Time          `json:"recorded_at"`
 }
 
-// columns of a letter, in the order of into. An array that is empty has no first text.
+// columns of a letter, in the order of targets. An array that is empty has no first text.
 const columns = `l.letter, l.consumer, l.version, l.topic, l.sequence, l.partition, l.position, l.state, l.kind, l.attempts, l.round,
   l.fingerprint, coalesce(l.errors[1], '') AS error, l.first_failed_at, l.last_failed_at, l.handler, l.program,
   l.closed_at, l.closed_by, l.reason, l.id, l.type, l.stream_id, l.stream_version, l.recorded_at`
 
-// into are the places for the columns, and what to do when they are filled.
-func (l *Letter) into() (places []any, filled func()) {
-	var position int64
-	var closed *time.Time
-	return []any{
-			&l.ID, &l.Consumer, &l.Version, &l.Topic, &l.Sequence, &l.Partition, &position, &l.State, &l.Kind, &l.Attempts, &l.Round,
-			&l.Fingerprint, &l.Error, &l.FirstFailedAt, &l.LastFailedAt, &l.Handler, &l.Program,
-			&closed, &l.ClosedBy, &l.Reason, &l.MessageID, &l.Type, &l.Stream, &l.StreamVersion, &l.RecordedAt,
-		}, func() {
-			l.Position = eventstore.PositionAt(position)
-			if closed != nil {
-				l.ClosedAt = closed.UTC()
-			}
-			l.FirstFailedAt, l.LastFailedAt, l.RecordedAt = l.FirstFailedAt.UTC(), l.LastFailedAt.UTC(), l.RecordedAt.UTC()
-		}
+func (l *Letter) targets() []any {
+	return bulk.Into(&l.ID, &l.Consumer, &l.Version, &l.Topic, &l.Sequence, &l.Partition, &l.Position, &l.State, &l.Kind, &l.Attempts, &l.Round,
+		&l.Fingerprint, &l.Error, &l.FirstFailedAt, &l.LastFailedAt, &l.Handler, &l.Program,
+		&l.ClosedAt, &l.ClosedBy, &l.Reason, &l.MessageID, &l.Type, &l.Stream, &l.StreamVersion, &l.RecordedAt)
 }
 
 // Detail is all that is known of a letter.

@@ -12,14 +12,14 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 const (
-	defaultSchema    = "daybook"
 	defaultRetention = 30 * 24 * time.Hour
 	defaultAlarm     = time.Hour
 	defaultEvery     = time.Minute
@@ -90,7 +90,7 @@ func New(pool *pgxpool.Pool, cfg Config) (*Letters, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Schema = cmp.Or(cfg.Schema, defaultSchema)
+	cfg.Schema = cmp.Or(cfg.Schema, pgsql.DefaultSchema)
 	cfg.Retention = cmp.Or(cfg.Retention, defaultRetention)
 	cfg.AlarmAfter = cmp.Or(cfg.AlarmAfter, defaultAlarm)
 	cfg.Every = cmp.Or(cfg.Every, defaultEvery)
@@ -102,23 +102,16 @@ func New(pool *pgxpool.Pool, cfg Config) (*Letters, error) {
 	return &Letters{pool: pool, cfg: cfg}, nil
 }
 
-func (l *Letters) sql(text string) string {
-	return strings.ReplaceAll(text, "{schema}", pgx.Identifier{l.cfg.Schema}.Sanitize())
-}
+func (l *Letters) sql(text string) string { return pgsql.Expand(text, l.cfg.Schema) }
 
-// read runs f in a transaction that sees one moment, is bounded in time, and never reads a table whole because the
-// planner was told of it when it was empty.
-func (l *Letters) read(ctx context.Context, what string, f func(pgx.Tx) error) error {
-	return l.inTx(ctx, what, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, planSQL, fmt.Sprint(l.cfg.Timeout.Milliseconds())); err != nil {
-			return err
-		}
-		return f(tx)
+// read returns the result of f in a read-only transaction.
+func read[T any](ctx context.Context, l *Letters, operation string, f func(pgx.Tx) (T, error)) (result T, err error) {
+	err = bulk.Tx{ReadOnly: true, StatementTimeout: l.cfg.Timeout}.Run(ctx, l.pool, func(tx pgx.Tx) error {
+		result, err = f(tx)
+		return err
 	})
+	return result, l.wrap(operation, err)
 }
-
-const planSQL = `SELECT set_config('statement_timeout', $1, true), set_config('enable_seqscan', 'off', true),
-  set_config('plan_cache_mode', 'force_custom_plan', true), set_config('jit', 'off', true)`
 
 const (
 	// lockPatience is shorter than the time after which the server looks for a deadlock: an owner takes the rows of letters
@@ -130,68 +123,27 @@ const (
 // write runs f in a transaction, again from the start when something that it needs was locked for too long.
 func (l *Letters) write(ctx context.Context, what string, f func(pgx.Tx) error) error {
 	for try := 1; ; try++ {
-		err := l.inTx(ctx, what, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
-			if _, err := tx.Exec(ctx, writePlanSQL, fmt.Sprint(lockPatience.Milliseconds())); err != nil {
-				return err
-			}
-			return f(tx)
-		})
-		if !locked(err) {
+		err := l.wrap(what, bulk.Tx{LockTimeout: lockPatience}.Run(ctx, l.pool, f))
+		switch {
+		case !pgsql.IsContention(err):
 			return err
-		}
-		if try == lockTries {
+		case try == lockTries:
 			return fmt.Errorf("%w: the rows stayed locked by others: try again", err)
-		}
-		pause := time.NewTimer(time.Duration(rand.Int64N(int64(lockPatience))))
-		select {
-		case <-ctx.Done():
-			pause.Stop()
-			return fmt.Errorf("deadletter: %s: %w", what, ctx.Err())
-		case <-pause.C:
+		case !backoff.Sleep(ctx, rand.N(lockPatience)):
+			return l.wrap(what, ctx.Err())
 		}
 	}
 }
 
-const writePlanSQL = `SELECT set_config('lock_timeout', $1, true), set_config('enable_seqscan', 'off', true),
-  set_config('plan_cache_mode', 'force_custom_plan', true), set_config('jit', 'off', true)`
-
-func (l *Letters) inTx(ctx context.Context, what string, opts pgx.TxOptions, f func(pgx.Tx) error) error {
-	tx, err := l.pool.BeginTx(ctx, opts)
-	if err != nil {
-		return l.fail(what, err)
-	}
-	defer func() { _ = tx.Rollback(context.WithoutCancel(ctx)) }() // after the commit it does nothing
-	if err := f(tx); err != nil {
-		return l.fail(what, err)
-	}
-	if err := tx.Commit(ctx); err != nil {
-		return l.fail(what, err)
-	}
-	return nil
-}
-
-// fail says what could not be done. What names itself stays as it is.
-func (l *Letters) fail(what string, err error) error {
-	pgsql.ResetIfReadOnly(l.pool, err)
-	var pg *pgconn.PgError
+// wrap adds the operation, and a remedy if there is one, to a database error.
+func (l *Letters) wrap(operation string, err error) error {
 	switch {
-	case errors.Is(err, ErrRefused) || errors.Is(err, ErrNotFound) || strings.HasPrefix(err.Error(), "deadletter: "):
+	case err == nil, errors.Is(err, ErrRefused), errors.Is(err, ErrNotFound):
 		return err
-	case errors.As(err, &pg) && (pg.Code == "42P01" || pg.Code == "3F000"): // no such table, no such schema
-		return fmt.Errorf("deadletter: %s: no tables of dead letters in schema %q: run `daybook migrate`, or call postgres.Migrate: %w", what, l.cfg.Schema, err)
-	case errors.As(err, &pg) && pg.Code == "57014" && ctxless(err):
-		return fmt.Errorf("deadletter: %s: it took too long: name the consumer and its version, or raise Config.Timeout: %w", what, err)
+	case pgsql.IsMissing(err):
+		return fmt.Errorf("deadletter: %s: no tables of dead letters in schema %q: run `daybook migrate`, or call postgres.Migrate: %w", operation, l.cfg.Schema, err)
+	case pgsql.Is(err, pgsql.QueryCanceled):
+		return fmt.Errorf("deadletter: %s: it took too long: name the consumer and its version, or raise Config.Timeout: %w", operation, err)
 	}
-	return fmt.Errorf("deadletter: %s: %w", what, err)
-}
-
-// ctxless: the server broke it off, nobody asked for that.
-func ctxless(err error) bool {
-	return !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
-}
-
-// locked: somebody held a row, and nothing was written.
-func locked(err error) bool {
-	var pg *pgconn.PgError
-	return errors.As(err, &pg) && (pg.Code == "55P03" || pg.Code == "40P01")
+	return fmt.Errorf("deadletter: %s: %w", operation, err)
 }

@@ -1,14 +1,13 @@
 package deadletter
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 
 	"github.com/jackc/pgx/v5"
-)
 
-// scanned bounds how many letters one page looks at when no index knows what is asked for.
-const scanned = 5_000
+	"github.com/daybook-go/daybook/internal/bulk"
+)
 
 // Page is a part of a list.
 type Page struct {
@@ -23,129 +22,49 @@ type Page struct {
 // their last failure; closed ones by the time when they were closed, the oldest first. What is changed between two pages
 // may be missed or seen twice, nothing else is.
 func (l *Letters) List(ctx context.Context, f Filter) (Page, error) {
-	var page Page
-	err := f.validate()
-	if err != nil {
-		return page, err
+	if err := f.validate(); err != nil {
+		return Page{}, err
 	}
 	after, err := f.after()
 	if err != nil {
-		return page, err
+		return Page{}, err
 	}
-	err = l.read(ctx, "list", func(tx pgx.Tx) error {
-		if after == nil || after.Order != byFailure {
-			if f, err = l.narrow(ctx, tx, f); err != nil {
-				return err
+	return read(ctx, l, "list", func(tx pgx.Tx) (page Page, err error) {
+		// The indexes of groups and sequences begin with consumer and version: name those if they are unique.
+		if f.Version == 0 && f.open() && (f.Fingerprint != "" || f.Sequence != "") {
+			owners, err := l.owners(ctx, tx, f)
+			if err != nil {
+				return page, err
+			}
+			if len(owners) == 1 {
+				f.Consumer, f.Version = owners[0].Consumer, owners[0].Version
 			}
 		}
 		if after != nil && after.Order != f.order() { // the group had letters of several consumers, and has no longer
 			f.Version = 0
 		}
-		most := f.looksAt()
-		sql, args := f.listSQL(after, most)
-		page, err = l.page(ctx, tx, f, most, sql, args)
-		return err
+		sql, args := f.listSQL(after)
+		rows, _ := tx.Query(ctx, l.sql(sql), args...)
+		page.Letters, page.Next, err = bulk.ReadPage(rows, f.limit(), (*Letter).targets, f.cursorAt)
+		return page, err
 	})
-	return page, err
 }
 
-// narrow names the consumer and the version that a group or a sequence is of, when there is one: the indexes begin with
-// them.
-func (l *Letters) narrow(ctx context.Context, tx pgx.Tx, f Filter) (Filter, error) {
-	if f.Consumer != "" && f.Version != 0 || !f.open() || f.Fingerprint == "" && f.Sequence == "" {
-		return f, nil
-	}
-	owners, err := l.owners(ctx, tx, f)
-	if err == nil && len(owners) == 1 {
-		f.Consumer, f.Version = owners[0].Consumer, owners[0].Version
-	}
-	return f, err
-}
+func (f Filter) limit() int { return cmp.Or(f.Limit, bulk.DefaultLimit) }
 
-func (l *Letters) page(ctx context.Context, tx pgx.Tx, f Filter, most int, sql string, args []any) (Page, error) {
-	page := Page{Letters: []Letter{}}
-	rows, err := tx.Query(ctx, l.sql(sql), args...)
-	if err != nil {
-		return page, err
+// listSQL selects the page after a cursor, or the first page if that is nil.
+func (f Filter) listSQL(after *cursor) (string, []any) {
+	q, c := f.query(), cmp.Or(after, &cursor{})
+	if f.order() == bySequence {
+		q.Order = "l.consumer, l.version, l.topic, l.sequence, l.position"
+		q.Seek(after != nil, "("+q.Order+") > (%s, %s::int, %s, %s, %s::bigint)", c.Consumer, c.Version, c.Topic, c.Sequence, c.Position)
+	} else {
+		column := map[string]string{byFailure: "l.last_failed_at", byClosing: "l.closed_at"}[f.order()]
+		q.Order = column + ", l.letter"
+		q.Seek(after != nil, column+" >= %[1]s::timestamptz AND ("+q.Order+") > (%[1]s::timestamptz, %[2]s::uuid)", c.At, c.Letter)
 	}
-	defer rows.Close()
-	last, more := cursor{}, false
-	for rows.Next() {
-		var letter Letter
-		var fits bool
-		var nth int
-		places, filled := letter.into()
-		if err := rows.Scan(append(places, &fits, &nth)...); err != nil {
-			return page, err
-		}
-		filled()
-		if fits && len(page.Letters) == f.limit() {
-			more = true // this row says so
-			break
-		}
-		last, more = f.cursorAt(letter), nth == most
-		if fits {
-			page.Letters = append(page.Letters, letter)
-		}
-	}
-	rows.Close()
-	if err := rows.Err(); err != nil {
-		return page, err
-	}
-	if more {
-		page.Next = last.String()
-	}
-	return page, nil
-}
-
-func (f Filter) limit() int {
-	if f.Limit == 0 {
-		return defaultLimit
-	}
-	return f.Limit
-}
-
-// listSQL gives, of the next most letters that an index finds, those that fit, at most one more than the limit; and the
-// last one in any case, from which to go on. Its rows end with whether they fit and their number.
-func (f Filter) listSQL(after *cursor, most int) (string, []any) {
-	var w where
-	rest := f.key(&w)
-	var order string
-	switch f.order() {
-	case bySequence:
-		order = "l.consumer, l.version, l.topic, l.sequence, l.position"
-		if after != nil {
-			w.add("(l.consumer, l.version, l.topic, l.sequence, l.position) > (%s, %s::int, %s, %s, %s::bigint)",
-				after.Consumer, after.Version, after.Topic, after.Sequence, after.Position)
-		}
-	case byFailure:
-		order = "l.last_failed_at, l.letter"
-		if after != nil {
-			w.add("l.last_failed_at >= %s::timestamptz", after.At)
-			w.add("(l.last_failed_at, l.letter) > (%s::timestamptz, %s::uuid)", after.At, after.Letter)
-		}
-	default:
-		order = "l.closed_at, l.letter"
-		if after != nil {
-			w.add("l.closed_at >= %s::timestamptz", after.At)
-			w.add("(l.closed_at, l.letter) > (%s::timestamptz, %s::uuid)", after.At, after.Letter)
-		}
-	}
-	return fmt.Sprintf(`
-SELECT * FROM (
-  SELECT %s, (%s) AS fits, row_number() OVER (ORDER BY %[4]s) AS nth
-    FROM {schema}.letters l WHERE %[3]s ORDER BY %[4]s LIMIT %[5]s::int) k
- WHERE k.fits OR k.nth = %[5]s::int ORDER BY k.nth LIMIT %[6]s::int`,
-		columns, &rest, &w, order, w.arg(most), w.arg(f.limit()+1)), w.args
-}
-
-// looksAt is how many letters a page looks at.
-func (f Filter) looksAt() int {
-	var w where
-	if rest := f.key(&w); len(rest.conditions) == 0 {
-		return f.limit() + 1
-	}
-	return scanned
+	sql := q.PageSQL(columns, "{schema}.letters l", f.limit())
+	return sql, q.Args
 }
 
 func (f Filter) cursorAt(l Letter) cursor {

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -159,14 +159,15 @@ func TestAPageLooksAtABoundedNumber(t *testing.T) {
 	pages := 0
 	for ; pages < 10; pages++ {
 		after := must[*cursor](t)(f.after())
-		sql, args := f.listSQL(after, 3)
-		tx := must[pgx.Tx](t)(w.pool.Begin(t.Context()))
-		p := must[Page](t)(w.letters.page(t.Context(), tx, f, 3, sql, args))
-		if err := tx.Rollback(t.Context()); err != nil {
+		sql, args := f.listSQL(after)
+		args[slices.Index(args, any(bulk.MaxScanned))] = 3
+		rows, _ := w.pool.Query(t.Context(), w.letters.sql(sql), args...)
+		letters, next, err := bulk.ReadPage(rows, f.Limit, (*Letter).targets, f.cursorAt)
+		if err != nil {
 			t.Fatal(err)
 		}
-		got = append(got, p.Letters...)
-		if f.After = p.Next; p.Next == "" {
+		got = append(got, letters...)
+		if f.After = next; next == "" {
 			break
 		}
 	}
@@ -194,7 +195,8 @@ func TestFiltersThatCannotBe(t *testing.T) {
 		{Filter{Type: "a\x00b"}, "Filter.Type"},
 		{Filter{Consumer: "a\xffb"}, "Filter.Consumer"},
 		{Filter{After: "???"}, "Filter.After"},
-		{Filter{After: cursor{Order: byClosing}.String()}, "Filter.After"},
+		{Filter{After: bulk.EncodeCursor(cursor{Order: byClosing})}, "Filter.After"},
+		{Filter{After: bulk.EncodeCursor(cursor{Order: bySequence, Sequence: "\x00"})}, "Filter.After"},
 	} {
 		_, err := w.letters.List(t.Context(), c.filter)
 		var invalid *eventstore.InvalidError

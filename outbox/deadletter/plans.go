@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/retry"
 )
 
@@ -62,12 +63,7 @@ func (p Plan) Settled() bool { return !p.Running() && p.Trying == 0 }
 
 // Plan returns how far a plan is. An unknown one is [ErrNotFound].
 func (l *Letters) Plan(ctx context.Context, id uuid.UUID) (Plan, error) {
-	var p Plan
-	err := l.read(ctx, "plan", func(tx pgx.Tx) (err error) {
-		p, err = l.plan(ctx, tx, id)
-		return err
-	})
-	return p, err
+	return read(ctx, l, "plan", func(tx pgx.Tx) (Plan, error) { return l.plan(ctx, tx, id) })
 }
 
 func (l *Letters) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, error) {
@@ -77,10 +73,7 @@ func (l *Letters) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, erro
 	} else if err != nil || p.Failed == 0 {
 		return p, err
 	}
-	rows, err := tx.Query(ctx, l.sql(failuresSQL), id)
-	if err != nil {
-		return p, err
-	}
+	rows, _ := tx.Query(ctx, l.sql(failuresSQL), id)
 	p.Failures, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Failure])
 	return p, err
 }
@@ -88,17 +81,11 @@ func (l *Letters) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, erro
 // Plans returns the plans of a consumer, or of all when it is empty, the newest first, at most a hundred; only those that
 // are running when running is set.
 func (l *Letters) Plans(ctx context.Context, consumer string, running bool) ([]Plan, error) {
-	var plans []Plan
-	err := l.read(ctx, "plans", func(tx pgx.Tx) error {
-		rows, err := tx.Query(ctx, l.sql(planSelect+`
+	return read(ctx, l, "plans", func(tx pgx.Tx) ([]Plan, error) {
+		rows, _ := tx.Query(ctx, l.sql(planSelect+`
  WHERE ($1 = '' OR r.consumer = $1) AND ($2 = false OR r.state = 'running') ORDER BY r.created_at DESC, r.redrive LIMIT 100`), consumer, running)
-		if err != nil {
-			return err
-		}
-		plans, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (Plan, error) { return scanPlan(row) })
-		return err
+		return pgx.CollectRows(rows, func(row pgx.CollectableRow) (Plan, error) { return scanPlan(row) })
 	})
-	return plans, err
 }
 
 // planSelect goes by the letter of an item that has begun: the attempts go on, also when the owner that knows of the item is
@@ -122,21 +109,14 @@ SELECT i.letter, i.sequence, coalesce(l.errors[1], '') FROM {schema}.redrive_ite
 
 func scanPlan(row pgx.Row) (Plan, error) {
 	var p Plan
-	var ended *time.Time
 	var now time.Time
 	var segments, owned int
-	err := row.Scan(&p.ID, &p.Consumer, &p.Version, &p.State, &p.Actor, &p.Reason, &p.Selection, &p.Rate, &p.Canary, &p.MaxFailures,
-		&p.Items, &p.Succeeded, &p.Failed, &p.Skipped, &p.Trying, &p.CreatedAt, &ended, &now, &segments, &owned)
-	if err != nil {
-		return p, err
-	}
-	if p.CreatedAt = p.CreatedAt.UTC(); ended != nil {
-		p.EndedAt = ended.UTC()
-	}
+	err := row.Scan(bulk.Into(&p.ID, &p.Consumer, &p.Version, &p.State, &p.Actor, &p.Reason, &p.Selection, &p.Rate, &p.Canary, &p.MaxFailures,
+		&p.Items, &p.Succeeded, &p.Failed, &p.Skipped, &p.Trying, &p.CreatedAt, &p.EndedAt, &now, &segments, &owned)...)
 	if !p.Settled() {
 		p.ETA = p.eta(now, segments, owned)
 	}
-	return p, nil
+	return p, err
 }
 
 // eta goes by what the plan has done in its time, or by its rate when it has done nothing yet.

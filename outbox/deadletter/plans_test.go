@@ -8,9 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -61,7 +63,7 @@ func TestReadingIsBounded(t *testing.T) {
 			return err
 		})
 		after := must[*cursor](t)(f.after())
-		sql, args := f.listSQL(after, f.looksAt())
+		sql, args := f.listSQL(after)
 		w.wantIndex(what, sql, args)
 	}
 	list("all", Filter{})
@@ -95,19 +97,21 @@ func TestReadingIsBounded(t *testing.T) {
 		return err
 	})
 	bounded("redrive of a letter", func(ctx context.Context) error { _, err := w.letters.Redrive(ctx, One(some.ID), ann); return err })
-	sql, args = Filter{Consumer: "orders", Version: 1, Fingerprint: fingerprint}.matchSQL(uuid.Nil, itemsSQL, uuid.New(), "a", "b")
+	owner := w.letters.owner("orders", 1)
+	sql, args = OfGroup(fingerprint).matchSQL(owner, "first AND NOT planned")
 	w.wantIndex("items of a plan", sql, args)
-	sql, args = Filter{Consumer: "orders", Version: 1}.matchSQL(some.ID, `SELECT letter, first FROM m`)
+	sql, args = One(some.ID).matchSQL(owner, "first")
 	w.wantIndex("one letter", sql, args)
 	w.wantIndex("owners", ownersSQL, []any{"", fingerprint, "", ""})
-	w.wantIndex("discard", discardSQL, []any{some.ID, "parked", 1, "a", "b"})
-	w.wantIndex("undo", reopenSQL, []any{gone.ID, 1, gone.ClosedAt})
+	_ = owner.CreatePlan(t.Context(), indexedTx{w: w}, parking.Plan{Letters: []pgtype.UUID{{Bytes: some.ID, Valid: true}}}, ann.by())
+	_, _ = owner.Discard(t.Context(), indexedTx{w: w}, some.stored(), ann.by())
+	_, _, _ = owner.Reopen(t.Context(), indexedTx{w: w}, gone.stored(), ann.by())
 	w.wantIndex("later letter", letterAtSQL, []any{"orders", 1, "", 5})
 	w.wantIndex("later event", laterEventSQL, []any{5, 50, 5, "order-5"})
-	w.wantIndex("prune", pruneSQL, []any{1.0, pruneBatch})
+	_, _, _ = parking.Prune(t.Context(), indexedTx{w: w}, owner.Schema, time.Second, pruneBatch)
 	bounded("prune of one batch", func(ctx context.Context) error {
 		return w.letters.write(ctx, "prune", func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, w.letters.sql(pruneSQL), 1.0, pruneBatch)
+			_, _, err := parking.Prune(ctx, tx, owner.Schema, time.Second, pruneBatch)
 			return err
 		})
 	})
@@ -116,6 +120,17 @@ func TestReadingIsBounded(t *testing.T) {
 	if plan := w.explain(`SELECT count(*) FROM {schema}.letters WHERE handler = $1`, []any{"x"}); len(scans.FindAllString(plan, -1)) == 0 {
 		t.Errorf("the control has no scan:\n%s", plan)
 	}
+}
+
+// indexedTx requires an index for the first statement of an operation, and then aborts the operation.
+type indexedTx struct {
+	pgx.Tx
+	w *world
+}
+
+func (tx indexedTx) Exec(_ context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+	tx.w.wantIndex(sql, sql, args)
+	return pgconn.CommandTag{}, pgx.ErrTxClosed
 }
 
 var scans = regexp.MustCompile(`Seq Scan on (letters|events\w*|redrive_items|letter_actions|outbox\w*)`)
@@ -132,10 +147,7 @@ func (w *world) wantIndex(what, sql string, args []any) {
 func (w *world) explain(sql string, args []any) string {
 	w.t.Helper()
 	var lines []string
-	err := w.letters.inTx(w.t.Context(), "explain", pgx.TxOptions{}, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(w.t.Context(), writePlanSQL, "1000"); err != nil {
-			return err
-		}
+	err := w.letters.write(w.t.Context(), "explain", func(tx pgx.Tx) error {
 		rows, err := tx.Query(w.t.Context(), "EXPLAIN "+w.letters.sql(sql), args...)
 		if err != nil {
 			return err

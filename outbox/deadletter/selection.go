@@ -2,13 +2,15 @@ package deadletter
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/parking"
 )
 
 // Selection says which open letters are meant. Its zero value selects nothing, and is refused.
@@ -51,13 +53,13 @@ func (s Selection) String() string { return s.text }
 func (s Selection) validate() error {
 	switch {
 	case s.filter == nil && s.letter == uuid.Nil:
-		return invalid("Selection", "", "selects nothing", "use One, Sequence, OfGroup or Matching")
+		return check.Invalid("Selection", "", "selects nothing", "use One, Sequence, OfGroup or Matching")
 	case s.filter == nil:
 		return nil
 	case s.filter.Sequence == "" && s.text == "all" || *s.filter == (Filter{State: Parked}):
-		return invalid("Selection", s.text, "selects every letter", "name the consumer at least")
+		return check.Invalid("Selection", s.text, "selects every letter", "name the consumer at least")
 	case !s.filter.open():
-		return invalid("Selection", s.text, "is of closed letters", "those have ended; Undo puts a discarded one back")
+		return check.Invalid("Selection", s.text, "is of closed letters", "those have ended; Undo puts a discarded one back")
 	}
 	return s.filter.validate()
 }
@@ -80,122 +82,116 @@ type Preview struct {
 // Preview says what a selection stands for now, and changes nothing. The error is [ErrNotFound] when no open letter is
 // selected, and a [*RefusedError] when they belong to several consumers.
 func (l *Letters) Preview(ctx context.Context, s Selection) (Preview, error) {
-	var p Preview
 	if err := s.validate(); err != nil {
-		return p, err
+		return Preview{}, err
 	}
-	err := l.read(ctx, "preview", func(tx pgx.Tx) error {
-		f, letter, err := l.resolve(ctx, tx, "preview", s)
+	return read(ctx, l, "preview", func(tx pgx.Tx) (Preview, error) {
+		o, err := l.resolve(ctx, tx, "preview", s)
 		if err != nil {
-			return err
+			return Preview{}, err
 		}
-		p = Preview{Consumer: f.Consumer, Version: f.Version, Examples: []Letter{}}
-		var first []pgtype.UUID
-		sql, args := f.matchSQL(letter, `
-SELECT count(*), count(*) FILTER (WHERE NOT first), count(*) FILTER (WHERE first AND planned), coalesce(sum(queued), 0)::bigint,
-       (SELECT array_agg(k.letter) FROM (SELECT letter FROM m ORDER BY position, topic LIMIT 10) k) FROM m`)
-		if err := tx.QueryRow(ctx, l.sql(sql), args...).Scan(&p.Letters, &p.NotFirst, &p.Planned, &p.Queued, &first); err != nil {
-			return err
-		}
-		if p.Letters == 0 {
-			return fmt.Errorf("%w: no open letter of %s", ErrNotFound, s)
-		}
-		rows, err := tx.Query(ctx, l.sql(examplesSQL), first)
+		m, err := l.match(ctx, tx, "preview", s, o, "nth <= 10", 0)
 		if err != nil {
-			return err
+			return Preview{}, err
 		}
-		defer rows.Close()
-		for rows.Next() {
-			var letter Letter
-			places, filled := letter.into()
-			if err := rows.Scan(places...); err != nil {
-				return err
-			}
-			filled()
-			p.Examples = append(p.Examples, letter)
-		}
-		return rows.Err()
+		rows, _ := tx.Query(ctx, l.sql(examplesSQL), m.ids)
+		m.Examples, err = bulk.Collect(rows, (*Letter).targets)
+		return m.Preview, err
 	})
-	return p, err
 }
 
 const examplesSQL = `SELECT ` + columns + ` FROM {schema}.letters l WHERE l.letter = ANY($1) ORDER BY l.position, l.topic`
 
-// matchSQL makes m, the letters that f selects of one consumer and version, or the one letter, with what keeps each from
-// being acted on: its sequence stands at another one, or is in a running plan. then may name the consumer as %[1]s and the version as %[2]s.
-func (f Filter) matchSQL(letter uuid.UUID, then string, more ...any) (string, []any) {
-	var w where
-	consumer, version := w.arg(f.Consumer), w.arg(f.Version)
-	if letter != uuid.Nil {
-		w.add("l.letter = %s::uuid", letter)
-		w.conditions = append(w.conditions, isOpen)
-	} else {
-		rest := f.key(&w)
-		w.conditions = append(w.conditions, rest.conditions...)
+type matches struct {
+	Preview
+	ids []pgtype.UUID
+}
+
+// match counts the selected dead letters and returns, by position, the IDs of those that meet keep. It fails if there
+// are none, or more than expected.
+func (l *Letters) match(ctx context.Context, tx pgx.Tx, operation string, s Selection, o parking.Owner, keep string, expect int) (m matches, err error) {
+	m.Consumer, m.Version = o.Consumer, o.Version
+	sql, args := s.matchSQL(o, keep)
+	switch err := tx.QueryRow(ctx, l.sql(sql), args...).Scan(&m.Letters, &m.NotFirst, &m.Planned, &m.Queued, &m.ids); {
+	case err != nil:
+		return m, err
+	case m.Letters == 0 && s.filter == nil:
+		return m, refuse(operation, s.letter, "it is no longer open")
+	case m.Letters == 0:
+		return m, fmt.Errorf("%w: no open letter of %s", ErrNotFound, s)
 	}
-	names := []any{consumer, version}
-	for _, m := range more {
-		names = append(names, w.arg(m))
+	if err := bulk.Confirmed(m.Letters, expect, "letters"); err != nil {
+		return m, refuse(operation, uuid.Nil, "%v", err)
 	}
+	return m, nil
+}
+
+// matchSQL offers keep three columns: nth, first (the key is blocked at this dead letter) and planned (a running plan has the key).
+func (s Selection) matchSQL(o parking.Owner, keep string) (string, []any) {
+	var f Filter
+	if s.filter != nil {
+		f = *s.filter
+		f.Consumer, f.Version = o.Consumer, o.Version
+	}
+	q := f.query()
+	q.Seek(s.filter == nil, "l.letter = %s::uuid", s.letter)
+	owner := q.Bind("r.consumer = %s AND r.version = %s::int", o.Consumer, o.Version)
 	return fmt.Sprintf(`
 WITH planned AS MATERIALIZED (
   SELECT i.topic, i.sequence FROM {schema}.redrives r JOIN {schema}.redrive_items i ON i.redrive = r.redrive AND i.state IN ('waiting', 'running')
-   WHERE r.consumer = %[1]s AND r.version = %[2]s::int AND r.state = 'running'),
+   WHERE %s AND r.state = 'running'),
 m AS MATERIALIZED (
-  SELECT l.letter, l.topic, l.sequence, l.partition, l.position, (l.topic, l.sequence) IN (SELECT topic, sequence FROM planned) AS planned,
-         coalesce(p.first_position = l.position, true) AS first, coalesce(p.queued, 0) AS queued
+  SELECT l.letter, row_number() OVER (ORDER BY l.position, l.topic) AS nth, (l.topic, l.sequence) IN (SELECT topic, sequence FROM planned) AS planned,
+         coalesce(p.first_position = l.position, true) AS first, p.queued
     FROM {schema}.letters l
     LEFT JOIN {schema}.parked p ON p.consumer = l.consumer AND p.version = l.version AND p.topic = l.topic AND p.sequence = l.sequence
-   WHERE `, consumer, version) + w.String() + `)` + fmt.Sprintf(then+"%.0[1]s%.0[2]s", names...), w.args
+   WHERE %s AND %s)
+SELECT count(*), count(*) FILTER (WHERE NOT first), count(*) FILTER (WHERE first AND planned), coalesce(sum(queued), 0)::bigint,
+       array_agg(letter ORDER BY nth) FILTER (WHERE %s) FROM m`, owner, q.Indexed, q.Residual, keep), q.Args
 }
 
 // resolve finds the one consumer and version that a selection is of.
-func (l *Letters) resolve(ctx context.Context, tx pgx.Tx, what string, s Selection) (Filter, uuid.UUID, error) {
+func (l *Letters) resolve(ctx context.Context, tx pgx.Tx, what string, s Selection) (o parking.Owner, err error) {
 	if s.filter == nil {
-		var f Filter
-		var state State
-		err := tx.QueryRow(ctx, l.sql(`SELECT consumer, version, state FROM {schema}.letters WHERE letter = $1`), s.letter).Scan(&f.Consumer, &f.Version, &state)
-		switch {
-		case errors.Is(err, pgx.ErrNoRows):
-			return f, s.letter, notFound("letter", s.letter)
-		case err == nil && !state.Open():
-			return f, s.letter, refuse(what, s.letter, "it is %s, no longer open", state)
-		}
-		return f, s.letter, err
+		d, err := l.loadOpen(ctx, tx, what, s.letter)
+		return l.owner(d.Consumer, d.Version), err
 	}
-	f := *s.filter
-	if f.Consumer != "" && f.Version != 0 {
-		return f, uuid.Nil, nil
+	if s.filter.Version != 0 {
+		return l.owner(s.filter.Consumer, s.filter.Version), nil
 	}
-	owners, err := l.owners(ctx, tx, f)
+	owners, err := l.owners(ctx, tx, *s.filter)
 	switch {
 	case err != nil:
-		return f, uuid.Nil, err
+		return o, err
 	case len(owners) == 0:
-		return f, uuid.Nil, fmt.Errorf("%w: no open letter of %s", ErrNotFound, s)
+		return o, fmt.Errorf("%w: no open letter of %s", ErrNotFound, s)
 	case len(owners) > 1:
 		var names []string
 		for _, o := range owners {
 			names = append(names, fmt.Sprintf("%s v%d", o.Consumer, o.Version))
 		}
-		return f, uuid.Nil, refuse(what, uuid.Nil, "%s is of several consumers: name one of %s, and its version", s, strings.Join(names, ", "))
+		return o, refuse(what, uuid.Nil, "%s is of several consumers: name one of %s, and its version", s, strings.Join(names, ", "))
 	}
-	f.Consumer, f.Version = owners[0].Consumer, owners[0].Version
-	return f, uuid.Nil, nil
+	return l.owner(owners[0].Consumer, owners[0].Version), nil
 }
 
-type owner struct {
-	Consumer string
-	Version  int
+// loadOpen refuses the operation if the dead letter is closed.
+func (l *Letters) loadOpen(ctx context.Context, tx pgx.Tx, operation string, id uuid.UUID) (Letter, error) {
+	d, err := l.load(ctx, tx, id)
+	if err == nil && !d.State.Open() {
+		err = refuse(operation, id, "it is %s, no longer open", d.State)
+	}
+	return d, err
+}
+
+func (l *Letters) owner(consumer string, version int) parking.Owner {
+	return parking.Owner{Schema: l.cfg.Schema, Consumer: consumer, Version: version}
 }
 
 // owners are consumers that have open letters of the group or the sequence of f, or any.
-func (l *Letters) owners(ctx context.Context, tx pgx.Tx, f Filter) ([]owner, error) {
-	rows, err := tx.Query(ctx, l.sql(ownersSQL), f.Consumer, f.Fingerprint, f.Topic, f.Sequence)
-	if err != nil {
-		return nil, err
-	}
-	return pgx.CollectRows(rows, pgx.RowToStructByPos[owner])
+func (l *Letters) owners(ctx context.Context, tx pgx.Tx, f Filter) ([]parking.Owner, error) {
+	rows, _ := tx.Query(ctx, l.sql(ownersSQL), f.Consumer, f.Fingerprint, f.Topic, f.Sequence)
+	return pgx.CollectRows(rows, pgx.RowToStructByNameLax[parking.Owner])
 }
 
 // ownersSQL steps from one consumer and version with open letters to the next, and keeps those that have some of a group

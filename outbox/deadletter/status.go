@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/bulk"
 )
 
 // ConsumerStatus is what is set aside of one consumer and version: the numbers for a gauge.
@@ -39,25 +40,11 @@ func (l *Letters) Status(ctx context.Context) ([]ConsumerStatus, error) {
 	if !l.asked.IsZero() && time.Since(l.asked) < l.cfg.Fresh {
 		return l.status, nil
 	}
-	var status []ConsumerStatus
-	err := l.read(ctx, "status", func(tx pgx.Tx) error {
-		rows, err := tx.Query(ctx, l.sql(statusSQL))
-		if err != nil {
-			return err
-		}
-		status, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (ConsumerStatus, error) {
-			var s ConsumerStatus
-			var oldest, oldestParked *time.Time
-			err := row.Scan(&s.Consumer, &s.Version, &s.Retrying, &s.Parked, &s.Draining, &s.Queued, &oldest, &oldestParked, &s.Plans)
-			if oldest != nil {
-				s.Oldest = oldest.UTC()
-			}
-			if oldestParked != nil {
-				s.OldestParked = oldestParked.UTC()
-			}
-			return s, err
+	status, err := read(ctx, l, "status", func(tx pgx.Tx) ([]ConsumerStatus, error) {
+		rows, _ := tx.Query(ctx, l.sql(statusSQL))
+		return bulk.Collect(rows, func(s *ConsumerStatus) []any {
+			return []any{&s.Consumer, &s.Version, &s.Retrying, &s.Parked, &s.Draining, &s.Queued, &s.Oldest, &s.OldestParked, &s.Plans}
 		})
-		return err
 	})
 	if err != nil {
 		return nil, err
