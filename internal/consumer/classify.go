@@ -3,6 +3,7 @@ package consumer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/service"
 )
 
@@ -106,4 +108,118 @@ func (t *Tenure) judged(m made, conn connStatus, n int) error {
 		return err
 	}
 	return t.late(err, n)
+}
+
+// failedError is an attempt that failed through an event or its code. index is -1 when nobody can say which event.
+type failedError struct {
+	index int
+	kind  eventstore.FailureKind
+	err   error
+	late  bool // its time was over
+}
+
+func (e *failedError) Error() string { return e.err.Error() }
+func (e *failedError) Unwrap() error { return e.err }
+
+// planStatus stands in for the connection's state when Plan fails, which has no transaction. Errors of user code are an
+// [*EventError]; any other comes from the Applier's own queries.
+func planStatus(err error) connStatus {
+	err = spoken(err)
+	_, user := errors.AsType[*EventError](err)
+	return connStatus{dead: !user && classify(err, false) == environment}
+}
+
+// judge turns what went wrong into a *failedError, errLost, a *stopError, or an error that is waited out.
+func (t *Tenure) judge(err error, conn connStatus, handler bool) error {
+	if t.work.Err() != nil {
+		return context.Cause(t.work)
+	}
+	err = spoken(err)
+	if errors.Is(err, ErrEnding) || errors.Is(err, service.ErrYield) {
+		return err
+	}
+	kind, index := failure, -1
+	var at *EventError
+	switch {
+	case errors.As(err, &at):
+		index = at.Index
+		kind = classifyHandler(at.Err, conn)
+		err = at.Err
+	case handler:
+		kind = classifyHandler(err, conn)
+	default:
+		kind = classifyStatement(err, conn)
+	}
+	switch kind {
+	case fenced:
+		return fmt.Errorf("%w: %v", errLost, err)
+	case environment, history:
+		return fmt.Errorf("consumer: apply events for %s after position %s: %w", t.w.spec.Ref, t.applied.Floor(), err)
+	}
+	f := &failedError{index: index, err: err}
+	if at == nil && !handler {
+		return f
+	}
+	if f.kind = t.w.kindOf(err); f.kind == eventstore.Environment && index < 0 {
+		return fmt.Errorf("consumer: %s waits for what was found away: %w", t.w.spec.Ref, err)
+	}
+	return f
+}
+
+// spoken returns err, or its text where one of its methods panics, as those of a nil pointer in an error do.
+func spoken(err error) (said error) {
+	if at, ok := err.(*EventError); ok { //nolint:errorlint // an Applier returns it as it is
+		return &EventError{at.Index, spoken(at.Err)}
+	}
+	defer func() {
+		if recover() != nil {
+			if p, ok := err.(*panicError); ok { //nolint:errorlint // what it wraps panics when it is asked
+				said = p.alone()
+				return
+			}
+			said = errors.New(retry.Chain(err)[0])
+		}
+	}()
+	_ = err.Error()
+	_ = errors.Is(err, ErrEnding) // asks all that it wraps
+	_ = errors.As(err, new(*pgconn.PgError))
+	return err
+}
+
+// blame judges a failure of a transaction that had one event.
+func (a *application) blame(f *failedError) eventstore.FailureKind {
+	if f.index < 0 {
+		f.index, f.kind = 0, a.w.kindOf(f.err)
+	}
+	return f.kind
+}
+
+// kindOf judges a failure that is not the database's.
+func (w *Worker) kindOf(err error) (kind eventstore.FailureKind) {
+	var decode *eventstore.DecodeError
+	var unknown *eventstore.UnknownTypeError
+	if errors.As(err, &decode) || errors.As(err, &unknown) {
+		return eventstore.Permanent
+	}
+	if w.cfg.Classify == nil {
+		return eventstore.Transient
+	}
+	defer func() {
+		if recover() != nil {
+			kind = eventstore.Transient
+		}
+	}()
+	return w.cfg.Classify(err)
+}
+
+// lookedAt turns an error of the source into what the worker does about it.
+func (t *Tenure) lookedAt(err error) error {
+	var stop *stopError
+	if errors.As(err, &stop) {
+		return err
+	}
+	if t.held.Err() == nil && classify(err, false) == history {
+		return &stopError{fmt.Errorf("consumer: %s at position %s: %w", t.w.spec.Ref, t.applied.Floor(), err)}
+	}
+	return fmt.Errorf("consumer: read for %s after position %s: %w", t.w.spec.Ref, t.applied.Floor(), err)
 }

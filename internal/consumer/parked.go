@@ -2,7 +2,6 @@ package consumer
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -81,24 +80,6 @@ func (t *Tenure) unread(err error) error {
 		return context.Cause(t.work)
 	}
 	return fmt.Errorf("consumer: tend what %s has set aside: %w", t.w.spec.Ref, err)
-}
-
-// kindOf judges a failure that is not the database's.
-func (w *Worker) kindOf(err error) (kind eventstore.FailureKind) {
-	var decode *eventstore.DecodeError
-	var unknown *eventstore.UnknownTypeError
-	if errors.As(err, &decode) || errors.As(err, &unknown) {
-		return eventstore.Permanent
-	}
-	if w.cfg.Classify == nil {
-		return eventstore.Transient
-	}
-	defer func() {
-		if recover() != nil {
-			kind = eventstore.Transient
-		}
-	}()
-	return w.cfg.Classify(err)
 }
 
 // failure is what is written down of a failed attempt. round is how many there were since the event was set aside or

@@ -296,14 +296,6 @@ func (a *application) withOthers(seq parking.Sequence, q queue) int {
 	return n
 }
 
-// blame judges a failure of a transaction that had one event.
-func (a *application) blame(f *failedError) eventstore.FailureKind {
-	if f.index < 0 {
-		f.index, f.kind = 0, a.w.kindOf(f.err)
-	}
-	return f.kind
-}
-
 // stuck makes the first of what is queued a letter.
 func (a *application) stuck(seq parking.Sequence, e eventstore.RecordedEvent, failed *failedError) error {
 	f := a.w.failure(e, failed.kind, failed.err, 1)

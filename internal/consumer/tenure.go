@@ -3,7 +3,6 @@ package consumer
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -99,18 +98,6 @@ func (t *Tenure) note() {
 	t.w.mu.Lock()
 	t.w.status.Applied = t.applied.Floor()
 	t.w.mu.Unlock()
-}
-
-// lookedAt turns an error of the source into what the worker does about it.
-func (t *Tenure) lookedAt(err error) error {
-	var stop *stopError
-	if errors.As(err, &stop) {
-		return err
-	}
-	if t.held.Err() == nil && classify(err, false) == history {
-		return &stopError{fmt.Errorf("consumer: %s at position %s: %w", t.w.spec.Ref, t.applied.Floor(), err)}
-	}
-	return fmt.Errorf("consumer: read for %s after position %s: %w", t.w.spec.Ref, t.applied.Floor(), err)
 }
 
 // forget: another owner may set aside or release from now on.

@@ -8,24 +8,11 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/parking"
-	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/service"
 )
-
-// failedError is an attempt that failed through an event or its code. index is -1 when nobody can say which event.
-type failedError struct {
-	index int
-	kind  eventstore.FailureKind
-	err   error
-	late  bool // its time was over
-}
-
-func (e *failedError) Error() string { return e.err.Error() }
-func (e *failedError) Unwrap() error { return e.err }
 
 // transact applies events, moves the progress and changes what is set aside, in one transaction of two round trips: BEGIN
 // with what must be read, then the effects with the fence and COMMIT. Handlers add their own statements in between.
@@ -53,14 +40,6 @@ func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent
 		c.Committed()
 	}
 	return nil
-}
-
-// planStatus stands in for the connection's state when Plan fails, which has no transaction. Errors of user code are an
-// [*EventError]; any other comes from the Applier's own queries.
-func planStatus(err error) connStatus {
-	err = spoken(err)
-	_, user := errors.AsType[*EventError](err)
-	return connStatus{dead: !user && classify(err, false) == environment}
 }
 
 // prepare does the work of an attempt up to the point where it is to be committed.
@@ -168,63 +147,6 @@ func (t *Tenure) clear(s *service.Conn) {
 		_, _ = s.Exec(ctx, "rollback") // when it fails the pool closes the connection, which ends the transaction too
 		cancel()
 	}
-}
-
-// judge turns what went wrong into a *failedError, errLost, a *stopError, or an error that is waited out.
-func (t *Tenure) judge(err error, conn connStatus, handler bool) error {
-	if t.work.Err() != nil {
-		return context.Cause(t.work)
-	}
-	err = spoken(err)
-	if errors.Is(err, ErrEnding) || errors.Is(err, service.ErrYield) {
-		return err
-	}
-	kind, index := failure, -1
-	var at *EventError
-	switch {
-	case errors.As(err, &at):
-		index = at.Index
-		kind = classifyHandler(at.Err, conn)
-		err = at.Err
-	case handler:
-		kind = classifyHandler(err, conn)
-	default:
-		kind = classifyStatement(err, conn)
-	}
-	switch kind {
-	case fenced:
-		return fmt.Errorf("%w: %v", errLost, err)
-	case environment, history:
-		return fmt.Errorf("consumer: apply events for %s after position %s: %w", t.w.spec.Ref, t.applied.Floor(), err)
-	}
-	f := &failedError{index: index, err: err}
-	if at == nil && !handler {
-		return f
-	}
-	if f.kind = t.w.kindOf(err); f.kind == eventstore.Environment && index < 0 {
-		return fmt.Errorf("consumer: %s waits for what was found away: %w", t.w.spec.Ref, err)
-	}
-	return f
-}
-
-// spoken returns err, or its text where one of its methods panics, as those of a nil pointer in an error do.
-func spoken(err error) (said error) {
-	if at, ok := err.(*EventError); ok { //nolint:errorlint // an Applier returns it as it is
-		return &EventError{at.Index, spoken(at.Err)}
-	}
-	defer func() {
-		if recover() != nil {
-			if p, ok := err.(*panicError); ok { //nolint:errorlint // what it wraps panics when it is asked
-				said = p.alone()
-				return
-			}
-			said = errors.New(retry.Chain(err)[0])
-		}
-	}()
-	_ = err.Error()
-	_ = errors.Is(err, ErrEnding) // asks all that it wraps
-	_ = errors.As(err, new(*pgconn.PgError))
-	return err
 }
 
 func (t *Tenure) unavailable(err error) error {
