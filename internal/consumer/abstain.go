@@ -4,20 +4,22 @@ import (
 	"context"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // enter takes the segment, unless the worker abstains. That is asked before, so that who abstains takes it from nobody, and
 // once more behind the takeover: whoever lets others abstain raises the epoch of the segment with it, so that what was
 // answered behind the takeover holds until the epoch is raised. So does the filter.
-func (w *Worker) enter(ctx context.Context, db *pgxpool.Pool) (l *lease, state State, why string, err error) {
-	if why, err = w.abstains(ctx, db); why != "" || err != nil {
+func (w *Worker) enter(ctx context.Context, pool *service.Pool) (l *lease, state State, why string, err error) {
+	if why, err = w.abstains(ctx, pool.Leases); why != "" || err != nil {
 		return nil, Standby, why, err
 	}
-	if l, state, err = w.take(ctx, db); l == nil || err != nil {
+	if l, state, err = w.take(ctx, pool); l == nil || err != nil {
 		return nil, state, "", err
 	}
-	if why, err = w.abstains(ctx, db); why != "" || err != nil {
-		w.release(ctx, db, l)
+	if why, err = w.abstains(ctx, pool.Leases); why != "" || err != nil {
+		l.release(ctx)
 		return nil, Standby, why, err
 	}
 	l.filter = w.spec.Filter
@@ -31,7 +33,7 @@ func (w *Worker) abstains(ctx context.Context, db *pgxpool.Pool) (why string, er
 	if w.spec.Abstains == nil {
 		return "", nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(w.cfg.Lease, takePatience))
+	ctx, cancel := w.uninterrupted(ctx)
 	defer cancel()
 	return w.spec.Abstains(ctx, db)
 }

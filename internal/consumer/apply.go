@@ -9,13 +9,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/logtail"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/registry"
 )
-
-// quiet is the shortest time between two moves of the progress that no event of the consumer's own has caused: a lone
-// foreign append moves it at once, a stream of them one hundred times a second at most.
-const quiet = 10 * time.Millisecond
 
 // application is the work of a consumer that applies events.
 type application struct {
@@ -24,6 +22,11 @@ type application struct {
 	reached Progress // applied, and what was passed by since
 	suspect suspect  // an event that failed, if there is one and the consumer stops
 	single  int      // so many events are tried alone, because one of them has used up the time of all
+
+	// nextMove is the earliest time for the next move past events of others. A lone foreign append moves the checkpoint at
+	// once, a stream of them once per tick, together with the other idle consumers.
+	nextMove  time.Time
+	lastBatch time.Time // when the last paced batch began
 
 	keeps    bool                                 // what is queued is held, because the source does not have it for ever
 	careful  int                                  // so many batches are still applied event by event
@@ -70,7 +73,8 @@ func applyEvents(t *Tenure) error {
 		if len(batch.Events) == 0 && len(batch.Held) == 0 && batch.Queue == nil {
 			err = a.idle(batch)
 		} else {
-			err = a.apply(batch)
+			err = a.applyPaced(batch)
+			a.nextMove = backoff.NextTick(time.Now(), logtail.IdleTick)
 		}
 		if err != nil {
 			return err
@@ -94,7 +98,7 @@ func (a *application) due() time.Time {
 	if a.applied.Covers(a.reached) {
 		return time.Time{}
 	}
-	return a.moved.Add(quiet)
+	return a.nextMove
 }
 
 // earliest of two times, where zero stands for never.
@@ -107,8 +111,14 @@ func earliest(a, b time.Time) time.Time {
 
 // idle passes by events of others. Readers wait for the progress also when nothing was of interest.
 func (a *application) idle(batch Batch) error {
-	a.reached = batch.target(a.reached, a.lease.partitions, 0)
-	if a.applied.Covers(a.reached) || (!batch.More && time.Since(a.moved) < quiet) {
+	a.reached = batch.target(a.reached, a.lease.Partitions, 0)
+	if a.applied.Covers(a.reached) || (!batch.More && time.Now().Before(a.nextMove)) {
+		return nil
+	}
+	a.nextMove = backoff.NextTick(time.Now(), logtail.IdleTick)
+	// A batch moves only the floor, and its commit is not durable: the source must be able to repeat what was skipped.
+	if _, log := a.feed.(*LogFeed); log && a.applied.ahead == nil && a.confirmed(registry.Advance, a.reached) {
+		a.committed(a.reached)
 		return nil
 	}
 	return a.move(a.reached)
@@ -239,7 +249,7 @@ func (a *application) away(e eventstore.RecordedEvent, failed *failedError) erro
 // swiftly applies the first n events at once, without those of sequences that are set aside.
 func (a *application) swiftly(batch Batch, n int) outcome {
 	s := a.sift(batch, a.atMost(n))
-	o := outcome{done: s.n, to: batch.target(a.reached, a.lease.partitions, s.n), ran: len(s.events)}
+	o := outcome{done: s.n, to: batch.target(a.reached, a.lease.Partitions, s.n), ran: len(s.events)}
 	if len(s.events) == 0 {
 		// Committed by the tenure, with its progress.
 		o.err = a.commit(o.to, s.changes, func(*pgx.Batch) {})

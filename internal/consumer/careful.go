@@ -31,7 +31,7 @@ func (a *application) carefully(batch Batch, n int) (o outcome) {
 	defer s.Release()
 	first := &pgx.Batch{}
 	first.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
-	first.Queue(a.w.sql.settings)
+	first.Queue(a.w.settings)
 	begun := s.SendBatch(a.work, first)
 	w := walk{a: a, s: s, tx: begun.Tx(), began: time.Now(), changes: a.lease.parked.Change(), o: &o}
 	if err := begun.Close(); err != nil {
@@ -52,7 +52,7 @@ func (a *application) carefully(batch Batch, n int) (o outcome) {
 	if o.done == len(batch.Events) {
 		w.changes.Also(batch.Queue)
 	}
-	o.to = batch.target(a.reached, a.lease.partitions, o.done)
+	o.to = batch.target(a.reached, a.lease.Partitions, o.done)
 	if o.err = a.conclude(s, &pgx.Batch{}, o.to, w.changes); o.err != nil {
 		return o
 	}

@@ -65,8 +65,7 @@ type Config struct {
 	// Probe, for tests, is called with the name of each place where a crash would hurt most. Default: none.
 	Probe func(place string)
 
-	calls    *abandoned // handlers that were left; those of the process
-	unfenced bool       // for tests that show what the fence is for: whoever commits, commits
+	calls *abandoned // handlers that were left; those of the process
 }
 
 // OnFailure says what becomes of an event that fails.

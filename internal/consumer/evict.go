@@ -3,16 +3,15 @@ package consumer
 import (
 	"context"
 	"fmt"
-	"hash/fnv"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // lockKey is the shared advisory lock that marks the transactions of a segment's owner. It excludes nobody.
 func (s Spec) lockKey() int64 {
-	h := fnv.New64a()
-	fmt.Fprintf(h, "daybook consumer %q %q %d %d", s.Store, s.Name, s.Version, s.Segment)
-	return int64(h.Sum64() >> 1)
+	return int64(uint64(pgsql.LockKey(fmt.Sprintf("daybook consumer %q %q %d %d", s.Store, s.Name, s.Version, s.Segment))) >> 1)
 }
 
 // evict terminates transactions that earlier owners of the segment left open. They cannot commit, but they hold locks.
@@ -23,7 +22,7 @@ func (s Spec) lockKey() int64 {
 func (w *Worker) evict(ctx context.Context, db *pgxpool.Pool, l *lease) {
 	bounded, cancel := context.WithTimeout(ctx, w.cfg.Lease)
 	defer cancel()
-	tag, err := db.Exec(bounded, w.sql.evict, w.spec.Name, w.spec.Version, w.spec.Segment, l.epoch, w.spec.lockKey(), w.cfg.Lease.Seconds()/2)
+	tag, err := db.Exec(bounded, pgsql.Expand(evictSQL, l.Store), w.spec.Name, w.spec.Version, w.spec.Segment, l.Epoch, w.spec.lockKey(), w.cfg.Lease.Seconds()/2)
 	switch {
 	case err != nil && ctx.Err() == nil:
 		w.log.Warn("consumer could not terminate the previous owner's transactions", "error", err.Error(),

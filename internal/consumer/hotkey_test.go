@@ -105,10 +105,15 @@ func (h *hot) epoch() int { return ask[int](h.w, "SELECT epoch::int FROM daybook
 // run applies total events with workers, and returns when nothing is set aside any more, or, unfenced, at some time.
 func (h *hot) run(workers, total int, unfenced bool) {
 	h.w.handle = h.handle
+	if unfenced { // whoever commits, commits
+		h.w.exec(`CREATE OR REPLACE FUNCTION daybook.commit_batch(p_consumer text, p_version int, p_segment int, p_epoch bigint, p_parked_rev bigint,
+		    p_old_floor bigint, p_new_floor bigint, p_topics text[], p_partitions int[], p_old bigint[], p_new bigint[], p_raise boolean)
+		  RETURNS void LANGUAGE sql AS 'UPDATE daybook.segments SET floor = greatest(floor, p_new_floor)'`)
+	}
 	var stops []func()
 	for range workers {
 		worker := h.w.worker(Config{
-			BatchSize: 50, Classify: h.classify, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, Lease: time.Second, unfenced: unfenced,
+			BatchSize: 50, Classify: h.classify, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, Lease: time.Second,
 		})
 		stops = append(stops, h.w.run(worker))
 	}

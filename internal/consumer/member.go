@@ -4,15 +4,14 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/owner"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Member is one process's part in a consumer of several segments: who is there has a row with a name and a time, renewed
@@ -24,7 +23,6 @@ type Member struct {
 	ref  Ref
 	cfg  Config
 	name string
-	sql  memberStatements
 
 	mu      sync.Mutex
 	names   []string  // who is there, sorted; empty when this process is not
@@ -42,17 +40,9 @@ type Missing struct {
 	Since time.Time
 }
 
-type memberStatements struct{ beat, look, leave string }
-
 // NewMember returns a member of ref that does nothing until it is run. cfg must be valid.
 func NewMember(ref Ref, cfg Config) *Member {
-	cfg = cfg.withDefaults()
-	schema := pgx.Identifier{ref.Store}.Sanitize()
-	in := func(sql string) string { return strings.ReplaceAll(sql, "{schema}", schema) }
-	return &Member{
-		ref: ref, cfg: cfg, name: owner.Name(), changed: make(chan struct{}),
-		sql: memberStatements{in(beatSQL), in(lookSQL), in(leaveSQL)},
-	}
+	return &Member{ref: ref, cfg: cfg.withDefaults(), name: owner.Name(), changed: make(chan struct{})}
 }
 
 // Add makes workers the member's own, one for each segment of the consumer, from 0.
@@ -187,7 +177,7 @@ func (m *Member) beat(ctx context.Context, db *pgxpool.Pool) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_, _ = db.Exec(ctx, m.sql.leave, m.ref.Name, m.ref.Version, m.name) // when it fails the row runs out
+	_, _ = db.Exec(ctx, pgsql.Expand(leaveSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name) // when it fails the row runs out
 }
 
 // rest returns true when a worker has stopped.
@@ -222,10 +212,10 @@ func (m *Member) once(ctx context.Context, db *pgxpool.Pool, beats bool, patienc
 	)
 	asked := time.Now()
 	if beats {
-		_, err = db.Exec(ctx, m.sql.beat, m.ref.Name, m.ref.Version, m.name, m.cfg.Lease.Seconds())
+		_, err = db.Exec(ctx, pgsql.Expand(beatSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name, m.cfg.Lease.Seconds())
 	}
 	if err == nil {
-		err = db.QueryRow(ctx, m.sql.look, m.ref.Name, m.ref.Version).Scan(&names, &orphan)
+		err = db.QueryRow(ctx, pgsql.Expand(lookSQL, m.ref.Store), m.ref.Name, m.ref.Version).Scan(&names, &orphan)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -9,7 +9,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/retry"
 )
 
@@ -30,9 +32,9 @@ const lookEvery = time.Second
 
 // plans is what an owner knows of redrives.
 type plans struct {
-	looked time.Time
-	some   bool // there were some when it looked last
-	items  []parking.Item
+	next  time.Time // of the next look
+	some  bool      // there were some when it looked last
+	items []parking.Item
 }
 
 // Item returns the next item of a running redrive that is to be begun now, if there is one. It asks the database once a
@@ -41,15 +43,19 @@ type plans struct {
 // An error that says that the set is old takes the lease again at once.
 func (t *Tenure) Item() (i parking.Item, ok, skip bool, err error) {
 	p, set, now := &t.plans, t.lease.parked, t.w.now()
-	if (set.Len() > 0 || p.some) && time.Since(p.looked) >= lookEvery {
-		look, err := parking.LookFor(t.work, t.db, set.Owner(), t.w.spec.Segment, t.lease.first, t.lease.last, now)
+	due := (set.Len() > 0 || p.some) && !time.Now().Before(p.next)
+	if due {
+		p.next = backoff.NextTick(time.Now(), lookEvery)
+	}
+	if due && (p.some || !t.confirmed(registry.PollParked, t.applied)) {
+		look, err := parking.LookFor(t.work, t.db, set.Owner(), t.w.spec.Segment, t.lease.First, t.lease.Last, now)
 		if err != nil {
 			return i, false, false, t.unread(err)
 		}
 		if look.ParkedRev != t.lease.parkedRev {
 			return i, false, false, fmt.Errorf("%w, or somebody has changed what is set aside", errLost)
 		}
-		p.looked, p.some, p.items = time.Now(), look.Running, look.Items
+		p.some, p.items = look.Running, look.Items
 	}
 	for len(p.items) > 0 && !p.items[0].Due.After(now) {
 		i, p.items = p.items[0], p.items[1:]

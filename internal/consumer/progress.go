@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 // Progress is what a consumer has applied: everything at or below the floor, and in single partitions more. A log is
@@ -85,16 +86,9 @@ func (p Progress) settle() Progress {
 	return p
 }
 
-// moves are the rows that lead from one progress to another, as commit_batch takes them: 0 stands for no row, and a row
-// that is not beyond the new floor goes.
-type moves struct {
-	topics        []string
-	partitions    []int32
-	before, after []int64
-}
-
-func (p Progress) movesTo(next Progress) moves {
-	m := moves{topics: []string{}, partitions: []int32{}, before: []int64{}, after: []int64{}}
+// movesTo returns the changes of single partitions that lead to next.
+func (p Progress) movesTo(next Progress) registry.Moves {
+	m := registry.Moves{Topics: []string{}, Partitions: []int32{}, Before: []int64{}, After: []int64{}}
 	for partition := range max(len(p.ahead), len(next.ahead)) {
 		var before, after int64
 		if partition < len(p.ahead) {
@@ -106,10 +100,10 @@ func (p Progress) movesTo(next Progress) moves {
 		if before == after {
 			continue
 		}
-		m.topics = append(m.topics, "")
-		m.partitions = append(m.partitions, int32(partition))
-		m.before = append(m.before, before)
-		m.after = append(m.after, max(after, before)) // a row that goes is named by where it is
+		m.Topics = append(m.Topics, "")
+		m.Partitions = append(m.Partitions, int32(partition))
+		m.Before = append(m.Before, before)
+		m.After = append(m.After, max(after, before)) // a row that goes is named by where it is
 	}
 	return m
 }

@@ -6,6 +6,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 // TestProgressIsWhatItsPartitionsAre compares a Progress with one plain number per partition, and its rows with a table.
@@ -64,18 +65,18 @@ func same(p, q Progress, partitions int) bool {
 }
 
 // apply does to table what commit_batch does to checkpoints.
-func apply(t *rapid.T, table map[int32]int64, m moves, floor int64) {
-	for i, partition := range m.partitions {
-		if table[partition] != m.before[i] {
-			t.Fatalf("partition %d is at %d, the move is from %d", partition, table[partition], m.before[i])
+func apply(t *rapid.T, table map[int32]int64, m registry.Moves, floor int64) {
+	for i, partition := range m.Partitions {
+		if table[partition] != m.Before[i] {
+			t.Fatalf("partition %d is at %d, the move is from %d", partition, table[partition], m.Before[i])
 		}
 		switch {
-		case m.after[i] <= floor:
+		case m.After[i] <= floor:
 			delete(table, partition)
-		case m.after[i] <= m.before[i]:
-			t.Fatalf("partition %d goes from %d to %d", partition, m.before[i], m.after[i])
+		case m.After[i] <= m.Before[i]:
+			t.Fatalf("partition %d goes from %d to %d", partition, m.Before[i], m.After[i])
 		default:
-			table[partition] = m.after[i]
+			table[partition] = m.After[i]
 		}
 	}
 }

@@ -8,6 +8,9 @@ import (
 
 // signals tells waiters of this process what workers of this process have committed, so that they need not poll the
 // database. The store's epoch tells databases with consumers of the same name apart.
+//
+// It is process-wide on purpose, because a waiter knows only its pool. Applications in one process meet here only if they
+// run the same consumer of the same store, and an entry lasts as long as the lease.
 var signals = signalBoard{byPlace: map[place]*signal{}}
 
 type place struct {
@@ -25,6 +28,7 @@ type signal struct {
 	workers int
 	reached Reached
 	moves   chan struct{}
+	awaited chan struct{} // holds a value once a waiter has asked
 }
 
 // Reached is how far a worker of this process has come.
@@ -46,21 +50,26 @@ func ReachedBy(ref Ref, epoch uuid.UUID) (Reached, <-chan struct{}) {
 	signals.mu.Lock()
 	defer signals.mu.Unlock()
 	if s := signals.byPlace[place{ref, 0, epoch}]; s != nil {
+		select {
+		case s.awaited <- struct{}{}:
+		default:
+		}
 		return s.reached, s.moves
 	}
 	return Reached{}, nil
 }
 
-func (b *signalBoard) enter(p place, reached Reached) {
+func (b *signalBoard) enter(p place, reached Reached) (awaited <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s := b.byPlace[p]
 	if s == nil {
-		s = &signal{moves: make(chan struct{})}
+		s = &signal{moves: make(chan struct{}), awaited: make(chan struct{}, 1)}
 		b.byPlace[p] = s
 	}
 	s.workers++ // two for a moment, when one takes over from another
 	s.reached = reached
+	return s.awaited
 }
 
 // leave wakes everybody, because who still waits must poll from now on.

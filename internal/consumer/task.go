@@ -30,7 +30,7 @@ func (t *Tenure) Floor() eventstore.Position { return t.applied.Floor() }
 func (t *Tenure) DB() *pgxpool.Pool { return t.db }
 
 // Partitions are those of the segment, both inclusive.
-func (t *Tenure) Partitions() (first, last int) { return t.lease.first, t.lease.last }
+func (t *Tenure) Partitions() (first, last int) { return t.lease.First, t.lease.Last }
 
 // Hold returns nil when the lease held a moment ago, as far as the clocks of this process tell; when they say that its
 // time is over it asks the database. Call it before work that others see.
@@ -38,7 +38,7 @@ func (t *Tenure) Hold() error {
 	if !t.lease.expired() {
 		return nil
 	}
-	return t.w.renewOnce(t.work, t.db, t.lease, t.w.cfg.Lease)
+	return t.lease.renewOnce(t.work, t.w.cfg.Lease)
 }
 
 // Work is the context for what may finish when the worker is asked to end, which has a second more, or when the segment

@@ -48,7 +48,7 @@ func (a *application) again() time.Time {
 	if a.lease.parked.Len() == 0 && !a.plans.some {
 		return time.Time{}
 	}
-	wait := lookEvery - time.Since(a.plans.looked)
+	wait := time.Until(a.plans.next)
 	now := a.w.now()
 	if at, ok := a.lease.parked.NextDue(); ok {
 		wait = min(wait, at.Sub(now))

@@ -23,9 +23,9 @@ type Tenure struct {
 	work    context.Context // the same, but a batch in hand gets its grace unless the lease is lost
 	settled func()          // called after each commit
 	place   place           // where waiters look
+	awaited <-chan struct{} // receives when one has looked
 
-	applied Progress  // committed
-	moved   time.Time // when that was
+	applied Progress // committed
 	plans   plans
 	aside   map[int]struct{} // the partitions of which something is set aside, for waiters
 }
@@ -41,7 +41,7 @@ func (w *Worker) tenure(ctx context.Context, pool *service.Pool, l *lease, settl
 	defer lose(errShutdown)
 
 	background.Go(func() {
-		w.renew(work, pool.Leases, l, func(err error) { // nothing that is under way can commit
+		l.renew(work, func(err error) { // nothing that is under way can commit
 			lose(err)
 			abandon(err)
 		})
@@ -62,7 +62,7 @@ func (w *Worker) tenure(ctx context.Context, pool *service.Pool, l *lease, settl
 
 	t := &Tenure{
 		w: w, pool: pool, db: pool.Work, lease: l, held: held, work: within(work, w.spec.Ref), settled: settled,
-		place: place{w.spec.Ref, w.spec.Segment, l.store}, applied: l.applied,
+		place: place{w.spec.Ref, w.spec.Segment, l.StoreEpoch}, applied: l.applied,
 		plans: plans{some: true},
 	}
 	w.become(Running, "")
@@ -71,7 +71,7 @@ func (w *Worker) tenure(ctx context.Context, pool *service.Pool, l *lease, settl
 	defer t.forget()
 	defer w.cfg.Lines.flush(w.log)
 	t.aside = l.parked.Partitions()
-	signals.enter(t.place, t.reachedNow())
+	t.awaited = signals.enter(t.place, t.reachedNow())
 	defer signals.leave(t.place)
 	err := w.loop(t)
 	if ctx.Err() == nil && held.Err() != nil && !errors.Is(err, errLost) {
@@ -84,7 +84,7 @@ func (w *Worker) tenure(ctx context.Context, pool *service.Pool, l *lease, settl
 }
 
 func (t *Tenure) committed(to Progress) {
-	t.applied, t.moved = to, time.Now()
+	t.applied = to
 	signals.move(t.place, t.reachedNow())
 	t.note()
 	t.settled()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -53,7 +52,7 @@ func (t *Tenure) prepare(ctx context.Context, events []eventstore.RecordedEvent,
 	}
 	first := &pgx.Batch{}
 	first.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
-	first.Queue(t.w.sql.settings)
+	first.Queue(t.w.settings)
 	m.plan.Load(first)
 	begun := m.s.SendBatch(ctx, first)
 	m.tx = begun.Tx()
@@ -90,13 +89,7 @@ func (t *Tenure) unnoted(err error, n noting) error {
 }
 
 func (t *Tenure) queueFence(b *pgx.Batch, to Progress, c *parking.Changes) {
-	if t.w.cfg.unfenced {
-		b.Queue(strings.ReplaceAll(unfencedSQL, "{schema}", pgx.Identifier{t.w.spec.Store}.Sanitize()), t.w.spec.Name, t.w.spec.Version, to.floor)
-		return
-	}
-	rows := t.applied.movesTo(to)
-	b.Queue(t.w.sql.commit, t.w.spec.Name, t.w.spec.Version, t.w.spec.Segment, t.lease.epoch, t.lease.parkedRev, t.applied.floor, to.floor,
-		rows.topics, rows.partitions, rows.before, rows.after, c != nil && c.Raises())
+	t.lease.current().QueueCommit(b, t.applied.floor, to.floor, t.applied.movesTo(to), c != nil && c.Raises())
 }
 
 // move commits progress without events.

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/owner"
@@ -32,14 +30,14 @@ const grace = time.Second
 
 // Worker applies one consumer. It is made by [New] and run by [Run]; Status is safe for concurrent use.
 type Worker struct {
-	spec   Spec
-	source Source
-	cfg    Config
-	owner  string
-	log    *slog.Logger
-	sql    statements
-	loop   func(*Tenure) error // what the worker does while it owns the segment
-	member *Member             // says whether the segment is this process's; nil: whoever takes it first has it
+	spec     Spec
+	source   Source
+	cfg      Config
+	owner    string
+	log      *slog.Logger
+	settings string              // the statement that begins each transaction
+	loop     func(*Tenure) error // what the worker does while it owns the segment
+	member   *Member             // says whether the segment is this process's; nil: whoever takes it first has it
 
 	// probing: something was away, and one event alone finds out whether it is back. Only the worker's goroutine uses it.
 	probing bool
@@ -50,27 +48,19 @@ type Worker struct {
 	status Status
 }
 
-type statements struct{ settings, take, timeline, ahead, follow, renew, release, stop, commit, evict string }
-
 // New returns a worker that applies the events of source. It does nothing until it is run. cfg must be valid.
 func New(spec Spec, source Source, cfg Config) *Worker {
 	w := newWorker(spec, cfg, applyEvents)
 	w.source = source
-	w.sql.settings = settingsSQL(spec, w.cfg)
+	w.settings = settingsSQL(spec, w.cfg)
 	return w
 }
 
 func newWorker(spec Spec, cfg Config, loop func(*Tenure) error) *Worker {
 	cfg = cfg.withDefaults()
-	schema := pgx.Identifier{spec.Store}.Sanitize()
-	in := func(sql string) string { return strings.ReplaceAll(sql, "{schema}", schema) }
 	w := &Worker{
 		spec: spec, cfg: cfg, owner: owner.Name(), loop: loop,
 		log: cfg.Logger.With("consumer", spec.Name, "version", spec.Version),
-		sql: statements{
-			take: in(takeSQL), ahead: in(aheadSQL), follow: in(followSQL), renew: in(renewSQL), release: in(releaseSQL),
-			timeline: in(timelineSQL), stop: in(stopSQL), commit: in(commitSQL), evict: in(evictSQL),
-		},
 	}
 	if spec.Applier == nil { // of several segments
 		w.log = w.log.With("segment", spec.Segment)
@@ -113,10 +103,9 @@ func (w *Worker) become(state State, reason string) {
 
 // run owns the consumer whenever it can, until ctx ends or the consumer has stopped.
 func (w *Worker) run(ctx context.Context, pool *service.Pool) {
-	db := pool.Leases
 	var pauses backoff.Exponential
 	for w.turn(ctx) {
-		l, state, why, err := w.enter(ctx, db)
+		l, state, why, err := w.enter(ctx, pool)
 		switch {
 		case ctx.Err() != nil && l == nil:
 			return
@@ -126,10 +115,10 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 			continue
 		case l == nil:
 			w.become(state, why)
-			backoff.Sleep(ctx, backoff.Jitter(min(w.cfg.Lease/4, time.Second)))
+			sleepToTick(ctx, min(w.cfg.Lease/4, time.Second))
 			continue
 		}
-		if l.resumed {
+		if l.State == string(Stopped) {
 			w.log.Info("consumer resumed: it had stopped, and this process tries again", "position", l.applied.Floor())
 		}
 		w.cfg.Probe(ProbeTaken)
@@ -137,22 +126,22 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 		var stop *stopError
 		switch {
 		case errors.As(err, &stop):
-			if !w.stop(ctx, db, l, stop.Error()) {
+			if !w.stop(ctx, l, stop.Error()) {
 				continue
 			}
 			w.leave()
 			return
 		case ctx.Err() != nil:
-			w.release(ctx, db, l)
+			l.release(ctx)
 			w.become(Standby, "shut down")
 			return
 		case errors.Is(err, errLost):
 			w.become(Standby, err.Error())
 		case errors.Is(err, errMoved):
-			w.release(ctx, db, l)
+			l.release(ctx)
 			w.become(Standby, "")
 		case errors.Is(err, errPaused):
-			w.release(ctx, db, l)
+			l.release(ctx)
 			w.become(Paused, "")
 		default:
 			// The outcome of the last commit may be unknown: only the floor tells, and taking the lease again reads it.
@@ -172,16 +161,19 @@ func (e *stopError) Unwrap() error { return e.err }
 // stop records the reason, also when the worker is asked to end meanwhile. While the database is away it tries on: the
 // lease, not renewed any more, lets another process in, which comes to its own verdict. It reports false when
 // another had taken over before: what a worker believes that was replaced means nothing, and it stands by.
-func (w *Worker) stop(ctx context.Context, db *pgxpool.Pool, l *lease, reason string) bool {
+func (w *Worker) stop(ctx context.Context, l *lease, reason string) bool {
 	reason = retry.Text(reason)
 	w.become(Stopped, reason)
 	var pauses backoff.Exponential
 	for {
-		switch err := w.writeStop(ctx, db, l, reason); {
+		bounded, cancel := w.uninterrupted(ctx)
+		err := l.Stop(bounded, l.pool.Work, reason)
+		cancel()
+		switch {
 		case err == nil:
 			return true
-		case errors.Is(err, errLost):
-			w.become(Standby, err.Error())
+		case errors.Is(err, pgx.ErrNoRows):
+			w.become(Standby, errLost.Error())
 			return false
 		default:
 			w.log.Warn("consumer could not record why it stopped", "error", err.Error())
@@ -208,9 +200,3 @@ func settingsSQL(spec Spec, cfg Config) string {
 	}
 	return sql
 }
-
-// commitSQL is the fence: it raises unless the worker still owns the segment and the progress is where it left it.
-const commitSQL = `SELECT {schema}.commit_batch($1, $2, $3, $4, $5, $6, $7, $8::text[], $9::int[], $10::bigint[], $11::bigint[], $12)`
-
-// unfencedSQL moves the checkpoint whoever asks; see Config.unfenced.
-const unfencedSQL = `UPDATE {schema}.segments SET floor = greatest(floor, $3) WHERE consumer = $1 AND version = $2`

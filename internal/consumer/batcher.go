@@ -1,0 +1,91 @@
+package consumer
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/service"
+)
+
+// gatherFor is how long a batch waits for the other workers that woke at the same [backoff.NextTick].
+const gatherFor = 2 * time.Millisecond
+
+// batcher joins concurrent lease requests of one kind into one statement. The first caller sends it.
+type batcher struct {
+	mu   sync.Mutex
+	open *leaseBatch // still accepts requests
+	sent *leaseBatch // the one before it
+}
+
+type batcherKey struct {
+	op    registry.LeaseOp
+	store string
+	lease time.Duration // timeouts depend on it
+}
+
+type leaseBatch struct {
+	requests []registry.LeaseRequest
+	results  []registry.LeaseResult
+	err      error
+	done     chan struct{}
+}
+
+// shared returns the value that all workers of pool share under key.
+func shared[T any](pool *service.Pool, key any) *T {
+	v, _ := pool.Shared.LoadOrStore(key, new(T))
+	return v.(*T)
+}
+
+// batched runs op on the lease reserve, together with the requests of other workers. It never waits for a row lock.
+func batched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r registry.LeaseRequest) (registry.LeaseResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, takePatience)
+	defer cancel()
+	q := shared[batcher](pool, batcherKey{op, r.Store, r.Duration})
+	q.mu.Lock()
+	if q.open == nil {
+		q.open = &leaseBatch{done: make(chan struct{})}
+	}
+	b, previous, i := q.open, q.sent, len(q.open.requests)
+	b.requests = append(b.requests, r)
+	q.mu.Unlock()
+	if i == 0 {
+		if op != registry.Advance { // a reader may be waiting for an advance
+			backoff.Sleep(ctx, gatherFor)
+		}
+		if previous != nil {
+			backoff.SleepOrWake(ctx, takePatience, previous.done)
+		}
+		q.mu.Lock()
+		q.open, q.sent = nil, b
+		q.mu.Unlock()
+		b.results, b.err = op.Run(ctx, pool.Leases, b.requests...)
+		close(b.done)
+		return b.results[0], b.err
+	}
+	select {
+	case <-b.done:
+		return b.results[i], b.err
+	case <-ctx.Done():
+		return registry.NoRow, ctx.Err()
+	}
+}
+
+// update runs op in a batch. If that fails or skips the row, it runs op alone and outside the reserve, where waiting for
+// a row lock delays no other lease. NoRow then means that the lease is lost.
+func (l *lease) update(ctx context.Context, op registry.LeaseOp) (registry.LeaseResult, error) {
+	r := registry.LeaseRequest{Lease: l.Lease}
+	if result, err := batched(ctx, l.pool, op, r); err == nil && result != registry.NoRow {
+		return result, nil
+	}
+	results, err := op.Waiting().Run(ctx, l.pool.Work, r)
+	return results[0], err
+}
+
+// confirmed reports whether op succeeded in a batch. If not, the caller uses a statement of its own to find out why.
+func (t *Tenure) confirmed(op registry.LeaseOp, to Progress) bool {
+	result, err := batched(t.work, t.pool, op, registry.LeaseRequest{Lease: t.lease.current(), From: t.applied.floor, To: to.floor})
+	return err == nil && result == registry.OK
+}

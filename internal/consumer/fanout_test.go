@@ -1,0 +1,231 @@
+package consumer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/service"
+)
+
+const fleetSize = 20
+
+// fleet is a store with many consumers, and a record of the statements that they send in pgx batches.
+type fleet struct {
+	*world
+	counter
+	traced *pgxpool.Pool
+	refs   []registry.Ref
+	mu     sync.Mutex
+	sent   []pgx.TraceBatchQueryData
+}
+
+func newFleet(t *testing.T) *fleet {
+	f := &fleet{world: newWorld(t)}
+	cfg := f.pool.Config()
+	cfg.ConnConfig.Tracer = f
+	f.traced = livetest.Connect(t, cfg)
+	f.store = livetest.Store(t, f.traced, postgres.Config{})
+	for i := range fleetSize {
+		f.refs = append(f.refs, registry.Ref{Store: "daybook", Name: fmt.Sprint("c", i), Version: 1})
+		livetest.Check(t, registry.Register(t.Context(), f.pool, f.refs[i], registry.Spec{Kind: "projection", Segments: 1}))
+	}
+	return f
+}
+
+// TraceBatchQuery implements [pgx.BatchTracer].
+func (f *fleet) TraceBatchQuery(_ context.Context, _ *pgx.Conn, data pgx.TraceBatchQueryData) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.sent = append(f.sent, data)
+}
+
+// count returns the number of statements that contain sql, their rows, and the most rows of one.
+func (f *fleet) count(sql string) (statements, rows, most int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, q := range f.sent {
+		if n := q.CommandTag.RowsAffected(); strings.Contains(q.SQL, pgsql.Expand(sql, "")) {
+			statements, rows, most = statements+1, rows+n, max(most, n)
+		}
+	}
+	return statements, rows, most
+}
+
+func (f *fleet) open() *service.Pool {
+	pool, err := service.Open(f.traced, f.traced.Config(), service.MinConns)
+	livetest.Check(f.t, err)
+	f.t.Cleanup(pool.Close)
+	return pool
+}
+
+// start runs all consumers as one process would.
+func (f *fleet) start(cfg Config, types ...string) *service.Pool {
+	var workers []*Worker
+	for _, ref := range f.refs {
+		workers = append(workers, New(Spec{Ref: Ref(ref), Applier: pure{}, Filter: eventstore.Filter{Types: types}}, f.store.Log(), cfg))
+	}
+	pool := f.open()
+	livetest.Start(f.t, func(ctx context.Context) error { return Run(ctx, pool, workers...) })
+	return pool
+}
+
+func (f *fleet) allReach(p eventstore.Position) {
+	f.eventually("all checkpoints reach "+p.String(), func() bool {
+		return ask[int](f.world, "SELECT count(*)::int FROM daybook.segments WHERE floor >= $1", p.Ordinal()) == fleetSize
+	})
+}
+
+func (f *fleet) takeAll() (requests []registry.LeaseRequest) {
+	for _, ref := range f.refs {
+		l := registry.Lease{Ref: ref, Owner: "test", Duration: time.Hour}
+		_, err := l.Take(f.t.Context(), f.pool)
+		livetest.Check(f.t, err)
+		requests = append(requests, registry.LeaseRequest{Lease: l, To: 7})
+	}
+	return requests
+}
+
+// oneStatement waits until a single statement of op has served n consumers.
+func (f *fleet) oneStatement(name string, op registry.LeaseOp, n int64) {
+	f.eventually("one statement serves all: "+name, func() bool {
+		_, _, most := f.count(string(op))
+		return most == n
+	})
+}
+
+func TestFanoutReadsEachEventOnce(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t)
+	f.start(Config{})
+	f.allReach(f.append("first", "v"))
+	_, before, _ := f.count("bytes_before")
+	for range 5 {
+		f.append("a", "1", "2", "3")
+		f.allReach(f.append("b", "4"))
+	}
+	if _, rows, _ := f.count("bytes_before"); rows-before != 5*4 {
+		t.Errorf("%d rows read for 20 events", rows-before)
+	}
+}
+
+func TestFanoutAdvancesIdleCheckpointsTogether(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t)
+	f.start(Config{Lease: time.Hour}, "never.appended")
+	f.eventually("an append costs at most two checkpoint statements", func() bool {
+		before, _, _ := f.count(string(registry.Advance))
+		f.allReach(f.append("a", "v"))
+		after, _, most := f.count(string(registry.Advance))
+		return after-before <= 2 && most >= fleetSize/2
+	})
+	if _, rows, _ := f.count("bytes_before"); rows != 0 {
+		t.Errorf("%d events were read for nobody", rows)
+	}
+}
+
+func TestFanoutStandbyPollsOnOneConnection(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t)
+	f.takeAll()
+	pool := f.start(Config{Lease: minLease})
+	f.eventually("several rounds of polls", func() bool {
+		_, rows, _ := f.count(string(registry.Poll))
+		return rows > 3*fleetSize
+	})
+	f.oneStatement("poll", registry.Poll, fleetSize)
+	if n := pool.Work.Stat().NewConnsCount() + pool.Background.Stat().NewConnsCount(); n != 0 {
+		t.Errorf("a standby opened %d connections besides the reserve", n)
+	}
+}
+
+func TestFanoutRenewsBesideALockedRow(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t)
+	f.exec(`INSERT INTO daybook.parked (consumer, version, sequence, partition, state, first_position, last_position)
+	        SELECT consumer, 1, 's-parked', 0, 'parked', 1, 1 FROM daybook.consumers`)
+	f.start(Config{Lease: 3 * time.Second})
+	f.allReach(f.append("a", "v"))
+	f.oneStatement("redrive poll", registry.PollParked, fleetSize)
+	f.lock("c0")
+	since := ask[time.Time](f.world, "SELECT max(expires_at) FROM daybook.segments")
+	f.eventually("one transaction renews all other leases", func() bool {
+		return ask[bool](f.world, "SELECT count(*) = $2 AND count(DISTINCT xmin::text) = 1 FROM daybook.segments WHERE expires_at > $1", since, fleetSize-1)
+	})
+}
+
+func (f *fleet) lock(consumer string) (unlock func()) {
+	tx, err := f.pool.Begin(f.t.Context())
+	livetest.Check(f.t, err)
+	unlock = func() { _ = tx.Rollback(context.Background()) }
+	f.t.Cleanup(unlock)
+	_, err = tx.Exec(f.t.Context(), "SELECT FROM daybook.segments WHERE consumer = $1 FOR UPDATE", consumer)
+	livetest.Check(f.t, err)
+	return unlock
+}
+
+func TestFanoutBatchesKeepTheFence(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t)
+	requests := f.takeAll()[:7]
+	for i, change := range []string{"epoch = epoch + 1", "timeline = timeline + 1", "parked_rev = 1", "floor = 3"} {
+		f.exec("UPDATE daybook.segments SET "+change+" WHERE consumer = $1", f.refs[i].Name)
+	}
+	f.exec("UPDATE daybook.consumers SET state = 'paused' WHERE consumer = 'c4'")
+	unlock := f.lock("c5")
+	const no, ok = registry.NoRow, registry.OK
+	expect := func(name string, op registry.LeaseOp, want ...registry.LeaseResult) {
+		if got, err := op.Run(t.Context(), f.pool, requests...); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: %q, %v; want %q", name, got, err, want)
+		}
+	}
+	expect("advance", registry.Advance, no, no, no, no, ok, no, ok)
+	expect("renew", registry.Renew, no, no, ok, ok, registry.Paused, no, ok)
+	expect("redrive poll", registry.PollParked, ok, ok, no, ok, ok, ok, ok)
+	expect("release", registry.Release, no, no, ok, ok, ok, no, ok)
+	expect("renew after release", registry.Renew, no, no, no, no, no, no, no)
+
+	// A locked row is not a lost lease.
+	l, renewed := &lease{Lease: requests[5].Lease, pool: f.open()}, make(chan error, 1)
+	go func() { renewed <- l.renewOnce(t.Context(), time.Hour) }()
+	f.eventually("the renewal waits", func() bool {
+		return ask[bool](f.world, "SELECT count(*) > 0 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'")
+	})
+	unlock()
+	livetest.Check(t, <-renewed)
+}
+
+func TestFanoutPacesOnlySaturatedViews(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		appends, others      int64
+		interval, took, want time.Duration
+	}{
+		"single append": {1, 19, ms, 9 * ms, 0},
+		"light load":    {3, 19, 50 * ms, ms, 0},
+		"only view":     {50, 0, 2 * ms, ms, 0},
+		"saturated":     {50, 19, 2 * ms, ms, 19 * ms},
+		"bounded":       {50, 119, time.Second, time.Second, maxPause},
+	} {
+		events := make([]eventstore.RecordedEvent, 3*c.appends)
+		for i := range events {
+			events[i].RecordedAt = time.UnixMicro(int64(i / 3))
+		}
+		if got := pauseAfter(events, c.interval, c.took, c.others); got != c.want {
+			t.Errorf("%s: pause %v, want %v", name, got, c.want)
+		}
+	}
+}
