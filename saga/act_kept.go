@@ -2,9 +2,7 @@ package saga
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -15,34 +13,12 @@ import (
 // keptFails reports whether the instance is stuck because it cannot take what was kept for it. The first of that is what fails.
 func (in *instance) keptFails() bool { return keptFails(in.facts.Stuck) }
 
-func keptFails(s flow.Stuck) bool {
-	return s.Reason == flow.DeadLetter && strings.HasPrefix(s.Text, flow.InputFailedText)
-}
+func keptFails(s flow.Stuck) bool { return s.Cause.Code == flow.InputFailed }
 
 // unfail forgets that it cannot take what was kept for it: it is stuck for what it was before, as its progress has it.
 func (t *turn) unfail(in *instance) {
 	in.state.Stuck = flow.Stuck{}
-	(&recorder{i: in.state, now: instant(t.now)}).settle()
-}
-
-// keepStanding adds a timer that was given up to the progress, if that is in the row only; see [recorder.standing].
-func keepStanding(stored []byte, stuck flow.Stuck) []byte {
-	found := flow.TimerFailedForm.FindStringSubmatch(stuck.Text)
-	if stuck.Reason != flow.DeadLetter || stuck.Step != "" || found == nil {
-		return stored
-	}
-	var p flow.Progress
-	if json.Unmarshal(stored, &p) != nil { // the definition cannot read it either
-		return stored
-	}
-	if p.Extra == nil {
-		p.Extra = map[string]string{}
-	}
-	p.Extra[standingExtra+found[1]] = stuck.Text
-	if with, err := json.Marshal(p); err == nil {
-		return with
-	}
-	return stored
+	in.state.UpdateStuck(flow.Input{Now: t.now}, flow.Effects{})
 }
 
 // retryKept lets what was kept be tried at once.

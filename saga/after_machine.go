@@ -94,7 +94,7 @@ func (m *afterMachine) Starts(e *eventstore.RecordedEvent, payload any) (string,
 	if err != nil || to == "" {
 		return "", false, err
 	}
-	return to, true, checkKey(to)
+	return to, true, flow.CheckKey(to)
 }
 
 func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (*flow.Instance, flow.Effects, error) {
@@ -115,7 +115,7 @@ func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.R
 	r := record(ctx, prep, i, in)
 	r.note("started", "", in.Event.Type)
 	r.timer(flow.Timer{
-		Name: dueTimer, After: m.wait, From: instant(in.Event.RecordedAt), Spread: m.spread,
+		Name: dueTimer, After: m.wait, From: flow.Instant(in.Event.RecordedAt), Spread: m.spread,
 		Does: "sends " + addressed(typeName(payload), to),
 	})
 	return i, r.fx, nil

@@ -72,7 +72,7 @@ func (u *unit) look(e *eventstore.RecordedEvent) (concern, error) {
 				return c, fmt.Errorf("saga: key of what %q begins: %w", u.name, err)
 			}
 			if v.starts {
-				if err := checkKey(v.start); err != nil {
+				if err := flow.CheckKey(v.start); err != nil {
 					return c, fmt.Errorf("saga: begin an instance of %q: %w", u.name, err)
 				}
 			}
@@ -81,7 +81,7 @@ func (u *unit) look(e *eventstore.RecordedEvent) (concern, error) {
 			return c, fmt.Errorf("saga: keys of %q: %w", u.name, err)
 		}
 		for _, key := range v.keys {
-			if err := checkKey(key); err != nil {
+			if err := flow.CheckKey(key); err != nil {
 				return c, fmt.Errorf("saga: an instance of %q: %w", u.name, err)
 			}
 		}

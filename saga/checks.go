@@ -6,23 +6,10 @@ import (
 	"reflect"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 )
-
-func keyFault(key string) string {
-	switch {
-	case key == "":
-		return "is empty"
-	case len(key) > flow.MaxKey:
-		return fmt.Sprintf("has %d bytes, more than %d", len(key), flow.MaxKey)
-	case !utf8.ValidString(key) || strings.ContainsRune(key, 0):
-		return "is not text that the database stores"
-	}
-	return ""
-}
 
 // checks collects the faults of a definition.
 type checks struct {

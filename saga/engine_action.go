@@ -122,7 +122,7 @@ func (c *course) retriable(s *flow.Step) bool {
 	case flow.Waiting, flow.RetryLater:
 		return c.isEnd(s) || c.i.State == flow.Running
 	case flow.Refused, flow.Undone:
-		_, stuck := c.i.Extra[stuckExtra+s.Name]
+		_, stuck := c.i.Extra[flow.StuckExtra+s.Name]
 		return stuck
 	}
 	return false
@@ -135,7 +135,7 @@ func (c *course) answerable(s *flow.Step) bool {
 	if c.m.byName[s.Name] == nil || c.i.State != flow.Running {
 		return false
 	}
-	_, stuck := c.i.Extra[stuckExtra+s.Name]
+	_, stuck := c.i.Extra[flow.StuckExtra+s.Name]
 	return s.State == flow.Waiting || s.State == flow.RetryLater || stuck && (s.State == flow.Refused || s.State == flow.Undone)
 }
 

@@ -2,7 +2,6 @@ package saga
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -154,14 +153,4 @@ func (c *core) settle() {
 		types[wire] = true
 	}
 	c.types = slices.Sorted(maps.Keys(types))
-}
-
-func checkKey(key string) error {
-	reason := keyFault(key)
-	if reason == "" {
-		return nil
-	}
-	return &eventstore.InvalidError{
-		Field: "key of a saga", Value: fmt.Sprintf("%.80q", key), Reason: reason, Remedy: "let the key be the id of what the saga is about",
-	}
 }

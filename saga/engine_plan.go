@@ -55,7 +55,7 @@ func (c *core) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, e
 			return "", false, err
 		}
 	}
-	return key, true, checkKey(key)
+	return key, true, flow.CheckKey(key)
 }
 
 func (c *core) Keys(e *eventstore.RecordedEvent, payload any) ([]string, error) {
@@ -68,7 +68,7 @@ func (c *core) Keys(e *eventstore.RecordedEvent, payload any) ([]string, error) 
 		if key == "" || len(found) > 0 && found[len(found)-1] == key {
 			continue
 		}
-		if err := checkKey(key); err != nil {
+		if err := flow.CheckKey(key); err != nil {
 			return nil, err
 		}
 		found = append(found, key)
@@ -97,7 +97,7 @@ func (c *core) instance(ref flow.Ref, in flow.Input) (*flow.Instance, error) {
 func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Instance {
 	i := &flow.Instance{
 		Ref: ref, Version: version, State: flow.Running, Data: data, Extra: map[string]string{}, StartedBy: in.Event.ID,
-		Tenant: in.Event.Metadata.Tenant, CorrelationID: in.Event.Metadata.CorrelationID, StartedAt: instant(in.Now),
+		Tenant: in.Event.Metadata.Tenant, CorrelationID: in.Event.Metadata.CorrelationID, StartedAt: flow.Instant(in.Now),
 	}
 	if i.CorrelationID == "" {
 		i.CorrelationID = in.Event.ID.String()
@@ -106,23 +106,10 @@ func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Insta
 }
 
 func (c *core) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {
-	return c.encode(i, nil)
-}
-
-// Encode stores the names of the steps too.
-func (m *processMachine) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {
-	names := make([]string, len(m.steps))
-	for n, s := range m.steps {
-		names[n] = s.name
-	}
-	return m.encode(i, names)
-}
-
-func (c *core) encode(i *flow.Instance, plan []string) (data []byte, contentType string, steps []byte, err error) {
 	if data, err = c.state.encode(i.Data); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the state of %s: %w", i.Ref, err)
 	}
-	if steps, err = json.Marshal(flow.Progress{Steps: i.Steps, Extra: i.Extra, Plan: plan}); err != nil {
+	if steps, err = json.Marshal(flow.Progress{Steps: i.Steps, Extra: i.Extra, Plan: c.plan, Cause: i.Stuck.Cause}); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the steps of %s: %w", i.Ref, err)
 	}
 	return data, eventstore.Msgpack.ContentType(), steps, nil

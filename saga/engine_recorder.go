@@ -27,11 +27,8 @@ func record(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.I
 	if i.Extra == nil {
 		i.Extra = map[string]string{}
 	}
-	return &recorder{ctx: ctx, prep: prep, i: i, in: in, now: instant(in.Now)}
+	return &recorder{ctx: ctx, prep: prep, i: i, in: in, now: flow.Instant(in.Now)}
 }
-
-// instant is a time as a database keeps it.
-func instant(t time.Time) time.Time { return t.UTC().Truncate(time.Microsecond) }
 
 // note adds a line to the history.
 func (r *recorder) note(kind, step, text string) {

@@ -48,7 +48,7 @@ func checkFlow[S any](c *checks, f *Flow[S]) {
 			continue
 		case r.run == nil:
 			c.fault("", "pass one", "field Reactions: a reaction has no function")
-		case r.kind == toTimer && (r.timer == "" || len(r.timer) > 100 || keyFault(r.timer) != ""):
+		case r.kind == toTimer && (r.timer == "" || len(r.timer) > 100 || flow.CheckKey(r.timer) != nil):
 			c.fault("", "use 1 to 100 bytes of text", "field Reactions: %q is no name of a timer", r.timer)
 		}
 		if r.kind == toEvent && c.event("", "Reactions", r.event) {

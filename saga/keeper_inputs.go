@@ -11,7 +11,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pagesize"
-	"github.com/daybook-go/daybook/internal/retry"
 )
 
 // failing is an instance that cannot take what was kept for it.
@@ -178,14 +177,15 @@ func (k *keeper) cannot(ctx context.Context, p instanceID, f *failing, cause err
 		return nil
 	}
 	f.next = time.Now().Add(k.u.cfg.policy().WithDefaults().Cap)
-	text := retry.Text(fmt.Sprintf(flow.InputFailedText+" %d times: %v", f.attempts, cause))
+	stuck := flow.Cause{Code: flow.InputFailed}.Failure(f.attempts, cause, time.Time{})
+	text := stuck.Text
 	t := k.u.turn()
 	err := k.transact(ctx, func(b *pgx.Batch) { t.load(b, nil, nil, []instanceID{p}) }, func(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
 		in := t.instances[p]
 		if in == nil || in.held == 0 || in.paused || in.keptFails() { // others have done something meanwhile
 			return errNothing
 		}
-		b.Queue(inSchema(cannotSQL, k.u.schema), k.u.name, p.key, p.run, k.u.clock(), text, some(keepStanding(in.progress, in.facts.Stuck)))
+		b.Queue(inSchema(cannotSQL, k.u.schema), k.u.name, p.key, p.run, k.u.clock(), text, some(flow.WithCause(in.progress, in.facts.Stuck, stuck.Cause)))
 		t.sticks(in, flow.Stuck{Reason: flow.DeadLetter})
 		in.history = append(in.history, flow.Entry{Kind: "stuck", Text: text})
 		t.change(in, 0)

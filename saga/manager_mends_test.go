@@ -159,7 +159,7 @@ func TestThoseThatFailHideNoOthers(t *testing.T) {
 	w.start(w.manager(quick(), script(1)))
 	w.sees("z", 1, "opened; poked; poked")
 	w.becomes("what the others are", "dead_letter", "SELECT stuck FROM daybook.sagas WHERE key = 'bad'")
-	if got := w.column("bad", 1, "stuck_text"); !strings.HasPrefix(got, flow.InputFailedText) || !strings.Contains(got, "as the script says") {
+	if got := w.column("bad", 1, "stuck_text"); !strings.HasPrefix(got, "what was kept for it failed") || !strings.Contains(got, "as the script says") {
 		t.Errorf("the reason is %q", got)
 	}
 }

@@ -45,6 +45,7 @@ func (t *turn) locked(rows pgx.Rows) error {
 			Stuck: flow.Stuck{Reason: reason, Step: step, Text: text}, StartedBy: id, Tenant: tenant, CorrelationID: correlation,
 			StartedAt: startedAt,
 		}
+		one.facts.Stuck.Cause = flow.CauseOf(one.facts.Stuck, one.progress)
 		if stuckSince != nil {
 			one.facts.Stuck.Since = *stuckSince
 		}

@@ -169,7 +169,8 @@ func (u *unit) ring(ctx context.Context, t *turn, timer timers.Timer, n int) err
 
 // spent gives up a timer whose reaction fails: its instance is stuck, and the timer does nothing until an operator retries.
 func (u *unit) spent(ctx context.Context, db *pgxpool.Pool, timer timers.Timer, ref flow.Ref, cause error) error {
-	text := standingText(timer.Name[len(store.TimerPrefix(ref)):], timer.Attempts+1, cause)
+	code := flow.Cause{Code: flow.TimerFailed, Timer: timer.Name[len(store.TimerPrefix(ref)):]}
+	text := code.Failure(timer.Attempts+1, cause, time.Time{}).Text
 	t := u.turn()
 	places := []instanceID{{ref.Key, ref.Run}}
 	given := false
@@ -184,7 +185,7 @@ func (u *unit) spent(ctx context.Context, db *pgxpool.Pool, timer timers.Timer, 
 		if in == nil || in.machine == nil {
 			return nil
 		}
-		b.Queue(u.sql.stuck, u.name, in.key, in.run, u.clock(), text)
+		b.Queue(u.sql.stuck, u.name, in.key, in.run, u.clock(), text, flow.WithCause(in.progress, in.facts.Stuck, code))
 		if in.facts.Stuck.Reason == "" {
 			t.sticks(in, flow.Stuck{Reason: flow.DeadLetter})
 		}
@@ -212,5 +213,6 @@ const stuckSQL = `
 UPDATE {schema}.sagas s
    SET stuck = CASE s.stuck WHEN '' THEN 'dead_letter' ELSE s.stuck END, stuck_text = CASE s.stuck WHEN '' THEN $5 ELSE s.stuck_text END,
        stuck_since = CASE s.stuck WHEN '' THEN coalesce($4::timestamptz, clock_timestamp()) ELSE s.stuck_since END,
+       progress = CASE s.stuck WHEN '' THEN $6 ELSE s.progress END,
        entries = s.entries + 1, changed_at = coalesce($4::timestamptz, clock_timestamp()), revision = s.revision + 1
  WHERE s.saga = $1 AND s.key = $2 AND s.run = $3`

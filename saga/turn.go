@@ -134,7 +134,7 @@ func (t *turn) begin(ctx context.Context, m flow.Machine, key string, s stimulus
 	}
 	in.instanceID = instanceID{key, run}
 	ref := flow.Ref{Saga: t.u.name, Key: key, Run: run}
-	if err := checkKey(key); err != nil {
+	if err := flow.CheckKey(key); err != nil {
 		return fmt.Errorf("saga: begin %s: %w", ref, err)
 	}
 	s.Now = t.now

@@ -80,7 +80,7 @@ var rules = []rule{
 	{pkg: "internal/parking", may: []string{"eventstore", "internal/registry", "internal/retry"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/consumer", may: runtimeAnd("internal/owner"), foreign: [][]string{ids, pgx, small}},
 	{pkg: "projection", may: runtimeAnd(), foreign: [][]string{ids, pgx, small, codecs}},
-	{pkg: "internal/flow", may: []string{"eventstore"}, foreign: [][]string{ids}},
+	{pkg: "internal/flow", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids}},
 	{pkg: "internal/timers", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "saga", may: runtimeAnd("internal/flow", "internal/timers", "saga/admin", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "saga/admin", may: runtimeAnd("internal/bulk", "internal/flow", "internal/timers", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},

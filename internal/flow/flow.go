@@ -111,6 +111,7 @@ const (
 type Stuck struct {
 	Reason, Step, Text string
 	Since              time.Time
+	Cause              Cause
 }
 
 // Instance is one run of a saga. What a machine keeps beside the steps, it keeps in Extra.

@@ -1,0 +1,116 @@
+package flow
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/retry"
+)
+
+// Key prefixes in Instance.Extra. They are stored.
+const (
+	StuckExtra       = "stuck:"    // followed by a step; the value is a reason, a newline and a text
+	failedTimerExtra = "standing:" // followed by a timer that has used up its attempts; the value is the stuck text
+)
+
+// Cause identifies the input that made an instance stuck. It is zero if the instance is stuck at a step.
+type Cause struct {
+	Code  string `json:"code"`
+	Timer string `json:"timer,omitempty"`
+}
+
+// Cause codes. They are stored.
+const (
+	InputFailed = "input_failed" // the first buffered input fails
+	TimerFailed = "timer_failed" // a timer has used up its attempts
+)
+
+// Failure returns the stuck state for an input that keeps failing. Older releases parse the text, so its wording is fixed.
+func (c Cause) Failure(attempts int, err error, now time.Time) Stuck {
+	subject := "what was kept for it"
+	if c.Code == TimerFailed {
+		subject = "timer " + c.Timer
+	}
+	return Stuck{Reason: DeadLetter, Text: retry.Text(fmt.Sprintf("%s failed %d times: %v", subject, attempts, err)), Since: now, Cause: c}
+}
+
+var legacyCause = regexp.MustCompile(`(?s)^(?:what was kept for it failed|timer (.+?) failed \d+ times: )`)
+
+// CauseOf returns the cause of a stored instance. For rows without a code it parses the text; nothing else may.
+func CauseOf(s Stuck, progress []byte) Cause {
+	if s.Reason != DeadLetter || s.Step != "" {
+		return Cause{}
+	}
+	var p Progress
+	if json.Unmarshal(progress, &p) == nil && p.Cause.Code != "" {
+		return p.Cause
+	}
+	switch match := legacyCause.FindStringSubmatch(s.Text); {
+	case match == nil:
+		return Cause{}
+	case match[1] == "":
+		return Cause{Code: InputFailed}
+	default:
+		return Cause{TimerFailed, match[1]}
+	}
+}
+
+// WithCause returns stored progress with a new cause. A failed timer in previous stays recorded. Unreadable progress is
+// returned unchanged.
+func WithCause(progress []byte, previous Stuck, cause Cause) []byte {
+	p := Progress{Extra: map[string]string{}}
+	if json.Unmarshal(progress, &p) != nil {
+		return progress
+	}
+	previous.recordTimer(p.Extra)
+	p.Cause = cause
+	if changed, err := json.Marshal(p); err == nil {
+		return changed
+	}
+	return progress
+}
+
+func (s Stuck) recordTimer(extra map[string]string) {
+	if s.Cause.Code == TimerFailed {
+		extra[failedTimerExtra+s.Cause.Timer] = s.Text
+	}
+}
+
+// UpdateStuck derives Stuck after a reaction. A failed timer counts until it fires, is set again or is cancelled, or an
+// operator retries.
+func (i *Instance) UpdateStuck(in Input, fx Effects) {
+	i.Stuck.recordTimer(i.Extra)
+	all := fx.CancelAll || in.Action != nil && in.Action.Name == ActionRetry
+	maps.DeleteFunc(i.Extra, func(key, _ string) bool {
+		timer, failed := strings.CutPrefix(key, failedTimerExtra)
+		set := func(t Timer) bool { return t.Name == timer }
+		return failed && (all || timer == in.Timer || slices.Contains(fx.Cancel, timer) || slices.ContainsFunc(fx.Timers, set))
+	})
+	if s := i.firstStuck(Instant(in.Now)); s.Reason != i.Stuck.Reason || s.Step != i.Stuck.Step || s.Text != i.Stuck.Text {
+		i.Stuck = s
+	}
+}
+
+// firstStuck prefers a stuck step to a failed timer.
+func (i *Instance) firstStuck(now time.Time) Stuck {
+	for _, step := range i.Steps {
+		if stored, ok := i.Extra[StuckExtra+step.Name]; ok {
+			reason, text, _ := strings.Cut(stored, "\n")
+			return Stuck{Reason: reason, Step: step.Name, Text: text, Since: now}
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(i.Extra)) {
+		if timer, ok := strings.CutPrefix(key, failedTimerExtra); ok {
+			return Stuck{Reason: DeadLetter, Text: i.Extra[key], Since: now, Cause: Cause{TimerFailed, timer}}
+		}
+	}
+	if i.Stuck.Reason == Paused || i.Stuck.Reason == HandlerMissing { // the runtime clears these
+		return i.Stuck
+	}
+	return Stuck{}
+}
