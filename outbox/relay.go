@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"time"
 
@@ -13,7 +12,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/service"
 )
@@ -160,15 +162,17 @@ func (r *Relay) register(ctx context.Context, db *pgxpool.Pool) error {
 	if err := r.installed(ctx, db); err != nil {
 		return err
 	}
-	var known bool
-	err := db.QueryRow(ctx, r.sql(knownRelaySQL), r.ref.Name, r.ref.Version).Scan(&known)
-	if err == nil && !known {
+	stored, err := registry.Lookup(ctx, db, registry.Ref(r.ref))
+	if err == nil && stored.Kind == "" {
 		err = pgx.BeginTxFunc(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, r.sql(lockRelaySQL)); err != nil {
 				return err
 			}
-			_, err := tx.Exec(ctx, r.sql(registerRelaySQL), r.ref.Name, r.ref.Version, segments)
-			return err
+			var cleaned int64
+			if err := tx.QueryRow(ctx, r.sql(`SELECT outbox_cleaned FROM {schema}.store`)).Scan(&cleaned); err != nil {
+				return err
+			}
+			return registry.Register(ctx, tx, registry.Ref(r.ref), registry.Spec{Kind: "relay", Segments: segments, Start: eventstore.PositionAt(cleaned)})
 		})
 	}
 	if err != nil {
@@ -177,9 +181,7 @@ func (r *Relay) register(ctx context.Context, db *pgxpool.Pool) error {
 	return nil
 }
 
-func (r *Relay) sql(text string) string {
-	return strings.ReplaceAll(text, "{schema}", pgx.Identifier{r.ref.Store}.Sanitize())
-}
+func (r *Relay) sql(text string) string { return pgsql.Expand(text, r.ref.Store) }
 
 // publishOutbox is the work of a tenure.
 func (s *segment) publishOutbox(ctx context.Context, t *consumer.Tenure) error {
@@ -207,19 +209,5 @@ func (s *segment) publishOutbox(ctx context.Context, t *consumer.Tenure) error {
 	}
 }
 
-// Only the first relay of a store needs the right to write these.
-const (
-	knownRelaySQL = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2)`
-
-	// The cleaning of a store without a relay holds the same lock: the first relay begins behind what is gone.
-	lockRelaySQL = `SELECT pg_advisory_xact_lock(hashtextextended('daybook relay ' || '{schema}.outbox_tails'::regclass::oid, 0))`
-
-	registerRelaySQL = `
-WITH c AS (
-  INSERT INTO {schema}.consumers (consumer, version, kind) VALUES ($1::text, $2::int, 'relay')
-  ON CONFLICT DO NOTHING
-  RETURNING consumer, version)
-INSERT INTO {schema}.segments (consumer, version, segment, first_partition, last_partition, floor)
-SELECT c.consumer, c.version, i, s.partitions * i / n.n, s.partitions * (i + 1) / n.n - 1, s.outbox_cleaned
-  FROM c, {schema}.store s, LATERAL (SELECT least($3::int, s.partitions) AS n) n, generate_series(0, n.n - 1) AS i`
-)
+// The cleaning of a store without a relay holds the same lock: the first relay begins behind what is gone.
+const lockRelaySQL = `SELECT pg_advisory_xact_lock(hashtextextended('daybook relay ' || '{schema}.outbox_tails'::regclass::oid, 0))`

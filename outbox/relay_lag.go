@@ -2,17 +2,16 @@ package outbox
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Lag says how far the publishing is behind the log.
@@ -49,13 +48,12 @@ type SegmentLag struct {
 // when the store lacks the tables.
 func (r *Relay) Lag(ctx context.Context) (Lag, error) {
 	var l Lag
-	rows, err := r.pool.Query(ctx, r.sql(lagSQL), pgx.QueryExecModeExec, r.ref.Name, r.ref.Version)
+	rows, err := r.life.DB(r.pool).Query(ctx, r.sql(lagSQL), pgx.QueryExecModeExec, r.ref.Name, r.ref.Version)
 	if err == nil {
 		err = l.collect(rows)
 	}
-	pg := (*pgconn.PgError)(nil)
-	if l.State == notStarted || errors.As(err, &pg) && (pg.Code == "42P01" || pg.Code == "3F000") { // no such table, no such schema
-		if missing := r.installed(ctx, r.pool); missing != nil {
+	if l.State == notStarted || pgsql.IsMissing(err) {
+		if missing := r.installed(ctx, r.life.DB(r.pool)); missing != nil {
 			return Lag{}, missing
 		}
 	}
@@ -108,21 +106,14 @@ const notStarted = "not started"
 
 // installed returns a [*NotInstalledError] when a table is not there.
 func (r *Relay) installed(ctx context.Context, db *pgxpool.Pool) error {
-	var missing string
-	err := db.QueryRow(ctx, missingSQL, pgx.QueryExecModeExec, r.ref.Store).Scan(&missing)
-	switch {
-	case errors.Is(err, pgx.ErrNoRows):
-		return nil
+	switch missing, err := pgsql.MissingTable(ctx, db, r.ref.Store, "consumers", "outbox_tails", "subscribers"); {
 	case err != nil:
 		return fmt.Errorf("outbox: look for the tables: %w", err)
+	case missing != "":
+		return &NotInstalledError{Schema: r.ref.Store, Missing: "table " + missing}
 	}
-	return &NotInstalledError{Schema: r.ref.Store, Missing: "table " + missing}
+	return nil
 }
-
-// missingSQL knows a table of the first migration, and those of the one that made relays.
-const missingSQL = `
-SELECT t.name FROM unnest('{consumers,outbox_tails,subscribers}'::text[]) WITH ORDINALITY AS t(name, nth)
- WHERE to_regclass(format('%I.%I', $1::text, t.name)) IS NULL ORDER BY t.nth LIMIT 1`
 
 // lagSQL looks for the first message of each partition by itself, by the index on partitions and from the block of
 // positions on that the cursor is in: a row never crosses the border of one. It is planned each time, with its values.

@@ -91,7 +91,7 @@ func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
 		var applied, head int64
 		var age float64
 		var oldest *time.Time
-		err := r.pool.QueryRow(ctx, inStore(lagSQL, d.ref.Store), pgx.QueryExecModeExec, d.ref.Name, d.ref.Version).
+		err := r.life.DB(r.pool).QueryRow(ctx, inStore(lagSQL, d.ref.Store), pgx.QueryExecModeExec, d.ref.Name, d.ref.Version).
 			Scan(&l.State, &l.Reason, &l.Owner, &applied, &head, &age, &l.Retrying, &l.Parked, &l.Draining, &oldest)
 		if err != nil {
 			return nil, fmt.Errorf("projection: lag of %s: %w", d, err)

@@ -24,12 +24,11 @@ func (c Config) shape() string {
 
 // install registers the inbox where it is not, and compares it where it is. It creates no tables.
 func (in *Inbox) install(ctx context.Context, db *pgxpool.Pool) error {
-	var there bool
-	name := pgsql.Quote(in.cfg.Schema, "inbox_versions")
-	if err := db.QueryRow(ctx, "SELECT to_regclass($1) IS NOT NULL", name).Scan(&there); err != nil {
+	missing, err := pgsql.MissingTable(ctx, db, in.cfg.Schema, "inbox_versions")
+	if err != nil {
 		return fmt.Errorf("inbox: check %s: %w", in.ref, err)
 	}
-	if !there {
+	if missing != "" {
 		return &NotInstalledError{Inbox: in.ref.Name, Schema: in.cfg.Schema}
 	}
 	want := registry.Spec{Kind: kind, Fingerprint: in.cfg.shape(), Segments: 1, Partitions: in.cfg.Partitions}
