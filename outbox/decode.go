@@ -5,12 +5,12 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // received is a message as a broker delivered it.
@@ -164,7 +164,7 @@ func (d *decoder) unescape(header, value string) string {
 }
 
 func (d *decoder) validText(header, text string) string {
-	if !utf8.ValidString(text) || strings.IndexByte(text, 0) >= 0 {
+	if !safetext.Valid(text) {
 		d.refuse(header, "is not UTF-8 text without zero bytes", changed)
 	}
 	return text

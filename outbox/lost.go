@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/daybook-go/daybook/eventstore"
 )
 
@@ -40,5 +38,3 @@ func (e *LostError) Is(target error) bool { return target == ErrLost }
 func (s *Subscription) lost(applied, cleaned eventstore.Position) *LostError {
 	return &LostError{Topic: s.cfg.Topic, Group: s.cfg.Group, Applied: applied, Cleaned: cleaned}
 }
-
-func quoted(schema string) string { return pgx.Identifier{schema}.Sanitize() }

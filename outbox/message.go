@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Message is what [Enqueue] publishes: something that is no event, such as a command or a notification. Topic, Key and
@@ -84,7 +85,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 			Field: "Schema", Value: string(s), Reason: "contains a zero byte", Remedy: "name the schema of the store",
 		}}
 	}
-	sql := strings.ReplaceAll(enqueueSQL, "{schema}", pgx.Identifier{string(s)}.Sanitize())
+	sql := pgsql.Expand(enqueueSQL, string(s))
 	_, err = tx.Exec(ctx, sql, cols.topics, cols.keys, cols.ids, cols.types, cols.schemaVersions, cols.contentTypes, cols.flags,
 		cols.tenants, cols.correlations, cols.causations, cols.actors, cols.headers, cols.data)
 	if err != nil {
@@ -198,16 +199,12 @@ func inMessage(i int, err error) error {
 
 // explain adds what to do to errors that say it badly.
 func explain(err error) error {
-	var pg *pgconn.PgError
-	if !errors.As(err, &pg) {
-		return err
-	}
-	switch {
-	case pg.Code == "40P01" || pg.Code == "40001" || pg.Code == "55P03": // deadlock, serialization failure, lock timeout
+	switch pg, _ := errors.AsType[*pgconn.PgError](err); {
+	case pgsql.IsContention(err):
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
-	case pg.Code == "42P01" || pg.Code == "3F000": // no such table, no such schema
+	case pgsql.IsMissing(err):
 		return fmt.Errorf("no store here: migrate it, or name its schema with outbox.Schema: %w", err)
-	case pg.Code == "23514" && pg.ConstraintName == "": // no range of the outbox takes the position
+	case pgsql.Is(err, "23514") && pg.ConstraintName == "": // no range of the outbox takes the position
 		return fmt.Errorf("no range for the next position: keep Run of a store running, and run the transaction again: %w", err)
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 const (
@@ -111,7 +112,7 @@ func (r *receiver) run(ctx context.Context) {
 		}
 		if ctx.Err() == nil {
 			r.sub.become(false, "waiting", fmt.Sprintf("subscribe to topic %q: %v", r.sub.cfg.Topic, err))
-			rest(ctx, again)
+			backoff.Sleep(ctx, again)
 		}
 	}
 }

@@ -76,24 +76,16 @@ type segment struct {
 	since   time.Time     // when that began
 }
 
-// NewRelay checks the configuration; it touches neither database nor broker. The relay opens up to four connections of its
-// own with pool's settings while it runs. The publisher stays the caller's, who closes it after Run has returned. The
+// NewRelay checks the configuration; it touches neither database nor broker. Running components made from pool share
+// a bounded set of connections with its settings. The publisher stays the caller's, who closes it after Run has returned. The
 // errors of all faults are joined.
 func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Config) (*Relay, error) {
-	var faults []error
-	if pool == nil {
-		faults = append(faults, errors.New("outbox: new relay: pool is nil: pass the pool of the store's database"))
-	}
-	if rows == nil {
-		faults = append(faults, errors.New("outbox: new relay: rows is nil: pass the store's Outbox"))
-	}
-	if publisher == nil {
-		faults = append(faults, errors.New("outbox: new relay: publisher is nil: pass a Watermill publisher"))
-	}
-	if err := cfg.validate(); err != nil {
-		faults = append(faults, fmt.Errorf("outbox: new relay: %w", err))
-	}
-	if err := errors.Join(faults...); err != nil {
+	f := &service.Faults{Prefix: "outbox: new relay: "}
+	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
+	f.Require(rows != nil, "rows is nil: pass the store's Outbox")
+	f.Require(publisher != nil, "publisher is nil: pass a Watermill publisher")
+	cfg.validate(f)
+	if err := f.Err(); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()

@@ -2,25 +2,17 @@ package outbox
 
 import (
 	"context"
-	"math/rand/v2"
+
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // clean works beside the publishing until ctx ends, from the beginning on: a relay that never runs for long cleans too.
 // What it cannot do now it does the next time.
 func (r *Relay) clean(ctx context.Context) {
-	failing := false
-	for ok := true; ok; ok = rest(ctx, r.cfg.CleanEvery/2+rand.N(r.cfg.CleanEvery/2+1)) {
-		err := r.cleanOnce(ctx)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil && !failing:
-			r.log.Warn("relay cannot clean the outbox, which grows until it can", "error", err.Error())
-		case err == nil && failing:
-			r.log.Info("relay cleans the outbox again")
-		}
-		failing = err != nil
-	}
+	service.Periodic{
+		Every: r.cfg.CleanEvery, Logger: r.log, Do: r.cleanOnce,
+		Failed: "relay cannot clean the outbox, which grows until it can", Recovered: "relay cleans the outbox again",
+	}.Run(ctx)
 }
 
 // cleanOnce names in the log whom the cleaning has declared lost.

@@ -2,8 +2,6 @@ package outbox
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -11,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
@@ -103,34 +102,20 @@ func (c Config) inner() consumer.Config {
 	}
 }
 
-// validate joins all faults.
-func (c Config) validate() error {
-	faults := []error{c.inner().Validate()}
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
-	if c.Lanes < 0 || c.Lanes > maxLanes {
-		fault("Config.Lanes: %d: must be between 1 and %d, or 0 for %d", c.Lanes, maxLanes, defaultLanes)
-	}
+func (c Config) validate(f *service.Faults) {
+	err := c.inner().Validate()
+	f.Require(err == nil, "%w", err)
+	service.InRange(f, "Config.Lanes", c.Lanes, 1, maxLanes, defaultLanes)
 	for _, topic := range c.HeadTopics {
-		if err := eventstore.ValidateRoutes([]eventstore.Route{{Topic: topic}}); err != nil {
-			fault("Config.HeadTopics: %w", err)
-		}
+		err := eventstore.ValidateRoutes([]eventstore.Route{{Topic: topic}})
+		f.Require(err == nil, "Config.HeadTopics: %w", err)
 	}
 	for _, pattern := range c.LocalTopics {
-		if pattern == "" || strings.Count(pattern, "*") > 1 {
-			fault("Config.LocalTopics: %q: use a topic name with at most one *", pattern)
-		}
+		f.Require(pattern != "" && strings.Count(pattern, "*") <= 1, "Config.LocalTopics: %q: use a topic name with at most one *", pattern)
 	}
-	for _, d := range []struct {
-		name       string
-		value, def time.Duration
-	}{
-		{"HeadEvery", c.HeadEvery, busyRoundEvery}, {"Retention", c.Retention, defaultRetention}, {"CleanEvery", c.CleanEvery, defaultClean},
-	} {
-		if d.value < 0 {
-			fault("Config.%s: %v: must be positive, or 0 for %v", d.name, d.value, d.def)
-		}
-	}
-	return errors.Join(faults...)
+	service.NonNegative(f, "Config.HeadEvery", c.HeadEvery, busyRoundEvery)
+	service.NonNegative(f, "Config.Retention", c.Retention, defaultRetention)
+	service.NonNegative(f, "Config.CleanEvery", c.CleanEvery, defaultClean)
 }
 
 func (c Config) withDefaults() Config {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/retry"
@@ -52,7 +53,7 @@ func (l *publishing) hold(ctx context.Context, at *lane, through eventstore.Posi
 	if err := l.noticed(); err != nil {
 		return err
 	}
-	if !rest(ctx, l.breaker.Failed(time.Now())) {
+	if !backoff.Sleep(ctx, l.breaker.Failed(time.Now())) {
 		return ctx.Err()
 	}
 	if err := l.tenure.Hold(); err != nil {

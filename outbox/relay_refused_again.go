@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
 )
 
@@ -194,7 +195,7 @@ func (l *publishing) again(ctx context.Context, j *job) (blame, eventstore.Failu
 		l.well()
 	case blameBroker:
 		l.troubled(refused)
-		if !rest(ctx, l.breaker.Failed(time.Now())) {
+		if !backoff.Sleep(ctx, l.breaker.Failed(time.Now())) {
 			return blameBroker, kind, ctx.Err()
 		}
 	default:

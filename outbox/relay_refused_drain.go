@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/internal/parking"
@@ -101,7 +102,7 @@ func (l *publishing) tellDiscarded(ctx context.Context, seq parking.Sequence) (p
 		if refused != nil {
 			l.troubled(refused)
 			l.tenure.Parked().PutOff(seq.Key, l.tenure.Now().Add(lookEvery))
-			if !rest(ctx, l.breaker.Failed(time.Now())) {
+			if !backoff.Sleep(ctx, l.breaker.Failed(time.Now())) {
 				return previous, false, ctx.Err()
 			}
 			return previous, false, nil

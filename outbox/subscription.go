@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +16,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 const (
@@ -57,29 +59,6 @@ type SubscriptionConfig struct {
 	Silence time.Duration
 	// Logger gets a line per change of state, never one per message. Default: none.
 	Logger *slog.Logger
-}
-
-func (c SubscriptionConfig) validate() error {
-	var faults []error
-	fault := func(format string, args ...any) {
-		faults = append(faults, fmt.Errorf("outbox: new subscription: SubscriptionConfig."+format, args...))
-	}
-	if err := (eventstore.Route{Topic: c.Topic}).Validate(); err != nil {
-		faults = append(faults, fmt.Errorf("outbox: new subscription: %w", err))
-	}
-	if c.Group == "" || len(c.Group) > 200 || strings.ContainsFunc(c.Group, func(r rune) bool { return r < ' ' }) {
-		fault("Group: %q: want 1 to 200 bytes without control characters", c.Group)
-	}
-	if c.StartAt != AtBeginning && c.StartAt != AtHead {
-		fault("StartAt: %d: use AtBeginning or AtHead", c.StartAt)
-	}
-	if c.Buffer < 0 || c.Buffer > maxBuffer {
-		fault("Buffer: %d: must be between 1 and %d, or 0 for %d", c.Buffer, maxBuffer, defaultBuffer)
-	}
-	if c.Silence < 0 {
-		fault("Silence: %v: must be positive, or 0 for %v", c.Silence, defaultSilent)
-	}
-	return errors.Join(faults...)
 }
 
 // Subscription is the published stream as consumers follow it, over any Watermill subscriber: pass it to a projection
@@ -145,11 +124,15 @@ func NewSubscription(rows Rows, subscriber message.Subscriber, cfg SubscriptionC
 }
 
 func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
-	err := cfg.validate()
-	if rows == nil {
-		err = errors.Join(err, errors.New("outbox: new subscription: rows is nil: pass store.Outbox()"))
-	}
-	if err != nil {
+	f := &service.Faults{Prefix: "outbox: new subscription: "}
+	err := eventstore.Route{Topic: cfg.Topic}.Validate()
+	f.Require(err == nil, "%w", err)
+	subscribe.CheckName(f, "SubscriptionConfig.Group", cfg.Group)
+	f.Require(cfg.StartAt == AtBeginning || cfg.StartAt == AtHead, "SubscriptionConfig.StartAt: %d: use AtBeginning or AtHead", cfg.StartAt)
+	service.InRange(f, "SubscriptionConfig.Buffer", cfg.Buffer, 1, maxBuffer, defaultBuffer)
+	service.NonNegative(f, "SubscriptionConfig.Silence", cfg.Silence, defaultSilent)
+	f.Require(rows != nil, "rows is nil: pass store.Outbox()")
+	if err := f.Err(); err != nil {
 		return nil, err
 	}
 	cfg.Buffer = cmp.Or(cfg.Buffer, defaultBuffer)
@@ -252,7 +235,7 @@ func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer
 		}
 	}
 	var start int64
-	err := db.QueryRow(ctx, strings.ReplaceAll(registerSQL, "{schema}", quoted(ref.Store)), s.cfg.Topic, s.cfg.Group, ref.Name, ref.Version,
+	err := db.QueryRow(ctx, pgsql.Expand(registerSQL, ref.Store), s.cfg.Topic, s.cfg.Group, ref.Name, ref.Version,
 		head.Ordinal(), s.cfg.CatchUp != nil).Scan(&start)
 	if err != nil {
 		return head, fmt.Errorf("outbox: register %s with group %q of topic %q: %w", ref, s.cfg.Group, s.cfg.Topic, err)

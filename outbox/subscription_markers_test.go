@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
@@ -95,7 +96,7 @@ func TestSubscriptionFillsMarkers(t *testing.T) {
 						}
 						broker.send(ctx, m)
 						if i%10 == 9 {
-							rest(ctx, time.Millisecond)
+							backoff.Sleep(ctx, time.Millisecond)
 						}
 					}
 					rows.add(left...)

@@ -4,13 +4,14 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 const (
@@ -54,8 +55,8 @@ func (r *receiver) watchRelay(ctx context.Context) {
 			head, advanced = r.sub.nextHead(ctx, published), time.Now()
 			continue
 		}
-		backoff := min(time.Since(advanced)/2, progressBackoff)
-		if !rest(ctx, max(progressDelay, progressEvery-time.Since(readAt), backoff)) {
+		idle := min(time.Since(advanced)/2, progressBackoff)
+		if !backoff.Sleep(ctx, max(progressDelay, progressEvery-time.Since(readAt), idle)) {
 			return
 		}
 		readAt = time.Now()
@@ -78,7 +79,7 @@ func (s *Subscription) nextHead(ctx context.Context, after eventstore.Position) 
 			return page.Through
 		}
 	}
-	rest(ctx, progressBackoff)
+	backoff.Sleep(ctx, progressBackoff)
 	return after
 }
 
@@ -102,7 +103,7 @@ func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
 }
 
 func (s *Subscription) queryRelayProgress(ctx context.Context, db *pgxpool.Pool) (relayProgress, error) {
-	sql := strings.ReplaceAll(relayProgressSQL, "{schema}", quoted(s.rows.Schema()))
+	sql := pgsql.Expand(relayProgressSQL, s.rows.Schema())
 	rows, err := db.Query(ctx, sql, relayName, relayVersion, s.cfg.Topic, s.rows.Epoch().String())
 	if err != nil {
 		return nil, err

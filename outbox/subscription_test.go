@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
@@ -123,7 +124,7 @@ func TestSubscriptionMakesGoodWhatABrokerDoes(t *testing.T) {
 						}
 						broker.send(ctx, m)
 						if i%10 == 9 {
-							rest(ctx, time.Millisecond)
+							backoff.Sleep(ctx, time.Millisecond)
 						}
 					}
 					rows.add(left...)
@@ -171,7 +172,7 @@ func TestSubscriptionWithoutABroker(t *testing.T) {
 			<-broker.subs
 			for _, m := range messages {
 				rows.add(m)
-				rest(ctx, 50*time.Millisecond)
+				backoff.Sleep(ctx, 50*time.Millisecond)
 			}
 		})
 		began := time.Now()
@@ -219,7 +220,7 @@ func TestSubscriptionStartsAtTheHead(t *testing.T) {
 		var ready atomic.Bool
 		beside(t, func(ctx context.Context) {
 			<-broker.subs
-			rest(ctx, time.Second/2)
+			backoff.Sleep(ctx, time.Second/2)
 			ready.Store(true)
 			// What was sent before and comes late must not be taken for what is new.
 			rows.add(messages[60:]...)
@@ -253,7 +254,7 @@ func TestSubscriptionSwitchesBetweenLogAndStream(t *testing.T) {
 				for i, m := range messages {
 					rows.add(m)
 					broker.send(ctx, sent[i])
-					rest(ctx, time.Millisecond)
+					backoff.Sleep(ctx, time.Millisecond)
 				}
 			})
 			for !f.has(messages)() {
@@ -313,7 +314,7 @@ func TestSubscriptionOfARemovedRow(t *testing.T) {
 		f := &follower{t: t, partitions: 1}
 		beside(t, func(ctx context.Context) {
 			<-broker.subs
-			rest(ctx, time.Millisecond)
+			backoff.Sleep(ctx, time.Millisecond)
 			rows.add(messages[0], messages[1], messages[2], messages[4]) // the fourth was deleted by hand
 			broker.send(ctx, published(rows, messages)[4])
 		})
@@ -448,11 +449,11 @@ func TestSubscriptionWaitsForTheHead(t *testing.T) {
 		f := &follower{t: t, partitions: 1}
 		beside(t, func(ctx context.Context) {
 			<-broker.subs
-			rest(ctx, time.Millisecond)
+			backoff.Sleep(ctx, time.Millisecond)
 			rows.late.Store(true)
 			rows.add(messages...)
 			broker.send(ctx, published(rows.fakeRows, messages)[2])
-			rest(ctx, time.Second)
+			backoff.Sleep(ctx, time.Second)
 			rows.late.Store(false)
 		})
 		if err := f.follow(t.Context(), s, 10, f.has(messages)); err != nil {
@@ -481,7 +482,7 @@ func (r *lateRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (even
 }
 
 func (r *lateRows) Wait(ctx context.Context, _ eventstore.Position) error {
-	rest(ctx, 50*time.Millisecond) // as a log does that is not woken
+	backoff.Sleep(ctx, 50*time.Millisecond) // as a log does that is not woken
 	return ctx.Err()
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Health says how the projections of this runner are doing, as this process knows it; it does not touch the database.
@@ -91,7 +92,7 @@ func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
 		var applied, head int64
 		var age float64
 		var oldest *time.Time
-		err := r.life.DB(r.pool).QueryRow(ctx, inStore(lagSQL, d.ref.Store), pgx.QueryExecModeExec, d.ref.Name, d.ref.Version).
+		err := r.life.DB(r.pool).QueryRow(ctx, pgsql.Expand(lagSQL, d.ref.Store), pgx.QueryExecModeExec, d.ref.Name, d.ref.Version).
 			Scan(&l.State, &l.Reason, &l.Owner, &applied, &head, &age, &l.Retrying, &l.Parked, &l.Draining, &oldest)
 		if err != nil {
 			return nil, fmt.Errorf("projection: lag of %s: %w", d, err)

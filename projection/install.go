@@ -60,8 +60,6 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 	return nil
 }
 
-func inStore(sql, store string) string { return pgsql.Expand(sql, store) }
-
 // install creates a projection. If it is registered already, its table was dropped and it restarts from the beginning.
 func (d *definition) install(ctx context.Context, tx pgx.Tx, registered bool) error {
 	fail := func(what string, err error) error { return fmt.Errorf("projection: install %s: %s: %w", d, what, err) }
@@ -72,7 +70,7 @@ func (d *definition) install(ctx context.Context, tx pgx.Tx, registered bool) er
 	}
 	if d.inline {
 		var late bool
-		if err := tx.QueryRow(ctx, inStore(lateSQL, d.ref.Store), d.types).Scan(&late); err != nil {
+		if err := tx.QueryRow(ctx, pgsql.Expand(lateSQL, d.ref.Store), d.types).Scan(&late); err != nil {
 			return fail("look for earlier events", err)
 		}
 		if late {
@@ -213,10 +211,6 @@ func Check(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) e
 func check(ctx context.Context, db pgsql.DB, defined []*definition) error {
 	faults, err := inspect(ctx, db, defined)
 	return errors.Join(append(faults, err)...)
-}
-
-func (d *definition) check(ctx context.Context, db pgsql.DB) error {
-	return check(ctx, db, []*definition{d})
 }
 
 // inspect returns for each definition how the database differs from it, or nil.

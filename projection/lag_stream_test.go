@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -100,7 +101,7 @@ func TestStreamLagHasNoScan(t *testing.T) {
 			w.exec("VACUUM ANALYZE")
 		}
 		w.exec("UPDATE daybook.segments SET floor = 23990 WHERE consumer = $1", v.Name)
-		explain(t, w.world, "lag", inStore(lagSQL, "daybook"), "SET LOCAL plan_cache_mode = force_custom_plan", "'planned_some', 1",
+		explain(t, w.world, "lag", pgsql.Expand(lagSQL, "daybook"), "SET LOCAL plan_cache_mode = force_custom_plan", "'planned_some', 1",
 			[]string{"store", "consumers", "segments", "checkpoints", "parked"})
 	}
 }

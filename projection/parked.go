@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // ErrParked is matched by [*ParkedError].
@@ -134,7 +135,7 @@ func (q *question) parked(ctx context.Context, db Querier, ref consumer.Ref) (*b
 			}
 		}
 		return rows.Err()
-	}, inStore(parkedSQL, q.store), ref.Name, ref.Version, q.partitions, q.positions, whole, hashed, hashes)
+	}, pgsql.Expand(parkedSQL, q.store), ref.Name, ref.Version, q.partitions, q.positions, whole, hashed, hashes)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("projection: wait: %w", err)
@@ -148,7 +149,7 @@ func (q *question) parked(ctx context.Context, db Querier, ref consumer.Ref) (*b
 			}
 		}
 		return rows.Err()
-	}, inStore(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
+	}, pgsql.Expand(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", err)
 	}

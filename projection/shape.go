@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/jackc/pgx/v5"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // part is one column of a key or a value.
@@ -94,7 +94,7 @@ func partFor(t reflect.Type, name, option, path string, index []int, key bool) (
 	return part{wire: w, name: name, path: index, field: path, null: null}, err
 }
 
-func (p *part) quoted() string { return pgx.Identifier{p.name}.Sanitize() }
+func (p *part) quoted() string { return pgsql.Quote(p.name) }
 
 // declaration is the column in CREATE TABLE. Keys compare by bytes, so that their order is the same in every database.
 func (p *part) declaration(key bool) string {

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // readerOfPgx belongs to a connection, which may rest in a pool that lives on.
@@ -191,9 +192,9 @@ func TestPlansHaveNoScan(t *testing.T) {
 		restart := &pgx.Batch{}
 		parking.Owner{Schema: "daybook"}.Reset(restart, parking.By{})
 		for name, sql := range map[string]string{"parked": parkedSQL, "letter": openLetterSQL, "restart": restart.QueuedQueries[0].SQL} {
-			explain(t, w, name, inStore(sql, "daybook"), "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", small)
+			explain(t, w, name, pgsql.Expand(sql, "daybook"), "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 		}
-		explain(t, w, "ask", inStore(askSQL, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
+		explain(t, w, "ask", pgsql.Expand(askSQL, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 	}
 	// Planned each time, with their values: what they do on a log that has grown counts.
 	for range 20 {
@@ -206,7 +207,7 @@ func TestPlansHaveNoScan(t *testing.T) {
 	for _, st := range []struct{ name, sql, values string }{
 		{"head", headSQL, "3999"}, {"lag", lagSQL, "'planned', 1"},
 	} {
-		explain(t, w, st.name, inStore(st.sql, "daybook"), "SET LOCAL plan_cache_mode = force_custom_plan", st.values,
+		explain(t, w, st.name, pgsql.Expand(st.sql, "daybook"), "SET LOCAL plan_cache_mode = force_custom_plan", st.values,
 			[]string{"store", "consumers", "segments", "checkpoints", "parked"})
 	}
 }

@@ -8,8 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // table is where a view's rows are, and every statement on it.
@@ -44,7 +45,7 @@ func newTable(schema, name string, version int, k, s reflect.Type) (*table, erro
 		}
 	}
 	t := &table{schema: schema, name: tableName(name, version), keys: keys, values: values}
-	t.quoted = pgx.Identifier{schema, t.name}.Sanitize()
+	t.quoted = pgsql.Quote(schema, t.name)
 	t.build()
 	return t, nil
 }

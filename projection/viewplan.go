@@ -3,13 +3,13 @@ package projection
 import (
 	"context"
 	"fmt"
-	"hash/fnv"
 	"reflect"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // viewPlan is one attempt at a run of events: which keys they touch, and what each event does to them.
@@ -252,9 +252,7 @@ func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
 func (p *viewPlan[K, S]) lockKeys() []int64 {
 	numbers := make([]int64, len(p.keys))
 	for i, k := range p.keys {
-		h := fnv.New64a()
-		fmt.Fprintf(h, "%s\x00%v", p.c.table.quoted, k)
-		numbers[i] = int64(h.Sum64())
+		numbers[i] = pgsql.LockKey(fmt.Sprintf("%s\x00%v", p.c.table.quoted, k))
 	}
 	return numbers
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
 )
 
@@ -244,7 +245,7 @@ type behindBy struct {
 
 // ask returns the projection that is farthest behind, or nil when all have arrived.
 func (q *question) ask(ctx context.Context, db Querier) (*behindBy, error) {
-	rows, err := db.Query(ctx, inStore(askSQL, q.store), q.names, q.versions, q.partitions, q.positions)
+	rows, err := db.Query(ctx, pgsql.Expand(askSQL, q.store), q.names, q.versions, q.partitions, q.positions)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", err)
 	}
@@ -327,7 +328,7 @@ func (q *question) answer(rows pgx.Rows) (behind *behindBy, aside *consumer.Ref,
 // checkHead asks whether the log reaches as far as the token. The query is planned with its value, so that it touches
 // the newest ranges only.
 func (q *question) checkHead(ctx context.Context, db Querier) error {
-	rows, err := db.Query(ctx, inStore(headSQL, q.store), pgx.QueryExecModeExec, q.want)
+	rows, err := db.Query(ctx, pgsql.Expand(headSQL, q.store), pgx.QueryExecModeExec, q.want)
 	if err != nil {
 		return fmt.Errorf("projection: wait: %w", err)
 	}

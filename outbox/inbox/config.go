@@ -2,18 +2,17 @@ package inbox
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 const (
-	defaultSchema     = "daybook"
 	defaultPartitions = 64
 	maxPartitions     = 4096
 	defaultHoldFor    = 200 * time.Millisecond
@@ -108,52 +107,26 @@ type Config struct {
 	probe func(place string)
 }
 
-func (c Config) validate() error {
-	var faults []error
-	fault := func(format string, args ...any) {
-		faults = append(faults, fmt.Errorf("inbox: new: Config."+format, args...))
-	}
-	if c.Name == "" || len(c.Name) > 200 || strings.ContainsFunc(c.Name, func(r rune) bool { return r < ' ' }) {
-		fault("Name: %q: want 1 to 200 bytes without control characters", c.Name)
-	}
-	if c.Version < 0 {
-		fault("Version: %d: must be at least 1, or 0 for 1", c.Version)
-	}
-	if err := (eventstore.Route{Topic: c.Topic}).Validate(); err != nil {
-		fault("Topic: %w", err)
-	}
-	if c.Partitions < 0 || c.Partitions > maxPartitions {
-		fault("Partitions: %d: must be what the publishing store was installed with, 1 to %d, or 0 for %d", c.Partitions, maxPartitions, defaultPartitions)
-	}
-	if c.Mode != Chain && c.Mode != Latest {
-		fault("Mode: %d: use Chain or Latest", c.Mode)
-	}
-	if c.Latest != nil && c.Mode != Latest {
-		fault("Latest: is set, and Mode is Chain: set Mode: inbox.Latest, or leave it out")
-	}
-	if c.StartAt != AtBeginning && c.StartAt != AtHead {
-		fault("StartAt: %d: use AtBeginning or AtHead", c.StartAt)
-	}
-	if c.Subscriptions < 0 || c.Subscriptions > maxSubscriptions {
-		fault("Subscriptions: %d: must be between 1 and %d, or 0 for 1", c.Subscriptions, maxSubscriptions)
-	}
-	if c.HoldFor < 0 {
-		fault("HoldFor: %v: must be positive, or 0 for %v", c.HoldFor, defaultHoldFor)
-	}
-	if c.HoldAtMost < 0 || c.HoldAtMost > maxHoldAtMost {
-		fault("HoldAtMost: %d: must be between 1 and %d, or 0 for %d", c.HoldAtMost, maxHoldAtMost, defaultHoldAtMost)
-	}
-	if c.GapAfter < 0 {
-		fault("GapAfter: %v: must be positive, or 0 for %v", c.GapAfter, defaultGapAfter)
-	}
-	if err := c.inner(nil).Validate(); err != nil {
-		faults = append(faults, fmt.Errorf("inbox: new: %w", err))
-	}
-	return errors.Join(faults...)
+func (c Config) validate(f *service.Faults) {
+	subscribe.CheckName(f, "Config.Name", c.Name)
+	f.Require(c.Version >= 0, "Config.Version: %d: must be at least 1, or 0 for 1", c.Version)
+	err := eventstore.Route{Topic: c.Topic}.Validate()
+	f.Require(err == nil, "Config.Topic: %w", err)
+	f.Require(c.Partitions >= 0 && c.Partitions <= maxPartitions,
+		"Config.Partitions: %d: must be what the publishing store was installed with, 1 to %d, or 0 for %d", c.Partitions, maxPartitions, defaultPartitions)
+	f.Require(c.Mode == Chain || c.Mode == Latest, "Config.Mode: %d: use Chain or Latest", c.Mode)
+	f.Require(c.Latest == nil || c.Mode == Latest, "Config.Latest: is set, and Mode is Chain: set Mode: inbox.Latest, or leave it out")
+	f.Require(c.StartAt == AtBeginning || c.StartAt == AtHead, "Config.StartAt: %d: use AtBeginning or AtHead", c.StartAt)
+	service.InRange(f, "Config.Subscriptions", c.Subscriptions, 1, maxSubscriptions, 1)
+	service.NonNegative(f, "Config.HoldFor", c.HoldFor, defaultHoldFor)
+	service.InRange(f, "Config.HoldAtMost", c.HoldAtMost, 1, maxHoldAtMost, defaultHoldAtMost)
+	service.NonNegative(f, "Config.GapAfter", c.GapAfter, defaultGapAfter)
+	err = c.inner(nil).Validate()
+	f.Require(err == nil, "%w", err)
 }
 
 func (c Config) withDefaults() Config {
-	c.Schema = cmp.Or(c.Schema, defaultSchema)
+	c.Schema = cmp.Or(c.Schema, pgsql.DefaultSchema)
 	c.Version = cmp.Or(c.Version, 1)
 	c.Partitions = cmp.Or(c.Partitions, defaultPartitions)
 	c.Subscriptions = cmp.Or(c.Subscriptions, 1)

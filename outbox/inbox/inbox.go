@@ -48,22 +48,17 @@ type Inbox struct {
 }
 
 // New checks its configuration; it touches neither database nor broker. The pool is that of the inbox's own database,
-// which has been migrated with postgres.Migrate; the inbox opens three connections of its own with its settings. The
+// which has been migrated with postgres.Migrate; running components share connections opened with its settings. The
 // subscriber stays the caller's, who closes it. The errors of all faults are joined.
 //
 // With an [outbox.Broker] the inbox uses a durable consumer named after Config.Name and Config.Version.
 func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler Handler) (*Inbox, error) {
-	faults := []error{cfg.validate()}
-	if pool == nil {
-		faults = append(faults, errors.New("inbox: new: pool is nil: pass the pool of the inbox's own database"))
-	}
-	if subscriber == nil {
-		faults = append(faults, errors.New("inbox: new: subscriber is nil: pass a Watermill subscriber"))
-	}
-	if handler == nil {
-		faults = append(faults, errors.New("inbox: new: handler is nil: pass what messages do"))
-	}
-	if err := errors.Join(faults...); err != nil {
+	f := &service.Faults{Prefix: "inbox: new: "}
+	f.Require(pool != nil, "pool is nil: pass the pool of the inbox's own database")
+	f.Require(subscriber != nil, "subscriber is nil: pass a Watermill subscriber")
+	f.Require(handler != nil, "handler is nil: pass what messages do")
+	cfg.validate(f)
+	if err := f.Err(); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
