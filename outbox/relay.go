@@ -88,6 +88,11 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
+	if p, ok := publisher.(interface {
+		Classify(error) eventstore.FailureKind
+	}); ok && cfg.Classify == nil {
+		cfg.Classify = p.Classify
+	}
 	cfg = cfg.withDefaults()
 	r := &Relay{
 		pool: pool, rows: rows, cfg: cfg, publisher: slots{publisher, make(chan struct{}, cfg.Lanes)},
