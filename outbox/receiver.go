@@ -2,16 +2,14 @@ package outbox
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 const (
@@ -19,11 +17,6 @@ const (
 	// room again: consumers find them missing and read them from the outbox, while a broker that is held by one consumer
 	// would hold everybody.
 	heldBack = time.Second
-	// subscribeAgain is the longest pause between two attempts to subscribe.
-	subscribeAgain = 5 * time.Second
-	// unsubscribePatience is how long the end of a subscription is waited for. A subscriber that ignores the end of its
-	// context keeps its goroutine, and not its consumers.
-	unsubscribePatience = 500 * time.Millisecond
 	// complainEvery is the shortest time between two lines about messages that are refused.
 	complainEvery = time.Minute
 )
@@ -37,11 +30,10 @@ type item struct {
 
 // receiver moves messages from the broker into the buffer while somebody follows.
 type receiver struct {
-	sub    *Subscription
-	buffer *buffer[item]
-	stop   context.CancelFunc
-	done   chan struct{}
-	relay  relayProgress // guarded by sub.mu
+	sub        *Subscription
+	buffer     *buffer[item]
+	stop, wait func()
+	relay      relayProgress // guarded by sub.mu
 
 	overflowing bool
 	complained  time.Time
@@ -53,19 +45,13 @@ func (s *Subscription) attach() *reader[item] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.followers++; s.followers == 1 {
-		ctx, stop := context.WithCancel(context.Background())
-		r := &receiver{sub: s, buffer: newItemBuffer(s.cfg.Buffer), stop: stop, done: make(chan struct{})}
+		r := &receiver{sub: s, buffer: newItemBuffer(s.cfg.Buffer)}
+		tasks := []func(context.Context){r.run}
+		if len(s.pools) > 0 {
+			tasks = append(tasks, r.watchRelay)
+		}
 		s.receiver = r
-		hasPool := len(s.pools) > 0
-		go func() {
-			defer close(r.done)
-			var watching sync.WaitGroup
-			defer watching.Wait()
-			if hasPool {
-				watching.Go(func() { r.watchRelay(ctx) })
-			}
-			r.run(ctx)
-		}()
+		r.stop, r.wait = subscribe.Start(tasks...)
 	}
 	return s.receiver.buffer.reader()
 }
@@ -86,12 +72,7 @@ func (s *Subscription) detach(reader *reader[item]) {
 	}
 	r.stop()
 	r.buffer.close()
-	patience := time.NewTimer(unsubscribePatience)
-	defer patience.Stop()
-	select {
-	case <-r.done:
-	case <-patience.C:
-	}
+	r.wait()
 	s.mu.Lock()
 	idle := s.followers == 0
 	s.mu.Unlock()
@@ -101,43 +82,20 @@ func (s *Subscription) detach(reader *reader[item]) {
 }
 
 func (r *receiver) run(ctx context.Context) {
-	for again := 50 * time.Millisecond; ctx.Err() == nil; again = min(2*again, subscribeAgain) {
-		messages, err := r.subscribe(ctx)
-		if err == nil && ctx.Err() == nil {
-			r.sub.become(true, "following", "")
-			if r.receive(ctx, messages) > 0 {
-				again = 50 * time.Millisecond
-			}
-			err = errors.New("the subscriber closed its channel")
-		}
-		if ctx.Err() == nil {
-			r.sub.become(false, "waiting", fmt.Sprintf("subscribe to topic %q: %v", r.sub.cfg.Topic, err))
-			backoff.Sleep(ctx, again)
-		}
-	}
-}
-
-// subscribe takes a panic of the subscriber for an error: it must not end the program.
-func (r *receiver) subscribe(ctx context.Context) (messages <-chan *message.Message, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("the subscriber panicked: %v", p)
-		}
-	}()
-	return r.sub.subscriber.Subscribe(ctx, r.sub.cfg.Topic)
-}
-
-func (r *receiver) receive(ctx context.Context, messages <-chan *message.Message) (n int) {
-	for msg := range messages {
-		n++
+	subscribe.Run(ctx, r.sub.subscriber, r.sub.cfg.Topic, func(msg *message.Message) {
 		r.sub.counts.received.Add(1)
 		if it, ok := r.accept(ctx, msg); ok && !r.put(ctx, it) {
 			msg.Nack() // shutting down: the broker may give it to somebody else
-			continue
+			return
 		}
 		msg.Ack()
-	}
-	return n
+	}, func(opened int, failure string) {
+		if opened > 0 {
+			r.sub.become(true, "following", "")
+		} else if failure != "" {
+			r.sub.become(false, "waiting", failure)
+		}
+	})
 }
 
 // accept decodes a message. It is not ok when the message is to be passed by.

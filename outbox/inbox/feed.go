@@ -102,7 +102,7 @@ func (d *feed) Close() {
 		}
 	}
 	refuse(d.handed)
-	d.receiver.close()
+	d.receiver.wait()
 }
 
 func refuse(all []delivery) {
