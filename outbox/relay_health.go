@@ -74,29 +74,18 @@ func worst(parts []eventstore.Health) eventstore.Health {
 }
 
 func (s *segment) health() eventstore.Health {
-	h := eventstore.Health{Component: fmt.Sprintf("relay segment %d", s.number)}
 	status := s.worker.Status()
-	h.State, h.Reason, h.Since = string(status.State), status.Reason, status.Since
-	switch status.State {
-	case consumer.Standby, consumer.Paused:
-		h.Ready = true
-	case consumer.Running:
-		if c, late := s.watch.late(); late {
-			h.State, h.Reason, h.Since = string(consumer.Waiting), c.text(), c.began
-			return h
-		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.trouble != nil {
-			h.State, h.Reason, h.Since = string(consumer.Waiting), s.trouble.Error(), s.since
-			return h
-		}
-		h.Ready = true
-		if aside := status.Parked.Aside(); aside != "" {
-			h.State, h.Reason, h.Since = parking.Degraded, aside, status.Parked.Oldest
-		}
+	c, late := s.watch.late()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case status.State != consumer.Running:
+	case late:
+		status.State, status.Reason, status.Since = consumer.Waiting, c.text(), c.began
+	case s.trouble != nil:
+		status.State, status.Reason, status.Since = consumer.Waiting, s.trouble.Error(), s.since
 	}
-	return h
+	return status.Health(fmt.Sprintf("relay segment %d", s.number))
 }
 
 // troubled notes what the broker did not take, with a line in the log when that begins.

@@ -3,14 +3,11 @@ package projection
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
@@ -28,39 +25,20 @@ func (r *Runner) Health(context.Context) eventstore.Health {
 	}
 	for i, w := range r.workers {
 		s := w.Status()
-		part := eventstore.Health{
-			Component: fmt.Sprintf("projection %s v%d", r.defined[i].ref.Name, r.defined[i].ref.Version),
-			State:     string(s.State), Reason: s.Reason, Since: s.Since,
-		}
-		if s.Hung != "" {
-			part.Reason = join(s.Hung, part.Reason)
-			if h.Ready && h.Reason == "" {
-				h.Reason = part.Component + ": " + s.Hung
-			}
-		}
-		switch s.State {
-		case consumer.Running, consumer.Standby, consumer.Paused:
-			part.Ready = true
-			if aside := s.Parked.Aside(); aside != "" {
-				part.State, part.Reason, part.Since = parking.Degraded, join(s.Hung, aside), s.Parked.Oldest
-				if h.State == "running" {
-					h.State, h.Since, h.Reason = parking.Degraded, part.Since, part.Component+": "+part.Reason
-				}
-			}
-		default:
-			if h.Ready { // the first one stands for all; the others are in Parts
-				h.State, h.Since = part.State, part.Since
-				h.Reason = part.Component + " " + part.State + ": " + part.Reason
-			}
-			h.Ready = false
+		part := s.Health(fmt.Sprintf("projection %s v%d", r.defined[i].ref.Name, r.defined[i].ref.Version))
+		switch {
+		case !h.Ready: // the first failure stands for all; the others are in Parts
+		case !part.Ready:
+			h.Ready, h.State, h.Since = false, part.State, part.Since
+			h.Reason = part.Component + " " + part.State + ": " + part.Reason
+		case part.State == parking.Degraded && h.State == "running":
+			h.State, h.Since, h.Reason = part.State, part.Since, part.Component+": "+part.Reason
+		case s.Hung != "" && h.Reason == "":
+			h.Reason = part.Component + ": " + s.Hung
 		}
 		h.Parts = append(h.Parts, part)
 	}
 	return h
-}
-
-func join(texts ...string) string {
-	return strings.Join(slices.DeleteFunc(texts, func(s string) bool { return s == "" }), "; ")
 }
 
 // Lag says how far a projection is behind the log.

@@ -5,14 +5,12 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/parking"
 )
 
 // complainEvery is the shortest time between two lines about messages that cannot be read.
@@ -78,36 +76,19 @@ func (in *Inbox) Lag() Lag {
 // context and still run.
 func (in *Inbox) Health(context.Context) eventstore.Health {
 	s := in.worker.Status()
-	h := eventstore.Health{
-		Component: fmt.Sprintf("inbox %s v%d of %s", in.ref.Name, in.ref.Version, in.cfg.Topic), State: string(s.State), Reason: s.Reason, Since: s.Since,
-	}
-	switch s.State {
-	case consumer.Running, consumer.Standby, consumer.Paused:
-		h.Ready = true
-	}
-	if !in.life.Running() {
-		h.Ready, h.State, h.Reason = false, "not running", "call Run"
-		return h
-	}
 	in.state.mu.Lock()
 	defer in.state.mu.Unlock()
-	if s.State != consumer.Running {
-		return h
-	}
 	switch {
+	case !in.life.Running():
+		s = consumer.Status{State: "not running", Reason: "call Run", Since: s.Since}
+	case s.State != consumer.Running:
 	case in.state.broker != "":
-		h.Ready, h.State, h.Reason = false, "waiting", in.state.broker
+		s.State, s.Reason = consumer.Waiting, in.state.broker
 	case len(in.state.gaps) > 0:
-		g := in.state.gaps[0]
-		h.Ready, h.State, h.Since = false, "gap", g.Since
-		h.Reason = (&GapError{in.ref.Name, in.cfg.Topic, g}).Error()
-	case s.Parked.Aside() != "":
-		h.State, h.Reason, h.Since = parking.Degraded, s.Parked.Aside(), s.Parked.Oldest
+		gap := &GapError{in.ref.Name, in.cfg.Topic, in.state.gaps[0]}
+		s.State, s.Reason, s.Since = "gap", gap.Error(), gap.Since
 	}
-	if s.Hung != "" {
-		h.Reason = strings.TrimSuffix(s.Hung+"; "+h.Reason, "; ")
-	}
-	return h
+	return s.Health(fmt.Sprintf("inbox %s v%d of %s", in.ref.Name, in.ref.Version, in.cfg.Topic))
 }
 
 // subscribed notes that a subscription has begun or ended, and why there is none.
