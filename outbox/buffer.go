@@ -18,7 +18,7 @@ var errBufferClosed = errors.New("outbox: buffer closed")
 //
 // A buffer that is full holds the receiver back, which is how a broker learns to wait. It does so for the sake of the
 // fastest reader only: when one has read everything, entries that slower readers have not seen make room. Those learn
-// of it (see [reader.take]) and get what they missed elsewhere. So one slow reader never holds the others.
+// of it (see [reader.look]) and get what they missed elsewhere. So one slow reader never holds the others.
 //
 // All methods are safe for concurrent use. A buffer starts no goroutine and polls nothing.
 type buffer[T any] struct {
@@ -133,13 +133,6 @@ func (b *buffer[T]) settle() {
 	signal(b.room) // also for a reader that has now read everything, or is gone
 }
 
-// held returns how many entries the buffer holds.
-func (b *buffer[T]) held() int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return int(b.next - b.first)
-}
-
 // close ends every put that waits. Readers still get what is held, and then [errBufferClosed].
 func (b *buffer[T]) close() {
 	b.mu.Lock()
@@ -169,14 +162,9 @@ func (b *buffer[T]) reader() *reader[T] {
 	return r
 }
 
-// take moves the next entries into batch, up to its length or [pagesize.Bytes], and returns how many; it does not wait. overrun
+// look moves the next entries into batch, up to its length or [pagesize.Bytes], and returns how many; it does not wait. overrun
 // reports that entries between the last batch and this one went to make room: what follows begins at the oldest held.
-func (r *reader[T]) take(batch []T) (n int, overrun bool) {
-	n, overrun, _ = r.look(batch)
-	return n, overrun
-}
-
-// look is take that also says whether nothing more will come.
+// end reports that nothing more will come.
 func (r *reader[T]) look(batch []T) (n int, overrun, end bool) {
 	b := r.buffer
 	b.mu.Lock()
@@ -198,7 +186,7 @@ func (r *reader[T]) look(batch []T) (n int, overrun, end bool) {
 	return n, overrun, b.closed && r.cursor == b.next
 }
 
-// next is take that waits for an entry, until ctx ends or the buffer is closed and read to its end.
+// next is look that waits for an entry, until ctx ends or the buffer is closed and read to its end.
 func (r *reader[T]) next(ctx context.Context, batch []T) (n int, overrun bool, err error) {
 	for {
 		n, overrun, end := r.look(batch)

@@ -402,3 +402,15 @@ func TestBufferConcurrent(t *testing.T) {
 		t.Error("not within patience")
 	}
 }
+
+// held returns how many entries the buffer holds.
+func (b *buffer[T]) held() int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return int(b.next - b.first)
+}
+
+func (r *reader[T]) take(batch []T) (n int, overrun bool) {
+	n, overrun, _ = r.look(batch)
+	return n, overrun
+}

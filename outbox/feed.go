@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pagesize"
 )
@@ -155,12 +156,7 @@ func (d *feed) receive(ctx context.Context, until time.Time) error {
 	if !due.After(now) {
 		return d.ask(ctx)
 	}
-	if !until.IsZero() && until.Before(due) {
-		due = until
-	}
-	if held := d.held.until(); !held.IsZero() && held.Before(due) {
-		due = held
-	}
+	due = backoff.Earliest(due, backoff.Earliest(until, d.held.until()))
 	waiting, cancel := context.WithDeadline(ctx, due)
 	defer cancel()
 	n, overrun, err := d.reader.next(waiting, d.space)

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"net/url"
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -52,38 +53,11 @@ func notToken(c byte) bool {
 
 // unescape undoes escape and escapeName, in one pass. A percent sign without two digits is refused.
 func unescape(text string) (string, bool) {
-	at := strings.IndexByte(text, '%')
-	if at < 0 {
+	if !strings.Contains(text, "%") {
 		return text, true
 	}
-	var b strings.Builder
-	b.Grow(len(text))
-	for ; at >= 0; at = strings.IndexByte(text, '%') {
-		if len(text) < at+3 {
-			return "", false
-		}
-		high, low := hexDigit(text[at+1]), hexDigit(text[at+2])
-		if high < 0 || low < 0 {
-			return "", false
-		}
-		b.WriteString(text[:at])
-		b.WriteByte(byte(high<<4 | low))
-		text = text[at+3:]
-	}
-	b.WriteString(text)
-	return b.String(), true
-}
-
-func hexDigit(c byte) int {
-	switch {
-	case c >= '0' && c <= '9':
-		return int(c - '0')
-	case c >= 'A' && c <= 'F':
-		return int(c-'A') + 10
-	case c >= 'a' && c <= 'f':
-		return int(c-'a') + 10
-	}
-	return -1
+	text, err := url.PathUnescape(text)
+	return text, err == nil
 }
 
 // plain texts may stand in a header as they are: printable ASCII without spaces at the ends, which brokers trim.

@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -37,7 +38,7 @@ type receiver struct {
 
 	overflowing bool
 	complained  time.Time
-	earlier     map[uuid.UUID]bool // epochs that ended
+	earlier     []uuid.UUID // epochs that ended
 }
 
 // attach returns a reader of the buffer, and begins to receive with the first.
@@ -120,7 +121,7 @@ func (r *receiver) accept(ctx context.Context, msg *message.Message) (item, bool
 // foreign judges a message of another epoch. One that ended is history that was taken back; one that is not known means
 // that this program works on what it should not.
 func (r *receiver) foreign(ctx context.Context, epoch uuid.UUID) (item, bool) {
-	if r.earlier[epoch] {
+	if slices.Contains(r.earlier, epoch) {
 		r.refuse("is of an earlier epoch", fmt.Errorf("epoch %s", epoch))
 		return item{}, false
 	}
@@ -129,17 +130,14 @@ func (r *receiver) foreign(ctx context.Context, epoch uuid.UUID) (item, bool) {
 		r.refuse("is of another epoch", err)
 		return item{}, false
 	}
-	r.earlier = make(map[uuid.UUID]bool, len(earlier))
-	for _, e := range earlier {
-		r.earlier[e] = true
-	}
+	r.earlier = earlier
 	switch {
 	case current != r.sub.rows.Epoch():
 		return item{err: &eventstore.HistoryError{
 			Reason: fmt.Sprintf("the store's epoch has changed from %s to %s", r.sub.rows.Epoch(), current),
 			Remedy: "restart the program, and rebuild what was ahead",
 		}}, true
-	case r.earlier[epoch]:
+	case slices.Contains(r.earlier, epoch):
 		r.refuse("is of an earlier epoch", fmt.Errorf("epoch %s", epoch))
 		return item{}, false
 	}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 const (
@@ -97,9 +98,7 @@ func (h *headSchedule) queue(now time.Time, through eventstore.Position, add fun
 func (h *headSchedule) dueAt(through eventstore.Position) time.Time {
 	first := h.roundAt(through)
 	for _, topic := range h.chains.followed {
-		if at := h.quietAt(topic, through); !at.IsZero() && (first.IsZero() || at.Before(first)) {
-			first = at
-		}
+		first = backoff.Earliest(first, h.quietAt(topic, through))
 	}
 	return first
 }

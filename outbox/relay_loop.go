@@ -61,16 +61,13 @@ func (r *segment) begin(ctx context.Context, t *consumer.Tenure) (*publishing, e
 		l.last = math.MaxInt32 // a row made by hand must not be passed by in silence
 	}
 	l.timeline = timelineStart(r.rows)
-	rows, err := t.DB().Query(ctx, r.sql(tailsSQL), r.ref.Name, r.ref.Version, l.first, l.last)
-	if err != nil {
-		return nil, fmt.Errorf("outbox: read the last messages sent: %w", err)
-	}
+	rows, _ := t.DB().Query(ctx, r.sql(tailsSQL), r.ref.Name, r.ref.Version, l.first, l.last)
 	var (
 		topic     string
 		partition int
 		position  int64
 	)
-	_, err = pgx.ForEachRow(rows, []any{&topic, &partition, &position}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&topic, &partition, &position}, func() error {
 		l.chains.restore(topic, partition, eventstore.PositionAt(position))
 		return nil
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
@@ -161,13 +162,7 @@ func (l *publishing) due() (at time.Time) {
 	if l.tenure.Floor().Before(l.through) {
 		at = l.moved.Add(l.rests())
 	}
-	if heads := l.heads.dueAt(l.through); !heads.IsZero() && (at.IsZero() || heads.Before(at)) {
-		at = heads
-	}
-	if tend := l.tendAt(); !tend.IsZero() && (at.IsZero() || tend.Before(at)) {
-		at = tend
-	}
-	return at
+	return backoff.Earliest(at, backoff.Earliest(l.heads.dueAt(l.through), l.tendAt()))
 }
 
 // rests is the shortest time between two moves of the cursor while the segment keeps up.

@@ -79,11 +79,8 @@ func (l *publishing) tellDiscarded(ctx context.Context, seq parking.Sequence) (p
 	if l.cfg.isLocal(seq.Topic) {
 		return previous, true, nil
 	}
-	rows, err := l.tenure.DB().Query(l.tenure.Work(), l.sql(discardedSQL), l.ref.Name, l.ref.Version, seq.Topic, seq.Sequence,
+	rows, _ := l.tenure.DB().Query(l.tenure.Work(), l.sql(discardedSQL), l.ref.Name, l.ref.Version, seq.Topic, seq.Sequence,
 		seq.Previous.Ordinal(), seq.First.Ordinal())
-	if err != nil {
-		return previous, false, fmt.Errorf("outbox: read what was discarded: %w", err)
-	}
 	positions, err := pgx.CollectRows(rows, pgx.RowTo[int64])
 	if err != nil {
 		return previous, false, fmt.Errorf("outbox: read what was discarded: %w", err)

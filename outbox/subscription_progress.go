@@ -104,10 +104,7 @@ func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
 
 func (s *Subscription) queryRelayProgress(ctx context.Context, db *pgxpool.Pool) (relayProgress, error) {
 	sql := pgsql.Expand(relayProgressSQL, s.rows.Schema())
-	rows, err := db.Query(ctx, sql, relayName, relayVersion, s.cfg.Topic, s.rows.Epoch().String())
-	if err != nil {
-		return nil, err
-	}
+	rows, _ := db.Query(ctx, sql, relayName, relayVersion, s.cfg.Topic, s.rows.Epoch().String())
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (partitionProgress, error) {
 		var tail, through int64
 		err := row.Scan(&tail, &through)

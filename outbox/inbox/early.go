@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
@@ -124,20 +125,15 @@ func (d *feed) store(s *step, it *item) {
 
 // due is when something is to be stored, or the alarm to be raised; zero when nothing waits.
 func (d *feed) due() (due time.Time) {
-	sooner := func(at time.Time) {
-		if due.IsZero() || at.Before(due) {
-			due = at
-		}
-	}
 	for _, h := range d.early {
 		if len(h) > 0 {
-			sooner(h.oldest().Add(d.in.cfg.HoldFor))
+			due = backoff.Earliest(due, h.oldest().Add(d.in.cfg.HoldFor))
 		}
 	}
 	now := d.in.now()
 	for _, g := range d.gaps {
 		if at := g.since.Add(d.in.cfg.GapAfter); at.After(now) {
-			sooner(at)
+			due = backoff.Earliest(due, at)
 		}
 	}
 	return due
@@ -153,9 +149,7 @@ func (d *feed) report() {
 			g.Missing, g.Since = stored.previous, stored.since
 		}
 		if h := d.early[p]; d.begun[p] && len(h) > 0 {
-			if since := h.oldest(); g.Since.IsZero() || since.Before(g.Since) {
-				g.Since = since
-			}
+			g.Since = backoff.Earliest(g.Since, h.oldest())
 			if g.Missing.IsZero() || h[0].Previous.Before(g.Missing) {
 				g.Missing = h[0].Previous
 			}

@@ -36,11 +36,11 @@ func (e epochs) record(carries string) string {
 }
 
 // cutRecord splits a record behind the name of the topic, which has no control characters, but may have anything else.
-func cutRecord(record string) (carries, rest string, found bool) {
+func cutRecord(record string) (carries string) {
 	if at := strings.LastIndex(record, recordEpoch); at >= 0 {
-		return record[:at], record[at:], true
+		return record[:at]
 	}
-	return record, "", false
+	return record
 }
 
 const (

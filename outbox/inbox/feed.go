@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/internal/registry"
@@ -79,12 +80,9 @@ func (in *Inbox) open(ctx context.Context, f consumer.Follower) (*feed, error) {
 }
 
 func (d *feed) readAwaited(ctx context.Context) error {
-	rows, err := d.db.Query(ctx, d.in.sql(awaitedSQL), d.in.ref.Name, d.in.ref.Version)
-	if err != nil {
-		return fmt.Errorf("inbox: read what %s waits for: %w", d.in.ref, err)
-	}
+	rows, _ := d.db.Query(ctx, d.in.sql(awaitedSQL), d.in.ref.Name, d.in.ref.Version)
 	var key string
-	if _, err = pgx.ForEachRow(rows, []any{&key}, func() error { d.awaited[key] = true; return nil }); err != nil {
+	if _, err := pgx.ForEachRow(rows, []any{&key}, func() error { d.awaited[key] = true; return nil }); err != nil {
 		return fmt.Errorf("inbox: read what %s waits for: %w", d.in.ref, err)
 	}
 	return nil
@@ -224,15 +222,9 @@ func (d *feed) accept(one delivery) {
 
 // wait blocks until something comes or is due. It reports false when until has passed.
 func (d *feed) wait(ctx context.Context, until time.Time) (bool, error) {
-	due := d.due()
-	if !until.IsZero() && (due.IsZero() || until.Before(due)) {
-		due = until
-	}
 	var timer <-chan time.Time
-	if !due.IsZero() {
-		t := time.NewTimer(time.Until(due))
-		defer t.Stop()
-		timer = t.C
+	if due := backoff.Earliest(d.due(), until); !due.IsZero() {
+		timer = time.After(time.Until(due))
 	}
 	select {
 	case one := <-d.receiver.out:

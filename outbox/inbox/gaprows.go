@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/outbox"
@@ -23,21 +24,17 @@ const typeSkip = "daybook.skip"
 type storedGap struct {
 	first, previous eventstore.Position // the lowest row, and what it waits for
 	since           time.Time
-	rows            int64
 }
 
 // readGaps reads what earlier owners have stored and not applied. Rows that were applied, because a batch was committed in
 // parts, are named too: they go with the next batch.
 func (in *Inbox) readGaps(ctx context.Context, db *pgxpool.Pool, applied func(int) eventstore.Position) (map[int]*storedGap, map[int]bool, error) {
-	rows, err := db.Query(ctx, in.sql(gapsSQL), in.ref.Name, in.ref.Version)
-	if err != nil {
-		return nil, nil, fmt.Errorf("inbox: read the gaps of %s: %w", in.ref, err)
-	}
+	rows, _ := db.Query(ctx, in.sql(gapsSQL), in.ref.Name, in.ref.Version)
 	gaps, stale := map[int]*storedGap{}, map[int]bool{}
 	var partition int
 	var position, previous int64
 	var since time.Time
-	_, err = pgx.ForEachRow(rows, []any{&partition, &position, &previous, &since}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&partition, &position, &previous, &since}, func() error {
 		at := eventstore.PositionAt(position)
 		if !at.After(applied(partition)) {
 			stale[partition] = true
@@ -48,10 +45,7 @@ func (in *Inbox) readGaps(ctx context.Context, db *pgxpool.Pool, applied func(in
 			g = &storedGap{first: at, previous: eventstore.PositionAt(previous), since: since}
 			gaps[partition] = g
 		}
-		g.rows++
-		if since.Before(g.since) {
-			g.since = since
-		}
+		g.since = backoff.Earliest(g.since, since)
 		return nil
 	})
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -74,9 +75,7 @@ func (h *holds) next(read eventstore.Position) *item {
 // oldest is when the message that has waited longest came.
 func (h holds) oldest() (since time.Time) {
 	for _, it := range h {
-		if since.IsZero() || it.since.Before(since) {
-			since = it.since
-		}
+		since = backoff.Earliest(since, it.since)
 	}
 	return since
 }

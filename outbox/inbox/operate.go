@@ -115,7 +115,7 @@ func (o *operation) setEpoch(ctx context.Context, epoch uuid.UUID) error {
 	if err != nil {
 		return err
 	}
-	carries, _, _ := cutRecord(record)
+	carries := cutRecord(record)
 	known, ok := parseRecord(carries, record)
 	if !ok {
 		return fmt.Errorf("the record of what it follows is %q, which is not that of an inbox", record)
