@@ -24,7 +24,8 @@ func feedOf(w *world, in *Inbox, messages ...*message.Message) *feed {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(d.Close)
-	d.receiver.close() // nothing but the messages of the test
+	d.receiver.stop()
+	d.receiver.wait() // nothing but the messages of the test
 	d.receiver.out = make(chan delivery, len(messages))
 	for _, m := range messages {
 		got, err := outbox.Decode(m)
