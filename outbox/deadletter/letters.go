@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
@@ -37,7 +38,7 @@ type Config struct {
 	// AlarmAfter is how long a sequence may be set aside before [Letters.Health] is not ready. Negative: for ever.
 	// Default 1 h.
 	AlarmAfter time.Duration
-	// Every is how often [Letters.Run] looks, and removes what is older than the retention. Default 1 min.
+	// Every is the longest interval at which [Letters.Run] prunes and checks for alarms. Default 1 min.
 	Every time.Duration
 	// Fresh is how old an answer of [Letters.Status] may be: scrapes and probes within it share one query. Default 5 s.
 	Fresh time.Duration
@@ -46,28 +47,6 @@ type Config struct {
 	// Logger gets a line when sequences begin to be set aside for longer than AlarmAfter, and when that is over.
 	// Default: none.
 	Logger *slog.Logger
-}
-
-// validate joins all faults.
-func (c Config) validate() error {
-	var faults []error
-	for _, d := range []struct {
-		name       string
-		value, def time.Duration
-	}{
-		{"Retention", c.Retention, defaultRetention},
-		{"Every", c.Every, defaultEvery},
-		{"Fresh", c.Fresh, defaultFresh},
-		{"Timeout", c.Timeout, defaultTimeout},
-	} {
-		if d.value < 0 {
-			faults = append(faults, fmt.Errorf("deadletter: Config.%s: %v: must be positive, or 0 for %v", d.name, d.value, d.def))
-		}
-	}
-	if strings.IndexByte(c.Schema, 0) >= 0 {
-		faults = append(faults, fmt.Errorf("deadletter: Config.Schema: %q: has a zero byte: name a schema", c.Schema))
-	}
-	return errors.Join(faults...)
 }
 
 // Letters are the dead letters of a store. Its methods are safe for concurrent use, also by several processes: each
@@ -83,11 +62,14 @@ type Letters struct {
 
 // New gives the letters of the store in the database of pool. It does not connect. The error names all faults of cfg.
 func New(pool *pgxpool.Pool, cfg Config) (*Letters, error) {
-	err := cfg.validate()
-	if pool == nil {
-		err = errors.Join(errors.New("deadletter: pool is nil: pass the pool of the store's database"), err)
-	}
-	if err != nil {
+	f := service.Faults{Prefix: "deadletter: "}
+	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
+	service.NonNegative(&f, "Config.Retention", cfg.Retention, defaultRetention)
+	service.NonNegative(&f, "Config.Every", cfg.Every, defaultEvery)
+	service.NonNegative(&f, "Config.Fresh", cfg.Fresh, defaultFresh)
+	service.NonNegative(&f, "Config.Timeout", cfg.Timeout, defaultTimeout)
+	f.Require(!strings.Contains(cfg.Schema, "\x00"), "Config.Schema: %q: has a zero byte: name a schema", cfg.Schema)
+	if err := f.Err(); err != nil {
 		return nil, err
 	}
 	cfg.Schema = cmp.Or(cfg.Schema, pgsql.DefaultSchema)

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const pruneBatch = 1000
@@ -46,33 +47,22 @@ func (l *Letters) lockName(what string) string {
 // than Config.AlarmAfter. It may run in every process. It returns nil when ctx ends; what fails meanwhile is tried
 // again, with a line in the log when that begins.
 func (l *Letters) Run(ctx context.Context) error {
-	failing, alarmed := false, false
-	tick := time.NewTicker(l.cfg.Every)
-	defer tick.Stop()
-	for {
-		_, err := l.Prune(ctx, l.cfg.Retention)
-		if ctx.Err() != nil {
-			return nil
-		}
-		switch {
-		case err != nil && !failing:
-			l.cfg.Logger.Warn("old dead letters cannot be removed, which grow until they can", "error", err.Error())
-		case err == nil && failing:
-			l.cfg.Logger.Info("old dead letters are removed again")
-		}
-		failing = err != nil
-		switch h := l.Health(ctx); {
-		case !h.Ready && h.State == "parked" && !alarmed:
-			alarmed = true
-			l.cfg.Logger.Warn("sequences wait for people", "reason", h.Reason)
-		case h.Ready && alarmed:
-			alarmed = false
-			l.cfg.Logger.Info("no sequence waits for people for too long any more")
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
-	}
+	alarmed := false
+	service.Periodic{
+		Every: l.cfg.Every, Logger: l.cfg.Logger,
+		Failed: "old dead letters cannot be removed, which grow until they can", Recovered: "old dead letters are removed again",
+		Do: func(ctx context.Context) error {
+			_, err := l.Prune(ctx, l.cfg.Retention)
+			switch h := l.Health(ctx); {
+			case !h.Ready && h.State == "parked" && !alarmed:
+				alarmed = true
+				l.cfg.Logger.Warn("sequences wait for people", "reason", h.Reason)
+			case h.Ready && alarmed:
+				alarmed = false
+				l.cfg.Logger.Info("no sequence waits for people for too long any more")
+			}
+			return err
+		},
+	}.Run(ctx)
+	return nil
 }
