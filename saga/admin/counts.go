@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -30,31 +31,32 @@ type Count struct {
 // Counts counts what each saga that has instances has under way, in the order of their names, at most 100 sagas. Each
 // number is counted by an index, up to [CountsCap]. Of the options it takes [InSchema] and [At].
 func Counts(ctx context.Context, db DB, options ...ExplainOption) ([]Count, error) {
-	counts := []Count{}
 	o := applyOptions(options)
-	err := o.read(ctx, db, "counts", func(tx pgx.Tx) error {
+	return read(ctx, db, o, "counts", func(tx pgx.Tx) ([]Count, error) {
 		names, err := o.sagas(ctx, tx, 100)
-		if err != nil {
-			return err
-		}
-		var now *time.Time
-		if !o.at.IsZero() {
-			now = &o.at
-		}
-		for _, name := range names {
-			c := Count{Saga: name}
-			var stuck, overdue *time.Time
-			err := tx.QueryRow(ctx, o.sql(countsSQL), name, store.TimerQueue(name), CountsCap, now, stallThreshold).
-				Scan(&c.Running, &c.Compensating, &c.Stuck, &stuck, &c.Paused, &c.Timers, &overdue)
+		counts := make([]Count, len(names))
+		for n, name := range names {
+			c := &counts[n]
+			c.Saga = name
+			err := tx.QueryRow(ctx, o.sql(countsSQL), name, store.TimerQueue(name), CountsCap, o.clock(), stallThreshold).
+				Scan(bulk.Into(&c.Running, &c.Compensating, &c.Stuck, &c.StuckSince, &c.Paused, &c.Timers, &c.OverdueSince)...)
 			if err != nil {
-				return err
+				return nil, err
 			}
-			c.StuckSince, c.OverdueSince = timeOrZero(stuck), timeOrZero(overdue)
-			counts = append(counts, c)
 		}
-		return nil
+		return counts, err
 	})
-	return counts, err
+}
+
+// Names returns the sorted names of up to 100 installed sagas and up to 100 sagas with instances. It accepts [InSchema].
+func Names(ctx context.Context, db DB, options ...ExplainOption) ([]string, error) {
+	o := applyOptions(options)
+	return read(ctx, db, o, "names", func(tx pgx.Tx) ([]string, error) {
+		rows, _ := tx.Query(ctx, o.sql(`(`+explainSagasSQL+`) UNION (
+SELECT substr(consumer, 6) FROM {schema}.consumers WHERE kind = 'saga' AND consumer LIKE 'saga-%' AND consumer NOT LIKE '%-replies' LIMIT $1)
+ORDER BY 1`), 100)
+		return pgx.CollectRows(rows, pgx.RowTo[string])
+	})
 }
 
 const countsSQL = `

@@ -1,16 +1,14 @@
 package admin
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 var (
@@ -75,19 +73,16 @@ func refusedError(action string, format string, args ...any) error {
 	return &OperatorError{Action: action, Reason: fmt.Sprintf(format, args...)}
 }
 
-func invalidError(field, value, reason, remedy string) error {
-	return fmt.Errorf("saga: %w", &eventstore.InvalidError{Field: field, Value: value, Reason: reason, Remedy: remedy})
-}
+const check bulk.Validator = "saga"
 
 // wrapError says what could not be done. What names itself stays as it is.
 func wrapError(what, schema string, err error) error {
-	var pg *pgconn.PgError
 	switch {
-	case errors.Is(err, ErrNoInstance), errors.Is(err, ErrNoPlan), errors.Is(err, ErrOperatorRefused), strings.HasPrefix(err.Error(), "saga: "):
+	case err == nil, errors.Is(err, ErrNoInstance), errors.Is(err, ErrNoPlan), errors.Is(err, ErrOperatorRefused):
 		return err
-	case errors.As(err, &pg) && (pg.Code == "42P01" || pg.Code == "3F000"): // no such table, no such schema
+	case pgsql.IsMissing(err):
 		return &noTablesError{fmt.Sprintf("saga: %s: no tables of sagas in schema %q: run `daybook migrate`, or call postgres.Migrate", what, schema), err}
-	case errors.As(err, &pg) && pg.Code == "57014" && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded):
+	case pgsql.Is(err, pgsql.QueryCanceled):
 		return fmt.Errorf("saga: %s: it took longer than %v: %w", what, statementTimeout, err)
 	}
 	return fmt.Errorf("saga: %s: %w", what, err)
@@ -101,13 +96,6 @@ type noTablesError struct {
 
 func (e *noTablesError) Error() string { return e.text }
 func (e *noTablesError) Unwrap() error { return e.cause }
-
-// opStorable: PostgreSQL has it as a text.
-func opStorable(text string) bool { return utf8.ValidString(text) && strings.IndexByte(text, 0) < 0 }
-
-func tooLong(text string, most int) string {
-	return fmt.Sprintf("has %d bytes, more than %d", len(text), most)
-}
 
 func quoteList(names []string) string {
 	var quoted []string

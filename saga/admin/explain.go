@@ -1,16 +1,17 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
@@ -52,22 +53,23 @@ const (
 )
 
 func applyOptions(options []ExplainOption) settings {
-	o := settings{schema: pgsql.DefaultSchema, overdue: explainDefaultOverdue}
+	var o settings
 	for _, option := range options {
 		option(&o)
 	}
-	if o.schema == "" {
-		o.schema = pgsql.DefaultSchema
-	}
+	o.schema = cmp.Or(o.schema, pgsql.DefaultSchema)
 	if o.overdue <= 0 {
 		o.overdue = explainDefaultOverdue
 	}
 	return o
 }
 
-func (o settings) sql(text string) string {
-	return strings.ReplaceAll(text, "{schema}", pgx.Identifier{o.schema}.Sanitize())
+// clock is the time set by [At], or NULL for the database's clock.
+func (o settings) clock() pgtype.Timestamptz {
+	return pgtype.Timestamptz{Time: o.at, Valid: !o.at.IsZero()}
 }
+
+func (o settings) sql(text string) string { return pgsql.Expand(text, o.schema) }
 
 // Explain says where an instance is and why: what it waits for, what became of what it sent, what happens
 // next, and what keeps it. It reads one moment, changes nothing, and needs no program that knows the definition. What it
@@ -76,78 +78,39 @@ func (o settings) sql(text string) string {
 // No such instance is a [*NoInstanceError], which matches [ErrNoInstance].
 func Explain(ctx context.Context, db DB, saga, key string, options ...ExplainOption) (Explanation, error) {
 	o := applyOptions(options)
-	var e Explanation
-	if err := errors.Join(checkNames(saga, key), checkRun(o.run)); err != nil {
-		return e, err
-	}
-	err := o.read(ctx, db, "explain", func(tx pgx.Tx) error {
-		r := inspection{settings: o, tx: tx}
-		if err := r.all(ctx, saga, key); err != nil {
-			return err
-		}
-		e = r.explain()
-		return nil
-	})
-	return e, err
-}
-
-func checkRun(run int) error {
-	if run < 0 || run > math.MaxInt32 {
-		return invalidError("OfRun", fmt.Sprint(run), "is no run", "name a run from 1, or leave it out for the last")
-	}
-	return nil
-}
-
-// read runs f in a transaction that sees one moment, is bounded in time, and never reads a table whole because the planner
-// was told of it when it was empty.
-func (o settings) read(ctx context.Context, db DB, what string, f func(pgx.Tx) error) error {
-	if db == nil {
-		return fmt.Errorf("saga: %s: db is nil: pass the pool of the store's database", what)
-	}
-	var tx pgx.Tx
-	var err error
-	if beginner, ok := db.(interface {
-		BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
-	}); ok {
-		tx, err = beginner.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly})
-	} else { // a transaction of the caller's: what is set here goes with the savepoint
-		tx, err = db.Begin(ctx)
-	}
+	err := errors.Join(checkNames(saga, key),
+		check.That(o.run >= 0 && o.run <= math.MaxInt32, "OfRun", o.run, "is no run", "name a run from 1, or leave it out for the last"))
 	if err != nil {
-		return wrapError(what, o.schema, err)
+		return Explanation{}, err
 	}
-	defer func() { _ = tx.Rollback(context.WithoutCancel(ctx)) }() // it has only read
-	if _, err := tx.Exec(ctx, explainPlanSQL, fmt.Sprint(statementTimeout.Milliseconds())); err != nil {
-		return wrapError(what, o.schema, err)
-	}
-	if err := f(tx); err != nil {
-		return wrapError(what, o.schema, err)
-	}
-	return nil
+	return read(ctx, db, o, "explain", func(tx pgx.Tx) (Explanation, error) {
+		r, err := o.inspect(ctx, tx, saga)
+		if err == nil {
+			err = r.readInstance(ctx, key)
+		}
+		if err != nil {
+			return Explanation{}, err
+		}
+		return r.explain(), nil
+	})
 }
 
-const explainPlanSQL = `SELECT set_config('statement_timeout', $1, true), set_config('enable_seqscan', 'off', true),
-  set_config('plan_cache_mode', 'force_custom_plan', true), set_config('jit', 'off', true)`
+// read returns the result of f in a read-only transaction.
+func read[T any](ctx context.Context, db DB, o settings, operation string, f func(pgx.Tx) (T, error)) (result T, err error) {
+	if db == nil {
+		return result, fmt.Errorf("saga: %s: db is nil: pass the pool of the store's database", operation)
+	}
+	err = bulk.Tx{ReadOnly: true, StatementTimeout: statementTimeout}.Run(ctx, db, func(tx pgx.Tx) error {
+		result, err = f(tx)
+		return err
+	})
+	return result, wrapError(operation, o.schema, err)
+}
 
-// checkNames checks what a row is found by.
 func checkNames(saga string, keys ...string) error {
-	if saga == "" {
-		return invalidError("saga", "", "is empty", "name the saga")
+	err := check.Required("saga", saga, flow.MaxKey, "name the saga")
+	for _, key := range keys {
+		err = cmp.Or(err, check.Required("saga or key", key, flow.MaxKey, "name what is stored"))
 	}
-	for _, name := range append([]string{saga}, keys...) {
-		if name == "" || !opStorable(name) {
-			return invalidError("saga or key", fmt.Sprintf("%.200q", name), "is empty, has a zero byte, or is not UTF-8", "name what is stored")
-		}
-		if len(name) > flow.MaxKey {
-			return invalidError("saga or key", fmt.Sprintf("%.100q…", name), tooLong(name, flow.MaxKey)+", which none has", "name what is stored")
-		}
-	}
-	return nil
-}
-
-func formatPosition(p int64) string {
-	if p == 0 {
-		return ""
-	}
-	return eventstore.PositionAt(p).String()
+	return err
 }

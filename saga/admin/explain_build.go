@@ -124,16 +124,10 @@ func (r *inspection) awaits(now []StepInfo) (string, time.Time) {
 	var names []string
 	for _, s := range now {
 		names = append(names, s.Name)
-		for _, t := range []time.Time{s.BeganAt, s.SentAt} {
-			if t.After(since) {
-				since = t
-			}
-		}
+		since = latest(since, s.BeganAt, s.SentAt)
 	}
 	for _, c := range r.current() {
-		if c.sent().After(since) {
-			since = c.sent()
-		}
+		since = latest(since, c.sent())
 	}
 	if r.row.stuckStep != "" && !r.row.stuckSince.IsZero() { // what changed afterwards, such as a pause, is not what it waits for
 		since = r.row.stuckSince

@@ -1,13 +1,18 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/bulk"
 )
 
 // Whereabouts is where a command is.
@@ -62,11 +67,10 @@ type partitionHead struct {
 
 // sent is when it was sent last.
 func (c CommandInfo) sent() time.Time {
-	if c.ResentAt.After(c.SentAt) {
-		return c.ResentAt
-	}
-	return c.SentAt
+	return latest(c.SentAt, c.ResentAt)
 }
+
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
 // ended: its end is known.
 func (c CommandInfo) ended() bool {
@@ -79,16 +83,9 @@ func (c CommandInfo) ended() bool {
 
 func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 	r.commands, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (c CommandInfo, err error) {
-		var undoes *uuid.UUID
 		var state, operation, code, reason string
-		var resent, replied, started, finished *time.Time
-		err = row.Scan(&c.ID, &c.Step, &c.Direction, &c.Intent, &undoes, &c.Type, &c.Target, &state, &c.Code, &c.Reason, &c.Closed,
-			&c.SentAt, &resent, &replied, &operation, &code, &reason, &started, &finished)
-		if undoes != nil {
-			c.Undoes = *undoes
-		}
-		c.SentAt, c.ResentAt, c.RepliedAt = c.SentAt.UTC(), timeOrZero(resent), timeOrZero(replied)
-		c.StartedAt, c.FinishedAt = timeOrZero(started), timeOrZero(finished)
+		err = row.Scan(bulk.Into(&c.ID, &c.Step, &c.Direction, &c.Intent, &c.Undoes, &c.Type, &c.Target, &state, &c.Code, &c.Reason, &c.Closed,
+			&c.SentAt, &c.ResentAt, &c.RepliedAt, &operation, &code, &reason, &c.StartedAt, &c.FinishedAt)...)
 		if c.Where = Whereabouts(state); c.ended() {
 			return c, err
 		}
@@ -137,19 +134,10 @@ func (r *inspection) find(ctx context.Context) error {
 }
 
 func (r *inspection) findCommand(ctx context.Context, c *CommandInfo) error {
-	key := c.Target
-	if key == "" {
-		key = c.ID.String()
-	}
-	relay := r.consumers[explainRelay].version
-	var partition int
-	var published bool
-	var dispatched, relayed int64
-	if err := r.tx.QueryRow(ctx, r.sql(explainPlaceSQL), key, relay).Scan(&partition, &published, &dispatched, &relayed); err != nil {
-		return err
-	}
-	if published {
-		err := r.tx.QueryRow(ctx, r.sql(explainAsideSQL), explainRelay, relay, key, c.sent()).Scan(&c.Letter)
+	key := cmp.Or(c.Target, c.ID.String())
+	partition := eventstore.PartitionOf(key, len(r.applied[explainRelay]))
+	if r.relayed {
+		err := r.tx.QueryRow(ctx, r.sql(explainAsideSQL), explainRelay, r.consumers[explainRelay].version, key, c.sent()).Scan(&c.Letter)
 		if err == nil {
 			c.Where = WhereSetAside
 		}
@@ -157,18 +145,18 @@ func (r *inspection) findCommand(ctx context.Context, c *CommandInfo) error {
 			return err
 		}
 	}
-	position, looked, err := r.look(ctx, c, explainDispatcher, partition, dispatched)
+	position, looked, err := r.look(ctx, c, explainDispatcher, partition)
 	switch {
 	case err != nil:
 		return err
 	case position == 0 && looked == explainAhead: // further back than is looked
 		c.Where, c.Behind = WhereOutbox, looked
 	case position == 0:
-	case published && position <= relayed:
+	case r.relayed && position <= r.applied[explainRelay][partition]:
 		c.Where = WherePublished
-	case published:
+	case r.relayed:
 		c.Where = WhereOutbox
-		_, _, err = r.look(ctx, c, explainRelay, partition, relayed)
+		_, _, err = r.look(ctx, c, explainRelay, partition)
 	default:
 		c.Where = WhereOutbox
 	}
@@ -176,47 +164,25 @@ func (r *inspection) findCommand(ctx context.Context, c *CommandInfo) error {
 }
 
 // look finds a command among the messages of its partition that a consumer has not passed, and what stands at their head.
-func (r *inspection) look(ctx context.Context, c *CommandInfo, consumer string, partition int, after int64) (position int64, looked int, err error) {
-	var at, headAt *int64
-	var kind *string
-	var id *uuid.UUID
-	var recorded *time.Time
-	err = r.tx.QueryRow(ctx, r.sql(explainAheadSQL), partition, after, explainAhead, c.ID).Scan(&looked, &at, &c.Behind, &headAt, &kind, &id, &recorded)
-	if err != nil || at == nil {
-		c.Behind = 0
-		return 0, looked, err
+func (r *inspection) look(ctx context.Context, c *CommandInfo, consumer string, partition int) (position int64, looked int, err error) {
+	head := partitionHead{consumer: consumer}
+	err = r.tx.QueryRow(ctx, r.sql(explainAheadSQL), partition, r.applied[consumer][partition], explainAhead, c.ID).
+		Scan(bulk.Into(&looked, &position, &c.Behind, &head.position, &head.kind, &head.id, &head.at)...)
+	if position != 0 {
+		c.Position, c.head = eventstore.PositionAt(position).String(), head
 	}
-	c.Position, c.head = formatPosition(*at), partitionHead{consumer: consumer}
-	if headAt != nil && *headAt != *at {
-		c.head = partitionHead{consumer, formatPosition(*headAt), *kind, *id, recorded.UTC()}
-	}
-	return *at, looked, nil
+	return position, looked, err
 }
 
 const (
-	// A relay that has sent messages of the topic is what the dispatcher reads from.
-	explainPlaceSQL = `
-SELECT p.partition,
-       EXISTS (SELECT FROM {schema}.outbox_tails t WHERE t.consumer = 'outbox-relay' AND t.version = $2 AND t.topic = 'commands'),
-       coalesce(d.place, 0), coalesce(l.place, 0)
-  FROM (SELECT {schema}.partition_of($1, s.partitions) AS partition FROM {schema}.store s) p
-  LEFT JOIN LATERAL (
-    SELECT greatest(g.floor, c.applied) AS place FROM {schema}.segments g
-      LEFT JOIN {schema}.checkpoints c ON c.consumer = g.consumer AND c.version = g.version AND c.topic = '' AND c.partition = p.partition
-     WHERE g.consumer = 'commands' AND p.partition BETWEEN g.first_partition AND g.last_partition ORDER BY g.version DESC LIMIT 1) d ON true
-  LEFT JOIN LATERAL (
-    SELECT greatest(g.floor, c.applied) AS place FROM {schema}.segments g
-      LEFT JOIN {schema}.checkpoints c ON c.consumer = g.consumer AND c.version = g.version AND c.topic = '' AND c.partition = p.partition
-     WHERE g.consumer = 'outbox-relay' AND g.version = $2 AND p.partition BETWEEN g.first_partition AND g.last_partition LIMIT 1) l ON true`
-
 	explainAheadSQL = `
 WITH q AS MATERIALIZED (
   SELECT o.first_position AS position, o.id, o.topic, o.type, o.recorded_at FROM {schema}.outbox o
    WHERE o.partition = $1 AND o.first_position > $2 ORDER BY o.first_position LIMIT $3)
-SELECT (SELECT count(*)::int FROM q), f.position, (SELECT count(*)::int FROM q WHERE q.topic = 'commands' AND q.position < f.position),
-       h.position, h.type, h.id, h.recorded_at
+SELECT (SELECT count(*)::int FROM q), coalesce(f.position, 0), (SELECT count(*)::int FROM q WHERE q.topic = 'commands' AND q.position < f.position),
+       coalesce(h.position::text, ''), coalesce(h.type, ''), h.id, h.recorded_at
   FROM (SELECT (SELECT q.position FROM q WHERE q.topic = 'commands' AND q.id = $4 ORDER BY q.position LIMIT 1) AS position) f
-  LEFT JOIN LATERAL (SELECT * FROM q WHERE q.topic = 'commands' ORDER BY q.position LIMIT 1) h ON true`
+  LEFT JOIN LATERAL (SELECT * FROM q WHERE q.topic = 'commands' AND q.position < f.position ORDER BY q.position LIMIT 1) h ON true`
 
 	explainAsideSQL = `
 SELECT l.letter FROM {schema}.letters l WHERE l.consumer = $1 AND l.version = $2 AND l.topic = 'commands' AND l.sequence = $3

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
+	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -18,7 +18,6 @@ type consumerStatus struct {
 	state, reason  string
 	since          time.Time
 	segments, live int
-	owner          string
 	committedAt    time.Time // the last time that one of its segments moved
 	until          time.Time // when the last lease ends, or has ended
 	behind         bool      // there is something that one of its segments has not read
@@ -53,29 +52,35 @@ const (
 	explainRelay      = "outbox-relay"
 )
 
-func (r *inspection) readConsumers(ctx context.Context) error {
+func (r *inspection) readConsumers(ctx context.Context, partitions int) error {
 	names := []string{store.EventsConsumer(r.row.saga), store.RepliesConsumer(r.row.saga), explainDispatcher, explainRelay}
-	rows, err := r.tx.Query(ctx, r.sql(explainConsumersSQL), names, r.now)
+	rows, _ := r.tx.Query(ctx, r.sql(explainConsumersSQL), names, r.now)
+	all, err := bulk.Collect(rows, func(c *consumerStatus) []any {
+		return []any{&c.name, &c.version, &c.state, &c.reason, &c.since, &c.segments, &c.live, &c.committedAt, &c.until, &c.behind}
+	})
 	if err != nil {
 		return err
 	}
-	all, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (c consumerStatus, err error) {
-		var committed, until *time.Time
-		err = row.Scan(&c.name, &c.version, &c.state, &c.reason, &c.since, &c.segments, &c.live, &c.owner, &committed, &until, &c.behind)
-		c.committedAt, c.until = timeOrZero(committed), timeOrZero(until)
-		return c, err
-	})
-	r.consumers = map[string]consumerStatus{}
+	r.consumers, r.applied = map[string]consumerStatus{}, map[string][]int64{}
 	for _, c := range all {
 		r.consumers[c.name] = c // the highest version counts
 	}
-	return err
+	for _, name := range names[1:] { // the consumers of the outbox
+		applied, err := registry.Progress(ctx, r.tx, registry.Ref{Store: r.schema, Name: name, Version: r.consumers[name].version})
+		if err != nil {
+			return err
+		}
+		r.applied[name] = make([]int64, partitions)
+		copy(r.applied[name], applied)
+	}
+	return r.tx.QueryRow(ctx, r.sql(relayedSQL), explainRelay, r.consumers[explainRelay].version).Scan(&r.relayed)
 }
+
+const relayedSQL = `SELECT EXISTS (SELECT FROM {schema}.outbox_tails t WHERE t.consumer = $1 AND t.version = $2 AND t.topic = 'commands')`
 
 const explainConsumersSQL = `
 SELECT c.consumer, c.version, c.state, c.reason, c.since, count(g.segment)::int, (count(*) FILTER (WHERE g.expires_at > $2))::int,
-       coalesce(max(g.owner) FILTER (WHERE g.expires_at > $2), ''), max(g.committed_at),
-       max(g.expires_at) FILTER (WHERE g.expires_at > '-infinity'),
+       max(g.committed_at), max(g.expires_at) FILTER (WHERE g.expires_at > '-infinity'),
        coalesce(min(g.floor) < pg_sequence_last_value('{schema}.log_position'::regclass), false)
   FROM {schema}.consumers c LEFT JOIN {schema}.segments g ON g.consumer = c.consumer AND g.version = c.version
  WHERE c.consumer = ANY($1) GROUP BY c.consumer, c.version ORDER BY c.consumer, c.version`
@@ -98,14 +103,9 @@ func (r *inspection) readOpen(ctx context.Context) error {
 		if !known {
 			continue
 		}
-		rows, err := r.tx.Query(ctx, r.sql(explainLettersSQL), name, c.version, maxLettersRead)
-		if err != nil {
-			return err
-		}
-		letters, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (l openLetter, err error) {
-			err = row.Scan(&l.ID, &l.Consumer, &l.Version, &l.State, &l.Type, &l.Error, &l.FailedAt, &l.causation, &l.correlation, &l.sequence, &l.tail)
-			l.FailedAt = l.FailedAt.UTC()
-			return l, err
+		rows, _ := r.tx.Query(ctx, r.sql(explainLettersSQL), name, c.version, maxLettersRead)
+		letters, err := bulk.Collect(rows, func(l *openLetter) []any {
+			return []any{&l.ID, &l.Consumer, &l.Version, &l.State, &l.Type, &l.Error, &l.FailedAt, &l.causation, &l.correlation, &l.sequence, &l.tail}
 		})
 		if err != nil {
 			return err

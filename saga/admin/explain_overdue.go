@@ -13,14 +13,10 @@ import (
 
 // blocked are commands, and their ends, that are where they were 30 s ago.
 func (r *inspection) blocked() []Problem {
-	if r.over() {
-		return nil
-	}
 	var all []Problem
 	for _, c := range r.commands {
 		switch {
-		case c.Closed:
-		case c.Where == WhereOutbox || c.Where == WherePublished:
+		case c.underWay():
 			consumer := cmp.Or(c.head.consumer, explainDispatcher)
 			if p, blocked := r.stopped(consumer, c.sent()); blocked {
 				p.Step = c.Step
@@ -31,7 +27,7 @@ func (r *inspection) blocked() []Problem {
 				}
 				all = append(all, p)
 			}
-		case c.ended() && c.RepliedAt.IsZero() && !c.FinishedAt.IsZero():
+		case c.untold():
 			if p, blocked := r.stopped(store.RepliesConsumer(r.row.saga), c.FinishedAt); blocked {
 				p.Step = c.Step
 				p.Text = fmt.Sprintf("%s, sent at %s, %s; the saga has not learned of it: its manager %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now), p.Text)
@@ -45,14 +41,11 @@ func (r *inspection) blocked() []Problem {
 // unread: nobody runs the manager, and there is something that it has not read. What that is, nobody knows.
 func (r *inspection) unread() []Problem {
 	c := r.consumers[store.EventsConsumer(r.row.saga)]
-	since := c.until
-	if c.committedAt.After(since) {
-		since = c.committedAt
+	since := latest(c.until, c.committedAt)
+	if c.state != "running" {
+		since = latest(since, c.since)
 	}
-	if c.state != "running" && c.since.After(since) {
-		since = c.since.UTC()
-	}
-	if r.over() || c.name == "" || !c.behind || c.live > 0 && c.state == "running" || r.now.Sub(since) <= stallThreshold {
+	if c.name == "" || !c.behind || c.live > 0 && c.state == "running" || r.now.Sub(since) <= stallThreshold {
 		return nil
 	}
 	p := Problem{
@@ -78,9 +71,7 @@ func consumerRole(consumer string) string {
 // stopped judges a consumer that something has been waiting for since a time: nothing has moved for longer than it may.
 func (r *inspection) stopped(consumer string, since time.Time) (Problem, bool) {
 	c := r.consumers[consumer]
-	if c.committedAt.After(since) {
-		since = c.committedAt
-	}
+	since = latest(since, c.committedAt)
 	if r.now.Sub(since) <= stallThreshold {
 		return Problem{}, false
 	}
@@ -102,21 +93,17 @@ func (r *inspection) stopped(consumer string, since time.Time) (Problem, bool) {
 func (r *inspection) manager() string { return r.consumers[store.EventsConsumer(r.row.saga)].atWork() }
 
 func (r *inspection) overdueTimers() []Problem {
-	if r.over() || len(r.paused()) > 0 {
+	if len(r.paused()) > 0 {
 		return nil
 	}
 	var all []Problem
 	for _, t := range r.timers {
-		due := t.DueAt
-		if t.FreeAt.After(due) {
-			due = t.FreeAt
-		}
 		switch {
 		case t.stands():
 			if said := flow.TimerFailedForm.FindStringSubmatch(r.row.stuckText); r.row.stuck == "" || said == nil || said[1] != t.Name {
 				all = append(all, r.standing(t))
 			}
-		case r.now.Sub(due) > stallThreshold:
+		case r.now.Sub(latest(t.DueAt, t.FreeAt)) > stallThreshold:
 			p := Problem{
 				Reason: ReasonTimerOverdue, Step: timerStep(t.Name), Since: t.DueAt,
 				Text:   fmt.Sprintf("timer %s was due at %s and has not fired; its manager %s", sanitize(t.Name, 100), formatSince(t.DueAt, r.now), r.manager()),
@@ -184,13 +171,9 @@ func (r *inspection) timerOf(step string, names ...string) *TimerInfo {
 
 // overdueReplies are steps that wait for longer than they may. One with a timer waits no longer than that.
 func (r *inspection) overdueReplies() []Problem {
-	if r.over() {
-		return nil
-	}
 	var all []Problem
 	for _, c := range r.current() {
-		switch {
-		case c.Where == WhereOutbox || c.Where == WherePublished || c.Where == WhereSetAside, r.now.Sub(c.sent()) <= r.overdue, r.timerOf(c.Step) != nil:
+		if c.underWay() || c.aside() || r.now.Sub(c.sent()) <= r.overdue || r.timerOf(c.Step) != nil {
 			continue
 		}
 		p := Problem{

@@ -13,12 +13,14 @@ import (
 
 // problems are what keeps the instance, the most telling first.
 func (r *inspection) problems() []Problem {
+	found := slices.Concat(r.paused(), r.stuck(), r.deadLetters())
+	if !r.over() {
+		found = slices.Concat(found, r.blocked(), r.overdueTimers(), r.unread(), r.overdueReplies(), r.retries())
+	}
 	var all []Problem
-	for _, found := range [][]Problem{r.paused(), r.stuck(), r.deadLetters(), r.blocked(), r.overdueTimers(), r.unread(), r.overdueReplies(), r.retries()} {
-		for _, p := range found {
-			if p.Step == "" || !hasProblemAtStep(all, p) {
-				all = append(all, p)
-			}
+	for _, p := range found { // each step reports only its first problem
+		if p.Step == "" || !slices.ContainsFunc(all, func(q Problem) bool { return q.Step == p.Step }) {
+			all = append(all, p)
 		}
 	}
 	for n := range all {
@@ -36,16 +38,6 @@ func mainProblem(all []Problem) int {
 		return n
 	}
 	return min(len(all), 1) - 1
-}
-
-// hasProblemAtStep: the step has a problem already that says more.
-func hasProblemAtStep(all []Problem, p Problem) bool {
-	for _, q := range all {
-		if q.Step == p.Step && q.Reason != ReasonPaused {
-			return true
-		}
-	}
-	return false
 }
 
 // command is what somebody types to act on the instance.
@@ -220,7 +212,7 @@ func (r *inspection) deadLetters() []Problem {
 		return all
 	}
 	for _, c := range r.commands {
-		if c.Where == WhereSetAside && !c.Closed {
+		if c.aside() {
 			all = append(all, Problem{
 				Reason: ReasonDeadLetter, Step: c.Step, Since: c.sent(), Remedy: "remove the cause and redrive the letter", Commands: show(c.Letter),
 				Text: fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now)),
@@ -232,9 +224,6 @@ func (r *inspection) deadLetters() []Problem {
 
 // retries are steps that are tried again in their own time.
 func (r *inspection) retries() []Problem {
-	if r.over() {
-		return nil
-	}
 	var all []Problem
 	for _, s := range r.progress.Steps {
 		what, failed := "", 0

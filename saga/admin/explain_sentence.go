@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // sentenceCommands is how many commands one sentence tells of.
@@ -13,7 +14,7 @@ const sentenceCommands = 3
 
 func (r *inspection) sentence(e Explanation) string {
 	i := r.row
-	text := fmt.Sprintf("%s %q", sanitize(i.saga, 100), shorten(i.key, 100))
+	text := fmt.Sprintf("%s %q", sanitize(i.saga, 100), safetext.Shorten(i.key, 100))
 	if i.runs > 1 {
 		text += fmt.Sprintf(" run %d of %d", i.run, i.runs)
 	}
@@ -140,12 +141,4 @@ func (r *inspection) ending(e Explanation) string {
 		text += "; undone: " + strings.Join(undone, ", ")
 	}
 	return text + "."
-}
-
-// shorten cuts a text that is quoted afterwards.
-func shorten(text string, most int) string {
-	if runes := []rune(text); len(runes) > most {
-		return string(runes[:most]) + "…"
-	}
-	return text
 }

@@ -265,7 +265,7 @@ func (w *rowWorld) plans(tr *tracer) map[string]string {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		if _, err := tx.Exec(w.t.Context(), explainPlanSQL, "10000"); err != nil {
+		if _, err := tx.Exec(w.t.Context(), `SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_custom_plan; SET LOCAL jit = off`); err != nil {
 			w.t.Fatal(err)
 		}
 		rows, err := tx.Query(w.t.Context(), "EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) "+sql, args...)

@@ -6,24 +6,13 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// sanitize makes text that others wrote safe for a terminal, and cuts it.
-func sanitize(text string, most int) string {
-	var b strings.Builder
-	n := 0
-	for _, r := range text {
-		if n == most {
-			b.WriteRune('…')
-			break
-		}
-		if !unicode.IsPrint(r) {
-			r = unicode.ReplacementChar
-		}
-		b.WriteRune(r)
-		n++
-	}
-	return b.String()
+// sanitize shortens stored text and makes it safe for a terminal.
+func sanitize(text string, limit int) string {
+	return safetext.Printable(safetext.Shorten(text, limit))
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -1,19 +1,13 @@
 package admin
 
 import (
+	"cmp"
 	"context"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-)
 
-const (
-	listDefault = 100
-	listMost    = 1000
-	// listScanned bounds how many instances one page looks at when no index knows what is asked for.
-	listScanned = 5000
+	"github.com/daybook-go/daybook/internal/bulk"
 )
 
 // Summary is an instance in a list.
@@ -55,107 +49,61 @@ type Page struct {
 // whose command was sent again to a dispatcher that does not run; nothing else is. Of the options it takes [InSchema], [At]
 // and [OverdueAfter].
 func List(ctx context.Context, db DB, f Filter, options ...ExplainOption) (Page, error) {
-	page := Page{Sagas: []Summary{}}
 	if err := f.validate(); err != nil {
-		return page, err
+		return Page{}, err
 	}
-	after, err := f.after()
+	after, err := bulk.DecodeCursor(check, f.After, f.accepts)
 	if err != nil {
-		return page, err
+		return Page{}, err
 	}
-	if f.Limit == 0 {
-		f.Limit = listDefault
-	}
+	f.Limit = cmp.Or(f.Limit, bulk.DefaultLimit)
 	o := applyOptions(options)
-	err = o.read(ctx, db, "list", func(tx pgx.Tx) (err error) {
-		if f.judged() {
-			page, err = o.listStuck(ctx, tx, f, after)
-			return err
-		}
-		most := listScanned
-		if !f.sifts() {
-			most = f.Limit + 1
-		}
-		sql, args := f.listSQL(after, most, o.at)
-		rows, err := tx.Query(ctx, o.sql(sql), args...)
+	return read(ctx, db, o, "list", func(tx pgx.Tx) (page Page, err error) {
+		common, err := o.inspect(ctx, tx, f.Saga)
 		if err != nil {
-			return err
+			return page, err
 		}
-		defer rows.Close()
-		more, last := false, listCursor{}
-		for rows.Next() {
-			s, fits, nth, err := scanSummary(rows)
-			if err != nil {
-				return err
-			}
-			if fits && len(page.Sagas) == f.Limit {
-				more = true // this row says so
-				break
-			}
-			last, more = f.cursorAt(s), nth == most
-			if fits {
-				page.Sagas = append(page.Sagas, s)
-			}
+		l := &listing{inspection: common, f: f, judged: map[instanceID]*inspection{}}
+		if f.judged() {
+			return l.listStuck(ctx, after)
 		}
-		rows.Close()
-		if more {
-			page.Next = last.String()
-		}
-		if err := rows.Err(); err != nil {
-			return err
-		}
-		return o.because(ctx, tx, f.Saga, page.Sagas)
+		return l.listOrdered(ctx, after)
 	})
-	return page, err
 }
 
-// because says what keeps those that are listed for another reason. What has ended is kept by letters only.
-func (o settings) because(ctx context.Context, tx pgx.Tx, saga string, all []Summary) error {
-	if len(all) == 0 {
-		return nil
+// listOrdered reads a page in the order of one index, and adds the problems of its instances.
+func (l *listing) listOrdered(ctx context.Context, after *listCursor) (page Page, err error) {
+	q := l.f.query(l.clock())
+	if after != nil {
+		column := l.f.order().column
+		q.Seek(column == "", "(s.key, s.run) > (%s, %s::int)", after.Key, after.Run)
+		q.Seek(column != "", column+" >= %[1]s::timestamptz AND ("+q.Order+") > (%[1]s::timestamptz, %[2]s, %[3]s::int)", after.At, after.Key, after.Run)
 	}
-	common := inspection{settings: o, tx: tx}
-	common.row.saga = saga
-	if err := common.readCommon(ctx); err != nil {
-		return err
+	sql := q.PageSQL(summaryColumns, "{schema}.sagas s", l.f.Limit)
+	rows, _ := l.tx.Query(ctx, l.sql(sql), q.Args...)
+	if page.Sagas, page.Next, err = bulk.ReadPage(rows, l.f.Limit, (*Summary).targets, l.f.cursorAt); err != nil {
+		return page, err
 	}
-	var places []instanceID
-	for _, s := range all {
-		if s.EndedAt.IsZero() || len(common.open) > 0 {
-			places = append(places, instanceID{s.Key, s.Run})
+	var found []candidate
+	for _, s := range page.Sagas {
+		if s.EndedAt.IsZero() || len(l.open) > 0 { // only dead letters can affect an ended instance
+			found = append(found, candidate{instanceID: instanceID{s.Key, s.Run}})
 		}
 	}
-	read, err := common.judge(ctx, places)
-	if err != nil {
-		return err
+	if err := l.judge(ctx, found); err != nil {
+		return page, err
 	}
-	known := map[instanceID]*inspection{}
-	for _, r := range read {
-		known[instanceID{r.row.key, r.row.run}] = r
-	}
-	for n, s := range all {
-		if r := known[instanceID{s.Key, s.Run}]; r != nil {
-			all[n] = r.summary()
+	for n, s := range page.Sagas {
+		if r := l.judged[instanceID{s.Key, s.Run}]; r != nil {
+			page.Sagas[n] = r.summary()
 		}
 	}
-	return nil
-}
-
-func scanSummary(row pgx.Row) (s Summary, fits bool, nth int, err error) {
-	var stuck, paused, ended *time.Time
-	err = row.Scan(&s.Saga, &s.Key, &s.Run, &s.Version, &s.Kind, &s.State, &s.Reason, &s.Step, &s.Text, &stuck, &paused, &s.Awaits,
-		&s.StartedAt, &s.ChangedAt, &ended, &fits, &nth)
-	s.StuckSince, s.PausedAt, s.EndedAt = timeOrZero(stuck), timeOrZero(paused), timeOrZero(ended)
-	s.StartedAt, s.ChangedAt = s.StartedAt.UTC(), s.ChangedAt.UTC()
-	if s.Stuck = s.Reason != ""; s.Stuck {
-		s.Reasons = []string{s.Reason}
-	}
-	return s, fits, nth, err
+	return page, nil
 }
 
 func (f Filter) cursorAt(s Summary) listCursor {
-	c := listCursor{Order: f.order(), Key: s.Key, Run: s.Run}
-	switch c.Order {
+	c := listCursor{Order: f.order().name, Key: s.Key, Run: s.Run}
+	switch f.order() {
 	case byChange:
 		c.At = s.ChangedAt
 	case byEnding:
@@ -165,30 +113,13 @@ func (f Filter) cursorAt(s Summary) listCursor {
 }
 
 const summaryColumns = `s.saga, s.key, s.run, s.version, s.kind, s.state, s.stuck, s.stuck_step, s.stuck_text, s.stuck_since, s.paused_at, s.awaits,
-       s.started_at, s.changed_at, s.ended_at`
+       s.started_at, s.changed_at, s.ended_at, s.stuck <> '', CASE WHEN s.stuck <> '' THEN ARRAY[s.stuck] END`
 
-// listSQL gives, of the next most instances that an index finds, those that fit, at most one more than the limit; and the
-// last one in any case, from which to go on. Its rows end with whether they fit and their number.
-func (f Filter) listSQL(after *listCursor, most int, now time.Time) (string, []any) {
-	w := &wheres{}
-	fits, order := f.selection(w, now)
-	if after != nil {
-		key, run := w.arg(after.Key), w.arg(after.Run)
-		if f.order() == byListKey {
-			w.conditions = append(w.conditions, fmt.Sprintf("(s.key, s.run) > (%s, %s::int)", key, run))
-		} else {
-			at := w.arg(after.At)
-			column, _, _ := strings.Cut(order, ",")
-			w.conditions = append(w.conditions,
-				fmt.Sprintf("%s >= %s::timestamptz AND (%s) > (%[2]s::timestamptz, %[4]s, %[5]s::int)", column, at, order, key, run))
-		}
+func (s *Summary) targets() []any {
+	return []any{
+		&s.Saga, &s.Key, &s.Run, &s.Version, &s.Kind, &s.State, &s.Reason, &s.Step, &s.Text, &s.StuckSince, &s.PausedAt, &s.Awaits,
+		&s.StartedAt, &s.ChangedAt, &s.EndedAt, &s.Stuck, &s.Reasons,
 	}
-	return fmt.Sprintf(`
-SELECT * FROM (
-  SELECT %s, (%s) AS fits, row_number() OVER (ORDER BY %[4]s) AS nth
-    FROM {schema}.sagas s WHERE %[3]s ORDER BY %[4]s LIMIT %[5]s::int) k
- WHERE k.fits OR k.nth = %[5]s::int ORDER BY k.nth LIMIT %[6]s::int`,
-		summaryColumns, fits, w, order, w.arg(most), w.arg(f.Limit+1)), w.args
 }
 
 // instanceID identifies one run of an instance within its saga.

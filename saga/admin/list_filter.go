@@ -1,14 +1,17 @@
 package admin
 
 import (
-	"encoding/base64"
-	"encoding/json"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // Filter selects instances of one saga.
@@ -34,21 +37,14 @@ type Filter struct {
 }
 
 func (f Filter) validate() error {
-	if err := checkNames(f.Saga); err != nil {
-		return invalidError("Filter.Saga", fmt.Sprintf("%.200q", f.Saga), "is empty, has a zero byte, or is not UTF-8", "name the saga")
-	}
-	all := append(slices.Clone(storedReasons), ReasonTimerOverdue, ReasonOutboxBlocked, ReasonRetrying)
-	switch {
-	case f.Reason != "" && !slices.Contains(all, f.Reason):
-		return invalidError("Filter.Reason", clipped(f.Reason), "is no reason", "use one of "+strings.Join(all, ", "))
-	case !slices.Contains([]string{"", string(flow.Running), string(flow.Compensating), string(flow.Completed), string(flow.Compensated)}, f.State):
-		return invalidError("Filter.State", clipped(f.State), "is no state", `use "running", "compensating", "completed" or "compensated"`)
-	case f.Older < 0:
-		return invalidError("Filter.Older", f.Older.String(), "is below 0", "name a time like 1h")
-	case f.Limit < 0 || f.Limit > listMost:
-		return invalidError("Filter.Limit", fmt.Sprint(f.Limit), fmt.Sprintf("is not between 1 and %d", listMost), "ask for less, and go on with After")
-	}
-	return nil
+	reasons := append(slices.Clone(storedReasons), ReasonTimerOverdue, ReasonOutboxBlocked, ReasonRetrying)
+	states := []flow.State{"", flow.Running, flow.Compensating, flow.Completed, flow.Compensated}
+	return cmp.Or(
+		check.Required("Filter.Saga", f.Saga, flow.MaxKey, "name the saga"),
+		check.That(f.Reason == "" || slices.Contains(reasons, f.Reason), "Filter.Reason", f.Reason, "is no reason", "use one of "+strings.Join(reasons, ", ")),
+		check.That(slices.Contains(states, flow.State(f.State)), "Filter.State", f.State, "is no state", `use "running", "compensating", "completed" or "compensated"`),
+		check.That(f.Older >= 0, "Filter.Older", f.Older, "is below 0", "name a time like 1h"),
+		check.Limit(f.Limit))
 }
 
 // storedReasons are what managers keep in the rows of instances.
@@ -56,9 +52,6 @@ var storedReasons = []string{ReasonDeadLetter, ReasonReplyOverdue, ReasonCompens
 
 // judged reports whether what f asks for is found by the rule of Explain.
 func (f Filter) judged() bool { return f.Stuck || f.Reason != "" }
-
-// clipped is what somebody has typed, for an error.
-func clipped(text string) string { return fmt.Sprintf("%.100q", text) }
 
 // String is the filter as people read it.
 func (f Filter) String() string {
@@ -78,16 +71,18 @@ func (f Filter) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// The orders of lists, each that of an index.
-const (
-	byStuck   = "stuck"   // since when they are stuck
-	byPause   = "paused"  // since when they are paused
-	byChange  = "changed" // of one open state: since when they have not changed
-	byEnding  = "ended"   // of one state that is an end: when they ended
-	byListKey = "key"
+// index is an index of the table sagas: its name in cursors, its predicate and its time column.
+type index struct{ name, where, column string }
+
+var (
+	byStuck   = index{"stuck", "s.stuck <> ''", "s.stuck_since"}
+	byPause   = index{"paused", "s.paused_at IS NOT NULL", "s.paused_at"}
+	byChange  = index{"changed", "s.ended_at IS NULL", "s.changed_at"} // within one state
+	byEnding  = index{"ended", "s.ended_at IS NOT NULL", "s.ended_at"}
+	byListKey = index{name: "key"}
 )
 
-func (f Filter) order() string {
+func (f Filter) order() index {
 	switch {
 	case f.Reason == flow.Paused:
 		return byPause
@@ -113,117 +108,32 @@ type listCursor struct {
 	Over      bool      `json:"e,omitempty"` // at the end of the stage
 }
 
-func (f Filter) after() (*listCursor, error) {
-	if f.After == "" {
-		return nil, nil
-	}
-	var c listCursor
-	text, err := base64.RawURLEncoding.DecodeString(f.After)
-	if err == nil {
-		err = json.Unmarshal(text, &c)
-	}
-	fits := c.Order == f.order()
+// accepts reports whether a list with this filter can have returned the cursor.
+func (f Filter) accepts(c listCursor) bool {
+	ok := c.Order == f.order().name
 	if f.judged() {
 		n := stageNumber(c.Order)
-		fits = n >= 0 && listStages[n].serves(f)
+		ok = n >= 0 && listStages[n].serves(f)
 	}
-	if err != nil || !fits || !opStorable(c.Key) || !opStorable(c.Name) {
-		return nil, invalidError("Filter.After", fmt.Sprintf("%.100q", f.After), "is not the Next of a page of this filter", "pass it on unchanged, with the same filter")
-	}
-	return &c, nil
+	return ok && safetext.Valid(c.Key+c.Name) && c.Partition >= 0
 }
 
-func (c listCursor) String() string {
-	text, err := json.Marshal(c)
-	if err != nil {
-		return "" // texts, numbers and times of the database: there is none
-	}
-	return base64.RawURLEncoding.EncodeToString(text)
-}
+func (c listCursor) String() string { return bulk.EncodeCursor(c) }
 
-// sifts reports whether more is asked for than the order's index knows.
-func (f Filter) sifts() bool {
-	switch f.order() {
-	case byEnding:
-		return true
-	case byListKey:
-		return f.Older > 0
+// query translates the filter into conditions on the table sagas, named s.
+func (f Filter) query(now pgtype.Timestamptz) *bulk.Query {
+	const older = " < coalesce(%s::timestamptz, clock_timestamp()) - %s::interval"
+	q, by := &bulk.Query{Order: "s.key, s.run"}, f.order()
+	q.Seek(true, "s.saga = %s", f.Saga)
+	if by == byListKey {
+		q.Filter(f.Older > 0, "s.changed_at"+older, now, f.Older)
+		return q
 	}
-	return false
-}
-
-// wheres collects conditions and their arguments.
-type wheres struct {
-	conditions []string
-	args       []any
-}
-
-// arg adds an argument and returns how the statement names it.
-func (w *wheres) arg(value any) string {
-	w.args = append(w.args, value)
-	return fmt.Sprintf("$%d", len(w.args))
-}
-
-func (w *wheres) String() string {
-	if len(w.conditions) == 0 {
-		return "true"
-	}
-	return strings.Join(w.conditions, " AND ")
-}
-
-// selection splits what f asks for into what the index of its order finds and what is looked at row by row.
-func (f Filter) selection(w *wheres, now time.Time) (fits, order string) {
-	rest := &wheres{}
-	find := func(format string, names ...any) { w.conditions = append(w.conditions, fmt.Sprintf(format, names...)) }
-	sift := func(format string, names ...any) {
-		rest.conditions = append(rest.conditions, fmt.Sprintf(format, names...))
-	}
-	before := func(column string) string {
-		var at any
-		if !now.IsZero() {
-			at = now
-		}
-		return fmt.Sprintf("%s < coalesce(%s::timestamptz, clock_timestamp()) - %s::interval", column, w.arg(at), w.arg(f.Older))
-	}
-	find("s.saga = %s", w.arg(f.Saga))
-	column := ""
-	switch f.order() {
-	case byStuck:
-		column = "s.stuck_since"
-		find("s.stuck <> ''")
-		if f.Reason != "" {
-			sift("s.stuck = %s", w.arg(f.Reason))
-		}
-		if f.State != "" {
-			sift("s.state = %s", w.arg(f.State))
-		}
-	case byPause:
-		column = "s.paused_at"
-		find("s.paused_at IS NOT NULL")
-		if f.Stuck {
-			sift("s.stuck <> ''")
-		}
-		if f.State != "" {
-			sift("s.state = %s", w.arg(f.State))
-		}
-	case byChange:
-		column = "s.changed_at"
-		find("s.ended_at IS NULL")
-		find("s.state = %s", w.arg(f.State))
-	case byEnding:
-		column = "s.ended_at"
-		find("s.ended_at IS NOT NULL")
-		sift("s.state = %s", w.arg(f.State))
-	}
-	switch {
-	case f.Older == 0:
-	case column == "":
-		sift("%s", before("s.changed_at"))
-	default:
-		find("%s", before(column))
-	}
-	if column != "" {
-		return rest.String(), column + ", s.key, s.run"
-	}
-	return rest.String(), "s.key, s.run"
+	q.Order, q.Indexed = by.column+", "+q.Order, append(q.Indexed, by.where)
+	q.Seek(f.Older > 0, by.column+older, now, f.Older)
+	q.Seek(by == byChange, "s.state = %s", f.State)
+	q.Filter(by != byChange && f.State != "", "s.state = %s", f.State)
+	q.Filter(by == byStuck && f.Reason != "", "s.stuck = %s", f.Reason)
+	q.Filter(by == byPause && f.Stuck, "s.stuck <> ''")
+	return q
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -19,16 +20,16 @@ var listStages []*listStage
 
 func init() { // not where it is declared: what stages do looks at their numbers
 	listStages = []*listStage{
-		rowStage("stuck", "s.stuck_since", "s.stuck <> ''", []string{ReasonDeadLetter, ReasonReplyOverdue, ReasonCompensationFailed, ReasonHandlerMissing},
+		rowStage(byStuck, []string{ReasonDeadLetter, ReasonReplyOverdue, ReasonCompensationFailed, ReasonHandlerMissing},
 			func(l *listing, r *inspection) bool {
 				return r.row.stuck != "" && (l.f.Reason == "" || l.f.Reason == r.row.stuck) && l.old(r.row.stuckSince)
 			}, func(l *listing) time.Time { return l.ago(l.f.Older) }),
-		rowStage("paused", "s.paused_at", "s.paused_at IS NOT NULL", []string{ReasonPaused},
+		rowStage(byPause, []string{ReasonPaused},
 			func(l *listing, r *inspection) bool { return !r.row.pausedAt.IsZero() && l.old(r.row.pausedAt) },
 			func(l *listing) time.Time { return l.ago(l.f.Older) }),
 		{
 			name: "letters", reasons: []string{ReasonDeadLetter, ReasonRetrying}, find: findLetters,
-			active: func(l *listing) bool { return len(l.common.open) > 0 },
+			active: func(l *listing) bool { return len(l.open) > 0 },
 			has: func(_ *listing, r *inspection) bool {
 				return slices.ContainsFunc(r.letters, func(o openLetter) bool { return o.concerns })
 			},
@@ -41,38 +42,38 @@ func init() { // not where it is declared: what stages do looks at their numbers
 				return r.firstCommand(CommandInfo.aside) == c.command
 			},
 		},
-		timerStage("overdue", ReasonTimerOverdue, "t.queue || '' = $1", "t.visible_at, t.id + 0",
+		timerStage("overdue", ReasonTimerOverdue, "t.queue || '' = $1", "t.id + 0",
 			func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.ago(stallThreshold) },
 			func(l *listing, t TimerInfo) bool { return t.visible.Before(l.ago(stallThreshold)) }),
-		timerStage("given up", ReasonDeadLetter, "t.queue = $1 AND t.attempts > 0", "t.visible_at, t.name",
-			func(l *listing) time.Time { return l.common.now.Add(store.Never / 2) }, func(l *listing) time.Time { return l.common.now.Add(store.Never).AddDate(1, 0, 0) },
+		timerStage("given up", ReasonDeadLetter, "t.queue = $1 AND t.attempts > 0", "t.name",
+			func(l *listing) time.Time { return l.now.Add(store.Never / 2) }, func(l *listing) time.Time { return l.now.Add(store.Never).AddDate(1, 0, 0) },
 			func(l *listing, t TimerInfo) bool {
-				return t.Attempts > 0 && t.visible.After(l.common.now.Add(store.Never/2))
+				return t.Attempts > 0 && t.visible.After(l.now.Add(store.Never/2))
 			}),
-		rowStage("waiting", "s.waits_since", "s.waits_since IS NOT NULL", []string{ReasonReplyOverdue},
+		rowStage(index{"waiting", "s.waits_since IS NOT NULL", "s.waits_since"}, []string{ReasonReplyOverdue},
 			func(l *listing, r *inspection) bool {
 				return !r.row.waitsSince.IsZero() && r.row.waitsSince.Before(l.ago(max(l.overdue, l.f.Older)))
 			}, func(l *listing) time.Time { return l.ago(max(l.overdue, l.f.Older)) }),
-		backlogStage("commands", "commands", "q.id", func(l *listing) []int64 { return l.sent },
+		backlogStage("commands", "commands", "q.id", func(l *listing) []int64 { return l.applied[explainDispatcher] },
 			func(l *listing) bool {
-				_, dispatcher := l.common.stopped(explainDispatcher, time.Time{})
-				_, relay := l.common.stopped(explainRelay, time.Time{})
+				_, dispatcher := l.stopped(explainDispatcher, time.Time{})
+				_, relay := l.stopped(explainRelay, time.Time{})
 				return dispatcher || l.relayed && relay
 			}, CommandInfo.underWay),
-		backlogStage("ends", "", "CASE WHEN q.causation_id ~ '^[0-9a-f-]{36}$' THEN q.causation_id::uuid END", func(l *listing) []int64 { return l.told },
+		backlogStage("ends", "", "CASE WHEN q.causation_id ~ '^[0-9a-f-]{36}$' THEN q.causation_id::uuid END", func(l *listing) []int64 { return l.applied[store.RepliesConsumer(l.f.Saga)] },
 			func(l *listing) bool {
-				_, stopped := l.common.stopped(store.RepliesConsumer(l.f.Saga), time.Time{})
+				_, stopped := l.stopped(store.RepliesConsumer(l.f.Saga), time.Time{})
 				return stopped
 			}, CommandInfo.untold),
 		openStage(flow.Running), openStage(flow.Compensating),
-		timerStage("failed", ReasonRetrying, "t.queue = $1 AND t.attempts > 0", "t.visible_at, t.name",
-			func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.common.now.Add(store.Never / 2) },
+		timerStage("failed", ReasonRetrying, "t.queue = $1 AND t.attempts > 0", "t.name",
+			func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.now.Add(store.Never / 2) },
 			func(l *listing, t TimerInfo) bool {
-				return t.Attempts > 0 && t.visible.Before(l.common.now.Add(store.Never/2))
+				return t.Attempts > 0 && t.visible.Before(l.now.Add(store.Never/2))
 			}),
-		rowStage("retrying", "s.retries_since", "s.retries_since IS NOT NULL", []string{ReasonRetrying},
+		rowStage(index{"retrying", "s.retries_since IS NOT NULL", "s.retries_since"}, []string{ReasonRetrying},
 			func(_ *listing, r *inspection) bool { return !r.row.retriesSince.IsZero() },
-			func(l *listing) time.Time { return l.common.now.Add(store.Never) }),
+			func(l *listing) time.Time { return l.now.Add(store.Never) }),
 	}
 }
 
@@ -82,62 +83,59 @@ func (l *listing) old(since time.Time) bool { return since.Before(l.ago(l.f.Olde
 // openStage has all instances of a state that have not ended, while nobody runs their manager and there is something that it
 // has not read.
 func openStage(state flow.State) *listStage {
-	s := rowStage(string(state), "s.changed_at", fmt.Sprintf("s.ended_at IS NULL AND s.state = '%s'", state), []string{ReasonOutboxBlocked},
+	s := rowStage(index{string(state), fmt.Sprintf("s.ended_at IS NULL AND s.state = '%s'", state), "s.changed_at"}, []string{ReasonOutboxBlocked},
 		func(_ *listing, r *inspection) bool { return !r.over() && r.row.state == string(state) },
-		func(l *listing) time.Time { return l.common.now.Add(store.Never) })
+		func(l *listing) time.Time { return l.now.Add(store.Never) })
 	s.active = func(l *listing) bool {
-		return (l.f.State == "" || l.f.State == string(state)) && len(l.common.unread()) > 0
+		return (l.f.State == "" || l.f.State == string(state)) && len(l.unread()) > 0
 	}
 	return s
 }
 
 // rowStage has the instances of an index over sagas, by a time of theirs that is before another one.
-func rowStage(name, column, where string, reasons []string, has func(*listing, *inspection) bool, before func(*listing) time.Time) *listStage {
+func rowStage(by index, reasons []string, has func(*listing, *inspection) bool, before func(*listing) time.Time) *listStage {
 	sql := fmt.Sprintf(`
 SELECT s.key, s.run, %[1]s, s.state, s.stuck FROM {schema}.sagas s
- WHERE s.saga = $1 AND %[2]s AND %[1]s < $2 AND %[1]s >= $3 AND (%[1]s, s.key, s.run) > ($3, $4, $5) ORDER BY %[1]s, s.key, s.run LIMIT $6`, column, where)
-	return &listStage{name: name, reasons: reasons, has: has, find: func(ctx context.Context, l *listing, after *listCursor, most int) ([]candidate, *listCursor, error) {
-		from := cmp.Or(after, &listCursor{})
-		if l.f.State != "" || l.f.Reason != "" && name == "stuck" {
-			most = listMost // some are passed over
+ WHERE s.saga = $1 AND %[2]s AND %[1]s < $2 AND %[1]s >= $3 AND (%[1]s, s.key, s.run) > ($3, $4, $5) ORDER BY %[1]s, s.key, s.run LIMIT $6`, by.column, by.where)
+	return &listStage{name: by.name, reasons: reasons, has: has, find: func(ctx context.Context, l *listing, from listCursor, most int) ([]candidate, *listCursor, error) {
+		byReason := by == byStuck && l.f.Reason != ""
+		if l.f.State != "" || byReason {
+			most = bulk.MaxLimit // some rows will be skipped
 		}
-		limit := before(l)
-		if l.f.Older == 0 && name != "waiting" {
-			limit = l.common.now.Add(store.Never)
+		until := before(l)
+		if l.f.Older == 0 && by.name != "waiting" {
+			until = l.now.Add(store.Never)
 		}
-		rows, err := l.tx.Query(ctx, l.sql(sql), l.f.Saga, limit, from.At, from.Key, from.Run, most)
-		if err != nil {
-			return nil, nil, err
-		}
-		var found []candidate
-		end := listCursor{Order: name}
+		rows, _ := l.tx.Query(ctx, l.sql(sql), l.f.Saga, until, from.At, from.Key, from.Run, most)
 		var state, stuck string
-		n := 0
-		_, err = pgx.ForEachRow(rows, []any{&end.Key, &end.Run, &end.At, &state, &stuck}, func() error {
-			n++
-			if l.f.State != "" && state != l.f.State || name == "stuck" && l.f.Reason != "" && stuck != l.f.Reason {
-				return nil
-			}
-			found = append(found, candidate{instanceID: instanceID{end.Key, end.Run}, at: end})
-			return nil
+		return l.scanCandidates(rows, most, &from, []any{&from.Key, &from.Run, &from.At, &state, &stuck}, func() (candidate, bool) {
+			return candidate{instanceID: instanceID{from.Key, from.Run}}, (l.f.State == "" || state == l.f.State) && (!byReason || stuck == l.f.Reason)
 		})
-		l.looked += n - len(found)
-		if err != nil || n < most {
-			return found, nil, err
-		}
-		return found, &end, nil
 	}}
 }
 
-// timerStage has the instances of timers that are visible between two times.
-func timerStage(name, reason, where, order string, from, to func(*listing) time.Time, is func(*listing, TimerInfo) bool) *listStage {
-	second := "t.name"
-	if order != "t.visible_at, t.name" {
-		second = "t.id + 0"
+// scanCandidates scans each row into targets, which advance the cursor at, and collects the candidates that accept
+// returns. end is nil if there were fewer rows than requested.
+func (l *listing) scanCandidates(rows pgx.Rows, most int, at *listCursor, targets []any, accept func() (candidate, bool)) (found []candidate, end *listCursor, err error) {
+	tag, err := pgx.ForEachRow(rows, targets, func() error {
+		l.looked++
+		if c, ok := accept(); ok {
+			c.at = *at
+			found = append(found, c)
+		}
+		return nil
+	})
+	if err != nil || tag.RowsAffected() < int64(most) {
+		return found, nil, err
 	}
+	return found, at, nil
+}
+
+// timerStage has the instances of timers that are visible between two times.
+func timerStage(name, reason, where, second string, from, to func(*listing) time.Time, is func(*listing, TimerInfo) bool) *listStage {
 	sql := fmt.Sprintf(`
 SELECT t.name, t.visible_at, t.id FROM {schema}.timers t
- WHERE %[1]s AND t.visible_at >= $2 AND t.visible_at < $3 AND (%[2]s) > ($2, $4) ORDER BY %[2]s LIMIT $5`, where, order)
+ WHERE %[1]s AND t.visible_at >= $2 AND t.visible_at < $3 AND (%[2]s) > ($2, $4) ORDER BY %[2]s LIMIT $5`, where, "t.visible_at, "+second)
 	first := func(l *listing, r *inspection) (first *TimerInfo) {
 		for n := range r.timers {
 			if t := &r.timers[n]; is(l, *t) && (first == nil || timerBefore(t, first, second)) {
@@ -153,31 +151,16 @@ SELECT t.name, t.visible_at, t.id FROM {schema}.timers t
 			t := first(l, r)
 			return t != nil && t.Name == c.timer
 		},
-		find: func(ctx context.Context, l *listing, after *listCursor, most int) ([]candidate, *listCursor, error) {
-			begin := cmp.Or(after, &listCursor{At: from(l)})
-			var behind any = begin.Number
+		find: func(ctx context.Context, l *listing, at listCursor, most int) ([]candidate, *listCursor, error) {
+			var behind any = at.Number
 			if second == "t.name" {
-				behind = begin.Name
+				behind = at.Name
 			}
-			rows, err := l.tx.Query(ctx, l.sql(sql), store.TimerQueue(l.f.Saga), begin.At, to(l), behind, most)
-			if err != nil {
-				return nil, nil, err
-			}
-			var found []candidate
-			end := listCursor{Order: name}
-			n := 0
-			_, err = pgx.ForEachRow(rows, []any{&end.Name, &end.At, &end.Number}, func() error {
-				n++
-				if ref, timer, ok := store.ParseTimer(l.f.Saga, end.Name); ok {
-					found = append(found, candidate{instanceID: instanceID{ref.Key, ref.Run}, timer: timer, at: end})
-				}
-				return nil
+			rows, _ := l.tx.Query(ctx, l.sql(sql), store.TimerQueue(l.f.Saga), cmp.Or(at.At, from(l)), to(l), behind, most)
+			return l.scanCandidates(rows, most, &at, []any{&at.Name, &at.At, &at.Number}, func() (candidate, bool) {
+				ref, timer, ok := store.ParseTimer(l.f.Saga, at.Name)
+				return candidate{instanceID: instanceID{ref.Key, ref.Run}, timer: timer}, ok
 			})
-			l.looked += n
-			if err != nil || n < most {
-				return found, nil, err
-			}
-			return found, &end, nil
 		},
 	}
 }

@@ -1,25 +1,25 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"strings"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 const (
 	// maxPlanItems is how many instances one plan may have.
 	maxPlanItems = 100_000
-	// minRate is one instance in eleven days.
-	minRate = 1e-6
 	// What is kept with a plan, and most of it with each of its instances, is for people to read.
 	maxActor, maxReason, maxName, maxPayload = 200, 4000, 200, 1 << 20
 )
@@ -63,19 +63,16 @@ type HandAnswer struct {
 // Answer decides that a step counts as answered: done, or refused. It is for answers that will never come, once somebody
 // has found out how it really ended.
 func (o Operator) Answer(ctx context.Context, s Selection, step string, a HandAnswer) (Plan, error) {
-	switch {
-	case step == "":
-		return Plan{}, invalidError("step", "", "is empty", "name the step that the answer is for")
-	case a.Type == "" && len(a.Payload) > 0:
-		return Plan{}, invalidError("HandAnswer.Type", "", "is empty, and there is a payload", "name the type of the event")
-	case a.Type != "" && len(a.Payload) == 0:
-		return Plan{}, invalidError("HandAnswer.Payload", "", "is empty, and there is a type", "give the event as JSON")
-	case len(a.Payload) > 0 && !json.Valid(a.Payload):
-		return Plan{}, invalidError("HandAnswer.Payload", fmt.Sprintf("%.100q", a.Payload), "is no JSON", "give the event as JSON")
-	case len(a.Payload) > maxPayload:
-		return Plan{}, invalidError("HandAnswer.Payload", fmt.Sprintf("%.100q…", a.Payload), tooLong(string(a.Payload), maxPayload), "answer by an event that is appended as others are")
-	case !opStorable(a.Type) || len(a.Type) > maxName:
-		return Plan{}, invalidError("HandAnswer.Type", fmt.Sprintf("%.100q", a.Type), fmt.Sprintf("has a zero byte, is not UTF-8, or is longer than %d bytes", maxName), "name the type of the event")
+	payload := string(a.Payload)
+	if err := cmp.Or(
+		check.Required("step", step, maxName, "name the step that the answer is for"),
+		check.That(a.Type != "" || payload == "", "HandAnswer.Type", "", "is empty, and there is a payload", "name the type of the event"),
+		check.That(a.Type == "" || payload != "", "HandAnswer.Payload", "", "is empty, and there is a type", "give the event as JSON"),
+		check.That(payload == "" || json.Valid(a.Payload), "HandAnswer.Payload", payload, "is no JSON", "give the event as JSON"),
+		check.Text("HandAnswer.Payload", payload, maxPayload, "answer by an event that is appended as others are"),
+		check.Text("HandAnswer.Type", a.Type, maxName, "name the type of the event"),
+	); err != nil {
+		return Plan{}, err
 	}
 	return o.decide(ctx, s, flow.ActionAnswer, step, store.PlanArguments{Refused: a.Refused, Type: a.Type, Payload: a.Payload})
 }
@@ -89,7 +86,7 @@ func (o Operator) Cancel(ctx context.Context, s Selection) (Plan, error) {
 // MarkUndone decides that a step counts as undone: somebody has undone it by hand.
 func (o Operator) MarkUndone(ctx context.Context, s Selection, step string) (Plan, error) {
 	if step == "" {
-		return Plan{}, invalidError("step", "", "is empty", "name the step that was undone by hand")
+		return Plan{}, check.Invalid("step", "", "is empty", "name the step that was undone by hand")
 	}
 	return o.decide(ctx, s, flow.ActionMark, step, store.PlanArguments{})
 }
@@ -113,71 +110,80 @@ func (o Operator) Skip(ctx context.Context, s Selection) (Plan, error) {
 	return o.decide(ctx, s, flow.ActionSkip, "", store.PlanArguments{})
 }
 
+// Withdraw makes an older version the newest of a saga after a rollback, so that its processes consume events again.
+// Events that only the higher version reads are skipped permanently: do not withdraw a version that is merely late.
+// Instances that started with a higher version wait for a process that has it.
+//
+// Stop the processes with the higher version first. If one runs, it logs a warning and makes its version the newest
+// again. The other processes wait one saga.Config.Lease for that, so that no event is lost.
+//
+// Actor and Reason are stored with the saga. The error is an [*OperatorError] if the newest version is not higher.
+func (o Operator) Withdraw(ctx context.Context, saga string, newest int) error {
+	if err := cmp.Or(o.validate(),
+		check.That(flow.NameForm.MatchString(saga), "saga", saga, "is no name of a saga", "name one"),
+		check.That(newest >= 1, "newest", newest, "is no version", "name the one that programs have, from 1"),
+	); err != nil {
+		return err
+	}
+	return o.write(ctx, "withdraw", func(tx pgx.Tx) error {
+		if lowered, err := store.Withdraw(ctx, tx, o.Schema, saga, newest, o.Actor, o.Reason); err != nil || lowered {
+			return err
+		}
+		var stored int
+		err := tx.QueryRow(ctx, pgsql.Expand(`SELECT newest FROM {schema}.saga_names WHERE saga = $1`, o.Schema), saga).Scan(&stored)
+		if errors.Is(err, pgx.ErrNoRows) {
+			return refusedError("withdraw", "no saga %q is installed", saga)
+		}
+		return cmp.Or(err, refusedError("withdraw", "the newest version of %q is %d", saga, stored))
+	})
+}
+
 func (o Operator) settings() settings { return applyOptions([]ExplainOption{InSchema(o.Schema)}) }
 
 func (o Operator) validate() error {
-	switch {
-	case o.DB == nil:
+	if o.DB == nil {
 		return errors.New("saga: Operator.DB is nil: pass the pool of the store's database")
-	case strings.TrimSpace(o.Actor) == "" || !opStorable(o.Actor):
-		return invalidError("Operator.Actor", fmt.Sprintf("%.200q", o.Actor), "is empty, has a zero byte, or is not UTF-8", "say who decides")
-	case len(o.Actor) > maxActor:
-		return invalidError("Operator.Actor", fmt.Sprintf("%.100q…", o.Actor), tooLong(o.Actor, maxActor), "name a person or a program")
-	case strings.TrimSpace(o.Reason) == "" || !opStorable(o.Reason):
-		return invalidError("Operator.Reason", fmt.Sprintf("%.200q", o.Reason), "is empty, has a zero byte, or is not UTF-8", "say why: it is kept with the instances")
-	case len(o.Reason) > maxReason:
-		return invalidError("Operator.Reason", fmt.Sprintf("%.100q…", o.Reason), tooLong(o.Reason, maxReason), "say why in a few lines, and where the rest is")
-	case !(o.Rate >= minRate) && o.Rate != 0 || math.IsInf(o.Rate, 0):
-		return invalidError("Operator.Rate", fmt.Sprint(o.Rate), "is no rate", "name instances a second, at least 0.000001, or 0 for as fast as it goes")
-	case o.Expect < 0:
-		return invalidError("Operator.Expect", fmt.Sprint(o.Expect), "is below 0", "name a number of instances, or 0 for any")
 	}
-	return nil
+	return cmp.Or(
+		check.That(strings.TrimSpace(o.Actor) != "", "Operator.Actor", o.Actor, "is empty", "say who decides"),
+		check.Text("Operator.Actor", o.Actor, maxActor, "name a person or a program"),
+		check.That(strings.TrimSpace(o.Reason) != "", "Operator.Reason", o.Reason, "is empty", "say why: it is kept with the instances"),
+		check.Text("Operator.Reason", o.Reason, maxReason, "say why in a few lines, and where the rest is"),
+		check.Plan("Operator", "instances", o.Rate, o.Expect))
 }
 
-// decide writes a plan.
+// decide stores a plan for the selected instances.
 func (o Operator) decide(ctx context.Context, s Selection, action, step string, args store.PlanArguments) (Plan, error) {
-	err := errors.Join(o.validate(), s.validate())
-	if err == nil && (!opStorable(step) || len(step) > maxName) {
-		err = invalidError("step", fmt.Sprintf("%.200q", step), fmt.Sprintf("has a zero byte, is not UTF-8, or is longer than %d bytes", maxName), "name a step")
-	}
-	if err != nil {
+	if err := errors.Join(o.validate(), s.validate(), check.Text("step", step, maxName, "name a step")); err != nil {
 		return Plan{}, err
 	}
 	id, err := uuid.NewV7()
 	if err != nil {
 		return Plan{}, fmt.Errorf("saga: %s: %w", action, err)
 	}
-	arguments, err := json.Marshal(args)
-	if err != nil {
-		return Plan{}, fmt.Errorf("saga: %s: %w", action, err)
-	}
 	e := o.settings()
-	err = e.write(ctx, o.DB, action, func(tx pgx.Tx) error {
-		// One at a time, so that two running plans never have one instance.
-		name := fmt.Sprintf("daybook saga plans\x1f%s\x1f%s", e.schema, s.saga)
-		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock(hashtextextended($1, 0))`, name); err != nil {
+	err = o.write(ctx, action, func(tx pgx.Tx) error {
+		if err := bulk.Lock(ctx, tx, fmt.Sprintf("daybook saga plans\x1f%s\x1f%s", e.schema, s.saga)); err != nil {
 			return err
 		}
-		if _, err := tx.Exec(ctx, e.sql(planInsertSQL), id, s.saga, action, step, arguments, o.Actor, o.Reason, s.String(), o.Rate); err != nil {
-			return err
-		}
-		p, err := e.freeze(ctx, tx, s, id)
+		p, keys, runs, err := e.match(ctx, tx, s, "NOT over AND NOT planned")
 		if err != nil {
 			return err
 		}
-		switch {
-		case o.Expect > 0 && p.Instances > o.Expect:
-			return refusedError(action, "%d instances are selected by now, not %d: look again", p.Instances, o.Expect)
+		switch err := bulk.Confirmed(p.Instances, o.Expect, "instances"); {
+		case err != nil:
+			return refusedError(action, "%v", err)
 		case p.Instances > maxPlanItems:
 			return refusedError(action, "more than %d instances are selected: select less at once", maxPlanItems)
-		case p.Instances == p.Planned+p.Over && p.Planned > 0:
+		case len(keys) == 0 && p.Planned > 0:
 			return refusedError(action, "%s: see `daybook saga plans`", p.LeftOut())
-		case p.Instances == p.Planned+p.Over:
+		case len(keys) == 0:
 			return refusedError(action, "%s", p.LeftOut())
 		}
-		_, err = tx.Exec(ctx, e.sql(`UPDATE {schema}.saga_plans SET items = $2 WHERE plan = $1`), id, p.Instances-p.Planned-p.Over)
-		return err
+		return store.CreatePlan(ctx, tx, e.schema, store.NewPlan{
+			ID: id, Saga: s.saga, Action: action, Step: step, Arguments: args,
+			Actor: o.Actor, Reason: o.Reason, Selection: s.String(), Rate: o.Rate, Keys: keys, Runs: runs,
+		})
 	})
 	if err != nil {
 		return Plan{}, err
@@ -185,25 +191,6 @@ func (o Operator) decide(ctx context.Context, s Selection, action, step string, 
 	return ReadPlan(ctx, o.DB, id, InSchema(e.schema))
 }
 
-const planInsertSQL = `
-INSERT INTO {schema}.saga_plans (plan, saga, action, step, arguments, actor, reason, selection, rate, items)
-VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, 0)`
-
-// write runs f in a transaction that it commits.
-func (o settings) write(ctx context.Context, db DB, what string, f func(pgx.Tx) error) error {
-	tx, err := db.Begin(ctx)
-	if err != nil {
-		return wrapError(what, o.schema, err)
-	}
-	defer func() { _ = tx.Rollback(context.WithoutCancel(ctx)) }() // after the commit it does nothing
-	if _, err = tx.Exec(ctx, explainPlanSQL, fmt.Sprint(statementTimeout.Milliseconds())); err == nil {
-		err = f(tx)
-	}
-	if err == nil {
-		err = tx.Commit(ctx)
-	}
-	if err != nil {
-		return wrapError(what, o.schema, err)
-	}
-	return nil
+func (o Operator) write(ctx context.Context, action string, f func(pgx.Tx) error) error {
+	return wrapError(action, o.settings().schema, bulk.Tx{StatementTimeout: statementTimeout}.Run(ctx, o.DB, f))
 }

@@ -49,6 +49,7 @@ func TestOperatorsTypeAnything(t *testing.T) {
 		"a long state":     {list(Filter{Saga: "checkout", State: huge}), "Filter.State"},
 		"a long cursor":    {list(Filter{Saga: "checkout", After: huge}), "Filter.After"},
 		"a cursor of none": {list(Filter{Saga: "checkout", Stuck: true, After: listCursor{Order: "nothing"}.String()}), "Filter.After"},
+		"a partition":      {list(Filter{Saga: "checkout", Stuck: true, After: listCursor{Order: "commands", Partition: -1}.String()}), "Filter.After"},
 		"of another":       {list(Filter{Saga: "checkout", Reason: ReasonPaused, After: listCursor{Order: "overdue"}.String()}), "Filter.After"},
 		"a run of none":    {func() error { _, err := Explain(ctx, w.pool, "checkout", "k01", OfRun(math.MaxInt32+1)); return err }(), "OfRun"},
 		"a key of NULs":    {func() error { _, err := Explain(ctx, w.pool, "checkout", "\x00"); return err }(), "saga or key"},

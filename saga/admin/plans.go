@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,9 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // Plan is what an operator has decided for instances of a saga, and how far it is.
@@ -53,13 +57,8 @@ func (p Plan) Running() bool { return p.State == "running" }
 
 // ReadPlan returns how far a plan is. An unknown one is [ErrNoPlan]. Of the options it takes [InSchema].
 func ReadPlan(ctx context.Context, db DB, id uuid.UUID, options ...ExplainOption) (Plan, error) {
-	var p Plan
 	o := applyOptions(options)
-	err := o.read(ctx, db, "plan", func(tx pgx.Tx) (err error) {
-		p, err = o.plan(ctx, tx, id)
-		return err
-	})
-	return p, err
+	return read(ctx, db, o, "plan", func(tx pgx.Tx) (Plan, error) { return o.plan(ctx, tx, id) })
 }
 
 func (o settings) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, error) {
@@ -69,10 +68,7 @@ func (o settings) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, erro
 	} else if err != nil || p.Refused == 0 {
 		return p, err
 	}
-	rows, err := tx.Query(ctx, o.sql(refusalsSQL), id)
-	if err != nil {
-		return p, err
-	}
+	rows, _ := tx.Query(ctx, o.sql(refusalsSQL), id)
 	p.Refusals, err = pgx.CollectRows(rows, pgx.RowToStructByPos[PlanItem])
 	return p, err
 }
@@ -80,22 +76,15 @@ func (o settings) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, erro
 // Plans returns the plans of a saga, or of all when it is empty, the newest first, at most a hundred; only those that are
 // running when running is set. Of the options it takes [InSchema].
 func Plans(ctx context.Context, db DB, saga string, running bool, options ...ExplainOption) ([]Plan, error) {
-	plans := []Plan{}
-	if !opStorable(saga) {
-		return plans, invalidError("saga", clipped(saga), "has a zero byte, or is not UTF-8", "name a saga, or none for all")
+	if err := check.Text("saga", saga, 0, "name a saga, or none for all"); err != nil {
+		return nil, err
 	}
 	o := applyOptions(options)
-	err := o.read(ctx, db, "plans", func(tx pgx.Tx) error {
-		rows, err := tx.Query(ctx, o.sql(planSelectSQL+`
+	return read(ctx, db, o, "plans", func(tx pgx.Tx) ([]Plan, error) {
+		rows, _ := tx.Query(ctx, o.sql(planSelectSQL+`
  WHERE ($1 = '' OR p.saga = $1) AND (NOT $2 OR p.state = 'running') ORDER BY p.created_at DESC, p.plan LIMIT 100`), saga, running)
-		if err != nil {
-			return err
-		}
-		found, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (Plan, error) { return scanPlan(row) })
-		plans = append(plans, found...)
-		return err
+		return pgx.CollectRows(rows, func(row pgx.CollectableRow) (Plan, error) { return scanPlan(row) })
 	})
-	return plans, err
 }
 
 const planSelectSQL = `
@@ -108,11 +97,9 @@ const refusalsSQL = `
 SELECT i.key, i.run, i.result FROM {schema}.saga_plan_items i WHERE i.plan = $1 AND i.state = 'refused' ORDER BY i.item LIMIT 10`
 
 func scanPlan(row pgx.Row) (p Plan, err error) {
-	var ended *time.Time
 	var live bool
-	err = row.Scan(&p.ID, &p.Saga, &p.Action, &p.Step, &p.Actor, &p.Reason, &p.Selection, &p.State, &p.Items, &p.Done, &p.Refused, &p.Rate,
-		&p.CreatedAt, &ended, &p.EndedBy, &p.EndedWhy, &live)
-	p.CreatedAt, p.EndedAt = p.CreatedAt.UTC(), timeOrZero(ended)
+	err = row.Scan(bulk.Into(&p.ID, &p.Saga, &p.Action, &p.Step, &p.Actor, &p.Reason, &p.Selection, &p.State, &p.Items, &p.Done, &p.Refused, &p.Rate,
+		&p.CreatedAt, &p.EndedAt, &p.EndedBy, &p.EndedWhy, &live)...)
 	if p.Running() && !live {
 		p.Waits = "no process runs the manager of " + p.Saga
 	}
@@ -126,13 +113,12 @@ func (o Operator) CancelPlan(ctx context.Context, id uuid.UUID) (Plan, error) {
 		return Plan{}, err
 	}
 	var p Plan
-	e := o.settings()
-	err := e.write(ctx, o.DB, "cancel plan", func(tx pgx.Tx) error {
-		tag, err := tx.Exec(ctx, e.sql(planCancelSQL), id, o.Actor, o.Reason)
+	err := o.write(ctx, "cancel plan", func(tx pgx.Tx) error {
+		cancelled, err := store.CancelPlan(ctx, tx, o.Schema, id, o.Actor, o.Reason)
 		if err != nil {
 			return err
 		}
-		if p, err = e.plan(ctx, tx, id); err == nil && tag.RowsAffected() == 0 {
+		if p, err = o.settings().plan(ctx, tx, id); err == nil && !cancelled {
 			return &OperatorError{Action: "cancel plan", Plan: id, Reason: "it is " + p.State + " already"}
 		}
 		return err
@@ -140,39 +126,22 @@ func (o Operator) CancelPlan(ctx context.Context, id uuid.UUID) (Plan, error) {
 	return p, err
 }
 
-const planCancelSQL = `
-UPDATE {schema}.saga_plans SET state = 'cancelled', ended_at = clock_timestamp(), ended_by = $2, ended_why = $3 WHERE plan = $1 AND state = 'running'`
-
-// planWait is how often a plan is looked at that somebody waits for.
-const planWait = time.Second
-
 // WaitPlan returns a plan when it has ended, and calls said, if it is not nil, with each change before. When ctx ends it
 // returns the plan as it was last, and the error of ctx; the plan goes on.
 func WaitPlan(ctx context.Context, db DB, id uuid.UUID, said func(Plan), options ...ExplainOption) (Plan, error) {
-	return waitPlan(ctx, db, id, planWait, said, options)
+	return waitPlan(ctx, db, id, time.Second, said, options)
 }
 
 func waitPlan(ctx context.Context, db DB, id uuid.UUID, every time.Duration, said func(Plan), options []ExplainOption) (Plan, error) {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	var last Plan
-	for {
-		p, err := ReadPlan(ctx, db, id, options...)
-		switch {
-		case ctx.Err() != nil:
-			return last, ctx.Err()
-		case err != nil:
-			return last, err
-		case said != nil && (p.State != last.State || p.Done != last.Done || p.Refused != last.Refused || p.Waits != last.Waits):
-			said(p)
-		}
-		if last = p; !p.Running() {
-			return p, nil
-		}
-		select {
-		case <-ctx.Done():
-			return last, ctx.Err()
-		case <-tick.C:
-		}
+	w := bulk.Watch[Plan]{
+		Every: every, Report: said,
+		Read:     func(ctx context.Context) (Plan, error) { return ReadPlan(ctx, db, id, options...) },
+		Ended:    func(p Plan) bool { return !p.Running() },
+		Progress: func(p Plan) string { return fmt.Sprint(p.State, p.Done, p.Refused, p.Waits) },
 	}
+	p, err := w.Read(ctx)
+	if err != nil {
+		return Plan{}, cmp.Or(ctx.Err(), err)
+	}
+	return w.Wait(ctx, p)
 }

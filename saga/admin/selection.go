@@ -6,9 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
@@ -47,15 +48,15 @@ func (s Selection) String() string {
 func (s Selection) validate() error {
 	switch f := s.filter; {
 	case f == nil && len(s.keys) == 0:
-		return invalidError("Selection", "", "selects nothing", "use Of or Matching")
+		return check.Invalid("Selection", "", "selects nothing", "use Of or Matching")
 	case f == nil:
 		return checkNames(s.saga, s.keys...)
 	case *f == Filter{Saga: f.Saga}:
-		return invalidError("Selection", f.String(), "selects every instance", "say which: stuck ones, or those of a state")
+		return check.Invalid("Selection", f.String(), "selects every instance", "say which: stuck ones, or those of a state")
 	case flow.State(f.State).Over():
-		return invalidError("Selection", f.String(), "is of instances that have ended", "name a state that is not an end")
+		return check.Invalid("Selection", f.String(), "is of instances that have ended", "name a state that is not an end")
 	case slices.Contains([]string{ReasonTimerOverdue, ReasonOutboxBlocked, ReasonRetrying}, f.Reason):
-		return invalidError("Filter.Reason", f.Reason, "is not stored with instances", "name their keys, or use one of "+strings.Join(storedReasons, ", "))
+		return check.Invalid("Filter.Reason", f.Reason, "is not stored with instances", "name their keys, or use one of "+strings.Join(storedReasons, ", "))
 	}
 	return s.filter.validate()
 }
@@ -99,104 +100,81 @@ func (p Preview) LeftOut() string {
 // Preview says what a selection stands for now, and changes nothing. It needs neither Actor nor Reason. Nothing selected is
 // a [*NoInstanceError], or [ErrNoInstance] for a filter.
 func (o Operator) Preview(ctx context.Context, s Selection) (Preview, error) {
-	var p Preview
 	if err := s.validate(); err != nil {
-		return p, err
+		return Preview{}, err
 	}
 	e := o.settings()
-	err := e.read(ctx, o.DB, "preview", func(tx pgx.Tx) (err error) {
-		p, err = e.freeze(ctx, tx, s, uuid.Nil)
-		return err
-	})
-	return p, err
-}
-
-// freeze finds what is selected. With a plan it writes the items, those left out that have ended or are planned already.
-func (o settings) freeze(ctx context.Context, tx pgx.Tx, s Selection, plan uuid.UUID) (Preview, error) {
-	p := Preview{Saga: s.saga}
-	if s.filter == nil {
-		if err := o.known(ctx, tx, s); err != nil {
+	return read(ctx, o.DB, e, "preview", func(tx pgx.Tx) (Preview, error) {
+		p, keys, runs, err := e.match(ctx, tx, s, "nth <= 10")
+		if err != nil {
 			return p, err
 		}
-	}
-	sql, args := s.matchSQL(plan)
-	var keys []string
-	var runs []int
-	if err := tx.QueryRow(ctx, o.sql(sql), args...).Scan(&p.Instances, &p.Over, &p.Planned, &keys, &runs); err != nil {
+		rows, _ := tx.Query(ctx, e.sql(examplesSQL), s.saga, keys, runs)
+		p.Examples, err = bulk.Collect(rows, (*Summary).targets)
 		return p, err
-	}
-	if p.Instances == 0 {
-		return p, fmt.Errorf("%w: none of %s", ErrNoInstance, s)
-	}
-	rows, err := tx.Query(ctx, o.sql(examplesSQL), s.saga, keys, runs)
-	if err != nil {
-		return p, err
-	}
-	p.Examples, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (Summary, error) {
-		sum, _, _, err := scanSummary(row)
-		return sum, err
 	})
-	return p, err
 }
 
-// known refuses keys that are not there.
-func (o settings) known(ctx context.Context, tx pgx.Tx, s Selection) error {
-	rows, err := tx.Query(ctx, o.sql(knownSQL), s.saga, s.keys)
-	if err != nil {
-		return err
+// match counts the selected instances and returns those that meet keep. It fails for an unknown key or an empty selection.
+func (o settings) match(ctx context.Context, tx pgx.Tx, s Selection, keep string) (p Preview, keys []string, runs []int, err error) {
+	p.Saga = s.saga
+	if err := o.known(ctx, tx, s); err != nil {
+		return p, nil, nil, err
 	}
+	sql, args := s.matchSQL(keep)
+	err = tx.QueryRow(ctx, o.sql(sql), args...).Scan(&p.Instances, &p.Over, &p.Planned, &keys, &runs)
+	if err == nil && p.Instances == 0 {
+		err = fmt.Errorf("%w: none of %s", ErrNoInstance, s)
+	}
+	return p, keys, runs, err
+}
+
+// known fails for the first selected key that has no instance.
+func (o settings) known(ctx context.Context, tx pgx.Tx, s Selection) error {
+	rows, _ := tx.Query(ctx, o.sql(knownSQL), s.saga, s.keys)
 	missing, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil || len(missing) == 0 {
 		return err
 	}
-	r := inspection{settings: o, tx: tx}
-	return r.near(ctx, s.saga, missing[0])
+	r, err := o.inspect(ctx, tx, s.saga)
+	if err != nil {
+		return err
+	}
+	return r.near(ctx, missing[0])
 }
 
 const knownSQL = `
 SELECT k.key FROM unnest($2::text[]) WITH ORDINALITY AS k(key, nth)
  WHERE NOT EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = k.key) ORDER BY k.nth LIMIT 1`
 
-// matchSQL makes m, the instances that are selected.
-func (s Selection) matchSQL(plan uuid.UUID) (string, []any) {
-	w := &wheres{}
-	var from string
+// matchSQL offers keep three columns: nth, over (the instance has ended) and planned (a running plan has it).
+func (s Selection) matchSQL(keep string) (string, []any) {
+	q, from := &bulk.Query{}, ""
 	if s.filter == nil {
-		keys := slices.Clone(s.keys)
-		slices.Sort(keys)
-		from = fmt.Sprintf(`
+		from = q.Bind(`
   SELECT s.key, s.run, s.ended_at, k.nth FROM unnest(%s::text[]) WITH ORDINALITY AS k(key, nth), LATERAL (
     SELECT x.key, x.run, x.ended_at FROM {schema}.sagas x WHERE x.saga = %s AND x.key = k.key
      ORDER BY (x.ended_at IS NULL) DESC, x.run DESC LIMIT 1) s
-   ORDER BY k.nth LIMIT %s::int`, w.arg(slices.Compact(keys)), w.arg(s.saga), w.arg(maxPlanItems+1))
+   ORDER BY k.nth`, slices.Compact(slices.Sorted(slices.Values(s.keys))), s.saga)
 	} else {
-		fits, order := s.filter.selection(w, settings{}.at)
+		q = s.filter.query(pgtype.Timestamptz{})
 		from = fmt.Sprintf(`
   SELECT s.key, s.run, s.ended_at, row_number() OVER (ORDER BY %[3]s) AS nth FROM {schema}.sagas s
-   WHERE %[1]s AND %[2]s AND s.ended_at IS NULL ORDER BY %[3]s LIMIT %[4]s::int`, w, fits, order, w.arg(maxPlanItems+1))
+   WHERE %[1]s AND %[2]s AND s.ended_at IS NULL ORDER BY %[3]s`, q.Indexed, q.Residual, q.Order)
 	}
-	saga := w.arg(s.saga)
-	var b strings.Builder
-	fmt.Fprintf(&b, `
-WITH k AS MATERIALIZED (%s),
+	saga := q.Bind("%s", s.saga)
+	return fmt.Sprintf(`
+WITH k AS MATERIALIZED (%s LIMIT %d),
 m AS MATERIALIZED (
   SELECT k.key, k.run, k.nth, k.ended_at IS NOT NULL AS over,
          EXISTS (SELECT FROM {schema}.saga_plan_items i JOIN {schema}.saga_plans p ON p.plan = i.plan
                   WHERE i.key = k.key AND i.run = k.run AND i.state = 'open' AND p.saga = %s AND p.state = 'running') AS planned
-    FROM k)`, from, saga)
-	if plan != uuid.Nil {
-		fmt.Fprintf(&b, `,
-items AS (
-  INSERT INTO {schema}.saga_plan_items (plan, item, key, run)
-  SELECT %s::uuid, row_number() OVER (ORDER BY m.nth), m.key, m.run FROM m WHERE NOT m.over AND NOT m.planned)`, w.arg(plan))
-	}
-	b.WriteString(`
-SELECT count(*)::int, (count(*) FILTER (WHERE over))::int, (count(*) FILTER (WHERE planned AND NOT over))::int,
-       coalesce((array_agg(key ORDER BY nth) FILTER (WHERE nth <= 10)), '{}'), coalesce((array_agg(run ORDER BY nth) FILTER (WHERE nth <= 10)), '{}') FROM m`)
-	return b.String(), w.args
+    FROM k)
+SELECT count(*), count(*) FILTER (WHERE over), count(*) FILTER (WHERE planned AND NOT over),
+       array_agg(key ORDER BY nth) FILTER (WHERE %[4]s), array_agg(run ORDER BY nth) FILTER (WHERE %[4]s) FROM m`, from, maxPlanItems+1, saga, keep), q.Args
 }
 
 const examplesSQL = `
-SELECT ` + summaryColumns + `, true, u.nth::int
+SELECT ` + summaryColumns + `
   FROM unnest($2::text[], $3::int[]) WITH ORDINALITY AS u(key, run, nth)
   JOIN {schema}.sagas s ON s.saga = $1 AND s.key = u.key AND s.run = u.run ORDER BY u.nth`
