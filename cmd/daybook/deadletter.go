@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,10 +9,11 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/outbox/deadletter"
-	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // The program's exit codes besides 0 and 1.
@@ -40,7 +42,7 @@ func exitCode(err error) int {
 	case errors.As(err, &exit):
 		return exit.code
 	case errors.Is(err, deadletter.ErrRefused), errors.Is(err, deadletter.ErrNotFound),
-		errors.Is(err, saga.ErrOperatorRefused), errors.Is(err, saga.ErrNoInstance), errors.Is(err, saga.ErrNoPlan):
+		errors.Is(err, admin.ErrOperatorRefused), errors.Is(err, admin.ErrNoInstance), errors.Is(err, admin.ErrNoPlan):
 		return exitRefused
 	}
 	return 1
@@ -60,85 +62,52 @@ func deadletterCommand(s *settings) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // without it any argument would do
 	}
 	cmd.AddCommand(listCommand(s), groupsCommand(s), showCommand(s), redriveCommand(s), discardCommand(s), undoCommand(s),
-		plansCommand(s), cancelCommand(s), deadStatusCommand(s))
+		redrivePlansCommand(s), cancelCommand(s), deadStatusCommand(s))
 	return cmd
 }
 
 // withLetters runs f with the dead letters of the store. A change is never made in a database that nobody named.
 func (s *settings) withLetters(ctx context.Context, change bool, f func(*deadletter.Letters) error) error {
-	if change && !s.named() {
-		return errors.New("no database: give --database URL or set DAYBOOK_DATABASE_URL")
-	}
-	pool, release, err := s.connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer release()
-	letters, err := deadletter.New(pool, deadletter.Config{Schema: s.schema})
-	if err != nil {
-		return err
-	}
-	return f(letters)
+	return s.withDatabase(ctx, change, func(pool *pgxpool.Pool) error {
+		letters, err := deadletter.New(pool, deadletter.Config{Schema: s.schema})
+		if err != nil {
+			return err
+		}
+		return f(letters)
+	})
 }
 
 func listCommand(s *settings) *cobra.Command {
 	var sel selector
-	var limit int
-	var after string
-	var asJSON bool
+	var pages paging
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List letters: those that are open, or as the flags say; payloads are never shown",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			f, err := sel.filter(time.Now())
-			if err != nil {
+			if err := cmp.Or(err, pages.validate()); err != nil {
 				return err
 			}
-			if limit < 1 {
-				return fmt.Errorf("--limit %d: must be at least 1", limit)
-			}
-			f.After = after
 			return s.withLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
-				page, err := listUpTo(cmd.Context(), letters, f, limit)
-				if err != nil {
-					return err
-				}
-				if asJSON {
-					return printJSON(s.out, page)
-				}
-				return printLetters(s.out, page, time.Now())
+				all, next, err := readPages(pages, func(after string, limit int) ([]deadletter.Letter, string, error) {
+					f.After, f.Limit = after, limit
+					page, err := letters.List(cmd.Context(), f)
+					return page.Letters, page.Next, err
+				})
+				return printResult(s, deadletter.Page{Letters: all, Next: next}, err, printLetters)
 			})
 		},
 	}
 	sel.flags(cmd, true)
-	cmd.Flags().IntVar(&limit, "limit", 100, "how many letters at most")
-	cmd.Flags().StringVar(&after, "after", "", "go on where a list with the same flags has ended: what it said after \"more:\"")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	pages.flags(cmd, "how many letters at most")
+	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
 	return cmd
-}
-
-// listUpTo goes through pages that have little until there are enough letters.
-func listUpTo(ctx context.Context, letters *deadletter.Letters, f deadletter.Filter, limit int) (deadletter.Page, error) {
-	all := deadletter.Page{Letters: []deadletter.Letter{}}
-	for {
-		f.Limit = min(limit-len(all.Letters), 1000)
-		page, err := letters.List(ctx, f)
-		if err != nil {
-			return all, err
-		}
-		all.Letters = append(all.Letters, page.Letters...)
-		f.After, all.Next = page.Next, page.Next
-		if page.Next == "" || len(all.Letters) >= limit {
-			return all, nil
-		}
-	}
 }
 
 func groupsCommand(s *settings) *cobra.Command {
 	var sel selector
 	var limit int
-	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "groups",
 		Short: "Group the open letters by what caused them, those with the most letters first",
@@ -151,25 +120,18 @@ func groupsCommand(s *settings) *cobra.Command {
 			f.Limit = limit
 			return s.withLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				groups, err := letters.Groups(cmd.Context(), f)
-				if err != nil {
-					return err
-				}
-				if asJSON {
-					return printJSON(s.out, groups)
-				}
-				return printGroups(s.out, groups, time.Now())
+				return printResult(s, groups, err, printGroups)
 			})
 		},
 	}
 	sel.groupFlags(cmd)
 	cmd.Flags().IntVar(&limit, "limit", 100, "how many groups at most")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
 	return cmd
 }
 
 func showCommand(s *settings) *cobra.Command {
 	var raw string
-	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "show LETTER",
 		Short: "Show all that is known of a letter, its message included, which may be secret",
@@ -186,7 +148,7 @@ func showCommand(s *settings) *cobra.Command {
 					return err
 				case raw != "":
 					return s.writeRaw(raw, d.Message.Data)
-				case asJSON:
+				case s.json:
 					return printJSON(s.out, detailJSON(d))
 				}
 				return printDetail(s.out, d, time.Now())
@@ -194,7 +156,7 @@ func showCommand(s *settings) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&raw, "raw", "", "write the bytes of the message to this `FILE`, which must not exist, or to - for the output, and nothing else")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON; the payload in base64")
+	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON; the payload in base64")
 	return cmd
 }
 
@@ -216,7 +178,6 @@ func (s *settings) writeRaw(name string, data []byte) error {
 }
 
 func deadStatusCommand(s *settings) *cobra.Command {
-	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Count what is set aside of each consumer",
@@ -224,17 +185,11 @@ func deadStatusCommand(s *settings) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return s.withLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				status, err := letters.Status(cmd.Context())
-				if err != nil {
-					return err
-				}
-				if asJSON {
-					return printJSON(s.out, status)
-				}
-				return printDeadStatus(s.out, status, time.Now())
+				return printResult(s, status, err, printDeadStatus)
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
 	return cmd
 }
 

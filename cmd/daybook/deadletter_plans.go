@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"text/tabwriter"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -50,7 +48,7 @@ func redriveCommand(s *settings) *cobra.Command {
 				if !wait {
 					return nil
 				}
-				return s.follow(cmd.Context(), letters, plan)
+				return redrivePlans(letters).wait(cmd.Context(), s, plan.ID, plan)
 			})
 		},
 	}
@@ -60,7 +58,7 @@ func redriveCommand(s *settings) *cobra.Command {
 	cmd.Flags().Float64Var(&rate, "rate", 0, "how many sequences are tried in a second (default: as fast as it goes)")
 	cmd.Flags().IntVar(&canary, "canary", 0, "so many must succeed before the others begin; a failure among them stops the plan")
 	cmd.Flags().IntVar(&maxFailures, "max-failures", 1, "so many failures stop the plan; 0 for any number")
-	cmd.Flags().BoolVar(&wait, "wait", false, "follow the plan until it ends, and what it has begun too; Ctrl-C leaves it running")
+	cmd.Flags().BoolVar(&wait, "wait", false, waitForRedrive)
 	return cmd
 }
 
@@ -70,8 +68,9 @@ func (s *settings) preview(ctx context.Context, letters *deadletter.Letters, ver
 	if err != nil {
 		return 0, false, err
 	}
+	text := fmt.Sprintf("%s of %s v%d, with %s queued behind", counted(p.Letters, "letter"), clean(p.Consumer, 200), p.Version, counted(p.Queued, "message"))
 	if act.dryRun {
-		printf(s.out, "%s of %s v%d, with %s queued behind", counted(p.Letters, "letter"), clean(p.Consumer, 200), p.Version, counted(p.Queued, "message"))
+		printf(s.out, "%s", text)
 		if p.NotFirst+p.Planned > 0 {
 			printf(s.out, "; %d are behind others of their sequences, %d in plans that are running", p.NotFirst, p.Planned)
 		}
@@ -82,40 +81,14 @@ func (s *settings) preview(ctx context.Context, letters *deadletter.Letters, ver
 		printLine(s.out, "nothing was changed")
 		return 0, true, nil
 	}
-	expect, err = s.confirm(ctx, verb, p, act.yes)
+	expect, err = s.confirm(ctx, act, verb, p.Letters, "letter", text+" them")
 	return expect, false, err
 }
 
-// follow prints how far a plan is, until it has ended and what of it had begun has too.
-func (s *settings) follow(ctx context.Context, letters *deadletter.Letters, plan deadletter.Plan) error {
-	every := s.every
-	if every == 0 {
-		every = time.Second
-	}
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	said := ""
-	for {
-		if text := progress(plan); text != said {
-			said = text
-			printLine(s.out, text)
-		}
-		if plan.Settled() {
-			return ending(s.out, plan)
-		}
-		select {
-		case <-ctx.Done():
-		case <-tick.C:
-			id := plan.ID
-			var err error
-			if plan, err = letters.Plan(ctx, id); err == nil {
-				continue
-			} else if ctx.Err() == nil {
-				return fmt.Errorf("%w\nthe plan goes on: daybook deadletter plans %s --wait", err, id)
-			}
-			plan.ID = id
-		}
-		return &exitError{exitInterrupted, fmt.Errorf("no longer waiting: plan %[1]s goes on; see `daybook deadletter plans %[1]s`, or `daybook deadletter cancel %[1]s`", plan.ID)}
+func redrivePlans(letters *deadletter.Letters) planKind[deadletter.Plan] {
+	return planKind[deadletter.Plan]{
+		group: "deadletter", cancel: "cancel", read: letters.Plan, list: letters.Plans, ended: deadletter.Plan.Settled,
+		progress: progress, outcome: ending, print: printPlan, printList: printPlans,
 	}
 }
 
@@ -141,9 +114,7 @@ func progress(p deadletter.Plan) string {
 
 // ending says what failed, and makes it the exit code.
 func ending(out io.Writer, p deadletter.Plan) error {
-	for _, f := range p.Failures {
-		printf(out, "failed again: letter %s, sequence %s: %s\n", f.Letter, clean(f.Sequence, 200), clean(f.Error, 200))
-	}
+	printFailures(out, p)
 	switch {
 	case p.State != "done":
 		was := "were"
@@ -220,52 +191,24 @@ func undoCommand(s *settings) *cobra.Command {
 	return cmd
 }
 
-func plansCommand(s *settings) *cobra.Command {
-	var consumer string
-	var running, wait, asJSON bool
-	cmd := &cobra.Command{
-		Use:   "plans [PLAN]",
-		Short: "List the plans to try letters again, or say how far one is",
-		Args:  cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			id, err := planOf(args, wait)
-			if err != nil {
-				return err
-			}
-			return s.withLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
-				if len(args) == 0 {
-					plans, err := letters.Plans(cmd.Context(), consumer, running)
-					if err != nil {
-						return err
-					}
-					if asJSON {
-						return printJSON(s.out, plans)
-					}
-					return printPlans(s.out, plans, time.Now())
-				}
-				plan, err := letters.Plan(cmd.Context(), id)
-				switch {
-				case err != nil:
-					return err
-				case wait:
-					return s.follow(cmd.Context(), letters, plan)
-				case asJSON:
-					return printJSON(s.out, plan)
-				}
-				printf(s.out, "plan %s of %s v%d: %s\nby %s at %s: %s\n%s\n", plan.ID, clean(plan.Consumer, 200), plan.Version, clean(plan.Selection, whole),
-					clean(plan.Actor, 200), plan.CreatedAt.Format(time.RFC3339), clean(orNone(plan.Reason), whole), progress(plan))
-				for _, f := range plan.Failures {
-					printf(s.out, "failed again: letter %s, sequence %s: %s\n", f.Letter, clean(f.Sequence, 200), clean(f.Error, 200))
-				}
-				return nil
-			})
-		},
+const waitForRedrive = "follow the plan until it ends, and what it has begun too; Ctrl-C leaves it running"
+
+func redrivePlansCommand(s *settings) *cobra.Command {
+	cmd := &cobra.Command{Short: "List the plans to try letters again, or say how far one is", Args: cobra.MaximumNArgs(1)}
+	return plansCommand(s, cmd, "consumer", waitForRedrive, s.withLetters, redrivePlans)
+}
+
+func printPlan(out io.Writer, p deadletter.Plan, _ time.Time) error {
+	printf(out, "plan %s of %s v%d: %s\nby %s at %s: %s\n%s\n", p.ID, clean(p.Consumer, 200), p.Version, clean(p.Selection, whole),
+		clean(p.Actor, 200), p.CreatedAt.Format(time.RFC3339), clean(orNone(p.Reason), whole), progress(p))
+	printFailures(out, p)
+	return nil
+}
+
+func printFailures(out io.Writer, p deadletter.Plan) {
+	for _, f := range p.Failures {
+		printf(out, "failed again: letter %s, sequence %s: %s\n", f.Letter, clean(f.Sequence, 200), clean(f.Error, 200))
 	}
-	cmd.Flags().StringVar(&consumer, "consumer", "", "of this consumer")
-	cmd.Flags().BoolVar(&running, "running", false, "only those that are running")
-	cmd.Flags().BoolVar(&wait, "wait", false, "follow the plan until it ends, and what it has begun too; Ctrl-C leaves it running")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	return cmd
 }
 
 func printPlans(out io.Writer, plans []deadletter.Plan, now time.Time) error {
@@ -273,8 +216,7 @@ func printPlans(out io.Writer, plans []deadletter.Plan, now time.Time) error {
 		_, err := printLine(out, "no plans")
 		return err
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	printHeader(w, "PLAN", "CONSUMER", "STATE", "LETTERS", "SUCCEEDED", "FAILED", "TRYING", "LEFT", "TIME LEFT", "MADE", "BY", "SELECTION")
+	w := newTable(out, "PLAN", "CONSUMER", "STATE", "LETTERS", "SUCCEEDED", "FAILED", "TRYING", "LEFT", "TIME LEFT", "MADE", "BY", "SELECTION")
 	for _, p := range plans {
 		printf(w, "%s\t%s v%d\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\n", p.ID, clean(p.Consumer, 60), p.Version, p.State, p.Items, p.Succeeded, p.Failed,
 			p.Trying, p.Left(), orNone(p.ETA), ago(p.CreatedAt, now), clean(p.Actor, 60), clean(p.Selection, 80))
@@ -308,15 +250,4 @@ func cancelCommand(s *settings) *cobra.Command {
 	}
 	act.flags(cmd, false)
 	return cmd
-}
-
-// planOf is the plan that a command line names, if it does; one to wait for must be named.
-func planOf(args []string, wait bool) (id uuid.UUID, err error) {
-	switch {
-	case len(args) == 1:
-		return parseID("plan", args[0])
-	case wait:
-		return id, errors.New("--wait needs the plan to wait for")
-	}
-	return id, nil
 }

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -44,8 +46,7 @@ func printLetters(out io.Writer, page deadletter.Page, now time.Time) error {
 		_, err := printLine(out, "no letters")
 		return err
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	printHeader(w, "LETTER", "CONSUMER", "SEQUENCE", "POSITION", "STATE", "KIND", "TRIED", "FAILED", "TYPE", "GROUP", "ERROR")
+	w := newTable(out, "LETTER", "CONSUMER", "SEQUENCE", "POSITION", "STATE", "KIND", "TRIED", "FAILED", "TYPE", "GROUP", "ERROR")
 	for _, l := range page.Letters {
 		sequence := l.Sequence
 		if l.Topic != "" {
@@ -66,8 +67,7 @@ func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error 
 		_, err := printLine(out, "no letters")
 		return err
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	printHeader(w, "GROUP", "CONSUMER", "LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR")
+	w := newTable(out, "GROUP", "CONSUMER", "LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR")
 	more := false
 	for _, g := range groups {
 		more = more || g.More
@@ -98,8 +98,7 @@ func printDeadStatus(out io.Writer, status []deadletter.ConsumerStatus, now time
 		_, err := printLine(out, "nothing is set aside")
 		return err
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	printHeader(w, "CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS")
+	w := newTable(out, "CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS")
 	for _, s := range status {
 		printf(w, "%s v%d\t%d\t%d\t%d\t%d\t%s\t%d\n", clean(s.Consumer, 60), s.Version, s.Retrying, s.Parked, s.Draining, s.Queued, ago(s.Oldest, now), s.Plans)
 	}
@@ -176,12 +175,7 @@ func title(i int, text string) string {
 	return text
 }
 
-func orNone(text string) string {
-	if text == "" {
-		return "-"
-	}
-	return text
-}
+func orNone(text string) string { return cmp.Or(text, "-") }
 
 // fields are the parts of metadata that are set, headers in the order of their names.
 func fields(m eventstore.Metadata) [][2]string {
@@ -191,12 +185,7 @@ func fields(m eventstore.Metadata) [][2]string {
 			all = append(all, f)
 		}
 	}
-	var names []string
-	for name := range m.Headers {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(m.Headers)) {
 		all = append(all, [2]string{"header " + clean(name, whole), m.Headers[name]})
 	}
 	return all

@@ -1,13 +1,11 @@
 package main
 
 import (
-	"bufio"
-	"context"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"os/user"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -15,6 +13,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // selector are the flags that select letters.
@@ -126,11 +125,11 @@ func (a *action) wideFlags(cmd *cobra.Command) {
 }
 
 func (a *action) options() deadletter.Options {
-	actor := a.actor
-	if actor == "" {
-		actor = whoami()
-	}
-	return deadletter.Options{Actor: actor, Reason: a.reason}
+	return deadletter.Options{Actor: cmp.Or(a.actor, whoami()), Reason: a.reason}
+}
+
+func (a *action) operator(s *settings, db admin.DB) admin.Operator {
+	return admin.Operator{DB: db, Actor: a.options().Actor, Reason: a.reason, Schema: s.schema}
 }
 
 func whoami() string {
@@ -143,43 +142,6 @@ func whoami() string {
 	}
 	return name
 }
-
-// errNotConfirmed: nothing was changed.
-var errNotConfirmed = errors.New("not confirmed, nothing was changed: answer y, or give --yes")
-
-// confirm asks before something is done to more than one letter, and returns how many were agreed to: 0 when nobody was
-// asked. Without somebody to ask it refuses.
-func (s *settings) confirm(ctx context.Context, verb string, p deadletter.Preview, yes bool) (int, error) {
-	if p.Letters <= 1 || yes {
-		return 0, nil
-	}
-	return p.Letters, s.ask(ctx, fmt.Sprintf("%s %d letters of %s v%d, with %s queued behind them?", capital(verb), p.Letters, clean(p.Consumer, 200), p.Version, counted(p.Queued, "message")),
-		fmt.Sprintf("%d letters are selected", p.Letters), verb)
-}
-
-// ask returns nil when somebody answers yes. selected says what there is to agree to, for who cannot be asked.
-func (s *settings) ask(ctx context.Context, question, selected, verb string) error {
-	if s.terminal == nil || !s.terminal() {
-		return &exitError{exitRefused, fmt.Errorf("%s, and there is no terminal to ask: give --yes to %s them all", selected, verb)}
-	}
-	printf(s.errOut, "%s [y/N] ", question)
-	answer := make(chan string, 1)
-	go func() { // a terminal cannot be told to give up
-		text, _ := bufio.NewReader(s.in).ReadString('\n') // what ends without an answer is no
-		answer <- text
-	}()
-	select {
-	case <-ctx.Done():
-	case text := <-answer:
-		switch strings.ToLower(strings.TrimSpace(text)) {
-		case "y", "yes":
-			return nil
-		}
-	}
-	return &exitError{exitRefused, errNotConfirmed}
-}
-
-func capital(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
 
 // onTerminal reports whether somebody can be asked.
 func onTerminal() bool { return isTerminal(os.Stdin) }

@@ -2,9 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -35,26 +35,20 @@ func epochCommand(s *settings) *cobra.Command {
 }
 
 func (s *settings) epoch(ctx context.Context, action postgres.EpochAction) error {
-	if action != 0 && !s.named() { // a wrong database would lose its tokens, and the right one would keep them
-		return errors.New("no database: give --database URL or set DAYBOOK_DATABASE_URL")
-	}
-	pool, release, err := s.connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer release()
-	var info postgres.EpochInfo
-	if action == 0 {
-		info, err = postgres.ReadEpoch(ctx, pool, s.schema)
-	} else {
-		info, err = postgres.SetEpoch(ctx, pool, s.schema, action)
-	}
-	if err != nil {
-		return err
-	}
-	printf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
-	if !info.Settled() {
-		return fmt.Errorf("the store was restored or copied: run `daybook epoch keep` if everything came along and nothing was written meanwhile, else `daybook epoch new`")
-	}
-	return nil
+	return s.withDatabase(ctx, action != 0, func(pool *pgxpool.Pool) (err error) {
+		var info postgres.EpochInfo
+		if action == 0 {
+			info, err = postgres.ReadEpoch(ctx, pool, s.schema)
+		} else {
+			info, err = postgres.SetEpoch(ctx, pool, s.schema, action)
+		}
+		if err != nil {
+			return err
+		}
+		printf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
+		if !info.Settled() {
+			return fmt.Errorf("the store was restored or copied: run `daybook epoch keep` if everything came along and nothing was written meanwhile, else `daybook epoch new`")
+		}
+		return nil
+	})
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 func main() {
@@ -36,11 +37,12 @@ func main() {
 // settings are what every command needs to reach the database.
 type settings struct {
 	url, schema string
+	json        bool // the flag --json
 	in          io.Reader
 	out, errOut io.Writer
 	// terminal reports whether somebody at in can be asked; nil for nobody.
 	terminal func() bool
-	// pooler is set by connect when the URL leads through a connection pooler.
+	// pooler is set by withDatabase when the URL leads through a connection pooler.
 	pooler bool
 	// every is how often a plan that is followed is looked at. Default 1 s.
 	every time.Duration
@@ -64,7 +66,7 @@ func command(s *settings) *cobra.Command {
 	root.SetOut(s.out)
 	root.SetErr(s.errOut)
 	root.PersistentFlags().StringVar(&s.url, "database", "", "connection URL (default $DAYBOOK_DATABASE_URL, else this machine's kept development server)")
-	root.PersistentFlags().StringVar(&s.schema, "schema", "daybook", "PostgreSQL schema of the store")
+	root.PersistentFlags().StringVar(&s.schema, "schema", pgsql.DefaultSchema, "PostgreSQL schema of the store")
 	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadletterCommand(s), sagaCommand(s))
 	return root
 }
@@ -82,49 +84,46 @@ func (s *settings) where(pool *pgxpool.Pool) string {
 	return text
 }
 
-// connect opens a pool; release gives everything back.
-func (s *settings) connect(ctx context.Context) (pool *pgxpool.Pool, release func(), err error) {
-	url, stop := s.url, func() {}
+// withDatabase runs f with a pool. With change it refuses to fall back to the development server.
+func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpool.Pool) error) error {
+	if change && !s.named() {
+		return errors.New("no database: give --database URL or set DAYBOOK_DATABASE_URL")
+	}
+	url := s.url
 	if url == "" {
-		if url, stop, err = s.find(ctx, s.errOut); err != nil {
-			return nil, nil, err
+		found, release, err := s.find(ctx, s.errOut)
+		if err != nil {
+			return err
 		}
+		defer release()
+		url = found
 	}
 	cfg, err := pgxpool.ParseConfig(url)
 	if err != nil {
-		stop()
-		return nil, nil, errors.New("the database URL cannot be read; it looks like postgres://user:password@host:5432/name") // the cause may quote the password
+		return errors.New("the database URL cannot be read; it looks like postgres://user:password@host:5432/name") // the cause may quote the password
 	}
 	if cfg.ConnConfig.RuntimeParams["application_name"] == "" {
 		cfg.ConnConfig.RuntimeParams["application_name"] = "daybook"
 	}
 	if s.pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {
-		stop()
-		return nil, nil, err
+		return err
 	}
-	if pool, err = pgxpool.NewWithConfig(ctx, cfg); err != nil {
-		stop()
-		return nil, nil, err
-	}
-	return pool, func() { pool.Close(); stop() }, nil
-}
-
-// withStore runs f with an open store.
-func (s *settings) withStore(ctx context.Context, f func(*postgres.Store) error) error {
-	return s.withPool(ctx, func(_ *pgxpool.Pool, store *postgres.Store) error { return f(store) })
-}
-
-// withPool runs f with an open store and its pool.
-func (s *settings) withPool(ctx context.Context, f func(*pgxpool.Pool, *postgres.Store) error) error {
-	pool, release, err := s.connect(ctx)
+	pool, err := pgxpool.NewWithConfig(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	defer release()
-	store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler})
-	if err != nil {
-		return err
-	}
-	defer store.Close()
-	return f(pool, store)
+	defer pool.Close()
+	return f(pool)
+}
+
+// withStore runs f with an open store and its pool.
+func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *postgres.Store) error) error {
+	return s.withDatabase(ctx, false, func(pool *pgxpool.Pool) error {
+		store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler})
+		if err != nil {
+			return err
+		}
+		defer store.Close()
+		return f(pool, store)
+	})
 }

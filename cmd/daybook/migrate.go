@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -32,29 +33,26 @@ func migrateCommand(s *settings) *cobra.Command {
 				}
 				return err
 			}
-			pool, release, err := s.connect(cmd.Context())
-			if err != nil {
+			return s.withDatabase(cmd.Context(), false, func(pool *pgxpool.Pool) error {
+				before, err := postgres.SchemaVersion(cmd.Context(), pool, s.schema)
+				if err != nil {
+					return err
+				}
+				if err := postgres.Migrate(cmd.Context(), pool, cfg); err != nil {
+					return err
+				}
+				after, err := postgres.SchemaVersion(cmd.Context(), pool, s.schema)
+				if err != nil {
+					return err
+				}
+				info, err := postgres.ReadEpoch(cmd.Context(), pool, s.schema)
+				if err != nil {
+					return err
+				}
+				_, err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
+					info.Epoch, info.Partitions, s.schema, outcome(before, after), s.where(pool))
 				return err
-			}
-			defer release()
-			before, err := postgres.SchemaVersion(cmd.Context(), pool, s.schema)
-			if err != nil {
-				return err
-			}
-			if err := postgres.Migrate(cmd.Context(), pool, cfg); err != nil {
-				return err
-			}
-			after, err := postgres.SchemaVersion(cmd.Context(), pool, s.schema)
-			if err != nil {
-				return err
-			}
-			info, err := postgres.ReadEpoch(cmd.Context(), pool, s.schema)
-			if err != nil {
-				return err
-			}
-			_, err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
-				info.Epoch, info.Partitions, s.schema, outcome(before, after), s.where(pool))
-			return err
+			})
 		},
 	}
 	cmd.Flags().BoolVar(&print, "print", false, "print the SQL instead of running it: of a new installation, or from a version on")

@@ -5,8 +5,12 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"text/tabwriter"
+	"time"
 	"unicode"
 	"unicode/utf16"
+
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // All output goes through the functions of this file, so that stored text cannot control the terminal or forge a row.
@@ -15,29 +19,14 @@ import (
 const whole = 10_000
 
 // clean replaces unprintable characters and shortens text to most characters.
-func clean(text string, most int) string {
-	if runes := []rune(text); len(runes) > most {
-		text = string(runes[:most]) + "…"
-	}
-	return sanitize(text)
-}
-
-// sanitize replaces control characters (including tabs, newlines and bidi controls) and invalid UTF-8 with U+FFFD.
-func sanitize(text string) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return unicode.ReplacementChar
-		}
-		return r
-	}, text)
-}
+func clean(text string, most int) string { return safetext.Printable(safetext.Shorten(text, most)) }
 
 // sanitized formats a value as usual and sanitizes the result.
 type sanitized struct{ value any }
 
 // Format implements [fmt.Formatter].
 func (s sanitized) Format(f fmt.State, verb rune) {
-	fmt.Fprint(f, sanitize(fmt.Sprintf(fmt.FormatString(f, verb), s.value)))
+	fmt.Fprint(f, safetext.Printable(fmt.Sprintf(fmt.FormatString(f, verb), s.value)))
 }
 
 // printf sanitizes every argument. Only the format can add tabs and newlines.
@@ -51,12 +40,25 @@ func printf(w io.Writer, format string, args ...any) (int, error) {
 
 // printLine prints one sanitized line.
 func printLine(w io.Writer, args ...any) (int, error) {
-	return fmt.Fprintln(w, sanitize(fmt.Sprint(args...)))
+	return fmt.Fprintln(w, safetext.Printable(fmt.Sprint(args...)))
 }
 
-// printHeader prints the column names of a table.
-func printHeader(w io.Writer, columns ...string) {
+// newTable starts a table with a header. The caller flushes it.
+func newTable(out io.Writer, columns ...string) *tabwriter.Writer {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, strings.Join(columns, "\t"))
+	return w
+}
+
+// printResult prints the result of a successful call as JSON or as text, and returns the error of a failed one.
+func printResult[T any](s *settings, result T, err error, text func(io.Writer, T, time.Time) error) error {
+	switch {
+	case err != nil:
+		return err
+	case s.json:
+		return printJSON(s.out, result)
+	}
+	return text(s.out, result, time.Now())
 }
 
 // printVerbatim is for generated SQL and for text that the caller has checked.

@@ -1,17 +1,16 @@
 package main
 
 import (
-	"context"
-	"errors"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 func sagaCommand(s *settings) *cobra.Command {
@@ -34,23 +33,9 @@ func sagaCommand(s *settings) *cobra.Command {
 	return cmd
 }
 
-// withSagas runs f with the database of the store. A change is never made in a database that nobody named.
-func (s *settings) withSagas(ctx context.Context, change bool, f func(saga.DB) error) error {
-	if change && !s.named() {
-		return errors.New("no database: give --database URL or set DAYBOOK_DATABASE_URL")
-	}
-	pool, release, err := s.connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer release()
-	return f(pool)
-}
-
 func whyCommand(s *settings) *cobra.Command {
 	var run int
 	var overdue time.Duration
-	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "why SAGA KEY",
 		Short: "Say what an instance waits for, since when and why, what happens next, and what to do; exit code 3 when it is stuck",
@@ -59,16 +44,9 @@ func whyCommand(s *settings) *cobra.Command {
 			if overdue <= 0 {
 				return fmt.Errorf("--overdue %v: must be above 0", overdue)
 			}
-			return s.withSagas(cmd.Context(), false, func(db saga.DB) error {
-				e, err := saga.Explain(cmd.Context(), db, args[0], args[1], saga.InSchema(s.schema), saga.OfRun(run), saga.OverdueAfter(overdue))
-				if err != nil {
-					return err
-				}
-				if asJSON {
-					err = printJSON(s.out, e)
-				} else {
-					err = printWhy(s.out, e)
-				}
+			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
+				e, err := admin.Explain(cmd.Context(), db, args[0], args[1], admin.InSchema(s.schema), admin.OfRun(run), admin.OverdueAfter(overdue))
+				err = printResult(s, e, err, printWhy)
 				if err == nil && e.Stuck {
 					return &exitError{exitStuck, fmt.Errorf("%s %q is stuck: %s", clean(e.Saga, 100), e.Key, e.Reason)}
 				}
@@ -78,7 +56,7 @@ func whyCommand(s *settings) *cobra.Command {
 	}
 	cmd.Flags().IntVar(&run, "run", 0, "of this run, from 1 (default: the one that is under way, else the last)")
 	cmd.Flags().DurationVar(&overdue, "overdue", time.Hour, "how long a step without a deadline may wait for an answer")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON: all that is known, the history included")
+	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON: all that is known, the history included")
 	return sagaHelp(cmd, "Says in one sentence what an instance waits for and since when, what it sent and where that is, which timer fires next, and\n"+
 		"what keeps it; then what to type, and all that is known. It reads the database alone: no manager has to run.\n\n"+
 		"Exit codes: 0 it goes on or has ended, 1 failed, 2 there is no such saga, instance or run, 3 it is stuck: it does not go on\n"+
@@ -88,18 +66,17 @@ func whyCommand(s *settings) *cobra.Command {
 
 func historyCommand(s *settings) *cobra.Command {
 	var run int
-	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "history SAGA KEY",
 		Short: "Show what has happened to an instance, the last 500 lines",
 		Args:  sagaArgs("SAGA KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return s.withSagas(cmd.Context(), false, func(db saga.DB) error {
-				e, err := saga.Explain(cmd.Context(), db, args[0], args[1], saga.InSchema(s.schema), saga.OfRun(run))
+			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
+				e, err := admin.Explain(cmd.Context(), db, args[0], args[1], admin.InSchema(s.schema), admin.OfRun(run))
 				if err != nil {
 					return err
 				}
-				if asJSON {
+				if s.json {
 					return printJSON(s.out, e.Timeline)
 				}
 				return printTimeline(s.out, e)
@@ -107,7 +84,7 @@ func historyCommand(s *settings) *cobra.Command {
 		},
 	}
 	cmd.Flags().IntVar(&run, "run", 0, "of this run, from 1 (default: the one that is under way, else the last)")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
 	return sagaHelp(cmd, "Shows the timeline of an instance: events, commands, timers, retries, and what people decided, who and why."+sagaReads,
 		"daybook saga history checkout 812")
 }
@@ -119,27 +96,25 @@ type sagaFilter struct {
 	older          time.Duration
 }
 
-func (f *sagaFilter) filter(cmd *cobra.Command, name string) (saga.Filter, error) {
+func (f *sagaFilter) filter(cmd *cobra.Command, name string) (admin.Filter, error) {
 	if err := noneEmpty(cmd); err != nil {
-		return saga.Filter{}, err
+		return admin.Filter{}, err
 	}
-	return saga.Filter{Saga: name, Stuck: f.stuck, Reason: f.because, State: f.state, Older: f.older}, nil
+	return admin.Filter{Saga: name, Stuck: f.stuck, Reason: f.because, State: f.state, Older: f.older}, nil
 }
 
 func sagaListCommand(s *settings) *cobra.Command {
 	var f sagaFilter
-	var limit int
-	var after string
+	var pages paging
 	var overdue time.Duration
-	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "list SAGA",
 		Short: "List the instances of a saga",
 		Args:  sagaArgs("[SAGA]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return s.withSagas(cmd.Context(), false, func(db saga.DB) error {
-					names, err := s.sagaNames(cmd.Context(), db)
+				return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
+					names, err := admin.Names(cmd.Context(), db, admin.InSchema(s.schema))
 					if err != nil {
 						return err
 					}
@@ -147,23 +122,26 @@ func sagaListCommand(s *settings) *cobra.Command {
 				})
 			}
 			filter, err := f.filter(cmd, args[0])
-			if err != nil {
+			if err := cmp.Or(err, pages.validate()); err != nil {
 				return err
-			}
-			if limit < 1 {
-				return fmt.Errorf("--limit %d: must be at least 1", limit)
 			}
 			if overdue <= 0 {
 				return fmt.Errorf("--overdue %v: must be above 0", overdue)
 			}
-			filter.After = after
-			return s.withSagas(cmd.Context(), false, func(db saga.DB) error {
-				page, err := s.listSagas(cmd.Context(), db, filter, limit, overdue)
+			filter.After = pages.after
+			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
+				var page admin.Page
+				page.Sagas, page.Next, err = readPages(pages, func(after string, limit int) ([]admin.Summary, string, error) {
+					f := filter
+					f.After, f.Limit = after, limit
+					page, err := admin.List(cmd.Context(), db, f, admin.InSchema(s.schema), admin.OverdueAfter(overdue))
+					return page.Sagas, page.Next, err
+				})
 				if err != nil {
 					return err
 				}
 				if len(page.Sagas) == 0 && page.Next == "" {
-					names, err := s.sagaNames(cmd.Context(), db)
+					names, err := admin.Names(cmd.Context(), db, admin.InSchema(s.schema))
 					if err != nil {
 						return err
 					}
@@ -171,7 +149,7 @@ func sagaListCommand(s *settings) *cobra.Command {
 						return &exitError{exitRefused, fmt.Errorf("no saga %q; %s", filter.Saga, thereAre(names))}
 					}
 				}
-				if asJSON {
+				if s.json {
 					return printJSON(s.out, page)
 				}
 				return printSagas(s.out, filter, page, time.Now())
@@ -183,42 +161,13 @@ func sagaListCommand(s *settings) *cobra.Command {
 	cmd.Flags().DurationVar(&overdue, "overdue", time.Hour, "how long a step without a deadline may wait for an answer")
 	cmd.Flags().StringVar(&f.state, "state", "", "only those that are running, compensating, completed or compensated")
 	cmd.Flags().DurationVar(&f.older, "older", 0, "only those that have not changed, or are stuck, for so long")
-	cmd.Flags().IntVar(&limit, "limit", 100, "how many at most")
-	cmd.Flags().StringVar(&after, "after", "", "go on where a list with the same flags has ended: what it said after \"more:\"")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	pages.flags(cmd, "how many at most")
+	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
 	return sagaHelp(cmd, "Lists the instances of a saga by their keys; those of a state by when they changed or ended. With --stuck or --reason-is it\n"+
 		"lists those that do not go on, by the rule of `daybook saga why`: those that managers have stored first, then those that are\n"+
 		"paused, then what is found besides: overdue timers, answers that do not come, commands that do not move, dead letters."+sagaReads,
 		"daybook saga list checkout --stuck\ndaybook saga list checkout --reason-is retrying --older 10m\ndaybook saga list checkout --state compensating --limit 20")
 }
-
-// sagaNames are the sagas that are installed or have instances.
-func (s *settings) sagaNames(ctx context.Context, db saga.DB) ([]string, error) {
-	counts, err := saga.Counts(ctx, db, saga.InSchema(s.schema)) // which says what is wrong when there is no store
-	if err != nil {
-		return nil, err
-	}
-	tx, err := db.Begin(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = tx.Rollback(context.WithoutCancel(ctx)) }() // it has only read
-	rows, err := tx.Query(ctx, strings.ReplaceAll(installedSQL, "{schema}", pgx.Identifier{s.schema}.Sanitize()))
-	if err != nil {
-		return nil, err
-	}
-	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	for _, c := range counts {
-		names = append(names, c.Saga)
-	}
-	slices.Sort(names)
-	return slices.Compact(names), err
-}
-
-// Each saga has a consumer of what happens, and one of the replies.
-const installedSQL = `
-SELECT DISTINCT substr(c.consumer, 6) FROM {schema}.consumers c
- WHERE c.kind = 'saga' AND c.consumer LIKE 'saga-%' AND c.consumer NOT LIKE '%-replies' LIMIT 100`
 
 func thereAre(names []string) string {
 	switch len(names) {
@@ -228,21 +177,4 @@ func thereAre(names []string) string {
 		return "there is " + clean(names[0], 100)
 	}
 	return "there are " + clean(strings.Join(names, ", "), whole)
-}
-
-// listSagas goes through pages that have little until there are enough.
-func (s *settings) listSagas(ctx context.Context, db saga.DB, f saga.Filter, limit int, overdue time.Duration) (saga.Page, error) {
-	all := saga.Page{Sagas: []saga.Summary{}}
-	for {
-		f.Limit = min(limit-len(all.Sagas), 1000)
-		page, err := saga.List(ctx, db, f, saga.InSchema(s.schema), saga.OverdueAfter(overdue))
-		if err != nil {
-			return all, err
-		}
-		all.Sagas = append(all.Sagas, page.Sagas...)
-		f.After, all.Next = page.Next, page.Next
-		if page.Next == "" || len(all.Sagas) >= limit {
-			return all, nil
-		}
-	}
 }

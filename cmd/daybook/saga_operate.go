@@ -6,9 +6,10 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // sagaAction are the flags of what is decided for instances.
@@ -38,23 +39,23 @@ func (a *sagaAction) addFlags(cmd *cobra.Command, step string) {
 }
 
 // selection is what is named, or what the flags say.
-func (a *sagaAction) selection(cmd *cobra.Command, args []string) (saga.Selection, error) {
+func (a *sagaAction) selection(cmd *cobra.Command, args []string) (admin.Selection, error) {
 	f, err := a.filter(cmd, args[0])
 	switch {
 	case err != nil:
-		return saga.Selection{}, err
+		return admin.Selection{}, err
 	case a.sagaFilter == (sagaFilter{}) && len(args) == 1:
-		return saga.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: name keys, or give --all-stuck, --reason-is or --state")}
+		return admin.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: name keys, or give --all-stuck, --reason-is or --state")}
 	case len(args) == 1:
-		return saga.Matching(f), nil
+		return admin.Matching(f), nil
 	case a.sagaFilter != (sagaFilter{}):
-		return saga.Selection{}, errors.New("name keys, or select with flags, not both")
+		return admin.Selection{}, errors.New("name keys, or select with flags, not both")
 	}
-	return saga.Of(args[0], args[1:]...), nil
+	return admin.Of(args[0], args[1:]...), nil
 }
 
 // decision makes a command of what an operator can do.
-func (s *settings) decision(use, short, step string, stepNeeded bool, more func(*cobra.Command), decide func(ctx context.Context, o saga.Operator, sel saga.Selection, step string) (saga.Plan, error)) *cobra.Command {
+func (s *settings) decision(use, short, step string, stepNeeded bool, more func(*cobra.Command), decide func(o admin.Operator, ctx context.Context, sel admin.Selection, step string) (admin.Plan, error)) *cobra.Command {
 	a := &sagaAction{}
 	cmd := &cobra.Command{
 		Use:   use,
@@ -70,14 +71,14 @@ func (s *settings) decision(use, short, step string, stepNeeded bool, more func(
 			case stepNeeded && a.step == "":
 				return errors.New("--step is missing: name the step")
 			}
-			return s.withSagas(cmd.Context(), true, func(db saga.DB) error {
-				o := saga.Operator{DB: db, Actor: a.options().Actor, Reason: a.reason, Schema: s.schema, Rate: a.rate}
+			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
+				o := a.operator(s, db)
 				preview, expect, done, err := s.previewSagas(cmd.Context(), o, cmd.Name(), sel, a.action)
 				if err != nil || done {
 					return err
 				}
-				o.Expect = expect
-				plan, err := decide(cmd.Context(), o, sel, a.step)
+				o.Rate, o.Expect = a.rate, expect
+				plan, err := decide(o, cmd.Context(), sel, a.step)
 				if err != nil {
 					return err
 				}
@@ -91,7 +92,7 @@ func (s *settings) decision(use, short, step string, stepNeeded bool, more func(
 				if !a.wait {
 					return nil
 				}
-				return s.followSaga(cmd.Context(), db, plan)
+				return s.sagaPlans(db).wait(cmd.Context(), s, plan.ID, plan)
 			})
 		},
 	}
@@ -103,7 +104,7 @@ func (s *settings) decision(use, short, step string, stepNeeded bool, more func(
 }
 
 // previewSagas says what is selected, and asks. done says that no more was wanted.
-func (s *settings) previewSagas(ctx context.Context, o saga.Operator, verb string, sel saga.Selection, act action) (p saga.Preview, expect int, done bool, err error) {
+func (s *settings) previewSagas(ctx context.Context, o admin.Operator, verb string, sel admin.Selection, act action) (p admin.Preview, expect int, done bool, err error) {
 	if p, err = o.Preview(ctx, sel); err != nil {
 		return p, 0, false, err
 	}
@@ -111,31 +112,27 @@ func (s *settings) previewSagas(ctx context.Context, o saga.Operator, verb strin
 	if out := p.LeftOut(); out != "" {
 		text += "; left out: " + out
 	}
-	switch {
-	case act.dryRun:
+	if act.dryRun {
 		printLine(s.out, text)
 		for _, i := range p.Examples {
 			printf(s.out, "  %s run %d, %s %s %s\n", clean(i.Key, 100), i.Run, i.State, i.Reason, clean(i.Step, 60))
 		}
 		printLine(s.out, "nothing was changed")
 		return p, 0, true, nil
-	case p.Instances <= 1 || act.yes:
-		return p, 0, false, nil
 	}
-	return p, p.Instances, false, s.ask(ctx, fmt.Sprintf("%s %s?", capital(verb), text), counted(p.Instances, "instance")+" are selected", verb)
+	expect, err = s.confirm(ctx, act, verb, p.Instances, "instance", text)
+	return p, expect, false, err
 }
 
 func retryCommand(s *settings) *cobra.Command {
 	return sagaHelp(s.decision("retry SAGA [KEY…] --reason WHY", "Do a step now: what waits is sent again, which is the same command; what has failed is tried anew",
 		"the step (default: the one at which the instance is stuck, or that it waits for)", false, nil,
-		func(ctx context.Context, o saga.Operator, sel saga.Selection, step string) (saga.Plan, error) {
-			return o.Retry(ctx, sel, step)
-		}), "Does a step now. What waits is sent again, which is the same command under the same id; what has failed, or is stuck, is tried\nanew, without waiting for its pause. Timers that were given up come again, and so does what was kept and fails."+sagaDecides,
+		admin.Operator.Retry), "Does a step now. What waits is sent again, which is the same command under the same id; what has failed, or is stuck, is tried\nanew, without waiting for its pause. Timers that were given up come again, and so does what was kept and fails."+sagaDecides,
 		"daybook saga retry checkout 812 --step take-payment --reason \"the bank is back\"\ndaybook saga retry checkout --all-stuck --rate 5 --reason \"fixed in 1.4.2\" --wait")
 }
 
 func answerCommand(s *settings) *cobra.Command {
-	var a saga.HandAnswer
+	var a admin.HandAnswer
 	var payload string
 	return sagaHelp(s.decision("answer SAGA [KEY…] --step STEP --reason WHY", "Say by hand how a step ended: that it was done, or with --refused that it was not", "the step (required)", true,
 		func(cmd *cobra.Command) {
@@ -143,7 +140,7 @@ func answerCommand(s *settings) *cobra.Command {
 			cmd.Flags().StringVar(&a.Type, "event", "", "fold the state as by an event of this type, whose payload is --payload")
 			cmd.Flags().StringVar(&payload, "payload", "", "the event as JSON")
 		},
-		func(ctx context.Context, o saga.Operator, sel saga.Selection, step string) (saga.Plan, error) {
+		func(o admin.Operator, ctx context.Context, sel admin.Selection, step string) (admin.Plan, error) {
 			if payload != "" {
 				a.Payload = json.RawMessage(payload)
 			}
@@ -154,7 +151,7 @@ func answerCommand(s *settings) *cobra.Command {
 
 func sagaCancelCommand(s *settings) *cobra.Command {
 	return sagaHelp(s.decision("cancel SAGA [KEY…] --reason WHY", "Compensate: undo what was done, in reverse; refused behind the pivot", "", false, nil,
-		func(ctx context.Context, o saga.Operator, sel saga.Selection, _ string) (saga.Plan, error) {
+		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Cancel(ctx, sel)
 		}), "Compensates: what was done is undone, in reverse. Behind the pivot an instance refuses. One that cannot take what was kept for\nit passes that by."+sagaDecides,
 		"daybook saga cancel checkout 812 --reason \"the customer has called\"")
@@ -162,15 +159,13 @@ func sagaCancelCommand(s *settings) *cobra.Command {
 
 func markCommand(s *settings) *cobra.Command {
 	return sagaHelp(s.decision("mark SAGA [KEY…] --step STEP --reason WHY", "Say that a step counts as undone: somebody has undone it by hand", "the step (required)", true, nil,
-		func(ctx context.Context, o saga.Operator, sel saga.Selection, step string) (saga.Plan, error) {
-			return o.MarkUndone(ctx, sel, step)
-		}), "Says that a step counts as undone, because somebody has undone it by hand: the compensation goes on with the next one."+sagaDecides,
+		admin.Operator.MarkUndone), "Says that a step counts as undone, because somebody has undone it by hand: the compensation goes on with the next one."+sagaDecides,
 		"daybook saga mark checkout 812 --step take-payment --reason \"refunded at the counter\"")
 }
 
 func skipCommand(s *settings) *cobra.Command {
 	return sagaHelp(s.decision("skip SAGA [KEY…] --reason WHY", "Pass by what was kept for an instance and fails: it goes on with what was kept behind it", "", false, nil,
-		func(ctx context.Context, o saga.Operator, sel saga.Selection, _ string) (saga.Plan, error) {
+		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Skip(ctx, sel)
 		}), "Passes by what was kept for an instance, while it was paused or its version was missing, and what its definition fails at: that\ncounts as seen and has no effect. The instance goes on with what was kept behind it. A timer is not\npassed by: nothing might wake the instance any more."+sagaDecides,
 		"daybook saga skip checkout 812 --reason \"a receipt without a number\"")
@@ -178,7 +173,7 @@ func skipCommand(s *settings) *cobra.Command {
 
 func pauseCommand(s *settings) *cobra.Command {
 	return sagaHelp(s.decision("pause SAGA [KEY…] --reason WHY", "Let instances stand still: what comes for them is kept", "", false, nil,
-		func(ctx context.Context, o saga.Operator, sel saga.Selection, _ string) (saga.Plan, error) {
+		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Pause(ctx, sel)
 		}), "Lets instances stand still: what comes for them is kept, and their timers do nothing until they are resumed."+sagaDecides,
 		"daybook saga pause checkout 812 --reason stocktaking\ndaybook saga pause checkout --state running --reason stocktaking --yes")
@@ -190,7 +185,7 @@ func resumeCommand(s *settings) *cobra.Command {
 		func(cmd *cobra.Command) {
 			cmd.Flags().BoolVar(&shift, "shift", false, "move their timers by as long as they were paused")
 		},
-		func(ctx context.Context, o saga.Operator, sel saga.Selection, _ string) (saga.Plan, error) {
+		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Resume(ctx, sel, shift)
 		}), "Lets paused instances go on: they first take what was kept, in order. Timers that were due meanwhile fire at once, unless\n--shift moves them by as long as the instance was paused."+sagaDecides,
 		"daybook saga resume checkout 812 --reason \"the stock is counted\"\ndaybook saga resume checkout --reason-is paused --shift --reason \"the stock is counted\" --yes")

@@ -5,54 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"text/tabwriter"
 	"time"
 
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 func sagaPlansCommand(s *settings) *cobra.Command {
-	var of string
-	var running, wait, asJSON bool
-	cmd := &cobra.Command{
-		Use:   "plans [PLAN]",
-		Short: "List what was decided for sagas, or say how far one plan is",
-		Args:  sagaArgs("[PLAN]"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			id, err := planOf(args, wait)
-			if err != nil {
-				return err
-			}
-			return s.withSagas(cmd.Context(), false, func(db saga.DB) error {
-				if len(args) == 0 {
-					plans, err := saga.Plans(cmd.Context(), db, of, running, saga.InSchema(s.schema))
-					if err != nil {
-						return err
-					}
-					if asJSON {
-						return printJSON(s.out, plans)
-					}
-					return printSagaPlans(s.out, plans, time.Now())
-				}
-				plan, err := saga.ReadPlan(cmd.Context(), db, id, saga.InSchema(s.schema))
-				switch {
-				case err != nil:
-					return err
-				case wait:
-					return s.followSaga(cmd.Context(), db, plan)
-				case asJSON:
-					return printJSON(s.out, plan)
-				}
-				return printSagaPlan(s.out, plan)
-			})
-		},
-	}
-	cmd.Flags().StringVar(&of, "saga", "", "of this saga")
-	cmd.Flags().BoolVar(&running, "running", false, "only those that are running")
-	cmd.Flags().BoolVar(&wait, "wait", false, "follow the plan until it ends; Ctrl-C leaves it running")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	cmd := &cobra.Command{Short: "List what was decided for sagas, or say how far one plan is", Args: sagaArgs("[PLAN]")}
+	plansCommand(s, cmd, "saga", "follow the plan until it ends; Ctrl-C leaves it running", s.withDatabase, s.sagaPlans)
 	return sagaHelp(cmd, "Lists the last hundred plans, the newest first; with an id says how far that plan is, what it waits for, and which instances\n"+
 		"have refused and why.\n\n"+
 		"Exit codes: 0 done, 1 failed, 2 there is no such plan, 3 with --wait: the plan was cancelled, or instances refused, 130 the\n"+
@@ -74,9 +38,8 @@ func cancelPlanCommand(s *settings) *cobra.Command {
 			if act.reason == "" {
 				return errors.New("--reason is missing: say why, it is kept with the plan")
 			}
-			return s.withSagas(cmd.Context(), true, func(db saga.DB) error {
-				o := saga.Operator{DB: db, Actor: act.options().Actor, Reason: act.reason, Schema: s.schema}
-				plan, err := o.CancelPlan(cmd.Context(), id)
+			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
+				plan, err := act.operator(s, db).CancelPlan(cmd.Context(), id)
 				if err != nil {
 					return err
 				}
@@ -92,39 +55,21 @@ func cancelPlanCommand(s *settings) *cobra.Command {
 		"daybook saga cancel-plan 0190f5fe-7c00-7a00-8000-000000000000 --reason \"too early\"")
 }
 
-// followSaga prints how far a plan is, until it has ended.
-func (s *settings) followSaga(ctx context.Context, db saga.DB, plan saga.Plan) error {
-	every := s.every
-	if every == 0 {
-		every = time.Second
-	}
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	said := ""
-	for {
-		if text := sagaProgress(plan); text != said {
-			said = text
-			printLine(s.out, text)
-		}
-		if !plan.Running() {
-			return sagaEnding(s.out, plan)
-		}
-		select {
-		case <-ctx.Done():
-		case <-tick.C:
-			next, err := saga.ReadPlan(ctx, db, plan.ID, saga.InSchema(s.schema))
-			if err == nil {
-				plan = next
-				continue
-			} else if ctx.Err() == nil {
-				return fmt.Errorf("%w\nthe plan goes on: daybook saga plans %s --wait", err, plan.ID)
-			}
-		}
-		return &exitError{exitInterrupted, fmt.Errorf("no longer waiting: plan %[1]s goes on; see `daybook saga plans %[1]s`, or `daybook saga cancel-plan %[1]s`", plan.ID)}
+func (s *settings) sagaPlans(db *pgxpool.Pool) planKind[admin.Plan] {
+	schema := admin.InSchema(s.schema)
+	return planKind[admin.Plan]{
+		group: "saga", cancel: "cancel-plan", ended: func(p admin.Plan) bool { return !p.Running() },
+		read: func(ctx context.Context, id uuid.UUID) (admin.Plan, error) {
+			return admin.ReadPlan(ctx, db, id, schema)
+		},
+		list: func(ctx context.Context, of string, running bool) ([]admin.Plan, error) {
+			return admin.Plans(ctx, db, of, running, schema)
+		},
+		progress: sagaProgress, outcome: sagaEnding, print: printSagaPlan, printList: printSagaPlans,
 	}
 }
 
-func sagaProgress(p saga.Plan) string {
+func sagaProgress(p admin.Plan) string {
 	text := fmt.Sprintf("%s: %d of %d done, %d refused", p.State, p.Done, p.Items, p.Refused)
 	if p.Left() > 0 {
 		text += fmt.Sprintf(", %d left", p.Left())
@@ -136,7 +81,7 @@ func sagaProgress(p saga.Plan) string {
 }
 
 // sagaEnding says what was refused, and makes it the exit code.
-func sagaEnding(out io.Writer, p saga.Plan) error {
+func sagaEnding(out io.Writer, p admin.Plan) error {
 	printRefusals(out, p)
 	switch {
 	case p.State != "done":
@@ -149,13 +94,13 @@ func sagaEnding(out io.Writer, p saga.Plan) error {
 	return nil
 }
 
-func printRefusals(out io.Writer, p saga.Plan) {
+func printRefusals(out io.Writer, p admin.Plan) {
 	for _, r := range p.Refusals {
 		printf(out, "refused: %s run %d: %s\n", clean(r.Key, 100), r.Run, clean(r.Result, 300))
 	}
 }
 
-func printSagaPlan(out io.Writer, p saga.Plan) error {
+func printSagaPlan(out io.Writer, p admin.Plan, _ time.Time) error {
 	what := p.Action
 	if p.Step != "" {
 		what += " " + clean(p.Step, 100)
@@ -169,13 +114,12 @@ func printSagaPlan(out io.Writer, p saga.Plan) error {
 	return nil
 }
 
-func printSagaPlans(out io.Writer, plans []saga.Plan, now time.Time) error {
+func printSagaPlans(out io.Writer, plans []admin.Plan, now time.Time) error {
 	if len(plans) == 0 {
 		_, err := printLine(out, "no plans")
 		return err
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	printHeader(w, "PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "MADE", "BY", "REASON", "SELECTION", "WAITS")
+	w := newTable(out, "PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "MADE", "BY", "REASON", "SELECTION", "WAITS")
 	for _, p := range plans {
 		printf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", p.ID, clean(p.Saga, 60), p.Action, clean(orNone(p.Step), 60), p.State, p.Items,
 			p.Done, p.Refused, p.Left(), ago(p.CreatedAt, now), clean(p.Actor, 60), clean(p.Reason, 60), clean(p.Selection, 80), clean(orNone(p.Waits), 80))

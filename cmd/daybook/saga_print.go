@@ -7,10 +7,10 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
-func printWhy(out io.Writer, e saga.Explanation) error {
+func printWhy(out io.Writer, e admin.Explanation, _ time.Time) error {
 	printLine(out, clean(e.Sentence, whole))
 	printLine(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
@@ -75,7 +75,7 @@ func due(t, now time.Time) string {
 	return span(now.Sub(t)) + " ago"
 }
 
-func stepNames(steps []saga.StepInfo) string {
+func stepNames(steps []admin.StepInfo) string {
 	var names []string
 	for _, s := range steps {
 		name := s.Name
@@ -90,7 +90,7 @@ func stepNames(steps []saga.StepInfo) string {
 	return orNone(strings.Join(names, ", "))
 }
 
-func commandLine(c saga.CommandInfo, now time.Time) string {
+func commandLine(c admin.CommandInfo, now time.Time) string {
 	step := c.Step
 	if c.Direction != "do" {
 		step = c.Direction + " " + step
@@ -105,7 +105,7 @@ func commandLine(c saga.CommandInfo, now time.Time) string {
 	}
 	text += ", " + c.WhereText(now)
 	switch c.Where {
-	case saga.WhereDone, saga.WhereRefused, saga.WhereExpired, saga.WhereFailed: // it says so itself
+	case admin.WhereDone, admin.WhereRefused, admin.WhereExpired, admin.WhereFailed: // it says so itself
 	default:
 		if c.Closed {
 			text += "; its step is over, and it is never carried out any more"
@@ -114,12 +114,11 @@ func commandLine(c saga.CommandInfo, now time.Time) string {
 	return text + " (" + c.ID.String() + ")"
 }
 
-func printTimeline(out io.Writer, e saga.Explanation) error {
+func printTimeline(out io.Writer, e admin.Explanation) error {
 	if e.Earlier > 0 {
 		printf(out, "%s before these are left out\n", counted(e.Earlier, "line"))
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	printHeader(w, "AT", "WHAT", "STEP", "TEXT", "EVENT", "BY", "REASON")
+	w := newTable(out, "AT", "WHAT", "STEP", "TEXT", "EVENT", "BY", "REASON")
 	for _, h := range e.Timeline {
 		event := "-"
 		if h.Position != "" {
@@ -131,20 +130,19 @@ func printTimeline(out io.Writer, e saga.Explanation) error {
 	return w.Flush()
 }
 
-func printSagas(out io.Writer, f saga.Filter, page saga.Page, now time.Time) error {
+func printSagas(out io.Writer, f admin.Filter, page admin.Page, now time.Time) error {
 	if len(page.Sagas) == 0 && page.Next == "" {
 		text := "no instances of " + clean(f.Saga, 100)
 		switch {
 		case f.After != "":
 			text = "no more instances of " + clean(f.Saga, 100)
-		case f != saga.Filter{Saga: f.Saga}:
+		case f != admin.Filter{Saga: f.Saga}:
 			text += " that fit"
 		}
 		printLine(out, text)
 		return seeLetters(out, f)
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	printHeader(w, "KEY", "RUN", "STATE", "REASON", "STEP", "FOR", "STARTED", "CHANGED", "AWAITS")
+	w := newTable(out, "KEY", "RUN", "STATE", "REASON", "STEP", "FOR", "STARTED", "CHANGED", "AWAITS")
 	for _, i := range page.Sagas {
 		i.Reason = strings.Join(i.Reasons, ", ")
 		printf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(i.Key, 80), i.Run, i.State, orNone(i.Reason), clean(orNone(i.Step), 60),
@@ -161,7 +159,7 @@ func printSagas(out io.Writer, f saga.Filter, page saga.Page, now time.Time) err
 }
 
 // seeLetters says where the rest is: what should have begun an instance may be a dead letter.
-func seeLetters(out io.Writer, f saga.Filter) error {
+func seeLetters(out io.Writer, f admin.Filter) error {
 	if !f.Stuck {
 		return nil
 	}
@@ -170,13 +168,12 @@ func seeLetters(out io.Writer, f saga.Filter) error {
 }
 
 // printCounts is the part of the status that is about sagas.
-func printCounts(out io.Writer, counts []saga.Count, now time.Time) error {
+func printCounts(out io.Writer, counts []admin.Count, now time.Time) error {
 	if len(counts) == 0 {
 		return nil
 	}
 	printLine(out)
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	printHeader(w, "SAGA", "RUNNING", "COMPENSATING", "STUCK", "STUCK FOR", "PAUSED", "OVERDUE TIMERS", "OVERDUE FOR")
+	w := newTable(out, "SAGA", "RUNNING", "COMPENSATING", "STUCK", "STUCK FOR", "PAUSED", "OVERDUE TIMERS", "OVERDUE FOR")
 	stuck := false
 	for _, c := range counts {
 		stuck = stuck || c.Stuck > 0
@@ -192,8 +189,8 @@ func printCounts(out io.Writer, counts []saga.Count, now time.Time) error {
 
 // capped is a number that is not counted further.
 func capped(n int) string {
-	if n >= saga.CountsCap {
-		return fmt.Sprintf("%d+", saga.CountsCap)
+	if n >= admin.CountsCap {
+		return fmt.Sprintf("%d+", admin.CountsCap)
 	}
 	return fmt.Sprint(n)
 }

@@ -3,9 +3,8 @@ package main
 import (
 	"errors"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
-
-	"github.com/daybook-go/daybook/saga"
 )
 
 func withdrawCommand(s *settings) *cobra.Command {
@@ -22,9 +21,8 @@ func withdrawCommand(s *settings) *cobra.Command {
 			case newest < 1:
 				return errors.New("--newest is missing: name the version that programs have, from 1")
 			}
-			return s.withSagas(cmd.Context(), true, func(db saga.DB) error {
-				o := saga.Operator{DB: db, Actor: act.options().Actor, Reason: act.reason, Schema: s.schema}
-				if err := o.Withdraw(cmd.Context(), args[0], newest); err != nil {
+			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
+				if err := act.operator(s, db).Withdraw(cmd.Context(), args[0], newest); err != nil {
 					return err
 				}
 				printf(s.out, "version %d is the newest of %s: programs that have it take its events soon, unless one with a newer version still runs\n", newest, clean(args[0], 100))

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"io"
-	"text/tabwriter"
 	"time"
 
 	"github.com/daybook-go/daybook/saga/schedule"
@@ -21,8 +20,7 @@ func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
 		return err
 	}
 	printLine(out)
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	printHeader(w, "JOB", "TENANT", "LATE", "AS", "FAILED", "ERROR")
+	w := newTable(out, "JOB", "TENANT", "LATE", "AS", "FAILED", "ERROR")
 	for _, t := range s.Troubled {
 		late, failed := "-", "-"
 		if t.Late > 0 {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"text/tabwriter"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -13,8 +12,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/retry"
-	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
@@ -34,7 +34,7 @@ is behind, if all goes on as it did in between: behind ÷ (rate − arrivals).`,
 			if over < 0 {
 				return fmt.Errorf("status: --over %v is below 0: say for how long to look, for example 10s", over)
 			}
-			return s.withPool(cmd.Context(), func(pool *pgxpool.Pool, store *postgres.Store) error {
+			return s.withStore(cmd.Context(), func(pool *pgxpool.Pool, store *postgres.Store) error {
 				status, err := store.Status(cmd.Context())
 				if err != nil {
 					return err
@@ -43,7 +43,7 @@ is behind, if all goes on as it did in between: behind ÷ (rate − arrivals).`,
 					if err := printStatus(s.out, status, nil, time.Now()); err != nil {
 						return err
 					}
-					counts, err := saga.Counts(cmd.Context(), pool, saga.InSchema(s.schema))
+					counts, err := admin.Counts(cmd.Context(), pool, admin.InSchema(s.schema))
 					if err != nil {
 						return err
 					}
@@ -57,12 +57,8 @@ is behind, if all goes on as it did in between: behind ÷ (rate − arrivals).`,
 					return printSchedules(s.out, schedules, time.Now())
 				}
 				began := time.Now()
-				timer := time.NewTimer(over)
-				defer timer.Stop()
-				select {
-				case <-cmd.Context().Done():
+				if !backoff.Sleep(cmd.Context(), over) {
 					return cmd.Context().Err()
-				case <-timer.C:
 				}
 				later, err := store.Status(cmd.Context())
 				if err != nil {
@@ -122,12 +118,11 @@ func printStatus(out io.Writer, st postgres.Status, left map[place]string, now t
 		return err
 	}
 	printLine(out)
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	columns := []string{"CONSUMER", "VERSION", "SEGMENT", "KIND", "STATE", "APPLIED", "BEHIND", "OLDEST", "LEFT", "PARKED", "OWNER", "REASON"}
 	if left == nil {
 		columns = slices.Delete(columns, 8, 9)
 	}
-	printHeader(w, columns...)
+	w := newTable(out, columns...)
 	var parked int64
 	for _, c := range st.Consumers {
 		behind, oldest, owner := fmt.Sprintf("%d positions", c.Positions), "-", "-"
@@ -168,7 +163,7 @@ func checkCommand(s *settings) *cobra.Command {
 		Short: "Read the whole log and compare it with the heads of the streams",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return s.withStore(cmd.Context(), func(store *postgres.Store) error {
+			return s.withStore(cmd.Context(), func(_ *pgxpool.Pool, store *postgres.Store) error {
 				const most = 100
 				defects, err := store.Check(cmd.Context(), most)
 				if err != nil {

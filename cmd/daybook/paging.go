@@ -1,0 +1,39 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/internal/bulk"
+)
+
+// paging holds the flags --limit and --after.
+type paging struct {
+	limit int
+	after string
+}
+
+func (p *paging) flags(cmd *cobra.Command, limitUsage string) {
+	cmd.Flags().IntVar(&p.limit, "limit", bulk.DefaultLimit, limitUsage)
+	cmd.Flags().StringVar(&p.after, "after", "", "go on where a list with the same flags has ended: what it said after \"more:\"")
+}
+
+func (p paging) validate() error {
+	if p.limit < 1 {
+		return fmt.Errorf("--limit %d: must be at least 1", p.limit)
+	}
+	return nil
+}
+
+// readPages joins pages until the limit or the end is reached, and returns the cursor that follows.
+func readPages[T any](p paging, read func(after string, limit int) ([]T, string, error)) ([]T, string, error) {
+	all := []T{}
+	for {
+		page, next, err := read(p.after, min(p.limit-len(all), bulk.MaxLimit))
+		all, p.after = append(all, page...), next
+		if err != nil || next == "" || len(all) >= p.limit {
+			return all, next, err
+		}
+	}
+}

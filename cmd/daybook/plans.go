@@ -1,0 +1,106 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/internal/bulk"
+)
+
+// planKind adapts one kind of plan to the commands that list, show and wait for plans.
+type planKind[P any] struct {
+	group, cancel string // the command group, and its command that cancels a plan
+	read          func(context.Context, uuid.UUID) (P, error)
+	list          func(ctx context.Context, of string, running bool) ([]P, error)
+	ended         func(P) bool
+	progress      func(P) string
+	outcome       func(io.Writer, P) error // prints the failures of an ended plan and sets the exit code
+	print         func(io.Writer, P, time.Time) error
+	printList     func(io.Writer, []P, time.Time) error
+}
+
+// wait prints the progress of a plan until it has ended.
+func (k planKind[P]) wait(ctx context.Context, s *settings, id uuid.UUID, plan P) error {
+	plan, err := bulk.Watch[P]{
+		Every: s.every, Ended: k.ended, Progress: k.progress,
+		Read:   func(ctx context.Context) (P, error) { return k.read(ctx, id) },
+		Report: func(p P) { printLine(s.out, k.progress(p)) },
+	}.Wait(ctx, plan)
+	switch {
+	case err == nil:
+		return k.outcome(s.out, plan)
+	case ctx.Err() == nil:
+		return fmt.Errorf("%w\nthe plan goes on: daybook %s plans %s --wait", err, k.group, id)
+	}
+	return &exitError{exitInterrupted, fmt.Errorf("no longer waiting: plan %[1]s goes on; see `daybook %[2]s plans %[1]s`, or `daybook %[2]s %[3]s %[1]s`", id, k.group, k.cancel)}
+}
+
+// plansCommand completes cmd as "plans [PLAN]". The flag ownerFlag restricts the list. with connects to the API that kind adapts.
+func plansCommand[API, P any](s *settings, cmd *cobra.Command, ownerFlag, waitUsage string,
+	with func(context.Context, bool, func(API) error) error, kind func(API) planKind[P],
+) *cobra.Command {
+	of := cmd.Flags().String(ownerFlag, "", "of this "+ownerFlag)
+	running := cmd.Flags().Bool("running", false, "only those that are running")
+	wait := cmd.Flags().Bool("wait", false, waitUsage)
+	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
+	cmd.Use = "plans [PLAN]"
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx := cmd.Context()
+		if len(args) == 0 {
+			if *wait {
+				return errors.New("--wait needs the plan to wait for")
+			}
+			return with(ctx, false, func(api API) error {
+				plans, err := kind(api).list(ctx, *of, *running)
+				return printResult(s, plans, err, kind(api).printList)
+			})
+		}
+		id, err := parseID("plan", args[0])
+		if err != nil {
+			return err
+		}
+		return with(ctx, false, func(api API) error {
+			plan, err := kind(api).read(ctx, id)
+			if err == nil && *wait {
+				return kind(api).wait(ctx, s, id, plan)
+			}
+			return printResult(s, plan, err, kind(api).print)
+		})
+	}
+	return cmd
+}
+
+// confirm asks before more than one item is changed, and refuses without a terminal. It returns the number of items
+// that the user agreed to, or 0 if there was no need to ask.
+func (s *settings) confirm(ctx context.Context, act action, verb string, n int, item, selection string) (int, error) {
+	switch {
+	case n <= 1 || act.yes:
+		return 0, nil
+	case s.terminal == nil || !s.terminal():
+		return 0, &exitError{exitRefused, fmt.Errorf("%s are selected, and there is no terminal to ask: give --yes to %s them all", counted(n, item), verb)}
+	}
+	printf(s.errOut, "%s %s? [y/N] ", strings.ToUpper(verb[:1])+verb[1:], selection)
+	answer := make(chan string, 1)
+	go func() { // a read from a terminal cannot be cancelled
+		text, _ := bufio.NewReader(s.in).ReadString('\n') // end of input means no
+		answer <- strings.ToLower(strings.TrimSpace(text))
+	}()
+	select {
+	case <-ctx.Done():
+	case text := <-answer:
+		if text == "y" || text == "yes" {
+			return n, nil
+		}
+	}
+	return 0, &exitError{exitRefused, errNotConfirmed}
+}
+
+var errNotConfirmed = errors.New("not confirmed, nothing was changed: answer y, or give --yes")
