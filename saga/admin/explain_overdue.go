@@ -100,7 +100,7 @@ func (r *inspection) overdueTimers() []Problem {
 	for _, t := range r.timers {
 		switch {
 		case t.stands():
-			if said := flow.TimerFailedForm.FindStringSubmatch(r.row.stuckText); r.row.stuck == "" || said == nil || said[1] != t.Name {
+			if r.cause().Timer != t.Name {
 				all = append(all, r.standing(t))
 			}
 		case r.now.Sub(latest(t.DueAt, t.FreeAt)) > stallThreshold:

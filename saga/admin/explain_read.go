@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -101,8 +102,8 @@ func (r *inspection) readInstance(ctx context.Context, key string) error {
 // queueFacts queues what is read of each instance beside its row before it is judged.
 func (r *inspection) queueFacts(b *pgx.Batch) {
 	b.Queue(r.sql(explainCommandsSQL), r.row.saga, r.row.key, r.row.run, explainCommands).Query(r.scanCommands)
-	ref := flow.Ref{Saga: r.row.saga, Key: r.row.key, Run: r.row.run}
-	b.Queue(r.sql(explainTimersSQL), store.TimerQueue(ref.Saga), store.TimerPrefix(ref), store.TimersEnd(ref), explainTimers).Query(r.scanTimers)
+	names := timers.Prefix(store.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run}))
+	b.Queue(r.sql(explainTimersSQL), store.TimerQueue(r.row.saga), names.First, names.End, explainTimers).Query(r.scanTimers)
 }
 
 func (r *inspection) scanRow(row pgx.Row) error {
@@ -178,7 +179,7 @@ func (r *inspection) scanTimers(rows pgx.Rows) (err error) {
 	r.timers, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t TimerInfo, err error) {
 		err = row.Scan(bulk.Into(&t.Name, &t.DueAt, &t.visible, &t.Does, &t.SetAt, &t.Attempts, &t.Owner, &t.Error, &t.id)...)
 		t.Name = strings.TrimPrefix(t.Name, prefix)
-		if t.FreeAt = t.visible; t.FreeAt.Sub(t.DueAt) > store.Never/2 {
+		if t.FreeAt = t.visible; t.FreeAt.Sub(t.DueAt) > timers.Never/2 {
 			t.FreeAt = time.Time{}
 		}
 		return t, err

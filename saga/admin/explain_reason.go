@@ -132,10 +132,13 @@ func (r *inspection) stuck() []Problem {
 	return []Problem{p}
 }
 
-// keptFails: see instance.keptFails.
-func (r *inspection) keptFails() bool {
-	return r.row.held > 0 && r.row.stuck == flow.DeadLetter && strings.HasPrefix(r.row.stuckText, flow.InputFailedText)
+// cause says why the manager stored the instance as stuck.
+func (r *inspection) cause() flow.Cause {
+	return flow.CauseOf(flow.Stuck{Reason: r.row.stuck, Step: r.row.stuckStep, Text: r.row.stuckText}, r.row.progress)
 }
+
+// keptFails reports whether the definition fails on the first buffered input.
+func (r *inspection) keptFails() bool { return r.row.held > 0 && r.cause().Code == flow.InputFailed }
 
 // advise says what to do; where an instance can be cancelled, that too.
 func (r *inspection) advise(p *Problem, remedy string, commands ...string) {

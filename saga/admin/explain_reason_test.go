@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -108,7 +109,7 @@ func TestExplainTimersThatStandStill(t *testing.T) {
 	w.runs(after(5))
 	w.instance(flow.Running, waiting("take-payment", after(5)))
 	w.timer("take-payment/deadline", "compensates", after(60))
-	w.exec(`UPDATE daybook.timers SET visible_at = due_at + $1::interval, error = 'no such receipt', attempts = 5`, store.Never)
+	w.exec(`UPDATE daybook.timers SET visible_at = due_at + $1::interval, error = 'no such receipt', attempts = 5`, timers.Never)
 	w.stuck(flow.DeadLetter, "", "timer take-payment/deadline failed 5 times: no such receipt", after(90))
 	e := w.explain(after(600))
 	w.says(e, ReasonDeadLetter, `checkout "812" is stuck since 2026-01-02T12:01:30Z (8m30s), dead_letter: timer take-payment/deadline failed 5 times: no such receipt.`)

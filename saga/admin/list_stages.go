@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -46,9 +47,9 @@ func init() { // not where it is declared: what stages do looks at their numbers
 			func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.ago(stallThreshold) },
 			func(l *listing, t TimerInfo) bool { return t.visible.Before(l.ago(stallThreshold)) }),
 		timerStage("given up", ReasonDeadLetter, "t.queue = $1 AND t.attempts > 0", "t.name",
-			func(l *listing) time.Time { return l.now.Add(store.Never / 2) }, func(l *listing) time.Time { return l.now.Add(store.Never).AddDate(1, 0, 0) },
+			func(l *listing) time.Time { return l.now.Add(timers.Never / 2) }, func(l *listing) time.Time { return l.now.Add(timers.Never).AddDate(1, 0, 0) },
 			func(l *listing, t TimerInfo) bool {
-				return t.Attempts > 0 && t.visible.After(l.now.Add(store.Never/2))
+				return t.Attempts > 0 && t.visible.After(l.now.Add(timers.Never/2))
 			}),
 		rowStage(index{"waiting", "s.waits_since IS NOT NULL", "s.waits_since"}, []string{ReasonReplyOverdue},
 			func(l *listing, r *inspection) bool {
@@ -67,13 +68,13 @@ func init() { // not where it is declared: what stages do looks at their numbers
 			}, CommandInfo.untold),
 		openStage(flow.Running), openStage(flow.Compensating),
 		timerStage("failed", ReasonRetrying, "t.queue = $1 AND t.attempts > 0", "t.name",
-			func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.now.Add(store.Never / 2) },
+			func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.now.Add(timers.Never / 2) },
 			func(l *listing, t TimerInfo) bool {
-				return t.Attempts > 0 && t.visible.Before(l.now.Add(store.Never/2))
+				return t.Attempts > 0 && t.visible.Before(l.now.Add(timers.Never/2))
 			}),
 		rowStage(index{"retrying", "s.retries_since IS NOT NULL", "s.retries_since"}, []string{ReasonRetrying},
 			func(_ *listing, r *inspection) bool { return !r.row.retriesSince.IsZero() },
-			func(l *listing) time.Time { return l.now.Add(store.Never) }),
+			func(l *listing) time.Time { return l.now.Add(timers.Never) }),
 	}
 }
 
@@ -85,7 +86,7 @@ func (l *listing) old(since time.Time) bool { return since.Before(l.ago(l.f.Olde
 func openStage(state flow.State) *listStage {
 	s := rowStage(index{string(state), fmt.Sprintf("s.ended_at IS NULL AND s.state = '%s'", state), "s.changed_at"}, []string{ReasonOutboxBlocked},
 		func(_ *listing, r *inspection) bool { return !r.over() && r.row.state == string(state) },
-		func(l *listing) time.Time { return l.now.Add(store.Never) })
+		func(l *listing) time.Time { return l.now.Add(timers.Never) })
 	s.active = func(l *listing) bool {
 		return (l.f.State == "" || l.f.State == string(state)) && len(l.unread()) > 0
 	}
@@ -104,7 +105,7 @@ SELECT s.key, s.run, %[1]s, s.state, s.stuck FROM {schema}.sagas s
 		}
 		until := before(l)
 		if l.f.Older == 0 && by.name != "waiting" {
-			until = l.now.Add(store.Never)
+			until = l.now.Add(timers.Never)
 		}
 		rows, _ := l.tx.Query(ctx, l.sql(sql), l.f.Saga, until, from.At, from.Key, from.Run, most)
 		var state, stuck string

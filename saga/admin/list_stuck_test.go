@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -128,7 +129,7 @@ func newCrowd(t *testing.T, idle int) *crowd {
 	bounded("due")
 	w.sets("due", "pay/a", after(7180), after(7180), 0, "")
 	bounded("given-up")
-	w.sets("given-up", "other", after(600), after(600).Add(store.Never), 5, "broken")
+	w.sets("given-up", "other", after(600), after(600).Add(timers.Never), 5, "broken")
 	bounded("failed")
 	w.sets("failed", "other", after(600), after(7300), 1, "broken")
 
