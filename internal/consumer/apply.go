@@ -44,7 +44,7 @@ func applyEvents(t *Tenure) error {
 	if err != nil {
 		return t.lookedAt(err)
 	}
-	if t.applied.IsZero() && !start.IsZero() {
+	if t.applied.IsZero() && !start.IsZero() && !t.w.spec.FixedStart {
 		if err := t.move(ProgressAt(start)); err != nil {
 			return err
 		}

@@ -21,6 +21,11 @@
 //   - Only the worker's own context means shutdown. A handler's is a failure like any other.
 //   - When Run returns nil, every commit is decided and no goroutine is left.
 //
+// # Shared work
+//
+// Workers on one store read the end of the log once; see package logtail. Workers on one pool renew, poll and release
+// their leases, and advance idle checkpoints, in one statement each. Transactions that apply events stay separate.
+//
 // # Caveats
 //
 //   - A batch may run several times before it commits, so an [Applier] must touch nothing outside the transaction.

@@ -40,27 +40,54 @@ const takePatience = time.Second
 // errNotInstalled: the consumer's rows are not there (any more).
 var errNotInstalled = errors.New("consumer: not installed in the store")
 
-// take tries to become the owner. Without an error and without a lease another owner lives, or the consumer is paused.
-func (w *Worker) take(ctx context.Context, pool *service.Pool) (*lease, State, error) {
-	l := &lease{pool: pool, Lease: registry.Lease{Ref: registry.Ref(w.spec.Ref), Segment: w.spec.Segment, Owner: w.owner, Duration: w.cfg.Lease}}
+// take tries to become the owner. Without a lease it returns the state in which the worker waits, and the reason.
+//
+// Spec.Abstains is asked before the takeover, so that an abstaining worker takes the segment from nobody, and again
+// after it: that answer holds until the epoch is raised. So does the filter.
+func (w *Worker) take(ctx context.Context, pool *service.Pool) (l *lease, state State, why string, err error) {
+	l = &lease{pool: pool, Lease: registry.Lease{Ref: registry.Ref(w.spec.Ref), Segment: w.spec.Segment, Owner: w.owner, Duration: w.cfg.Lease}}
 	result, err := batched(context.WithoutCancel(ctx), pool, registry.Poll, registry.LeaseRequest{Lease: l.Lease})
-	if err == nil && result == registry.OK {
-		err = w.takeOver(ctx, l)
+	if err == nil && (result == registry.OK || !time.Now().Before(w.nextAbstains)) {
+		why, err = w.abstains(ctx, pool)
+	}
+	if err == nil && why == "" && result == registry.OK {
+		if err = w.takeOver(ctx, l); err == nil {
+			why, err = w.abstains(ctx, pool)
+		} else if errors.Is(err, pgx.ErrNoRows) { // another worker was faster
+			result, err = registry.Owned, nil
+		}
+	}
+	if l.Epoch != 0 && (err != nil || why != "") {
+		l.release(ctx)
 	}
 	switch {
-	case result == registry.Owned, errors.Is(err, pgx.ErrNoRows):
-		return nil, Standby, nil
 	case err != nil:
-		if l.Epoch != 0 {
-			l.release(ctx)
-		}
-		return nil, Waiting, fmt.Errorf("consumer: take the lease of %s: %w", w.spec.Ref, err)
+		return nil, Waiting, "", fmt.Errorf("consumer: take the lease of %s: %w", w.spec.Ref, err)
+	case why != "", result == registry.Owned:
+		return nil, Standby, why, nil
 	case result == registry.NoRow:
-		return nil, Waiting, errNotInstalled
+		return nil, Waiting, "", errNotInstalled
 	case result == registry.Paused:
-		return nil, Paused, nil
+		return nil, Paused, "", nil
 	}
-	return l, Running, nil
+	l.filter, w.nextAbstains = w.spec.Filter, time.Time{}
+	if w.spec.Select != nil {
+		l.filter = w.spec.Select()
+	}
+	return l, Running, "", nil
+}
+
+func (w *Worker) abstains(ctx context.Context, pool *service.Pool) (why string, err error) {
+	if w.spec.Abstains == nil {
+		return "", nil
+	}
+	ctx, cancel := w.uninterrupted(ctx)
+	defer cancel()
+	w.nextAbstains = time.Time{}
+	if why, err = w.spec.Abstains(ctx, pool.Leases); why == "" && err == nil {
+		w.nextAbstains = time.Now().Add(w.cfg.Lease)
+	}
+	return why, err
 }
 
 // takeOver takes the lease and loads the segment's state. It may wait for a row lock, so it stays off the reserve.

@@ -35,6 +35,8 @@ type Spec struct {
 	// Whoever changes its answer must raise the epoch of the segment behind that, as with Abstains.
 	Select  func() eventstore.Filter
 	Applier Applier
+	// FixedStart keeps the registered checkpoint even if it is zero and a [Beginner] proposes a later start.
+	FixedStart bool
 	// Abstains says why this process must leave the consumer to others for now; empty: it need not. The worker stands by
 	// as long, with that for a reason, and asks again about once a second. Whoever changes the answer to a reason must raise
 	// the epoch of the segment in the same transaction: then a process that owns it commits nothing any more, and asks. Nil:

@@ -43,6 +43,8 @@ type Worker struct {
 	probing bool
 	// most is how many events are tried at once since some took too long; 0: any number. As probing.
 	most int
+	// nextAbstains is when a standby asks Spec.Abstains again although the segment is owned. As probing.
+	nextAbstains time.Time
 
 	mu     sync.Mutex
 	status Status
@@ -105,7 +107,7 @@ func (w *Worker) become(state State, reason string) {
 func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 	var pauses backoff.Exponential
 	for w.turn(ctx) {
-		l, state, why, err := w.enter(ctx, pool)
+		l, state, why, err := w.take(ctx, pool)
 		switch {
 		case ctx.Err() != nil && l == nil:
 			return
