@@ -2,9 +2,8 @@ package eventstore
 
 import (
 	"fmt"
-	"reflect"
-	"strings"
-	"sync"
+
+	"github.com/daybook-go/daybook/eventstore/internal/codec"
 )
 
 // Codec turns Go values into payload bytes and back. [Msgpack] and [JSON] come with the package; another one is given
@@ -49,124 +48,11 @@ type Codec interface {
 // a field name is matched without regard to case when no exact one exists.
 var (
 	// Msgpack is the default codec, content type application/msgpack.
-	Msgpack Codec = &msgpackCodec{planner{dialect: dialectMsgpack}}
+	Msgpack Codec = codec.NewMsgpack(invalidArgument)
 	// JSON is for payloads that people or other systems read in the database, content type application/json.
-	JSON Codec = &jsonCodec{planner{dialect: dialectJSON}}
+	JSON Codec = codec.NewJSON(invalidArgument)
 )
 
-// maxDepth bounds how deep values may be nested, in both directions: what can be written can be read, a cycle of
-// pointers ends in an error, and hostile bytes cannot exhaust the stack.
-const maxDepth = 1000
-
-// typeChecker is a codec that can say beforehand whether it stores every value of a type.
-type typeChecker interface {
-	checkType(t reflect.Type) error
-}
-
-// planner makes and keeps the plans of one codec.
-type planner struct {
-	dialect dialect
-	plans   sync.Map // reflect.Type -> *planned
-}
-
-type planned struct {
-	plan *plan
-	err  error
-}
-
-func (p *planner) checkType(t reflect.Type) error {
-	_, err := p.planOf(t)
-	return err
-}
-
-func (p *planner) planOf(t reflect.Type) (*plan, error) {
-	if known, ok := p.plans.Load(t); ok {
-		found := known.(*planned)
-		return found.plan, found.err
-	}
-	made := &planned{}
-	made.plan, made.err = buildPlan(t, p.dialect)
-	kept, _ := p.plans.LoadOrStore(t, made)
-	found := kept.(*planned)
-	return found.plan, found.err
-}
-
-// source returns the value to encode and its plan.
-func (p *planner) source(v any) (reflect.Value, *plan, error) {
-	value := reflect.ValueOf(v)
-	if value.Kind() == reflect.Pointer {
-		value = value.Elem()
-	}
-	if !value.IsValid() {
-		return value, nil, &InvalidError{Field: "value", Value: fmt.Sprintf("%T", v), Reason: "is nil", Remedy: "pass a value"}
-	}
-	plan, err := p.planOf(value.Type())
-	if err != nil {
-		return value, nil, err
-	}
-	if plan.addressed && !value.CanAddr() {
-		copied := reflect.New(value.Type()).Elem()
-		copied.Set(value)
-		value = copied
-	}
-	return value, plan, nil
-}
-
-// target returns the value to decode into, set to zero, and its plan.
-func (p *planner) target(v any) (reflect.Value, *plan, error) {
-	pointer := reflect.ValueOf(v)
-	if pointer.Kind() != reflect.Pointer || pointer.IsNil() {
-		return pointer, nil, &InvalidError{
-			Field: "target", Value: fmt.Sprintf("%T", v), Reason: "is not a pointer to a value",
-			Remedy: "pass the address of a variable",
-		}
-	}
-	value := pointer.Elem()
-	plan, err := p.planOf(value.Type())
-	if err != nil {
-		return value, nil, err
-	}
-	value.SetZero()
-	return value, plan, nil
-}
-
-// maxPath bounds the path in an error's text, which is long where values are nested deep.
-const maxPath = 256
-
-// fieldError is an error at a place inside a value. The path grows from the inside out while the error is returned.
-type fieldError struct {
-	path   string
-	reason string
-	remedy string
-	err    error
-}
-
-func (e *fieldError) Error() string {
-	var text strings.Builder
-	if e.path != "" {
-		path := strings.TrimPrefix(e.path, ".")
-		if len(path) > maxPath {
-			path = path[:maxPath] + "…"
-		}
-		text.WriteString("field " + path + ": ")
-	}
-	text.WriteString(e.reason)
-	if e.err != nil {
-		text.WriteString(": " + e.err.Error())
-	}
-	if e.remedy != "" {
-		text.WriteString(": " + e.remedy)
-	}
-	return text.String()
-}
-
-func (e *fieldError) Unwrap() error { return e.err }
-
-// at puts a step in front of the path of err: ".Name" or "[3]".
-func at(step string, err error) error {
-	if inner, ok := err.(*fieldError); ok {
-		inner.path = step + inner.path
-		return inner
-	}
-	return &fieldError{path: step, reason: "cannot be stored or read", err: err}
+func invalidArgument(field string, v any, reason, remedy string) error {
+	return &InvalidError{Field: field, Value: fmt.Sprintf("%T", v), Reason: reason, Remedy: remedy}
 }

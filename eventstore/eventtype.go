@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
+
+	"github.com/daybook-go/daybook/eventstore/internal/codec"
 )
 
 // EventType ties a Go type to the name under which its values are stored. Make it with [TypeOf] and keep it in a
@@ -70,10 +72,8 @@ func (r *registration) validate() error {
 	if r.codec == nil || r.codec.ContentType() == "" {
 		return fmt.Errorf("%s: the codec is nil or has no content type: leave out EncodedAs, or pass Msgpack or JSON", named)
 	}
-	if checker, ok := r.codec.(typeChecker); ok {
-		if err := checker.checkType(r.goType); err != nil {
-			return fmt.Errorf("%s: %w", named, err)
-		}
+	if err := codec.CheckType(r.codec, r.goType); err != nil {
+		return fmt.Errorf("%s: %w", named, err)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package eventstore
+package codec
 
 import (
 	"bytes"
@@ -13,11 +13,12 @@ import (
 	"unicode/utf8"
 )
 
-// jsonCodec is encoding/json between two walks: one before writing refuses what JSON would alter, one after reading
+// JSON is encoding/json between two walks: one before writing refuses what JSON would alter, one after reading
 // sets the location of times.
-type jsonCodec struct{ planner }
+type JSON struct{ planner }
 
-func (c *jsonCodec) ContentType() string { return "application/json" }
+// ContentType implements eventstore.Codec.
+func (c *JSON) ContentType() string { return "application/json" }
 
 type jsonWriter struct {
 	buf bytes.Buffer
@@ -31,7 +32,8 @@ var jsonWriters = sync.Pool{New: func() any {
 	return w
 }}
 
-func (c *jsonCodec) Marshal(v any) ([]byte, error) {
+// Marshal implements eventstore.Codec.
+func (c *JSON) Marshal(v any) ([]byte, error) {
 	value, p, err := c.source(v)
 	if err != nil {
 		return nil, err
@@ -132,7 +134,8 @@ func checkJSONInside(p *plan, v reflect.Value, depth int) error {
 	return nil
 }
 
-func (c *jsonCodec) Unmarshal(data []byte, v any) error {
+// Unmarshal implements eventstore.Codec.
+func (c *JSON) Unmarshal(data []byte, v any) error {
 	value, p, err := c.target(v)
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package eventstore
+package codec
 
 import (
 	"bytes"
@@ -14,19 +14,15 @@ import (
 )
 
 var (
-	errTruncated = &constError{"the data ends in the middle of a value"}
-	errTrailing  = &constError{"there is more data behind the value"}
-	errTooMany   = &constError{"it claims more elements than there is data"}
-	errCode      = &constError{"the data is no MessagePack value"}
-	errNoValue   = &constError{"there is no value, only nil"}
+	errTruncated = errors.New("the data ends in the middle of a value")
+	errTrailing  = errors.New("there is more data behind the value")
+	errTooMany   = errors.New("it claims more elements than there is data")
+	errCode      = errors.New("the data is no MessagePack value")
+	errNoValue   = errors.New("there is no value, only nil")
 )
 
-// constError is a cause without further facts.
-type constError struct{ text string }
-
-func (e *constError) Error() string { return e.text }
-
-func (c *msgpackCodec) Unmarshal(data []byte, v any) error {
+// Unmarshal implements eventstore.Codec.
+func (c *Msgpack) Unmarshal(data []byte, v any) error {
 	value, p, err := c.target(v)
 	if err != nil {
 		return err

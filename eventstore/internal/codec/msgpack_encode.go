@@ -1,4 +1,4 @@
-package eventstore
+package codec
 
 import (
 	"bytes"
@@ -16,20 +16,22 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// msgpackCodec writes and reads MessagePack by its own plans, not by the reflection of the msgpack library: the library
+// Msgpack writes and reads MessagePack by its own plans, not by the reflection of the msgpack library: the library
 // wraps integers that do not fit, writes maps in random order, makes slices as long as hostile bytes claim, and brings
 // nil embedded pointers back as structs. The library serves types that write to its encoder themselves, and names,
 // tags and byte layout are the same.
-type msgpackCodec struct{ planner }
+type Msgpack struct{ planner }
 
-func (c *msgpackCodec) ContentType() string { return "application/msgpack" }
+// ContentType implements eventstore.Codec.
+func (c *Msgpack) ContentType() string { return "application/msgpack" }
 
 var scratch = sync.Pool{New: func() any { b := make([]byte, 0, 512); return &b }}
 
 // maxScratch keeps one huge event from staying in memory for ever.
 const maxScratch = 64 << 10
 
-func (c *msgpackCodec) Marshal(v any) ([]byte, error) {
+// Marshal implements eventstore.Codec.
+func (c *Msgpack) Marshal(v any) ([]byte, error) {
 	value, p, err := c.source(v)
 	if err != nil {
 		return nil, err
