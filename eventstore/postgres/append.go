@@ -45,7 +45,7 @@ func (s *Store) append(ctx context.Context, writes []eventstore.Write) (eventsto
 
 // appendAgain runs the plan in transactions of its own until one ends in a way that another would not change.
 func (s *Store) appendAgain(ctx context.Context, p *plan) error {
-	err := s.again(ctx, p.events+len(p.pub.to), func() error { return s.appendOwn(ctx, p) })
+	err := s.again(ctx, p.events+p.rows.Mapped(), func() error { return s.appendOwn(ctx, p) })
 	if err == nil && p.events > 0 {
 		s.appended(p.last)
 	}

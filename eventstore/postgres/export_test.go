@@ -14,19 +14,18 @@ import (
 // Statements returns every statement of a store by the name of its field, so that a statement added later cannot be
 // forgotten by a test that walks over all of them.
 func Statements(schema string) map[string]string {
-	sql := newStatements(schema)
-	v := reflect.ValueOf(sql)
-	all := make(map[string]string, v.NumField())
-	for i := range v.NumField() {
-		name, field := v.Type().Field(i).Name, v.Field(i)
-		if field.Kind() != reflect.Struct {
-			all[name] = field.String()
-			continue
-		}
-		for k := range field.NumField() {
-			all[name+"."+field.Type().Field(k).Name] = field.Field(k).String()
+	all := map[string]string{}
+	var walk func(name string, v reflect.Value)
+	walk = func(name string, v reflect.Value) {
+		if v.Kind() == reflect.Struct {
+			for i := range v.NumField() {
+				walk(name+"."+v.Type().Field(i).Name, v.Field(i))
+			}
+		} else if v.String() != "" {
+			all[name[1:]] = v.String()
 		}
 	}
+	walk("", reflect.ValueOf(newStatements(schema)))
 	return all
 }
 

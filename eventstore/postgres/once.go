@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 )
 
 // errKnownKey: an outcome is stored under the key; nothing was written.
@@ -140,7 +141,7 @@ func (p *plan) queueOutcome(b *pgx.Batch) {
 		sql = p.sql.storeOutcomeOne
 	}
 	b.Queue(sql, o.claim.Scope, o.claim.Key, pgtype.UUID{Bytes: o.claim.Call, Valid: true}, o.request, int16(o.outcome.Kind), o.outcome.Code,
-		o.outcome.Text, o.outcome.ContentType, notNil(o.outcome.Result), streams, versions, events, p.at,
+		o.outcome.Text, o.outcome.ContentType, appendsql.NotNull(o.outcome.Result), streams, versions, events, p.at,
 	).Query(func(rows pgx.Rows) error {
 		for rows.Next() {
 			o.stored = new(time.Time)

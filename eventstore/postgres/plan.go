@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -9,9 +8,9 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 )
 
 // The driver counts microseconds in 64 bits and would wrap around beyond, without an error.
@@ -24,8 +23,7 @@ type plan struct {
 	ownIDs   bool
 	events   int
 	at       *time.Time // nil: the database's clock
-	columns  columns
-	pub      published
+	rows     appendsql.Rows
 	outcomes []outcome // one per write
 	first    int64     // lowest and highest position written
 	last     int64
@@ -48,16 +46,6 @@ type outcome struct {
 	storedAfter  eventstore.Version // the version that the write followed, if it is stored whole
 }
 
-// columns are the events of an append, one array per column.
-type columns struct {
-	ids                                                            []pgtype.UUID
-	types, contentTypes, tenants, correlations, causations, actors []string
-	schemaVersions, flags                                          []int32
-	headers, data                                                  [][]byte
-	streams                                                        []string // of each event, for appends to several streams
-	offsets                                                        []int32  // place in that stream's part, from 1
-}
-
 func (s *Store) plan(ctx context.Context, writes []eventstore.Write) (*plan, error) {
 	prepared, ownIDs, err := eventstore.Prepare(ctx, writes)
 	if err != nil {
@@ -73,7 +61,7 @@ func (s *Store) plan(ctx context.Context, writes []eventstore.Write) (*plan, err
 		}
 		p.at = &now
 	}
-	p.columns.grow(p.events)
+	p.rows.Reserve(p.events)
 	for i, w := range prepared {
 		stream, key := w.Stream.String(), w.PartitionKey
 		if err := s.pool.waitsForItself(ctx, stream); err != nil {
@@ -84,75 +72,11 @@ func (s *Store) plan(ctx context.Context, writes []eventstore.Write) (*plan, err
 			key = ""
 		}
 		p.outcomes[i] = outcome{stream: w.Stream, events: len(w.Events), partition: int32(partition), partitionKey: key}
-		for k, e := range w.Events {
-			if err := p.columns.add(stream, k, e); err != nil {
-				return nil, err
-			}
-		}
-		if err := p.pub.publish(s.cfg.Routes, w.Stream, stream, w.Events); err != nil {
+		if err := p.rows.Add(w, s.cfg.Routes); err != nil {
 			return nil, err
 		}
 	}
-	return p, p.pub.check()
-}
-
-func (c *columns) grow(n int) {
-	c.ids = make([]pgtype.UUID, 0, n)
-	text := make([]string, 7*n)
-	for i, column := range []*[]string{&c.types, &c.contentTypes, &c.tenants, &c.correlations, &c.causations, &c.actors, &c.streams} {
-		*column = text[i*n : i*n : (i+1)*n]
-	}
-	c.schemaVersions, c.flags, c.offsets = make([]int32, 0, n), make([]int32, 0, n), make([]int32, 0, n)
-	c.headers, c.data = make([][]byte, 0, n), make([][]byte, 0, n)
-}
-
-func (c *columns) add(stream string, k int, e eventstore.EventData) error {
-	headers, err := eventstore.EncodeHeaders(e.Metadata.Headers)
-	if err != nil {
-		return err
-	}
-	c.ids = append(c.ids, pgtype.UUID{Bytes: e.ID, Valid: true})
-	c.types = append(c.types, e.Type)
-	c.contentTypes = append(c.contentTypes, e.ContentType)
-	c.tenants = append(c.tenants, e.Metadata.Tenant)
-	c.correlations = append(c.correlations, e.Metadata.CorrelationID)
-	c.causations = append(c.causations, e.Metadata.CausationID)
-	c.actors = append(c.actors, e.Metadata.Actor)
-	c.schemaVersions = append(c.schemaVersions, int32(e.SchemaVersion))
-	c.flags = append(c.flags, int32(e.Flags))
-	c.headers = append(c.headers, notNil(headers))
-	c.data = append(c.data, notNil(e.Data))
-	c.streams = append(c.streams, stream)
-	c.offsets = append(c.offsets, int32(k+1))
-	return nil
-}
-
-// uniform is a column whose values are all the same, as one value; else it is the column.
-func uniform[T comparable](column []T) []T {
-	for _, v := range column[1:] {
-		if v != column[0] {
-			return column
-		}
-	}
-	return column[:1]
-}
-
-// uniformBytes is [uniform] for bytes.
-func uniformBytes(column [][]byte) [][]byte {
-	for _, v := range column[1:] {
-		if !bytes.Equal(v, column[0]) {
-			return column
-		}
-	}
-	return column[:1]
-}
-
-// notNil keeps an empty value apart from SQL's NULL, which the columns refuse.
-func notNil(b []byte) []byte {
-	if b == nil {
-		return []byte{}
-	}
-	return b
+	return p, p.rows.CheckSize()
 }
 
 func (p *plan) reset() {
@@ -185,7 +109,7 @@ func (p *plan) queue(b *pgx.Batch) {
 }
 
 func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
-	o, c := &p.outcomes[0], &p.columns
+	o := &p.outcomes[0]
 	stream := o.stream.String()
 	scan := func(row pgx.Row) error {
 		var last *int64
@@ -208,55 +132,32 @@ func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 		p.first, p.last, p.recorded = *first, *last, at.UTC()
 		return nil
 	}
-	args := []any{
-		stream, p.events, p.at, c.ids, c.types, uniform(c.contentTypes), uniform(c.schemaVersions), uniform(c.flags), uniform(c.tenants),
-		uniform(c.correlations), uniform(c.causations), uniform(c.actors), uniformBytes(c.headers), c.data,
-	}
-	if expected == 0 {
+	switch {
+	case expected == 0: // only another creation of the same stream can make this one wait
 		p.once.queueKey(b, p.sql)
-		// Only another creation of the same stream can make this one wait.
-		sql, args := p.pub.one(p.events, &p.sql.appendNew, args)
-		b.Queue(sql, append(args, o.partition, o.partitionKey)...).QueryRow(scan)
-		return
-	}
-	if p.once.locks() {
+	case p.once.locks():
 		b.Queue(p.sql.lockKeyOne, stream, p.once.lock)
-	} else {
+	default:
 		b.Queue(p.sql.lockOne, stream)
 	}
 	if p.queueIDSearch(b) {
 		defer b.Queue(endIDSearchSQL)
 	}
-	sql, args := p.pub.one(p.events, &p.sql.appendExisting, args)
-	b.Queue(sql, append(args, int64(expected))...).QueryRow(scan)
+	sql, args := p.sql.appends.One(&p.rows, p.at, expected, o.partition, o.partitionKey)
+	b.Queue(sql, args...).QueryRow(scan)
 }
 
 func (p *plan) queueMany(b *pgx.Batch) {
 	n := len(p.writes)
-	streams, keys := make([]string, n), make([]string, n)
-	kinds, counts, partitions, expected := make([]int32, n), make([]int32, n), make([]int32, n), make([]int64, n)
-	for i, w := range p.writes {
-		o := &p.outcomes[i]
-		streams[i], keys[i], partitions[i], counts[i] = w.Stream.String(), o.partitionKey, o.partition, int32(o.events)
-		switch v, exact := w.Expected.Exact(); {
-		case exact:
-			expected[i] = int64(v)
-		case w.Expected == eventstore.StreamExists:
-			kinds[i] = 1
-		default:
-			kinds[i] = 2
-		}
+	streams, keys, partitions := make([]string, n), make([]string, n), make([]int32, n)
+	for i, o := range p.outcomes {
+		streams[i], keys[i], partitions[i] = o.stream.String(), o.partitionKey, o.partition
 	}
-	c := &p.columns
 	b.Queue(p.sql.lockAll, streams, partitions)
 	if p.queueIDSearch(b) {
 		defer b.Queue(endIDSearchSQL)
 	}
-	sql, args := p.pub.many(p.sql.appendMany, p.sql.appendManyThin, p.sql.appendManyOwn, []any{
-		streams, kinds, expected, counts, partitions, keys, p.at,
-		c.streams, c.offsets, c.ids, c.types, c.contentTypes, c.schemaVersions, c.flags, c.tenants,
-		c.correlations, c.causations, c.actors, c.headers, c.data,
-	})
+	sql, args := p.sql.appends.Many(&p.rows, p.at, p.writes, streams, partitions, keys)
 	b.Queue(sql, args...).Query(p.scanMany)
 }
 
@@ -334,3 +235,12 @@ func (p *plan) result(epoch uuid.UUID) eventstore.AppendResult {
 	}
 	return r
 }
+
+// lockOneSQL locks the head of a stream that exists.
+const lockOneSQL = `SELECT 1 FROM {schema}.streams WHERE stream_id = $1 FOR NO KEY UPDATE`
+
+// lockAllSQL locks the heads of streams $1, existing or not, in one order, and writes nothing to those that exist.
+const lockAllSQL = `
+INSERT INTO {schema}.streams (stream_id, version, partition)
+SELECT u.s, 0, u.p FROM unnest($1::text[], $2::int[]) AS u(s, p) ORDER BY u.s COLLATE "C"
+ON CONFLICT (stream_id) DO UPDATE SET version = streams.version WHERE false`

@@ -74,7 +74,7 @@ func (p *plan) explained(ctx context.Context, q eventQuerier, cause error) error
 // coverMessages lets the token of a repeated append ask for the messages that its routes made, whose positions are not
 // known any more: for everything that is stored by now.
 func (p *plan) coverMessages(ctx context.Context, s *Store) error {
-	if len(p.pub.to) == 0 {
+	if p.rows.Mapped() == 0 {
 		return nil
 	}
 	highest, err := s.highest(ctx)

@@ -28,7 +28,7 @@ func (p *plan) queueIDSearch(b *pgx.Batch) (queued bool) {
 	if !p.ownIDs {
 		return false
 	}
-	rest := p.columns.ids
+	rest := p.rows.EventIDs()
 	for i, w := range p.writes {
 		o, ids := &p.outcomes[i], rest[:len(w.Events)]
 		rest = rest[len(ids):]
@@ -57,8 +57,6 @@ SELECT e.version, e.id, set_config('daybook.stored_ids', '1', true)
  WHERE e.stream_id = $1 AND e.version > (SELECT s.version - $3::bigint FROM {schema}.streams s WHERE s.stream_id = $1)
    AND e.id = ANY ($2::uuid[])
  ORDER BY e.version LIMIT 1`
-
-	noStoredIDs = `current_setting('daybook.stored_ids', true) IS DISTINCT FROM '1'`
 
 	endIDSearchSQL = `SELECT set_config('daybook.stored_ids', '', true)`
 )

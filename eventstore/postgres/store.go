@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/internal/logtail"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
@@ -190,9 +191,8 @@ func (s *Store) Partitions() int { return s.partitions }
 
 // statements are the store's statements with the schema written in.
 type statements struct {
-	appendExisting, appendNew                                                         oneStream
-	lockOne, lockAll, appendMany, appendManyThin, appendManyOwn                       string
-	guard, unguard, outside                                                           string
+	appends                                                                           appendsql.Statements
+	lockOne, lockAll, guard, unguard, outside                                         string
 	readStream, floorPosition, appended, searchIDs, streamHead                        string
 	safeHead, page, pageFiltered, lastDrawn                                           string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
@@ -209,11 +209,8 @@ type statements struct {
 func newStatements(schema string) statements {
 	x := func(sql string) string { return expand(sql, schema) }
 	return statements{
-		appendExisting: oneStream{x(appendExistingSQL), x(appendExistingWholeSQL), x(appendExistingThinSQL), x(appendExistingOwnSQL)},
-		appendNew:      oneStream{x(appendNewSQL), x(appendNewWholeSQL), x(appendNewThinSQL), x(appendNewOwnSQL)},
-		lockOne:        x(lockOneSQL), lockAll: x(lockAllSQL),
-		appendMany: x(appendManySQL), guard: x(guardSQL), unguard: x(unguardSQL), outside: x(outsideSQL),
-		appendManyThin: x(appendManyThinSQL), appendManyOwn: x(appendManyOwnSQL), searchIDs: x(searchIDsSQL),
+		appends: appendsql.New(schema), lockOne: x(lockOneSQL), lockAll: x(lockAllSQL),
+		guard: x(guardSQL), unguard: x(unguardSQL), outside: x(outsideSQL), searchIDs: x(searchIDsSQL),
 		readStream: x(readStreamSQL), floorPosition: x(floorPositionSQL), appended: x(appendedSQL), streamHead: x(streamHeadSQL),
 		safeHead: x(safeHeadSQL), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(lastDrawnSQL),
 		sequence: x(sequenceSQL), sequenceScan: x(sequenceScanSQL), sequenceSettings: x(sequenceSettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),

@@ -1,11 +1,11 @@
-package postgres
+package appendsql
 
 // The statements of an append. Common to all: heads are locked before positions are drawn; positions are drawn over the
 // rows of the head's update, so that they rise with versions; a claim that does not hold gives no row and no error, so
 // that the transaction of a caller stays usable.
 
-// lockOneSQL locks the head of a stream that exists.
-const lockOneSQL = `SELECT 1 FROM {schema}.streams WHERE stream_id = $1 FOR NO KEY UPDATE`
+// noStoredIDs is false when an earlier statement of the transaction found an event ID of the append.
+const noStoredIDs = `current_setting('daybook.stored_ids', true) IS DISTINCT FROM '1'`
 
 // insertOneSQL is the common part of the one-stream statements: $1 stream, $2 number of events, $3 time or NULL, then one
 // array for each column of the events. Columns that are usually the same in a whole append have one element then, and are
@@ -59,13 +59,7 @@ const (
 	appendNewSQL = headNewA + `$15` + headNewB + `$16` + headNewC + insertOneSQL + answerOneSQL
 )
 
-// lockAllSQL locks the heads of streams $1, existing or not, in one order, and writes nothing to those that exist.
-const lockAllSQL = `
-INSERT INTO {schema}.streams (stream_id, version, partition)
-SELECT u.s, 0, u.p FROM unnest($1::text[], $2::int[]) AS u(s, p) ORDER BY u.s COLLATE "C"
-ON CONFLICT (stream_id) DO UPDATE SET version = streams.version WHERE false`
-
-// insertManySQL checks all claims and appends, or does nothing. It runs after lockAllSQL, as a statement of its own: in
+// insertManySQL checks all claims and appends, or does nothing. It runs after the stream locks, as a statement of its own: in
 // one statement with the locks it would see the heads as they were before the wait.
 //
 // $1..$6 one element for each stream: id, kind of claim (0 exact, 1 exists, 2 any), version claimed, number of events

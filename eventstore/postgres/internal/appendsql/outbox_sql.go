@@ -1,4 +1,4 @@
-package postgres
+package appendsql
 
 // The statements of an append that is published. A row of the outbox is thin: it names a run of events by their first and
 // last position and version. Rows are written by the statement of the append, from the positions that it drew, and only

@@ -1,0 +1,89 @@
+package appendsql
+
+import (
+	"bytes"
+
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// columns are the events of an append, one array per column.
+type columns struct {
+	ids                                                            []pgtype.UUID
+	types, contentTypes, tenants, correlations, causations, actors []string
+	schemaVersions, flags                                          []int32
+	headers, data                                                  [][]byte
+	streams                                                        []string // of each event, for appends to several streams
+	offsets                                                        []int32  // place in that stream's part, from 1
+}
+
+func (c *columns) grow(n int) {
+	c.ids = make([]pgtype.UUID, 0, n)
+	text := make([]string, 7*n)
+	for i, column := range []*[]string{&c.types, &c.contentTypes, &c.tenants, &c.correlations, &c.causations, &c.actors, &c.streams} {
+		*column = text[i*n : i*n : (i+1)*n]
+	}
+	c.schemaVersions, c.flags, c.offsets = make([]int32, 0, n), make([]int32, 0, n), make([]int32, 0, n)
+	c.headers, c.data = make([][]byte, 0, n), make([][]byte, 0, n)
+}
+
+func (c *columns) add(stream string, k int, e eventstore.EventData) error {
+	headers, err := eventstore.EncodeHeaders(e.Metadata.Headers)
+	if err != nil {
+		return err
+	}
+	c.ids = append(c.ids, pgtype.UUID{Bytes: e.ID, Valid: true})
+	c.types = append(c.types, e.Type)
+	c.contentTypes = append(c.contentTypes, e.ContentType)
+	c.tenants = append(c.tenants, e.Metadata.Tenant)
+	c.correlations = append(c.correlations, e.Metadata.CorrelationID)
+	c.causations = append(c.causations, e.Metadata.CausationID)
+	c.actors = append(c.actors, e.Metadata.Actor)
+	c.schemaVersions = append(c.schemaVersions, int32(e.SchemaVersion))
+	c.flags = append(c.flags, int32(e.Flags))
+	c.headers = append(c.headers, NotNull(headers))
+	c.data = append(c.data, NotNull(e.Data))
+	c.streams = append(c.streams, stream)
+	c.offsets = append(c.offsets, int32(k+1))
+	return nil
+}
+
+// uniform is a column whose values are all the same, as one value; else it is the column.
+func uniform[T comparable](column []T) []T {
+	for _, v := range column[1:] {
+		if v != column[0] {
+			return column
+		}
+	}
+	return column[:1]
+}
+
+// uniformBytes is [uniform] for bytes.
+func uniformBytes(column [][]byte) [][]byte {
+	for _, v := range column[1:] {
+		if !bytes.Equal(v, column[0]) {
+			return column
+		}
+	}
+	return column[:1]
+}
+
+// NotNull keeps an empty value apart from SQL's NULL, which the columns refuse.
+func NotNull(b []byte) []byte {
+	if b == nil {
+		return []byte{}
+	}
+	return b
+}
+
+// compact appends the columns to args. A column whose values are all equal is sent as one value.
+func (c *columns) compact(args []any) []any {
+	return append(args, c.ids, c.types, uniform(c.contentTypes), uniform(c.schemaVersions), uniform(c.flags), uniform(c.tenants),
+		uniform(c.correlations), uniform(c.causations), uniform(c.actors), uniformBytes(c.headers), c.data)
+}
+
+// full appends the columns to args with one value per row.
+func (c *columns) full(args []any) []any {
+	return append(args, c.ids, c.types, c.contentTypes, c.schemaVersions, c.flags, c.tenants, c.correlations, c.causations, c.actors, c.headers, c.data)
+}

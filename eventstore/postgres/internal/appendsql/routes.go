@@ -1,0 +1,63 @@
+package appendsql
+
+import (
+	"fmt"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// runs are sequences of adjacent events that a topic receives unchanged. Each becomes one outbox row.
+type runs struct {
+	streams, topics []string
+	first, last     []int32 // offsets in the stream's part of the append, from 1
+}
+
+// maxMapped bounds the bytes of the messages that the routes of one append make: PostgreSQL takes no message of a
+// gigabyte, and the events may have half of it.
+const maxMapped = 256 << 20
+
+// route adds the outbox rows for the events of one stream.
+func (r *Rows) route(routes []eventstore.Route, id eventstore.StreamID, stream string, events []eventstore.EventData) error {
+	for _, route := range routes {
+		open := false // the event before belongs to the last run
+		for k, e := range events {
+			if !route.Accepts(id, e) {
+				open = false
+				continue
+			}
+			switch {
+			case route.Map != nil:
+				m, err := route.Message(id, e)
+				if err != nil {
+					return fmt.Errorf("postgres: append: %w", err)
+				}
+				r.topics = append(r.topics, route.Topic)
+				if err := r.mapped.add(stream, k, m); err != nil {
+					return err
+				}
+			case open:
+				r.runs.last[len(r.runs.last)-1]++
+			default:
+				open = true
+				r.runs.streams, r.runs.topics = append(r.runs.streams, stream), append(r.runs.topics, route.Topic)
+				r.runs.first, r.runs.last = append(r.runs.first, int32(k+1)), append(r.runs.last, int32(k+1))
+			}
+		}
+	}
+	return nil
+}
+
+// CheckSize rejects an append whose mapped messages are too large.
+func (r *Rows) CheckSize() error {
+	size := 0
+	for _, data := range r.mapped.data {
+		size += len(data)
+	}
+	if size > maxMapped {
+		return &eventstore.InvalidError{
+			Field: "Config.Routes", Value: fmt.Sprint(size, " bytes"), Reason: "make more than 256 MiB of messages of one append",
+			Remedy: "split the work into several appends",
+		}
+	}
+	return nil
+}
