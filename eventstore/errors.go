@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 var (
@@ -133,7 +135,7 @@ func (e *HistoryError) Error() string {
 func (e *HistoryError) Is(target error) bool { return target == ErrHistory }
 
 const (
-	maxTypeName     = 128
+	maxTypeName     = safetext.MaxTypeName
 	maxMetadataText = 1 << 10
 	maxHeaderText   = 8 << 10
 )

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/daybook-go/daybook/eventstore/internal/codec"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // EventType ties a Go type to the name under which its values are stored. Make it with [TypeOf] and keep it in a
@@ -59,7 +60,7 @@ type registration struct {
 // validate returns what keeps the type from being stored.
 func (r *registration) validate() error {
 	named := fmt.Sprintf("event type %q (%s)", r.name, r.goType)
-	if fault := checkTypeName(r.name); fault != "" {
+	if fault := safetext.TypeNameFault(r.name); fault != "" {
 		return fmt.Errorf("%s: the name %s: use a text like \"account.deposited\"", named, fault)
 	}
 	if r.goType.Kind() != reflect.Struct || r.goType.Name() == "" {
@@ -76,23 +77,6 @@ func (r *registration) validate() error {
 		return fmt.Errorf("%s: %w", named, err)
 	}
 	return nil
-}
-
-// checkTypeName returns what is wrong with a wire name, or "".
-func checkTypeName(name string) string {
-	switch {
-	case name == "":
-		return "is empty"
-	case len(name) > maxTypeName:
-		return fmt.Sprintf("has %d bytes, more than %d", len(name), maxTypeName)
-	}
-	for i, c := range []byte(name) {
-		letter := c >= 'a' && c <= 'z' || c >= '0' && c <= '9'
-		if !letter && (c != '.' && c != '-' && c != '_' || i == 0 || i == len(name)-1) {
-			return "may have lower-case letters, digits, and '.', '-' and '_' inside"
-		}
-	}
-	return ""
 }
 
 // payloads decodes the payloads of one Go type.

@@ -6,9 +6,8 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
-
-const maxTypeName = 128
 
 // CommandType ties a Go type to the name under which its commands are sent. Make it with [TypeOf] and keep it in a
 // package variable. It is immutable and safe for concurrent use.
@@ -68,7 +67,7 @@ func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
 	refuse := func(format string, args ...any) {
 		panic(fmt.Sprintf("bus: command type %q (%s): ", name, goType) + fmt.Sprintf(format, args...))
 	}
-	if fault := checkTypeName(name); fault != "" {
+	if fault := safetext.TypeNameFault(name); fault != "" {
 		refuse("the name %s: use a text like \"account.withdraw\"", fault)
 	}
 	switch {
@@ -87,23 +86,6 @@ func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
 		refuse("%v", err)
 	}
 	return CommandType[C]{name: name, config: config}
-}
-
-// checkTypeName returns what is wrong with a wire name, or "".
-func checkTypeName(name string) string {
-	switch {
-	case name == "":
-		return "is empty"
-	case len(name) > maxTypeName:
-		return fmt.Sprintf("has %d bytes, more than %d", len(name), maxTypeName)
-	}
-	for i, c := range []byte(name) {
-		letter := c >= 'a' && c <= 'z' || c >= '0' && c <= '9'
-		if !letter && (c != '.' && c != '-' && c != '_' || i == 0 || i == len(name)-1) {
-			return "may have lower-case letters, digits, and '.', '-' and '_' inside"
-		}
-	}
-	return ""
 }
 
 // route is a command type as a bus keeps it.

@@ -8,11 +8,11 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // ErrUnauthenticated is what Config.Caller returns, or wraps, when it cannot tell who asks.
@@ -170,7 +170,7 @@ func checkPath(r *http.Request) error {
 		switch value := r.PathValue(name); {
 		case len(value) > limit:
 			return &Problem{Kind: kindSyntax, Field: name, Value: Shorten(value), Detail: "it is longer than any name", Remedy: "shorten it"}
-		case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
+		case !safetext.Valid(value):
 			return &Problem{
 				Kind: kindSyntax, Field: name, Value: Shorten(value), Detail: "it is not text",
 				Remedy: "encode the name in UTF-8, and that for the path",

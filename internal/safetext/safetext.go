@@ -2,6 +2,7 @@
 package safetext
 
 import (
+	"fmt"
 	"strings"
 	"unicode/utf8"
 )
@@ -25,4 +26,24 @@ func Truncate(text string, limit int) string {
 		return text
 	}
 	return strings.ToValidUTF8(text[:min(limit-len("…"), len(text))], "") + "…"
+}
+
+// MaxTypeName is the longest name of an event or command type, in bytes.
+const MaxTypeName = 128
+
+// TypeNameFault returns the fault in the name of an event or command type, or "".
+func TypeNameFault(name string) string {
+	switch {
+	case name == "":
+		return "is empty"
+	case len(name) > MaxTypeName:
+		return fmt.Sprintf("has %d bytes, more than %d", len(name), MaxTypeName)
+	}
+	for i, c := range []byte(name) {
+		letter := c >= 'a' && c <= 'z' || c >= '0' && c <= '9'
+		if !letter && (c != '.' && c != '-' && c != '_' || i == 0 || i == len(name)-1) {
+			return "may have lower-case letters, digits, and '.', '-' and '_' inside"
+		}
+	}
+	return ""
 }
