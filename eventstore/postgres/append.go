@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // busyRetries is how often an append of the store's own is run again after a deadlock or a lock time-out. The store
@@ -25,31 +25,28 @@ const roomRetries = 50
 // as [eventstore.ErrBusy].
 func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	start := time.Now()
-	result, err := s.append(ctx, writes)
-	s.cfg.Observer.ObserveAppend(eventstore.AppendObservation{
-		Streams: len(writes), Events: countEvents(writes), Duration: time.Since(start), Err: err,
-	})
+	var result eventstore.AppendResult
+	p, err := s.plan(ctx, writes)
+	if err == nil && len(p.writes) > 0 {
+		if err = s.again(ctx, p.positions(), func() error { return s.appendOwn(ctx, p) }); err == nil {
+			result = p.result(s.epoch)
+			s.committed(p)
+		} else {
+			result, err = s.explain(ctx, s.pool, p, err)
+		}
+	}
+	s.observe(start, writes, false, err)
 	return result, err
 }
 
-func (s *Store) append(ctx context.Context, writes []eventstore.Write) (eventstore.AppendResult, error) {
-	p, err := s.plan(ctx, writes)
-	if err != nil || len(p.writes) == 0 {
-		return eventstore.AppendResult{}, err
-	}
-	if err := s.appendAgain(ctx, p); err != nil {
-		return s.explain(ctx, s.pool, p, err)
-	}
-	return p.result(s.epoch), nil
-}
-
-// appendAgain runs the plan in transactions of its own until one ends in a way that another would not change.
-func (s *Store) appendAgain(ctx context.Context, p *plan) error {
-	err := s.again(ctx, p.events+p.rows.Mapped(), func() error { return s.appendOwn(ctx, p) })
-	if err == nil && p.events > 0 {
+// committed wakes readers and starts due maintenance after the store has committed p.
+func (s *Store) committed(p *plan) {
+	if p.events > 0 {
 		s.appended(p.last)
 	}
-	return err
+	if p.once != nil {
+		s.turnSoon()
+	}
 }
 
 // again runs what is one transaction until it succeeds, or fails for a reason that stays. room is how many positions it
@@ -70,8 +67,8 @@ func (s *Store) again(ctx context.Context, room int, once func() error) error {
 		if !errors.Is(err, eventstore.ErrBusy) || errors.Is(err, errUnexplained) || attempt > busyRetries {
 			return err
 		}
-		if err := pause(ctx, attempt); err != nil {
-			return err
+		if !backoff.Sleep(ctx, backoff.Jitter(time.Duration(attempt)*10*time.Millisecond)) {
+			return ctx.Err()
 		}
 	}
 }
@@ -152,19 +149,17 @@ func (s *Store) readAppended(ctx context.Context, tx pgx.Tx, p *plan) ([]eventst
 	if err != nil {
 		return nil, fmt.Errorf("postgres: read back the append: %w", err)
 	}
-	return collectEvents(rows, p.events)
+	page, err := collectPage(rows, p.events)
+	return page.events, err
 }
 
-func pause(ctx context.Context, attempt int) error {
-	limit := time.Duration(attempt) * 10 * time.Millisecond
-	timer := time.NewTimer(rand.N(limit) + time.Millisecond)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
+// observe reports an append. A repeated one wrote no events.
+func (s *Store) observe(start time.Time, writes []eventstore.Write, repeated bool, err error) {
+	o := eventstore.AppendObservation{Streams: len(writes), Events: countEvents(writes), Duration: time.Since(start), Err: err}
+	if repeated {
+		o.Events = 0
 	}
+	s.cfg.Observer.ObserveAppend(o)
 }
 
 func countEvents(writes []eventstore.Write) int {

@@ -41,10 +41,7 @@ func (s *Store) Check(ctx context.Context, limit int) ([]Defect, error) {
 }
 
 func (s *Store) defects(ctx context.Context, sql string, args ...any) ([]Defect, error) {
-	rows, err := s.pool.Query(ctx, sql, args...)
-	if err != nil {
-		return nil, fmt.Errorf("postgres: check: %w", err)
-	}
+	rows, _ := s.pool.Query(ctx, sql, args...) // CollectRows returns the error
 	defects, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Defect])
 	if err != nil {
 		return nil, fmt.Errorf("postgres: check: %w", err)

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // cleanBatch is how many rows one step of the cleaning deletes. Whoever commits waits until what was written before is on
@@ -26,23 +27,15 @@ const unfollowed = time.Hour
 // processes may call it at once; appends and readers are not blocked. Between steps that delete rows it rests for as long as
 // the step took. The report is valid, as far as it came, beside an
 // error.
-func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (eventstore.CleanReport, error) {
-	var report eventstore.CleanReport
+func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report eventstore.CleanReport, err error) {
 	s := o.log.store
 	if retention <= 0 {
 		return report, &eventstore.InvalidError{
 			Field: "retention", Value: retention.String(), Reason: "is not above zero", Remedy: "say for how long a consumer may be down",
 		}
 	}
-	var now *time.Time
-	if s.cfg.Clock != nil {
-		at := s.cfg.Clock().UTC()
-		now = &at
-	}
-	rows, err := s.pool.Query(ctx, s.sql.declareLost, retention, now)
-	if err != nil {
-		return report, fmt.Errorf("postgres: clean the outbox: %w", err)
-	}
+	now := s.now()
+	rows, _ := s.pool.Query(ctx, s.sql.declareLost, retention, now) // CollectRows returns the error
 	report.Lost, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (eventstore.LostSubscriber, error) {
 		var l eventstore.LostSubscriber
 		var floor int64
@@ -67,25 +60,11 @@ func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (eventstore
 		}
 		report.Rows += removed
 		report.Ranges += emptied
-		if removed > 0 && more {
-			if err := restAsLong(ctx, time.Since(start)); err != nil {
-				return report, fmt.Errorf("postgres: clean the outbox: %w", err)
-			}
+		if removed > 0 && more && !backoff.Sleep(ctx, time.Since(start)) {
+			return report, fmt.Errorf("postgres: clean the outbox: %w", ctx.Err())
 		}
 	}
 	return report, nil
-}
-
-// restAsLong leaves the disk to others for as long as a step has taken.
-func restAsLong(ctx context.Context, took time.Duration) error {
-	timer := time.NewTimer(took)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
 }
 
 const (

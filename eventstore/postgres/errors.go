@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // ErrStandby: the server is a standby. It has no locks of writers, so the head of the log cannot be known there and a
@@ -40,26 +41,17 @@ func (e *SchemaError) Error() string {
 	return fmt.Sprintf("postgres: schema %q is at version %d, this release needs %d: run `daybook migrate`", e.Schema, e.Have, e.Want)
 }
 
-// mapError turns what PostgreSQL says about an append into the errors of package eventstore. It is the only place that
-// knows SQLSTATE codes.
+// mapError turns a server error of an append into an error of package eventstore.
 func mapError(err error) error {
-	var pgErr *pgconn.PgError
-	if !errors.As(err, &pgErr) {
-		return err
-	}
-	switch pgErr.Code {
-	case "0A000":
-		if stalePlan(err) { // of a connection of the caller's; it prepares anew when the transaction runs again
-			return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
-		}
-	case "40P01", "40001", "55P03", idleInTransaction: // deadlock_detected, serialization_failure, lock_not_available
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	switch {
+	case !ok:
+	case pgsql.IsContention(err), pgErr.Code == pgsql.IdleInTransaction, stalePlan(err): // a retry prepares the statement again
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
-	case "DB005": // refuse_known_key
+	case pgErr.Code == "DB005": // refuse_known_key
 		return fmt.Errorf("%w: %w", errKnownKey, err)
-	case "23514": // check_violation: also raised when no partition takes the row
-		if pgErr.ConstraintName == "" && (pgErr.TableName == "events" || pgErr.TableName == "outbox") {
-			return fmt.Errorf("%w: %w", ErrNoRange, err)
-		}
+	case pgErr.Code == "23514" && pgErr.ConstraintName == "" && (pgErr.TableName == "events" || pgErr.TableName == "outbox"):
+		return fmt.Errorf("%w: %w", ErrNoRange, err) // check_violation: no partition takes the row
 	}
 	return err
 }
@@ -69,12 +61,6 @@ func mapError(err error) error {
 func stalePlan(err error) bool {
 	var pgErr *pgconn.PgError
 	return errors.As(err, &pgErr) && pgErr.Code == "0A000" && pgErr.Routine == "RevalidateCachedQuery"
-}
-
-// aborted reports whether a statement met a transaction that one before had broken.
-func aborted(err error) bool {
-	var pgErr *pgconn.PgError
-	return errors.As(err, &pgErr) && pgErr.Code == "25P02"
 }
 
 // renewed reports whether err comes from a stale plan; then the connections have been replaced, and what failed, and
@@ -87,19 +73,12 @@ func (s *Store) renewed(err error) bool {
 	return true
 }
 
-// idleInTransaction: the server has ended a transaction that waited for its client, before any COMMIT.
-const idleInTransaction = "25P03"
-
 // unconfirmed reports whether the connection was lost at a point at which a commit may have happened.
 func unconfirmed(err error) bool {
-	if err == nil || pgconn.SafeToRetry(err) {
+	if pgconn.SafeToRetry(err) || pgsql.Is(err, pgsql.IdleInTransaction) { // the latter ends the transaction before any COMMIT
 		return false
 	}
-	var pgErr *pgconn.PgError
-	if errors.As(err, &pgErr) && pgErr.Code == idleInTransaction {
-		return false
-	}
-	if errors.As(err, &pgErr) {
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pgErr.Severity == "FATAL" || pgErr.Severity == "PANIC"
 	}
 	var connectErr *pgconn.ConnectError
@@ -108,9 +87,6 @@ func unconfirmed(err error) bool {
 
 // appendError wraps the failure of an append that ran in a transaction of its own.
 func appendError(err error) error {
-	if err == nil {
-		return nil
-	}
 	if unconfirmed(err) {
 		return fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, err)
 	}

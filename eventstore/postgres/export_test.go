@@ -123,10 +123,7 @@ func MigrateTo(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig, versi
 	if err != nil {
 		return err
 	}
-	list, err := migrations()
-	if err != nil {
-		return err
-	}
+	list := migrations()
 	for _, m := range list[:version] {
 		if err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return m.apply(ctx, tx, cfg) }); err != nil {
 			return err

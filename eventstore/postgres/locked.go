@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // WithStreamsLocked runs f in a transaction that holds the heads of the streams, existing or not, taken in the order in
@@ -134,9 +135,7 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 	if err == nil {
 		l.done = p
 	}
-	l.tx.store.cfg.Observer.ObserveAppend(eventstore.AppendObservation{
-		Streams: len(writes), Events: countEvents(writes), Duration: time.Since(start), Err: err,
-	})
+	l.tx.store.observe(start, writes, false, err)
 	return result, err
 }
 
@@ -147,7 +146,7 @@ func (l *lockedStreams) AppendOnce(ctx context.Context, claim eventstore.Claim, 
 	defer unlock()
 	start := time.Now()
 	got, err := l.appendOnce(ctx, claim, outcome, writes)
-	l.tx.store.observeOnce(start, got, err, writes)
+	l.tx.store.observe(start, writes, got.Repeated, err)
 	return got, err
 }
 
@@ -173,8 +172,8 @@ func (l *lockedStreams) appendOnce(ctx context.Context, claim eventstore.Claim, 
 		return first, err
 	}
 	p.once.locked = true
-	if err := l.tx.run(ctx, p); err != nil {
-		return eventstore.Outcome{}, p.explained(ctx, l.tx.tx, err)
+	if err := s.runIn(ctx, l.tx.tx, p); err != nil {
+		return eventstore.Outcome{}, p.explained(ctx, l.tx.tx, l.tx.fail(err))
 	}
 	l.done = p
 	return p.ended(s.epoch), nil
@@ -207,7 +206,7 @@ func (l *lockedStreams) runAgain(ctx context.Context, err error) error {
 		if roomErr := s.makeRoom(ctx, 1); roomErr != nil {
 			return errors.Join(err, roomErr)
 		}
-	case !s.renewed(err) && !aborted(err):
+	case !s.renewed(err) && !pgsql.Is(err, pgsql.InFailedTransaction):
 		return err
 	}
 	if errors.Is(err, eventstore.ErrBusy) {
@@ -224,17 +223,11 @@ func (l *lockedStreams) commit(ctx context.Context) error {
 	if l.done == nil {
 		return nil
 	}
-	s := l.tx.store
 	if err := l.tx.tx.Commit(ctx); errors.Is(err, pgx.ErrTxCommitRollback) {
 		return wrapAppend(err)
 	} else if err != nil {
 		return appendError(err)
 	}
-	if l.done.events > 0 {
-		s.appended(l.done.last)
-	}
-	if l.done.once != nil {
-		s.turnSoon()
-	}
+	l.tx.store.committed(l.done)
 	return nil
 }

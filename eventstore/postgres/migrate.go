@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"embed"
@@ -11,13 +12,12 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 //go:embed migrations/*.sql
@@ -43,12 +43,8 @@ type MigrateConfig struct {
 }
 
 func (c MigrateConfig) withDefaults() (MigrateConfig, error) {
-	if c.Partitions == 0 {
-		c.Partitions = eventstore.DefaultPartitions
-	}
-	if c.RangeSize == 0 {
-		c.RangeSize = 10_000_000
-	}
+	c.Partitions = cmp.Or(c.Partitions, eventstore.DefaultPartitions)
+	c.RangeSize = cmp.Or(c.RangeSize, 10_000_000)
 	switch {
 	case c.Partitions < 1 || c.Partitions > 4096:
 		return c, fmt.Errorf("postgres: MigrateConfig.Partitions: %d is not between 1 and 4096", c.Partitions)
@@ -74,48 +70,37 @@ type migration struct {
 // is rolled out. Without it a migration serves its own release and newer ones only.
 var servesForm = regexp.MustCompile(`(?m)^-- Serves programs from version (\d+) on\.$`)
 
-func migrations() ([]migration, error) {
-	names, err := fs.Glob(migrationFiles, "migrations/*.sql")
-	if err != nil {
-		return nil, err
-	}
+// migrations parses the embedded files. It panics on a malformed one, which is a fault of the build.
+func migrations() []migration {
+	names, _ := fs.Glob(migrationFiles, "migrations/*.sql") // the pattern is valid
 	list := make([]migration, 0, len(names))
 	for i, name := range names {
 		text, err := migrationFiles.ReadFile(name)
 		if err != nil {
-			return nil, err
+			panic(err)
 		}
 		base := strings.TrimSuffix(strings.TrimPrefix(name, "migrations/"), ".sql")
 		number, _, _ := strings.Cut(base, "_")
 		version, err := strconv.Atoi(number)
 		if err != nil || version != i+1 {
-			return nil, fmt.Errorf("postgres: migration %q is not number %d", name, i+1)
+			panic(fmt.Errorf("postgres: migration %q is not number %d", name, i+1))
 		}
 		m := migration{version, base, string(text), version}
 		if line := servesForm.FindSubmatch(text); line != nil {
 			if m.serves, err = strconv.Atoi(string(line[1])); err != nil || m.serves < 1 || m.serves > version {
-				return nil, fmt.Errorf("postgres: migration %q: %q is no version up to its own", name, line[0])
+				panic(fmt.Errorf("postgres: migration %q: %q is no version up to its own", name, line[0]))
 			}
 		}
 		list = append(list, m)
 	}
-	return list, nil
+	return list
 }
 
-func latestVersion() int {
-	list, err := migrations()
-	if err != nil {
-		panic(err) // the files are embedded: a fault here is a fault of the build
-	}
-	return len(list)
-}
+func latestVersion() int { return len(migrations()) }
 
 // MigrationsHash identifies the set of migrations, so that a template database can be named after it.
 func MigrationsHash() string {
-	list, err := migrations()
-	if err != nil {
-		panic(err)
-	}
+	list := migrations()
 	h := sha256.New()
 	for _, m := range list {
 		fmt.Fprintf(h, "%s\n%d\n%s", m.name, len(m.sql), m.sql)
@@ -132,10 +117,7 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 	if err != nil {
 		return err
 	}
-	list, err := migrations()
-	if err != nil {
-		return err
-	}
+	list := migrations()
 	if err := checkPool(ctx, pool); err != nil {
 		return err
 	}
@@ -185,16 +167,13 @@ func MigrationScript(cfg MigrateConfig) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	list, err := migrations()
-	if err != nil {
-		return "", err
-	}
+	list := migrations()
 	var b strings.Builder
 	b.WriteString(expand(migrateSchemaSQL, cfg.Schema) + ";\n" + expand(migrateTableSQL, cfg.Schema) + ";\n" +
 		expand(migrateServesSQL, cfg.Schema) + ";\n")
 	for _, m := range list[cfg.From:] {
 		fmt.Fprintf(&b, "\n-- %s\n%s\nINSERT INTO %s.migrations (version, name, serves) VALUES (%d, '%s', %d);\n",
-			m.name, m.expand(cfg), quote(cfg.Schema), m.version, m.name, m.serves)
+			m.name, m.expand(cfg), pgsql.Quote(cfg.Schema), m.version, m.name, m.serves)
 	}
 	return b.String(), nil
 }
@@ -208,12 +187,10 @@ func GrantsScript(schema, role string) (string, error) {
 	if role == "" || strings.ContainsAny(role, "\"\x00") {
 		return "", fmt.Errorf("postgres: role: %q is not a usable role name", role)
 	}
-	return strings.ReplaceAll(expand(grantsSQL, schema), "{role}", pgx.Identifier{role}.Sanitize()), nil
+	return strings.ReplaceAll(expand(grantsSQL, schema), "{role}", pgsql.Quote(role)), nil
 }
 
-type querier interface {
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-}
+type querier = pgsql.DB
 
 // SchemaVersion returns the version of the store in schema ("" for "daybook"), which is the number of the last migration
 // that was applied: 0 when there is no store. It writes nothing.
@@ -227,7 +204,7 @@ func SchemaVersion(ctx context.Context, pool *pgxpool.Pool, schema string) (int,
 
 // schemaVersion returns the number of the last migration applied, 0 when there is none. The statements are separate:
 // the second can only be planned when the table exists.
-func schemaVersion(ctx context.Context, q querier, schema string) (int, error) {
+func schemaVersion(ctx context.Context, q pgsql.DB, schema string) (int, error) {
 	var exists bool
 	if err := q.QueryRow(ctx, migrationsExistSQL, pgx.QueryExecModeExec, schema).Scan(&exists); err != nil {
 		return 0, fmt.Errorf("postgres: read schema version: %w", err)
@@ -244,7 +221,7 @@ func schemaVersion(ctx context.Context, q querier, schema string) (int, error) {
 
 // checkVersion reports whether a program that was made for version want works with the schema's version. A newer schema
 // says itself which programs it serves.
-func checkVersion(ctx context.Context, q querier, schema string, have, want int) error {
+func checkVersion(ctx context.Context, q pgsql.DB, schema string, have, want int) error {
 	if have > want {
 		var serves int
 		if err := q.QueryRow(ctx, expand(servesSQL, schema), pgx.QueryExecModeExec, want).Scan(&serves); err != nil {
@@ -260,27 +237,19 @@ func checkVersion(ctx context.Context, q querier, schema string, have, want int)
 	return nil
 }
 
-// schemaName checks the name and gives the default. Quotes are refused because the name also stands inside literals,
-// percent because it stands inside formats, and line ends because it stands in comments.
+// schemaName validates name and applies the default.
 func schemaName(name string) (string, error) {
-	if name == "" {
-		return "daybook", nil
+	if err := pgsql.CheckSchema(name); err != nil {
+		return "", fmt.Errorf("postgres: Schema: %w", err)
 	}
-	if len(name) > 63 || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || strings.ContainsAny(name, "'\"\\{}$%") ||
-		strings.HasPrefix(name, "pg_") || name == "information_schema" {
-		return "", fmt.Errorf("postgres: Schema: %q is not a usable schema name: use at most 63 bytes without quotes, "+
-			"backslash, braces, dollar, percent, control characters and the prefix pg_", name)
-	}
-	return name, nil
+	return cmp.Or(name, pgsql.DefaultSchema), nil
 }
-
-func quote(identifier string) string { return pgx.Identifier{identifier}.Sanitize() }
 
 // expand writes the schema into a statement. It is the only building of SQL in this package.
 func expand(sql, schema string) string {
 	h := fnv.New32a()
 	h.Write([]byte(schema))
-	return strings.NewReplacer("{schema}", quote(schema), "{tag}", fmt.Sprintf("%08x", h.Sum32())).Replace(sql)
+	return pgsql.Expand(strings.ReplaceAll(sql, "{tag}", fmt.Sprintf("%08x", h.Sum32())), schema)
 }
 
 const (

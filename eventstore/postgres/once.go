@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // errKnownKey: an outcome is stored under the key; nothing was written.
@@ -42,16 +44,8 @@ type once struct {
 func (s *Store) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
 	start := time.Now()
 	got, err := s.appendOnce(ctx, claim, outcome, writes)
-	s.observeOnce(start, got, err, writes)
+	s.observe(start, writes, got.Repeated, err)
 	return got, err
-}
-
-func (s *Store) observeOnce(start time.Time, got eventstore.Outcome, err error, writes []eventstore.Write) {
-	o := eventstore.AppendObservation{Streams: len(writes), Events: countEvents(writes), Duration: time.Since(start), Err: err}
-	if got.Repeated {
-		o.Events = 0
-	}
-	s.cfg.Observer.ObserveAppend(o)
 }
 
 func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (eventstore.Outcome, error) {
@@ -60,7 +54,7 @@ func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 		return eventstore.Outcome{}, err
 	}
 	for range lookUps {
-		err = s.appendAgain(ctx, p)
+		err = s.again(ctx, p.positions(), func() error { return s.appendOwn(ctx, p) })
 		known := errors.Is(err, errKnownKey)
 		if !known && !errors.Is(err, eventstore.ErrConflict) && !errors.Is(err, eventstore.ErrStreamClosed) {
 			break
@@ -76,7 +70,7 @@ func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 	if err != nil {
 		return eventstore.Outcome{}, p.explained(ctx, s.pool, err)
 	}
-	s.turnSoon()
+	s.committed(p)
 	return p.ended(s.epoch), nil
 }
 
@@ -143,13 +137,8 @@ func (p *plan) queueOutcome(b *pgx.Batch) {
 	b.Queue(sql, o.claim.Scope, o.claim.Key, pgtype.UUID{Bytes: o.claim.Call, Valid: true}, o.request, int16(o.outcome.Kind), o.outcome.Code,
 		o.outcome.Text, o.outcome.ContentType, appendsql.NotNull(o.outcome.Result), streams, versions, events, p.at,
 	).Query(func(rows pgx.Rows) error {
-		for rows.Next() {
-			o.stored = new(time.Time)
-			if err := rows.Scan(o.stored); err != nil {
-				return err
-			}
-		}
-		return rows.Err()
+		_, err := pgx.ForEachRow(rows, []any{&o.stored}, func() error { return nil })
+		return err
 	})
 }
 
@@ -185,7 +174,7 @@ func (s *Store) FirstOutcome(ctx context.Context, claim eventstore.Claim) (event
 	return o, found, err
 }
 
-func (s *Store) firstOutcome(ctx context.Context, q eventQuerier, claim eventstore.Claim) (eventstore.Outcome, bool, error) {
+func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.Claim) (eventstore.Outcome, bool, error) {
 	var o eventstore.Outcome
 	var call pgtype.UUID
 	var request []byte
@@ -220,7 +209,7 @@ func (s *Store) firstOutcome(ctx context.Context, q eventQuerier, claim eventsto
 }
 
 // findEvents fills what an outcome says of its events from the log.
-func (s *Store) findEvents(ctx context.Context, q eventQuerier, o *eventstore.Outcome) error {
+func (s *Store) findEvents(ctx context.Context, q pgsql.DB, o *eventstore.Outcome) error {
 	var marks []eventstore.Mark
 	mapped := false
 	for _, part := range o.Streams {
@@ -261,19 +250,9 @@ func (s *Store) findEvents(ctx context.Context, q eventQuerier, o *eventstore.Ou
 
 // maps reports whether a route makes messages of events, whose positions only the append itself knows.
 func (s *Store) maps() bool {
-	for _, r := range s.cfg.Routes {
-		if r.Map != nil {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.cfg.Routes, func(r eventstore.Route) bool { return r.Map != nil })
 }
 
 func (s *Store) mapsEvent(e eventstore.RecordedEvent) bool {
-	for _, r := range s.cfg.Routes {
-		if r.Map != nil && r.Accepts(e.Stream, e.EventData) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.cfg.Routes, func(r eventstore.Route) bool { return r.Map != nil && r.Accepts(e.Stream, e.EventData) })
 }

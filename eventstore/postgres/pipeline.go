@@ -16,10 +16,7 @@ import (
 // Its statements are either unnamed or prepared. Unnamed ones are planned with the values of their parameters, so that
 // ranges of the log that the values rule out are not even locked; prepared ones keep their plan, which saves half the
 // time of a small read but locks every range. A log of few ranges is read by prepared statements.
-type pipeline struct {
-	statements []statement
-	types      *pgtype.Map
-}
+type pipeline struct{ statements []statement }
 
 type statement struct {
 	sql  string
@@ -27,7 +24,7 @@ type statement struct {
 	read func(pgx.Rows) error
 }
 
-func newPipeline() *pipeline { return &pipeline{types: pgtype.NewMap()} }
+func newPipeline() *pipeline { return &pipeline{} }
 
 // add queues a statement with parameters of type int64, int, string or []string. read may be nil.
 func (p *pipeline) add(sql string, read func(pgx.Rows) error, args ...any) {
@@ -43,7 +40,7 @@ func (p *pipeline) add(sql string, read func(pgx.Rows) error, args ...any) {
 // run sends everything on a connection of the store's own and reads every result; the first error is returned.
 func (s *Store) run(ctx context.Context, p *pipeline) error {
 	if s.cfg.TransactionPooler {
-		isolated := &pipeline{types: p.types}
+		isolated := newPipeline()
 		isolated.add(readCommittedSQL, nil)
 		isolated.statements = append(isolated.statements, p.statements...)
 		p = isolated
@@ -69,7 +66,7 @@ func (s *Store) runOnce(ctx context.Context, p *pipeline) error {
 func (p *pipeline) unnamed(ctx context.Context, conn *pgx.Conn) (err error) {
 	batch := &pgconn.Batch{}
 	for _, st := range p.statements {
-		values, oids, err := p.encode(st.args)
+		values, oids, err := encodeArgs(conn.TypeMap(), st.args)
 		if err != nil {
 			return err
 		}
@@ -95,7 +92,7 @@ func (p *pipeline) unnamed(ctx context.Context, conn *pgx.Conn) (err error) {
 	return nil
 }
 
-func (p *pipeline) encode(args []any) (values [][]byte, oids []uint32, err error) {
+func encodeArgs(types *pgtype.Map, args []any) (values [][]byte, oids []uint32, err error) {
 	values, oids = make([][]byte, len(args)), make([]uint32, len(args))
 	for i, arg := range args {
 		switch v := arg.(type) {
@@ -106,7 +103,7 @@ func (p *pipeline) encode(args []any) (values [][]byte, oids []uint32, err error
 		case string:
 			values[i], oids[i] = []byte(v), pgtype.TextOID
 		case []string:
-			if values[i], err = p.types.Encode(pgtype.TextArrayOID, pgtype.TextFormatCode, v, []byte{}); err != nil {
+			if values[i], err = types.Encode(pgtype.TextArrayOID, pgtype.TextFormatCode, v, []byte{}); err != nil {
 				return nil, nil, err
 			}
 			oids[i] = pgtype.TextArrayOID

@@ -52,14 +52,10 @@ func (s *Store) plan(ctx context.Context, writes []eventstore.Write) (*plan, err
 		return nil, err
 	}
 	p := &plan{sql: &s.sql, writes: prepared, ownIDs: ownIDs, events: countEvents(prepared), outcomes: make([]outcome, len(prepared))}
-	if s.cfg.Clock != nil {
-		now := s.cfg.Clock().UTC().Truncate(time.Microsecond)
-		if year := now.Year(); year < minYear || year > maxYear {
-			return nil, &eventstore.InvalidError{
-				Field: "Config.Clock", Value: now.String(), Reason: "lies outside what timestamptz can hold", Remedy: "mend the clock",
-			}
+	if p.at = s.now(); p.at != nil && (p.at.Year() < minYear || p.at.Year() > maxYear) {
+		return nil, &eventstore.InvalidError{
+			Field: "Config.Clock", Value: p.at.String(), Reason: "lies outside what timestamptz can hold", Remedy: "mend the clock",
 		}
-		p.at = &now
 	}
 	p.rows.Reserve(p.events)
 	for i, w := range prepared {
@@ -78,6 +74,9 @@ func (s *Store) plan(ctx context.Context, writes []eventstore.Write) (*plan, err
 	}
 	return p, p.rows.CheckSize()
 }
+
+// positions returns how many positions of the log the append takes.
+func (p *plan) positions() int { return p.events + p.rows.Mapped() }
 
 func (p *plan) reset() {
 	p.first, p.last = 0, 0

@@ -50,55 +50,39 @@ func (p *ownPool) waitsForItself(ctx context.Context, stream string) error {
 	}
 }
 
+// direct reports whether a statement can go straight to the pool. All others go through SendBatch.
+func (p *ownPool) direct(ctx context.Context) bool {
+	return !p.owner.cfg.TransactionPooler && p.held(ctx) == nil
+}
+
 // Query runs a query. The rows must be closed before the caller does anything else with the store.
 func (p *ownPool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	h := p.held(ctx)
-	if h == nil {
-		if p.owner.cfg.TransactionPooler {
-			rows := &batchRows{results: p.sendOne(ctx, sql, args)}
-			if rows.Rows, rows.err = rows.results.Query(); rows.err != nil {
-				rows.Close()
-			}
-			return rows, rows.err
-		}
+	if p.direct(ctx) {
 		return p.Pool.Query(ctx, sql, args...)
 	}
-	h.mu.Lock()
-	rows, err := h.tx.Query(ctx, sql, args...)
-	if err != nil {
-		h.mu.Unlock()
-		return rows, err
+	rows := &batchRows{results: p.sendOne(ctx, sql, args)}
+	if rows.Rows, rows.err = rows.results.Query(); rows.err != nil {
+		rows.Close()
 	}
-	return &heldRows{Rows: rows, unlock: sync.OnceFunc(h.mu.Unlock)}, nil
+	return rows, rows.err
 }
 
 // QueryRow runs a query. The row must be scanned before the caller does anything else with the store.
 func (p *ownPool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	h := p.held(ctx)
-	if h == nil {
-		if p.owner.cfg.TransactionPooler {
-			return batchRow{p.sendOne(ctx, sql, args)}
-		}
+	if p.direct(ctx) {
 		return p.Pool.QueryRow(ctx, sql, args...)
 	}
-	h.mu.Lock()
-	return heldRow{h.tx.QueryRow(ctx, sql, args...), h.mu.Unlock}
+	return batchRow{p.sendOne(ctx, sql, args)}
 }
 
 // Exec runs a statement.
 func (p *ownPool) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	h := p.held(ctx)
-	if h == nil {
-		if p.owner.cfg.TransactionPooler {
-			results := p.sendOne(ctx, sql, args)
-			tag, err := results.Exec()
-			return tag, cmp.Or(err, results.Close())
-		}
+	if p.direct(ctx) {
 		return p.Pool.Exec(ctx, sql, args...)
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.tx.Exec(ctx, sql, args...)
+	results := p.sendOne(ctx, sql, args)
+	tag, err := results.Exec()
+	return tag, cmp.Or(err, results.Close())
 }
 
 // SendBatch sends statements, which are one transaction only when they are sent outside of one.
@@ -121,43 +105,7 @@ func (p *ownPool) with(ctx context.Context, f func(conn *pgx.Conn) error) error 
 		defer h.mu.Unlock()
 		return f(h.tx.Conn())
 	}
-	conn, err := p.Acquire(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Release()
-	return f(conn.Conn())
-}
-
-type heldRows struct {
-	pgx.Rows
-	unlock func()
-}
-
-// Close gives the connection back.
-func (r *heldRows) Close() {
-	r.Rows.Close()
-	r.unlock()
-}
-
-// Next closes the rows behind the last one, as pgx does.
-func (r *heldRows) Next() bool {
-	more := r.Rows.Next()
-	if !more {
-		r.Close()
-	}
-	return more
-}
-
-type heldRow struct {
-	row    pgx.Row
-	unlock func()
-}
-
-// Scan gives the connection back.
-func (r heldRow) Scan(dest ...any) error {
-	defer r.unlock()
-	return r.row.Scan(dest...)
+	return p.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { return f(conn.Conn()) })
 }
 
 type heldBatch struct {
@@ -170,3 +118,50 @@ func (b heldBatch) Close() error {
 	defer b.unlock()
 	return b.BatchResults.Close()
 }
+
+// sendOne is SendBatch for one statement.
+func (p *ownPool) sendOne(ctx context.Context, sql string, args []any) pgx.BatchResults {
+	if len(args) > 0 {
+		if _, ok := args[0].(pgx.QueryExecMode); ok { // a batch always uses the mode of the pool
+			args = args[1:]
+		}
+	}
+	b := &pgx.Batch{}
+	b.Queue(sql, args...)
+	return p.SendBatch(ctx, b)
+}
+
+// batchRow is the only result of a batch.
+type batchRow struct{ results pgx.BatchResults }
+
+// Scan reads the row and closes the batch.
+func (r batchRow) Scan(dest ...any) error {
+	return cmp.Or(r.results.QueryRow().Scan(dest...), r.results.Close())
+}
+
+// batchRows are the only result of a batch.
+type batchRows struct {
+	pgx.Rows
+	results pgx.BatchResults
+	err     error
+}
+
+// Close closes the batch too.
+func (r *batchRows) Close() {
+	if r.results != nil {
+		r.Rows.Close()
+		r.err, r.results = cmp.Or(r.err, r.results.Close()), nil
+	}
+}
+
+// Next closes the batch after the last row.
+func (r *batchRows) Next() bool {
+	if r.Rows.Next() {
+		return true
+	}
+	r.Close()
+	return false
+}
+
+// Err includes a failed commit.
+func (r *batchRows) Err() error { return cmp.Or(r.Rows.Err(), r.err) }

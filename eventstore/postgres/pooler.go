@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,50 +62,3 @@ func (p *ownPool) sendReadCommitted(ctx context.Context, b *pgx.Batch) pgx.Batch
 	_, _ = results.Exec() // every later call returns the error again
 	return results
 }
-
-// sendOne is sendReadCommitted for one statement.
-func (p *ownPool) sendOne(ctx context.Context, sql string, args []any) pgx.BatchResults {
-	if len(args) > 0 {
-		if _, ok := args[0].(pgx.QueryExecMode); ok { // a batch always uses the mode of the pool
-			args = args[1:]
-		}
-	}
-	b := &pgx.Batch{}
-	b.Queue(sql, args...)
-	return p.sendReadCommitted(ctx, b)
-}
-
-// batchRow is the only result of a batch.
-type batchRow struct{ results pgx.BatchResults }
-
-// Scan reads the row and closes the batch.
-func (r batchRow) Scan(dest ...any) error {
-	return cmp.Or(r.results.QueryRow().Scan(dest...), r.results.Close())
-}
-
-// batchRows are the only result of a batch.
-type batchRows struct {
-	pgx.Rows
-	results pgx.BatchResults
-	err     error
-}
-
-// Close closes the batch too.
-func (r *batchRows) Close() {
-	if r.results != nil {
-		r.Rows.Close()
-		r.err, r.results = cmp.Or(r.err, r.results.Close()), nil
-	}
-}
-
-// Next closes the batch after the last row.
-func (r *batchRows) Next() bool {
-	if r.Rows.Next() {
-		return true
-	}
-	r.Close()
-	return false
-}
-
-// Err includes a failed commit.
-func (r *batchRows) Err() error { return cmp.Or(r.Rows.Err(), r.err) }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"sync/atomic"
-	"time"
 )
 
 const (
@@ -67,17 +66,7 @@ func (s *Store) makeRoom(ctx context.Context, n int) error {
 
 // ensureRangesSoon runs EnsureRanges beside the caller, one at a time in this process.
 func (s *Store) ensureRangesSoon() {
-	if !s.ranges.working.CompareAndSwap(false, true) {
-		return
-	}
-	go func() {
-		defer s.ranges.working.Store(false)
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		defer cancel()
-		if err := s.EnsureRanges(ctx); err != nil {
-			s.cfg.Logger.Error("daybook: ranges are running out; appends will fail when the last is full", "error", err)
-		}
-	}()
+	s.inBackground(&s.ranges.working, s.EnsureRanges, "daybook: ranges are running out; appends will fail when the last is full")
 }
 
 const (

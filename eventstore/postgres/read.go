@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -13,16 +14,11 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // streamPage is the number of events fetched at a time when a stream is read.
 const streamPage = 1000
-
-// eventQuerier is what a read needs: the pool, a connection or a transaction.
-type eventQuerier interface {
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-}
 
 // ReadStream reads one stream in pages of 1,000 events or 4 MiB, each a statement of its own, so that no transaction stays open
 // while the caller works; see [eventstore.StreamReader]. Pages agree because a stream only grows.
@@ -38,24 +34,18 @@ func (t *TxStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r 
 	return t.store.readStream(ctx, t.tx, stream, r)
 }
 
-func (s *Store) readStream(ctx context.Context, q eventQuerier, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+func (s *Store) readStream(ctx context.Context, q pgsql.DB, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
-		if err := checkRange(stream, r); err != nil {
+		if err := cmp.Or(stream.Validate(), r.Validate()); err != nil {
 			yield(eventstore.RecordedEvent{}, err)
 			return
 		}
-		from, to, left := int64(max(r.From, 1)), int64(r.To), r.Limit
-		if to == 0 {
-			to = math.MaxInt64
-		}
-		if left == 0 {
-			left = math.MaxInt
-		}
+		from, to, left := int64(max(r.From, 1)), cmp.Or(int64(r.To), math.MaxInt64), cmp.Or(r.Limit, math.MaxInt)
 		var after int64
 		for {
 			want := min(streamPage, left)
 			page, err := s.streamPage(ctx, q, stream, from, to, want, after)
-			if q == eventQuerier(s.pool) && s.renewed(err) {
+			if q == s.pool && s.renewed(err) {
 				page, err = s.streamPage(ctx, q, stream, from, to, want, after)
 			}
 			if err != nil {
@@ -79,7 +69,7 @@ func (s *Store) readStream(ctx context.Context, q eventQuerier, stream eventstor
 // streamPage reads one page. With few ranges the statement is prepared and finds the stream's lowest position by
 // itself; with many, its plan would lock every range of the log, so the lowest position is read first and the statement
 // is planned with its value.
-func (s *Store) streamPage(ctx context.Context, q eventQuerier, stream eventstore.StreamID, from, to int64, limit int, after int64) (eventPage, error) {
+func (s *Store) streamPage(ctx context.Context, q pgsql.DB, stream eventstore.StreamID, from, to int64, limit int, after int64) (eventPage, error) {
 	args := []any{stream.String(), from, to, limit, after}
 	if s.ranges.many() {
 		if after == 0 {
@@ -89,7 +79,7 @@ func (s *Store) streamPage(ctx context.Context, q eventQuerier, stream eventstor
 			}
 			args[4] = floor
 		}
-		if q == eventQuerier(s.pool) {
+		if q == s.pool {
 			return s.streamPageUnnamed(ctx, limit, args)
 		}
 		args = append([]any{pgx.QueryExecModeDescribeExec}, args...)
@@ -110,18 +100,6 @@ func (s *Store) streamPageUnnamed(ctx context.Context, limit int, args []any) (p
 	}, args...)
 	err = s.run(ctx, p)
 	return page, err
-}
-
-func checkRange(stream eventstore.StreamID, r eventstore.Range) error {
-	if err := stream.Validate(); err != nil {
-		return err
-	}
-	return r.Validate()
-}
-
-func collectEvents(rows pgx.Rows, sizeHint int) ([]eventstore.RecordedEvent, error) {
-	page, err := collectPage(rows, sizeHint)
-	return page.events, err
 }
 
 // decoder makes events of rows. It remembers the last value of columns that repeat from row to row, so that a page of a

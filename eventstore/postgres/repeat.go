@@ -9,11 +9,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // explain checks whether a refused append is a retry. If all its events are stored under the caller's IDs, it returns the
 // first result. If the check fails, the error is no conflict: the caller would take that as proof that nothing is stored.
-func (s *Store) explain(ctx context.Context, q eventQuerier, p *plan, cause error) (eventstore.AppendResult, error) {
+func (s *Store) explain(ctx context.Context, q pgsql.DB, p *plan, cause error) (eventstore.AppendResult, error) {
 	cause = p.explained(ctx, q, cause)
 	_, storedID := cause.(*storedIDError)
 	if !storedID && !errors.Is(cause, eventstore.ErrConflict) && !errors.Is(cause, eventstore.ErrStreamClosed) || !p.ownIDs {
@@ -61,7 +62,7 @@ func (s *Store) explain(ctx context.Context, q eventQuerier, p *plan, cause erro
 }
 
 // explained returns the conflict behind errUnexplained; any other error is its own.
-func (p *plan) explained(ctx context.Context, q eventQuerier, cause error) error {
+func (p *plan) explained(ctx context.Context, q pgsql.DB, cause error) error {
 	if !errors.Is(cause, errUnexplained) {
 		return cause
 	}
@@ -96,7 +97,7 @@ func (s *Store) highest(ctx context.Context) (int64, error) {
 }
 
 // lookAgain reads the heads in a statement of its own, which sees what the refused one waited for.
-func (p *plan) lookAgain(ctx context.Context, q eventQuerier) error {
+func (p *plan) lookAgain(ctx context.Context, q pgsql.DB) error {
 	for i := range p.outcomes {
 		o := &p.outcomes[i]
 		err := q.QueryRow(ctx, p.sql.streamHead, o.stream.String()).Scan(&o.actual, &o.closed)

@@ -58,12 +58,18 @@ func (s *Snapshots) Load(
 	return snap, s.rest(ctx, stream, page), nil
 }
 
-// fetch reads a snapshot and the events from its version on in one round trip.
-func (s *Snapshots) fetch(ctx context.Context, snap *snapshot.Snapshot, before eventstore.Version) (page eventPage, err error) {
+// batch starts a batch that has the store's settings, also behind a pooler.
+func (s *Snapshots) batch() *pgx.Batch {
 	b := &pgx.Batch{}
 	if s.store.cfg.TransactionPooler {
 		b.Queue(s.store.sql.guard)
 	}
+	return b
+}
+
+// fetch reads a snapshot and the events from its version on in one round trip.
+func (s *Snapshots) fetch(ctx context.Context, snap *snapshot.Snapshot, before eventstore.Version) (page eventPage, err error) {
+	b := s.batch()
 	stream := snap.Stream.String()
 	b.Queue(s.store.sql.snapshotLoad, stream, snap.Fingerprint, int64(before)).QueryRow(func(row pgx.Row) error { return scanSnapshot(row, snap) })
 	b.Queue(s.store.sql.snapshotEvents, stream, snap.Fingerprint, int64(before), streamPage).Query(func(rows pgx.Rows) (err error) {
@@ -107,20 +113,13 @@ func (s *Snapshots) rest(ctx context.Context, stream eventstore.StreamID, page e
 		if !page.full(streamPage, pagesize.Bytes) {
 			return
 		}
-		for e, err := range s.store.ReadStream(ctx, stream, eventstore.Range{From: page.events[len(page.events)-1].Version + 1}) {
-			if !yield(e, err) {
-				return
-			}
-		}
+		s.store.ReadStream(ctx, stream, eventstore.Range{From: page.events[len(page.events)-1].Version + 1})(yield)
 	}
 }
 
 // Save stores a snapshot unless a later one is there, and removes the oldest beyond keep, in one round trip.
 func (s *Snapshots) Save(ctx context.Context, snap snapshot.Snapshot, keep int) error {
-	stream, b := snap.Stream.String(), &pgx.Batch{}
-	if s.store.cfg.TransactionPooler {
-		b.Queue(s.store.sql.guard)
-	}
+	stream, b := snap.Stream.String(), s.batch()
 	b.Queue(s.store.sql.snapshotSave, stream, snap.Fingerprint, int64(snap.Version),
 		snap.Position.Ordinal(), snap.ContentType, appendsql.NotNull(snap.Data), snap.TakenAt)
 	b.Queue(s.store.sql.snapshotTrim, stream, snap.Fingerprint, max(keep, 1)-1)
@@ -132,10 +131,7 @@ func (s *Snapshots) Save(ctx context.Context, snap snapshot.Snapshot, keep int) 
 
 // Delete removes the snapshots of a stream, and those that programs of earlier versions keep of it.
 func (s *Snapshots) Delete(ctx context.Context, stream eventstore.StreamID) error {
-	b := &pgx.Batch{}
-	if s.store.cfg.TransactionPooler {
-		b.Queue(s.store.sql.guard)
-	}
+	b := s.batch()
 	b.Queue(s.store.sql.snapshotDelete, stream.String())
 	b.Queue(s.store.sql.snapshotDeleteOld, stream.String())
 	if err := s.store.pool.SendBatch(ctx, b).Close(); err != nil {
@@ -158,7 +154,9 @@ func (s *Snapshots) DeleteCategory(ctx context.Context, category string) (remove
 		for from, more := category+"-", true; more; {
 			var n int64
 			var last string
-			if err := s.deleteStep(ctx, sql, from, category+".", &n, &last); err != nil {
+			b := s.batch()
+			b.Queue(sql, from, category+".", snapshotStep).QueryRow(func(row pgx.Row) error { return row.Scan(&n, &last) })
+			if err := s.store.pool.SendBatch(ctx, b).Close(); err != nil {
 				return removed, fmt.Errorf("postgres: delete snapshots of category %q: %w", category, err)
 			}
 			if sql == s.store.sql.snapshotDeleteMany {
@@ -168,15 +166,6 @@ func (s *Snapshots) DeleteCategory(ctx context.Context, category string) (remove
 		}
 	}
 	return removed, nil
-}
-
-func (s *Snapshots) deleteStep(ctx context.Context, sql, from, to string, n *int64, last *string) error {
-	b := &pgx.Batch{}
-	if s.store.cfg.TransactionPooler {
-		b.Queue(s.store.sql.guard)
-	}
-	b.Queue(sql, from, to, snapshotStep).QueryRow(func(row pgx.Row) error { return row.Scan(n, last) })
-	return s.store.pool.SendBatch(ctx, b).Close()
 }
 
 // The snapshot's own event comes first, at its very position: older ranges need not be looked at.

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/internal/logtail"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // Hook runs inside the transaction of every append, after its events are written and before it commits. It gets the
@@ -54,39 +56,22 @@ type Config struct {
 	KeepKeys time.Duration
 }
 
-func (c Config) withDefaults(pool *pgxpool.Pool) (Config, error) {
-	var faults []error
-	var err error
-	if c.Schema, err = schemaName(c.Schema); err != nil {
-		faults = append(faults, err)
-	}
-	if c.MaxConns < 0 {
-		faults = append(faults, fmt.Errorf("postgres: Config.MaxConns: %d is negative", c.MaxConns))
-	}
+func (c Config) withDefaults(pool *pgxpool.Pool) (_ Config, err error) {
+	c.Schema, err = schemaName(c.Schema)
+	c.KeepKeys = cmp.Or(c.KeepKeys, 24*time.Hour)
+	c.MaxConns = cmp.Or(c.MaxConns, pool.Config().MaxConns)
+	c.Observer = cmp.Or[eventstore.Observer](c.Observer, eventstore.NopObserver{})
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	f := service.Faults{Prefix: "postgres: Config."}
+	f.Add(err)
+	f.Require(c.MaxConns >= 0, "MaxConns: %d is negative", c.MaxConns)
 	for i, h := range c.Hooks {
-		if h == nil {
-			faults = append(faults, fmt.Errorf("postgres: Config.Hooks[%d]: is nil", i))
-		}
+		f.Require(h != nil, "Hooks[%d]: is nil", i)
 	}
-	if err := eventstore.ValidateRoutes(c.Routes); err != nil {
-		faults = append(faults, fmt.Errorf("postgres: Config.Routes: %w", err))
-	}
-	if c.KeepKeys == 0 {
-		c.KeepKeys = 24 * time.Hour
-	}
-	if c.KeepKeys < time.Second {
-		faults = append(faults, fmt.Errorf("postgres: Config.KeepKeys: %s is shorter than a second", c.KeepKeys))
-	}
-	if c.MaxConns == 0 {
-		c.MaxConns = pool.Config().MaxConns
-	}
-	if c.Observer == nil {
-		c.Observer = eventstore.NopObserver{}
-	}
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
-	return c, errors.Join(faults...)
+	err = eventstore.ValidateRoutes(c.Routes)
+	f.Require(err == nil, "Routes: %w", err)
+	f.Require(c.KeepKeys >= time.Second, "KeepKeys: %s is shorter than a second", c.KeepKeys)
+	return c, f.Err()
 }
 
 // Store is the log on PostgreSQL. It is safe for concurrent use.
@@ -95,24 +80,25 @@ func (c Config) withDefaults(pool *pgxpool.Pool) (Config, error) {
 // carry settings that must not reach the program's own queries. [Store.Close] closes it. Everything works without
 // [Store.Run]; with it, other processes wake up at once instead of by polling, and ranges are added ahead of need.
 type Store struct {
-	pool       *ownPool
-	cfg        Config
-	sql        statements
-	epoch      uuid.UUID
-	secret     []byte // under which requests are hashed
-	keys       heldKeys
-	turns      turns
-	idleLimit  time.Duration
-	locking    chan struct{} // one element for each call of WithStreamsLocked that goes on
-	partitions int
-	head       head
-	tail       logtail.Tail
-	held       holder
-	wake       signal
-	ranges     ranges
-	listening  atomic.Bool
-	notify     chan struct{}
-	id         string // tells this Store's notifications from others'
+	pool        *ownPool
+	cfg         Config
+	sql         statements
+	epoch       uuid.UUID
+	secret      []byte // under which requests are hashed
+	keys        heldKeys
+	turns       turns
+	idleLimit   time.Duration
+	locking     chan struct{} // one element for each call of WithStreamsLocked that goes on
+	maintaining chan struct{} // held by the maintenance task that is running
+	partitions  int
+	head        head
+	tail        logtail.Tail
+	held        holder
+	wake        signal
+	ranges      ranges
+	listening   atomic.Bool
+	notify      chan struct{}
+	id          string // tells this Store's notifications from others'
 }
 
 var (
@@ -140,7 +126,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	}
 	s.pool, s.locking = &ownPool{pool, s}, make(chan struct{}, max(1, cfg.MaxConns/2))
 	s.turns.begin(s.turnEvery())
-	s.idleLimit = idleLimit
+	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)
 	s.tail.Read, s.tail.Head = s.readPage, s.head.safe.Load
 	if err := s.open(ctx); err != nil {
 		s.pool.Close()
@@ -188,6 +174,14 @@ func (s *Store) Epoch() uuid.UUID { return s.epoch }
 
 // Partitions is the number of partitions chosen when the store was installed.
 func (s *Store) Partitions() int { return s.partitions }
+
+// now returns the time of [Config.Clock], or nil for the clock of the database.
+func (s *Store) now() *time.Time {
+	if s.cfg.Clock == nil {
+		return nil
+	}
+	return new(s.cfg.Clock().UTC().Truncate(time.Microsecond))
+}
 
 // statements are the store's statements with the schema written in.
 type statements struct {

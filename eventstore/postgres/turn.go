@@ -31,13 +31,8 @@ func (s *Store) turnEvery() time.Duration {
 // turnOutcomes lets the outcomes' parts move on when it is time: the older one is emptied, and written from then on. Any number of processes may call it at once.
 func (s *Store) turnOutcomes(ctx context.Context) error {
 	s.turns.looked.Store(int64(time.Since(started)))
-	var now *time.Time
-	if s.cfg.Clock != nil {
-		at := s.cfg.Clock().UTC()
-		now = &at
-	}
 	var turned bool
-	if err := s.pool.QueryRow(ctx, s.sql.turnOutcomes, s.cfg.KeepKeys, now).Scan(&turned); err != nil {
+	if err := s.pool.QueryRow(ctx, s.sql.turnOutcomes, s.cfg.KeepKeys, s.now()).Scan(&turned); err != nil {
 		return fmt.Errorf("postgres: remove old keys: %w", err)
 	}
 	if turned {
@@ -49,15 +44,7 @@ func (s *Store) turnOutcomes(ctx context.Context) error {
 // turnSoon runs turnOutcomes beside the caller when nobody in this process has for a while, one at a time. Programs
 // without Run need it.
 func (s *Store) turnSoon() {
-	if time.Since(started)-time.Duration(s.turns.looked.Load()) < s.turnEvery() || !s.turns.working.CompareAndSwap(false, true) {
-		return
+	if time.Since(started)-time.Duration(s.turns.looked.Load()) >= s.turnEvery() {
+		s.inBackground(&s.turns.working, s.turnOutcomes, keysNotRemoved)
 	}
-	go func() {
-		defer s.turns.working.Store(false)
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		defer cancel()
-		if err := s.turnOutcomes(ctx); err != nil {
-			s.cfg.Logger.Error("daybook: old keys of commands cannot be removed", "error", err)
-		}
-	}()
 }

@@ -42,9 +42,7 @@ func (*TxStore) BoundToTransaction() {}
 func (t *TxStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	start := time.Now()
 	_, result, err := t.append(ctx, writes)
-	t.store.cfg.Observer.ObserveAppend(eventstore.AppendObservation{
-		Streams: len(writes), Events: countEvents(writes), Duration: time.Since(start), Err: err,
-	})
+	t.store.observe(start, writes, false, err)
 	return result, err
 }
 
@@ -56,19 +54,11 @@ func (t *TxStore) append(ctx context.Context, writes []eventstore.Write) (*plan,
 	if err != nil || len(p.writes) == 0 {
 		return p, eventstore.AppendResult{}, err
 	}
-	if err := t.run(ctx, p); err != nil {
-		result, err := t.store.explain(ctx, t.tx, p, err)
+	if err := t.store.runIn(ctx, t.tx, p); err != nil {
+		result, err := t.store.explain(ctx, t.tx, p, t.fail(err))
 		return p, result, err
 	}
 	return p, p.result(t.store.epoch), nil
-}
-
-// run runs the plan.
-func (t *TxStore) run(ctx context.Context, p *plan) error {
-	if err := t.store.runIn(ctx, t.tx, p); err != nil {
-		return t.fail(err)
-	}
-	return nil
 }
 
 // fail remembers what may have broken the transaction.

@@ -188,17 +188,6 @@ func (s *Store) receive(ctx context.Context, conn *pgx.Conn, begun func()) error
 	}
 }
 
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
-}
-
 const (
 	channelName = "daybook_{tag}"
 	listenSQL   = `LISTEN "` + channelName + `"`

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // database is one test's database.
@@ -48,7 +48,7 @@ func createDatabase(ctx context.Context, admin string, migrated bool, cfg postgr
 
 func create(ctx context.Context, conn *pgx.Conn, name, template string) error {
 	// file_copy is more than twice as fast as the default for small templates.
-	_, err := conn.Exec(ctx, fmt.Sprintf("CREATE DATABASE %s TEMPLATE %s STRATEGY file_copy", ident(name), ident(template)))
+	_, err := conn.Exec(ctx, fmt.Sprintf("CREATE DATABASE %s TEMPLATE %s STRATEGY file_copy", pgsql.Quote(name), pgsql.Quote(template)))
 	if err != nil {
 		return fmt.Errorf("create database %s: %w", name, err)
 	}
@@ -73,8 +73,7 @@ func (db database) connect(ctx context.Context, cfg config) (*pgxpool.Pool, erro
 func (db database) drop(ctx context.Context) error {
 	return admins.with(ctx, db.admin, func(conn *pgx.Conn) error {
 		err := drop(ctx, conn, db.name)
-		var pg *pgconn.PgError
-		if !errors.As(err, &pg) || pg.Code != "55006" {
+		if !pgsql.Is(err, "55006") {
 			return err
 		}
 		// Prepared transactions are the one thing that FORCE does not end.
@@ -86,7 +85,7 @@ func (db database) drop(ctx context.Context) error {
 }
 
 func drop(ctx context.Context, conn *pgx.Conn, name string) error {
-	_, err := conn.Exec(ctx, fmt.Sprintf("DROP DATABASE IF EXISTS %s WITH (FORCE)", ident(name)))
+	_, err := conn.Exec(ctx, fmt.Sprintf("DROP DATABASE IF EXISTS %s WITH (FORCE)", pgsql.Quote(name)))
 	return err
 }
 
@@ -130,5 +129,3 @@ func withDatabase(text, name string) string {
 	}
 	return text + " dbname=" + name // the last one counts
 }
-
-func ident(name string) string { return pgx.Identifier{name}.Sanitize() }

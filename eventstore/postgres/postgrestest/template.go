@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // abandoned is the age at which a test's database is taken for left behind.
@@ -70,8 +70,8 @@ func makeTemplate(ctx context.Context, conn *pgx.Conn, admin, name string, cfg p
 	}
 	// Nobody may connect to it again, or it could not be copied.
 	for _, sql := range []string{
-		fmt.Sprintf("ALTER DATABASE %s WITH ALLOW_CONNECTIONS false", ident(unfinished)),
-		fmt.Sprintf("ALTER DATABASE %s RENAME TO %s", ident(unfinished), ident(name)),
+		fmt.Sprintf("ALTER DATABASE %s WITH ALLOW_CONNECTIONS false", pgsql.Quote(unfinished)),
+		fmt.Sprintf("ALTER DATABASE %s RENAME TO %s", pgsql.Quote(unfinished), pgsql.Quote(name)),
 	} {
 		if err := execWhenFree(ctx, conn, sql); err != nil {
 			return err
@@ -99,8 +99,7 @@ func migrate(ctx context.Context, url string, cfg postgres.MigrateConfig) error 
 func execWhenFree(ctx context.Context, conn *pgx.Conn, sql string) error {
 	for {
 		_, err := conn.Exec(ctx, sql)
-		var pg *pgconn.PgError
-		if !errors.As(err, &pg) || pg.Code != "55006" {
+		if !pgsql.Is(err, "55006") {
 			return err
 		}
 		select {
@@ -124,7 +123,7 @@ func dropAbandoned(ctx context.Context, conn *pgx.Conn, now time.Time) {
 	}
 	for _, name := range names {
 		if made, ok := madeAt(name); ok && now.Sub(made) > abandoned {
-			_, _ = conn.Exec(ctx, "DROP DATABASE IF EXISTS "+ident(name))
+			_, _ = conn.Exec(ctx, "DROP DATABASE IF EXISTS "+pgsql.Quote(name))
 		}
 	}
 }

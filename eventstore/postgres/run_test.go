@@ -1,0 +1,38 @@
+package postgres_test
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+)
+
+// maintenanceTracer records which maintenance functions have been called.
+type maintenanceTracer struct{ ranges, outcomes atomic.Bool }
+
+func (m *maintenanceTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
+	m.ranges.CompareAndSwap(false, strings.Contains(q.SQL, "ensure_ranges"))
+	m.outcomes.CompareAndSwap(false, strings.Contains(q.SQL, "turn_outcomes"))
+	return ctx
+}
+
+func (*maintenanceTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func TestIdleRunUsesOnePoolConnection(t *testing.T) {
+	t.Parallel()
+	var called maintenanceTracer
+	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.Tracer = &called }))
+	store := openStore(t, pool, postgres.Config{})
+	livetest.Start(t, store.Run)
+	livetest.Eventually(t, "both tasks have run", func() bool { return called.ranges.Load() && called.outcomes.Load() })
+	if n := store.Pool().Stat().NewConnsCount(); n != 1 {
+		t.Errorf("the store opened %d connections, want 1", n)
+	}
+}
