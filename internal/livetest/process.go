@@ -42,7 +42,7 @@ type Child struct {
 func Spawn(t testing.TB, c Child) *Process {
 	t.Helper()
 	if sigStop == nil {
-		t.Skip("needs Unix signals")
+		t.Fatal("crash tests need Unix signals: run them on Linux or macOS")
 	}
 	exe, err := os.Executable()
 	if err != nil {

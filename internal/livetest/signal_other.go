@@ -4,5 +4,5 @@ package livetest
 
 import "os"
 
-// Processes cannot be suspended here, so Spawn skips the test.
+// Processes cannot be suspended here, so Spawn fails the test.
 var sigStop, sigContinue os.Signal
