@@ -184,22 +184,12 @@ func (r *Repository[S, E]) goOn(ctx context.Context, stream eventstore.StreamID,
 		return state, false, nil
 	}
 	state = loaded[S]{state: opened, trail: from.trail, cached: true}
-	for recorded, err := range r.store.ReadStream(ctx, stream, eventstore.Range{From: from.version}) {
-		switch {
-		case err != nil:
-			return loaded[S]{}, false, err
-		case stands:
-			if err := r.foldOne(&state, stream, recorded); err != nil {
-				return loaded[S]{}, false, err
-			}
-		case recorded.Version != from.version || recorded.ID != from.last:
-			return loaded[S]{}, false, nil
-		default:
-			stands = true
-		}
+	stands, err = r.foldAfter(&state, stream, r.store.ReadStream(ctx, stream, eventstore.Range{From: from.version}), from.endsWith, nil)
+	if !stands {
+		return loaded[S]{}, false, err
 	}
 	state.replayed = max(state.replayed, state.folded)
-	if stands && state.folded == 0 {
+	if state.folded == 0 {
 		state.kept = &from
 	}
 	return state, stands, nil
@@ -232,22 +222,13 @@ func (r *Repository[S, E]) put(stream eventstore.StreamID, base loaded[S], pendi
 		return
 	}
 	after := base.trail
-	if r.snapshots != nil { // what was stored since this command was loaded
-		if v, takenAt := r.snapshots.queue.latest(stream, base.seen); v > after.snapshot {
-			after.snapshot, after.since, after.replayed = v, takenAt, int(max(base.version-v, 0))
-			if v >= base.version {
-				after.types = nil
-			}
-		}
-	}
 	after.version += eventstore.Version(len(pending))
 	after.last = pending[len(pending)-1].ID
 	if r.snapshots != nil {
+		f := r.facts(stream, base, pending, after.version)
+		after.snapshot, after.since, after.replayed, after.types = f.Last, f.LastAt, f.Replayed, f.Events
 		if after.since.IsZero() {
-			after.since = r.snapshots.policy.Clock() // its first event has just been recorded
-		}
-		for _, e := range pending {
-			after.types = withType(after.types, e.Type)
+			after.since = f.Now // its first event has just been recorded
 		}
 	}
 	r.cache.put(stream, keptState[S]{state: k, trail: after}, func() bool { return base.version == 0 || r.eras.now(base.era) })

@@ -33,6 +33,7 @@
 //     decision, whatever the state and the rules are by then. Refusals are outcomes; faults of the store are none.
 //   - Commands of one repository on one aggregate follow each other in the order in which they came. That saves work and
 //     guards nothing: what has lasted a second no longer keeps the next one waiting.
+//   - Queues and recent keys are held per store value, so stores in one process do not affect each other.
 //   - The last try locks the streams before it loads, if the store can, so commands of other processes cannot starve it.
 //   - The state after a command is folded from the stored form of its events: it equals what the next load finds. An
 //     event that could be written but not read back is refused before it is stored.

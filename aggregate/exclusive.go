@@ -1,11 +1,6 @@
 package aggregate
 
-import (
-	"context"
-	"errors"
-
-	"github.com/daybook-go/daybook/eventstore"
-)
+import "github.com/daybook-go/daybook/eventstore"
 
 // Exclusive lets a command decide while nobody else, in any process, can append to its streams. It then meets no
 // conflict, at the price of a connection and of everybody else's waiting for as long as it loads and decides. It is for
@@ -29,41 +24,4 @@ func (c *command) locker(last bool) eventstore.StreamLocker {
 	}
 	locker, _ := c.store.(eventstore.StreamLocker)
 	return locker
-}
-
-// exclusively runs and stores the work while its streams are locked.
-func (c *command) exclusively(ctx context.Context, locker eventstore.StreamLocker) (Receipt, error) {
-	var claim *eventstore.Claim
-	if c.key != nil {
-		claim = &c.key.claim
-	}
-	var decided, sent bool
-	var refusal error
-	var done stored
-	err := locker.WithStreamsLocked(ctx, claim, c.streams, func(ctx context.Context, locked eventstore.LockedStreams) (err error) {
-		decided, sent = false, false
-		if refusal = c.decide(ctx); refusal != nil {
-			return refusal // it comes back as it is, and is answered outside
-		}
-		decided = true
-		if !c.hasToSend() {
-			return nil
-		}
-		sent = true
-		done, err = c.send(ctx, locked)
-		return err
-	})
-	switch {
-	case refusal != nil && !decided:
-		return c.refuse(ctx, refusal)
-	case decided && !sent: // nothing that a failure of the lock could undo
-		return c.committed(ctx, stored{})
-	case sent && errors.Is(err, eventstore.ErrUnconfirmed):
-		// The lock is gone, the events are the same: they are found, or stored now, or were overtaken.
-		done, err = sendAgain(ctx, c.retry, err, func() (stored, error) { return c.send(ctx, c.plainly()) })
-	}
-	if err != nil {
-		return c.failed(ctx, err)
-	}
-	return c.committed(ctx, done)
 }

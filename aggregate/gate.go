@@ -17,32 +17,32 @@ type gateKey struct {
 	scope, key string
 }
 
-// enterGate waits for a command with the same key, or, when the caller asked to be told, returns an
-// [*eventstore.InProgressError] while there is one, here or in another process. waited says that there was one. leave
-// says whether the outcome is stored: then all that wait may go and look at once.
-func enterGate(ctx context.Context, store eventstore.OnceAppender, claim eventstore.Claim, tell bool) (leave func(known bool), waited bool, err error) {
-	place := gateKey{scope: claim.Scope, key: claim.Key}
-	if reflect.TypeOf(store).Comparable() { // else all such stores share a line, which costs time only
-		place.store = store
+// enter waits for other calls with the key. With [TellIfRunning] it returns an [*eventstore.InProgressError] instead,
+// also for a call in another process. If an outcome is stored, leave releases all waiting calls at once.
+func (k *keyed) enter(ctx context.Context) (leave func(repeated bool), err error) {
+	place, history := gateKey{k, k.claim.Scope, k.claim.Key}, (*keyHistory)(nil)
+	if reflect.ValueOf(k.store).Comparable() { // otherwise the store has no identity, and the call shares nothing
+		place.store, history = k.store, historyOf(k.store)
 	}
-	if !tell {
-		me, err := running.enter(ctx, place)
-		if err != nil {
-			return nil, false, err
-		}
-		return func(known bool) { running.leave(place, me, known) }, me.come != nil, nil
-	}
-	me := running.tryEnter(place)
-	if me == nil {
-		return nil, false, &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
-	}
-	release, err := store.HoldKey(ctx, claim)
-	if err != nil {
+	var me *turn
+	release := func() {}
+	if !k.option.tell {
+		me, err = running.enter(ctx, place)
+	} else if me = running.tryEnter(place); me == nil {
+		err = &eventstore.InProgressError{Scope: k.claim.Scope, Key: k.claim.Key}
+	} else if release, err = k.store.HoldKey(ctx, k.claim); err != nil {
 		running.leave(place, me, false)
-		return nil, false, err
 	}
-	return func(known bool) {
+	if err != nil {
+		return nil, err
+	}
+	waited := me.come != nil
+	k.doubtful = waited || history != nil && history.likelyDuplicate(k.claim)
+	return func(repeated bool) {
+		if history != nil {
+			history.add(k.claim, repeated)
+		}
 		release()
-		running.leave(place, me, known)
-	}, false, nil
+		running.leave(place, me, k.stored)
+	}, nil
 }

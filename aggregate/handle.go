@@ -85,6 +85,7 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 		return member.Decide(decide)
 	}
 	receipt, err := c.execute(ctx)
+	c.observe(receipt, err)
 	result := Result[S]{Attempts: receipt.Attempts, Merged: receipt.Merged, Repeated: receipt.Repeated, Token: receipt.Token}
 	switch {
 	case receipt.Repeated && err == nil:

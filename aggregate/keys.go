@@ -8,11 +8,10 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"strings"
-	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/keydetail"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // WithIdempotencyKey gives a command a name, so that it takes effect once however often it is sent, by whichever
@@ -115,7 +114,7 @@ type keyed struct {
 	aliases [][]byte
 	// doubtful: there is reason to think that an outcome is stored, so it is looked for before anything is decided.
 	doubtful bool
-	refused  bool // this call has stored a refusal
+	stored   bool // an outcome is known to be stored
 }
 
 func newKeyed(ctx context.Context, store any, option *IdempotencyOption, operation string, refusals []Refusal) (*keyed, error) {
@@ -173,8 +172,19 @@ func (k *keyed) underAlias(ctx context.Context, reused error) (eventstore.Outcom
 	return eventstore.Outcome{}, false, reused
 }
 
+// record stores an outcome without events.
+func (k *keyed) record(ctx context.Context, retry Retry, outcome eventstore.Outcome) (eventstore.Outcome, error) {
+	send := func() (eventstore.Outcome, error) { return k.store.AppendOnce(ctx, k.claim, outcome) }
+	stored, err := send()
+	if errors.Is(err, eventstore.ErrUnconfirmed) {
+		return resend(ctx, retry, err, send)
+	}
+	return stored, err
+}
+
 // ended notes that an outcome is stored under the key, for who gave it by a context.
 func (k *keyed) ended(outcome eventstore.Outcome) {
+	k.stored = true
 	if use := k.option.inContext; use != nil {
 		if outcome.Kind == eventstore.OutcomeRefused {
 			use.refusal.Store(&outcome.Code)
@@ -188,8 +198,8 @@ func (k *keyed) outcomeOf(err error, more []Refusal) (eventstore.Outcome, bool) 
 	if !lasting(err) {
 		return eventstore.Outcome{}, false
 	}
-	outcome := eventstore.Outcome{Kind: eventstore.OutcomeRefused, Text: storable(err.Error())}
-	for _, r := range append(append(k.refusals[:len(k.refusals):len(k.refusals)], more...), alwaysRefuses...) {
+	outcome := eventstore.Outcome{Kind: eventstore.OutcomeRefused, Text: safetext.Truncate(err.Error(), maxText)}
+	for _, r := range slices.Concat(k.refusals, more, alwaysRefuses) {
 		if errors.Is(err, r.err) {
 			outcome.Code = r.code
 			break
@@ -216,16 +226,7 @@ func lasting(err error) bool {
 
 const maxText = 8 << 10
 
-// storable makes a text one that every store takes: a refusal must not fail because of its words.
-func storable(text string) string {
-	text = strings.ReplaceAll(strings.ToValidUTF8(text, "\uFFFD"), "\x00", "\uFFFD")
-	if len(text) <= maxText {
-		return text
-	}
-	return strings.ToValidUTF8(text[:maxText-len("…")], "") + "…"
-}
-
-// answer turns an outcome that was stored by an earlier call into this call's error.
+// answer turns a stored outcome into this call's error.
 func (k *keyed) answer(outcome eventstore.Outcome) error {
 	k.ended(outcome)
 	switch outcome.Kind {
@@ -235,7 +236,7 @@ func (k *keyed) answer(outcome eventstore.Outcome) error {
 		return &ExpiredError{Scope: k.claim.Scope, Key: k.claim.Key, At: outcome.At}
 	}
 	refused := &RefusedError{Code: outcome.Code, Text: outcome.Text, At: outcome.At}
-	for _, r := range append(k.refusals[:len(k.refusals):len(k.refusals)], alwaysRefuses...) {
+	for _, r := range slices.Concat(k.refusals, alwaysRefuses) {
 		if r.code == outcome.Code && outcome.Code != "" {
 			refused.sentinel = r.err
 			break
@@ -243,24 +244,3 @@ func (k *keyed) answer(outcome eventstore.Outcome) error {
 	}
 	return refused
 }
-
-// repeats is what part of the last commands with a key were repeats. While they are rare, a command is not looked up
-// before it is decided, which would cost each of them a round trip: a repeat is then recognised by the append. When
-// clients send again what they have no answer to, they come in numbers, and the look-up saves more than it costs.
-var repeats rate
-
-// rate is a part of one, smoothed over the last few dozen.
-type rate struct{ smoothed atomic.Int64 }
-
-const whole = 1 << 16
-
-func (r *rate) note(hit bool) {
-	now, before := int64(0), r.smoothed.Load()
-	if hit {
-		now = whole
-	}
-	r.smoothed.CompareAndSwap(before, before+(now-before)/32) // one that is lost does not matter
-}
-
-// high: more than one in 16.
-func (r *rate) high() bool { return r.smoothed.Load() > whole/16 }

@@ -101,6 +101,10 @@ type trail struct {
 	era, seen uint64
 }
 
+func (t trail) endsWith(e eventstore.RecordedEvent) bool {
+	return e.Version == t.version && e.ID == t.last
+}
+
 // withType adds a name to a set of few, which may be shared.
 func withType(types []string, name string) []string {
 	if slices.Contains(types, name) {
@@ -190,17 +194,37 @@ func (r *Repository[S, E]) replay(ctx context.Context, stream eventstore.StreamI
 	return state, err
 }
 
-// fold folds events, the first of which must follow state, into it.
+// fold folds events into state. Their versions must continue that of state.
 func (r *Repository[S, E]) fold(state *loaded[S], stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error]) error {
+	_, err := r.foldAfter(state, stream, events, nil, nil)
+	return err
+}
+
+// foldAfter is fold for events that begin with the last event of state. isLast recognizes that event; found is false if
+// it is missing. each sees the type of every folded event. Both functions may be nil.
+func (r *Repository[S, E]) foldAfter(
+	state *loaded[S], stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error],
+	isLast func(eventstore.RecordedEvent) bool, each func(eventType string),
+) (found bool, err error) {
+	found = isLast == nil || state.version == 0
 	for recorded, err := range events {
-		if err != nil {
-			return err
-		}
-		if err := r.foldOne(state, stream, recorded); err != nil {
-			return err
+		switch {
+		case err != nil:
+			return false, err
+		case found:
+			if err := r.foldOne(state, stream, recorded); err != nil {
+				return false, err
+			}
+			if each != nil {
+				each(recorded.Type)
+			}
+		case !isLast(recorded):
+			return false, nil
+		default:
+			found, state.last = true, recorded.ID
 		}
 	}
-	return nil
+	return found, nil
 }
 
 func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID, recorded eventstore.RecordedEvent) error {

@@ -27,7 +27,7 @@ func (r *Repository[S, E]) In(w *Work, id string) Member[S, E] {
 	if w.over.Load() {
 		return Member[S, E]{err: misuse("%s was asked for after the run of the work was over: use a Work only inside its run", stream)}
 	}
-	if !same(w.store, r.store) {
+	if w.store != r.store { // NewRepository has checked that r.store is comparable
 		return Member[S, E]{err: w.fail(misuse("%s belongs to a repository on another store than the work: one append cannot span both", stream))}
 	}
 	if known, found := w.members[stream]; found {
@@ -224,6 +224,12 @@ func (m *memberOf[S, E]) stored() (state S, err error) {
 			return state, err
 		}
 	}
+	return m.foldPending(state)
+}
+
+// foldPending folds the stored form of the pending events into state.
+func (m *memberOf[S, E]) foldPending(state S) (S, error) {
+	r := m.repository
 	for i := range m.pending {
 		event, err := r.typ.decode(eventstore.RecordedEvent{EventData: m.pending[i], Stream: m.id, Version: m.base.version + eventstore.Version(i) + 1})
 		if err != nil {

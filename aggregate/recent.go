@@ -1,47 +1,59 @@
 package aggregate
 
 import (
+	"cmp"
 	"hash/maphash"
-	"sync"
+	"sync/atomic"
+
+	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// recent remembers the keys of the last commands of this process that have an outcome, so that who sends one again soon
-// is answered by a look-up, and not decided in vain. Two keys of one hash cost a look-up and no more. It is safe for
-// concurrent use.
-type recent struct {
-	mu   sync.Mutex
-	ring [4096]uint64
-	next int
-	in   map[uint64]int // how often each stands in the ring
+// keyHistory predicts whether a command for one store is a duplicate. Only likely duplicates are looked up before they
+// are decided; the append detects the others. A wrong prediction costs a round trip or a decision.
+type keyHistory struct {
+	recent *lru.Cache[uint64, struct{}] // hashes of the latest keys
+	rate   atomic.Int64                 // moving average of the share of duplicates, out of fullRate
 }
 
-var (
-	recentKeys = recent{in: map[uint64]int{}}
-	recentSeed = maphash.MakeSeed()
+const (
+	maxHistories  = 256
+	maxRecentKeys = 4096
+	fullRate      = 1 << 16
 )
 
-func hashOf(claim eventstore.Claim) uint64 {
-	return maphash.String(recentSeed, claim.Scope+"\x00"+claim.Key)
-}
+var (
+	// histories is indexed by the hash of a store, so that it keeps no store alive.
+	histories, _ = lru.New[uint64, *keyHistory](maxHistories)
+	historySeed  = maphash.MakeSeed()
+)
 
-func (r *recent) add(claim eventstore.Claim) {
-	h := hashOf(claim)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	oldest := r.ring[r.next]
-	if r.in[oldest]--; r.in[oldest] <= 0 {
-		delete(r.in, oldest)
+func historyOf(store any) *keyHistory {
+	id := maphash.Comparable(historySeed, store)
+	if h, ok := histories.Get(id); ok {
+		return h
 	}
-	r.ring[r.next] = h
-	r.in[h]++
-	r.next = (r.next + 1) % len(r.ring)
+	h := &keyHistory{}
+	h.recent, _ = lru.New[uint64, struct{}](maxRecentKeys) // the size is valid
+	earlier, _, _ := histories.PeekOrAdd(id, h)
+	return cmp.Or(earlier, h)
 }
 
-func (r *recent) has(claim eventstore.Claim) bool {
-	h := hashOf(claim)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.in[h] > 0
+func hashOf(claim eventstore.Claim) uint64 {
+	return maphash.Comparable(historySeed, [2]string{claim.Scope, claim.Key})
+}
+
+// likelyDuplicate reports whether the key was used recently, or more than one command in 16 is a duplicate.
+func (h *keyHistory) likelyDuplicate(claim eventstore.Claim) bool {
+	return h.rate.Load() > fullRate/16 || h.recent.Contains(hashOf(claim))
+}
+
+func (h *keyHistory) add(claim eventstore.Claim, duplicate bool) {
+	h.recent.Add(hashOf(claim), struct{}{})
+	sample, rate := int64(0), h.rate.Load()
+	if duplicate {
+		sample = fullRate
+	}
+	h.rate.CompareAndSwap(rate, rate+(sample-rate)/32) // a lost update is harmless
 }

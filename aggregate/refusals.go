@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // Refusal is made by [Refuses]. It is an option of [Define], for all commands of a type, and of Handle and Transact.
@@ -25,7 +26,7 @@ func Refuses(code string, err error) Refusal {
 	if code == "" || err == nil {
 		panic(fmt.Sprintf("aggregate: refuses %q, %v: give the error and a code, for example \"insufficient_funds\"", code, err))
 	}
-	if len(code) > maxText || storable(code) != code {
+	if len(code) > maxText || !safetext.Valid(code) {
 		panic(fmt.Sprintf("aggregate: refuses %q: the code cannot be stored: use a short text", code))
 	}
 	return Refusal{code: code, err: err}
@@ -55,9 +56,7 @@ func Expire(ctx context.Context, store eventstore.OnceAppender, key string, opts
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}
-	outcome := eventstore.Outcome{Kind: eventstore.OutcomeExpired}
-	send := func() (eventstore.Outcome, error) { return store.AppendOnce(ctx, k.claim, outcome) }
-	stored, err := certain(ctx, Retry{}, send)
+	stored, err := k.record(ctx, Retry{}, eventstore.Outcome{Kind: eventstore.OutcomeExpired})
 	if errors.Is(err, eventstore.ErrReusedKey) {
 		return eventstore.Outcome{Kind: eventstore.OutcomeDone, Repeated: true}, nil
 	}

@@ -2,14 +2,13 @@ package aggregate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // Retry says how often a command is tried again after a conflict or a busy database, and how long it waits in between.
@@ -43,7 +42,10 @@ func (r Retry) WithDefaults() Retry {
 		r.Cap = 500 * time.Millisecond
 	}
 	if r.Sleep == nil {
-		r.Sleep = sleep
+		r.Sleep = func(ctx context.Context, d time.Duration) error {
+			backoff.Sleep(ctx, d)
+			return ctx.Err()
+		}
 	}
 	return r
 }
@@ -56,51 +58,6 @@ func (r Retry) Wait(ctx context.Context, retry int) error {
 		longest = r.Base << shift
 	}
 	return r.Sleep(ctx, rand.N(longest+1))
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
-}
-
-// maxResend is how often an append without an answer is sent again.
-const maxResend = 5
-
-// certain sends and does not rest until it knows the outcome: after [eventstore.ErrUnconfirmed] it sends again. What is
-// sent must be the same each time, under the same event ids and the same call. The store then either finds it (a repeat)
-// or stores it, or there is a conflict, which proves that it was not stored.
-func certain[T any](ctx context.Context, retry Retry, send func() (T, error)) (T, error) {
-	result, err := send()
-	if !errors.Is(err, eventstore.ErrUnconfirmed) {
-		return result, err
-	}
-	return sendAgain(ctx, retry, err, send)
-}
-
-// sendAgain is what certain does once an answer was lost.
-func sendAgain[T any](ctx context.Context, retry Retry, unconfirmed error, send func() (T, error)) (T, error) {
-	var result T
-	var err error
-	for i := 1; i <= maxResend; i++ {
-		if err = retry.Wait(ctx, i); err != nil {
-			break
-		}
-		result, err = send()
-		if err == nil || errors.Is(err, eventstore.ErrConflict) || errors.Is(err, eventstore.ErrStreamClosed) || errors.Is(err, eventstore.ErrReusedKey) {
-			return result, err
-		}
-	}
-	if eventstore.IsRetryable(err) || errors.Is(err, eventstore.ErrUnconfirmed) {
-		// What made the last attempt fail must not look as if the whole command could be run again.
-		return result, fmt.Errorf("%w (sent again: %v)", unconfirmed, err)
-	}
-	return result, fmt.Errorf("%w (sent again: %w)", unconfirmed, err)
 }
 
 func newEventID() (uuid.UUID, error) {

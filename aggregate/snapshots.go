@@ -128,24 +128,16 @@ func (r *Repository[S, E]) fromSnapshot(
 	if state.state, why = r.snapshots.decode(kept.Data); why != nil {
 		return loaded[S]{}, why, nil
 	}
-	proved := false
-	for recorded, err := range events {
-		switch {
-		case err != nil:
-			return loaded[S]{}, nil, err
-		case proved:
-			if err := r.foldOne(&state, stream, recorded); err != nil {
-				return loaded[S]{}, nil, err
-			}
-		case recorded.Version != kept.Version || recorded.Position != kept.Position:
-			return loaded[S]{}, fmt.Errorf("it was taken at position %s, where the stream has version %d at position %s",
-				kept.Position, recorded.Version, recorded.Position), nil
-		default:
-			proved, state.last = true, recorded.ID
+	why = errNewerSnapshot
+	found, err := r.foldAfter(&state, stream, events, func(e eventstore.RecordedEvent) bool {
+		if e.Version == kept.Version && e.Position == kept.Position {
+			return true
 		}
-	}
-	if !proved {
-		return loaded[S]{}, errNewerSnapshot, nil
+		why = fmt.Errorf("it was taken at position %s, where the stream has version %d at position %s", kept.Position, e.Version, e.Position)
+		return false
+	}, nil)
+	if !found {
+		return loaded[S]{}, why, err
 	}
 	return state, nil, nil
 }

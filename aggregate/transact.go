@@ -2,8 +2,6 @@ package aggregate
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -91,114 +89,7 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 	if c.config.want != nil {
 		return Receipt{}, misuse("IfVersion was given to Transact, which does not know the aggregate that is meant: compare Member.Version in the work")
 	}
-	return c.execute(ctx)
-}
-
-// execute carries the command out and tells the observer.
-func (c *command) execute(ctx context.Context) (Receipt, error) {
-	start := time.Now()
-	receipt, err := c.carryOut(ctx)
-	c.observe(time.Since(start), receipt, err)
+	receipt, err := c.execute(ctx)
+	c.observe(receipt, err)
 	return receipt, err
-}
-
-// carryOut is a command from its key to its outcome.
-func (c *command) carryOut(ctx context.Context) (receipt Receipt, err error) {
-	c.retry = c.config.retry.WithDefaults()
-	if c.config.key == nil {
-		c.config.key = keyOfContext(ctx)
-	}
-	if c.config.key != nil {
-		if c.key, err = newKeyed(ctx, c.store, c.config.key, c.operation, c.config.refusals); err != nil {
-			return Receipt{}, err
-		}
-		leave, waited, err := enterGate(ctx, c.key.store, c.key.claim, c.config.key.tell)
-		if err != nil {
-			return Receipt{}, fmt.Errorf("aggregate: %s: %w", c.operation, err)
-		}
-		c.key.doubtful = waited || recentKeys.has(c.key.claim) || repeats.high()
-		defer func() {
-			if err == nil || receipt.Repeated || c.key.refused {
-				recentKeys.add(c.key.claim)
-			}
-			leave(err == nil || receipt.Repeated)
-			repeats.note(receipt.Repeated)
-		}()
-	}
-	defer c.leaveLanes()
-	for try := 1; ; try++ {
-		receipt, err = c.try(ctx, try > 1 && try > c.retry.Retries)
-		receipt.Attempts, receipt.Merged = c.attempts, c.merged
-		var again *retryableError
-		if !errors.As(err, &again) {
-			return receipt, err
-		}
-		if try > c.retry.Retries {
-			return receipt, fmt.Errorf("aggregate: %s: gave up after %d attempts: %w", c.operation, try, again.err)
-		}
-		if c.hurries() {
-			continue
-		}
-		if err := c.retry.Wait(ctx, try); err != nil {
-			return receipt, fmt.Errorf("aggregate: %s: %w after %d attempts, the last: %w", c.operation, err, try, again.err)
-		}
-	}
-}
-
-// try is one try of the command: look whether it was carried out before if there is reason to, decide (or find that what
-// was decided stands), append.
-func (c *command) try(ctx context.Context, last bool) (receipt Receipt, err error) {
-	if c.key != nil && (c.key.doubtful || c.attempts > 0) {
-		outcome, known, err := c.key.first(ctx)
-		if err != nil {
-			return Receipt{}, classify(c.operation, err)
-		}
-		if known {
-			return c.repeat(outcome)
-		}
-	}
-	defer func() {
-		if p := recover(); p != nil {
-			receipt, err = c.panicked(ctx, p)
-		}
-	}()
-	succeeded := false
-	defer func() {
-		if !succeeded && c.work != nil { // also when a decision panics
-			c.work.forget()
-		}
-	}()
-	locker := c.locker(last)
-	switch {
-	case locker != nil:
-		if err := c.enterLanes(ctx); err != nil {
-			return Receipt{}, err
-		}
-		receipt, err = c.exclusively(ctx, locker)
-	case c.stands(ctx):
-		c.merged++
-		receipt, err = c.append(ctx)
-	default:
-		if err := c.enterLanes(ctx); err != nil {
-			return Receipt{}, err
-		}
-		if refusal := c.decide(ctx); refusal != nil {
-			return c.refuse(ctx, refusal)
-		}
-		receipt, err = c.append(ctx)
-	}
-	succeeded = err == nil && !receipt.Repeated
-	return receipt, err
-}
-
-// append stores what was decided.
-func (c *command) append(ctx context.Context) (Receipt, error) {
-	if !c.hasToSend() {
-		return c.committed(ctx, stored{})
-	}
-	done, err := certain(ctx, c.retry, func() (stored, error) { return c.send(ctx, c.plainly()) })
-	if err != nil {
-		return c.failed(ctx, err)
-	}
-	return c.committed(ctx, done)
 }

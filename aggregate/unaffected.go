@@ -2,7 +2,6 @@ package aggregate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -89,61 +88,31 @@ func (m *memberOf[S, E]) mergeable() bool {
 
 // merge reads what has come in between, and if it leaves the decisions right, puts what is pending behind it. False
 // means that the aggregate must decide again. What was read is kept for that.
-func (m *memberOf[S, E]) merge(ctx context.Context) (bool, error) {
+// Errors are dropped, because the next load meets them again.
+func (m *memberOf[S, E]) merge(ctx context.Context) bool {
 	if !m.mergeable() {
-		return false, nil
+		return false
 	}
-	next, stands, err := m.readBehind(ctx)
-	if err != nil {
-		return false, err
-	}
-	m.setBase(next)
-	if !stands {
-		return false, nil
-	}
-	for i := range m.pending {
-		event, err := m.repository.typ.decode(eventstore.RecordedEvent{EventData: m.pending[i], Stream: m.id, Version: next.version + eventstore.Version(i) + 1})
-		if err != nil {
-			return false, err
-		}
-		m.state = m.repository.typ.evolve(m.state, event)
-	}
-	return true, nil
-}
-
-// readBehind goes on from the state that was decided on, and reports whether every event that came in between leaves the
-// decisions right.
-func (m *memberOf[S, E]) readBehind(ctx context.Context) (next loaded[S], stands bool, err error) {
-	from := m.base.version
+	r, from := m.repository, m.base.version
+	var next loaded[S]
 	if from > 0 {
 		state, err := m.aside.state.open()
 		if err != nil {
-			return next, false, err
+			return false
 		}
 		next = loaded[S]{state: state, trail: m.aside.trail}
 	}
-	r, proved := m.repository, from == 0
-	stands = true
-	for recorded, err := range r.store.ReadStream(ctx, m.id, eventstore.Range{From: from}) {
-		switch {
-		case err != nil:
-			return next, false, err
-		case proved:
-			if err := r.foldOne(&next, m.id, recorded); err != nil {
-				return next, false, err
-			}
-			stands = stands && r.typ.unaffected.stands(m.pending, recorded.Type)
-		case recorded.Version != from || recorded.ID != m.base.last:
-			return next, false, errAnotherHistory
-		default:
-			proved = true
-		}
+	stands := true
+	found, err := r.foldAfter(&next, m.id, r.store.ReadStream(ctx, m.id, eventstore.Range{From: from}), m.base.endsWith, func(by string) {
+		stands = stands && r.typ.unaffected.stands(m.pending, by)
+	})
+	if err != nil || !found {
+		return false
 	}
-	if !proved {
-		return next, false, errAnotherHistory
+	m.setBase(next)
+	if !stands || next.version == from {
+		return false
 	}
-	return next, stands && next.version > from, nil
+	m.state, err = m.foldPending(m.state)
+	return err == nil
 }
-
-// errAnotherHistory: the stream is not the one that was read before. The next run finds out what it is now.
-var errAnotherHistory = errors.New("the stream has another history than when it was read")

@@ -2,7 +2,6 @@ package aggregate
 
 import (
 	"context"
-	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -35,7 +34,7 @@ type member interface {
 	refusals() []Refusal
 	// mergeable and merge are about appending what is pending behind what came in between; see [Unaffected].
 	mergeable() bool
-	merge(ctx context.Context) (bool, error)
+	merge(ctx context.Context) bool
 	committed(ctx context.Context)
 	forget()
 }
@@ -52,26 +51,16 @@ func (w *Work) fail(err error) error {
 }
 
 // writes returns what the members have pending, and what they have read, in the order in which they were first touched,
-// and how many events that is.
-func (w *Work) writes() (writes []eventstore.Write, events int) {
+// with the resulting versions and the number of events.
+func (w *Work) writes() (writes []eventstore.Write, streams []eventstore.OutcomeStream, events int) {
 	for _, m := range w.order {
 		if write, touched := m.write(); touched {
 			writes = append(writes, write)
+			streams = append(streams, eventstore.OutcomeStream{Stream: write.Stream, Version: m.version(), Events: len(write.Events)})
 			events += len(write.Events)
 		}
 	}
-	return writes, events
-}
-
-// versions are those of the touched members, as the work would have them.
-func (w *Work) versions() map[eventstore.StreamID]eventstore.Version {
-	versions := make(map[eventstore.StreamID]eventstore.Version, len(w.order))
-	for _, m := range w.order {
-		if _, touched := m.write(); touched {
-			versions[m.stream()] = m.version()
-		}
-	}
-	return versions
+	return writes, streams, events
 }
 
 // place returns the lanes, in the order in which they are taken, and the streams of the touched members.
@@ -108,26 +97,4 @@ func (w *Work) forget() {
 	for _, m := range w.order {
 		m.forget()
 	}
-}
-
-// behind puts the work behind the events that it met on a stream, if they leave what was decided right.
-func (w *Work) behind(ctx context.Context, met eventstore.StreamID) bool {
-	m := w.members[met]
-	if m == nil {
-		return false
-	}
-	merged, err := m.merge(ctx)
-	return merged && err == nil // what went wrong is met again by the next run
-}
-
-// mergeable reports whether behind could succeed.
-func (w *Work) mergeable(met eventstore.StreamID) bool {
-	m := w.members[met]
-	return m != nil && m.mergeable()
-}
-
-// same reports whether two values are one store. What a repository has can be compared; what Transact was given may not.
-func same(a, b any) bool {
-	t := reflect.TypeOf(a)
-	return t == reflect.TypeOf(b) && (t == nil || t.Comparable()) && a == b
 }

@@ -1,0 +1,182 @@
+package aggregate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// execute runs attempts until one succeeds or fails for good, or the retries are used up.
+func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
+	c.start, c.aside = time.Now(), map[eventstore.StreamID]any{}
+	if option := cmp.Or(c.config.key, keyOfContext(ctx)); option != nil {
+		if c.key, err = newKeyed(ctx, c.store, option, c.operation, c.config.refusals); err != nil {
+			return Receipt{}, err
+		}
+		leave, err := c.key.enter(ctx)
+		if err != nil {
+			return Receipt{}, fmt.Errorf("aggregate: %s: %w", c.operation, err)
+		}
+		defer func() { leave(receipt.Repeated) }()
+	}
+	defer c.leaveLanes()
+	retry, skippedWait := c.config.retry.WithDefaults(), false
+	for n := 1; ; n++ {
+		receipt, err = c.attempt(ctx, n > 1 && n > retry.Retries)
+		receipt.Attempts, receipt.Merged = c.attempts, c.merged
+		cause, retryable := errors.AsType[*retryableError](err)
+		switch {
+		case !retryable:
+			return receipt, err
+		case n > retry.Retries:
+			return receipt, fmt.Errorf("aggregate: %s: gave up after %d attempts: %w", c.operation, n, cause.err)
+		case !skippedWait && c.conflicting != nil && c.conflicting.mergeable():
+			skippedWait = true // the first merge needs no backoff
+		default:
+			if err := retry.Wait(ctx, n); err != nil {
+				return receipt, fmt.Errorf("aggregate: %s: %w after %d attempts, the last: %w", c.operation, err, n, cause.err)
+			}
+		}
+	}
+}
+
+// attempt looks up the key if a duplicate is likely, decides, and appends. It keeps the previous decision if
+// [Unaffected] allows that. The last attempt locks its streams.
+func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err error) {
+	lookUp := c.key != nil && (c.key.doubtful || c.attempts > 0)
+	if lookUp {
+		outcome, known, err := c.key.first(ctx)
+		if err != nil {
+			return Receipt{}, classify(c.operation, err)
+		}
+		if known {
+			return c.repeat(outcome)
+		}
+	}
+	committed := false
+	defer func() {
+		if !committed && c.work != nil {
+			c.work.forget()
+		}
+		if c.key == nil || lookUp {
+			return
+		}
+		// A duplicate decides on a later state than the original did, and may panic on it.
+		if p := recover(); p != nil {
+			outcome, known, lookErr := c.key.first(ctx)
+			if lookErr != nil || !known {
+				panic(p)
+			}
+			receipt, err = c.repeat(outcome)
+		}
+	}()
+
+	var outcome eventstore.Outcome
+	var refusal error
+	c.sent = false
+	locker := c.locker(last)
+	if locker == nil && c.conflicting != nil && c.conflicting.merge(ctx) {
+		c.merged++
+		outcome, err = c.append(ctx, c.store)
+	} else if err = c.enterLanes(ctx); err != nil {
+		return Receipt{}, err
+	} else if locker != nil {
+		outcome, refusal, err = c.decideLocked(ctx, locker)
+	} else if refusal = c.decide(ctx); refusal == nil {
+		outcome, err = c.append(ctx, c.store)
+	}
+	if c.sent && errors.Is(err, eventstore.ErrUnconfirmed) {
+		outcome, err = resend(ctx, c.config.retry, err, func() (eventstore.Outcome, error) { return c.append(ctx, c.store) })
+	}
+	switch {
+	case refusal != nil:
+		return c.refuse(ctx, refusal)
+	case err != nil:
+		return c.failed(ctx, err)
+	case !outcome.Repeated:
+		c.work.committed(ctx)
+		committed = true
+	}
+	return c.receipt(outcome)
+}
+
+// decide runs the caller's function on a new Work. A store error wins over the function's result.
+func (c *command) decide(ctx context.Context) error {
+	c.attempts++
+	w := &Work{ctx: ctx, store: c.store, operation: c.operation, members: map[eventstore.StreamID]member{}, aside: c.aside}
+	c.work, c.conflicting = w, nil
+	defer w.over.Store(true)
+	err := c.run(w)
+	return cmp.Or(w.failed, err)
+}
+
+// decideLocked decides and appends while the command's streams are locked.
+func (c *command) decideLocked(ctx context.Context, locker eventstore.StreamLocker) (outcome eventstore.Outcome, refusal, err error) {
+	var claim *eventstore.Claim
+	if c.key != nil {
+		claim = &c.key.claim
+	}
+	decided := false
+	err = locker.WithStreamsLocked(ctx, claim, c.streams, func(ctx context.Context, locked eventstore.LockedStreams) (err error) {
+		refusal = c.decide(ctx)
+		if decided = refusal == nil; decided {
+			outcome, err = c.append(ctx, locked)
+		}
+		return cmp.Or(refusal, err)
+	})
+	if decided && !c.sent {
+		err = nil // a lost lock undoes nothing
+	}
+	return outcome, refusal, err
+}
+
+// append sends the decision once, to the store or to its locked streams.
+func (c *command) append(ctx context.Context, to eventstore.Appender) (eventstore.Outcome, error) {
+	writes, streams, events := c.work.writes()
+	outcome := eventstore.Outcome{Kind: eventstore.OutcomeDone, Result: c.work.result}
+	if events == 0 { // versions are recorded but not checked
+		writes, outcome.Streams = nil, streams
+	}
+	c.sent = c.key != nil || events > 0
+	var err error
+	if c.key != nil {
+		// newKeyed has checked that the store has AppendOnce too.
+		outcome, err = to.(eventstore.LockedStreams).AppendOnce(ctx, c.key.claim, outcome, writes...)
+	} else if events > 0 {
+		var result eventstore.AppendResult
+		result, err = to.Append(ctx, writes...)
+		outcome.Token, outcome.RecordedAt = result.Token, result.RecordedAt
+	}
+	if !outcome.Repeated {
+		outcome.Streams, outcome.Result = streams, c.work.result
+	}
+	return outcome, err
+}
+
+// maxResend is how often an unconfirmed append is sent again.
+const maxResend = 5
+
+// resend resolves an unconfirmed append. send must use the same event IDs and call ID each time. The store then finds
+// the append, stores it, or rejects it, which proves that it was not stored.
+func resend(ctx context.Context, retry Retry, unconfirmed error, send func() (eventstore.Outcome, error)) (eventstore.Outcome, error) {
+	var result eventstore.Outcome
+	var err error
+	for i := 1; i <= maxResend; i++ {
+		if err = retry.Wait(ctx, i); err != nil {
+			break
+		}
+		result, err = send()
+		if err == nil || errors.Is(err, eventstore.ErrConflict) || errors.Is(err, eventstore.ErrStreamClosed) || errors.Is(err, eventstore.ErrReusedKey) {
+			return result, err
+		}
+	}
+	if eventstore.IsRetryable(err) || errors.Is(err, eventstore.ErrUnconfirmed) {
+		// What made the last attempt fail must not look as if the whole command could be run again.
+		return result, fmt.Errorf("%w (sent again: %v)", unconfirmed, err)
+	}
+	return result, fmt.Errorf("%w (sent again: %w)", unconfirmed, err)
+}
