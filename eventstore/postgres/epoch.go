@@ -65,7 +65,7 @@ func ReadEpoch(ctx context.Context, pool *pgxpool.Pool, schema string) (EpochInf
 }
 
 // mustExist says what is missing better than PostgreSQL does.
-func mustExist(ctx context.Context, q querier, schema string) error {
+func mustExist(ctx context.Context, q pgsql.DB, schema string) error {
 	have, err := schemaVersion(ctx, q, schema)
 	if err == nil && have == 0 {
 		err = &SchemaError{Schema: schema, Want: latestVersion()}
@@ -73,7 +73,7 @@ func mustExist(ctx context.Context, q querier, schema string) error {
 	return err
 }
 
-func readEpoch(ctx context.Context, q querier, schema string) (EpochInfo, error) {
+func readEpoch(ctx context.Context, q pgsql.DB, schema string) (EpochInfo, error) {
 	var i EpochInfo
 	var epoch pgtype.UUID
 	var madeSystem, system int64

@@ -190,8 +190,6 @@ func GrantsScript(schema, role string) (string, error) {
 	return strings.ReplaceAll(expand(grantsSQL, schema), "{role}", pgsql.Quote(role)), nil
 }
 
-type querier = pgsql.DB
-
 // SchemaVersion returns the version of the store in schema ("" for "daybook"), which is the number of the last migration
 // that was applied: 0 when there is no store. It writes nothing.
 func SchemaVersion(ctx context.Context, pool *pgxpool.Pool, schema string) (int, error) {
