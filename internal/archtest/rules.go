@@ -75,7 +75,7 @@ var rules = []rule{
 	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/logtail", "internal/registry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "eventstore/postgres/internal/...", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/bulk", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},
-	{pkg: "internal/registry", may: []string{"eventstore"}, foreign: [][]string{pgx}},
+	{pkg: "internal/registry", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/service", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry"}, foreign: [][]string{pgx, small}},
 	{pkg: "internal/parking", may: []string{"eventstore", "internal/registry", "internal/retry"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/consumer", may: runtimeAnd("internal/logtail", "internal/owner"), foreign: [][]string{ids, pgx, small}},
