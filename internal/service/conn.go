@@ -40,7 +40,7 @@ func (p *Pool) Acquire(ctx context.Context) (*Conn, error) {
 		resume()
 		return nil, ctx.Err()
 	}
-	db, freeSlot := p.Work, sync.OnceFunc(func() { <-p.slots })
+	db, freeSlot := p.handlers, sync.OnceFunc(func() { <-p.slots })
 	if p.overflow == nil {
 		return p.acquire(ctx, db, freeSlot, freeSlot)
 	}
@@ -50,7 +50,7 @@ func (p *Pool) Acquire(ctx context.Context) (*Conn, error) {
 	}
 	slow := time.AfterFunc(slowHandler, freeSlot)
 	return p.acquire(ctx, db, freeSlot, func() {
-		if slow.Stop(); db == p.Work {
+		if slow.Stop(); db == p.handlers {
 			p.inWork.Add(-1)
 		}
 		freeSlot()

@@ -25,7 +25,7 @@ const (
 )
 
 // Pool holds the connections of all components that run together. It is separate from the application's pool, so that
-// neither can starve the other. Each part may have a single connection: never use one while holding a connection of it.
+// neither can starve the other. Its parts may have one connection and may be the same: hold one connection at a time.
 type Pool struct {
 	// Work serves active consumers; a standby leaves it empty. Transactions that run user code use [Pool.Acquire].
 	Work *pgxpool.Pool
@@ -37,6 +37,7 @@ type Pool struct {
 	Shared sync.Map
 
 	user     *pgxpool.Pool
+	handlers *pgxpool.Pool // Work, except at MinConns
 	slots    chan struct{} // one per running handler
 	overflow *pgxpool.Pool // used while slow handlers fill Work; nil if the size is a hard limit
 	capacity int32         // the number of handlers that can hold a connection
@@ -72,6 +73,9 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 		Work: sized(work), Leases: sized(reserve), Background: sized(reserve), overflow: sized(overflow),
 		user: user, slots: make(chan struct{}, slots), capacity: int32(slots + overflow),
 	}
+	if p.handlers = p.Work; work == 1 { // none to leave
+		p.Work = p.Background
+	}
 	if err != nil {
 		p.Close()
 		return nil, err
@@ -84,7 +88,7 @@ func (p *Pool) Close() {
 	ctx, closed := context.WithCancel(context.Background())
 	go func() {
 		defer closed()
-		for _, db := range []*pgxpool.Pool{p.Leases, p.Background, p.overflow, p.Work} {
+		for _, db := range []*pgxpool.Pool{p.Leases, p.Background, p.overflow, p.handlers} {
 			if db != nil {
 				db.Close()
 			}
