@@ -5,17 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/panics"
-	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
@@ -34,9 +29,9 @@ type call struct {
 	abandoned bool // its timers were given back: how it ends does not matter
 }
 
-func (c *call) give() []Timer {
-	list := make([]Timer, len(c.entries))
-	for i, e := range c.entries {
+func timersOf(entries []*entry) []Timer {
+	list := make([]Timer, len(entries))
+	for i, e := range entries {
 		list[i] = e.Timer
 	}
 	return list
@@ -54,12 +49,20 @@ func (c *call) names() []string {
 func (r *Runner) call(group []*entry) {
 	c := &call{in: r.run, entries: group, began: time.Now()}
 	r.calls[c] = struct{}{}
-	ctx, cancel := context.WithTimeout(c.in.work, r.cfg.Timeout)
-	late := time.AfterFunc(r.cfg.Timeout+min(hangs, r.cfg.Timeout), func() { r.hangs(c) })
 	go func() {
-		err := r.safely(ctx, c.give())
-		late.Stop()
-		cancel()
+		result := make(chan error, 1)
+		err := r.guard.Call(c.in.work, c, r.cfg.Timeout, func(ctx context.Context) (err error) {
+			err = service.ErrAbandoned // the result of an abandoned call that panics
+			defer func() { result <- err }()
+			return r.handle(ctx, timersOf(c.entries))
+		})
+		if p, ok := errors.AsType[*service.PanicError](err); ok {
+			r.log.Error("a handler of timers panicked", "panic", p.Kind, "stack", p.Stack)
+			err = fmt.Errorf("timers: %w", err)
+		} else if errors.Is(err, service.ErrAbandoned) {
+			r.hangs(c)
+			err = <-result
+		}
 		if err == nil {
 			r.cfg.Probe(ProbeHandled)
 		}
@@ -67,22 +70,10 @@ func (r *Runner) call(group []*entry) {
 	}()
 }
 
-// safely makes an error of a panic.
-func (r *Runner) safely(ctx context.Context, list []Timer) (err error) {
-	defer func() {
-		if value := recover(); value != nil {
-			err = fmt.Errorf("timers: the handler panicked: %s", panics.Describe(value))
-			r.log.Error("a handler of timers panicked", "panic", panics.Describe(value), "stack", panics.Stack())
-		}
-	}()
-	return r.handle(ctx, list)
-}
-
 // hangs notes that a call ignores the end of its context.
 func (r *Runner) hangs(c *call) {
 	r.mu.Lock()
-	_, atWork := r.calls[c]
-	if !atWork || c.abandoned {
+	if c.abandoned || c.in.work.Err() != nil {
 		r.mu.Unlock()
 		return
 	}
@@ -112,16 +103,14 @@ func (r *Runner) ended(c *call, err error) {
 	case err == nil:
 		r.status.Fired += int64(len(c.entries))
 		r.drop(len(c.entries))
-	case r.stopping:
+	case c.in.ctx.Err() != nil:
 		r.hold(c.entries...) // to be given back
 	case away(err):
 		if r.lines.allows(time.Now()) {
 			r.log.Warn("timers that are due wait for the database", "timers", shortly(c.names()), "error", err.Error())
 		}
 		for _, e := range c.entries {
-			pauses := backoff{e.pause}
-			e.fire = now.Add(pauses.next())
-			e.pause = pauses.step
+			e.fire = now.Add(e.outage.Next())
 		}
 		r.hold(c.entries...)
 	case len(c.entries) > 1:
@@ -151,9 +140,6 @@ func (r *Runner) ended(c *call, err error) {
 	}
 	delete(r.calls, c)
 	tell(r.moved)
-	if len(r.calls) == 0 {
-		tell(r.quiet)
-	}
 }
 
 // hold puts entries back into the heap.
@@ -199,23 +185,5 @@ func away(err error) bool {
 	if errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) { // so says a handler that knows better
 		return true
 	}
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
-		switch pgsql.Code(pg) {
-		case "40001", "40P01", "55P03", "25006": // serialization failure, deadlock, lock timeout, read-only
-			return true
-		}
-		for _, class := range [...]string{"08", "53", "57P0", "58"} {
-			if strings.HasPrefix(pgsql.Code(pg), class) {
-				return true
-			}
-		}
-		return false
-	}
-	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
-		return false // the call's own time
-	}
-	var connect *pgconn.ConnectError
-	var network net.Error
-	return errors.As(err, &connect) || errors.As(err, &network) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || pgconn.SafeToRetry(err)
+	return !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && service.Unavailable(err)
 }

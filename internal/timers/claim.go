@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
@@ -48,36 +47,22 @@ func claim(ctx context.Context, db DB, request ClaimRequest, begin from) ([]Time
 	}
 	b := &pgx.Batch{}
 	b.Queue(inOrderSQL)
-	b.Queue(pgsql.Expand(claimSQL, request.Schema), request.Queue, micros(request.Now), request.Ahead.Truncate(time.Microsecond), request.Limit,
+	query := b.Queue(pgsql.Expand(claimSQL, request.Schema), request.Queue, micros(request.Now), request.Ahead.Truncate(time.Microsecond), request.Limit,
 		request.Owner, request.Lease.Truncate(time.Microsecond), since, id, begin.recent)
-	results := db.SendBatch(ctx, b)
-	claimed, err := readClaim(results, request.Queue)
-	if closing := results.Close(); err == nil {
-		err = closing
-	}
-	if err != nil {
-		if pool, ok := db.(*pgxpool.Pool); ok { // schedules poll on the application's pool
-			pgsql.ResetIfReadOnly(pool, err)
-		}
+	var claimed []Timer
+	query.Query(func(rows pgx.Rows) (err error) {
+		claimed, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (Timer, error) {
+			t := Timer{Queue: request.Queue}
+			err := row.Scan(&t.Name, &t.ID, &t.Due, &t.Visible, &t.Token, &t.ClaimedAt, &t.LeasedUntil, &t.Attempts, &t.Does, &t.Payload)
+			return t, err
+		})
+		return err
+	})
+	if err := db.SendBatch(ctx, b).Close(); err != nil {
 		return nil, fmt.Errorf("timers: claim of %q: %w", request.Queue, err)
 	}
 	slices.SortFunc(claimed, earlier)
 	return claimed, nil
-}
-
-func readClaim(results pgx.BatchResults, queue string) ([]Timer, error) {
-	if _, err := results.Exec(); err != nil {
-		return nil, err
-	}
-	rows, err := results.Query()
-	if err != nil {
-		return nil, err
-	}
-	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (Timer, error) {
-		t := Timer{Queue: queue}
-		err := row.Scan(&t.Name, &t.ID, &t.Due, &t.Visible, &t.Token, &t.ClaimedAt, &t.LeasedUntil, &t.Attempts, &t.Does, &t.Payload)
-		return t, err
-	})
 }
 
 // earlier is the order in which timers are claimed.

@@ -2,17 +2,15 @@ package timers
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/owner"
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
-	defaultSchema  = "daybook"
 	defaultLease   = 30 * time.Second
 	minLease       = 100 * time.Millisecond
 	maxLease       = 24 * time.Hour
@@ -72,41 +70,23 @@ const (
 
 // Validate joins all faults.
 func (c Config) Validate() error {
-	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
-	if c.Queue == "" {
-		fault("Config.Queue: is empty: name the queue whose timers are run")
-	}
-	if c.Lease != 0 && (c.Lease < minLease || c.Lease > maxLease) {
-		fault("Config.Lease: %v: must be between %v and %v, or 0 for %v", c.Lease, minLease, maxLease, defaultLease)
-	}
+	var f service.Faults
+	f.Require(c.Queue != "", "Config.Queue: is empty: name the queue whose timers are run")
+	service.InRange(&f, "Config.Lease", c.Lease, minLease, maxLease, defaultLease)
+	service.InRange(&f, "Config.Poll", c.Poll, minPoll, maxLease, defaultPoll)
 	full := c.withDefaults()
-	if c.Poll != 0 && (c.Poll < minPoll || c.Poll > maxLease) {
-		fault("Config.Poll: %v: must be between %v and %v, or 0 for %v", c.Poll, minPoll, maxLease, defaultPoll)
-	}
-	if full.Ahead > full.Lease/2 {
-		fault("Config.Ahead: %v: must be at most half of Config.Lease, which is %v: lower it or Config.Poll, or raise Config.Lease", full.Ahead, full.Lease)
-	}
-	if c.Batch < 0 || c.Batch > maxBatch {
-		fault("Config.Batch: %d: must be between 1 and %d, or 0 for %d", c.Batch, maxBatch, defaultBatch)
-	}
-	if c.Group < 0 || c.Group > maxBatch {
-		fault("Config.Group: %d: must be between 1 and %d, or 0 for %d", c.Group, maxBatch, defaultGroup)
-	}
-	if c.Workers < 0 || c.Workers > maxWorkers {
-		fault("Config.Workers: %d: must be between 1 and %d, or 0 for %d", c.Workers, maxWorkers, defaultWorkers)
-	}
-	if c.Timeout < 0 {
-		fault("Config.Timeout: %v: must be above 0, or 0 for Config.Lease", c.Timeout)
-	}
-	if err := c.Retry.Validate(); err != nil {
-		fault("Config.Retry: %w", err)
-	}
-	return errors.Join(faults...)
+	f.Require(full.Ahead <= full.Lease/2,
+		"Config.Ahead: %v: must be at most half of Config.Lease, which is %v: lower it or Config.Poll, or raise Config.Lease", full.Ahead, full.Lease)
+	service.InRange(&f, "Config.Batch", c.Batch, 1, maxBatch, defaultBatch)
+	service.InRange(&f, "Config.Group", c.Group, 1, maxBatch, defaultGroup)
+	service.InRange(&f, "Config.Workers", c.Workers, 1, maxWorkers, defaultWorkers)
+	service.NonNegative(&f, "Config.Timeout", c.Timeout, full.Lease)
+	err := c.Retry.Validate()
+	f.Require(err == nil, "Config.Retry: %w", err)
+	return f.Err()
 }
 
 func (c Config) withDefaults() Config {
-	c.Schema = cmp.Or(c.Schema, defaultSchema)
 	c.Lease = cmp.Or(c.Lease, defaultLease)
 	c.Poll = cmp.Or(c.Poll, defaultPoll)
 	if c.Ahead == 0 {

@@ -1,11 +1,9 @@
 package timers
 
 import (
-	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/retry"
@@ -16,10 +14,7 @@ const CodeLost = "DB007"
 
 // Lost reports whether err says that a timer is not the caller's any more: it was taken over, set anew or cancelled. The
 // transaction has failed as a whole, and [Held] tells which ones are left.
-func Lost(err error) bool {
-	var pg *pgconn.PgError
-	return errors.As(err, &pg) && pg.Code == CodeLost
-}
+func Lost(err error) bool { return pgsql.Is(err, CodeLost) }
 
 // Finish queues one statement that removes timers, in the transaction that has their effects. When any is not the caller's
 // any more the statement fails, and with it the transaction; see [Lost]. A lease that has passed is none the worse as long

@@ -4,16 +4,18 @@ import (
 	"container/heap"
 	"context"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // entry is a timer in the hands of this process.
 type entry struct {
 	Timer
-	fire  time.Time     // by Runner.now
-	until time.Time     // when the lease passes, by Runner.now, and rather too soon
-	alone bool          // to be handled without others
-	lost  bool          // not this process's any more, and still in the heap
-	pause time.Duration // the last one because of the database
+	fire   time.Time           // by Runner.now
+	until  time.Time           // when the lease passes, by Runner.now, and rather too soon
+	alone  bool                // to be handled without others
+	lost   bool                // not this process's any more, and still in the heap
+	outage backoff.Exponential // delays while the database is unavailable
 }
 
 // queued is a heap, the first to fire on top.
@@ -42,7 +44,6 @@ func (r *Runner) add(list []Timer, sent time.Time) {
 	if r.status.become(Running, "") {
 		r.log.Info("timers are claimed again")
 	}
-	r.status.ClaimedAt = time.Now()
 	for _, t := range list {
 		e := &entry{Timer: t, fire: t.Visible, until: t.LeasedUntil, alone: t.Attempts > 0}
 		if r.cfg.Clock == nil {
@@ -59,13 +60,7 @@ func (r *Runner) add(list []Timer, sent time.Time) {
 // handsOut hands timers to the handler when they are due and a worker is free.
 func (r *Runner) handsOut(ctx context.Context) {
 	for ctx.Err() == nil {
-		timer := time.NewTimer(r.handOut())
-		select {
-		case <-ctx.Done():
-		case <-r.moved:
-		case <-timer.C:
-		}
-		timer.Stop()
+		backoff.SleepOrWake(ctx, r.handOut(), r.moved)
 	}
 }
 
@@ -74,7 +69,7 @@ func (r *Runner) handOut() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	for !r.stopping && r.freeWorker() {
+	for r.run.ctx.Err() == nil && r.freeWorker() {
 		group := r.due(now)
 		if len(group) == 0 {
 			break
@@ -139,7 +134,7 @@ func (r *Runner) renews(ctx context.Context, in *run) {
 	if r.cfg.Clock != nil {
 		wait = min(wait, r.cfg.Poll)
 	}
-	for pause(ctx, wait); ctx.Err() == nil; pause(ctx, wait) {
+	for backoff.Sleep(ctx, wait) {
 		r.renew(in)
 	}
 }
@@ -152,17 +147,13 @@ func (r *Runner) renew(in *run) {
 	}
 	ctx, cancel := context.WithTimeout(in.work, r.cfg.Lease/3)
 	defer cancel()
-	list := make([]Timer, len(asked))
-	for i, e := range asked {
-		list[i] = e.Timer
-	}
 	select {
 	case r.leaseWrite <- struct{}{}:
 	case <-ctx.Done():
 		return
 	}
 	sent := r.now()
-	held, err := Renew(ctx, in.leases, r.cfg.Schema, r.param(), r.cfg.Lease, list)
+	held, err := Renew(ctx, in.leases, r.cfg.Schema, r.param(), r.cfg.Lease, timersOf(asked))
 	<-r.leaseWrite
 	if err != nil {
 		r.away(in, err)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 const (
@@ -21,7 +23,7 @@ func (r *Runner) claims(ctx context.Context, in *run) {
 	var begin from
 	var whole time.Time    // when a claim last left nothing out
 	var cost time.Duration // what that took
-	var pauses backoff
+	var pauses backoff.Exponential
 	for ctx.Err() == nil {
 		limit := r.free()
 		if limit == 0 {
@@ -39,10 +41,10 @@ func (r *Runner) claims(ctx context.Context, in *run) {
 		if err != nil {
 			r.away(in, err)
 			begin = from{}
-			pause(ctx, pauses.next())
+			pauses.Sleep(ctx)
 			continue
 		}
-		pauses.reset()
+		pauses.Reset()
 		if whole == begun {
 			cost = time.Since(begun)
 		}
@@ -55,20 +57,8 @@ func (r *Runner) claims(ctx context.Context, in *run) {
 			begin.recent = &recent
 		}
 		wait := r.cfg.Poll - r.cfg.Poll/10 + rand.N(r.cfg.Poll/10+1)
-		r.awaitWake(ctx, begun, wait-time.Since(begun))
-	}
-}
-
-func (r *Runner) awaitWake(ctx context.Context, begun time.Time, wait time.Duration) {
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	case <-r.woken:
-		if soon := wakes - time.Since(begun); soon > 0 {
-			pause(ctx, soon)
-		}
+		backoff.SleepOrWake(ctx, wait-time.Since(begun), r.woken)
+		backoff.Sleep(ctx, min(wakes, wait)-time.Since(begun))
 	}
 }
 
@@ -98,24 +88,4 @@ func (r *Runner) claim(in *run, limit int, begin from) ([]Timer, error) {
 	}
 	r.add(list, sent)
 	return list, nil
-}
-
-// backoff doubles from 50 ms to 5 s, each pause between half and all of it. The zero value is ready.
-type backoff struct{ step time.Duration }
-
-func (b *backoff) next() time.Duration {
-	b.step = min(max(2*b.step, 50*time.Millisecond), 5*time.Second)
-	return b.step/2 + rand.N(b.step/2+1)
-}
-
-func (b *backoff) reset() { b.step = 0 }
-
-// pause ends early with ctx.
-func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/service"
 )
 
@@ -31,30 +32,28 @@ type Runner struct {
 	cfg     Config
 	handle  Handler
 	log     *slog.Logger
+	guard   service.Guard[*call]
 	running atomic.Bool
 
 	woken chan struct{} // there may be something to claim
 	moved chan struct{} // there may be something to hand out
 	room  chan struct{} // there may be room for more
-	quiet chan struct{} // the last call has ended
 
 	leaseWrite chan struct{} // a lock: held while leases are renewed or released
 
-	all sync.WaitGroup // of what ends with Run
-
-	mu       sync.Mutex
-	run      *run
-	held     queued
-	calls    map[*call]struct{}
-	total    int // in the hands of this process: held, and in calls that have not been given up
-	stopping bool
-	status   Status
-	lines    lines
+	mu     sync.Mutex
+	run    *run
+	held   queued
+	calls  map[*call]struct{}
+	total  int // in the hands of this process: held, and in calls that have not been given up
+	status Status
+	lines  lines
 }
 
 // run is what Run was called with. A call of the handler that outlives it keeps it.
 type run struct {
 	claims, leases DB
+	ctx            context.Context // of Run
 	work           context.Context // of calls and of statements; ends after that of Run
 }
 
@@ -70,8 +69,9 @@ func NewRunner(cfg Config, handle Handler) (*Runner, error) {
 	cfg = cfg.withDefaults()
 	return &Runner{
 		cfg: cfg, handle: handle, log: cfg.Logger.With("queue", cfg.Queue), calls: map[*call]struct{}{},
-		woken: make(chan struct{}, 1), moved: make(chan struct{}, 1), room: make(chan struct{}, 1), quiet: make(chan struct{}, 1),
-		leaseWrite: make(chan struct{}, 1),
+		woken: make(chan struct{}, 1), moved: make(chan struct{}, 1), room: make(chan struct{}, 1),
+		leaseWrite: make(chan struct{}, 1), guard: service.Guard[*call]{Linger: min(hangs, cfg.Timeout)},
+		status: Status{State: Stopped, Reason: "call Run"},
 	}, nil
 }
 
@@ -97,55 +97,30 @@ func (r *Runner) runOn(ctx context.Context, claims, leases DB) error {
 	defer r.running.Store(false)
 	work, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
-	in := &run{claims, leases, work}
-	r.begin(in)
-	r.all.Go(func() { r.claims(ctx, in) })
-	r.all.Go(func() { r.handsOut(ctx) })
-	r.all.Go(func() { r.renews(ctx, in) })
+	in := &run{claims, leases, ctx, work}
+	r.mu.Lock()
+	r.run = in
+	r.status.become(Running, "")
+	r.mu.Unlock()
+	var all sync.WaitGroup
+	all.Go(func() { r.claims(ctx, in) })
+	all.Go(func() { r.handsOut(ctx) })
+	all.Go(func() { r.renews(ctx, in) })
 	<-ctx.Done()
-	r.stop()
 	cut := time.AfterFunc(grace, end)
 	defer cut.Stop()
-	r.all.Wait() // a claim that is under way ends with work at the latest
+	all.Wait() // a claim that is under way ends with work at the latest
 	r.release(in, r.takeHeld())
 	r.await(grace + lastWait)
 	end()
 	return r.close(in)
 }
 
-func (r *Runner) begin(in *run) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.run, r.stopping = in, false
-	r.status.become(Running, "")
-}
-
-func (r *Runner) stop() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.stopping = true
-	if len(r.calls) == 0 {
-		tell(r.quiet)
+// await waits until no call is running, for at most timeout.
+func (r *Runner) await(timeout time.Duration) {
+	for end := time.Now().Add(timeout); r.Status().Handling > 0 && time.Now().Before(end); {
+		backoff.SleepOrWake(context.Background(), time.Until(end), r.moved)
 	}
-}
-
-// await waits until no call is at work.
-func (r *Runner) await(patience time.Duration) {
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
-	for r.busy() {
-		select {
-		case <-r.quiet:
-		case <-timer.C:
-			return
-		}
-	}
-}
-
-func (r *Runner) busy() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return len(r.calls) > 0
 }
 
 // close gives back what is left, also what calls have that do not return: they cannot finish it any more.
@@ -155,7 +130,7 @@ func (r *Runner) close(in *run) error {
 	var hanging []string
 	for c := range r.calls {
 		hanging = append(hanging, c.names()...)
-		left = append(left, c.give()...)
+		left = append(left, timersOf(c.entries)...)
 		c.abandoned = true
 	}
 	r.total = 0

@@ -33,8 +33,6 @@ type Status struct {
 	// Since the runner was made: timers whose handler returned nil, attempts at single timers that failed, and timers that
 	// others took before this process handled them.
 	Fired, Failed, Lost int64
-	// ClaimedAt is when the database last answered a claim, by the process's clock.
-	ClaimedAt time.Time
 }
 
 // Hung is a call of the handler that ignores the end of its context.
@@ -45,13 +43,12 @@ type Hung struct {
 
 // become reports whether the state changed.
 func (s *Status) become(state State, reason string) bool {
-	changed := s.State != state && s.State != ""
-	if s.State != state {
+	old := s.State
+	if old != state {
 		s.Since = time.Now()
 	}
-	first := s.State == Stopped || s.State == ""
 	s.State, s.Reason = state, reason
-	return changed && !first
+	return old != state && old != Stopped
 }
 
 // Status returns what the runner does. It touches no database.
@@ -59,9 +56,6 @@ func (r *Runner) Status() Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.status
-	if s.State == "" {
-		s.State, s.Reason = Stopped, "call Run"
-	}
 	for _, e := range r.held {
 		if !e.lost {
 			s.Held++

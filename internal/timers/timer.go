@@ -1,7 +1,6 @@
 package timers
 
 import (
-	"context"
 	"hash/fnv"
 	"math/bits"
 	"time"
@@ -45,11 +44,7 @@ type Setting struct {
 }
 
 // DB is a pool, a connection or a transaction.
-type DB interface {
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
-}
+type DB = pgsql.DB
 
 // Set queues one statement that sets timers. One of the same queue and name is replaced, with its attempts: a claim of it
 // that is under way cannot finish any more. Of two settings with one name the last counts. Tell a [Runner.Wake] of the
