@@ -2,15 +2,15 @@ package schedule
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"log/slog"
 	"strings"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
-	defaultSchema  = "daybook"
 	defaultLease   = 30 * time.Second
 	defaultPoll    = time.Second
 	defaultRefresh = time.Minute
@@ -51,32 +51,22 @@ const (
 )
 
 func (c Config) validate() error {
-	var faults []error
-	for _, d := range []struct {
-		name       string
-		value, def time.Duration
-		min        time.Duration
-	}{
-		{"Lease", c.Lease, defaultLease, 100 * time.Millisecond},
-		{"Poll", c.Poll, defaultPoll, time.Millisecond},
-		{"Refresh", c.Refresh, defaultRefresh, time.Millisecond},
-		{"Keep", c.Keep, defaultKeep, time.Second},
-	} {
-		if d.value != 0 && d.value < d.min {
-			faults = append(faults, fmt.Errorf("schedule: Config.%s: %v: must be at least %v, or 0 for %v", d.name, d.value, d.min, d.def))
-		}
+	f := service.Faults{Prefix: "schedule: Config."}
+	atLeast := func(field string, value, low, def time.Duration) {
+		f.Require(value == 0 || value >= low, "%s: %v: must be at least %v, or 0 for %v", field, value, low, def)
 	}
-	if strings.IndexByte(c.Schema, 0) >= 0 {
-		faults = append(faults, fmt.Errorf("schedule: Config.Schema: %q: has a zero byte: name a schema", c.Schema))
-	}
-	if full := c.withDefaults(); full.Poll > full.Lease/2 {
-		faults = append(faults, fmt.Errorf("schedule: Config.Poll: %v: must be at most half of Config.Lease, which is %v: lower it, or raise Config.Lease", full.Poll, full.Lease))
-	}
-	return errors.Join(faults...)
+	atLeast("Lease", c.Lease, 100*time.Millisecond, defaultLease)
+	atLeast("Poll", c.Poll, time.Millisecond, defaultPoll)
+	atLeast("Refresh", c.Refresh, time.Millisecond, defaultRefresh)
+	atLeast("Keep", c.Keep, time.Second, defaultKeep)
+	f.Require(!strings.ContainsRune(c.Schema, 0), "Schema: %q: has a zero byte: name a schema", c.Schema)
+	c = c.withDefaults()
+	f.Require(c.Poll <= c.Lease/2, "Poll: %v: must be at most half of Config.Lease, which is %v: lower it, or raise Config.Lease", c.Poll, c.Lease)
+	return f.Err()
 }
 
 func (c Config) withDefaults() Config {
-	c.Schema = cmp.Or(c.Schema, defaultSchema)
+	c.Schema = cmp.Or(c.Schema, pgsql.DefaultSchema)
 	c.Lease = cmp.Or(c.Lease, defaultLease)
 	c.Poll = cmp.Or(c.Poll, defaultPoll)
 	c.Refresh = cmp.Or(c.Refresh, defaultRefresh)

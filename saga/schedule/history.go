@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // DB is a pool, a connection or a transaction.
@@ -48,7 +50,7 @@ func OfTenant(tenant string) Option { return func(r *reading) { r.tenant = &tena
 func AtMost(n int) Option { return func(r *reading) { r.limit = n } }
 
 func readingOf(options []Option) reading {
-	r := reading{schema: defaultSchema, limit: 100}
+	r := reading{schema: pgsql.DefaultSchema, limit: 100}
 	for _, o := range options {
 		o(&r)
 	}
@@ -59,7 +61,7 @@ func readingOf(options []Option) reading {
 // longer ago than Config.Keep are gone.
 func History(ctx context.Context, db DB, job string, options ...Option) ([]Record, error) {
 	o := readingOf(options)
-	rows, err := db.Query(ctx, in(o.schema, historySQL), job, o.tenant, o.limit)
+	rows, err := db.Query(ctx, pgsql.Expand(historySQL, o.schema), job, o.tenant, o.limit)
 	if err != nil {
 		return nil, fmt.Errorf("schedule: history of %s: %w", job, err)
 	}
@@ -98,7 +100,7 @@ type Schedule struct {
 // List returns the schedules of the store, by job and tenant.
 func List(ctx context.Context, db DB, options ...Option) ([]Schedule, error) {
 	o := readingOf(options)
-	rows, err := db.Query(ctx, in(o.schema, listSQL), o.tenant, o.limit, forgotten)
+	rows, err := db.Query(ctx, pgsql.Expand(listSQL, o.schema), o.tenant, o.limit, forgotten)
 	if err != nil {
 		return nil, fmt.Errorf("schedule: list: %w", err)
 	}

@@ -1,14 +1,16 @@
 package schedule
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // Missed says what becomes of slots that could not begin when they were due: no process ran, or an earlier firing did.
@@ -88,60 +90,31 @@ type job struct {
 }
 
 func (j Job) check() (job, error) {
-	var faults []error
-	fault := func(format string, args ...any) {
-		faults = append(faults, fmt.Errorf("schedule: job %q: "+format, append([]any{j.Name}, args...)...))
-	}
+	f := service.Faults{Prefix: fmt.Sprintf("schedule: job %q: ", j.Name)}
 	if j.Name == "" || len(j.Name) > maxName || strings.ContainsFunc(j.Name, notInName) {
-		fault("Name: is not a name of up to %d letters, digits, dashes, dots and underscores: give it one", maxName)
+		f.Addf("Name: is not a name of up to %d letters, digits, dashes, dots and underscores: give it one", maxName)
 	}
 	made := job{Job: j, policy: retry.Policy{Attempts: j.Attempts, Base: j.RetryBase, Cap: j.RetryCap}}
-	if made.Zone == "" {
-		made.Zone = "UTC"
-	}
+	made.Zone, made.Missed, made.Overlap = cmp.Or(j.Zone, "UTC"), cmp.Or(j.Missed, Once), cmp.Or(j.Overlap, Forbid)
+	made.Timeout, made.Workers = cmp.Or(j.Timeout, defaultTimeout), cmp.Or(j.Workers, defaultWorkers)
 	var err error
 	if made.calendar, err = calendarFor(j.Cron, made.Zone); err != nil {
-		fault("%w", err)
+		f.Addf("%w", err)
 	} else if _, err := made.calendar.of(j.Name, "").next(anyTime); err != nil {
-		fault("Cron: %q: never comes: write a day that exists", j.Cron)
+		f.Addf("Cron: %q: never comes: write a day that exists", j.Cron)
 	}
-	switch made.Missed {
-	case "":
-		made.Missed = Once
-	case Once, Skip, All:
-	default:
-		fault("Missed: %q: is not known: use Once, Skip or All", j.Missed)
-	}
-	switch made.Overlap {
-	case "":
-		made.Overlap = Forbid
-	case Forbid, Allow, Replace:
-	default:
-		fault("Overlap: %q: is not known: use Forbid, Allow or Replace", j.Overlap)
-	}
+	f.Require(made.Missed == Once || made.Missed == Skip || made.Missed == All, "Missed: %q: is not known: use Once, Skip or All", j.Missed)
+	f.Require(made.Overlap == Forbid || made.Overlap == Allow || made.Overlap == Replace, "Overlap: %q: is not known: use Forbid, Allow or Replace", j.Overlap)
 	if made.Missed == All && made.Overlap == Replace {
-		fault("Overlap: %q: contradicts Missed %q, as each of the slots would replace the one before: use Once, or Forbid", Replace, All)
+		f.Addf("Overlap: %q: contradicts Missed %q, as each of the slots would replace the one before: use Once, or Forbid", Replace, All)
 	}
-	if j.TooLate < 0 {
-		fault("TooLate: %v: must not be negative: leave it out for no limit", j.TooLate)
-	}
-	if j.Timeout < 0 {
-		fault("Timeout: %v: must be above 0, or 0 for %v", j.Timeout, defaultTimeout)
-	} else if j.Timeout == 0 {
-		made.Timeout = defaultTimeout
-	}
-	if j.Workers < 0 || j.Workers > maxWorkers {
-		fault("Workers: %d: must be between 1 and %d, or 0 for %d", j.Workers, maxWorkers, defaultWorkers)
-	} else if j.Workers == 0 {
-		made.Workers = defaultWorkers
-	}
-	if err := made.policy.Validate(); err != nil {
-		fault("Attempts, RetryBase, RetryCap: %w", err)
-	}
-	if j.Run == nil {
-		fault("Run: is nil: say what the job does")
-	}
-	return made, errors.Join(faults...)
+	f.Require(j.TooLate >= 0, "TooLate: %v: must not be negative: leave it out for no limit", j.TooLate)
+	service.NonNegative(&f, "Timeout", j.Timeout, defaultTimeout)
+	service.InRange(&f, "Workers", j.Workers, 1, maxWorkers, defaultWorkers)
+	err = made.policy.Validate()
+	f.Require(err == nil, "Attempts, RetryBase, RetryCap: %w", err)
+	f.Require(j.Run != nil, "Run: is nil: say what the job does")
+	return made, f.Err()
 }
 
 // anyTime is where expressions are tried.
@@ -157,7 +130,7 @@ func checkTenant(tenant string) error {
 		return errors.New("a tenant is empty: leave Tenants out for a job without tenants")
 	case len(tenant) > maxTenant:
 		return fmt.Errorf("the tenant %.50q… has %d bytes: use at most %d", tenant, len(tenant), maxTenant)
-	case !utf8.ValidString(tenant) || strings.IndexByte(tenant, 0) >= 0:
+	case !safetext.Valid(tenant):
 		return fmt.Errorf("the tenant %q is not valid UTF-8 without NUL: use text", tenant)
 	}
 	return nil

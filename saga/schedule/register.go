@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/timers"
 )
 
@@ -83,16 +83,12 @@ func (w *worker) ask(ctx context.Context, r *Runner) {
 
 // lacking says that schedules are known, and returns those that have no row or no timer that is due in time.
 func (r *Runner) lacking(ctx context.Context, list []known) ([]known, error) {
-	keys := make([]key, len(list))
-	for i, k := range list {
-		keys[i] = k.key
-	}
-	jobs, tenants := columns(keys)
+	jobs, tenants := columns(list)
 	now := r.cfg.now()
-	if _, err := r.pool.Exec(ctx, r.sql(seenSQL), jobs, tenants, now); err != nil {
+	if _, err := r.life.DB(r.pool).Exec(ctx, r.sql(seenSQL), jobs, tenants, now); err != nil {
 		return nil, fmt.Errorf("schedule: say what is known: %w", err)
 	}
-	rows, err := r.pool.Query(ctx, r.sql(lackingSQL), jobs, tenants, ticks)
+	rows, err := r.life.DB(r.pool).Query(ctx, r.sql(lackingSQL), jobs, tenants, ticks)
 	if err != nil {
 		return nil, fmt.Errorf("schedule: look for timers: %w", err)
 	}
@@ -113,14 +109,10 @@ func (r *Runner) define(ctx context.Context, list []known, redefine bool) error 
 	if len(list) == 0 {
 		return nil
 	}
-	keys := make([]key, len(list))
-	for i, k := range list {
-		keys[i] = k.key
-	}
-	jobs, tenants := columns(keys)
-	err := r.inTx(ctx, func(tx pgx.Tx) error {
+	jobs, tenants := columns(list)
+	err := pgx.BeginTxFunc(ctx, r.life.DB(r.pool), pgx.TxOptions{BeginQuery: briefly}, func(tx pgx.Tx) error {
 		// One at a time: of two that add a schedule at once, the timer of one must not be later than the row of the other.
-		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, lockOf(r.cfg.Schema)); err != nil {
+		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, pgsql.LockKey("daybook schedules\x00"+r.cfg.Schema)); err != nil {
 			return err
 		}
 		stored, now, err := r.lockRows(ctx, tx, jobs, tenants)
@@ -160,12 +152,6 @@ func (r *Runner) define(ctx context.Context, list []known, redefine bool) error 
 	}
 	r.ticks.Wake()
 	return nil
-}
-
-func lockOf(schema string) int64 {
-	h := fnv.New64a()
-	h.Write([]byte("daybook schedules\x00" + schema))
-	return int64(h.Sum64())
 }
 
 // lockRows locks schedules, in order, and reads them, and then the time.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/panics"
 	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/timers"
@@ -22,17 +23,6 @@ const (
 	failed   = "failed"
 	missed   = "missed"
 )
-
-func (w *worker) handler(r *Runner) timers.Handler {
-	return func(ctx context.Context, due []timers.Timer) error {
-		for _, t := range due { // one
-			if err := r.carryOut(ctx, w, t); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-}
 
 // carryOut makes one attempt at a firing. An error is of the database: the firing is left to the next attempt.
 func (r *Runner) carryOut(ctx context.Context, w *worker, t timers.Timer) error {
@@ -153,9 +143,9 @@ func (a *run) begin(ctx context.Context) (attempt int, err error) {
 
 // watch ends the context of the job when the firing is somebody else's.
 func (a *run) watch(ctx context.Context, cancel context.CancelCauseFunc) {
-	for wait(ctx, a.r.cfg.Poll); ctx.Err() == nil; wait(ctx, a.r.cfg.Poll) {
+	for backoff.Sleep(ctx, a.r.cfg.Poll) {
 		var mine bool
-		err := a.r.pool.QueryRow(ctx, a.r.sql(mineSQL), a.key.job, a.key.tenant, a.slot, a.timer.Token).Scan(&mine)
+		err := a.r.work.Load().QueryRow(ctx, a.r.sql(mineSQL), a.key.job, a.key.tenant, a.slot, a.timer.Token).Scan(&mine)
 		if err == nil && !mine {
 			cancel(ErrLost)
 			return
@@ -176,12 +166,10 @@ func (a *run) safely(ctx context.Context, f Firing) (err error) {
 
 // patiently writes down what became of an attempt; a database that is away for a moment does not make it run again.
 func (a *run) patiently(ctx context.Context, write func() error) error {
-	for pause := 50 * time.Millisecond; ; pause *= 2 {
+	var delay backoff.Exponential
+	for {
 		err := write()
-		if err == nil || errors.Is(err, ErrLost) || timers.Lost(err) || (*a.r.stop.Load()).Err() != nil {
-			return err
-		}
-		if wait(ctx, pause); ctx.Err() != nil {
+		if err == nil || errors.Is(err, ErrLost) || timers.Lost(err) || (*a.r.stop.Load()).Err() != nil || !delay.Sleep(ctx) {
 			return err
 		}
 	}

@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/owner"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/timers"
 )
 
@@ -24,14 +25,15 @@ const forgotten = 5 * time.Minute
 // Runner carries out the firings of its jobs, and decides what is due of all jobs of the store. Any number of processes
 // run the same jobs, or some of them. It is made by [NewRunner]. It is safe for concurrent use, but Run only once at a time.
 type Runner struct {
-	pool    *pgxpool.Pool
-	cfg     Config
-	owner   string
-	jobs    []*worker
-	byName  map[string]*worker
-	ticks   *timers.Runner
-	running atomic.Bool
-	stop    atomic.Pointer[context.Context] // of the Run that is under way
+	pool   *pgxpool.Pool
+	cfg    Config
+	owner  string
+	jobs   []*worker
+	byName map[string]*worker
+	ticks  *timers.Runner
+	life   service.Lifecycle
+	work   atomic.Pointer[pgxpool.Pool]    // for firings
+	stop   atomic.Pointer[context.Context] // of the Run that is under way
 
 	mu        sync.Mutex
 	calendars map[[2]string]calendar // of expression and zone
@@ -59,8 +61,8 @@ func (w *worker) knows(tenant string) bool {
 // NewRunner checks the jobs; it touches no database. The error names all faults, each with job, field, value and remedy:
 // an expression that cannot be read or never comes, a zone that is not known.
 //
-// pool is of the store's database. The runner takes connections from it for short transactions only, none while a job
-// runs.
+// pool is of the store's database. All running components made from it share one bounded set of connections, opened with
+// its settings. The runner holds none while a job runs.
 func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 	faults := []error{cfg.validate()}
 	if pool == nil {
@@ -91,7 +93,8 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 		runs := shared
 		runs.Queue, runs.Group, runs.Batch, runs.Workers, runs.Timeout = queueOf(w.Name), 1, w.Workers, w.Workers, w.Timeout+cfg.margin
 		runs.Retry = retry.Policy{Base: cfg.Poll} // of faults of the database; what the job fails of has its own
-		if w.runs, err = timers.NewRunner(runs, w.handler(r)); err != nil {
+		fire := func(ctx context.Context, due []timers.Timer) error { return r.carryOut(ctx, w, due[0]) }
+		if w.runs, err = timers.NewRunner(runs, fire); err != nil {
 			return nil, fmt.Errorf("schedule: %w", err)
 		}
 	}
@@ -106,72 +109,58 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 // A job that the store knows with another Cron or Zone has its next slot by the new ones, from now on; of several programs
 // that differ, the one that began to run last counts.
 func (r *Runner) Run(ctx context.Context) error {
-	if !r.running.CompareAndSwap(false, true) {
-		return errors.New("schedule: run: the runner runs already: make another, or call Run once")
-	}
-	defer r.running.Store(false)
-	r.stop.Store(&ctx)
-	if err := r.register(ctx); err != nil || ctx.Err() != nil {
-		return err
-	}
-	var all sync.WaitGroup
-	var mu sync.Mutex
-	var faults []error
-	runs := func(t *timers.Runner) {
-		all.Go(func() {
-			if err := t.Run(ctx, r.pool); err != nil {
-				mu.Lock()
-				defer mu.Unlock()
-				faults = append(faults, fmt.Errorf("schedule: %w", err))
-			}
-		})
-	}
-	runs(r.ticks)
-	for _, w := range r.jobs {
-		runs(w.runs)
-	}
-	all.Go(func() { r.tend(ctx) })
-	all.Wait()
-	return errors.Join(faults...)
+	return r.life.Run(ctx, "schedule: run: the runner", r.pool, r.register, func(pool *service.Pool) error {
+		r.stop.Store(&ctx)
+		r.work.Store(pool.Work)
+		defer r.work.Store(r.pool) // for jobs that outlive Run
+		var all sync.WaitGroup
+		errs := make([]error, len(r.jobs)+1)
+		all.Go(func() { errs[0] = r.ticks.RunShared(ctx, pool) })
+		for i, w := range r.jobs {
+			all.Go(func() { errs[i+1] = w.runs.RunShared(ctx, pool) })
+		}
+		r.tend(ctx)
+		all.Wait()
+		if err := errors.Join(errs...); err != nil {
+			return fmt.Errorf("schedule: %w", err)
+		}
+		return nil
+	})
 }
 
-// register makes the jobs known, as soon as the database answers.
-func (r *Runner) register(ctx context.Context) error {
-	var pause time.Duration
-	for {
-		err := r.refresh(ctx, true)
-		if err == nil || ctx.Err() != nil {
-			return nil
-		}
-		var pg *pgconn.PgError
-		if errors.As(err, &pg) && (pg.Code == "42P01" || pg.Code == "42501" || pg.Code == "3F000" || pg.Code == "42703") {
-			return fmt.Errorf("schedule: run: the store is not there, too old, or not granted to the role: migrate it, and grant what its grants file lists: %w", err)
-		}
-		pause = min(max(2*pause, 50*time.Millisecond), 5*time.Second)
-		r.cfg.Logger.Warn("schedules cannot be registered; trying again", "error", err.Error())
-		wait(ctx, pause)
+// register stores the jobs. Every failure is retried, except a missing table, column or grant.
+func (r *Runner) register(ctx context.Context, _ *pgxpool.Pool) error {
+	err := r.refresh(ctx, true)
+	if err == nil || ctx.Err() != nil {
+		return err
 	}
+	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, "42703") {
+		return fmt.Errorf("schedule: run: the store is not there, too old, or not granted to the role: migrate it, and grant what its grants file lists: %w", err)
+	}
+	r.cfg.Logger.Warn("schedules cannot be registered; trying again", "error", err.Error())
+	return eventstore.ErrBusy
 }
 
 // tend asks for tenants, says that the jobs are known, and removes old firings.
 func (r *Runner) tend(ctx context.Context) {
 	var cleaned time.Time
-	for wait(ctx, r.cfg.Refresh); ctx.Err() == nil; wait(ctx, r.cfg.Refresh) {
-		err := r.refresh(ctx, false)
-		if err == nil && time.Since(cleaned) >= time.Hour {
+	service.Periodic{
+		Every: r.cfg.Refresh, Delayed: true, Logger: r.cfg.Logger,
+		Failed: "schedules cannot be looked after; trying again", Recovered: "schedule maintenance recovered",
+		Do: func(ctx context.Context) error {
+			if err := r.refresh(ctx, false); err != nil || time.Since(cleaned) < time.Hour {
+				return err
+			}
 			cleaned = time.Now()
-			err = r.clean(ctx)
-		}
-		if err != nil && ctx.Err() == nil {
-			r.cfg.Logger.Warn("schedules cannot be looked after; trying again", "error", err.Error())
-		}
-	}
+			return r.clean(ctx)
+		},
+	}.Run(ctx)
 }
 
 // clean removes firings that ended long ago, a few at a time.
 func (r *Runner) clean(ctx context.Context) error {
 	for ctx.Err() == nil {
-		tag, err := r.pool.Exec(ctx, r.sql(cleanSQL), pgx.QueryExecModeExec, r.cfg.now(), r.cfg.Keep)
+		tag, err := r.life.DB(r.pool).Exec(ctx, r.sql(cleanSQL), pgx.QueryExecModeExec, r.cfg.now(), r.cfg.Keep)
 		if err != nil || tag.RowsAffected() == 0 {
 			return err
 		}
@@ -224,14 +213,4 @@ func (r *Runner) Health(ctx context.Context) eventstore.Health {
 		h.Parts = append(h.Parts, part)
 	}
 	return h
-}
-
-// wait ends early with ctx.
-func wait(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
 }

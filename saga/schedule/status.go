@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // lateAfter is how long a slot may be due until its schedule is late: processes look at the latest after a poll.
@@ -41,7 +43,7 @@ type Trouble struct {
 func Summarize(ctx context.Context, db DB, options ...Option) (Summary, error) {
 	var s Summary
 	o := readingOf(options)
-	rows, err := db.Query(ctx, in(o.schema, summarySQL), o.tenant, o.limit, forgotten, lateAfter)
+	rows, err := db.Query(ctx, pgsql.Expand(summarySQL, o.schema), o.tenant, o.limit, forgotten, lateAfter)
 	if err != nil {
 		return s, fmt.Errorf("schedule: summary: %w", err)
 	}

@@ -60,16 +60,14 @@ func (k key) compare(other key) int {
 	return cmp.Or(strings.Compare(k.job, other.job), strings.Compare(k.tenant, other.tenant))
 }
 
-func columns(keys []key) (jobs, tenants []string) {
+func (k key) parts() (job, tenant string) { return k.job, k.tenant }
+
+func columns[K interface{ parts() (job, tenant string) }](keys []K) (jobs, tenants []string) {
 	jobs, tenants = make([]string, len(keys)), make([]string, len(keys))
 	for i, k := range keys {
-		jobs[i], tenants[i] = k.job, k.tenant
+		jobs[i], tenants[i] = k.parts()
 	}
 	return jobs, tenants
-}
-
-func in(schema, sql string) string {
-	return strings.ReplaceAll(sql, "{schema}", pgx.Identifier{schema}.Sanitize())
 }
 
 // briefly is what a short transaction begins with: what it locks, others need, so the server ends it when this process
@@ -77,12 +75,10 @@ func in(schema, sql string) string {
 const briefly = `BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = 10000; SET LOCAL enable_seqscan = off; SET LOCAL jit = off`
 
 func (r *Runner) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
-	err := pgx.BeginTxFunc(ctx, r.pool, pgx.TxOptions{BeginQuery: briefly}, f)
-	pgsql.ResetIfReadOnly(r.pool, err)
-	return err
+	return pgx.BeginTxFunc(ctx, r.work.Load(), pgx.TxOptions{BeginQuery: briefly}, f)
 }
 
-func (r *Runner) sql(text string) string { return in(r.cfg.Schema, text) }
+func (r *Runner) sql(text string) string { return pgsql.Expand(text, r.cfg.Schema) }
 
 // send sends a batch, and closes it.
 func send(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
