@@ -2,7 +2,11 @@
 // with an idempotency key.
 package keydetail
 
-import "context"
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+)
 
 // Key describes the idempotency key of a Handle or Transact call.
 type Key struct {
@@ -31,3 +35,12 @@ func From(ctx context.Context) Func {
 
 // Target is the detail of a command whose target is not part of its payload. Its hash is stored: do not change the form.
 func Target(target string) []byte { return []byte("\x00to\x00" + target) }
+
+// Hash is the stored hash of a request. It reveals neither the request nor that two keys share one. Scope and key
+// contain no zero byte.
+func Hash(secret []byte, scope, key string, request []byte) []byte {
+	mac := hmac.New(sha256.New, secret)
+	mac.Write([]byte(scope + "\x00" + key + "\x00"))
+	mac.Write(request)
+	return mac.Sum(nil)
+}

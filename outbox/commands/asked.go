@@ -130,8 +130,8 @@ func (b *batch) carryOutForSaga(ctx context.Context, e *entry, left allowance) (
 			}
 			return v, nil
 		}
-		if waited, err := b.waitOut(ctx, err); err != nil || !waited {
-			return v, err
+		if !b.waitOut(ctx, err) || ctx.Err() != nil {
+			return v, context.Cause(ctx)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
@@ -117,7 +118,7 @@ func TestAnEndedConnectionIsNotTriedAgainAtOnce(t *testing.T) {
 		if first.IsZero() {
 			first = time.Now()
 		}
-		if time.Since(first) < firstPause/2 {
+		if time.Since(first) < backoff.DefaultMin/2 {
 			return bus.Reply{}, &pgconn.PgError{Severity: "FATAL", Code: "57P01", Message: "terminating connection due to unexpected postmaster exit"}
 		}
 		return bus.Reply{}, nil

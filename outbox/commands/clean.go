@@ -2,10 +2,11 @@ package commands
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
@@ -17,25 +18,17 @@ const (
 // clean removes operations that ended long ago while this dispatcher is the one that works, until ctx ends. What it cannot
 // do now it does the next time.
 func (d *Dispatcher) clean(ctx context.Context) {
-	failing := false
-	for rest(ctx, d.cfg.CleanEvery/2+rand.N(d.cfg.CleanEvery/2+1)) {
-		if d.worker.Status().State != consumer.Running {
-			continue
-		}
-		err := d.cleanOnce(ctx)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil && !failing:
-			d.log.Warn("dispatcher cannot remove old operations and commands, which stay until it can", "error", err.Error())
-		case err == nil && failing:
-			d.log.Info("dispatcher removes old operations and commands again")
-		}
-		failing = err != nil
-	}
+	service.Periodic{
+		Every: d.cfg.CleanEvery, Delayed: true, Logger: d.log, Do: d.cleanOnce,
+		Failed:    "dispatcher cannot remove old operations and commands, which stay until it can",
+		Recovered: "dispatcher removes old operations and commands again",
+	}.Run(ctx)
 }
 
 func (d *Dispatcher) cleanOnce(ctx context.Context) error {
+	if d.worker.Status().State != consumer.Running {
+		return nil
+	}
 	var now *time.Time
 	if d.cfg.Clock != nil {
 		at := d.cfg.Clock().UTC()
@@ -49,7 +42,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 		if removed < cleanBatch {
 			break
 		}
-		if !rest(ctx, cleanPause) {
+		if !backoff.Sleep(ctx, cleanPause) {
 			return ctx.Err()
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -50,7 +51,7 @@ func TestCleaningReadsByIndex(t *testing.T) {
 	w := newWorld(t)
 	w.exec(fillSQL, 20_000)
 	w.exec("ANALYZE daybook.operations")
-	rows, err := w.pool.Query(t.Context(), "EXPLAIN "+inSchema(cleanSQL, "daybook"), time.Minute, (*time.Time)(nil), cleanBatch)
+	rows, err := w.pool.Query(t.Context(), "EXPLAIN "+pgsql.Expand(cleanSQL, "daybook"), time.Minute, (*time.Time)(nil), cleanBatch)
 	if err != nil {
 		t.Fatal(err)
 	}

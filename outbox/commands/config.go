@@ -2,14 +2,13 @@ package commands
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"log/slog"
 	"math"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
@@ -75,26 +74,15 @@ func (c Config) inner() consumer.Config {
 
 // validate joins all faults.
 func (c Config) validate() error {
-	inner := c.inner()
-	faults := []error{inner.Validate()}
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
-	if c.Workers < 0 || c.Workers > maxWorkers {
-		fault("Config.Workers: %d: must be between 1 and %d, or 0 for %d", c.Workers, maxWorkers, defaultWorkers)
-	}
-	if c.Attempts < 0 {
-		fault("Config.Attempts: %d: must be at least 1, or 0 for %d", c.Attempts, defaultAttempts)
-	}
-	for _, d := range []struct {
-		name       string
-		value, def time.Duration
-	}{
-		{"Timeout", c.Timeout, defaultTimeout}, {"KeepOperations", c.KeepOperations, defaultKeep}, {"CleanEvery", c.CleanEvery, defaultClean},
-	} {
-		if d.value < 0 {
-			fault("Config.%s: %v: must be positive, or 0 for %v", d.name, d.value, d.def)
-		}
-	}
-	return errors.Join(faults...)
+	var f service.Faults
+	f.Add(c.inner().Validate())
+	service.InRange(&f, "Config.Workers", c.Workers, 1, maxWorkers, defaultWorkers)
+	service.NonNegative(&f, "Config.Attempts", c.Attempts, defaultAttempts)
+	service.NonNegative(&f, "Config.Timeout", c.Timeout, defaultTimeout)
+	service.NonNegative(&f, "Config.KeepOperations", c.KeepOperations, defaultKeep)
+	service.NonNegative(&f, "Config.CleanEvery", c.CleanEvery, defaultClean)
+	f.Require(c.WaitForHandler >= 0, "Config.WaitForHandler: %v: must be positive, or 0 for no wait", c.WaitForHandler)
+	return f.Err()
 }
 
 func (c Config) withDefaults() Config {

@@ -2,21 +2,21 @@ package commands
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -46,11 +46,11 @@ type Dispatcher struct {
 	schema   string
 	outbox   outbox.Schema
 	dispatch func(context.Context, bus.Command) (bus.Reply, error)
-	bury     func(context.Context, bus.Command) (bus.Reply, error) // the bus's End
+	bus      *bus.Bus
 	worker   *consumer.Worker
 	sql      statements
 	slots    chan struct{}
-	calls    calls
+	calls    service.Guard[callLabel]
 	life     service.Lifecycle
 	bare     atomic.Bool // the bus has no bus.Idempotent
 
@@ -64,35 +64,29 @@ type Dispatcher struct {
 	since   time.Time
 }
 
-type statements struct{ finish, run, relayed, install, look, clean, standing, outcome string }
+type statements struct{ finish, run, relayed, look, clean, standing, outcome string }
 
 // maxHung is how many handlers that ignore their contexts a process bears, beyond Config.Workers.
 const maxHung = 64
 
-// NewDispatcher checks the configuration; it does not touch the database. The dispatcher opens a few connections of its
-// own with pool's settings while it runs; pool must be of the store that source reads, and b must carry out each
+// NewDispatcher checks the configuration; it does not touch the database. All running components made from pool share one
+// bounded set of connections. pool must be of the store that source reads, and b must carry out each
 // command once, by [bus.Idempotent] with that store. The errors of all faults are joined.
 func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*Dispatcher, error) {
-	var faults []error
-	fault := func(text string) { faults = append(faults, errors.New("commands: new dispatcher: "+text)) }
-	if pool == nil {
-		fault("pool is nil: pass the pool of the store's database")
-	}
+	f := service.Faults{Prefix: "commands: new dispatcher: "}
+	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
 	switch {
 	case source == nil:
-		fault("source is nil: pass commands.Local(store.Outbox()) or an outbox.Subscription")
+		f.Addf("source is nil: pass commands.Local(store.Outbox()) or an outbox.Subscription")
 	case source.Carries() != "topic "+Topic:
-		fault(fmt.Sprintf("the source carries %q: subscribe to topic %q, without CatchUp", source.Carries(), Topic))
+		f.Addf("the source carries %q: subscribe to topic %q, without CatchUp", source.Carries(), Topic)
 	case source.StartsAt() != outbox.AtBeginning:
-		fault("the source starts at the head, and would pass by what was sent before: leave StartAt out")
+		f.Addf("the source starts at the head, and would pass by what was sent before: leave StartAt out")
 	}
-	if b == nil {
-		fault("the bus is nil: pass the one that bus.New made")
-	}
-	if err := cfg.validate(); err != nil {
-		faults = append(faults, fmt.Errorf("commands: new dispatcher: %w", err))
-	}
-	if err := errors.Join(faults...); err != nil {
+	f.Require(b != nil, "the bus is nil: pass the one that bus.New made")
+	err := cfg.validate()
+	f.Require(err == nil, "%w", err)
+	if err := f.Err(); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
@@ -101,16 +95,12 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 		slots: make(chan struct{}, cfg.Workers+maxHung), held: context.Background(),
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
-	d.dispatch, d.bury = onceBy(b, d.forgotten), b.End
-	in := func(sql string) string { return inSchema(sql, d.schema) }
-	d.sql = statements{in(finishSQL), in(runSQL), in(relayedSQL), in(installSQL), in(lookSQL), in(cleanSQL), in(standingSQL), in(outcomeSQL)}
+	d.dispatch, d.bus, d.calls.Linger = onceBy(b, d.forgotten), b, linger
+	in := func(sql string) string { return pgsql.Expand(sql, d.schema) }
+	d.sql = statements{in(finishSQL), in(runSQL), in(relayedSQL), in(lookSQL), in(cleanSQL), in(standingSQL), in(outcomeSQL)}
 	ref := consumer.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
 	d.worker = consumer.New(consumer.Spec{Ref: ref, Applier: applier{d}}, source, cfg.inner())
 	return d, nil
-}
-
-func inSchema(sql, schema string) string {
-	return strings.ReplaceAll(sql, "{schema}", pgx.Identifier{schema}.Sanitize())
 }
 
 // Run carries out commands until ctx ends, and then returns within two seconds: handlers that are at work have one
@@ -131,7 +121,11 @@ func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
 	background.Go(func() { d.clean(ctx) })
 	err := consumer.Run(ctx, pool, d.worker)
 	background.Wait()
-	if late := d.calls.running(); len(late) > 0 {
+	var late []string
+	for _, h := range d.calls.Hung() {
+		late = append(late, h.Label.String())
+	}
+	if slices.Sort(late); len(late) > 0 {
 		return &ShutdownError{Commands: late}
 	}
 	if err != nil {
@@ -142,18 +136,20 @@ func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
 
 // install makes the dispatcher's rows, which the first of a store does.
 func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
-	var missing, kind string
+	var missing string
 	if err := db.QueryRow(ctx, d.sql.look, d.schema).Scan(&missing); err != nil {
 		return fmt.Errorf("commands: run: look for the tables: %w", err)
 	}
 	if missing != "" {
 		return &NotInstalledError{Schema: d.schema, Missing: "table " + missing}
 	}
-	if err := db.QueryRow(ctx, d.sql.install, dispatcherName, dispatcherVersion).Scan(&kind); err != nil {
+	ref := registry.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
+	stored, err := registry.Ensure(ctx, db, ref, registry.Spec{Kind: "dispatcher", Segments: 1})
+	if err != nil {
 		return fmt.Errorf("commands: run: register the dispatcher: %w", err)
 	}
-	if kind != "dispatcher" {
-		return fmt.Errorf("commands: run: consumer %q version %d of the store is a %s: give that one another name", dispatcherName, dispatcherVersion, kind)
+	if stored.Kind != "dispatcher" {
+		return fmt.Errorf("commands: run: consumer %q version %d of the store is a %s: give that one another name", dispatcherName, dispatcherVersion, stored.Kind)
 	}
 	return nil
 }
@@ -173,9 +169,9 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	case consumer.Standby, consumer.Paused, consumer.Running:
 		h.Ready = true
 	}
-	if text, n := d.calls.hanging(); n > 0 {
-		h.Reason = text
-		h.Ready = h.Ready && n < maxHung
+	if hung := d.calls.Hung(); len(hung) > 0 {
+		h.Reason = service.DescribeHung(hung)
+		h.Ready = h.Ready && len(hung) < maxHung
 	}
 	if d.bare.Load() {
 		h.Ready, h.Reason = false, noIdempotent
@@ -222,16 +218,4 @@ func scopeOf(c bus.Command) string {
 const (
 	lookSQL = `SELECT coalesce((SELECT t.name FROM unnest('{consumers,subscribers,operations,saga_commands}'::text[]) WITH ORDINALITY AS t(name, nth)
  WHERE to_regclass(format('%I.%I', $1::text, t.name)) IS NULL ORDER BY t.nth LIMIT 1), '')`
-
-	// Only the first dispatcher of a store needs the right to write here.
-	installSQL = `
-WITH c AS (
-  INSERT INTO {schema}.consumers (consumer, version, kind)
-  SELECT $1::text, $2::int, 'dispatcher' WHERE NOT EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2)
-  ON CONFLICT DO NOTHING
-  RETURNING consumer, version, kind),
-s AS (
-  INSERT INTO {schema}.segments (consumer, version, segment, first_partition, last_partition)
-  SELECT c.consumer, c.version, 0, 0, s.partitions - 1 FROM c, {schema}.store s)
-SELECT coalesce((SELECT kind FROM c), (SELECT kind FROM {schema}.consumers WHERE consumer = $1 AND version = $2), 'dispatcher')`
 )

@@ -54,7 +54,7 @@ func TestATargetThatHangsIsLeft(t *testing.T) {
 		t.Errorf("codes %v", codes)
 	}
 	close(release)
-	livetest.Eventually(t, "they end", func() bool { _, n := d.calls.hanging(); return n == 0 })
+	livetest.Eventually(t, "they end", func() bool { return len(d.calls.Hung()) == 0 })
 	if err := stop(); err != nil {
 		t.Error(err)
 	}
@@ -103,7 +103,7 @@ func TestAHungHandlerDelaysNobodyForLong(t *testing.T) {
 		t.Errorf("health does not name the one that hangs: %+v", h)
 	}
 	close(release)
-	livetest.Eventually(t, "it ends", func() bool { _, n := d.calls.hanging(); return n == 0 })
+	livetest.Eventually(t, "it ends", func() bool { return len(d.calls.Hung()) == 0 })
 	if err := stop(); err != nil {
 		t.Error(err)
 	}
@@ -142,7 +142,7 @@ func TestAHandlerThatIgnoresTheShutdown(t *testing.T) {
 		t.Errorf("the lease still belongs to %s", owner)
 	}
 	close(release)
-	livetest.Eventually(t, "the late handler ends", func() bool { return len(d.calls.running()) == 0 })
+	livetest.Eventually(t, "the late handler ends", func() bool { return len(d.calls.Hung()) == 0 })
 	w.run(Config{})
 	w.ends(id, bus.OperationDone)
 	w.wantNumbers("a", 1)

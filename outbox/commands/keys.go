@@ -4,11 +4,8 @@ import (
 	"bytes"
 	"context"
 	"crypto/hmac"
-	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -16,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/keydetail"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // hasCallerKey reports whether a command has an idempotency key other than its ID.
@@ -43,8 +41,8 @@ func (k *keyedCommands) check(ctx context.Context) error {
 	}
 	requests := map[string][]byte{}
 	b := &pgx.Batch{}
-	b.Queue(inSchema(secretSQL, k.schema)).QueryRow(func(row pgx.Row) error { return row.Scan(&k.secret) })
-	b.Queue(inSchema(requestsSQL, k.schema), ids).Query(func(rows pgx.Rows) error {
+	b.Queue(pgsql.Expand(secretSQL, k.schema)).QueryRow(func(row pgx.Row) error { return row.Scan(&k.secret) })
+	b.Queue(pgsql.Expand(requestsSQL, k.schema), ids).Query(func(rows pgx.Rows) error {
 		var id string
 		var request []byte
 		_, err := pgx.ForEachRow(rows, []any{&id, &request}, func() error {
@@ -75,13 +73,9 @@ func (k *keyedCommands) record(ctx context.Context) error {
 		return nil
 	}
 	slices.SortFunc(k.unseen, func(x, y bus.Command) int { return bytes.Compare(x.ID[:], y.ID[:]) }) // the lock order
-	b, add, raced := &pgx.Batch{}, inSchema(addSQL, k.schema), false
+	b, add, raced := &pgx.Batch{}, pgsql.Expand(addSQL, k.schema), false
 	for _, c := range k.unseen {
-		var deadline *time.Time
-		if !c.Deadline.IsZero() {
-			deadline = &c.Deadline
-		}
-		b.Queue(add, c.ID.String(), c.Scope, c.Type, requestHash(k.secret, c), deadline).Exec(func(tag pgconn.CommandTag) error {
+		b.Queue(add, c.ID.String(), c.Scope, c.Type, requestHash(k.secret, c), deadlineOf(c)).Exec(func(tag pgconn.CommandTag) error {
 			raced = raced || tag.RowsAffected() == 0
 			return nil
 		})
@@ -94,7 +88,7 @@ func (k *keyedCommands) record(ctx context.Context) error {
 
 // markBusy marks a deadlock, serialization failure or lock timeout as retryable.
 func markBusy(err error) error {
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && slices.Contains([]string{"40P01", "40001", "55P03"}, pg.Code) {
+	if pgsql.IsContention(err) {
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 	}
 	return err
@@ -105,9 +99,8 @@ func markBusy(err error) error {
 func producedOutcome(c bus.Command, stream string, secret, stored []byte) bool {
 	for _, operation := range []string{"handle " + stream, "transact"} {
 		for _, detail := range [][]byte{nil, keydetail.Target(c.Target)} {
-			mac := hmac.New(sha256.New, secret)
-			fmt.Fprintf(mac, "%s\x00%s\x00%s\x00%s\x00%s%s", scopeOf(c), keyOf(c), operation, c.Type, c.Data, detail)
-			if hmac.Equal(mac.Sum(nil), stored) {
+			request := fmt.Appendf(nil, "%s\x00%s\x00%s%s", operation, c.Type, c.Data, detail)
+			if hmac.Equal(keydetail.Hash(secret, scopeOf(c), keyOf(c), request), stored) {
 				return true
 			}
 		}

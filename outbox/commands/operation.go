@@ -5,14 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math/rand/v2"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 )
 
@@ -67,13 +68,7 @@ func (q *Queue) Watch(ctx context.Context, scope string, id uuid.UUID) iter.Seq2
 			if err == nil {
 				healthy = time.Now()
 			}
-			timer := time.NewTimer(pause/2 + rand.N(pause/2))
-			select {
-			case <-ctx.Done():
-			case <-changed:
-			case <-timer.C:
-			}
-			timer.Stop()
+			backoff.SleepOrWake(ctx, backoff.Jitter(pause), changed)
 			pause = min(pause*3/2, lastLook)
 		}
 	}
@@ -84,7 +79,7 @@ func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 	var (
 		progress                    float32
 		state, stream, token        string
-		started, finished, deadline *time.Time
+		started, finished, deadline pgtype.Timestamptz
 	)
 	err := q.pool.QueryRow(ctx, q.find, id.String(), scope).Scan(&o.Type, &state, &progress, &o.Note, &o.Code, &o.Reason, &o.ContentType, &o.Result,
 		&stream, &o.Version, &token, &o.Revision, &o.AcceptedAt, &started, &o.ChangedAt, &finished, &deadline)
@@ -106,14 +101,7 @@ func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 		}
 	}
 	o.AcceptedAt, o.ChangedAt = o.AcceptedAt.UTC(), o.ChangedAt.UTC()
-	for _, at := range []struct {
-		from *time.Time
-		to   *time.Time
-	}{{started, &o.StartedAt}, {finished, &o.FinishedAt}, {deadline, &o.Deadline}} {
-		if at.from != nil {
-			*at.to = at.from.UTC()
-		}
-	}
+	o.StartedAt, o.FinishedAt, o.Deadline = started.Time.UTC(), finished.Time.UTC(), deadline.Time.UTC()
 	return o, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // applier makes a consumer of a dispatcher: commands are carried out while no transaction of the consumer is open, and
@@ -197,7 +198,7 @@ func (b *batch) end(ctx context.Context, e *entry, left allowance) {
 		}
 	}
 	// Nothing that a handler says may keep the end from being stored.
-	v.code, v.reason = cleaned(v.code, maxCode), cleaned(v.reason, maxReason)
+	v.code, v.reason = safetext.Truncate(v.code, maxCode), safetext.Truncate(v.reason, maxReason)
 	if !v.stream.IsZero() && v.stream.Validate() != nil {
 		v.stream = eventstore.StreamID{}
 	}
@@ -225,7 +226,7 @@ func (b *batch) Load(q *pgx.Batch) {
 		return
 	}
 	q.Queue(b.sql.finish, finishArgs(ends)...).Query(func(rows pgx.Rows) error {
-		changed, err := collectIDs(rows)
+		changed, err := pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
 		b.replies = asking(b.telling, changed)
 		return err
 	})

@@ -4,6 +4,8 @@ import (
 	"context"
 	"math"
 	"sync"
+
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // Progress says how far the command is that the handler of ctx carries out: a fraction from 0 to 1, and a note for people
@@ -20,7 +22,7 @@ func Progress(ctx context.Context, fraction float64, note string) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.fraction, p.note, p.changed = min(max(fraction, 0), 1), cleaned(note, maxNote), true
+	p.fraction, p.note, p.changed = min(max(fraction, 0), 1), safetext.Truncate(note, maxNote), true
 }
 
 type progressKey struct{}

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
@@ -47,14 +48,11 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 	if pool == nil {
 		return nil, errors.New("commands: new queue: pool is nil: pass the pool of the store's database")
 	}
-	q := &Queue{pool: pool, schema: string(cfg.Schema), wake: cfg.Wake}
-	if q.schema == "" {
-		q.schema = string(outbox.DefaultSchema)
-	}
+	q := &Queue{pool: pool, schema: cmp.Or(string(cfg.Schema), pgsql.DefaultSchema), wake: cfg.Wake}
 	if q.wake == nil {
 		q.wake = func() {}
 	}
-	in := func(sql string) string { return inSchema(sql, q.schema) }
+	in := func(sql string) string { return pgsql.Expand(sql, q.schema) }
 	q.add, q.find, q.remembered, q.own = in(addSQL), in(findSQL), in(rememberedSQL), in(secretSQL)
 	return q, nil
 }
@@ -98,13 +96,9 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	if err != nil {
 		return uuid.Nil, err
 	}
-	var deadline *time.Time
-	if !c.Deadline.IsZero() {
-		deadline = &c.Deadline
-	}
 	added := false
 	err = pgx.BeginTxFunc(ctx, q.pool, brief(restLimit), func(tx pgx.Tx) error {
-		tag, err := tx.Exec(ctx, q.add, c.ID.String(), c.Scope, c.Type, request, deadline)
+		tag, err := tx.Exec(ctx, q.add, c.ID.String(), c.Scope, c.Type, request, deadlineOf(c))
 		if added = tag.RowsAffected() == 1; err != nil || !added {
 			return err
 		}
@@ -128,6 +122,14 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 		return uuid.Nil, &eventstore.ReusedKeyError{Scope: c.Scope, Key: keyOf(c)}
 	}
 	return c.ID, nil
+}
+
+// deadlineOf returns nil for a command without a deadline.
+func deadlineOf(c bus.Command) *time.Time {
+	if c.Deadline.IsZero() {
+		return nil
+	}
+	return &c.Deadline
 }
 
 func keyOf(c bus.Command) string {

@@ -4,26 +4,24 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
-	firstPause = 50 * time.Millisecond
-	lastPause  = 5 * time.Second
-
 	// linger is how long a handler whose context has ended may take to notice.
 	linger = 200 * time.Millisecond
 	// sealPatience bounds one attempt to end a command for good.
 	sealPatience = 5 * time.Second
 )
-
-// errHung: a handler did not return after its context had ended.
-var errHung = errors.New("the handler did not return when its time was over")
 
 // carryOut runs a command until it has come to an end, for as long as limit. The error is that of ctx.
 func (d *Dispatcher) carryOut(ctx context.Context, c bus.Command, limit time.Duration) (verdict, error) {
@@ -32,13 +30,10 @@ func (d *Dispatcher) carryOut(ctx context.Context, c bus.Command, limit time.Dur
 			state: bus.OperationFailed, code: CodeTargetHung, reason: "a command before it for the same target hung; it was not carried out, and may be sent again under a new key",
 		})
 	}
-	var last error
-	pause := time.Duration(0) // a refusal that a middleware kept back is known as one when it is asked again
+	var delay backoff.Exponential
 	end := time.Now().Add(limit)
-	for attempt := 1; ; {
-		budget, cancel := context.WithDeadline(ctx, end)
-		reply, err := d.call(budget, c)
-		cancel()
+	for attempt := 1; ctx.Err() == nil; {
+		reply, err := d.call(ctx, c, time.Until(end), d.dispatch)
 		if ctx.Err() != nil {
 			return verdict{}, context.Cause(ctx)
 		}
@@ -51,32 +46,27 @@ func (d *Dispatcher) carryOut(ctx context.Context, c bus.Command, limit time.Dur
 			}
 			return v, nil
 		}
-		last = err
-		switch waited, err := d.waitOut(ctx, err); {
-		case err != nil:
-			return verdict{}, err
-		case waited: // nobody's fault: the attempt does not count, and the time begins anew
+		if d.waitOut(ctx, err) { // the attempt does not count, and the timeout starts again
 			end = time.Now().Add(limit)
 			continue
 		}
-		if attempt++; attempt > d.cfg.Attempts || errors.Is(err, errHung) || !time.Now().Before(end) {
-			break
+		late := !time.Now().Before(end)
+		if attempt++; attempt > d.cfg.Attempts || errors.Is(err, service.ErrAbandoned) || late {
+			return d.giveUp(ctx, c, err, limit, late)
 		}
-		if consumer.Away(last) { // a server that goes down may answer one connection when it has ended another
-			pause = max(pause, firstPause)
+		// The second attempt follows at once and finds a refusal that a middleware hid. After a connection error it waits:
+		// a server that is shutting down may still answer the ping.
+		if attempt > 2 || consumer.Away(err) {
+			delay.Sleep(ctx)
 		}
-		if !rest(ctx, pause/2+rand.N(pause/2+1)) {
-			return verdict{}, context.Cause(ctx)
-		}
-		pause = min(max(2*pause, firstPause), lastPause)
 	}
-	return d.giveUp(ctx, c, last, limit, !time.Now().Before(end))
+	return verdict{}, context.Cause(ctx)
 }
 
 // giveUp ends a command that cannot be carried out.
 func (d *Dispatcher) giveUp(ctx context.Context, c bus.Command, cause error, limit time.Duration, late bool) (verdict, error) {
 	v := verdict{state: bus.OperationFailed, code: CodeExhausted, reason: cause.Error()}
-	if late || errors.Is(cause, errHung) {
+	if late || errors.Is(cause, service.ErrAbandoned) {
 		v.code, v.reason = CodeTimeout, fmt.Sprintf("it did not end within %v: %v", limit.Round(time.Millisecond), cause)
 	}
 	return d.seal(ctx, c, v)
@@ -98,7 +88,7 @@ func (d *Dispatcher) seal(ctx context.Context, c bus.Command, v verdict) (verdic
 		return found, nil
 	case s.ok && found.code != CodePanic:
 		return v, nil
-	case s.ok, errors.Is(s.err, errHung): // there is an outcome, which its handler does not bring
+	case s.ok, errors.Is(s.err, service.ErrAbandoned): // there is an outcome, which its handler does not bring
 		v.reason += "; how it ended is stored under its key"
 		return v, nil
 	}
@@ -119,120 +109,88 @@ type settled struct {
 // error is that of ctx.
 func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settled, error) {
 	c.Deadline = time.Unix(0, 0)
-	for attempt := 1; ; {
-		budget, cancel := context.WithTimeout(ctx, sealPatience)
-		reply, err := d.call(budget, c)
-		cancel()
-		if ctx.Err() != nil {
-			return settled{}, context.Cause(ctx)
-		}
-		s := settled{err: err, stored: reply.Settled || errors.Is(err, errHung)}
-		if s.verdict, s.ok = final(reply, err); s.ok && s.verdict.unheard {
-			return d.settleUnheard(ctx, c, s.verdict)
-		}
-		if s.ok || errors.Is(err, errHung) {
-			return s, nil
-		}
-		switch waited, err := d.waitOut(ctx, err); {
-		case err != nil:
-			return settled{}, err
-		case waited:
-			continue
-		}
-		if attempt++; attempt > d.cfg.Attempts {
-			return s, nil
-		}
-		if !rest(ctx, firstPause) {
-			return settled{}, context.Cause(ctx)
-		}
+	s, err := d.retrySettle(ctx, func() (settled, bool) {
+		reply, err := d.call(ctx, c, sealPatience, d.dispatch)
+		hung := errors.Is(err, service.ErrAbandoned)
+		s := settled{err: err, stored: reply.Settled || hung}
+		s.verdict, s.ok = final(reply, err)
+		return s, s.ok || hung
+	})
+	if !s.verdict.unheard {
+		return s, err
 	}
+	return d.retrySettle(ctx, func() (settled, bool) {
+		byKey := d.settleUnheard(ctx, c, s.verdict)
+		return byKey, byKey.ok
+	})
 }
 
-// waitOut returns true when err is nobody's fault, once it may be over: a gate sent the command away, which has been
-// accepted long since, or the database is away. A handler that cannot reach something else is not waited for.
-func (d *Dispatcher) waitOut(ctx context.Context, err error) (bool, error) {
-	var overloaded *admission.OverloadedError
-	if errors.As(err, &overloaded) {
-		if !rest(ctx, max(overloaded.RetryAfter, firstPause)) {
-			return true, context.Cause(ctx)
+// retrySettle repeats try until it is done or has failed Config.Attempts times. Outages do not count.
+func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settled, done bool)) (settled, error) {
+	for attempt := 1; ctx.Err() == nil; {
+		s, done := try()
+		if ctx.Err() != nil || !done && d.waitOut(ctx, s.err) {
+			continue
 		}
-		return true, nil
+		if attempt++; done || attempt > d.cfg.Attempts {
+			return s, nil
+		}
+		backoff.Sleep(ctx, backoff.DefaultMin)
 	}
-	if errors.Is(err, errHung) || d.ping(ctx) == nil {
-		return false, nil
+	return settled{}, context.Cause(ctx)
+}
+
+// waitOut waits and returns true if err is due to load shedding or a database outage. It also returns true if ctx ends.
+// A handler that cannot reach another service is not waited for.
+func (d *Dispatcher) waitOut(ctx context.Context, err error) bool {
+	if overloaded, ok := errors.AsType[*admission.OverloadedError](err); ok {
+		backoff.Sleep(ctx, max(overloaded.RetryAfter, backoff.DefaultMin))
+		return true
+	}
+	if errors.Is(err, service.ErrAbandoned) || d.ping(ctx) == nil {
+		return false
 	}
 	d.waits(err)
 	defer d.waits(nil)
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
-		if !rest(ctx, pause/2+rand.N(pause/2+1)) {
-			return true, context.Cause(ctx)
-		}
-		if d.ping(ctx) == nil {
-			return true, nil
-		}
+	var delay backoff.Exponential
+	for delay.Sleep(ctx) && d.ping(ctx) != nil {
 	}
+	return true
 }
 
 // ping checks that the database accepts writes. It changes no row.
 func (d *Dispatcher) ping(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_, err := d.db.Exec(ctx, inSchema("UPDATE {schema}.operations SET revision = revision WHERE false", d.schema))
+	_, err := d.db.Exec(ctx, pgsql.Expand("UPDATE {schema}.operations SET revision = revision WHERE false", d.schema))
 	return err
 }
 
-// call dispatches a command, in a goroutine of its own, so that a handler that ignores its context costs a goroutine and
-// no more. How many of those there can be is bounded.
-func (d *Dispatcher) call(ctx context.Context, c bus.Command) (bus.Reply, error) {
-	return d.callBy(ctx, c, d.dispatch)
+// call passes a command to dispatch, which may take timeout. The number of calls, abandoned ones included, is bounded.
+func (d *Dispatcher) call(ctx context.Context, c bus.Command, timeout time.Duration, dispatch func(context.Context, bus.Command) (bus.Reply, error)) (bus.Reply, error) {
+	var reply bus.Reply
+	began := time.Now()
+	err := d.calls.Call(ctx, callLabel{c.Type, c.ID}, timeout, func(ctx context.Context) (err error) {
+		select {
+		case d.slots <- struct{}{}:
+			defer func() { <-d.slots }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		reply, err = dispatch(ctx, c)
+		return err
+	})
+	if errors.Is(err, service.ErrAbandoned) {
+		d.log.Warn("a handler ignores the end of its context and still runs; what it does takes no effect any more", "type", c.Type, "id", c.ID, "since", began)
+		return bus.Reply{}, err
+	}
+	return reply, err
 }
 
-func (d *Dispatcher) callBy(ctx context.Context, c bus.Command, by func(context.Context, bus.Command) (bus.Reply, error)) (bus.Reply, error) {
-	select {
-	case d.slots <- struct{}{}:
-	case <-ctx.Done():
-		return bus.Reply{}, ctx.Err()
-	}
-	type answer struct {
-		reply bus.Reply
-		err   error
-	}
-	done := make(chan answer, 1)
-	call := d.calls.begin(c)
-	go func() {
-		var a answer
-		a.reply, a.err = by(ctx, c)
-		d.calls.end(call)
-		<-d.slots
-		done <- a
-	}()
-	select {
-	case a := <-done:
-		return a.reply, a.err
-	case <-ctx.Done():
-	}
-	timer := time.NewTimer(linger)
-	defer timer.Stop()
-	select {
-	case a := <-done:
-		return a.reply, a.err
-	case <-timer.C:
-		d.calls.hangs(call, d.log)
-		return bus.Reply{}, errHung
-	}
+// callLabel identifies a command in health reports.
+type callLabel struct {
+	kind string
+	id   uuid.UUID
 }
 
-// rest returns false when ctx ended first.
-func rest(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
-}
+func (l callLabel) String() string { return fmt.Sprintf("%q %s", l.kind, l.id) }

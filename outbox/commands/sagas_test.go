@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // A saga's commands are carried out under their own ids, and their ends come back to it.
@@ -193,7 +194,7 @@ func TestAskingReadsByIndex(t *testing.T) {
 		SELECT gen_random_uuid(), 's', i::text, 1, 'a', 'do', 1, 't', 'x', '' FROM generate_series(1, 20000) i`)
 	w.exec("ANALYZE daybook.saga_commands")
 	ids := []string{uuid.NewString(), uuid.NewString()}
-	rows, err := w.pool.Query(t.Context(), "EXPLAIN "+inSchema(standingSQL, "daybook"), ids, ids)
+	rows, err := w.pool.Query(t.Context(), "EXPLAIN "+pgsql.Expand(standingSQL, "daybook"), ids, ids)
 	if err != nil {
 		t.Fatal(err)
 	}

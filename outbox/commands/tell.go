@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -22,14 +23,7 @@ const tellEvery = 50 * time.Millisecond
 // not. Only ends that are stored under their keys are told here: a dispatcher that was replaced may do so too, since
 // nobody can come to another end. What a dispatcher has decided by itself is committed with the checkpoint.
 func (b *batch) tellWhileRunning(ctx context.Context) {
-	tick := time.NewTicker(tellEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for backoff.Sleep(ctx, tellEvery) {
 		if err := b.tell(ctx); err != nil && ctx.Err() == nil {
 			b.log.Debug("what commands are doing could not be told, and will be", "error", err.Error())
 		}
@@ -67,7 +61,7 @@ func (b *batch) tell(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		changed, err := collectIDs(rows)
+		changed, err := pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
 		if err != nil {
 			return err
 		}
@@ -177,16 +171,6 @@ func (b *batch) sendReplies(ctx context.Context, tx pgx.Tx, ends []*entry) error
 	return nil
 }
 
-func collectIDs(rows pgx.Rows) ([]uuid.UUID, error) {
-	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (id uuid.UUID, err error) {
-		var text string
-		if err := row.Scan(&text); err != nil {
-			return id, err
-		}
-		return uuid.Parse(text)
-	})
-}
-
 func finishArgs(ends []*entry) []any {
 	n := len(ends)
 	var ids, scopes, types, states, notes, codes, reasons, contentTypes, streams, tokens []string
@@ -206,9 +190,7 @@ func finishArgs(ends []*entry) []any {
 		notes, codes, reasons = append(notes, note), append(codes, v.code), append(reasons, v.reason)
 		contentTypes, streams, tokens = append(contentTypes, v.contentType), append(streams, stream), append(tokens, tokenText(v.token))
 		fractions[i], results[i], versions[i] = float32(fraction), append([]byte{}, v.result...), int64(v.version)
-		if !c.Deadline.IsZero() {
-			deadlines[i] = &c.Deadline
-		}
+		deadlines[i] = deadlineOf(c)
 		accepted[i] = e.event.RecordedAt
 		if v.state != bus.OperationExpired && !e.began.IsZero() {
 			age := time.Since(e.began).Seconds()

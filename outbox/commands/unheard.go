@@ -11,47 +11,29 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// settleUnheard is settle for a command whose handler cannot be asked, because there is none here, or because the command
+// settleUnheard is one attempt of settle for a command whose handler cannot be asked, because there is none here, or because the command
 // does not get to it: another program may have carried it out, or be in its midst. It is ended by its key alone. What it came
 // to before is read from the store, unless a different command succeeded under its key. The verdict is v, unless it had
 // succeeded or been refused before.
-func (d *Dispatcher) settleUnheard(ctx context.Context, c bus.Command, v verdict) (settled, error) {
-	for attempt := 1; ; {
-		budget, cancel := context.WithTimeout(ctx, sealPatience)
-		reply, err := d.callBy(budget, c, d.bury)
-		buried := errors.Is(err, bus.ErrExpired) && reply.Settled
-		unable := errors.Is(err, bus.ErrExpired) && !reply.Settled // no bus.Idempotent, or no key
-		found, known := verdict{}, false
-		if !buried {
-			var lookErr error
-			if found, known, lookErr = d.outcome(budget, c); lookErr != nil {
-				err, unable = lookErr, false
-			}
-		}
-		cancel()
-		switch {
-		case ctx.Err() != nil:
-			return settled{}, context.Cause(ctx)
-		case known:
-			return settled{verdict: found, ok: true, stored: true}, nil
-		case buried, err == nil: // or it expired before, or what it came to is forgotten by now
-			return settled{verdict: v, ok: true, stored: true}, nil
-		case unable:
-			return settled{verdict: v, ok: true}, nil
-		}
-		switch waited, err := d.waitOut(ctx, err); {
-		case err != nil:
-			return settled{}, err
-		case waited:
-			continue
-		}
-		if attempt++; attempt > d.cfg.Attempts {
-			return settled{err: err}, nil
-		}
-		if !rest(ctx, firstPause) {
-			return settled{}, context.Cause(ctx)
-		}
+func (d *Dispatcher) settleUnheard(ctx context.Context, c bus.Command, v verdict) settled {
+	ctx, cancel := context.WithTimeout(ctx, sealPatience)
+	defer cancel()
+	reply, err := d.call(ctx, c, sealPatience, d.bus.End)
+	expired := errors.Is(err, bus.ErrExpired)
+	if expired && reply.Settled {
+		return settled{verdict: v, ok: true, stored: true}
 	}
+	switch found, known, lookErr := d.outcome(ctx, c); {
+	case lookErr != nil:
+		return settled{err: lookErr}
+	case known:
+		return settled{verdict: found, ok: true, stored: true}
+	case err == nil: // it expired before, or its outcome is no longer stored
+		return settled{verdict: v, ok: true, stored: true}
+	case expired: // no bus.Idempotent, or no key
+		return settled{verdict: v, ok: true}
+	}
+	return settled{err: err}
 }
 
 // outcome is what the store has under the key of a command that was carried out or refused.

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"strings"
-	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
@@ -172,17 +170,4 @@ func encodeResult(result any) (data []byte, contentType string, err error) {
 		contentType = ""
 	}
 	return data, contentType, nil
-}
-
-// cleaned is a text that PostgreSQL can store, of at most so many bytes.
-func cleaned(text string, limit int) string {
-	text = strings.ReplaceAll(strings.ToValidUTF8(text, "\uFFFD"), "\x00", "\uFFFD")
-	if len(text) <= limit {
-		return text
-	}
-	text = text[:limit-len("…")]
-	for len(text) > 0 && !utf8.ValidString(text) {
-		text = text[:len(text)-1]
-	}
-	return text + "…"
 }
