@@ -12,6 +12,10 @@ import (
 	"github.com/daybook-go/daybook/internal/service"
 )
 
+// ErrAbstain is returned by an [Applier] that leaves a batch to another process. The worker releases its lease and
+// consults Spec.Abstains before it takes it again.
+var ErrAbstain = errors.Join(ErrEnding, errMoved)
+
 // acquire returns a connection for the Applier. One without a timeout runs no user code in its transaction.
 func (t *Tenure) acquire(ctx context.Context) (*service.Conn, error) {
 	acquire := t.pool.Acquire

@@ -54,6 +54,8 @@ type Dispatcher struct {
 	life     service.Lifecycle
 	bare     atomic.Bool // the bus has no bus.Idempotent
 
+	unhandled atomic.Pointer[entry] // the command that is left to another process
+
 	// Set by Run.
 	db   *pgxpool.Pool
 	held context.Context // of Run: no command begins after it has ended
@@ -99,7 +101,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	in := func(sql string) string { return pgsql.Expand(sql, d.schema) }
 	d.sql = statements{in(finishSQL), in(runSQL), in(relayedSQL), in(lookSQL), in(cleanSQL), in(standingSQL), in(outcomeSQL)}
 	ref := consumer.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
-	d.worker = consumer.New(consumer.Spec{Ref: ref, Applier: applier{d}}, source, cfg.inner())
+	d.worker = consumer.New(consumer.Spec{Ref: ref, Applier: applier{d}, Abstains: d.abstains}, source, cfg.inner())
 	return d, nil
 }
 

@@ -31,6 +31,9 @@ func (a applier) Plan(ctx context.Context, events []eventstore.RecordedEvent) (c
 	if err := b.ask(ctx); err != nil {
 		return nil, err
 	}
+	if err := b.handOver(ctx); err != nil {
+		return nil, err
+	}
 	telling, stop := context.WithCancel(ctx)
 	var teller sync.WaitGroup
 	teller.Go(func() { b.tellWhileRunning(telling) })
