@@ -2,8 +2,8 @@ package retry
 
 import (
 	"fmt"
-	"strings"
-	"unicode/utf8"
+
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 func Chain(err error) []string {
 	var texts []string
 	walk(err, func(err error, _ bool) {
-		text := clean(textOf(err), maxText)
+		text := safetext.Truncate(textOf(err), maxText)
 		switch n := len(texts); {
 		case n > 0 && texts[n-1] == text:
 		case n < maxTexts:
@@ -35,7 +35,7 @@ func Chain(err error) []string {
 const maxReason = 10_000
 
 // Text makes a text what PostgreSQL stores: valid UTF-8 without NUL, of at most 10,000 bytes.
-func Text(text string) string { return clean(text, maxReason) }
+func Text(text string) string { return safetext.Truncate(text, maxReason) }
 
 // walk visits err and what it wraps, outermost first. last says that an error wraps nothing.
 func walk(err error, visit func(err error, last bool)) {
@@ -97,23 +97,4 @@ func stateOf(err error) (state string) {
 		return e.SQLState()
 	}
 	return ""
-}
-
-// clean makes text what PostgreSQL stores, of at most limit bytes.
-func clean(text string, limit int) string {
-	long := len(text) > 4*limit
-	if long { // before work is done on megabytes
-		text = text[:4*limit]
-	}
-	text = strings.ToValidUTF8(text, string(utf8.RuneError))
-	text = strings.ReplaceAll(text, "\x00", string(utf8.RuneError))
-	const more = "…"
-	if !long && len(text) <= limit {
-		return text
-	}
-	end := min(limit-len(more), len(text))
-	for end > 0 && end < len(text) && !utf8.RuneStart(text[end]) {
-		end--
-	}
-	return text[:end] + more
 }

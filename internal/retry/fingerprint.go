@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // maxMasked bounds how much of an error's text a fingerprint looks at, in bytes.
@@ -35,7 +36,7 @@ func Fingerprint(handler string, kind eventstore.FailureKind, err error) string 
 			once(&states, state)
 		}
 		if last && len(texts) < maxTexts {
-			once(&texts, mask(clean(textOf(err), maxMasked)))
+			once(&texts, mask(safetext.Truncate(textOf(err), maxMasked)))
 		}
 	})
 	hash := sha256.New()
