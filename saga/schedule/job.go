@@ -109,7 +109,7 @@ func (j Job) check() (job, error) {
 		f.Addf("Overlap: %q: contradicts Missed %q, as each of the slots would replace the one before: use Once, or Forbid", Replace, All)
 	}
 	f.Require(j.TooLate >= 0, "TooLate: %v: must not be negative: leave it out for no limit", j.TooLate)
-	service.NonNegative(&f, "Timeout", j.Timeout, defaultTimeout)
+	f.Require(j.Timeout >= 0, "Timeout: %v: must be above 0, or 0 for %v", j.Timeout, defaultTimeout)
 	service.InRange(&f, "Workers", j.Workers, 1, maxWorkers, defaultWorkers)
 	err = made.policy.Validate()
 	f.Require(err == nil, "Attempts, RetryBase, RetryCap: %w", err)
