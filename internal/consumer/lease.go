@@ -151,6 +151,9 @@ func (l *lease) ahead(ctx context.Context, db pgsql.DB) (Progress, error) {
 	return applied, err
 }
 
+// AnySource is the stored source of a consumer that has a start position but has not run yet.
+const AnySource = "any"
+
 // follow records what the consumer follows from now on. A change is refused once something is applied, unless both are
 // the whole log: what the one has left out, or called otherwise, the other would not make good.
 func (w *Worker) follow(ctx context.Context, db *pgxpool.Pool, l *lease) error {
@@ -160,7 +163,7 @@ func (w *Worker) follow(ctx context.Context, db *pgxpool.Pool, l *lease) error {
 		return nil
 	case keeps(w.source, l.Source):
 		return nil
-	case !l.applied.IsZero():
+	case !l.applied.IsZero() && l.Source != AnySource:
 		return &stopError{fmt.Errorf("consumer: %s has followed %s up to position %s and cannot go on with %s: "+
 			"give it its old source back, or install a new version, which begins anew",
 			w.spec.Ref, sourceText(l.Source), l.applied.Floor(), sourceText(carries))}
