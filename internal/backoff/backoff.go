@@ -45,5 +45,8 @@ func (e *Exponential) Next() time.Duration {
 // Sleep waits for the next delay. It returns false if ctx ends first.
 func (e *Exponential) Sleep(ctx context.Context) bool { return Sleep(ctx, e.Next()) }
 
+// Active reports whether a delay was taken since the last Reset.
+func (e *Exponential) Active() bool { return e.limit > 0 }
+
 // Reset starts again from Min.
 func (e *Exponential) Reset() { e.limit = 0 }
