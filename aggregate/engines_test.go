@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -36,11 +37,7 @@ func onEngines(t *testing.T, test func(t *testing.T, stores [2]aggregate.Store))
 		pool := postgrestest.New(t, postgrestest.WithMaxConns(24))
 		var stores [2]aggregate.Store
 		for i := range stores {
-			store, err := postgres.New(t.Context(), pool, postgres.Config{MaxConns: 12})
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(store.Close)
+			store := livetest.Store(t, pool, postgres.Config{MaxConns: 12})
 			stores[i] = store
 		}
 		test(t, stores)

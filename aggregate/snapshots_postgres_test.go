@@ -6,6 +6,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -13,11 +14,7 @@ import (
 func TestSnapshotsAndCacheOnPostgreSQL(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{})
 	w := &watcher{}
 	open := func(opts ...aggregate.Option) *aggregate.Repository[count, event] {
 		return newCounts(store, append(opts, aggregate.WithSnapshots(store.Snapshots(), quiet(snapshot.Every(100))), aggregate.WithObserver(w))...)

@@ -16,6 +16,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 func mail(key string, n int) Message {
@@ -39,21 +41,13 @@ func commit(t *testing.T, tx pgx.Tx) {
 	}
 }
 
-type querier interface {
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-}
-
-func askFor[T any](t *testing.T, q querier, sql string, args ...any) T {
+func askFor[T any](t *testing.T, q pgsql.DB, sql string, args ...any) T {
 	t.Helper()
-	var v T
-	if err := q.QueryRow(t.Context(), sql, args...).Scan(&v); err != nil {
-		t.Fatalf("%s: %v", sql, err)
-	}
-	return v
+	return livetest.Ask[T](t, q, sql, args...)
 }
 
 // stored returns the payloads of the outbox in order of position.
-func stored(t *testing.T, q querier, schema string) []string {
+func stored(t *testing.T, q pgsql.DB, schema string) []string {
 	t.Helper()
 	return askFor[[]string](t, q, `SELECT coalesce(array_agg(convert_from(data, 'UTF8') ORDER BY first_position), '{}') FROM `+
 		pgx.Identifier{schema, "outbox"}.Sanitize()+` WHERE first_position = last_position AND stream_id IS NULL`)
@@ -297,9 +291,7 @@ func TestEnqueueLeavesSettings(t *testing.T) {
 	for _, opts := range []pgx.TxOptions{{}, {IsoLevel: pgx.RepeatableRead}, {IsoLevel: pgx.Serializable}} {
 		for _, mode := range []string{"off", "local", "on"} {
 			tx := begin(t, pool, opts)
-			if _, err := tx.Exec(t.Context(), `SET LOCAL synchronous_commit = `+mode); err != nil {
-				t.Fatal(err)
-			}
+			livetest.Exec(t, tx, `SET LOCAL synchronous_commit = `+mode)
 			before := askFor[string](t, tx, settings)
 			if err := Enqueue(t.Context(), tx, mail("key", 1)); err != nil {
 				t.Fatal(err)
@@ -329,11 +321,7 @@ func TestEnqueueInEveryQueryMode(t *testing.T) {
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		cfg := shared.Config()
 		cfg.ConnConfig.DefaultQueryExecMode = mode
-		pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(pool.Close)
+		pool := livetest.Connect(t, cfg)
 		tx := begin(t, pool, pgx.TxOptions{})
 		m := Message{Topic: "t", Key: `k'"\` + mode.String(), Type: `a,{}"`, Data: []byte{0, '\\', '"', 255}}
 		if err := Enqueue(t.Context(), tx, m, Message{Topic: "t", Key: "k", Type: "x"}); err != nil {
@@ -350,21 +338,15 @@ func TestEnqueueInEveryQueryMode(t *testing.T) {
 func TestEnqueueSaysWhatToDo(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
-	if _, err := pool.Exec(t.Context(), `SELECT setval('daybook.log_position', (SELECT max(next_position) FROM daybook.ranges))`); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, pool, `SELECT setval('daybook.log_position', (SELECT max(next_position) FROM daybook.ranges))`)
 	err := Enqueue(t.Context(), begin(t, pool, pgx.TxOptions{}), mail("key", 1))
 	if err == nil || !strings.Contains(err.Error(), "no range for the next position: keep Run of a store running") {
 		t.Errorf("beyond the last range: %v", err)
 	}
 	holder := begin(t, pool, pgx.TxOptions{})
-	if _, err := holder.Exec(t.Context(), `LOCK TABLE daybook.outbox`); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, holder, `LOCK TABLE daybook.outbox`)
 	tx := begin(t, pool, pgx.TxOptions{})
-	if _, err := tx.Exec(t.Context(), `SET LOCAL lock_timeout = '10ms'`); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, tx, `SET LOCAL lock_timeout = '10ms'`)
 	if err := Enqueue(t.Context(), tx, mail("key", 1)); !errors.Is(err, eventstore.ErrBusy) || !eventstore.IsRetryable(err) {
 		t.Errorf("behind a lock: %v", err)
 	}

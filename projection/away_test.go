@@ -6,7 +6,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
@@ -32,9 +31,7 @@ func TestDatabaseAway(t *testing.T) {
 	defer func() { _ = admin.Close(t.Context()) }()
 	do := func(sql string, args ...any) {
 		t.Helper()
-		if _, err := admin.Exec(t.Context(), sql, args...); err != nil {
-			t.Fatal(err)
-		}
+		livetest.Exec(t, admin, sql, args...)
 	}
 	do(fmt.Sprintf("ALTER DATABASE %s ALLOW_CONNECTIONS false", name))
 	livetest.Eventually(t, "both wait", func() bool {
@@ -63,11 +60,7 @@ func TestExhaustedPool(t *testing.T) {
 	pool := postgrestest.New(t, postgrestest.WithMaxConns(4))
 	v := counts("exhausted")
 	w := openWorld(t, pool, v)
-	other, err := pgxpool.NewWithConfig(t.Context(), pool.Config())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(other.Close)
+	other := livetest.Connect(t, pool.Config())
 	for range 4 {
 		conn, err := pool.Acquire(t.Context())
 		if err != nil {

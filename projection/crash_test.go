@@ -11,9 +11,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -232,11 +232,7 @@ func TestTerminatedBackends(t *testing.T) {
 	killed := 0
 	cfg := w.pool.Config()
 	cfg.ConnConfig.RuntimeParams["application_name"] = "victim"
-	victims, err := pgxpool.NewWithConfig(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(victims.Close)
+	victims := livetest.Connect(t, cfg)
 	for range 2 {
 		r, err := NewRunner(victims, w.store.Log(), Config{BatchSize: 5, Lease: time.Second}, crashView, crashHandlers)
 		if err != nil {

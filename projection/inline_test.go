@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 func inlineWorld(t *testing.T, defs ...Definition) *world {
@@ -20,11 +21,7 @@ func inlineWorld(t *testing.T, defs ...Definition) *world {
 	if err := Install(t.Context(), pool, defs...); err != nil {
 		t.Fatal(err)
 	}
-	store, err := postgres.New(t.Context(), pool, postgres.Config{Hooks: []postgres.Hook{Inline(defs...)}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{Hooks: []postgres.Hook{Inline(defs...)}})
 	return &world{t, pool, store}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -121,11 +122,7 @@ func TestOddNames(t *testing.T) {
 	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{Schema: schema}); err != nil {
 		t.Fatal(err)
 	}
-	store, err := postgres.New(t.Context(), pool, postgres.Config{Schema: schema})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{Schema: schema})
 	w := &world{t, pool, store}
 	type key struct {
 		User  string `db:"user"`
@@ -167,11 +164,7 @@ func TestRunsWithoutRightsToCreate(t *testing.T) {
 	}
 	cfg := w.pool.Config()
 	cfg.ConnConfig.RuntimeParams["role"] = "daybook_projection_app"
-	app, err := pgxpool.NewWithConfig(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(app.Close)
+	app := livetest.Connect(t, cfg)
 	if _, err := app.Exec(t.Context(), "CREATE TABLE readmodels.mine (n int)"); err == nil {
 		t.Fatal("the role may create tables")
 	}
@@ -270,9 +263,7 @@ func TestInstallOfAVersionLetsReadersIn(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = open.Rollback(t.Context()) }()
-	if _, err := open.Exec(t.Context(), "SELECT FROM readmodels.repointed"); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, open, "SELECT FROM readmodels.repointed")
 	view.Version = 2
 	installed := make(chan error, 1)
 	go func() { installed <- Install(t.Context(), w.pool, view) }()

@@ -88,11 +88,7 @@ func newWorld(t testing.TB, defs ...Definition) *world {
 
 func openWorld(t testing.TB, pool *pgxpool.Pool, defs ...Definition) *world {
 	t.Helper()
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{})
 	w := &world{t, pool, store}
 	w.install(defs...)
 	return w

@@ -68,15 +68,7 @@ func logged(name string, also ...func(context.Context, pgx.Tx, Event[added]) err
 
 func values(w *world, name string) []int64 {
 	w.t.Helper()
-	rows, err := w.pool.Query(context.Background(), "SELECT value FROM "+name+" ORDER BY n")
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	all, err := pgx.CollectRows(rows, pgx.RowTo[int64])
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return all
+	return livetest.Column[int64](w.t, w.pool, "SELECT value FROM "+name+" ORDER BY n")
 }
 
 // R-PR02: events of others move the place in the log, and a second start does not read them again.
@@ -272,9 +264,7 @@ func TestForeignTransactionStallsNobody(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = tx.Rollback(context.Background()) }()
-	if _, err := tx.Exec(t.Context(), "INSERT INTO foreign_work VALUES (1)"); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, tx, "INSERT INTO foreign_work VALUES (1)")
 	w.start(w.runner(Config{}, v))
 	for range 20 {
 		w.wait(w.append("a", added{1}), v)

@@ -6,53 +6,17 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 // granted is the same world for a role that has what the script of the grants gives, and may write to a table.
 func (w *world) granted(table string) *world {
 	w.t.Helper()
-	role, password := "app-"+uuid.NewString()[:8], uuid.NewString()
-	quoted := pgx.Identifier{role}.Sanitize()
-	grants, err := postgres.GrantsScript("daybook", role)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	owner := func(sql string) {
-		w.t.Helper()
-		if _, err := w.pool.Exec(context.Background(), sql, pgx.QueryExecModeSimpleProtocol); err != nil {
-			w.t.Fatalf("%s: %v", sql, err)
-		}
-	}
-	owner("CREATE ROLE " + quoted + " LOGIN PASSWORD '" + password + "'")
-	owner(grants)
-	owner("GRANT USAGE ON SCHEMA readmodels TO " + quoted)
-	owner("GRANT SELECT, INSERT ON " + table + " TO " + quoted)
-	cfg, err := pgxpool.ParseConfig(postgrestest.URL(w.pool))
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	cfg.ConnConfig.User, cfg.ConnConfig.Password, cfg.MaxConns = role, password, w.pool.Config().MaxConns
-	pool, err := pgxpool.NewWithConfig(context.Background(), cfg)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.t.Cleanup(func() {
-		pool.Close()
-		owner("DROP OWNED BY " + quoted) // roles belong to the server, which may live longer than the test
-		owner("DROP ROLE " + quoted)
-	})
-	store, err := postgres.New(w.t.Context(), pool, postgres.Config{})
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.t.Cleanup(store.Close)
+	pool := livetest.RuntimeRole(w.t, w.pool, "", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT, INSERT ON "+table)
+	store := livetest.Store(w.t, pool, postgres.Config{})
 	return &world{w.t, pool, store}
 }
 

@@ -290,9 +290,7 @@ func TestNewBeginningWaitsForTheOwner(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = owner.Rollback(context.Background()) }()
-	if _, err := owner.Exec(t.Context(), "UPDATE daybook.segments SET parked_rev = parked_rev + 1 WHERE consumer = $1", v.Name); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, owner, "UPDATE daybook.segments SET parked_rev = parked_rev + 1 WHERE consumer = $1", v.Name)
 	installed := make(chan error, 1)
 	go func() { installed <- Install(t.Context(), w.pool, v) }()
 	livetest.Eventually(t, "the projection waits for its segment", func() bool {

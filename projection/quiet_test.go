@@ -21,11 +21,7 @@ func TestQuietStreamBesideAHotOne(t *testing.T) {
 	testscale.Long(t)
 	v := counts("quiet_beside_hot")
 	w := openWorld(t, postgrestest.New(t, postgrestest.WithMaxConns(68)), v)
-	busy, err := postgres.New(t.Context(), w.pool, postgres.Config{MaxConns: 66})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(busy.Close)
+	busy := livetest.Store(t, w.pool, postgres.Config{MaxConns: 66})
 	w.start(w.runner(Config{}, v))
 	hot := func(ctx context.Context, to eventstore.Appender) error {
 		_, err := to.Append(ctx, eventstore.To(stream("hot"), eventstore.AnyVersion, encode(t, other{"x"})...))

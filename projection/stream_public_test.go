@@ -117,14 +117,7 @@ func TestStreamOfPublicMessages(t *testing.T) {
 			total += len(list)
 		}
 		livetest.Eventually(t, "everything has arrived", func() bool { return ask[int](w.world, "SELECT count(*)::int FROM announcements") >= total })
-		rows, err := w.pool.Query(t.Context(), "SELECT text FROM announcements ORDER BY n")
-		if err != nil {
-			t.Fatal(err)
-		}
-		texts, err := pgx.CollectRows(rows, pgx.RowTo[string])
-		if err != nil {
-			t.Fatal(err)
-		}
+		texts := livetest.Column[string](t, w.pool, "SELECT text FROM announcements ORDER BY n")
 		got := map[string][]string{}
 		for _, text := range texts {
 			key, _, _ := strings.Cut(text, " ")

@@ -32,9 +32,7 @@ func TestStreamStopAtTheEndIsRecorded(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = tx.Rollback(context.Background()) }() // after the other it does nothing
-	if _, err := tx.Exec(t.Context(), "SELECT 1 FROM daybook.consumers WHERE consumer = 'stopping' FOR NO KEY UPDATE"); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, tx, "SELECT 1 FROM daybook.consumers WHERE consumer = 'stopping' FOR NO KEY UPDATE")
 	close(fail)
 	w.reason(r)
 	livetest.Eventually(t, "it waits to record it", func() bool {

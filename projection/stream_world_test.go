@@ -48,11 +48,7 @@ func openStreamWorld(t testing.TB, pool *pgxpool.Pool, defs ...Definition) *stre
 
 func openRoutedWorld(t testing.TB, pool *pgxpool.Pool, routes []eventstore.Route, defs ...Definition) *streamWorld {
 	t.Helper()
-	store, err := postgres.New(t.Context(), pool, postgres.Config{Routes: routes})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{Routes: routes})
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	t.Cleanup(func() { _ = channel.Close() }) // it has no error to give
 	w := &streamWorld{&world{t, pool, store}, channel}

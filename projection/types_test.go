@@ -13,9 +13,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/govalues/decimal"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 type (
@@ -102,11 +102,7 @@ func TestColumnsRoundTrip(t *testing.T) {
 		w.install(v)
 		cfg := w.pool.Config()
 		cfg.ConnConfig.DefaultQueryExecMode = mode
-		pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(pool.Close)
+		pool := livetest.Connect(t, cfg)
 		sends := &world{t, pool, w.store} // for the runner, the waiter and the reads
 		stop := sends.start(sends.runner(Config{BatchSize: 1}, v))
 		sends.wait(token, v)

@@ -59,12 +59,7 @@ func (w *scriptWorld) victim(name string) *pgxpool.Pool {
 		w.t.Fatal(err)
 	}
 	cfg.ConnConfig.RuntimeParams["application_name"] = name
-	pool, err := pgxpool.NewWithConfig(context.Background(), cfg)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.t.Cleanup(pool.Close)
-	return pool
+	return livetest.Connect(w.t, cfg)
 }
 
 func (w *scriptWorld) terminate(name string) {

@@ -299,11 +299,7 @@ type scriptWorld struct {
 func newScriptWorld(t testing.TB, definitions ...Definition) *scriptWorld {
 	t.Helper()
 	pool := postgrestest.New(t)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{})
 	w := &scriptWorld{t, pool, store, newPost()}
 	w.exec("CREATE TABLE sent (n bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, saga text, id text, step text, data bytea, actor text, cause text)")
 	if err := Install(t.Context(), pool, definitions...); err != nil {
@@ -423,15 +419,7 @@ func (w *scriptWorld) becomes(what, want string, sql string, args ...any) {
 // sent are the commands that were sent, effective once each: ids in order.
 func (w *scriptWorld) sent() []string {
 	w.t.Helper()
-	rows, err := w.pool.Query(context.Background(), "SELECT step || ' ' || count(*) FROM sent GROUP BY id, step ORDER BY min(n)")
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	all, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return all
+	return livetest.Column[string](w.t, w.pool, "SELECT step || ' ' || count(*) FROM sent GROUP BY id, step ORDER BY min(n)")
 }
 
 func idOf(saga, key string, run int, step string, intent int) uuid.UUID {

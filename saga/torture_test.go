@@ -59,11 +59,7 @@ type tortured struct {
 func newTortureWorld(t testing.TB) *tortureWorld {
 	t.Helper()
 	w := &tortureWorld{t: t, pool: postgrestest.New(t), chance: rand.New(rand.NewPCG(1, 2))}
-	store, err := postgres.New(t.Context(), w.pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, w.pool, postgres.Config{})
 	w.store = store
 	if err := saga.Install(t.Context(), w.pool, orderSaga); err != nil {
 		t.Fatal(err)

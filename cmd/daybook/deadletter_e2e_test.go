@@ -85,11 +85,7 @@ func newShop(t *testing.T) *shop {
 	if err := projection.Install(t.Context(), pool, orders()); err != nil {
 		t.Fatal(err)
 	}
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{})
 	s := &shop{failed: &failed{t: t, pool: pool, url: postgrestest.URL(pool)}, store: store}
 	t.Cleanup(s.kill)
 	return s

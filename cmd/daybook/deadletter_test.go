@@ -19,6 +19,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -97,18 +98,12 @@ func (f *failed) commit(c *parking.Changes) {
 
 func (f *failed) exec(sql string, args ...any) {
 	f.t.Helper()
-	if _, err := f.pool.Exec(f.t.Context(), sql, args...); err != nil {
-		f.t.Fatal(err)
-	}
+	livetest.Exec(f.t, f.pool, sql, args...)
 }
 
 func (f *failed) state(id uuid.UUID) string {
 	f.t.Helper()
-	var state string
-	if err := f.pool.QueryRow(f.t.Context(), `SELECT state FROM daybook.letters WHERE letter = $1`, id).Scan(&state); err != nil {
-		f.t.Fatal(err)
-	}
-	return state
+	return livetest.Ask[string](f.t, f.pool, `SELECT state FROM daybook.letters WHERE letter = $1`, id)
 }
 
 // on adds the database to what is run.

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgserver"
 )
 
@@ -128,11 +129,7 @@ func TestStatusNamesTheHolderOfTheHead(t *testing.T) {
 	ctx := context.Background()
 	pool := postgrestest.New(t)
 	url := pool.Config().ConnString()
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
+	store := livetest.Store(t, pool, postgres.Config{})
 	event := eventstore.EventData{Type: "account.opened", Data: []byte("x")}
 	if _, err := store.Append(ctx, eventstore.To(eventstore.NewStreamID("account", "1"), eventstore.NoStream, event)); err != nil {
 		t.Fatal(err)
@@ -189,9 +186,7 @@ func TestEpochSettlesAMovedStore(t *testing.T) {
 	ctx := context.Background()
 	pool := postgrestest.New(t)
 	url := pool.Config().ConnString()
-	if _, err := pool.Exec(ctx, `UPDATE daybook.store SET system_identifier = system_identifier + 1`); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, pool, `UPDATE daybook.store SET system_identifier = system_identifier + 1`)
 	if _, err := run(t, "status", "--database", url); err == nil || !strings.Contains(err.Error(), "epoch new") {
 		t.Errorf("status of a moved store: %v, want the remedy", err)
 	}
@@ -212,9 +207,7 @@ func TestCheckFindsWhatWasInsertedByHand(t *testing.T) {
 	pool := postgrestest.New(t)
 	const insert = `INSERT INTO daybook.events (version, id, partition, stream_id, type, data)
 		VALUES (1, gen_random_uuid(), daybook.partition_of('account-9', 64), 'account-9', 'account.opened', '')`
-	if _, err := pool.Exec(context.Background(), insert); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, pool, insert)
 	out, err := run(t, "check", "--database", pool.Config().ConnString())
 	if err == nil || !strings.Contains(out, `stream "account-9": has events but no head`) {
 		t.Errorf("check: %v\n%s", err, out)

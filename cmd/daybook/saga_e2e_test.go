@@ -89,11 +89,7 @@ type depot struct {
 func newDepot(t *testing.T) *depot {
 	t.Helper()
 	pool := postgrestest.New(t)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{})
 	if err := saga.Install(t.Context(), pool, deliveries()); err != nil {
 		t.Fatal(err)
 	}

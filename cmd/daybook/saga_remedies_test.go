@@ -111,11 +111,7 @@ func TestRemediesAreAccepted(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{})
 	d := &depot{desk: &desk{t: t, pool: pool, url: postgrestest.URL(pool)}, store: store}
 	b := &broken{}
 	b.Store(true)

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga"
@@ -44,9 +45,7 @@ func newDesk(t *testing.T) *desk {
 
 func (d *desk) exec(sql string, args ...any) {
 	d.t.Helper()
-	if _, err := d.pool.Exec(d.t.Context(), sql, args...); err != nil {
-		d.t.Fatal(err)
-	}
+	livetest.Exec(d.t, d.pool, sql, args...)
 }
 
 func (d *desk) on(args ...string) []string {

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -75,11 +76,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 	if err := projection.Install(ctx, pool, followed, inline); err != nil {
 		t.Fatal(err)
 	}
-	store, err := postgres.New(ctx, pool, postgres.Config{Hooks: []postgres.Hook{projection.Inline(inline)}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
+	store := livetest.Store(t, pool, postgres.Config{Hooks: []postgres.Hook{projection.Inline(inline)}})
 	var tokens []eventstore.Token
 	for i := range 10 {
 		event, err := accountEvents.Encode(opened{int64(i)})
@@ -112,9 +109,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 		"APPLIED": "10", "BEHIND": "0 positions", "OLDEST": "-", "OWNER": "-", "REASON": ""})
 
 	const pause = `UPDATE daybook.consumers SET state = 'paused', reason = $2, since = clock_timestamp() WHERE consumer = $1`
-	if _, err := pool.Exec(ctx, pause, "balances", "the disk is being changed"); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, pool, pause, "balances", "the disk is being changed")
 	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"STATE": "paused", "APPLIED": "6", "BEHIND": "4 positions",
 		"REASON": "the disk is being changed"})
 

@@ -37,11 +37,7 @@ func TestStatusKnowsWhenAnIdleWorkerShutDown(t *testing.T) {
 	if err := projection.Install(t.Context(), f.pool, view); err != nil {
 		t.Fatal(err)
 	}
-	store, err := postgres.New(t.Context(), f.pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
+	store := livetest.Store(t, f.pool, postgres.Config{})
 	runner, err := projection.NewRunner(f.pool, store.Log(), projection.Config{}, view)
 	if err != nil {
 		t.Fatal(err)

@@ -5,11 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 // Without pg_read_all_stats the server hides what other roles do. The holder must not pass for a prepared transaction,
@@ -18,31 +17,8 @@ func TestAHolderOfAnotherRoleIsNotTakenForPrepared(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	owner := postgrestest.New(t)
-	role := "daybook_blocker_" + strings.ToLower(strings.ReplaceAll(t.Name(), "/", "_"))[:8]
-	grants, err := postgres.GrantsScript("", role)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := owner.Exec(ctx, "DROP ROLE IF EXISTS "+role+"; CREATE ROLE "+role+" LOGIN PASSWORD 'x'; "+grants); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if _, err := owner.Exec(t.Context(), "SELECT 1"); err == nil {
-			_, _ = owner.Exec(t.Context(), "DROP OWNED BY "+role+"; DROP ROLE "+role)
-		}
-	})
-	cfg := owner.Config()
-	cfg.ConnConfig.User, cfg.ConnConfig.Password = role, "x"
-	pool, err := pgxpool.NewWithConfig(ctx, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer pool.Close()
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
+	pool := livetest.RuntimeRole(t, owner, "")
+	store := livetest.Store(t, pool, postgres.Config{})
 
 	tx, err := owner.Begin(ctx)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -40,12 +41,7 @@ func (w *lockWaits) pool(t testing.TB, pool *pgxpool.Pool) *pgxpool.Pool {
 			w.waits = append(w.waits, n.Message)
 		}
 	}
-	telling, err := pgxpool.NewWithConfig(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(telling.Close)
-	return telling
+	return livetest.Connect(t, cfg)
 }
 
 // seen returns the waits until now.

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -24,13 +25,13 @@ func relays(t testing.TB, pool *pgxpool.Pool, floor int64) {
 }
 
 // setAside does what a relay does, in the transaction of its cursor.
-func setAside(t testing.TB, db execer, key string, first int64) {
+func setAside(t testing.TB, db pgsql.DB, key string, first int64) {
 	t.Helper()
 	mustExec(t, db, `INSERT INTO daybook.parked (consumer, version, topic, sequence, partition, state, first_position, last_position)
 		VALUES ('outbox-relay', 2, 'all', $1, $2, 'parked', $3, $3)`, key, eventstore.PartitionOf(key, 64), first)
 }
 
-func release(t testing.TB, db execer, key string) {
+func release(t testing.TB, db pgsql.DB, key string) {
 	t.Helper()
 	mustExec(t, db, `DELETE FROM daybook.parked WHERE sequence = $1`, key)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 // TestANewEpochMovesTheFences: a restore takes the fences of consumers back to what a process that was cut off before it
@@ -26,10 +27,7 @@ func TestANewEpochMovesTheFences(t *testing.T) {
 		if _, err := postgres.SetEpoch(t.Context(), pool, "", action); err != nil {
 			t.Fatal(err)
 		}
-		var epoch int64
-		if err := pool.QueryRow(t.Context(), `SELECT epoch FROM daybook.segments WHERE consumer = 'frozen'`).Scan(&epoch); err != nil {
-			t.Fatal(err)
-		}
+		epoch := livetest.Ask[int64](t, pool, `SELECT epoch FROM daybook.segments WHERE consumer = 'frozen'`)
 		err := commit()
 		var pg *pgconn.PgError
 		switch {

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -201,14 +202,7 @@ func TestCommitsBetweenTheStepsOfAReading(t *testing.T) {
 	for len(held) > 0 {
 		end()
 	}
-	rows, err := pool.Query(t.Context(), `SELECT position FROM daybook.events WHERE position <= $1 ORDER BY position`, cursor)
-	if err != nil {
-		t.Fatal(err)
-	}
-	want, err := pgx.CollectRows(rows, pgx.RowTo[int64])
-	if err != nil {
-		t.Fatal(err)
-	}
+	want := livetest.Column[int64](t, pool, `SELECT position FROM daybook.events WHERE position <= $1 ORDER BY position`, cursor)
 	if !slices.Equal(got, want) {
 		t.Errorf("%d events read, %d lie at or below the cursor", len(got), len(want))
 	}

@@ -6,15 +6,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 func TestHeadTokenStandsForEverythingCommitted(t *testing.T) {
 	t.Parallel()
-	store, err := postgres.New(t.Context(), postgrestest.New(t), postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
+	store := livetest.Store(t, postgrestest.New(t), postgres.Config{})
 	token, err := store.HeadToken(t.Context())
 	if err != nil || !token.IsZero() {
 		t.Errorf("token of an empty log: %v (%v), want the zero token", token, err)

@@ -8,12 +8,13 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // patience bounds waiting for what must happen; a test that needs all of it has failed.
@@ -25,12 +26,7 @@ func openStore(t testing.TB, pool *pgxpool.Pool, cfg postgres.Config) *postgres.
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	store, err := postgres.New(t.Context(), pool, cfg)
-	if err != nil {
-		t.Fatalf("open store: %v", err)
-	}
-	t.Cleanup(store.Close)
-	return store
+	return livetest.Store(t, pool, cfg)
 }
 
 // freshStore opens a store on a database of its own.
@@ -105,16 +101,8 @@ func dataOf(list []eventstore.RecordedEvent) []string {
 	return texts
 }
 
-type queryer interface {
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
-}
-
-type execer interface {
-	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
-}
-
 // value runs a query that gives one value.
-func value[T any](t testing.TB, db queryer, sql string, args ...any) T {
+func value[T any](t testing.TB, db pgsql.DB, sql string, args ...any) T {
 	t.Helper()
 	rows, err := db.Query(context.Background(), sql, args...)
 	if err != nil {
@@ -127,12 +115,7 @@ func value[T any](t testing.TB, db queryer, sql string, args ...any) T {
 	return v
 }
 
-func mustExec(t testing.TB, db execer, sql string, args ...any) {
-	t.Helper()
-	if _, err := db.Exec(context.Background(), sql, args...); err != nil {
-		t.Fatalf("%s: %v", sql, err)
-	}
-}
+var mustExec, await = livetest.Exec, livetest.Eventually
 
 // beginTx opens a transaction that is rolled back with the test unless it ended before.
 func beginTx(t testing.TB, pool *pgxpool.Pool) pgx.Tx {
@@ -149,22 +132,6 @@ func mustCommit(t testing.TB, tx pgx.Tx) {
 	t.Helper()
 	if err := tx.Commit(context.Background()); err != nil {
 		t.Fatalf("commit: %v", err)
-	}
-}
-
-// await polls a condition of the database until it holds.
-func await(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	deadline := time.NewTimer(patience)
-	defer deadline.Stop()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !holds() {
-		select {
-		case <-deadline.C:
-			t.Fatalf("waited %s for: %s", patience, what)
-		case <-tick.C:
-		}
 	}
 }
 

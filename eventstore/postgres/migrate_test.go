@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -72,7 +73,7 @@ func TestMigrateFromEightProcesses(t *testing.T) {
 // catalog describes every object of a schema.
 func catalog(t testing.TB, pool *pgxpool.Pool, schema string) []string {
 	t.Helper()
-	rows, err := pool.Query(t.Context(), `
+	list := livetest.Column[string](t, pool, `
 SELECT x FROM (
   SELECT format('relation %s %s %s', relname, relkind, reloptions) FROM pg_class WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1)
   UNION ALL SELECT format('column %s.%s %s %s %s', c.relname, a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, pg_get_expr(d.adbin, d.adrelid))
@@ -82,13 +83,6 @@ SELECT x FROM (
   UNION ALL SELECT format('function %s %s %s', proname, pg_get_function_identity_arguments(oid), prosrc) FROM pg_proc WHERE pronamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1)
   UNION ALL SELECT format('trigger %s', pg_get_triggerdef(t.oid)) FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1) AND NOT tgisinternal
 ) AS all_objects(x) ORDER BY x`, schema)
-	if err != nil {
-		t.Fatal(err)
-	}
-	list, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		t.Fatal(err)
-	}
 	return list
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -165,12 +166,7 @@ func postgrestestPool(t *testing.T, pool *pgxpool.Pool, name string) *pgxpool.Po
 	t.Helper()
 	cfg := pool.Config()
 	cfg.ConnConfig.RuntimeParams["application_name"] = name
-	named, err := pgxpool.NewWithConfig(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(named.Close)
-	return named
+	return livetest.Connect(t, cfg)
 }
 
 // R-LB07: requests with few distinct keys and many writers. The look-up reads as much at the end as at the beginning.
@@ -217,14 +213,7 @@ func TestLookUpsStayFlat(t *testing.T) {
 		}
 		defer conn.Release()
 		sql := strings.NewReplacer("$1", "'s'", "$2", "'key 7'").Replace(postgres.Statements("daybook")["firstOutcome"])
-		rows, err := conn.Query(t.Context(), `EXPLAIN (ANALYZE, BUFFERS, COSTS OFF, TIMING OFF, SUMMARY OFF) `+sql, pgx.QueryExecModeSimpleProtocol)
-		if err != nil {
-			t.Fatal(err)
-		}
-		lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
-		if err != nil {
-			t.Fatal(err)
-		}
+		lines := livetest.Column[string](t, conn, `EXPLAIN (ANALYZE, BUFFERS, COSTS OFF, TIMING OFF, SUMMARY OFF) `+sql, pgx.QueryExecModeSimpleProtocol)
 		plan := strings.Join(lines, "\n")
 		if strings.Contains(plan, "Seq Scan") || strings.Contains(plan, "Rows Removed") {
 			t.Errorf("the look-up reads more than its row:\n%s", plan)

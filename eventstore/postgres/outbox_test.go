@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -233,7 +234,7 @@ func TestBadRoutesAreRefused(t *testing.T) {
 }
 
 // insertMessage writes a message of its own as a program without this package would.
-func insertMessage(t testing.TB, db execer, topic, key, data string) {
+func insertMessage(t testing.TB, db pgsql.DB, topic, key, data string) {
 	t.Helper()
 	mustExec(t, db, insertMessageSQL, topic, key, []byte(data))
 }

@@ -10,23 +10,18 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
 func TestPageBytes(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	store, err := postgres.New(ctx, postgrestest.New(t), postgres.Config{Routes: []eventstore.Route{{Topic: "t"}, {Topic: "u"}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, postgrestest.New(t), postgres.Config{Routes: []eventstore.Route{{Topic: "t"}, {Topic: "u"}}})
 	inMemory := memory.New(memory.Config{})
 	stream := eventstore.StreamID{Category: "file", ID: "1"}
 	var events []eventstore.EventData
@@ -122,16 +117,8 @@ func TestIteratorsFetchOnePageOfBytesAtATime(t *testing.T) {
 		conn, err := dial(ctx, network, address)
 		return meteredConn{conn, &received}, err
 	}
-	pool, err := pgxpool.NewWithConfig(ctx, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(pool.Close)
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	pool := livetest.Connect(t, cfg)
+	store := livetest.Store(t, pool, postgres.Config{})
 	const size = pagesize.Bytes / 2
 	stream := eventstore.StreamID{Category: "file", ID: "1"}
 	events := slices.Repeat([]eventstore.EventData{{Type: "saved", Data: make([]byte, size)}}, 5)

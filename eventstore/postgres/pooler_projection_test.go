@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -28,11 +29,7 @@ func TestProjectionsBehindATransactionPooler(t *testing.T) {
 		},
 	}
 	pool := pooled(t, postgrestest.New(t), 6, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
-	store, err := postgres.New(t.Context(), pool, postgres.Config{TransactionPooler: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
+	store := livetest.Store(t, pool, postgres.Config{TransactionPooler: true})
 	if err := projection.Install(t.Context(), pool, view); err != nil {
 		t.Fatal(err)
 	}

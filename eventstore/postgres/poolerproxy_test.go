@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 // pooler is a connection pooler in transaction mode: each transaction of a client runs on the backend that has been idle
@@ -54,12 +56,7 @@ func pooled(t testing.TB, direct *pgxpool.Pool, n int, change func(*pgxpool.Conf
 	if change != nil {
 		change(cfg)
 	}
-	pool, err := pgxpool.NewWithConfig(context.Background(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(pool.Close)
-	return pool
+	return livetest.Connect(t, cfg)
 }
 
 func startPooler(t testing.TB, server *pgconn.Config, n int) *pooler {

@@ -1,55 +1,19 @@
 package postgres_test
 
 import (
-	"context"
 	"errors"
-	"net/url"
 	"strings"
 	"testing"
 
-	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
-// rolePool gives a pool on the same database as a role that has what GrantsScript gives, and nothing else.
-func rolePool(t testing.TB, owner *pgxpool.Pool, schema string) *pgxpool.Pool {
-	t.Helper()
-	role, password := "App-"+uuid.NewString()[:8], uuid.NewString()
-	grants, err := postgres.GrantsScript(schema, role)
-	if err != nil {
-		t.Fatal(err)
-	}
-	quoted := pgx.Identifier{role}.Sanitize()
-	mustExec(t, owner, `CREATE ROLE `+quoted+` LOGIN PASSWORD '`+password+`'`)
-	mustExec(t, owner, grants, pgx.QueryExecModeSimpleProtocol)
-	u, err := url.Parse(postgrestest.URL(owner))
-	if err != nil {
-		t.Fatal(err)
-	}
-	u.User = url.UserPassword(role, password)
-	cfg, err := pgxpool.ParseConfig(u.String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg.MaxConns = owner.Config().MaxConns
-	pool, err := pgxpool.NewWithConfig(context.Background(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		pool.Close()
-		// Roles belong to the server, which may live longer than the test.
-		mustExec(t, owner, `DROP OWNED BY `+quoted)
-		mustExec(t, owner, `DROP ROLE `+quoted)
-	})
-	return pool
-}
+var rolePool = livetest.RuntimeRole
 
 func TestRoleWithoutDDLRights(t *testing.T) {
 	t.Parallel()

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 const sessionSettingsSQL = `SELECT concat_ws(', ', current_setting('enable_seqscan'), current_setting('transaction_isolation'))`
@@ -67,11 +68,7 @@ func TestEveryConnectionRunsThePoolHooks(t *testing.T) {
 	if pooler, err := postgres.AdaptToPooler(t.Context(), cfg); pooler || err != nil {
 		t.Fatalf("AdaptToPooler = %t, %v on a direct connection", pooler, err)
 	}
-	pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer pool.Close()
+	pool := livetest.Connect(t, cfg)
 	store := openStore(t, pool, postgres.Config{MaxConns: 1})
 	stop := runStore(t, store)
 	listening(t, store)

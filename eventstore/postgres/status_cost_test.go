@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
@@ -40,12 +41,7 @@ func (c *costs) pool(t testing.TB, pool *pgxpool.Pool) *pgxpool.Pool {
 			SET auto_explain.log_timing = off; SET auto_explain.log_nested_statements = on; SET client_min_messages = log`, pgx.QueryExecModeSimpleProtocol)
 		return err
 	}
-	told, err := pgxpool.NewWithConfig(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(told.Close)
-	return told
+	return livetest.Connect(t, cfg)
 }
 
 // take returns the plans since the last call, and the pages of the dearest.

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // The readers of this file are wrong on purpose. They are what people write first, and what our reader would become by a
@@ -85,7 +86,7 @@ func readLocksFirst(
 	return wrongPage(ctx, pool, after, min(lowest, highest))
 }
 
-func wrongPage(ctx context.Context, pool queryer, after eventstore.Position, upTo int64) ([]eventstore.RecordedEvent, eventstore.Position, error) {
+func wrongPage(ctx context.Context, pool pgsql.DB, after eventstore.Position, upTo int64) ([]eventstore.RecordedEvent, eventstore.Position, error) {
 	list, err := tortureEvents(ctx, pool, `SELECT id, stream_id, version, position FROM daybook.events
 		WHERE position > $1 AND position <= $2 ORDER BY position LIMIT 1000`, after.Ordinal(), upTo)
 	if err != nil || len(list) == 0 {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // tortureRoutes are two topics with filters, and one of messages made of events.
@@ -133,7 +134,7 @@ func startOutboxReaders(ctx context.Context, store *postgres.Store, seed uint64)
 }
 
 // outboxTruth reads the whole outbox without the help of the engine.
-func outboxTruth(t *testing.T, pool queryer) []sent {
+func outboxTruth(t *testing.T, pool pgsql.DB) []sent {
 	t.Helper()
 	rows, err := pool.Query(context.Background(), `
 SELECT e.position, o.topic, e.partition, e.id

@@ -19,6 +19,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -115,12 +117,7 @@ func tortureOpen(t *testing.T, url, application string, conns int32) *pgxpool.Po
 	}
 	cfg.MaxConns = conns
 	cfg.ConnConfig.RuntimeParams["application_name"] = application
-	pool, err := pgxpool.NewWithConfig(context.Background(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(pool.Close)
-	return pool
+	return livetest.Connect(t, cfg)
 }
 
 // TestTorture lets more than 32 writers of every kind loose on one log, while others kill their connections, hold
@@ -269,7 +266,7 @@ func tortureTruth(t *testing.T, pool *pgxpool.Pool) []eventstore.RecordedEvent {
 	return truth
 }
 
-func tortureEvents(ctx context.Context, pool queryer, sql string, args ...any) ([]eventstore.RecordedEvent, error) {
+func tortureEvents(ctx context.Context, pool pgsql.DB, sql string, args ...any) ([]eventstore.RecordedEvent, error) {
 	rows, err := pool.Query(ctx, sql, args...)
 	if err != nil {
 		return nil, err

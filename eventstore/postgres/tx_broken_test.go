@@ -7,6 +7,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 // A caller that goes on after a lock time-out must still learn that running the transaction again helps, not that "the
@@ -15,11 +16,7 @@ func TestABrokenTransactionKeepsItsFirstError(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	pool := postgrestest.New(t)
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
+	store := livetest.Store(t, pool, postgres.Config{})
 	stream := eventstore.NewStreamID("account", "1")
 	event := eventstore.EventData{Type: "account.opened"}
 	if _, err := store.Append(ctx, eventstore.To(stream, eventstore.NoStream, event)); err != nil {
@@ -39,12 +36,8 @@ func TestABrokenTransactionKeepsItsFirstError(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = tx.Rollback(ctx) }()
-	if _, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '10ms'"); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := tx.Exec(ctx, "SAVEPOINT before"); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, tx, "SET LOCAL lock_timeout = '10ms'")
+	livetest.Exec(t, tx, "SAVEPOINT before")
 	in := store.WithTx(tx)
 	for range 2 {
 		if _, err := in.Append(ctx, eventstore.To(stream, eventstore.Exactly(1), event)); !errors.Is(err, eventstore.ErrBusy) {
@@ -57,9 +50,7 @@ func TestABrokenTransactionKeepsItsFirstError(t *testing.T) {
 		}
 	}
 
-	if _, err := tx.Exec(ctx, "ROLLBACK TO SAVEPOINT before"); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, tx, "ROLLBACK TO SAVEPOINT before")
 	if err := holder.Rollback(ctx); err != nil {
 		t.Fatal(err)
 	}

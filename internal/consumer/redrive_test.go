@@ -1,7 +1,6 @@
 package consumer
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -12,21 +11,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // items are the states of a plan's items, in their order.
 func (w *world) items(id uuid.UUID) []string {
 	w.t.Helper()
-	rows, err := w.pool.Query(context.Background(), "SELECT state FROM daybook.redrive_items WHERE redrive = $1 ORDER BY item", id)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	all, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return all
+	return livetest.Column[string](w.t, w.pool, "SELECT state FROM daybook.redrive_items WHERE redrive = $1 ORDER BY item", id)
 }
 
 // parkedWorld has n sequences parked, k00 with v00 and so on, and a worker of whom every failure is permanent.

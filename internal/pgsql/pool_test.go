@@ -21,12 +21,7 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = livetest.Check
 
 // demoted returns a pool whose connections open read-only until a write is rejected or promoted is set.
 func demoted(t *testing.T, direct *pgxpool.Pool) (pool *pgxpool.Pool, promoted *atomic.Bool) {

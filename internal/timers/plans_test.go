@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/timers"
 )
@@ -37,14 +38,7 @@ func plan(t testing.TB, pool *pgxpool.Pool, options, sql string, args ...any) st
 	}
 	execute(t, tx, settings)
 	execute(t, tx, `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`)
-	rows, err := tx.Query(t.Context(), "EXPLAIN "+options+" "+sql, args...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		t.Fatal(err)
-	}
+	lines := livetest.Column[string](t, tx, "EXPLAIN "+options+" "+sql, args...)
 	return strings.Join(lines, "\n")
 }
 

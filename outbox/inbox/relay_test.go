@@ -11,13 +11,13 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -85,54 +85,13 @@ type shop struct {
 
 func newShop(t *testing.T, w *world, publisher message.Publisher) *shop {
 	t.Helper()
-	pool := granted(t, postgrestest.New(t))
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	pool := livetest.RuntimeRole(t, postgrestest.New(t), "")
+	store := livetest.Store(t, pool, postgres.Config{})
 	letters, err := deadletter.New(pool, deadletter.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &shop{w, store, pool, letters, &choosy{Publisher: publisher, tried: map[string]int{}}}
-}
-
-// granted gives a pool on the same database as a role that has what the script of the grants gives, and nothing else.
-func granted(t *testing.T, owner *pgxpool.Pool, more ...string) *pgxpool.Pool {
-	t.Helper()
-	role, password := "app-"+uuid.NewString()[:8], uuid.NewString()
-	quoted := pgx.Identifier{role}.Sanitize()
-	grants, err := postgres.GrantsScript("daybook", role)
-	if err != nil {
-		t.Fatal(err)
-	}
-	exec := func(sql string) {
-		t.Helper()
-		if _, err := owner.Exec(context.Background(), sql, pgx.QueryExecModeSimpleProtocol); err != nil {
-			t.Fatalf("%s: %v", sql, err)
-		}
-	}
-	exec("CREATE ROLE " + quoted + " LOGIN PASSWORD '" + password + "'")
-	exec(grants)
-	for _, sql := range more {
-		exec(sql + " TO " + quoted)
-	}
-	cfg, err := pgxpool.ParseConfig(postgrestest.URL(owner))
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg.ConnConfig.User, cfg.ConnConfig.Password, cfg.MaxConns = role, password, owner.Config().MaxConns
-	pool, err := pgxpool.NewWithConfig(context.Background(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		pool.Close()
-		exec("DROP OWNED BY " + quoted) // roles belong to the server, which may live longer than the test
-		exec("DROP ROLE " + quoted)
-	})
-	return pool
 }
 
 func (s *shop) relay() *outbox.Relay {
@@ -237,7 +196,7 @@ func TestARefusedMessageFromTheRelayToTheInbox(t *testing.T) {
 		}
 	})
 	s := newShop(t, w, channel)
-	service := granted(t, w.pool, "GRANT INSERT ON applied")
+	service := livetest.RuntimeRole(t, w.pool, "", "GRANT INSERT ON applied")
 	var inboxes []*Inbox
 	open := func() (stop func()) {
 		cfg := w.config()
