@@ -103,8 +103,8 @@ func Plans(ctx context.Context, db DB, saga string, running bool, options ...Exp
 }
 
 // WaitPlan calls [admin.WaitPlan].
-func WaitPlan(ctx context.Context, db DB, id uuid.UUID, said func(Plan), options ...ExplainOption) (Plan, error) {
-	return admin.WaitPlan(ctx, db, id, said, options...)
+func WaitPlan(ctx context.Context, db DB, id uuid.UUID, report func(Plan), options ...ExplainOption) (Plan, error) {
+	return admin.WaitPlan(ctx, db, id, report, options...)
 }
 
 // Of calls [admin.Of].

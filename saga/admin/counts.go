@@ -10,26 +10,25 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// CountsCap is how far [Counts] counts: a number that is CountsCap stands for that many or more.
+// CountsCap is the largest number that [Counts] reports. It means "this many or more".
 const CountsCap = 10_000
 
-// Count is how many instances a saga has under way, and what keeps them.
+// Count summarizes the unfinished instances of a saga.
 type Count struct {
 	Saga string `json:"saga"`
-	// Running and Compensating are all that have not ended; Stuck are those of them that do not go on by themselves, as the
-	// managers know it, Paused those that somebody has paused.
+	// Running and Compensating together are all unfinished instances. Stuck counts those that a manager stored as stuck.
 	Running      int       `json:"running"`
 	Compensating int       `json:"compensating"`
 	Stuck        int       `json:"stuck"`
-	StuckSince   time.Time `json:"stuck_since,omitzero"` // the first of them
+	StuckSince   time.Time `json:"stuck_since,omitzero"` // the earliest
 	Paused       int       `json:"paused"`
-	// Timers were due more than 30 s ago and nobody has them; OverdueSince is when the first of them was due.
+	// Timers counts unclaimed timers that are more than 30 s overdue. OverdueSince is their earliest due time.
 	Timers       int       `json:"overdue_timers"`
 	OverdueSince time.Time `json:"overdue_since,omitzero"`
 }
 
-// Counts counts what each saga that has instances has under way, in the order of their names, at most 100 sagas. Each
-// number is counted by an index, up to [CountsCap]. Of the options it takes [InSchema] and [At].
+// Counts summarizes up to 100 sagas that have instances, sorted by name. Each number stops at [CountsCap]. It accepts
+// [InSchema] and [At].
 func Counts(ctx context.Context, db DB, options ...ExplainOption) ([]Count, error) {
 	o := applyOptions(options)
 	return read(ctx, db, o, "counts", func(tx pgx.Tx) ([]Count, error) {
@@ -52,7 +51,7 @@ func Counts(ctx context.Context, db DB, options ...ExplainOption) ([]Count, erro
 func Names(ctx context.Context, db DB, options ...ExplainOption) ([]string, error) {
 	o := applyOptions(options)
 	return read(ctx, db, o, "names", func(tx pgx.Tx) ([]string, error) {
-		rows, _ := tx.Query(ctx, o.sql(`(`+explainSagasSQL+`) UNION (
+		rows, _ := tx.Query(ctx, o.sql(`(`+sagaNamesSQL+`) UNION (
 SELECT substr(consumer, 6) FROM {schema}.consumers WHERE kind = 'saga' AND consumer LIKE 'saga-%' AND consumer NOT LIKE '%-replies' LIMIT $1)
 ORDER BY 1`), 100)
 		return pgx.CollectRows(rows, pgx.RowTo[string])

@@ -12,26 +12,25 @@ import (
 )
 
 var (
-	// ErrNoInstance: there is no such instance or run. Details are in [*NoInstanceError].
+	// ErrNoInstance reports an unknown instance or run. See [*NoInstanceError].
 	ErrNoInstance = errors.New("saga: no such instance")
-	// ErrNoPlan: there is no such plan of an operator.
+	// ErrNoPlan reports an unknown plan.
 	ErrNoPlan = errors.New("saga: no such plan")
-	// ErrOperatorRefused: what an operator asked for is against the state that something has by now; nothing was changed.
-	// Details are in [*OperatorError].
+	// ErrOperatorRefused reports an action that the current state does not allow. Nothing was changed. See [*OperatorError].
 	ErrOperatorRefused = errors.New("saga: refused")
 )
 
-// NoInstanceError names an instance that is not there, and what is near. It matches [ErrNoInstance].
+// NoInstanceError names a missing instance and suggests alternatives. It matches [ErrNoInstance].
 type NoInstanceError struct {
 	Saga, Key string
 	Run       int // 0: any
-	// Keys are a few that are there, around the one asked for; Sagas are those that have instances, when this one has none.
+	// Keys are the neighbouring keys. If the saga has no instances, Sagas names sagas that have some.
 	Keys, Sagas []string
-	// Letters are dead letters of the saga that are of a stream with this key: what should have begun it may be among them.
+	// Letters are the saga's dead letters with this key. The start event may be among them.
 	Letters []uuid.UUID
 }
 
-// Error says what is near, and how to list all.
+// Error includes the best suggestion.
 func (e *NoInstanceError) Error() string {
 	text := fmt.Sprintf("saga: no instance %q of %q", e.Key, e.Saga)
 	if e.Run != 0 {
@@ -51,14 +50,14 @@ func (e *NoInstanceError) Error() string {
 // Is matches [ErrNoInstance].
 func (e *NoInstanceError) Is(target error) bool { return target == ErrNoInstance }
 
-// OperatorError says what was not done and why. It matches [ErrOperatorRefused].
+// OperatorError describes a refused action. It matches [ErrOperatorRefused].
 type OperatorError struct {
 	Action string    // "retry", "answer", "cancel", "mark", "skip", "pause", "resume", "cancel plan", "withdraw"
 	Plan   uuid.UUID // zero when it is not about a plan
 	Reason string
 }
 
-// Error names what was asked for, and why not.
+// Error names the action and the reason.
 func (e *OperatorError) Error() string {
 	if e.Plan == uuid.Nil {
 		return fmt.Sprintf("saga: %s refused: %s", e.Action, e.Reason)
@@ -75,7 +74,7 @@ func refusedError(action string, format string, args ...any) error {
 
 const check bulk.Validator = "saga"
 
-// wrapError says what could not be done. What names itself stays as it is.
+// wrapError adds the operation, and a remedy if there is one, to a database error.
 func wrapError(what, schema string, err error) error {
 	switch {
 	case err == nil, errors.Is(err, ErrNoInstance), errors.Is(err, ErrNoPlan), errors.Is(err, ErrOperatorRefused):
@@ -88,7 +87,7 @@ func wrapError(what, schema string, err error) error {
 	return fmt.Errorf("saga: %s: %w", what, err)
 }
 
-// noTablesError says all that its cause, which it wraps, does.
+// noTablesError wraps its cause without repeating its text.
 type noTablesError struct {
 	text  string
 	cause error

@@ -16,13 +16,13 @@ import (
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
-// DB is what instances are read from and operators write to: a *pgxpool.Pool, a *pgx.Conn or a pgx.Tx. What operators write
-// on a pgx.Tx is committed by its owner, and sequential scans are off for the rest of it.
+// DB is a *pgxpool.Pool, a *pgx.Conn or a pgx.Tx. The caller commits a pgx.Tx. After an [Operator] has written to one,
+// sequential scans stay off and statements time out after 10 s until it ends.
 type DB interface {
 	Begin(ctx context.Context) (pgx.Tx, error)
 }
 
-// An ExplainOption changes what [Explain] and the functions beside it read.
+// An ExplainOption configures [Explain] and the other read functions.
 type ExplainOption func(*settings)
 
 type settings struct {
@@ -35,18 +35,18 @@ type settings struct {
 // InSchema names the PostgreSQL schema of the store. Default "daybook".
 func InSchema(schema string) ExplainOption { return func(o *settings) { o.schema = schema } }
 
-// OfRun asks for one run, from 1. Default: the one that is under way, else the last.
+// OfRun selects a run, counted from 1. Default: the unfinished run, else the latest.
 func OfRun(run int) ExplainOption { return func(o *settings) { o.run = run } }
 
-// At says what time it is. Default: the database's clock.
+// At sets the current time. Default: the database's clock.
 func At(now time.Time) ExplainOption { return func(o *settings) { o.at = now } }
 
 // OverdueAfter is how long a step without a deadline may wait for an answer before that is a problem. Default 1 h.
 func OverdueAfter(d time.Duration) ExplainOption { return func(o *settings) { o.overdue = d } }
 
 const (
-	explainDefaultOverdue = time.Hour
-	// stallThreshold is how long what should go at once may stay where it is.
+	defaultOverdue = time.Hour
+	// stallThreshold is the delay after which due work counts as stalled.
 	stallThreshold = 30 * time.Second
 	// statementTimeout bounds each statement, in the server.
 	statementTimeout = 10 * time.Second
@@ -59,7 +59,7 @@ func applyOptions(options []ExplainOption) settings {
 	}
 	o.schema = cmp.Or(o.schema, pgsql.DefaultSchema)
 	if o.overdue <= 0 {
-		o.overdue = explainDefaultOverdue
+		o.overdue = defaultOverdue
 	}
 	return o
 }
@@ -71,11 +71,10 @@ func (o settings) clock() pgtype.Timestamptz {
 
 func (o settings) sql(text string) string { return pgsql.Expand(text, o.schema) }
 
-// Explain says where an instance is and why: what it waits for, what became of what it sent, what happens
-// next, and what keeps it. It reads one moment, changes nothing, and needs no program that knows the definition. What it
-// reads is bounded, and found by indexes. On a transaction of the caller's it reads what that sees.
+// Explain reports an instance's progress, commands, timers and problems, with their remedies. It reads a bounded number of
+// rows from one snapshot, or through the caller's transaction. It needs no running manager.
 //
-// No such instance is a [*NoInstanceError], which matches [ErrNoInstance].
+// An unknown instance is a [*NoInstanceError].
 func Explain(ctx context.Context, db DB, saga, key string, options ...ExplainOption) (Explanation, error) {
 	o := applyOptions(options)
 	err := errors.Join(checkNames(saga, key),

@@ -169,7 +169,7 @@ func TestExplainOutboxBlocked(t *testing.T) {
 	if e.Problems[0].Remedy != "run a program with the dispatcher" {
 		t.Error(e.Problems[0].Remedy)
 	}
-	w.consumer(explainDispatcher, "dispatcher", 1, 0, after(20), noon)
+	w.consumer(dispatcherName, "dispatcher", 1, 0, after(20), noon)
 	w.says(w.explain(after(65)), ReasonOutboxBlocked, begins+`does not run in any process`+ends)
 	w.exec(`UPDATE daybook.consumers SET state = 'stopped', reason = 'the history has changed' WHERE consumer = 'commands'`)
 	w.says(w.explain(after(65)), ReasonOutboxBlocked, begins+`is stopped (the history has changed)`+ends)
@@ -249,9 +249,9 @@ func TestExplainDeadLetters(t *testing.T) {
 	// The relay has set it aside.
 	w.exec(`DELETE FROM daybook.operations`)
 	w.exec(`UPDATE daybook.saga_commands SET state = 'sent', replied_at = NULL`)
-	w.consumer(explainRelay, "relay", 2, 1000, after(3600), after(5))
+	w.consumer(relayName, "relay", 2, 1000, after(3600), after(5))
 	w.exec(`INSERT INTO daybook.outbox_tails (consumer, version, topic, partition, position) VALUES ('outbox-relay', 2, 'commands', 1, 1)`)
-	letter = w.letter(explainRelay, 2, "commands", "42", "parked", "TakePayment", "", "too large", after(4))
+	letter = w.letter(relayName, 2, "commands", "42", "parked", "TakePayment", "", "too large", after(4))
 	e = w.explain(after(20))
 	w.says(e, ReasonDeadLetter, `checkout "812" is stuck at take-payment since 2026-01-02T12:00:05Z (15s), dead_letter: TakePayment, sent at 2026-01-02T12:00:05Z, was set aside by the relay as letter `+letter.String()+`.`)
 	w.remedies(e, "daybook deadletter show "+letter.String(), "daybook deadletter redrive "+letter.String())

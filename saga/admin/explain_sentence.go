@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// sentenceCommands is how many commands one sentence tells of.
+// sentenceCommands bounds the commands named in one sentence.
 const sentenceCommands = 3
 
 func (r *inspection) sentence(e Explanation) string {
@@ -18,7 +18,7 @@ func (r *inspection) sentence(e Explanation) string {
 	if i.runs > 1 {
 		text += fmt.Sprintf(" run %d of %d", i.run, i.runs)
 	}
-	if r.over() {
+	if r.ended() {
 		return text + r.ending(e)
 	}
 	switch {
@@ -49,13 +49,13 @@ func (r *inspection) sentence(e Explanation) string {
 	return text + r.nextTimer(e) + "."
 }
 
-// sentCommands tells of the commands that are under way, unless what keeps the instance has told of them.
+// sentCommands describes the awaited commands that the main problem does not mention.
 func (r *inspection) sentCommands(e Explanation) string {
 	told := 0
 	text := ""
-	all := r.current()
+	all := r.awaitedCommands()
 	if e.Stuck && r.row.stuckStep != "" && !slices.ContainsFunc(all, func(c CommandInfo) bool { return c.Step == r.row.stuckStep }) {
-		for i := len(r.commands) - 1; i >= 0; i-- { // the last one of the step that is stuck, which has ended
+		for i := len(r.commands) - 1; i >= 0; i-- { // the latest, finished command of the stuck step
 			if r.commands[i].Step == r.row.stuckStep {
 				all = append([]CommandInfo{r.commands[i]}, all...)
 				break
@@ -82,10 +82,10 @@ func (r *inspection) sentCommands(e Explanation) string {
 }
 
 func (r *inspection) nextTimer(e Explanation) string {
-	n := slices.IndexFunc(r.timers, func(t TimerInfo) bool { return !t.stands() })
+	n := slices.IndexFunc(r.timers, func(t TimerInfo) bool { return !t.suspended() })
 	switch {
 	case n < 0 && len(r.timers) > 0 && e.Reason == ReasonPaused:
-		return fmt.Sprintf("; its %s still meanwhile", explainStand(len(r.timers)))
+		return fmt.Sprintf("; its %s still meanwhile", timersStand(len(r.timers)))
 	case n < 0:
 		return ""
 	}
@@ -107,7 +107,7 @@ func (r *inspection) nextTimer(e Explanation) string {
 	return text
 }
 
-func explainStand(timers int) string {
+func timersStand(timers int) string {
 	if timers == 1 {
 		return "timer stands"
 	}

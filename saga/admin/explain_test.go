@@ -84,7 +84,7 @@ func TestExplainWhereACommandIs(t *testing.T) {
 	w.says(w.explain(after(10)), "", begins+`is in the outbox at position `+at(position)+` behind 1 other command, before the dispatcher.`)
 
 	// With a relay that publishes commands.
-	w.consumer(explainRelay, "relay", 2, first, after(3600), after(5))
+	w.consumer(relayName, "relay", 2, first, after(3600), after(5))
 	w.exec(`INSERT INTO daybook.outbox_tails (consumer, version, topic, partition, position) VALUES ('outbox-relay', 2, 'commands', 1, 1)`)
 	w.says(w.explain(after(10)), "", begins+`is in the outbox at position `+at(position)+`, before the relay.`)
 	w.exec(`UPDATE daybook.segments SET floor = $1 WHERE consumer = 'outbox-relay'`, position)

@@ -135,7 +135,7 @@ func (w *rowWorld) runs(at time.Time) {
 	w.t.Helper()
 	w.consumer(store.EventsConsumer("checkout"), "saga", 1, 1<<40, at.Add(time.Hour), at)
 	w.consumer(store.RepliesConsumer("checkout"), "saga", 1, 1<<40, at.Add(time.Hour), at)
-	w.consumer(explainDispatcher, "dispatcher", 1, 1<<40, at.Add(time.Hour), at)
+	w.consumer(dispatcherName, "dispatcher", 1, 1<<40, at.Add(time.Hour), at)
 }
 
 func (w *rowWorld) explain(now time.Time, options ...ExplainOption) Explanation {

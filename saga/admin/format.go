@@ -17,12 +17,12 @@ func sanitize(text string, limit int) string {
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// formatSince is a moment, and how long ago it was.
+// formatSince formats a time and its age.
 func formatSince(t, now time.Time) string {
 	return formatTime(t) + " (" + formatDuration(now.Sub(t)) + ")"
 }
 
-// formatDuration is a time in its two greatest units.
+// formatDuration formats a duration in its two largest units.
 func formatDuration(d time.Duration) string {
 	d = max(d, 0)
 	switch {
@@ -50,7 +50,7 @@ func formatCount(n int, thing string) string {
 	return fmt.Sprintf("%d %ss", n, thing)
 }
 
-// formatReason is a code and a text of those who refused something.
+// formatReason formats the code and text of a refusal.
 func formatReason(code, reason string) string {
 	return joinReason(sanitize(code, 60), sanitize(reason, 300))
 }
@@ -65,8 +65,7 @@ func joinReason(code, reason string) string {
 	return code + ": " + reason
 }
 
-// describeRefusal is how a step that is not done ended, as a verb and the rest: nobody has refused what was given up or has
-// expired.
+// describeRefusal splits a refused step's text into a verb ("given up", "expired" or "refused") and the cause.
 func describeRefusal(text string) (verb, why string) {
 	for begins, verb := range map[string]string{"failed": "given up", "expired": "expired", "refused": "refused"} {
 		rest, ok := strings.CutPrefix(text, begins)
@@ -84,7 +83,7 @@ func describeRefusal(text string) (verb, why string) {
 	return "refused", text
 }
 
-// shellWord is a text as somebody types it in a shell.
+// shellWord quotes text as one shell argument.
 func shellWord(text string) string {
 	plain := text != "" && text[0] != '-'
 	printable := true

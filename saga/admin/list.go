@@ -18,8 +18,8 @@ type Summary struct {
 	Version int    `json:"version"`
 	Kind    string `json:"kind"`
 	State   string `json:"state"`
-	// Stuck: it does not go on by itself, as [Explain] says. Reasons are those of all its problems, the most telling first.
-	// Reason, Step, Text and StuckSince are of the one that counts most, beside that it is paused.
+	// Stuck is as in [Explanation]. Reasons lists all problems, most specific first. Reason, Step, Text and StuckSince describe
+	// the main one, which is a pause only if nothing else blocks the instance.
 	Stuck      bool      `json:"stuck"`
 	Reasons    []string  `json:"reasons,omitempty"`
 	Reason     string    `json:"reason,omitempty"`
@@ -33,21 +33,22 @@ type Summary struct {
 	EndedAt    time.Time `json:"ended_at,omitzero"`
 }
 
-// Page is a part of a list.
+// Page is one page of [List].
 type Page struct {
 	Sagas []Summary `json:"sagas"`
-	// Next is where the list goes on, for Filter.After; empty at its end. A page may have few instances or none although
-	// more follow: what is asked for was not among those that one page looks at.
+	// Next is the cursor for Filter.After, empty on the last page. A page examines a bounded number of rows, so it may be short
+	// or empty although more follow.
 	Next string `json:"next,omitempty"`
 }
 
-// List returns a page of the instances that f selects: those of a state by when they changed or ended, the others by key; the
-// oldest first. With Stuck or Reason first come those that managers have stored as stuck, by since when they are, then those
-// that are paused, then those of which the state of letters, timers, answers and consumers says that they do not go on. Each
-// is judged by the rule of [Explain], so that the two agree. What is read is what is listed and a bounded rest, by indexes,
-// among any number of instances that go on. What changes between two pages may be missed or seen twice, and so may an instance
-// whose command was sent again to a dispatcher that does not run; nothing else is. Of the options it takes [InSchema], [At]
-// and [OverdueAfter].
+// List returns a page of the instances that f selects. It accepts [InSchema], [At] and [OverdueAfter].
+//
+// Instances are sorted by key, or with State by their last change or end, oldest first. With Stuck or Reason, those stored
+// as stuck come first, then paused ones, then those blocked by dead letters, timers, answers or consumers. List and
+// [Explain] use the same rules. The cost does not grow with the number of healthy instances.
+//
+// An instance may be missed or repeated only if it changes between pages, or if its command was resent to a dispatcher that
+// is not running.
 func List(ctx context.Context, db DB, f Filter, options ...ExplainOption) (Page, error) {
 	if err := f.validate(); err != nil {
 		return Page{}, err
@@ -63,8 +64,8 @@ func List(ctx context.Context, db DB, f Filter, options ...ExplainOption) (Page,
 		if err != nil {
 			return page, err
 		}
-		l := &listing{inspection: common, f: f, judged: map[instanceID]*inspection{}}
-		if f.judged() {
+		l := &listing{inspection: common, f: f, inspected: map[instanceID]*inspection{}}
+		if f.byProblem() {
 			return l.listStuck(ctx, after)
 		}
 		return l.listOrdered(ctx, after)
@@ -90,11 +91,11 @@ func (l *listing) listOrdered(ctx context.Context, after *listCursor) (page Page
 			found = append(found, candidate{instanceID: instanceID{s.Key, s.Run}})
 		}
 	}
-	if err := l.judge(ctx, found); err != nil {
+	if err := l.inspectAll(ctx, found); err != nil {
 		return page, err
 	}
 	for n, s := range page.Sagas {
-		if r := l.judged[instanceID{s.Key, s.Run}]; r != nil {
+		if r := l.inspected[instanceID{s.Key, s.Run}]; r != nil {
 			page.Sagas[n] = r.summary()
 		}
 	}

@@ -14,20 +14,7 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// aside: the relay has set the command aside, or something before it.
-func (c CommandInfo) aside() bool { return c.Where == WhereSetAside && !c.Closed }
-
-// underWay: the command is on its way to whoever carries it out.
-func (c CommandInfo) underWay() bool {
-	return (c.Where == WhereOutbox || c.Where == WherePublished) && !c.Closed
-}
-
-// untold: the command has ended, and the saga has not learned of it.
-func (c CommandInfo) untold() bool {
-	return c.ended() && c.RepliedAt.IsZero() && !c.FinishedAt.IsZero() && !c.Closed
-}
-
-// firstCommand is the first command that is so; the zero id without any.
+// firstCommand returns the ID of the first matching command, or the zero ID.
 func (r *inspection) firstCommand(is func(CommandInfo) bool) uuid.UUID {
 	if n := slices.IndexFunc(r.commands, is); n >= 0 {
 		return r.commands[n].ID
@@ -35,8 +22,7 @@ func (r *inspection) firstCommand(is func(CommandInfo) bool) uuid.UUID {
 	return uuid.Nil
 }
 
-// backlogStage has the instances of messages of a topic that a consumer has not come to, partition by partition. Without a topic
-// it is that of the saga's replies.
+// backlogStage finds instances through the messages after a consumer's checkpoints. An empty topic means the saga's replies.
 func backlogStage(name, topic, command string, places func(*listing) []int64, active func(*listing) bool, is func(CommandInfo) bool) *listStage {
 	sql := fmt.Sprintf(listBacklogSQL, command)
 	return &listStage{
@@ -52,7 +38,7 @@ func backlogStage(name, topic, command string, places func(*listing) []int64, ac
 					return nil, nil, err
 				}
 				from = *cmp.Or(next, &listCursor{Order: name, Partition: from.Partition + 1})
-				if found = append(found, some...); len(found) >= most || l.looked >= bulk.MaxScanned {
+				if found = append(found, some...); len(found) >= most || l.examined >= bulk.MaxScanned {
 					return found, &from, nil
 				}
 			}
@@ -69,7 +55,7 @@ func (l *listing) backlog(ctx context.Context, sql string, partition int, topic 
 	return l.scanCandidates(rows, most, &at, []any{&at.Number, &c.command, &c.key, &c.run}, func() (candidate, bool) { return c, c.run > 0 })
 }
 
-// listBacklogSQL counts what is of other topics too, so that what it reads is bounded.
+// listBacklogSQL also returns the rows of other topics, so that its limit bounds the scan.
 const listBacklogSQL = `
 SELECT q.position, c.command, coalesce(c.key, ''), coalesce(c.run, 0) FROM (
   SELECT o.first_position AS position, o.id, o.topic, o.key, o.causation_id FROM {schema}.outbox o
@@ -78,15 +64,15 @@ SELECT q.position, c.command, coalesce(c.key, ''), coalesce(c.run, 0) FROM (
                       WHERE q.topic = $4 AND ($6::text IS NULL OR q.key = $6) AND x.command = %s AND x.saga = $5 AND x.run > 0 OFFSET 0) c ON true
  ORDER BY q.position`
 
-// findBlockedCommands has the instances of commands that the relay has set aside, and of those behind them.
+// findBlockedCommands finds instances through the relay's dead letters and the commands queued behind them.
 func findBlockedCommands(ctx context.Context, l *listing, from listCursor, most int) (found []candidate, end *listCursor, err error) {
-	relay := l.consumers[explainRelay].version
+	relay := l.consumers[relayName].version
 	for {
-		// The sequence that is under way, or the next one.
+		// Continue with the cursor's key, or the next blocked one.
 		var sequence string
 		var partition int
 		var position int64
-		err := l.tx.QueryRow(ctx, l.sql(listAsideSQL), relay, from.Name, from.Number > 0).Scan(&sequence, &partition, &position)
+		err := l.tx.QueryRow(ctx, l.sql(nextBlockedKeySQL), relay, from.Name, from.Number > 0).Scan(&sequence, &partition, &position)
 		switch {
 		case errors.Is(err, pgx.ErrNoRows):
 			return found, nil, nil
@@ -97,7 +83,7 @@ func findBlockedCommands(ctx context.Context, l *listing, from listCursor, most 
 			from = listCursor{Order: "aside", Name: sequence, Number: position - 1}
 		}
 		if from.Number == position-1 { // the dead letter's own outbox row may have been removed
-			rows, _ := l.tx.Query(ctx, l.sql(listLettersAsideSQL), relay, sequence, l.f.Saga)
+			rows, _ := l.tx.Query(ctx, l.sql(blockedCommandsSQL), relay, sequence, l.f.Saga)
 			found, err = pgx.AppendRows(found, rows, func(row pgx.CollectableRow) (candidate, error) {
 				c := candidate{at: from}
 				err := row.Scan(&c.command, &c.key, &c.run)
@@ -112,28 +98,28 @@ func findBlockedCommands(ctx context.Context, l *listing, from listCursor, most 
 			return nil, nil, err
 		}
 		found, from = append(found, some...), *cmp.Or(next, &listCursor{Order: "aside", Name: sequence})
-		if l.looked++; len(found) >= most || l.looked >= bulk.MaxScanned {
+		if l.examined++; len(found) >= most || l.examined >= bulk.MaxScanned {
 			return found, &from, nil
 		}
 	}
 }
 
 const (
-	// By the index of open letters, a sequence at a time.
-	listAsideSQL = `
+	// nextBlockedKeySQL steps through the index of open dead letters, one key at a time.
+	nextBlockedKeySQL = `
 SELECT l.sequence, {schema}.partition_of(l.sequence, s.partitions), l.position FROM {schema}.store s, LATERAL (
   SELECT l.sequence, l.position FROM {schema}.letters l
    WHERE l.consumer = 'outbox-relay' AND l.version = $1 AND l.topic = 'commands' AND l.state IN ('retrying', 'parked')
      AND l.sequence >= $2 AND (l.sequence > $2 OR $3) ORDER BY l.sequence, l.position LIMIT 1) l`
 
-	listLettersAsideSQL = `
+	blockedCommandsSQL = `
 SELECT x.command, x.key, x.run FROM (
   SELECT l.id FROM {schema}.letters l WHERE l.consumer = 'outbox-relay' AND l.version = $1 AND l.topic = 'commands' AND l.sequence = $2
      AND l.state IN ('retrying', 'parked') ORDER BY l.position LIMIT 100) l
  CROSS JOIN LATERAL (SELECT c.command, c.key, c.run FROM {schema}.saga_commands c WHERE c.command = l.id AND c.saga = $3 AND c.run > 0 OFFSET 0) x`
 )
 
-// findLetters has the instances that letters of the saga's own consumers concern: all of them, and goes on by key.
+// findLetters finds instances through the dead letters of the saga's own consumers.
 func findLetters(ctx context.Context, l *listing, from listCursor, most int) (found []candidate, end *listCursor, err error) {
 	var causes, keys []string
 	for _, o := range l.open {
@@ -149,7 +135,7 @@ func findLetters(ctx context.Context, l *listing, from listCursor, most int) (fo
 	})
 }
 
-// listLettersSQL: of a key at most a few of its last runs have not ended.
+// listLettersSQL relies on only the latest few runs of a key being unfinished.
 const listLettersSQL = `
 SELECT c.key, c.run FROM unnest($2::text[]) u(id)
  CROSS JOIN LATERAL (SELECT x.key, x.run FROM {schema}.saga_commands x WHERE x.command = u.id::uuid AND x.saga = $1 AND x.run > 0 OFFSET 0) c

@@ -16,23 +16,21 @@ import (
 
 // Filter selects instances of one saga.
 type Filter struct {
-	// Saga is needed.
+	// Saga is required.
 	Saga string
-	// Stuck selects those that do not go on by themselves. [List] finds them by the rule of [Explain]: also those whose timers
-	// are overdue, whose answer does not come, whose commands do not move or are dead letters, and those that are paused. To an
-	// [Operator], see [Matching], it selects what managers have stored as stuck.
+	// Stuck selects the instances that need intervention. [List] applies the rule of [Explain], which includes overdue timers
+	// and answers, stalled commands, dead letters and pauses. [Matching] selects only instances stored as stuck.
 	Stuck bool
-	// Reason selects those that have a problem with it, one of the Reason… constants; with retrying also those that go on by
-	// themselves. To an [Operator] it is one of those that managers store: dead_letter, reply_overdue, compensation_failed,
-	// handler_missing, paused.
+	// Reason selects the instances with this problem, one of the Reason… constants. [Matching] accepts only the stored reasons:
+	// dead_letter, reply_overdue, compensation_failed, handler_missing and paused.
 	Reason string
 	// State is "running", "compensating", "completed" or "compensated".
 	State string
-	// Older selects those that have not changed for so long; with Stuck or Reason, that have had such a problem for so long.
+	// Older is the minimum time since the last change, or with Stuck or Reason the minimum age of the problem.
 	Older time.Duration
 	// After is the Next of the page before; empty for the first page. Only [List] reads it and Limit.
 	After string
-	// Limit is how many a page has at most. Default 100, at most 1,000.
+	// Limit is the page size. Default 100, at most 1,000.
 	Limit int
 }
 
@@ -47,13 +45,13 @@ func (f Filter) validate() error {
 		check.Limit(f.Limit))
 }
 
-// storedReasons are what managers keep in the rows of instances.
+// storedReasons are the reasons that managers store with instances.
 var storedReasons = []string{ReasonDeadLetter, ReasonReplyOverdue, ReasonCompensationFailed, ReasonHandlerMissing, ReasonPaused}
 
-// judged reports whether what f asks for is found by the rule of Explain.
-func (f Filter) judged() bool { return f.Stuck || f.Reason != "" }
+// byProblem reports whether the filter needs the rules of Explain.
+func (f Filter) byProblem() bool { return f.Stuck || f.Reason != "" }
 
-// String is the filter as people read it.
+// String describes the filter.
 func (f Filter) String() string {
 	parts := []string{fmt.Sprintf("saga %q", f.Saga)}
 	if f.Stuck || f.Reason != "" && f.Reason != flow.Paused {
@@ -75,11 +73,11 @@ func (f Filter) String() string {
 type index struct{ name, where, column string }
 
 var (
-	byStuck   = index{"stuck", "s.stuck <> ''", "s.stuck_since"}
-	byPause   = index{"paused", "s.paused_at IS NOT NULL", "s.paused_at"}
-	byChange  = index{"changed", "s.ended_at IS NULL", "s.changed_at"} // within one state
-	byEnding  = index{"ended", "s.ended_at IS NOT NULL", "s.ended_at"}
-	byListKey = index{name: "key"}
+	byStuck  = index{"stuck", "s.stuck <> ''", "s.stuck_since"}
+	byPause  = index{"paused", "s.paused_at IS NOT NULL", "s.paused_at"}
+	byChange = index{"changed", "s.ended_at IS NULL", "s.changed_at"} // within one state
+	byEnding = index{"ended", "s.ended_at IS NOT NULL", "s.ended_at"}
+	byKey    = index{name: "key"}
 )
 
 func (f Filter) order() index {
@@ -89,14 +87,14 @@ func (f Filter) order() index {
 	case f.Stuck || f.Reason != "":
 		return byStuck
 	case f.State == "":
-		return byListKey
+		return byKey
 	case flow.State(f.State).Over():
 		return byEnding
 	}
 	return byChange
 }
 
-// listCursor is where a page ended: in an order, or in a stage of those that do not go on.
+// listCursor is the end of a page. Order names an index or a stage.
 type listCursor struct {
 	Order     string    `json:"o"`
 	At        time.Time `json:"a,omitzero"`
@@ -111,7 +109,7 @@ type listCursor struct {
 // accepts reports whether a list with this filter can have returned the cursor.
 func (f Filter) accepts(c listCursor) bool {
 	ok := c.Order == f.order().name
-	if f.judged() {
+	if f.byProblem() {
 		n := stageNumber(c.Order)
 		ok = n >= 0 && listStages[n].serves(f)
 	}
@@ -125,7 +123,7 @@ func (f Filter) query(now pgtype.Timestamptz) *bulk.Query {
 	const older = " < coalesce(%s::timestamptz, clock_timestamp()) - %s::interval"
 	q, by := &bulk.Query{Order: "s.key, s.run"}, f.order()
 	q.Seek(true, "s.saga = %s", f.Saga)
-	if by == byListKey {
+	if by == byKey {
 		q.Filter(f.Older > 0, "s.changed_at"+older, now, f.Older)
 		return q
 	}

@@ -17,83 +17,80 @@ import (
 )
 
 // listStages are all stages, in the order of lists.
-var listStages []*listStage
-
-func init() { // not where it is declared: what stages do looks at their numbers
-	listStages = []*listStage{
-		rowStage(byStuck, []string{ReasonDeadLetter, ReasonReplyOverdue, ReasonCompensationFailed, ReasonHandlerMissing},
-			func(l *listing, r *inspection) bool {
-				return r.row.stuck != "" && (l.f.Reason == "" || l.f.Reason == r.row.stuck) && l.old(r.row.stuckSince)
-			}, func(l *listing) time.Time { return l.ago(l.f.Older) }),
-		rowStage(byPause, []string{ReasonPaused},
-			func(l *listing, r *inspection) bool { return !r.row.pausedAt.IsZero() && l.old(r.row.pausedAt) },
-			func(l *listing) time.Time { return l.ago(l.f.Older) }),
-		{
-			name: "letters", reasons: []string{ReasonDeadLetter, ReasonRetrying}, find: findLetters,
-			active: func(l *listing) bool { return len(l.open) > 0 },
-			has: func(_ *listing, r *inspection) bool {
-				return slices.ContainsFunc(r.letters, func(o openLetter) bool { return o.concerns })
-			},
+var listStages = []*listStage{
+	rowStage(byStuck, []string{ReasonDeadLetter, ReasonReplyOverdue, ReasonCompensationFailed, ReasonHandlerMissing},
+		func(l *listing, r *inspection) bool {
+			return r.row.stuck != "" && (l.f.Reason == "" || l.f.Reason == r.row.stuck) && l.oldEnough(r.row.stuckSince)
+		}, func(l *listing) time.Time { return l.ago(l.f.Older) }),
+	rowStage(byPause, []string{ReasonPaused},
+		func(l *listing, r *inspection) bool { return !r.row.pausedAt.IsZero() && l.oldEnough(r.row.pausedAt) },
+		func(l *listing) time.Time { return l.ago(l.f.Older) }),
+	{
+		name: "letters", reasons: []string{ReasonDeadLetter, ReasonRetrying}, find: findLetters,
+		active: func(l *listing) bool { return len(l.open) > 0 },
+		has: func(_ *listing, r *inspection) bool {
+			return slices.ContainsFunc(r.letters, func(o openLetter) bool { return o.blocks })
 		},
-		{
-			name: "aside", reasons: []string{ReasonDeadLetter}, find: findBlockedCommands,
-			active: func(l *listing) bool { return l.relayed },
-			has:    func(_ *listing, r *inspection) bool { return r.firstCommand(CommandInfo.aside) != uuid.Nil },
-			first: func(_ *listing, r *inspection, c candidate) bool {
-				return r.firstCommand(CommandInfo.aside) == c.command
-			},
+	},
+	{
+		name: "aside", reasons: []string{ReasonDeadLetter}, find: findBlockedCommands,
+		active: func(l *listing) bool { return l.relayed },
+		has:    func(_ *listing, r *inspection) bool { return r.firstCommand(CommandInfo.blockedAtRelay) != uuid.Nil },
+		first: func(_ *listing, r *inspection, c candidate) bool {
+			return r.firstCommand(CommandInfo.blockedAtRelay) == c.command
 		},
-		timerStage("overdue", ReasonTimerOverdue, "t.queue || '' = $1", "t.id + 0",
-			func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.ago(stallThreshold) },
-			func(l *listing, t TimerInfo) bool { return t.visible.Before(l.ago(stallThreshold)) }),
-		timerStage("given up", ReasonDeadLetter, "t.queue = $1 AND t.attempts > 0", "t.name",
-			func(l *listing) time.Time { return l.now.Add(timers.Never / 2) }, func(l *listing) time.Time { return l.now.Add(timers.Never).AddDate(1, 0, 0) },
-			func(l *listing, t TimerInfo) bool {
-				return t.Attempts > 0 && t.visible.After(l.now.Add(timers.Never/2))
-			}),
-		rowStage(index{"waiting", "s.waits_since IS NOT NULL", "s.waits_since"}, []string{ReasonReplyOverdue},
-			func(l *listing, r *inspection) bool {
-				return !r.row.waitsSince.IsZero() && r.row.waitsSince.Before(l.ago(max(l.overdue, l.f.Older)))
-			}, func(l *listing) time.Time { return l.ago(max(l.overdue, l.f.Older)) }),
-		backlogStage("commands", "commands", "q.id", func(l *listing) []int64 { return l.applied[explainDispatcher] },
-			func(l *listing) bool {
-				_, dispatcher := l.stopped(explainDispatcher, time.Time{})
-				_, relay := l.stopped(explainRelay, time.Time{})
-				return dispatcher || l.relayed && relay
-			}, CommandInfo.underWay),
-		backlogStage("ends", "", "CASE WHEN q.causation_id ~ '^[0-9a-f-]{36}$' THEN q.causation_id::uuid END", func(l *listing) []int64 { return l.applied[store.RepliesConsumer(l.f.Saga)] },
-			func(l *listing) bool {
-				_, stopped := l.stopped(store.RepliesConsumer(l.f.Saga), time.Time{})
-				return stopped
-			}, CommandInfo.untold),
-		openStage(flow.Running), openStage(flow.Compensating),
-		timerStage("failed", ReasonRetrying, "t.queue = $1 AND t.attempts > 0", "t.name",
-			func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.now.Add(timers.Never / 2) },
-			func(l *listing, t TimerInfo) bool {
-				return t.Attempts > 0 && t.visible.Before(l.now.Add(timers.Never/2))
-			}),
-		rowStage(index{"retrying", "s.retries_since IS NOT NULL", "s.retries_since"}, []string{ReasonRetrying},
-			func(_ *listing, r *inspection) bool { return !r.row.retriesSince.IsZero() },
-			func(l *listing) time.Time { return l.now.Add(timers.Never) }),
-	}
+	},
+	timerStage("overdue", ReasonTimerOverdue, "t.queue || '' = $1", "t.id + 0",
+		func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.ago(stallThreshold) },
+		func(l *listing, t TimerInfo) bool { return t.visible.Before(l.ago(stallThreshold)) }),
+	timerStage("given up", ReasonDeadLetter, "t.queue = $1 AND t.attempts > 0", "t.name",
+		func(l *listing) time.Time { return l.now.Add(timers.Never / 2) }, func(l *listing) time.Time { return l.now.Add(timers.Never).AddDate(1, 0, 0) },
+		func(l *listing, t TimerInfo) bool {
+			return t.Attempts > 0 && t.visible.After(l.now.Add(timers.Never/2))
+		}),
+	rowStage(index{"waiting", "s.waits_since IS NOT NULL", "s.waits_since"}, []string{ReasonReplyOverdue},
+		func(l *listing, r *inspection) bool {
+			return !r.row.waitsSince.IsZero() && r.row.waitsSince.Before(l.ago(max(l.overdue, l.f.Older)))
+		}, func(l *listing) time.Time { return l.ago(max(l.overdue, l.f.Older)) }),
+	backlogStage("commands", "commands", "q.id", func(l *listing) []int64 { return l.applied[dispatcherName] },
+		func(l *listing) bool {
+			_, dispatcher := l.stalledConsumer(dispatcherName, time.Time{})
+			_, relay := l.stalledConsumer(relayName, time.Time{})
+			return dispatcher || l.relayed && relay
+		}, CommandInfo.inTransit),
+	backlogStage("ends", "", "CASE WHEN q.causation_id ~ '^[0-9a-f-]{36}$' THEN q.causation_id::uuid END", func(l *listing) []int64 { return l.applied[store.RepliesConsumer(l.f.Saga)] },
+		func(l *listing) bool {
+			_, stopped := l.stalledConsumer(store.RepliesConsumer(l.f.Saga), time.Time{})
+			return stopped
+		}, CommandInfo.resultPending),
+	openStage(flow.Running), openStage(flow.Compensating),
+	timerStage("failed", ReasonRetrying, "t.queue = $1 AND t.attempts > 0", "t.name",
+		func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.now.Add(timers.Never / 2) },
+		func(l *listing, t TimerInfo) bool {
+			return t.Attempts > 0 && t.visible.Before(l.now.Add(timers.Never/2))
+		}),
+	rowStage(index{"retrying", "s.retries_since IS NOT NULL", "s.retries_since"}, []string{ReasonRetrying},
+		func(_ *listing, r *inspection) bool { return !r.row.retriesSince.IsZero() },
+		func(l *listing) time.Time { return l.now.Add(timers.Never) }),
 }
 
-// old: what began then is old enough for the filter.
-func (l *listing) old(since time.Time) bool { return since.Before(l.ago(l.f.Older)) || l.f.Older == 0 }
+// oldEnough applies Filter.Older.
+func (l *listing) oldEnough(since time.Time) bool {
+	return since.Before(l.ago(l.f.Older)) || l.f.Older == 0
+}
 
-// openStage has all instances of a state that have not ended, while nobody runs their manager and there is something that it
-// has not read.
+// openStage finds all unfinished instances of a state while their manager is stalled.
 func openStage(state flow.State) *listStage {
 	s := rowStage(index{string(state), fmt.Sprintf("s.ended_at IS NULL AND s.state = '%s'", state), "s.changed_at"}, []string{ReasonOutboxBlocked},
-		func(_ *listing, r *inspection) bool { return !r.over() && r.row.state == string(state) },
+		func(_ *listing, r *inspection) bool { return !r.ended() && r.row.state == string(state) },
 		func(l *listing) time.Time { return l.now.Add(timers.Never) })
 	s.active = func(l *listing) bool {
-		return (l.f.State == "" || l.f.State == string(state)) && len(l.unread()) > 0
+		return (l.f.State == "" || l.f.State == string(state)) && len(l.stalledManager()) > 0
 	}
 	return s
 }
 
-// rowStage has the instances of an index over sagas, by a time of theirs that is before another one.
+// rowStage finds the instances of an index whose time column is before a limit.
 func rowStage(by index, reasons []string, has func(*listing, *inspection) bool, before func(*listing) time.Time) *listStage {
 	sql := fmt.Sprintf(`
 SELECT s.key, s.run, %[1]s, s.state, s.stuck FROM {schema}.sagas s
@@ -119,7 +116,7 @@ SELECT s.key, s.run, %[1]s, s.state, s.stuck FROM {schema}.sagas s
 // returns. end is nil if there were fewer rows than requested.
 func (l *listing) scanCandidates(rows pgx.Rows, most int, at *listCursor, targets []any, accept func() (candidate, bool)) (found []candidate, end *listCursor, err error) {
 	tag, err := pgx.ForEachRow(rows, targets, func() error {
-		l.looked++
+		l.examined++
 		if c, ok := accept(); ok {
 			c.at = *at
 			found = append(found, c)
@@ -132,7 +129,7 @@ func (l *listing) scanCandidates(rows pgx.Rows, most int, at *listCursor, target
 	return found, at, nil
 }
 
-// timerStage has the instances of timers that are visible between two times.
+// timerStage finds instances through the timers visible between two times. second breaks ties in the index.
 func timerStage(name, reason, where, second string, from, to func(*listing) time.Time, is func(*listing, TimerInfo) bool) *listStage {
 	sql := fmt.Sprintf(`
 SELECT t.name, t.visible_at, t.id FROM {schema}.timers t

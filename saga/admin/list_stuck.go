@@ -12,17 +12,16 @@ import (
 	"github.com/daybook-go/daybook/internal/bulk"
 )
 
-// Instances that do not go on are found in stages. Each stage is an index, or a part of the outbox, that finds all instances
-// with one kind of problem among very many that have none, and perhaps some more. What it finds is judged by the rule of
-// [Explain]. An instance that several stages find is of the first.
+// Stuck instances are found in stages. Each stage uses an index or the outbox to find the candidates for one kind of
+// problem, and the rules of [Explain] confirm them. An instance is listed by the first stage that finds it.
 
-// listStage is one of them.
+// listStage is one source of candidates.
 type listStage struct {
 	name    string
-	reasons []string // which it can find
-	// active reports whether there can be any at this moment; nil: always.
+	reasons []string // the problems that it finds
+	// active reports whether the stage can have candidates now. Nil means always.
 	active func(*listing) bool
-	// find returns candidates behind a cursor, in order, about most of them; and where it has come to, nil at its end.
+	// find returns about most candidates after a cursor, in order, and the next cursor or nil.
 	find func(ctx context.Context, l *listing, from listCursor, most int) (found []candidate, end *listCursor, err error)
 	// first reports whether a candidate is the first place at which the stage finds its instance.
 	first func(l *listing, r *inspection, c candidate) bool
@@ -30,7 +29,7 @@ type listStage struct {
 	has func(l *listing, r *inspection) bool
 }
 
-// candidate is an instance that may not go on.
+// candidate is an instance that may be stuck.
 type candidate struct {
 	instanceID
 	command uuid.UUID // by which it was found
@@ -38,17 +37,17 @@ type candidate struct {
 	at      listCursor
 }
 
-// listing is a list of instances that do not go on, as it is made.
+// listing is the state of one call of [List].
 type listing struct {
 	*inspection // the facts that all instances share
 	f           Filter
-	judged      map[instanceID]*inspection
+	inspected   map[instanceID]*inspection
 	stages      []*listStage
-	looked      int // rows and messages that were found
+	examined    int // rows examined
 }
 
-// listRead bounds the instances that one page loads beyond its limit.
-const listRead = 500
+// maxExtraInspected bounds the instances that one page loads beyond its limit.
+const maxExtraInspected = 500
 
 // listStuck reads a page from the stages that suit the filter.
 func (l *listing) listStuck(ctx context.Context, after *listCursor) (Page, error) {
@@ -67,33 +66,33 @@ func (l *listing) listStuck(ctx context.Context, after *listCursor) (Page, error
 			switch before := cmp.Compare(stageNumber(stage.name), stageNumber(after.Order)); {
 			case before < 0, before == 0 && after.Over:
 				continue
-			case before > 0: // that one is not active any more
+			case before > 0: // the cursor's stage is no longer active
 				after = nil
 			}
 		}
 		for {
 			found, end, err := stage.find(ctx, l, *cmp.Or(after, &listCursor{Order: stage.name}), min(l.f.Limit-len(page.Sagas)+1, bulk.MaxLimit))
 			if err == nil {
-				err = l.judge(ctx, found)
+				err = l.inspectAll(ctx, found)
 			}
 			if err != nil {
 				return page, err
 			}
 			for _, c := range found {
-				if r := l.judged[c.instanceID]; r != nil && l.lists(n, r, c) {
+				if r := l.inspected[c.instanceID]; r != nil && l.listedAt(n, r, c) {
 					if len(page.Sagas) == l.f.Limit {
 						page.Next = last.String()
 						return page, nil
 					}
 					page.Sagas = append(page.Sagas, r.summary())
-					l.judged[c.instanceID] = nil // it is known, and not listed again
+					l.inspected[c.instanceID] = nil // not listed again
 				}
 				last = c.at
 			}
 			if end == nil {
 				break
 			}
-			if last, after = *end, end; l.looked >= bulk.MaxScanned || len(l.judged) >= l.f.Limit+listRead {
+			if last, after = *end, end; l.examined >= bulk.MaxScanned || len(l.inspected) >= l.f.Limit+maxExtraInspected {
 				page.Next = last.String()
 				return page, nil
 			}
@@ -103,10 +102,10 @@ func (l *listing) listStuck(ctx context.Context, after *listCursor) (Page, error
 	return page, nil
 }
 
-// lists reports whether a candidate of a stage is listed there.
-func (l *listing) lists(stage int, r *inspection, c candidate) bool {
+// listedAt reports whether a candidate is listed at this place of this stage.
+func (l *listing) listedAt(stage int, r *inspection, c candidate) bool {
 	f := l.f
-	if f.State != "" && r.row.state != f.State || !l.fits(r) {
+	if f.State != "" && r.row.state != f.State || !l.matchesProblem(r) {
 		return false
 	}
 	for _, earlier := range l.stages[:stage] {
@@ -118,8 +117,8 @@ func (l *listing) lists(stage int, r *inspection, c candidate) bool {
 	return s.first == nil || s.first(l, r, c)
 }
 
-// fits judges what was read of an instance by what is asked for.
-func (l *listing) fits(r *inspection) bool {
+// matchesProblem applies Filter.Stuck, Reason and Older.
+func (l *listing) matchesProblem(r *inspection) bool {
 	all := r.problems()
 	if l.f.Stuck && !slices.ContainsFunc(all, isBlocking) {
 		return false
@@ -129,7 +128,7 @@ func (l *listing) fits(r *inspection) bool {
 	})
 }
 
-// serves reports whether the stage can find what is asked for.
+// serves reports whether the stage finds a problem that the filter selects.
 func (s *listStage) serves(f Filter) bool {
 	return slices.ContainsFunc(s.reasons, func(reason string) bool {
 		return reason == f.Reason || f.Reason == "" && reason != ReasonRetrying
@@ -140,25 +139,25 @@ func stageNumber(name string) int {
 	return slices.IndexFunc(listStages, func(s *listStage) bool { return s.name == name })
 }
 
-// listPlanSQL: the first few are taken in an order that one index has, and no other.
+// listPlanSQL forces ordered index scans, which stop at their limit.
 const listPlanSQL = `SELECT set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)`
 
-// judge reads new candidates with the statements of [Explain]. The entry of a deleted instance stays nil.
-func (l *listing) judge(ctx context.Context, found []candidate) error {
+// inspectAll reads new candidates with the statements of [Explain]. The entry of a deleted instance stays nil.
+func (l *listing) inspectAll(ctx context.Context, found []candidate) error {
 	b := &pgx.Batch{}
 	var fresh []*inspection
 	for _, c := range found {
-		if _, known := l.judged[c.instanceID]; known {
+		if _, known := l.inspected[c.instanceID]; known {
 			continue
 		}
-		l.judged[c.instanceID] = nil
+		l.inspected[c.instanceID] = nil
 		r := *l.inspection
 		r.row.key, r.row.run = c.key, c.run
-		b.Queue(l.sql(explainRowSQL), l.f.Saga, c.key, c.run).Query(func(rows pgx.Rows) error {
+		b.Queue(l.sql(instanceSQL), l.f.Saga, c.key, c.run).Query(func(rows pgx.Rows) error {
 			if !rows.Next() {
 				return rows.Err()
 			}
-			l.judged[c.instanceID], fresh = &r, append(fresh, &r)
+			l.inspected[c.instanceID], fresh = &r, append(fresh, &r)
 			return r.scanRow(rows)
 		})
 		r.queueFacts(b)
@@ -167,10 +166,10 @@ func (l *listing) judge(ctx context.Context, found []candidate) error {
 		return err
 	}
 	for _, r := range fresh {
-		if err := r.find(ctx); err != nil {
+		if err := r.locateCommands(ctx); err != nil {
 			return err
 		}
-		r.concern()
+		r.matchLetters()
 	}
 	return nil
 }
@@ -201,5 +200,5 @@ func (r *inspection) summary() Summary {
 	return s
 }
 
-// ago is what was so long before the list is made.
+// ago returns the time d before the snapshot.
 func (l *listing) ago(d time.Duration) time.Time { return l.now.Add(-d) }

@@ -85,7 +85,7 @@ func newCrowd(t *testing.T, idle int) *crowd {
 	w := &crowd{newRowWorld(t), nil, after(7200)}
 	w.idle(idle)
 	w.runs(after(7190))
-	w.consumer(explainRelay, "relay", 2, 1<<40, after(90_000), after(7190))
+	w.consumer(relayName, "relay", 2, 1<<40, after(90_000), after(7190))
 	w.exec(`INSERT INTO daybook.outbox_tails (consumer, version, topic, partition, position) VALUES ('outbox-relay', 2, 'commands', 1, 1)`)
 	pays := waiting("pay", after(5))
 	bounded := func(key string) {
@@ -116,7 +116,7 @@ func newCrowd(t *testing.T, idle int) *crowd {
 	bounded("aside")
 	id := w.sends("aside", after(5))
 	w.enqueue(id, "Pay", "till-aside", after(5))
-	letter := w.letter(explainRelay, 2, "commands", "till-aside", "parked", "Pay", "", "too large", after(5))
+	letter := w.letter(relayName, 2, "commands", "till-aside", "parked", "Pay", "", "too large", after(5))
 	w.exec(`UPDATE daybook.letters SET id = $1, position = 1, recorded_at = $3 WHERE letter = $2`, id, letter, after(5))
 	bounded("behind-aside")
 	id = w.sends("behind-aside", after(6))

@@ -18,50 +18,47 @@ import (
 )
 
 const (
-	// maxPlanItems is how many instances one plan may have.
+	// maxPlanItems bounds the instances of one plan.
 	maxPlanItems = 100_000
-	// What is kept with a plan, and most of it with each of its instances, is for people to read.
+	// Limits in bytes of the values stored with a plan.
 	maxActor, maxReason, maxName, maxPayload = 200, 4000, 200, 1 << 20
 )
 
-// Operator decides for instances: what is asked for is written down as a plan, with who and why, and managers carry it out,
-// each instance in a transaction of its own. A plan is frozen when it is written: instances that come to be what was
-// asked for later are not part of it. Whether an instance can take the action is judged when its turn comes; see
-// [PlanItem]. Nothing is carried out as long as no manager of the saga runs.
+// Operator applies actions to instances. Each action stores a [Plan] of at most 100,000 instances, which the saga's managers
+// execute with one transaction per instance. Nothing happens while no manager runs. The selection is fixed when the plan is
+// stored. An instance may still refuse the action in its turn; see [PlanItem].
 //
-// The zero value lacks DB, Actor and Reason. An Operator is a value and safe for concurrent use as far as DB is.
+// DB, Actor and Reason are required. An Operator is safe for concurrent use if DB is.
 type Operator struct {
 	DB DB
-	// Actor is who decides, Reason why. Both are kept with the plan and in the history of each instance. Needed.
+	// Actor and Reason say who acts and why. They are stored with the plan and in each instance's history.
 	Actor, Reason string
 	// Schema is the PostgreSQL schema of the store. Default "daybook".
 	Schema string
-	// Rate is how many instances have their turn in a second. Default: as fast as it goes.
+	// Rate limits the instances processed per second. Default: no limit.
 	Rate float64
-	// Expect is how many instances the caller believes to be selected; when there are more by now, nothing is done. 0 for any
-	// number.
+	// Expect refuses the action if more instances are selected, for example since a [Operator.Preview]. Default: any number.
 	Expect int
 }
 
-// Retry decides that a step is done now: what waits is sent again under the same id, what has failed, or is stuck, with a
-// new one, and without waiting for its pause. Without a step it is the one at which the instance is stuck, or that it waits
-// for. Where what was kept for an instance fails, that is tried again, and timers that were given up come again.
+// Retry runs a step now. A waiting command is resent with the same ID; a failed or stuck one gets a new ID and skips its
+// backoff. An empty step means the stuck or awaited one. Retry also repeats a failed buffered input and revives timers that
+// have used up their attempts.
 func (o Operator) Retry(ctx context.Context, s Selection, step string) (Plan, error) {
-	return o.decide(ctx, s, flow.ActionRetry, step, store.PlanArguments{})
+	return o.createPlan(ctx, s, flow.ActionRetry, step, store.PlanArguments{})
 }
 
-// HandAnswer is an answer by hand.
+// HandAnswer is a step's result, supplied by an operator.
 type HandAnswer struct {
-	// Refused: it was definitely not done, and is not tried again.
+	// Refused says that the step definitely did not happen. It is not retried.
 	Refused bool
-	// Type and Payload are those of an event as the step's declared answers take it: then the state is folded as by the
-	// event itself. Type is the wire name, Payload is JSON. Both empty: the state stays as it is.
+	// Type (a wire name) and Payload (JSON) give one of the step's declared answer events, which is folded into the state. If
+	// both are empty, the state is unchanged.
 	Type    string
 	Payload json.RawMessage
 }
 
-// Answer decides that a step counts as answered: done, or refused. It is for answers that will never come, once somebody
-// has found out how it really ended.
+// Answer records a step as done or refused. Use it when the real result is known and the answer will never arrive.
 func (o Operator) Answer(ctx context.Context, s Selection, step string, a HandAnswer) (Plan, error) {
 	payload := string(a.Payload)
 	if err := cmp.Or(
@@ -74,40 +71,40 @@ func (o Operator) Answer(ctx context.Context, s Selection, step string, a HandAn
 	); err != nil {
 		return Plan{}, err
 	}
-	return o.decide(ctx, s, flow.ActionAnswer, step, store.PlanArguments{Refused: a.Refused, Type: a.Type, Payload: a.Payload})
+	return o.createPlan(ctx, s, flow.ActionAnswer, step, store.PlanArguments{Refused: a.Refused, Type: a.Type, Payload: a.Payload})
 }
 
-// Cancel decides that instances are compensated. Behind its pivot an instance refuses. One that cannot take what was kept for
-// it passes that by.
+// Cancel compensates instances. An instance past its pivot refuses. A failing buffered input is skipped.
 func (o Operator) Cancel(ctx context.Context, s Selection) (Plan, error) {
-	return o.decide(ctx, s, flow.ActionCancel, "", store.PlanArguments{})
+	return o.createPlan(ctx, s, flow.ActionCancel, "", store.PlanArguments{})
 }
 
-// MarkUndone decides that a step counts as undone: somebody has undone it by hand.
+// MarkUndone records that a step was compensated manually.
 func (o Operator) MarkUndone(ctx context.Context, s Selection, step string) (Plan, error) {
 	if step == "" {
 		return Plan{}, check.Invalid("step", "", "is empty", "name the step that was undone by hand")
 	}
-	return o.decide(ctx, s, flow.ActionMark, step, store.PlanArguments{})
+	return o.createPlan(ctx, s, flow.ActionMark, step, store.PlanArguments{})
 }
 
-// Pause decides that instances stand still: what comes for them is kept, and their timers do nothing.
+// Pause suspends instances. Their inputs are buffered and their timers do not fire.
 func (o Operator) Pause(ctx context.Context, s Selection) (Plan, error) {
-	return o.decide(ctx, s, flow.ActionPause, "", store.PlanArguments{})
+	return o.createPlan(ctx, s, flow.ActionPause, "", store.PlanArguments{})
 }
 
-// Resume decides that paused instances go on, and first take what was kept, in order. With shift their timers are moved by
-// as long as they were paused; without it those that were due meanwhile fire at once.
+// Resume continues paused instances, starting with their buffered inputs in order. With shift, timers are postponed by the
+// length of the pause. Without it, overdue timers fire at once.
 func (o Operator) Resume(ctx context.Context, s Selection, shift bool) (Plan, error) {
-	return o.decide(ctx, s, flow.ActionResume, "", store.PlanArguments{Shift: shift})
+	return o.createPlan(ctx, s, flow.ActionResume, "", store.PlanArguments{Shift: shift})
 }
 
-// Skip decides that instances pass by an input that was kept for them, while they were paused or their version was missing,
-// and that their definition fails at: it counts as seen, has no effect, and is in the history. They go on with what was kept
-// behind it. An instance of which nothing fails refuses, and one that fails at a timer, without which nothing may wake it: mend
-// the program, or cancel. Cancel passes by what fails too, unless it is a timer that the cancellation does not cancel.
+// Skip drops a failing input that was buffered during a pause or while the instance's version was missing. The input counts
+// as seen, has no effect and appears in the history. Later inputs are then processed.
+//
+// An instance refuses if no input fails, or if the input is a timer, since nothing else might wake it. Fix the definition or
+// cancel instead. [Operator.Cancel] skips a failing timer only if the cancellation also cancels that timer.
 func (o Operator) Skip(ctx context.Context, s Selection) (Plan, error) {
-	return o.decide(ctx, s, flow.ActionSkip, "", store.PlanArguments{})
+	return o.createPlan(ctx, s, flow.ActionSkip, "", store.PlanArguments{})
 }
 
 // Withdraw makes an older version the newest of a saga after a rollback, so that its processes consume events again.
@@ -152,8 +149,8 @@ func (o Operator) validate() error {
 		check.Plan("Operator", "instances", o.Rate, o.Expect))
 }
 
-// decide stores a plan for the selected instances.
-func (o Operator) decide(ctx context.Context, s Selection, action, step string, args store.PlanArguments) (Plan, error) {
+// createPlan stores a plan for the selected instances.
+func (o Operator) createPlan(ctx context.Context, s Selection, action, step string, args store.PlanArguments) (Plan, error) {
 	if err := errors.Join(o.validate(), s.validate(), check.Text("step", step, maxName, "name a step")); err != nil {
 		return Plan{}, err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// Plan is what an operator has decided for instances of a saga, and how far it is.
+// Plan describes an operator's action on a fixed selection of instances, and its progress.
 type Plan struct {
 	ID     uuid.UUID `json:"id"`
 	Saga   string    `json:"saga"`
@@ -22,21 +22,21 @@ type Plan struct {
 	Step   string    `json:"step,omitempty"`
 	Actor  string    `json:"actor"`
 	Reason string    `json:"reason"`
-	// Selection is what was asked for.
+	// Selection is the text of the [Selection].
 	Selection string `json:"selection"`
 	State     string `json:"state"` // "running", "done", "cancelled"
-	// Items is how many instances it has: of them Done have taken the action, Refused have not, and the rest waits, or is
-	// not tried when the plan was cancelled.
+	// Items counts all instances. Done applied the action and Refused did not. The rest are pending, or untouched if the plan
+	// was cancelled.
 	Items     int       `json:"items"`
 	Done      int       `json:"done"`
 	Refused   int       `json:"refused"`
 	Rate      float64   `json:"rate,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
 	EndedAt   time.Time `json:"ended_at,omitzero"`
-	// EndedBy and EndedWhy are of a plan that was cancelled.
+	// EndedBy and EndedWhy say who cancelled the plan and why.
 	EndedBy  string `json:"ended_by,omitempty"`
 	EndedWhy string `json:"ended_why,omitempty"`
-	// Waits says what a plan that is running waits for, if that is not its turn: "no process runs the manager of checkout".
+	// Waits says why a running plan cannot progress: "no process runs the manager of checkout".
 	Waits string `json:"waits,omitempty"`
 	// Refusals are the first instances that refused, at most ten. Only [ReadPlan] fills them in.
 	Refusals []PlanItem `json:"refusals,omitempty"`
@@ -49,13 +49,13 @@ type PlanItem struct {
 	Result string `json:"result"` // why it refused
 }
 
-// Left is how many instances have not had their turn.
+// Left returns the number of unprocessed instances.
 func (p Plan) Left() int { return max(p.Items-p.Done-p.Refused, 0) }
 
-// Running reports whether it has not ended.
+// Running reports whether the plan has not ended.
 func (p Plan) Running() bool { return p.State == "running" }
 
-// ReadPlan returns how far a plan is. An unknown one is [ErrNoPlan]. Of the options it takes [InSchema].
+// ReadPlan returns a plan, or [ErrNoPlan]. It accepts [InSchema].
 func ReadPlan(ctx context.Context, db DB, id uuid.UUID, options ...ExplainOption) (Plan, error) {
 	o := applyOptions(options)
 	return read(ctx, db, o, "plan", func(tx pgx.Tx) (Plan, error) { return o.plan(ctx, tx, id) })
@@ -73,8 +73,8 @@ func (o settings) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, erro
 	return p, err
 }
 
-// Plans returns the plans of a saga, or of all when it is empty, the newest first, at most a hundred; only those that are
-// running when running is set. Of the options it takes [InSchema].
+// Plans returns the latest 100 plans of a saga, newest first. An empty saga means all sagas; running omits ended plans. It
+// accepts [InSchema].
 func Plans(ctx context.Context, db DB, saga string, running bool, options ...ExplainOption) ([]Plan, error) {
 	if err := check.Text("saga", saga, 0, "name a saga, or none for all"); err != nil {
 		return nil, err
@@ -106,8 +106,8 @@ func scanPlan(row pgx.Row) (p Plan, err error) {
 	return p, err
 }
 
-// CancelPlan ends a running plan: instances that have not had their turn are left as they are. A plan that has ended is
-// refused. Who and why are kept with the plan.
+// CancelPlan ends a running plan and leaves its unprocessed instances unchanged. It refuses a plan that has ended. Actor and
+// Reason are stored with the plan.
 func (o Operator) CancelPlan(ctx context.Context, id uuid.UUID) (Plan, error) {
 	if err := o.validate(); err != nil {
 		return Plan{}, err
@@ -126,15 +126,15 @@ func (o Operator) CancelPlan(ctx context.Context, id uuid.UUID) (Plan, error) {
 	return p, err
 }
 
-// WaitPlan returns a plan when it has ended, and calls said, if it is not nil, with each change before. When ctx ends it
-// returns the plan as it was last, and the error of ctx; the plan goes on.
-func WaitPlan(ctx context.Context, db DB, id uuid.UUID, said func(Plan), options ...ExplainOption) (Plan, error) {
-	return waitPlan(ctx, db, id, time.Second, said, options)
+// WaitPlan polls a plan once a second until it has ended, and passes each change to report unless that is nil. If ctx ends,
+// it returns the last state and the error of ctx. The plan keeps running.
+func WaitPlan(ctx context.Context, db DB, id uuid.UUID, report func(Plan), options ...ExplainOption) (Plan, error) {
+	return waitPlan(ctx, db, id, time.Second, report, options)
 }
 
-func waitPlan(ctx context.Context, db DB, id uuid.UUID, every time.Duration, said func(Plan), options []ExplainOption) (Plan, error) {
+func waitPlan(ctx context.Context, db DB, id uuid.UUID, every time.Duration, report func(Plan), options []ExplainOption) (Plan, error) {
 	w := bulk.Watch[Plan]{
-		Every: every, Report: said,
+		Every: every, Report: report,
 		Read:     func(ctx context.Context) (Plan, error) { return ReadPlan(ctx, db, id, options...) },
 		Ended:    func(p Plan) bool { return !p.Running() },
 		Progress: func(p Plan) string { return fmt.Sprint(p.State, p.Done, p.Refused, p.Waits) },

@@ -13,26 +13,26 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// Selection says which instances an [Operator] means. Its zero value selects nothing, and is refused.
+// Selection names the instances for an [Operator]. The zero value is invalid.
 type Selection struct {
 	saga   string
 	keys   []string
 	filter *Filter
 }
 
-// Of selects instances of a saga by their keys: of each the run that is under way, else the last one.
+// Of selects instances by key: the unfinished run of each, else the latest.
 func Of(saga string, keys ...string) Selection { return Selection{saga: saga, keys: keys} }
 
-// Matching selects the instances that a filter does and that have not ended. It must name more than the saga. After and
-// Limit are not read. Of those that are stuck it selects what managers have stored, not what [List] finds besides: an overdue
-// timer or a command that does not move needs a program that runs, and no decision about the instance. Name the keys of
-// others with [Of].
+// Matching selects the unfinished instances that match f, which must name more than the saga. After and Limit are ignored.
+//
+// Stuck covers only the instances that managers stored as stuck. [List] finds more, such as overdue timers, but those need a
+// running process rather than an action. Select them with [Of].
 func Matching(f Filter) Selection {
 	f.After, f.Limit = "", 0
 	return Selection{saga: f.Saga, filter: &f}
 }
 
-// String is the selection as people read it.
+// String describes the selection.
 func (s Selection) String() string {
 	if s.filter != nil {
 		return s.filter.String()
@@ -61,11 +61,10 @@ func (s Selection) validate() error {
 	return s.filter.validate()
 }
 
-// Preview is what a selection stands for now.
+// Preview describes the instances that a selection matches now.
 type Preview struct {
 	Saga string `json:"saga"`
-	// Instances is how many are selected, those included that cannot be part of a plan: Over have ended, Planned are in a
-	// plan that is running.
+	// Instances counts all matches. A plan would omit those that have ended (Over) or are in a running plan (Planned).
 	Instances int `json:"instances"`
 	Over      int `json:"over"`
 	Planned   int `json:"planned"`
@@ -73,8 +72,7 @@ type Preview struct {
 	Examples []Summary `json:"examples"`
 }
 
-// LeftOut is what of it cannot be part of a plan, for people: "1 instance has ended, 2 are in plans that are running"; empty
-// when everything can.
+// LeftOut describes the instances that a plan would omit, if any: "1 instance has ended, 2 are in plans that are running".
 func (p Preview) LeftOut() string {
 	text := ""
 	switch {
@@ -97,8 +95,8 @@ func (p Preview) LeftOut() string {
 	return text + "are in plans that are running"
 }
 
-// Preview says what a selection stands for now, and changes nothing. It needs neither Actor nor Reason. Nothing selected is
-// a [*NoInstanceError], or [ErrNoInstance] for a filter.
+// Preview evaluates a selection and changes nothing. It needs neither Actor nor Reason. An unknown key is a
+// [*NoInstanceError]; a filter without matches is [ErrNoInstance].
 func (o Operator) Preview(ctx context.Context, s Selection) (Preview, error) {
 	if err := s.validate(); err != nil {
 		return Preview{}, err
@@ -118,7 +116,7 @@ func (o Operator) Preview(ctx context.Context, s Selection) (Preview, error) {
 // match counts the selected instances and returns those that meet keep. It fails for an unknown key or an empty selection.
 func (o settings) match(ctx context.Context, tx pgx.Tx, s Selection, keep string) (p Preview, keys []string, runs []int, err error) {
 	p.Saga = s.saga
-	if err := o.known(ctx, tx, s); err != nil {
+	if err := o.requireKeys(ctx, tx, s); err != nil {
 		return p, nil, nil, err
 	}
 	sql, args := s.matchSQL(keep)
@@ -129,9 +127,9 @@ func (o settings) match(ctx context.Context, tx pgx.Tx, s Selection, keep string
 	return p, keys, runs, err
 }
 
-// known fails for the first selected key that has no instance.
-func (o settings) known(ctx context.Context, tx pgx.Tx, s Selection) error {
-	rows, _ := tx.Query(ctx, o.sql(knownSQL), s.saga, s.keys)
+// requireKeys fails for the first selected key that has no instance.
+func (o settings) requireKeys(ctx context.Context, tx pgx.Tx, s Selection) error {
+	rows, _ := tx.Query(ctx, o.sql(unknownKeySQL), s.saga, s.keys)
 	missing, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil || len(missing) == 0 {
 		return err
@@ -140,10 +138,10 @@ func (o settings) known(ctx context.Context, tx pgx.Tx, s Selection) error {
 	if err != nil {
 		return err
 	}
-	return r.near(ctx, missing[0])
+	return r.notFound(ctx, missing[0])
 }
 
-const knownSQL = `
+const unknownKeySQL = `
 SELECT k.key FROM unnest($2::text[]) WITH ORDINALITY AS k(key, nth)
  WHERE NOT EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = k.key) ORDER BY k.nth LIMIT 1`
 

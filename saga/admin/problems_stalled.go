@@ -11,14 +11,14 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// blocked are commands, and their ends, that are where they were 30 s ago.
-func (r *inspection) blocked() []Problem {
+// stalledCommands reports commands and results that have not moved for stallThreshold.
+func (r *inspection) stalledCommands() []Problem {
 	var all []Problem
 	for _, c := range r.commands {
 		switch {
-		case c.underWay():
-			consumer := cmp.Or(c.head.consumer, explainDispatcher)
-			if p, blocked := r.stopped(consumer, c.sent()); blocked {
+		case c.inTransit():
+			consumer := cmp.Or(c.head.consumer, dispatcherName)
+			if p, blocked := r.stalledConsumer(consumer, c.sent()); blocked {
 				p.Step = c.Step
 				p.Text = fmt.Sprintf("%s, sent at %s, %s; the %s %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now), consumerRole(consumer), p.Text)
 				if h := c.head; h.position != "" {
@@ -27,8 +27,8 @@ func (r *inspection) blocked() []Problem {
 				}
 				all = append(all, p)
 			}
-		case c.untold():
-			if p, blocked := r.stopped(store.RepliesConsumer(r.row.saga), c.FinishedAt); blocked {
+		case c.resultPending():
+			if p, blocked := r.stalledConsumer(store.RepliesConsumer(r.row.saga), c.FinishedAt); blocked {
 				p.Step = c.Step
 				p.Text = fmt.Sprintf("%s, sent at %s, %s; the saga has not learned of it: its manager %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now), p.Text)
 				all = append(all, p)
@@ -38,8 +38,8 @@ func (r *inspection) blocked() []Problem {
 	return all
 }
 
-// unread: nobody runs the manager, and there is something that it has not read. What that is, nobody knows.
-func (r *inspection) unread() []Problem {
+// stalledManager reports a manager that has unread events and no worker. The events may or may not concern the instance.
+func (r *inspection) stalledManager() []Problem {
 	c := r.consumers[store.EventsConsumer(r.row.saga)]
 	since := latest(c.until, c.committedAt)
 	if c.state != "running" {
@@ -49,8 +49,8 @@ func (r *inspection) unread() []Problem {
 		return nil
 	}
 	p := Problem{
-		Reason: ReasonOutboxBlocked, Since: since, Text: "its manager " + c.atWork() + ", and has not read what came since",
-		Remedy: "run a program with the manager of " + sanitize(r.row.saga, 100), Commands: []string{"daybook status" + r.inSchema()},
+		Reason: ReasonOutboxBlocked, Since: since, Text: "its manager " + c.describe() + ", and has not read what came since",
+		Remedy: "run a program with the manager of " + sanitize(r.row.saga, 100), Commands: []string{"daybook status" + r.schemaFlag()},
 	}
 	if c.state != "running" {
 		p.Remedy = "end what keeps the manager from running, and start it again"
@@ -60,25 +60,25 @@ func (r *inspection) unread() []Problem {
 
 func consumerRole(consumer string) string {
 	switch consumer {
-	case explainDispatcher:
+	case dispatcherName:
 		return "dispatcher"
-	case explainRelay:
+	case relayName:
 		return "relay"
 	}
 	return "manager"
 }
 
-// stopped judges a consumer that something has been waiting for since a time: nothing has moved for longer than it may.
-func (r *inspection) stopped(consumer string, since time.Time) (Problem, bool) {
+// stalledConsumer reports a consumer that has committed nothing for stallThreshold, for work waiting since the given time.
+func (r *inspection) stalledConsumer(consumer string, since time.Time) (Problem, bool) {
 	c := r.consumers[consumer]
 	since = latest(since, c.committedAt)
 	if r.now.Sub(since) <= stallThreshold {
 		return Problem{}, false
 	}
-	p := Problem{Reason: ReasonOutboxBlocked, Since: since, Text: c.atWork(), Commands: []string{"daybook status" + r.inSchema()}}
+	p := Problem{Reason: ReasonOutboxBlocked, Since: since, Text: c.describe(), Commands: []string{"daybook status" + r.schemaFlag()}}
 	role := consumerRole(consumer)
 	switch {
-	case !c.stands():
+	case !c.lacksWorker():
 		p.Text += ", and nothing of it has been committed since " + formatSince(since, r.now)
 		p.Remedy = "see what the " + role + " is busy with: its Health and log name handlers that hang"
 	case c.name != "" && c.state != "running":
@@ -89,8 +89,10 @@ func (r *inspection) stopped(consumer string, since time.Time) (Problem, bool) {
 	return p, true
 }
 
-// manager says in words who runs the manager.
-func (r *inspection) manager() string { return r.consumers[store.EventsConsumer(r.row.saga)].atWork() }
+// describeManager describes the consumer of the saga's events.
+func (r *inspection) describeManager() string {
+	return r.consumers[store.EventsConsumer(r.row.saga)].describe()
+}
 
 func (r *inspection) overdueTimers() []Problem {
 	if len(r.paused()) > 0 {
@@ -99,20 +101,20 @@ func (r *inspection) overdueTimers() []Problem {
 	var all []Problem
 	for _, t := range r.timers {
 		switch {
-		case t.stands():
+		case t.suspended():
 			if r.cause().Timer != t.Name {
-				all = append(all, r.standing(t))
+				all = append(all, r.exhaustedTimer(t))
 			}
 		case r.now.Sub(latest(t.DueAt, t.FreeAt)) > stallThreshold:
 			p := Problem{
 				Reason: ReasonTimerOverdue, Step: timerStep(t.Name), Since: t.DueAt,
-				Text:   fmt.Sprintf("timer %s was due at %s and has not fired; its manager %s", sanitize(t.Name, 100), formatSince(t.DueAt, r.now), r.manager()),
-				Remedy: "run a program with the manager of " + sanitize(r.row.saga, 100), Commands: []string{"daybook status" + r.inSchema()},
+				Text:   fmt.Sprintf("timer %s was due at %s and has not fired; its manager %s", sanitize(t.Name, 100), formatSince(t.DueAt, r.now), r.describeManager()),
+				Remedy: "run a program with the manager of " + sanitize(r.row.saga, 100), Commands: []string{"daybook status" + r.schemaFlag()},
 			}
 			if t.Error != "" {
 				p.Text += "; the last attempt failed: " + sanitize(t.Error, 300)
 			}
-			if !r.consumers[store.EventsConsumer(r.row.saga)].stands() {
+			if !r.consumers[store.EventsConsumer(r.row.saga)].lacksWorker() {
 				p.Remedy = "see what its manager is busy with: its Health and log say"
 			}
 			all = append(all, p)
@@ -128,13 +130,13 @@ func (r *inspection) overdueTimers() []Problem {
 	return all
 }
 
-// standing: a timer was given up, and something else stands in the row.
-func (r *inspection) standing(t TimerInfo) Problem {
+// exhaustedTimer reports a timer that has used up its attempts and is not the stored cause.
+func (r *inspection) exhaustedTimer(t TimerInfo) Problem {
 	p := Problem{
 		Reason: flow.DeadLetter, Step: timerStep(t.Name), Since: t.DueAt,
 		Text: fmt.Sprintf("timer %s was given up: it failed %s", sanitize(t.Name, 100), formatTimes(t.Attempts)),
 	}
-	r.advise(&p, "remove the cause and try again", r.command("retry", ""))
+	r.advise(&p, "remove the cause and try again", r.cliCommand("retry", ""))
 	if t.Error != "" {
 		p.Text += ": " + sanitize(t.Error, 300)
 	}
@@ -159,7 +161,7 @@ func timerStep(name string) string {
 	return ""
 }
 
-// timerOf is the next timer of a step with one of the names; without a name any.
+// timerOf returns the next timer of a step, restricted to the given names if there are any.
 func (r *inspection) timerOf(step string, names ...string) *TimerInfo {
 	for i := range r.timers {
 		if name := r.timers[i].Name; timerStep(name) == step && (len(names) == 0 || slices.Contains(names, strings.TrimPrefix(name, step))) {
@@ -169,21 +171,21 @@ func (r *inspection) timerOf(step string, names ...string) *TimerInfo {
 	return nil
 }
 
-// overdueReplies are steps that wait for longer than they may. One with a timer waits no longer than that.
+// overdueReplies reports steps without a timer that have waited longer than [OverdueAfter].
 func (r *inspection) overdueReplies() []Problem {
 	var all []Problem
-	for _, c := range r.current() {
-		if c.underWay() || c.aside() || r.now.Sub(c.sent()) <= r.overdue || r.timerOf(c.Step) != nil {
+	for _, c := range r.awaitedCommands() {
+		if c.inTransit() || c.blockedAtRelay() || r.now.Sub(c.sent()) <= r.overdue || r.timerOf(c.Step) != nil {
 			continue
 		}
 		p := Problem{
 			Reason: ReasonReplyOverdue, Step: c.Step, Since: c.sent(),
 			Text:     fmt.Sprintf("%s was sent at %s and %s; no answer has come since", describeCommand(c), formatSince(c.sent(), r.now), c.WhereText(r.now)),
 			Remedy:   "send it again, which is the same command; or say by hand how it ended",
-			Commands: []string{r.command("retry", c.Step), r.command("answer", c.Step)},
+			Commands: []string{r.cliCommand("retry", c.Step), r.cliCommand("answer", c.Step)},
 		}
 		if c.Direction == string(flow.Undo) {
-			p.Remedy, p.Commands[1] = "send it again, which is the same command; or mark the step as undone", r.command("mark", c.Step)
+			p.Remedy, p.Commands[1] = "send it again, which is the same command; or mark the step as undone", r.cliCommand("mark", c.Step)
 		}
 		all = append(all, p)
 	}

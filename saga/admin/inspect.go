@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	explainEntries  = 500
-	explainCommands = 100
-	explainTimers   = 100
+	maxEntries  = 500
+	maxCommands = 100
+	maxTimers   = 100
 )
 
-// inspection is what is read of an instance, in one transaction.
+// inspection holds the facts about one instance, read in one transaction.
 type inspection struct {
 	settings
 	tx  pgx.Tx
@@ -36,10 +36,10 @@ type inspection struct {
 	history  []Entry
 	commands []CommandInfo
 	timers   []TimerInfo
-	letters  []openLetter // that concern it
+	letters  []openLetter // related to the instance
 	actions  []ActionInfo
 
-	// What all instances of the saga have in common.
+	// Facts shared by all instances of the saga.
 	consumers map[string]consumerStatus
 	open      []openLetter
 	relayed   bool               // a relay publishes the commands
@@ -58,9 +58,9 @@ type instanceRow struct {
 	startedBy                     uuid.UUID
 	tenant, correlation           string
 	held                          int
-	keptFirst                     string // the kind of the first input that is kept
+	firstInput                    string // the kind of the first buffered input
 	startedAt, changedAt, endedAt time.Time
-	waitsSince, retriesSince      time.Time // see waits
+	waitsSince, retriesSince      time.Time // indexed hints for List
 }
 
 // inspect reads the facts that all instances of a saga share.
@@ -75,42 +75,42 @@ func (o settings) inspect(ctx context.Context, tx pgx.Tx, saga string) (*inspect
 	if err := r.readConsumers(ctx, partitions); err != nil {
 		return nil, err
 	}
-	return r, r.readOpen(ctx)
+	return r, r.readOpenLetters(ctx)
 }
 
 // readInstance reads one instance in full.
 func (r *inspection) readInstance(ctx context.Context, key string) error {
 	r.row.key = key
-	err := r.scanRow(r.tx.QueryRow(ctx, r.sql(explainRowSQL), r.row.saga, key, r.run))
+	err := r.scanRow(r.tx.QueryRow(ctx, r.sql(instanceSQL), r.row.saga, key, r.run))
 	if errors.Is(err, pgx.ErrNoRows) {
-		return r.near(ctx, key)
+		return r.notFound(ctx, key)
 	}
 	if err != nil {
 		return err
 	}
 	b := &pgx.Batch{}
 	r.queueFacts(b)
-	b.Queue(r.sql(explainHistorySQL), r.row.saga, key, r.row.run, explainEntries).Query(r.scanHistory)
-	b.Queue(r.sql(explainActionsSQL), r.row.saga, key, r.row.run).Query(r.scanActions)
+	b.Queue(r.sql(historySQL), r.row.saga, key, r.row.run, maxEntries).Query(r.scanHistory)
+	b.Queue(r.sql(actionsSQL), r.row.saga, key, r.row.run).Query(r.scanActions)
 	if err := r.tx.SendBatch(ctx, b).Close(); err != nil {
 		return err
 	}
-	r.concern()
-	return r.find(ctx)
+	r.matchLetters()
+	return r.locateCommands(ctx)
 }
 
-// queueFacts queues what is read of each instance beside its row before it is judged.
+// queueFacts queues the reads of the instance's commands and timers.
 func (r *inspection) queueFacts(b *pgx.Batch) {
-	b.Queue(r.sql(explainCommandsSQL), r.row.saga, r.row.key, r.row.run, explainCommands).Query(r.scanCommands)
+	b.Queue(r.sql(commandsSQL), r.row.saga, r.row.key, r.row.run, maxCommands).Query(r.scanCommands)
 	names := timers.Prefix(store.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run}))
-	b.Queue(r.sql(explainTimersSQL), store.TimerQueue(r.row.saga), names.First, names.End, explainTimers).Query(r.scanTimers)
+	b.Queue(r.sql(timersSQL), store.TimerQueue(r.row.saga), names.First, names.End, maxTimers).Query(r.scanTimers)
 }
 
 func (r *inspection) scanRow(row pgx.Row) error {
 	i := &r.row
 	err := row.Scan(bulk.Into(&i.run, &i.runs, &i.version, &i.kind, &i.state,
 		&i.stuck, &i.stuckStep, &i.stuckText, &i.stuckSince, &i.pausedAt, &i.pausedBy, &i.pausedWhy, &i.awaits, &i.progress, &i.startedBy,
-		&i.tenant, &i.correlation, &i.held, &i.startedAt, &i.changedAt, &i.endedAt, &i.waitsSince, &i.retriesSince, &i.keptFirst)...)
+		&i.tenant, &i.correlation, &i.held, &i.startedAt, &i.changedAt, &i.endedAt, &i.waitsSince, &i.retriesSince, &i.firstInput)...)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (r *inspection) scanRow(row pgx.Row) error {
 	return nil
 }
 
-const explainRowSQL = `
+const instanceSQL = `
 SELECT s.run, (SELECT m.run FROM {schema}.sagas m WHERE m.saga = $1 AND m.key = $2 ORDER BY m.run DESC LIMIT 1), s.version, s.kind, s.state,
        s.stuck, s.stuck_step, s.stuck_text, s.stuck_since, s.paused_at, s.paused_by, s.paused_why, s.awaits, s.progress,
        s.started_by, s.tenant, s.correlation_id, s.held, s.started_at, s.changed_at, s.ended_at,
@@ -128,34 +128,34 @@ SELECT s.run, (SELECT m.run FROM {schema}.sagas m WHERE m.saga = $1 AND m.key = 
        coalesce((SELECT i.kind FROM {schema}.saga_inputs i WHERE s.held > 0 AND i.saga = s.saga AND i.key = s.key AND i.run = s.run ORDER BY i.input LIMIT 1), '')
   FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 AND ($3 = 0 OR s.run = $3) ORDER BY (s.ended_at IS NULL) DESC, s.run DESC LIMIT 1`
 
-// near returns a NoInstanceError with hints.
-func (r *inspection) near(ctx context.Context, key string) (err error) {
+// notFound returns a NoInstanceError with hints.
+func (r *inspection) notFound(ctx context.Context, key string) (err error) {
 	missing := &NoInstanceError{Saga: r.row.saga, Key: key, Run: r.run}
 	r.row.key = key
-	r.concern() // the start event may be a dead letter
+	r.matchLetters() // the start event may be a dead letter
 	for _, l := range r.letters {
 		missing.Letters = append(missing.Letters, l.ID)
 	}
-	rows, _ := r.tx.Query(ctx, r.sql(explainNearSQL), r.row.saga, key)
+	rows, _ := r.tx.Query(ctx, r.sql(nearbyKeysSQL), r.row.saga, key)
 	if missing.Keys, err = pgx.CollectRows(rows, pgx.RowTo[string]); err == nil && len(missing.Keys) == 0 {
 		missing.Sagas, err = r.sagas(ctx, r.tx, 10)
 	}
 	return cmp.Or[error](err, missing)
 }
 
-const explainNearSQL = `
+const nearbyKeysSQL = `
 SELECT DISTINCT k.key FROM (
   (SELECT s.key FROM {schema}.sagas s WHERE s.saga = $1 AND s.key < $2 ORDER BY s.key DESC, s.run DESC LIMIT 2)
   UNION ALL
   (SELECT s.key FROM {schema}.sagas s WHERE s.saga = $1 AND s.key >= $2 ORDER BY s.key, s.run LIMIT 2)) k ORDER BY 1`
 
-// sagas are the names of sagas that have instances, found step by step.
+// sagas returns the names of sagas that have instances, by a skip scan.
 func (o settings) sagas(ctx context.Context, tx pgx.Tx, most int) ([]string, error) {
-	rows, _ := tx.Query(ctx, o.sql(explainSagasSQL), most)
+	rows, _ := tx.Query(ctx, o.sql(sagaNamesSQL), most)
 	return pgx.CollectRows(rows, pgx.RowTo[string])
 }
 
-const explainSagasSQL = `
+const sagaNamesSQL = `
 WITH RECURSIVE n AS (
   (SELECT s.saga FROM {schema}.sagas s ORDER BY s.saga LIMIT 1)
   UNION ALL
@@ -170,7 +170,7 @@ func (r *inspection) scanHistory(rows pgx.Rows) (err error) {
 	return err
 }
 
-const explainHistorySQL = `
+const historySQL = `
 SELECT h.entry, h.at, h.kind, h.step, h.text, h.event, coalesce(nullif(h.position, 0)::text, ''), h.actor, h.reason FROM {schema}.saga_history h
  WHERE h.saga = $1 AND h.key = $2 AND h.run = $3 ORDER BY h.entry DESC LIMIT $4`
 
@@ -188,7 +188,7 @@ func (r *inspection) scanTimers(rows pgx.Rows) (err error) {
 }
 
 // An instance has few timers: they are sorted here.
-const explainTimersSQL = `
+const timersSQL = `
 SELECT k.* FROM (
   SELECT t.name, t.due_at, t.visible_at, t.does, t.set_at, t.attempts, t.owner, t.error, t.id FROM {schema}.timers t
    WHERE t.queue = $1 AND t.name >= $2 AND t.name < $3 ORDER BY t.name LIMIT 1000) k
@@ -201,7 +201,7 @@ func (r *inspection) scanActions(rows pgx.Rows) (err error) {
 	return err
 }
 
-const explainActionsSQL = `
+const actionsSQL = `
 SELECT p.plan, p.action, p.step, p.actor, p.reason, CASE WHEN i.state = 'open' AND p.state = 'cancelled' THEN 'cancelled' ELSE i.state END,
        i.result, p.created_at, i.done_at
   FROM {schema}.saga_plan_items i JOIN {schema}.saga_plans p ON p.plan = i.plan

@@ -8,46 +8,45 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// Reasons why an instance is not where it should be, in [Explanation.Reason] and [Problem.Reason]. All but
-// ReasonRetrying mean that it does not go on by itself.
+// The values of [Explanation.Reason] and [Problem.Reason]. All but ReasonRetrying mean that the instance is stuck.
 const (
-	ReasonDeadLetter         = flow.DeadLetter         // a command was given up, or what came for it cannot be taken
-	ReasonReplyOverdue       = flow.ReplyOverdue       // no answer, for longer than it may take
+	ReasonDeadLetter         = flow.DeadLetter         // a command was abandoned, or an input failed
+	ReasonReplyOverdue       = flow.ReplyOverdue       // an answer is overdue
 	ReasonTimerOverdue       = flow.TimerOverdue       // a timer was due more than 30 s ago
-	ReasonCompensationFailed = flow.CompensationFailed // an undo was refused, or has failed as often as it may
-	ReasonRetrying           = flow.Retrying           // something failed and is tried again in its own time
-	ReasonHandlerMissing     = flow.HandlerMissing     // no program has the version of its definition
-	ReasonPaused             = flow.Paused             // somebody paused it
-	ReasonOutboxBlocked      = flow.OutboxBlocked      // a command or its end is in the outbox, and has not moved for 30 s
+	ReasonCompensationFailed = flow.CompensationFailed // a compensation was refused or ran out of attempts
+	ReasonRetrying           = flow.Retrying           // a failure will be retried automatically
+	ReasonHandlerMissing     = flow.HandlerMissing     // no process has this version of the definition
+	ReasonPaused             = flow.Paused             // paused by an operator
+	ReasonOutboxBlocked      = flow.OutboxBlocked      // a command or its result has not moved for 30 s
 )
 
-// Explanation is what is known of an instance at one moment. As JSON its names do not change; texts for people may.
+// Explanation describes an instance at one moment. Its JSON keys are stable; its sentences may change.
 type Explanation struct {
 	Saga    string `json:"saga"`
 	Key     string `json:"key"`
 	Run     int    `json:"run"`
-	Runs    int    `json:"runs"` // how many there have been
+	Runs    int    `json:"runs"` // the number of runs with this key
 	Version int    `json:"version"`
 	Kind    string `json:"kind"`  // "process", "flow", "after"
 	State   string `json:"state"` // "running", "compensating", "completed", "compensated"
 
-	// Stuck: it does not go on by itself. Reason is that of the first of Problems, Text says more, Since is when it began.
-	// [List] with Filter.Stuck has the instances that are, by the same rule.
+	// Stuck reports that the instance needs intervention, by the same rule as [Filter.Stuck]. Reason, Text and Since repeat the
+	// first of Problems.
 	Stuck    bool      `json:"stuck"`
 	Reason   string    `json:"reason,omitempty"`
 	Text     string    `json:"text,omitempty"`
 	Since    time.Time `json:"since,omitzero"`
 	Problems []Problem `json:"problems,omitempty"`
 
-	// Sentence says it all in one, safe for a terminal.
+	// Sentence is a one-sentence summary, safe for a terminal.
 	Sentence string `json:"sentence"`
 
-	// Awaits is what it waits for, and AwaitsSince since when.
+	// Awaits describes the current wait, which began at AwaitsSince.
 	Awaits      string    `json:"awaits,omitempty"`
 	AwaitsSince time.Time `json:"awaits_since,omitzero"`
 
-	// Done, Now and Compensated are steps by what has become of them, the last command is not in Done; Other have been skipped, or refused, or cannot be
-	// undone. ToCome are the names of those that have not begun; nil when the row does not say.
+	// Done, Now and Compensated are the completed, active and compensated steps; Done omits the final command. Other steps were
+	// skipped or refused, or their compensation failed. ToCome names the steps not yet started, or is nil if unknown.
 	Done        []StepInfo `json:"done"`
 	Now         []StepInfo `json:"now"`
 	ToCome      []string   `json:"to_come"`
@@ -56,52 +55,52 @@ type Explanation struct {
 
 	Commands []CommandInfo `json:"commands"` // the last 100, in the order in which they were sent first
 	Timers   []TimerInfo   `json:"timers"`   // the next 100, the next to fire first
-	Held     int           `json:"held"`     // how many inputs are kept until it can take them
+	Held     int           `json:"held"`     // the number of buffered inputs
 	Letters  []LetterInfo  `json:"letters,omitempty"`
 	Timeline []Entry       `json:"timeline"` // the last 500 lines of the history, the oldest first
-	Earlier  int64         `json:"earlier"`  // how many lines are left out before those
+	Earlier  int64         `json:"earlier"`  // older entries omitted from Timeline
 	Actions  []ActionInfo  `json:"actions,omitempty"`
 
 	Tenant        string    `json:"tenant,omitempty"`
 	CorrelationID string    `json:"correlation_id,omitempty"`
-	StartedBy     uuid.UUID `json:"started_by"` // the event
+	StartedBy     uuid.UUID `json:"started_by"` // the ID of the start event
 	StartedAt     time.Time `json:"started_at"`
 	ChangedAt     time.Time `json:"changed_at"`
 	EndedAt       time.Time `json:"ended_at,omitzero"`
-	At            time.Time `json:"at"` // the moment of which all this is
+	At            time.Time `json:"at"` // the time of the snapshot
 }
 
 // String is the sentence.
 func (e Explanation) String() string { return e.Sentence }
 
-// Problem is one reason why an instance is not where it should be, and what to do.
+// Problem describes one cause of delay and its remedy.
 type Problem struct {
 	Reason string    `json:"reason"` // one of the Reason… constants
 	Step   string    `json:"step,omitempty"`
 	Text   string    `json:"text"`
 	Since  time.Time `json:"since,omitzero"`
-	// Remedy is what to do, Commands what to type for it.
+	// Remedy describes the fix. Commands are CLI commands for it.
 	Remedy   string   `json:"remedy"`
 	Commands []string `json:"commands,omitempty"`
 }
 
-// StepInfo is how far a step is.
+// StepInfo describes the progress of a step.
 type StepInfo struct {
 	Name     string    `json:"name"`
 	State    string    `json:"state"` // "waiting", "retrying", "done", "skipped", "refused", "undoing", "undo later", "undone", "undo failed"
 	Intent   int       `json:"intent,omitempty"`
-	Attempts int       `json:"attempts,omitempty"` // how many have definitely failed
-	Undos    int       `json:"undos,omitempty"`    // how many of its undos have failed
-	Carried  bool      `json:"carried,omitempty"`  // its command was carried out
-	Marked   bool      `json:"marked,omitempty"`   // somebody said so by hand
+	Attempts int       `json:"attempts,omitempty"` // definitely failed attempts
+	Undos    int       `json:"undos,omitempty"`    // failed compensation attempts
+	Carried  bool      `json:"carried,omitempty"`  // its command was executed
+	Marked   bool      `json:"marked,omitempty"`   // an operator set the result
 	Text     string    `json:"text,omitempty"`     // why it was refused, or failed last
 	BeganAt  time.Time `json:"began_at,omitzero"`
 	SentAt   time.Time `json:"sent_at,omitzero"`
 	EndedAt  time.Time `json:"ended_at,omitzero"`
 }
 
-// StateText is the state for people, with why: "given up: attempts_exhausted: the bank is away" of one that is "refused"
-// because its command was given up, of which nobody knows the outcome outside.
+// StateText formats the state and its cause. A "refused" step whose command was abandoned has an unknown external outcome,
+// and reads "given up: attempts_exhausted: the bank is away".
 func (s StepInfo) StateText() string {
 	verb, why := s.State, s.Text
 	if verb == string(flow.Refused) {
@@ -123,29 +122,28 @@ type Entry struct {
 	Reason   string    `json:"reason,omitempty"`
 }
 
-// TimerInfo is a timer that is set.
+// TimerInfo describes a pending timer.
 type TimerInfo struct {
 	Name     string    `json:"name"`
 	DueAt    time.Time `json:"due_at"`
 	Does     string    `json:"does,omitempty"`
 	SetAt    time.Time `json:"set_at"`
-	Attempts int       `json:"attempts"`        // how many have failed
-	Owner    string    `json:"owner,omitempty"` // who has claimed it
+	Attempts int       `json:"attempts"`        // failed attempts
+	Owner    string    `json:"owner,omitempty"` // the process that claimed it
 	Error    string    `json:"error,omitempty"` // of the last attempt
-	// FreeAt is when it may be claimed next: when it is due, or when its lease or its pause ends. Zero for one that stands
-	// still, because its instance is paused or it was given up.
+	// FreeAt is the earliest next claim: the due time, or the end of a lease or backoff. It is zero if the instance is paused or
+	// the timer has used up its attempts.
 	FreeAt time.Time `json:"free_at,omitzero"`
 
 	visible time.Time // as it is stored
 	id      int64
 }
 
-// stands: nobody claims it.
-func (t TimerInfo) stands() bool { return t.FreeAt.IsZero() }
+// suspended reports whether the timer is paused or has used up its attempts.
+func (t TimerInfo) suspended() bool { return t.FreeAt.IsZero() }
 
-// LetterInfo is a dead letter that concerns the instance; see package outbox/deadletter: what its commands have caused, and,
-// unless it has ended, what is of a stream or sequence with its key. Those are among its Problems. What only belongs to the
-// same business transaction, which may have many instances, is told here and is no problem of it.
+// LetterInfo describes a related dead letter; see package outbox/deadletter. It is also a [Problem] if one of the instance's
+// commands caused it, or if it has the key of the unfinished instance. Otherwise it only shares the correlation ID.
 type LetterInfo struct {
 	ID       uuid.UUID `json:"id"`
 	Consumer string    `json:"consumer"`
@@ -156,7 +154,7 @@ type LetterInfo struct {
 	FailedAt time.Time `json:"failed_at"`
 }
 
-// ActionInfo is what an operator decided for the instance.
+// ActionInfo describes an operator's action on the instance.
 type ActionInfo struct {
 	Plan   uuid.UUID `json:"plan"`
 	Action string    `json:"action"`

@@ -15,23 +15,23 @@ import (
 	"github.com/daybook-go/daybook/internal/bulk"
 )
 
-// Whereabouts is where a command is.
+// Whereabouts is the delivery state of a command.
 type Whereabouts string
 
-// The whereabouts of commands.
+// The delivery states.
 const (
-	WhereOutbox    Whereabouts = "outbox"    // stored, and not yet with whoever carries it out
-	WherePublished Whereabouts = "published" // the relay has sent it, and the dispatcher has not come to it
-	WhereRunning   Whereabouts = "running"   // it is being carried out
-	WhereDone      Whereabouts = "done"      // it was carried out
-	WhereRefused   Whereabouts = "refused"   // by its receiver: not done
+	WhereOutbox    Whereabouts = "outbox"    // stored, not yet delivered
+	WherePublished Whereabouts = "published" // published by the relay, not yet dispatched
+	WhereRunning   Whereabouts = "running"   // being executed
+	WhereDone      Whereabouts = "done"      // executed
+	WhereRefused   Whereabouts = "refused"   // rejected by its handler
 	WhereExpired   Whereabouts = "expired"   // it never ran, and never will
-	WhereFailed    Whereabouts = "failed"    // the dispatcher gave it up
-	WhereSetAside  Whereabouts = "set aside" // the relay could not send it: it is a dead letter
-	WhereUnknown   Whereabouts = "unknown"   // it has left the outbox, and nothing is known of its end
+	WhereFailed    Whereabouts = "failed"    // abandoned by the dispatcher
+	WhereSetAside  Whereabouts = "set aside" // blocked by a dead letter of the relay
+	WhereUnknown   Whereabouts = "unknown"   // no longer in the outbox, result unknown
 )
 
-// CommandInfo is a command of the instance, and where it is.
+// CommandInfo describes a command that an instance sent.
 type CommandInfo struct {
 	ID         uuid.UUID   `json:"id"`
 	Step       string      `json:"step"`
@@ -43,20 +43,20 @@ type CommandInfo struct {
 	SentAt     time.Time   `json:"sent_at"`
 	ResentAt   time.Time   `json:"resent_at,omitzero"` // the last time
 	Where      Whereabouts `json:"where"`
-	Closed     bool        `json:"closed,omitempty"`   // its step is over: it is not carried out any more
+	Closed     bool        `json:"closed,omitempty"`   // its step has ended, so it will not run
 	Position   string      `json:"position,omitempty"` // in the outbox
-	Behind     int         `json:"behind,omitempty"`   // how many commands are before it there, of its partition
-	Code       string      `json:"code,omitempty"`     // of how it ended
+	Behind     int         `json:"behind,omitempty"`   // earlier commands waiting in its partition
+	Code       string      `json:"code,omitempty"`     // the result code
 	Reason     string      `json:"reason,omitempty"`
-	StartedAt  time.Time   `json:"started_at,omitzero"` // when it began to be carried out, if that is known
+	StartedAt  time.Time   `json:"started_at,omitzero"` // start of execution, if known
 	FinishedAt time.Time   `json:"finished_at,omitzero"`
-	RepliedAt  time.Time   `json:"replied_at,omitzero"` // when the saga learned of its end
+	RepliedAt  time.Time   `json:"replied_at,omitzero"` // when the saga received the result
 	Letter     uuid.UUID   `json:"letter,omitzero"`     // of the relay
 
 	head partitionHead
 }
 
-// partitionHead is what stands at the head of a command's partition, with whoever has not passed it.
+// partitionHead is the first command of a partition that a consumer has not processed.
 type partitionHead struct {
 	consumer string
 	position string
@@ -65,20 +65,33 @@ type partitionHead struct {
 	at       time.Time
 }
 
-// sent is when it was sent last.
+// sent returns the time of the latest send.
 func (c CommandInfo) sent() time.Time {
 	return latest(c.SentAt, c.ResentAt)
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
-// ended: its end is known.
+// ended reports whether the result is known.
 func (c CommandInfo) ended() bool {
 	switch c.Where {
 	case WhereDone, WhereRefused, WhereExpired, WhereFailed:
 		return true
 	}
 	return false
+}
+
+// blockedAtRelay reports whether the command, or an earlier one of its key, is a dead letter of the relay.
+func (c CommandInfo) blockedAtRelay() bool { return c.Where == WhereSetAside && !c.Closed }
+
+// inTransit reports whether the command has yet to reach the dispatcher.
+func (c CommandInfo) inTransit() bool {
+	return (c.Where == WhereOutbox || c.Where == WherePublished) && !c.Closed
+}
+
+// resultPending reports whether the command has a result that the saga has not received.
+func (c CommandInfo) resultPending() bool {
+	return c.ended() && c.RepliedAt.IsZero() && !c.FinishedAt.IsZero() && !c.Closed
 }
 
 func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
@@ -100,22 +113,21 @@ func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 	return err
 }
 
-const explainCommandsSQL = `
+const commandsSQL = `
 SELECT k.command, k.step, k.direction, k.intent, k.undoes, k.type, k.target, k.state, k.code, k.reason, k.closed, k.sent_at, k.resent_at, k.replied_at,
        coalesce(o.state, ''), coalesce(o.code, ''), coalesce(o.reason, ''), o.started_at, o.finished_at
   FROM (SELECT * FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = $2 AND c.run = $3 ORDER BY c.sent_at DESC, c.command LIMIT $4) k
   LEFT JOIN {schema}.operations o ON o.id = k.command
  ORDER BY k.sent_at, k.command`
 
-// explainSought is how many commands are looked for in the outbox, and explainAhead how many messages of a partition are
-// looked through for each.
+// Bounds of the outbox search: commands per instance, and rows per command.
 const (
-	explainSought = 10
-	explainAhead  = 5000
+	maxLocated  = 10
+	maxSearched = 5000
 )
 
-// find looks in the outbox for the commands of which nothing else is known, the last ones first.
-func (r *inspection) find(ctx context.Context) error {
+// locateCommands searches the outbox for commands without a known state, newest first.
+func (r *inspection) locateCommands(ctx context.Context) error {
 	sought := 0
 	for i := len(r.commands) - 1; i >= 0; i-- {
 		c := &r.commands[i]
@@ -123,21 +135,21 @@ func (r *inspection) find(ctx context.Context) error {
 			continue
 		}
 		c.Where = WhereUnknown
-		if sought++; sought > explainSought {
+		if sought++; sought > maxLocated {
 			continue
 		}
-		if err := r.findCommand(ctx, c); err != nil {
+		if err := r.locateCommand(ctx, c); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *inspection) findCommand(ctx context.Context, c *CommandInfo) error {
+func (r *inspection) locateCommand(ctx context.Context, c *CommandInfo) error {
 	key := cmp.Or(c.Target, c.ID.String())
-	partition := eventstore.PartitionOf(key, len(r.applied[explainRelay]))
+	partition := eventstore.PartitionOf(key, len(r.applied[relayName]))
 	if r.relayed {
-		err := r.tx.QueryRow(ctx, r.sql(explainAsideSQL), explainRelay, r.consumers[explainRelay].version, key, c.sent()).Scan(&c.Letter)
+		err := r.tx.QueryRow(ctx, r.sql(relayLetterSQL), relayName, r.consumers[relayName].version, key, c.sent()).Scan(&c.Letter)
 		if err == nil {
 			c.Where = WhereSetAside
 		}
@@ -145,37 +157,37 @@ func (r *inspection) findCommand(ctx context.Context, c *CommandInfo) error {
 			return err
 		}
 	}
-	position, looked, err := r.look(ctx, c, explainDispatcher, partition)
+	position, examined, err := r.searchOutbox(ctx, c, dispatcherName, partition)
 	switch {
 	case err != nil:
 		return err
-	case position == 0 && looked == explainAhead: // further back than is looked
-		c.Where, c.Behind = WhereOutbox, looked
+	case position == 0 && examined == maxSearched: // beyond the searched rows
+		c.Where, c.Behind = WhereOutbox, examined
 	case position == 0:
-	case r.relayed && position <= r.applied[explainRelay][partition]:
+	case r.relayed && position <= r.applied[relayName][partition]:
 		c.Where = WherePublished
 	case r.relayed:
 		c.Where = WhereOutbox
-		_, _, err = r.look(ctx, c, explainRelay, partition)
+		_, _, err = r.searchOutbox(ctx, c, relayName, partition)
 	default:
 		c.Where = WhereOutbox
 	}
 	return err
 }
 
-// look finds a command among the messages of its partition that a consumer has not passed, and what stands at their head.
-func (r *inspection) look(ctx context.Context, c *CommandInfo, consumer string, partition int) (position int64, looked int, err error) {
+// searchOutbox finds a command after a consumer's checkpoint and records its position and the partition's head.
+func (r *inspection) searchOutbox(ctx context.Context, c *CommandInfo, consumer string, partition int) (position int64, examined int, err error) {
 	head := partitionHead{consumer: consumer}
-	err = r.tx.QueryRow(ctx, r.sql(explainAheadSQL), partition, r.applied[consumer][partition], explainAhead, c.ID).
-		Scan(bulk.Into(&looked, &position, &c.Behind, &head.position, &head.kind, &head.id, &head.at)...)
+	err = r.tx.QueryRow(ctx, r.sql(searchOutboxSQL), partition, r.applied[consumer][partition], maxSearched, c.ID).
+		Scan(bulk.Into(&examined, &position, &c.Behind, &head.position, &head.kind, &head.id, &head.at)...)
 	if position != 0 {
 		c.Position, c.head = eventstore.PositionAt(position).String(), head
 	}
-	return position, looked, err
+	return position, examined, err
 }
 
 const (
-	explainAheadSQL = `
+	searchOutboxSQL = `
 WITH q AS MATERIALIZED (
   SELECT o.first_position AS position, o.id, o.topic, o.type, o.recorded_at FROM {schema}.outbox o
    WHERE o.partition = $1 AND o.first_position > $2 ORDER BY o.first_position LIMIT $3)
@@ -184,13 +196,13 @@ SELECT (SELECT count(*)::int FROM q), coalesce(f.position, 0), (SELECT count(*):
   FROM (SELECT (SELECT q.position FROM q WHERE q.topic = 'commands' AND q.id = $4 ORDER BY q.position LIMIT 1) AS position) f
   LEFT JOIN LATERAL (SELECT * FROM q WHERE q.topic = 'commands' AND q.position < f.position ORDER BY q.position LIMIT 1) h ON true`
 
-	explainAsideSQL = `
+	relayLetterSQL = `
 SELECT l.letter FROM {schema}.letters l WHERE l.consumer = $1 AND l.version = $2 AND l.topic = 'commands' AND l.sequence = $3
    AND l.recorded_at <= $4 AND l.state IN ('retrying', 'parked') ORDER BY l.position LIMIT 1`
 )
 
-// WhereText says where the command is, for people: "is in the outbox at position 77, before the dispatcher". It is safe for
-// a terminal.
+// WhereText describes the delivery state: "is in the outbox at position 77, before the dispatcher". It is safe for a
+// terminal.
 func (c CommandInfo) WhereText(now time.Time) string {
 	at := func(t time.Time) string {
 		if t.IsZero() {
@@ -211,7 +223,7 @@ func (c CommandInfo) WhereText(now time.Time) string {
 		if c.Behind > 0 {
 			text += fmt.Sprintf(" behind %s", formatCount(c.Behind, "other command"))
 		}
-		if c.head.consumer == explainRelay {
+		if c.head.consumer == relayName {
 			return text + ", before the relay"
 		}
 		return text + ", before the dispatcher"

@@ -8,9 +8,9 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// current are the commands that the instance waits for: the last of each step that is under way, and what else has no end.
-func (r *inspection) current() []CommandInfo {
-	if r.over() {
+// awaitedCommands returns the latest command of each active step, and the unfinished commands outside steps.
+func (r *inspection) awaitedCommands() []CommandInfo {
+	if r.ended() {
 		return nil
 	}
 	var all []CommandInfo
@@ -20,7 +20,7 @@ func (r *inspection) current() []CommandInfo {
 		}
 		s := r.step(c.Step)
 		switch {
-		case s == nil: // of a flow, or the last command
+		case s == nil: // a flow's command, or the final command
 			if !c.ended() {
 				all = append(all, c)
 			}
@@ -33,7 +33,7 @@ func (r *inspection) current() []CommandInfo {
 	return all
 }
 
-// describeCommand names a command for people.
+// describeCommand formats a command's type, target and step.
 func describeCommand(c CommandInfo) string {
 	text := sanitize(c.Type, 100)
 	if c.Target != "" {
@@ -49,7 +49,7 @@ func describeCommand(c CommandInfo) string {
 	return text
 }
 
-// explain puts together what was read.
+// explain builds the result of [Explain].
 func (r *inspection) explain() Explanation {
 	i := r.row
 	e := Explanation{
@@ -65,7 +65,7 @@ func (r *inspection) explain() Explanation {
 		e.Letters = append(e.Letters, l.LetterInfo)
 	}
 	r.steps(&e)
-	if !r.over() {
+	if !r.ended() {
 		e.Awaits, e.AwaitsSince = r.awaits(e.Now)
 	}
 	e.Problems = r.problems()
@@ -88,7 +88,7 @@ func (r *inspection) steps(e *Explanation) {
 		}
 		switch s.State {
 		case flow.Done:
-			if isFinalCommand(s.Name) { // its end is that of the instance
+			if isFinalCommand(s.Name) { // reported as the instance's state
 				continue
 			}
 			e.Done = append(e.Done, info)
@@ -101,7 +101,7 @@ func (r *inspection) steps(e *Explanation) {
 		}
 	}
 	switch {
-	case r.over() || r.row.state != string(flow.Running):
+	case r.ended() || r.row.state != string(flow.Running):
 		e.ToCome = []string{}
 	case r.progress.Plan != nil:
 		e.ToCome = []string{}
@@ -113,12 +113,12 @@ func (r *inspection) steps(e *Explanation) {
 	}
 }
 
-// isFinalCommand: the name is that of the last command, which is no step.
+// isFinalCommand reports whether a step name stands for the command sent when the instance ends.
 func isFinalCommand(name string) bool {
 	return name == string(flow.Completed) || name == string(flow.Compensated)
 }
 
-// awaits is what the instance waits for and since when.
+// awaits describes the instance's current wait and returns its start.
 func (r *inspection) awaits(now []StepInfo) (string, time.Time) {
 	var since time.Time
 	var names []string
@@ -126,10 +126,10 @@ func (r *inspection) awaits(now []StepInfo) (string, time.Time) {
 		names = append(names, s.Name)
 		since = latest(since, s.BeganAt, s.SentAt)
 	}
-	for _, c := range r.current() {
+	for _, c := range r.awaitedCommands() {
 		since = latest(since, c.sent())
 	}
-	if r.row.stuckStep != "" && !r.row.stuckSince.IsZero() { // what changed afterwards, such as a pause, is not what it waits for
+	if r.row.stuckStep != "" && !r.row.stuckSince.IsZero() { // a later change, such as a pause, does not restart the wait
 		since = r.row.stuckSince
 	}
 	if since.IsZero() {

@@ -11,11 +11,11 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// problems are what keeps the instance, the most telling first.
+// problems returns the instance's problems, most specific first.
 func (r *inspection) problems() []Problem {
-	found := slices.Concat(r.paused(), r.stuck(), r.deadLetters())
-	if !r.over() {
-		found = slices.Concat(found, r.blocked(), r.overdueTimers(), r.unread(), r.overdueReplies(), r.retries())
+	found := slices.Concat(r.paused(), r.storedProblem(), r.deadLetters())
+	if !r.ended() {
+		found = slices.Concat(found, r.stalledCommands(), r.overdueTimers(), r.stalledManager(), r.overdueReplies(), r.retries())
 	}
 	var all []Problem
 	for _, p := range found { // each step reports only its first problem
@@ -24,15 +24,15 @@ func (r *inspection) problems() []Problem {
 		}
 	}
 	for n := range all {
-		r.only(&all[n])
+		r.restrictRemedy(&all[n])
 	}
 	return all
 }
 
-// isBlocking reports whether a problem keeps the instance from going on by itself: whether it is stuck.
+// isBlocking reports whether a problem makes the instance stuck.
 func isBlocking(p Problem) bool { return p.Reason != ReasonRetrying }
 
-// mainProblem is the place of the problem that counts, -1 without any: what keeps it counts before what goes on by itself.
+// mainProblem returns the index of the first blocking problem, else of the first problem, else -1.
 func mainProblem(all []Problem) int {
 	if n := slices.IndexFunc(all, isBlocking); n >= 0 {
 		return n
@@ -40,11 +40,11 @@ func mainProblem(all []Problem) int {
 	return min(len(all), 1) - 1
 }
 
-// command is what somebody types to act on the instance.
-func (r *inspection) command(verb, step string) string {
+// cliCommand returns the command line that applies an action to the instance.
+func (r *inspection) cliCommand(verb, step string) string {
 	text := "daybook saga " + verb
 	names := " " + shellWord(r.row.saga) + " " + shellWord(r.row.key)
-	flags := " --reason WHY" + r.inSchema()
+	flags := " --reason WHY" + r.schemaFlag()
 	if step != "" {
 		flags = " --step=" + shellWord(step) + flags
 		if !strings.HasPrefix(step, "-") {
@@ -57,21 +57,21 @@ func (r *inspection) command(verb, step string) string {
 	return text + names + flags
 }
 
-func (r *inspection) inSchema() string {
+func (r *inspection) schemaFlag() string {
 	if r.schema == pgsql.DefaultSchema {
 		return ""
 	}
 	return " --schema " + shellWord(r.schema)
 }
 
-func (r *inspection) over() bool { return !r.row.endedAt.IsZero() }
+func (r *inspection) ended() bool { return !r.row.endedAt.IsZero() }
 
 func (r *inspection) paused() []Problem {
 	i := r.row
 	if i.pausedAt.IsZero() && i.stuck != flow.Paused {
 		return nil
 	}
-	p := Problem{Reason: ReasonPaused, Since: i.pausedAt, Text: "it was paused", Remedy: "resume it", Commands: []string{r.command("resume", "")}}
+	p := Problem{Reason: ReasonPaused, Since: i.pausedAt, Text: "it was paused", Remedy: "resume it", Commands: []string{r.cliCommand("resume", "")}}
 	if p.Since.IsZero() {
 		p.Since = i.stuckSince
 	}
@@ -82,20 +82,20 @@ func (r *inspection) paused() []Problem {
 		p.Text += ": " + why
 	}
 	if i.held > 0 {
-		p.Text += fmt.Sprintf("; %s waiting for it meanwhile", explainAre(i.held, "input"))
+		p.Text += fmt.Sprintf("; %s waiting for it meanwhile", countIs(i.held, "input"))
 	}
 	return []Problem{p}
 }
 
-func explainAre(n int, thing string) string {
+func countIs(n int, thing string) string {
 	if n == 1 {
 		return "1 " + thing + " is"
 	}
 	return fmt.Sprintf("%d %ss are", n, thing)
 }
 
-// stuck is what the manager has stored.
-func (r *inspection) stuck() []Problem {
+// storedProblem reports the problem that the manager stored.
+func (r *inspection) storedProblem() []Problem {
 	i := r.row
 	if i.stuck == "" || i.stuck == flow.Paused {
 		return nil
@@ -107,26 +107,26 @@ func (r *inspection) stuck() []Problem {
 	case i.stuck == flow.HandlerMissing:
 		p.Text = cmp.Or(p.Text, fmt.Sprintf("no program that runs has version %d of its definition", i.version))
 		p.Remedy = fmt.Sprintf("run a program that has version %d of %s: it takes what was kept, in order", i.version, sanitize(i.saga, 100))
-	case r.keptFails() && i.keptFirst == store.InputTimer: // see keeper.skip
-		r.advise(&p, fmt.Sprintf("%s kept for it, and its definition fails at the first, a timer: mend the program, and it goes on", explainAre(i.held, "input")),
-			r.command("retry", ""))
-	case r.keptFails():
-		r.advise(&p, fmt.Sprintf("%s kept for it, at the first of which its definition fails: mend the program, and it goes on; or pass that one by", explainAre(i.held, "input")),
-			r.command("retry", ""), r.command("skip", ""))
+	case r.inputFails() && i.firstInput == store.InputTimer: // a timer cannot be skipped
+		r.advise(&p, fmt.Sprintf("%s kept for it, and its definition fails at the first, a timer: mend the program, and it goes on", countIs(i.held, "input")),
+			r.cliCommand("retry", ""))
+	case r.inputFails():
+		r.advise(&p, fmt.Sprintf("%s kept for it, at the first of which its definition fails: mend the program, and it goes on; or pass that one by", countIs(i.held, "input")),
+			r.cliCommand("retry", ""), r.cliCommand("skip", ""))
 	case i.stuck == flow.CompensationFailed || undoing:
 		p.Text = cmp.Or(p.Text, "the undo of "+sanitize(i.stuckStep, 100)+" has failed")
 		if i.kind == "flow" && step != nil && step.State == flow.UndoFailed { // only its reactions make new commands
-			p.Remedy, p.Commands = "undo it by hand, and mark it as done", []string{r.command("mark", i.stuckStep)}
+			p.Remedy, p.Commands = "undo it by hand, and mark it as done", []string{r.cliCommand("mark", i.stuckStep)}
 			break
 		}
 		p.Remedy = "remove the cause and try the undo again; or undo it by hand, and mark it as done"
-		p.Commands = []string{r.command("retry", i.stuckStep), r.command("mark", i.stuckStep)}
+		p.Commands = []string{r.cliCommand("retry", i.stuckStep), r.cliCommand("mark", i.stuckStep)}
 	case i.stuckStep == "":
-		r.advise(&p, "remove the cause and try again", r.command("retry", ""))
+		r.advise(&p, "remove the cause and try again", r.cliCommand("retry", ""))
 	case i.kind == "flow" && step != nil && step.State != flow.Waiting: // only its reactions make new commands
-		r.advise(&p, "say by hand how it ended", r.command("answer", i.stuckStep))
+		r.advise(&p, "say by hand how it ended", r.cliCommand("answer", i.stuckStep))
 	default:
-		r.advise(&p, "remove the cause and try the step again; or say by hand how it ended", r.command("retry", i.stuckStep), r.command("answer", i.stuckStep))
+		r.advise(&p, "remove the cause and try the step again; or say by hand how it ended", r.cliCommand("retry", i.stuckStep), r.cliCommand("answer", i.stuckStep))
 	}
 	p.Text = cmp.Or(p.Text, "it waits for people")
 	return []Problem{p}
@@ -137,19 +137,19 @@ func (r *inspection) cause() flow.Cause {
 	return flow.CauseOf(flow.Stuck{Reason: r.row.stuck, Step: r.row.stuckStep, Text: r.row.stuckText}, r.row.progress)
 }
 
-// keptFails reports whether the definition fails on the first buffered input.
-func (r *inspection) keptFails() bool { return r.row.held > 0 && r.cause().Code == flow.InputFailed }
+// inputFails reports whether the definition fails on the first buffered input.
+func (r *inspection) inputFails() bool { return r.row.held > 0 && r.cause().Code == flow.InputFailed }
 
-// advise says what to do; where an instance can be cancelled, that too.
+// advise sets a problem's remedy, and offers cancellation where that is allowed.
 func (r *inspection) advise(p *Problem, remedy string, commands ...string) {
 	p.Remedy, p.Commands = remedy, commands
 	if r.row.state == string(flow.Running) && r.progress.Extra[flow.NoCancelExtra] == "" {
-		p.Remedy, p.Commands = remedy+"; or compensate", append(commands, r.command("cancel", ""))
+		p.Remedy, p.Commands = remedy+"; or compensate", append(commands, r.cliCommand("cancel", ""))
 	}
 }
 
-// only leaves of what to do about a problem what the instance takes now, and says what has to come before the rest.
-func (r *inspection) only(p *Problem) {
+// restrictRemedy removes the actions that the instance would refuse now, and names their precondition.
+func (r *inspection) restrictRemedy(p *Problem) {
 	acts := func(command string) bool { return strings.HasPrefix(command, "daybook saga ") }
 	if !slices.ContainsFunc(p.Commands, acts) {
 		return
@@ -162,22 +162,22 @@ func (r *inspection) only(p *Problem) {
 	case n >= 0:
 		a := r.actions[n]
 		first = fmt.Sprintf("%s has decided to %s it, and the managers have not carried that out: wait for it, or cancel that plan", sanitize(a.Actor, 100), a.Action)
-		instead = []string{"daybook saga plans " + a.Plan.String() + r.inSchema(), "daybook saga cancel-plan " + a.Plan.String() + " --reason WHY" + r.inSchema()}
+		instead = []string{"daybook saga plans " + a.Plan.String() + r.schemaFlag(), "daybook saga cancel-plan " + a.Plan.String() + " --reason WHY" + r.schemaFlag()}
 	case p.Reason == ReasonPaused:
 		return
 	case !i.pausedAt.IsZero():
 		first = "resume it first"
-	case r.over():
+	case r.ended():
 		first = "it has ended, and takes no decisions any more"
 	case i.stuck == flow.HandlerMissing && p.Reason != flow.HandlerMissing:
 		first = "run a program that has its version first"
-	case r.keptFails() && (p.Reason != i.stuck || p.Step != ""):
+	case r.inputFails() && (p.Reason != i.stuck || p.Step != ""):
 		first = "what was kept for it comes first"
 	default:
 		return
 	}
 	p.Remedy = first + "; then " + p.Remedy
-	if r.over() && n < 0 {
+	if r.ended() && n < 0 {
 		p.Remedy = first
 	}
 	p.Commands = append(instead, slices.DeleteFunc(slices.Clone(p.Commands), acts)...)
@@ -192,14 +192,14 @@ func (r *inspection) step(name string) *flow.Step {
 	return nil
 }
 
-// deadLetters are letters of the saga's own consumers that concern the instance, and of the relay.
+// deadLetters reports the dead letters of the saga's consumers and of the relay that block the instance.
 func (r *inspection) deadLetters() []Problem {
 	var all []Problem
 	show := func(id fmt.Stringer) []string {
-		return []string{"daybook deadletter show " + id.String() + r.inSchema(), "daybook deadletter redrive " + id.String() + r.inSchema()}
+		return []string{"daybook deadletter show " + id.String() + r.schemaFlag(), "daybook deadletter redrive " + id.String() + r.schemaFlag()}
 	}
 	for _, l := range r.letters {
-		if !l.concerns {
+		if !l.blocks {
 			continue
 		}
 		p := Problem{
@@ -211,11 +211,11 @@ func (r *inspection) deadLetters() []Problem {
 		}
 		all = append(all, p)
 	}
-	if r.over() {
+	if r.ended() {
 		return all
 	}
 	for _, c := range r.commands {
-		if c.aside() {
+		if c.blockedAtRelay() {
 			all = append(all, Problem{
 				Reason: ReasonDeadLetter, Step: c.Step, Since: c.sent(), Remedy: "remove the cause and redrive the letter", Commands: show(c.Letter),
 				Text: fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now)),
@@ -225,7 +225,7 @@ func (r *inspection) deadLetters() []Problem {
 	return all
 }
 
-// retries are steps that are tried again in their own time.
+// retries reports the steps that wait for an automatic retry.
 func (r *inspection) retries() []Problem {
 	var all []Problem
 	for _, s := range r.progress.Steps {
@@ -239,7 +239,7 @@ func (r *inspection) retries() []Problem {
 			continue
 		}
 		p := Problem{
-			Reason: ReasonRetrying, Step: s.Name, Since: s.SentAt, Remedy: "wait, or try it now", Commands: []string{r.command("retry", s.Name)},
+			Reason: ReasonRetrying, Step: s.Name, Since: s.SentAt, Remedy: "wait, or try it now", Commands: []string{r.cliCommand("retry", s.Name)},
 			Text: fmt.Sprintf("%s%s has failed %s", what, sanitize(s.Name, 100), formatTimes(failed)),
 		}
 		if s.Text != "" {

@@ -18,13 +18,13 @@ type consumerStatus struct {
 	state, reason  string
 	since          time.Time
 	segments, live int
-	committedAt    time.Time // the last time that one of its segments moved
-	until          time.Time // when the last lease ends, or has ended
-	behind         bool      // there is something that one of its segments has not read
+	committedAt    time.Time // the latest commit of any segment
+	until          time.Time // the latest lease expiry
+	behind         bool      // a segment has unread events
 }
 
-// atWork says in words who works on it.
-func (c consumerStatus) atWork() string {
+// describe completes a sentence about the consumer, such as "has never run".
+func (c consumerStatus) describe() string {
 	switch {
 	case c.name == "":
 		return "has never run"
@@ -42,19 +42,19 @@ func (c consumerStatus) atWork() string {
 	return "runs"
 }
 
-// stands: nobody works on some of it.
-func (c consumerStatus) stands() bool {
+// lacksWorker reports whether any segment is without a running worker.
+func (c consumerStatus) lacksWorker() bool {
 	return c.name == "" || c.state != "running" || c.live < c.segments
 }
 
 const (
-	explainDispatcher = "commands"
-	explainRelay      = "outbox-relay"
+	dispatcherName = "commands"
+	relayName      = "outbox-relay"
 )
 
 func (r *inspection) readConsumers(ctx context.Context, partitions int) error {
-	names := []string{store.EventsConsumer(r.row.saga), store.RepliesConsumer(r.row.saga), explainDispatcher, explainRelay}
-	rows, _ := r.tx.Query(ctx, r.sql(explainConsumersSQL), names, r.now)
+	names := []string{store.EventsConsumer(r.row.saga), store.RepliesConsumer(r.row.saga), dispatcherName, relayName}
+	rows, _ := r.tx.Query(ctx, r.sql(consumersSQL), names, r.now)
 	all, err := bulk.Collect(rows, func(c *consumerStatus) []any {
 		return []any{&c.name, &c.version, &c.state, &c.reason, &c.since, &c.segments, &c.live, &c.committedAt, &c.until, &c.behind}
 	})
@@ -73,37 +73,37 @@ func (r *inspection) readConsumers(ctx context.Context, partitions int) error {
 		r.applied[name] = make([]int64, partitions)
 		copy(r.applied[name], applied)
 	}
-	return r.tx.QueryRow(ctx, r.sql(relayedSQL), explainRelay, r.consumers[explainRelay].version).Scan(&r.relayed)
+	return r.tx.QueryRow(ctx, r.sql(relayedSQL), relayName, r.consumers[relayName].version).Scan(&r.relayed)
 }
 
 const relayedSQL = `SELECT EXISTS (SELECT FROM {schema}.outbox_tails t WHERE t.consumer = $1 AND t.version = $2 AND t.topic = 'commands')`
 
-const explainConsumersSQL = `
+const consumersSQL = `
 SELECT c.consumer, c.version, c.state, c.reason, c.since, count(g.segment)::int, (count(*) FILTER (WHERE g.expires_at > $2))::int,
        max(g.committed_at), max(g.expires_at) FILTER (WHERE g.expires_at > '-infinity'),
        coalesce(min(g.floor) < pg_sequence_last_value('{schema}.log_position'::regclass), false)
   FROM {schema}.consumers c LEFT JOIN {schema}.segments g ON g.consumer = c.consumer AND g.version = c.version
  WHERE c.consumer = ANY($1) GROUP BY c.consumer, c.version ORDER BY c.consumer, c.version`
 
-// openLetter is an open letter of the saga's consumers, and what it is about.
+// openLetter is an open dead letter of one of the saga's consumers.
 type openLetter struct {
 	LetterInfo
 	causation, correlation string
-	sequence, tail         string // tail: of the id of its stream
-	concerns               bool   // it keeps the instance, and not only others of its business transaction
+	sequence, tail         string // tail is the stream ID without its category
+	blocks                 bool   // it blocks the instance, rather than only sharing its correlation ID
 }
 
-// maxLettersRead is how many letters of each consumer are looked at: no index knows what they are about.
+// maxLettersRead bounds the dead letters read per consumer. No index relates them to instances.
 const maxLettersRead = 2000
 
-// readOpen reads the open letters of the saga's consumers.
-func (r *inspection) readOpen(ctx context.Context) error {
+// readOpenLetters reads the open dead letters of the saga's consumers.
+func (r *inspection) readOpenLetters(ctx context.Context) error {
 	for _, name := range []string{store.EventsConsumer(r.row.saga), store.RepliesConsumer(r.row.saga)} {
 		c, known := r.consumers[name]
 		if !known {
 			continue
 		}
-		rows, _ := r.tx.Query(ctx, r.sql(explainLettersSQL), name, c.version, maxLettersRead)
+		rows, _ := r.tx.Query(ctx, r.sql(lettersSQL), name, c.version, maxLettersRead)
 		letters, err := bulk.Collect(rows, func(l *openLetter) []any {
 			return []any{&l.ID, &l.Consumer, &l.Version, &l.State, &l.Type, &l.Error, &l.FailedAt, &l.causation, &l.correlation, &l.sequence, &l.tail}
 		})
@@ -115,27 +115,27 @@ func (r *inspection) readOpen(ctx context.Context) error {
 	return nil
 }
 
-// maxLettersShown is how many letters of each consumer are told of.
+// maxLettersShown bounds the dead letters reported per consumer.
 const maxLettersShown = 10
 
-// concern finds the letters that concern the instance. One that has ended is kept by nothing but what its own commands have
-// caused, an answer that came late.
-func (r *inspection) concern() {
+// matchLetters selects the dead letters related to the instance. Only a late answer to one of its own commands can block an
+// ended instance.
+func (r *inspection) matchLetters() {
 	caused := map[string]bool{}
 	for _, c := range r.commands {
 		caused[c.ID.String()] = true
 	}
-	var kin []openLetter
+	var correlated []openLetter
 	for _, l := range r.open {
-		l.concerns = caused[l.causation] || !r.over() && (l.sequence == r.row.key || l.tail == r.row.key)
+		l.blocks = caused[l.causation] || !r.ended() && (l.sequence == r.row.key || l.tail == r.row.key)
 		switch {
-		case l.concerns:
+		case l.blocks:
 			r.letters = append(r.letters, l)
 		case r.row.correlation != "" && l.correlation == r.row.correlation:
-			kin = append(kin, l)
+			correlated = append(correlated, l)
 		}
 	}
-	r.letters = append(r.letters, kin...)
+	r.letters = append(r.letters, correlated...)
 	shown := map[string]int{}
 	r.letters = slices.DeleteFunc(r.letters, func(l openLetter) bool {
 		shown[l.Consumer]++
@@ -143,8 +143,8 @@ func (r *inspection) concern() {
 	})
 }
 
-// explainLettersSQL reads by the index of open letters.
-const explainLettersSQL = `
+// lettersSQL reads by the index of open letters.
+const lettersSQL = `
 SELECT k.letter, k.consumer, k.version, k.state, k.type, k.error, k.last_failed_at, k.causation_id, k.correlation_id, k.sequence, k.tail FROM (
   SELECT l.letter, l.consumer, l.version, l.state, l.type, left(coalesce(l.errors[1], ''), 2000) AS error, l.last_failed_at, l.causation_id,
          l.correlation_id, l.sequence, substr(l.stream_id, strpos(l.stream_id, '-') + 1) AS tail, l.position
