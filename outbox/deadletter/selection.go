@@ -15,9 +15,10 @@ import (
 
 // Selection says which open letters are meant. Its zero value selects nothing, and is refused.
 type Selection struct {
-	letter uuid.UUID
-	filter *Filter
-	text   string
+	letter        uuid.UUID
+	filter        *Filter
+	text          string
+	emptySequence bool
 }
 
 // One selects a letter.
@@ -26,10 +27,10 @@ func One(letter uuid.UUID) Selection {
 }
 
 // Sequence selects the letter that a sequence of a consumer waits for. version 0 stands for the only version that has one;
-// topic is empty but for relays.
+// topic is empty but for relays. An empty sequence is invalid.
 func Sequence(consumer string, version int, topic, sequence string) Selection {
 	f := Filter{Consumer: consumer, Version: version, Topic: topic, Sequence: sequence}
-	return Selection{filter: &f, text: f.String()}
+	return Selection{filter: &f, text: f.String(), emptySequence: sequence == ""}
 }
 
 // OfGroup selects the letters of a group that wait for people; see [Letters.Groups].
@@ -56,7 +57,9 @@ func (s Selection) validate() error {
 		return check.Invalid("Selection", "", "selects nothing", "use One, Sequence, OfGroup or Matching")
 	case s.filter == nil:
 		return nil
-	case s.filter.Sequence == "" && s.text == "all" || *s.filter == (Filter{State: Parked}):
+	case s.emptySequence:
+		return check.Invalid("Selection", s.text, "has an empty sequence", "name the partition key, or use One or Matching")
+	case *s.filter == (Filter{State: Parked}):
 		return check.Invalid("Selection", s.text, "selects every letter", "name the consumer at least")
 	case !s.filter.open():
 		return check.Invalid("Selection", s.text, "is of closed letters", "those have ended; Undo puts a discarded one back")
