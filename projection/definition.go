@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"regexp"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 const defaultSchema = "readmodels"
@@ -49,13 +51,6 @@ type definition struct {
 	applier     consumer.Applier
 	table       *table // nil for handlers
 	setup       func(context.Context, pgx.Tx) error
-	locks       func([]eventstore.RecordedEvent) (locker, error)
-}
-
-// locker is a plan that knows which rows it will fold.
-type locker interface {
-	consumer.Plan
-	lockKeys() []int64
 }
 
 func (d *definition) spec() registry.Spec {
@@ -74,66 +69,52 @@ var (
 )
 
 func checkName(name string, version int) error {
-	var faults []error
-	if !nameForm.MatchString(name) || tableForm.MatchString(name) {
-		faults = append(faults, fmt.Errorf("field Name: %q: want 1 to 48 of a-z, 0-9 and _, a letter first, not ending like \"_v1\"", name))
-	}
-	if version < 1 || version > 1_000_000 {
-		faults = append(faults, fmt.Errorf("field Version: %d: must be at least 1", version))
-	}
-	return errors.Join(faults...)
+	var f service.Faults
+	f.Require(nameForm.MatchString(name) && !tableForm.MatchString(name),
+		"field Name: %q: want 1 to 48 of a-z, 0-9 and _, a letter first, not ending like \"_v1\"", name)
+	f.Require(version >= 1 && version <= 1_000_000, "field Version: %d: must be at least 1", version)
+	return f.Err()
 }
 
-// wireNames looks up the types that are handled; types is not empty.
-func wireNames(catalog *eventstore.Catalog, types []reflect.Type, field string) (names []string, err error) {
+// wireNames returns the sorted names of the event types that are handled.
+func wireNames[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, field string) (names []string, err error) {
 	if catalog == nil {
 		return nil, errors.New("field Events: is nil: set the catalog that names the event types")
 	}
-	if len(types) == 0 {
-		return nil, fmt.Errorf("field %s: is empty: nothing would ever happen", field)
-	}
-	var faults []error
-	for _, t := range types {
+	var f service.Faults
+	f.Require(len(byType) > 0, "field %s: is empty: nothing would ever happen", field)
+	for _, t := range slices.SortedFunc(maps.Keys(byType), func(a, b reflect.Type) int { return cmp.Compare(a.String(), b.String()) }) {
 		name, ok := catalog.TypeName(t)
-		if !ok {
-			faults = append(faults, fmt.Errorf("field %s: event type %s is not in Events: add it to the catalog with eventstore.TypeOf", field, t))
-			continue
-		}
+		f.Require(ok, "field %s: event type %s is not in Events: add it to the catalog with eventstore.TypeOf", field, t)
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	return slices.Compact(names), errors.Join(faults...)
+	return slices.Compact(names), f.Err()
 }
 
 // define checks definitions and their names against each other.
 func define(all []Definition) ([]*definition, error) {
-	var faults []error
+	f := service.Faults{Prefix: "projection: "}
 	var defined []*definition
 	seen := map[consumer.Ref]bool{}
 	for i, p := range all {
 		if p == nil {
-			faults = append(faults, fmt.Errorf("projection: argument %d is nil: pass a View or a Projection", i+1))
+			f.Addf("argument %d is nil: pass a View or a Projection", i+1)
 			continue
 		}
-		d, err := p.define()
-		if err != nil {
-			ref := p.ConsumerRef()
-			faults = append(faults, fmt.Errorf("projection: define %q version %d: %w", ref.Name, ref.Version, err))
-			continue
+		switch d, err := p.define(); {
+		case err != nil:
+			f.Addf("define %s: %w", p.ConsumerRef(), err)
+		case seen[d.ref]:
+			f.Addf("define %s: the name is taken by another one here: give each its own", d)
+		case len(defined) > 0 && defined[0].ref.Store != d.ref.Store:
+			f.Addf("define %s: StoreSchema %q differs from %q of %s: one call is about one store", d, d.ref.Store, defined[0].ref.Store, defined[0])
+		default:
+			seen[d.ref] = true
+			defined = append(defined, d)
 		}
-		if seen[d.ref] {
-			faults = append(faults, fmt.Errorf("projection: define %s: the name is taken by another one here: give each its own", d))
-			continue
-		}
-		if len(defined) > 0 && defined[0].ref.Store != d.ref.Store {
-			faults = append(faults, fmt.Errorf("projection: define %s: StoreSchema %q differs from %q of %s: one call is about one store",
-				d, d.ref.Store, defined[0].ref.Store, defined[0]))
-			continue
-		}
-		seen[d.ref] = true
-		defined = append(defined, d)
 	}
-	return defined, errors.Join(faults...)
+	return defined, f.Err()
 }
 
 func refFor(store, name string, version int) consumer.Ref {

@@ -70,24 +70,19 @@ func (p Projection) IsInline() bool { return p.Inline }
 func (p Projection) define() (*definition, error) {
 	faults := []error{checkName(p.Name, p.Version)}
 	h := &handlers{name: p.Name, catalog: p.Events, byType: map[reflect.Type][]Handler{}}
-	var types []reflect.Type
 	for i, one := range p.Handlers {
 		if one.run == nil {
 			faults = append(faults, fmt.Errorf("field Handlers[%d]: is zero: make it with Handle", i))
 			continue
 		}
-		if _, ok := h.byType[one.event]; !ok {
-			types = append(types, one.event)
-		}
 		h.byType[one.event] = append(h.byType[one.event], one)
 	}
-	names, err := wireNames(p.Events, types, "Handlers")
+	names, err := wireNames(p.Events, h.byType, "Handlers")
 	if err := errors.Join(append(faults, err)...); err != nil {
 		return nil, err
 	}
 	return &definition{
 		ref: p.ConsumerRef(), inline: p.Inline, types: names, fingerprint: "handlers", applier: h, setup: p.Setup,
-		locks: func(events []eventstore.RecordedEvent) (locker, error) { return h.plan(events) },
 	}, nil
 }
 
@@ -102,10 +97,6 @@ func (h *handlers) Relaxed() bool { return false }
 
 // Plan implements [consumer.Applier].
 func (h *handlers) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
-	return h.plan(events)
-}
-
-func (h *handlers) plan(events []eventstore.RecordedEvent) (*handlerPlan, error) {
 	p := &handlerPlan{h: h, events: events, payloads: make([]any, len(events))}
 	for i := range events {
 		payload, err := decode(h.catalog, events[i])
@@ -125,8 +116,6 @@ type handlerPlan struct {
 
 // Load implements [consumer.Plan].
 func (p *handlerPlan) Load(*pgx.Batch) {}
-
-func (p *handlerPlan) lockKeys() []int64 { return nil }
 
 // Apply implements [consumer.Plan].
 func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {

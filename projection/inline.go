@@ -41,7 +41,7 @@ func Inline(projections ...Definition) func(context.Context, pgx.Tx, []eventstor
 func applyInline(ctx context.Context, tx pgx.Tx, defined []*definition, events []eventstore.RecordedEvent) error {
 	type planned struct {
 		d    *definition
-		plan locker
+		plan consumer.Plan
 		mine []eventstore.RecordedEvent
 	}
 	var all []planned
@@ -56,11 +56,13 @@ func applyInline(ctx context.Context, tx pgx.Tx, defined []*definition, events [
 		if len(mine) == 0 {
 			continue
 		}
-		plan, err := d.locks(mine)
+		plan, err := d.applier.Plan(ctx, mine)
 		if err != nil {
 			return inlineError(d, mine, err)
 		}
-		locks = append(locks, plan.lockKeys()...)
+		if view, ok := plan.(interface{ lockKeys() []int64 }); ok {
+			locks = append(locks, view.lockKeys()...)
+		}
 		all = append(all, planned{d, plan, mine})
 	}
 	if len(all) == 0 {

@@ -143,12 +143,8 @@ func (q *question) parked(ctx context.Context, db Querier, ref consumer.Ref) (*b
 		return draining, nil
 	}
 	err = probe(ctx, db, func(rows pgx.Rows) error { // none when it was closed meanwhile
-		for rows.Next() {
-			if err := rows.Scan(&found.Letter); err != nil {
-				return err
-			}
-		}
-		return rows.Err()
+		_, err := pgx.ForEachRow(rows, []any{&found.Letter}, func() error { return nil })
+		return err
 	}, pgsql.Expand(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", err)

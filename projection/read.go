@@ -56,17 +56,11 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 	found := false
 	err = probe(ctx, db, func(rows pgx.Rows) error {
 		cells, targets := cellsFor(t.values)
-		var one int
-		for rows.Next() {
+		_, err := pgx.ForEachRow(rows, append(targets, new(int)), func() error {
 			found = true
-			if err := rows.Scan(append(targets, &one)...); err != nil {
-				return err
-			}
-			if err := restoreAll(t.values, cells, reflect.ValueOf(&state).Elem()); err != nil {
-				return err
-			}
-		}
-		return rows.Err()
+			return restoreAll(t.values, cells, reflect.ValueOf(&state).Elem())
+		})
+		return err
 	}, t.get, args...)
 	if err != nil {
 		return state, v.readError(err)

@@ -95,11 +95,7 @@ func (t *table) build() {
 	t.create += ", PRIMARY KEY (" + list(t.keys, ", ", quoted) + ")) WITH (fillfactor = 80)"
 
 	selected := func(a string) string {
-		s := list(t.values, ", ", func(_ int, p *part) string { return p.selected(a) })
-		if s == "" {
-			return ""
-		}
-		return ", " + s
+		return list(t.values, "", func(_ int, p *part) string { return ", " + p.selected(a) })
 	}
 	// LATERAL … LIMIT 1 is a probe of the primary key per key, whatever the statistics say.
 	t.load = "SELECT u.n" + selected("x") + " FROM unnest(" + list(t.keys, ", ", arrays) + ") WITH ORDINALITY AS u(" +

@@ -80,7 +80,6 @@ func (v View[K, S]) define() (*definition, error) {
 	}
 	return &definition{
 		ref: v.ConsumerRef(), inline: v.Inline, types: c.names, fingerprint: c.table.fingerprint, applier: c, table: c.table,
-		locks: func(events []eventstore.RecordedEvent) (locker, error) { return c.plan(events) },
 	}, nil
 }
 
@@ -95,19 +94,15 @@ type compiled[K comparable, S any] struct {
 func (v View[K, S]) compile() (*compiled[K, S], error) {
 	c := &compiled[K, S]{view: v, folds: map[reflect.Type][]Fold[K, S]{}}
 	faults := []error{checkName(v.Name, v.Version)}
-	var types []reflect.Type
 	for i, f := range v.Folds {
 		if f.visit == nil {
 			faults = append(faults, fmt.Errorf("field Folds[%d]: is zero: make it with On or OnEach", i))
 			continue
 		}
-		if _, ok := c.folds[f.event]; !ok {
-			types = append(types, f.event)
-		}
 		c.folds[f.event] = append(c.folds[f.event], f)
 	}
 	var err error
-	c.names, err = wireNames(v.Events, types, "Folds")
+	c.names, err = wireNames(v.Events, c.folds, "Folds")
 	faults = append(faults, err)
 	c.table, err = v.table()
 	return c, errors.Join(append(faults, err)...)

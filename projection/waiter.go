@@ -207,9 +207,6 @@ func (q *question) local(db Querier) (moves <-chan struct{}, known knowledge, se
 
 // aside reports whether something is set aside in one of the token's partitions: the database knows what it is.
 func (q *question) aside(partitions map[int]struct{}) bool {
-	if len(partitions) == 0 {
-		return false
-	}
 	return slices.ContainsFunc(q.partitions, func(p int32) bool {
 		_, ok := partitions[int(p)]
 		return ok
