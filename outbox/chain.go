@@ -15,19 +15,6 @@ const (
 	hole
 )
 
-// String names the verdict, for logs and tests.
-func (v verdict) String() string {
-	switch v {
-	case drop:
-		return "drop"
-	case apply:
-		return "apply"
-	case hole:
-		return "hole"
-	}
-	return "verdict(?)"
-}
-
 // judge is the chain rule for one topic and partition. Each message carries its position and the position of the message
 // before it: facts of the log, so whoever publishes it again sends the same pair. Whatever a broker loses, repeats or
 // shuffles shows in them; whatever a relay does not send shows in the next message, heads included.

@@ -12,3 +12,16 @@ const (
 
 // JudgeChain is the rule of the chain.
 var JudgeChain = judge
+
+// String names the verdict, for logs and tests.
+func (v verdict) String() string {
+	switch v {
+	case drop:
+		return "drop"
+	case apply:
+		return "apply"
+	case hole:
+		return "hole"
+	}
+	return "verdict(?)"
+}

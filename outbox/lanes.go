@@ -44,7 +44,6 @@ type lane struct {
 	messages, heads int           // taken by the broker in this round; markers count as heads
 	topics          []takenOn     // on which it took something in this round
 	err             *PublishError // why the round ended early
-	wake            chan struct{}
 
 	mu   sync.Mutex
 	call call // what the publisher has in hand; others look at it
@@ -78,30 +77,14 @@ type lanes struct {
 	ctx       context.Context // of the round; written while no lane works
 	busy      sync.WaitGroup  // lanes at work in this round
 	watch     *watch          // is told of rounds; may be nil
-	alive     sync.WaitGroup
 }
 
-// openLanes starts n workers, which rest between rounds until the lanes are closed.
-func openLanes(n int, e *encoder, publisher message.Publisher) *lanes {
+func newLanes(n int, e *encoder, publisher message.Publisher) *lanes {
 	l := &lanes{encoder: e, publisher: publisher}
 	for range n {
-		at := &lane{wake: make(chan struct{}, 1)}
-		l.all = append(l.all, at)
-		l.alive.Go(func() {
-			for range at.wake {
-				l.work(at)
-				l.busy.Done()
-			}
-		})
+		l.all = append(l.all, &lane{})
 	}
 	return l
-}
-
-func (l *lanes) close() {
-	for _, at := range l.all {
-		close(at.wake)
-	}
-	l.alive.Wait()
 }
 
 // of is the lane of a partition.
@@ -136,7 +119,7 @@ func (l *lanes) clear() {
 
 // round publishes what is left in each lane, up to the first message that the broker does not take, and reports what it
 // took and the first such error in the order of the log. All lanes have ended when it returns. The last lane with work
-// is this goroutine's, so that a page of one lane wakes nobody.
+// is this goroutine's, so that a page of one lane starts none.
 func (l *lanes) round(ctx context.Context) (messages, heads int, err *PublishError) {
 	l.ctx = ctx
 	l.watch.begin()
@@ -147,9 +130,8 @@ func (l *lanes) round(ctx context.Context) (messages, heads int, err *PublishErr
 		if at.next == len(at.jobs) {
 			continue
 		}
-		if mine != nil {
-			l.busy.Add(1)
-			mine.wake <- struct{}{}
+		if other := mine; other != nil {
+			l.busy.Go(func() { l.work(other) })
 		}
 		mine = at
 	}

@@ -129,8 +129,7 @@ func TestHeadsThatWereRefusedComeLater(t *testing.T) {
 // What was taken before is no proof that the broker is there now, whenever that is noted.
 func TestWhatWasTakenBeforeProvesNothing(t *testing.T) {
 	t.Parallel()
-	l := openLanes(1, newEncoder(uuid.New(), "daybook"), &tape{})
-	defer l.close()
+	l := newLanes(1, newEncoder(uuid.New(), "daybook"), &tape{})
 	var took takenTopics
 	l.add(job{topic: "other", position: eventstore.PositionAt(7)})
 	if _, _, err := l.round(t.Context()); err != nil {

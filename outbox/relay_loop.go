@@ -77,7 +77,7 @@ func (r *segment) begin(ctx context.Context, t *consumer.Tenure) (*publishing, e
 	if err := l.look(ctx); err != nil {
 		return nil, err
 	}
-	l.lanes = openLanes(r.cfg.Lanes, newEncoder(l.epoch, r.ref.Store), r.publisher)
+	l.lanes = newLanes(r.cfg.Lanes, newEncoder(l.epoch, r.ref.Store), r.publisher)
 	r.watches(l.lanes)
 	l.ctx, l.stop = context.WithCancel(ctx)
 	l.tail.enter()
@@ -88,7 +88,6 @@ func (l *publishing) end() {
 	l.tail.leave()
 	l.stop()
 	l.readers.Wait()
-	l.lanes.close()
 }
 
 // look finds topics that somebody follows, and a history that is no longer the one that this process knows.

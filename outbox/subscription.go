@@ -142,12 +142,9 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 	}
 	s := &Subscription{rows: rows, cfg: cfg, log: cfg.Logger.With("topic", cfg.Topic, "group", cfg.Group)}
 	s.pools = map[consumer.Ref]*pgxpool.Pool{}
-	s.state = eventstore.Health{Component: s.component(), Ready: true, State: "standby", Reason: "nobody follows", Since: time.Now()}
+	component := fmt.Sprintf("subscription %s of %s", cfg.Group, cfg.Topic)
+	s.state = eventstore.Health{Component: component, Ready: true, State: "standby", Reason: "nobody follows", Since: time.Now()}
 	return s, nil
-}
-
-func (s *Subscription) component() string {
-	return fmt.Sprintf("subscription %s of %s", s.cfg.Group, s.cfg.Topic)
 }
 
 // Carries implements the source of a consumer: empty for a topic that carries all of the log.

@@ -56,17 +56,13 @@ func (p *plan) run(ctx context.Context, tx, guarded pgx.Tx, i int) (err error) {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := p.call(ctx, guarded, p.events[i]); err != nil {
-		return err
-	}
-	return consumer.CheckOpen(tx)
-}
-
-func (p *plan) call(ctx context.Context, tx pgx.Tx, e eventstore.RecordedEvent) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = consumer.Panicked("inbox: the handler of "+p.a.in.ref.Name, r)
 		}
 	}()
-	return p.a.handle(ctx, tx, Message{RecordedEvent: e, Topic: p.a.in.cfg.Topic})
+	if err := p.a.handle(ctx, guarded, Message{RecordedEvent: p.events[i], Topic: p.a.in.cfg.Topic}); err != nil {
+		return err
+	}
+	return consumer.CheckOpen(tx)
 }
