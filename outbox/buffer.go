@@ -42,7 +42,7 @@ func newBuffer[T any](credit int) *buffer[T] {
 // newItemBuffer returns a buffer for messages, which counts their bytes.
 func newItemBuffer(credit int) *buffer[item] {
 	b := newBuffer[item](credit)
-	b.size = func(it *item) int { return pagesize.Of(&it.event) }
+	b.size = func(it *item) int { return pagesize.Of(&it.RecordedEvent) }
 	return b
 }
 

@@ -13,27 +13,14 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// received is a message as a broker delivered it.
-type received struct {
-	kind               Kind
-	epoch              uuid.UUID
-	topic              string
-	partition          int
-	position, previous eventstore.Position
-	redriven           bool
-	// event is what was published: an event as it stands in the log, or a message of its own, without a stream. Of a head
-	// it has partition and position, of a skip marker the partition key too.
-	event eventstore.RecordedEvent
-}
-
 // needs is the position up to which everything must have taken effect before this can. Consumers with the store read what
 // stands behind a marker: to them it is a hole that ends with its own position. So is what is redriven, if it tells them
 // anything new: then its marker has not come either.
-func (r *received) needs() eventstore.Position {
-	if r.kind == KindSkip || r.redriven {
-		return r.position
+func (r *Received) needs() eventstore.Position {
+	if r.Kind == KindSkip || r.Redriven {
+		return r.Position
 	}
-	return r.previous
+	return r.Previous
 }
 
 // HeaderError says which header of a message keeps it from being read. It matches [eventstore.ErrInvalid].
@@ -66,23 +53,6 @@ const (
 // Topic is the one that was followed, before believing what it says. The payload is shared. The error is a [*HeaderError]. It
 // is safe for concurrent use.
 func Decode(msg *message.Message) (Received, error) {
-	r, err := decode(msg)
-	if err != nil {
-		return Received{}, err
-	}
-	return r.public(), nil
-}
-
-func (r *received) public() Received {
-	return Received{
-		OutboxMessage: eventstore.OutboxMessage{RecordedEvent: r.event, Topic: r.topic},
-		Kind:          r.kind, Epoch: r.epoch, Previous: r.previous, Redriven: r.redriven,
-	}
-}
-
-// decode reads the published form. What encode was given comes back exactly, with the payload shared. The error is a
-// [*HeaderError].
-func decode(msg *message.Message) (received, error) {
 	d := decoder{msg: msg}
 	topicHeader, contentTypeHeader := HeaderTopic, HeaderDataContentType
 	if d.verbatim = msg.Metadata[headerKafkaTopic] != ""; d.verbatim {
@@ -91,28 +61,26 @@ func decode(msg *message.Message) (received, error) {
 	if v := d.required(HeaderSpecVersion); v != specVersion {
 		d.refuse(HeaderSpecVersion, "is not the version of CloudEvents that is known here, "+specVersion, "deploy the release of the relay here too")
 	}
-	r := received{
-		kind: Kind(d.required(HeaderKind)), epoch: d.uuid(HeaderEpoch), topic: d.required(topicHeader),
-		partition: int(d.number(HeaderPartition, 0, 1<<31-1)),
-		position:  eventstore.PositionAt(d.number(HeaderPosition, 1, 1<<63-1)),
-		previous:  eventstore.PositionAt(d.number(HeaderPrevious, 0, 1<<63-1)),
-	}
-	if d.err == nil && !r.previous.Before(r.position) {
-		d.refuse(HeaderPrevious, "is not before the position, "+r.position.String(), changed)
+	r := Received{Kind: Kind(d.required(HeaderKind)), Epoch: d.uuid(HeaderEpoch)}
+	r.Topic = d.required(topicHeader)
+	r.Partition = int(d.number(HeaderPartition, 0, 1<<31-1))
+	r.Position = eventstore.PositionAt(d.number(HeaderPosition, 1, 1<<63-1))
+	r.Previous = eventstore.PositionAt(d.number(HeaderPrevious, 0, 1<<63-1))
+	if d.err == nil && !r.Previous.Before(r.Position) {
+		d.refuse(HeaderPrevious, "is not before the position, "+r.Position.String(), changed)
 	}
 	if value := d.msg.Metadata[HeaderRedriven]; value != "" {
-		if r.redriven = value == redriven; !r.redriven || r.kind == KindHead {
+		if r.Redriven = value == redriven; !r.Redriven || r.Kind == KindHead {
 			d.refuse(HeaderRedriven, "is not 1, or on a head, which never has it", changed)
 		}
 	}
-	e := &r.event
-	e.Partition, e.Position = r.partition, r.position
-	switch r.kind {
+	e := &r.RecordedEvent
+	switch r.Kind {
 	case KindHead:
-		return r, d.err
+		return d.result(r)
 	case KindSkip:
 		e.PartitionKey = d.required(HeaderPartitionKey)
-		return r, d.err
+		return d.result(r)
 	case KindEvent:
 		e.Stream = d.stream(HeaderSubject)
 		e.Version = eventstore.Version(d.number(HeaderStreamVersion, 1, 1<<63-1))
@@ -132,7 +100,7 @@ func decode(msg *message.Message) (received, error) {
 		CausationID: d.text(HeaderCausationID), Actor: d.text(HeaderActor), Headers: d.headers(),
 	}
 	e.Data = msg.Payload
-	return r, d.err
+	return d.result(r)
 }
 
 // decoder reads headers until one cannot be read.
@@ -140,6 +108,13 @@ type decoder struct {
 	msg      *message.Message
 	err      error
 	verbatim bool // values are not percent-encoded; see KafkaBinding
+}
+
+func (d *decoder) result(r Received) (Received, error) {
+	if d.err != nil {
+		return Received{}, d.err
+	}
+	return r, nil
 }
 
 func (d *decoder) refuse(header, reason, remedy string) {

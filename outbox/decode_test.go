@@ -62,7 +62,7 @@ func TestDecodeRefuses(t *testing.T) {
 		if bad.Metadata[c.header] = c.value; c.value == absent {
 			delete(bad.Metadata, c.header)
 		}
-		_, err := decode(bad)
+		_, err := Decode(bad)
 		var he *HeaderError
 		if !errors.As(err, &he) || !errors.Is(err, eventstore.ErrInvalid) {
 			t.Errorf("%s %q: %v", c.header, c.value, err)
@@ -78,7 +78,7 @@ func TestDecodeRefuses(t *testing.T) {
 func TestHeaderErrorText(t *testing.T) {
 	t.Parallel()
 	msg := message.NewMessage("u-1", nil)
-	_, err := decode(msg)
+	_, err := Decode(msg)
 	const want = `outbox: decode message "u-1": header ce_specversion "" is missing: ` +
 		`only messages of an outbox.Relay can be read here: give other publishers a topic of their own`
 	if err == nil || err.Error() != want {
@@ -100,9 +100,9 @@ func TestDecodeTraces(t *testing.T) {
 		t.Errorf("tracestate is published as %q, which no tracer reads", got)
 	}
 	msg.Metadata["traceparent"] = "00-added-on-the-way-01"
-	got, err := decode(msg)
-	if err != nil || !maps.Equal(got.event.Metadata.Headers, m.Metadata.Headers) {
-		t.Errorf("headers %q, %v", got.event.Metadata.Headers, err)
+	got, err := Decode(msg)
+	if err != nil || !maps.Equal(got.Metadata.Headers, m.Metadata.Headers) {
+		t.Errorf("headers %q, %v", got.Metadata.Headers, err)
 	}
 }
 
@@ -159,7 +159,7 @@ func FuzzDecode(f *testing.F) {
 			name, value, _ := strings.Cut(line, "\t")
 			msg.Metadata[name] = value
 		}
-		got, err := decode(msg)
+		got, err := Decode(msg)
 		if err != nil {
 			var he *HeaderError
 			if !errors.As(err, &he) || he.Remedy == "" {
@@ -167,16 +167,16 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
-		if !got.kind.IsMessage() {
+		if !got.Kind.IsMessage() {
 			return
 		}
-		published := e.encode(eventstore.OutboxMessage{RecordedEvent: got.event, Topic: got.topic}, got.previous)
-		again, err := decode(published)
+		published := e.encode(eventstore.OutboxMessage{RecordedEvent: got.RecordedEvent, Topic: got.Topic}, got.Previous)
+		again, err := Decode(published)
 		if err != nil {
 			t.Fatal(err)
 		}
-		again.epoch = got.epoch
-		if second := e.encode(eventstore.OutboxMessage{RecordedEvent: again.event, Topic: again.topic}, again.previous); !second.Equals(published) {
+		again.Epoch = got.Epoch
+		if second := e.encode(eventstore.OutboxMessage{RecordedEvent: again.RecordedEvent, Topic: again.Topic}, again.Previous); !second.Equals(published) {
 			t.Fatalf("decoded %+v, then %+v", got, again)
 		}
 	})

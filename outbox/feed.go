@@ -192,8 +192,8 @@ func (d *feed) ask(ctx context.Context) error {
 func (d *feed) checkEnd(ctx context.Context) error {
 	// What was published before a failover may have been lost in it. The rest of it is read from the outbox.
 	start := timelineStart(d.sub.rows)
-	d.pending = slices.DeleteFunc(d.pending, func(it item) bool { return it.err == nil && !it.notice && !it.position.After(start) })
-	beyond := func(it item) bool { return it.err == nil && it.position.After(d.end) }
+	d.pending = slices.DeleteFunc(d.pending, func(it item) bool { return it.err == nil && !it.notice && !it.Position.After(start) })
+	beyond := func(it item) bool { return it.err == nil && it.Position.After(d.end) }
 	if d.end = d.sub.rows.Highest(); !slices.ContainsFunc(d.pending, beyond) {
 		return nil
 	}
@@ -204,7 +204,7 @@ func (d *feed) checkEnd(ctx context.Context) error {
 		return nil
 	}
 	return &eventstore.HistoryError{
-		Reason: fmt.Sprintf("a message on topic %q says that it is at position %s, and the log ends at %s", d.sub.cfg.Topic, d.pending[0].position, d.end),
+		Reason: fmt.Sprintf("a message on topic %q says that it is at position %s, and the log ends at %s", d.sub.cfg.Topic, d.pending[0].Position, d.end),
 		Remedy: "find out whether the database was restored without `daybook epoch new`, or who else publishes on this topic",
 	}
 }
@@ -212,7 +212,7 @@ func (d *feed) checkEnd(ctx context.Context) error {
 // take judges what has come. What a message was waited for by comes right behind it.
 func (d *feed) take() consumer.Batch {
 	var batch consumer.Batch
-	for len(d.pending) > 0 && d.pending[0].err == nil && len(batch.Events) < d.f.Limit && !d.pending[0].position.After(d.end) {
+	for len(d.pending) > 0 && d.pending[0].err == nil && len(batch.Events) < d.f.Limit && !d.pending[0].Position.After(d.end) {
 		it := d.pending[0]
 		d.pending[0] = item{} // space must not retain the payload
 		d.pending = d.pending[1:]
@@ -220,7 +220,7 @@ func (d *feed) take() consumer.Batch {
 			continue
 		}
 		d.judge(it, &batch)
-		d.resume(it.partition, &batch)
+		d.resume(it.Partition, &batch)
 	}
 	return d.marked(batch)
 }
@@ -246,21 +246,21 @@ func (d *feed) settle() consumer.Batch {
 }
 
 func (d *feed) judge(it item, batch *consumer.Batch) {
-	p := it.partition
-	switch judge(d.read[p], it.needs(), it.position) {
+	p := it.Partition
+	switch judge(d.read[p], it.needs(), it.Position) {
 	case hole:
 		since := time.Now()
-		if it.needs() == it.position && !it.previous.After(d.read[p]) {
+		if it.needs() == it.Position && !it.Previous.After(d.read[p]) {
 			since = since.Add(-holdFor) // what it stands for is not on its way
 		}
 		d.held.add(it, since)
 	case drop:
 		d.sub.counts.repeated.Add(1)
 	case apply:
-		if it.kind != KindHead && wanted(&it.event, d.f.Filter) {
-			batch.Events = append(batch.Events, it.event)
+		if it.Kind != KindHead && wanted(&it.RecordedEvent, d.f.Filter) {
+			batch.Events = append(batch.Events, it.RecordedEvent)
 		}
-		d.read[p], d.changed[p] = it.position, true
+		d.read[p], d.changed[p] = it.Position, true
 	}
 }
 

@@ -101,8 +101,8 @@ func TestEncodeHead(t *testing.T) {
 	if len(ids) != 5 {
 		t.Errorf("%d ids for 5 heads", len(ids))
 	}
-	got, err := decode(head)
-	if err != nil || got.kind != KindHead || got.topic != "ledger" || got.partition != 3 || got.position != at(90) || got.previous != at(70) {
+	got, err := Decode(head)
+	if err != nil || got.Kind != KindHead || got.Topic != "ledger" || got.Partition != 3 || got.Position != at(90) || got.Previous != at(70) {
 		t.Errorf("decoded %+v, %v", got, err)
 	}
 }
@@ -180,7 +180,7 @@ func TestEncodeDecodeIsTheIdentity(t *testing.T) {
 				t.Fatalf("header %s: %q", name, value)
 			}
 		}
-		got, err := decode(msg)
+		got, err := Decode(msg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -188,13 +188,11 @@ func TestEncodeDecodeIsTheIdentity(t *testing.T) {
 		if m.IsEvent() {
 			wantKind = KindEvent
 		}
-		want := received{
-			kind: wantKind, epoch: testEpoch, topic: m.Topic, partition: m.Partition, position: m.Position, previous: previous, event: m.RecordedEvent,
-		}
+		want := Received{OutboxMessage: m, Kind: wantKind, Epoch: testEpoch, Previous: previous}
 		if !reflect.DeepEqual(got, want) {
 			t.Fatalf("decoded\n%#v\nwant\n%#v", got, want)
 		}
-		again := e.encode(eventstore.OutboxMessage{RecordedEvent: got.event, Topic: got.topic}, got.previous)
+		again := e.encode(eventstore.OutboxMessage{RecordedEvent: got.RecordedEvent, Topic: got.Topic}, got.Previous)
 		if !again.Equals(msg) {
 			t.Fatalf("published again it is\n%v\nwant\n%v", again.Metadata, msg.Metadata)
 		}
@@ -213,7 +211,7 @@ func BenchmarkDecode(b *testing.B) {
 	msg := newEncoder(testEpoch, "daybook").encode(ordinary(), at(1200))
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := decode(msg); err != nil {
+		if _, err := Decode(msg); err != nil {
 			b.Fatal(err)
 		}
 	}

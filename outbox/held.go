@@ -22,10 +22,10 @@ type heldItem struct {
 }
 
 func compareHeld(a, b heldItem) int {
-	if a.partition != b.partition {
-		return a.partition - b.partition
+	if a.Partition != b.Partition {
+		return a.Partition - b.Partition
 	}
-	return a.position.Compare(b.position)
+	return a.Position.Compare(b.Position)
 }
 
 // add keeps a message. Of two that are the same, one is enough.
@@ -39,11 +39,11 @@ func (h *held) add(it item, now time.Time) {
 
 // after returns the first message of a partition if nothing lies any more between it and what was read, and forgets it.
 func (h *held) after(partition int, read eventstore.Position) (item, bool) {
-	at, _ := slices.BinarySearchFunc(h.items, heldItem{item: item{received: received{partition: partition}}}, compareHeld)
-	if at == len(h.items) || h.items[at].partition != partition {
+	at, _ := slices.BinarySearchFunc(h.items, partition, func(it heldItem, p int) int { return it.Partition - p })
+	if at == len(h.items) || h.items[at].Partition != partition {
 		return item{}, false
 	}
-	if it := &h.items[at]; it.needs().After(read) && it.position.After(read) {
+	if it := &h.items[at]; it.needs().After(read) && it.Position.After(read) {
 		return item{}, false
 	}
 	first := h.items[at].item
@@ -53,7 +53,7 @@ func (h *held) after(partition int, read eventstore.Position) (item, bool) {
 
 // drop forgets what lies at or below what was read.
 func (h *held) drop(read []eventstore.Position) {
-	h.items = slices.DeleteFunc(h.items, func(it heldItem) bool { return !it.position.After(read[it.partition]) })
+	h.items = slices.DeleteFunc(h.items, func(it heldItem) bool { return !it.Position.After(read[it.Partition]) })
 }
 
 // until is when the longest held has been held long enough; zero when nothing is held.
@@ -68,7 +68,7 @@ func (h *held) until() time.Time {
 func (h *held) due(now time.Time, limit int) bool {
 	size := 0
 	for i := range h.items {
-		size += pagesize.Of(&h.items[i].event)
+		size += pagesize.Of(&h.items[i].RecordedEvent)
 	}
 	return len(h.items) > 0 && (len(h.items) >= limit || size >= pagesize.Bytes || !now.Before(h.until()))
 }
@@ -82,14 +82,14 @@ func (h *held) oldest() heldItem {
 // itself would be a query.
 func (h *held) hole() *missing {
 	oldest := h.oldest()
-	at := slices.IndexFunc(h.items, func(it heldItem) bool { return it.partition == oldest.partition })
-	m := &missing{partition: oldest.partition, upTo: h.items[at].needs()}
+	at := slices.IndexFunc(h.items, func(it heldItem) bool { return it.Partition == oldest.Partition })
+	m := &missing{partition: oldest.Partition, upTo: h.items[at].needs()}
 	reached := m.upTo
 	for _, it := range h.items[at:] {
-		if it.partition != m.partition || it.previous.After(reached) {
+		if it.Partition != m.partition || it.Previous.After(reached) {
 			break
 		}
-		if reached = it.position; it.needs() == it.position {
+		if reached = it.Position; it.needs() == it.Position {
 			m.upTo = reached
 		}
 	}

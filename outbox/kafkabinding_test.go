@@ -25,8 +25,8 @@ func TestKafkaBindingDecodesLikeTheDefaultForm(t *testing.T) {
 		}
 		got := b.all()
 		for i, msg := range sent {
-			if want, err := decode(msg); err != nil || !reflect.DeepEqual(got[i].received, want) {
-				t.Errorf("%v\n got %+v\nwant %+v", err, got[i].received, want)
+			if want, err := Decode(msg); err != nil || !reflect.DeepEqual(got[i].Received, want) {
+				t.Errorf("%v\n got %+v\nwant %+v", err, got[i].Received, want)
 			}
 		}
 		if h := got[0].headers; h[HeaderSubject] != "account-"+text || h[HeaderContentType] != m.ContentType || h[HeaderDataContentType]+h[HeaderTopic] != "" {

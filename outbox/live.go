@@ -75,9 +75,9 @@ func Live(ctx context.Context, subscriber message.Subscriber, topic string, hand
 
 func handOver(ctx context.Context, msg *message.Message, handle func(context.Context, Received) error) error {
 	defer msg.Ack()
-	r, err := decode(msg)
-	if err != nil || !r.kind.IsMessage() {
+	r, err := Decode(msg)
+	if err != nil || !r.Kind.IsMessage() {
 		return err
 	}
-	return handle(ctx, r.public())
+	return handle(ctx, r)
 }

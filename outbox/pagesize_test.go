@@ -17,7 +17,7 @@ import (
 func TestSubscriptionBuffersAreLimitedByBytes(t *testing.T) {
 	t.Parallel()
 	var half item
-	half.event.Data = make([]byte, pagesize.Bytes/2)
+	half.Data = make([]byte, pagesize.Bytes/2)
 	b := newItemBuffer(1000)
 	fast, slow := b.reader(), b.reader()
 	for b.tryPut(half) {
@@ -42,7 +42,7 @@ func TestSubscriptionBuffersAreLimitedByBytes(t *testing.T) {
 	var early held
 	now := time.Now()
 	for i, want := range []bool{false, true} {
-		half.position = eventstore.PositionAt(int64(i + 1))
+		half.Position = eventstore.PositionAt(int64(i + 1))
 		if early.add(half, now); early.due(now, 500) != want {
 			t.Errorf("%d early messages: due is not %v", i+1, want)
 		}

@@ -24,7 +24,7 @@ const (
 
 // item is what waits in the buffer: a message, a notice, or the error that ends everybody who follows.
 type item struct {
-	received
+	Received
 	err    error
 	notice bool // no message: the relay's progress has changed
 }
@@ -101,21 +101,21 @@ func (r *receiver) run(ctx context.Context) {
 
 // accept decodes a message. It is not ok when the message is to be passed by.
 func (r *receiver) accept(ctx context.Context, msg *message.Message) (item, bool) {
-	got, err := decode(msg)
+	got, err := Decode(msg)
 	switch {
 	case err != nil:
 		r.refuse("is not ours", err)
 		return item{}, false
-	case got.topic != r.sub.cfg.Topic:
-		r.refuse("is of another topic", fmt.Errorf("it says %q", got.topic))
+	case got.Topic != r.sub.cfg.Topic:
+		r.refuse("is of another topic", fmt.Errorf("it says %q", got.Topic))
 		return item{}, false
-	case got.epoch != r.sub.rows.Epoch():
-		return r.foreign(ctx, got.epoch)
-	case got.partition < 0 || got.partition >= r.sub.rows.Partitions():
-		r.refuse("is of no partition", fmt.Errorf("partition %d of %d", got.partition, r.sub.rows.Partitions()))
+	case got.Epoch != r.sub.rows.Epoch():
+		return r.foreign(ctx, got.Epoch)
+	case got.Partition < 0 || got.Partition >= r.sub.rows.Partitions():
+		r.refuse("is of no partition", fmt.Errorf("partition %d of %d", got.Partition, r.sub.rows.Partitions()))
 		return item{}, false
 	}
-	return item{received: got}, true
+	return item{Received: got}, true
 }
 
 // foreign judges a message of another epoch. One that ended is history that was taken back; one that is not known means

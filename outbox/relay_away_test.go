@@ -107,8 +107,8 @@ func TestRelayMemoryIsFlat(t *testing.T) {
 	}
 	var accepted atomic.Int64
 	entered, release := make(chan struct{}), make(chan struct{})
-	b := broker(func(got received) error {
-		if got.kind != KindHead && accepted.Add(1) == int64(n/2) {
+	b := broker(func(got Received) error {
+		if got.Kind != KindHead && accepted.Add(1) == int64(n/2) {
 			close(entered)
 			<-release
 		}

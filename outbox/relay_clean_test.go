@@ -59,8 +59,8 @@ func TestRelayKeepsWhatIsNotSent(t *testing.T) {
 	w.follow("fast", w.head()) // who has read it elsewhere
 	var seen atomic.Int64
 	release := make(chan struct{})
-	b := &tape{before: func(_ string, got received) error {
-		if got.kind != KindHead && seen.Add(1) == 50 { // in the third page
+	b := &tape{before: func(_ string, got Received) error {
+		if got.Kind != KindHead && seen.Add(1) == 50 { // in the third page
 			<-release
 		}
 		return nil
@@ -182,7 +182,7 @@ func TestRelayEndsWhileTheBrokerRefuses(t *testing.T) {
 	w := newRelayWorld(t)
 	b := &tape{}
 	var more atomic.Int64
-	b.before = func(_ string, got received) error {
+	b.before = func(_ string, got Received) error {
 		switch more.Add(1) {
 		case 1, 2: // the cursor of the second is put off
 			w.send(1, "t", 1)
@@ -203,7 +203,7 @@ func TestRelayEndsWhileTheBrokerRefuses(t *testing.T) {
 	w.start(w.relay(after, Config{}))
 	w.sent()
 	checkRepeats(t, b.all(), after.all())
-	if last := after.messages(); len(last) == 0 || last[len(last)-1].previous.IsZero() || !last[len(last)-1].previous.Before(last[len(last)-1].position) {
+	if last := after.messages(); len(last) == 0 || last[len(last)-1].Previous.IsZero() || !last[len(last)-1].Previous.Before(last[len(last)-1].Position) {
 		t.Errorf("the last message says what is before it: %+v", last)
 	}
 }

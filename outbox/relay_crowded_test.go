@@ -21,8 +21,8 @@ func TestRelayWaitsUntilThereIsRoom(t *testing.T) {
 	w := newRelayWorld(t)
 	keys := keysOf(11, 64, 4)
 	var mended atomic.Bool
-	b := newPicky(func(got received) error {
-		if got.kind.IsMessage() && (got.event.PartitionKey != keys[1] || !mended.Load()) {
+	b := newPicky(func(got Received) error {
+		if got.Kind.IsMessage() && (got.PartitionKey != keys[1] || !mended.Load()) {
 			return errTooLarge
 		}
 		return nil
@@ -66,8 +66,8 @@ func TestRelayWritesWhatItHasSetAsideBeforeItWaits(t *testing.T) {
 	w := newRelayWorld(t)
 	const room = 3
 	keys := keysOf(11, 64, 8)
-	b := newPicky(func(got received) error {
-		if got.kind.IsMessage() && got.event.PartitionKey != keys[1] {
+	b := newPicky(func(got Received) error {
+		if got.Kind.IsMessage() && got.PartitionKey != keys[1] {
 			return errTooLarge
 		}
 		return nil
@@ -110,8 +110,8 @@ func TestHeadsThatWereRefusedComeLater(t *testing.T) {
 	w := newRelayWorld(t)
 	var works atomic.Bool
 	var refused atomic.Int32
-	b := newPicky(func(got received) error {
-		if got.topic == "followed" && !works.Load() {
+	b := newPicky(func(got Received) error {
+		if got.Topic == "followed" && !works.Load() {
 			refused.Add(1)
 			return errTooLarge
 		}

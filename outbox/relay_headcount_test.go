@@ -78,7 +78,7 @@ func TestHeadFollowsTheLastMessage(t *testing.T) {
 	w.sent()
 	for _, m := range b.messages() {
 		livetest.Eventually(t, "a head names the message", func() bool {
-			return slices.ContainsFunc(b.heads(), func(h taken) bool { return h.partition == m.partition && h.previous == m.position })
+			return slices.ContainsFunc(b.heads(), func(h taken) bool { return h.Partition == m.Partition && h.Previous == m.Position })
 		})
 	}
 	if messages, heads := checkChains(t, b.all()), len(b.heads()); messages != 2 || heads != 2 {

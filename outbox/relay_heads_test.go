@@ -18,8 +18,8 @@ import (
 func told(all []taken, topic string) map[int]int64 {
 	to := map[int]int64{}
 	for _, g := range all {
-		if g.topic == topic {
-			to[g.partition] = max(to[g.partition], g.position.Ordinal())
+		if g.Topic == topic {
+			to[g.Partition] = max(to[g.Partition], g.Position.Ordinal())
 		}
 	}
 	return to
@@ -59,8 +59,8 @@ func TestRelayHeadsAreForFollowersOnly(t *testing.T) {
 	w.send(1, "t", 1)
 	w.everybodyTold(b, "t", w.head())
 	for _, h := range b.heads() {
-		if h.topic != "t" {
-			t.Fatalf("a head of topic %q, which nobody follows", h.topic)
+		if h.Topic != "t" {
+			t.Fatalf("a head of topic %q, which nobody follows", h.Topic)
 		}
 	}
 }
@@ -74,8 +74,8 @@ func TestRelayHeadsOfATopicThatIsNamed(t *testing.T) {
 	w.send(1, "other", 1)
 	w.everybodyTold(b, "inboxes", w.head())
 	for _, h := range b.heads() {
-		if h.topic != "inboxes" {
-			t.Errorf("a head of topic %q", h.topic)
+		if h.Topic != "inboxes" {
+			t.Errorf("a head of topic %q", h.Topic)
 		}
 	}
 	if _, err := NewRelay(w.pool, w.store.Outbox(), b, Config{HeadTopics: []string{""}}); err == nil || !strings.Contains(err.Error(), "Config.HeadTopics") {
@@ -138,13 +138,13 @@ func TestRelayHeadsAreRare(t *testing.T) {
 	w.listened("t")
 	var rounds []time.Time
 	var n, written atomic.Int64
-	b := &tape{before: func(_ string, got received) error {
-		if got.kind == KindHead && got.partition == 0 {
+	b := &tape{before: func(_ string, got Received) error {
+		if got.Kind == KindHead && got.Partition == 0 {
 			rounds = append(rounds, time.Now()) // one lane, one goroutine
 			n.Add(1)
 		}
-		if got.position.Ordinal() > written.Load()+1 { // the append that runs now
-			t.Errorf("%s at %s, and the log ends at %d", got.kind, got.position, written.Load()+1)
+		if got.Position.Ordinal() > written.Load()+1 { // the append that runs now
+			t.Errorf("%s at %s, and the log ends at %d", got.Kind, got.Position, written.Load()+1)
 		}
 		return nil
 	}}
@@ -243,8 +243,8 @@ func TestRelayHeadsForFollowers(t *testing.T) {
 		t.Errorf("it took %v", took)
 	}
 	for _, h := range b.heads() {
-		if !h.previous.IsZero() {
-			t.Errorf("the head names %s as the message before", h.previous)
+		if !h.Previous.IsZero() {
+			t.Errorf("the head names %s as the message before", h.Previous)
 		}
 	}
 }
@@ -262,8 +262,8 @@ func TestRelayHeadsAfterTakeover(t *testing.T) {
 	w.start(w.relay(second, Config{HeadEvery: time.Millisecond}))
 	w.everybodyTold(second, "t", w.head()-3) // and partition 3 by the message that it had
 	for _, h := range second.heads() {
-		if want := told(first.messages(), "t")[h.partition]; h.previous.Ordinal() != want {
-			t.Errorf("the head of partition %d names %s as the message before, want %d", h.partition, h.previous, want)
+		if want := told(first.messages(), "t")[h.Partition]; h.Previous.Ordinal() != want {
+			t.Errorf("the head of partition %d names %s as the message before, want %d", h.Partition, h.Previous, want)
 		}
 	}
 }

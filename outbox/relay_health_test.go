@@ -19,7 +19,7 @@ func TestRelayHealthWhilePublishDoesNotReturn(t *testing.T) {
 	w := newRelayWorld(t)
 	entered, release := make(chan struct{}), make(chan struct{})
 	var blocks atomic.Bool
-	b := &tape{before: func(string, received) error {
+	b := &tape{before: func(string, Received) error {
 		if blocks.CompareAndSwap(true, false) {
 			entered <- struct{}{}
 			<-release

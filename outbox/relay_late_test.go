@@ -120,8 +120,8 @@ func TestOneRefusedMessageHoldsNobody(t *testing.T) {
 	livetest.Eventually(t, "the projection follows", func() bool { return s.Health(t.Context()).State == "following" })
 
 	ids := idsOf(3, streams)
-	b := newPicky(func(got received) error {
-		if got.kind.IsMessage() && got.event.Stream.ID == ids[0] && got.event.Version == 2 {
+	b := newPicky(func(got Received) error {
+		if got.Kind.IsMessage() && got.Stream.ID == ids[0] && got.Version == 2 {
 			return errTooLarge
 		}
 		return nil
@@ -189,8 +189,8 @@ func TestRelayWaitsWhenTooMuchIsSetAside(t *testing.T) {
 	t.Parallel()
 	w := newRelayWorld(t)
 	keys := keysOf(11, 64, 3)
-	b := newPicky(func(got received) error {
-		if got.kind.IsMessage() {
+	b := newPicky(func(got Received) error {
+		if got.Kind.IsMessage() {
 			return errTooLarge
 		}
 		return nil

@@ -41,7 +41,7 @@ func TestRelayLogsAPanicOfThePublisher(t *testing.T) {
 	t.Parallel()
 	w := newRelayWorld(t)
 	key := keysOf(3, 64, 1)[0]
-	b := newPicky(func(r received) error {
+	b := newPicky(func(r Received) error {
 		if isNumber(key, "2")(r) != nil {
 			runsIntoIt()
 		}

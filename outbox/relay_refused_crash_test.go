@@ -69,17 +69,17 @@ func TestRelayKilledWhileMessagesAreRefused(t *testing.T) {
 	first := map[string][]int{}
 	markers := 0
 	for _, g := range sent {
-		if g.kind == KindSkip {
+		if g.Kind == KindSkip {
 			markers++
 		}
-		if !g.kind.IsMessage() {
+		if !g.Kind.IsMessage() {
 			continue
 		}
 		n, err := strconv.Atoi(g.payload)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if key := g.event.PartitionKey; !slices.Contains(first[key], n) {
+		if key := g.PartitionKey; !slices.Contains(first[key], n) {
 			first[key] = append(first[key], n)
 		}
 	}

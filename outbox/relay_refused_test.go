@@ -27,16 +27,16 @@ var errTooLarge = errors.New("the message is larger than the broker takes")
 type picky struct {
 	tape
 	mu      sync.Mutex
-	refuses func(received) error
+	refuses func(Received) error
 	tried   int // messages, refused or not
 }
 
-func newPicky(refuses func(received) error) *picky {
+func newPicky(refuses func(Received) error) *picky {
 	p := &picky{refuses: refuses}
-	p.before = func(_ string, got received) error {
+	p.before = func(_ string, got Received) error {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if got.kind.IsMessage() {
+		if got.Kind.IsMessage() {
 			p.tried++
 		}
 		return p.refuses(got)
@@ -48,7 +48,7 @@ func newPicky(refuses func(received) error) *picky {
 func (p *picky) mend() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.refuses = func(received) error { return nil }
+	p.refuses = func(Received) error { return nil }
 }
 
 func (p *picky) attempts() int {
@@ -61,10 +61,10 @@ func (p *picky) attempts() int {
 func (p *picky) effects(key string) (all []string) {
 	for _, g := range p.all() {
 		switch {
-		case g.event.PartitionKey != key:
-		case g.kind.IsMessage() && g.redriven:
+		case g.PartitionKey != key:
+		case g.Kind.IsMessage() && g.Redriven:
 			all = append(all, g.payload+" again")
-		case g.kind.IsMessage():
+		case g.Kind.IsMessage():
 			all = append(all, g.payload)
 		}
 	}
@@ -108,9 +108,9 @@ func (w *relayWorld) redrive(topic, key string) {
 
 func permanent(error) eventstore.FailureKind { return eventstore.Permanent }
 
-func isNumber(key, payload string) func(received) error {
-	return func(got received) error {
-		if got.event.PartitionKey == key && string(got.event.Data) == payload {
+func isNumber(key, payload string) func(Received) error {
+	return func(got Received) error {
+		if got.PartitionKey == key && string(got.Data) == payload {
 			return errTooLarge
 		}
 		return nil
@@ -151,9 +151,9 @@ func TestRelayOfAnUnknownTopic(t *testing.T) {
 		{"several, all declared", func(i int) string { return fmt.Sprint("key-", i) }, permanent},
 	} {
 		unknown := fmt.Sprint("unknown-", n)
-		b := newPicky(func(got received) error {
-			if strings.HasPrefix(got.topic, "unknown") {
-				return errors.New("no such topic: " + got.topic)
+		b := newPicky(func(got Received) error {
+			if strings.HasPrefix(got.Topic, "unknown") {
+				return errors.New("no such topic: " + got.Topic)
 			}
 			return nil
 		})
@@ -191,7 +191,7 @@ func TestRelayThroughALongOutage(t *testing.T) {
 	w := newRelayWorld(t)
 	var down atomic.Bool
 	down.Store(true)
-	b := newPicky(func(received) error {
+	b := newPicky(func(Received) error {
 		if down.Load() {
 			return errors.New("connection refused")
 		}
@@ -260,13 +260,13 @@ func TestRelayRedrivesInOrder(t *testing.T) {
 	// What is redriven says what it would have said in its place.
 	place := map[eventstore.Position]eventstore.Position{}
 	for _, g := range b.all() {
-		if g.kind == KindHead {
+		if g.Kind == KindHead {
 			continue
 		}
-		if previous, again := place[g.position]; again && previous != g.previous {
-			t.Errorf("%s at %s names %s, and did name %s", g.kind, g.position, g.previous, previous)
+		if previous, again := place[g.Position]; again && previous != g.Previous {
+			t.Errorf("%s at %s names %s, and did name %s", g.Kind, g.Position, g.Previous, previous)
 		}
-		place[g.position] = g.previous
+		place[g.Position] = g.Previous
 	}
 	page, err := w.letters().List(t.Context(), deadletter.Filter{Consumer: relayName, State: deadletter.Applied})
 	if err != nil || len(page.Letters) != 1 {
@@ -333,8 +333,8 @@ func TestRelayTellsOfWhatIsDiscarded(t *testing.T) {
 	same(t, "the key", b.effects("a"), []string{"1", "3 again", "4 again", "5"})
 	var told []string
 	for _, g := range b.all() {
-		if g.kind == KindSkip && g.redriven {
-			told = append(told, g.position.String())
+		if g.Kind == KindSkip && g.Redriven {
+			told = append(told, g.Position.String())
 		}
 	}
 	if len(told) != 2 {

@@ -25,8 +25,8 @@ func TestRelayRepeatsBeforeSuccessors(t *testing.T) {
 	t.Parallel()
 	w := newRelayWorld(t)
 	var failed atomic.Bool
-	b := &tape{before: func(_ string, got received) error {
-		if got.partition == 3 && got.kind != KindHead && failed.CompareAndSwap(false, true) {
+	b := &tape{before: func(_ string, got Received) error {
+		if got.Partition == 3 && got.Kind != KindHead && failed.CompareAndSwap(false, true) {
 			return errors.New("the broker is not itself")
 		}
 		return nil
@@ -146,8 +146,8 @@ func TestRelayWaitsForTheBroker(t *testing.T) {
 			t.Parallel()
 			w := newRelayWorld(t)
 			var down atomic.Bool
-			b := &tape{before: func(_ string, got received) error {
-				if down.Load() && got.kind != KindHead {
+			b := &tape{before: func(_ string, got Received) error {
+				if down.Load() && got.Kind != KindHead {
 					return fail()
 				}
 				return nil
@@ -205,7 +205,7 @@ func TestRelayHoldsNoTransaction(t *testing.T) {
 		c.ConnConfig.RuntimeParams["application_name"] = "relay"
 	}))
 	entered, release := make(chan struct{}, 100), make(chan struct{})
-	b := &tape{before: func(string, received) error {
+	b := &tape{before: func(string, Received) error {
 		entered <- struct{}{}
 		<-release
 		return nil
@@ -321,7 +321,7 @@ func TestRelayWithADeafPublisher(t *testing.T) {
 	w := newRelayWorld(t)
 	entered, release := make(chan struct{}), make(chan struct{})
 	var first atomic.Bool
-	b := &tape{before: func(string, received) error {
+	b := &tape{before: func(string, Received) error {
 		if first.CompareAndSwap(false, true) {
 			close(entered)
 			<-release

@@ -160,7 +160,7 @@ func (w *relayWorld) stored() int {
 
 // tape is a broker that keeps what it gets, in the order in which it accepted it.
 type tape struct {
-	before func(topic string, got received) error // decides whether the broker takes it; may block
+	before func(topic string, got Received) error // decides whether the broker takes it; may block
 
 	mu    sync.Mutex
 	taken []taken
@@ -168,7 +168,7 @@ type tape struct {
 
 // taken is a message as the broker got it.
 type taken struct {
-	received
+	Received
 	id      string
 	payload string
 	headers message.Metadata
@@ -176,12 +176,12 @@ type taken struct {
 
 func (p *tape) Publish(topic string, messages ...*message.Message) error {
 	for _, m := range messages {
-		got, err := decode(m)
+		got, err := Decode(m)
 		if err != nil {
 			return err
 		}
-		if got.topic != topic {
-			return fmt.Errorf("published on %q what says %q", topic, got.topic)
+		if got.Topic != topic {
+			return fmt.Errorf("published on %q what says %q", topic, got.Topic)
 		}
 		if p.before != nil {
 			if err := p.before(topic, got); err != nil {
@@ -198,11 +198,11 @@ func (p *tape) Publish(topic string, messages ...*message.Message) error {
 func (p *tape) Close() error { return nil }
 
 // broker takes messages and forgets them.
-type broker func(received) error
+type broker func(Received) error
 
 func (b broker) Publish(_ string, messages ...*message.Message) error {
 	for _, m := range messages {
-		got, err := decode(m)
+		got, err := Decode(m)
 		if err == nil {
 			err = b(got)
 		}
@@ -224,7 +224,7 @@ func (p *tape) all() []taken {
 
 func (p *tape) messages() (m []taken) {
 	for _, g := range p.all() {
-		if g.kind != KindHead {
+		if g.Kind != KindHead {
 			m = append(m, g)
 		}
 	}
@@ -233,7 +233,7 @@ func (p *tape) messages() (m []taken) {
 
 func (p *tape) heads() (h []taken) {
 	for _, g := range p.all() {
-		if g.kind == KindHead {
+		if g.Kind == KindHead {
 			h = append(h, g)
 		}
 	}
@@ -249,19 +249,19 @@ type relayPlace struct {
 // message linked to the one before it, a head saying what is true. It returns the number of messages.
 func checkChains(t testing.TB, all []taken) (messages int) {
 	t.Helper()
-	last := map[relayPlace]received{}
+	last := map[relayPlace]Received{}
 	tail := map[relayPlace]eventstore.Position{}
 	for _, g := range all {
-		at := relayPlace{g.topic, g.partition}
-		if !g.position.After(last[at].position) {
-			t.Errorf("%s at %s of %v comes after %s", g.kind, g.position, at, last[at].position)
+		at := relayPlace{g.Topic, g.Partition}
+		if !g.Position.After(last[at].Position) {
+			t.Errorf("%s at %s of %v comes after %s", g.Kind, g.Position, at, last[at].Position)
 		}
-		if g.previous != tail[at] {
-			t.Errorf("%s at %s of %v names %s as the one before, and that is %s", g.kind, g.position, at, g.previous, tail[at])
+		if g.Previous != tail[at] {
+			t.Errorf("%s at %s of %v names %s as the one before, and that is %s", g.Kind, g.Position, at, g.Previous, tail[at])
 		}
-		last[at] = g.received
-		if g.kind != KindHead {
-			tail[at] = g.position
+		last[at] = g.Received
+		if g.Kind != KindHead {
+			tail[at] = g.Position
 			messages++
 		}
 	}
@@ -282,23 +282,23 @@ func checkRepeats(t testing.TB, tapes ...[]taken) (messages int) {
 		last := map[relayPlace]eventstore.Position{}
 		here := map[key]bool{}
 		for _, g := range tape {
-			at := relayPlace{g.topic, g.partition}
-			k := key{at, g.position}
-			if g.kind == KindHead || here[k] && sameMessage(t, seen[k], g) {
+			at := relayPlace{g.Topic, g.Partition}
+			k := key{at, g.Position}
+			if g.Kind == KindHead || here[k] && sameMessage(t, seen[k], g) {
 				continue
 			}
 			here[k] = true
-			if g.position.Before(last[at]) {
-				t.Errorf("tape %d: the message at %s of %v comes first after %s", n, g.position, at, last[at])
+			if g.Position.Before(last[at]) {
+				t.Errorf("tape %d: the message at %s of %v comes first after %s", n, g.Position, at, last[at])
 			}
-			last[at] = g.position
+			last[at] = g.Position
 			if was, again := seen[k]; !again || !sameMessage(t, was, g) {
 				seen[k] = g
 				all = append(all, g)
 			}
 		}
 	}
-	slices.SortStableFunc(all, func(a, b taken) int { return a.position.Compare(b.position) })
+	slices.SortStableFunc(all, func(a, b taken) int { return a.Position.Compare(b.Position) })
 	return checkChains(t, all)
 }
 
@@ -306,7 +306,7 @@ func checkRepeats(t testing.TB, tapes ...[]taken) (messages int) {
 func sameMessage(t testing.TB, was, is taken) bool {
 	t.Helper()
 	if was.id != is.id || was.payload != is.payload || !maps.Equal(was.headers, is.headers) {
-		t.Errorf("the message at %s was repeated otherwise:\n%v %v %q\n%v %v %q", is.position, was.id, was.headers, was.payload, is.id, is.headers, is.payload)
+		t.Errorf("the message at %s was repeated otherwise:\n%v %v %q\n%v %v %q", is.Position, was.id, was.headers, was.payload, is.id, is.headers, is.payload)
 	}
 	return true
 }

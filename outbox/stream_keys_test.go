@@ -62,15 +62,15 @@ func TestStreamOrderByKey(t *testing.T) {
 		close(q[i])
 		all.Go(func() {
 			for msg := range q[i] {
-				got, err := decode(msg)
+				got, err := Decode(msg)
 				if err != nil {
 					t.Error(err)
 					return
 				}
-				if got.kind == KindHead {
+				if got.Kind == KindHead {
 					continue
 				}
-				user, n := got.event.Stream.ID, string(got.event.Data)
+				user, n := got.Stream.ID, string(got.Data)
 				<-time.After(map[string]time.Duration{"1": 60, "2": 20, "3": 0}[n] * time.Millisecond)
 				mu.Lock()
 				done[user] = append(done[user], n)
