@@ -66,7 +66,7 @@ type Dispatcher struct {
 	since   time.Time
 }
 
-type statements struct{ finish, run, relayed, look, clean, standing, outcome string }
+type statements struct{ finish, run, relayed, clean, standing, outcome string }
 
 // maxHung is how many handlers that ignore their contexts a process bears, beyond Config.Workers.
 const maxHung = 64
@@ -99,7 +99,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.bus, d.calls.Linger = onceBy(b, d.forgotten), b, linger
 	in := func(sql string) string { return pgsql.Expand(sql, d.schema) }
-	d.sql = statements{in(finishSQL), in(runSQL), in(relayedSQL), in(lookSQL), in(cleanSQL), in(standingSQL), in(outcomeSQL)}
+	d.sql = statements{in(finishSQL), in(runSQL), in(relayedSQL), in(cleanSQL), in(standingSQL), in(outcomeSQL)}
 	ref := consumer.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
 	d.worker = consumer.New(consumer.Spec{Ref: ref, Applier: applier{d}, Abstains: d.abstains}, source, cfg.inner())
 	return d, nil
@@ -138,8 +138,8 @@ func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
 
 // install makes the dispatcher's rows, which the first of a store does.
 func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
-	var missing string
-	if err := db.QueryRow(ctx, d.sql.look, d.schema).Scan(&missing); err != nil {
+	missing, err := pgsql.MissingTable(ctx, db, d.schema, "consumers", "subscribers", "operations", "saga_commands")
+	if err != nil {
 		return fmt.Errorf("commands: run: look for the tables: %w", err)
 	}
 	if missing != "" {
@@ -160,17 +160,10 @@ func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 // while it waits for the database, when it has stopped, when so many handlers ignore the end of their contexts that nothing
 // else can run, and when the bus turned out to have no [bus.Idempotent]. One that waits while another process works is ready in state "standby".
 func (d *Dispatcher) Health(context.Context) eventstore.Health {
-	h := eventstore.Health{Component: "dispatcher"}
 	if !d.life.Running() {
-		h.State, h.Reason = "not running", "call Run"
-		return h
+		return eventstore.Health{Component: "dispatcher", State: "not running", Reason: "call Run"}
 	}
-	s := d.worker.Status()
-	h.State, h.Reason, h.Since = string(s.State), s.Reason, s.Since
-	switch s.State {
-	case consumer.Standby, consumer.Paused, consumer.Running:
-		h.Ready = true
-	}
+	h := d.worker.Status().Health("dispatcher")
 	if hung := d.calls.Hung(); len(hung) > 0 {
 		h.Reason = service.DescribeHung(hung)
 		h.Ready = h.Ready && len(hung) < maxHung
@@ -216,8 +209,3 @@ func scopeOf(c bus.Command) string {
 	}
 	return c.Scope
 }
-
-const (
-	lookSQL = `SELECT coalesce((SELECT t.name FROM unnest('{consumers,subscribers,operations,saga_commands}'::text[]) WITH ORDINALITY AS t(name, nth)
- WHERE to_regclass(format('%I.%I', $1::text, t.name)) IS NULL ORDER BY t.nth LIMIT 1), '')`
-)

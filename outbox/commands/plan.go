@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
@@ -77,9 +76,9 @@ type batch struct {
 	reporting sync.Mutex // serializes tell
 
 	mu      sync.Mutex
-	results int                  // bytes of the results that are not stored yet
-	telling map[uuid.UUID]*entry // what the transaction of the checkpoint tells
-	replies []*entry             // whose end took effect there
+	results int      // bytes of the results that are not stored yet
+	telling []*entry // what the transaction of the checkpoint tells
+	replies []*entry // whose end took effect there
 }
 
 func newBatch(d *Dispatcher, events []eventstore.RecordedEvent) *batch {
@@ -220,17 +219,12 @@ func (b *batch) end(ctx context.Context, e *entry, left allowance) {
 
 // Load implements [consumer.Plan]: the ends that are not told yet become those of the operations.
 func (b *batch) Load(q *pgx.Batch) {
-	ends := b.ends(func(e *entry) bool { return !e.told })
-	b.telling, b.replies = make(map[uuid.UUID]*entry, len(ends)), nil
-	for _, e := range ends {
-		b.telling[e.command.ID] = e
-	}
-	if len(ends) == 0 {
+	b.telling, b.replies = b.ends(func(e *entry) bool { return !e.told }), nil
+	if len(b.telling) == 0 {
 		return
 	}
-	q.Queue(b.sql.finish, finishArgs(ends)...).Query(func(rows pgx.Rows) error {
-		changed, err := pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
-		b.replies = asking(b.telling, changed)
+	q.Queue(b.sql.finish, finishArgs(b.telling)...).Query(func(rows pgx.Rows) (err error) {
+		b.replies, err = awaitingReply(rows, b.telling)
 		return err
 	})
 }
@@ -244,11 +238,7 @@ func (b *batch) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
 
 // Committed implements [consumer.Committed].
 func (b *batch) Committed() {
-	ids := make([]uuid.UUID, 0, len(b.telling))
-	for id := range b.telling {
-		ids = append(ids, id)
-	}
-	changes.tell(ids)
+	notifyWatchers(b.telling)
 	if len(b.replies) > 0 {
 		b.cfg.Wake()
 	}

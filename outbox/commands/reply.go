@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/google/uuid"
@@ -52,39 +53,28 @@ func DecodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err er
 // replyTo makes the message that tells the end of a command.
 func replyTo(e *entry) (outbox.Message, error) {
 	v, c := e.verdict, e.command
-	stream := ""
-	if !v.stream.IsZero() {
-		stream = v.stream.String()
-	}
 	data, err := eventstore.Msgpack.Marshal(Reply{
-		State: v.state, Code: v.code, Reason: v.reason, Result: v.result, ContentType: v.contentType, Stream: stream, Version: v.version,
-		Token: tokenText(v.token),
+		State: v.state, Code: v.code, Reason: v.reason, Result: v.result, ContentType: v.contentType, Stream: textOf(v.stream), Version: v.version,
+		Token: textOf(v.token),
 	})
 	if err != nil {
 		return outbox.Message{}, fmt.Errorf("commands: encode the reply to %s: %w", c.ID, err)
 	}
-	key := c.Target
-	if key == "" {
-		key = c.ID.String()
-	}
 	return outbox.Message{
-		Topic: c.ReplyTo, Key: key, ID: ReplyID(c.ID), Type: ReplyType, ContentType: eventstore.Msgpack.ContentType(), Data: data,
+		Topic: c.ReplyTo, Key: cmp.Or(c.Target, c.ID.String()), ID: ReplyID(c.ID), Type: ReplyType, ContentType: eventstore.Msgpack.ContentType(), Data: data,
 		Metadata: eventstore.Metadata{
-			Tenant: c.Metadata.Tenant, Actor: c.Metadata.Actor, CorrelationID: correlation(c), CausationID: c.ID.String(),
+			Tenant: c.Metadata.Tenant, Actor: c.Metadata.Actor, CorrelationID: cmp.Or(c.Metadata.CorrelationID, c.ID.String()), CausationID: c.ID.String(),
 		},
 	}, nil
 }
 
-func correlation(c bus.Command) string {
-	if c.Metadata.CorrelationID == "" {
-		return c.ID.String()
-	}
-	return c.Metadata.CorrelationID
-}
-
-func tokenText(t eventstore.Token) string {
-	if t.IsZero() {
+// textOf returns the text of a stream ID or token, which is empty for the zero value.
+func textOf(v interface {
+	fmt.Stringer
+	IsZero() bool
+}) string {
+	if v.IsZero() {
 		return ""
 	}
-	return t.String()
+	return v.String()
 }

@@ -38,15 +38,6 @@ func (b *batch) tell(ctx context.Context) error {
 	if len(ends)+len(running) == 0 {
 		return nil
 	}
-	byID := make(map[uuid.UUID]*entry, len(ends))
-	ids := make([]uuid.UUID, 0, len(ends)+len(running))
-	for _, e := range ends {
-		byID[e.command.ID] = e
-		ids = append(ids, e.command.ID)
-	}
-	for _, r := range running {
-		ids = append(ids, r.command.ID)
-	}
 	replied := false
 	err := pgx.BeginTxFunc(ctx, b.db, brief(b.cfg.Lease), func(tx pgx.Tx) error {
 		if len(running) > 0 {
@@ -61,11 +52,10 @@ func (b *batch) tell(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		changed, err := pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
+		asked, err := awaitingReply(rows, ends)
 		if err != nil {
 			return err
 		}
-		asked := asking(byID, changed)
 		replied = len(asked) > 0
 		return b.sendReplies(ctx, tx, asked)
 	})
@@ -87,11 +77,22 @@ func (b *batch) tell(ctx context.Context) error {
 		return err
 	}
 	b.cfg.probe(probeTold)
-	changes.tell(ids)
+	for _, r := range running {
+		ends = append(ends, r.entry)
+	}
+	notifyWatchers(ends)
 	if replied {
 		b.cfg.Wake()
 	}
 	return nil
+}
+
+func notifyWatchers(entries []*entry) {
+	ids := make([]uuid.UUID, len(entries))
+	for i, e := range entries {
+		ids[i] = e.command.ID
+	}
+	changes.tell(ids)
 }
 
 // ends are the commands that have ended and that want is true for, in the order in which everybody locks them. Of two
@@ -134,15 +135,17 @@ func (b *batch) running() []runner {
 	return all
 }
 
-// asking are those among entries whose end took effect and whose sender wants to be told.
-func asking(entries map[uuid.UUID]*entry, changed []uuid.UUID) []*entry {
-	var asked []*entry
-	for _, id := range changed {
-		if e := entries[id]; e != nil && e.command.ReplyTo != "" {
-			asked = append(asked, e)
+// awaitingReply reads the result of finishSQL. It returns the entries that it finished and whose sender wants a reply.
+func awaitingReply(rows pgx.Rows, ends []*entry) (asked []*entry, err error) {
+	var id uuid.UUID
+	_, err = pgx.ForEachRow(rows, []any{&id}, func() error {
+		i, found := slices.BinarySearchFunc(ends, id, func(e *entry, id uuid.UUID) int { return bytes.Compare(e.command.ID[:], id[:]) })
+		if found && ends[i].command.ReplyTo != "" {
+			asked = append(asked, ends[i])
 		}
-	}
-	return asked
+		return nil
+	})
+	return asked, err
 }
 
 // sendReplies writes replies into the outbox. One that cannot be sent at all is named in the log; it must not hold what
@@ -182,13 +185,9 @@ func finishArgs(ends []*entry) []any {
 		if v.state == bus.OperationDone {
 			fraction = 1
 		}
-		stream := ""
-		if !v.stream.IsZero() {
-			stream = v.stream.String()
-		}
 		ids, scopes, types, states = append(ids, c.ID.String()), append(scopes, scopeOf(c)), append(types, c.Type), append(states, string(v.state))
 		notes, codes, reasons = append(notes, note), append(codes, v.code), append(reasons, v.reason)
-		contentTypes, streams, tokens = append(contentTypes, v.contentType), append(streams, stream), append(tokens, tokenText(v.token))
+		contentTypes, streams, tokens = append(contentTypes, v.contentType), append(streams, textOf(v.stream)), append(tokens, textOf(v.token))
 		fractions[i], results[i], versions[i] = float32(fraction), append([]byte{}, v.result...), int64(v.version)
 		deadlines[i] = deadlineOf(c)
 		accepted[i] = e.event.RecordedAt

@@ -1,8 +1,10 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 	"time"
@@ -41,7 +43,7 @@ const (
 func named(ctx context.Context, c bus.Command) (bus.Command, error) {
 	c.Metadata = c.Metadata.Merge(eventstore.MetadataFrom(ctx))
 	c.Scope = scopeOf(c)
-	if c.Key != "" && c.Key != c.ID.String() {
+	if hasCallerKey(c) {
 		c.ID = OperationID(c.Scope, c.Key)
 	}
 	if c.ID == uuid.Nil {
@@ -61,9 +63,7 @@ func message(c bus.Command) (outbox.Message, error) {
 		return outbox.Message{}, err
 	}
 	headers := make(map[string]string, len(c.Metadata.Headers)+6)
-	for name, value := range c.Metadata.Headers {
-		headers[name] = value
-	}
+	maps.Copy(headers, c.Metadata.Headers)
 	set := func(name, value string) {
 		if value != "" {
 			headers[name] = value
@@ -86,23 +86,15 @@ func message(c bus.Command) (outbox.Message, error) {
 	}
 	metadata := c.Metadata
 	metadata.Headers = headers
-	m := outbox.Message{
-		Topic: Topic, Key: c.Target, ID: c.ID, Type: c.Type, ContentType: c.ContentType, Data: c.Data, Metadata: metadata,
-	}
-	if m.Key == "" {
-		m.Key = c.ID.String()
-	}
-	return m, nil
+	return outbox.Message{
+		Topic: Topic, Key: cmp.Or(c.Target, c.ID.String()), ID: c.ID, Type: c.Type, ContentType: c.ContentType, Data: c.Data, Metadata: metadata,
+	}, nil
 }
 
 // check refuses what could not be carried out later, while somebody can still be told. What is left is checked by the
 // outbox.
 func check(c bus.Command) error {
-	key := c.Key
-	if key == "" {
-		key = c.ID.String()
-	}
-	if err := (eventstore.Claim{Scope: c.Scope, Key: key}).Validate(); err != nil {
+	if err := (eventstore.Claim{Scope: c.Scope, Key: keyOf(c)}).Validate(); err != nil {
 		return err
 	}
 	if c.Payload != nil && len(c.Data) == 0 {
