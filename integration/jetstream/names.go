@@ -4,12 +4,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/integration/internal/names"
+	"github.com/daybook-go/daybook/internal/broker"
 )
 
 // assetName is the name of a topic's stream, or of a durable consumer.
 func assetName(name string) string {
-	return names.For(name, !strings.ContainsAny(name, " .*>/\\\ufffd"))
+	return broker.Name(name, !strings.ContainsAny(name, " .*>/\\\ufffd"))
 }
 
 // subject is the topic itself if that is a literal subject outside the namespaces of NATS.
@@ -19,5 +19,5 @@ func subject(topic string) string {
 	invalid := slices.ContainsFunc(tokens, func(token string) bool {
 		return token == "" || token == "*" || token == ">" || strings.ContainsAny(token, " \ufffd")
 	})
-	return names.For(topic, !reserved && !invalid)
+	return broker.Name(topic, !reserved && !invalid)
 }

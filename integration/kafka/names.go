@@ -9,7 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/daybook-go/daybook/integration/internal/names"
+	"github.com/daybook-go/daybook/internal/broker"
 )
 
 var legalTopic = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
@@ -18,7 +18,7 @@ var legalTopic = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
 // it; then it is a readable prefix with a hash. The publishers and subscribers of this package take the Daybook name.
 func TopicName(topic string) string {
 	reserved := []string{".", "..", "__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"}
-	return names.For(topic, legalTopic.MatchString(topic) && !slices.Contains(reserved, topic))
+	return broker.Name(topic, legalTopic.MatchString(topic) && !slices.Contains(reserved, topic))
 }
 
 // marshaler and subscriber apply TopicName.

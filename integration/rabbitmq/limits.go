@@ -7,7 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/daybook-go/daybook/integration/internal/names"
+	"github.com/daybook-go/daybook/internal/broker"
 )
 
 const (
@@ -21,14 +21,14 @@ const (
 
 // exchangeName avoids the prefix that RabbitMQ reserves. The predeclared fanout exchange is usable.
 func exchangeName(topic string) string {
-	return names.For(topic, !strings.HasPrefix(topic, "amq.") || topic == "amq.fanout")
+	return broker.Name(topic, !strings.HasPrefix(topic, "amq.") || topic == "amq.fanout")
 }
 
 func queueName(topic, subscriber string) string {
 	if name := topic + "." + subscriber; len(name) <= maxName && !strings.HasPrefix(name, "amq.") {
 		return name
 	}
-	return names.Derive(topic + "\x00" + subscriber)
+	return broker.DeriveName(topic + "\x00" + subscriber)
 }
 
 var errHeaders = errors.New("rabbitmq: headers exceed a limit of AMQP")

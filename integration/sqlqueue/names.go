@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/integration/internal/names"
+	"github.com/daybook-go/daybook/internal/broker"
 )
 
 const (
@@ -39,14 +39,14 @@ func (n *tableNames) lookUp(ctx context.Context, topic string) (string, error) {
 	if name, ok := n.known.Load(topic); ok {
 		return name.(string), nil
 	}
-	if name := names.For(topic, legalTopic.MatchString(topic)); name != topic {
+	if name := broker.Name(topic, legalTopic.MatchString(topic)); name != topic {
 		return name, nil
 	}
 	var (
 		moved, hasMessages, hasOffsets, foreign bool
 		comment                                 string
 	)
-	derived := names.Derive(topic)
+	derived := broker.DeriveName(topic)
 	err := n.pool.QueryRow(ctx, relationsSQL, messagesTable(derived), messagesTable(topic), messagesTable("offsets_"+topic)).
 		Scan(&moved, &hasMessages, &hasOffsets, &foreign, &comment)
 	if err != nil {
@@ -87,7 +87,7 @@ func (n *tableNames) create(ctx context.Context, topic string, initialize func(n
 	if err != nil || owner == topic {
 		return name, err
 	}
-	name = names.Derive(topic)
+	name = broker.DeriveName(topic)
 	return name, initialize(name)
 }
 

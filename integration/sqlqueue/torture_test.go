@@ -20,10 +20,10 @@ var clients = brokertest.Clients{
 
 func TestMain(m *testing.M) { brokertest.Main(m, clients) }
 
-// broker is a server of its own, so that its end is not that of the store.
-type broker struct{ *pgserver.Server }
+// server is separate, so that its end is not that of the store.
+type server struct{ *pgserver.Server }
 
-func serve(t *testing.T) broker {
+func serve(t *testing.T) server {
 	t.Helper()
 	s, err := pgserver.Start(t.Context(), pgserver.Options{})
 	if err != nil {
@@ -34,12 +34,12 @@ func serve(t *testing.T) broker {
 			t.Error(err)
 		}
 	})
-	return broker{s}
+	return server{s}
 }
 
-func (b broker) Address() string { return b.URL() }
+func (b server) Address() string { return b.URL() }
 
-func (b broker) Restart() error {
+func (b server) Restart() error {
 	if err := b.Kill(); err != nil {
 		return err
 	}

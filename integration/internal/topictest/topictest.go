@@ -10,7 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration/brokertest"
-	"github.com/daybook-go/daybook/integration/internal/names"
+	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/livetest"
 )
 
@@ -18,7 +18,7 @@ import (
 func Topics() []string {
 	long := strings.Repeat("x", 199)
 	return []string{
-		"ledger", "ledger.postings", "ledger-postings", "ledger postings", "ledger/postings", names.Derive("ledger postings"),
+		"ledger", "ledger.postings", "ledger-postings", "ledger postings", "ledger/postings", broker.DeriveName("ledger postings"),
 		"ledger.*", ">", "..", "ledger.", "Café", "注文\ufffd", `100%s"';\`, "$JS.API.INFO", "_INBOX.x", "amq", "amq.topic", "__consumer_offsets",
 		"offsets_ledger", "ledger_pkey", "offsets_late", "late", long[:45], long[:46], long[:53], long + "a", long + "b",
 	}

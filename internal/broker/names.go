@@ -1,5 +1,4 @@
-// Package names derives broker names for topics that a broker cannot use as they are.
-package names
+package broker
 
 import (
 	"crypto/sha256"
@@ -12,18 +11,18 @@ var (
 	derived = regexp.MustCompile(`^[A-Za-z0-9_]{1,20}--[0-9a-f]{20}$`)
 )
 
-// For returns name if the broker can use it, and a derived name otherwise. A name that looks derived is not kept: it
+// Name returns name if the broker can use it, and a derived name otherwise. A name that looks derived is not kept: it
 // could be the derived name of another topic.
-func For(name string, usable bool) string {
+func Name(name string, usable bool) string {
 	if name == "" || usable && !derived.MatchString(name) {
 		return name
 	}
-	return Derive(name)
+	return DeriveName(name)
 }
 
-// Derive returns a readable prefix of name, two dashes, and 80 bits of its SHA-256. The result has at most 42 bytes and is
+// DeriveName returns a readable prefix of name, two dashes, and 80 bits of its SHA-256. The result has at most 42 bytes and is
 // valid on every supported broker. Brokers store data under it, so the rule must never change.
-func Derive(name string) string {
+func DeriveName(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	return fmt.Sprintf("%.20s--%x", unsafe.ReplaceAllString(name, "_"), sum[:10])
 }
