@@ -1,8 +1,7 @@
-// Package integration is the module of Daybook's tests with real message brokers. It is a module of its own, so that
-// who uses Daybook does not depend on the clients of six brokers.
+// Package integration tests the broker packages below outbox against running brokers. It is a separate module so that
+// Daybook does not depend on broker servers.
 //
-// Each folder is a broker: how it is set up with Daybook, a classifier of its errors for [outbox.Config], and a test in
-// which everything that can be killed is killed:
+// Each directory tests one broker, also while relays, consumers and the broker are killed:
 //
 //	jetstream    NATS JetStream, also as three nodes of which one is lost
 //	rabbitmq     RabbitMQ with quorum queues
@@ -15,6 +14,4 @@
 //
 //	go run ./cmd/dev integration           a tenth of the size
 //	FULL=1 go run ./cmd/dev integration    all of it
-//
-// [outbox.Config]: https://pkg.go.dev/github.com/daybook-go/daybook/outbox#Config
 package integration

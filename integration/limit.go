@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/daybook-go/daybook/internal/broker"
 )
 
 // TooLargeError is a message that [Limit] has refused.
@@ -18,8 +20,6 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("integration: publish on %q: message %s has %d bytes, and %d are allowed", e.Topic, e.ID, e.Size, e.Of)
 }
 
-// region limit
-
 // Limit refuses messages that a broker would not take for their size, with a [*TooLargeError]. It is for brokers that
 // answer such a message by closing the connection, which looks as if they were away: no classifier can tell. The size is
 // that of payload and metadata; leave some room for how the client packs them. Limit(p, max) is as safe for concurrent
@@ -33,15 +33,9 @@ type limited struct {
 
 func (l limited) Publish(topic string, messages ...*message.Message) error {
 	for _, m := range messages {
-		size := len(m.UUID) + len(m.Payload)
-		for k, v := range m.Metadata {
-			size += len(k) + len(v)
-		}
-		if size > l.bytes {
+		if size := broker.Size(m); size > l.bytes {
 			return &TooLargeError{Topic: topic, ID: m.UUID, Size: size, Of: l.bytes}
 		}
 	}
 	return l.Publisher.Publish(topic, messages...)
 }
-
-// endregion

@@ -55,8 +55,21 @@ func (d *dev) test(ctx context.Context, args []string) error {
 			env = append(env, "DAYBOOK_TEST_SCALE="+cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01"))
 			args = quickArgs(args)
 		}
-		return d.command(ctx, ".", env, testArgs(false, timeLimit(), args)...)
+		return d.runTests(ctx, env, testArgs(false, timeLimit(), args))
 	})
+}
+
+// runTests narrows ./... to the packages that have tests. go test would compile the others too, and with them the
+// broker clients.
+func (d *dev) runTests(ctx context.Context, env, argv []string) error {
+	if i := slices.Index(argv, "./..."); i >= 0 {
+		tested, err := d.output(ctx, d.root, "go", "list", "-find", "-f", "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}", "./...")
+		if err != nil {
+			return err
+		}
+		argv = slices.Replace(argv, i, i+1, strings.Fields(tested)...)
+	}
+	return d.command(ctx, ".", env, argv...)
 }
 
 // quickArgs leaves vet to lint, and skips long tests unless the caller selects tests by name. Tests often wait, so the
@@ -73,7 +86,7 @@ func quickArgs(args []string) []string {
 func (d *dev) torture(ctx context.Context, args []string) error {
 	race, why := raceDetector(ctx)
 	err := d.withTestServer(ctx, func(env []string) error {
-		return d.command(ctx, ".", env, testArgs(race, timeLimit(), args)...)
+		return d.runTests(ctx, env, testArgs(race, timeLimit(), args))
 	})
 	if !race {
 		fmt.Fprintln(d.out, "NOTE: the tests ran WITHOUT the race detector:", why)

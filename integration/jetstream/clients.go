@@ -1,19 +1,23 @@
-// Package jetstream is NATS JetStream with Daybook: how streams, publishers and subscribers are set up, which errors mean
-// what, and a server within the process.
+// Package jetstream tests package outbox/jetstream and keeps the constructors that preceded it.
+// It can also run a NATS server in the process.
 package jetstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
-	wnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/nats-io/nats.go"
-)
 
-// region stream
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/integration/internal/legacy"
+	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/jetstream"
+)
 
 // MakeStream makes the stream of a topic, on as many servers as replicas says, or adapts the one that is there. It
 // belongs where you migrate: a topic without a stream is not published. Stream and subject are named like the topic.
@@ -29,7 +33,7 @@ func MakeStream(ctx context.Context, url, topic string, replicas int) error {
 		return fmt.Errorf("jetstream: make stream %q: %w", topic, err)
 	}
 	cfg := &nats.StreamConfig{
-		Name: assetName(topic), Subjects: []string{subject(topic)}, // one subject, one stream: one order for all partitions
+		Name: broker.NATSName(topic), Subjects: []string{broker.NATSSubject(topic)}, // one subject, one stream: one order for all partitions
 		Storage: nats.FileStorage, Replicas: replicas,
 		Retention: nats.LimitsPolicy, MaxAge: 24 * time.Hour, // the outbox keeps what followers lack
 	}
@@ -42,47 +46,76 @@ func MakeStream(ctx context.Context, url, topic string, replicas int) error {
 	return nil
 }
 
-// endregion
-
-// region connection
-
-// connection are the options of every connection of a relay or follower.
-func connection() []nats.Option {
-	return []nats.Option{
-		nats.MaxReconnects(-1),                     // the default gives up after two minutes, for good
-		nats.ReconnectWait(250 * time.Millisecond), // between attempts
-		nats.ReconnectBufSize(-1),                  // refuse at once what cannot be sent, the relay repeats it
-	}
+func connect(url string) (outbox.Broker, error) {
+	return legacy.Connect(jetstream.New(cmp.Or(url, nats.DefaultURL), jetstream.Config{NoCreate: true}))
 }
 
-// endregion
-
-// region publisher
-
-// NewPublisher connects the publisher of a relay. Publish returns when JetStream has confirmed.
+// NewPublisher connects a publisher that does not create streams.
+//
+// Deprecated: Use [jetstream.New].
 func NewPublisher(url string) (message.Publisher, error) {
-	conn, err := nats.Connect(url, connection()...)
+	b, err := connect(url)
 	if err != nil {
 		return nil, err
 	}
-	js, err := conn.JetStream()
-	if err != nil {
-		conn.Close()
-		return nil, err
-	}
-	inner, err := wnats.NewPublisherWithNatsConn(conn, wnats.PublisherPublishConfig{
-		Marshaler:         &wnats.NATSMarshaler{},
-		SubjectCalculator: wnats.DefaultSubjectCalculator,
-		JetStream: wnats.JetStreamConfig{
-			TrackMsgId:     false,                                        // a new leader may refuse what the old one had in hand
-			PublishOptions: []nats.PubOpt{nats.AckWait(3 * time.Second)}, // then the relay tries again
-		},
-	}, nil)
-	if err != nil {
-		conn.Close()
-		return nil, err
-	}
-	return publisher{inner, js}, nil
+	return publisher{legacy.Publisher{Publisher: b}}, nil
 }
 
-// endregion
+type publisher struct{ message.Publisher }
+
+func (p publisher) Publish(topic string, messages ...*message.Message) error {
+	err := p.Publisher.Publish(topic, messages...)
+	if errors.Is(err, nats.ErrNoMatchingStream) {
+		return &NoStreamError{topic, nats.ErrNoStreamResponse}
+	}
+	return err
+}
+
+// NoStreamError says that JetStream answers, and has no stream for a topic.
+type NoStreamError struct {
+	Topic string
+	Err   error
+}
+
+// Error names the topic and the remedy.
+func (e *NoStreamError) Error() string {
+	return fmt.Sprintf("jetstream: publish on %q: no stream takes this subject: make one: %v", e.Topic, e.Err)
+}
+
+// Unwrap returns what the client said.
+func (e *NoStreamError) Unwrap() error { return e.Err }
+
+// Subscriber is a Watermill subscriber with a connection of its own.
+type Subscriber struct{ message.Subscriber }
+
+// NewSubscriber connects a subscriber that receives the messages published from now on.
+//
+// Deprecated: Use [jetstream.New].
+func NewSubscriber(url string) (*Subscriber, error) {
+	b, err := connect(url)
+	if err != nil {
+		return nil, err
+	}
+	return &Subscriber{b}, nil
+}
+
+// NewDurable connects a durable subscriber that starts at the beginning of the stream.
+//
+// Deprecated: Use [jetstream.New].
+func NewDurable(url, name string) (*Subscriber, error) {
+	b, err := connect(url)
+	if err != nil {
+		return nil, err
+	}
+	return &Subscriber{legacy.Durable(b, name)}, nil
+}
+
+// Classify classifies a publish error.
+//
+// Deprecated: Use [jetstream.Classify].
+func Classify(err error) eventstore.FailureKind {
+	if _, ok := errors.AsType[*NoStreamError](err); ok {
+		return eventstore.Permanent
+	}
+	return jetstream.Classify(err)
+}

@@ -72,7 +72,12 @@ func newCluster(t *testing.T) *cluster {
 		}
 	})
 	c.eventually("the nodes find each other", func() error { return ready(t.Context(), "nats://"+c.address) })
-	c.eventually("the stream is made", func() error { return MakeStream(t.Context(), "nats://"+c.address, brokertest.Topic, 3) })
+	b := defaults.Broker(t, c.address)
+	defer b.Close()
+	c.eventually("the stream is created", func() error {
+		_, err := b.Subscribe(t.Context(), brokertest.Topic)
+		return err
+	})
 	return c
 }
 

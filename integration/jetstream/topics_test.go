@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/integration/internal/topictest"
+	"github.com/daybook-go/daybook/internal/broker"
 )
 
 func TestTopics(t *testing.T) {
@@ -30,7 +31,7 @@ func TestTopics(t *testing.T) {
 
 func TestUsableNamesAreKept(t *testing.T) {
 	for _, c := range [][2]string{
-		{assetName("Café_0-$"), "Café_0-$"}, {subject("Café_0-$"), "Café_0-$"}, {subject("ledger.postings"), "ledger.postings"},
+		{broker.NATSName("Café_0-$"), "Café_0-$"}, {broker.NATSSubject("Café_0-$"), "Café_0-$"}, {broker.NATSSubject("ledger.postings"), "ledger.postings"},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("%q became %q", c[1], c[0])

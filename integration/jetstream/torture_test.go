@@ -4,25 +4,19 @@ import (
 	"context"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/outbox/jetstream"
 )
 
-var clients = brokertest.Clients{
-	Publisher:  func(address string) (message.Publisher, error) { return NewPublisher("nats://" + address) },
-	Subscriber: func(address, _ string) (message.Subscriber, error) { return NewSubscriber("nats://" + address) },
-	Witness:    func(address string) (message.Subscriber, error) { return NewDurable("nats://"+address, "witness") },
-	Classify:   Classify,
-	Serve:      serve,
-}
+var (
+	defaults = adaptertest.With(jetstream.New, jetstream.Config{})
+	clients  = defaults.Clients(jetstream.Classify, serve)
+)
 
 func TestMain(m *testing.M) { brokertest.Main(m, clients) }
 
 func TestTorture(t *testing.T) {
 	s := brokertest.Serve(t, func(ctx context.Context, address string) error { return ready(ctx, "nats://"+address) })
-	if err := MakeStream(t.Context(), "nats://"+s.Address(), brokertest.Topic, 1); err != nil {
-		t.Fatal(err)
-	}
 	brokertest.Torture(t, clients, s)
 }

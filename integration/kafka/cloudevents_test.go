@@ -39,12 +39,12 @@ func TestCloudEventsSDKReadsTheKafkaBinding(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	publisher, err := NewPublisher(cluster.ListenAddrs()...)
+	publisher, err := defaults(cluster.ListenAddrs()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer publisher.Close()
-	relay, err := outbox.NewRelay(pool, store.Outbox(), outbox.KafkaBinding(publisher), outbox.Config{HeadTopics: []string{topic}})
+	relay, err := outbox.NewRelay(pool, store.Outbox(), publisher, outbox.Config{HeadTopics: []string{topic}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,19 +1,20 @@
 package kafka
 
 import (
+	"regexp"
 	"testing"
 
-	"github.com/IBM/sarama"
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"github.com/daybook-go/daybook/integration/internal/topictest"
+	"github.com/daybook-go/daybook/outbox/kafka"
 )
 
 func TestTopics(t *testing.T) {
 	var topics []string
 	for _, topic := range topictest.Topics() {
-		name := TopicName(topic)
-		if !legalTopic.MatchString(name) { // the fake accepts any seeded name
+		name := kafka.TopicName(topic)
+		if !regexp.MustCompile(`^[A-Za-z0-9._-]+$`).MatchString(name) { // the fake accepts any seeded name
 			t.Errorf("topic %q has the illegal name %q", topic, name)
 		}
 		topics = append(topics, name)
@@ -27,7 +28,7 @@ func TestTopics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := newSubscriber(cluster.ListenAddrs(), sarama.OffsetOldest)
+	s, err := NewSubscriber(cluster.ListenAddrs()...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +37,7 @@ func TestTopics(t *testing.T) {
 
 func TestUsableNamesAreKept(t *testing.T) {
 	for _, c := range [][2]string{
-		{TopicName("ledger.postings"), "ledger.postings"}, {TopicName("__Ledger-1"), "__Ledger-1"},
+		{kafka.TopicName("ledger.postings"), "ledger.postings"}, {kafka.TopicName("__Ledger-1"), "__Ledger-1"},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("%q became %q", c[1], c[0])

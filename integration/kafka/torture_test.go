@@ -8,21 +8,17 @@ import (
 	"testing"
 
 	"github.com/IBM/sarama"
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/outbox/kafka"
 )
 
-var clients = brokertest.Clients{
-	Publisher:  func(address string) (message.Publisher, error) { return NewPublisher(address) },
-	Subscriber: func(address, _ string) (message.Subscriber, error) { return NewSubscriber(address) },
-	Witness: func(address string) (message.Subscriber, error) {
-		return newSubscriber([]string{address}, sarama.OffsetOldest)
-	},
-	Classify: Classify,
-	Serve:    serve,
-}
+var (
+	defaults = adaptertest.With(kafka.New, kafka.Config{})
+	clients  = defaults.Clients(kafka.Classify, serve)
+)
 
 const partitions = 8
 

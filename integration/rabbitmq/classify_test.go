@@ -53,6 +53,7 @@ func TestClassify(t *testing.T) {
 	brokertest.Taken(t, p, "plain", brokertest.Message(5000))
 	brokertest.Refused(t, p, "plain", brokertest.Message(MaxMessage), "are allowed", Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "other", brokertest.Message(10), "PRECONDITION_FAILED", Classify, eventstore.Permanent)
+	const maxName, maxHeaders, headerOverhead = 255, 128<<10 - 256, 6
 	longName, largest, tooLarge := brokertest.Message(10), brokertest.Message(10), brokertest.Message(10)
 	longName.Metadata[strings.Repeat("x", maxName+1)] = "x"
 	largest.Metadata = map[string]string{"x": strings.Repeat("x", maxHeaders-headerOverhead-1)}
@@ -60,9 +61,10 @@ func TestClassify(t *testing.T) {
 	brokertest.Refused(t, p, "plain", longName, "use at most", Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "plain", tooLarge, "use at most", Classify, eventstore.Permanent)
 	brokertest.Taken(t, p, "plain", largest)
+	brokertest.Taken(t, defaults.Broker(t, s.Address()), "plain", largest) // also into the history
 
 	// Without Limit: the server closes the channel, and the client does not say why.
-	cfg := settings(s.Address(), "")
+	cfg := amqp.NewDurablePubSubConfig(s.Address(), nil)
 	cfg.Publish.ConfirmDelivery = true
 	bare, err := amqp.NewPublisher(cfg, watermill.NopLogger{})
 	if err != nil {
@@ -81,7 +83,7 @@ func TestClassify(t *testing.T) {
 		t.Error("the queue takes more than it may")
 	}
 	brokertest.Refused(t, p, "full", brokertest.Message(10), "delivery not confirmed", Classify, eventstore.Environment)
-	brokertest.Refused(t, bare, "plain", tooLarge, "", Classify, eventstore.Environment) // without headerLimit
+	brokertest.Refused(t, bare, "plain", tooLarge, "", Classify, eventstore.Environment) // without the header check
 
 	s.Server.(brokertest.Killer).Kill()
 	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment)

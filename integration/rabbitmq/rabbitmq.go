@@ -1,4 +1,4 @@
-// Package rabbitmq is RabbitMQ with Daybook: how publishers and subscribers are set up, and which errors mean what.
+// Package rabbitmq tests package outbox/rabbitmq and keeps the constructors that preceded it.
 package rabbitmq
 
 import (
@@ -12,46 +12,34 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration"
+	"github.com/daybook-go/daybook/integration/internal/legacy"
+	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/outbox/rabbitmq"
 )
 
-// region publisher
-
-// MaxMessage is the greatest message that is published: less than the server's max_message_size. To what is larger the
-// server answers by closing the channel, and the client says only that it was not confirmed.
+// MaxMessage is the size limit of [NewPublisher] in bytes.
 const MaxMessage = 16 << 20
 
-// settings are those of both sides: a topic is a fanout exchange, and each follower has a queue of its own.
-func settings(url, name string) amqp.Config {
-	cfg := amqp.NewDurablePubSubConfig(url, func(topic string) string { return queueName(topic, name) })
-	cfg.Exchange.GenerateName = exchangeName
-	cfg.Connection.Reconnect = &amqp.ReconnectConfig{
-		BackoffInitialInterval: 250 * time.Millisecond, BackoffMultiplier: 1.5, BackoffMaxInterval: 5 * time.Second,
-	}
-	return cfg
-}
-
-// NewPublisher connects the publisher of a relay. Publish returns when a majority of each queue's nodes has the message.
+// NewPublisher connects a publisher that declares no history stream.
+//
+// Deprecated: Use [rabbitmq.New].
 func NewPublisher(url string) (message.Publisher, error) {
-	cfg := settings(url, "")
-	cfg.Publish.ConfirmDelivery = true
-	cfg.Publish.ChannelPoolSize = 16 // at least outbox.Config.Lanes; a channel for each message is slow
-	p, err := amqp.NewPublisher(cfg, watermill.NopLogger{})
+	b, err := legacy.Connect(rabbitmq.New(url, rabbitmq.Config{NoHistory: true}))
 	if err != nil {
 		return nil, err
 	}
-	return integration.Limit(headerLimit{p}, MaxMessage), nil
+	return integration.Limit(legacy.Publisher{Publisher: b}, MaxMessage), nil
 }
 
-// endregion
-
-// region subscriber
-
-// NewSubscriber connects a follower, which gets what is published from its first subscription on, in order. The name is
-// that of a runner in a process. A queue that nobody reads is removed after an hour.
+// NewSubscriber connects a subscriber with the quorum queue topic.name, which is deleted after an hour without a reader.
 //
-// The queue is named topic.name, so "a.b" with "c" shares the queue of "a" with "b.c". Names without dots never collide.
+// Deprecated: Use [rabbitmq.New].
 func NewSubscriber(url, name string) (message.Subscriber, error) {
-	cfg := settings(url, name)
+	cfg := amqp.NewDurablePubSubConfig(url, func(topic string) string { return broker.AMQPQueue(topic, name) })
+	cfg.Exchange.GenerateName = broker.AMQPExchange
+	cfg.Connection.Reconnect = &amqp.ReconnectConfig{
+		BackoffInitialInterval: 250 * time.Millisecond, BackoffMultiplier: 1.5, BackoffMaxInterval: 5 * time.Second,
+	}
 	cfg.Queue.Arguments = amqp091.Table{
 		"x-queue-type": "quorum",
 		"x-expires":    time.Hour.Milliseconds(),
@@ -60,24 +48,12 @@ func NewSubscriber(url, name string) (message.Subscriber, error) {
 	return amqp.NewSubscriber(cfg, watermill.NopLogger{})
 }
 
-// endregion
-
-// region classify
-
-// Classify judges errors of the publisher, for outbox.Config. A message that is not confirmed is Environment: the client
-// says the same for a queue that is full and for a connection that broke.
+// Classify classifies a publish error.
+//
+// Deprecated: Use [rabbitmq.Classify].
 func Classify(err error) eventstore.FailureKind {
-	var large *integration.TooLargeError
-	var said *amqp091.Error
-	switch {
-	case errors.As(err, &large):
+	if _, ok := errors.AsType[*integration.TooLargeError](err); ok {
 		return eventstore.Permanent
-	case errors.Is(err, amqp091.ErrFieldType), errors.Is(err, errHeaders): // a header that cannot be sent
-		return eventstore.Permanent
-	case errors.As(err, &said) && (said.Code == amqp091.PreconditionFailed || said.Code == amqp091.ContentTooLarge):
-		return eventstore.Permanent // the topic's exchange is of another kind, or the message too large
 	}
-	return eventstore.Environment
+	return rabbitmq.Classify(err)
 }
-
-// endregion

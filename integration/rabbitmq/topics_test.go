@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/integration/internal/topictest"
+	"github.com/daybook-go/daybook/internal/broker"
 )
 
 func TestTopics(t *testing.T) {
@@ -23,7 +24,7 @@ func TestTopics(t *testing.T) {
 
 func TestUsableNamesAreKept(t *testing.T) {
 	for _, c := range [][2]string{
-		{exchangeName("Café 0"), "Café 0"}, {queueName("ledger.postings", "a"), "ledger.postings.a"},
+		{broker.AMQPExchange("Café 0"), "Café 0"}, {broker.AMQPQueue("ledger.postings", "a"), "ledger.postings.a"},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("%q became %q", c[1], c[0])

@@ -1,20 +1,18 @@
 package rabbitmq
 
 import (
-	"errors"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/rabbitmq"
 )
 
-var clients = brokertest.Clients{
-	Publisher:  NewPublisher,
-	Subscriber: NewSubscriber,
-	Witness:    func(url string) (message.Subscriber, error) { return NewSubscriber(url, "witness") },
-	Classify:   Classify,
-}
+var (
+	defaults = adaptertest.With(rabbitmq.New, rabbitmq.Config{})
+	clients  = defaults.Clients(rabbitmq.Classify, nil)
+)
 
 func TestMain(m *testing.M) { brokertest.Main(m, clients) }
 
@@ -22,14 +20,14 @@ func TestTorture(t *testing.T) {
 	// A node that is killed just after declaring a quorum queue can restart with that queue leaderless, and then confirms
 	// nothing on its exchange. So the queues are on disk before the first kill, as in a running system.
 	broker := serve(t, "")
-	for _, name := range []string{"witness", "consumer-by_log", "consumer-by_outbox"} {
-		s, err := NewSubscriber(broker.Address(), name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := errors.Join(s.(message.SubscribeInitializer).SubscribeInitialize(brokertest.Topic), s.Close()); err != nil {
-			t.Fatal(err)
-		}
+	b := defaults.Broker(t, broker.Address())
+	messages := adaptertest.Subscribe(t, b.Durable("witness"), brokertest.Topic)
+	head := brokertest.Message(1)
+	head.Metadata[outbox.HeaderKind] = "head" // the witness ignores it
+	brokertest.Taken(t, b, brokertest.Topic, head)
+	adaptertest.Expect(t, messages, head).Ack()
+	if err := b.Close(); err != nil {
+		t.Fatal(err)
 	}
 	broker.restartCleanly(t)
 	brokertest.Torture(t, clients, broker)

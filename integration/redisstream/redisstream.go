@@ -1,84 +1,63 @@
-// Package redisstream is Redis streams with Daybook: how publishers and subscribers are set up, and which errors mean
-// what.
+// Package redisstream tests package outbox/redisstream and keeps the constructors that preceded it.
 package redisstream
 
 import (
 	"errors"
-	"strings"
-	"time"
 
-	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration"
+	"github.com/daybook-go/daybook/integration/internal/legacy"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/redisstream"
 )
 
-// region publisher
-
-// MaxMessage is the greatest message that is published: less than the server's proto-max-bulk-len. What is larger makes
-// the server close the connection, and does not come from it as an error.
+// MaxMessage is the size limit of [NewPublisher] in bytes.
 const MaxMessage = 16 << 20
 
-// NewPublisher connects the publisher of a relay. A stream keeps about a million entries; followers need none of them.
+// open takes host:port or the path of a Unix socket.
+func open(address string) (outbox.Broker, error) {
+	return redisstream.New("localhost", redisstream.Config{Configure: func(o *redis.Options) { o.Network, o.Addr = "", address }})
+}
+
+// NewPublisher returns a publisher whose streams keep about a million messages.
+//
+// Deprecated: Use [redisstream.New].
 func NewPublisher(address string) (message.Publisher, error) {
-	client := redis.NewClient(&redis.Options{
-		Addr: address, ContextTimeoutEnabled: true, // let what is published end with the relay
-	})
-	p, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: client, DefaultMaxlen: 1_000_000}, nil)
+	b, err := open(address)
 	if err != nil {
-		return nil, errors.Join(err, client.Close())
+		return nil, err
 	}
-	return integration.Limit(p, MaxMessage), nil
+	return integration.Limit(b, MaxMessage), nil
 }
 
-// endregion
+// NewSubscriber returns a subscriber that receives the messages published from now on.
+//
+// Deprecated: Use [redisstream.New].
+func NewSubscriber(address string) (message.Subscriber, error) { return NewDurable(address, "") }
 
-// region subscriber
-
-// NewSubscriber connects a follower, which gets what is published from now on, in order. The server keeps nothing for it.
-func NewSubscriber(address string) (message.Subscriber, error) {
-	client := redis.NewClient(&redis.Options{Addr: address})
-	s, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{
-		Client: client, ConsumerGroup: "", FanOutOldestId: "$", // every follower gets everything
-		DisableIndefiniteInitialBlock: true, // else a subscription of a quiet topic never ends
-	}, nil)
-	if err != nil {
-		return nil, errors.Join(err, client.Close())
-	}
-	return s, nil
-}
-
-// endregion
-
-// NewDurable connects a plain subscriber, for which the server keeps what it has not acknowledged, from the beginning of
-// the stream.
+// NewDurable returns a member of a consumer group that starts at the beginning of the stream.
+//
+// Deprecated: Use [redisstream.New].
 func NewDurable(address, group string) (message.Subscriber, error) {
-	client := redis.NewClient(&redis.Options{Addr: address})
-	s, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{
-		Client: client, ConsumerGroup: group, Consumer: "one", OldestId: "0", DisableIndefiniteInitialBlock: true,
-		ClaimInterval: time.Second, MaxIdleTime: 5 * time.Second,
-	}, nil)
+	b, err := open(address)
 	if err != nil {
-		return nil, errors.Join(err, client.Close())
+		return nil, err
 	}
-	return s, nil
+	if group == "" {
+		return struct{ message.Subscriber }{b}, nil // hides Durable from inboxes
+	}
+	return legacy.Durable(b, group), nil
 }
 
-// region classify
-
-// Classify judges errors of the publisher, for outbox.Config.
+// Classify classifies a publish error.
+//
+// Deprecated: Use [redisstream.Classify].
 func Classify(err error) eventstore.FailureKind {
-	var large *integration.TooLargeError
-	var said redis.Error
-	switch {
-	case errors.As(err, &large):
-		return eventstore.Permanent
-	case errors.As(err, &said) && strings.HasPrefix(said.Error(), "WRONGTYPE"): // the topic's key is no stream
+	if _, ok := errors.AsType[*integration.TooLargeError](err); ok {
 		return eventstore.Permanent
 	}
-	return eventstore.Environment // no connection, OOM, LOADING, READONLY, MISCONF, NOREPLICAS, NOPERM, …
+	return redisstream.Classify(err)
 }
-
-// endregion

@@ -6,18 +6,17 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/outbox/redisstream"
 )
 
-var clients = brokertest.Clients{
-	Publisher:  NewPublisher,
-	Subscriber: func(address, _ string) (message.Subscriber, error) { return NewSubscriber(address) },
-	Witness:    func(address string) (message.Subscriber, error) { return NewDurable(address, "witness") },
-	Classify:   Classify,
-}
+var (
+	defaults = adaptertest.With(redisstream.New, redisstream.Config{})
+	clients  = defaults.Clients(redisstream.Classify, nil)
+)
 
 func TestMain(m *testing.M) { brokertest.Main(m, clients) }
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
 	"github.com/daybook-go/daybook/integration/internal/topictest"
 	"github.com/daybook-go/daybook/internal/livetest"
 )
@@ -34,19 +35,21 @@ func TestTopics(t *testing.T) {
 func TestExistingTableKeepsItsTopic(t *testing.T) {
 	pool := postgrestest.New(t)
 	old, added := strings.Repeat("x", 60)+"a", strings.Repeat("x", 60)+"b"
+	table := "watermill_" + old
 	err := MakeTable(postgrestest.URL(pool), old)
 	if err != nil {
 		t.Fatal(err)
 	}
-	livetest.Exec(t, pool, "COMMENT ON TABLE "+messagesTable(old)+" IS NULL")
-	livetest.Exec(t, pool, "INSERT INTO "+messagesTable(old)+
+	livetest.Exec(t, pool, "COMMENT ON TABLE "+table+" IS NULL")
+	livetest.Exec(t, pool, "INSERT INTO "+table+
 		" (uuid, metadata, transaction_id) VALUES ('1', json_build_object('ce_topic', $1::text), pg_current_xact_id())", old)
 	for _, topic := range []string{added, old} {
 		if err := MakeTable(postgrestest.URL(pool), topic); err != nil {
 			t.Fatal(err)
 		}
-		if name, err := (&tableNames{pool: pool}).lookUp(t.Context(), topic); err != nil || (name == topic) != (topic == old) {
-			t.Errorf("topic %q has the name %q, %v", topic, name, err)
+		msg := adaptertest.Send(t, defaults.Broker(t, postgrestest.URL(pool)), topic)
+		if used := livetest.Ask[bool](t, pool, "SELECT count(*) > 0 FROM "+table+" WHERE uuid = $1", msg.UUID); used != (topic == old) {
+			t.Errorf("topic %q uses the existing table: %t", topic, used)
 		}
 	}
 }

@@ -5,18 +5,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/outbox/sqlqueue"
 )
 
-var clients = brokertest.Clients{
-	Publisher:  NewPublisher,
-	Subscriber: NewSubscriber,
-	Witness:    func(address string) (message.Subscriber, error) { return NewSubscriber(address, "witness") },
-	Classify:   Classify,
-}
+var (
+	defaults = adaptertest.With(sqlqueue.New, sqlqueue.Config{})
+	clients  = defaults.Clients(sqlqueue.Classify, nil)
+)
 
 func TestMain(m *testing.M) { brokertest.Main(m, clients) }
 
@@ -49,9 +47,5 @@ func (b server) Restart() error {
 }
 
 func TestTorture(t *testing.T) {
-	b := serve(t)
-	if err := MakeTable(b.Address(), brokertest.Topic); err != nil {
-		t.Fatal(err)
-	}
-	brokertest.Torture(t, clients, b)
+	brokertest.Torture(t, clients, serve(t))
 }

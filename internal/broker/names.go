@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"regexp"
+	"slices"
+	"strings"
 )
 
 var (
@@ -26,3 +28,34 @@ func DeriveName(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	return fmt.Sprintf("%.20s--%x", unsafe.ReplaceAllString(name, "_"), sum[:10])
 }
+
+// NATSName is the name of a topic's stream, or of a durable consumer.
+func NATSName(name string) string {
+	return Name(name, !strings.ContainsAny(name, " .*>/\\\ufffd"))
+}
+
+// NATSSubject is the topic itself if that is a literal subject outside the namespaces of NATS.
+func NATSSubject(topic string) string {
+	tokens := strings.Split(topic, ".")
+	reserved := len(tokens) > 1 && slices.Contains([]string{"$JS", "$JSC", "$NRG", "$SYS", "_INBOX"}, tokens[0])
+	invalid := slices.ContainsFunc(tokens, func(token string) bool {
+		return token == "" || token == "*" || token == ">" || strings.ContainsAny(token, " \ufffd")
+	})
+	return Name(topic, !reserved && !invalid)
+}
+
+// AMQPExchange avoids the prefix that RabbitMQ reserves. The predeclared fanout exchange is usable.
+func AMQPExchange(topic string) string {
+	return Name(topic, !strings.HasPrefix(topic, "amq.") || topic == "amq.fanout")
+}
+
+// AMQPQueue is the name of a subscriber's queue.
+func AMQPQueue(topic, subscriber string) string {
+	if name := topic + "." + subscriber; len(name) <= MaxAMQPName && !strings.HasPrefix(name, "amq.") {
+		return name
+	}
+	return DeriveName(topic + "\x00" + subscriber)
+}
+
+// MaxAMQPName is the length of an AMQP short string. The client truncates longer names without an error.
+const MaxAMQPName = 255

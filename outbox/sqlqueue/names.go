@@ -39,9 +39,6 @@ func (n *tableNames) lookUp(ctx context.Context, topic string) (string, error) {
 	if name, ok := n.known.Load(topic); ok {
 		return name.(string), nil
 	}
-	if name := broker.Name(topic, legalTopic.MatchString(topic)); name != topic {
-		return name, nil
-	}
 	var (
 		moved, hasMessages, hasOffsets, foreign bool
 		comment                                 string
@@ -50,15 +47,16 @@ func (n *tableNames) lookUp(ctx context.Context, topic string) (string, error) {
 	err := n.pool.QueryRow(ctx, relationsSQL, messagesTable(derived), messagesTable(topic), messagesTable("offsets_"+topic)).
 		Scan(&moved, &hasMessages, &hasOffsets, &foreign, &comment)
 	if err != nil {
-		return "", fmt.Errorf("sqlqueue: find the table of topic %q: %w", topic, err)
+		return "", fmt.Errorf("find the table: %w", err)
 	}
 	switch owner, owned := strings.CutPrefix(comment, ownerPrefix); {
 	case moved:
 		n.known.Store(topic, derived)
 		return derived, nil
-	case foreign, owned && owner != topic, len(topic) >= longForOffsets && hasOffsets && !hasMessages:
+	case broker.Name(topic, legalTopic.MatchString(topic)) != topic,
+		foreign, owned && owner != topic, len(topic) >= longForOffsets && hasOffsets && !hasMessages:
 		return derived, nil
-	case hasMessages && (owned || len(topic) < longForMessages):
+	case hasMessages && hasOffsets && (owned || len(topic) < longForMessages):
 		n.known.Store(topic, topic)
 	}
 	return topic, nil

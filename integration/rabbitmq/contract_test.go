@@ -1,0 +1,49 @@
+package rabbitmq
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/outbox/rabbitmq"
+)
+
+func TestContract(t *testing.T) {
+	cert, key, clientTLS := adaptertest.TLSFiles(t)
+	address := brokertest.FreeAddress(t)
+	s := serve(t, fmt.Sprintf("max_message_size = 100000\nlisteners.ssl.1 = %s\nssl_options.certfile = %s\nssl_options.keyfile = %s\n", address, cert, key))
+	adaptertest.Run(t, adaptertest.With(rabbitmq.New, rabbitmq.Config{TLS: clientTLS}), "amqp://guest:guest@"+address)
+
+	t.Run("the queue of a deprecated subscriber is adopted", func(t *testing.T) {
+		old, err := NewSubscriber(s.Address(), "stock")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(old.(message.SubscribeInitializer).SubscribeInitialize("upgrade"), old.Close()); err != nil {
+			t.Fatal(err)
+		}
+		p := adaptertest.With(rabbitmq.New, rabbitmq.Config{NoHistory: true}).Broker(t, s.Address())
+		msg := adaptertest.Send(t, p, "upgrade")
+		adaptertest.Expect(t, adaptertest.Subscribe(t, defaults.Broker(t, s.Address()).Durable("stock"), "upgrade"), msg).Ack()
+	})
+}
+
+func TestPublishEndsDuringAnAlarm(t *testing.T) {
+	b := defaults.Broker(t, serve(t, "vm_memory_high_watermark.absolute = 1\n").Address())
+	livetest.Eventually(t, "a blocked publish times out", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		msg := brokertest.Message(16 << 20) // more than the socket's buffers
+		msg.SetContext(ctx)
+		err := b.Publish("orders", msg)
+		return errors.Is(err, context.DeadlineExceeded) && b.Classify(err) == eventstore.Environment
+	})
+}

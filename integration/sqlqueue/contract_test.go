@@ -1,0 +1,34 @@
+package sqlqueue
+
+import (
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/internal/livetest"
+)
+
+func TestContract(t *testing.T) {
+	url := serve(t).Address()
+	pool, err := pgxpool.New(t.Context(), url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer pool.Close()
+	if err := MakeTable(url, "orders"); err != nil {
+		t.Fatal(err)
+	}
+	livetest.Exec(t, pool, "ALTER TABLE watermill_orders ADD CHECK (octet_length(payload) < 100000)")
+	adaptertest.Run(t, defaults, url)
+
+	t.Run("a dropped table is created again", func(t *testing.T) {
+		b := defaults.Broker(t, url)
+		adaptertest.Send(t, b, "dropped")
+		livetest.Exec(t, pool, "DROP TABLE watermill_dropped")
+		brokertest.Refused(t, b, "dropped", brokertest.Message(1), "was dropped", b.Classify, eventstore.Environment)
+		adaptertest.Send(t, b, "dropped")
+	})
+}

@@ -1,0 +1,145 @@
+// Package broker implements outbox.Broker on top of a driver: connecting on first use, timeouts and shutdown. It also
+// maps topics to the names that brokers accept. It imports no broker client.
+package broker
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+const (
+	// Timeout limits one publish, including the creation of its topic.
+	Timeout = 30 * time.Second
+	// Retention is how long a created topic keeps messages. It equals the outbox's default.
+	Retention = 7 * 24 * time.Hour
+	// UUIDHeader carries the message ID, as in Watermill's own adapters.
+	UUIDHeader = "_watermill_message_uuid"
+)
+
+// Driver is the connection to one kind of broker. It reconnects by itself and is safe for concurrent use.
+type Driver interface {
+	// Publish returns when the broker has confirmed the messages.
+	Publish(ctx context.Context, topic string, messages []*message.Message) error
+	// Subscribe returns once later messages are certain to reach the Receiver. durable is the name under which the
+	// broker stores the progress; nil selects new messages only.
+	Subscribe(ctx context.Context, topic string, durable *string) (Receiver, error)
+	// Close is called once, after all other calls and all Receivers have returned.
+	Close() error
+}
+
+// Client implements outbox.Broker.
+type Client struct {
+	*subscriber
+	kind     string
+	classify eventstore.Classifier
+	driver   Lazy[Driver]
+}
+
+// New returns a client that calls open on first use. kind prefixes its errors.
+func New(kind string, classify eventstore.Classifier, open func() (Driver, error)) *Client {
+	c := &Client{kind: kind, classify: classify, driver: Lazy[Driver]{Open: open}}
+	c.subscriber = &subscriber{client: c}
+	return c
+}
+
+// Connect connects before the first use.
+func (c *Client) Connect() error {
+	_, err := c.driver.Get(context.Background())
+	return err
+}
+
+// Publish implements outbox.Broker.
+func (c *Client) Publish(topic string, messages ...*message.Message) error {
+	if len(messages) == 0 {
+		return nil
+	}
+	ctx, done := c.calls.start(messages[0].Context())
+	defer done()
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	driver, err := c.connected(ctx)
+	if err == nil {
+		err = driver.Publish(ctx, topic, messages)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: publish on %q: %w", c.kind, topic, err)
+	}
+	return nil
+}
+
+func (c *Client) connected(ctx context.Context) (Driver, error) {
+	if err := context.Cause(ctx); err != nil {
+		return nil, err
+	}
+	return c.driver.Get(ctx)
+}
+
+// Durable implements outbox.Broker.
+func (c *Client) Durable(name string) message.Subscriber {
+	return &subscriber{client: c, durable: &name}
+}
+
+// Classify implements outbox.Broker.
+func (c *Client) Classify(err error) eventstore.FailureKind { return c.classify(err) }
+
+// Close cancels all publishes and subscriptions, waits for them, and disconnects.
+func (c *Client) Close() error {
+	c.calls.close()
+	return c.driver.Close()
+}
+
+// Size returns the bytes in the ID, payload and metadata of a message.
+func Size(msg *message.Message) int {
+	size := len(msg.UUID) + len(msg.Payload)
+	for name, value := range msg.Metadata {
+		size += len(name) + len(value)
+	}
+	return size
+}
+
+// calls tracks running operations so that Close can cancel them and wait.
+type calls struct {
+	mu      sync.Mutex
+	closed  bool
+	cancels map[context.Context]context.CancelCauseFunc
+	running sync.WaitGroup
+}
+
+// start registers an operation until done is called. After close, the returned context is already cancelled.
+func (c *calls) start(ctx context.Context) (_ context.Context, done func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		cancel(errClosed)
+		return ctx, func() {}
+	}
+	if c.cancels == nil {
+		c.cancels = map[context.Context]context.CancelCauseFunc{}
+	}
+	c.cancels[ctx] = cancel
+	c.running.Add(1)
+	return ctx, func() {
+		cancel(nil)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.cancels, ctx)
+		c.running.Done()
+	}
+}
+
+func (c *calls) close() {
+	c.mu.Lock()
+	c.closed = true
+	for _, cancel := range c.cancels {
+		cancel(errClosed)
+	}
+	c.mu.Unlock()
+	c.running.Wait()
+}

@@ -1,0 +1,163 @@
+// Package jetstream connects Daybook to NATS JetStream.
+//
+//	broker, err := jetstream.New("nats://localhost:4222", jetstream.Config{})
+//	defer broker.Close()
+//	app.Publish("orders", broker) // or pass it to outbox.NewRelay, outbox.NewSubscription or inbox.New
+//
+// A topic is one subject. If no stream covers it, one is created that keeps messages on disk for seven days. Existing
+// streams are never changed.
+package jetstream
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/outbox"
+)
+
+// Config configures [New]. The zero value works.
+type Config struct {
+	// TLS enables TLS with these settings, such as a private CA or a client certificate.
+	TLS *tls.Config
+	// Options are applied last, for example [nats.UserCredentials].
+	Options []nats.Option
+	// Replicas of a created stream. Default 3 in a cluster, otherwise 1.
+	Replicas int
+	// NoCreate makes a missing stream an error.
+	NoCreate bool
+}
+
+// New returns a broker that connects on first use. url is nats://user:password@host:port, or tls://… for TLS. Separate
+// several servers with commas.
+func New(url string, cfg Config) (outbox.Broker, error) {
+	for server := range strings.SplitSeq(strings.TrimRight(url, ", "), ",") {
+		if _, err := broker.ParseURL(server, "nats", "tls", "ws", "wss"); err != nil {
+			return nil, fmt.Errorf("jetstream: %w", err)
+		}
+	}
+	if cfg.Replicas < 0 || cfg.Replicas > 5 {
+		return nil, fmt.Errorf("jetstream: Config.Replicas: %d: use 1 to 5, or 0 for the default", cfg.Replicas)
+	}
+	options := []nats.Option{
+		nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort(), // by default the client gives up permanently
+		nats.ReconnectWait(250 * time.Millisecond),
+		nats.ReconnectBufSize(-1), // a buffered message could arrive after the relay's retry
+	}
+	if cfg.TLS != nil {
+		options = append(options, nats.Secure(cfg.TLS))
+	}
+	options = append(options, cfg.Options...)
+	return broker.New("jetstream", Classify, func() (broker.Driver, error) {
+		conn, err := nats.Connect(url, options...)
+		if err != nil {
+			return nil, err
+		}
+		d := &driver{cfg: cfg}
+		if d.js, err = jetstream.New(conn); err == nil {
+			d.publisher, err = conn.JetStream()
+		}
+		if err != nil {
+			conn.Close()
+			return nil, err
+		}
+		return d, nil
+	}), nil
+}
+
+// requestTimeout is short because a request to a lost leader is never answered.
+const requestTimeout = 3 * time.Second
+
+type driver struct {
+	publisher nats.JetStream // returns the same error types as watermill-nats, so Classify fits both
+	js        jetstream.JetStream
+	cfg       Config
+}
+
+func (d *driver) Publish(ctx context.Context, topic string, messages []*message.Message) error {
+	for _, msg := range messages {
+		err := d.send(ctx, topic, msg)
+		if errors.Is(err, nats.ErrNoStreamResponse) { // no stream, or a stream without a leader
+			if _, err = d.ensureStream(ctx, topic); err == nil {
+				err = d.send(ctx, topic, msg)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// send sets no deduplication ID: after a leader change, the server could reject retries for two minutes.
+func (d *driver) send(ctx context.Context, topic string, msg *message.Message) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	header := nats.Header{broker.UUIDHeader: {msg.UUID}}
+	for name, value := range msg.Metadata {
+		header.Set(name, value)
+	}
+	_, err := d.publisher.PublishMsg(&nats.Msg{Subject: broker.NATSSubject(topic), Header: header, Data: msg.Payload}, nats.Context(ctx))
+	return err
+}
+
+// ensureStream returns the name of the stream that covers a topic.
+func (d *driver) ensureStream(ctx context.Context, topic string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	name, err := d.js.StreamNameBySubject(ctx, broker.NATSSubject(topic))
+	switch {
+	case errors.Is(err, nats.ErrNoResponders):
+		return "", fmt.Errorf("%w: check that JetStream is enabled (nats-server -js)", err)
+	case !errors.Is(err, jetstream.ErrStreamNotFound):
+		return name, err
+	case d.cfg.NoCreate:
+		return "", fmt.Errorf("%w: create the stream", nats.ErrNoMatchingStream)
+	}
+	cfg := jetstream.StreamConfig{
+		Name: broker.NATSName(topic), Subjects: []string{broker.NATSSubject(topic)},
+		Storage: jetstream.FileStorage, MaxAge: broker.Retention, Replicas: d.cfg.Replicas,
+	}
+	if cfg.Replicas == 0 && d.js.Conn().ConnectedClusterName() != "" {
+		cfg.Replicas = 3
+	}
+	if _, err := d.js.CreateStream(ctx, cfg); err != nil {
+		return "", fmt.Errorf("create stream %q with Config.Replicas %d: %w", cfg.Name, max(cfg.Replicas, 1), err)
+	}
+	return cfg.Name, nil
+}
+
+func (d *driver) Close() error {
+	d.js.Conn().Close()
+	return nil
+}
+
+// Error codes of the server that the client has no names for.
+const (
+	tooLarge        nats.ErrorCode = 10054 // the stream's MaxMsgSize
+	storeFailed     nats.ErrorCode = 10077 // the description has the cause
+	headersTooLarge nats.ErrorCode = 10097 // 64 KiB
+)
+
+// Classify classifies a publish error.
+func Classify(err error) eventstore.FailureKind {
+	var api *nats.APIError
+	switch {
+	case errors.Is(err, nats.ErrMaxPayload), errors.Is(err, nats.ErrBadSubject), errors.Is(err, nats.ErrBadHeaderMsg),
+		errors.Is(err, nats.ErrNoMatchingStream):
+		return eventstore.Permanent
+	case errors.As(err, &api) && (api.ErrorCode == tooLarge || api.ErrorCode == headersTooLarge ||
+		api.ErrorCode == storeFailed && api.Description == "message too large"):
+		return eventstore.Permanent
+	}
+	return eventstore.Environment // timeouts, no connection, no leader, no space
+}
