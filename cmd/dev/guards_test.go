@@ -55,3 +55,43 @@ func TestIncompatibleAPIChangesAreRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestPackagesWithoutTestsAreNotCompiled(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	d := &dev{out: &out, root: writeTree(t, fstest.MapFS{
+		"go.mod":      {Data: []byte("module m\ngo 1.26\n")},
+		"a/a_test.go": {Data: []byte("package a")},
+		"b/b.go":      {Data: []byte("package b")},
+		"c/c_test.go": {Data: []byte("package c_test")},
+	})}
+	if err := d.runTests(t.Context(), nil, []string{"go", "list", "./..."}); err != nil || out.String() != "m/a\nm/c\n" {
+		t.Errorf("got %q, %v", &out, err)
+	}
+}
+
+func TestTypesBehindAliasesAreCompared(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	const types = "type K int; const C K = 1; type T struct{ A K; B int }; func (*T) M(...K) {}; type I interface{ M() };"
+	module := func(p, admin, result string) string {
+		return writeTree(t, fstest.MapFS{
+			"go.mod":           {Data: []byte("module example.com/m\ngo 1.26\n")},
+			"p/p.go":           {Data: []byte("package p;" + p + "func F(...T) (_ " + result + ") { return }")},
+			"p/admin/admin.go": {Data: []byte("package admin;" + admin)},
+			"q/q.go":           {Data: []byte(`package q; import "example.com/m/p"; var V map[p.K]*p.T`)},
+		})
+	}
+	const aliases = `import "example.com/m/p/admin"; type (K = admin.K; T = admin.T; I = admin.I); const C = admin.C;`
+	d, old := &dev{}, module(types, "", "K")
+	if err := d.compareAPI(t.Context(), old, module(aliases, types, "K")); err != nil {
+		t.Errorf("a move: %v", err)
+	}
+	const broken = "type K int; const C K = 2; type T struct{ A int; s []int }; type I interface{ M(); N() }"
+	err := d.compareAPI(t.Context(), old, module(aliases, broken, "I"))
+	for _, want := range []string{"F: changed", "C: value changed", "T.A: changed", "T.B: removed", "(*T).M: removed", "T: old is comparable", "I.N: added"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}

@@ -1,0 +1,132 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"go/token"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/daybook-go/daybook/internal/release"
+)
+
+const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5"
+
+// checkAPI rejects changes that break programs written against the release.
+func (d *dev) checkAPI(ctx context.Context) error {
+	released, err := os.MkdirTemp("", "daybook-release-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(released)
+	if err := release.Extract(ctx, d.root, released); err != nil {
+		return err
+	}
+	return errors.Join(
+		d.compareAPI(ctx, released, d.root),
+		d.compareAPI(ctx, filepath.Join(released, "integration"), filepath.Join(d.root, "integration")))
+}
+
+// compareAPI compares two versions of a module, given by their directories. It writes a file into the old one.
+//
+// apidiff reports a type that moved to another package behind an alias as changed, and does not look inside it. So the
+// old package is also compared with the type's new package, and changes that only reflect a move are dropped. A moved
+// type must keep its name.
+func (d *dev) compareAPI(ctx context.Context, old, current string) error {
+	module, err := d.output(ctx, old, "go", "list", "-m")
+	if err != nil {
+		return err
+	}
+	diff := func(mode, from, to string) ([]apiChange, error) {
+		api := filepath.Join(old, "api.export")
+		if _, err := d.output(ctx, old, "go", "run", apidiff, mode, "-allow-internal", "-w", api, from); err != nil {
+			return nil, err
+		}
+		// apidiff exits with 0 whatever it finds.
+		report, err := d.output(ctx, current, "go", "run", apidiff, mode, "-allow-internal", "-incompatible", api, to)
+		return parseChanges(report, from, to), err
+	}
+	changes, err := diff("-m", module, module)
+	if err != nil {
+		return err
+	}
+	changes = slices.DeleteFunc(changes, func(c apiChange) bool {
+		return internalChange.MatchString(c.line) && !exposedType.MatchString(c.line)
+	})
+	moved := map[string]string{}  // old qualified name to new
+	reported := map[string]bool{} // old qualified names
+	moves := map[[2]string]bool{} // old and new package
+	for _, c := range changes {
+		reported[c.oldPkg+"."+c.name] = true
+		if pkg, ok := strings.CutSuffix(c.to, "."+c.name); ok && c.from == c.name && c.object == c.name {
+			moved[c.oldPkg+"."+c.name], moves[[2]string{c.oldPkg, pkg}] = c.to, true
+		}
+	}
+	for move := range moves {
+		inside, err := diff("-m=false", move[0], move[1])
+		if err != nil {
+			return err
+		}
+		for _, c := range inside {
+			name := move[0] + "." + c.name
+			if moved[name] == move[1]+"."+c.name || reported[name] && strings.Contains(c.line, ": value changed") {
+				changes = append(changes, c)
+			}
+		}
+	}
+	var breaks []string
+	for _, c := range changes {
+		if want := qualify(c.from, c.oldPkg, moved); want == qualify(c.from, c.oldPkg, nil) || want != qualify(c.to, c.newPkg, moved) {
+			breaks = append(breaks, c.line)
+		}
+	}
+	if len(breaks) > 0 {
+		return fmt.Errorf("%s breaks released programs; keep the old names and deprecate them:\n%s", module, strings.Join(breaks, "\n"))
+	}
+	return nil
+}
+
+// apiChange is one line of apidiff's report.
+type apiChange struct {
+	line           string
+	oldPkg, newPkg string
+	object         string // such as (*T).Method
+	name           string // such as T
+	from, to       string // the types, if a type changed
+}
+
+func parseChanges(report, oldRoot, newRoot string) (changes []apiChange) {
+	for line := range strings.Lines(report) {
+		c := apiChange{line: strings.TrimSpace(line)}
+		if m := changeLine.FindStringSubmatch(c.line); m != nil {
+			c.oldPkg, c.newPkg, c.object, c.name, c.from, c.to = oldRoot+m[1], newRoot+m[1], m[2], m[3], m[4], m[5]
+		}
+		changes = append(changes, c)
+	}
+	return changes
+}
+
+// qualify rewrites a type expression from pkg so that every exported name has its current package path.
+func qualify(expr, pkg string, moved map[string]string) string {
+	return typeName.ReplaceAllStringFunc(expr, func(name string) string {
+		if token.IsIdentifier(name) && token.IsExported(name) {
+			name = pkg + "." + name
+		}
+		return cmp.Or(moved[name], name)
+	})
+}
+
+var (
+	changeLine     = regexp.MustCompile(`^- (?:\.(/[^.]+)\.)?((?:\(\*)?(\w+)[^:]*): (?:changed from (.+?) to (.+))?`)
+	typeName       = regexp.MustCompile(`\w[\w./-]*`)
+	internalChange = regexp.MustCompile(`^- (package )?\S*/internal/`)
+	// exposedType matches the internal types that the release exposes through aliases and signatures. apidiff reports
+	// changes to their members only under the internal name.
+	exposedType = regexp.MustCompile(`^- \./internal/(consumer|flow)\.(\(\*)?` +
+		`(HandlerError|ShutdownError|OnFailure|Source|Ref|Command|Reply|ReplyState|State)\b`)
+)
