@@ -9,14 +9,13 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/parking"
-	"github.com/daybook-go/daybook/internal/retry"
 )
 
 // putAside is what a relay does about messages that the broker refuses.
 type putAside struct {
 	changes *parking.Changes // of the next commit; nil for none
 	failed  []failureTold    // observers learn of it then
-	breaker retry.Breaker
+	outage  backoff.Exponential
 	refusal error               // of the last message that was published again
 	reach   eventstore.Position // all that lies at or below it is published, or in the lanes
 	beyond  int                 // so many more sequences than may be: those of one position are set aside together
@@ -37,7 +36,7 @@ func (l *publishing) refused(ctx context.Context, through eventstore.Position) e
 					return err
 				}
 			default:
-				l.breaker.Succeeded()
+				l.outage.Reset()
 				l.setAside(at, who, kind)
 				at.err = nil
 			}
@@ -53,7 +52,7 @@ func (l *publishing) hold(ctx context.Context, at *lane, through eventstore.Posi
 	if err := l.noticed(); err != nil {
 		return err
 	}
-	if !backoff.Sleep(ctx, l.breaker.Failed(time.Now())) {
+	if !l.outage.Sleep(ctx) {
 		return ctx.Err()
 	}
 	if err := l.tenure.Hold(); err != nil {
@@ -65,7 +64,7 @@ func (l *publishing) hold(ctx context.Context, at *lane, through eventstore.Posi
 	if at.err != nil {
 		seen.Err = at.err
 	} else {
-		l.breaker.Succeeded()
+		l.outage.Reset()
 		l.took.note(l.lanes)
 	}
 	l.cfg.Observer.ObservePublish(seen)
@@ -88,7 +87,7 @@ func (l *publishing) noticed() error {
 
 // well notes that the broker is there.
 func (l *publishing) well() {
-	l.breaker.Succeeded()
+	l.outage.Reset()
 	l.recovered()
 }
 

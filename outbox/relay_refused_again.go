@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
 )
 
@@ -63,7 +62,7 @@ func (l *publishing) tend(ctx context.Context) (tended bool, err error) {
 		return false, err
 	}
 	defer func() {
-		_, away := l.breaker.Open()
+		away := l.outage.Active()
 		tended = tended && err == nil && !away
 	}()
 	switch {
@@ -195,11 +194,11 @@ func (l *publishing) again(ctx context.Context, j *job) (blame, eventstore.Failu
 		l.well()
 	case blameBroker:
 		l.troubled(refused)
-		if !backoff.Sleep(ctx, l.breaker.Failed(time.Now())) {
+		if !l.outage.Sleep(ctx) {
 			return blameBroker, kind, ctx.Err()
 		}
 	default:
-		l.breaker.Succeeded()
+		l.outage.Reset()
 		l.refusal = refused.Err
 	}
 	return who, kind, nil

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/internal/parking"
@@ -99,7 +97,7 @@ func (l *publishing) tellDiscarded(ctx context.Context, seq parking.Sequence) (p
 		if refused != nil {
 			l.troubled(refused)
 			l.tenure.Parked().PutOff(seq.Key, l.tenure.Now().Add(lookEvery))
-			if !backoff.Sleep(ctx, l.breaker.Failed(time.Now())) {
+			if !l.outage.Sleep(ctx) {
 				return previous, false, ctx.Err()
 			}
 			return previous, false, nil

@@ -20,18 +20,17 @@
 //     [Policy.Worst].
 //   - A [Budget] lets a retry through only if the retries of the 10 s that end with it are at most the share of the first
 //     attempts of those 10 s, or the floor. Its memory is constant.
-//   - An open [Breaker] lets one attempt through at a time, none before its pause is over.
-//   - Clocks that jump back lengthen a pause or keep the budget full for at most a second.
+//   - Clocks that jump back keep the budget full for at most a second.
 //   - [Chain] and [Fingerprint] survive errors whose methods panic or that wrap themselves.
 //
 // # Caveats
 //
 //   - [Policy], [Estimate] and the functions may be used from many goroutines, and so may a [Budget], which all workers of
-//     a handler share. A [Breaker] may not: it belongs to the one worker that holds the segment.
+//     a handler share.
 //   - A budget counts what happens in its own process. Two processes with the same handler have two shares of two loads.
 //   - While the budget is spent, a message may wait longer than [Policy.Worst]: what is put off uses up no attempt.
 //   - There is no order among the retries that a budget has put off.
-//   - A clock that jumps ahead ends pauses early, and lets the budget forget.
+//   - A clock that jumps ahead lets the budget forget.
 //   - [Chain] holds the texts of errors as they are. What a handler writes into its errors is stored.
 //   - [Fingerprint] looks at the innermost errors. Two failures that wrap one sentinel in different words share a group.
 //

@@ -44,32 +44,6 @@ func ExampleBudget() {
 	// Output: 12 retries for 60 first attempts, the next asks again after 10s
 }
 
-func ExampleBreaker() {
-	breaker := retry.Breaker{Random: func() float64 { return 0.5 }}
-	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	back := now.Add(time.Second)
-	for range 20 {
-		if !breaker.Probe(now) {
-			now = now.Add(breaker.Wait(now))
-			continue
-		}
-		if now.Before(back) {
-			fmt.Println("away, wait", breaker.Failed(now))
-			continue
-		}
-		breaker.Succeeded()
-		fmt.Println("back, seen after", now.Sub(back))
-		break
-	}
-	// Output:
-	// away, wait 37.5ms
-	// away, wait 75ms
-	// away, wait 150ms
-	// away, wait 300ms
-	// away, wait 600ms
-	// back, seen after 162.5ms
-}
-
 func ExampleDrain() {
 	for _, workers := range []int{15, 12, 10} {
 		fmt.Println(workers, "workers:", retry.Drain(36_000, workers, 100, 1000))

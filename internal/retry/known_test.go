@@ -344,8 +344,8 @@ func TestOutageUsesUpNoAttempt(t *testing.T) {
 				t.Fatalf("seed %d, message %d: %+v; want %d, delivered %v", seed, m, seq, attempts, delivered)
 			}
 		}
-		// 29.5 minutes of pauses of 3.75 s, and the seven shorter ones at the beginning.
-		if probes < 400 || probes > 485 {
+		// 29.5 minutes of pauses of 3.75 s, and the seven shorter ones at the beginning: 478, with a standard deviation of 4.2.
+		if probes < 448 || probes > 508 {
 			t.Errorf("seed %d: %d attempts while all was away", seed, probes)
 		}
 		first := slices.IndexFunc(w.log, func(a attempt) bool { return !a.at.Before(back) })

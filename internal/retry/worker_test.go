@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/retry/retrytest"
 )
@@ -16,7 +17,7 @@ import (
 type worker struct {
 	policy   retry.Policy
 	budget   *retry.Budget
-	breaker  retry.Breaker
+	outage   backoff.Exponential
 	classify eventstore.Classifier
 	handle   func(m message, attempt int, now time.Time) error
 	random   func(m message, failed int) float64
@@ -31,7 +32,7 @@ type worker struct {
 	log      []attempt
 	putOff   int
 	parked   []*sequence
-	deferred time.Duration // the longest pause of the breaker that was waited out
+	deferred time.Duration // the longest pause during an outage
 	lasts    map[int]attempt
 }
 
@@ -80,7 +81,6 @@ func (q *queue) Pop() any {
 func newWorker(seed uint64) *worker {
 	return &worker{
 		budget: new(retry.Budget), now: start, sequences: map[int]*sequence{}, tally: new(retrytest.Tally),
-		breaker:  retry.Breaker{Random: func() float64 { return 0.5 }},
 		classify: func(error) eventstore.FailureKind { return eventstore.Transient },
 		handle:   func(m message, attempt int, _ time.Time) error { return retrytest.Fate(seed, m.id, attempt) },
 		random:   func(m message, failed int) float64 { return retrytest.Chance(seed+1e6, m.id, failed) },
@@ -107,18 +107,11 @@ func (w *worker) run(end time.Time) error {
 		if due := w.ready[0].due; due.After(w.now) {
 			w.now = due
 		}
-		if !w.breaker.Probe(w.now) {
-			wait := w.breaker.Wait(w.now)
-			w.deferred = max(w.deferred, wait)
-			w.now = w.now.Add(wait)
-			continue
-		}
 		next := heap.Pop(&w.ready).(turn)
 		if next.new == nil {
 			w.try(next.seq)
 			continue
 		}
-		w.breaker.Undecided()
 		seq := w.sequences[next.new.key]
 		if seq == nil {
 			seq = &sequence{attempts: map[int]int{}}
@@ -139,7 +132,6 @@ func (w *worker) try(seq *sequence) {
 		w.budget.First(w.now, 1)
 	} else if ok, wait := w.budget.Retry(w.now); !ok {
 		w.putOff++
-		w.breaker.Undecided()
 		w.at(w.now.Add(wait), seq, nil)
 		return
 	}
@@ -151,11 +143,12 @@ func (w *worker) try(seq *sequence) {
 		kind = w.classify(err)
 	}
 	if err != nil && kind == eventstore.Environment {
-		w.breaker.Failed(w.now)
 		w.at(w.now, seq, nil)
+		wait := w.outage.Next()
+		w.now, w.deferred = w.now.Add(wait), max(w.deferred, wait)
 		return
 	}
-	w.breaker.Succeeded()
+	w.outage.Reset()
 	seq.attempts[m.id] = number
 	if err == nil {
 		w.tally.Delivered(m.id, seq.failed+1, w.now.Sub(m.arrives))
