@@ -121,12 +121,7 @@ func (c *Command) complete(r *route) error {
 		}
 		c.ID = id
 	}
-	if c.Key == "" {
-		c.Key = c.ID.String()
-	}
-	if c.Scope == "" {
-		c.Scope = aggregate.ScopeOf(c.Metadata)
-	}
+	c.defaultKey()
 	if err := r.direct(c); err != nil {
 		return &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
@@ -222,4 +217,14 @@ func (c *Command) now() time.Time {
 		return time.Now()
 	}
 	return c.run.bus.clock()
+}
+
+// defaultKey derives a missing key from the ID and a missing scope from the metadata.
+func (c *Command) defaultKey() {
+	if c.Key == "" {
+		c.Key = c.ID.String()
+	}
+	if c.Scope == "" {
+		c.Scope = aggregate.ScopeOf(c.Metadata)
+	}
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 )
 
@@ -29,13 +28,8 @@ func (b *Bus) End(ctx context.Context, command Command) (reply Reply, err error)
 	if c.ID == uuid.Nil && c.Key == "" {
 		return Reply{}, &InvalidCommandError{Type: c.Type, Err: errors.New("it has neither id nor key: end the command that was dispatched")}
 	}
-	if c.Key == "" {
-		c.Key = c.ID.String()
-	}
 	c.Metadata = c.Metadata.Merge(eventstore.MetadataFrom(ctx))
-	if c.Scope == "" {
-		c.Scope = aggregate.ScopeOf(c.Metadata)
-	}
+	c.defaultKey()
 	route, known := b.routes.Load().byName[c.Type]
 	if !known {
 		route = unknown

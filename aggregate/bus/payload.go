@@ -3,6 +3,7 @@ package bus
 import (
 	"fmt"
 	"reflect"
+	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 )
@@ -87,12 +88,7 @@ func promotes(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct {
 		return false
 	}
-	for _, field := range reflect.VisibleFields(t) {
-		if field.IsExported() {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(reflect.VisibleFields(t), reflect.StructField.IsExported)
 }
 
 func (d dropping) marshalsItself(t reflect.Type) bool {

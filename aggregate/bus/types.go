@@ -110,9 +110,6 @@ func newRoute[C any](t CommandType[C], by routing, handle Handler) *route {
 			return payload, err
 		},
 		validate: func(payload any) error {
-			if v, ok := payload.(validator); ok {
-				return v.Validate()
-			}
 			command := payload.(C)
 			if v, ok := any(&command).(validator); ok {
 				return v.Validate()

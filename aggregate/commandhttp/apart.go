@@ -180,10 +180,10 @@ type operationView struct {
 	Token    string             `json:"token,omitempty"`
 	ETag     string             `json:"etag,omitempty"`
 	Accepted time.Time          `json:"accepted"`
-	Started  *time.Time         `json:"started,omitempty"`
-	Changed  *time.Time         `json:"changed,omitempty"`
-	Finished *time.Time         `json:"finished,omitempty"`
-	Deadline *time.Time         `json:"deadline,omitempty"`
+	Started  time.Time          `json:"started,omitzero"`
+	Changed  time.Time          `json:"changed,omitzero"`
+	Finished time.Time          `json:"finished,omitzero"`
+	Deadline time.Time          `json:"deadline,omitzero"`
 	Links    operationLinks     `json:"links"`
 }
 
@@ -194,8 +194,8 @@ type operationLinks struct {
 func (a *API) view(op bus.Operation) operationView {
 	out := operationView{
 		ID: op.ID, State: op.State, Progress: min(max(op.Progress, 0), 1), Note: op.Note, Token: op.Token.String(), ETag: ETag(op.Version),
-		Accepted: op.AcceptedAt.UTC(), Started: instant(op.StartedAt), Changed: instant(op.ChangedAt), Finished: instant(op.FinishedAt),
-		Deadline: instant(op.Deadline), Links: operationLinks{Self: a.operationPath(op.ID.String())},
+		Accepted: op.AcceptedAt.UTC(), Started: op.StartedAt.UTC(), Changed: op.ChangedAt.UTC(), Finished: op.FinishedAt.UTC(),
+		Deadline: op.Deadline.UTC(), Links: operationLinks{Self: a.operationPath(op.ID.String())},
 	}
 	switch {
 	case !op.Finished():
@@ -205,13 +205,4 @@ func (a *API) view(op bus.Operation) operationView {
 		out.Result = op.Result
 	}
 	return out
-}
-
-// instant is a time as JSON, or nil of none.
-func instant(t time.Time) *time.Time {
-	if t.IsZero() {
-		return nil
-	}
-	t = t.UTC()
-	return &t
 }

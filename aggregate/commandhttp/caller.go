@@ -1,14 +1,13 @@
 package commandhttp
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"net/http"
-	"net/url"
 	"strings"
 
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
@@ -35,18 +34,8 @@ type Caller struct {
 	CorrelationID string
 }
 
-const maxScope = 200
-
 func (c Caller) scope() string {
-	if c.Scope != "" || c.Tenant == "" && c.Actor == "" {
-		return c.Scope
-	}
-	scope := url.PathEscape(c.Tenant) + "/" + url.PathEscape(c.Actor)
-	if len(scope) > maxScope {
-		sum := sha256.Sum256([]byte(scope))
-		return "sha256:" + hex.EncodeToString(sum[:])
-	}
-	return scope
+	return cmp.Or(c.Scope, aggregate.ScopeOf(c.metadata()))
 }
 
 func (c Caller) metadata() eventstore.Metadata {
@@ -178,6 +167,3 @@ func checkPath(r *http.Request) error {
 		}
 	}
 }
-
-// forbidden reports that the caller may not, whoever found out.
-func forbidden(err error) bool { return errors.Is(err, bus.ErrForbidden) }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
@@ -183,23 +184,13 @@ func (v *visit) send(ctx context.Context, c any, opts []bus.SendOption, claims c
 		if !errors.As(err, &other) {
 			return reply, err
 		}
-		next := claims.of(other.Have)
+		next := slices.Index(claims, eventstore.Exactly(other.Have))
 		if next <= i {
 			return reply, err
 		}
 		claims[i+1], claims[next] = claims[next], claims[i+1]
 	}
 	return reply, err
-}
-
-// of returns where a version is claimed, or -1.
-func (c claims) of(v eventstore.Version) int {
-	for i, claim := range c {
-		if exact, ok := claim.Exact(); ok && exact == v {
-			return i
-		}
-	}
-	return -1
 }
 
 // refused is the error of a command that was not carried out. That of a repeat is marked.

@@ -1,6 +1,7 @@
 package commandhttp
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -38,10 +39,7 @@ type Problem struct {
 
 // Error is the title and the detail.
 func (p *Problem) Error() string {
-	text := p.Title
-	if text == "" {
-		text = p.Kind
-	}
+	text := cmp.Or(p.Title, p.Kind)
 	if p.Detail != "" {
 		text += ": " + p.Detail
 	}
@@ -134,7 +132,7 @@ func NewProblems(base string, types ...ProblemType) *Problems {
 			panic(fmt.Sprintf("commandhttp: problem type %q has status %d, and cannot have %d: use another name", t.Name, ours[at].Status, t.Status))
 		case at >= 0:
 			t.Status = ours[at].Status
-			t.Title, t.Remedy = or(t.Title, ours[at].Title), or(t.Remedy, ours[at].Remedy)
+			t.Title, t.Remedy = cmp.Or(t.Title, ours[at].Title), cmp.Or(t.Remedy, ours[at].Remedy)
 			ours = slices.Delete(ours, at, at+1)
 		case t.Status == 0:
 			t.Status = http.StatusUnprocessableEntity
@@ -163,18 +161,16 @@ func (p *Problems) URI(name string) string { return p.base + name }
 // complete returns the problem with what its kind says where it says nothing itself.
 func (p *Problems) complete(in *Problem) *Problem {
 	out := *in
-	kind := or(out.Kind, kindRule)
+	kind := cmp.Or(out.Kind, kindRule)
 	i, known := p.index[kind]
 	if !known {
 		out = Problem{Err: fmt.Errorf("commandhttp: a problem of kind %q is not in the registry: add it to NewProblems (%w)", kind, in)}
 		kind, i = kindFault, p.index[kindFault]
 	}
 	t := p.types[i]
-	out.Kind, out.Type, out.Title = kind, or(out.Type, p.URI(t.Name)), or(out.Title, t.Title)
-	out.Remedy = or(out.Remedy, t.Remedy)
-	if out.Status == 0 {
-		out.Status = t.Status
-	}
+	out.Kind, out.Type, out.Title = kind, cmp.Or(out.Type, p.URI(t.Name)), cmp.Or(out.Title, t.Title)
+	out.Remedy = cmp.Or(out.Remedy, t.Remedy)
+	out.Status = cmp.Or(out.Status, t.Status)
 	return &out
 }
 
@@ -236,11 +232,4 @@ func Shorten(text string) string {
 
 func isName(name string) bool {
 	return name != "" && !strings.ContainsFunc(name, func(r rune) bool { return r != '-' && (r < 'a' || r > 'z') && (r < '0' || r > '9') })
-}
-
-func or(text, otherwise string) string {
-	if text == "" {
-		return otherwise
-	}
-	return text
 }

@@ -72,9 +72,9 @@ func protocol(err error) *Problem {
 		return &Problem{Kind: kindKeyUsed, Field: KeyHeader}
 	case errors.Is(err, eventstore.ErrInProgress):
 		return &Problem{Kind: kindInProgress, Field: KeyHeader, RetryAfter: second}
-	case errors.Is(err, bus.ErrExpired), errors.Is(err, aggregate.ErrExpired):
+	case errors.Is(err, bus.ErrExpired):
 		return &Problem{Kind: kindExpired} // without Retry-After: this key has had its answer
-	case forbidden(err):
+	case errors.Is(err, bus.ErrForbidden):
 		return &Problem{Kind: kindForbidden}
 	case errors.As(err, &invalid) && invalid.Err != nil:
 		return notValid(invalid.Err.Error())
