@@ -152,11 +152,12 @@ func checkText(field, text string) error {
 }
 
 func checkLimitedText(field, text string, limit int) error {
+	return checkSizedText(field, text, limit, "put large values into the payload")
+}
+
+func checkSizedText(field, text string, limit int, remedy string) error {
 	if len(text) > limit {
-		return &InvalidError{
-			Field: field, Value: text, Reason: fmt.Sprintf("has %d bytes, more than %d", len(text), limit),
-			Remedy: "put large values into the payload",
-		}
+		return &InvalidError{Field: field, Value: text, Reason: fmt.Sprintf("has %d bytes, more than %d", len(text), limit), Remedy: remedy}
 	}
 	return checkText(field, text)
 }

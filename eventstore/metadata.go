@@ -1,6 +1,7 @@
 package eventstore
 
 import (
+	"cmp"
 	"context"
 	"maps"
 )
@@ -33,17 +34,11 @@ type Metadata struct {
 // Merge returns m with every field that is empty in m taken from defaults. Headers are joined; m wins. The result has
 // headers of its own: changing them later changes neither m nor defaults.
 func (m Metadata) Merge(defaults Metadata) Metadata {
-	pick := func(own, other string) string {
-		if own != "" {
-			return own
-		}
-		return other
-	}
 	merged := Metadata{
-		Tenant:        pick(m.Tenant, defaults.Tenant),
-		CorrelationID: pick(m.CorrelationID, defaults.CorrelationID),
-		CausationID:   pick(m.CausationID, defaults.CausationID),
-		Actor:         pick(m.Actor, defaults.Actor),
+		Tenant:        cmp.Or(m.Tenant, defaults.Tenant),
+		CorrelationID: cmp.Or(m.CorrelationID, defaults.CorrelationID),
+		CausationID:   cmp.Or(m.CausationID, defaults.CausationID),
+		Actor:         cmp.Or(m.Actor, defaults.Actor),
 	}
 	if n := len(m.Headers) + len(defaults.Headers); n > 0 {
 		merged.Headers = make(map[string]string, n)

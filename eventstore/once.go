@@ -1,6 +1,7 @@
 package eventstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,25 +46,13 @@ type Claim struct {
 // Validate reports a scope or key that cannot be stored. The error is an [*InvalidError], whose field is "key" or
 // "scope", as callers know them.
 func (c Claim) Validate() error {
-	for _, f := range [...]struct {
-		name, text string
-		limit      int
-		remedy     string
-	}{
-		{"key", c.Key, maxKey, "shorten it, for example to a UUID"},
-		{"scope", c.Scope, maxScope, "shorten it, for example to a hash"},
-	} {
-		if len(f.text) > f.limit {
-			return &InvalidError{Field: f.name, Value: f.text, Reason: fmt.Sprintf("has %d bytes, more than %d", len(f.text), f.limit), Remedy: f.remedy}
-		}
-		if err := checkText(f.name, f.text); err != nil {
-			return err
-		}
-	}
 	if c.Key == "" {
 		return &InvalidError{Field: "key", Reason: "is empty", Remedy: "give each command a key of its own, for example a UUID"}
 	}
-	return nil
+	return cmp.Or(
+		checkSizedText("key", c.Key, maxKey, "shorten it, for example to a UUID"),
+		checkSizedText("scope", c.Scope, maxScope, "shorten it, for example to a hash"),
+	)
 }
 
 // OutcomeKind says how a command ended.

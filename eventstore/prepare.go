@@ -1,6 +1,7 @@
 package eventstore
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -115,12 +116,8 @@ func completeEvent(e EventData, shared Metadata) (EventData, error) {
 			Field: "SchemaVersion", Value: strconv.Itoa(e.SchemaVersion), Reason: "is out of range", Remedy: "count shapes from 1",
 		}
 	}
-	if e.SchemaVersion == 0 {
-		e.SchemaVersion = 1
-	}
-	if e.ContentType == "" {
-		e.ContentType = "application/octet-stream"
-	}
+	e.SchemaVersion = cmp.Or(e.SchemaVersion, 1)
+	e.ContentType = cmp.Or(e.ContentType, "application/octet-stream")
 	if e.ID == (uuid.UUID{}) {
 		id, err := uuid.NewV7()
 		if err != nil {

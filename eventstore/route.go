@@ -113,10 +113,6 @@ func checkTopic(field, topic string) error {
 		return &InvalidError{Field: field, Value: "", Reason: "is empty", Remedy: "name the topic that consumers subscribe to"}
 	case strings.ContainsFunc(topic, unicode.IsControl):
 		return &InvalidError{Field: field, Value: topic, Reason: "contains a control character", Remedy: "remove it"}
-	case len(topic) > maxTopic:
-		return &InvalidError{
-			Field: field, Value: topic, Reason: fmt.Sprintf("has %d bytes, more than %d", len(topic), maxTopic), Remedy: "use a shorter name",
-		}
 	}
-	return checkText(field, topic)
+	return checkSizedText(field, topic, maxTopic, "use a shorter name")
 }

@@ -77,30 +77,22 @@ func (t Token) Merge(other Token) (Token, error) {
 }
 
 func insertMark(marks []Mark, m Mark) []Mark {
-	m.Streams = slices.Clone(m.Streams)
-	slices.Sort(m.Streams)
-	m.Streams = slices.Compact(m.Streams)
-	if n := len(m.Streams); n == 0 || n > maxTokenStreams {
-		m.Streams = nil // an empty list means what nil means, or the text form would change it
-	}
 	at, found := slices.BinarySearchFunc(marks, m, func(a, b Mark) int { return a.Partition - b.Partition })
 	if !found {
-		return slices.Insert(marks, at, m)
+		marks = slices.Insert(marks, at, m)
 	}
 	old := marks[at]
-	joined := Mark{Partition: m.Partition, Position: old.Position}
-	if m.Position.After(old.Position) {
-		joined.Position = m.Position
+	if old.Position.After(m.Position) {
+		m.Position = old.Position
 	}
-	if old.Streams != nil && m.Streams != nil {
-		joined.Streams = append(slices.Clone(old.Streams), m.Streams...)
-		slices.Sort(joined.Streams)
-		joined.Streams = slices.Compact(joined.Streams)
-		if len(joined.Streams) > maxTokenStreams {
-			joined.Streams = nil
-		}
+	streams := slices.Concat(old.Streams, m.Streams)
+	slices.Sort(streams)
+	streams = slices.Compact(streams)
+	if len(old.Streams) == 0 || len(m.Streams) == 0 || len(streams) > maxTokenStreams {
+		streams = nil // any stream; the text form cannot tell an empty list from nil
 	}
-	marks[at] = joined
+	m.Streams = streams
+	marks[at] = m
 	return marks
 }
 

@@ -2,6 +2,7 @@ package memory
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,10 +27,7 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventst
 		s.publish(b)
 		result = b.result
 	})
-	if lockErr != nil {
-		return eventstore.AppendResult{}, lockErr
-	}
-	return result, err
+	return result, cmp.Or(lockErr, err)
 }
 
 // prepare is [eventstore.Prepare] with payloads that nobody else can change.
@@ -217,9 +215,6 @@ func (s *Store) version(id eventstore.StreamID) eventstore.Version {
 
 // newStream is the stream that a write would make. A stream without a key of its own has that of its name.
 func (s *Store) newStream(w eventstore.Write) *stream {
-	key := w.PartitionKey
-	if key == "" {
-		key = w.Stream.String()
-	}
+	key := cmp.Or(w.PartitionKey, w.Stream.String())
 	return &stream{partitionKey: key, partition: eventstore.PartitionOf(key, s.partitions)}
 }

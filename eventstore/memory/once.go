@@ -2,9 +2,9 @@ package memory
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/hmac"
-	"crypto/sha256"
 	"fmt"
 	"slices"
 	"sync"
@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keydetail"
 )
 
 var (
@@ -61,10 +62,7 @@ func (s *Store) AppendOnce(
 		s.outcomes.add(k)
 		got = copyOutcome(k.outcome)
 	})
-	if lockErr != nil {
-		return eventstore.Outcome{}, lockErr
-	}
-	return got, err
+	return got, cmp.Or(lockErr, err)
 }
 
 func prepareOnce(
@@ -118,7 +116,7 @@ func (s *Store) first(claim eventstore.Claim) (eventstore.Outcome, bool, error) 
 	if k == nil {
 		return eventstore.Outcome{}, false, nil
 	}
-	if !hmac.Equal(k.request, s.outcomes.hash(claim)) {
+	if !hmac.Equal(k.request, keydetail.Hash(s.outcomes.secret, claim.Scope, claim.Key, claim.Request)) {
 		return eventstore.Outcome{}, false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
 	}
 	o := copyOutcome(k.outcome)
@@ -135,13 +133,7 @@ func (s *Store) ending(claim eventstore.Claim, o eventstore.Outcome, writes []ev
 	for _, w := range writes {
 		o.Streams = append(o.Streams, eventstore.OutcomeStream{Stream: w.Stream, Version: b.result.Versions[w.Stream], Events: len(w.Events)})
 	}
-	return &kept{lock: keyLock(claim), call: claim.Call, request: s.outcomes.hash(claim), outcome: copyOutcome(o)}
-}
-
-func (o *outcomes) hash(claim eventstore.Claim) []byte {
-	mac := hmac.New(sha256.New, o.secret)
-	mac.Write(claim.Request)
-	return mac.Sum(nil)
+	return &kept{lock: keyLock(claim), call: claim.Call, request: keydetail.Hash(s.outcomes.secret, claim.Scope, claim.Key, claim.Request), outcome: copyOutcome(o)}
 }
 
 func (o *outcomes) add(k *kept) {

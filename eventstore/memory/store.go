@@ -2,6 +2,7 @@ package memory
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"sync"
@@ -63,22 +64,16 @@ func New(config Config) *Store {
 	secret := uuid.New()
 	s := &Store{
 		clock:      config.Clock,
-		partitions: config.Partitions,
+		partitions: cmp.Or(config.Partitions, eventstore.DefaultPartitions),
 		epoch:      uuid.New(),
 		streams:    make(map[eventstore.StreamID]*stream),
 		grown:      make(chan struct{}),
 		locks:      make(locks),
-		outcomes:   outcomes{keep: config.KeepKeys, secret: secret[:], byKey: make(map[string]*kept)},
+		outcomes:   outcomes{keep: cmp.Or(config.KeepKeys, 24*time.Hour), secret: secret[:], byKey: make(map[string]*kept)},
 		running:    make(map[string]bool),
-	}
-	if s.outcomes.keep == 0 {
-		s.outcomes.keep = 24 * time.Hour
 	}
 	if s.clock == nil {
 		s.clock = time.Now
-	}
-	if s.partitions == 0 {
-		s.partitions = eventstore.DefaultPartitions
 	}
 	return s
 }

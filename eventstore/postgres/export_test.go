@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keydetail"
 )
 
 // Statements returns every statement of a store by the name of its field, so that a statement added later cannot be
@@ -136,7 +137,9 @@ func MigrateTo(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig, versi
 func (s *Store) TurnOutcomes(ctx context.Context) error { return s.turnOutcomes(ctx) }
 
 // HashRequest is what is stored of a request.
-func (s *Store) HashRequest(claim eventstore.Claim) []byte { return s.hashRequest(claim) }
+func (s *Store) HashRequest(claim eventstore.Claim) []byte {
+	return keydetail.Hash(s.secret, claim.Scope, claim.Key, claim.Request)
+}
 
 // Serves reports whether the schema works with a program that was made for a version.
 func Serves(ctx context.Context, pool *pgxpool.Pool, schema string, version int) error {

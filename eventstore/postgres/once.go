@@ -3,7 +3,6 @@ package postgres
 import (
 	"context"
 	"crypto/hmac"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
+	"github.com/daybook-go/daybook/internal/keydetail"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -82,25 +82,13 @@ func (s *Store) planOnce(ctx context.Context, claim eventstore.Claim, outcome ev
 	if err != nil {
 		return nil, err
 	}
-	p.once = &once{claim: claim, outcome: outcome, request: s.hashRequest(claim), lock: s.keyLock("key", claim)}
+	p.once = &once{claim: claim, outcome: outcome, request: keydetail.Hash(s.secret, claim.Scope, claim.Key, claim.Request), lock: s.keyLock("key", claim)}
 	if h := s.pool.held(ctx); h != nil && h.key != nil && *h.key == p.once.lock {
 		return nil, &eventstore.InvalidError{
 			Field: "key", Value: claim.Key, Reason: "is locked by the caller itself", Remedy: "append through what WithStreamsLocked gives",
 		}
 	}
 	return p, nil
-}
-
-// hashRequest hashes what is asked so that who reads the table can neither try out what it was nor see that two keys
-// asked for the same.
-func (s *Store) hashRequest(claim eventstore.Claim) []byte {
-	mac := hmac.New(sha256.New, s.secret)
-	for _, part := range []string{claim.Scope, claim.Key} { // neither has a zero byte
-		mac.Write([]byte(part))
-		mac.Write([]byte{0})
-	}
-	mac.Write(claim.Request)
-	return mac.Sum(nil)
 }
 
 // queueKey waits for the key. It comes before the locks of streams, whose order among each other is the same everywhere.
@@ -190,7 +178,7 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	if err != nil {
 		return eventstore.Outcome{}, false, err
 	}
-	if !hmac.Equal(request, s.hashRequest(claim)) {
+	if !hmac.Equal(request, keydetail.Hash(s.secret, claim.Scope, claim.Key, claim.Request)) {
 		return eventstore.Outcome{}, false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
 	}
 	o.Kind, o.At = eventstore.OutcomeKind(kind), o.At.UTC()

@@ -165,11 +165,7 @@ func (o *Outbox) Schema() string { return o.log.store.cfg.Schema }
 // Epochs asks the database for the epoch of the store as it is now, and for those that it had before, oldest first.
 func (o *Outbox) Epochs(ctx context.Context) (current uuid.UUID, earlier []uuid.UUID, err error) {
 	rows, _ := o.log.store.pool.Query(ctx, o.log.store.sql.epochs) // CollectRows returns the error
-	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (uuid.UUID, error) {
-		var id pgtype.UUID
-		err := row.Scan(&id)
-		return id.Bytes, err
-	})
+	list, err := pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
 	if err != nil {
 		return uuid.UUID{}, nil, fmt.Errorf("postgres: read epochs: %w", err)
 	}

@@ -111,11 +111,9 @@ func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 	o := &p.outcomes[0]
 	stream := o.stream.String()
 	scan := func(row pgx.Row) error {
-		var last *int64
-		var first *int64
+		var first, last, actual *int64
 		var partition *int32
 		var at *time.Time
-		var actual *int64
 		var closed *bool
 		if err := row.Scan(&first, &last, &partition, &at, &actual, &closed); err != nil {
 			return err

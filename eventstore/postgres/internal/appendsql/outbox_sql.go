@@ -31,14 +31,17 @@ ob AS (
         FROM unnest($15::text[], $16::int[], $17::int[]) AS r(topic, lo, hi), unnest(d.blocks) AS b) x
    WHERE x.lo <= x.hi)`
 
-// ownOneSQL writes messages with bytes of their own: $18 topic, then one array for each column, as in insertOneSQL. Each
-// draws a position.
-const ownOneSQL = `,
+// insertOwnSQL inserts the mapped messages of the subquery z.
+const insertOwnSQL = `,
 own AS (
   INSERT INTO {schema}.outbox (first_position, last_position, recorded_at, id, partition, schema_version, flags, topic, key,
          type, content_type, tenant, correlation_id, causation_id, actor, headers, data)
   SELECT z.position, z.position, z.at, z.id, z.partition, z.schema_version, z.flags, z.topic, z.key,
-         z.type, z.content_type, z.tenant, z.correlation_id, z.causation_id, z.actor, z.headers, z.data
+         z.type, z.content_type, z.tenant, z.correlation_id, z.causation_id, z.actor, z.headers, z.data`
+
+// ownOneSQL writes messages with bytes of their own: $18 topic, then one array for each column, as in insertOneSQL. Each
+// draws a position.
+const ownOneSQL = insertOwnSQL + `
     FROM (SELECT nextval('{schema}.log_position') AS position, h.at, u.id, h.partition,
                  ($22::int[])[least(u.ord, cardinality($22::int[]))] AS schema_version, ($23::int[])[least(u.ord, cardinality($23::int[]))] AS flags,
                  u.topic, coalesce(nullif(h.partition_key, ''), $1) AS key, u.type,
@@ -85,12 +88,7 @@ ob AS (
    WHERE x.lo <= x.hi)`
 
 // ownManySQL writes messages with bytes of their own: $25 stream, then as in ownOneSQL. Positions follow their order.
-const ownManySQL = `,
-own AS (
-  INSERT INTO {schema}.outbox (first_position, last_position, recorded_at, id, partition, schema_version, flags, topic, key,
-         type, content_type, tenant, correlation_id, causation_id, actor, headers, data)
-  SELECT z.position, z.position, z.at, z.id, z.partition, z.schema_version, z.flags, z.topic, z.key,
-         z.type, z.content_type, z.tenant, z.correlation_id, z.causation_id, z.actor, z.headers, z.data
+const ownManySQL = insertOwnSQL + `
     FROM (SELECT nextval('{schema}.log_position') AS position, y.*
             FROM (SELECT v.at, b.partition, coalesce(nullif(b.partition_key, ''), b.stream_id) AS key, u.topic, u.id, u.type, u.content_type,
                          u.schema_version, u.flags, u.tenant, u.correlation_id, u.causation_id, u.actor, u.headers, u.data
