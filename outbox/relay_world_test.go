@@ -37,13 +37,9 @@ func newRelayWorld(t testing.TB, opts ...postgrestest.Option) *relayWorld {
 // openRelayWorld opens a store that publishes the events of category "routed" on topic "events".
 func openRelayWorld(t testing.TB, pool *pgxpool.Pool) *relayWorld {
 	t.Helper()
-	store, err := postgres.New(t.Context(), pool, postgres.Config{
+	store := livetest.Store(t, pool, postgres.Config{
 		Routes: []eventstore.Route{{Topic: "events", Categories: []string{"routed"}}},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
 	return &relayWorld{t, pool, store}
 }
 

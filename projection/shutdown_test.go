@@ -231,23 +231,14 @@ func explain(t *testing.T, w *world, name, sql, settings, values string, may []s
 	if values == "" {
 		values = strings.TrimSuffix(strings.Repeat("NULL,", params), ",")
 	}
-	rows, err := tx.Query(t.Context(), fmt.Sprintf("EXPLAIN EXECUTE p(%s)", values))
-	if err != nil {
-		t.Fatal(err)
-	}
-	lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		t.Fatal(err)
-	}
+	lines := livetest.Column[string](t, tx, fmt.Sprintf("EXPLAIN EXECUTE p(%s)", values))
 	for _, line := range lines {
 		_, table, scans := strings.Cut(line, "Seq Scan on ")
 		if table, _, _ = strings.Cut(table, " "); scans && !slices.Contains(may, table) {
 			t.Errorf("%s with %q scans %s:\n%s", name, settings, table, strings.Join(lines, "\n"))
 		}
 	}
-	if _, err := tx.Exec(t.Context(), "DEALLOCATE p"); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, tx, "DEALLOCATE p")
 }
 
 var _ Source = (*postgres.Log)(nil)

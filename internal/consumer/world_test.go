@@ -55,11 +55,7 @@ type world struct {
 func newWorld(t testing.TB) *world {
 	t.Helper()
 	pool := postgrestest.New(t)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{})
 	w := &world{t: t, pool: pool, store: store}
 	w.exec("CREATE TABLE seen (n bigint GENERATED ALWAYS AS IDENTITY, position bigint, key text, value text)")
 	w.exec("INSERT INTO daybook.consumers (consumer, version, kind) VALUES ($1, 1, 'projection')", testConsumer)
@@ -159,15 +155,7 @@ func ask[T any](w *world, sql string, args ...any) T {
 // seen are the values that took effect, in their order.
 func (w *world) seen() []string {
 	w.t.Helper()
-	rows, err := w.pool.Query(context.Background(), "SELECT value FROM seen ORDER BY n")
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	all, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return all
+	return livetest.Column[string](w.t, w.pool, "SELECT value FROM seen ORDER BY n")
 }
 
 func (w *world) eventually(what string, is func() bool) {
@@ -308,10 +296,5 @@ func (w *world) failing(s *switches) {
 
 func newPool(t testing.TB, cfg *pgxpool.Config) *pgxpool.Pool {
 	t.Helper()
-	pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(pool.Close)
-	return pool
+	return livetest.Connect(t, cfg)
 }

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 )
 
 // Every statement finds its rows through the index that is meant for it, also when the tables were analysed while they were
@@ -26,9 +26,7 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 	defer conn.Release()
 	exec := func(sql string) {
 		t.Helper()
-		if _, err := conn.Exec(ctx, sql); err != nil {
-			t.Fatalf("%s: %v", sql, err)
-		}
+		livetest.Exec(t, conn, sql)
 	}
 	o := Owner{Schema: "daybook"}
 	now := time.Now()
@@ -58,14 +56,7 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 			"tally":  {o.sql(tallySQL), []string{"redrives_pkey"}, []any{uuid.New(), 1, "failed", now}},
 			"done":   {o.sql(doneSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), now}},
 		} {
-			rows, err := conn.Query(ctx, "EXPLAIN "+c.sql, c.args...)
-			if err != nil {
-				t.Fatalf("%s: %v", name, err)
-			}
-			lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
-			if err != nil {
-				t.Fatalf("%s: %v", name, err)
-			}
+			lines := livetest.Column[string](t, conn, "EXPLAIN "+c.sql, c.args...)
 			plan := strings.Join(lines, "\n")
 			for _, want := range c.index {
 				if !strings.Contains(plan, want) {

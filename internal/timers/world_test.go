@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/timers"
 )
 
@@ -97,11 +98,7 @@ func execute(t testing.TB, db timers.DB, sql string, args ...any) {
 
 func value[T any](t testing.TB, db timers.DB, sql string, args ...any) T {
 	t.Helper()
-	var v T
-	if err := db.QueryRow(context.Background(), sql, args...).Scan(&v); err != nil {
-		t.Fatalf("%s: %v", sql, err)
-	}
-	return v
+	return livetest.Ask[T](t, db, sql, args...)
 }
 
 // names of timers, each with its token and its due time in seconds since second0.

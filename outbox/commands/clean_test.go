@@ -1,18 +1,12 @@
 package commands
 
 import (
-	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/testscale"
@@ -51,14 +45,7 @@ func TestCleaningReadsByIndex(t *testing.T) {
 	w := newWorld(t)
 	w.exec(fillSQL, 20_000)
 	w.exec("ANALYZE daybook.operations")
-	rows, err := w.pool.Query(t.Context(), "EXPLAIN "+pgsql.Expand(cleanSQL, "daybook"), time.Minute, (*time.Time)(nil), cleanBatch)
-	if err != nil {
-		t.Fatal(err)
-	}
-	plan, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		t.Fatal(err)
-	}
+	plan := livetest.Column[string](t, w.pool, "EXPLAIN "+pgsql.Expand(cleanSQL, "daybook"), time.Minute, (*time.Time)(nil), cleanBatch)
 	indexed := false
 	for _, line := range plan {
 		if strings.Contains(line, "Seq Scan") {
@@ -105,30 +92,7 @@ func TestTheRightsOfAProgramAreEnough(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	owner := newWorld(t)
-	role, password := "App-"+uuid.NewString()[:8], uuid.NewString()
-	grants, err := postgres.GrantsScript("daybook", role)
-	if err != nil {
-		t.Fatal(err)
-	}
-	quoted := pgx.Identifier{role}.Sanitize()
-	owner.exec("CREATE ROLE " + quoted + " LOGIN PASSWORD '" + password + "'")
-	if _, err := owner.pool.Exec(t.Context(), grants, pgx.QueryExecModeSimpleProtocol); err != nil {
-		t.Fatal(err)
-	}
-	u, err := url.Parse(owner.pool.Config().ConnString())
-	if err != nil {
-		t.Fatal(err)
-	}
-	u.User = url.UserPassword(role, password)
-	pool, err := pgxpool.New(t.Context(), u.String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		pool.Close()
-		owner.exec("DROP OWNED BY " + quoted)
-		owner.exec("DROP ROLE " + quoted)
-	})
+	pool := livetest.RuntimeRole(t, owner.pool, "")
 	w, err := openWorld(t.Context(), pool)
 	if err != nil {
 		t.Fatal(err)

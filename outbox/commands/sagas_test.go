@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -194,14 +195,7 @@ func TestAskingReadsByIndex(t *testing.T) {
 		SELECT gen_random_uuid(), 's', i::text, 1, 'a', 'do', 1, 't', 'x', '' FROM generate_series(1, 20000) i`)
 	w.exec("ANALYZE daybook.saga_commands")
 	ids := []string{uuid.NewString(), uuid.NewString()}
-	rows, err := w.pool.Query(t.Context(), "EXPLAIN "+pgsql.Expand(standingSQL, "daybook"), ids, ids)
-	if err != nil {
-		t.Fatal(err)
-	}
-	plan, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		t.Fatal(err)
-	}
+	plan := livetest.Column[string](t, w.pool, "EXPLAIN "+pgsql.Expand(standingSQL, "daybook"), ids, ids)
 	if text := strings.Join(plan, "\n"); strings.Contains(text, "Seq Scan on saga_commands") || !strings.Contains(text, "saga_commands_pkey") {
 		t.Errorf("the plan is\n%s", text)
 	}

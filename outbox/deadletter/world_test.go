@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/parking"
 )
 
@@ -41,11 +42,7 @@ type world struct {
 func newWorld(t testing.TB, cfg Config) *world {
 	t.Helper()
 	pool := postgrestest.New(t)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(store.Close)
+	store := livetest.Store(t, pool, postgres.Config{})
 	letters, err := New(pool, cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -55,18 +52,12 @@ func newWorld(t testing.TB, cfg Config) *world {
 
 func (w *world) exec(sql string, args ...any) {
 	w.t.Helper()
-	if _, err := w.pool.Exec(w.t.Context(), sql, args...); err != nil {
-		w.t.Fatalf("%s: %v", sql, err)
-	}
+	livetest.Exec(w.t, w.pool, sql, args...)
 }
 
 func get[T any](w *world, sql string, args ...any) T {
 	w.t.Helper()
-	var v T
-	if err := w.pool.QueryRow(w.t.Context(), sql, args...).Scan(&v); err != nil {
-		w.t.Fatalf("%s: %v", sql, err)
-	}
-	return v
+	return livetest.Ask[T](w.t, w.pool, sql, args...)
 }
 
 func must[T any](t testing.TB) func(T, error) T {
@@ -261,11 +252,5 @@ func (w *world) appendKeyed(category, id, key string) eventstore.RecordedEvent {
 // until waits for a condition of the database.
 func (w *world) until(what, sql string, args ...any) {
 	w.t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(patience); !get[bool](w, sql, args...); <-tick.C {
-		if time.Now().After(end) {
-			w.t.Fatalf("never: %s", what)
-		}
-	}
+	livetest.Until(w.t, w.pool, what, sql, args...)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -38,9 +39,7 @@ func newRowWorld(t testing.TB) *rowWorld {
 
 func (w *rowWorld) exec(sql string, args ...any) {
 	w.t.Helper()
-	if _, err := w.pool.Exec(w.t.Context(), sql, args...); err != nil {
-		w.t.Fatal(err)
-	}
+	livetest.Exec(w.t, w.pool, sql, args...)
 }
 
 func (w *rowWorld) progress(steps []flow.Step, plan ...string) []byte {
@@ -246,11 +245,7 @@ func (w *rowWorld) traced() (*pgxpool.Pool, *tracer) {
 	}
 	tr := &tracer{seen: map[string][]any{}}
 	cfg.ConnConfig.Tracer, cfg.MaxConns = tr, 2
-	pool, err := pgxpool.NewWithConfig(w.t.Context(), cfg)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.t.Cleanup(pool.Close)
+	pool := livetest.Connect(w.t, cfg)
 	return pool, tr
 }
 
@@ -265,17 +260,8 @@ func (w *rowWorld) plans(tr *tracer) map[string]string {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		if _, err := tx.Exec(w.t.Context(), `SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_custom_plan; SET LOCAL jit = off`); err != nil {
-			w.t.Fatal(err)
-		}
-		rows, err := tx.Query(w.t.Context(), "EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) "+sql, args...)
-		if err != nil {
-			w.t.Fatalf("%v\n%s", err, sql)
-		}
-		lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
-		if err != nil {
-			w.t.Fatalf("%v\n%s", err, sql)
-		}
+		livetest.Exec(w.t, tx, `SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_custom_plan; SET LOCAL jit = off`)
+		lines := livetest.Column[string](w.t, tx, "EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) "+sql, args...)
 		if err := tx.Rollback(w.t.Context()); err != nil {
 			w.t.Fatal(err)
 		}

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -23,14 +23,7 @@ func (w *rowWorld) operator() Operator {
 // items are those of a plan, as "1 k03/1 open".
 func (w *rowWorld) items(plan uuid.UUID) string {
 	w.t.Helper()
-	rows, err := w.pool.Query(w.t.Context(), `SELECT item || ' ' || key || '/' || run || ' ' || state FROM daybook.saga_plan_items WHERE plan = $1 ORDER BY item`, plan)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	lines := livetest.Column[string](w.t, w.pool, `SELECT item || ' ' || key || '/' || run || ' ' || state FROM daybook.saga_plan_items WHERE plan = $1 ORDER BY item`, plan)
 	return strings.Join(lines, ", ")
 }
 
@@ -61,10 +54,7 @@ func TestOperatorsWriteWhatIsCarriedOut(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", c.action, err)
 		}
-		var arguments string
-		if err := w.pool.QueryRow(ctx, `SELECT convert_from(arguments, 'UTF8') FROM daybook.saga_plans WHERE plan = $1`, plan.ID).Scan(&arguments); err != nil {
-			t.Fatal(err)
-		}
+		arguments := livetest.Ask[string](t, w.pool, `SELECT convert_from(arguments, 'UTF8') FROM daybook.saga_plans WHERE plan = $1`, plan.ID)
 		if plan.Action != c.action || plan.Step != c.step || arguments != c.arguments || plan.Actor != "ann@desk" || plan.Reason != "the carrier is back" ||
 			plan.State != "running" || plan.Items != 1 || plan.Left() != 1 || plan.Waits != "no process runs the manager of checkout" || plan.Selection != `saga "checkout", "`+c.key+`"` {
 			t.Errorf("%s: %s, %+v", c.action, arguments, plan)
