@@ -32,6 +32,9 @@ func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (events
 	if r.upTo > 0 {
 		r.end = max(min(r.end, r.upTo), r.after)
 	}
+	if s.quietAt(r.after) && s.tail.EndsAt(ctx, r.after) {
+		return eventstore.OutboxPage{Through: q.After}, nil
+	}
 	// What is known to be decided needs no new reading of the head.
 	if safe := s.head.safe.Load(); r.after < safe && (r.upTo == 0 || r.end <= safe) {
 		r.end = min(r.end, safe)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/logtail"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/service"
@@ -119,6 +120,32 @@ func TestFanoutReadsEachEventOnce(t *testing.T) {
 	if _, rows, _ := f.count("bytes_before"); rows-before != 5*4 {
 		t.Errorf("%d rows read for 20 events", rows-before)
 	}
+}
+
+func TestFanoutOutboxReadersShareThePoll(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t)
+	var followers []context.Context
+	for range fleetSize {
+		followers = append(followers, logtail.Follow(t.Context()))
+	}
+	pollAll := func(want eventstore.Position) (statements int64) {
+		before, _, _ := f.count("")
+		for _, ctx := range followers {
+			if page, err := f.store.Outbox().ReadPage(ctx, eventstore.OutboxQuery{Limit: 1}); err != nil || page.Through != want {
+				t.Fatalf("read through %s, want %s: %v", page.Through, want, err)
+			}
+		}
+		after, _, _ := f.count("")
+		return after - before
+	}
+	pollAll(eventstore.Position{})
+	pollAll(eventstore.Position{})
+	if n := pollAll(eventstore.Position{}); n != 2 {
+		t.Errorf("a round of polls took %d statements, want 2", n)
+	}
+	silent := &world{t: t, store: livetest.Store(t, f.pool, postgres.Config{})} // sends no notification
+	pollAll(silent.append("a", "v"))
 }
 
 func TestFanoutAdvancesIdleCheckpointsTogether(t *testing.T) {

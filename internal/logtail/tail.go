@@ -91,6 +91,17 @@ func (t *Tail) ReadPage(ctx context.Context, after int64, f eventstore.Filter, l
 	return t.Read(ctx, after, f, limit)
 }
 
+// EndsAt lets a follower that reads no events, such as one of the outbox, share the poll of the head. It reports whether
+// that poll found nothing after a position.
+func (t *Tail) EndsAt(ctx context.Context, position int64) bool {
+	r := t.followerOf(ctx)
+	if r == nil {
+		return false
+	}
+	_, ok, _ := t.readShared(ctx, r, position, eventstore.Filter{Types: []string{""}}, 1) // no event has this type
+	return ok && t.Head() == position
+}
+
 // readShared reports false if the buffer does not cover the position.
 func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f eventstore.Filter, limit int) (_ eventstore.Page, ok bool, _ error) {
 	t.mu.Lock()
