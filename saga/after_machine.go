@@ -30,7 +30,6 @@ type delayed struct {
 }
 
 func defineAfter(name string, wait, spread time.Duration, events *eventstore.Catalog, when Trigger, unless Cancel) *definition {
-	d := &definition{name: name, version: 1}
 	c := &checks{saga: name, version: 1, catalog: events}
 	c.named()
 	c.trigger("when", when)
@@ -62,11 +61,7 @@ func defineAfter(name string, wait, spread time.Duration, events *eventstore.Cat
 		m.keys[wire] = append(m.keys[wire], key)
 	}
 	m.core.settle()
-	d.diagram, d.sends = m.diagram, c.sends
-	if d.err = c.joined(); d.err == nil {
-		d.parts = flow.Parts{Machine: m, Events: events}
-	}
-	return d
+	return c.definition(flow.Parts{Machine: m}, m.diagram)
 }
 
 func (c *checks) trigger(field string, t Trigger) {
@@ -239,3 +234,5 @@ func (m *afterMachine) Awaits(i *flow.Instance) string {
 	}
 	return what + " to be carried out"
 }
+
+func (*afterMachine) Cancellable(i *flow.Instance) bool { return i.Step(sendStep) == nil }

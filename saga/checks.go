@@ -17,7 +17,7 @@ type checks struct {
 	version int
 	catalog *eventstore.Catalog
 	faults  []error
-	sends   []sends
+	sends   []flow.Send
 }
 
 func (c *checks) fault(step, remedy, reason string, args ...any) {
@@ -26,7 +26,11 @@ func (c *checks) fault(step, remedy, reason string, args ...any) {
 	})
 }
 
-func (c *checks) joined() error { return errors.Join(c.faults...) }
+// definition completes parts and attaches the faults found.
+func (c *checks) definition(parts flow.Parts, diagram func() string) *definition {
+	parts.Events, parts.Sends = c.catalog, c.sends
+	return &definition{name: c.saga, version: c.version, parts: parts, err: errors.Join(c.faults...), diagram: diagram}
+}
 
 // named checks what all definitions have: a name, a version and a catalog.
 func (c *checks) named() {
@@ -147,7 +151,7 @@ func checkCommand[S any](c *checks, step, field string, command Command[S]) {
 	if command.make == nil {
 		c.fault(step, "give Send a function", "field %s: Send has no function", field)
 	}
-	c.sends = append(c.sends, sends{step, field, command.payload})
+	c.sends = append(c.sends, flow.Send{Step: step, Field: field, Payload: command.payload})
 	if t := command.payload; t.Kind() != reflect.Struct || t.Name() == "" {
 		c.fault(step, "declare a struct for the command", "field %s: %s is no named struct", field, t)
 	}

@@ -2,14 +2,13 @@ package saga
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/saga/internal/runtime"
 )
 
 const (
@@ -80,50 +79,23 @@ const (
 	ProbeActed = "acted"
 )
 
-func (c Config) validate() error {
-	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
-	faults = append(faults, c.inner("").Validate())
-	if c.KeepEnded < 0 {
-		fault("Config.KeepEnded: %v: must be positive, or 0 for %v", c.KeepEnded, defaultKeepEnded)
-	}
-	if c.Poll != 0 && (c.Poll < minPoll || c.Poll > maxPoll) {
-		fault("Config.Poll: %v: must be between %v and %v, or 0 for %v", c.Poll, minPoll, maxPoll, defaultPoll)
-	}
-	return errors.Join(faults...)
-}
-
-func (c Config) withDefaults() Config {
-	c.Lease = cmp.Or(c.Lease, defaultLease)
-	c.BatchSize = cmp.Or(c.BatchSize, 500)
-	c.Attempts = cmp.Or(c.Attempts, defaultAttempts)
-	c.KeepEnded = cmp.Or(c.KeepEnded, defaultKeepEnded)
-	c.Poll = cmp.Or(c.Poll, defaultPoll)
-	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
+// resolve validates c and applies the defaults.
+func (c Config) resolve(faults *service.Faults) runtime.Config {
+	service.NonNegative(faults, "Config.KeepEnded", c.KeepEnded, defaultKeepEnded)
+	service.InRange(faults, "Config.Poll", c.Poll, minPoll, maxPoll, defaultPoll)
 	if c.Wake == nil {
 		c.Wake = func() {}
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	if c.Probe == nil {
 		c.Probe = func(string) {}
 	}
-	return c
-}
-
-// inner is the configuration of the consumers of a saga.
-func (c Config) inner(saga string) consumer.Config {
-	inner := consumer.Config{
-		Lease: c.Lease, BatchSize: c.BatchSize, Attempts: c.Attempts, RetryBase: c.RetryBase, RetryCap: c.RetryCap, Classify: c.Classify,
-		MaxParked: c.MaxParked, Timeout: cmp.Or(c.Timeout, defaultTimeout), Clock: c.Clock, Observer: c.Observer, Probe: c.Probe,
+	consumers := consumer.Config{
+		Lease: cmp.Or(c.Lease, defaultLease), BatchSize: cmp.Or(c.BatchSize, 500), Timeout: cmp.Or(c.Timeout, defaultTimeout),
+		Attempts: cmp.Or(c.Attempts, defaultAttempts), RetryBase: c.RetryBase, RetryCap: c.RetryCap, Classify: c.Classify, MaxParked: c.MaxParked,
+		Clock: c.Clock, Observer: c.Observer, Probe: c.Probe, Logger: cmp.Or(c.Logger, slog.New(slog.DiscardHandler)),
 	}
-	if c.Logger != nil {
-		inner.Logger = c.Logger.With("saga", saga)
+	if err := consumers.Validate(); err != nil {
+		faults.Addf("%w", err)
 	}
-	return inner
-}
-
-func (c Config) policy() retry.Policy {
-	return retry.Policy{Attempts: c.Attempts, Base: c.RetryBase, Cap: c.RetryCap}
+	return runtime.Config{Config: consumers, KeepEnded: cmp.Or(c.KeepEnded, defaultKeepEnded), Poll: cmp.Or(c.Poll, defaultPoll), Wake: c.Wake}
 }

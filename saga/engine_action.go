@@ -258,24 +258,7 @@ func (m *processMachine) noWayBack(i *flow.Instance) (step, reason, remedy strin
 	return "", "", ""
 }
 
-// onward notes whether an instance refuses to be cancelled.
-func onward(m flow.Machine, i *flow.Instance) {
-	refuses := false
-	switch m := m.(type) {
-	case *processMachine:
-		_, reason, _ := m.noWayBack(i)
-		refuses = reason != ""
-	case *flowMachine:
-		refuses = len(m.cancels) == 0
-	case *afterMachine:
-		refuses = i.Step(sendStep) != nil
-	}
-	switch {
-	case !refuses || i.State.Over():
-		delete(i.Extra, flow.NoCancelExtra)
-	case i.Extra == nil:
-		i.Extra = map[string]string{flow.NoCancelExtra: "1"}
-	default:
-		i.Extra[flow.NoCancelExtra] = "1"
-	}
+func (m *processMachine) Cancellable(i *flow.Instance) bool {
+	_, reason, _ := m.noWayBack(i)
+	return reason == ""
 }

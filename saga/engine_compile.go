@@ -11,15 +11,10 @@ import (
 )
 
 func (p Process[S]) define() *definition {
-	d := &definition{name: p.Name, version: p.Version}
 	c := &checks{saga: p.Name, version: p.Version, catalog: p.Events}
 	checkProcess(c, &p)
 	m := p.machine()
-	d.diagram, d.sends = m.diagram, c.sends
-	if d.err = c.joined(); d.err == nil {
-		d.parts = flow.Parts{Machine: m, Events: p.Events}
-	}
-	return d
+	return c.definition(flow.Parts{Machine: m}, m.diagram)
 }
 
 // machine takes the type parameter out. What is missing is left out; the checks have found it.

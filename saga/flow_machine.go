@@ -23,15 +23,10 @@ type flowMachine struct {
 type reactionPlan func(state any, in reacted, fx *Effects) (any, error)
 
 func (f Flow[S]) define() *definition {
-	d := &definition{name: f.Name, version: f.Version}
 	c := &checks{saga: f.Name, version: f.Version, catalog: f.Events}
 	checkFlow(c, &f)
 	m := f.machine()
-	d.diagram = m.diagram
-	if d.err = c.joined(); d.err == nil {
-		d.parts = flow.Parts{Machine: m, Events: f.Events}
-	}
-	return d
+	return c.definition(flow.Parts{Machine: m}, m.diagram)
 }
 
 func checkFlow[S any](c *checks, f *Flow[S]) {
@@ -324,3 +319,5 @@ func endKind(s flow.ReplyState) string {
 	}
 	return "refused"
 }
+
+func (m *flowMachine) Cancellable(*flow.Instance) bool { return len(m.cancels) > 0 }

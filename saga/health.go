@@ -2,14 +2,9 @@ package saga
 
 import (
 	"context"
-	"fmt"
-	"slices"
-	"strings"
-	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/saga/internal/runtime"
 )
 
 // Health says how the sagas of this manager are doing, as this process knows it; it does not touch the database. Each saga has
@@ -23,128 +18,15 @@ import (
 // reason says so; when nobody has taken them for six times Config.Lease they are not ready, in state "outdated", and the
 // reason has the remedy.
 func (m *Manager) Health(ctx context.Context) eventstore.Health {
-	h := eventstore.Health{Component: "sagas", Ready: m.running.Load(), State: "running"}
-	if !h.Ready {
+	running := m.life.Running()
+	h := eventstore.Health{Component: "sagas", Ready: running, State: "running"}
+	if !running {
 		h.State, h.Reason = "not running", "call Run"
 	}
-	keepers := m.keepers.Load()
-	for n, u := range m.units {
-		m.addEvents(&h, u)
-		m.add(&h, fmt.Sprintf("saga %s replies", u.name), u.replies.Status())
-		if r := m.runners[n]; r != nil {
-			part := r.Health(ctx)
-			part.Component = fmt.Sprintf("saga %s timers", u.name)
-			late := ""
-			if keepers != nil {
-				late = (*keepers)[n].lateness()
-			}
-			u.addTimers(&h, part, late)
-		}
-		if keepers != nil {
-			join(&h, (*keepers)[n].health())
-		}
+	for _, s := range m.sagas {
+		s.AddHealth(ctx, &h, running)
 	}
 	return h
-}
-
-// addEvents also says why events are left to programs with a newer version. That is ready, as any standby is, unless nobody
-// has taken them for a while.
-func (m *Manager) addEvents(h *eventstore.Health, u *unit) {
-	component, s := fmt.Sprintf("saga %s events", u.name), u.events.Load().Status()
-	if s.State == consumer.Standby {
-		why, missing := u.told()
-		if !missing.IsZero() {
-			join(h, eventstore.Health{Component: component, State: "outdated", Reason: sentences(s.Hung, why), Since: missing})
-			return
-		}
-		if why != "" {
-			s.Reason = why
-		}
-	}
-	m.add(h, component, s)
-}
-
-// addTimers also says that timers wait, for what, and since when. That is ready for as long as timers may be late. Those that
-// wait are claimed again and again, so that they are not among those that nobody has claimed.
-func (u *unit) addTimers(h *eventstore.Health, part eventstore.Health, late string) {
-	since, cause := u.waitsSince()
-	if !part.Ready { // then they wait for something else first
-		since = time.Time{}
-	}
-	waits := "timers that are due since " + since.UTC().Format(time.RFC3339) + " wait: " + cause
-	switch {
-	case since.IsZero() && late == "":
-	case since.IsZero():
-		part.Ready, part.State, part.Reason = false, "overdue", late
-	case time.Since(since) > overdueAfter:
-		part.Ready, part.State, part.Reason, part.Since = false, "overdue", sentences(waits, part.Reason), since
-	case late != "": // others
-		part.Ready, part.State, part.Reason = false, "overdue", sentences(late, waits)
-	default:
-		part.Reason = sentences(part.Reason, waits)
-	}
-	join(h, part)
-}
-
-func (m *Manager) add(h *eventstore.Health, component string, s consumer.Status) {
-	part := eventstore.Health{Component: component, State: string(s.State), Reason: sentences(s.Hung, s.Reason), Since: s.Since}
-	switch s.State {
-	case consumer.Running, consumer.Standby, consumer.Paused:
-		part.Ready = true
-		if aside := s.Parked.Aside(); aside != "" {
-			part.State, part.Reason, part.Since = parking.Degraded, sentences(s.Hung, aside), s.Parked.Oldest
-		}
-	}
-	if s.Hung != "" && part.Ready && h.Ready && h.Reason == "" {
-		h.Reason = component + ": " + s.Hung
-	}
-	join(h, part)
-}
-
-func sentences(texts ...string) string {
-	return strings.Join(slices.DeleteFunc(texts, func(s string) bool { return s == "" }), "; ")
-}
-
-// join adds a part. The first that is not ready stands for all; the others are in Parts.
-func join(h *eventstore.Health, part eventstore.Health) {
-	h.Parts = append(h.Parts, part)
-	switch {
-	case !part.Ready && h.Ready:
-		h.Ready, h.State, h.Since = false, part.State, part.Since
-		h.Reason = part.Component + " " + part.State + ": " + part.Reason
-	case part.State == parking.Degraded && h.State == "running":
-		h.State, h.Since, h.Reason = parking.Degraded, part.Since, part.Component+": "+part.Reason
-	}
-}
-
-// hangs is how long after the end of its context a definition may return before it hangs.
-const hangs = time.Second
-
-func (k *keeper) health() eventstore.Health {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	h := eventstore.Health{Component: fmt.Sprintf("saga %s manager", k.u.name), Ready: k.away == "", State: "running", Since: k.since}
-	switch {
-	case !h.Ready:
-		h.State, h.Reason = string(consumer.Waiting), k.away
-	case k.stuck.n > 0:
-		h.State, h.Reason = parking.Degraded, k.stuck.String()
-		if k.stuck.since != nil {
-			h.Since = *k.stuck.since
-		}
-	}
-	if !k.busy.IsZero() && time.Since(k.busy) > k.u.cfg.Timeout+hangs {
-		h.Ready, h.State, h.Since = false, "hung", k.busy
-		h.Reason = fmt.Sprintf("a definition ignores the end of its context, which came after %v (Config.Timeout), and holds up what was kept and what "+
-			"operators decide: let it return, and start the process again", k.u.cfg.Timeout)
-	}
-	return h
-}
-
-func (k *keeper) lateness() string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.overdue
 }
 
 // Stats are totals of one saga since its Manager was made, in this process.
@@ -168,14 +50,13 @@ type Stats struct {
 
 // Stats returns the totals of each saga, in the order in which they were passed first.
 func (m *Manager) Stats() []Stats {
-	all := make([]Stats, len(m.units))
-	for n, u := range m.units {
-		s := &u.sum
+	all := make([]Stats, len(m.sagas))
+	for n, s := range m.sagas {
 		all[n] = Stats{
-			Saga: u.name, Started: s.started.Load(), Ended: s.ended.Load(), Reactions: s.reactions.Load(), Ignored: s.ignored.Load(),
-			Held: s.held.Load(), Sent: s.sent.Load(), TimersSet: s.timersSet.Load(), TimersFired: s.timersFired.Load(),
-			TimersIgnored: s.timersIgnored.Load(), TimersFailed: s.timersFailed.Load(), Stuck: s.stuck.Load(), Acted: s.acted.Load(), Refused: s.refused.Load(),
-			Cleaned: s.cleaned.Load(),
+			Saga: s.Store.Saga, Started: s.Total(runtime.Started), Ended: s.Total(runtime.Ended), Reactions: s.Total(runtime.Reactions), Ignored: s.Total(runtime.Ignored),
+			Held: s.Total(runtime.Held), Sent: s.Total(runtime.Sent), TimersSet: s.Total(runtime.TimersSet), TimersFired: s.Total(runtime.TimersFired),
+			TimersIgnored: s.Total(runtime.TimersIgnored), TimersFailed: s.Total(runtime.TimersFailed), Stuck: s.Total(runtime.Stuck), Acted: s.Total(runtime.Acted), Refused: s.Total(runtime.Refused),
+			Cleaned: s.Total(runtime.Cleaned),
 		}
 	}
 	return all

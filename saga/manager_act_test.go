@@ -243,3 +243,5 @@ func TestResumeRevivesNothing(t *testing.T) {
 		})
 	}
 }
+
+func (*scripted) Cancellable(*flow.Instance) bool { return true }

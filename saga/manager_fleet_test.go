@@ -65,7 +65,7 @@ func TestEightManagers(t *testing.T) {
 	}
 	events := 0
 	for _, m := range managers {
-		if m.units[0].events.Load().Status().State == "running" {
+		if m.sagas[0].Events.Status().State == "running" {
 			events++
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // An instance keeps the version that it began with. Where that is missing, what comes for it is kept, and taken in order when
@@ -81,35 +82,28 @@ func TestFormOfWhatIsKept(t *testing.T) {
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	w.open("x", "send one")
-	var got *stimulus
 	page, err := w.store.Log().ReadPage(t.Context(), w.position(0), script(1).filter(), 1)
 	if err != nil || len(page.Events) != 1 {
 		t.Fatal(err, len(page.Events))
 	}
 	e := page.Events[0]
 	e.Metadata.Headers, e.Metadata.Tenant = map[string]string{"a": "b"}, "acme"
-	s := stimulus{cause: "c", Input: flow.Input{Event: &e, ByKey: true, Origin: flow.Origin{ID: idOf("script", "x", 1, "one", 1), Step: "one", Direction: flow.Undo, Intent: 3}}}
-	h, err := hold(nil, s)
-	if err != nil {
-		t.Fatal(err)
-	}
-	back, err := unhold(script(1), h.body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	got = &back
-	if got.Payload.(opened).Ops[0] != "send one" || got.Origin != s.Origin || !got.ByKey || got.cause != "c" {
-		t.Errorf("it is %+v", got)
-	}
 	e.RecordedAt = e.RecordedAt.UTC()
-	mustEqual(t, *got.Event, e)
-	r := &flow.Reply{Command: s.Origin.ID, State: flow.ReplyFailed, Code: "timeout", Reason: "why", At: noon}
-	h, err = hold(nil, stimulus{Input: flow.Input{Reply: r}})
-	if err != nil {
-		t.Fatal(err)
+	origin := flow.Origin{ID: idOf("script", "x", 1, "one", 1), Step: "one", Direction: flow.Undo, Intent: 3}
+	for _, want := range []flow.Input{
+		{Event: &e, ByKey: true, Origin: origin},
+		{Reply: &flow.Reply{Command: origin.ID, State: flow.ReplyFailed, Code: "timeout", Reason: "why", At: noon}},
+		{Timer: "soon"},
+	} {
+		stored, err := store.EncodeInput(want, "c")
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, causation, err := stored.Decode()
+		if err != nil {
+			t.Fatal(err)
+		}
+		mustEqual(t, got, want)
+		mustEqual(t, causation, "c")
 	}
-	if back, err = unhold(script(1), h.body); err != nil {
-		t.Fatal(err)
-	}
-	mustEqual(t, *back.Reply, *r)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/saga/internal/runtime"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -154,8 +155,8 @@ func TestThoseThatFailHideNoOthers(t *testing.T) {
 	w.poke("z", "send two")
 	w.becomes("what is kept", "3", "SELECT sum(held)::text FROM daybook.sagas")
 	stop()
-	w.exec(`INSERT INTO daybook.sagas SELECT (jsonb_populate_record(s, jsonb_build_object('key', 'bad' || g))).* FROM daybook.sagas s, generate_series(1, $1::int) g WHERE s.key = 'bad'`, takeAtOnce)
-	w.exec(`INSERT INTO daybook.saga_inputs (saga, key, run, kind, body, arrived_at) SELECT saga, 'bad' || g, run, kind, body, arrived_at FROM daybook.saga_inputs, generate_series(1, $1::int) g WHERE key = 'bad'`, takeAtOnce)
+	w.exec(`INSERT INTO daybook.sagas SELECT (jsonb_populate_record(s, jsonb_build_object('key', 'bad' || g))).* FROM daybook.sagas s, generate_series(1, $1::int) g WHERE s.key = 'bad'`, runtime.MaxInputs)
+	w.exec(`INSERT INTO daybook.saga_inputs (saga, key, run, kind, body, arrived_at) SELECT saga, 'bad' || g, run, kind, body, arrived_at FROM daybook.saga_inputs, generate_series(1, $1::int) g WHERE key = 'bad'`, runtime.MaxInputs)
 	w.start(w.manager(quick(), script(1)))
 	w.sees("z", 1, "opened; poked; poked")
 	w.becomes("what the others are", "dead_letter", "SELECT stuck FROM daybook.sagas WHERE key = 'bad'")
@@ -184,7 +185,7 @@ func TestKeptTimerThatWasCancelled(t *testing.T) {
 	w.poke("anew", "timer soon 1h")
 	w.poke("all", "cancel all")
 	many := []any{poked{"long", []string{"cancel soon"}}}
-	for range takeAtOnce {
+	for range runtime.MaxInputs {
 		many = append(many, poked{Key: "long"})
 	}
 	w.append("pokes", uuid.Nil, many...)

@@ -9,9 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/saga/internal/runtime"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // earlier is version 1 of the script, which does not read yet what is found by key.
@@ -174,10 +178,10 @@ func TestWithdrawnVersionsHaveTheirTime(t *testing.T) {
 	w := newScriptWorld(t, script(1), script(2))
 	cfg := quick()
 	cfg.Lease = time.Minute
-	old, next := w.manager(cfg, script(1)).units[0], w.manager(cfg, script(1), script(2)).units[0]
-	asks := func(u *unit, want string) {
+	old, next := w.manager(cfg, script(1)).sagas[0], w.manager(cfg, script(1), script(2)).sagas[0]
+	asks := func(u *runtime.Saga, want string) {
 		t.Helper()
-		why, err := u.outdated(t.Context(), w.pool)
+		why, err := u.Outdated(t.Context(), w.pool)
 		if err != nil || want == "" && why != "" || !strings.Contains(why, want) {
 			t.Errorf("want %q, got %q %v", want, why, err)
 		}
@@ -217,44 +221,6 @@ WHERE consumer = 'saga-script' AND expires_at < clock_timestamp()`)
 	w.start(w.manager(quick(), script(1), script(2)))
 	w.sees("x", 1, "opened")
 	livetest.Eventually(t, "it is ready", func() bool { return m.Health(t.Context()).Ready })
-}
-
-// Looks at who owns the events, a second apart, with a lease of two seconds.
-func TestAbsence(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		looks string // a digit is the epoch of an owner, a point that there is none, an exclamation mark a commit before the look
-		want  int    // since which look nobody takes events; -1: somebody does
-	}{
-		"it has always run":              {"111111", -1},
-		"none runs":                      {"...", 0},
-		"it ends":                        {"11...", 2},
-		"an owner dies at once":          {"1.22.33.", 1},
-		"it dies, and the next is there": {"1122334455", 2},
-		"it commits":                     {"..2!2", -1},
-		"it commits, and dies":           {"..2!2..", 4},
-		"it commits and is gone before it was seen": {"..!.", -1},
-		"nothing comes, and it stays":               {"..222222", -1},
-		"it does not stay yet":                      {"..22222", 0},
-	} {
-		var a absence
-		began, now, committed := time.Unix(1000, 0), time.Unix(1000, 0), time.Time{}
-		for _, look := range c.looks {
-			if look == '!' {
-				committed = now
-				continue
-			}
-			a.sees(now, look != '.', int64(look), committed, 2*time.Second)
-			now = now.Add(time.Second)
-		}
-		got := -1
-		if !a.alone.IsZero() {
-			got = int(a.alone.Sub(began) / time.Second)
-		}
-		if got != c.want {
-			t.Errorf("%s: want %d, got %d", name, c.want, got)
-		}
-	}
 }
 
 // withoutAnswers is version 1 of the script that does not read answers.
@@ -322,7 +288,10 @@ func TestEnrolledAtTheSameTime(t *testing.T) {
 	var all sync.WaitGroup
 	for n, name := range types {
 		all.Go(func() {
-			if err := enrol(t.Context(), w.pool, "daybook", "script", n+1, []string{name}); err != nil {
+			announce := func(tx pgx.Tx) error {
+				return store.Store{Saga: "script"}.Announce(t.Context(), tx, []flow.Parts{{Machine: oneType{script(n + 1), name}}})
+			}
+			if err := pgx.BeginFunc(t.Context(), w.pool, announce); err != nil {
 				t.Error(err)
 			}
 		})
@@ -333,3 +302,10 @@ func TestEnrolledAtTheSameTime(t *testing.T) {
 		t.Errorf("the store knows %s", got)
 	}
 }
+
+type oneType struct {
+	*scripted
+	wire string
+}
+
+func (m oneType) Types() []string { return []string{m.wire} }

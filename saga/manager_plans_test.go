@@ -3,7 +3,6 @@ package saga
 import (
 	"context"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -12,12 +11,14 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // statementTracer keeps the statements of a pool about sagas, with their last arguments.
 type statementTracer struct {
-	mu   sync.Mutex
-	seen map[string][]any
+	mu      sync.Mutex
+	seen    map[string][]any
+	ordered sync.Map // statements that follow store.OrderedPlans
 }
 
 func (tr *statementTracer) keep(sql string, args []any) {
@@ -35,7 +36,10 @@ func (tr *statementTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, dat
 }
 func (*statementTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 func (tr *statementTracer) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
-	for _, q := range data.Batch.QueuedQueries {
+	for n, q := range data.Batch.QueuedQueries {
+		if n > 0 && data.Batch.QueuedQueries[n-1].SQL == store.OrderedPlans {
+			tr.ordered.Store(q.SQL, true)
+		}
 		tr.keep(q.SQL, q.Arguments)
 	}
 	return ctx
@@ -73,9 +77,9 @@ func TestPlansOfStatements(t *testing.T) {
 	w.becomes("stuck", "dead_letter", "SELECT stuck FROM daybook.sagas WHERE key = 'y'")
 	stop()
 	for sql := range tr.seen {
-		settings := []string{planSQL}
-		if of := m.units[0].sql; slices.Contains([]string{of.look, of.late, of.planned, of.plan, of.clean, of.cleanAlone}, sql) {
-			settings = append(settings, customSQL)
+		settings := []string{store.IndexPlans}
+		if _, ok := tr.ordered.Load(sql); ok {
+			settings = append(settings, store.OrderedPlans)
 		}
 		plan := w.explain(sql, settings...)
 		lines := strings.Split(plan, "\n")

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
@@ -46,29 +45,4 @@ func TestStuckInstancesAreToldOf(t *testing.T) {
 	w.exec("UPDATE daybook.timers SET name = replace(name, 'do fail', 'do complete')")
 	w.planEnds(w.plan(flow.ActionRetry, "nothing", "", "y"))
 	livetest.Eventually(t, "Health is well again", healthy, func() string { return m.Health(t.Context()).Reason })
-}
-
-// Many at once are ten lines a second, and a count of the others.
-func TestLinesAboutStuckInstances(t *testing.T) {
-	t.Parallel()
-	var l lines
-	now := time.Now()
-	n := 0
-	for range 50 {
-		if fits, leftOut := l.fits(now); fits {
-			n++
-			if leftOut != 0 {
-				t.Errorf("%d were left out", leftOut)
-			}
-		}
-	}
-	if n != 10 {
-		t.Errorf("%d lines in a second", n)
-	}
-	if fits, leftOut := l.fits(now.Add(time.Second)); !fits || leftOut != 40 {
-		t.Errorf("the next: %v, with %d left out", fits, leftOut)
-	}
-	if n := (&stuckCount{n: stuckCap}).String(); !strings.HasPrefix(n, "1000 or more instances are stuck") {
-		t.Error(n)
-	}
 }

@@ -18,7 +18,6 @@ type reactorMachine struct {
 }
 
 func defineReactor(name string, events *eventstore.Catalog, when []Trigger) *definition {
-	d := &definition{name: name, version: 1}
 	c := &checks{saga: name, version: 1, catalog: events}
 	c.named()
 	if len(when) == 0 {
@@ -37,11 +36,7 @@ func defineReactor(name string, events *eventstore.Catalog, when []Trigger) *def
 	}
 	slices.Sort(m.types)
 	m.types = slices.Compact(m.types)
-	d.diagram, d.sends = m.diagram, c.sends
-	if d.err = c.joined(); d.err == nil {
-		d.parts = flow.Parts{Reactor: m, Events: events}
-	}
-	return d
+	return c.definition(flow.Parts{Reactor: m}, m.diagram)
 }
 
 func (m *reactorMachine) Name() string    { return m.name }

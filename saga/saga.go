@@ -43,7 +43,6 @@ type definition struct {
 	parts   flow.Parts
 	err     error
 	diagram func() string
-	sends   []sends
 }
 
 func (d *definition) Name() string    { return d.name }

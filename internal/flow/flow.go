@@ -285,6 +285,8 @@ type Machine interface {
 	Restore(i *Instance, data []byte, contentType string, progress []byte) error
 	// Awaits says in words what the instance waits for, such as "an answer to take-payment (TakePayment to 42)".
 	Awaits(i *Instance) string
+	// Cancellable reports whether an operator may cancel the instance.
+	Cancellable(i *Instance) bool
 	// HasDeadline reports whether a timer of the machine limits the wait of a step.
 	HasDeadline(s *Step) bool
 }
@@ -302,13 +304,6 @@ type Reactor interface {
 // ReactorCommandID is the id of the nth command, from 0, that an event brings about. Part of the stored form.
 func ReactorCommandID(reactor string, event uuid.UUID, n int) uuid.UUID {
 	return CommandID(Ref{Saga: reactor, Key: event.String(), Run: 1}, "", Do, n+1)
-}
-
-// Parts are what a definition is made of: one of them is set.
-type Parts struct {
-	Machine Machine
-	Reactor Reactor
-	Events  *eventstore.Catalog // of either
 }
 
 // Asker is a machine that knows which of an instance's commands an event may answer. Tests without a bus ask it.

@@ -86,9 +86,3 @@ func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
 	}
 	return answer, retry
 }
-
-// InputFailedText begins the stuck text of an instance whose buffered input fails.
-const InputFailedText = "what was kept for it failed"
-
-// TimerFailedForm matches the stuck text of an instance whose timer fails.
-var TimerFailedForm = regexp.MustCompile(`(?s)^timer (.+?) failed \d+ times: `)

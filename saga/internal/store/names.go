@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
 )
@@ -25,9 +24,6 @@ const (
 	InputTimer = "timer"
 )
 
-// Never is the delay of a timer that has used up its attempts.
-const Never = 250 * 365 * 24 * time.Hour
-
 // TimerQueue is the queue of the timers of a saga.
 func TimerQueue(saga string) string { return "saga:" + saga }
 
@@ -38,13 +34,6 @@ func TimerPrefix(ref flow.Ref) string {
 
 // TimerName is the name of a timer of an instance within its saga's queue.
 func TimerName(ref flow.Ref, name string) string { return TimerPrefix(ref) + name }
-
-// TimersEnd is the first name, in the order of their bytes, that is behind all timers of an instance: they are from
-// [TimerPrefix], this one not included.
-func TimersEnd(ref flow.Ref) string {
-	p := TimerPrefix(ref)
-	return p[:len(p)-1] + string(':'+1)
-}
 
 // ParseTimer is the opposite of TimerName, for a saga.
 func ParseTimer(saga, text string) (ref flow.Ref, name string, ok bool) {

@@ -1,2 +1,104 @@
 // Package store owns the saga tables and the stored forms of their contents.
 package store
+
+import (
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+)
+
+// Store accesses the rows of one saga. Methods that take a batch queue statements, and fill their results when it is sent.
+type Store struct {
+	Schema, Saga string
+	Clock        func() time.Time // nil: the database's clock
+}
+
+// Now returns the time to pass to statements, or nil for the database's clock.
+func (s Store) Now() *time.Time {
+	if s.Clock == nil {
+		return nil
+	}
+	return new(s.Clock())
+}
+
+// Events identifies the consumer of the saga's events.
+func (s Store) Events() registry.Ref {
+	return registry.Ref{Store: s.Schema, Name: EventsConsumer(s.Saga), Version: ConsumerVersion}
+}
+
+// Replies identifies the consumer of the saga's replies.
+func (s Store) Replies() registry.Ref {
+	return registry.Ref{Store: s.Schema, Name: RepliesConsumer(s.Saga), Version: ConsumerVersion}
+}
+
+func (s Store) sql(text string) string { return pgsql.Expand(text, s.Schema) }
+
+// wrap adds the operation and the saga to err, unless it is nil.
+func (s Store) wrap(operation string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("saga: %s of %q: %w", operation, s.Saga, err)
+}
+
+func scan(dest ...any) func(pgx.Row) error {
+	return func(row pgx.Row) error { return row.Scan(dest...) }
+}
+
+// columns collects rows as one typed slice per column, for unnest. All rows must have the same types.
+type columns []reflect.Value
+
+func (c *columns) add(row ...any) {
+	for i, v := range row {
+		if i == len(*c) {
+			*c = append(*c, reflect.Zero(reflect.SliceOf(reflect.TypeOf(v))))
+		}
+		(*c)[i] = reflect.Append((*c)[i], reflect.ValueOf(v))
+	}
+}
+
+// after returns args followed by the columns.
+func (c columns) after(args ...any) []any {
+	for _, column := range c {
+		args = append(args, column.Interface())
+	}
+	return args
+}
+
+// queueRows queues a statement whose last arguments are rows, unless there are none.
+func (s Store) queueRows(b *pgx.Batch, sql string, rows columns, args ...any) {
+	if len(rows) > 0 {
+		b.Queue(s.sql(sql), rows.after(args...)...)
+	}
+}
+
+func notNull(b []byte) []byte {
+	if b == nil {
+		return []byte{}
+	}
+	return b
+}
+
+func nullableID(id uuid.UUID) *string {
+	if id == uuid.Nil {
+		return nil
+	}
+	return new(id.String())
+}
+
+const (
+	// IndexPlans makes a transaction look rows up by index, even with statistics of empty tables. For the same reason,
+	// statements join arrays through LATERAL subqueries that cannot be flattened (OFFSET 0).
+	IndexPlans = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_hashjoin', 'off', true),
+  set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true)`
+
+	// OrderedPlans is IndexPlans for statements that read the first few entries of one index.
+	OrderedPlans = IndexPlans + `,
+  set_config('plan_cache_mode', 'force_custom_plan', true), set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)`
+)

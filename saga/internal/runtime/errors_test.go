@@ -1,4 +1,4 @@
-package saga
+package runtime
 
 import (
 	"errors"
@@ -17,7 +17,7 @@ func TestErrorsNameTheirInstanceOnce(t *testing.T) {
 		"closed":                          `saga: begin order "n1" run 1: closed`,
 	} {
 		cause := errors.New(text)
-		if err := named("begin ", ref, cause); err.Error() != want || !errors.Is(err, cause) {
+		if err := instanceError("begin ", ref, cause); err.Error() != want || !errors.Is(err, cause) {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}

@@ -1,54 +1,28 @@
-package saga
+package store
 
 import (
-	"context"
-	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// clean removes instances that have ended Config.KeepEnded ago, some at a time, with all that belongs to them. It reports
-// whether there may be more.
-func (k *keeper) clean(ctx context.Context) (bool, error) {
-	if time.Since(k.cleaned) < cleanEvery {
-		return false, nil
+// Clean removes up to limit instances that ended before the retention period, or as many commands of a reactor.
+func (s Store) Clean(b *pgx.Batch, reactor bool, retention time.Duration, limit int, removed *int) {
+	sql := cleanSQL
+	if reactor {
+		sql = cleanReactorSQL
 	}
-	var instances, alone int
-	sql := k.u.sql.clean
-	what := &instances
-	if k.u.reactor != nil {
-		sql, what = k.u.sql.cleanAlone, &alone
-	}
-	b := &pgx.Batch{}
-	b.Queue("begin isolation level read committed read write")
-	b.Queue(k.u.settings)
-	b.Queue(planSQL)
-	b.Queue(customSQL)
-	b.Queue(sql, k.u.name, k.u.clock(), k.u.cfg.KeepEnded, cleanAtOnce, store.EventsConsumer(k.u.name)).QueryRow(func(row pgx.Row) error { return row.Scan(what) })
-	b.Queue("commit")
-	if err := k.db.SendBatch(ctx, b).Close(); err != nil {
-		return false, fmt.Errorf("saga: remove what has ended of %q: %w", k.u.name, err)
-	}
-	k.u.sum.cleaned.Add(int64(*what))
-	if *what < cleanAtOnce {
-		k.cleaned = time.Now()
-	}
-	return *what == cleanAtOnce, nil
+	b.Queue(OrderedPlans)
+	b.Queue(s.sql(sql), s.Saga, s.Now(), retention, limit, EventsConsumer(s.Saga)).QueryRow(scan(removed))
 }
 
-const (
-	// safeSQL is up to where all events have been passed, and none is set aside: what began behind it stays, because an event
-	// that is still to come may be one of those that are known by it.
-	safeSQL = `
+// safeSQL finds the position up to which no event is unprocessed or blocked. Later rows are needed to detect duplicates.
+const safeSQL = `
   SELECT least((SELECT min(g.floor) FROM {schema}.segments g WHERE g.consumer = $5 AND g.version = 1),
                (SELECT min(p.first_position) - 1 FROM {schema}.parked p WHERE p.consumer = $5 AND p.version = 1)) AS upto`
 
-	// What is cleaned is known from the moment when it is gone. The clock is read once, in a subquery: a volatile function would
-	// keep the index from ending the scan.
-	cleanSQL = `
+// The clock is read in a subquery, because a volatile function cannot end an index scan.
+const cleanSQL = `
 WITH safe AS MATERIALIZED (` + safeSQL + `),
 old AS MATERIALIZED (
   SELECT s.ctid AS at, s.key, s.run, s.began FROM {schema}.sagas s, safe
@@ -69,9 +43,8 @@ kept AS (
 gone AS (DELETE FROM {schema}.sagas WHERE ctid = ANY (ARRAY(SELECT at FROM old)) RETURNING 1)
 SELECT count(*)::int FROM gone`
 
-	// Of reactors, whose commands belong to nothing else. Those whose ends are not known stay: a dispatcher that was away carries
-	// out none that has no row.
-	cleanAloneSQL = `
+// Commands without a result stay, because a dispatcher does not execute a command that has no row.
+const cleanReactorSQL = `
 WITH safe AS MATERIALIZED (` + safeSQL + `),
 old AS MATERIALIZED (
   SELECT c.ctid AS at, c.position FROM {schema}.saga_commands c, safe
@@ -82,4 +55,3 @@ known AS (
    WHERE n.saga = $1 AND EXISTS (SELECT FROM old)),
 gone AS (DELETE FROM {schema}.saga_commands WHERE ctid = ANY (ARRAY(SELECT at FROM old)) RETURNING 1)
 SELECT count(*)::int FROM gone`
-)

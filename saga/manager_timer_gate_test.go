@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
-	"github.com/daybook-go/daybook/internal/timers"
+	"github.com/daybook-go/daybook/saga/internal/runtime"
 )
 
 // counted is a source that counts what is read.
@@ -221,86 +221,6 @@ func TestTimersWaitForNoConstantLoad(t *testing.T) {
 	}
 }
 
-// A mark is kept for as long as nothing is due. Then so many positions may have been drawn that writers of now look as if they
-// had begun before it.
-func TestTimersWaitForNoOldMark(t *testing.T) {
-	t.Parallel()
-	for _, old := range []bool{false, true} {
-		w := newScriptWorld(t, script(1))
-		m := w.manager(quick(), script(1))
-		u := m.units[0]
-		w.start(m)
-		w.open("x", "timer deadline 1h")
-		w.sees("x", 1, "opened")
-		look := func(earlier *mark) outlook {
-			t.Helper()
-			o, err := u.outlook(t.Context(), w.pool, earlier)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return o
-		}
-		first, err := w.writes(t.Context(), "first", poked{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		o := look(nil)
-		if o.known || o.next == nil {
-			t.Fatalf("with a writer: %+v", o)
-		}
-		taken := o.next
-		if o = look(taken); o.known || o.next == nil || !o.next.at.Equal(taken.at) {
-			t.Errorf("a mark that is waited for does not stay: %+v, %+v", taken, o.next)
-		}
-		if old {
-			w.exec("SELECT setval('daybook.log_position', (SELECT last_value FROM daybook.log_position) + 20000000)")
-		}
-		w.poke("x") // who begins before anything is drawn may have begun before the mark
-		second, err := w.writes(t.Context(), "second", poked{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if o = look(taken); o.known || o.next == nil || o.next.at.Equal(taken.at) == old {
-			t.Errorf("old %t: %+v, %+v", old, taken, o.next)
-		}
-		if taken = o.next; look(taken).known {
-			t.Errorf("old %t: the first has not ended", old)
-		}
-		third := second
-		if old { // the second had begun before the new mark
-			w.poke("x")
-			if third, err = w.writes(t.Context(), "third", poked{}); err != nil {
-				t.Fatal(err)
-			}
-			if err := second.Commit(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if err := first.Commit(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if o = look(taken); !o.known {
-			t.Errorf("old %t: who has begun after the mark holds up timers", old)
-		}
-		if err := third.Commit(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	at := time.Now()
-	m := mark{drawn: 1 << 40, used: at}
-	for now, old := range map[mark]bool{
-		{drawn: 1 << 40, used: at.Add(time.Second)}: false,
-		{drawn: 1<<40 + markSpan, used: at}:         false,
-		{drawn: 1<<40 + markSpan + 1, used: at}:     true,
-		{drawn: 1<<40 - 1, used: at}:                true, // of another database
-		{drawn: 1 << 40, used: at.Add(markFor + 1)}: true,
-	} {
-		if m.old(now) != old {
-			t.Errorf("after %v and %d positions: not %t", now.used.Sub(at), now.drawn-m.drawn, old)
-		}
-	}
-}
-
 // Timers that wait are claimed again and again, and overdue all the same: Health says so, and for what they wait.
 func TestTimersThatWaitAreOverdue(t *testing.T) {
 	t.Parallel()
@@ -376,53 +296,6 @@ func TestTimersThatWaitAreOverdue(t *testing.T) {
 	}
 }
 
-// The first that waits counts, for as long as it is found to wait.
-func TestSinceWhenTimersWait(t *testing.T) {
-	t.Parallel()
-	start := time.Now()
-	after := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }
-	timer := func(due, visible, claimed int) timers.Timer {
-		return timers.Timer{Due: after(due), Visible: after(visible), ClaimedAt: after(claimed)}
-	}
-	retried := func(t timers.Timer) timers.Timer { t.Attempts = 1; return t }
-	s := &settlement{}
-	for n, c := range []struct {
-		at           int
-		due          []timers.Timer
-		ready        int
-		begins, ends bool
-		since        int // -1: none waits
-	}{
-		{10, []timers.Timer{timer(2, 2, 10)}, 0, true, false, 2},
-		{12, []timers.Timer{timer(9, 9, 12), timer(10, 10, 12)}, 0, false, false, 2},
-		{13, []timers.Timer{retried(timer(1, 12, 13))}, 1, false, false, 2}, // one that is tried again ends no wait
-		{14, []timers.Timer{timer(2, 2, 14)}, 0, false, false, 2},
-		{18, []timers.Timer{timer(9, 9, 18)}, 0, false, false, 2},
-		{20, []timers.Timer{timer(9, 9, 20)}, 0, false, false, 9}, // the first was cancelled
-		{21, []timers.Timer{retried(timer(2, 5, 21))}, 0, false, false, 5},
-		{22, []timers.Timer{retried(timer(2, 5, 22)), timer(9, 9, 22)}, 2, false, true, -1},
-		{23, []timers.Timer{timer(24, 24, 23)}, 0, true, false, 23}, // claimed ahead
-		{30, []timers.Timer{timer(29, 29, 30)}, 0, true, false, 29}, // nobody has waited for a while
-		{31, []timers.Timer{timer(28, 28, 31), timer(30, 30, 31)}, 1, false, false, 29},
-	} {
-		begins, ends := s.note(c.due, c.ready, "", after(c.at), 5*time.Second)
-		since := -1
-		if !s.waits.since.IsZero() {
-			since = int(s.waits.since.Sub(start) / time.Second)
-		}
-		if begins != c.begins || ends != c.ends || since != c.since {
-			t.Errorf("%d: begins %t, ends %t, since %d", n, begins, ends, since)
-		}
-	}
-	if s.waits.over(after(35), 5*time.Second) || !s.waits.over(after(36), 5*time.Second) {
-		t.Error("it does not end with silence")
-	}
-	s.note([]timers.Timer{timer(40, 70, 71)}, 0, "", after(71), 5*time.Second)
-	if !s.waits.since.Equal(after(40)) {
-		t.Errorf("after an expired lease the wait began at %v, want the due time, 40s", s.waits.since.Sub(start))
-	}
-}
-
 // While it is known that timers wait they are seldom claimed, and fire as soon as they may.
 func TestTimersThatWaitAreSeldomClaimed(t *testing.T) {
 	testscale.Long(t)
@@ -440,14 +313,14 @@ func TestTimersThatWaitAreSeldomClaimed(t *testing.T) {
 	}
 	defer func() { _ = tx.Rollback(context.Background()) }()
 	w.overdue(1)
-	livetest.Eventually(t, "it waits", func() bool { since, _ := m.units[0].waitsSince(); return !since.IsZero() })
+	livetest.Eventually(t, "it waits", func() bool { return strings.Contains(m.Health(t.Context()).Parts[2].Reason, " wait: ") })
 	began, token := time.Now(), w.number("SELECT token FROM daybook.timers")
 	changes := 0 // one by a claim, one when it is given back
 	livetest.Eventually(t, "it is looked at for a while", func() bool {
 		changes = w.number("SELECT token FROM daybook.timers") - token
-		return changes > 2 && time.Since(began) > 2*settleWaiting
+		return changes > 2 && time.Since(began) > 2*runtime.GateTimeoutWaiting
 	})
-	if most := 2 * (int(time.Since(began)/settleWaiting) + 2); changes > most {
+	if most := 2 * (int(time.Since(began)/runtime.GateTimeoutWaiting) + 2); changes > most {
 		t.Errorf("it was claimed and given back %d times in %v, not at most %d", changes, time.Since(began), most)
 	}
 	if err := tx.Rollback(t.Context()); err != nil {
@@ -481,7 +354,7 @@ func TestTimersThatWait(t *testing.T) {
 	began := time.Now()
 	w.start(m)
 	livetest.Eventually(t, "they are looked at for a second", func() bool { return looks.n.Load() > 3 && time.Since(began) > time.Second })
-	most := int64(timerWorkers) * int64(time.Since(began)/(settleFirst/2))
+	most := int64(runtime.TimerWorkers) * int64(time.Since(began)/(runtime.GateMinBackoff/2))
 	if n := looks.n.Load(); n > most {
 		t.Errorf("%d looks in %v", n, time.Since(began))
 	}
@@ -491,34 +364,4 @@ func TestTimersThatWait(t *testing.T) {
 	w.die("saga-script", "-1 second")
 	w.sees("a", 1, "opened; poked; timer late")
 	w.sees("j", 1, "opened; timer late")
-}
-
-// A consumer of a stream has partitions that are ahead of the others.
-func TestWhatIsNotTaken(t *testing.T) {
-	t.Parallel()
-	p := newPost()
-	at := time.Now()
-	for n := range 250 {
-		p.reply(idOf("script", "x", 1, "pay", 1), flow.ReplyDone)
-		p.replies[n].Partition, p.replies[n].RecordedAt = n%2, at.Add(time.Duration(n))
-	}
-	for _, c := range []struct {
-		r    reached
-		want int
-	}{
-		{reached{}, 0},
-		{reached{floor: 250}, -1},
-		{reached{floor: 10}, 10},
-		{reached{floor: 10, ahead: map[int]int64{0: 251}}, 11},
-		{reached{floor: 10, ahead: map[int]int64{0: 230, 1: 220}}, 221},
-		{reached{floor: 10, ahead: map[int]int64{0: 250, 1: 250}}, -1},
-	} {
-		got, err := c.r.untaken(t.Context(), p, eventstore.Filter{})
-		switch {
-		case err != nil:
-			t.Fatal(err)
-		case c.want < 0 && got != nil, c.want >= 0 && (got == nil || !got.Equal(at.Add(time.Duration(c.want)))):
-			t.Errorf("%+v: got %v, want that of %d", c.r, got, c.want)
-		}
-	}
 }

@@ -1,4 +1,4 @@
-package saga
+package runtime
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // TestTimersAreSpread looks at what a transaction sets for many instances at once.
@@ -15,11 +16,11 @@ func TestTimersAreSpread(t *testing.T) {
 	t.Parallel()
 	const herd, window = 1_000, time.Hour
 	places := func() []time.Duration {
-		tn := &turn{u: &unit{name: "herd", schema: "s", sql: newStatements("s")}}
+		tn := &txn{Saga: &Saga{name: "herd"}}
 		for n := range herd {
-			tn.order = append(tn.order, &instance{
-				facts:  flow.Instance{Ref: flow.Ref{Saga: "herd", Key: fmt.Sprint(n), Run: 1}},
-				timers: map[string]*flow.Timer{dueTimer: {Name: dueTimer, After: time.Minute, Spread: window}},
+			tn.changed = append(tn.changed, &instance{
+				Row:    store.Row{Header: flow.Instance{Ref: flow.Ref{Saga: "herd", Key: fmt.Sprint(n), Run: 1}}},
+				timers: map[string]*flow.Timer{"due": {Name: "due", After: time.Minute, Spread: window}},
 			})
 		}
 		var b pgx.Batch

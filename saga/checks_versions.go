@@ -1,0 +1,56 @@
+package saga
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/service"
+)
+
+// groupByName returns the names of the valid definitions in their given order, and the versions of each, oldest first.
+func groupByName(faults *service.Faults, definitions []Definition) (names []string, versions map[string][]flow.Parts) {
+	versions = map[string][]flow.Parts{}
+	for i, d := range definitions {
+		if d == nil {
+			faults.Addf("definition %d is nil: pass what Define, After and NewReactor return", i+1)
+			continue
+		}
+		parts, err := d.Parts()
+		if err != nil {
+			faults.Add(err)
+			continue
+		}
+		name := d.Name()
+		if versions[name] == nil {
+			names = append(names, name)
+		}
+		versions[name] = append(versions[name], parts)
+		slices.SortStableFunc(versions[name], func(a, b flow.Parts) int { return a.Version() - b.Version() })
+	}
+	return names, versions
+}
+
+// checkVersions checks that the versions of a saga can run together, and that the sender knows their commands.
+func checkVersions(faults *service.Faults, name string, versions []flow.Parts, sender Sender) {
+	for n, v := range versions {
+		c := checks{saga: name, version: v.Version()}
+		switch previous := versions[max(n-1, 0)]; {
+		case n == 0:
+		case previous.Reactor != nil || v.Reactor != nil || previous.Version() == v.Version():
+			c.fault("", "give each its own", "another definition here has its name and version")
+		case previous.Machine.Kind() != v.Machine.Kind():
+			c.fault("", "give one of them another name: versions may change the type of the state, not the kind",
+				"it is of kind %q, and version %d of kind %q", v.Machine.Kind(), previous.Version(), previous.Machine.Kind())
+		}
+		if sender, ok := sender.(interface{ Knows(reflect.Type) error }); ok {
+			for _, s := range v.Sends {
+				if err := sender.Knows(s.Payload); err != nil {
+					c.fault(s.Step, "register its handler before the manager is made", "field %s sends %s, which the sender does not know (%v)", s.Field, s.Payload, err)
+				}
+			}
+		}
+		faults.Add(errors.Join(c.faults...))
+	}
+}

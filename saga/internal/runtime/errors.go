@@ -1,0 +1,50 @@
+package runtime
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+// reactionError is a failure of a definition, not of the database.
+type reactionError struct{ error }
+
+func (e reactionError) Unwrap() error { return e.error }
+
+// inputError attributes a failure to the input at index.
+func inputError(index int, err error) error { return &consumer.EventError{Index: index, Err: err} }
+
+// causedByInput reports a failure of a definition or its commands, or values that the database rejects (classes 22 and 23).
+func causedByInput(err error) bool {
+	_, reaction := errors.AsType[reactionError](err)
+	_, input := errors.AsType[*consumer.EventError](err)
+	return reaction || input || errors.Is(err, eventstore.ErrInvalid) || pgsql.Is(err, "22", "23")
+}
+
+// databaseBusy reports a transient server error, a rollback by the server (40) or a timeout (57).
+func databaseBusy(err error) bool {
+	return pgsql.IsTransient(err) || pgsql.Is(err, pgsql.IdleInTransaction, "40", "57")
+}
+
+// instanceError adds the instance to err, unless its message already names it.
+func instanceError(what string, ref flow.Ref, err error) error {
+	if text := err.Error(); strings.HasPrefix(text, "saga: ") && strings.Contains(text, ref.String()) {
+		return err
+	}
+	return fmt.Errorf("saga: %s%s: %w", what, ref, err)
+}
+
+// safely calls user code and turns a panic into an error.
+func (sg *Saga) safely(f func() error) (err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			err = consumer.Panicked("saga: "+sg.name, r)
+		}
+	}()
+	return f()
+}

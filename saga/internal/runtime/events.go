@@ -1,0 +1,275 @@
+package runtime
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga/internal/store"
+)
+
+// eventApplier consumes the events of a saga or reactor.
+type eventApplier struct{ sg *Saga }
+
+// Relaxed implements [consumer.Applier]: commands leave the database.
+func (eventApplier) Relaxed() bool { return false }
+
+// Plan implements [consumer.Applier]: it finds out which instances the events are about.
+func (a eventApplier) Plan(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
+	if a.sg.reactor != nil {
+		return a.sg.planReactor(ctx, events)
+	}
+	p := &eventPlan{txn: a.sg.newTxn(), events: make([]routedEvent, len(events))}
+	for i := range events {
+		err := a.sg.safely(func() (err error) {
+			p.events[i], err = a.sg.route(&events[i])
+			return err
+		})
+		if err != nil {
+			return nil, inputError(i, err)
+		}
+	}
+	return p, nil
+}
+
+// routedEvent is an event with its route in each version that reads it.
+type routedEvent struct {
+	event  *eventstore.RecordedEvent
+	cause  uuid.UUID // the command that caused it, if it may be an answer to one
+	routes []route
+}
+
+// route lists the instances that an event concerns in one version.
+type route struct {
+	machine flow.Machine
+	payload any
+	starts  bool
+	start   string
+	keys    []string
+	answers bool
+}
+
+// route asks each version that reads the event. Only the newest starts instances.
+func (sg *Saga) route(e *eventstore.RecordedEvent) (routedEvent, error) {
+	c := routedEvent{event: e}
+	for _, m := range sg.machines {
+		if !slices.Contains(m.Types(), e.Type) {
+			continue
+		}
+		v := route{machine: m}
+		var err error
+		if v.payload, err = m.Decode(*e); err != nil {
+			return c, err
+		}
+		if m == sg.newest {
+			if v.start, v.starts, err = m.Starts(e, v.payload); err != nil {
+				return c, fmt.Errorf("saga: key of what %q begins: %w", sg.name, err)
+			}
+			if v.starts {
+				if err := flow.CheckKey(v.start); err != nil {
+					return c, fmt.Errorf("saga: begin an instance of %q: %w", sg.name, err)
+				}
+			}
+		}
+		if v.keys, err = m.Keys(e, v.payload); err != nil {
+			return c, fmt.Errorf("saga: keys of %q: %w", sg.name, err)
+		}
+		for _, key := range v.keys {
+			if err := flow.CheckKey(key); err != nil {
+				return c, fmt.Errorf("saga: an instance of %q: %w", sg.name, err)
+			}
+		}
+		if v.answers = m.Answers(e); v.answers && c.cause == uuid.Nil {
+			if id, err := uuid.Parse(e.Metadata.CausationID); err == nil {
+				c.cause = id
+			}
+		}
+		c.routes = append(c.routes, v)
+	}
+	if len(c.routes) == 0 { // only a version that this process lacks reads it
+		if id, err := uuid.Parse(e.Metadata.CausationID); err == nil {
+			c.cause = id
+		}
+	}
+	return c, nil
+}
+
+// routeFor returns the route in m, or nil if m does not read the event.
+func (c *routedEvent) routeFor(m flow.Machine) *route {
+	for n := range c.routes {
+		if c.routes[n].machine == m {
+			return &c.routes[n]
+		}
+	}
+	return nil
+}
+
+// hasKey reports whether v routes the event to key. If v is nil, any version may.
+func (c *routedEvent) hasKey(v *route, key string) bool {
+	if v != nil {
+		return slices.Contains(v.keys, key)
+	}
+	return slices.ContainsFunc(c.routes, func(v route) bool { return slices.Contains(v.keys, key) })
+}
+
+// eventPlan is one attempt at a batch of events.
+type eventPlan struct {
+	*txn
+	events []routedEvent
+}
+
+// Load implements [consumer.Plan].
+func (p *eventPlan) Load(b *pgx.Batch) {
+	p.txn = p.newTxn()
+	var keys, causes []string
+	for _, c := range p.events {
+		if c.cause != uuid.Nil {
+			causes = append(causes, c.cause.String())
+		}
+		for _, v := range c.routes {
+			keys = append(keys, v.keys...)
+			if v.starts {
+				keys = append(keys, v.start)
+			}
+		}
+	}
+	p.load(b, distinct(keys), distinct(causes))
+}
+
+func distinct(texts []string) []string {
+	slices.Sort(texts)
+	return slices.Compact(texts)
+}
+
+// Apply implements [consumer.Plan].
+func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	seen, err := p.duplicates(ctx, tx)
+	if err != nil {
+		return err
+	}
+	for i := range p.events {
+		if err := p.deliver(ctx, i, seen); err != nil {
+			return inputError(i, err)
+		}
+	}
+	p.cfg.Probe("reacted")
+	return p.write(ctx, tx, b)
+}
+
+// deliver gives an event once to each instance that it concerns.
+func (p *eventPlan) deliver(ctx context.Context, i int, seen map[store.Delivery]bool) error {
+	c, t := &p.events[i], p.txn
+	s := input{Input: flow.Input{Event: c.event}, index: i, causation: c.event.ID.String()}
+	delivered := map[*instance]bool{}
+	deliver := func(in *instance, v *route, s input) error {
+		if delivered[in] || seen[in.ID.Delivery(c.event.ID)] {
+			return nil
+		}
+		delivered[in] = true
+		if v != nil {
+			s.Payload = v.payload
+		}
+		return t.react(ctx, in, s)
+	}
+	if o, ok := t.origins[c.cause]; ok {
+		if in := t.instances[o.From]; in != nil {
+			if v := c.routeFor(in.machine); v != nil && v.answers || in.machine == nil {
+				s := s
+				s.Origin, s.ByKey = o.Origin, c.hasKey(v, in.Key)
+				if err := deliver(in, v, s); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	for n := range c.routes {
+		v := &c.routes[n]
+		if v.starts {
+			if seen[store.ID{Key: v.start}.Delivery(c.event.ID)] {
+				continue // it began a run, or was noted by one
+			}
+			if err := p.start(ctx, v, s, deliver, delivered); err != nil {
+				return err
+			}
+		}
+		for _, key := range v.keys {
+			in := t.latest[key]
+			if in == nil || in.machine != nil && in.machine != v.machine || p.predatesRun(c, in, seen) {
+				continue
+			}
+			s := s
+			s.ByKey = true
+			if err := deliver(in, v, s); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// predatesRun reports whether an earlier run saw or caused the event, or it precedes the run's start. Such events
+// arrive after a checkpoint reset or a redelivery.
+func (p *eventPlan) predatesRun(c *routedEvent, in *instance, seen map[store.Delivery]bool) bool {
+	if o, ok := p.origins[c.cause]; ok && o.From.Key == in.Key && o.From.Run != in.Run {
+		return true
+	}
+	return c.event.Position.Ordinal() <= in.Began || seen[store.ID{Key: in.Key}.Delivery(c.event.ID)]
+}
+
+// start starts a run, or delivers the event to the active one.
+func (p *eventPlan) start(ctx context.Context, v *route, s input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
+	t := p.txn
+	last := t.latest[v.start]
+	switch {
+	case last != nil && !last.ended():
+		own := v
+		if last.machine != nil && last.machine != v.machine {
+			if own = p.events[s.index].routeFor(last.machine); own == nil {
+				return nil // its version does not read it
+			}
+		}
+		return deliver(last, own, s)
+	case s.Event.Position.Ordinal() <= t.Cleaned:
+		t.counts[Ignored]++
+		return nil
+	}
+	s.Payload = v.payload
+	if err := t.startRun(ctx, v.machine, v.start, s); err != nil {
+		return err
+	}
+	delivered[t.latest[v.start]] = true
+	return nil
+}
+
+// duplicates finds the events that instances have already processed. Only those up to an instance's position can be.
+func (p *eventPlan) duplicates(ctx context.Context, tx pgx.Tx) (map[store.Delivery]bool, error) {
+	t := p.txn
+	var suspects []store.Delivery
+	suspect := func(in *instance, e *eventstore.RecordedEvent) {
+		if in != nil && e.Position.Ordinal() <= in.Position {
+			suspects = append(suspects, in.ID.Delivery(e.ID))
+		}
+	}
+	for _, c := range p.events {
+		if o, ok := t.origins[c.cause]; ok {
+			suspect(t.instances[o.From], c.event)
+		}
+		for _, v := range c.routes {
+			if last := t.latest[v.start]; v.starts && last != nil && c.event.Position.Ordinal() <= last.Position {
+				suspects = append(suspects, last.ID.Delivery(c.event.ID), store.ID{Key: v.start}.Delivery(c.event.ID))
+			}
+			for _, key := range v.keys {
+				if last := t.latest[key]; last != nil && c.event.Position.Ordinal() <= last.Position {
+					suspects = append(suspects, last.ID.Delivery(c.event.ID), store.ID{Key: key}.Delivery(c.event.ID))
+				}
+			}
+		}
+	}
+	return t.Store.Delivered(ctx, tx, suspects)
+}

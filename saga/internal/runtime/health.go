@@ -1,0 +1,110 @@
+package runtime
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/parking"
+)
+
+// AddHealth adds the saga's parts to h.
+func (sg *Saga) AddHealth(ctx context.Context, h *eventstore.Health, running bool) {
+	sg.addEvents(h)
+	addConsumer(h, fmt.Sprintf("saga %s replies", sg.name), sg.Replies.Status())
+	manager, overdue := sg.poller.health()
+	if sg.timers != nil {
+		part, late := sg.timers.Health(ctx), ""
+		part.Component = fmt.Sprintf("saga %s timers", sg.name)
+		if running && overdue != nil {
+			late = "timers are overdue since " + overdue.UTC().Format(time.RFC3339) + ": nobody fires them, or too few processes do"
+		}
+		sg.addTimers(h, part, late)
+	}
+	if running {
+		addPart(h, manager)
+	}
+}
+
+// addEvents reports an outdated process as a ready standby, unless no other process handles the events.
+func (sg *Saga) addEvents(h *eventstore.Health) {
+	component, s := fmt.Sprintf("saga %s events", sg.name), sg.Events.Status()
+	if s.State == consumer.Standby {
+		why, missing := sg.standbyReason()
+		if !missing.IsZero() {
+			addPart(h, eventstore.Health{Component: component, State: "outdated", Reason: joinReasons(s.Hung, why), Since: missing})
+			return
+		}
+		if why != "" {
+			s.Reason = why
+		}
+	}
+	addConsumer(h, component, s)
+}
+
+// addTimers reports timers that the gate holds back. These are claimed repeatedly, so late does not cover them.
+func (sg *Saga) addTimers(h *eventstore.Health, part eventstore.Health, late string) {
+	since, cause := sg.waitsSince()
+	if !part.Ready { // then they wait for something else first
+		since = time.Time{}
+	}
+	waits := "timers that are due since " + since.UTC().Format(time.RFC3339) + " wait: " + cause
+	switch {
+	case since.IsZero() && late == "":
+	case since.IsZero():
+		part.Ready, part.State, part.Reason = false, "overdue", late
+	case time.Since(since) > overdueAfter:
+		part.Ready, part.State, part.Reason, part.Since = false, "overdue", joinReasons(waits, part.Reason), since
+	case late != "": // others
+		part.Ready, part.State, part.Reason = false, "overdue", joinReasons(late, waits)
+	default:
+		part.Reason = joinReasons(part.Reason, waits)
+	}
+	addPart(h, part)
+}
+
+func addConsumer(h *eventstore.Health, component string, s consumer.Status) {
+	part := s.Health(component)
+	if s.Hung != "" && part.Ready && h.Ready && h.Reason == "" {
+		h.Reason = component + ": " + s.Hung
+	}
+	addPart(h, part)
+}
+
+func joinReasons(texts ...string) string {
+	return strings.Join(slices.DeleteFunc(texts, func(s string) bool { return s == "" }), "; ")
+}
+
+// addPart adds a part. The first that is not ready sets the overall state.
+func addPart(h *eventstore.Health, part eventstore.Health) {
+	h.Parts = append(h.Parts, part)
+	switch {
+	case !part.Ready && h.Ready:
+		h.Ready, h.State, h.Since = false, part.State, part.Since
+		h.Reason = part.Component + " " + part.State + ": " + part.Reason
+	case part.State == parking.Degraded && h.State == "running":
+		h.State, h.Since, h.Reason = parking.Degraded, part.Since, part.Component+": "+part.Reason
+	}
+}
+
+func (p *poller) health() (h eventstore.Health, timersOverdueSince *time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	h = eventstore.Health{Component: fmt.Sprintf("saga %s manager", p.name), Ready: true, State: "running", Since: p.since}
+	switch hung := p.guard.Hung(); {
+	case len(hung) > 0:
+		h.Ready, h.State, h.Since = false, "hung", hung[0].Since
+		h.Reason = fmt.Sprintf("a definition ignores the end of its context after %v (Config.Timeout) and blocks buffered inputs and "+
+			"operator actions: make it return, and restart the process", p.cfg.Timeout)
+	case p.err != nil:
+		h.Ready, h.State, h.Reason = false, string(consumer.Waiting), p.err.Error()
+	case p.status.Stuck > 0:
+		h.State, h.Reason, h.Since = parking.Degraded, describeStuck(p.status.Stuck), *cmp.Or(p.status.StuckSince, &p.since)
+	}
+	return h, p.status.OverdueSince
+}

@@ -1,0 +1,200 @@
+package runtime
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga/internal/store"
+)
+
+// instance is a locked instance and its pending changes.
+type instance struct {
+	store.Row
+	machine flow.Machine   // nil: this process lacks its version
+	state   *flow.Instance // restored on first use
+
+	changed   bool
+	last      int // index of the input that changed it last
+	history   []flow.Entry
+	timers    map[string]*flow.Timer // a nil timer is cancelled
+	cancelAll bool
+	buffer    []store.Input
+}
+
+// input is an event, reply, timer or action on its way to an instance.
+type input struct {
+	flow.Input
+	index     int    // within the batch
+	causation string // causation ID of the resulting commands
+}
+
+// restore decodes the state on first use.
+func (in *instance) restore() error {
+	if in.state != nil {
+		return nil
+	}
+	state := in.Header
+	if err := in.machine.Restore(&state, in.Data, in.ContentType, in.Progress); err != nil {
+		return instanceError("restore ", state.Ref, err)
+	}
+	in.state = &state
+	return nil
+}
+
+// ended includes an end in this transaction.
+func (in *instance) ended() bool {
+	if in.state != nil {
+		return in.state.State.Over()
+	}
+	return in.Ended
+}
+
+// replacedTimer reports whether this transaction has cancelled or set the timer.
+func (in *instance) replacedTimer(timer string) bool {
+	_, touched := in.timers[timer]
+	return touched || in.cancelAll
+}
+
+// inputFails reports whether the instance is stuck at its first buffered input.
+func (in *instance) inputFails() bool { return in.Header.Stuck.Cause.Code == flow.InputFailed }
+
+// startRun creates the next run of a key.
+func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, s input) error {
+	in := &instance{machine: m, Row: store.Row{New: true, Began: s.Event.Position.Ordinal()}}
+	run := t.Runs + 1
+	if last := t.latest[key]; last != nil {
+		run, in.Position = max(run, last.Run+1), last.Position // no run has seen a later event
+	}
+	in.ID = store.ID{Key: key, Run: run}
+	ref := flow.Ref{Saga: t.name, Key: key, Run: run}
+	s.Now = t.Now
+	var fx flow.Effects
+	err := t.safely(func() (err error) {
+		in.state, fx, err = m.Begin(ctx, t.sender, ref, s.Input)
+		return err
+	})
+	if err != nil {
+		return instanceError("begin ", ref, err)
+	}
+	in.state.Ref, in.state.Version, in.state.StartedBy, in.state.Tenant = ref, m.Version(), s.Event.ID, s.Event.Metadata.Tenant
+	in.state.CorrelationID = cmp.Or(s.Event.Metadata.CorrelationID, s.Event.ID.String())
+	if in.state.StartedAt.IsZero() {
+		in.state.StartedAt = t.Now
+	}
+	in.Header = *in.state
+	t.instances[in.ID], t.latest[key] = in, in
+	t.counts[Started]++
+	t.record(in, s, fx)
+	return nil
+}
+
+// react applies an input, or buffers it if the instance cannot process it now.
+func (t *txn) react(ctx context.Context, in *instance, s input) error {
+	if in.machine != nil && in.PausedAt == nil && in.Buffered == 0 {
+		return t.apply(ctx, in, s)
+	}
+	encoded, err := store.EncodeInput(s.Input, s.causation)
+	if err != nil {
+		return fmt.Errorf("saga: buffer an input of %s: %w", in.Header.Ref, err)
+	}
+	in.buffer = append(in.buffer, encoded)
+	t.markChanged(in, s.index)
+	t.counts[Held]++
+	return nil
+}
+
+// apply runs the reaction to an input.
+func (t *txn) apply(ctx context.Context, in *instance, s input) error {
+	s.Now = t.Now
+	var fx flow.Effects
+	err := t.safely(func() (err error) {
+		if err = in.restore(); err != nil {
+			return err
+		}
+		if in.state.Stuck.Reason == flow.HandlerMissing {
+			in.state.Stuck = flow.Stuck{}
+		}
+		fx, err = in.machine.React(ctx, t.sender, in.state, s.Input)
+		return err
+	})
+	if err != nil {
+		return instanceError("", in.Header.Ref, err)
+	}
+	t.record(in, s, fx)
+	return nil
+}
+
+// record adds the effects of a reaction to the transaction.
+func (t *txn) record(in *instance, s input, fx flow.Effects) {
+	t.counts[Reactions]++
+	t.counts[Ignored] += int64(fx.Ignored)
+	if e := s.Event; e != nil {
+		in.Position = max(in.Position, e.Position.Ordinal())
+		fx.History = withEvent(fx.History, e, in.Ended)
+	}
+	if in.Ended && in.state.State.Over() && len(fx.History)+len(fx.Commands)+len(fx.Timers)+len(fx.Closed) == 0 {
+		return
+	}
+	t.markChanged(in, s.index)
+	in.history = append(in.history, fx.History...)
+	for _, c := range fx.Commands {
+		meta := eventstore.Metadata{
+			Tenant: in.Header.Tenant, CorrelationID: in.Header.CorrelationID, CausationID: s.causation, Actor: actorOf(t.name),
+		}
+		if meta.CausationID == "" {
+			if meta.CausationID = in.Header.StartedBy.String(); c.Undoes != uuid.Nil {
+				meta.CausationID = c.Undoes.String()
+			}
+		}
+		t.sends = append(t.sends, store.Command{Command: c, From: in.ID, Metadata: meta})
+	}
+	for _, id := range fx.Closed {
+		t.changes.Close(id)
+	}
+	if in.timers == nil && len(fx.Timers)+len(fx.Cancel) > 0 {
+		in.timers = map[string]*flow.Timer{}
+	}
+	if fx.CancelAll {
+		in.cancelAll = true
+		clear(in.timers)
+	}
+	for _, name := range fx.Cancel {
+		in.timers[name] = nil
+	}
+	for _, timer := range fx.Timers {
+		in.timers[timer.Name] = &timer
+	}
+}
+
+// withEvent makes sure that the history names e, so that a duplicate is detected. Events ignored after the end leave no entry.
+func withEvent(entries []flow.Entry, e *eventstore.RecordedEvent, over bool) []flow.Entry {
+	for _, entry := range entries {
+		if entry.Event == e.ID {
+			return entries
+		}
+	}
+	if len(entries) > 0 {
+		entries[0].Event, entries[0].Position = e.ID, e.Position
+		return entries
+	}
+	if over {
+		return nil
+	}
+	return []flow.Entry{{Kind: "ignored", Text: e.Type, Event: e.ID, Position: e.Position}}
+}
+
+func (t *txn) markChanged(in *instance, index int) {
+	if !in.changed {
+		in.changed = true
+		t.changed = append(t.changed, in)
+	}
+	in.last = index
+}
+
+// actorOf is the actor of a saga's commands.
+func actorOf(saga string) string { return "saga:" + saga }

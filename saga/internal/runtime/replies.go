@@ -1,0 +1,85 @@
+package runtime
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// replyApplier consumes the results of a saga's commands.
+type replyApplier struct {
+	sg     *Saga
+	decode func(eventstore.RecordedEvent) (flow.Reply, error)
+}
+
+// Relaxed implements [consumer.Applier].
+func (replyApplier) Relaxed() bool { return false }
+
+// Plan implements [consumer.Applier].
+func (a replyApplier) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
+	p := &replyPlan{txn: a.sg.newTxn(), replies: make([]flow.Reply, len(events))}
+	for i, e := range events {
+		err := a.sg.safely(func() (err error) {
+			p.replies[i], err = a.decode(e)
+			return err
+		})
+		if err != nil {
+			return nil, inputError(i, err)
+		}
+		if p.replies[i].At.IsZero() {
+			p.replies[i].At = e.RecordedAt
+		}
+	}
+	return p, nil
+}
+
+// replyPlan is one attempt at a batch of replies.
+type replyPlan struct {
+	*txn
+	replies []flow.Reply
+}
+
+// Load implements [consumer.Plan].
+func (p *replyPlan) Load(b *pgx.Batch) {
+	p.txn = p.newTxn()
+	ids := make([]string, len(p.replies))
+	for i, r := range p.replies {
+		ids[i] = r.Command.String()
+	}
+	p.load(b, nil, distinct(ids))
+}
+
+// Apply implements [consumer.Plan].
+func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	t := p.txn
+	last := map[uuid.UUID]flow.Reply{}
+	for i := range p.replies {
+		r := &p.replies[i]
+		o, sent := t.origins[r.Command]
+		if !sent || o.State == string(r.State) { // removed with its instance, or a duplicate
+			t.counts[Ignored]++
+			continue
+		}
+		o.State = string(r.State)
+		t.origins[r.Command] = o
+		last[r.Command] = *r
+		in := t.instances[o.From]
+		if in == nil { // of a reactor
+			continue
+		}
+		s := input{Input: flow.Input{Reply: r, Origin: o.Origin}, index: i, causation: r.Command.String()}
+		if err := t.react(ctx, in, s); err != nil {
+			return inputError(i, err)
+		}
+	}
+	p.cfg.Probe("reacted")
+	for _, r := range last {
+		t.changes.Reply(r)
+	}
+	return t.write(ctx, tx, b)
+}

@@ -1,0 +1,162 @@
+// Package runtime feeds events, replies, timers and operator actions to the machines of a saga, and commits their effects.
+package runtime
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/timers"
+	"github.com/daybook-go/daybook/saga/internal/store"
+)
+
+// Config holds the fields of saga.Config, with defaults applied.
+type Config struct {
+	consumer.Config
+	KeepEnded, Poll time.Duration
+	Wake            func()
+}
+
+// Sender is saga.Sender.
+type Sender interface {
+	flow.Preparer
+	Schema() string
+	Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta []eventstore.Metadata, commands []flow.Command) error
+	Replies(saga string) (consumer.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error)
+}
+
+// Saga runs all versions of one saga, or one reactor.
+type Saga struct {
+	Store           store.Store
+	Events, Replies *consumer.Worker // the caller runs these beside [Saga.Run]
+
+	name     string
+	versions []flow.Parts
+	machines map[int]flow.Machine // by version
+	newest   flow.Machine         // starts new instances
+	reactor  flow.Reactor         // instead of machines
+	types    []string             // read by any of them
+
+	cfg    Config
+	sender Sender
+	log    *slog.Logger
+	policy retry.Policy
+
+	pool         atomic.Pointer[service.Pool] // of the latest Run
+	timers       *timers.Runner               // nil for a reactor
+	poller       *poller
+	gate         timerGate
+	versionWatch versionWatch
+	stuckLog     logLimiter
+	totals       [counters]atomic.Int64
+}
+
+// New prepares a saga from its versions, oldest first. It does not use the database.
+func New(name string, versions []flow.Parts, source consumer.Source, sender Sender, cfg Config) (*Saga, error) {
+	cfg.Logger = cfg.Logger.With("saga", name)
+	sg := &Saga{
+		Store: store.Store{Schema: sender.Schema(), Saga: name, Clock: cfg.Clock},
+		name:  name, versions: versions, types: flow.TypesOf(versions), machines: map[int]flow.Machine{},
+		cfg: cfg, sender: sender, log: cfg.Logger,
+		policy: retry.Policy{Attempts: cfg.Attempts, Base: cfg.RetryBase, Cap: cfg.RetryCap}.WithDefaults(),
+	}
+	for _, v := range versions {
+		sg.newest, sg.reactor = v.Machine, v.Reactor
+		if v.Machine != nil {
+			sg.machines[v.Machine.Version()] = v.Machine
+		}
+	}
+	replies, decode, err := sender.Replies(name)
+	if err != nil {
+		return nil, fmt.Errorf("replies of %q: %w", name, err)
+	}
+	sg.gate.sources = [2]consumer.Source{source, replies}
+	sg.poller = &poller{Saga: sg, wake: make(chan struct{}, 1), failures: map[store.ID]inputFailure{}}
+	events := consumer.Spec{Ref: consumer.Ref(sg.Store.Events()), Select: sg.filter, Applier: eventApplier{sg}}
+	if sg.reactor == nil {
+		events.Abstains = sg.Outdated
+		sg.timers, err = sg.newTimers()
+	}
+	sg.Events = consumer.New(events, source, cfg.Config)
+	sg.Replies = consumer.New(consumer.Spec{Ref: consumer.Ref(sg.Store.Replies()), Applier: replyApplier{sg, decode}}, replies, cfg.Config)
+	return sg, err
+}
+
+// Run fires timers, polls and cleans up until ctx ends.
+func (sg *Saga) Run(ctx context.Context, pool *service.Pool) error {
+	sg.pool.Store(pool)
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	cleanup := service.Periodic{Every: cleanEvery, Do: sg.clean, Logger: sg.log, Failed: "saga cleanup failed", Recovered: "saga cleanup recovered"}
+	tasks.Go(func() { cleanup.Run(ctx) })
+	if sg.reactor != nil { // it has no instances
+		return nil
+	}
+	tasks.Go(func() { sg.poller.run(ctx) })
+	return sg.timers.RunShared(ctx, pool)
+}
+
+const (
+	cleanEvery = time.Minute
+	cleanLimit = 500 // rows per transaction
+)
+
+// clean removes the instances that ended more than Config.KeepEnded ago.
+func (sg *Saga) clean(ctx context.Context) error {
+	for removed := cleanLimit; removed == cleanLimit; {
+		b := sg.begin()
+		sg.Store.Clean(b, sg.reactor != nil, sg.cfg.KeepEnded, cleanLimit, &removed)
+		b.Queue("commit")
+		// Sent on the pool itself, a batch that begins a transaction would keep its connection.
+		err := sg.pool.Load().Background.AcquireFunc(ctx, func(c *pgxpool.Conn) error { return c.SendBatch(ctx, b).Close() })
+		if err != nil {
+			return err
+		}
+		sg.totals[Cleaned].Add(int64(removed))
+	}
+	return nil
+}
+
+// Wake polls and looks for due timers at once. It does not block.
+func (sg *Saga) Wake() {
+	if sg.reactor == nil {
+		sg.poller.wakeUp()
+		sg.timers.Wake()
+	}
+}
+
+// Counter names a field of saga.Stats.
+type Counter int
+
+// The counters.
+const (
+	Started Counter = iota
+	Ended
+	Reactions
+	Ignored
+	Held
+	Sent
+	TimersSet
+	TimersFired
+	TimersIgnored
+	TimersFailed
+	Stuck
+	Acted
+	Refused
+	Cleaned
+	counters
+)
+
+// Total returns a counter's value in this process.
+func (sg *Saga) Total(c Counter) int64 { return sg.totals[c].Load() }

@@ -1,0 +1,143 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/saga/internal/store"
+)
+
+// txn is one transaction of a saga. It locks instances, lets them react in memory, and writes all effects at the end.
+type txn struct {
+	*Saga
+	store.Horizon
+
+	instances map[store.ID]*instance
+	latest    map[string]*instance // the last run of each key
+	origins   map[uuid.UUID]store.Origin
+
+	changed []*instance
+	sends   []store.Command
+	changes store.Changes
+	counts  [counters]int64
+	stuck   []stuckChange
+}
+
+func (sg *Saga) newTxn() *txn {
+	return &txn{Saga: sg, instances: map[store.ID]*instance{}, latest: map[string]*instance{}, origins: map[uuid.UUID]store.Origin{}}
+}
+
+// load queues the locking of the latest run of each key, the senders of commands, and ids.
+func (t *txn) load(b *pgx.Batch, keys, commands []string, ids ...store.ID) *pgx.Batch {
+	t.Store.Lock(b, keys, commands, ids, func(row store.Row) { // in run order
+		in := &instance{Row: row, machine: t.machines[row.Header.Version]}
+		t.instances[in.ID], t.latest[in.Key] = in, in
+	})
+	t.Store.ReadHorizon(b, &t.Horizon)
+	if len(commands) > 0 {
+		t.Store.Origins(b, commands, t.origins)
+	}
+	return b
+}
+
+// begin returns a batch that starts a transaction. Its timeouts limit how long a frozen process holds locks.
+func (sg *Saga) begin() *pgx.Batch {
+	b := &pgx.Batch{}
+	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
+	ms := sg.cfg.Lease.Milliseconds()
+	b.Queue(fmt.Sprintf("SELECT set_config('idle_in_transaction_session_timeout', '%d', true), set_config('statement_timeout', '%d', true), "+
+		"set_config('lock_timeout', '%d', true)", ms, ms, max(ms/2, 1)))
+	return b
+}
+
+// beginLocked returns a batch that starts the transaction and locks ids.
+func (t *txn) beginLocked(ids ...store.ID) *pgx.Batch {
+	return t.load(t.Saga.begin(), nil, nil, ids...)
+}
+
+// txFunc is the body of a transaction. The statements that it queues on b are sent with the commit.
+type txFunc func(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error
+
+// run sends first, which starts the transaction, calls f and commits.
+func (t *txn) run(ctx context.Context, first *pgx.Batch, f txFunc) error {
+	conn, err := t.pool.Load().Acquire(ctx)
+	if err != nil {
+		return fmt.Errorf("saga: connect for %q: %w", t.name, err)
+	}
+	defer release(ctx, conn)
+	begun := conn.SendBatch(ctx, first)
+	tx := begun.Tx()
+	if err := begun.Close(); err != nil {
+		return fmt.Errorf("saga: read for %q: %w", t.name, err)
+	}
+	last := &pgx.Batch{}
+	if err := f(ctx, tx, last); err != nil {
+		return err
+	}
+	last.Queue("commit")
+	if err := conn.SendBatch(ctx, last).Close(); err != nil {
+		return fmt.Errorf("saga: write for %q: %w", t.name, err)
+	}
+	t.Committed()
+	return nil
+}
+
+// release rolls back an open transaction, so that its locks are gone before the next attempt, and releases conn.
+func release(ctx context.Context, conn *service.Conn) {
+	defer conn.Release()
+	if !conn.Gone() && !conn.IsClosed() && conn.PgConn().TxStatus() != 'I' {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		_, _ = conn.Exec(ctx, "rollback") // on failure the pool closes the connection
+	}
+}
+
+// Committed implements [consumer.Committed]. It publishes the counts and wakes whoever has new work.
+func (t *txn) Committed() {
+	for c, n := range t.counts {
+		t.totals[c].Add(n)
+	}
+	t.logStuck(t.stuck)
+	if t.counts[Sent] > 0 {
+		t.cfg.Wake()
+	}
+	if t.counts[TimersSet] > 0 {
+		t.timers.Wake()
+	}
+	if t.counts[Held] > 0 {
+		t.poller.wakeUp()
+	}
+}
+
+// keepAlive runs definitions in f, which must not use tx. Until ctx ends it pings the connection, so that the server's idle
+// timeout ends only the transactions of a frozen process. Definitions that run past the deadline of ctx have failed.
+func (sg *Saga) keepAlive(ctx context.Context, tx pgx.Tx, f func() error) error {
+	done := make(chan struct{})
+	var pinger sync.WaitGroup
+	defer pinger.Wait()
+	defer close(done)
+	pinger.Go(func() {
+		for {
+			select {
+			case <-done:
+				return
+			case <-time.After(sg.cfg.Lease / 4):
+			}
+			if tx.Conn().Ping(ctx) != nil { // the next statement reports it
+				return
+			}
+		}
+	})
+	err := f()
+	if err == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return reactionError{fmt.Errorf("saga: %q exceeded Config.Timeout (%v): %w: shorten the reaction or raise the timeout", sg.name, sg.cfg.Timeout, ctx.Err())}
+	}
+	return err
+}

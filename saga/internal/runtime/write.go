@@ -1,0 +1,109 @@
+package runtime
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/timers"
+	"github.com/daybook-go/daybook/saga/internal/store"
+)
+
+// maxEnqueue limits the commands of one call to the sender.
+const maxEnqueue = 5000
+
+// write sends the commands and queues all other effects on b. Call it last: sending holds back the head of the log.
+func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	slices.SortFunc(t.changed, func(x, y *instance) int { return cmp.Or(cmp.Compare(x.Key, y.Key), cmp.Compare(x.Run, y.Run)) })
+	for _, in := range t.changed {
+		if err := t.save(in); err != nil {
+			return inputError(in.last, fmt.Errorf("saga: encode %s: %w", in.Header.Ref, err))
+		}
+	}
+	for n := range t.sends {
+		c := &t.sends[n]
+		if c.Again { // only an operator's retry sends a command again
+			if err := t.Store.Reload(ctx, tx, &c.Command); errors.Is(err, pgx.ErrNoRows) {
+				in := t.instances[c.From]
+				return inputError(in.last, fmt.Errorf("saga: send again: command %s of %s is not stored", c.ID, in.Header.Ref))
+			} else if err != nil {
+				return err
+			}
+		}
+		t.changes.Send(*c)
+	}
+	t.Store.Write(b, &t.changes)
+	t.writeTimers(b)
+	return t.enqueue(ctx, tx)
+}
+
+// save records the buffered inputs of an instance, or else its new state. No transaction produces both.
+func (t *txn) save(in *instance) error {
+	if len(in.buffer) > 0 {
+		if in.machine == nil && in.Header.Stuck.Reason == "" {
+			t.noteStuck(in, flow.Stuck{Reason: flow.HandlerMissing})
+		}
+		t.changes.Buffer(in.ID, in.buffer, in.machine == nil)
+		return nil
+	}
+	t.noteStuck(in, in.state.Stuck)
+	if !in.Ended && in.ended() {
+		t.counts[Ended]++
+	}
+	t.changes.AddHistory(&in.Row, in.history...)
+	return t.safely(func() error { return t.changes.Save(in.Row, in.machine, in.state) })
+}
+
+// writeTimers cancels before it sets, so that a timer that was cancelled and set again exists.
+func (t *txn) writeTimers(b *pgx.Batch) {
+	var cancel []timers.Range
+	var set []timers.Setting
+	queue := store.TimerQueue(t.name)
+	for _, in := range t.changed {
+		if in.cancelAll && !in.New {
+			cancel = append(cancel, in.allTimers())
+		}
+		for name, timer := range in.timers {
+			name = store.TimerName(in.Header.Ref, name)
+			if timer == nil {
+				cancel = append(cancel, timers.Named(name))
+				continue
+			}
+			set = append(set, timers.Setting{Queue: queue, Name: name, After: timer.After, From: timer.From, Spread: timer.Spread, Does: safetext.Clean(timer.Does)})
+		}
+	}
+	if len(cancel) > 0 {
+		timers.CancelRanges(b, t.Store.Schema, queue, cancel)
+	}
+	if len(set) > 0 {
+		timers.Set(b, t.Store.Schema, t.Store.Now(), set)
+	}
+	t.counts[TimersSet] += int64(len(set))
+}
+
+func (in *instance) allTimers() timers.Range { return timers.Prefix(store.TimerPrefix(in.Header.Ref)) }
+
+func (t *txn) enqueue(ctx context.Context, tx pgx.Tx) error {
+	for part := range slices.Chunk(t.sends, maxEnqueue) {
+		metas, commands := make([]eventstore.Metadata, len(part)), make([]flow.Command, len(part))
+		for n, s := range part {
+			metas[n], commands[n] = s.Metadata, s.Command
+		}
+		if err := t.sender.Enqueue(ctx, tx, t.name, metas, commands); err != nil {
+			if ctx.Err() == nil && !consumer.FromConn(ctx, tx.Conn(), err) {
+				err = reactionError{err}
+			}
+			return fmt.Errorf("saga: send commands of %q: %w", t.name, err)
+		}
+	}
+	t.counts[Sent] += int64(len(t.sends))
+	return nil
+}

@@ -1,0 +1,96 @@
+package store
+
+import (
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+// Changes collects the writes of one transaction. The instances must be locked or new.
+type Changes struct {
+	inserted, updated, history    columns
+	inputs, inputCounts           columns
+	sent, resent, closed, replied columns
+}
+
+// Write queues one statement for each kind of change.
+func (s Store) Write(b *pgx.Batch, c *Changes) {
+	now := s.Now()
+	s.queueRows(b, repliedSQL, c.replied)
+	s.queueRows(b, insertSQL, c.inserted, s.Saga, now)
+	s.queueRows(b, updateSQL, c.updated, s.Saga, now)
+	s.queueRows(b, historySQL, c.history, s.Saga, now)
+	s.queueRows(b, bufferSQL, c.inputs, s.Saga, now)
+	s.queueRows(b, countBufferedSQL, c.inputCounts, s.Saga, now)
+	s.queueRows(b, insertCommandsSQL+" ON CONFLICT (command) DO NOTHING", c.sent, s.Saga, now)
+	s.queueRows(b, resentSQL, c.resent, now)
+	s.queueRows(b, closeSQL, c.closed)
+}
+
+// AddHistory appends entries to the history of r and counts them in r. Call it before [Changes.Save].
+func (c *Changes) AddHistory(r *Row, entries ...flow.Entry) {
+	for _, e := range entries {
+		r.Entries++
+		c.history.add(r.Key, r.Run, r.Entries, e.Kind, e.Step, safetext.Clean(e.Text), nullableID(e.Event), e.Position.Ordinal(),
+			safetext.Clean(e.Actor), safetext.Clean(e.Reason))
+	}
+}
+
+// Save stores i as the new state of r. Encoding runs user code, which may panic.
+func (c *Changes) Save(r Row, m flow.Machine, i *flow.Instance) error {
+	delete(i.Extra, flow.NoCancelExtra)
+	if !i.State.Over() && !m.Cancellable(i) {
+		i.Extra[flow.NoCancelExtra] = "1"
+	}
+	data, contentType, progress, err := m.Encode(i)
+	if err != nil {
+		return err
+	}
+	waits, retries := flow.WaitingSince(m, i)
+	row := []any{
+		r.Key, r.Run, r.Header.Version, string(i.State), i.Stuck.Reason, i.Stuck.Step, safetext.Clean(i.Stuck.Text), stuckSince(i.Stuck),
+		safetext.Clean(m.Awaits(i)), contentType, notNull(data), notNull(progress), r.Entries, r.Position, i.State.Over(), waits, retries,
+	}
+	if r.New {
+		c.inserted.add(append(row, m.Kind(), i.StartedBy.String(), i.Tenant, i.CorrelationID, r.Began, i.StartedAt)...)
+	} else {
+		c.updated.add(row...)
+	}
+	return nil
+}
+
+const insertSQL = `
+INSERT INTO {schema}.sagas (saga, key, run, version, kind, state, stuck, stuck_step, stuck_text, stuck_since, awaits, content_type, data, progress,
+       started_by, tenant, correlation_id, entries, began, position, started_at, changed_at, ended_at, waits_since, retries_since)
+SELECT $1, u.key, u.run, u.version, u.kind, u.state, u.stuck, u.step, u.text, coalesce(u.since, CASE WHEN u.stuck <> '' THEN n.now END), u.awaits,
+       u.content_type, u.data, u.progress, u.started_by::uuid, u.tenant, u.correlation, u.entries, u.began, u.position, u.started_at, n.now,
+       CASE WHEN u.ended THEN n.now END, u.waits, u.retries
+  FROM (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now) n,
+       unnest($3::text[], $4::int[], $5::int[], $6::text[], $7::text[], $8::text[], $9::text[], $10::timestamptz[], $11::text[], $12::text[],
+              $13::bytea[], $14::bytea[], $15::bigint[], $16::bigint[], $17::boolean[], $18::timestamptz[], $19::timestamptz[],
+              $20::text[], $21::text[], $22::text[], $23::text[], $24::bigint[], $25::timestamptz[])
+       AS u(key, run, version, state, stuck, step, text, since, awaits, content_type, data, progress, entries, position, ended, waits, retries,
+            kind, started_by, tenant, correlation, began, started_at)`
+
+// An instance that continues after its end stays marked as reopened, because another run may be active beside it.
+const updateSQL = `
+UPDATE {schema}.sagas s
+   SET state = u.state, stuck = u.stuck, stuck_step = u.step, stuck_text = u.text,
+       stuck_since = CASE WHEN u.stuck <> '' THEN coalesce(u.since, CASE WHEN s.stuck = u.stuck THEN s.stuck_since END, n.now) END,
+       awaits = u.awaits, content_type = u.content_type, data = u.data, progress = u.progress, entries = u.entries, position = u.position,
+       reopened = s.reopened OR s.ended_at IS NOT NULL AND NOT u.ended,
+       ended_at = CASE WHEN u.ended THEN coalesce(s.ended_at, n.now) END, changed_at = n.now, revision = s.revision + 1,
+       waits_since = u.waits, retries_since = u.retries
+  FROM (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now) n,
+       unnest($3::text[], $4::int[], $5::int[], $6::text[], $7::text[], $8::text[], $9::text[], $10::timestamptz[], $11::text[], $12::text[],
+              $13::bytea[], $14::bytea[], $15::bigint[], $16::bigint[], $17::boolean[], $18::timestamptz[], $19::timestamptz[])
+       AS u(key, run, version, state, stuck, step, text, since, awaits, content_type, data, progress, entries, position, ended, waits, retries)
+ CROSS JOIN LATERAL (SELECT x.ctid AS at FROM {schema}.sagas x WHERE x.saga = $1 AND x.key = u.key AND x.run = u.run OFFSET 0) r
+ WHERE s.ctid = r.at`
+
+const historySQL = `
+INSERT INTO {schema}.saga_history (saga, key, run, entry, at, kind, step, text, event, position, actor, reason)
+SELECT $1, u.key, u.run, u.entry, coalesce($2::timestamptz, clock_timestamp()), u.kind, u.step, u.text, u.event::uuid, u.position, u.actor, u.reason
+  FROM unnest($3::text[], $4::int[], $5::bigint[], $6::text[], $7::text[], $8::text[], $9::text[], $10::bigint[], $11::text[], $12::text[])
+       AS u(key, run, entry, kind, step, text, event, position, actor, reason)`

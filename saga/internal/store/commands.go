@@ -1,0 +1,115 @@
+package store
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+// Command is an outgoing command. Those of a reactor have the event's ID as their key, run 0 and the event's position.
+type Command struct {
+	flow.Command
+	From     ID
+	Metadata eventstore.Metadata
+	Position int64
+}
+
+// Send records a command, or the time at which it is sent again.
+func (c *Changes) Send(s Command) {
+	if s.Again {
+		c.resent.add(s.ID.String())
+		return
+	}
+	c.sent.add(s.ID.String(), s.From.Key, s.From.Run, s.Step, string(s.Direction), s.Intent, nullableID(s.Undoes), s.Type, s.Target,
+		s.ContentType, notNull(s.Data), s.Position)
+}
+
+// Close stops dispatchers from executing a command.
+func (c *Changes) Close(command uuid.UUID) { c.closed.add(command.String()) }
+
+// Reply records the result of a command, at most once per command and transaction.
+func (c *Changes) Reply(r flow.Reply) {
+	c.replied.add(r.Command.String(), string(r.State), safetext.Clean(r.Code), safetext.Clean(r.Reason), r.At)
+}
+
+// InsertOnce records a reactor's commands and reports each new one. It skips events whose commands were cleaned up.
+func (s Store) InsertOnce(b *pgx.Batch, commands []Command, inserted func(uuid.UUID)) {
+	if len(commands) == 0 {
+		return
+	}
+	var c Changes
+	for _, command := range commands {
+		c.Send(command)
+	}
+	b.Queue(IndexPlans)
+	b.Queue(s.sql(insertOnceSQL), c.sent.after(s.Saga, s.Now())...).Query(func(rows pgx.Rows) error {
+		ids, err := pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
+		for _, id := range ids {
+			inserted(id)
+		}
+		return err
+	})
+}
+
+// Origin identifies the instance and step that sent a command.
+type Origin struct {
+	flow.Origin
+	From  ID
+	State string // "sent", or that of its reply
+}
+
+// Origins adds the saga's own commands among ids to found.
+func (s Store) Origins(b *pgx.Batch, ids []string, found map[uuid.UUID]Origin) {
+	b.Queue(s.sql(originsSQL), s.Saga, ids).Query(func(rows pgx.Rows) error {
+		var o Origin
+		_, err := pgx.ForEachRow(rows, []any{&o.ID, &o.From.Key, &o.From.Run, &o.Step, &o.Direction, &o.Intent, &o.State}, func() error {
+			found[o.ID] = o
+			return nil
+		})
+		return err
+	})
+}
+
+// Reload fills in the stored contents of a command that is sent again. The error matches [pgx.ErrNoRows] if there are none.
+func (s Store) Reload(ctx context.Context, tx pgx.Tx, c *flow.Command) error {
+	const sql = `SELECT undoes::text, type, target, content_type, data FROM {schema}.saga_commands WHERE command = $1::text::uuid`
+	err := tx.QueryRow(ctx, s.sql(sql), c.ID.String()).Scan(&c.Undoes, &c.Type, &c.Target, &c.ContentType, &c.Data)
+	return s.wrap("read a sent command", err)
+}
+
+const insertCommandsSQL = `
+INSERT INTO {schema}.saga_commands (command, saga, key, run, step, direction, intent, undoes, type, target, content_type, data, position, sent_at)
+SELECT u.id::uuid, $1, u.key, u.run, u.step, u.direction, u.intent, u.undoes::uuid, u.type, u.target, u.content_type, u.data, u.position,
+       coalesce($2::timestamptz, clock_timestamp())
+  FROM unnest($3::text[], $4::text[], $5::int[], $6::text[], $7::text[], $8::int[], $9::text[], $10::text[], $11::text[], $12::text[],
+              $13::bytea[], $14::bigint[])
+       AS u(id, key, run, step, direction, intent, undoes, type, target, content_type, data, position)`
+
+const insertOnceSQL = insertCommandsSQL + `
+ WHERE u.position > coalesce((SELECT n.cleaned FROM {schema}.saga_names n WHERE n.saga = $1), 0)
+ON CONFLICT (command) DO NOTHING
+RETURNING command::text`
+
+const resentSQL = `
+UPDATE {schema}.saga_commands SET resent_at = coalesce($1::timestamptz, clock_timestamp())
+ WHERE command = ANY ($2::text[]::uuid[])`
+
+const closeSQL = `UPDATE {schema}.saga_commands SET closed = true WHERE command = ANY ($1::text[]::uuid[]) AND NOT closed`
+
+// The rows keep their ctid: their instances are locked, and only the owner of the replies updates those of a reactor.
+const repliedSQL = `
+UPDATE {schema}.saga_commands c SET state = u.state, code = u.code, reason = u.reason, replied_at = u.at
+  FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[]) AS u(id, state, code, reason, at)
+ CROSS JOIN LATERAL (SELECT x.ctid AS place FROM {schema}.saga_commands x WHERE x.command = u.id::uuid OFFSET 0) r
+ WHERE c.ctid = r.place`
+
+const originsSQL = `
+SELECT c.command::text, c.key, c.run, c.step, c.direction, c.intent, c.state
+  FROM unnest($2::text[]) u(id)
+  CROSS JOIN LATERAL (SELECT x.* FROM {schema}.saga_commands x WHERE x.command = u.id::uuid OFFSET 0) c
+ WHERE c.saga = $1`

@@ -1,0 +1,73 @@
+package store
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/retry"
+)
+
+// PlanItem is an operator's action on one instance.
+type PlanItem struct {
+	Plan      string // empty: no plan is due
+	Action    flow.Action
+	Arguments []byte // [PlanArguments] as JSON
+	Number    *int   // nil: the plan has no open item
+	ID
+}
+
+// LockPlan locks the oldest due plan that no other process has locked, and reads it into i.
+func (s Store) LockPlan(b *pgx.Batch, i *PlanItem) {
+	b.Queue(OrderedPlans)
+	b.Queue(s.sql(duePlanSQL), s.Saga, s.Now()).QueryRow(func(row pgx.Row) error {
+		return optional(row.Scan(&i.Plan, &i.Action.Name, &i.Action.Step, &i.Action.Actor, &i.Action.Reason, &i.Arguments))
+	})
+}
+
+// NextItem reads the first open item of the locked plan into i.
+func (s Store) NextItem(ctx context.Context, tx pgx.Tx, i *PlanItem) error {
+	const sql = `SELECT item, key, run FROM {schema}.saga_plan_items WHERE plan = $1::text::uuid AND state = 'open' ORDER BY item LIMIT 1`
+	return s.wrap("read plan "+i.Plan, optional(tx.QueryRow(ctx, s.sql(sql), i.Plan).Scan(&i.Number, &i.Key, &i.Run)))
+}
+
+func optional(err error) error {
+	if errors.Is(err, pgx.ErrNoRows) {
+		return nil
+	}
+	return err
+}
+
+// FinishItem records the result of an item and schedules the next. The plan ends when no item is open.
+func (s Store) FinishItem(b *pgx.Batch, i PlanItem, refusal error) {
+	var state, result string
+	if refusal != nil {
+		state, result = "refused", retry.Text(refusal.Error())
+	} else if i.Number != nil {
+		state = "done"
+	}
+	b.Queue(s.sql(finishItemSQL), i.Plan, i.Number, state, result, s.Now())
+}
+
+const duePlanSQL = `
+SELECT p.plan::text, p.action, p.step, p.actor, p.reason, p.arguments FROM {schema}.saga_plans p
+ WHERE p.saga = $1 AND p.state = 'running' AND p.next_at <= coalesce($2::timestamptz, clock_timestamp())
+ ORDER BY p.created_at LIMIT 1 FOR UPDATE SKIP LOCKED`
+
+const finishItemSQL = `
+WITH acted AS (
+  UPDATE {schema}.saga_plan_items SET state = $3, result = $4, done_at = coalesce($5::timestamptz, clock_timestamp())
+   WHERE plan = $1::text::uuid AND item = $2::int
+  RETURNING 1),
+left_over AS (
+  SELECT EXISTS (SELECT FROM {schema}.saga_plan_items x WHERE x.plan = $1::text::uuid AND x.state = 'open' AND x.item IS DISTINCT FROM $2::int) AS any)
+UPDATE {schema}.saga_plans p
+   SET done = p.done + CASE $3 WHEN 'done' THEN 1 ELSE 0 END, refused = p.refused + CASE $3 WHEN 'refused' THEN 1 ELSE 0 END,
+       next_at = CASE WHEN p.rate > 0 THEN greatest(p.next_at, coalesce($5::timestamptz, clock_timestamp()) - interval '1 second') + make_interval(secs => 1 / p.rate)
+                      ELSE p.next_at END,
+       state = CASE WHEN l.any THEN p.state ELSE 'done' END,
+       ended_at = CASE WHEN l.any THEN p.ended_at ELSE coalesce($5::timestamptz, clock_timestamp()) END
+  FROM left_over l LEFT JOIN acted ON true
+ WHERE p.plan = $1::text::uuid`

@@ -1,0 +1,89 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+)
+
+const consumerKind = "saga"
+
+// Registered reports whether the saga and its consumers exist.
+func (s Store) Registered(ctx context.Context, db pgsql.DB) (ok bool, err error) {
+	if err := db.QueryRow(ctx, s.sql(`SELECT EXISTS (SELECT FROM {schema}.saga_names WHERE saga = $1)`), s.Saga).Scan(&ok); err != nil {
+		return false, err
+	}
+	consumers, err := registry.LookupAll(ctx, db, s.Events(), s.Replies())
+	for _, c := range consumers {
+		if c.Kind != "" && c.Kind != consumerKind {
+			return false, fmt.Errorf("the store has consumers of its name that are %s: give the saga another name", c.Kind)
+		}
+		ok = ok && c.Segments > 0
+	}
+	return ok, err
+}
+
+// Register creates the missing rows of the saga. A new events consumer reads after start.
+func (s Store) Register(ctx context.Context, tx pgx.Tx, start eventstore.Position) error {
+	_, err := tx.Exec(ctx, s.sql(`INSERT INTO {schema}.saga_names (saga) VALUES ($1) ON CONFLICT DO NOTHING`), s.Saga)
+	if err == nil {
+		err = registry.Register(ctx, tx, s.Events(), registry.Spec{Kind: consumerKind, Segments: 1, Start: start})
+	}
+	if err == nil {
+		err = registry.Register(ctx, tx, s.Replies(), registry.Spec{Kind: consumerKind, Segments: 1})
+	}
+	return s.wrap("register the consumers", err)
+}
+
+// Announce records the last of versions and the event types of all. If either is new, it fences the owner of the events,
+// which would otherwise skip events that only this version reads.
+func (s Store) Announce(ctx context.Context, tx pgx.Tx, versions []flow.Parts) error {
+	newest := versions[len(versions)-1]
+	if newest.Reactor != nil { // it has no versions
+		return nil
+	}
+	tag, err := tx.Exec(ctx, s.sql(announceSQL), s.Saga, flow.TypesOf(versions), newest.Version())
+	if err == nil && tag.RowsAffected() > 0 {
+		err = registry.Fence(ctx, tx, s.Events())
+	}
+	return s.wrap("record the versions", err)
+}
+
+const announceSQL = `
+UPDATE {schema}.saga_names
+   SET types = ARRAY(SELECT DISTINCT x.type FROM unnest(types || $2::text[]) x(type) ORDER BY 1), newest = greatest(newest, $3),
+       newest_since = CASE WHEN newest < $3 THEN clock_timestamp() ELSE newest_since END,
+       newest_by = CASE WHEN newest < $3 THEN '' ELSE newest_by END, newest_why = CASE WHEN newest < $3 THEN '' ELSE newest_why END
+ WHERE saga = $1 AND (newest < $3 OR NOT types @> $2::text[])`
+
+// Newest describes the newest version of a saga and the lease of its events.
+type Newest struct {
+	Version       int
+	Types         []string // read by any version
+	Actor, Reason string   // of the withdrawal of a higher version
+	JustWithdrawn bool
+	Owned         bool
+	Epoch         int64
+	Committed     time.Time
+}
+
+// ReadNewest reads the newest version. A withdrawal counts as recent for one lease.
+func (s Store) ReadNewest(ctx context.Context, db pgsql.DB, lease time.Duration) (Newest, error) {
+	rows, _ := db.Query(ctx, s.sql(newestSQL), s.Saga, EventsConsumer(s.Saga), ConsumerVersion, lease.Seconds())
+	n, err := pgx.CollectOneRow(rows, pgx.RowToStructByPos[Newest])
+	return n, s.wrap("read the newest version", err)
+}
+
+const newestSQL = `
+SELECT n.newest, n.types, n.newest_by, n.newest_why,
+       n.newest_by <> '' AND n.newest_since BETWEEN clock_timestamp() - make_interval(secs => $4) AND clock_timestamp(),
+       coalesce(g.expires_at > clock_timestamp(), false), coalesce(g.epoch, 0), coalesce(g.committed_at, 'epoch')
+  FROM {schema}.saga_names n LEFT JOIN {schema}.segments g ON g.consumer = $2 AND g.version = $3
+ WHERE n.saga = $1`

@@ -1,0 +1,64 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+// MaxStuck is the highest count of stuck instances that [Store.Poll] reports.
+const MaxStuck = 1000
+
+// Status is the result of a poll.
+type Status struct {
+	Buffered     []ID // instances with buffered inputs that are not paused
+	PlanDue      bool
+	OverdueSince *time.Time // of the oldest unclaimed timer
+	Stuck        int
+	StuckSince   *time.Time
+}
+
+// Poll reads the status. It lists up to limit instances of the given versions.
+func (s Store) Poll(ctx context.Context, db pgsql.DB, versions []int, limit int, overdueAfter time.Duration) (st Status, err error) {
+	b := &pgx.Batch{} // one implicit transaction
+	b.Queue(OrderedPlans)
+	b.Queue(s.sql(pollSQL), s.Saga, s.Now(), versions, limit, TimerQueue(s.Saga), overdueAfter, MaxStuck).
+		QueryRow(scan(&st.Buffered, &st.PlanDue, &st.OverdueSince, &st.Stuck, &st.StuckSince))
+	err = db.SendBatch(ctx, b).Close()
+	return st, s.wrap("poll the work", err)
+}
+
+const pollSQL = `
+SELECT (SELECT json_agg(h) FROM (
+          SELECT s.key, s.run FROM {schema}.sagas s
+           WHERE s.saga = $1 AND s.held > 0 AND s.paused_at IS NULL AND s.version = ANY ($3::int[]) ORDER BY s.held LIMIT $4) h),
+       EXISTS (SELECT FROM {schema}.saga_plans p
+                WHERE p.saga = $1 AND p.state = 'running' AND p.next_at <= coalesce($2::timestamptz, clock_timestamp())),
+       (SELECT t.visible_at FROM {schema}.timers t
+         WHERE t.queue || '' = $5 AND t.visible_at < (SELECT coalesce($2::timestamptz, clock_timestamp()) - $6::interval) ORDER BY t.visible_at, t.id + 0 LIMIT 1),
+       count(*)::int, min(k.stuck_since)
+  FROM (SELECT s.stuck_since FROM {schema}.sagas s WHERE s.saga = $1 AND s.stuck <> '' ORDER BY s.stuck_since LIMIT $7) k`
+
+// LogState describes the open appends at one moment.
+type LogState struct {
+	At           time.Time
+	Drawn        int64    // last position handed out
+	Writing      bool     // an append that began by then is open
+	StillWriting bool     // so is one that began by the earlier position
+	Types        []string // event types that any version of the saga reads
+}
+
+// ReadLog reads the clock, the last position and the open appends, in that order.
+func (s Store) ReadLog(ctx context.Context, db pgsql.DB, earlier *int64) (l LogState, err error) {
+	err = db.QueryRow(ctx, s.sql(positionsSQL), s.Saga, earlier).Scan(&l.At, &l.Drawn, &l.Writing, &l.StillWriting, &l.Types)
+	return l, s.wrap("read the log position", err)
+}
+
+const positionsSQL = `
+SELECT d.at, d.drawn, {schema}.writing_since(d.drawn), coalesce({schema}.writing_since($2), false),
+       (SELECT n.types FROM {schema}.saga_names n WHERE n.saga = $1)
+  FROM (SELECT n.at, coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) AS drawn
+          FROM (SELECT clock_timestamp() AS at OFFSET 0) n OFFSET 0) d`
