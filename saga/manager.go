@@ -105,3 +105,17 @@ func (m *Manager) Wake() {
 		s.Wake()
 	}
 }
+
+// Pending describes work that is due now, or returns "" if there is none: unprocessed events and replies, due timers and
+// retries, buffered inputs and running operator plans. It does not count commands in flight, dead letters, or inputs
+// that wait for an operator. It queries the database, so it covers all processes. It is meant for tests.
+func (m *Manager) Pending(ctx context.Context) (string, error) {
+	for _, s := range m.sagas {
+		if work, err := s.Pending(ctx, m.life.DB(m.pool)); err != nil {
+			return "", err
+		} else if work != "" {
+			return fmt.Sprintf("saga %s has %s", s.Store.Saga, work), nil
+		}
+	}
+	return "", nil
+}

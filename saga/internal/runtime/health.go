@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/parking"
@@ -107,4 +109,12 @@ func (p *poller) health() (h eventstore.Health, timersOverdueSince *time.Time) {
 		h.State, h.Reason, h.Since = parking.Degraded, describeStuck(p.status.Stuck), *cmp.Or(p.status.StuckSince, &p.since)
 	}
 	return h, p.status.OverdueSince
+}
+
+// Pending names work that is due now, if any. Events come first, because processing them can create the other kinds.
+func (sg *Saga) Pending(ctx context.Context, db *pgxpool.Pool) (string, error) {
+	if b, err := sg.readBacklog(ctx, db, nil); err != nil || !b.known || b.unprocessed {
+		return "unprocessed events or replies", err
+	}
+	return sg.Store.Pending(ctx, db)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/timers"
 )
 
 // MaxStuck is the highest count of stuck instances that [Store.Poll] reports.
@@ -62,3 +63,14 @@ SELECT d.at, d.drawn, {schema}.writing_since(d.drawn), coalesce({schema}.writing
        (SELECT n.types FROM {schema}.saga_names n WHERE n.saga = $1)
   FROM (SELECT n.at, coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) AS drawn
           FROM (SELECT clock_timestamp() AS at OFFSET 0) n OFFSET 0) d`
+
+// Pending names stored work that is due now, or returns "".
+func (s Store) Pending(ctx context.Context, db pgsql.DB) (work string, err error) {
+	err = db.QueryRow(ctx, s.sql(`
+SELECT CASE WHEN EXISTS (SELECT FROM {schema}.saga_plans WHERE saga = $1 AND state = 'running') THEN 'a running plan'
+            WHEN EXISTS (SELECT FROM {schema}.sagas WHERE saga = $1 AND held > 0 AND paused_at IS NULL AND (stuck = '' OR stuck_step <> '')) THEN 'buffered inputs'
+            WHEN EXISTS (SELECT FROM {schema}.timers WHERE queue = $2 AND due_at <= coalesce($3::timestamptz, now())
+                            AND visible_at < due_at + $4::interval) THEN 'due timers'
+            ELSE '' END`), s.Saga, TimerQueue(s.Saga), s.Now(), timers.Never/2).Scan(&work)
+	return work, s.wrap("read the pending work", err)
+}
