@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -61,7 +63,7 @@ func defineAfter(name string, wait, spread time.Duration, events *eventstore.Cat
 		m.keys[wire] = append(m.keys[wire], key)
 	}
 	m.core.settle()
-	return c.definition(flow.Parts{Machine: m}, m.diagram)
+	return c.definition(flow.Parts{Machine: m, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }
 
 func (c *checks) trigger(field string, t Trigger) {

@@ -25,7 +25,8 @@
 // There are four kinds of definitions. A [Process] is a list of steps with what undoes them. A [Flow] is the layer below, for
 // what is not a list: pure reactions that record what is to be sent; both run on the same recorder of effects. [After] is a
 // delayed command, which can be cancelled. [NewReactor] is choreography: event in, commands out, and nothing remembered. Package
-// sagatest tests all of them without a database.
+// sagatest tests all of them without a database. A new definition processes all stored events unless it is wrapped in
+// [FromNow]. Package saga/admin inspects and manages instances.
 //
 // # Guarantees
 //

@@ -14,7 +14,7 @@ func (p Process[S]) define() *definition {
 	c := &checks{saga: p.Name, version: p.Version, catalog: p.Events}
 	checkProcess(c, &p)
 	m := p.machine()
-	return c.definition(flow.Parts{Machine: m}, m.diagram)
+	return c.definition(flow.Parts{Machine: m, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }
 
 // machine takes the type parameter out. What is missing is left out; the checks have found it.

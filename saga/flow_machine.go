@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/flow"
@@ -26,7 +28,7 @@ func (f Flow[S]) define() *definition {
 	c := &checks{saga: f.Name, version: f.Version, catalog: f.Events}
 	checkFlow(c, &f)
 	m := f.machine()
-	return c.definition(flow.Parts{Machine: m}, m.diagram)
+	return c.definition(flow.Parts{Machine: m, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }
 
 func checkFlow[S any](c *checks, f *Flow[S]) {

@@ -3,6 +3,7 @@ package saga
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/saga/internal/store"
@@ -25,7 +27,8 @@ func Install(ctx context.Context, pool *pgxpool.Pool, definitions ...Definition)
 
 // Install registers sagas in the store, so that they begin to read; what is there already stays as it is. It creates no
 // tables, which postgres.Migrate does, needs a role that may write to the store's schema, and is safe from many processes at
-// once. A manager registers no saga, so programs call Install where they migrate.
+// once. A manager registers no saga, so programs call Install where they migrate. A new saga processes all stored events
+// unless it is declared with [FromNow].
 //
 // A version that is newer than all before is the newest of its saga from the commit of Install on, or from when a manager
 // that has it runs: from then on events are taken only by programs that have it, and until one runs they wait; see
@@ -49,12 +52,21 @@ func (s Schema) Install(ctx context.Context, pool *pgxpool.Pool, definitions ...
 	if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook saga install\x00"+schema)); err != nil {
 		return fmt.Errorf("saga: install: %w", err)
 	}
-	for _, name := range names {
-		st := store.Store{Schema: schema, Saga: name}
-		ok, err := registered(ctx, tx, st)
-		if err == nil && !ok {
-			err = st.Register(ctx, tx, eventstore.Position{})
+	// Checks and waits come first: the writes lock rows that running managers need.
+	starts := make([]eventstore.Position, len(names))
+	for n, name := range names {
+		starts[n], err = startPosition(ctx, tx, store.Store{Schema: schema, Saga: name}, versions[name])
+		if _, refused := errors.AsType[*DefinitionError](err); err != nil && !refused {
+			return err
 		}
+		faults.Add(err)
+	}
+	if err := faults.Err(); err != nil || flow.HooksOf(ctx).DryRun {
+		return err
+	}
+	for n, name := range names {
+		st := store.Store{Schema: schema, Saga: name}
+		err := st.Register(ctx, tx, starts[n])
 		if err == nil {
 			err = st.Announce(ctx, tx, versions[name])
 		}

@@ -34,8 +34,8 @@ type Manager struct {
 // type of the state may differ, for what is stored is read by the version that it was stored by.
 // While it runs, it shares a bounded set of connections with the other components made from pool.
 //
-// source is the log of the store or what is published of it. A saga that has never run begins where the source does: with
-// all that was ever stored, unless it is a subscription that starts at its head. sender is commands.ForSagas. The errors of
+// source is the log of the store or what is published of it. Without [FromNow] or [FromBeginning], a new saga begins where
+// the source does: at the first event, or at the head if a subscription says so. sender is commands.ForSagas. The errors of
 // all faults are joined; those of definitions are [*DefinitionError].
 func NewManager(pool *pgxpool.Pool, source Source, sender Sender, cfg Config, definitions ...Definition) (*Manager, error) {
 	faults := service.Faults{Prefix: "saga: new manager: "}

@@ -36,7 +36,7 @@ func defineReactor(name string, events *eventstore.Catalog, when []Trigger) *def
 	}
 	slices.Sort(m.types)
 	m.types = slices.Compact(m.types)
-	return c.definition(flow.Parts{Reactor: m}, m.diagram)
+	return c.definition(flow.Parts{Reactor: m, StartTypes: m.types}, m.diagram)
 }
 
 func (m *reactorMachine) Name() string    { return m.name }

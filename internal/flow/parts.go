@@ -1,6 +1,8 @@
 package flow
 
 import (
+	"cmp"
+	"context"
 	"reflect"
 	"slices"
 
@@ -13,6 +15,45 @@ type Parts struct {
 	Reactor Reactor
 	Events  *eventstore.Catalog
 	Sends   []Send // flows and WhenEach do not declare their commands
+
+	StartTypes []string // events that start an instance or trigger the reactor
+	Start      Start
+}
+
+// Start says where a saga begins to read when it is first installed.
+type Start int
+
+// The start positions. The zero value is undeclared, and begins where the source does.
+const (
+	FromBeginning Start = iota + 1
+	FromNow
+)
+
+// StartOf returns the start position of the last version that declares one.
+func StartOf(versions []Parts) (start Start) {
+	for _, v := range versions {
+		start = cmp.Or(v.Start, start)
+	}
+	return start
+}
+
+// Hooks lets other packages of this module change saga.Install without public options.
+type Hooks struct {
+	RequireStart bool // Install refuses a new saga without a start position if events would start it
+	DryRun       bool // Install only checks
+}
+
+type hooksKey struct{}
+
+// WithHooks returns a context that carries h.
+func WithHooks(ctx context.Context, h Hooks) context.Context {
+	return context.WithValue(ctx, hooksKey{}, h)
+}
+
+// HooksOf returns the hooks of ctx, or the zero value.
+func HooksOf(ctx context.Context) Hooks {
+	h, _ := ctx.Value(hooksKey{}).(Hooks)
+	return h
 }
 
 // Send is a command type that a definition declares, and where it does so.

@@ -8,6 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
@@ -30,16 +32,49 @@ func (s Store) Registered(ctx context.Context, db pgsql.DB) (ok bool, err error)
 	return ok, err
 }
 
-// Register creates the missing rows of the saga. A new events consumer reads after start.
+// Register creates the missing rows of the saga. If it is new, events up to start begin nothing, even after a checkpoint reset.
 func (s Store) Register(ctx context.Context, tx pgx.Tx, start eventstore.Position) error {
-	_, err := tx.Exec(ctx, s.sql(`INSERT INTO {schema}.saga_names (saga) VALUES ($1) ON CONFLICT DO NOTHING`), s.Saga)
+	if ok, err := s.Registered(ctx, tx); ok || err != nil { // an insert would wait for running batches
+		return s.wrap("read the registration", err)
+	}
+	tag, err := tx.Exec(ctx, s.sql(`INSERT INTO {schema}.saga_names (saga, cleaned) VALUES ($1, $2) ON CONFLICT DO NOTHING`), s.Saga, start.Ordinal())
+	if tag.RowsAffected() == 0 {
+		start = eventstore.Position{}
+	}
 	if err == nil {
 		err = registry.Register(ctx, tx, s.Events(), registry.Spec{Kind: consumerKind, Segments: 1, Start: start})
+	}
+	if err == nil && !start.IsZero() {
+		_, err = registry.SwapSource(ctx, tx, s.Events(), "", consumer.AnySource)
 	}
 	if err == nil {
 		err = registry.Register(ctx, tx, s.Replies(), registry.Spec{Kind: consumerKind, Segments: 1})
 	}
 	return s.wrap("register the consumers", err)
+}
+
+// AwaitHead returns the highest committed position, once no open append can commit below it.
+func (s Store) AwaitHead(ctx context.Context, tx pgx.Tx) (eventstore.Position, error) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	var head int64
+	var open bool
+	err := tx.QueryRow(ctx, s.sql(`SELECT {schema}.log_end(0)`)).Scan(&head)
+	for pause := (backoff.Exponential{Min: time.Millisecond, Max: 100 * time.Millisecond}); err == nil; pause.Sleep(ctx) {
+		if err = tx.QueryRow(ctx, s.sql(`SELECT {schema}.writing_since($1)`), head-1).Scan(&open); !open {
+			break
+		}
+	}
+	if open {
+		err = fmt.Errorf("an open transaction has appended events: end it (`daybook status` names it) and install again: %w", err)
+	}
+	return eventstore.PositionAt(head), s.wrap("find the start position", err)
+}
+
+// FindEvent returns one of types that the log contains, or "". It may scan the whole log.
+func (s Store) FindEvent(ctx context.Context, tx pgx.Tx, types []string) (found string, err error) {
+	err = tx.QueryRow(ctx, s.sql(`SELECT type FROM {schema}.events WHERE type = ANY ($1::text[]) LIMIT 1`), types).Scan(&found)
+	return found, s.wrap("look for start events", optional(err))
 }
 
 // Announce records the last of versions and the event types of all. If either is new, it fences the owner of the events,

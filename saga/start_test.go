@@ -1,0 +1,127 @@
+package saga
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+type greet struct{}
+
+// greeters returns a definition of each kind. All send one command for each opened event.
+func greeters(version int, declare func(Definition) Definition) []Definition {
+	type state struct{}
+	when := When(func(e Event[opened]) (string, greet) { return e.Stream.ID, greet{} })
+	start := StartOn(func(Event[opened]) state { return state{} })
+	return []Definition{
+		declare(NewReactor("reactor", scriptEvents, when)),
+		declare(After("after", time.Microsecond, scriptEvents, when, Unless())),
+		declare(Define(Process[state]{
+			Name: "process", Version: version, Events: scriptEvents, Start: start,
+			Steps: []Step[state]{{Name: "greet", Pivot: true, Send: Send(func(state) (string, greet) { return "", greet{} })}},
+		})),
+		declare(Define(Flow[state]{
+			Name: "flow", Version: version, Events: scriptEvents, Start: start,
+			Reactions: []Reaction[state]{React(func(s state, _ Event[opened], fx *Effects) state { fx.Send("greet", "", greet{}); return s })},
+		})),
+	}
+}
+
+func undeclared(d Definition) Definition { return d }
+
+func (w *scriptWorld) must(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// greeted runs definitions until they are idle, and returns the streams of the events that led to commands.
+func (w *scriptWorld) greeted(source Source, definitions ...Definition) string {
+	w.t.Helper()
+	m, err := NewManager(w.pool, source, w.post, Config{Poll: quick().Poll}, definitions...)
+	w.must(err)
+	defer w.start(m)()
+	w.awaitIdle(m)
+	return w.value(`SELECT coalesce(string_agg(right(e.stream_id, 3), ' ' ORDER BY e.position), '') FROM sent s JOIN daybook.events e ON e.id::text = s.cause`)
+}
+
+func TestStartPosition(t *testing.T) {
+	t.Parallel()
+	const all = "old old old old new new new new"
+	for name, c := range map[string]struct {
+		first, redeployed func(Definition) Definition
+		want              string
+	}{
+		"from now":                {FromNow, FromNow, "new new new new"},
+		"from now, changed later": {FromNow, FromBeginning, "new new new new"},
+		"from the beginning":      {FromBeginning, FromNow, all},
+		"undeclared":              {undeclared, FromNow, all},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newScriptWorld(t)
+			w.open("old")
+			var installers errgroup.Group
+			for range 3 {
+				installers.Go(func() error { return Install(t.Context(), w.pool, greeters(1, c.first)...) })
+			}
+			w.must(installers.Wait())
+			w.open("new")
+			next := greeters(2, c.redeployed)
+			w.must(Install(t.Context(), w.pool, next...))
+			mustEqual(t, w.greeted(w.store.Log(), next...), c.want)
+			w.rewind("reactor")
+			w.rewind("flow")
+			mustEqual(t, w.greeted(w.store.Log(), next...), c.want)
+		})
+	}
+}
+
+func TestStartFromNowWithOpenAppends(t *testing.T) {
+	t.Parallel()
+	w, d := newScriptWorld(t), greeters(1, FromNow)[0]
+	below, err := w.writes(t.Context(), "low", opened{})
+	w.must(err)
+	defer func() { _ = below.Rollback(context.Background()) }()
+	w.open("old")
+	above, err := w.writes(t.Context(), "new", opened{})
+	w.must(err)
+	defer func() { _ = above.Rollback(context.Background()) }()
+
+	installed := make(chan error, 1)
+	go func() { installed <- Install(t.Context(), w.pool, d) }()
+	w.becomes("Install waits", "1", `SELECT count(*)::text FROM pg_stat_activity
+ WHERE datname = current_database() AND pid <> pg_backend_pid() AND state = 'idle in transaction' AND query LIKE '%.writing_since(%'`)
+	mustEqual(t, w.number("SELECT count(*) FROM daybook.saga_names"), 0)
+	w.must(below.Commit(t.Context()))
+	w.must(<-installed)
+	w.must(above.Commit(t.Context()))
+	mustEqual(t, w.greeted(w.store.Log(), d), "new")
+}
+
+func TestStartPositionIsRequiredForExistingEvents(t *testing.T) {
+	t.Parallel()
+	w := newScriptWorld(t)
+	strict := flow.WithHooks(t.Context(), flow.Hooks{RequireStart: true})
+	dry := flow.WithHooks(t.Context(), flow.Hooks{RequireStart: true, DryRun: true})
+	w.poke("starts nothing")
+	w.must(Install(strict, w.pool, greeters(1, undeclared)[3]))
+	w.open("old")
+	for _, ctx := range []context.Context{strict, dry} {
+		err := Install(ctx, w.pool, greeters(2, undeclared)...)
+		if _, ok := errors.AsType[*DefinitionError](err); !ok || strings.Count(err.Error(), "saga.FromNow(") != 3 || strings.Contains(err.Error(), `"flow"`) {
+			t.Fatalf("want a refusal of the three new definitions, got %v", err)
+		}
+	}
+	w.must(Install(dry, w.pool, greeters(2, FromNow)...))
+	mustEqual(t, w.value("SELECT string_agg(saga || newest, ' ') FROM daybook.saga_names"), "flow1")
+	w.must(Install(strict, w.pool, greeters(2, FromBeginning)...))
+	mustEqual(t, w.number("SELECT count(*) FROM daybook.saga_names"), 4)
+}
