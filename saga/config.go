@@ -66,6 +66,8 @@ type Config struct {
 	Observer eventstore.Observer
 	// Probe, for tests, is called with the name of each place where a crash would hurt most: those of a consumer, such as
 	// "applied" and "committed", and [ProbeReacted], [ProbeFired] and [ProbeActed]. Default: none.
+	//
+	// Deprecated: Use the crash scenarios of package sagatest.
 	Probe func(place string)
 }
 

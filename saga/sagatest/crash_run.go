@@ -2,6 +2,7 @@ package sagatest
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"sync"
@@ -9,14 +10,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/internal/runtime"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 const (
@@ -57,10 +63,10 @@ func (r *crashRun) run() result {
 	ctx, stop := context.WithTimeout(context.Background(), crashPatience)
 	defer stop()
 	r.w.Pool = postgrestest.New(r.t)
-	store, err := postgres.New(ctx, r.w.Pool, postgres.Config{})
+	opened, err := postgres.New(ctx, r.w.Pool, postgres.Config{})
 	r.must("open the store", err)
-	r.t.Cleanup(store.Close)
-	r.w.Store = store
+	r.t.Cleanup(opened.Close)
+	r.w.Store = opened
 	r.must("install the saga", saga.Install(ctx, r.w.Pool, r.def))
 	r.sender = &holding{r: r}
 
@@ -110,15 +116,23 @@ func (r *crashRun) keep(ctx context.Context, name string, process func(context.C
 func (r *crashRun) manage(ctx context.Context, pool *pgxpool.Pool) error {
 	b := r.s.Bus(r.w)
 	r.sender.set(commands.ForSagas(b, r.w.Store.Outbox()))
-	m, err := saga.NewManager(pool, r.behind(r.w.Store.Log(), events), r.sender, saga.Config{
+	m, err := saga.NewManager(pool, r.behind(r.w.Store.Log(), events), probing{r.sender, ctx}, saga.Config{
 		Lease: crashLease, Poll: 20 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, BatchSize: 3,
-		Clock: r.now, Wake: r.w.Store.Wake, Probe: func(place string) { r.reach(ctx, managing, place) },
+		Clock: r.now, Wake: r.w.Store.Wake,
 	}, r.def)
 	if err != nil {
 		return err
 	}
 	return m.Run(ctx)
 }
+
+// probing is the sender of one manager process. It receives that manager's crash points.
+type probing struct {
+	*holding
+	life context.Context
+}
+
+func (p probing) Reach(at runtime.CrashPoint) { p.r.reach(p.life, managing, string(at)) }
 
 func (r *crashRun) dispatch(ctx context.Context, pool *pgxpool.Pool) error {
 	b := r.s.Bus(r.w, func(next bus.Handler) bus.Handler {
@@ -177,11 +191,12 @@ func (r *crashRun) end(process string) {
 
 // rewind loses the progress of the saga's consumers: everything comes again.
 func (r *crashRun) rewind() {
-	for _, sql := range [...]string{
-		"DELETE FROM daybook.checkpoints WHERE consumer LIKE 'saga-%'",
-		"UPDATE daybook.segments SET floor = 0, epoch = epoch + 1, expires_at = '-infinity' WHERE consumer LIKE 'saga-%'",
-	} {
-		if _, err := r.w.Pool.Exec(context.Background(), sql); err != nil {
+	ctx, st := context.Background(), store.Store{Saga: r.def.Name()}
+	for _, ref := range []registry.Ref{st.Events(), st.Replies()} {
+		err := pgx.BeginFunc(ctx, r.w.Pool, func(tx pgx.Tx) error {
+			return errors.Join(registry.Fence(ctx, tx, ref), registry.Reset(ctx, tx, ref, eventstore.Position{}))
+		})
+		if err != nil {
 			r.t.Errorf("sagatest: lose progress: %v", err)
 		}
 	}

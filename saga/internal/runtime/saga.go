@@ -36,6 +36,12 @@ type Sender interface {
 	Replies(saga string) (consumer.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error)
 }
 
+// CrashPoint names a place for fault injection. The type is internal, so only package sagatest can implement prober.
+type CrashPoint string
+
+// prober is a Sender that is told each crash point.
+type prober interface{ Reach(CrashPoint) }
+
 // Saga runs all versions of one saga, or one reactor.
 type Saga struct {
 	Store           store.Store
@@ -65,6 +71,9 @@ type Saga struct {
 // New prepares a saga from its versions, oldest first. It does not use the database.
 func New(name string, versions []flow.Parts, source consumer.Source, sender Sender, cfg Config) (*Saga, error) {
 	cfg.Logger = cfg.Logger.With("saga", name)
+	if p, ok := sender.(prober); ok {
+		cfg.Probe = func(place string) { p.Reach(CrashPoint(place)) }
+	}
 	sg := &Saga{
 		Store: store.Store{Schema: sender.Schema(), Saga: name, Clock: cfg.Clock},
 		name:  name, versions: versions, types: flow.TypesOf(versions), machines: map[int]flow.Machine{},
