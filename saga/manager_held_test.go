@@ -107,3 +107,20 @@ func TestFormOfWhatIsKept(t *testing.T) {
 		mustEqual(t, causation, "c")
 	}
 }
+
+func TestBufferedInputRejectedAtCommit(t *testing.T) {
+	t.Parallel()
+	w := newScriptWorld(t, script(1))
+	w.exec("ALTER TABLE daybook.saga_commands ADD CHECK (step <> 'bad')")
+	w.start(w.manager(quick(), script(1)))
+	w.open("x")
+	w.sees("x", 1, "opened")
+	w.exec("UPDATE daybook.sagas SET paused_at = now()")
+	for _, step := range []string{"one", "bad", "two"} {
+		w.poke("x", "send "+step)
+	}
+	w.becomes("buffered", "3", "SELECT held::text FROM daybook.sagas")
+	w.exec("UPDATE daybook.sagas SET paused_at = NULL")
+	w.becomes("stuck", "dead_letter 2", "SELECT stuck || ' ' || held FROM daybook.sagas")
+	mustEqual(t, w.sent(), []string{"one 1"})
+}

@@ -24,28 +24,27 @@ func (p *poller) drain(ctx context.Context, id store.ID) (bool, error) {
 		return false, nil
 	}
 	for limit := MaxInputs; ; {
-		t, applied := p.newTxn(), 0
+		t, failed := p.newTxn(), -1
 		err := p.transact(ctx, t, t.beginLocked(id), func(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (err error) {
 			if in := t.instances[id]; in != nil && in.PausedAt == nil && in.machine != nil && in.Buffered > 0 {
-				applied, err = t.applyBuffered(ctx, tx, b, in, limit)
+				failed, err = t.applyBuffered(ctx, tx, b, in, limit)
 			}
 			return err
 		})
 		switch {
 		case err == nil:
 			delete(p.failures, id)
-			return applied > 0, nil
+			return t.removed > 0, nil
 		case ctx.Err() != nil || !causedByInput(err):
 			return false, err
-		case applied == 0 || limit == 1:
+		case failed == 0 || limit == 1:
 			return false, p.inputFailed(ctx, id, err)
 		}
-		limit = max(applied, 1) // commit the inputs before the one that fails
+		limit = max(failed, 1) // the inputs before the one that fails, or one at a time
 	}
 }
 
-// applyBuffered processes up to limit inputs and returns their number. With an error, it returns the index of the input
-// that failed, or -1 if that is unknown.
+// applyBuffered processes up to limit inputs. It returns the index of the one that failed, or -1 if none is known.
 func (t *txn) applyBuffered(ctx context.Context, tx pgx.Tx, b *pgx.Batch, in *instance, limit int) (int, error) {
 	stored, err := t.Store.Inputs(ctx, tx, in.ID, limit)
 	if err != nil {
@@ -76,13 +75,10 @@ func (t *txn) applyBuffered(ctx context.Context, tx pgx.Tx, b *pgx.Batch, in *in
 		}
 		return nil
 	})
-	if err == nil {
-		err = t.writeWithout(ctx, tx, b, in, stored)
-	}
 	if err != nil {
 		return failed, err
 	}
-	return len(inputs), nil
+	return -1, t.writeWithout(ctx, tx, b, in, stored)
 }
 
 // applyOnce applies a buffered input, unless it is a duplicate event or an obsolete timer.
@@ -150,6 +146,7 @@ func (t *txn) writeWithout(ctx context.Context, tx pgx.Tx, b *pgx.Batch, in *ins
 			}
 		}
 	}
+	t.removed = len(numbers)
 	t.Store.RemoveInputs(b, in.ID, numbers)
 	return t.write(ctx, tx, b)
 }

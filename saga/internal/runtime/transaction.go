@@ -28,6 +28,7 @@ type txn struct {
 	changes store.Changes
 	counts  [counters]int64
 	stuck   []stuckChange
+	removed int // buffered inputs
 }
 
 func (sg *Saga) newTxn() *txn {
