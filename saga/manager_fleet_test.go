@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -172,4 +174,25 @@ func TestCompensationGoesOn(t *testing.T) {
 	if got := w.value("SELECT state FROM daybook.sagas"); got != "compensated" {
 		t.Errorf("it is %s", got)
 	}
+}
+
+// An idle standby polls on the two reserved connections, however many sagas it has.
+func TestStandbyUsesNoWorkConnection(t *testing.T) {
+	t.Parallel()
+	definitions := greeters(1, undeclared)
+	w := newScriptWorld(t, definitions...)
+	w.exec("UPDATE daybook.segments SET owner = 'other', expires_at = now() + interval '1 hour'")
+	pool, err := service.Open(w.pool, w.pool.Config(), service.MinConns)
+	w.must(err)
+	defer pool.Close()
+	m := w.manager(Config{Poll: quick().Poll, Lease: 2 * time.Second}, definitions...)
+	defer livetest.Start(t, func(ctx context.Context) error { return m.Run(service.WithPool(ctx, pool)) })()
+	livetest.Eventually(t, "it has polled", func() bool { return m.Health(t.Context()).Ready && pool.Background.Stat().AcquireCount() > 60 })
+	mustEqual(t, pool.Work.Stat().NewConnsCount(), 0)
+
+	// One work connection is enough to take over.
+	w.exec("UPDATE daybook.segments SET expires_at = '-infinity'")
+	w.open("x")
+	w.awaitIdle(m)
+	mustEqual(t, len(w.sent()), len(definitions))
 }

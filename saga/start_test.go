@@ -7,9 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/outbox"
 )
 
 type greet struct{}
@@ -124,4 +129,38 @@ func TestStartPositionIsRequiredForExistingEvents(t *testing.T) {
 	mustEqual(t, w.value("SELECT string_agg(saga || newest, ' ') FROM daybook.saga_names"), "flow1")
 	w.must(Install(strict, w.pool, greeters(2, FromBeginning)...))
 	mustEqual(t, w.number("SELECT count(*) FROM daybook.saga_names"), 4)
+}
+
+func TestStartPositionOverABroker(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		declare func(Definition) Definition
+		startAt outbox.Start
+		before  []string
+		want    string
+	}{
+		"from now":                 {FromNow, outbox.AtBeginning, []string{"old"}, "new"},
+		"from now on an empty log": {FromNow, outbox.AtHead, nil, "new"},
+		"from the beginning":       {FromBeginning, outbox.AtHead, []string{"old"}, "old new"},
+		"undeclared":               {undeclared, outbox.AtHead, []string{"old"}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w, d := newScriptWorld(t), greeters(1, c.declare)[0]
+			w.store = livetest.Store(t, w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
+			for _, key := range c.before {
+				w.open(key)
+			}
+			w.must(Install(t.Context(), w.pool, d))
+			w.open("new")
+			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+			defer broker.Close()
+			relay, err := outbox.NewRelay(w.pool, w.store.Outbox(), broker, outbox.Config{})
+			w.must(err)
+			defer livetest.Start(t, relay.Run)()
+			topic, err := outbox.NewSubscription(w.store.Outbox(), broker, outbox.SubscriptionConfig{Topic: "all", Group: "sagas", StartAt: c.startAt})
+			w.must(err)
+			mustEqual(t, w.greeted(topic, d), c.want)
+		})
+	}
 }

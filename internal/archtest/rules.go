@@ -180,7 +180,7 @@ var ownedBy = []struct {
 }{
 	{testcontainers, []string{"eventstore/postgres/postgrestest"}, nil},
 	// Programs choose a broker, and measure with one; nothing else of the product knows that there is any.
-	{watermill[0], []string{"", "daybooktest", "outbox", "examples", "bench", "integration", "internal/broker", "internal/release"}, []string{"projection"}},
+	{watermill[0], []string{"", "daybooktest", "outbox", "examples", "bench", "integration", "internal/broker", "internal/release"}, []string{"projection", "saga"}},
 }
 
 func ruleFor(pkg string) (rule, bool) {

@@ -1,0 +1,51 @@
+package saga
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// An operator can skip a failing input by its code alone, and by its text alone in a row of an older release.
+func TestCauseOfAStoredInstance(t *testing.T) {
+	t.Parallel()
+	w := newScriptWorld(t, script(1))
+	w.start(w.manager(quick(), script(1)))
+	for key, change := range map[string]string{"reworded": "stuck_text = 'other words'", "old": "progress = '{}'"} {
+		w.keptFails(key)
+		mustEqual(t, w.column(key, 1, "convert_from(progress, 'UTF8')::json #>> '{cause,code}'"), "input_failed")
+		w.exec("UPDATE daybook.sagas SET "+change+" WHERE key = $1", key)
+		w.planEnds(w.plan(flow.ActionSkip, "", "", key))
+		w.sees(key, 1, "opened; poked")
+		mustEqual(t, w.number("SELECT count(*) FROM daybook.saga_history WHERE kind = 'stuck' AND key = $1", key), 1)
+	}
+}
+
+func TestCauseBesideAnOlderRelease(t *testing.T) {
+	t.Parallel()
+	timer, input := flow.Cause{Code: flow.TimerFailed, Timer: "pay/retry"}, flow.Cause{Code: flow.InputFailed}
+	byTimer, byInput := timer.Failure(3, errScript, noon), input.Failure(3, errScript, noon)
+	mustEqual(t, byTimer.Text, "timer pay/retry failed 3 times: as the script says")
+	mustEqual(t, byInput.Text, "what was kept for it failed 3 times: as the script says")
+	stored := flow.WithCause([]byte(`{"steps":[]}`), flow.Stuck{}, timer)
+	mustEqual(t, flow.CauseOf(flow.Stuck{Reason: flow.DeadLetter, Text: "other words"}, stored), timer)
+	mustEqual(t, flow.CauseOf(flow.Stuck{}, stored), flow.Cause{})
+	mustEqual(t, flow.CauseOf(flow.Stuck{Reason: flow.DeadLetter, Step: "pay", Text: byInput.Text}, stored), flow.Cause{})
+
+	// An older release passes the progress through this form whenever it replaces a cause.
+	var old struct {
+		Steps []flow.Step       `json:"steps"`
+		Extra map[string]string `json:"extra,omitempty"`
+		Plan  []string          `json:"plan,omitempty"`
+	}
+	if err := json.Unmarshal(stored, &old); err != nil {
+		t.Fatal(err)
+	}
+	rewritten, err := json.Marshal(old)
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustEqual(t, flow.CauseOf(byInput, rewritten), input)
+	mustEqual(t, flow.CauseOf(byTimer, rewritten), timer)
+}
