@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -163,4 +164,26 @@ func TestStartPositionOverABroker(t *testing.T) {
 			mustEqual(t, w.greeted(topic, d), c.want)
 		})
 	}
+}
+
+func TestOutboxIsRetainedUntilTheFirstRun(t *testing.T) {
+	t.Parallel()
+	w, d := newScriptWorld(t), greeters(1, FromNow)[0]
+	w.store = livetest.Store(t, w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
+	w.open("old")
+	w.must(Install(t.Context(), w.pool, d))
+	w.open("new")
+	// The relay and the topic's only subscriber have passed both events.
+	for _, name := range []string{"outbox-relay", "other"} {
+		w.must(registry.Register(t.Context(), w.pool, registry.Ref{Name: name, Version: 1}, registry.Spec{Kind: "relay", Segments: 1, Start: w.position(2)}))
+	}
+	w.exec("INSERT INTO daybook.subscribers (topic, group_name, consumer, version) VALUES ('all', 'other', 'other', 1)")
+	cleaned := func() int64 {
+		report, err := w.store.Outbox().Clean(t.Context(), time.Hour)
+		w.must(err)
+		return report.Cleaned.Ordinal()
+	}
+	mustEqual(t, cleaned(), 0)
+	mustEqual(t, w.greeted(w.store.Log(), d), "new")
+	mustEqual(t, cleaned(), 2)
 }

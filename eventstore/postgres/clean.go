@@ -21,7 +21,8 @@ const unfollowed = time.Hour
 
 // Clean takes out of the outbox what the relay has sent and every following subscriber has passed. Subscribers that are
 // behind by more than retention are declared lost first, and named in the report. A topic that nobody follows keeps its
-// messages for an hour, or for retention if that is shorter.
+// messages for an hour, or for retention if that is shorter. For at most as long, cleaning waits for the first run of a
+// saga that was installed with saga.FromNow, because its topic is not known until then.
 //
 // Its steps are transactions of their own, committed by Clean, so an interrupted one is gone on with by the next. Several
 // processes may call it at once; appends and readers are not blocked. Between steps that delete rows it rests for as long as
@@ -71,6 +72,13 @@ const (
 	declareLostSQL = `
 SELECT d.topic, d.group_name, d.consumer, d.version, d.floor, d.oldest
   FROM {schema}.declare_lost($1::interval, coalesce($2::timestamptz, clock_timestamp())) d`
-	raiseCleanedSQL = `SELECT {schema}.raise_cleaned($1::interval, coalesce($2::timestamptz, clock_timestamp()))`
-	dropCleanedSQL  = `SELECT d.removed, d.emptied, d.more FROM {schema}.drop_cleaned($1::int) d`
+	// 'any' is consumer.AnySource. The worker replaces it just before it subscribes.
+	raiseCleanedSQL = `
+SELECT CASE WHEN EXISTS (
+         SELECT FROM {schema}.consumers c
+          WHERE c.kind = 'saga' AND (c.source = 'any' OR c.source LIKE 'topic %') AND c.since > coalesce($2::timestamptz, now()) - $1::interval
+            AND NOT EXISTS (SELECT FROM {schema}.subscribers s WHERE s.consumer = c.consumer AND s.version = c.version))
+       THEN (` + outboxCleanedSQL + `)
+       ELSE {schema}.raise_cleaned($1::interval, coalesce($2::timestamptz, clock_timestamp())) END`
+	dropCleanedSQL = `SELECT d.removed, d.emptied, d.more FROM {schema}.drop_cleaned($1::int) d`
 )
