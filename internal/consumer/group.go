@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // patience is how long Run waits for handlers after ctx has ended.
@@ -23,10 +24,8 @@ func (e *ShutdownError) Error() string {
 }
 
 // Run runs workers on db until ctx ends, and then ends within two seconds. Workers that have stopped do not end it. The
-// error is nil or a [*ShutdownError], also for handlers that were left before.
-func Run(ctx context.Context, pool any, workers ...*Worker) error {
-	db, closePool := adapt(pool)
-	defer closePool()
+// error is nil or a [*ShutdownError], also for handlers that were left before. It also sends the heartbeats of the workers' members.
+func Run(ctx context.Context, db *service.Pool, workers ...*Worker) error {
 	var all sync.WaitGroup
 	members := map[*Member]bool{}
 	running := make([]chan struct{}, len(workers))
