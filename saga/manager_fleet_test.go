@@ -182,7 +182,7 @@ func TestStandbyUsesNoWorkConnection(t *testing.T) {
 	definitions := greeters(1, undeclared)
 	w := newScriptWorld(t, definitions...)
 	w.exec("UPDATE daybook.segments SET owner = 'other', expires_at = now() + interval '1 hour'")
-	pool, err := service.Open(w.pool, w.pool.Config(), service.MinConns)
+	pool, err := service.Open(w.pool, w.pool.Config(), service.MinConns+1) // the smallest with a separate work pool
 	w.must(err)
 	defer pool.Close()
 	m := w.manager(Config{Poll: quick().Poll, Lease: 2 * time.Second}, definitions...)
@@ -190,7 +190,7 @@ func TestStandbyUsesNoWorkConnection(t *testing.T) {
 	livetest.Eventually(t, "it has polled", func() bool { return m.Health(t.Context()).Ready && pool.Background.Stat().AcquireCount() > 60 })
 	mustEqual(t, pool.Work.Stat().NewConnsCount(), 0)
 
-	// One work connection is enough to take over.
+	// One connection for handlers is enough to take over.
 	w.exec("UPDATE daybook.segments SET expires_at = '-infinity'")
 	w.open("x")
 	w.awaitIdle(m)

@@ -70,6 +70,9 @@ func (sg *Saga) Outdated(ctx context.Context, db *pgxpool.Pool) (string, error) 
 	own := sg.newest.Version()
 	stored, err := sg.Store.ReadNewest(ctx, db, sg.cfg.Lease)
 	if err == nil && stored.Version < own {
+		if pool := sg.pool.Load(); pool != nil {
+			db = pool.Work // the lease connection must not wait for row locks
+		}
 		if err = sg.Announce(ctx, db); err == nil {
 			sg.log.Warn("a version of the saga was withdrawn, but this program has it and runs: it is the newest again",
 				"version", own, "withdrawn_to", stored.Version, "by", stored.Actor, "reason", stored.Reason)
