@@ -27,7 +27,7 @@ const (
 // TimerQueue is the queue of the timers of a saga.
 func TimerQueue(saga string) string { return "saga:" + saga }
 
-// TimerPrefix begins the names of the timers of one run of an instance, and of no other. Part of the stored form.
+// TimerPrefix is the unique prefix of one run's timer names. It is stored.
 func TimerPrefix(ref flow.Ref) string {
 	return strconv.Itoa(len(ref.Key)) + ":" + ref.Key + ":" + strconv.Itoa(ref.Run) + ":"
 }
@@ -35,7 +35,7 @@ func TimerPrefix(ref flow.Ref) string {
 // TimerName is the name of a timer of an instance within its saga's queue.
 func TimerName(ref flow.Ref, name string) string { return TimerPrefix(ref) + name }
 
-// ParseTimer is the opposite of TimerName, for a saga.
+// ParseTimer reverses [TimerName].
 func ParseTimer(saga, text string) (ref flow.Ref, name string, ok bool) {
 	length, rest, ok := strings.Cut(text, ":")
 	n, err := strconv.Atoi(length)
@@ -50,7 +50,7 @@ func ParseTimer(saga, text string) (ref flow.Ref, name string, ok bool) {
 	return ref, name, true
 }
 
-// PlanArguments is the stored form of what an action needs besides a step. Its names do not change.
+// PlanArguments is the stored form of an action's arguments.
 type PlanArguments struct {
 	Refused bool            `json:"refused,omitempty"` // of an answer
 	Type    string          `json:"type,omitempty"`    // of its event: the wire name, at the catalog's present version
