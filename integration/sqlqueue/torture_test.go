@@ -18,7 +18,7 @@ var (
 
 func TestMain(m *testing.M) { brokertest.Main(m, clients) }
 
-// server is separate, so that its end is not that of the store.
+// server is separate, so that killing it leaves the store running.
 type server struct{ *pgserver.Server }
 
 func serve(t *testing.T) server {

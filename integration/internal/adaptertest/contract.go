@@ -66,6 +66,15 @@ func lateDurables(t *testing.T, b outbox.Broker) {
 		}
 		check(t, s.Close())
 	}
+	Send(t, b, "early")
+	select {
+	case got := <-Subscribe(t, b.Durable("stock"), "early"):
+		if got == nil || got.UUID == sent[0].UUID { // the last acknowledgements may be lost
+			t.Errorf("the durable did not resume: received %+v", got)
+		}
+	case <-time.After(livetest.Patience):
+		t.Error("the durable did not resume")
+	}
 }
 
 func redelivery(t *testing.T, b outbox.Broker) {
