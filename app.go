@@ -1,0 +1,120 @@
+package daybook
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/outbox/commands"
+	"github.com/daybook-go/daybook/outbox/inbox"
+)
+
+// App wires aggregates, commands, projections, sagas and a broker to one event store, and runs them.
+//
+// Register everything first. Registration returns no errors: [App.Migrate] and [App.Run] report all mistakes together.
+// Registering after the App was first used panics. An App is safe for concurrent use.
+type App struct {
+	pool  *pgxpool.Pool
+	cfg   Config
+	bus   *bus.Bus
+	queue *commands.Queue
+
+	mu     sync.Mutex // guards the fields of this group; wiring is immutable once sealed
+	sealed bool
+	wiring wiring
+	phase  phase
+	stop   func() // ends Run and waits for it; nil unless Run was called
+
+	checkWiring func() error
+	opening     chan struct{} // a lock that a context can give up on
+	opened      atomic.Pointer[runtime]
+}
+
+// phase is a step in the life of an App, and its state in a health report.
+type phase string
+
+const (
+	starting phase = "starting"
+	running  phase = "running"
+	stopping phase = "stopping"
+	stopped  phase = "stopped"
+)
+
+// New returns an App for the database of pool. It does not connect. The App opens its own connections with the
+// settings of pool, so the application's queries cannot starve it. The caller closes pool after the App.
+func New(pool *pgxpool.Pool, cfg Config) *App {
+	cfg.setDefaults()
+	a := &App{pool: pool, cfg: cfg, phase: starting, opening: make(chan struct{}, 1)}
+	a.checkWiring = sync.OnceValue(a.seal)
+	a.wiring = wiring{routes: slices.Clone(cfg.Store.Routes), inboxes: map[string]*inbox.Inbox{}}
+
+	busConfig := bus.Config{Logger: cfg.Logger} // deadlines come from contexts, so the bus keeps real time
+	a.bus = bus.New(busConfig) // lets registration go on if the middleware is invalid
+	a.register(func(*wiring) (err error) {
+		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(lazyStore{a}, cfg.Idempotency...)}
+		a.bus = bus.New(busConfig, slices.Concat(cfg.Middleware, builtIn)...)
+		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})
+		return err
+	})
+	return a
+}
+
+// Send executes a registered command on the aggregate id, in this process. The reply has the read-your-writes token.
+//
+// With [bus.WithKey], a repeated request returns its first result. The same key with a different command or id is an
+// [*eventstore.ReusedKeyError].
+func (a *App) Send(ctx context.Context, id string, command any, opts ...bus.SendOption) (bus.Reply, error) {
+	if _, err := a.Open(ctx); err != nil {
+		return bus.Reply{}, err
+	}
+	return a.bus.Send(ctx, command, append([]bus.SendOption{bus.To(id)}, opts...)...)
+}
+
+// Enqueue stores a command for a process with the [Sagas] role and returns the ID of its operation; see [App.Queue].
+// A deadline of ctx limits this call, not the command.
+func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.SendOption) (uuid.UUID, error) {
+	if _, err := a.Open(ctx); err != nil {
+		return uuid.Nil, err
+	}
+	prepared, err := a.bus.Prepare(context.WithoutCancel(ctx), command, append([]bus.SendOption{bus.To(id)}, opts...)...)
+	if err != nil {
+		return uuid.Nil, fmt.Errorf("daybook: enqueue: %w", err)
+	}
+	return a.queue.Enqueue(ctx, prepared)
+}
+
+// Bus returns the command bus, for commandhttp and for handlers registered with package bus.
+func (a *App) Bus() *bus.Bus { return a.bus }
+
+// Queue returns the queue of asynchronous commands, which reports their results. It uses the pool passed to [New].
+func (a *App) Queue() *commands.Queue { return a.queue }
+
+// Store returns the store of the App's repositories, as [aggregate.Transact] needs it. It connects on first use, so it
+// can be passed around during registration. [App.Open] gives access to the PostgreSQL-specific methods.
+func (a *App) Store() eventstore.Store { return lazyStore{a} }
+
+func (a *App) wake() {
+	if r := a.opened.Load(); r != nil {
+		r.store.Wake()
+	}
+}
+
+func (a *App) currentPhase() phase {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.phase
+}
+
+func (a *App) enter(p phase) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.phase = p
+}

@@ -1,0 +1,98 @@
+package daybook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// seal ends registration and returns every mistake that shows without a database.
+func (a *App) seal() error {
+	a.mu.Lock()
+	a.sealed = true
+	a.mu.Unlock()
+	if a.pool == nil {
+		return errors.New("daybook: the pool is nil: pass the result of pgxpool.New to daybook.New")
+	}
+	w := &a.wiring
+	_, workersErr := a.newWorkers(sources{
+		log:    func() projection.Source { return unopenedLog{} },
+		outbox: func() outbox.Rows { return unopenedOutbox{schema: a.cfg.Schema} },
+	})
+	_, lettersErr := deadletter.New(a.pool, a.cfg.DeadLetters)
+	inlineErr := catch(func() error { projection.Inline(w.inline...); return nil })
+	return listMistakes(a.cfg.validate(), pgsql.CheckSchema(a.cfg.Schema), errors.Join(w.mistakes...),
+		eventstore.ValidateRoutes(w.routes), w.checkEventTopic(), inlineErr, workersErr, lettersErr)
+}
+
+// unopenedLog and unopenedOutbox let constructors validate their arguments before there is a store. They are never read.
+type (
+	unopenedLog    struct{ projection.Source }
+	unopenedOutbox struct {
+		outbox.Rows
+		schema string
+	}
+)
+
+func (o unopenedOutbox) Schema() string { return o.schema }
+func (unopenedOutbox) Partitions() int  { return 1 }
+
+// checkEventTopic refuses a subscription that would hide events from projections and sagas.
+func (w *wiring) checkEventTopic() error {
+	if w.eventTopic == nil {
+		return nil
+	}
+	topic := w.eventTopic.cfg.Topic
+	if slices.ContainsFunc(w.routes, func(r eventstore.Route) bool {
+		return r.Topic == topic && len(r.Categories) == 0 && len(r.Types) == 0 && r.Where == nil && r.Map == nil
+	}) {
+		return nil
+	}
+	return fmt.Errorf("App.Subscribe: topic %q does not carry every event of this App: call App.Publish for it, or use App.Inbox for another service's topic", topic)
+}
+
+// checkInstalled reports the projections and sagas that Migrate has not installed. It applies to every role: a saga that
+// starts from now would miss the events appended before its installation.
+func (a *App) checkInstalled(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
+	errs := []error{projection.Check(ctx, pool, a.wiring.projections()...)}
+	if len(a.wiring.sagas) > 0 {
+		status, err := store.Status(ctx)
+		if err != nil {
+			return err
+		}
+		for _, d := range a.wiring.sagas {
+			if !slices.ContainsFunc(status.Consumers, func(c postgres.ConsumerStatus) bool { return c.Consumer == saga.ReplyTopic(d.Name()) }) {
+				errs = append(errs, fmt.Errorf("saga %q is not installed: call App.Migrate first", d.Name()))
+			}
+		}
+	}
+	return listMistakes(errs...)
+}
+
+// mistakes prints joined errors as a list.
+type mistakes struct{ joined error }
+
+func listMistakes(errs ...error) error {
+	if joined := errors.Join(errs...); joined != nil {
+		return mistakes{joined}
+	}
+	return nil
+}
+
+func (m mistakes) Error() string {
+	return strings.ReplaceAll("daybook: cannot start:\n"+m.joined.Error(), "\n", "\n  - ")
+}
+
+func (m mistakes) Unwrap() error { return m.joined }

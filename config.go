@@ -1,0 +1,152 @@
+package daybook
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/schedule"
+)
+
+const (
+	defaultMaxConns = 16
+	// minConns is one connection to listen, two for the store, and the workers' minimum.
+	minConns = 1 + 2 + service.MinConns
+	// defaultWaitForHandler covers the time in a rolling deploy between the first new sender and the first new worker.
+	defaultWaitForHandler = 2 * time.Minute
+)
+
+// Role is a share of an application's work. Every process registers everything; its roles select what it runs.
+type Role string
+
+const (
+	// API serves requests. It starts no workers, and a worker's problem does not fail its readiness check.
+	API Role = "api"
+	// Workers is Projections, Sagas and Messaging together.
+	Workers Role = "workers"
+	// Projections keeps read models up to date.
+	Projections Role = "projections"
+	// Sagas runs sagas, reactors, asynchronous commands and scheduled jobs.
+	Sagas Role = "sagas"
+	// Messaging runs the outbox relay and inboxes.
+	Messaging Role = "messaging"
+)
+
+// Config configures an [App]. The zero value runs everything in one process.
+type Config struct {
+	// Roles selects what this process runs. Default: API and Workers.
+	Roles []Role
+	// MaxConns limits the connections that the App opens, in addition to those of the pool passed to [New].
+	// Default 16, at least 6.
+	MaxConns int32
+	// Schema is the PostgreSQL schema of the event store. Default "daybook".
+	Schema string
+	// Logger receives state changes and failures, never payloads. Default [slog.Default].
+	Logger *slog.Logger
+	// Observer receives measurements from all components. Default none.
+	Observer eventstore.Observer
+	// Lease is how long the work of a crashed process waits for another one. Default 10 s, and 30 s for scheduled jobs.
+	Lease time.Duration
+	// Clock replaces the time of events, timers and schedules in tests. Default: real time.
+	Clock func() time.Time
+
+	// Middleware wraps every command, outermost first. Validation, retries and idempotency always follow it.
+	Middleware []bus.Middleware
+	// Idempotency holds options for [bus.Idempotent].
+	Idempotency []bus.IdempotentOption
+
+	// The remaining fields tune single components. Their unset fields inherit the values above.
+	// Store.MaxConns is the part of MaxConns for appends and log reads; by default about half.
+	Store       postgres.Config
+	Projections projection.Config
+	Sagas       saga.Config
+	Commands    commands.Config
+	Schedules   schedule.Config
+	Relay       outbox.Config
+	DeadLetters deadletter.Config
+}
+
+// has reports whether the process has a role.
+func (c *Config) has(role Role) bool {
+	return slices.Contains(c.Roles, role) || role != API && slices.Contains(c.Roles, Workers)
+}
+
+func (c *Config) hasWorkers() bool { return c.has(Projections) || c.has(Sagas) || c.has(Messaging) }
+
+// workerConns is what the store and its LISTEN connection leave of MaxConns.
+func (c *Config) workerConns() int32 { return c.MaxConns - c.Store.MaxConns - 1 }
+
+func (c *Config) setDefaults() {
+	if len(c.Roles) == 0 {
+		c.Roles = []Role{API, Workers}
+	}
+	c.MaxConns = cmp.Or(c.MaxConns, defaultMaxConns)
+	c.Schema = cmp.Or(c.Schema, string(outbox.DefaultSchema))
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	if c.hasWorkers() {
+		inherit((c.MaxConns-1)/2, &c.Store.MaxConns)
+	} else {
+		inherit(c.MaxConns-1, &c.Store.MaxConns)
+	}
+	inherit(defaultWaitForHandler, &c.Commands.WaitForHandler)
+	inherit(c.Schema, &c.Store.Schema, &c.Schedules.Schema, &c.DeadLetters.Schema)
+	inherit(c.Lease, &c.Projections.Lease, &c.Sagas.Lease, &c.Commands.Lease, &c.Schedules.Lease, &c.Relay.Lease)
+	inherit(c.Observer, &c.Store.Observer, &c.Projections.Observer, &c.Sagas.Observer, &c.Commands.Observer, &c.Relay.Observer)
+	inherit(c.Logger, &c.Store.Logger, &c.Projections.Logger, &c.Sagas.Logger, &c.Commands.Logger,
+		&c.Schedules.Logger, &c.Relay.Logger, &c.DeadLetters.Logger)
+	// Projections and the relay use their clocks only for backoff, which would never end on a test's stopped clock.
+	for _, clock := range []*func() time.Time{&c.Store.Clock, &c.Sagas.Clock, &c.Schedules.Clock} {
+		if *clock == nil {
+			*clock = c.Clock
+		}
+	}
+}
+
+// inherit sets the fields that are zero to value.
+func inherit[T comparable](value T, fields ...*T) {
+	for _, field := range fields {
+		*field = cmp.Or(*field, value)
+	}
+}
+
+// validate checks the fields that no component checks.
+func (c *Config) validate() error {
+	var errs []error
+	for _, role := range c.Roles {
+		if known := []Role{API, Workers, Projections, Sagas, Messaging}; !slices.Contains(known, role) {
+			errs = append(errs, fmt.Errorf("Config.Roles: %q is unknown: use one of %q", role, known))
+		}
+	}
+	storeLimit := c.MaxConns - 1
+	if c.hasWorkers() {
+		storeLimit -= service.MinConns
+	}
+	if c.MaxConns < minConns {
+		errs = append(errs, fmt.Errorf("Config.MaxConns: %d is too small: use at least %d, or 0 for %d", c.MaxConns, minConns, defaultMaxConns))
+	} else if n := c.Store.MaxConns; n < 2 || n > storeLimit {
+		errs = append(errs, fmt.Errorf("Config.Store.MaxConns: %d does not fit MaxConns %d: use 2 to %d", n, c.MaxConns, storeLimit))
+	}
+	return errors.Join(append(errs,
+		c.sameSchema("Config.Store.Schema", c.Store.Schema),
+		c.sameSchema("Config.Schedules.Schema", c.Schedules.Schema),
+		c.sameSchema("Config.DeadLetters.Schema", c.DeadLetters.Schema))...)
+}
+
+func (c *Config) sameSchema(field, schema string) error {
+	if schema == c.Schema {
+		return nil
+	}
+	return fmt.Errorf("%s: %q differs from Config.Schema %q: set both to the same schema", field, schema, c.Schema)
+}

@@ -1,0 +1,106 @@
+package daybook
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// readinessTimeout limits the database queries of one readiness request.
+const readinessTimeout = 3 * time.Second
+
+// Health reports on the App, with one part per component. It queries the database.
+//
+// The App is ready while it runs and its store accepts commands. Without the [API] role, its workers must be ready too.
+// Any other problem, such as a broker outage or a dead letter, sets State to "degraded" and names the cause in Reason.
+// Those affect all replicas alike, so failing readiness would turn them into an outage. Alert on State != "running".
+func (a *App) Health(ctx context.Context) eventstore.Health {
+	now := a.currentPhase()
+	h := eventstore.Health{Component: "app", State: string(now)}
+	r := a.opened.Load()
+	if now != running || r == nil {
+		h.Reason = "App.Run is not active"
+		return h
+	}
+	h.Ready = true
+	include := func(part eventstore.Health, required bool) {
+		h.Parts = append(h.Parts, part)
+		cause, found := firstProblem(part)
+		switch {
+		case h.Ready && required && !part.Ready:
+			h.Ready, h.State = false, "unavailable"
+		case found && h.Reason == "":
+			h.State = "degraded"
+		default:
+			return
+		}
+		h.Reason, h.Since = cause.Component+": "+cause.Reason, cause.Since
+	}
+	store := r.store.Health(ctx)
+	include(store, store.State != "head held") // a long transaction delays consumers, not commands
+	for _, c := range r.components {
+		include(c.Health(ctx), !a.cfg.has(API))
+	}
+	if r.letters != nil {
+		include(r.letters.Health(ctx), false)
+	}
+	return h
+}
+
+// firstProblem returns h or its first part that needs attention.
+func firstProblem(h eventstore.Health) (eventstore.Health, bool) {
+	if !h.Ready || h.State == "degraded" {
+		return h, true
+	}
+	for _, part := range h.Parts {
+		if cause, found := firstProblem(part); found {
+			return cause, true
+		}
+	}
+	return h, false
+}
+
+// Liveness answers 200 until the App has stopped, then 503. It ignores the database, which a restart would not repair.
+func (a *App) Liveness() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		now := a.currentPhase()
+		writeProbe(w, eventstore.Health{Component: "app", State: string(now), Ready: now != stopped})
+	})
+}
+
+// Readiness answers 200 if [App.Health] is ready, else 503. The JSON body has the state of each component. It omits
+// reasons, because they can quote keys and database addresses.
+func (a *App) Readiness() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), readinessTimeout)
+		defer cancel()
+		writeProbe(w, a.Health(ctx))
+	})
+}
+
+type probeBody struct {
+	Component string      `json:"component"`
+	OK        bool        `json:"ok"`
+	State     string      `json:"state"`
+	Parts     []probeBody `json:"parts,omitempty"`
+}
+
+func newProbeBody(h eventstore.Health) probeBody {
+	body := probeBody{Component: h.Component, OK: h.Ready, State: h.State}
+	for _, part := range h.Parts {
+		body.Parts = append(body.Parts, newProbeBody(part))
+	}
+	return body
+}
+
+func writeProbe(w http.ResponseWriter, h eventstore.Health) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	if !h.Ready {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	_ = json.NewEncoder(w).Encode(newProbeBody(h)) // fails only if the client has gone
+}

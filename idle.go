@@ -1,0 +1,139 @@
+package daybook
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// WaitIdle waits until the registered projections and sagas, asynchronous commands and the relay have nothing left to
+// do, in whichever process they run. It is meant for tests and batch jobs; under steady traffic, wait for a token.
+//
+// It does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. It fails if a
+// consumer has stopped or has a parked dead letter. If ctx ends first, the error names the pending work.
+func (a *App) WaitIdle(ctx context.Context) error {
+	poll := backoff.Exponential{Min: 4 * time.Millisecond, Max: 100 * time.Millisecond}
+	last := "the database has not answered"
+	for {
+		pending, err := a.pendingWork(ctx)
+		if err == nil && pending == "" {
+			return nil
+		}
+		if err != nil && ctx.Err() == nil {
+			return err
+		}
+		last = cmp.Or(pending, last)
+		if !poll.Sleep(ctx) {
+			return fmt.Errorf("daybook: not idle: %s: %w", last, ctx.Err())
+		}
+	}
+}
+
+// pendingWork describes one piece of unfinished work, or returns "".
+func (a *App) pendingWork(ctx context.Context) (string, error) {
+	r, err := a.open(ctx)
+	if err != nil {
+		return "", err
+	}
+	status, err := r.store.Status(ctx)
+	if err != nil {
+		return "", err
+	}
+	// These two register themselves when they first run.
+	unseen := map[string]bool{"dispatcher": len(a.bus.Types()) > 0, "relay": len(a.wiring.routes) > 0}
+	var pending string
+	for _, c := range status.Consumers {
+		if a.hasConsumer(c) {
+			delete(unseen, c.Kind)
+			work, err := a.consumerWork(ctx, c)
+			if err != nil {
+				return "", err
+			}
+			pending = cmp.Or(pending, work)
+		}
+	}
+	for kind, expected := range unseen {
+		if expected {
+			pending = cmp.Or(pending, "the "+kind+" has never run: start a process with the Workers role")
+		}
+	}
+	if pending == "" && r.sagas != nil {
+		pending, err = r.sagas.Pending(ctx)
+	}
+	if pending != "" || err != nil {
+		return pending, err
+	}
+	// Work passes from one consumer to the next through the log, so any that the queries above missed has moved its head.
+	after, err := r.store.Status(ctx)
+	switch {
+	case err != nil:
+		return "", err
+	case after.Blocker != nil:
+		return after.Blocker.String(), nil
+	case after.SafeHead != status.SafeHead || after.Highest.After(after.SafeHead):
+		return "events are still being appended", nil
+	}
+	return "", nil
+}
+
+// hasConsumer excludes old versions and the consumers of other applications.
+func (a *App) hasConsumer(c postgres.ConsumerStatus) bool {
+	switch c.Kind {
+	case "dispatcher":
+		return len(a.bus.Types()) > 0
+	case "relay":
+		return len(a.wiring.routes) > 0
+	case "saga":
+		return slices.ContainsFunc(a.wiring.sagas, func(d saga.Definition) bool {
+			return c.Consumer == "saga-"+d.Name() || c.Consumer == saga.ReplyTopic(d.Name())
+		})
+	}
+	return slices.ContainsFunc(a.wiring.async, func(p projection.Definition) bool {
+		ref := p.ConsumerRef()
+		return ref.Name == c.Consumer && ref.Version == c.Version
+	})
+}
+
+// consumerWork describes the unfinished work of one consumer. Work that needs an operator is an error.
+func (a *App) consumerWork(ctx context.Context, c postgres.ConsumerStatus) (string, error) {
+	name := fmt.Sprintf("%s %q", c.Kind, c.Consumer)
+	switch {
+	case c.State == "stopped":
+		return "", fmt.Errorf("daybook: %s has stopped: %s", name, c.Reason)
+	case c.Parked > 0:
+		return a.blockedWork(ctx, name, c)
+	case c.Positions == 0, c.Oldest.IsZero() && !c.Applied.IsZero(): // a consumer's topic is unknown until it has started
+		return "", nil
+	case c.State == "paused":
+		return name + " is paused", nil
+	case c.Owner == "":
+		return name + " has no worker: check Config.Roles, and that App.Run is active", nil
+	}
+	return fmt.Sprintf("%s is up to %d events behind", name, c.Positions), nil
+}
+
+func (a *App) blockedWork(ctx context.Context, name string, c postgres.ConsumerStatus) (string, error) {
+	letters, err := deadletter.New(a.pool, a.cfg.DeadLetters)
+	if err != nil {
+		return "", err
+	}
+	page, err := letters.List(ctx, deadletter.Filter{Consumer: c.Consumer, Version: c.Version, Limit: 1})
+	if err != nil || len(page.Letters) == 0 {
+		return name + " is resuming a blocked key", err
+	}
+	l := page.Letters[0]
+	failure := fmt.Sprintf("%s failed at %q of key %q: %s", name, l.Type, l.Sequence, l.Error)
+	if l.State == deadletter.Parked {
+		return "", errors.New("daybook: " + failure + ": fix the cause, then run `daybook deadletter redrive`")
+	}
+	return failure, nil
+}

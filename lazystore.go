@@ -1,0 +1,115 @@
+package daybook
+
+import (
+	"context"
+	"iter"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+// lazyStore forwards to the App's store and opens it on first use. Repositories are created during registration, but
+// the store can open only afterwards: it needs all routes and inline views, and a migrated schema.
+type lazyStore struct{ app *App }
+
+var _ interface {
+	eventstore.Store
+	eventstore.OnceAppender
+	eventstore.StreamLocker
+	snapshot.Store
+} = lazyStore{}
+
+type eventSeq = iter.Seq2[eventstore.RecordedEvent, error]
+
+func failedRead(err error) eventSeq {
+	return func(yield func(eventstore.RecordedEvent, error) bool) { yield(eventstore.RecordedEvent{}, err) }
+}
+
+func (l lazyStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return eventstore.AppendResult{}, err
+	}
+	return s.Append(ctx, writes...)
+}
+
+func (l lazyStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) eventSeq {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return failedRead(err)
+	}
+	return s.ReadStream(ctx, stream, r)
+}
+
+func (l lazyStore) ReadAll(ctx context.Context, after eventstore.Position, f eventstore.Filter) eventSeq {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return failedRead(err)
+	}
+	return s.ReadAll(ctx, after, f)
+}
+
+func (l lazyStore) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return eventstore.Outcome{}, err
+	}
+	return s.AppendOnce(ctx, claim, outcome, writes...)
+}
+
+func (l lazyStore) FirstOutcome(ctx context.Context, claim eventstore.Claim) (eventstore.Outcome, bool, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return eventstore.Outcome{}, false, err
+	}
+	return s.FirstOutcome(ctx, claim)
+}
+
+func (l lazyStore) HoldKey(ctx context.Context, claim eventstore.Claim) (func(), error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return s.HoldKey(ctx, claim)
+}
+
+func (l lazyStore) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, streams []eventstore.StreamID,
+	f func(context.Context, eventstore.LockedStreams) error) error {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return err
+	}
+	return s.WithStreamsLocked(ctx, claim, streams, f)
+}
+
+func (l lazyStore) Load(ctx context.Context, stream eventstore.StreamID, fingerprint string, before eventstore.Version) (snapshot.Snapshot, eventSeq, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return snapshot.Snapshot{}, nil, err
+	}
+	return s.Snapshots().Load(ctx, stream, fingerprint, before)
+}
+
+func (l lazyStore) Save(ctx context.Context, snap snapshot.Snapshot, keep int) error {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return err
+	}
+	return s.Snapshots().Save(ctx, snap, keep)
+}
+
+func (l lazyStore) Delete(ctx context.Context, stream eventstore.StreamID) error {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return err
+	}
+	return s.Snapshots().Delete(ctx, stream)
+}
+
+func (l lazyStore) DeleteCategory(ctx context.Context, category string) (int64, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return s.Snapshots().DeleteCategory(ctx, category)
+}

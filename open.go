@@ -1,0 +1,195 @@
+package daybook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+const (
+	// idleConnTime is how long the store keeps the connections of a burst. Its periodic checks keep one in use.
+	idleConnTime = 15 * time.Second
+	// snapshotDrainTime limits the wait for pending snapshots at shutdown. Dropped ones are taken again later.
+	snapshotDrainTime = time.Second
+)
+
+var errStopped = errors.New("daybook: the App has stopped: pass work that needs it to Run, or create a new App")
+
+// runtime holds what exists while the App is connected.
+type runtime struct {
+	workers
+	store *postgres.Store
+	// pool and letters are nil in a process without workers.
+	pool    *service.Pool
+	letters *deadletter.Letters
+}
+
+// Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections and
+// sagas. It is idempotent, and safe from several processes at once. The database role must be allowed to create tables.
+func (a *App) Migrate(ctx context.Context) error {
+	pool, _, err := a.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{Schema: a.cfg.Schema}); err != nil {
+		return err
+	}
+	installSagas := func(dryRun bool) error {
+		ctx := flow.WithHooks(ctx, flow.Hooks{RequireStart: true, DryRun: dryRun})
+		return saga.Schema(a.cfg.Schema).Install(ctx, pool, a.wiring.sagas...)
+	}
+	// Check everything before installing anything: a new saga version stops the old one from taking events.
+	errs := []error{installSagas(true)}
+	for _, p := range a.wiring.projections() {
+		if changed, ok := errors.AsType[*projection.ShapeError](projection.Check(ctx, pool, p)); ok {
+			errs = append(errs, changed)
+		}
+	}
+	if err := listMistakes(errs...); err != nil {
+		return err
+	}
+	if err := projection.Install(ctx, pool, a.wiring.projections()...); err != nil {
+		return err
+	}
+	return installSagas(false)
+}
+
+// connect checks the wiring and returns a temporary pool whose settings suit the App's connections.
+func (a *App) connect(ctx context.Context) (pool *pgxpool.Pool, pooler bool, err error) {
+	if err := a.checkWiring(); err != nil {
+		return nil, false, err
+	}
+	cfg := a.pool.Config()
+	cfg.MinConns, cfg.MinIdleConns = 0, 0
+	cfg.MaxConnIdleTime = min(cfg.MaxConnIdleTime, idleConnTime)
+	cfg.HealthCheckPeriod = min(cfg.HealthCheckPeriod, idleConnTime/3)
+	if pooler = a.cfg.Store.TransactionPooler; !pooler {
+		if pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {
+			return nil, false, err
+		}
+	}
+	pool, err = pgxpool.NewWithConfig(ctx, cfg)
+	return pool, pooler, err
+}
+
+// Open connects the App if necessary and returns its PostgreSQL store, which the App runs and closes. [App.Run] and the
+// first command call it, so it is needed only for methods such as HeadToken, WithTx and Status.
+func (a *App) Open(ctx context.Context) (*postgres.Store, error) {
+	r, err := a.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return r.store, nil
+}
+
+func (a *App) open(ctx context.Context) (*runtime, error) {
+	if r := a.opened.Load(); r != nil {
+		return r, nil
+	}
+	select {
+	case a.opening <- struct{}{}:
+		defer func() { <-a.opening }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if r := a.opened.Load(); r != nil {
+		return r, nil
+	}
+	if a.currentPhase() == stopped {
+		return nil, errStopped
+	}
+	r := new(runtime)
+	if err := a.assemble(ctx, r); err != nil {
+		r.close()
+		return nil, err
+	}
+	a.opened.Store(r)
+	return r, nil
+}
+
+// assemble fills r. The caller closes r after an error.
+func (a *App) assemble(ctx context.Context, r *runtime) error {
+	pool, pooler, err := a.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	cfg := a.cfg.Store
+	cfg.TransactionPooler, cfg.Routes = pooler, a.wiring.routes
+	if len(a.wiring.inline) > 0 {
+		cfg.Hooks = append(slices.Clip(cfg.Hooks), projection.Inline(a.wiring.inline...))
+	}
+	if r.store, err = postgres.New(ctx, pool, cfg); err != nil {
+		if old, ok := errors.AsType[*postgres.SchemaError](err); ok && old.Have < old.Want {
+			return fmt.Errorf("daybook: call App.Migrate first: %w", err)
+		}
+		return err
+	}
+	if err := a.checkInstalled(ctx, pool, r.store); err != nil {
+		return err
+	}
+	r.workers, err = a.newWorkers(sources{
+		log:    func() projection.Source { return r.store.Log() },
+		outbox: func() outbox.Rows { return r.store.Outbox() },
+	})
+	if err != nil || !a.cfg.hasWorkers() {
+		return err
+	}
+	if r.pool, err = service.Open(a.pool, pool.Config(), int(a.cfg.workerConns())); err != nil {
+		return err
+	}
+	r.letters, err = deadletter.New(r.pool.Background, a.cfg.DeadLetters)
+	return err
+}
+
+func (r *runtime) close() {
+	if r.pool != nil {
+		r.pool.Close()
+	}
+	if r.store != nil {
+		r.store.Close()
+	}
+}
+
+// Close releases the connections of an App that was used without [App.Run]. If Run is active, Close stops it and waits,
+// so do not call it from a task or a handler. Calling it again does nothing.
+func (a *App) Close() {
+	a.mu.Lock()
+	stop := a.stop
+	a.mu.Unlock()
+	if stop != nil {
+		stop()
+	}
+	a.release()
+}
+
+// release stores pending snapshots and disconnects.
+func (a *App) release() {
+	a.opening <- struct{}{}
+	a.enter(stopped)
+	<-a.opening
+	if a.opened.Load() == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), snapshotDrainTime)
+	defer cancel()
+	for _, r := range a.wiring.aggregates {
+		_ = r.drainSnapshots(ctx) // snapshots are only a cache
+	}
+	if r := a.opened.Swap(nil); r != nil {
+		r.close()
+	}
+}

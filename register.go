@@ -1,0 +1,244 @@
+package daybook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands"
+	"github.com/daybook-go/daybook/outbox/inbox"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/schedule"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+// wiring is everything that was registered.
+type wiring struct {
+	aggregates    []registeredAggregate
+	async, inline []projection.Definition
+	sagas         []saga.Definition
+	jobs          []schedule.Job
+	routes        []eventstore.Route
+	broker        message.Publisher
+	inboxes       map[string]*inbox.Inbox
+	// eventTopic and commandTopic are nil when consumers read PostgreSQL directly.
+	eventTopic, commandTopic *subscription
+	mistakes                 []error
+}
+
+type registeredAggregate struct {
+	category string
+	// repository is a *aggregate.Repository of any state and event type.
+	repository     any
+	drainSnapshots func(context.Context) error
+}
+
+type subscription struct {
+	broker message.Subscriber
+	cfg    outbox.SubscriptionConfig
+}
+
+// register applies change and keeps its error for the start.
+func (a *App) register(change func(*wiring) error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.sealed {
+		panic("daybook: the App is already in use: register everything before Migrate, Run or the first command")
+	}
+	a.wiring.mistakes = append(a.wiring.mistakes, catch(func() error { return change(&a.wiring) }))
+}
+
+// catch converts the text that a constructor panics with into an error. Other panics pass through.
+func catch(f func() error) (err error) {
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case string:
+			err = errors.New(p)
+		default:
+			panic(p)
+		}
+	}()
+	return f()
+}
+
+// Aggregate registers an aggregate type and returns its repository. Options include [App.Snapshots] and
+// [aggregate.WithCache].
+func Aggregate[S, E any](app *App, typ *aggregate.Type[S, E], opts ...aggregate.Option) *aggregate.Repository[S, E] {
+	var repository *aggregate.Repository[S, E]
+	app.register(func(w *wiring) error {
+		repository = aggregate.NewRepository(app.Store(), typ) // stays usable for registration if an option is invalid
+		err := catch(func() error {
+			observer := []aggregate.Option{aggregate.WithObserver(app.cfg.Observer)}
+			repository = aggregate.NewRepository(app.Store(), typ, append(observer, opts...)...)
+			return nil
+		})
+		if slices.ContainsFunc(w.aggregates, func(r registeredAggregate) bool { return r.category == typ.Category() }) {
+			err = errors.Join(err, fmt.Errorf("aggregate %q is registered twice: share its repository, or give each type its own category", typ.Category()))
+		}
+		w.aggregates = append(w.aggregates, registeredAggregate{typ.Category(), repository, repository.Snapshots().Drain})
+		return err
+	})
+	return repository
+}
+
+// Snapshots is an option for [Aggregate] that keeps snapshots in the App's store.
+func (a *App) Snapshots(policy snapshot.Policy) aggregate.Option {
+	inherit(a.cfg.Logger, &policy.Logger)
+	if policy.Clock == nil {
+		policy.Clock = a.cfg.Clock
+	}
+	return aggregate.WithSnapshots(lazyStore{a}, policy)
+}
+
+// Command registers a command that one aggregate decides. Its name is stored, so keep it when the Go type is renamed.
+// If C has a method Validate() error, it runs first. [App.Send], [App.Enqueue] and sagas can then send a C.
+func Command[C, S, E any](app *App, name string, repository *aggregate.Repository[S, E],
+	decide func(C, S) ([]E, error), opts ...aggregate.HandleOption) {
+	app.register(func(w *wiring) error {
+		bus.HandleAddressed(app.bus, bus.TypeOf[C](name), repository, decide, opts...)
+		if !slices.ContainsFunc(w.aggregates, func(r registeredAggregate) bool { return r.repository == repository }) {
+			return fmt.Errorf("command %q: the repository is not from this App: create it with daybook.Aggregate", name)
+		}
+		return nil
+	})
+}
+
+// Handle registers a command with its own handler, for example one that changes several aggregates or calls a service.
+// The handler receives the id that the command was sent to. It may run more than once, and must append through one
+// Repository.Handle or [aggregate.Transact]; pass [bus.WithoutKey] if it appends nothing.
+func Handle[C any](app *App, name string, handler func(ctx context.Context, id string, command C) (bus.Reply, error),
+	opts ...bus.TypeOption) {
+	app.register(func(*wiring) error {
+		if handler == nil {
+			return fmt.Errorf("command %q: the handler is nil: pass a function", name)
+		}
+		bus.Handle(app.bus, bus.TypeOf[C](name, opts...), func(ctx context.Context, command C) (bus.Reply, error) {
+			envelope, _ := bus.CommandFrom(ctx)
+			return handler(ctx, envelope.Target, command)
+		})
+		return nil
+	})
+}
+
+// Project registers views and handler projections. Inline ones run in every process that appends.
+func (a *App) Project(projections ...projection.Definition) {
+	for i, p := range projections {
+		a.register(func(w *wiring) error {
+			if isNil(p) {
+				return fmt.Errorf("App.Project: argument %d is nil: pass a View or a Projection", i+1)
+			}
+			ref := p.ConsumerRef()
+			if err := a.cfg.sameSchema(fmt.Sprintf("projection %q: StoreSchema", ref.Name), ref.Store); err != nil {
+				return err
+			}
+			if slices.ContainsFunc(w.projections(), func(other projection.Definition) bool { return other.ConsumerRef() == ref }) {
+				return fmt.Errorf("projection %s is registered twice: remove one, or give each its own Name", ref)
+			}
+			if p.IsInline() {
+				w.inline = append(w.inline, p)
+			} else {
+				w.async = append(w.async, p)
+			}
+			return nil
+		})
+	}
+}
+
+func (w *wiring) projections() []projection.Definition { return slices.Concat(w.inline, w.async) }
+
+// Sagas registers sagas and reactors. If the log already has events that would start a new one, [App.Migrate] requires
+// a choice: wrap it in [saga.FromNow] or [saga.FromBeginning].
+func (a *App) Sagas(definitions ...saga.Definition) {
+	a.register(func(w *wiring) error {
+		w.sagas = append(w.sagas, definitions...)
+		return nil
+	})
+}
+
+// Schedule registers cron jobs.
+func (a *App) Schedule(jobs ...schedule.Job) {
+	a.register(func(w *wiring) error {
+		w.jobs = append(w.jobs, jobs...)
+		return nil
+	})
+}
+
+// Publish sends every event appended from now on to a topic of broker. [App.PublishRoute] selects or maps events.
+//
+// Every process that appends must make the same calls, because the append writes the outbox row. A process without the
+// [Messaging] role may pass a nil broker. An App publishes to one broker, which the caller closes after Run.
+func (a *App) Publish(topic string, broker message.Publisher) {
+	a.PublishRoute(eventstore.Route{Topic: topic}, broker)
+}
+
+// PublishRoute is [App.Publish] for the events that route selects.
+func (a *App) PublishRoute(route eventstore.Route, broker message.Publisher) {
+	a.register(func(w *wiring) error {
+		w.routes = append(w.routes, route)
+		switch {
+		case isInternalTopic(route.Topic):
+			return fmt.Errorf("App.Publish: topic %q is reserved for commands and their replies: use another name", route.Topic)
+		case isNil(broker) && a.cfg.has(Messaging):
+			return fmt.Errorf("App.Publish: topic %q: the broker is nil: pass one, or run without the Messaging role", route.Topic)
+		case isNil(broker):
+		case w.broker != nil && reflect.ValueOf(broker).Comparable() && w.broker != broker:
+			return fmt.Errorf("App.Publish: topic %q has a second broker: pass the same broker for all topics", route.Topic)
+		default:
+			w.broker = broker
+		}
+		return nil
+	})
+}
+
+// Subscribe makes projections and sagas consume cfg.Topic from broker instead of reading the log. Most applications do
+// not need it. The topic must come from [App.Publish]; with [commands.Topic], asynchronous commands use the broker.
+func (a *App) Subscribe(broker message.Subscriber, cfg outbox.SubscriptionConfig) {
+	inherit(a.cfg.Logger, &cfg.Logger)
+	inherit("app", &cfg.Group)
+	a.register(func(w *wiring) error {
+		slot := &w.eventTopic
+		if cfg.Topic == commands.Topic {
+			slot = &w.commandTopic
+		}
+		if *slot != nil {
+			return fmt.Errorf("App.Subscribe: topic %q: the App already consumes %q: remove one call", cfg.Topic, (*slot).cfg.Topic)
+		}
+		*slot = &subscription{broker, cfg}
+		return nil
+	})
+}
+
+// Inbox registers an idempotent consumer of another service's topic. A process without the [Messaging] role ignores it.
+func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.Handler) {
+	inherit(a.cfg.Schema, &cfg.Schema)
+	inherit(a.cfg.Logger, &cfg.Logger)
+	inherit(a.cfg.Observer, &cfg.Observer)
+	inherit(a.cfg.Lease, &cfg.Lease)
+	name := fmt.Sprintf("inbox %q version %d", cfg.Name, max(cfg.Version, 1))
+	a.register(func(w *wiring) (err error) {
+		if !a.cfg.has(Messaging) {
+			return nil
+		}
+		if _, taken := w.inboxes[name]; taken {
+			return fmt.Errorf("%s is registered twice: give each its own Name", name)
+		}
+		w.inboxes[name], err = inbox.New(a.pool, broker, cfg, handler)
+		return errors.Join(err, a.cfg.sameSchema(name+": Schema", cfg.Schema))
+	})
+}
+
+// isNil also detects a nil pointer inside an interface.
+func isNil(v any) bool {
+	value := reflect.ValueOf(v)
+	return !value.IsValid() || value.Kind() == reflect.Pointer && value.IsNil()
+}

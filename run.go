@@ -1,0 +1,142 @@
+package daybook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/daybook-go/daybook/internal/service"
+)
+
+// requestDrainTime is how long Serve lets requests finish at shutdown.
+const requestDrainTime = 10 * time.Second
+
+// Task is the application's own work, such as a server or an import. It must return when ctx ends.
+type Task = func(ctx context.Context) error
+
+// Run starts the workers of the App's roles, and then the tasks. It runs until ctx ends, a task or worker fails, or all
+// of one or more tasks have returned. It fails at once on a wiring mistake, a missing migration or an unreachable
+// database; later outages are waited out.
+//
+// Shutdown is ordered. Readiness fails and the tasks stop first, so requests in flight can still send commands and wait
+// for views. Inboxes, scheduled jobs, sagas, asynchronous commands, projections and the relay follow, each within two
+// seconds. Unprocessed events wait for the next process; call [App.WaitIdle] in a task to finish them.
+//
+// Run closes the App, and returns nil after a clean shutdown. A task's error is always returned, even if it only reports
+// the end of ctx, so an interrupted import does not look complete.
+func (a *App) Run(ctx context.Context, tasks ...Task) error {
+	if i := slices.IndexFunc(tasks, func(t Task) bool { return t == nil }); i >= 0 {
+		return fmt.Errorf("daybook: run: task %d is nil: pass a function", i+1)
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	done := make(chan struct{})
+	defer close(done)
+	if !a.claimRun(func() { stop(); <-done }) {
+		return errors.New("daybook: Run was already called: create a new App for each run")
+	}
+	defer a.release()
+	r, err := a.open(ctx)
+	if err != nil {
+		if len(tasks) == 0 && errors.Is(err, context.Canceled) {
+			return nil
+		}
+		return err
+	}
+
+	s := supervisor{shutDown: stop}
+	s.start(ctx, r.store.Run)
+	if r.pool != nil {
+		workerCtx := service.WithPool(ctx, r.pool)
+		s.start(workerCtx, r.letters.Run)
+		for _, c := range slices.Backward(r.components) {
+			s.start(workerCtx, c.Run)
+		}
+	}
+	a.enter(running)
+	if len(tasks) > 0 {
+		s.start(ctx, func(ctx context.Context) error { return runTasks(ctx, tasks) })
+	}
+	<-ctx.Done()
+	a.enter(stopping)
+	return s.stop()
+}
+
+func (a *App) claimRun(stop func()) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.stop != nil {
+		return false
+	}
+	a.stop = stop
+	return true
+}
+
+// runTasks waits for all tasks. The first failure stops the others.
+func runTasks(ctx context.Context, tasks []Task) error {
+	group, ctx := errgroup.WithContext(ctx)
+	for _, task := range tasks {
+		group.Go(func() error { return task(ctx) })
+	}
+	return group.Wait()
+}
+
+// supervisor runs loops and stops them one at a time, the last one started first.
+type supervisor struct {
+	shutDown func() // called when any loop returns
+	stops    []func() error
+}
+
+func (s *supervisor) start(ctx context.Context, loop Task) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	result := make(chan error, 1)
+	go func() {
+		defer s.shutDown()
+		result <- loop(ctx)
+	}()
+	s.stops = append(s.stops, func() error { cancel(); return <-result })
+}
+
+func (s *supervisor) stop() error {
+	var errs []error
+	for _, stop := range slices.Backward(s.stops) {
+		errs = append(errs, stop())
+	}
+	return errors.Join(errs...)
+}
+
+// Serve returns a task that runs server on its Addr, with TLS if it has a TLSConfig. At shutdown, requests in flight
+// have ten seconds to finish before their connections are closed.
+func Serve(server *http.Server) Task {
+	return func(ctx context.Context) error {
+		served := make(chan error, 1)
+		go func() {
+			if server.TLSConfig != nil {
+				served <- server.ListenAndServeTLS("", "")
+			} else {
+				served <- server.ListenAndServe()
+			}
+		}()
+		select {
+		case err := <-served:
+			if errors.Is(err, http.ErrServerClosed) {
+				return nil
+			}
+			return fmt.Errorf("daybook: serve %q: %w", server.Addr, err)
+		case <-ctx.Done():
+		}
+		drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestDrainTime)
+		defer cancel()
+		err := server.Shutdown(drain)
+		if err != nil {
+			err = server.Close()
+		}
+		<-served
+		return err
+	}
+}

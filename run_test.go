@@ -1,0 +1,156 @@
+package daybook_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/projection"
+)
+
+func probe(h http.Handler) *httptest.ResponseRecorder {
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+	return w
+}
+
+func wantProbes(t *testing.T, app *daybook.App, live, ready int) {
+	t.Helper()
+	if l, r := probe(app.Liveness()), probe(app.Readiness()); l.Code != live || r.Code != ready {
+		t.Errorf("liveness %d, readiness %d %s, want %d and %d", l.Code, r.Code, r.Body, live, ready)
+	}
+}
+
+func publishingTo(broker message.Publisher) func(*daybook.App) {
+	return func(app *daybook.App) {
+		registerShop(app)
+		app.Publish("orders", broker)
+	}
+}
+
+func TestRolesSplitTheWork(t *testing.T) {
+	t.Parallel()
+	pool, broker := postgrestest.New(t), newRecorder()
+	api := start(t, newApp(t, pool, publishingTo(nil), daybook.API))
+	if h := api.Health(t.Context()); len(h.Parts) != 1 || !h.Ready {
+		t.Fatalf("an API process runs more than a ready store: %+v", h)
+	}
+	token := place(t, api, "1").Token
+
+	start(t, newApp(t, pool, publishingTo(nil), daybook.Projections))
+	if row, err := OrderStatus.Get(t.Context(), pool, "1", projection.AtLeast(token)); err != nil || row.Status != "placed" {
+		t.Fatalf("without sagas: %+v, %v", row, err)
+	}
+	start(t, newApp(t, pool, publishingTo(broker), daybook.Sagas, daybook.Messaging))
+	livetest.Check(t, waitIdle(t, api))
+	wantStatus(t, pool, OrderStatus, "1", "shipped")
+	broker.want(t, map[string]int{"orders": 3})
+}
+
+func TestShutdownFinishesRequestsBeforeWorkersStop(t *testing.T) {
+	t.Parallel()
+	pool := postgrestest.New(t)
+	app := newApp(t, pool, registerShop)
+	livetest.Check(t, app.Migrate(t.Context()))
+	wantProbes(t, app, 200, 503)
+
+	ctx, terminate := context.WithCancel(t.Context())
+	address, draining := make(chan string, 1), make(chan struct{})
+	server := &http.Server{
+		Addr:        "127.0.0.1:0",
+		BaseContext: func(l net.Listener) context.Context { address <- l.Addr().String(); return t.Context() },
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			wantProbes(t, app, 200, 200)
+			terminate()
+			<-draining
+			wantProbes(t, app, 200, 503)
+			_, err := app.Send(r.Context(), "1", Place{500})
+			fmt.Fprint(w, errors.Join(err, waitIdle(t, app)))
+		}),
+	}
+	server.RegisterOnShutdown(func() { close(draining) })
+	var body []byte
+	livetest.Check(t, app.Run(ctx, daybook.Serve(server), func(context.Context) error {
+		response, err := http.Get("http://" + <-address)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		body, err = io.ReadAll(response.Body)
+		return err
+	}))
+	if string(body) != "<nil>" {
+		t.Errorf("the request in flight failed: %s", body)
+	}
+	wantStatus(t, pool, OrderStatus, "1", "shipped")
+	wantProbes(t, app, 503, 503)
+	if n := livetest.Ask[int](t, pool, "SELECT count(*) FROM daybook.segments WHERE expires_at > clock_timestamp()"); n != 0 {
+		t.Errorf("%d leases are still held", n)
+	}
+	_, err := app.Send(t.Context(), "2", Place{500})
+	wantError(t, err, "the App has stopped")
+	wantError(t, app.Run(t.Context()), "already called")
+}
+
+func TestFailedTaskStopsTheApp(t *testing.T) {
+	t.Parallel()
+	taken := httptest.NewServer(nil)
+	defer taken.Close()
+	app := newApp(t, postgrestest.New(t), func(*daybook.App) {})
+	address := taken.Listener.Addr().String()
+	err := app.Run(t.Context(), daybook.Serve(&http.Server{Addr: address}), func(ctx context.Context) error {
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	wantError(t, err, address)
+}
+
+func TestCloseStoresSnapshotsAndStopsRun(t *testing.T) {
+	t.Parallel()
+	pool := postgrestest.New(t)
+	register := func(app *daybook.App) { registerOrders(app) }
+	for i, app := range []*daybook.App{newApp(t, pool, register), start(t, newApp(t, pool, register))} {
+		place(t, app, strconv.Itoa(i))
+		app.Close()
+		wantProbes(t, app, 503, 503)
+		if n := livetest.Ask[int](t, pool, "SELECT count(*) FROM daybook.stream_snapshots"); n != i+1 {
+			t.Errorf("%d snapshots, want %d", n, i+1)
+		}
+	}
+}
+
+func TestBrokerOutageFailsReadinessOfWorkersOnly(t *testing.T) {
+	t.Parallel()
+	for state, roles := range map[string][]daybook.Role{"degraded": nil, "unavailable": {daybook.Workers}} {
+		broker := newRecorder()
+		broker.down.Store(true)
+		app := start(t, newApp(t, postgrestest.New(t), publishingTo(broker), roles...))
+		place(t, app, "1")
+		var h eventstore.Health
+		livetest.Eventually(t, "health names the outage", func() bool {
+			h = app.Health(t.Context())
+			return strings.Contains(h.Reason, "connection refused")
+		})
+		if h.State != state || h.Ready != (roles == nil) {
+			t.Errorf("roles %v: %+v, want %s", roles, h, state)
+		}
+		if body := probe(app.Readiness()).Body.String(); strings.Contains(body, "connection refused") {
+			t.Errorf("readiness shows an error text: %s", body)
+		}
+		broker.down.Store(false)
+		livetest.Eventually(t, "the App recovers", func() bool { return app.Health(t.Context()).State == "running" })
+	}
+}

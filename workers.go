@@ -1,0 +1,102 @@
+package daybook
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/schedule"
+)
+
+// component is a part that the App supervises.
+type component interface {
+	Run(context.Context) error
+	Health(context.Context) eventstore.Health
+}
+
+// workers are the background components of one process.
+type workers struct {
+	// components are in shutdown order: each stops before those that consume its output.
+	components []component
+	// sagas is set for every role, because WaitIdle asks it. It is nil if none are registered.
+	sagas *saga.Manager
+}
+
+// sources create a reader of the log or the outbox for each component.
+type sources struct {
+	log    func() projection.Source
+	outbox func() outbox.Rows
+}
+
+var replyTopics = saga.ReplyTopic("*")
+
+func isInternalTopic(topic string) bool {
+	reply, _ := path.Match(replyTopics, topic) // the pattern is well formed
+	return reply || topic == commands.Topic
+}
+
+// newWorkers constructs the components of all roles, so that every process reports the same mistakes, and keeps those
+// of this process. It does no I/O.
+func (a *App) newWorkers(from sources) (workers, error) {
+	w, cfg := &a.wiring, a.cfg
+	var all workers
+	var errs []error
+	add := func(role Role, c component, err error) {
+		if errs = append(errs, err); cfg.has(role) {
+			all.components = append(all.components, c)
+		}
+	}
+	cfg.Sagas.Wake, cfg.Commands.Wake = a.wake, a.wake
+
+	events, queued := from.log, commands.Local(from.outbox())
+	if s := w.eventTopic; s != nil && (cfg.has(Projections) || cfg.has(Sagas)) {
+		config := s.cfg
+		config.CatchUp = from.log()
+		topic, err := outbox.NewSubscription(from.outbox(), s.broker, config)
+		if errs = append(errs, err); err == nil {
+			events = func() projection.Source { return topic }
+		}
+	}
+	cfg.Relay.LocalTopics = append([]string{replyTopics}, cfg.Relay.LocalTopics...)
+	if s := w.commandTopic; s == nil {
+		cfg.Relay.LocalTopics = append(cfg.Relay.LocalTopics, commands.Topic)
+	} else if cfg.has(Sagas) {
+		topic, err := outbox.NewSubscription(from.outbox(), s.broker, s.cfg)
+		if errs = append(errs, err); err == nil {
+			queued = topic
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(w.inboxes)) {
+		add(Messaging, w.inboxes[name], nil)
+	}
+	if len(w.jobs) > 0 {
+		runner, err := schedule.NewRunner(a.pool, cfg.Schedules, w.jobs...)
+		add(Sagas, runner, err)
+	}
+	if len(w.sagas) > 0 {
+		manager, err := saga.NewManager(a.pool, events(), commands.ForSagas(a.bus, from.outbox()), cfg.Sagas, w.sagas...)
+		add(Sagas, manager, err)
+		all.sagas = manager
+	}
+	if len(a.bus.Types()) > 0 {
+		dispatcher, err := commands.NewDispatcher(a.pool, queued, a.bus, cfg.Commands)
+		add(Sagas, dispatcher, err)
+	}
+	if len(w.async) > 0 {
+		runner, err := projection.NewRunner(a.pool, events(), cfg.Projections, w.async...)
+		add(Projections, runner, err)
+	}
+	if w.broker != nil {
+		relay, err := outbox.NewRelay(a.pool, from.outbox(), w.broker, cfg.Relay)
+		add(Messaging, relay, err)
+	}
+	return all, errors.Join(errs...)
+}
