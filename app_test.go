@@ -1,0 +1,164 @@
+package daybook_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands"
+	"github.com/daybook-go/daybook/outbox/inbox"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/schedule"
+)
+
+func TestPipelineOnFewestConnectionsInAnotherSchema(t *testing.T) {
+	t.Parallel()
+	broker, async, inline := newRecorder(), statusView("async"), statusView("inline")
+	async.StoreSchema, inline.StoreSchema, inline.Inline = "My Shop", "My Shop", true
+	app := daybooktest.Start(t, daybook.Config{MaxConns: 6, Schema: "My Shop"}, func(app *daybook.App) {
+		registerOrders(app)
+		app.Project(async, inline)
+		app.Sagas(Checkout)
+		app.Publish("orders", broker)
+		app.PublishRoute(eventstore.Route{Topic: "shipments", Types: []string{"order.shipped"}}, broker)
+	})
+	for i := 1; i <= 5; i++ {
+		id := strconv.Itoa(i)
+		_, err := app.Enqueue(t.Context(), id, Place{500})
+		livetest.Check(t, err)
+		app.Settle(t)
+		wantStatus(t, app.Pool, async, id, "shipped")
+		wantStatus(t, app.Pool, inline, id, "shipped")
+		broker.want(t, map[string]int{"orders": 3 * i, "shipments": i})
+	}
+}
+
+func TestCommandsAreValidatedAndKeysCheckTheRequest(t *testing.T) {
+	t.Parallel()
+	app := newApp(t, postgrestest.New(t), func(app *daybook.App) { registerOrders(app) })
+	ctx, key := t.Context(), bus.WithKey("request-1")
+	if _, err := app.Send(ctx, "1", Place{-1}, key); !errors.Is(err, bus.ErrInvalidCommand) {
+		t.Fatalf("invalid command: %v", err)
+	}
+	for _, repeated := range []bool{false, true} {
+		if reply, err := app.Send(ctx, "1", Place{500}, key); err != nil || reply.Version != 1 || reply.Repeated != repeated {
+			t.Fatalf("reply %+v, error %v, want version 1 and Repeated %v", reply, err, repeated)
+		}
+	}
+	for id, command := range map[string]Place{"1": {501}, "2": {500}} {
+		_, err := app.Send(ctx, id, command, key)
+		if _, ok := errors.AsType[*eventstore.ReusedKeyError](err); !ok {
+			t.Errorf("key reused for %v to %q: %v", command, id, err)
+		}
+	}
+}
+
+func TestHandleChangesSeveralAggregates(t *testing.T) {
+	t.Parallel()
+	type PayBoth struct{ Other string }
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
+		orders := registerOrders(app)
+		app.Project(OrderStatus)
+		daybook.Handle(app, "order.pay-both", func(ctx context.Context, id string, c PayBoth) (bus.Reply, error) {
+			receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
+				return errors.Join(orders.In(w, id).Decide(Pay{}.Decide), orders.In(w, c.Other).Decide(Pay{}.Decide))
+			}, aggregate.Exclusive())
+			return bus.Reply{Token: receipt.Token}, err
+		})
+	})
+	_, err := app.Send(t.Context(), "1", PayBoth{"2"})
+	livetest.Check(t, err)
+	_, err = app.Enqueue(t.Context(), "3", PayBoth{"4"})
+	livetest.Check(t, err)
+	app.Settle(t)
+	for _, id := range []string{"1", "2", "3", "4"} {
+		wantStatus(t, app.Pool, OrderStatus, id, "paid")
+	}
+}
+
+func TestSubscriptionsAndInboxUseTheBroker(t *testing.T) {
+	t.Parallel()
+	channel := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+	t.Cleanup(func() { livetest.Check(t, channel.Close()) })
+	shop := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
+		registerShop(app)
+		app.Publish("orders", channel)
+		app.Subscribe(channel, outbox.SubscriptionConfig{Topic: "orders"})
+		app.Subscribe(channel, outbox.SubscriptionConfig{Topic: commands.Topic})
+	})
+	mailer := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
+		app.Inbox(channel, inbox.Config{Name: "mail", Topic: "orders"}, func(ctx context.Context, tx pgx.Tx, _ inbox.Message) error {
+			_, err := tx.Exec(ctx, "INSERT INTO mails DEFAULT VALUES")
+			return err
+		})
+	})
+	livetest.Exec(t, mailer.Pool, "CREATE TABLE mails ()")
+	place(t, shop.App, "1")
+	shop.Settle(t)
+	wantStatus(t, shop.Pool, OrderStatus, "1", "shipped")
+	livetest.Until(t, shop.Pool, "both topics have subscribers", "SELECT count(DISTINCT topic) = 2 FROM daybook.subscribers WHERE topic IN ('orders', 'commands')")
+	livetest.Until(t, mailer.Pool, "the inbox handles three events", "SELECT count(*) = 3 FROM mails")
+}
+
+func TestClockDrivesTimersAndSchedules(t *testing.T) {
+	t.Parallel()
+	var hours, fired atomic.Int64
+	clock := func() time.Time { return time.Date(2030, 1, 1, int(hours.Load()), 30, 0, 0, time.UTC) }
+	app := daybooktest.Start(t, daybook.Config{Clock: clock}, func(app *daybook.App) {
+		registerOrders(app)
+		app.Project(OrderStatus)
+		app.Sagas(saga.After("ship-later", time.Hour, Events,
+			saga.When(func(e saga.Event[Placed]) (string, Ship) { return e.Stream.ID, Ship{} }), saga.Unless()))
+		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Run: func(context.Context, schedule.Firing) error {
+			fired.Add(1)
+			return nil
+		}})
+	})
+	_, err := app.Send(t.Context(), "1", Place{500})
+	livetest.Check(t, err)
+	app.Settle(t)
+	wantStatus(t, app.Pool, OrderStatus, "1", "placed")
+	livetest.Until(t, app.Pool, "the job is registered", "SELECT count(*) = 1 FROM daybook.schedules")
+	hours.Store(2)
+	app.Settle(t)
+	wantStatus(t, app.Pool, OrderStatus, "1", "shipped")
+	livetest.Eventually(t, "the job runs", func() bool { return fired.Load() == 1 })
+
+	ctx, cancel := context.WithTimeout(t.Context(), livetest.Patience) // a real deadline, in the past of the clock
+	defer cancel()
+	_, err = app.Send(ctx, "2", Place{500})
+	livetest.Check(t, err)
+}
+
+func TestWaitIdleNamesAFailedHandler(t *testing.T) {
+	t.Parallel()
+	for _, onFailure := range []projection.OnFailure{projection.Park, projection.Stop} {
+		app := daybooktest.Start(t, daybook.Config{Projections: projection.Config{OnFailure: onFailure, Attempts: 2}}, func(app *daybook.App) {
+			registerOrders(app)
+			app.Project(projection.Projection{Name: "broken", Version: 1, Events: Events, Handlers: []projection.Handler{
+				projection.Handle(func(context.Context, pgx.Tx, projection.Event[Placed]) error { return errors.New("no such currency") }),
+			}})
+		})
+		place(t, app.App, "1")
+		err := waitIdle(t, app.App)
+		wantError(t, err, `"broken"`, "order.placed", "no such currency")
+		if errors.Is(err, context.DeadlineExceeded) {
+			t.Error("WaitIdle waited for work that needs an operator")
+		}
+	}
+}

@@ -1,0 +1,87 @@
+// Package daybooktest runs a [daybook.App] on a throw-away PostgreSQL database.
+//
+//	app := daybooktest.Start(t, daybook.Config{}, register) // register is the application's own wiring
+//	_, err := app.Send(t.Context(), "42", order.Place{})
+//	app.Settle(t)
+//	row, err := OrderStatus.Get(t.Context(), app.Pool, "42")
+//
+// The database comes from package postgrestest.
+package daybooktest
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+)
+
+const (
+	settleTimeout = time.Minute
+	// quick replaces polling intervals that would make tests wait for seconds.
+	quick = 20 * time.Millisecond
+)
+
+// App is a running application under test.
+type App struct {
+	*daybook.App
+	// Pool connects to its database, for reading views.
+	Pool *pgxpool.Pool
+}
+
+// Start creates a database and an App, calls register, migrates, and runs the App until the test ends. A wiring mistake
+// or an unclean shutdown fails the test. Unless cfg says otherwise, warnings go to the test's output, and retries and
+// timers wait milliseconds instead of seconds.
+func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
+	t.Helper()
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+	}
+	cfg.Projections.RetryBase = cmp.Or(cfg.Projections.RetryBase, time.Millisecond)
+	cfg.Sagas.RetryBase = cmp.Or(cfg.Sagas.RetryBase, time.Millisecond)
+	cfg.Sagas.Poll = cmp.Or(cfg.Sagas.Poll, quick)
+	cfg.Schedules.Poll = cmp.Or(cfg.Schedules.Poll, quick)
+
+	pool := postgrestest.New(t)
+	app := daybook.New(pool, cfg)
+	t.Cleanup(app.Close)
+	register(app)
+	if err := app.Migrate(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	started, result := make(chan struct{}), make(chan error, 1)
+	go func() {
+		result <- app.Run(t.Context(), func(ctx context.Context) error {
+			close(started)
+			<-ctx.Done()
+			return nil
+		})
+	}()
+	select {
+	case err := <-result:
+		t.Fatal(err)
+	case <-started:
+	}
+	t.Cleanup(func() {
+		if err := <-result; err != nil {
+			t.Error(err)
+		}
+	})
+	return &App{app, pool}
+}
+
+// Settle waits until the App is idle; see [daybook.App.WaitIdle]. It fails the test with the cause if a handler fails for
+// good, or if work is still pending after a minute.
+func (a *App) Settle(t testing.TB) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), settleTimeout)
+	defer cancel()
+	if err := a.WaitIdle(ctx); err != nil {
+		t.Fatal(err)
+	}
+}
