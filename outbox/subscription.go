@@ -225,7 +225,7 @@ func (s *Subscription) become(ready bool, state, reason string) {
 // applied anything.
 func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
 	var head eventstore.Position
-	if s.cfg.StartAt == AtHead {
+	if s.cfg.StartAt == AtHead && !consumer.StartIsFixed(ctx) {
 		var err error
 		if head, err = s.rows.SafeHead(ctx); err != nil {
 			return head, err
