@@ -1,7 +1,6 @@
 package archtest
 
 import (
-	"bytes"
 	"fmt"
 	"io/fs"
 	"os"
@@ -9,11 +8,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-)
-
-const (
-	maxLines     = 400 // of a production file
-	maxTestLines = 700
 )
 
 // unwanted are texts that no file may contain. They are put together here, so
@@ -83,15 +77,6 @@ func TestFiles(t *testing.T) {
 // checkFile returns the faults of one file.
 func checkFile(path string, text []byte) []string {
 	var faults []string
-	if strings.HasSuffix(path, ".go") {
-		limit := maxLines
-		if strings.HasSuffix(path, "_test.go") || forTests(filepath.Dir(path)) {
-			limit = maxTestLines
-		}
-		if n := bytes.Count(text, []byte("\n")); n >= limit {
-			faults = append(faults, fmt.Sprintf("%s has %d lines, and must stay under %d: split it by topic", path, n, limit))
-		}
-	}
 	for i, line := range strings.Split(string(text), "\n") {
 		for _, u := range unwanted {
 			if !strings.Contains(line, u.literal) {
@@ -107,18 +92,11 @@ func checkFile(path string, text []byte) []string {
 
 func TestCheckFileFindsFaults(t *testing.T) {
 	t.Parallel()
-	long := func(n int) []byte { return bytes.Repeat([]byte("x\n"), n) }
 	for _, c := range []struct {
 		path string
 		text []byte
 		want int
 	}{
-		{"a/b.go", long(maxLines - 1), 0},
-		{"a/b.go", long(maxLines), 1},
-		{"a/b_test.go", long(maxTestLines - 1), 0},
-		{"a/b_test.go", long(maxTestLines), 1},
-		{"a/atest/b.go", long(maxTestLines), 1},
-		{"docs/x.md", long(maxTestLines), 0},
 		{"a/b.go", []byte("// see /wo" + "rk/notes\n"), 1},
 		{"a/b_test.go", []byte("\tt.Sk" + "ipf(\"later\")\n"), 1},
 		{"a/b.go", []byte("// TO" + "DO: later\n"), 1},

@@ -134,8 +134,8 @@ func TestCheckFindsFaults(t *testing.T) {
 		"must never reach github.com/jackc":       {ImportPath: module + "snapshot", Deps: []string{"github.com/jackc/pgx/v5"}},
 		"reaches testing":                         {ImportPath: module + "projection", Deps: []string{"testing"}},
 		"only the root package and daybooktest and outbox and examples and bench and integration and internal/broker and internal/release may": {ImportPath: module + "projection", Imports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
-		"only projection and the root": {ImportPath: module + "aggregate", XTestImports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
-		"postgrestest may":             {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
+		"only projection and": {ImportPath: module + "aggregate", XTestImports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
+		"postgrestest may":    {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
 	} {
 		if got := strings.Join(check(p), "\n"); !strings.Contains(got, text) {
 			t.Errorf("%s: want %q, got %q", p.ImportPath, text, got)

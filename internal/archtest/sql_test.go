@@ -1,0 +1,165 @@
+package archtest
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// sources holds the text of Go and SQL files by their path in the module.
+type sources map[string]string
+
+// readSources reads all but tests and test data.
+func readSources(t *testing.T) sources {
+	t.Helper()
+	files, tree := sources{}, os.DirFS(root(t))
+	err := fs.WalkDir(tree, ".", func(name string, e fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case e.IsDir() && (e.Name() == ".git" || e.Name() == "testdata"):
+			return fs.SkipDir
+		case path.Ext(name) == ".sql", path.Ext(name) == ".go" && !strings.HasSuffix(name, "_test.go"):
+			text, err := fs.ReadFile(tree, name)
+			files[name] = string(text)
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+// texts returns the strings of each Go file and the content of each migration. Concatenations are joined, with the
+// constants of their package filled in and "?" for any other operand.
+func (s sources) texts(t *testing.T) map[string][]string {
+	t.Helper()
+	texts, parsed := map[string][]string{}, map[string]*ast.File{}
+	constants := map[[2]string]ast.Expr{}
+	for name, text := range s {
+		if path.Base(path.Dir(name)) == "migrations" {
+			texts[name] = []string{sqlComment.ReplaceAllString(text, "")}
+		}
+		if path.Ext(name) != ".go" {
+			continue
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		parsed[name] = file
+		for _, d := range file.Decls {
+			if d, ok := d.(*ast.GenDecl); ok && d.Tok == token.CONST {
+				for _, spec := range d.Specs {
+					spec := spec.(*ast.ValueSpec)
+					for i, value := range spec.Values {
+						constants[[2]string{path.Dir(name), spec.Names[i].Name}] = value
+					}
+				}
+			}
+		}
+	}
+	var join func(pkg string, n ast.Node) string
+	join = func(pkg string, n ast.Node) string {
+		switch n := n.(type) {
+		case *ast.BasicLit:
+			text, _ := strconv.Unquote(n.Value) // empty for a number
+			return text
+		case *ast.BinaryExpr:
+			return join(pkg, n.X) + join(pkg, n.Y)
+		case *ast.Ident:
+			return join(pkg, constants[[2]string{pkg, n.Name}])
+		}
+		return "?"
+	}
+	for name, file := range parsed {
+		for n := range ast.Preorder(file) {
+			switch n.(type) {
+			case *ast.BasicLit, *ast.BinaryExpr:
+				if text := join(path.Dir(name), n); strings.Contains(text, ".") {
+					texts[name] = append(texts[name], text)
+				}
+			}
+		}
+	}
+	return texts
+}
+
+// qualified matches a name in the store's schema, however the schema is filled in.
+const qualified = `(?:\{schema\}|\bdaybook|%s|\?)\."?(\w+)`
+
+var (
+	sqlComment     = regexp.MustCompile(`--.*`)
+	createTable    = regexp.MustCompile(`(?i)CREATE (?:UNLOGGED )?TABLE (?:IF NOT EXISTS )?\{schema\}\.(\w+)`)
+	createFunction = regexp.MustCompile(`(?is)CREATE (?:OR REPLACE )?(?:FUNCTION|PROCEDURE) \{schema\}\.(\w+).*?\$\w*\$(.*?)\$\w*\$`)
+	createTrigger  = regexp.MustCompile(`(?i)CREATE (?:OR REPLACE )?TRIGGER [^;]*? ON \{schema\}\.(\w+)[^;]*? FUNCTION \{schema\}\.(\w+)`)
+	reference      = regexp.MustCompile(`(?i)(\b(?:INSERT\s+INTO|MERGE\s+INTO|UPDATE|DELETE\s+FROM|COPY|TRUNCATE(?:\s+TABLE)?)\s+(?:ONLY\s+)?)?` + qualified)
+)
+
+// schema is the store's tables and functions.
+type schema struct {
+	tables    map[string]bool
+	functions map[string]string   // the bodies of all versions and overloads
+	triggers  map[string][]string // function names by table
+}
+
+func parseSchema(texts map[string][]string) schema {
+	s := schema{map[string]bool{}, map[string]string{}, map[string][]string{}}
+	for name, all := range texts {
+		if !within(name, "eventstore/postgres") {
+			continue
+		}
+		text := strings.Join(all, ";")
+		for _, m := range createTable.FindAllStringSubmatch(text, -1) {
+			s.tables[m[1]] = true
+		}
+		for _, m := range createFunction.FindAllStringSubmatch(text, -1) {
+			s.functions[m[1]] += m[2]
+		}
+		for _, m := range createTrigger.FindAllStringSubmatch(text, -1) {
+			s.triggers[m[1]] = append(s.triggers[m[1]], m[2])
+		}
+	}
+	return s
+}
+
+// access is a use of a table. via names the SQL function through which it is written, if any.
+type access struct {
+	table, via    string
+	write, insert bool
+}
+
+// accesses returns the tables that sql names, and those that its functions and triggers write.
+func (s schema) accesses(sql string, callers ...string) (found []access) {
+	for _, m := range reference.FindAllStringSubmatch(sql, -1) {
+		name, write := m[2], m[1] != ""
+		if s.tables[name] {
+			found = append(found, access{table: name, write: write, insert: strings.HasPrefix(m[1], "INSERT")})
+		}
+		calls := []string{name}
+		if write {
+			calls = s.triggers[name]
+		}
+		for _, function := range calls {
+			if slices.Contains(callers, function) {
+				continue
+			}
+			for _, a := range s.accesses(s.functions[function], append(callers, function)...) {
+				if a.write {
+					found = append(found, access{table: a.table, via: function, write: true})
+				}
+			}
+		}
+	}
+	return found
+}

@@ -1,0 +1,190 @@
+package archtest
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// tableRule says how a package may use the store's tables. Each field is a list of names.
+type tableRule struct {
+	owns  string // tables that no other package writes
+	reads string // tables of other packages
+
+	// Exceptions to ownership. Give the reason for each.
+	calls   string // SQL functions that write another package's table
+	inserts string // tables of other packages
+}
+
+var tableRules = map[string]tableRule{
+	"eventstore/postgres": {
+		owns:  "epochs events migrations outbox outbox_topics outcome_turn outcomes outcomes_0 outcomes_1 ranges snapshots store stream_snapshots streams",
+		reads: "consumers outbox_tails parked segments subscribers",
+		calls: "declare_lost", // the first step of cleaning the outbox
+	},
+	"internal/consumer": {
+		owns:  "members",
+		reads: "checkpoints consumers segments",
+		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
+	},
+	"internal/parking": {
+		owns:  "held letter_actions letters parked redrive_items redrives",
+		reads: "segments",
+	},
+	"internal/registry": {
+		owns:  "checkpoints consumers segments",
+		reads: "redrives store",
+	},
+	"internal/release/bank": {reads: "letters sagas timers"},
+	"internal/timers":       {owns: "timers"},
+	"outbox": {
+		owns:    "outbox_tails subscribers",
+		reads:   "consumers letters outbox outbox_topics segments store",
+		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
+	},
+	"outbox/commands": {
+		owns:  "operations",
+		reads: "consumers outcomes saga_commands store",
+	},
+	"outbox/deadletter": {reads: "checkpoints consumers events letter_actions letters outbox parked redrive_items redrives segments store"},
+	"outbox/inbox": {
+		owns:  "inbox_versions",
+		reads: "held",
+	},
+	"projection": {reads: "checkpoints consumers events letters outbox parked segments store streams"},
+	"saga/admin": {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
+	"saga/internal/store": {
+		owns:  "saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas",
+		reads: "events parked segments timers",
+	},
+	"saga/sagatest": {
+		reads: "consumers outcome_turn parked saga_commands saga_history sagas segments timers",
+		calls: "turn_outcomes", // simulates the expiry of idempotency keys
+	},
+	"saga/schedule": {
+		owns:  "schedule_firings schedules",
+		reads: "timers",
+	},
+}
+
+func TestTablesHaveOneWriter(t *testing.T) {
+	t.Parallel()
+	files := readSources(t)
+	maps.DeleteFunc(files, func(name, _ string) bool { // they seed and inspect their own databases
+		return within(name, "bench") || within(name, "integration") || within(name, "examples")
+	})
+	for _, fault := range checkTables(files.texts(t), tableRules) {
+		t.Error(fault)
+	}
+}
+
+// checkTables returns the uses that the rules forbid, and the rules that nothing needs.
+func checkTables(texts map[string][]string, rules map[string]tableRule) (faults []string) {
+	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
+	store, owners := parseSchema(texts), map[string]string{}
+	type permit struct{ pkg, name string }
+	used := map[permit]bool{}
+	for pkg, r := range rules {
+		for table := range strings.FieldsSeq(r.owns) {
+			if owners[table] != "" {
+				fault("table %s has two owners", table)
+			} else if !store.tables[table] {
+				fault("%s owns %s, which no migration creates", pkg, table)
+			}
+			owners[table] = pkg
+		}
+		for name := range strings.FieldsSeq(r.reads + " " + r.calls) {
+			used[permit{pkg, name}] = false
+		}
+		for table := range strings.FieldsSeq(r.inserts) {
+			used[permit{pkg, "INSERT INTO " + table}] = false
+		}
+	}
+	for table := range store.tables {
+		if owners[table] == "" {
+			fault("table %s has no owner: add it to tableRules", table)
+		}
+	}
+	for file, all := range texts {
+		if path.Ext(file) != ".go" {
+			continue
+		}
+		pkg := strings.TrimSuffix(path.Dir(file), "/internal/appendsql") // it only builds the statements of its parent
+		for _, a := range store.accesses(strings.Join(all, ";")) {
+			needs := permit{pkg, a.table}
+			if a.insert {
+				needs.name = "INSERT INTO " + a.table
+			} else if a.write {
+				needs.name = a.via
+			}
+			switch _, permitted := used[needs]; {
+			case owners[a.table] == pkg:
+			case permitted:
+				used[needs] = true
+			case a.via != "":
+				fault("%s writes %s through %s(): call %s instead", file, a.table, a.via, owners[a.table])
+			case a.write:
+				fault("%s writes %s: call %s instead", file, a.table, owners[a.table])
+			default:
+				fault("%s reads %s: call %s, or list the read in tableRules", pkg, a.table, owners[a.table])
+			}
+		}
+	}
+	for p, needed := range used {
+		if !needed {
+			fault("%s no longer uses %s: remove it from tableRules", p.pkg, p.name)
+		}
+	}
+	slices.Sort(faults)
+	return slices.Compact(faults)
+}
+
+func TestCheckTablesFindsFaults(t *testing.T) {
+	t.Parallel()
+	const migration = `
+CREATE TABLE {schema}.a (n int);
+CREATE FUNCTION {schema}.clear() RETURNS void AS $$ DELETE FROM {schema}.a $$;
+CREATE FUNCTION {schema}.tidy() RETURNS void AS $$ SELECT {schema}.clear() $$;`
+	const tableB = `CREATE TABLE {schema}.b (n int);`
+	reader := tableRule{reads: "a"}
+	for _, c := range []struct {
+		sql, migration string
+		rule           tableRule
+		want           string
+	}{
+		{`"SELECT FROM {schema}.a FOR UPDATE"`, "", reader, ""},
+		{`"SELECT {schema}.tidy()"`, "", tableRule{calls: "tidy"}, ""},
+		{`"INSERT INTO {schema}.a"`, "", tableRule{inserts: "a"}, ""},
+		{`"DELETE FROM {schema}.a"`, "", tableRule{inserts: "a"}, "writes a"},
+		{`"SELECT FROM {schema}.a"`, "", tableRule{}, "other reads a"},
+		{`"INSERT INTO {schema}.a VALUES (1)"`, "", reader, "other/x.go writes a: call owner"},
+		{`"WITH x AS (update\n daybook.a SET n = 1) SELECT"`, "", reader, "writes a"},
+		{`"DELETE FROM " + table`, "", reader, "writes a"},
+		{`"TRUNCATE " + quote(schema) + ".a"`, "", reader, "writes a"},
+		{`"SELECT {schema}.tidy()"`, "", reader, "writes a through tidy()"},
+		{
+			`"DELETE FROM {schema}.b"`, tableB + "CREATE TRIGGER t AFTER DELETE ON {schema}.b EXECUTE FUNCTION {schema}.clear();",
+			tableRule{owns: "b"}, "writes a through clear()",
+		},
+		{`""`, tableB, tableRule{}, "table b has no owner"},
+		{`""`, "", tableRule{owns: "a"}, "two owners"},
+		{`""`, "", tableRule{owns: "b"}, "no migration creates"},
+		{`""`, "", reader, "no longer uses a"},
+	} {
+		files := sources{
+			"eventstore/postgres/migrations/1.sql": migration + c.migration,
+			"owner/x.go":                           `package owner; const sql = "DELETE FROM {schema}.a"`,
+			"other/x.go":                           "package other; var sql = " + c.sql,
+		}
+		if strings.HasSuffix(c.sql, "table") {
+			files["other/y.go"] = `package other; const table = "{schema}.a"`
+		}
+		got := strings.Join(checkTables(files.texts(t), map[string]tableRule{"owner": {owns: "a"}, "other": c.rule}), "\n")
+		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s: got %q, want %q", c.sql, got, c.want)
+		}
+	}
+}
