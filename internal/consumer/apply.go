@@ -40,7 +40,7 @@ func applyEvents(t *Tenure) error {
 	if err := t.w.follow(t.held, t.db, t.lease); err != nil {
 		return err
 	}
-	start, err := BeginAt(t.held, t.w.source, t.db, t.w.spec.Ref)
+	start, err := BeginAt(t.w.spec.BeginContext(t.held), t.w.source, t.db, t.w.spec.Ref)
 	if err != nil {
 		return t.lookedAt(err)
 	}
