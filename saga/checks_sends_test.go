@@ -56,7 +56,7 @@ func TestManagersAskForWhatIsSent(t *testing.T) {
 	}
 	_, err := NewManager(&pgxpool.Pool{}, newPost(), picky{newPost(), types[:1]}, Config{}, all...)
 	for _, want := range []string{
-		`define "walk" version 3: step "go": field Undo sends saga.comesBack, which the sender does not know (no handler for saga.comesBack): register its handler before the manager is made`,
+		`define "walk" version 3: step "go": field Undo sends saga.comesBack, which has no handler: register one first with daybook.Command or bus.Handle`,
 		`define "walk" version 3: field Completed sends saga.says`, `define "remind" version 1: field when sends saga.reminds`, `define "react" version 1: field when sends`,
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -46,8 +46,8 @@ func checkVersions(faults *service.Faults, name string, versions []flow.Parts, s
 		}
 		if sender, ok := sender.(interface{ Knows(reflect.Type) error }); ok {
 			for _, s := range v.Sends {
-				if err := sender.Knows(s.Payload); err != nil {
-					c.fault(s.Step, "register its handler before the manager is made", "field %s sends %s, which the sender does not know (%v)", s.Field, s.Payload, err)
+				if sender.Knows(s.Payload) != nil {
+					c.fault(s.Step, "register one first with daybook.Command or bus.Handle", "field %s sends %s, which has no handler", s.Field, s.Payload)
 				}
 			}
 		}
