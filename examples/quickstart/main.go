@@ -9,10 +9,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
-	"golang.org/x/sync/errgroup"
 
-	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -34,44 +32,33 @@ func main() {
 
 // region run
 
-func run(ctx context.Context, pool *pgxpool.Pool) error {
-	// Create the tables. In production this is a deployment step.
-	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{}); err != nil {
-		return err
-	}
-	if err := projection.Install(ctx, pool, Balances); err != nil {
-		return err
-	}
-
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		return err
-	}
-	defer store.Close()
-	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
-	if err != nil {
-		return err
-	}
-
-	ctx, stop := context.WithCancel(ctx)
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return store.Run(ctx) })  // notifications and maintenance
-	g.Go(func() error { return runner.Run(ctx) }) // keeps the view up to date
-	g.Go(func() error { defer stop(); return work(ctx, pool, store) })
-	return g.Wait()
+func register(app *daybook.App) {
+	accounts := daybook.Aggregate(app, AccountType)
+	daybook.Command(app, "account.deposit", accounts, Deposit.Decide)
+	daybook.Command(app, "account.withdraw", accounts, Withdraw.Decide)
+	app.Project(Balances)
 }
 
-func work(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
-	accounts := aggregate.NewRepository(store, AccountType)
-	result, err := accounts.Handle(ctx, "ada", Deposit{Cents: 100}.Decide)
+func run(ctx context.Context, pool *pgxpool.Pool) error {
+	app := daybook.New(pool, daybook.Config{})
+	register(app)
+	if err := app.Migrate(ctx); err != nil { // in production, a deployment step
+		return err
+	}
+	// Run keeps the view up to date until work returns.
+	return app.Run(ctx, func(ctx context.Context) error { return work(ctx, app, pool) })
+}
+
+func work(ctx context.Context, app *daybook.App, pool *pgxpool.Pool) error {
+	reply, err := app.Send(ctx, "ada", Deposit{Cents: 100})
 	if err != nil {
 		return err
 	}
-	_, err = accounts.Handle(ctx, "ada", Withdraw{Cents: 50_000}.Decide)
+	_, err = app.Send(ctx, "ada", Withdraw{Cents: 50_000})
 	fmt.Println("withdrawal:", err)
 
 	// The token makes the read wait until the view includes the deposit.
-	row, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(result.Token), projection.Within(30*time.Second))
+	row, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(reply.Token), projection.Within(30*time.Second))
 	if err != nil {
 		return err
 	}

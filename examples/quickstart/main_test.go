@@ -10,8 +10,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/aggregatetest"
+	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -135,6 +137,22 @@ func TestBalances(t *testing.T) {
 	projectiontest.For(t, postgrestest.New(t), Balances).
 		Given("account-ada", Deposited{Cents: 100}, Withdrawn{Cents: 30}).
 		Then(map[string]Balance{"ada": {Cents: 70}})
+}
+
+// endregion
+
+// region app
+
+func TestDepositReachesTheView(t *testing.T) {
+	t.Parallel()
+	app := daybooktest.Start(t, daybook.Config{}, register)
+	if _, err := app.Send(t.Context(), "ada", Deposit{Cents: 100}); err != nil {
+		t.Fatal(err)
+	}
+	app.Settle(t)
+	if row, err := Balances.Get(t.Context(), app.Pool, "ada"); err != nil || row.Cents != 100 {
+		t.Errorf("row %+v, %v; want 100", row, err)
+	}
 }
 
 // endregion
