@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -62,11 +63,7 @@ func TestPlansOfStatements(t *testing.T) {
 	}
 	tr := &statementTracer{seen: map[string][]any{}}
 	cfg.ConnConfig.Tracer = tr
-	pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(pool.Close)
+	pool := livetest.Connect(t, cfg)
 	m, err := NewManager(pool, w.store.Log(), w.post, quick(), script(1), again{})
 	if err != nil {
 		t.Fatal(err)
@@ -111,9 +108,7 @@ func (w *scriptWorld) explain(sql string, settings ...string) string {
 	}
 	defer func() { _ = tx.Rollback(context.Background()) }()
 	for _, set := range append(settings, "SET LOCAL plan_cache_mode = force_generic_plan") {
-		if _, err := tx.Exec(w.t.Context(), set); err != nil {
-			w.t.Fatal(err)
-		}
+		livetest.Exec(w.t, tx, set)
 	}
 	prepared, err := tx.Conn().Prepare(w.t.Context(), "explained", sql)
 	if err != nil {
@@ -124,13 +119,6 @@ func (w *scriptWorld) explain(sql string, settings ...string) string {
 	if n := len(prepared.ParamOIDs); n > 0 {
 		call += "(" + strings.TrimSuffix(strings.Repeat("NULL, ", n), ", ") + ")"
 	}
-	rows, err := tx.Query(w.t.Context(), call, pgx.QueryExecModeSimpleProtocol)
-	if err != nil {
-		w.t.Fatalf("%v\n%s", err, sql)
-	}
-	lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		w.t.Fatalf("%v\n%s", err, sql)
-	}
+	lines := livetest.Column[string](w.t, tx, call, pgx.QueryExecModeSimpleProtocol)
 	return strings.Join(lines, "\n")
 }

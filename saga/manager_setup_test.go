@@ -5,11 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
@@ -85,26 +82,7 @@ func TestSagasAreInstalled(t *testing.T) {
 func TestRoleOfAManager(t *testing.T) {
 	t.Parallel()
 	w := newScriptWorld(t, script(1), again{})
-	role := "app-" + uuid.NewString()[:8]
-	grants, err := postgres.GrantsScript("", role)
-	if err != nil {
-		t.Fatal(err)
-	}
-	quoted := pgx.Identifier{role}.Sanitize()
-	w.exec("CREATE ROLE " + quoted)
-	t.Cleanup(func() { // roles belong to the server, which may live longer than the test
-		w.exec("DROP OWNED BY " + quoted)
-		w.exec("DROP ROLE " + quoted)
-	})
-	w.exec(grants, pgx.QueryExecModeSimpleProtocol)
-	w.exec("GRANT INSERT ON sent TO " + quoted)
-	cfg := w.pool.Config()
-	cfg.ConnConfig.RuntimeParams["role"] = role
-	app, err := pgxpool.NewWithConfig(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(app.Close)
+	app := livetest.RuntimeRole(t, w.pool, "", "GRANT INSERT ON sent")
 	m, err := NewManager(app, w.store.Log(), w.post, quick(), script(1), again{})
 	if err != nil {
 		t.Fatal(err)
@@ -155,9 +133,7 @@ func TestHealthOfManagers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := lock.Exec(t.Context(), "SELECT FROM daybook.timers WHERE name LIKE '%:late' FOR UPDATE"); err != nil {
-		t.Fatal(err)
-	}
+	livetest.Exec(t, lock, "SELECT FROM daybook.timers WHERE name LIKE '%:late' FOR UPDATE")
 	w.start(other)
 	livetest.Eventually(t, "it is overdue", func() bool {
 		h := other.Health(t.Context())

@@ -71,7 +71,7 @@ func (w *tortureWorld) spawn(env ...string) *tortured {
 	w.t.Helper()
 	p := new(tortured)
 	p.Process = livetest.Spawn(w.t, livetest.Child{
-		Env: append([]string{tortureURL + "=" + postgrestest.URL(w.pool)}, append(slices.Clone(w.env), env...)...),
+		DB: w.pool, Env: slices.Concat(w.env, env),
 		Takes: func(line string) bool {
 			if line == isUp {
 				p.up.Store(true)

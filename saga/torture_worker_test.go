@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
@@ -20,30 +21,23 @@ import (
 
 // The torture tests run this test binary again as a process of its own, which is a worker and can be killed.
 const (
-	tortureURL       = "DAYBOOK_SAGA_TORTURE_URL"
 	tortureAt        = "DAYBOOK_SAGA_TORTURE_AT"        // "place:n:kill"
 	tortureForgetful = "DAYBOOK_SAGA_TORTURE_FORGETFUL" // its bus does not know what it has carried out
 )
 
-func init() {
-	url := os.Getenv(tortureURL)
-	if url == "" {
-		return
-	}
-	ctx, end := context.WithCancel(context.Background())
+func init() { livetest.RunChild(tortureChild) }
+
+func tortureChild(ctx context.Context, c livetest.Worker) error {
+	c.Store.Close() // the worker opens its own
+	ctx, end := context.WithCancel(ctx)
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin) // it ends with the test, however that ends
 		end()
 	}()
-	err := worker{
-		url: url, logs: os.Stdout, reached: livetest.Reaching(os.Getenv(tortureAt)), forgetful: os.Getenv(tortureForgetful) != "",
+	return worker{
+		url: postgrestest.URL(c.Pool), logs: os.Stdout, reached: livetest.Reaching(os.Getenv(tortureAt)), forgetful: os.Getenv(tortureForgetful) != "",
 		managers: 1, dispatchers: 1,
 	}.run(ctx)
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(3)
-	}
-	os.Exit(0)
 }
 
 // tortureLease is how long the work of a worker that was killed waits for the next one.
