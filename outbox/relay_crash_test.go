@@ -19,7 +19,7 @@ func TestRelayKilledAtEveryPlace(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const page = 20
-	rounds, n := 4, testscale.N(5000)/4
+	rounds, n := 4, max(testscale.N(5000)/4, 125) // enough messages to reach every visit
 	if testscale.Factor() < 1 {
 		rounds = 2
 	}
