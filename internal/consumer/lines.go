@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 	"unicode"
-	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/internal/panics"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 const (
@@ -169,15 +169,7 @@ func oneLine(text string) string {
 		}
 		return r
 	}, strings.ToValidUTF8(text, "\uFFFD"))
-	if len(text) <= maxReason {
-		return text
-	}
-	const more = "…"
-	cut := maxReason - len(more)
-	for !utf8.RuneStart(text[cut]) {
-		cut--
-	}
-	return text[:cut] + more
+	return safetext.Truncate(text, maxReason)
 }
 
 // LogPanic logs where the panic came from that an attempt has ended in, if it has, once: not for attempts after the first, unless it came from elsewhere before.
