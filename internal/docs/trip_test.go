@@ -3,21 +3,16 @@ package docs
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-	"golang.org/x/sync/errgroup"
-
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
 
@@ -26,11 +21,19 @@ import (
 type (
 	TripPlanned   struct{ Seat, Room string } // starts the saga
 	HolderChanged struct{ Trip string }       // empty when the resource is released
+	PlanTrip      struct{ Seat, Room string }
 	Reserve       struct{ Trip string }
 	Release       struct{ Trip string }
 )
 
 var ErrTaken = errors.New("already reserved")
+
+func (c PlanTrip) Decide(planned bool) ([]TripPlanned, error) {
+	if planned {
+		return nil, nil
+	}
+	return []TripPlanned{TripPlanned(c)}, nil
+}
 
 func (c Reserve) Decide(holder string) ([]HolderChanged, error) {
 	if holder != "" {
@@ -81,38 +84,20 @@ var Booking = saga.Define(saga.Process[Trip]{
 
 // region wiring
 
-func runSagas(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
-	if err := saga.Install(ctx, pool, Booking); err != nil {
-		return err
-	}
-	resources := aggregate.NewRepository(store, ResourceType)
-	b := bus.New(bus.Config{}, bus.Idempotent(store))
-	bus.HandleAddressed(b, bus.TypeOf[Reserve]("resource.reserve"), resources, Reserve.Decide)
-	bus.HandleAddressed(b, bus.TypeOf[Release]("resource.release"), resources, Release.Decide)
-
-	manager, err := saga.NewManager(pool, store.Log(), commands.ForSagas(b, store.Outbox()),
-		saga.Config{Wake: store.Wake, Logger: slog.Default()}, Booking)
-	if err != nil {
-		return err
-	}
-	dispatcher, err := commands.NewDispatcher(pool, commands.Local(store.Outbox()), b, commands.Config{Wake: store.Wake})
-	if err != nil {
-		return err
-	}
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return manager.Run(ctx) })
-	g.Go(func() error { return dispatcher.Run(ctx) })
-	return g.Wait()
+func registerTrips(app *daybook.App) {
+	trips := daybook.Aggregate(app, TripType)
+	resources := daybook.Aggregate(app, ResourceType)
+	daybook.Command(app, "trip.plan", trips, PlanTrip.Decide)
+	daybook.Command(app, "resource.reserve", resources, Reserve.Decide)
+	daybook.Command(app, "resource.release", resources, Release.Decide)
+	app.Sagas(Booking)
 }
 
-func planTrip(ctx context.Context, store *postgres.Store, id, seat, room string) error {
-	_, err := aggregate.NewRepository(store, TripType).Handle(ctx, id, func(planned bool) ([]TripPlanned, error) {
-		if planned {
-			return nil, nil
-		}
-		return []TripPlanned{{seat, room}}, nil
-	})
-	return err
+func planTrip(ctx context.Context, app *daybook.App, id, seat, room string) error {
+	if _, err := app.Send(ctx, id, PlanTrip{seat, room}); err != nil {
+		return err
+	}
+	return app.WaitIdle(ctx) // lets the saga finish before the program exits; a service does not wait
 }
 
 // endregion
@@ -133,25 +118,16 @@ func TestRoomIsTaken(t *testing.T) {
 func TestSagaGuide(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	pool := postgrestest.New(t)
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
-	defer livetest.Start(t, func(ctx context.Context) error { return runSagas(ctx, pool, store) })()
+	app := daybooktest.Start(t, daybook.Config{}, registerTrips)
 	for _, trip := range []struct{ id, seat, state, holder string }{
 		{"1", "12A", "completed", "1"},
 		{"2", "12B", "compensated", ""},
 	} {
-		if err := planTrip(ctx, store, trip.id, trip.seat, "101"); err != nil {
-			t.Fatal(err)
+		livetest.Check(t, planTrip(ctx, app.App, trip.id, trip.seat, "101"))
+		if e, err := admin.Explain(ctx, app.Pool, "booking", trip.id); err != nil || string(e.State) != trip.state {
+			t.Errorf("trip %s is %s, %v; want %s", trip.id, e.State, err, trip.state)
 		}
-		livetest.Eventually(t, "trip "+trip.id+" is "+trip.state, func() bool {
-			e, err := saga.Explain(ctx, pool, "booking", trip.id)
-			return err == nil && string(e.State) == trip.state
-		})
-		seat, err := aggregate.NewRepository(store, ResourceType).Load(ctx, trip.seat)
+		seat, err := aggregate.NewRepository(app.Store(), ResourceType).Load(ctx, trip.seat)
 		if err != nil || seat.State != trip.holder {
 			t.Errorf("seat %s is held by %q, %v; want %q", trip.seat, seat.State, err, trip.holder)
 		}
