@@ -3,7 +3,10 @@ package daybook_test
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
@@ -161,4 +165,28 @@ func TestWaitIdleNamesAFailedHandler(t *testing.T) {
 			t.Error("WaitIdle waited for work that needs an operator")
 		}
 	}
+}
+
+func TestCommandsOverHTTP(t *testing.T) {
+	t.Parallel()
+	app := daybooktest.Start(t, daybook.Config{}, withSagas())
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
+	livetest.Check(t, err)
+	defer api.Close()
+	commandhttp.Command(api, "POST /orders/{id}", commandhttp.Endpoint[Place]{
+		To: func(r *http.Request, _ Place) string { return r.PathValue("id") },
+	})
+	for _, c := range []struct {
+		id, key, prefer string
+		status          int
+	}{{"1", "a", "", 204}, {"2", "b", "respond-async", 202}, {"3", "a", "", 422}} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/orders/"+c.id, strings.NewReader(`{"Cents": 5}`))
+		r.Header = http.Header{"Content-Type": {"application/json"}, "Idempotency-Key": {c.key}, "Prefer": {c.prefer}}
+		if api.ServeHTTP(w, r); w.Code != c.status {
+			t.Errorf("%+v: status %d: %s", c, w.Code, w.Body)
+		}
+	}
+	app.Settle(t)
+	wantStatus(t, app.Pool, OrderStatus, "1", "placed")
+	wantStatus(t, app.Pool, OrderStatus, "2", "placed")
 }

@@ -58,6 +58,9 @@ type Endpoint[C any] struct {
 	// `json:"-"` keeps a field from being set by the body; [bus.TypeOf] refuses it together with [bus.EncodedAs] for JSON,
 	// which would lose the field.
 	Fill func(r *http.Request, c *C) error
+	// To returns the ID of the aggregate, such as r.PathValue("id"); see [bus.To]. Commands registered with daybook.Command
+	// or [bus.HandleAddressed] need it.
+	To func(r *http.Request, c C) string
 	// Status is that of a request that was carried out. Default: 200, or 204 when there is nothing to show.
 	Status int
 	// Location is where to find what was made; "" is nowhere. It must say the same of a repeat.
@@ -141,6 +144,9 @@ func (e Endpoint[C]) serve(v *visit, w http.ResponseWriter) error {
 		return err
 	}
 	opts := []bus.SendOption{bus.InScope(v.caller.scope()), bus.WithClass(v.class)}
+	if e.To != nil {
+		opts = append(opts, bus.To(e.To(v.r, c)))
+	}
 	if q.key != "" {
 		opts = append(opts, bus.WithKey(q.key))
 	}
