@@ -76,14 +76,18 @@ func (c *connection) publish(exchange, key string, headers amqp091.Table, body [
 
 func historyName(topic string) string { return "history." + broker.DeriveName(topic) }
 
-func (c *connection) declareTopic(topic string, history bool) error {
+func (d *driver) declareTopic(c *connection, topic string) error {
 	if c.declared[topic] {
 		return nil
 	}
+	// A concurrent declaration can return before the stream is usable, and publishing then fails. Between processes,
+	// the relay's retry covers that.
+	d.declaring.Lock()
+	defer d.declaring.Unlock()
 	if err := c.ExchangeDeclare(broker.AMQPExchange(topic), "fanout", true, false, false, false, nil); err != nil {
 		return err
 	}
-	if history {
+	if !d.cfg.NoHistory {
 		_, err := c.QueueDeclare(historyName(topic), true, false, false, false, amqp091.Table{
 			"x-queue-type": "stream", "x-max-age": fmt.Sprintf("%.0fs", broker.Retention.Seconds()),
 			"x-stream-max-segment-size-bytes": 32 << 20, // only whole segments expire

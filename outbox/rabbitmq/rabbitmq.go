@@ -14,6 +14,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
@@ -67,6 +68,8 @@ type driver struct {
 	url  string
 	cfg  Config
 	pool chan *connection // for publishing; nil stands for one that is not open
+
+	declaring sync.Mutex
 }
 
 func (d *driver) Publish(ctx context.Context, topic string, messages []*message.Message) (err error) {
@@ -93,7 +96,7 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 			}
 		}
 	}()
-	if err := c.declareTopic(topic, !d.cfg.NoHistory); err != nil {
+	if err := d.declareTopic(c, topic); err != nil {
 		return err
 	}
 	for _, msg := range messages {

@@ -27,7 +27,7 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	}
 	context.AfterFunc(ctx, c.close) // the caller also cancels ctx after an error
 	defer time.AfterFunc(broker.Timeout, c.close).Stop()
-	if err := cmp.Or(c.declareTopic(topic, !d.cfg.NoHistory), c.Qos(prefetch, 0, false)); err != nil {
+	if err := cmp.Or(d.declareTopic(c, topic), c.Qos(prefetch, 0, false)); err != nil {
 		return nil, err
 	}
 	queue, replay := topicQueue(topic, durable), false
