@@ -1,5 +1,5 @@
-// Package daybook is an event sourcing and CQRS framework for Go on PostgreSQL 15 or newer. This package is an overview;
-// the code is in the packages below.
+// Package daybook is an event sourcing and CQRS framework for Go on PostgreSQL 15 or newer. An [App] wires
+// aggregates, commands, projections and sagas to one event store, and runs them.
 //
 //	command ──► aggregate ──► event store ──► projection ──► read model
 //	                              ├─────────► saga ──► further commands
@@ -13,29 +13,48 @@
 //	var Events = eventstore.NewCatalog(eventstore.TypeOf[Deposited]("account.deposited"))
 //	var AccountType = aggregate.Define("account", Account.Evolve, Events)
 //
-// # Handle a command
+// # Wire an App
 //
-// A repository loads the state, calls the decision and appends its events. It retries after a concurrent write. Error
-// handling is omitted here; examples/quickstart is the complete program.
+// Register everything first. [App.Migrate] reports all wiring mistakes together, then creates the tables. Error
+// handling is omitted here; examples/quickstart is a complete program.
 //
-//	err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{})
-//	store, err := postgres.New(ctx, pool, postgres.Config{})
-//	go store.Run(ctx)
+//	app := daybook.New(pool, daybook.Config{})
+//	accounts := daybook.Aggregate(app, AccountType)
+//	daybook.Command(app, "account.deposit", accounts, Deposit.Decide)
+//	app.Project(Balances)
+//	err := app.Migrate(ctx)
 //
-//	accounts := aggregate.NewRepository(store, AccountType)
-//	result, err := accounts.Handle(ctx, "ada", Deposit{Cents: 100}.Decide)
+// [App.Sagas] adds processes with compensation, and [App.Schedule] adds cron jobs. Both need only PostgreSQL.
+// [App.Publish] and [App.Inbox] connect services through a broker.
 //
-// # Read your write
+// # Run it
 //
-// A projection.View folds events into a table. It is eventually consistent, and a read can wait for a command's token.
+// [App.Run] starts the workers and your tasks, and stops them in order when ctx ends. Run any number of processes.
+// [Config] selects their roles and limits their connections.
 //
-//	err := projection.Install(ctx, pool, Balances)
-//	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
-//	go runner.Run(ctx)
+//	mux.Handle("GET /livez", app.Liveness())
+//	mux.Handle("GET /readyz", app.Readiness())
+//	err := app.Run(ctx, daybook.Serve(server))
 //
-//	row, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(result.Token))
+// # Send a command and read your write
+//
+// [App.Send] loads the state, calls the decision and appends its events. It retries after a concurrent write. A view is
+// eventually consistent, so a read can wait for the command's token.
+//
+//	reply, err := app.Send(ctx, "ada", Deposit{Cents: 100})
+//	row, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(reply.Token))
+//
+// # Test it
+//
+// [github.com/daybook-go/daybook/daybooktest] runs the same wiring on a throw-away database.
+//
+//	app := daybooktest.Start(t, daybook.Config{}, register)
+//	_, err := app.Send(t.Context(), "ada", Deposit{Cents: 100})
+//	app.Settle(t) // projections and sagas are now idle
 //
 // # Packages
+//
+// Each also works without App.
 //
 //   - [github.com/daybook-go/daybook/eventstore]: events, streams, catalogs and tokens.
 //   - [github.com/daybook-go/daybook/eventstore/postgres]: the event store.
@@ -46,15 +65,17 @@
 //   - [github.com/daybook-go/daybook/aggregate/commandhttp]: commands over HTTP.
 //   - [github.com/daybook-go/daybook/snapshot]: snapshots of long streams.
 //   - [github.com/daybook-go/daybook/projection]: read models.
-//   - [github.com/daybook-go/daybook/outbox]: publishing to brokers, and subscriptions.
+//   - [github.com/daybook-go/daybook/outbox]: publishing to brokers, and subscriptions. Its subpackages jetstream,
+//     kafka, rabbitmq, redisstream and sqlqueue are the brokers.
 //   - [github.com/daybook-go/daybook/outbox/inbox]: idempotent consumers in other services.
 //   - [github.com/daybook-go/daybook/outbox/commands]: asynchronous commands.
 //   - [github.com/daybook-go/daybook/outbox/deadletter]: inspecting, redriving and discarding dead letters.
 //   - [github.com/daybook-go/daybook/saga]: processes with compensation, and delayed commands.
+//   - [github.com/daybook-go/daybook/saga/admin]: inspecting and repairing saga instances.
 //   - [github.com/daybook-go/daybook/saga/schedule]: cron jobs.
 //   - [github.com/daybook-go/daybook/cmd/daybook]: migrate, grants, status, check, epoch, deadletter and saga commands.
 //
-// Test helpers are in aggregatetest, projectiontest, sagatest and postgrestest.
+// Further test helpers are in aggregatetest, projectiontest, sagatest and postgrestest.
 //
 // # Guarantees
 //

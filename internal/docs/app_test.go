@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -100,6 +101,17 @@ func TestCommandsGuide(t *testing.T) {
 	livetest.Check(t, err)
 	if reply, err := app.Send(ctx, "12C", Move{"8", "12B"}); !reply.Refused || !errors.Is(err, ErrTaken) {
 		t.Errorf("move to a reserved seat: %+v, %v; want a refusal", reply, err)
+	}
+}
+
+func TestKeyOfARepositoryIsRejectedBySend(t *testing.T) {
+	t.Parallel()
+	app := daybooktest.Start(t, daybook.Config{}, registerTrips)
+	_, err := aggregate.NewRepository(app.Store(), ResourceType).Handle(t.Context(), "12A", Reserve{"7"}.Decide,
+		aggregate.WithIdempotencyKey("k", aggregate.ForRequest([]byte("7"))))
+	livetest.Check(t, err)
+	if _, err := app.Send(t.Context(), "12A", Reserve{"7"}, bus.WithKey("k")); !errors.Is(err, eventstore.ErrReusedKey) {
+		t.Errorf("error %v, want a reused key", err)
 	}
 }
 
