@@ -12,7 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -99,7 +98,7 @@ func (a *App) Queue() *commands.Queue { return a.queue }
 
 // Store returns the store of the App's repositories, as [aggregate.Transact] needs it. It connects on first use, so it
 // can be passed around during registration. [App.Open] gives access to the PostgreSQL-specific methods.
-func (a *App) Store() eventstore.Store { return lazyStore{a} }
+func (a *App) Store() Store { return lazyStore{a} }
 
 func (a *App) wake() {
 	if r := a.opened.Load(); r != nil {

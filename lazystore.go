@@ -8,16 +8,17 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// lazyStore forwards to the App's store and opens it on first use. Repositories are created during registration, but
-// the store can open only afterwards: it needs all routes and inline views, and a migrated schema.
-type lazyStore struct{ app *App }
-
-var _ interface {
+// Store is the event and snapshot store of an App; see [App.Store].
+type Store interface {
 	eventstore.Store
 	eventstore.OnceAppender
 	eventstore.StreamLocker
 	snapshot.Store
-} = lazyStore{}
+}
+
+// lazyStore forwards to the App's store and opens it on first use. Repositories are created during registration, but
+// the store can open only afterwards: it needs all routes and inline views, and a migrated schema.
+type lazyStore struct{ app *App }
 
 type eventSeq = iter.Seq2[eventstore.RecordedEvent, error]
 

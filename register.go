@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -45,6 +46,15 @@ type registeredAggregate struct {
 type subscription struct {
 	broker message.Subscriber
 	cfg    outbox.SubscriptionConfig
+	// active is nil until a worker of this process uses the subscription.
+	active atomic.Pointer[outbox.Subscription]
+}
+
+func (s *subscription) stats() outbox.Stats {
+	if active := s.active.Load(); active != nil {
+		return active.Stats()
+	}
+	return outbox.Stats{}
 }
 
 // register applies change and keeps its error for the start.
@@ -202,9 +212,12 @@ func (a *App) PublishRoute(route eventstore.Route, broker message.Publisher) {
 
 // Subscribe makes projections and sagas consume cfg.Topic from broker instead of reading the log. Most applications do
 // not need it. The topic must come from [App.Publish]; with [commands.Topic], asynchronous commands use the broker.
-func (a *App) Subscribe(broker message.Subscriber, cfg outbox.SubscriptionConfig) {
+//
+// stats returns the subscription's counters in this process, also after Run.
+func (a *App) Subscribe(broker message.Subscriber, cfg outbox.SubscriptionConfig) (stats func() outbox.Stats) {
 	inherit(a.cfg.Logger, &cfg.Logger)
 	inherit("app", &cfg.Group)
+	s := &subscription{broker: broker, cfg: cfg}
 	a.register(func(w *wiring) error {
 		slot := &w.eventTopic
 		if cfg.Topic == commands.Topic {
@@ -213,13 +226,16 @@ func (a *App) Subscribe(broker message.Subscriber, cfg outbox.SubscriptionConfig
 		if *slot != nil {
 			return fmt.Errorf("App.Subscribe: topic %q: the App already consumes %q: remove one call", cfg.Topic, (*slot).cfg.Topic)
 		}
-		*slot = &subscription{broker, cfg}
+		*slot = s
 		return nil
 	})
+	return s.stats
 }
 
 // Inbox registers an idempotent consumer of another service's topic. A process without the [Messaging] role ignores it.
-func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.Handler) {
+//
+// The App runs the inbox; use the result for [inbox.Inbox.Lag]. It is nil without the role or if the inbox is invalid.
+func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.Handler) (in *inbox.Inbox) {
 	inherit(a.cfg.Schema, &cfg.Schema)
 	inherit(a.cfg.Logger, &cfg.Logger)
 	inherit(a.cfg.Observer, &cfg.Observer)
@@ -232,9 +248,11 @@ func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.H
 		if _, taken := w.inboxes[name]; taken {
 			return fmt.Errorf("%s is registered twice: give each its own Name", name)
 		}
-		w.inboxes[name], err = inbox.New(a.pool, broker, cfg, handler)
+		in, err = inbox.New(a.pool, broker, cfg, handler)
+		w.inboxes[name] = in
 		return errors.Join(err, a.cfg.sameSchema(name+": Schema", cfg.Schema))
 	})
+	return in
 }
 
 // isNil also detects a nil pointer inside an interface.

@@ -61,6 +61,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		config.CatchUp = from.log()
 		topic, err := outbox.NewSubscription(from.outbox(), s.broker, config)
 		if errs = append(errs, err); err == nil {
+			s.active.Store(topic)
 			events = func() projection.Source { return topic }
 		}
 	}
@@ -70,6 +71,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	} else if cfg.has(Sagas) {
 		topic, err := outbox.NewSubscription(from.outbox(), s.broker, s.cfg)
 		if errs = append(errs, err); err == nil {
+			s.active.Store(topic)
 			queued = topic
 		}
 	}
