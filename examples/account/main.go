@@ -18,7 +18,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/internal/database"
@@ -50,14 +50,18 @@ func start(ctx context.Context) error {
 }
 
 func run(ctx context.Context, pool *pgxpool.Pool, ada string, out io.Writer) error {
-	store, err := open(ctx, pool)
+	app := daybook.New(pool, daybook.Config{})
+	defer app.Close()
+	accounts := daybook.Aggregate(app, Type)
+	if err := app.Migrate(ctx); err != nil {
+		return err
+	}
+	store, err := app.Open(ctx)
 	if err != nil {
 		return err
 	}
-	defer store.Close()
 
 	// region readme-run
-	accounts := aggregate.NewRepository(store, Type)
 	var tokens []eventstore.Token
 	for _, decide := range []func(Account) ([]Event, error){Deposit(100), Withdraw(30), Withdraw(500), Withdraw(15)} {
 		result, err := accounts.Handle(ctx, ada, decide) // loads, decides, appends at the version it saw
@@ -108,14 +112,7 @@ func run(ctx context.Context, pool *pgxpool.Pool, ada string, out io.Writer) err
 	return nil
 }
 
-func open(ctx context.Context, pool *pgxpool.Pool) (*postgres.Store, error) {
-	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{}); err != nil {
-		return nil, err
-	}
-	return database.OpenStore(ctx, pool, postgres.Config{})
-}
-
-// catchUp applies the log up to a token. A service lets a projection.Runner run all the time instead.
+// catchUp applies the log up to a token, to make the lag visible. A service calls App.Project and App.Run instead.
 func catchUp(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, to eventstore.Token, view projection.Definition) error {
 	if err := projection.Install(ctx, pool, view); err != nil {
 		return err

@@ -8,20 +8,17 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 // ledger is the service that publishes.
 type ledger struct {
-	store *postgres.Store
-	book  *book.Book
-	relay *outbox.Relay
+	app  *daybook.App
+	book *book.Book
 }
 
 // Posting is what the ledger tells others of a posting: its public form, which stays as it is when the ledger's own events
@@ -34,21 +31,9 @@ type Posting struct {
 }
 
 func openLedger(ctx context.Context, pool *pgxpool.Pool, publisher message.Publisher) (*ledger, error) {
-	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{}); err != nil {
-		return nil, err
-	}
-	store, err := database.OpenStore(ctx, pool, postgres.Config{Routes: []eventstore.Route{
-		{Topic: topic, Categories: []string{"account"}, Types: []string{"account.posted"}, Map: public},
-	}})
-	if err != nil {
-		return nil, err
-	}
-	relay, err := outbox.NewRelay(pool, store.Outbox(), publisher, outbox.Config{})
-	if err != nil {
-		store.Close()
-		return nil, err
-	}
-	return &ledger{store: store, relay: relay, book: book.New(store, store.Snapshots(), slog.New(slog.DiscardHandler))}, nil
+	app := daybook.New(pool, daybook.Config{})
+	app.PublishRoute(eventstore.Route{Topic: topic, Categories: []string{"account"}, Types: []string{"account.posted"}, Map: public}, publisher)
+	return &ledger{app: app, book: book.New(app.Store(), app.Store(), slog.New(slog.DiscardHandler))}, app.Migrate(ctx)
 }
 
 // public makes the message that is published in place of an event, in the append's own transaction.

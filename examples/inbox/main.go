@@ -23,7 +23,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
@@ -71,18 +70,12 @@ func run(ctx context.Context, books, notices *pgxpool.Pool, out io.Writer) error
 	if err != nil {
 		return err
 	}
-	defer l.store.Close()
 	n, err := newNotifier(ctx, notices, broker)
 	if err != nil {
 		return err
 	}
 
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return n.inbox.Run(ctx) })
-	g.Go(func() error {
-		defer stop()
+	return n.app.Run(ctx, func(ctx context.Context) error {
 		if err := n.ready(ctx); err != nil { // a channel keeps nothing for who comes later, as other brokers do
 			return err
 		}
@@ -90,16 +83,16 @@ func run(ctx context.Context, books, notices *pgxpool.Pool, out io.Writer) error
 		if err != nil {
 			return err
 		}
-		g.Go(func() error { return l.relay.Run(ctx) })
-		run := uuid.NewString() // entries of this run
-		for i, e := range entries {
-			if err := l.post(ctx, fmt.Sprint(run, "-", i), e); err != nil {
-				return err
+		return l.app.Run(ctx, func(ctx context.Context) error {
+			run := uuid.NewString() // entries of this run
+			for i, e := range entries {
+				if err := l.post(ctx, fmt.Sprint(run, "-", i), e); err != nil {
+					return err
+				}
 			}
-		}
-		return n.print(ctx, run, before+2*len(entries), out)
+			return n.print(ctx, run, before+2*len(entries), out)
+		})
 	})
-	return g.Wait()
 }
 
 // entries are from, to, amount and what for.

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 
@@ -25,19 +25,17 @@ var large = decimal.MustParse("900")
 // notifier notes large postings. It has a broker and a database of its own, and nothing of the ledger.
 type notifier struct {
 	pool  *pgxpool.Pool
+	app   *daybook.App
 	inbox *inbox.Inbox
 }
 
 func newNotifier(ctx context.Context, pool *pgxpool.Pool, subscriber message.Subscriber) (*notifier, error) {
-	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{Schema: schema}); err != nil {
+	n := &notifier{pool: pool, app: daybook.New(pool, daybook.Config{Schema: schema})}
+	n.inbox = n.app.Inbox(subscriber, inbox.Config{Name: "notices", Topic: topic}, n.posting)
+	if err := n.app.Migrate(ctx); err != nil {
 		return nil, err
 	}
-	if _, err := pool.Exec(ctx, tables); err != nil {
-		return nil, err
-	}
-	n := &notifier{pool: pool}
-	var err error
-	n.inbox, err = inbox.New(pool, subscriber, inbox.Config{Schema: schema, Name: "notices", Topic: topic}, n.posting)
+	_, err := pool.Exec(ctx, tables)
 	return n, err
 }
 
