@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
@@ -52,6 +54,38 @@ func TestAppGuideRoutes(t *testing.T) {
 		mux.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/trips/1/seats/12A", nil))
 		if w.Code != want {
 			t.Errorf("status %d, want %d: %s", w.Code, want, w.Body)
+		}
+	}
+}
+
+func commandAPI(app *daybook.App) (http.Handler, error) {
+	// region http
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
+	if err != nil {
+		return nil, err
+	}
+	commandhttp.Command(api, "PUT /seats/{seat}", commandhttp.Endpoint[Reserve]{
+		IfMatch: commandhttp.Optional, Status: http.StatusCreated,
+		To: func(r *http.Request, _ Reserve) string { return r.PathValue("seat") },
+	})
+	// endregion
+	return api, nil
+}
+
+func TestCommandsGuideOverHTTP(t *testing.T) {
+	t.Parallel()
+	api, err := commandAPI(daybooktest.Start(t, daybook.Config{}, registerTrips).App)
+	livetest.Check(t, err)
+	for _, want := range []struct {
+		key    string
+		status int
+	}{{"a", http.StatusCreated}, {"a", http.StatusCreated}, {"b", http.StatusUnprocessableEntity}} {
+		w := httptest.NewRecorder()
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/seats/12A", strings.NewReader(`{"Trip":"7"}`))
+		r.Header.Set("Content-Type", "application/json")
+		r.Header.Set("Idempotency-Key", want.key)
+		if api.ServeHTTP(w, r); w.Code != want.status {
+			t.Errorf("key %s: status %d, want %d: %s", want.key, w.Code, want.status, w.Body)
 		}
 	}
 }
