@@ -12,24 +12,23 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/checkout/basket"
-	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/internal/pgserver"
-	"github.com/daybook-go/daybook/saga"
 )
 
 const (
 	// writers is how many customers order at the same time.
 	writers = 8
-	// connections are for the customers, the payment provider and its webhooks.
+	// connections are for the payment provider and the progress reports. The App has its own.
 	connections = 16
 	// gatewayTimeout is when the provider reports that a silent card got no answer.
 	gatewayTimeout = 750 * time.Millisecond
@@ -52,38 +51,61 @@ func (p *program) checkout(ctx context.Context, s settings) error {
 	}
 	defer pool.Close()
 
-	// What is missing is installed, which is safe from several programs at once. A service would do this where it migrates.
-	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{}); err != nil {
-		return err
-	}
-	if err := saga.Install(ctx, pool, checkout.All()...); err != nil {
-		return err
-	}
-	logger := p.logger(s.verbose)
-	store, err := openStore(ctx, pool, logger)
+	shopPort, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	defer store.Close()
-	r := &running{program: p, settings: s, pool: pool, store: store, shop: shop.New(store, store.Snapshots(), nil), places: places}
-	if err := r.listen(ctx); err != nil {
+	defer shopPort.Close()
+	providerPort, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
 		return err
 	}
-	if s.chaos {
-		r.chaos = &chaos{program: p, databaseURL: url, providerURL: r.providerURL(), seed: s.seed, verbose: s.verbose, broker: s.broker}
+	defer providerPort.Close()
+
+	r := &running{program: p, settings: s, pool: pool, places: places}
+	role, logger := daybook.Workers, p.logger(s.verbose)
+	if s.chaos { // the workers are child processes
+		role = daybook.API
+		r.chaos = &chaos{program: p, databaseURL: url, providerURL: urlOf(providerPort), seed: s.seed, verbose: s.verbose, broker: s.broker}
 	}
+	svc := newService(pool, role, urlOf(providerPort), s.broker, logger)
+	defer svc.close()
+	r.shop = svc.shop
+	if err := svc.app.Migrate(ctx); err != nil { // in production, a deployment step
+		return err
+	}
+	if r.store, err = svc.app.Open(ctx); err != nil {
+		return err
+	}
+
+	secret := uuid.NewString()
+	webhooks := http.NewServeMux()
+	webhooks.Handle("POST "+shop.WebhookPath, r.shop.Webhooks(secret))
+	r.provider, err = provider.Open(ctx, pool, provider.Config{
+		Webhook: urlOf(shopPort) + shop.WebhookPath, Secret: secret, Seed: s.seed, GatewayTimeout: gatewayTimeout, Logger: logger,
+	})
+	if err != nil {
+		return err
+	}
+	// The provider outlives the App: if it stopped first, an interrupt would fail the payments in flight.
+	stopProvider, stopWebhooks := serve(providerPort, r.provider.Handler()), serve(shopPort, webhooks)
 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return r.provider.Run(ctx) })
-	g.Go(func() error { return serve(ctx, r.doors...) })
-	g.Go(func() error { return r.work(ctx) })
-	g.Go(func() error {
+	tasks := []daybook.Task{r.provider.Run, func(ctx context.Context) error {
 		defer stop()
 		return r.orders(ctx)
-	})
-	return g.Wait()
+	}}
+	if s.chaos {
+		tasks = append(tasks, r.chaos.run)
+	}
+	err = svc.app.Run(ctx, tasks...)
+	if s.broker && !s.chaos {
+		stats := svc.commandStats()
+		fmt.Fprintf(p.notes, "of the topic of commands %s came through the broker, heads included, and %d had to be read\n",
+			count(int(stats.Received), "message"), stats.Filled)
+	}
+	return errors.Join(err, stopWebhooks(), stopProvider())
 }
 
 // running is what a run has in its hands.
@@ -97,84 +119,23 @@ type running struct {
 	places   []order.Place
 
 	number int64  // of this run
-	doors  []door // the shop's, then the provider's
 	chaos  *chaos // nil without
 }
 
-func (r *running) providerURL() string { return r.doors[1].url() }
+func urlOf(l net.Listener) string { return "http://" + l.Addr().String() }
 
-// door is an HTTP server that listens already.
-type door struct {
-	listener net.Listener
-	handler  http.Handler
-}
-
-func (d door) url() string { return "http://" + d.listener.Addr().String() }
-
-// listen opens the doors: that of the payment provider, and the one at which it tells the shop what it took.
-func (r *running) listen(ctx context.Context) error {
-	secret := uuid.NewString()
-	webhooks := http.NewServeMux()
-	webhooks.Handle("POST "+shop.WebhookPath, r.shop.Webhooks(secret))
-	shopDoor, err := newDoor(webhooks)
-	if err != nil {
-		return err
+// serve answers requests until stop is called. stop returns the error of a server that failed earlier.
+func serve(l net.Listener, h http.Handler) (stop func() error) {
+	server := &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second}
+	served := make(chan error, 1)
+	go func() { served <- server.Serve(l) }()
+	return func() error {
+		_ = server.Close() // the clients have stopped
+		if err := <-served; !errors.Is(err, http.ErrServerClosed) {
+			return err
+		}
+		return nil
 	}
-	r.doors = append(r.doors, shopDoor)
-	r.provider, err = provider.Open(ctx, r.pool, provider.Config{
-		Webhook: shopDoor.url() + shop.WebhookPath, Secret: secret, Seed: r.seed, GatewayTimeout: gatewayTimeout, Logger: r.logger(r.verbose),
-	})
-	if err != nil {
-		return err
-	}
-	providerDoor, err := newDoor(r.provider.Handler())
-	r.doors = append(r.doors, providerDoor)
-	return err
-}
-
-func newDoor(h http.Handler) (door, error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	return door{listener, h}, err
-}
-
-// serve lets people in until ctx ends.
-func serve(ctx context.Context, doors ...door) error {
-	g, ctx := errgroup.WithContext(ctx)
-	for _, d := range doors {
-		server := &http.Server{Handler: d.handler, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx }}
-		g.Go(func() error {
-			if err := server.Serve(d.listener); !errors.Is(err, http.ErrServerClosed) {
-				return err
-			}
-			return nil
-		})
-		g.Go(func() error {
-			<-ctx.Done()
-			return server.Close()
-		})
-	}
-	return g.Wait()
-}
-
-// work runs the workers: one within this process, or several that are killed.
-func (r *running) work(ctx context.Context) error {
-	if r.chaos != nil {
-		return r.chaos.run(ctx)
-	}
-	w, err := newWorker(ctx, r.pool, r.client(r.providerURL()), r.broker, r.logger(r.verbose))
-	if w != nil {
-		defer w.close(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	if err := w.run(ctx); err != nil || w.published == nil {
-		return err
-	}
-	stats := w.published.Stats()
-	fmt.Fprintf(r.notes, "of the topic of commands %s came through the broker, heads included, and %d had to be read\n",
-		count(int(stats.Received), "message"), stats.Filled)
-	return nil
 }
 
 // orders places them, waits for their ends, and says what they were.

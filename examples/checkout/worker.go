@@ -9,10 +9,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"golang.org/x/sync/errgroup"
 
-	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
@@ -20,7 +18,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
-	"github.com/daybook-go/daybook/saga"
 )
 
 const (
@@ -42,93 +39,44 @@ const (
 	batch = 1000
 )
 
-// worker does what there is to do about orders. Any number of processes may have one: each part is done by one of them,
-// and the others take over when it dies.
-type worker struct {
-	store      *postgres.Store
-	shop       *shop.Shop
-	broker     *gochannel.GoChannel
-	relay      *outbox.Relay
-	dispatcher *commands.Dispatcher
-	manager    *saga.Manager
-	client     *provider.Client
-	// published are the commands as the broker has them; nil if they are read from the outbox.
-	published *outbox.Subscription
+// service is the shop's App. Any number of processes may run one: each part is active in one of them, and the others take
+// over when it dies.
+type service struct {
+	app    *daybook.App
+	shop   *shop.Shop
+	broker *gochannel.GoChannel
+	client *provider.Client
+	// commandStats is nil if commands are read from the outbox instead of the broker.
+	commandStats func() outbox.Stats
 }
 
 // region wiring
 
-// newWorker puts the parts together. The store must be installed. broker: commands come from the broker too.
-func newWorker(ctx context.Context, pool *pgxpool.Pool, client *provider.Client, broker bool, logger *slog.Logger) (*worker, error) {
-	store, err := openStore(ctx, pool, logger)
-	if err != nil {
-		return nil, err
-	}
-	w := &worker{store: store, client: client}
-	w.shop = shop.New(store, store.Snapshots(), w.client)
-	bus := w.shop.Bus(logger)
-
-	// What is stored is published. Any broker that Watermill has would do.
-	w.broker = gochannel.NewGoChannel(gochannel.Config{OutputChannelBuffer: 64, BlockPublishUntilSubscriberAck: true}, nil)
-	w.relay, err = outbox.NewRelay(pool, store.Outbox(), w.broker, outbox.Config{Lease: lease, Logger: logger})
-	if err != nil {
-		return w, err
-	}
-	events, err := outbox.NewSubscription(store.Outbox(), w.broker, outbox.SubscriptionConfig{
-		Topic: topic, Group: "sagas", CatchUp: store.Log(), Silence: silence, Logger: logger,
+func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, commandsOverBroker bool, logger *slog.Logger) *service {
+	app := daybook.New(pool, daybook.Config{
+		Roles: []daybook.Role{role}, Lease: lease, Logger: logger,
+		Commands: commands.Config{Workers: atOnce, BatchSize: batch, Attempts: attempts},
 	})
-	if err != nil {
-		return w, err
-	}
+	s := &service{app: app, client: provider.NewClient(providerURL, clientTimeout)}
+	s.shop = shop.Register(app, s.client)
+	app.Sagas(checkout.All()...)
 
-	// Sagas follow what is published, and send commands; the dispatcher carries them out, and the sagas hear how they ended.
-	w.manager, err = saga.NewManager(pool, events, commands.ForSagas(bus, store.Outbox()),
-		saga.Config{Lease: lease, Wake: store.Wake, Logger: logger}, checkout.All()...)
-	if err != nil {
-		return w, err
+	// The rest is optional: without a broker, sagas and commands run on PostgreSQL alone.
+	s.broker = gochannel.NewGoChannel(gochannel.Config{OutputChannelBuffer: 64, BlockPublishUntilSubscriberAck: true}, nil)
+	app.Publish(topic, s.broker)
+	app.Subscribe(s.broker, outbox.SubscriptionConfig{Topic: topic, Group: "sagas", Silence: silence})
+	if commandsOverBroker {
+		s.commandStats = app.Subscribe(s.broker, outbox.SubscriptionConfig{Topic: commands.Topic, Group: "dispatcher", Silence: silence})
 	}
-	source := commands.Local(store.Outbox())
-	if broker { // the same to the dispatcher
-		w.published, err = outbox.NewSubscription(store.Outbox(), w.broker, outbox.SubscriptionConfig{
-			Topic: commands.Topic, Group: "dispatcher", Silence: silence, Logger: logger,
-		})
-		if err != nil {
-			return w, err
-		}
-		source = w.published
-	}
-	w.dispatcher, err = commands.NewDispatcher(pool, source, bus, commands.Config{
-		Workers: atOnce, BatchSize: batch, Attempts: attempts, Lease: lease, Wake: store.Wake, Logger: logger,
-	})
-	return w, err
-}
-
-// run works until ctx ends.
-func (w *worker) run(ctx context.Context) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return w.store.Run(ctx) })
-	g.Go(func() error { return w.relay.Run(ctx) })
-	g.Go(func() error { return w.manager.Run(ctx) })
-	g.Go(func() error { return w.dispatcher.Run(ctx) })
-	return g.Wait()
+	return s
 }
 
 // endregion
 
-// close is called when run has returned.
-func (w *worker) close(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	w.shop.Drain(ctx)
-	if w.broker != nil {
-		_ = w.broker.Close() // nothing is in it that the store does not have
-	}
-	w.client.Close()
-	w.store.Close()
-}
-
-func openStore(ctx context.Context, pool *pgxpool.Pool, logger *slog.Logger) (*postgres.Store, error) {
-	return database.OpenStore(ctx, pool, postgres.Config{Routes: []eventstore.Route{{Topic: topic}}, Logger: logger})
+func (s *service) close() {
+	s.app.Close()
+	_ = s.broker.Close() // the store has all its messages
+	s.client.Close()
 }
 
 // work is the program as a worker, until its standard input ends: that of a process whose parent has died does.
@@ -144,22 +92,9 @@ func (p *program) work(ctx context.Context, providerURL string) error {
 		return err
 	}
 	defer pool.Close()
-	w, err := newWorker(ctx, pool, p.client(providerURL), os.Getenv(brokerVariable) != "", p.logger(os.Getenv(verboseVariable) != ""))
-	if w != nil {
-		defer w.close(ctx)
-	}
-	if err == nil {
-		err = w.run(ctx)
-	}
-	if ctx.Err() != nil { // it was to end, wherever it was
-		return nil
-	}
-	return err
-}
-
-// client asks the payment provider.
-func (p *program) client(url string) *provider.Client {
-	return provider.NewClient(url, clientTimeout)
+	s := newService(pool, daybook.Workers, providerURL, os.Getenv(brokerVariable) != "", p.logger(os.Getenv(verboseVariable) != ""))
+	defer s.close()
+	return s.app.Run(ctx)
 }
 
 // What tells a worker that it shall print what it logs, and that commands come from the broker.

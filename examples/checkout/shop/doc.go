@@ -1,8 +1,7 @@
 // Package shop carries out the commands of a checkout: most by letting an aggregate decide, those about money by asking the
 // payment provider first. It also receives the provider's webhooks.
 //
-//	s := shop.New(store, store.Snapshots(), provider.NewClient(url, time.Second))
-//	b := s.Bus(slog.Default())                 // for the dispatcher, and for the sender of the sagas
+//	s := shop.Register(app, provider.NewClient(url, time.Second))
 //	http.Handle("POST "+shop.WebhookPath, s.Webhooks(secret))
 //
 // # Guarantees

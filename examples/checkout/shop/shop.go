@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
@@ -35,7 +36,20 @@ type Shop struct {
 	Shipments *aggregate.Repository[shipping.Parcel, shipping.Event]
 }
 
-// New returns a shop on a store, with the store's own snapshots.
+// Register adds the shop's aggregates and commands to app.
+func Register(app *daybook.App, client *provider.Client) *Shop {
+	s := &Shop{
+		store: app.Store(), provider: client,
+		Orders:    daybook.Aggregate(app, order.Type),
+		Items:     daybook.Aggregate(app, stock.Type, app.Snapshots(snapshot.Every(snapshotsEvery))),
+		Payments:  daybook.Aggregate(app, payment.Type),
+		Shipments: daybook.Aggregate(app, shipping.Type),
+	}
+	s.registerCommands(app.Bus())
+	return s
+}
+
+// New returns a shop for use without an App. The snapshots must belong to store.
 func New(store Store, snapshots snapshot.Store, client *provider.Client) *Shop {
 	return &Shop{
 		store: store, provider: client,
@@ -53,7 +67,12 @@ func New(store Store, snapshots snapshot.Store, client *provider.Client) *Shop {
 func (s *Shop) Bus(logger *slog.Logger, outer ...bus.Middleware) *bus.Bus {
 	middleware := slices.Concat(outer, []bus.Middleware{bus.Retry(aggregate.Retry{}), bus.Idempotent(s.store)})
 	b := bus.New(bus.Config{Logger: logger}, middleware...)
+	s.registerCommands(b)
+	return b
+}
 
+// registerCommands uses package bus instead of [daybook.Command] because each command names its aggregate in a field.
+func (s *Shop) registerCommands(b *bus.Bus) {
 	bus.HandleAggregate(b, order.ConfirmType, s.Orders, func(c order.Confirm) string { return c.Order }, order.Confirm.Decide)
 	bus.HandleAggregate(b, order.CancelType, s.Orders, func(c order.Cancel) string { return c.Order }, order.Cancel.Decide)
 	bus.HandleAggregate(b, order.InvoiceType, s.Orders, func(c order.Invoice) string { return c.Order }, order.Invoice.Decide)
@@ -66,7 +85,6 @@ func (s *Shop) Bus(logger *slog.Logger, outer ...bus.Middleware) *bus.Bus {
 	bus.Handle(b, shipping.HandOverType, s.handOver) // it changes the order too
 	bus.Handle(b, payment.TakeType, s.take)          // they ask the provider
 	bus.Handle(b, payment.RefundType, s.refund)
-	return b
 }
 
 // endregion
