@@ -29,7 +29,7 @@ terms that an account shall have.`,
 			if err := journal.CheckAccount(args[0]); err != nil {
 				return err
 			}
-			return p.withLedger(cmd.Context(), func(ctx context.Context, l *ledger) error {
+			return p.withLedger(cmd.Context(), mode{}, func(ctx context.Context, l *ledger) error {
 				result, err := l.book.Open(ctx, args[0], terms)
 				switch {
 				case err != nil:
@@ -57,7 +57,7 @@ func (p *program) historyCommand() *cobra.Command {
 			if at < 0 || cmd.Flags().Changed("at") && at == 0 {
 				return fmt.Errorf("--at %d is not a version: the first event is version 1", at)
 			}
-			return p.withLedger(cmd.Context(), func(ctx context.Context, l *ledger) error {
+			return p.withLedger(cmd.Context(), mode{}, func(ctx context.Context, l *ledger) error {
 				return p.history(ctx, l, args[0], eventstore.Version(at))
 			})
 		},

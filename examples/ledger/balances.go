@@ -31,7 +31,7 @@ With --before only postings dated before that day count.`,
 			if !ok {
 				return fmt.Errorf("--output %q is unknown: use table or csv", output)
 			}
-			return p.withReports(cmd.Context(), fromStream, func(ctx context.Context, l *ledger, _ *keeper) error {
+			return p.withLedger(cmd.Context(), mode{reports: fromStream}, func(ctx context.Context, l *ledger) error {
 				lines, err := l.balances(ctx, date)
 				if err != nil {
 					return err

@@ -45,9 +45,9 @@ they follow what is stored, and nothing is published meanwhile.`,
 			defer file.Close() // it was only read
 			lag := newLagMeter(p.now)
 			p.observer = lag.watching(p.observer)
-			return p.withReports(cmd.Context(), from, func(ctx context.Context, l *ledger, k *keeper) error {
-				k.begun(ctx)
-				i := &importing{ledger: l, keeper: k, lag: lag, progress: newProgress(p.notes, file), began: p.now(), asIs: asIs}
+			return p.withLedger(cmd.Context(), mode{reports: from}, func(ctx context.Context, l *ledger) error {
+				l.begun(ctx)
+				i := &importing{ledger: l, from: from, lag: lag, progress: newProgress(p.notes, file), began: p.now(), asIs: asIs}
 				if !strict {
 					i.options = append(i.options, book.OpeningAccounts())
 				}
@@ -67,7 +67,7 @@ they follow what is stored, and nothing is published meanwhile.`,
 // importing is one run of an import.
 type importing struct {
 	ledger   *ledger
-	keeper   *keeper
+	from     source
 	lag      *lagMeter
 	progress progress
 	options  []book.PostOption
@@ -138,8 +138,8 @@ func (i *importing) report(ctx context.Context, p *program) error {
 		return unseen(err)
 	}
 	caughtUp := p.now()
-	if i.keeper.relay != nil {
-		if err := i.keeper.published(ctx, i.token); err != nil {
+	if i.from == fromStream {
+		if err := i.ledger.published(ctx, i.token); err != nil {
 			return unseen(err)
 		}
 	}
@@ -154,7 +154,7 @@ func (i *importing) report(ctx context.Context, p *program) error {
 		fmt.Fprintf(p.out, "took %s\n", took.Round(time.Millisecond))
 	} else {
 		fmt.Fprintf(p.out, "took %s, %.0f entries/s\n", took.Round(time.Millisecond), float64(i.posted+i.known)/took.Seconds())
-		if i.keeper.relay != nil {
+		if i.from == fromStream {
 			fmt.Fprintf(p.out, "from commit to published: %s\n", i.lag.published(published))
 		}
 		fmt.Fprintf(p.out, "from commit to shown by the read models: %s; up to date %s after the last entry\n",

@@ -6,14 +6,17 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
-	"golang.org/x/sync/errgroup"
 
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/examples/ledger/book"
+	"github.com/daybook-go/daybook/examples/ledger/commands"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -26,6 +29,7 @@ const topic = "ledger"
 
 // ledger is everything that a command needs to append and to read.
 type ledger struct {
+	app    *daybook.App
 	pool   *pgxpool.Pool
 	store  *postgres.Store
 	book   *book.Book
@@ -34,8 +38,29 @@ type ledger struct {
 	level  *slog.LevelVar // of the logger: warnings, unless a command stays and says more
 }
 
-// withLedger opens the ledger for do and closes it.
-func (p *program) withLedger(ctx context.Context, do func(context.Context, *ledger) error, opts ...book.Option) error {
+// mode selects what runs while a command uses the ledger. The zero value starts no workers.
+type mode struct {
+	reports  source // keep the read models up to date from this source
+	dispatch bool   // execute asynchronous commands
+	cache    int    // bytes for the accounts in use
+}
+
+func (m mode) roles() []daybook.Role {
+	roles := []daybook.Role{daybook.API}
+	if m.reports != "" {
+		roles = append(roles, daybook.Projections)
+	}
+	if m.reports == fromStream {
+		roles = append(roles, daybook.Messaging)
+	}
+	if m.dispatch {
+		roles = append(roles, daybook.Sagas)
+	}
+	return roles
+}
+
+// withLedger runs the ledger until do returns.
+func (p *program) withLedger(ctx context.Context, m mode, do func(context.Context, *ledger) error) error {
 	url := p.database
 	if url == "" {
 		found, release, err := pgserver.ForRun(ctx, p.notes)
@@ -50,13 +75,45 @@ func (p *program) withLedger(ctx context.Context, do func(context.Context, *ledg
 		return err
 	}
 	defer pool.Close()
-	l, err := p.open(ctx, pool, opts)
-	if err != nil {
+	channel := newBroker()
+	defer channel.Close() // the store has all its messages
+	if p.broker != nil {
+		channel = p.broker(channel)
+	}
+	l := p.newLedger(pool, m, channel)
+	if err := l.app.Migrate(ctx); err != nil { // in production, a deployment step
 		return err
 	}
-	defer l.store.Close()
-	defer l.drain(ctx)
-	return do(ctx, l)
+	if l.store, err = l.app.Open(ctx); err != nil {
+		return err
+	}
+	return l.app.Run(ctx, func(ctx context.Context) error {
+		defer l.drain(ctx)
+		return do(ctx, l)
+	})
+}
+
+func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger {
+	l := &ledger{pool: pool, level: new(slog.LevelVar), waiter: projection.NewWaiter(pool, projection.WaiterConfig{})}
+	l.level.Set(slog.LevelWarn)
+	l.logger = slog.New(slog.NewTextHandler(p.notes, &slog.HandlerOptions{Level: l.level}))
+	config := daybook.Config{
+		Roles: m.roles(), Lease: lease, Logger: l.logger, Observer: p.observer, Store: p.store,
+		MaxConns:   max(16, pool.Config().MaxConns+1), // pool_max_conns in the URL raises it
+		Middleware: []bus.Middleware{bus.Log(l.logger)},
+	}
+	if !m.dispatch { // an HTTP client is told that its key is in use; the dispatcher waits
+		config.Idempotency = []bus.IdempotentOption{bus.TellIfRunning()}
+	}
+	l.app = daybook.New(pool, config)
+	l.book = book.New(l.app.Store(), l.app.Store(), l.logger, book.Cached(m.cache))
+	commands.Register(l.app, l.book)
+	l.app.Project(reports.All()...)
+	l.app.Publish(topic, channel.Publisher)
+	if m.reports == fromStream {
+		l.app.Subscribe(channel.Subscriber, outbox.SubscriptionConfig{Topic: topic, Group: "ledger", Silence: silence})
+	}
+	return l
 }
 
 // drainTime is what snapshots that are due get at the end. They can do without.
@@ -66,51 +123,6 @@ func (l *ledger) drain(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTime)
 	defer cancel()
 	_ = l.book.Drain(ctx) // what is not stored is due again later
-}
-
-// withReports is withLedger with the read models kept up to date from a source while do runs.
-func (p *program) withReports(ctx context.Context, from source, do func(context.Context, *ledger, *keeper) error) error {
-	return p.withLedger(ctx, func(ctx context.Context, l *ledger) error {
-		k, err := p.keeper(l, from)
-		if err != nil {
-			return err
-		}
-		defer k.close()
-		ctx, stop := context.WithCancel(ctx)
-		defer stop()
-		g, ctx := errgroup.WithContext(ctx)
-		g.Go(func() error { return k.run(ctx) })
-		g.Go(func() error {
-			defer stop()
-			return do(ctx, l, k)
-		})
-		return g.Wait()
-	})
-}
-
-// open installs what is missing, which is safe from several programs at once, and opens the store. A service would
-// leave the installing to "daybook migrate".
-func (p *program) open(ctx context.Context, pool *pgxpool.Pool, opts []book.Option) (*ledger, error) {
-	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{}); err != nil {
-		return nil, err
-	}
-	if err := projection.Install(ctx, pool, reports.All()...); err != nil {
-		return nil, err
-	}
-	level := new(slog.LevelVar)
-	level.Set(slog.LevelWarn)
-	logger := slog.New(slog.NewTextHandler(p.notes, &slog.HandlerOptions{Level: level}))
-	config := p.store
-	config.Logger, config.Routes = logger, []eventstore.Route{{Topic: topic}}
-	store, err := database.OpenStore(ctx, pool, config)
-	if err != nil {
-		return nil, err
-	}
-	return &ledger{
-		pool: pool, store: store, logger: logger, level: level,
-		book:   book.New(store, store.Snapshots(), logger, opts...),
-		waiter: projection.NewWaiter(pool, projection.WaiterConfig{}),
-	}, nil
 }
 
 // see waits until the read models show what the token stands for.

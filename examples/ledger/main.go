@@ -55,7 +55,7 @@ type program struct {
 	database string // URL
 	pool     func(*pgxpool.Config)
 	store    postgres.Config
-	observer eventstore.Observer // of relay and projections
+	observer eventstore.Observer
 	broker   func(broker) broker
 }
 

@@ -15,9 +15,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/api"
-	"github.com/daybook-go/daybook/examples/ledger/book"
-	"github.com/daybook-go/daybook/examples/ledger/commands"
-	later "github.com/daybook-go/daybook/outbox/commands"
 )
 
 // The bounds of the server. An answer may wait for 30 s, and then be written.
@@ -57,7 +54,7 @@ reaches the address may post.`,
 				return fmt.Errorf("--listen %q: %w: give an address and a free port, such as 127.0.0.1:8080", listen, err)
 			}
 			defer listener.Close() // the server has closed it, unless it never came to that
-			return p.withLedger(cmd.Context(), func(ctx context.Context, l *ledger) error { return p.serve(ctx, l, listener) }, book.Cached(cacheBytes))
+			return p.withLedger(cmd.Context(), mode{cache: cacheBytes}, func(ctx context.Context, l *ledger) error { return p.serve(ctx, l, listener) })
 		},
 	}
 	command.Flags().StringVar(&listen, "listen", "127.0.0.1:8080", "the `ADDRESS` to listen on")
@@ -73,7 +70,6 @@ const (
 
 // api is the handler behind its gate, with the bus that carries out what is let in.
 func (p *program) api(l *ledger, door eventstore.Observer) (*api.API, error) {
-	bus := commands.NewBus(l.store, l.book, commands.Config{Logger: l.logger, TellIfRunning: true})
 	gate, err := admission.New(admission.Config{
 		// More than there are connections would only wait for one.
 		Queue: queueLength, MinConcurrency: 2, MaxConcurrency: max(2, int(l.pool.Config().MaxConns)), Observer: door,
@@ -81,12 +77,8 @@ func (p *program) api(l *ledger, door eventstore.Observer) (*api.API, error) {
 	if err != nil {
 		return nil, err
 	}
-	queue, err := later.NewQueue(l.pool, later.QueueConfig{Wake: l.store.Wake})
-	if err != nil {
-		return nil, err
-	}
 	return api.New(api.Config{
-		Bus: bus, Book: l.book, Store: l.store, DB: l.pool, Gate: gate, Operations: queue, Logger: l.logger,
+		Bus: l.app.Bus(), Book: l.book, Store: l.store, DB: l.pool, Gate: gate, Operations: l.app.Queue(), Logger: l.logger,
 	})
 }
 
@@ -110,7 +102,6 @@ func (p *program) serve(ctx context.Context, l *ledger, listener net.Listener) e
 	server.RegisterOnShutdown(handler.Close)
 	g, ctx := errgroup.WithContext(ctx)
 	server.BaseContext = func(net.Listener) context.Context { return ctx } // who waits for read models waits no longer than this
-	g.Go(func() error { return l.store.Run(ctx) })
 	g.Go(func() error {
 		fmt.Fprintf(p.out, "serving http://%s\n", listener.Addr())
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {

@@ -9,13 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/examples/ledger/book"
-	"github.com/daybook-go/daybook/examples/ledger/commands"
-	later "github.com/daybook-go/daybook/outbox/commands"
-	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
 func (p *program) workCommand() *cobra.Command {
@@ -34,7 +29,11 @@ when every part is in its place; what changes afterwards is in its log.`,
 			if err := from.check(); err != nil {
 				return err
 			}
-			return p.withLedger(cmd.Context(), func(ctx context.Context, l *ledger) error { return p.work(ctx, l, from) }, book.Cached(cacheBytes))
+			return p.withLedger(cmd.Context(), mode{reports: from, dispatch: true, cache: cacheBytes}, func(ctx context.Context, l *ledger) error {
+				p.watch(ctx, l)
+				<-ctx.Done()
+				return nil
+			})
 		},
 	}
 	sourceFlag(command, &from)
@@ -47,55 +46,23 @@ func sourceFlag(command *cobra.Command, from *source) {
 		"the `SOURCE` of the read models: stream (what is published), or log (what is stored; then nothing is published)")
 }
 
-func (p *program) work(ctx context.Context, l *ledger, from source) error {
-	k, err := p.keeper(l, from)
-	if err != nil {
-		return err
-	}
-	defer k.close()
-	dispatcher, err := p.dispatcher(l)
-	if err != nil {
-		return err
-	}
-	letters, err := deadletter.New(l.pool, deadletter.Config{Logger: l.logger})
-	if err != nil {
-		return err
-	}
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return k.run(ctx) })
-	g.Go(func() error { return letters.Run(ctx) })
-	g.Go(func() error { return dispatcher.Run(ctx) })
-	g.Go(func() error {
-		p.watch(ctx, l, func(ctx context.Context) []eventstore.Health { return append(k.health(ctx), dispatcher.Health(ctx)) })
-		return nil
-	})
-	return g.Wait()
-}
-
-// dispatcher carries out the commands that were sent to be carried out later. It reads them from the outbox itself: the
-// relay's channel may be in another process.
-func (p *program) dispatcher(l *ledger) (*later.Dispatcher, error) {
-	bus := commands.NewBus(l.store, l.book, commands.Config{Logger: l.logger})
-	return later.NewDispatcher(l.pool, later.Local(l.store.Outbox()), bus, later.Config{Lease: lease, Logger: l.logger, Observer: p.observer})
-}
-
 // lookEvery is how often is looked whether every part is in its place.
 const lookEvery = 100 * time.Millisecond
 
 // watch prints a line when every part is in its place. From then on the parts log each change of their states, with its
 // reason; how they start would say the same as that line.
-func (p *program) watch(ctx context.Context, l *ledger, health func(context.Context) []eventstore.Health) {
+func (p *program) watch(ctx context.Context, l *ledger) {
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
 	began := p.now()
-	parts := health(ctx)
+	parts := l.health(ctx)
 	for !inPlace(parts, p.now().Sub(began)) {
 		select {
 		case <-look.C:
 		case <-ctx.Done():
 			return
 		}
-		parts = health(ctx)
+		parts = l.health(ctx)
 	}
 	l.level.Set(slog.LevelInfo)
 	texts := make([]string, len(parts))

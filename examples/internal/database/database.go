@@ -24,13 +24,3 @@ func Connect(ctx context.Context, url string, configure func(*pgxpool.Config)) (
 	}
 	return pgxpool.NewWithConfig(ctx, config)
 }
-
-// OpenStore calls [postgres.New], and sets TransactionPooler if the pool connects to a pooler.
-func OpenStore(ctx context.Context, pool *pgxpool.Pool, config postgres.Config) (*postgres.Store, error) {
-	pooler, err := postgres.AdaptToPooler(ctx, pool.Config())
-	if err != nil {
-		return nil, err
-	}
-	config.TransactionPooler = config.TransactionPooler || pooler
-	return postgres.New(ctx, pool, config)
-}

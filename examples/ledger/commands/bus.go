@@ -4,11 +4,23 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 )
+
+// Register adds the ledger's commands to app. The ledger must use app's store.
+func Register(app *daybook.App, ledger *book.Book) {
+	register(app.Bus(), handlers{ledger: ledger, head: func(ctx context.Context) (eventstore.Token, error) {
+		store, err := app.Open(ctx)
+		if err != nil {
+			return eventstore.Token{}, err
+		}
+		return store.HeadToken(ctx)
+	}})
+}
 
 // Store is what the bus needs of the event store besides the book; *postgres.Store has it.
 type Store interface {
