@@ -115,7 +115,7 @@ type statement struct{}
 
 func (c *crasher) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
 	switch {
-	case strings.Contains(data.SQL, "CREATE OR REPLACE VIEW"):
+	case strings.HasPrefix(data.SQL, "CREATE TABLE") && strings.Contains(data.SQL, "readmodels"):
 		c.reached(atInstall)
 	case strings.Contains(data.SQL, "CREATE TABLE"), strings.Contains(data.SQL, "CREATE SCHEMA"):
 		c.reached(atMigration)
