@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // connCount counts the connections made from one pool's settings.
@@ -79,4 +80,22 @@ func TestConnectionsOf120ViewsAnd3Sagas(t *testing.T) {
 			t.Errorf("%d connections at the peak and %d after Close, want at most 16 and 0", peak, open)
 		}
 	}
+}
+
+func TestLockedSchedulesDoNotBlockTheSharedConnection(t *testing.T) {
+	testscale.Long(t)
+	pool := postgrestest.New(t)
+	tx, err := pool.Begin(t.Context())
+	livetest.Check(t, err)
+	defer func() { _ = tx.Rollback(t.Context()) }() // fails after the commit
+	livetest.Exec(t, tx, "LOCK TABLE daybook.schedules IN EXCLUSIVE MODE")
+	app := start(t, newApp(t, pool, func(app *daybook.App) {
+		registerShop(app)
+		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Run: func(context.Context, schedule.Firing) error { return nil }})
+	}))
+	livetest.Until(t, pool, "registration waits", "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation')")
+	place(t, app, "1")
+	livetest.Check(t, waitIdle(t, app))
+	livetest.Check(t, tx.Commit(t.Context()))
+	livetest.Until(t, pool, "the job is registered", "SELECT count(*) = 1 FROM daybook.schedules")
 }

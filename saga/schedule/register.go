@@ -110,7 +110,7 @@ func (r *Runner) define(ctx context.Context, list []known, redefine bool) error 
 		return nil
 	}
 	jobs, tenants := columns(list)
-	err := pgx.BeginTxFunc(ctx, r.life.DB(r.pool), pgx.TxOptions{BeginQuery: briefly}, func(tx pgx.Tx) error {
+	err := pgx.BeginTxFunc(ctx, r.life.DB(r.pool), retried, func(tx pgx.Tx) error {
 		// One at a time: of two that add a schedule at once, the timer of one must not be later than the row of the other.
 		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, pgsql.LockKey("daybook schedules\x00"+r.cfg.Schema)); err != nil {
 			return err

@@ -74,6 +74,9 @@ func columns[K interface{ parts() (job, tenant string) }](keys []K) (jobs, tenan
 // stands still, and plans that were made for empty tables are not kept, nor compiled because they look dear.
 const briefly = `BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = 10000; SET LOCAL enable_seqscan = off; SET LOCAL jit = off`
 
+// retried begins a transaction that is repeated after a lock timeout. Waiting longer would block a shared connection.
+var retried = pgx.TxOptions{BeginQuery: briefly + `; SET LOCAL lock_timeout = 500`}
+
 func (r *Runner) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
 	return pgx.BeginTxFunc(ctx, r.work.Load(), pgx.TxOptions{BeginQuery: briefly}, f)
 }

@@ -30,7 +30,7 @@ func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 	jobs, tenants := columns(keys)
 	var started []begun
 	var soonest time.Duration
-	err := r.inTx(ctx, func(tx pgx.Tx) error {
+	err := pgx.BeginTxFunc(ctx, r.work.Load(), retried, func(tx pgx.Tx) error {
 		started = nil
 		rows, now, err := r.lockRows(ctx, tx, jobs, tenants)
 		if err != nil {
