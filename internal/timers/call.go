@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
 )
 
@@ -185,5 +186,5 @@ func away(err error) bool {
 	if errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) { // so says a handler that knows better
 		return true
 	}
-	return !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && service.Unavailable(err)
+	return pgsql.IsTransient(err) || !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && service.Unavailable(err)
 }

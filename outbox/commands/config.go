@@ -37,7 +37,7 @@ type Config struct {
 	// Lease is how long a dispatcher that fell silent keeps the others from taking over. Default 10 s.
 	Lease time.Duration
 	// WaitForHandler is how long after it was sent a command of an unknown type waits for a process that has its handler,
-	// as during a rolling deploy. The dispatcher gives up its lease meanwhile, so later commands wait too. Older commands
+	// as during a rolling deploy. The dispatcher gives up its lease meanwhile, so other commands wait too. Older commands
 	// fail. Default 0: they fail at once.
 	WaitForHandler time.Duration
 	// KeepOperations is how long an operation can be asked for after its end. Default 24 h.

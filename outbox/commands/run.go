@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
@@ -160,10 +162,12 @@ func (d *Dispatcher) waitOut(ctx context.Context, err error) bool {
 
 // ping checks that the database accepts writes. It changes no row.
 func (d *Dispatcher) ping(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	_, err := d.db.Exec(ctx, pgsql.Expand("UPDATE {schema}.operations SET revision = revision WHERE false", d.schema))
-	return err
+	return d.db.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { // a busy pool is not an outage
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err := conn.Exec(ctx, pgsql.Expand("UPDATE {schema}.operations SET revision = revision WHERE false", d.schema))
+		return err
+	})
 }
 
 // call passes a command to dispatch, which may take timeout. The number of calls, abandoned ones included, is bounded.
