@@ -32,7 +32,7 @@ func (s *Store) Run(ctx context.Context) error {
 			return task(ctx)
 		}
 		g.Go(func() error {
-			service.Periodic{Every: every, Logger: s.cfg.Logger, Failed: failed, Recovered: recovered, Do: do}.Run(ctx)
+			service.Periodic{Every: every, Logger: s.cfg.Logger, Failed: failed, Recovered: recovered, Critical: true, Do: do}.Run(ctx)
 			return nil
 		})
 	}

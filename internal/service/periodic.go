@@ -14,6 +14,7 @@ type Periodic struct {
 	Delayed           bool          // wait one interval before the first run
 	Logger            *slog.Logger
 	Failed, Recovered string // logged when the task starts and stops failing
+	Critical          bool   // log every failure as an error, instead of the first as a warning
 	Do                func(context.Context) error
 }
 
@@ -25,6 +26,8 @@ func (p Periodic) Run(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 			return
+		case err != nil && p.Critical:
+			p.Logger.Error(p.Failed, "error", err.Error())
 		case err != nil && !failing:
 			p.Logger.Warn(p.Failed, "error", err.Error())
 		case err == nil && failing:
