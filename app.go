@@ -53,7 +53,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	cfg.setDefaults()
 	a := &App{pool: pool, cfg: cfg, phase: starting, opening: make(chan struct{}, 1)}
 	a.checkWiring = sync.OnceValue(a.seal)
-	a.wiring = wiring{routes: slices.Clone(cfg.Store.Routes), inboxes: map[string]*inbox.Inbox{}}
+	a.wiring = wiring{inboxes: map[string]*inbox.Inbox{}}
 
 	busConfig := bus.Config{Logger: cfg.Logger} // deadlines come from contexts, so the bus keeps real time
 	a.bus = bus.New(busConfig)                  // lets registration go on if the middleware is invalid

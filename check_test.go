@@ -9,6 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/outbox"
@@ -23,6 +25,7 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 	pool := postgrestest.Empty(t)
 	app := daybook.New(pool, daybook.Config{
 		MaxConns: 3, Roles: []daybook.Role{"wroker", daybook.Messaging}, Projections: projection.Config{BatchSize: -1},
+		Store: postgres.Config{Routes: []eventstore.Route{{Topic: "unsent"}}},
 	})
 	orders := daybook.Aggregate(app, OrderType)
 	daybook.Aggregate(app, OrderType)
@@ -47,7 +50,7 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 		wantError(t, err, "Config.MaxConns: 3", `"wroker"`, "BatchSize: -1", `aggregate "order" is registered twice`,
 			"order.place-again", "not from this App", `"order_status" version 1 is registered twice`, "argument 3 is nil",
 			`StoreSchema: "other"`, "unversioned", "Bad Name", "Ship", "definition 2 is nil", `"daily"`, "the broker is nil",
-			"reserved", "second broker", "two routes", `"odrers"`, "inbox")
+			"reserved", "second broker", "two routes", `"odrers"`, "inbox", `"unsent"`)
 		if _, ok := errors.AsType[*saga.DefinitionError](err); !ok {
 			t.Error("the list hides the types of its errors")
 		}

@@ -129,6 +129,9 @@ func (c *Config) validate() error {
 			errs = append(errs, fmt.Errorf("Config.Roles: %q is unknown: use one of %q", role, known))
 		}
 	}
+	for _, route := range c.Store.Routes {
+		errs = append(errs, fmt.Errorf("Config.Store.Routes: topic %q would have no broker: pass the route to App.PublishRoute instead", route.Topic))
+	}
 	storeLimit := c.MaxConns - 1
 	if c.hasWorkers() {
 		storeLimit -= service.MinConns
