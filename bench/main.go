@@ -86,6 +86,7 @@ var groups = []group{
 	{"read", readFigures},
 	{"latency", latencyFigures},
 	{"views", viewFigures},
+	{"fanout", fanoutFigures},
 	{"hot", hotFigures},
 	{"commands", commandFigures},
 	{"stream", streamFigures},
@@ -133,7 +134,7 @@ func run(ctx context.Context, only string) error {
 		figures = append(figures, list...)
 	}
 	if !known {
-		return fmt.Errorf("bench: no group %q; there are append, read, latency, views, hot, commands, stream, streamlatency, relays, letters, timers, sagas", only)
+		return fmt.Errorf("bench: no group %q; there are append, read, latency, views, fanout, hot, commands, stream, streamlatency, relays, letters, timers, sagas", only)
 	}
 	return write(figures, only == "")
 }

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// connectionFigures samples the connections of an App under load, and of a standby from its start.
+func connectionFigures(ctx context.Context, e *env) ([]figure, error) {
+	active, stop, err := startLargeApp(ctx, e, "active")
+	if err != nil {
+		return nil, err
+	}
+	defer stop()
+	if err := loadLargeApp(ctx, active); err != nil { // it now owns every lease
+		return nil, err
+	}
+	_, stopStandby, err := startLargeApp(ctx, e, "standby")
+	if err != nil {
+		return nil, err
+	}
+	defer stopStandby()
+	activePeaks, standbyPeaks := make([]float64, rounds), make([]float64, rounds)
+	for i := range rounds {
+		loaded := make(chan error, 1)
+		go func() { loaded <- loadLargeApp(ctx, active) }()
+		for len(loaded) == 0 && backoff.Sleep(ctx, 10*time.Millisecond) {
+			var a, s float64
+			err := e.pool.QueryRow(ctx, `SELECT count(*) FILTER (WHERE application_name = 'active'),
+				count(*) FILTER (WHERE application_name = 'standby') FROM pg_stat_activity`).Scan(&a, &s)
+			if err != nil {
+				return nil, err
+			}
+			activePeaks[i], standbyPeaks[i] = max(activePeaks[i], a), max(standbyPeaks[i], s)
+		}
+		if err := <-loaded; err != nil {
+			return nil, err
+		}
+	}
+	return []figure{
+		newFigure("fanout", "peak connections, 120 views and 3 sagas", "", "the default MaxConns", 16, false, activePeaks),
+		newFigure("fanout", "peak connections of a standby", "", "a fixed limit", 4, false, standbyPeaks),
+	}, nil
+}
+
+// startLargeApp runs 120 views and 3 sagas. All its connections have name as their application_name.
+func startLargeApp(ctx context.Context, e *env, name string) (app *daybook.App, stop func(), err error) {
+	cfg := e.pool.Config()
+	cfg.ConnConfig.RuntimeParams["application_name"] = name
+	pool, err := pgxpool.NewWithConfig(ctx, cfg)
+	if err != nil {
+		return nil, nil, err
+	}
+	app = daybook.New(pool, daybook.Config{Logger: slog.New(slog.DiscardHandler)})
+	daybook.Command(app, "trip.move", daybook.Aggregate(app, tripType), func(c move, _ int) ([]moved, error) { return []moved{{c.Leg}}, nil })
+	views, _ := fanoutViews(120, 0)
+	app.Project(views...)
+	for i := range 3 {
+		send := saga.Send(func(t trip) (string, move) { return fmt.Sprint(t.ID, "-", i), move{Trip: t.ID} })
+		app.Sagas(saga.Define(saga.Process[trip]{
+			Name: fmt.Sprint("trip", i), Version: 1, Events: tripEvents, Start: saga.StartOn(beginTrip),
+			Steps: []saga.Step[trip]{{Name: "leg", Send: send, Undo: send, Deadline: time.Hour, Succeeded: []saga.Answer[trip]{saga.On(trip.moved)}}},
+		}))
+	}
+	if err := app.Migrate(ctx); err != nil {
+		pool.Close()
+		return nil, nil, err
+	}
+	stopApp := meanwhile(ctx, func(ctx context.Context) error { return app.Run(ctx) })
+	return app, func() { stopApp(); app.Close(); pool.Close() }, nil
+}
+
+// loadLargeApp gives every view and saga work from 32 callers, and waits until it is done.
+func loadLargeApp(ctx context.Context, app *daybook.App) error {
+	count, err := counter.Catalog().Encode(counted{Cents: 1})
+	if err != nil {
+		return err
+	}
+	booking, err := tripEvents.Encode(booked{Legs: 1})
+	if err != nil {
+		return err
+	}
+	var g errgroup.Group
+	g.SetLimit(32)
+	for range trips {
+		g.Go(func() error {
+			id := fmt.Sprint(benchRun.Add(1))
+			_, err := app.Store().Append(ctx, eventstore.To(counter.Stream(id), eventstore.NoStream, count),
+				eventstore.To(eventstore.NewStreamID("booking", id), eventstore.NoStream, booking))
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	return app.WaitIdle(ctx)
+}
