@@ -88,8 +88,11 @@ func (op LeaseOp) Run(ctx context.Context, db pgsql.DB, requests ...LeaseRequest
 	if writes { // the role's default isolation may be any
 		b.Queue("begin isolation level read committed read write")
 	}
-	if op == Advance { // if a crash undoes it, the same events are skipped again
-		b.Queue("SELECT set_config('synchronous_commit', 'off', true), set_config('plan_cache_mode', 'force_generic_plan', true)")
+	if op == Advance {
+		// If a crash undoes it, the same events are skipped again. It runs often, so it keeps one plan, which must use the
+		// index even if the table was small when it was analysed.
+		b.Queue(`SELECT set_config('synchronous_commit', 'off', true), set_config('plan_cache_mode', 'force_generic_plan', true),
+       set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`)
 	}
 	results := make([]LeaseResult, len(requests))
 	sql := pgsql.Expand(string(op), requests[0].Store)
