@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +23,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pgserver"
 )
+
+const reportFile = "figures.json"
 
 // rounds is how often each pair is measured, in turns.
 const rounds = 5
@@ -136,7 +137,7 @@ func run(ctx context.Context, only string) error {
 	if !known {
 		return fmt.Errorf("bench: no group %q; there are append, read, latency, views, fanout, hot, commands, stream, streamlatency, relays, letters, timers, sagas", only)
 	}
-	return write(figures, only == "")
+	return write(figures, only)
 }
 
 func runGroup(ctx context.Context, server *pgserver.Server, g group) ([]figure, error) {
@@ -176,7 +177,8 @@ func freshDatabase(ctx context.Context, server *pgserver.Server, name string) (*
 	return pool, errors.Join(postgres.Migrate(ctx, pool, postgres.MigrateConfig{}))
 }
 
-func write(figures []figure, all bool) error {
+// write stores the report. A run of one group replaces only that group's figures.
+func write(figures []figure, only string) error {
 	short := 0
 	for _, f := range figures {
 		if !f.OK {
@@ -184,12 +186,22 @@ func write(figures []figure, all bool) error {
 		}
 	}
 	fmt.Printf("%d figures, %d short\n", len(figures), short)
-	if !all {
-		return nil // a part must not replace the whole report
+	if only != "" {
+		var stored []figure
+		data, err := os.ReadFile(reportFile)
+		if err == nil {
+			err = json.Unmarshal(data, &stored)
+		}
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("bench: read %s: %w", reportFile, err)
+		}
+		figures = append(slices.DeleteFunc(stored, func(f figure) bool { return f.Group == only }), figures...)
+		rank := func(f figure) int { return slices.IndexFunc(groups, func(g group) bool { return g.name == f.Group }) }
+		slices.SortStableFunc(figures, func(a, b figure) int { return rank(a) - rank(b) })
 	}
 	data, err := json.MarshalIndent(figures, "", "  ")
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join("figures.json"), append(data, '\n'), 0o644)
+	return os.WriteFile(reportFile, append(data, '\n'), 0o644)
 }
