@@ -48,7 +48,7 @@ func (a *App) Migrate(ctx context.Context) error {
 		return err
 	}
 	installSagas := func(dryRun bool) error {
-		ctx := flow.WithHooks(ctx, flow.Hooks{RequireStart: true, DryRun: dryRun})
+		ctx := flow.WithHooks(ctx, flow.Hooks{RequireStart: true, RefuseRename: true, DryRun: dryRun})
 		return saga.Schema(a.cfg.Schema).Install(ctx, pool, a.wiring.sagas...)
 	}
 	// Check everything before installing anything: a new saga version stops the old one from taking events.
@@ -139,6 +139,9 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		return err
 	}
 	if err := a.checkInstalled(ctx, pool, r.store); err != nil {
+		return err
+	}
+	if err := a.warnOfInactiveSagas(ctx, pool); err != nil {
 		return err
 	}
 	r.workers, err = a.newWorkers(sources{

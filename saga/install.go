@@ -55,7 +55,7 @@ func (s Schema) Install(ctx context.Context, pool *pgxpool.Pool, definitions ...
 	// Checks and waits come first: the writes lock rows that running managers need.
 	starts := make([]eventstore.Position, len(names))
 	for n, name := range names {
-		starts[n], err = startPosition(ctx, tx, store.Store{Schema: schema, Saga: name}, versions[name])
+		starts[n], err = startPosition(ctx, tx, store.Store{Schema: schema, Saga: name}, versions)
 		if _, refused := errors.AsType[*DefinitionError](err); err != nil && !refused {
 			return err
 		}

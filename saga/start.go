@@ -32,11 +32,17 @@ func withStart(d Definition, start flow.Start) Definition {
 }
 
 // startPosition returns the first checkpoint of a saga. It is zero for one that is already installed.
-func startPosition(ctx context.Context, tx pgx.Tx, st store.Store, versions []flow.Parts) (start eventstore.Position, err error) {
+func startPosition(ctx context.Context, tx pgx.Tx, st store.Store, all map[string][]flow.Parts) (start eventstore.Position, err error) {
 	if ok, err := registered(ctx, tx, st); ok || err != nil {
 		return start, err
 	}
-	switch declared, hooks := flow.StartOf(versions), flow.HooksOf(ctx); {
+	versions, hooks := all[st.Saga], flow.HooksOf(ctx)
+	if hooks.RefuseRename {
+		if err := checkRename(ctx, tx, st, all); err != nil {
+			return start, err
+		}
+	}
+	switch declared := flow.StartOf(versions); {
 	case declared == flow.FromNow && !hooks.DryRun:
 		return st.AwaitHead(ctx, tx)
 	case declared != 0 || !hooks.RequireStart:
@@ -49,7 +55,7 @@ func startPosition(ctx context.Context, tx pgx.Tx, st store.Store, versions []fl
 	}
 	return start, &DefinitionError{
 		Saga: st.Saga, Version: newest.Version(),
-		Reason: fmt.Sprintf("it is new or renamed, and would send commands for the %q events that are already stored", found),
+		Reason: fmt.Sprintf("it is new, and would send commands for the %q events that are already stored", found),
 		Remedy: "write app.Sagas(saga.FromNow(definition)) to ignore them, or app.Sagas(saga.FromBeginning(definition)) to process them",
 	}
 }

@@ -40,6 +40,7 @@ func StartOf(versions []Parts) (start Start) {
 // Hooks lets other packages of this module change saga.Install without public options.
 type Hooks struct {
 	RequireStart bool // Install refuses a new saga without a start position if events would start it
+	RefuseRename bool // Install refuses a new saga that may replace one that is not retired
 	DryRun       bool // Install only checks
 }
 

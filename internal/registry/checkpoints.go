@@ -63,3 +63,15 @@ func ParkedChanged(ctx context.Context, tx pgx.Tx, ref Ref, segment int, fence b
 UPDATE {schema}.segments SET parked_rev = parked_rev + 1, epoch = epoch + $4::bool::int
  WHERE consumer = $1 AND version = $2 AND segment = $3`, segment, fence)
 }
+
+// Pause fences a consumer and stops all workers from taking it. Its leases stay reserved for a minute, because a worker
+// that is waiting for the segment's lock has already read the old state.
+func Pause(ctx context.Context, tx pgx.Tx, ref Ref, reason string) error {
+	if err := Fence(ctx, tx, ref); err != nil {
+		return err
+	}
+	return ref.exec(ctx, tx, `
+WITH reserved AS (
+  UPDATE {schema}.segments SET owner = 'operator', expires_at = clock_timestamp() + interval '1 minute' WHERE consumer = $1 AND version = $2)
+UPDATE {schema}.consumers SET state = 'paused', reason = $3, since = clock_timestamp() WHERE consumer = $1 AND version = $2`, reason)
+}

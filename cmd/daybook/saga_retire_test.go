@@ -1,0 +1,18 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/saga"
+)
+
+func TestRetireSaga(t *testing.T) {
+	t.Parallel()
+	d := newDepot(t)
+	livetest.Check(t, saga.Install(t.Context(), d.pool, deliveriesOf(1)))
+	d.wantError(1, "--reason is missing", "retire", "delivery")
+	d.wantError(exitRefused, `no saga "none" is installed`, "retire", "none", "--reason", "x")
+	wantIn(t, d.run("retire", "delivery", "--reason", "removed", "--actor", "ann"), "delivery is retired")
+	wantIn(t, livetest.Ask[string](t, d.pool, "SELECT reason FROM daybook.consumers WHERE consumer = 'saga-delivery'"), "retired by ann: removed")
+}

@@ -1,0 +1,33 @@
+package saga
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/saga/internal/store"
+)
+
+// checkRename refuses a new saga while an active one that may read its start events is missing from all. Both names would
+// process those events, during a rolling deployment or after a rollback.
+func checkRename(ctx context.Context, db pgsql.DB, st store.Store, all map[string][]flow.Parts) error {
+	installed, err := store.ListInstalled(ctx, db, st.Schema)
+	if err != nil {
+		return fmt.Errorf("saga: list the installed sagas: %w", err)
+	}
+	newest := all[st.Saga][len(all[st.Saga])-1]
+	starts := func(eventType string) bool { return slices.Contains(newest.StartTypes, eventType) }
+	for _, old := range installed {
+		if all[old.Name] == nil && !old.Retired && (len(old.Types) == 0 || slices.ContainsFunc(old.Types, starts)) {
+			return &DefinitionError{
+				Saga: st.Saga, Version: newest.Version(),
+				Reason: fmt.Sprintf("it is new while the installed %q is not registered, and a renamed saga would send its commands twice", old.Name),
+				Remedy: fmt.Sprintf("keep the name %q, or run `daybook saga retire %[1]s` if that saga was removed; "+
+					"if it belongs to another application, install the new one with saga.Install", old.Name),
+			}
+		}
+	}
+	return nil
+}
