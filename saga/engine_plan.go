@@ -208,8 +208,11 @@ func (m *processMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow
 }
 
 func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) (flow.Effects, error) {
+	err := m.Mismatch(i)
+	if err != nil {
+		return flow.Effects{}, err
+	}
 	c := &course{recorder: record(ctx, prep, i, in), m: m}
-	var err error
 	switch {
 	case in.Action != nil:
 		err = c.action()

@@ -119,6 +119,8 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 		err = m.event(fx, in.Payload)
 	case in.Reply != nil:
 		err = m.reply(fx, in.Origin, *in.Reply)
+	case in.Timer != "" && len(m.timers[in.Timer]) == 0:
+		err = mismatchError(i, "timer", in.Timer)
 	case in.Timer != "":
 		fx.note("timer", "", in.Timer)
 		err = fx.run(m.timers[in.Timer], reacted{})

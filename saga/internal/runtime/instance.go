@@ -95,7 +95,7 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, s input)
 
 // react applies an input, or buffers it if the instance cannot process it now.
 func (t *txn) react(ctx context.Context, in *instance, s input) error {
-	if in.machine != nil && in.PausedAt == nil && in.Buffered == 0 {
+	if in.machine != nil && in.PausedAt == nil && in.Buffered == 0 && !t.mismatched(in) {
 		return t.apply(ctx, in, s)
 	}
 	encoded, err := store.EncodeInput(s.Input, s.causation)
@@ -106,6 +106,16 @@ func (t *txn) react(ctx context.Context, in *instance, s input) error {
 	t.markChanged(in, s.index)
 	t.counts[Held]++
 	return nil
+}
+
+// mismatched reports a definition that was changed under the instance's version. The inputs are then buffered, and the
+// poller retries them until the definition is restored. An instance that has reacted in this transaction is not mismatched.
+func (t *txn) mismatched(in *instance) bool {
+	if in.changed {
+		return len(in.buffer) > 0
+	}
+	m, ok := in.machine.(interface{ Mismatch(*flow.Instance) error })
+	return ok && t.safely(in.restore) == nil && m.Mismatch(in.state) != nil
 }
 
 // apply runs the reaction to an input.
