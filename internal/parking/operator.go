@@ -2,11 +2,11 @@ package parking
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
@@ -43,17 +43,24 @@ func (o Owner) Reopen(ctx context.Context, tx pgx.Tx, l Letter, by By) (ok bool,
 
 // Plan is a new redrive.
 type Plan struct {
-	ID                  uuid.UUID
-	Selection           string
-	Letters             []pgtype.UUID // in the order of their redrive
+	ID        uuid.UUID
+	Selection string
+	// Query, with Args, returns one row whose column "letters" has the IDs in the order of their redrive. They stay on the
+	// server. Result lists the columns of that row that the caller wants.
+	Query, Result       string
+	Args                []any
 	Rate                float64
 	Canary, MaxFailures int // MaxFailures 0 means any number
 }
 
-// CreatePlan stores a redrive and records it with each of its dead letters.
-func (o Owner) CreatePlan(ctx context.Context, tx pgx.Tx, p Plan, by By) error {
-	_, err := tx.Exec(ctx, o.sql(createPlanSQL), o.Consumer, o.Version, p.ID, by.Actor, by.Reason, p.Selection, p.Rate, p.Canary, p.MaxFailures, p.Letters)
-	return err
+// CreatePlan stores a redrive, records it with each of its dead letters, and returns p.Result.
+func (o Owner) CreatePlan(ctx context.Context, tx pgx.Tx, p Plan, by By) pgx.Row {
+	var parts []any
+	for _, arg := range []any{o.Consumer, o.Version, p.ID, by.Actor, by.Reason, p.Selection, p.Rate, p.Canary, p.MaxFailures} {
+		p.Args = append(p.Args, arg)
+		parts = append(parts, len(p.Args))
+	}
+	return tx.QueryRow(ctx, o.sql(fmt.Sprintf(createPlanSQL, append(parts, p.Query, p.Result)...)), p.Args...)
 }
 
 // CancelPlan cancels a redrive and reports whether it was running.
@@ -73,16 +80,20 @@ func Prune(ctx context.Context, tx pgx.Tx, schema string, age time.Duration, lim
 }
 
 const createPlanSQL = `
-WITH items AS (
+WITH selected AS MATERIALIZED (%[10]s),
+items AS (
   INSERT INTO {schema}.redrive_items (redrive, item, letter, topic, sequence, partition)
-  SELECT $3::uuid, u.item, l.letter, l.topic, l.sequence, l.partition FROM unnest($10::uuid[]) WITH ORDINALITY AS u(letter, item),
+  SELECT $%[3]d::uuid, u.item, l.letter, l.topic, l.sequence, l.partition
+    FROM unnest((SELECT letters FROM selected)) WITH ORDINALITY AS u(letter, item),
          LATERAL (SELECT * FROM {schema}.letters x WHERE x.letter = u.letter LIMIT 1) l
   RETURNING letter),
+plan AS (
+  INSERT INTO {schema}.redrives (consumer, version, redrive, actor, reason, selection, rate, canary, most, items)
+  VALUES ($%[1]d, $%d, $%d, $%d, $%d, $%d, $%d, $%d, $%d, (SELECT count(*) FROM items)) RETURNING *),
 audited AS (
   INSERT INTO {schema}.letter_actions (consumer, version, redrive, actor, reason, what, letter)
-  SELECT $1::text, $2::int, $3::uuid, $4::text, $5::text, 'redrive', letter FROM items)
-INSERT INTO {schema}.redrives (consumer, version, redrive, actor, reason, selection, rate, canary, most, items)
-VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, (SELECT count(*) FROM items))`
+  SELECT p.consumer, p.version, p.redrive, p.actor, p.reason, 'redrive', i.letter FROM plan p, items i)
+SELECT %[11]s FROM selected`
 
 const cancelPlanSQL = `
 WITH r AS (UPDATE {schema}.redrives SET state = 'cancelled', ended_at = clock_timestamp() WHERE redrive = $1 AND state = 'running' RETURNING *)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/testscale"
@@ -103,7 +102,7 @@ func TestReadingIsBounded(t *testing.T) {
 	sql, args = One(some.ID).matchSQL(owner, "first")
 	w.wantIndex("one letter", sql, args)
 	w.wantIndex("owners", ownersSQL, []any{"", fingerprint, "", ""})
-	_ = owner.CreatePlan(t.Context(), indexedTx{w: w}, parking.Plan{Letters: []pgtype.UUID{{Bytes: some.ID, Valid: true}}}, ann.by())
+	_ = owner.CreatePlan(t.Context(), indexedTx{w: w}, parking.Plan{Query: sql, Args: args, Result: "total"}, ann.by())
 	_, _ = owner.Discard(t.Context(), indexedTx{w: w}, some.stored(), ann.by())
 	_, _, _ = owner.Reopen(t.Context(), indexedTx{w: w}, gone.stored(), ann.by())
 	w.wantIndex("later letter", letterAtSQL, []any{"orders", 1, "", 5})
@@ -131,6 +130,11 @@ type indexedTx struct {
 func (tx indexedTx) Exec(_ context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	tx.w.wantIndex(sql, sql, args)
 	return pgconn.CommandTag{}, pgx.ErrTxClosed
+}
+
+func (tx indexedTx) QueryRow(_ context.Context, sql string, args ...any) pgx.Row {
+	tx.w.wantIndex(sql, sql, args)
+	return nil
 }
 
 var scans = regexp.MustCompile(`Seq Scan on (letters|events\w*|redrive_items|letter_actions|outbox\w*)`)

@@ -68,19 +68,22 @@ func (l *Letters) Redrive(ctx context.Context, s Selection, o Options) (Plan, er
 		if err := bulk.Lock(ctx, tx, fmt.Sprintf("%s\x1f%s\x1f%d", l.lockName("redrive"), owner.Consumer, owner.Version)); err != nil {
 			return err
 		}
-		m, err := l.match(ctx, tx, "redrive", s, owner, "first AND NOT planned", o.Expect)
-		switch {
+		var m Preview
+		query, args := s.matchSQL(owner, "first AND NOT planned")
+		err = owner.CreatePlan(ctx, tx, parking.Plan{
+			ID: id, Selection: s.String(), Query: query, Args: args, Result: "total, not_first, planned",
+			Rate: o.Rate, Canary: min(o.Canary, math.MaxInt32), MaxFailures: min(max(cmp.Or(o.MaxFailures, 1), 0), math.MaxInt32),
+		}, o.by()).Scan(&m.Letters, &m.NotFirst, &m.Planned)
+		empty := m.Letters == m.NotFirst+m.Planned
+		switch err := cmp.Or(err, s.checkCount("redrive", m.Letters, o.Expect)); { // an error rolls the plan back
 		case err != nil:
 			return err
-		case len(m.ids) == 0 && s.filter == nil:
+		case empty && s.filter == nil:
 			return l.inTheWay(ctx, tx, s.letter)
-		case len(m.ids) == 0:
+		case empty:
 			return refuse("redrive", uuid.Nil, "of %d letters selected %d are behind others of their sequences and %d in plans that are running", m.Letters, m.NotFirst, m.Planned)
 		}
-		return owner.CreatePlan(ctx, tx, parking.Plan{
-			ID: id, Selection: s.String(), Letters: m.ids, Rate: o.Rate, Canary: min(o.Canary, math.MaxInt32),
-			MaxFailures: min(max(cmp.Or(o.MaxFailures, 1), 0), math.MaxInt32),
-		}, o.by())
+		return nil
 	})
 	if err != nil {
 		return Plan{}, err

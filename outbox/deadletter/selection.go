@@ -1,6 +1,7 @@
 package deadletter
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -115,18 +116,20 @@ type matches struct {
 func (l *Letters) match(ctx context.Context, tx pgx.Tx, operation string, s Selection, o parking.Owner, keep string, expect int) (m matches, err error) {
 	m.Consumer, m.Version = o.Consumer, o.Version
 	sql, args := s.matchSQL(o, keep)
-	switch err := tx.QueryRow(ctx, l.sql(sql), args...).Scan(&m.Letters, &m.NotFirst, &m.Planned, &m.Queued, &m.ids); {
+	err = tx.QueryRow(ctx, l.sql(sql), args...).Scan(&m.Letters, &m.NotFirst, &m.Planned, &m.Queued, &m.ids)
+	return m, cmp.Or(err, s.checkCount(operation, m.Letters, expect))
+}
+
+func (s Selection) checkCount(operation string, selected, expect int) error {
+	switch err := bulk.Confirmed(selected, expect, "letters"); {
 	case err != nil:
-		return m, err
-	case m.Letters == 0 && s.filter == nil:
-		return m, refuse(operation, s.letter, "it is no longer open")
-	case m.Letters == 0:
-		return m, fmt.Errorf("%w: no open letter of %s", ErrNotFound, s)
+		return refuse(operation, uuid.Nil, "%v", err)
+	case selected == 0 && s.filter == nil:
+		return refuse(operation, s.letter, "it is no longer open")
+	case selected == 0:
+		return fmt.Errorf("%w: no open letter of %s", ErrNotFound, s)
 	}
-	if err := bulk.Confirmed(m.Letters, expect, "letters"); err != nil {
-		return m, refuse(operation, uuid.Nil, "%v", err)
-	}
-	return m, nil
+	return nil
 }
 
 // matchSQL offers keep three columns: nth, first (the key is blocked at this dead letter) and planned (a running plan has the key).
@@ -149,8 +152,8 @@ m AS MATERIALIZED (
     FROM {schema}.letters l
     LEFT JOIN {schema}.parked p ON p.consumer = l.consumer AND p.version = l.version AND p.topic = l.topic AND p.sequence = l.sequence
    WHERE %s AND %s)
-SELECT count(*), count(*) FILTER (WHERE NOT first), count(*) FILTER (WHERE first AND planned), coalesce(sum(queued), 0)::bigint,
-       array_agg(letter ORDER BY nth) FILTER (WHERE %s) FROM m`, owner, q.Indexed, q.Residual, keep), q.Args
+SELECT count(*) AS total, count(*) FILTER (WHERE NOT first) AS not_first, count(*) FILTER (WHERE first AND planned) AS planned,
+       coalesce(sum(queued), 0)::bigint, array_agg(letter ORDER BY nth) FILTER (WHERE %s) AS letters FROM m`, owner, q.Indexed, q.Residual, keep), q.Args
 }
 
 // resolve finds the one consumer and version that a selection is of.
