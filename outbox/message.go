@@ -138,16 +138,9 @@ func prepare(ctx context.Context, messages []Message) (columns, error) {
 		r.tenants, r.actors = append(r.tenants, e.Metadata.Tenant), append(r.actors, e.Metadata.Actor)
 		r.correlations, r.causations = append(r.correlations, e.Metadata.CorrelationID), append(r.causations, e.Metadata.CausationID)
 		// Without data a row would be one of events.
-		r.headers, r.data = append(r.headers, notNil(headers)), append(r.data, notNil(e.Data))
+		r.headers, r.data = append(r.headers, pgsql.NotNull(headers)), append(r.data, pgsql.NotNull(e.Data))
 	}
 	return r, nil
-}
-
-func notNil(b []byte) []byte {
-	if b == nil {
-		return []byte{}
-	}
-	return b
 }
 
 // complete returns the message as the event that it is stored like.

@@ -13,7 +13,6 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/internal/keydetail"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
@@ -123,7 +122,7 @@ func (p *plan) queueOutcome(b *pgx.Batch) {
 		sql = p.sql.storeOutcomeOne
 	}
 	b.Queue(sql, o.claim.Scope, o.claim.Key, pgtype.UUID{Bytes: o.claim.Call, Valid: true}, o.request, int16(o.outcome.Kind), o.outcome.Code,
-		o.outcome.Text, o.outcome.ContentType, appendsql.NotNull(o.outcome.Result), streams, versions, events, p.at,
+		o.outcome.Text, o.outcome.ContentType, pgsql.NotNull(o.outcome.Result), streams, versions, events, p.at,
 	).Query(func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, []any{&o.stored}, func() error { return nil })
 		return err

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -121,7 +121,7 @@ func (s *Snapshots) rest(ctx context.Context, stream eventstore.StreamID, page e
 func (s *Snapshots) Save(ctx context.Context, snap snapshot.Snapshot, keep int) error {
 	stream, b := snap.Stream.String(), s.batch()
 	b.Queue(s.store.sql.snapshotSave, stream, snap.Fingerprint, int64(snap.Version),
-		snap.Position.Ordinal(), snap.ContentType, appendsql.NotNull(snap.Data), snap.TakenAt)
+		snap.Position.Ordinal(), snap.ContentType, pgsql.NotNull(snap.Data), snap.TakenAt)
 	b.Queue(s.store.sql.snapshotTrim, stream, snap.Fingerprint, max(keep, 1)-1)
 	if err := s.store.pool.SendBatch(ctx, b).Close(); err != nil {
 		return fmt.Errorf("postgres: save snapshot of %q: %w", snap.Stream, err)

@@ -89,7 +89,7 @@ func (w *heldRows) add(h Held) {
 	w.types, w.schemas, w.flags = append(w.types, e.Type), append(w.schemas, int32(e.SchemaVersion)), append(w.flags, int32(e.Flags))
 	w.contentTypes, w.tenants = append(w.contentTypes, e.ContentType), append(w.tenants, e.Metadata.Tenant)
 	w.correlations, w.causations = append(w.correlations, e.Metadata.CorrelationID), append(w.causations, e.Metadata.CausationID)
-	w.actors, w.headers, w.data = append(w.actors, e.Metadata.Actor), append(w.headers, headersOf(e)), append(w.data, notNil(e.Data))
+	w.actors, w.headers, w.data = append(w.actors, e.Metadata.Actor), append(w.headers, headersOf(e)), append(w.data, pgsql.NotNull(e.Data))
 	w.recorded = append(w.recorded, e.RecordedAt)
 }
 

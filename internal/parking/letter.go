@@ -123,21 +123,14 @@ func columnsOf(e eventstore.RecordedEvent) []any {
 	}
 	return []any{
 		e.ID, stream, int64(e.Version), e.Type, int32(e.SchemaVersion), int32(e.Flags), e.ContentType, e.Metadata.Tenant,
-		e.Metadata.CorrelationID, e.Metadata.CausationID, e.Metadata.Actor, headersOf(e), notNil(e.Data), e.RecordedAt,
+		e.Metadata.CorrelationID, e.Metadata.CausationID, e.Metadata.Actor, headersOf(e), pgsql.NotNull(e.Data), e.RecordedAt,
 	}
 }
 
 // headersOf is the stored form. Headers came from there, so that encoding them cannot fail.
 func headersOf(e eventstore.RecordedEvent) []byte {
 	h, _ := eventstore.EncodeHeaders(e.Metadata.Headers)
-	return notNil(h)
-}
-
-func notNil(b []byte) []byte {
-	if b == nil {
-		return []byte{}
-	}
-	return b
+	return pgsql.NotNull(h)
 }
 
 // openLetterSQL asks for a range in the order of the index of open letters, which no other index gives.

@@ -15,6 +15,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // envPatience bounds how long a server named by a URL may take to answer.
@@ -70,7 +72,7 @@ func ping(ctx context.Context, text string, patience time.Duration) (string, err
 		if !errors.As(err, &pg) || pg.Code != "57P03" {
 			return "", err
 		}
-		if !pause(ctx, 50*time.Millisecond) {
+		if !backoff.Sleep(ctx, 50*time.Millisecond) {
 			return "", err
 		}
 	}
@@ -85,18 +87,6 @@ func pingOnce(ctx context.Context, text string) (string, error) {
 	// The connection has done its work; how it ends does not matter.
 	_ = conn.Close(ctx)
 	return version, nil
-}
-
-// pause waits and says whether the context still lives.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
 }
 
 // freePort asks the system for a port nobody listens on. Somebody may take it

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 const (
@@ -176,7 +178,7 @@ func awaitContainer(ctx context.Context, engine, name, password, database string
 		if err == nil {
 			return Handle{URL: u, Detail: fmt.Sprintf("%s container %s, version %s at 127.0.0.1:%d", filepath.Base(engine), name, version, port)}, nil
 		}
-		if !pause(ctx, 100*time.Millisecond) {
+		if !backoff.Sleep(ctx, 100*time.Millisecond) {
 			return Handle{}, fmt.Errorf("container %s: no connection to 127.0.0.1:%d: %w", name, port, redact(err, password))
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // keptDatabase is the database of the kept server that programs use.
@@ -187,7 +189,7 @@ func (k *kept) lock(ctx context.Context) (func(), error) {
 		return nil, noFolder(err)
 	}
 	for !tryLock(f) {
-		if !pause(ctx, 20*time.Millisecond) {
+		if !backoff.Sleep(ctx, 20*time.Millisecond) {
 			return nil, errors.Join(fmt.Errorf("another command holds %s: %w", f.Name(), ctx.Err()), f.Close())
 		}
 	}
@@ -273,7 +275,7 @@ func (k *kept) await(ctx context.Context, state keptState) (string, error) {
 	defer cancel()
 	for {
 		version, err := pingOnce(ctx, localURL(state.Port, state.Password, "postgres"))
-		if err == nil || k.running() == 0 || !pause(ctx, 20*time.Millisecond) {
+		if err == nil || k.running() == 0 || !backoff.Sleep(ctx, 20*time.Millisecond) {
 			return version, err
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"strings"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // start runs the kept server through pg_ctl, which detaches it and waits until
@@ -30,7 +32,7 @@ func (k *kept) start(ctx context.Context, bin Binaries, state keptState) (keptSt
 		}
 		text, _ := os.ReadFile(k.log()) // an unreadable log is an empty one
 		early := &earlyExitError{how: err.Error(), log: string(text)}
-		if !early.leftovers() || time.Now().After(deadline) || !pause(ctx, 50*time.Millisecond) {
+		if !early.leftovers() || time.Now().After(deadline) || !backoff.Sleep(ctx, 50*time.Millisecond) {
 			return state, early
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // initdb makes a data folder owned by the account, for a superuser with the
@@ -109,7 +111,7 @@ func (s *Server) launch(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		if !pause(ctx, 10*time.Millisecond) {
+		if !backoff.Sleep(ctx, 10*time.Millisecond) {
 			stop := s.end(kill)
 			return fmt.Errorf("no connection to 127.0.0.1:%d: %w (%v)", s.port, redact(err, s.password), stop)
 		}
@@ -134,7 +136,7 @@ func (s *Server) end(send func(int) error) error {
 			}
 			forced = time.Now().Add(time.Second)
 		}
-		pause(context.Background(), 2*time.Millisecond)
+		backoff.Sleep(context.Background(), 2*time.Millisecond)
 	}
 	s.pid = 0
 	s.watcher.watch(0)
@@ -175,7 +177,7 @@ func waitGone(pid int, patience time.Duration) bool {
 		if time.Now().After(deadline) {
 			return false
 		}
-		pause(context.Background(), 10*time.Millisecond)
+		backoff.Sleep(context.Background(), 10*time.Millisecond)
 	}
 	return true
 }

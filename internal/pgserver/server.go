@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // Options describe a throw-away server. The zero value is a fast server for
@@ -181,7 +183,7 @@ func (s *Server) Restart(ctx context.Context) error {
 		switch {
 		case err == nil:
 			return nil
-		case errors.As(err, &early) && early.leftovers() && time.Now().Before(deadline) && pause(ctx, 50*time.Millisecond):
+		case errors.As(err, &early) && early.leftovers() && time.Now().Before(deadline) && backoff.Sleep(ctx, 50*time.Millisecond):
 		default:
 			return fmt.Errorf("pgserver: restart: %w", err)
 		}
@@ -222,7 +224,7 @@ func removeAll(dir string) error {
 		if err = os.RemoveAll(dir); err == nil {
 			return nil
 		}
-		pause(context.Background(), 20*time.Millisecond)
+		backoff.Sleep(context.Background(), 20*time.Millisecond)
 	}
 	return err
 }

@@ -14,3 +14,11 @@ type DB interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 }
+
+// NotNull returns s, or an empty slice in place of nil, which pgx would send as NULL.
+func NotNull[T any](s []T) []T {
+	if s == nil {
+		return []T{}
+	}
+	return s
+}

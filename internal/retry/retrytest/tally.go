@@ -63,20 +63,6 @@ func (t *Tally) Succeeded(attempt int) float64 {
 // ParkedShare is the share of all messages that were given up.
 func (t *Tally) ParkedShare() float64 { return t.share(func(e end) bool { return !e.delivered }) }
 
-// ParkedMessages are those that were given up, in order.
-func (t *Tally) ParkedMessages() []int {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	var parked []int
-	for message, e := range t.ends {
-		if !e.delivered {
-			parked = append(parked, message)
-		}
-	}
-	slices.Sort(parked)
-	return parked
-}
-
 // PerMessage is the number of attempts divided by the number of messages.
 func (t *Tally) PerMessage() float64 {
 	t.mu.Lock()

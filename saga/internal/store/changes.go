@@ -4,6 +4,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -50,7 +51,7 @@ func (c *Changes) Save(r Row, m flow.Machine, i *flow.Instance) error {
 	waits, retries := flow.WaitingSince(m, i)
 	row := []any{
 		r.Key, r.Run, r.Header.Version, string(i.State), i.Stuck.Reason, i.Stuck.Step, safetext.Clean(i.Stuck.Text), stuckSince(i.Stuck),
-		safetext.Clean(m.Awaits(i)), contentType, notNull(data), notNull(progress), r.Entries, r.Position, i.State.Over(), waits, retries,
+		safetext.Clean(m.Awaits(i)), contentType, pgsql.NotNull(data), pgsql.NotNull(progress), r.Entries, r.Position, i.State.Over(), waits, retries,
 	}
 	if r.New {
 		c.inserted.add(append(row, m.Kind(), i.StartedBy.String(), i.Tenant, i.CorrelationID, r.Began, i.StartedAt)...)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -26,7 +27,7 @@ func (c *Changes) Send(s Command) {
 		return
 	}
 	c.sent.add(s.ID.String(), s.From.Key, s.From.Run, s.Step, string(s.Direction), s.Intent, nullableID(s.Undoes), s.Type, s.Target,
-		s.ContentType, notNull(s.Data), s.Position)
+		s.ContentType, pgsql.NotNull(s.Data), s.Position)
 }
 
 // Close stops dispatchers from executing a command.

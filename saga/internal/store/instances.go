@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // ID identifies one run of an instance within its saga.
@@ -125,7 +126,7 @@ SELECT u.key, u.run, u.event FROM (SELECT * FROM unnest($2::text[], $3::int[], $
 // Annotate adds a history entry to a locked instance, and stores its stuck state, progress and pause. It needs no definition.
 func (s Store) Annotate(b *pgx.Batch, r Row, e flow.Entry) {
 	stuck := r.Header.Stuck
-	b.Queue(s.sql(annotateSQL), s.Saga, r.Key, r.Run, s.Now(), stuck.Reason, stuck.Step, stuck.Text, stuckSince(stuck), notNull(r.Progress),
+	b.Queue(s.sql(annotateSQL), s.Saga, r.Key, r.Run, s.Now(), stuck.Reason, stuck.Step, stuck.Text, stuckSince(stuck), pgsql.NotNull(r.Progress),
 		r.PausedAt, e.Actor, e.Reason)
 	var c Changes
 	c.AddHistory(&r, e)

@@ -78,13 +78,6 @@ func (s Store) queueRows(b *pgx.Batch, sql string, rows columns, args ...any) {
 	}
 }
 
-func notNull(b []byte) []byte {
-	if b == nil {
-		return []byte{}
-	}
-	return b
-}
-
 func nullableID(id uuid.UUID) *string {
 	if id == uuid.Nil {
 		return nil

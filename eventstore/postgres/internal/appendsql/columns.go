@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // columns are the events of an append, one array per column.
@@ -42,8 +43,8 @@ func (c *columns) add(stream string, k int, e eventstore.EventData) error {
 	c.actors = append(c.actors, e.Metadata.Actor)
 	c.schemaVersions = append(c.schemaVersions, int32(e.SchemaVersion))
 	c.flags = append(c.flags, int32(e.Flags))
-	c.headers = append(c.headers, NotNull(headers))
-	c.data = append(c.data, NotNull(e.Data))
+	c.headers = append(c.headers, pgsql.NotNull(headers))
+	c.data = append(c.data, pgsql.NotNull(e.Data))
 	c.streams = append(c.streams, stream)
 	c.offsets = append(c.offsets, int32(k+1))
 	return nil
@@ -67,14 +68,6 @@ func uniformBytes(column [][]byte) [][]byte {
 		}
 	}
 	return column[:1]
-}
-
-// NotNull keeps an empty value apart from SQL's NULL, which the columns refuse.
-func NotNull(b []byte) []byte {
-	if b == nil {
-		return []byte{}
-	}
-	return b
 }
 
 // compact appends the columns to args. A column whose values are all equal is sent as one value.
