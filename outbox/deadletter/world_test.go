@@ -21,9 +21,6 @@ import (
 	"github.com/daybook-go/daybook/internal/parking"
 )
 
-// patience bounds every wait of these tests; none is expected to come near it.
-const patience = 30 * time.Second
-
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const partitions = 64
