@@ -3,6 +3,7 @@ package runtime
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/google/uuid"
@@ -66,4 +67,39 @@ func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error 
 	t.counts[Reactions] += int64(len(t.sends))
 	p.cfg.Probe("reacted")
 	return t.enqueue(ctx, tx)
+}
+
+// reactorCommandFailed makes the reply to a failed command a dead letter. A redrive sends the command again under a new
+// ID, because the dispatcher has stored the failure under the old one.
+func (t *txn) reactorCommandFailed(ctx context.Context, tx pgx.Tx, o store.Origin, r flow.Reply, e *eventstore.RecordedEvent) error {
+	c := flow.Command{ID: o.ID, Direction: flow.Do, Intent: o.Intent}
+	if err := t.Store.Reload(ctx, tx, &c); err != nil {
+		return err
+	}
+	redriven, err := t.Store.ReplyParked(ctx, tx, e.ID)
+	if err != nil {
+		return err
+	}
+	if !redriven {
+		return failedCommandError{fmt.Errorf("saga: reactor %q: command %s to %q for event %s failed (%s): %s",
+			t.name, c.Type, c.Target, o.From.Key, r.Code, r.Reason)}
+	}
+	c.ID = flow.ReactorCommandID(t.name, o.ID, 0)
+	meta := eventstore.Metadata{Tenant: e.Metadata.Tenant, CorrelationID: e.Metadata.CorrelationID, CausationID: o.From.Key, Actor: actorOf(t.name)}
+	t.sends = append(t.sends, store.Command{Command: c, From: o.From, Metadata: meta})
+	return nil
+}
+
+// failedCommandError is the final failure of a reactor's command.
+type failedCommandError struct{ error }
+
+// classifyReply parks a failed command at once, because retrying its reply changes nothing.
+func (sg *Saga) classifyReply(err error) eventstore.FailureKind {
+	if _, failed := errors.AsType[failedCommandError](err); failed {
+		return eventstore.Permanent
+	}
+	if sg.cfg.Classify == nil {
+		return eventstore.Transient
+	}
+	return sg.cfg.Classify(err)
 }

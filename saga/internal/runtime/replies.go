@@ -22,7 +22,7 @@ func (replyApplier) Relaxed() bool { return false }
 
 // Plan implements [consumer.Applier].
 func (a replyApplier) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
-	p := &replyPlan{txn: a.sg.newTxn(), replies: make([]flow.Reply, len(events))}
+	p := &replyPlan{txn: a.sg.newTxn(), events: events, replies: make([]flow.Reply, len(events))}
 	for i, e := range events {
 		err := a.sg.safely(func() (err error) {
 			p.replies[i], err = a.decode(e)
@@ -41,6 +41,7 @@ func (a replyApplier) Plan(_ context.Context, events []eventstore.RecordedEvent)
 // replyPlan is one attempt at a batch of replies.
 type replyPlan struct {
 	*txn
+	events  []eventstore.RecordedEvent
 	replies []flow.Reply
 }
 
@@ -68,6 +69,11 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		o.State = string(r.State)
 		t.origins[r.Command] = o
 		last[r.Command] = *r
+		if t.reactor != nil && r.State == flow.ReplyFailed {
+			if err := t.reactorCommandFailed(ctx, tx, o, *r, &p.events[i]); err != nil {
+				return inputError(i, err)
+			}
+		}
 		in := t.instances[o.From]
 		if in == nil { // of a reactor
 			continue

@@ -98,6 +98,7 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 		sg.timers, err = sg.newTimers()
 	}
 	sg.Events = consumer.New(events, source, cfg.Config)
+	cfg.Classify = sg.classifyReply
 	sg.Replies = consumer.New(consumer.Spec{Ref: consumer.Ref(sg.Store.Replies()), Applier: replyApplier{sg, decode}}, replies, cfg.Config)
 	return sg, err
 }

@@ -83,6 +83,13 @@ func (s Store) Reload(ctx context.Context, tx pgx.Tx, c *flow.Command) error {
 	return s.wrap("read a sent command", err)
 }
 
+// ReplyParked reports whether a reply is a parked dead letter. Only a redrive delivers such a reply again.
+func (s Store) ReplyParked(ctx context.Context, tx pgx.Tx, reply uuid.UUID) (parked bool, err error) {
+	const sql = `SELECT EXISTS (SELECT FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND state = 'parked' AND id = $3::text::uuid)`
+	err = tx.QueryRow(ctx, s.sql(sql), RepliesConsumer(s.Saga), ConsumerVersion, reply.String()).Scan(&parked)
+	return parked, s.wrap("read the dead letter of a reply", err)
+}
+
 const insertCommandsSQL = `
 INSERT INTO {schema}.saga_commands (command, saga, key, run, step, direction, intent, undoes, type, target, content_type, data, position, sent_at)
 SELECT u.id::uuid, $1, u.key, u.run, u.step, u.direction, u.intent, u.undoes::uuid, u.type, u.target, u.content_type, u.data, u.position,
