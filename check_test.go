@@ -126,7 +126,7 @@ func TestRefusedMigrateLeavesTheOldVersionRunning(t *testing.T) {
 		}).Migrate(t.Context())
 	}
 	wantError(t, migrate(checkoutSaga("checkout", 2)), "order_status")
-	wantError(t, migrate(checkoutSaga("renamed", 1)), "order_status", "saga.FromNow")
+	wantError(t, migrate(checkoutSaga("renamed", 1)), "order_status", "daybook saga retire checkout")
 	place(t, old, "2")
 	livetest.Check(t, waitIdle(t, old))
 	wantStatus(t, pool, OrderStatus, "2", "shipped")
