@@ -96,7 +96,7 @@ func (l *publishing) look(ctx context.Context) error {
 		epoch  string
 		topics []string
 	)
-	if err := l.tenure.DB().QueryRow(ctx, l.sql(lookSQL)).Scan(&epoch, &topics); err != nil {
+	if err := l.tenure.Poll(ctx, l.sql(lookSQL), &epoch, &topics); err != nil {
 		return fmt.Errorf("outbox: look for topics: %w", err)
 	}
 	if epoch != l.epoch.String() {

@@ -50,6 +50,18 @@ func NewPool(ctx context.Context, cfg *pgxpool.Config) (*pgxpool.Pool, error) {
 	return pool, err
 }
 
+// CloseIdle makes a pool close connections that were unused for limit, at the latest after twice that time.
+//
+// Each health check of pgxpool reverses the order of idle connections. If checks came more often than the limit, a single
+// poller would alternate between two connections and keep both open.
+func CloseIdle(cfg *pgxpool.Config, limit time.Duration) {
+	cfg.MinConns, cfg.MinIdleConns = 0, 0
+	if cfg.MaxConnIdleTime > 0 {
+		limit = min(limit, cfg.MaxConnIdleTime)
+	}
+	cfg.MaxConnIdleTime, cfg.HealthCheckPeriod = limit, limit
+}
+
 // WithConn calls f with a dedicated connection. A temporary pool opens and closes it, so every hook of cfg runs.
 func WithConn(ctx context.Context, cfg *pgxpool.Config, f func(*pgx.Conn) error) error {
 	cfg = cfg.Copy()

@@ -55,8 +55,7 @@ func Open(user *pgxpool.Pool, cfg *pgxpool.Config, maxConns int) (*Pool, error) 
 }
 
 func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) (*Pool, error) {
-	cfg.MinConns, cfg.MinIdleConns = 0, 0
-	cfg.MaxConnIdleTime, cfg.HealthCheckPeriod = min(cfg.MaxConnIdleTime, maxIdle), min(cfg.HealthCheckPeriod, time.Second)
+	pgsql.CloseIdle(cfg, maxIdle)
 	if cfg.ShouldPing == nil { // a broken idle connection costs one retry; a ping would cost a round trip per batch
 		cfg.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
 	}
