@@ -164,6 +164,9 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 		return eventstore.Health{Component: "dispatcher", State: "not running", Reason: "call Run"}
 	}
 	h := d.worker.Status().Health("dispatcher")
+	if h.State == string(consumer.Standby) && h.Reason != "" && d.unhandled.Load() != nil {
+		h.State = "degraded"
+	}
 	if hung := d.calls.Hung(); len(hung) > 0 {
 		h.Reason = service.DescribeHung(hung)
 		h.Ready = h.Ready && len(hung) < maxHung

@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -24,8 +23,13 @@ func (b *batch) handOver(ctx context.Context) error {
 			continue
 		}
 		b.unhandled.Store(e)
-		if why, err := b.abstains(ctx, b.db); err != nil || why != "" {
-			return cmp.Or(err, consumer.ErrAbstain)
+		why, err := b.abstains(ctx, b.db)
+		if err != nil {
+			return err
+		}
+		if why != "" {
+			b.log.Warn("dispatcher waits for a handler", "reason", why)
+			return consumer.ErrAbstain
 		}
 	}
 	return nil

@@ -24,7 +24,7 @@ func TestUnknownCommandWaitsForAProcessWithItsHandler(t *testing.T) {
 	id := w.send(add{"a", 1})
 	livetest.Eventually(t, "the old process stands by and says why", func() bool {
 		h := old.Health(t.Context())
-		return h.Ready && h.State == "standby" && strings.Contains(h.Reason, `no handler for command "till.add"`)
+		return h.Ready && h.State == "degraded" && strings.Contains(h.Reason, `no handler for command "till.add"`)
 	})
 	stop := w.start(w.dispatcher(nil, Config{}))
 	w.ends(id, bus.OperationDone)
