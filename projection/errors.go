@@ -60,7 +60,7 @@ type ShapeError struct {
 
 // Error names both shapes and the remedy.
 func (e *ShapeError) Error() string {
-	return fmt.Sprintf("projection: %q version %d is installed as (%s), the program has (%s): raise Version, and call projection.Install",
+	return fmt.Sprintf("projection: %q version %d is installed as (%s), the program has (%s): raise Version, and call projection.Install or App.Migrate",
 		e.Projection, e.Version, e.Have, e.Want)
 }
 
@@ -100,7 +100,7 @@ type StaleError struct {
 func (e *StaleError) Error() string {
 	hint := ""
 	if e.Idle {
-		hint = " (no process runs it: is Runner.Run running?)"
+		hint = " (no process runs it: is Runner.Run running, or App.Run with the Projections role?)"
 	}
 	return fmt.Sprintf("projection: %q version %d is at position %s, at most %d events behind %s%s: the write is stored, but not yet visible here: %v",
 		e.Projection, e.Version, e.Have, e.Behind, e.Want, hint, e.Err)

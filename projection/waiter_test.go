@@ -115,7 +115,7 @@ func TestStaleErrorSaysHowFar(t *testing.T) {
 	if !errors.Is(e, context.DeadlineExceeded) || e.Projection != "stale" || e.Want != token.Marks()[0].Position || e.Have != (eventstore.Position{}) || e.Behind != e.Want.Ordinal() {
 		t.Errorf("the error is %+v", e)
 	}
-	if !e.Idle || !strings.Contains(e.Error(), "no process runs it: is Runner.Run running?") {
+	if !e.Idle || !strings.Contains(e.Error(), "no process runs it: is Runner.Run running, or App.Run with the Projections role?") {
 		t.Errorf("%q does not say that nobody works", e)
 	}
 	w.exec("UPDATE daybook.segments SET owner = 'somebody', expires_at = clock_timestamp() + interval '1 hour'")

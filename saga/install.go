@@ -95,7 +95,7 @@ func (e *NotInstalledError) Error() string {
 	if e.Missing == missingTables {
 		return fmt.Sprintf("saga: %q: %s in schema %q: call postgres.Migrate or run `daybook migrate` first", e.Saga, e.Missing, e.Schema)
 	}
-	return fmt.Sprintf("saga: %q: %s in schema %q: call saga.Install where the program migrates", e.Saga, e.Missing, e.Schema)
+	return fmt.Sprintf("saga: %q: %s in schema %q: call saga.Install or App.Migrate where the program migrates", e.Saga, e.Missing, e.Schema)
 }
 
 // registered reports whether a saga is installed.

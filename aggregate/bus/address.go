@@ -78,7 +78,7 @@ func (r *route) address(c *Command) error {
 	}
 	if c.To == "" {
 		return &eventstore.InvalidError{
-			Field: "Command.To", Reason: "names nobody", Remedy: "say with bus.To which aggregate the command is for",
+			Field: "Command.To", Reason: "names nobody", Remedy: "say with bus.To which aggregate the command is for, or pass its id to App.Send or App.Enqueue",
 		}
 	}
 	stream := r.stream(c.To)

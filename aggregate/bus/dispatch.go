@@ -57,7 +57,7 @@ func (b *Bus) Dispatch(ctx context.Context, command Command) (reply Reply, err e
 	c.run = nil
 	route, known := b.routes.Load().byName[c.Type]
 	if !known {
-		return Reply{}, &UnknownCommandError{Type: c.Type, reason: "register one with bus.Handle, or deploy the code that has it"}
+		return Reply{}, &UnknownCommandError{Type: c.Type, reason: "register one with bus.Handle or daybook.Command, or deploy the code that has it"}
 	}
 	if err := route.read(&c); err != nil {
 		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}

@@ -80,7 +80,7 @@ var unknown = &route{
 	codec:    eventstore.Msgpack,
 	validate: func(any) error { return nil },
 	handle: func(_ context.Context, c *Command) (Reply, error) {
-		return Reply{}, &UnknownCommandError{Type: c.Type, reason: "register one with bus.Handle, or deploy the code that has it"}
+		return Reply{}, &UnknownCommandError{Type: c.Type, reason: "register one with bus.Handle or daybook.Command, or deploy the code that has it"}
 	},
 }
 

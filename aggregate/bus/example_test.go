@@ -206,7 +206,7 @@ func ExampleHandleAddressed() {
 	// account-42 1 <nil>
 	// account-43 <nil>
 	// account-43 1 <nil>
-	// eventstore: Command.To "" names nobody: say with bus.To which aggregate the command is for
+	// eventstore: Command.To "" names nobody: say with bus.To which aggregate the command is for, or pass its id to App.Send or App.Enqueue
 }
 
 // Where the payload says whom a command is for, To may say the same, and nothing else.

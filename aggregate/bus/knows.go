@@ -15,7 +15,7 @@ func (b *Bus) Knows(payload reflect.Type) error {
 func (b *Bus) routeOf(goType reflect.Type) (*route, error) {
 	route, known := b.routes.Load().byType[goType]
 	if !known {
-		reason := "register one with bus.Handle"
+		reason := "register one with bus.Handle or daybook.Command"
 		if goType != nil && goType.Kind() == reflect.Pointer {
 			reason = "send the value itself, not a pointer to it"
 		}

@@ -58,7 +58,7 @@ func (s *Store) health(ctx context.Context, patience time.Duration) eventstore.H
 		return bad("unreachable", err.Error())
 	}
 	if drawn >= top-size {
-		return bad("ranges low", "less than one range of positions lies ahead: run Store.Run, or call ensure_ranges")
+		return bad("ranges low", "less than one range of positions lies ahead: run Store.Run or App.Run, or call ensure_ranges")
 	}
 	part, known, err := s.relayHealth(ctx)
 	if err != nil {
@@ -76,7 +76,7 @@ func (s *Store) health(ctx context.Context, patience time.Duration) eventstore.H
 		return bad("head held", blocker.String())
 	}
 	if !s.cfg.TransactionPooler && !s.listening.Load() {
-		h.State, h.Reason = "polling", "not listening for notifications (is Store.Run running?): events of other processes are seen by polling"
+		h.State, h.Reason = "polling", "not listening for notifications (is App.Run or Store.Run running?): events of other processes are seen by polling"
 	}
 	return h
 }

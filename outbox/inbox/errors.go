@@ -19,7 +19,7 @@ type NotInstalledError struct{ Inbox, Schema string }
 
 // Error names what was looked for and the remedy.
 func (e *NotInstalledError) Error() string {
-	return fmt.Sprintf("inbox: %q: the tables of schema %q are not there, or old: call postgres.Migrate on the inbox's own database first", e.Inbox, e.Schema)
+	return fmt.Sprintf("inbox: %q: the tables of schema %q are not there, or old: call postgres.Migrate or App.Migrate on the inbox's own database first", e.Inbox, e.Schema)
 }
 
 // ShapeError says that the consumer was registered in another way than the program has.

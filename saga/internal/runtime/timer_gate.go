@@ -238,7 +238,7 @@ func (sg *Saga) readBacklog(ctx context.Context, db *pgxpool.Pool, earlier *logM
 		}
 		applied, err := registry.Progress(ctx, db, ref)
 		if err != nil || len(applied) == 0 {
-			return o, fmt.Errorf("saga: read the checkpoint of %s: %w", ref.Name, cmp.Or(err, errors.New("it is not registered: call saga.Install")))
+			return o, fmt.Errorf("saga: read the checkpoint of %s: %w", ref.Name, cmp.Or(err, errors.New("it is not registered: call saga.Install or App.Migrate")))
 		}
 		at, err := firstUnprocessed(ctx, sg.gate.sources[n], filters[n], applied)
 		if err != nil {
