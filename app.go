@@ -1,13 +1,10 @@
 package daybook
 
 import (
-	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate"
@@ -64,30 +61,6 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 		return err
 	})
 	return a
-}
-
-// Send executes a registered command on the aggregate id, in this process. The reply has the read-your-writes token.
-//
-// With [bus.WithKey], a repeated request returns its first result. The same key with a different command or id is an
-// [*eventstore.ReusedKeyError].
-func (a *App) Send(ctx context.Context, id string, command any, opts ...bus.SendOption) (bus.Reply, error) {
-	if _, err := a.Open(ctx); err != nil {
-		return bus.Reply{}, err
-	}
-	return a.bus.Send(ctx, command, append([]bus.SendOption{bus.To(id)}, opts...)...)
-}
-
-// Enqueue stores a command for a process with the [Sagas] role and returns the ID of its operation; see [App.Queue].
-// A deadline of ctx limits this call, not the command.
-func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.SendOption) (uuid.UUID, error) {
-	if _, err := a.Open(ctx); err != nil {
-		return uuid.Nil, err
-	}
-	prepared, err := a.bus.Prepare(context.WithoutCancel(ctx), command, append([]bus.SendOption{bus.To(id)}, opts...)...)
-	if err != nil {
-		return uuid.Nil, fmt.Errorf("daybook: enqueue: %w", err)
-	}
-	return a.queue.Enqueue(ctx, prepared)
 }
 
 // Bus returns the command bus, for commandhttp and for handlers registered with package bus.

@@ -34,7 +34,7 @@ func (a *App) seal() error {
 	_, lettersErr := deadletter.New(a.pool, a.cfg.DeadLetters)
 	inlineErr := catch(func() error { projection.Inline(w.inline...); return nil })
 	return listMistakes(a.cfg.validate(), pgsql.CheckSchema(a.cfg.Schema), errors.Join(w.mistakes...),
-		eventstore.ValidateRoutes(w.routes), w.checkEventTopic(), inlineErr, workersErr, lettersErr)
+		eventstore.ValidateRoutes(w.routes), w.checkEventTopic(), w.checkEventNames(), inlineErr, workersErr, lettersErr)
 }
 
 // unopenedLog and unopenedOutbox let constructors validate their arguments before there is a store. They are never read.
@@ -67,18 +67,40 @@ func (w *wiring) checkEventTopic() error {
 // starts from now would miss the events appended before its installation.
 func (a *App) checkInstalled(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
 	errs := []error{projection.Check(ctx, pool, a.wiring.projections()...)}
-	if len(a.wiring.sagas) > 0 {
-		status, err := store.Status(ctx)
-		if err != nil {
-			return err
-		}
-		for _, d := range a.wiring.sagas {
-			if !slices.ContainsFunc(status.Consumers, func(c postgres.ConsumerStatus) bool { return c.Consumer == saga.ReplyTopic(d.Name()) }) {
-				errs = append(errs, fmt.Errorf("saga %q is not installed: call App.Migrate first", d.Name()))
-			}
+	status, err := store.Status(ctx)
+	if err != nil {
+		return err
+	}
+	for _, d := range a.wiring.sagas {
+		if !slices.ContainsFunc(status.Consumers, func(c postgres.ConsumerStatus) bool { return c.Consumer == saga.ReplyTopic(d.Name()) }) {
+			errs = append(errs, fmt.Errorf("saga %q is not installed: call App.Migrate first", d.Name()))
 		}
 	}
+	a.warnUnregistered(status.Consumers)
 	return listMistakes(errs...)
+}
+
+// warnUnregistered logs the consumers that are fed during an append, and so can never catch up on this App's events.
+// They may be retired, newer or another application's, so they do not prevent the start.
+func (a *App) warnUnregistered(consumers []postgres.ConsumerStatus) {
+	for _, c := range consumers {
+		sameName := func(p projection.Definition) bool { return p.ConsumerRef().Name == c.Consumer }
+		switch {
+		case c.Kind == "relay" && c.Segment == 0 && !a.wiring.publishes:
+			a.cfg.Logger.Warn("daybook: the store has a relay, but this App's events will never be published: call App.Publish, unless all topics are retired")
+		case c.Kind == "inline" && !slices.ContainsFunc(a.wiring.projections(), sameName):
+			a.cfg.Logger.Warn("daybook: an installed inline projection will miss this App's events: pass it to App.Project, or remove it from the store",
+				"projection", c.Consumer, "version", c.Version)
+		}
+	}
+}
+
+// explainDenied adds the remedy to an error about missing database privileges.
+func explainDenied(err error) error {
+	if pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		return fmt.Errorf("%w: migrate as the schema's owner, and give the service's role the privileges from `daybook grants`", err)
+	}
+	return err
 }
 
 // mistakes prints joined errors as a list.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -33,6 +34,7 @@ func (c *connCount) add(n int) (open, peak int) {
 
 func countConns(t *testing.T, pool *pgxpool.Pool) (*pgxpool.Pool, *connCount) {
 	cfg, c := pool.Config(), new(connCount)
+	cfg.MaxConnIdleTime = 2 * time.Second // above the polling intervals
 	cfg.AfterConnect = func(context.Context, *pgx.Conn) error { c.add(1); return nil }
 	cfg.BeforeClose = func(*pgx.Conn) { c.add(-1) }
 	return livetest.Connect(t, cfg), c
@@ -47,6 +49,7 @@ func TestConnectionsOf120ViewsAnd3Sagas(t *testing.T) {
 			app.Project(statusView(fmt.Sprint("status", i)))
 		}
 		app.Sagas(checkoutSaga("a", 1), checkoutSaga("b", 1), checkoutSaga("c", 1))
+		app.Publish("orders", newRecorder()) // even a standby takes a share of the relay
 	}
 	work := func(app *daybook.App, prefix string) {
 		var callers errgroup.Group
@@ -66,8 +69,10 @@ func TestConnectionsOf120ViewsAnd3Sagas(t *testing.T) {
 
 	standbyPool, standbyConns := countConns(t, pool)
 	standby := start(t, newApp(t, standbyPool, register))
-	work(active, "second")
-	livetest.Eventually(t, "the standby holds at most 4 connections", func() bool { // a health check may have added one
+	livetest.Until(t, pool, "both processes relay",
+		"SELECT count(DISTINCT owner) = 2 FROM daybook.segments WHERE consumer = 'outbox-relay' AND expires_at > now()")
+	work(standby, "second")
+	livetest.Eventually(t, "the standby holds at most 4 connections", func() bool { // once those of the burst have closed
 		open, _ := standbyConns.add(0)
 		return open <= 4
 	})

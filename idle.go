@@ -49,12 +49,12 @@ func (a *App) pendingWork(ctx context.Context) (string, error) {
 		return "", err
 	}
 	// These two register themselves when they first run.
-	unseen := map[string]bool{"dispatcher": len(a.bus.Types()) > 0, "relay": len(a.wiring.routes) > 0}
+	unseen := map[string]bool{"dispatcher": r.dispatcher != nil, "relay": a.wiring.publishes}
 	var pending string
 	for _, c := range status.Consumers {
-		if a.hasConsumer(c) {
+		if a.hasConsumer(r, c) {
 			delete(unseen, c.Kind)
-			work, err := a.consumerWork(ctx, c)
+			work, err := a.consumerWork(ctx, r, c)
 			if err != nil {
 				return "", err
 			}
@@ -86,12 +86,12 @@ func (a *App) pendingWork(ctx context.Context) (string, error) {
 }
 
 // hasConsumer excludes old versions and the consumers of other applications.
-func (a *App) hasConsumer(c postgres.ConsumerStatus) bool {
+func (a *App) hasConsumer(r *runtime, c postgres.ConsumerStatus) bool {
 	switch c.Kind {
 	case "dispatcher":
-		return len(a.bus.Types()) > 0
+		return r.dispatcher != nil
 	case "relay":
-		return len(a.wiring.routes) > 0
+		return a.wiring.publishes
 	case "saga":
 		return slices.ContainsFunc(a.wiring.sagas, func(d saga.Definition) bool {
 			return c.Consumer == "saga-"+d.Name() || c.Consumer == saga.ReplyTopic(d.Name())
@@ -104,7 +104,7 @@ func (a *App) hasConsumer(c postgres.ConsumerStatus) bool {
 }
 
 // consumerWork describes the unfinished work of one consumer. Work that needs an operator is an error.
-func (a *App) consumerWork(ctx context.Context, c postgres.ConsumerStatus) (string, error) {
+func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerStatus) (string, error) {
 	name := fmt.Sprintf("%s %q", c.Kind, c.Consumer)
 	switch {
 	case c.State == "stopped":
@@ -115,6 +115,11 @@ func (a *App) consumerWork(ctx context.Context, c postgres.ConsumerStatus) (stri
 		return "", nil
 	case c.State == "paused":
 		return name + " is paused", nil
+	case c.Owner == "" && c.Kind == "dispatcher":
+		if h := r.dispatcher.Health(ctx); h.State == "degraded" {
+			return h.Reason, nil
+		}
+		return name + " has no worker: check Config.Roles, that App.Run is active, and the workers' logs for a command without a handler", nil
 	case c.Owner == "":
 		return name + " has no worker: check Config.Roles, and that App.Run is active", nil
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -38,7 +39,9 @@ type runtime struct {
 
 // Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections and
 // sagas. It is idempotent, and safe from several processes at once. The database role must be allowed to create tables.
-func (a *App) Migrate(ctx context.Context) error {
+func (a *App) Migrate(ctx context.Context) error { return explainDenied(a.migrate(ctx)) }
+
+func (a *App) migrate(ctx context.Context) error {
 	pool, _, err := a.connect(ctx)
 	if err != nil {
 		return err
@@ -73,9 +76,7 @@ func (a *App) connect(ctx context.Context) (pool *pgxpool.Pool, pooler bool, err
 		return nil, false, err
 	}
 	cfg := a.pool.Config()
-	cfg.MinConns, cfg.MinIdleConns = 0, 0
-	cfg.MaxConnIdleTime = min(cfg.MaxConnIdleTime, idleConnTime)
-	cfg.HealthCheckPeriod = min(cfg.HealthCheckPeriod, idleConnTime/3)
+	pgsql.CloseIdle(cfg, idleConnTime)
 	if pooler = a.cfg.Store.TransactionPooler; !pooler {
 		if pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {
 			return nil, false, err
@@ -114,7 +115,7 @@ func (a *App) open(ctx context.Context) (*runtime, error) {
 	r := new(runtime)
 	if err := a.assemble(ctx, r); err != nil {
 		r.close()
-		return nil, err
+		return nil, explainDenied(err)
 	}
 	a.opened.Store(r)
 	return r, nil

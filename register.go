@@ -29,6 +29,7 @@ type wiring struct {
 	sagas         []saga.Definition
 	jobs          []schedule.Job
 	routes        []eventstore.Route
+	publishes     bool // also if the broker is nil in this process
 	broker        message.Publisher
 	inboxes       map[string]*inbox.Inbox
 	// eventTopic and commandTopic are nil when consumers read PostgreSQL directly.
@@ -38,6 +39,7 @@ type wiring struct {
 
 type registeredAggregate struct {
 	category string
+	events   *eventstore.Catalog
 	// repository is a *aggregate.Repository of any state and event type.
 	repository     any
 	drainSnapshots func(context.Context) error
@@ -95,7 +97,7 @@ func Aggregate[S, E any](app *App, typ *aggregate.Type[S, E], opts ...aggregate.
 		if slices.ContainsFunc(w.aggregates, func(r registeredAggregate) bool { return r.category == typ.Category() }) {
 			err = errors.Join(err, fmt.Errorf("aggregate %q is registered twice: share its repository, or give each type its own category", typ.Category()))
 		}
-		w.aggregates = append(w.aggregates, registeredAggregate{typ.Category(), repository, repository.Snapshots().Drain})
+		w.aggregates = append(w.aggregates, registeredAggregate{typ.Category(), typ.Catalog(), repository, repository.Snapshots().Drain})
 		return err
 	})
 	return repository
@@ -191,23 +193,36 @@ func (a *App) Publish(topic string, broker message.Publisher) {
 	a.PublishRoute(eventstore.Route{Topic: topic}, broker)
 }
 
-// PublishRoute is [App.Publish] for the events that route selects.
+// PublishRoute is [App.Publish] for the events that route selects. If the App has aggregates, Categories and Types must
+// name theirs; select other events with Where.
 func (a *App) PublishRoute(route eventstore.Route, broker message.Publisher) {
 	a.register(func(w *wiring) error {
 		w.routes = append(w.routes, route)
-		switch {
-		case isInternalTopic(route.Topic):
+		if isInternalTopic(route.Topic) {
 			return fmt.Errorf("App.Publish: topic %q is reserved for commands and their replies: use another name", route.Topic)
-		case isNil(broker) && a.cfg.has(Messaging):
-			return fmt.Errorf("App.Publish: topic %q: the broker is nil: pass one, or run without the Messaging role", route.Topic)
-		case isNil(broker):
-		case w.broker != nil && reflect.ValueOf(broker).Comparable() && w.broker != broker:
-			return fmt.Errorf("App.Publish: topic %q has a second broker: pass the same broker for all topics", route.Topic)
-		default:
-			w.broker = broker
 		}
-		return nil
+		return a.setBroker(fmt.Sprintf("App.Publish: topic %q", route.Topic), broker)
 	})
+}
+
+// Relay sends the messages of [outbox.Enqueue] to broker, without publishing events. [App.Publish] includes it.
+func (a *App) Relay(broker message.Publisher) {
+	a.register(func(*wiring) error { return a.setBroker("App.Relay", broker) })
+}
+
+func (a *App) setBroker(caller string, broker message.Publisher) error {
+	w := &a.wiring
+	w.publishes = true
+	switch {
+	case isNil(broker) && a.cfg.has(Messaging):
+		return fmt.Errorf("%s: the broker is nil: pass one, or run without the Messaging role", caller)
+	case isNil(broker):
+	case w.broker != nil && reflect.ValueOf(broker).Comparable() && w.broker != broker:
+		return fmt.Errorf("%s has a second broker: pass the same broker for all topics", caller)
+	default:
+		w.broker = broker
+	}
+	return nil
 }
 
 // Subscribe makes projections and sagas consume cfg.Topic from broker instead of reading the log. Most applications do

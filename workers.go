@@ -25,8 +25,9 @@ type component interface {
 type workers struct {
 	// components are in shutdown order: each stops before those that consume its output.
 	components []component
-	// sagas is set for every role, because WaitIdle asks it. It is nil if none are registered.
-	sagas *saga.Manager
+	// sagas and dispatcher are set for every role, because WaitIdle asks them. Each is nil if it has nothing registered.
+	sagas      *saga.Manager
+	dispatcher *commands.Dispatcher
 }
 
 // sources create a reader of the log or the outbox for each component.
@@ -91,6 +92,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	if len(a.bus.Types()) > 0 {
 		dispatcher, err := commands.NewDispatcher(a.pool, queued, a.bus, cfg.Commands)
 		add(Sagas, dispatcher, err)
+		all.dispatcher = dispatcher
 	}
 	if len(w.async) > 0 {
 		runner, err := projection.NewRunner(a.pool, events(), cfg.Projections, w.async...)

@@ -39,6 +39,8 @@ type Definition interface {
 	Named
 	// IsInline reports whether it belongs in the [Inline] hook instead of a [Runner].
 	IsInline() bool
+	// Catalog returns its Events field.
+	Catalog() *eventstore.Catalog
 	define() (*definition, error)
 }
 

@@ -67,6 +67,9 @@ func (p Projection) ConsumerRef() consumer.Ref { return refFor(p.StoreSchema, p.
 // IsInline implements [Definition].
 func (p Projection) IsInline() bool { return p.Inline }
 
+// Catalog implements [Definition].
+func (p Projection) Catalog() *eventstore.Catalog { return p.Events }
+
 func (p Projection) define() (*definition, error) {
 	faults := []error{checkName(p.Name, p.Version)}
 	h := &handlers{name: p.Name, catalog: p.Events, byType: map[reflect.Type][]Handler{}}

@@ -66,6 +66,9 @@ func (v View[K, S]) ConsumerRef() consumer.Ref { return refFor(v.StoreSchema, v.
 // IsInline implements [Definition].
 func (v View[K, S]) IsInline() bool { return v.Inline }
 
+// Catalog implements [Definition].
+func (v View[K, S]) Catalog() *eventstore.Catalog { return v.Events }
+
 func (v View[K, S]) table() (*table, error) {
 	if reflect.TypeFor[S]().Kind() == reflect.Pointer {
 		return nil, fmt.Errorf("state %s: is a pointer: use the value type", reflect.TypeFor[S]())

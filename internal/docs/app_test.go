@@ -34,6 +34,8 @@ func routes(app *daybook.App) http.Handler {
 	mux.HandleFunc("PUT /trips/{trip}/seats/{seat}", func(w http.ResponseWriter, r *http.Request) {
 		reply, err := app.Send(r.Context(), r.PathValue("seat"), Reserve{Trip: r.PathValue("trip")})
 		switch {
+		case errors.Is(err, bus.ErrInvalidCommand):
+			http.Error(w, err.Error(), http.StatusBadRequest)
 		case reply.Refused:
 			http.Error(w, err.Error(), http.StatusConflict)
 		case err != nil:
@@ -55,6 +57,15 @@ func TestAppGuideRoutes(t *testing.T) {
 		if w.Code != want {
 			t.Errorf("status %d, want %d: %s", w.Code, want, w.Body)
 		}
+	}
+}
+
+func TestAppGuideRejectsAnInvalidCommand(t *testing.T) {
+	t.Parallel()
+	mux, w := routes(daybooktest.Start(t, daybook.Config{}, registerTrips).App), httptest.NewRecorder()
+	mux.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/trips/1/seats/%00", nil))
+	if w.Code != http.StatusBadRequest {
+		t.Errorf("status %d, want 400: %s", w.Code, w.Body)
 	}
 }
 

@@ -1,0 +1,75 @@
+package daybook
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+)
+
+// Send executes a registered command on the aggregate id, in this process. The command may be a value or a pointer. The
+// reply has the read-your-writes token.
+//
+// With [bus.WithKey], a repeated request returns its first result. The same key with a different command or id is an
+// [*eventstore.ReusedKeyError]. Inside a command handler, which may run again, a key or [bus.WithID] is required.
+func (a *App) Send(ctx context.Context, id string, command any, opts ...bus.SendOption) (bus.Reply, error) {
+	if err := a.checkSend(ctx, command, opts); err != nil {
+		return bus.Reply{}, err
+	}
+	return a.bus.Send(ctx, a.payloadOf(command), append([]bus.SendOption{bus.To(id)}, opts...)...)
+}
+
+// Enqueue validates a command, stores it for a process with the [Sagas] role and returns the ID of its operation; see
+// [App.Queue]. Its arguments are those of [App.Send]. A deadline of ctx limits this call, not the command.
+func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.SendOption) (uuid.UUID, error) {
+	if err := a.checkSend(ctx, command, opts); err != nil {
+		return uuid.Nil, err
+	}
+	payload := a.payloadOf(command)
+	prepared, err := a.bus.Prepare(context.WithoutCancel(ctx), payload, append([]bus.SendOption{bus.To(id)}, opts...)...)
+	if err != nil {
+		return uuid.Nil, fmt.Errorf("daybook: enqueue: %w", err)
+	}
+	if err := validate(payload); err != nil {
+		return uuid.Nil, &bus.InvalidCommandError{Type: prepared.Type, ID: prepared.ID, Err: err}
+	}
+	return a.queue.Enqueue(ctx, prepared)
+}
+
+// checkSend opens the App, and refuses a command that a retry of the surrounding handler would execute again.
+func (a *App) checkSend(ctx context.Context, command any, opts []bus.SendOption) error {
+	if outer, nested := bus.CommandFrom(ctx); nested {
+		var inner bus.Command
+		for _, opt := range opts {
+			opt(&inner)
+		}
+		if inner.Key == "" && inner.ID == uuid.Nil {
+			return fmt.Errorf("daybook: the handler of %q sends %T without a key, so a retry would repeat it: "+
+				"use aggregate.Transact, or pass bus.WithKey with a distinct key derived from bus.CommandFrom(ctx); "+
+				"register a handler that only sends commands with bus.WithoutKey()", outer.Type, command)
+		}
+	}
+	_, err := a.open(ctx)
+	return err
+}
+
+// payloadOf dereferences a pointer, unless the pointer type itself is registered.
+func (a *App) payloadOf(command any) any {
+	if v := reflect.ValueOf(command); v.Kind() == reflect.Pointer && !v.IsNil() && a.bus.Knows(v.Type()) != nil {
+		return v.Elem().Interface()
+	}
+	return command
+}
+
+// validate calls the Validate method of payload or of its pointer, as [bus.Validate] does.
+func validate(payload any) error {
+	pointer := reflect.New(reflect.TypeOf(payload))
+	pointer.Elem().Set(reflect.ValueOf(payload))
+	if v, ok := pointer.Interface().(interface{ Validate() error }); ok {
+		return v.Validate()
+	}
+	return nil
+}
