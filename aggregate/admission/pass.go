@@ -45,14 +45,13 @@ func (p *Pass) end(measured, partial bool) {
 	now := time.Now()
 	took := now.Sub(p.start)
 	measured = measured && took > 0 // the limiter divides by it
-	// Outside of the lock: this is where the limiter calculates.
+	g.mu.Lock() // otherwise the next request could take the permit while this one still counts as running
+	defer g.mu.Unlock()
 	if measured {
 		p.permit.Record()
 	} else {
 		p.permit.Drop()
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
 	g.running--
 	g.meter.ended(now, took, measured, partial, g.waiting > 0)
 	g.dispatch(time.Now())
