@@ -67,13 +67,16 @@ func TestViewsRecoverFromReadOnlyConnections(t *testing.T) {
 	}
 }
 
-func TestTimersRecoverOnTheApplicationsPool(t *testing.T) {
-	pool, _ := demoted(t, postgrestest.New(t))
+func TestTimersRecoverOnTheSharedPool(t *testing.T) {
+	theirs, _ := demoted(t, postgrestest.New(t))
+	pool, err := pgsql.NewPool(t.Context(), theirs.Config())
+	check(t, err)
+	defer pool.Close()
 	request := timers.ClaimRequest{Schema: "daybook", Queue: "q", Owner: "test", Limit: 1, Lease: time.Minute}
 	if _, err := timers.Claim(t.Context(), pool, request); err == nil {
 		t.Fatal("claimed on a read-only connection")
 	}
-	_, err := timers.Claim(t.Context(), pool, request)
+	_, err = timers.Claim(t.Context(), pool, request)
 	check(t, err)
 }
 
