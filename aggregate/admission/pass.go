@@ -45,7 +45,7 @@ func (p *Pass) end(measured, partial bool) {
 	now := time.Now()
 	took := now.Sub(p.start)
 	measured = measured && took > 0 // the limiter divides by it
-	g.mu.Lock() // otherwise the next request could take the permit while this one still counts as running
+	g.mu.Lock()                     // otherwise the next request could take the permit while this one still counts as running
 	defer g.mu.Unlock()
 	if measured {
 		p.permit.Record()
