@@ -8,11 +8,15 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/replay"
 )
 
 // execute runs attempts until one succeeds or fails for good, or the retries are used up.
 func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 	c.start, c.aside = time.Now(), map[eventstore.StreamID]any{}
+	if replay.Active(ctx) { // deciding again, on a later state, could refuse a command that succeeded
+		return Receipt{Repeated: true}, nil
+	}
 	if option := cmp.Or(c.config.key, keyOfContext(ctx)); option != nil {
 		if c.key, err = newKeyed(ctx, c.store, option, c.operation, c.config.refusals); err != nil {
 			return Receipt{}, err

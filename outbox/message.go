@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/replay"
 )
 
 // Message is what [Enqueue] publishes: something that is no event, such as a command or a notification. Topic, Key and
@@ -84,6 +85,9 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 		return &enqueueError{&eventstore.InvalidError{
 			Field: "Schema", Value: string(s), Reason: "contains a zero byte", Remedy: "name the schema of the store",
 		}}
+	}
+	if replay.ActiveIn(ctx, tx) {
+		return nil
 	}
 	sql := pgsql.Expand(enqueueSQL, string(s))
 	_, err = tx.Exec(ctx, sql, cols.topics, cols.keys, cols.ids, cols.types, cols.schemaVersions, cols.contentTypes, cols.flags,

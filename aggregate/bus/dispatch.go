@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/replay"
 )
 
 // dispatch is what the bus and its middleware know about one command under way. It is for one goroutine at a time.
@@ -164,6 +165,9 @@ func (r *route) write(c *Command) error {
 
 // through sends a complete command through the middleware.
 func (b *Bus) through(ctx context.Context, c *Command, r *route) (Reply, error) {
+	if replay.Active(ctx) {
+		return Reply{Repeated: true}, nil
+	}
 	c.To = "" // Target has it
 	c.run = &dispatch{bus: b, route: r, base: ctx}
 	ctx = c.describe(ctx)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/replay"
 )
 
 // busyRetries is how often an append of the store's own is run again after a deadlock or a lock time-out. The store
@@ -24,6 +25,9 @@ const roomRetries = 50
 // see [eventstore.Appender]. Deadlocks with other transactions are run again a few times before they reach the caller
 // as [eventstore.ErrBusy].
 func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+	if replay.Active(ctx) {
+		return eventstore.AppendResult{}, nil
+	}
 	start := time.Now()
 	var result eventstore.AppendResult
 	p, err := s.plan(ctx, writes)

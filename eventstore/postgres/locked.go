@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/replay"
 )
 
 // WithStreamsLocked runs f in a transaction that holds the heads of the streams, existing or not, taken in the order in
@@ -125,6 +126,9 @@ type lockedStreams struct {
 
 // Append writes into the transaction; see [eventstore.LockedStreams].
 func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+	if replay.Active(ctx) {
+		return eventstore.AppendResult{}, nil
+	}
 	ctx, unlock := l.alone(ctx)
 	defer unlock()
 	if err := l.only(); err != nil {
@@ -142,6 +146,10 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 // AppendOnce writes into the transaction; see [eventstore.OnceAppender]. An outcome that is stored already is found
 // before anything is written, so that the transaction stays usable.
 func (l *lockedStreams) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
+	if replay.Active(ctx) {
+		outcome.Repeated = true
+		return outcome, nil
+	}
 	ctx, unlock := l.alone(ctx)
 	defer unlock()
 	start := time.Now()

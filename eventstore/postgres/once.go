@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/keydetail"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/replay"
 )
 
 // errKnownKey: an outcome is stored under the key; nothing was written.
@@ -41,6 +42,10 @@ type once struct {
 // After [eventstore.ErrUnconfirmed] send the call again with the same Claim.Call: it comes back with its own outcome,
 // whether it was stored then or now.
 func (s *Store) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
+	if replay.Active(ctx) {
+		outcome.Repeated = true
+		return outcome, nil
+	}
 	start := time.Now()
 	got, err := s.appendOnce(ctx, claim, outcome, writes)
 	s.observe(start, writes, got.Repeated, err)

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/replay"
 )
 
 // TxStore appends inside a transaction of the caller's, who commits or rolls back. Make it with [Store.WithTx].
@@ -40,6 +41,9 @@ func (*TxStore) BoundToTransaction() {}
 
 // Append writes into the transaction; see [eventstore.Appender] and [TxStore]. The hooks of the store run too.
 func (t *TxStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+	if replay.ActiveIn(ctx, t.tx) {
+		return eventstore.AppendResult{}, nil
+	}
 	start := time.Now()
 	_, result, err := t.append(ctx, writes)
 	t.store.observe(start, writes, false, err)

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/replay"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -49,6 +50,9 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command)
 		if tx != nil && hasCallerKey(c) { // the outbox reports a nil tx
 			keyed.commands = append(keyed.commands, c)
 		}
+	}
+	if replay.ActiveIn(ctx, tx) {
+		return nil
 	}
 	err := keyed.check(ctx)
 	if err == nil {

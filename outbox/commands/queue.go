@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/replay"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -91,6 +92,9 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	m, err := message(c)
 	if err != nil {
 		return uuid.Nil, err
+	}
+	if replay.Active(ctx) {
+		return c.ID, nil
 	}
 	request, err := q.request(ctx, c)
 	if err != nil {
