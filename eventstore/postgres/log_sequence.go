@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/eventrows"
 	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
@@ -99,7 +100,7 @@ type sequenceReading struct {
 // collect reads the answer: at least one row, which may hold no event. It may be called again when the pipeline runs again.
 func (r *sequenceReading) collect(rows pgx.Rows) error {
 	r.events = nil
-	var d decoder
+	var d eventrows.Decoder
 	for rows.Next() {
 		if raw := rows.RawValues(); raw[2] == nil {
 			dest := make([]any, len(raw))
@@ -109,13 +110,13 @@ func (r *sequenceReading) collect(rows pgx.Rows) error {
 			}
 			continue
 		}
-		e, err := d.event(rows, &r.through, &r.streams)
+		e, err := d.Event(rows, &r.through, &r.streams)
 		if err != nil {
 			return err
 		}
 		r.events = append(r.events, e)
 	}
-	r.bytes = d.bytes
+	r.bytes = d.Bytes
 	return rows.Err()
 }
 

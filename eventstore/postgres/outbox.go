@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/eventrows"
 	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
@@ -115,7 +116,7 @@ func (r *outboxReading) queue(p *pipeline, s *Store) {
 // again.
 func (r *outboxReading) collect(rows pgx.Rows) error {
 	r.page.Messages = nil
-	var d decoder
+	var d eventrows.Decoder
 	var topic pgtype.DriverBytes
 	for rows.Next() {
 		if raw := rows.RawValues(); raw[2] == nil {
@@ -126,16 +127,16 @@ func (r *outboxReading) collect(rows pgx.Rows) error {
 			}
 			continue
 		}
-		e, err := d.event(rows, &r.through, &topic)
+		e, err := d.Event(rows, &r.through, &topic)
 		if err != nil {
 			return err
 		}
 		if e.Version == 0 {
 			e.Stream = eventstore.StreamID{}
 		}
-		r.page.Messages = append(r.page.Messages, eventstore.OutboxMessage{RecordedEvent: e, Topic: d.intern(topic)})
+		r.page.Messages = append(r.page.Messages, eventstore.OutboxMessage{RecordedEvent: e, Topic: d.Intern(topic)})
 	}
-	r.bytes = d.bytes
+	r.bytes = d.Bytes
 	return rows.Err()
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/eventrows"
 	"github.com/daybook-go/daybook/internal/pagesize"
 )
 
@@ -37,17 +38,8 @@ func byteLimit(pageBytes int) int {
 }
 
 func collectPage(rows pgx.Rows, sizeHint int) (eventPage, error) {
-	defer rows.Close()
-	events := make([]eventstore.RecordedEvent, 0, sizeHint)
-	var d decoder
-	for rows.Next() {
-		e, err := d.event(rows)
-		if err != nil {
-			return eventPage{}, err
-		}
-		events = append(events, e)
-	}
-	return eventPage{events, d.bytes}, rows.Err()
+	events, bytes, err := eventrows.Collect(rows, sizeHint)
+	return eventPage{events, bytes}, err
 }
 
 // limitBytes adds a byte limit to a query for eventColumns; see [pagesize.SQL].

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"iter"
 	"math"
-	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/eventrows"
 	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
@@ -102,68 +100,7 @@ func (s *Store) streamPageUnnamed(ctx context.Context, limit int, args []any) (p
 	return page, err
 }
 
-// decoder makes events of rows. It remembers the last value of columns that repeat from row to row, so that a page of a
-// million equal type names holds one string.
-type decoder struct {
-	id                                                                       pgtype.UUID
-	at                                                                       time.Time
-	headers                                                                  []byte
-	streamText, typ, contentType, tenant, correlation, causation, actor, key pgtype.DriverBytes
-	interned                                                                 map[string]string
-	bytes                                                                    int // of all payloads and headers read
-}
-
-// event reads a row of eventColumns, which may follow others that go to before.
-func (d *decoder) event(rows pgx.Rows, before ...any) (eventstore.RecordedEvent, error) {
-	var e eventstore.RecordedEvent
-	var position int64
-	var schemaVersion, flags, partition int32
-	err := rows.Scan(append(before, &position, &e.Version, &d.at, &d.id, &partition, &schemaVersion, &flags, &d.streamText, &d.key, &d.typ,
-		&d.contentType, &d.tenant, &d.correlation, &d.causation, &d.actor, (*pgtype.DriverBytes)(&d.headers), &e.Data)...)
-	if err != nil {
-		return e, err
-	}
-	d.bytes += len(e.Data) + len(d.headers)
-	text := string(d.streamText)
-	category, id, _ := strings.Cut(text, "-")
-	e.Stream = eventstore.StreamID{Category: category, ID: id}
-	e.Position, e.RecordedAt = eventstore.PositionAt(position), d.at.UTC()
-	e.ID, e.Partition, e.SchemaVersion, e.Flags = d.id.Bytes, int(partition), int(schemaVersion), eventstore.Flags(flags)
-	e.PartitionKey = text
-	if len(d.key) > 0 {
-		e.PartitionKey = d.intern(d.key)
-	}
-	e.Type, e.ContentType = d.intern(d.typ), d.intern(d.contentType)
-	e.Metadata.Tenant, e.Metadata.Actor = d.intern(d.tenant), d.intern(d.actor)
-	e.Metadata.CorrelationID, e.Metadata.CausationID = string(d.correlation), string(d.causation)
-	if e.Metadata.Headers, err = eventstore.DecodeHeaders(d.headers); err != nil {
-		return e, fmt.Errorf("position %d: %w", position, err)
-	}
-	return e, nil
-}
-
-// maxInterned bounds the table of one page; values beyond it get a string of their own.
-const maxInterned = 256
-
-func (d *decoder) intern(b []byte) string {
-	if len(b) == 0 {
-		return ""
-	}
-	if s, ok := d.interned[string(b)]; ok { // does not allocate
-		return s
-	}
-	s := string(b)
-	if d.interned == nil {
-		d.interned = make(map[string]string)
-	}
-	if len(d.interned) < maxInterned {
-		d.interned[s] = s
-	}
-	return s
-}
-
-const eventColumns = `e.position, e.version, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, e.stream_id, e.partition_key, e.type,
-       e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.data`
+const eventColumns = eventrows.Columns
 
 var readStreamSQL = limitBytes("version", pagesize.Bytes, `
 SELECT `+eventColumns+`
