@@ -11,21 +11,38 @@ import (
 
 // Progress returns the applied position of each partition. It is empty if the consumer has no segments.
 func Progress(ctx context.Context, db pgsql.DB, ref Ref) (applied []int64, err error) {
-	err = ref.queryRow(ctx, db, `
+	err = ref.queryRow(ctx, db, progressSQL).Scan(&applied)
+	return applied, err
+}
+
+const progressSQL = `
 SELECT array_agg(greatest(s.floor, c.applied) ORDER BY p.n)
   FROM {schema}.segments s CROSS JOIN generate_series(s.first_partition, s.last_partition) AS p(n)
   LEFT JOIN {schema}.checkpoints c ON c.consumer = $1 AND c.version = $2 AND c.topic = '' AND c.partition = p.n
- WHERE s.consumer = $1 AND s.version = $2`).Scan(&applied)
-	return applied, err
-}
+ WHERE s.consumer = $1 AND s.version = $2`
 
 // Fence locks the consumer's segments and revokes their leases. Later statements of a read committed transaction see
 // all that the owners committed. Once it commits, the owners must take new leases and reload their state.
 func Fence(ctx context.Context, tx pgsql.DB, ref Ref) error {
-	return ref.exec(ctx, tx, `
-UPDATE {schema}.segments SET epoch = epoch + 1, parked_rev = parked_rev + 1, owner = '', expires_at = '-infinity'
+	return fence(ctx, tx, ref, unowned)
+}
+
+const unowned = `owner = '', expires_at = '-infinity'`
+
+// lockAttempts is 2 because a statement that has waited for [Resegment] finds neither the old rows nor the new ones.
+const lockAttempts = 2
+
+func fence(ctx context.Context, tx pgsql.DB, ref Ref, lease string, args ...any) error {
+	sql := pgsql.Expand(`
+UPDATE {schema}.segments SET epoch = epoch + 1, parked_rev = parked_rev + 1, `+lease+`
  WHERE consumer = $1 AND version = $2 AND segment = ANY (ARRAY(
-   SELECT segment FROM {schema}.segments WHERE consumer = $1 AND version = $2 ORDER BY segment FOR UPDATE))`)
+   SELECT segment FROM {schema}.segments WHERE consumer = $1 AND version = $2 ORDER BY segment FOR UPDATE))`, ref.Store)
+	for range lockAttempts {
+		if tag, err := tx.Exec(ctx, sql, append([]any{ref.Name, ref.Version}, args...)...); err != nil || tag.RowsAffected() > 0 {
+			return err
+		}
+	}
+	return nil
 }
 
 // QueueFenceAll revokes every lease of a restored store. The restore also took fencing tokens back, so they jump by a
@@ -51,9 +68,11 @@ ON CONFLICT (consumer, version, topic, partition) DO UPDATE SET applied = exclud
 
 // LockPartition locks the segment of a partition and returns its number, or nil if there is none.
 func LockPartition(ctx context.Context, tx pgx.Tx, ref Ref, partition int) (segment *int, err error) {
-	err = ref.queryRow(ctx, tx, `
+	for i := 0; i < lockAttempts && segment == nil && err == nil; i++ {
+		err = ref.queryRow(ctx, tx, `
 SELECT (SELECT segment FROM {schema}.segments
          WHERE consumer = $1 AND version = $2 AND $3 BETWEEN first_partition AND last_partition FOR UPDATE)`, partition).Scan(&segment)
+	}
 	return segment, err
 }
 

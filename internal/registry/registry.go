@@ -46,23 +46,25 @@ type Spec struct {
 	Partitions int
 	// Start is the first checkpoint. The consumer receives only later positions.
 	Start eventstore.Position
+	// Epoch is the first fencing token. Set it if workers of a deleted consumer with the same Ref may still run.
+	Epoch int64
 }
 
 // Register creates a consumer and its segments in one statement. Concurrent calls are safe. An existing consumer stays
-// unchanged, unless it is of the same kind and has no segments: then they are created.
+// unchanged, unless it is of the same kind and has no segments: then they are created. See also [FirstSegment].
 func Register(ctx context.Context, db pgsql.DB, ref Ref, s Spec) error {
 	return ref.exec(ctx, db, `
 WITH created AS (
   INSERT INTO {schema}.consumers (consumer, version, kind, fingerprint) VALUES ($1::text, $2::int, $3::text, $4)
   ON CONFLICT DO NOTHING RETURNING 1),
 p AS (SELECT coalesce(nullif($6::int, 0), partitions) AS n FROM {schema}.store WHERE singleton)
-INSERT INTO {schema}.segments (consumer, version, segment, first_partition, last_partition, floor)
-SELECT $1::text, $2::int, i, p.n * i / s.n, p.n * (i + 1) / s.n - 1, $7::bigint
+INSERT INTO {schema}.segments (consumer, version, segment, first_partition, last_partition, floor, epoch)
+SELECT $1::text, $2::int, i + ($3 = 'projection' AND s.n > 1)::int, p.n * i / s.n, p.n * (i + 1) / s.n - 1, $7::bigint, $8::bigint
   FROM p, least($5::int, p.n) AS s(n), generate_series(0, s.n - 1) AS i
  WHERE EXISTS (SELECT FROM created)
     OR EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2 AND kind = $3)
        AND NOT EXISTS (SELECT FROM {schema}.segments WHERE consumer = $1 AND version = $2)
-ON CONFLICT DO NOTHING`, s.Kind, s.Fingerprint, s.Segments, s.Partitions, s.Start.Ordinal())
+ON CONFLICT DO NOTHING`, s.Kind, s.Fingerprint, s.Segments, s.Partitions, s.Start.Ordinal(), s.Epoch)
 }
 
 // Consumer is a stored registration. Kind is empty if there is none.
