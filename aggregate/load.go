@@ -27,6 +27,7 @@ type LoadOption func(*loadConfig)
 
 type loadConfig struct {
 	at     *eventstore.Version
+	asOf   *time.Time
 	replay bool
 }
 
@@ -34,6 +35,17 @@ type loadConfig struct {
 // the stream has not reached is an [*eventstore.InvalidError]. Snapshots are not used.
 func AtVersion(v eventstore.Version) LoadOption {
 	return func(c *loadConfig) { c.at = &v }
+}
+
+// AsOf loads the state as it was at t, including events recorded exactly at t. Before its first event, an aggregate
+// does not exist. Snapshots and the cache are neither read nor changed.
+//
+// t is compared with [eventstore.RecordedEvent.RecordedAt], the store's time of the append, which precedes its commit.
+// Loading stops at the first later event, so the result is a real version even if the clock was set back.
+//
+// The zero time, or AsOf together with [AtVersion], is an [*eventstore.InvalidError].
+func AsOf(t time.Time) LoadOption {
+	return func(c *loadConfig) { c.asOf = &t }
 }
 
 // FromEvents loads by folding every event, without a snapshot. Comparing its result with that of a plain Load at the
@@ -56,6 +68,9 @@ func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOpti
 	var err error
 	start := time.Now()
 	switch {
+	case config.asOf != nil:
+		state, err = r.loadAsOf(ctx, stream, config)
+		r.observeLoad(start, stream, state, false, err)
 	case config.at != nil:
 		state, err = r.loadAt(ctx, stream, *config.at)
 		r.observeLoad(start, stream, state, false, err)
@@ -183,6 +198,31 @@ func (r *Repository[S, E]) loadAt(ctx context.Context, stream eventstore.StreamI
 		return loaded[S]{}, invalid(fmt.Sprintf("is later than the last version, %d", state.version))
 	}
 	return state, err
+}
+
+func (r *Repository[S, E]) loadAsOf(ctx context.Context, stream eventstore.StreamID, config loadConfig) (state loaded[S], err error) {
+	t := *config.asOf
+	invalid := func(reason, remedy string) error {
+		return &eventstore.InvalidError{Field: "AsOf", Value: t.Format(time.RFC3339Nano), Reason: reason, Remedy: remedy}
+	}
+	switch {
+	case t.IsZero():
+		return state, invalid("is the zero time", "pass a time, or omit AsOf for the current state")
+	case config.at != nil:
+		return state, invalid("is combined with AtVersion", "pass only one of them")
+	}
+	if err := stream.Validate(); err != nil {
+		return state, err
+	}
+	for recorded, err := range r.store.ReadStream(ctx, stream, eventstore.Range{}) {
+		if err != nil || recorded.RecordedAt.After(t) {
+			return state, err
+		}
+		if err := r.foldOne(&state, stream, recorded); err != nil {
+			return state, err
+		}
+	}
+	return state, nil
 }
 
 func (r *Repository[S, E]) replay(ctx context.Context, stream eventstore.StreamID, within eventstore.Range) (loaded[S], error) {
