@@ -227,7 +227,7 @@ func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer
 	var head eventstore.Position
 	if s.cfg.StartAt == AtHead && !consumer.StartIsFixed(ctx) {
 		var err error
-		if head, err = s.rows.SafeHead(ctx); err != nil {
+		if head, err = s.headStart(ctx, db, ref); err != nil {
 			return head, err
 		}
 	}
@@ -241,6 +241,24 @@ func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer
 	defer s.mu.Unlock()
 	s.pools[ref] = db
 	return eventstore.PositionAt(start), nil
+}
+
+// headStart returns where a new consumer starts with [AtHead]. A rebuild, which has the negated version, starts where
+// the original did. A new version of a handler projection continues from its predecessor if those messages are retained.
+// A consumer that has run before keeps its start.
+func (s *Subscription) headStart(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
+	head, err := s.rows.SafeHead(ctx)
+	if err != nil {
+		return head, err
+	}
+	var start int64
+	err = db.QueryRow(ctx, pgsql.Expand(`
+SELECT CASE WHEN $3::int < 0 OR EXISTS (SELECT FROM {schema}.segments WHERE consumer = $2 AND version = $3 AND floor > 0)
+            THEN coalesce((SELECT min(start_position) FROM {schema}.subscribers WHERE topic = $1 AND consumer = $2 AND version = abs($3)), 0)
+            WHEN $5::bigint = 0 THEN $6::bigint
+            WHEN $4 OR $5::bigint >= coalesce((SELECT cleaned FROM {schema}.outbox_topics WHERE topic = $1), 0) THEN $5
+            ELSE $6::bigint END`, ref.Store), s.cfg.Topic, ref.Name, ref.Version, s.cfg.CatchUp != nil, consumer.StartCeiling(ctx), head.Ordinal()).Scan(&start)
+	return eventstore.PositionAt(start), err
 }
 
 // Follow implements the source of a consumer; runners call it.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -19,14 +20,17 @@ import (
 type application struct {
 	*Tenure
 	feed    Feed
-	reached Progress // applied, and what was passed by since
-	suspect suspect  // an event that failed, if there is one and the consumer stops
-	single  int      // so many events are tried alone, because one of them has used up the time of all
+	reading context.Context // for the feed
+	reached Progress        // applied, and what was passed by since
+	suspect suspect         // an event that failed, if there is one and the consumer stops
+	single  int             // so many events are tried alone, because one of them has used up the time of all
 
 	// nextMove is the earliest time for the next move past events of others. A lone foreign append moves the checkpoint at
 	// once, a stream of them once per tick, together with the other idle consumers.
 	nextMove  time.Time
 	lastBatch time.Time // when the last paced batch began
+
+	throttledUntil time.Time
 
 	keeps    bool                                 // what is queued is held, because the source does not have it for ever
 	careful  int                                  // so many batches are still applied event by event
@@ -40,7 +44,10 @@ func applyEvents(t *Tenure) error {
 	if err := t.w.follow(t.held, t.db, t.lease); err != nil {
 		return err
 	}
-	start, err := BeginAt(t.w.spec.BeginContext(t.held), t.w.source, t.db, t.w.spec.Ref)
+	if err := t.readCeiling(); err != nil {
+		return t.lookedAt(err)
+	}
+	start, err := BeginAt(context.WithValue(t.w.spec.BeginContext(t.held), ceilingKey{}, t.ceiling.Applied), t.w.source, t.db, t.w.spec.Ref)
 	if err != nil {
 		return t.lookedAt(err)
 	}
@@ -49,15 +56,14 @@ func applyEvents(t *Tenure) error {
 			return err
 		}
 	}
-	reading, feed, err := t.open()
-	if err != nil {
-		return t.lookedAt(err)
-	}
-	defer feed.Close()
 	a := &application{
-		Tenure: t, feed: feed, reached: t.applied, keeps: CarriedBy(t.w.source) != "", condemns: map[eventstore.Position]*failedError{},
+		Tenure: t, keeps: CarriedBy(t.w.source) != "", condemns: map[eventstore.Position]*failedError{},
 		alone: map[parking.Key]eventstore.Position{},
 	}
+	if err := a.open(); err != nil {
+		return err
+	}
+	defer a.close()
 	for {
 		if err := t.held.Err(); err != nil {
 			return err
@@ -66,14 +72,14 @@ func applyEvents(t *Tenure) error {
 		if err != nil {
 			return err
 		}
-		batch, err := feed.Next(reading, earliest(a.due(), until))
+		batch, err := a.next(earliest(a.due(), until))
 		if err != nil {
 			return t.lookedAt(err)
 		}
 		if len(batch.Events) == 0 && len(batch.Held) == 0 && batch.Queue == nil {
 			err = a.idle(batch)
 		} else {
-			err = a.applyPaced(batch)
+			err = a.applyAll(batch)
 			a.nextMove = backoff.NextTick(time.Now(), logtail.IdleTick)
 		}
 		if err != nil {
@@ -82,15 +88,46 @@ func applyEvents(t *Tenure) error {
 	}
 }
 
-// open returns the feed and the context for its reads.
-func (t *Tenure) open() (context.Context, Feed, error) {
-	f := Follower{Ref: t.w.spec.Ref, Filter: t.lease.filter, Applied: t.applied, Limit: t.w.cfg.BatchSize}
-	if stream, ok := t.w.source.(Stream); ok {
-		feed, err := stream.Follow(t.held, f)
-		return t.held, feed, err
+// open starts a feed at the committed progress, in place of any earlier one.
+func (a *application) open() error {
+	a.close()
+	a.reading, a.reached = a.held, a.applied
+	switch stream, ok := a.w.source.(Stream); {
+	case a.w.spec.Ceiling != nil:
+		a.feed = &ceilingFeed{t: a.Tenure, reached: a.applied, refresh: time.Now(), delay: backoff.Exponential{Max: time.Second}}
+	case ok && !a.w.spec.partial():
+		feed, err := stream.Follow(a.held, a.follower(a.applied))
+		if err != nil {
+			return a.lookedAt(err)
+		}
+		a.feed = feed
+	default:
+		a.reading = logtail.Follow(a.held)
+		a.feed = FollowLog(a.reading, a.w.source, a.follower(a.applied))
 	}
-	ctx := logtail.Follow(t.held)
-	return ctx, FollowLog(ctx, t.w.source, f), nil
+	return nil
+}
+
+func (a *application) close() {
+	if a.feed != nil {
+		a.feed.Close()
+		a.feed = nil
+	}
+}
+
+func (t *Tenure) follower(from Progress) Follower {
+	return Follower{Ref: t.w.spec.Ref, Filter: t.lease.filter, Applied: from, Limit: t.w.cfg.BatchSize}
+}
+
+// next returns the feed's next batch without the events of other segments.
+func (a *application) next(until time.Time) (Batch, error) {
+	batch, err := a.feed.Next(a.reading, until)
+	if a.w.spec.Segments > 1 {
+		batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(e eventstore.RecordedEvent) bool {
+			return e.Partition < a.lease.First || e.Partition > a.lease.Last
+		})
+	}
+	return batch, err
 }
 
 // due is when a move of the progress may not be put off any longer.
@@ -132,6 +169,7 @@ func (a *application) apply(batch Batch) error {
 	}
 	n := len(batch.Events) // how many to try at once
 	for len(batch.Events) > 0 || len(batch.Held) > 0 || batch.Queue != nil {
+		n = a.throttle(n)
 		if err := a.held.Err(); err != nil {
 			return err
 		}
@@ -282,7 +320,7 @@ type sifted struct {
 // set aside it looks at none of them.
 func (a *application) sift(batch Batch, n int) sifted {
 	set := a.lease.parked
-	if set.Len() == 0 && len(batch.Held) == 0 && batch.Queue == nil {
+	if set.Len() == 0 && len(a.ceiling.Parked) == 0 && len(batch.Held) == 0 && batch.Queue == nil {
 		if a.w.probing {
 			n = min(n, 1)
 		}
@@ -292,8 +330,7 @@ func (a *application) sift(batch Batch, n int) sifted {
 	from := a.hold(s.changes, batch.Held)
 	for i, e := range batch.Events[:n] {
 		s.n = i + 1
-		if key := (parking.Key{Sequence: e.PartitionKey}); a.aside(s.changes, from, key, e) {
-			a.pass(s.changes, key, e)
+		if a.skip(s.changes, from, e) {
 			continue
 		}
 		s.at = append(s.at, i)
@@ -306,6 +343,19 @@ func (a *application) sift(batch Batch, n int) sifted {
 		s.changes.Also(batch.Queue)
 	}
 	return s
+}
+
+// skip reports whether e must wait because its key is blocked, here or in the ceiling, and records that in c.
+func (a *application) skip(c *parking.Changes, from map[string]eventstore.Position, e eventstore.RecordedEvent) bool {
+	switch key := (parking.Key{Sequence: e.PartitionKey}); {
+	case a.aside(c, from, key, e):
+		a.pass(c, key, e)
+	case a.deferred(e):
+		c.Park(a.w.failure(e, eventstore.Permanent, parking.ErrDeferred, 1))
+	default:
+		return false
+	}
+	return true
 }
 
 // aside says whether an event is to be passed by. from says where sequences begin that this batch sets aside.

@@ -82,8 +82,7 @@ func (w *walk) over(events []eventstore.RecordedEvent) (then error) {
 	for i, e := range events {
 		key := parking.Key{Sequence: e.PartitionKey}
 		w.o.done = i
-		if a.aside(w.changes, w.from, key, e) {
-			a.pass(w.changes, key, e)
+		if a.skip(w.changes, w.from, e) {
 			continue
 		}
 		failed, tried := a.condemns[e.Position], false

@@ -61,6 +61,12 @@ func Away(err error) bool {
 // make it smaller. The driver has no type or value for this error.
 func tooLarge(err error) bool { return strings.Contains(err.Error(), "message body too large") }
 
+// unencodable reports that an argument of a batch could not be encoded. The driver closes the connection for that.
+func unencodable(err error) bool {
+	failed, ok := errors.AsType[pgx.ErrPreprocessingBatch](err)
+	return ok && strings.Contains(failed.Error(), "(build)")
+}
+
 // classifyStatement judges a failure of the consumer's own statements. They encode and decode users' values, so an error on
 // a live connection is no outage unless the server sent it.
 func classifyStatement(err error, conn connStatus) kind {
@@ -76,7 +82,7 @@ func classifyStatement(err error, conn connStatus) kind {
 func classifyHandler(err error, conn connStatus) kind {
 	_, server := errors.AsType[*pgconn.PgError](err)
 	switch {
-	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), tooLarge(err):
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), tooLarge(err), unencodable(err):
 		return failure
 	case conn.rejected != nil:
 		if service.Unavailable(conn.rejected) { // not fenced: a handler does not run the consumer's fence
@@ -135,7 +141,7 @@ func (t *Tenure) judge(err error, conn connStatus, handler bool) error {
 		return context.Cause(t.work)
 	}
 	err = spoken(err)
-	if errors.Is(err, ErrEnding) || errors.Is(err, service.ErrYield) {
+	if _, stop := errors.AsType[*stopError](err); stop || errors.Is(err, ErrEnding) || errors.Is(err, service.ErrYield) {
 		return err
 	}
 	kind, index := failure, -1

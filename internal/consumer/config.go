@@ -112,6 +112,9 @@ func (c Config) Validate() error {
 	return f.Err()
 }
 
+// LeaseOrDefault returns the lease that workers use.
+func (c Config) LeaseOrDefault() time.Duration { return cmp.Or(c.Lease, defaultLease) }
+
 func (c Config) policy() retry.Policy {
 	return retry.Policy{Attempts: c.Attempts, Base: c.RetryBase, Cap: c.RetryCap}
 }
@@ -121,7 +124,7 @@ func (c Config) withDefaults() Config {
 	if c.Budget == nil {
 		c.Budget = new(retry.Budget)
 	}
-	c.Lease = cmp.Or(c.Lease, defaultLease)
+	c.Lease = c.LeaseOrDefault()
 	c.BatchSize = cmp.Or(c.BatchSize, defaultBatch)
 	c.Attempts = cmp.Or(c.Attempts, defaultAttempts)
 	if c.calls == nil {

@@ -91,8 +91,8 @@ type Feed interface {
 type Batch struct {
 	// Events of one partition are in order of position.
 	Events []eventstore.RecordedEvent
-	// Floor is the position up to which all partitions are complete. With a floor that is not zero all Events are in
-	// order of position, and there are no marks.
+	// Floor is the position up to which all partitions are complete. With a floor that is not zero and no marks, all
+	// Events are in order of position.
 	Floor eventstore.Position
 	// Marks say how far single partitions are complete.
 	Marks []eventstore.Mark
@@ -151,7 +151,7 @@ func (b Batch) target(from Progress, partitions, n int) Progress {
 	switch {
 	case n == len(b.Events):
 		return from.Raise(partitions, b.Floor, b.Marks)
-	case !b.Floor.IsZero():
+	case !b.Floor.IsZero() && len(b.Marks) == 0:
 		return from.Raise(partitions, b.Events[n-1].Position, nil)
 	}
 	return from.Raise(partitions, eventstore.Position{}, marksOf(b.Events[:n]))

@@ -47,7 +47,7 @@ var errNotInstalled = errors.New("consumer: not installed in the store")
 func (w *Worker) take(ctx context.Context, pool *service.Pool) (l *lease, state State, why string, err error) {
 	l = &lease{pool: pool, Lease: registry.Lease{Ref: registry.Ref(w.spec.Ref), Segment: w.spec.Segment, Owner: w.owner, Duration: w.cfg.Lease}}
 	result, err := batched(context.WithoutCancel(ctx), pool, registry.Poll, registry.LeaseRequest{Lease: l.Lease})
-	if err == nil && (result == registry.OK || !time.Now().Before(w.nextAbstains)) {
+	if err == nil && (result == registry.OK || !w.spec.AbstainsOnTake && !time.Now().Before(w.nextAbstains)) {
 		why, err = w.abstains(ctx, pool)
 	}
 	if err == nil && why == "" && result == registry.OK {

@@ -29,6 +29,7 @@ type Member struct {
 	asked   time.Time // when that was asked for
 	err     error     // why it could not be
 	left    bool      // for good: a worker has stopped
+	reason  string    // why it has
 	changed chan struct{}
 	missing []Missing
 }
@@ -45,10 +46,10 @@ func NewMember(ref Ref, cfg Config) *Member {
 	return &Member{ref: ref, cfg: cfg.withDefaults(), name: owner.Name(), changed: make(chan struct{})}
 }
 
-// Add makes workers the member's own, one for each segment of the consumer, from 0.
+// Add makes workers the member's own, one for each segment of the consumer.
 func (m *Member) Add(workers ...*Worker) {
 	for _, w := range workers {
-		w.member, w.owner = m, m.name
+		w.member, w.owner = m, m.name+w.spec.OwnerSuffix
 	}
 }
 
@@ -56,7 +57,7 @@ func (m *Member) Add(workers ...*Worker) {
 func (m *Member) reset() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.names, m.err, m.left, m.missing, m.asked = nil, nil, false, nil, time.Time{}
+	m.names, m.err, m.left, m.reason, m.missing, m.asked = nil, nil, false, "", nil, time.Time{}
 }
 
 // Lease is that of the workers.
@@ -146,9 +147,19 @@ func (w *Worker) leave() {
 	if m := w.member; m != nil {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.left = true
+		m.left, m.reason = true, w.Status().Reason
 		m.change()
 	}
+}
+
+// siblingStopped returns why another segment of the same projection has stopped in this process, if one has.
+func (w *Worker) siblingStopped() string {
+	if w.member == nil || w.spec.Segments <= 1 {
+		return ""
+	}
+	w.member.mu.Lock()
+	defer w.member.mu.Unlock()
+	return w.member.reason
 }
 
 // change wakes who waits; the lock is held.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 // Ref names a consumer: the schema of its store, its name and its version.
@@ -25,9 +26,11 @@ func (r Ref) String() string { return fmt.Sprintf("%q version %d", r.Name, r.Ver
 // Spec says what a consumer reads and how it applies it.
 type Spec struct {
 	Ref
-	// Segment is the number of the segment that the worker owns, from 0. Segments share the partitions; each has its own
-	// lease and progress. What applies events has one.
+	// Segment is the number of the segment that the worker owns. Segments share the partitions; each has its own
+	// lease and progress.
 	Segment int
+	// Segments is their number. Above 1 the worker reads its source as a log and skips the partitions of other segments.
+	Segments int
 	// Partitions are those of the source; 0 stands for as many as the store has whose tables keep the progress.
 	Partitions int
 	Filter     eventstore.Filter
@@ -42,7 +45,24 @@ type Spec struct {
 	// the epoch of the segment in the same transaction: then a process that owns it commits nothing any more, and asks. Nil:
 	// never.
 	Abstains func(ctx context.Context, db *pgxpool.Pool) (why string, err error)
+	// AbstainsOnTake saves the periodic calls of Abstains while another process owns the segment.
+	AbstainsOnTake bool
+	// Inactive marks a build that readers do not use. It reads its source as a log.
+	Inactive bool
+	// OwnerSuffix is appended to the owner's name in the lease.
+	OwnerSuffix string
+	// Throttle, if set, returns the limit for all segments together in events per second, or 0 for none.
+	Throttle func() int
+	// Ceiling, if set, returns a cut of all partitions that the worker must not pass. Events that the cut lists as blocked
+	// are parked with [parking.ErrDeferred] and not applied, whatever Config.OnFailure says.
+	Ceiling func(context.Context) (registry.Cut, error)
+	// Bulk, if set, is called while the worker is far behind, unthrottled and has no blocked keys. It may return nil.
+	// The source must not use Batch.Held or Batch.Queue.
+	Bulk func() Bulk
 }
+
+// partial reports whether the worker's progress is not the whole of what readers see.
+func (s Spec) partial() bool { return s.Inactive || s.Segments > 1 }
 
 func (s Spec) parkingOwner() parking.Owner {
 	return parking.Owner{Schema: s.Store, Consumer: s.Name, Version: s.Version}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/service"
 )
 
@@ -25,7 +26,8 @@ type Tenure struct {
 	place   place           // where waiters look
 	awaited <-chan struct{} // receives when one has looked
 
-	applied Progress // committed
+	applied Progress     // committed
+	ceiling registry.Cut // the last result of Spec.Ceiling
 	plans   plans
 	aside   map[int]struct{} // the partitions of which something is set aside, for waiters
 }
@@ -64,6 +66,9 @@ func (w *Worker) tenure(ctx context.Context, pool *service.Pool, l *lease, settl
 		w: w, pool: pool, db: pool.Work, lease: l, held: held, work: within(work, w.spec.Ref), settled: settled,
 		place: place{w.spec.Ref, w.spec.Segment, l.StoreEpoch}, applied: l.applied,
 		plans: plans{some: true},
+	}
+	if w.spec.partial() {
+		t.place.segment = -1 // waiters do not look there, and ask the database
 	}
 	w.become(Running, "")
 	t.note()

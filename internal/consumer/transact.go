@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,7 +17,14 @@ import (
 // transact applies events, moves the progress and changes what is set aside, in one transaction of two round trips: BEGIN
 // with what must be read, then the effects with the fence and COMMIT. Handlers add their own statements in between.
 func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) error {
-	m, err := t.attempt(ctx, events, func(ctx context.Context, m *made) { t.prepare(ctx, events, m) })
+	if i := slices.IndexFunc(events, t.deferred); i >= 0 {
+		return &failedError{index: i, kind: eventstore.Permanent, err: parking.ErrDeferred}
+	}
+	return t.transactWith(ctx, t.w.spec.Applier, events, to, c)
+}
+
+func (t *Tenure) transactWith(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) error {
+	m, err := t.attempt(ctx, events, func(ctx context.Context, m *made) { t.prepare(ctx, applier, events, m) })
 	if err != nil {
 		return err
 	}
@@ -42,8 +50,8 @@ func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent
 }
 
 // prepare does the work of an attempt up to the point where it is to be committed.
-func (t *Tenure) prepare(ctx context.Context, events []eventstore.RecordedEvent, m *made) {
-	if m.plan, m.err = t.w.spec.Applier.Plan(ctx, events); m.err != nil {
+func (t *Tenure) prepare(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, m *made) {
+	if m.plan, m.err = applier.Plan(ctx, events); m.err != nil {
 		m.user = true
 		return
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/owner"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/service"
 )
@@ -45,6 +46,8 @@ type Worker struct {
 	most int
 	// nextAbstains is when a standby asks Spec.Abstains again although the segment is owned. As probing.
 	nextAbstains time.Time
+	// bulkFailed is the end of the last [Bulk] that failed. Batches up to there are applied one by one. As probing.
+	bulkFailed Progress
 
 	mu     sync.Mutex
 	status Status
@@ -58,13 +61,27 @@ func New(spec Spec, source Source, cfg Config) *Worker {
 	return w
 }
 
+// NewSegments returns a worker for each of a projection's spec.Segments. Several are balanced between processes.
+func NewSegments(spec Spec, source Source, cfg Config) []*Worker {
+	cfg = cfg.withDefaults() // one retry budget for all
+	workers := make([]*Worker, spec.Segments)
+	for i := range workers {
+		spec.Segment = registry.FirstSegment(spec.Segments) + i
+		workers[i] = New(spec, source, cfg)
+	}
+	if len(workers) > 1 {
+		NewMember(spec.Ref, cfg).Add(workers...)
+	}
+	return workers
+}
+
 func newWorker(spec Spec, cfg Config, loop func(*Tenure) error) *Worker {
 	cfg = cfg.withDefaults()
 	w := &Worker{
-		spec: spec, cfg: cfg, owner: owner.Name(), loop: loop,
+		spec: spec, cfg: cfg, owner: owner.Name() + spec.OwnerSuffix, loop: loop,
 		log: cfg.Logger.With("consumer", spec.Name, "version", spec.Version),
 	}
-	if spec.Applier == nil { // of several segments
+	if spec.Applier == nil || spec.Segments > 1 {
 		w.log = w.log.With("segment", spec.Segment)
 	}
 	w.status = Status{State: Standby, Since: time.Now()}
@@ -125,6 +142,9 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 		}
 		w.cfg.Probe(ProbeTaken)
 		err = w.tenure(ctx, pool, l, pauses.Reset)
+		if why := w.siblingStopped(); why != "" && l.State == string(Stopped) { // this takeover may have erased that record
+			err = Stop(errors.New(why))
+		}
 		var stop *stopError
 		switch {
 		case errors.As(err, &stop):

@@ -1,0 +1,93 @@
+package consumer
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+)
+
+// readCeiling refreshes the tenure's copy of Spec.Ceiling.
+func (t *Tenure) readCeiling() (err error) {
+	if t.w.spec.Ceiling != nil {
+		t.ceiling, err = t.w.spec.Ceiling(t.held)
+	}
+	return err
+}
+
+// deferred reports whether the consumer that sets the ceiling has skipped e because its key is blocked.
+func (t *Tenure) deferred(e eventstore.RecordedEvent) bool {
+	first, blocked := t.ceiling.Parked[e.PartitionKey]
+	return blocked && e.Position.Ordinal() >= first
+}
+
+// ceilingFeed reads the log in passes. Each pass brings every partition of the segment to its ceiling and no further.
+type ceilingFeed struct {
+	t       *Tenure
+	reached Progress // handed out
+	pass    *LogFeed // nil between passes
+	delay   backoff.Exponential
+	refresh time.Time // when to read the ceiling again
+}
+
+// limits returns the ceilings of the segment's partitions.
+func (f *ceilingFeed) limits() []int64 {
+	return f.t.ceiling.Applied[f.t.lease.First : f.t.lease.Last+1]
+}
+
+// begin starts a pass if a partition is below its ceiling.
+func (f *ceilingFeed) begin() bool {
+	end := slices.Max(f.limits())
+	from := end
+	for i, limit := range f.limits() {
+		if at := f.reached.at(f.t.lease.First + i); at < limit {
+			from = min(from, at)
+		}
+	}
+	if from == end {
+		return false
+	}
+	f.delay.Reset()
+	f.pass = FollowLog(f.t.held, UpTo(f.t.w.source, eventstore.PositionAt(end)), f.t.follower(Progress{floor: from}))
+	return true
+}
+
+// Next implements [Feed].
+func (f *ceilingFeed) Next(ctx context.Context, until time.Time) (Batch, error) {
+	if f.pass == nil && !f.begin() {
+		if !backoff.Sleep(ctx, time.Until(earliest(f.refresh, until))) || time.Now().Before(f.refresh) {
+			return Batch{}, ctx.Err()
+		}
+		f.refresh = time.Now().Add(f.delay.Next())
+		return Batch{}, f.t.readCeiling()
+	}
+	batch, err := f.pass.Next(ctx, until)
+	if err != nil {
+		return Batch{}, err
+	}
+	batch.Events = slices.DeleteFunc(batch.Events, func(e eventstore.RecordedEvent) bool {
+		return e.Position.Ordinal() <= f.reached.at(e.Partition) || e.Position.Ordinal() > f.t.ceiling.Applied[e.Partition]
+	})
+	through := batch.Floor.Ordinal()
+	batch.Floor = eventstore.PositionAt(min(through, slices.Min(f.limits())))
+	for i, limit := range f.limits() {
+		if at := eventstore.PositionAt(min(through, limit)); at.After(batch.Floor) {
+			batch.Marks = append(batch.Marks, eventstore.Mark{Partition: f.t.lease.First + i, Position: at})
+		}
+	}
+	f.reached = f.reached.Raise(f.t.lease.Partitions, batch.Floor, batch.Marks)
+	if through >= slices.Max(f.limits()) {
+		f.Close()
+	}
+	return batch, nil
+}
+
+// Close implements [Feed].
+func (f *ceilingFeed) Close() {
+	if f.pass != nil {
+		f.pass.Close()
+		f.pass = nil
+	}
+}
