@@ -11,20 +11,22 @@ import (
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 const defaultSchema = "readmodels"
 
 // The kinds of rows in the store's table of consumers.
 const (
-	kindProjection = "projection"
-	kindInline     = "inline"
+	kindProjection = versions.KindAsync
+	kindInline     = versions.KindInline
 )
 
 // Named is what a [Waiter] can wait for: a [View] or a [Projection].
@@ -53,13 +55,32 @@ type definition struct {
 	applier     consumer.Applier
 	table       *table // nil for handlers
 	setup       func(context.Context, pgx.Tx) error
+
+	segments int // 0 keeps the stored count
+	manual   bool
+	tables   []string
+	indexes  [][]string
+	// bind and bulk apply events to the tables of one build. bulk is nil for handlers.
+	bind func(b versions.Build, background *pgxpool.Pool) consumer.Applier
+	bulk func(b versions.Build) consumer.Bulk
 }
 
-func (d *definition) spec() registry.Spec {
-	if d.inline {
-		return registry.Spec{Kind: kindInline, Fingerprint: d.fingerprint}
+// declared returns the build that installing d creates.
+func (d *definition) declared() versions.Build {
+	b := versions.Build{
+		Ref: registry.Ref(d.ref), Kind: kindProjection, Fingerprint: d.fingerprint, Segments: max(d.segments, 1),
+		Intent: versions.Auto, Home: defaultSchema, Tables: slices.Sorted(slices.Values(d.tables)), Types: d.types,
 	}
-	return registry.Spec{Kind: kindProjection, Fingerprint: d.fingerprint, Segments: 1}
+	if d.inline {
+		b.Kind, b.Segments = kindInline, 0
+	}
+	if d.manual {
+		b.Intent = versions.Manual
+	}
+	if d.table != nil {
+		b.Home = d.table.schema
+	}
+	return b
 }
 
 func (d *definition) String() string { return fmt.Sprintf("%q version %d", d.ref.Name, d.ref.Version) }
@@ -121,4 +142,11 @@ func define(all []Definition) ([]*definition, error) {
 
 func refFor(store, name string, version int) consumer.Ref {
 	return consumer.Ref{Store: cmp.Or(store, pgsql.DefaultSchema), Name: name, Version: version}
+}
+
+func (d *definition) spec() registry.Spec {
+	if d.inline {
+		return registry.Spec{Kind: kindInline, Fingerprint: d.fingerprint}
+	}
+	return registry.Spec{Kind: kindProjection, Fingerprint: d.fingerprint, Segments: 1}
 }

@@ -1,0 +1,75 @@
+package versions
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+)
+
+// blockedPrefix starts the stored problem of a build that has failed on an event.
+const blockedPrefix = "blocked: "
+
+// gap is a partition key that a build has blocked at an event which the active version has processed.
+// A switch would take that event away from readers.
+type gap struct {
+	Key, Type, Failure string
+	Position           int64
+	Parked, Deferred   bool
+}
+
+func findGaps(ctx context.Context, db pgsql.DB, active, next Build) ([]gap, error) {
+	applied, err := registry.Progress(ctx, db, active.Ref) // empty for an inline build, which has passed every event
+	if err != nil {
+		return nil, err
+	}
+	rows, _ := db.Query(ctx, pgsql.Expand(`
+SELECT p.sequence, coalesce(l.type, ''), coalesce(l.errors[1], ''), p.first_position, p.state = 'parked', coalesce($5::text = ANY (l.errors), false)
+  FROM {schema}.parked p
+  LEFT JOIN {schema}.letters l ON l.consumer = $1 AND l.version = $2 AND l.topic = p.topic AND l.position = p.first_position
+ WHERE p.consumer = $1 AND p.version = $2 AND p.first_position <= coalesce(($4::bigint[])[p.partition + 1], p.first_position)
+   AND NOT EXISTS (SELECT FROM {schema}.parked a
+                    WHERE a.consumer = $1 AND a.version = $3 AND a.topic = p.topic AND a.sequence = p.sequence AND a.first_position <= p.first_position)
+ ORDER BY p.first_position LIMIT 1000`, next.Store), next.Name, next.Version, active.Version, applied, parking.ErrDeferred.Error())
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[gap])
+}
+
+// unblock reports whether next has no gaps. It retries deferred events, and records the first failed one as the problem.
+func unblock(ctx context.Context, pool *pgxpool.Pool, active, next Build) (ok bool, err error) {
+	var gaps []gap
+	if next.Parked > 0 {
+		if gaps, err = findGaps(ctx, pool, active, next); err != nil {
+			return false, err
+		}
+	}
+	var deferred []string
+	var problem string
+	for _, g := range gaps {
+		if g.Parked && g.Deferred {
+			deferred = append(deferred, g.Key)
+		} else if g.Parked && problem == "" {
+			problem = fmt.Sprintf("%sevent %q of %q at position %d failed: %s: fix the cause and rebuild again, or discard its dead letter",
+				blockedPrefix, g.Type, g.Key, g.Position, g.Failure)
+		}
+	}
+	if problem != next.Problem && (problem != "" || strings.HasPrefix(next.Problem, blockedPrefix)) {
+		if err := SetProblem(ctx, pool, next, problem); err != nil {
+			return false, err
+		}
+	}
+	if len(deferred) > 0 {
+		err = Transact(ctx, pool, next.Store, next.Name, func(tx pgx.Tx, _ []Build) error {
+			if err := registry.Fence(ctx, tx, next.Ref); err != nil {
+				return err
+			}
+			return next.retryNow(ctx, tx, deferred)
+		})
+	}
+	return len(gaps) == 0, err
+}

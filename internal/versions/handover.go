@@ -1,0 +1,200 @@
+package versions
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+)
+
+// HoldTime is how long a held version stands still at most, for example when the process that held it dies.
+const HoldTime = 5 * time.Second
+
+// errNotReady abandons one attempt to switch.
+var errNotReady = errors.New("the build is not ready to become active")
+
+// handOver holds the active version, lets next catch up with it, and switches. An inline version cannot be held, so next
+// only has to reach its earlier checkpoint goal.
+func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, next Build, goal registry.Cut) (err error) {
+	var held []Build
+	hold := func(b Build) error {
+		return unchanged(ctx, pool, active, next, func(tx pgx.Tx, _ []Build) error {
+			held = append(held, b)
+			return registry.Hold(ctx, tx, b.Ref, HoldTime)
+		})
+	}
+	defer func() {
+		if err != nil {
+			Release(ctx, pool, held)
+		}
+	}()
+	caughtUp := func(db pgsql.DB) (ok bool, err error) {
+		if !active.IsInline() {
+			if goal, err = readCut(ctx, db, active); err != nil {
+				return false, err
+			}
+		}
+		return reached(ctx, db, next, goal)
+	}
+
+	if err := hold(active); err != nil {
+		return err
+	}
+	for end := time.Now().Add(HoldTime); ; {
+		ok, err := caughtUp(pool)
+		if ok {
+			break
+		}
+		if err != nil || time.Now().After(end) || !backoff.Sleep(ctx, 20*time.Millisecond) {
+			return cmp.Or(err, errNotReady)
+		}
+	}
+	// A running batch would keep the shadow's tables locked while it waits for the switch.
+	if next.IsShadow() {
+		if err := hold(next); err != nil {
+			return err
+		}
+	}
+	settled := true
+	err = unchanged(ctx, pool, active, next, func(tx pgx.Tx, builds []Build) (err error) {
+		active, _ = Find(builds, active.Version)
+		next, _ = Find(builds, next.Version)
+		if next.IsInline() {
+			if settled, err = settleInline(ctx, tx, next, s.Drain); !settled || err != nil {
+				return err // the events that it has applied are committed
+			}
+		}
+		for _, b := range []Build{active, next} {
+			if err := registry.Fence(ctx, tx, b.Ref); err != nil {
+				return err
+			}
+		}
+		if ok, err := caughtUp(tx); !ok {
+			return cmp.Or(err, errNotReady)
+		}
+		if gaps, err := findGaps(ctx, tx, active, next); err != nil || len(gaps) > 0 {
+			return cmp.Or(err, errNotReady)
+		}
+		if _, err := tx.Exec(ctx, pgsql.Expand(endThrottleSQL, next.Store), next.Name); err != nil {
+			return err
+		}
+		if next.IsShadow() {
+			return replace(ctx, tx, active, next)
+		}
+		return activate(ctx, tx, builds, active, next)
+	})
+	if err == nil && !settled {
+		return errNotReady
+	}
+	return err
+}
+
+// A throttle ends with its rebuild. Otherwise the retired version would lag for the replicas that still read it.
+const endThrottleSQL = `UPDATE {schema}.projection_versions SET throttle = 0 WHERE consumer = $1 AND throttle > 0`
+
+// Release ends the holds of a change that has failed, even if ctx has ended.
+func Release(ctx context.Context, pool *pgxpool.Pool, held []Build) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 500*time.Millisecond)
+	defer cancel()
+	for _, b := range held {
+		_ = registry.Fence(ctx, pool, b.Ref) // a hold also expires by itself
+	}
+}
+
+// unchanged calls f under [Lock] if the reasons for switching from active to next still hold.
+func unchanged(ctx context.Context, pool *pgxpool.Pool, active, next Build, f func(pgx.Tx, []Build) error) error {
+	return transactOnce(ctx, pool, next.Store, next.Name, func(tx pgx.Tx, builds []Build) error {
+		a, _ := ActiveOf(builds)
+		n, _ := Find(builds, next.Version)
+		returned := a.Live && n.Intent == Auto && n.Number() < a.Version
+		if a.Generation != active.Generation || n.Generation != next.Generation || n.Intent != next.Intent || n.State != "running" || returned {
+			return errNotReady
+		}
+		return f(tx, builds)
+	})
+}
+
+// activate retires the active version and points readers at next.
+func activate(ctx context.Context, tx pgx.Tx, builds []Build, active, next Build) error {
+	if err := update(ctx, tx, active.Ref, "role = 'retired', retired_at = clock_timestamp(), "+restartWorkers); err != nil {
+		return err
+	}
+	if !next.IsView() { // it has only been allowed to get as far as its predecessor
+		next.Target = min(next.Target, max(active.Target, 0))
+	}
+	if err := update(ctx, tx, next.Ref, "role = 'active', intent = 'auto', target = $3, problem = '', rate = 0, "+restartWorkers, next.Target); err != nil {
+		return err
+	}
+	for _, b := range builds {
+		var err error
+		if b.IsShadow() {
+			err = Discard(ctx, tx, b)
+		} else if next.Intent == Requested && next.Version < active.Version && b.Version > next.Version {
+			err = update(ctx, tx, b.Ref, "intent = 'rejected'") // or its running workers would undo the rollback
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := stopSharing(ctx, tx, active, next); err != nil {
+		return err
+	}
+	if err := next.retryNow(ctx, tx, nil); err != nil {
+		return err
+	}
+	return next.ddl(ctx, tx, active.Version, "grants", "publish")
+}
+
+// stopSharing stops a predecessor without Tables that could write to the tables of next.
+func stopSharing(ctx context.Context, tx pgx.Tx, former, next Build) error {
+	if !next.hasStorage() {
+		if former.hasStorage() || former.Overwritten || next.Claimed == nil || len(next.Claimed) > 0 {
+			return nil
+		}
+		return registry.SetPaused(ctx, tx, former.Ref, true, "replaced by "+next.String()+", which may use the same tables")
+	}
+	names := next.Tables
+	if next.IsView() {
+		names = []string{next.Name}
+	}
+	var taken bool // publishing gives the name of this table to an SQL view
+	err := tx.QueryRow(ctx, `
+SELECT EXISTS (SELECT FROM unnest($2::text[]) t JOIN pg_class c ON c.oid = to_regclass(format('%I.%I', $1::text, t)) WHERE c.relkind <> 'v')`,
+		next.Home, names).Scan(&taken)
+	if err != nil || !taken {
+		return err
+	}
+	return Overwrite(ctx, tx, next.Ref)
+}
+
+// replace gives the active version the rows, checkpoints and dead letters of its shadow, and deletes the shadow.
+func replace(ctx context.Context, tx pgx.Tx, active, shadow Build) (err error) {
+	if active.IsView() {
+		err = merge(ctx, tx, active, shadow)
+	} else {
+		err = shadow.ddl(ctx, tx, active.Version, "grants", "swap", "publish")
+	}
+	if err != nil {
+		return err
+	}
+	if err := registry.CopyProgress(ctx, tx, shadow.Ref, active.Ref); err != nil {
+		return err
+	}
+	if err := active.letters().ReplaceWith(ctx, tx, shadow.letters()); err != nil {
+		return err
+	}
+	if err := active.retryNow(ctx, tx, nil); err != nil {
+		return err
+	}
+	if err := update(ctx, tx, active.Ref, "problem = '', "+restartWorkers); err != nil {
+		return err
+	}
+	return Discard(ctx, tx, shadow)
+}

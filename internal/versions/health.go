@@ -1,0 +1,69 @@
+package versions
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/parking"
+)
+
+// Rebuilding is the health state of a projection whose build is under way.
+const Rebuilding = "rebuilding"
+
+// Blocked returns why b needs an operator, or "".
+func (b Build) Blocked() string {
+	if b.State != "running" {
+		return strings.TrimSuffix(b.State+": "+b.Reason, ": ")
+	}
+	return b.Problem
+}
+
+// Automatic reports whether b needs no further command to serve readers.
+func (b Build) Automatic() bool { return b.Role == Active || b.Intent == Auto || b.Intent == Requested }
+
+// Unfinished returns the build of a version that has yet to catch up or become active.
+func Unfinished(builds []Build, version int) (Build, bool) {
+	if shadow, found := Find(builds, -version); found {
+		return shadow, true
+	}
+	own, found := Find(builds, version)
+	active, _ := ActiveOf(builds)
+	switch {
+	case !found || own.Overwritten:
+		return own, false
+	case own.Role == Active:
+		return own, !own.Complete
+	case own.Intent == Requested || own.Version > active.Version:
+		return own, own.Intent != Rejected
+	}
+	return own, own.Intent == Auto && !active.Live && active.State != "paused" // deployed again, in place of its successor
+}
+
+// Health reports the rebuild state of a projection for a program with the given version. Component is left empty.
+//
+// It is unready only while reads fail and waiting will end that. Anything that needs an operator or a worker is
+// degraded instead, because it affects all replicas alike.
+func Health(builds []Build, version int) eventstore.Health {
+	own, known := Find(builds, version)
+	_, readable := Serving(builds, version)
+	readable = readable || !known || !own.IsView() && len(own.Tables) == 0 // nothing guards those tables
+	b, unfinished := Unfinished(builds, version)
+
+	h := eventstore.Health{Ready: true, State: parking.Degraded}
+	switch {
+	case (unfinished || b.Role == Active && b.IsInline()) && b.Blocked() != "":
+		h.Reason = "the build is blocked: " + b.Blocked()
+	case !unfinished && readable:
+		h.State = "running"
+	case !readable && !(unfinished && b.Automatic()):
+		h.Reason = fmt.Sprintf("reads fail because this version is not active: run `daybook projection switch %s %d`, or deploy the active version", own.Name, version)
+	case !b.Live:
+		h.Reason = "the build has no worker: start a process that runs this version"
+	case !readable:
+		h.Ready, h.State, h.Reason = false, Rebuilding, "reads fail until the build has caught up: see `daybook projection show "+own.Name+"`"
+	default:
+		h.State, h.Reason = Rebuilding, "see `daybook projection show "+own.Name+"`"
+	}
+	return h
+}

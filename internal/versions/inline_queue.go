@@ -1,0 +1,112 @@
+package versions
+
+import (
+	"context"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/eventrows"
+	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+// InlineClaim tells a transaction which events to fold into an inline view.
+type InlineClaim struct {
+	// Direct is true for an untracked view, into which each appender folds its own events.
+	Direct bool
+	// Positions are the oldest queued events, in order. They stay locked, so that no later event overtakes them.
+	Positions []int64
+	// Types are the event types that are queued. It is nil for an untracked view.
+	Types []string
+}
+
+// QueueInlineClaim claims up to limit positions. It claims none while the view's history is unfinished.
+func QueueInlineClaim(b *pgx.Batch, c *InlineClaim, ref registry.Ref, limit int) {
+	b.Queue(pgsql.Expand(claimInlineSQL, ref.Store), ref.Name, ref.Version, limit).QueryRow(func(row pgx.Row) error {
+		return row.Scan(&c.Direct, &c.Types, &c.Positions)
+	})
+}
+
+// A version without a row was installed by an earlier release, or dropped. A dropped one is skipped if the active
+// version receives the event in another way.
+const claimInlineSQL = `
+SELECT CASE WHEN v.version IS NOT NULL THEN NOT v.tracked AND v.backfilled >= v.target AND (v.role = 'active' OR v.adopted)
+            ELSE EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2)
+              OR NOT EXISTS (SELECT FROM {schema}.projection_versions a JOIN {schema}.consumers c USING (consumer, version)
+                              WHERE a.consumer = $1 AND a.role = 'active' AND (a.tracked OR c.kind <> 'inline')) END,
+       CASE WHEN v.tracked THEN v.types END,
+       CASE WHEN v.tracked AND v.backfilled >= v.target THEN ARRAY(
+         SELECT position FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2 ORDER BY position LIMIT $3 FOR UPDATE) END
+  FROM (SELECT) one LEFT JOIN {schema}.projection_versions v ON v.consumer = $1 AND v.version = $2`
+
+// QueueFolded removes claimed events from the queue.
+func QueueFolded(b *pgx.Batch, ref registry.Ref, events []eventstore.RecordedEvent) {
+	positions := make([]int64, len(events))
+	for i := range events {
+		positions[i] = events[i].Position.Ordinal()
+	}
+	b.Queue(pgsql.Expand(clearQueueSQL+" AND position = ANY ($3)", ref.Store), ref.Name, ref.Version, positions)
+}
+
+const clearQueueSQL = "DELETE FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2"
+
+func clearQueue(ctx context.Context, tx pgx.Tx, ref registry.Ref) error {
+	_, err := tx.Exec(ctx, pgsql.Expand(clearQueueSQL, ref.Store), ref.Name, ref.Version)
+	return err
+}
+
+// ReadQueued returns the events at the first of the positions, up to the size of a page.
+func ReadQueued(ctx context.Context, tx pgx.Tx, store string, positions []int64) ([]eventstore.RecordedEvent, error) {
+	return readEvents(ctx, tx, store, "e.position = ANY ($1) ORDER BY e.position", positions)
+}
+
+// TakeHistory returns the next events of an inline view's history and records them as folded.
+// It empties the table before the first.
+func TakeHistory(ctx context.Context, tx pgx.Tx, b Build, limit int) ([]eventstore.RecordedEvent, error) {
+	if b.Backfilled == 0 {
+		if _, err := tx.Exec(ctx, "DELETE FROM "+pgsql.Quote(b.Home, b.Storage())); err != nil {
+			return nil, err
+		}
+	}
+	const maxScanned = 20_000 // keeps the transaction short when few events match
+	through := min(b.Backfilled+maxScanned, b.Target)
+	events, err := readEvents(ctx, tx, b.Store, "e.position > $1 AND e.position <= $2 AND e.type = ANY ($3) ORDER BY e.position LIMIT $4",
+		b.Backfilled, through, b.Types, limit)
+	if err != nil {
+		return nil, err
+	}
+	if pagesize.Full(events, limit) {
+		through = events[len(events)-1].Position.Ordinal()
+	}
+	const upToNextEvent = "backfilled = least(target, (SELECT min(position) - 1 FROM {schema}.events WHERE position > $3))"
+	return events, update(ctx, tx, b.Ref, upToNextEvent, through)
+}
+
+func readEvents(ctx context.Context, tx pgx.Tx, store, where string, args ...any) ([]eventstore.RecordedEvent, error) {
+	sql := pagesize.SQL(eventrows.Columns, "SELECT e.* FROM {schema}.events e WHERE "+where, "position", pagesize.EventSize, pagesize.Bytes)
+	// A cached plan would lock every partition of the log.
+	rows, _ := tx.Query(ctx, pgsql.Expand(sql, store), append([]any{pgx.QueryExecModeDescribeExec}, args...)...)
+	events, _, err := eventrows.Collect(rows, 0)
+	return events, err
+}
+
+const inlineProblem = "inline: "
+
+// Stalled reports whether an inline view cannot fold its next event.
+func (b Build) Stalled() bool { return strings.HasPrefix(b.Problem, inlineProblem) }
+
+// QueueStalled records why an inline view cannot fold its next event. A nil cause clears that.
+func QueueStalled(b *pgx.Batch, ref registry.Ref, cause error) {
+	var problem string
+	if cause != nil {
+		problem = safetext.Truncate(inlineProblem+cause.Error(), 2000)
+	}
+	b.Queue(pgsql.Expand(`
+UPDATE {schema}.projection_versions SET problem = $3
+ WHERE consumer = $1 AND version = $2 AND problem <> $3 AND ($3 <> '' OR starts_with(problem, $4))`, ref.Store),
+		ref.Name, ref.Version, problem, inlineProblem)
+}

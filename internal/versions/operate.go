@@ -1,0 +1,195 @@
+package versions
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/registry"
+)
+
+// ErrRefused matches the error of an operation that does not fit the projection's state. Nothing was changed.
+var ErrRefused = errors.New("refused")
+
+func refuse(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrRefused, fmt.Sprintf(format, args...))
+}
+
+const pausedByOperator = "paused by an operator"
+
+// Pause stops the workers of a version and its shadow. Version 0 selects all versions that can be paused.
+func Pause(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
+	return forEach(ctx, pool, ref, func(tx pgx.Tx, b Build) error {
+		switch {
+		case b.IsInline() && (b.Role != Building || !b.IsView()):
+			return refuse("version %d is inline, so appends apply it: only its rebuild can be paused", b.Version)
+		case b.State == "paused":
+			return nil
+		}
+		return registry.SetPaused(ctx, tx, b.Ref, true, pausedByOperator)
+	})
+}
+
+// Resume restarts a paused or stopped version and its shadow. Version 0 selects all versions that can be resumed.
+func Resume(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
+	return forEach(ctx, pool, ref, func(tx pgx.Tx, b Build) error {
+		switch {
+		case b.Overwritten:
+			return refuseOverwritten(b)
+		case b.Blocked() == "":
+			return nil
+		case b.State != "paused" || b.Reason == pausedByOperator:
+		case b.Intent == Rejected, b.Role == Retired && !b.IsView() && len(b.Tables) == 0:
+			return refuse("version %d is paused (%s): switch to it instead", b.Version, b.Reason)
+		}
+		return resume(ctx, tx, b)
+	})
+}
+
+// forEach calls f for the builds that ref selects. It returns a refusal only if f refuses all of them.
+func forEach(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref, f func(pgx.Tx, Build) error) error {
+	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
+		refusal := refuseUnknown(ref)
+		for _, b := range builds {
+			if ref.Version != 0 && b.Number() != ref.Version {
+				continue
+			}
+			err := f(tx, b)
+			if err != nil && !errors.Is(err, ErrRefused) {
+				return err
+			}
+			if refusal != nil {
+				refusal = err
+			}
+		}
+		return refusal
+	})
+}
+
+func refuseUnknown(ref registry.Ref) error {
+	return refuse("version %d is not installed: see `daybook projection show %s`", ref.Version, ref.Name)
+}
+
+func refuseOverwritten(b Build) error {
+	return refuse("another version has taken over the tables of version %d: deploy its code under a higher Version", b.Version)
+}
+
+// resume gives a build another attempt, also in processes whose workers have given up.
+func resume(ctx context.Context, tx pgx.Tx, b Build) error {
+	if err := registry.SetPaused(ctx, tx, b.Ref, false, ""); err != nil {
+		return err
+	}
+	return update(ctx, tx, b.Ref, "problem = '', "+restartWorkers)
+}
+
+// Request asks for a switch to a version, or with version 0 to the pending build. It replaces an earlier request.
+func Request(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
+	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
+		b, found := Find(builds, ref.Version)
+		if ref.Version == 0 {
+			if b, found = Pending(builds); !found {
+				return refuse("no version is being built: name the version to switch to")
+			}
+		}
+		if !found {
+			return refuseUnknown(ref)
+		}
+		return request(ctx, tx, builds, b)
+	})
+}
+
+// Rollback asks for a switch to the lower version that was active last.
+func Rollback(ctx context.Context, pool *pgxpool.Pool, store, name string) error {
+	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
+		active, _ := ActiveOf(builds)
+		var previous Build
+		for _, b := range builds {
+			if b.Role == Retired && b.Version < active.Version && !b.RetiredAt.Before(previous.RetiredAt) {
+				previous = b
+			}
+		}
+		if previous.Version == 0 {
+			return refuse("version %d has no retired predecessor: switch to a version by its number, or cancel the rebuild", active.Version)
+		}
+		return request(ctx, tx, builds, previous)
+	})
+}
+
+func request(ctx context.Context, tx pgx.Tx, builds []Build, b Build) error {
+	if b.Overwritten {
+		return refuseOverwritten(b)
+	}
+	if b.Role != Active && b.Blocked() != "" {
+		if err := resume(ctx, tx, b); err != nil {
+			return err
+		}
+	}
+	for _, other := range builds {
+		if other.Intent == Requested && other.Version != b.Version {
+			if err := withdraw(ctx, tx, builds, other); err != nil {
+				return err
+			}
+		}
+	}
+	if b.Role == Active {
+		return nil
+	}
+	return update(ctx, tx, b.Ref, "intent = $3", Requested)
+}
+
+// withdraw ends a request. A lower version can still return by being deployed again.
+func withdraw(ctx context.Context, tx pgx.Tx, builds []Build, b Build) error {
+	intent := Rejected
+	if active, _ := ActiveOf(builds); b.Version < active.Version {
+		intent = Auto
+	}
+	return update(ctx, tx, b.Ref, "intent = $3, problem = ''", intent)
+}
+
+// Cancel deletes a shadow, withdraws the request for a retired version, or pauses and rejects a new version.
+func Cancel(ctx context.Context, pool *pgxpool.Pool, store, name string) error {
+	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
+		b, found := Pending(builds)
+		active, _ := ActiveOf(builds)
+		switch {
+		case !found:
+			return refuse("no rebuild or switch is pending: see `daybook projection show %s`", name)
+		case b.IsShadow():
+			return Discard(ctx, tx, b)
+		case b.Role == Retired:
+			return withdraw(ctx, tx, builds, b)
+		case active.Overwritten:
+			return refuse("version %d has taken over the tables of version %d: pause it, or deploy a higher Version", b.Version, active.Version)
+		}
+		if err := registry.SetPaused(ctx, tx, b.Ref, true, "cancelled by an operator"); err != nil {
+			return err
+		}
+		return update(ctx, tx, b.Ref, "intent = $3", Rejected)
+	})
+}
+
+// Drop deletes a version that is neither active nor deployed.
+func Drop(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
+	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
+		b, found := Find(builds, ref.Version)
+		switch {
+		case !found || b.IsShadow():
+			return refuseUnknown(ref)
+		case b.Role == Active:
+			return refuse("version %d is active: switch to another version first", b.Version)
+		case b.Live:
+			return refuse("version %d is still deployed: stop its processes, then wait for their lease to expire (10 s by default)", b.Version)
+		}
+		return Discard(ctx, tx, b)
+	})
+}
+
+// Throttle limits the events per second of a projection's inactive builds. 0 removes the limit.
+func Throttle(ctx context.Context, pool *pgxpool.Pool, store, name string, eventsPerSecond int) error {
+	return forEach(ctx, pool, registry.Ref{Store: store, Name: name}, func(tx pgx.Tx, b Build) error {
+		return update(ctx, tx, b.Ref, "throttle = $3", eventsPerSecond)
+	})
+}

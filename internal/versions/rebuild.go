@@ -1,0 +1,82 @@
+package versions
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// Pending returns the build of a projection that is due to become active: a requested one, else a shadow, else the
+// highest new version that was not rejected.
+func Pending(builds []Build) (Build, bool) {
+	if b, ok := first(builds, func(b Build) bool { return b.Role != Active && b.Intent == Requested }); ok {
+		return b, true
+	}
+	if b, ok := first(builds, Build.IsShadow); ok {
+		return b, true
+	}
+	for _, b := range slices.Backward(builds) {
+		if b.Role == Active {
+			break
+		}
+		if b.Role == Building && b.Intent != Rejected && !b.Overwritten {
+			return b, true
+		}
+	}
+	return Build{}, false
+}
+
+// Rebuild resumes the pending build of a projection and retries its failed events. If there is none, it starts a shadow
+// of the active version.
+func Rebuild(ctx context.Context, pool *pgxpool.Pool, store, name string) error {
+	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
+		active, ok := ActiveOf(builds)
+		if !ok {
+			return refuse("projection %q is not installed: see `daybook projection list`", name)
+		}
+		b, ok := Pending(builds)
+		switch {
+		case !ok:
+			return addShadow(ctx, tx, active)
+		case b.State == "running" && b.Problem == "" && b.Parked == 0:
+			return nil
+		}
+		if err := resume(ctx, tx, b); err != nil {
+			return err
+		}
+		return b.retryNow(ctx, tx, nil)
+	})
+}
+
+// addShadow registers a rebuild of the active version. The tables of a handler projection need its Setup: see [Prepare].
+func addShadow(ctx context.Context, tx pgx.Tx, active Build) error {
+	switch {
+	case !active.IsView() && active.IsInline():
+		return refuse("an inline handler projection cannot replay the log: raise Version, and run it in a Runner")
+	case !active.hasStorage():
+		return refuse("replaying would apply events twice to the same tables: declare Tables and raise Version")
+	}
+	shadow := active
+	shadow.Version, shadow.Role, shadow.Intent, shadow.Prepared = -active.Version, Building, Auto, active.IsView()
+	if err := insert(ctx, tx, shadow); err != nil || !shadow.Prepared {
+		return err
+	}
+	return shadow.ddl(ctx, tx, active.Version, "shadow", "grants")
+}
+
+// Prepare records that Setup has created the tables of a handler projection's shadow.
+func Prepare(ctx context.Context, tx pgx.Tx, shadow Build) error {
+	if err := shadow.ddl(ctx, tx, shadow.Number(), "grants"); err != nil {
+		return err
+	}
+	return update(ctx, tx, shadow.Ref, "prepared = true, problem = '', "+restartWorkers)
+}
+
+// retryNow retries the deferred events of keys, or all dead letters if keys is nil. The caller has fenced b.
+func (b Build) retryNow(ctx context.Context, tx pgx.Tx, keys []string) error {
+	batch := &pgx.Batch{}
+	b.letters().RetryNow(batch, keys, keys != nil)
+	return tx.SendBatch(ctx, batch).Close()
+}

@@ -1,0 +1,122 @@
+package versions
+
+import (
+	"context"
+	"math/rand/v2"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+)
+
+// Adopt records the versions that an earlier release installed, of the named projections or of all.
+// That release pointed readers at the version installed last, so it becomes active unless another one is.
+func Adopt(ctx context.Context, db pgsql.DB, store string, names ...string) error {
+	var needed bool // looking first lets a role without write access list projections
+	err := db.QueryRow(ctx, pgsql.Expand("SELECT EXISTS (SELECT "+unadoptedSQL+")", store), pgsql.NotNull(names)).Scan(&needed)
+	if err != nil || !needed {
+		return err
+	}
+	_, err = db.Exec(ctx, pgsql.Expand(`
+INSERT INTO {schema}.projection_versions (consumer, version, role, home, adopted, retired_at)
+SELECT consumer, version, role, coalesce(substring(fingerprint FROM ' in schema (.*)$'), 'readmodels'), true, CASE role WHEN 'retired' THEN created_at END
+  FROM (SELECT c.*, CASE WHEN EXISTS (SELECT FROM {schema}.projection_versions v WHERE v.consumer = c.consumer AND v.role = 'active') THEN 'building'
+                         WHEN row_number() OVER (PARTITION BY c.consumer ORDER BY c.created_at DESC, c.version DESC) = 1 THEN 'active'
+                         ELSE 'retired' END AS role `+unadoptedSQL+`) found
+ ORDER BY consumer, version ON CONFLICT DO NOTHING`, store), pgsql.NotNull(names))
+	return err
+}
+
+const unadoptedSQL = `
+  FROM {schema}.consumers c
+ WHERE c.kind IN ('projection', 'inline') AND (c.consumer = ANY ($1::text[]) OR cardinality($1::text[]) = 0)
+   AND NOT EXISTS (SELECT FROM {schema}.projection_versions v WHERE v.consumer = c.consumer AND v.version = c.version)`
+
+// Add registers a version whose tables exist. others is the result of [Lock]. The first version of a projection is
+// active at once, but its SQL views refuse to be read until it has applied the events that exist now.
+func Add(ctx context.Context, tx pgx.Tx, b Build, others []Build) error {
+	active, later := ActiveOf(others)
+	b.Prepared, b.Role, b.Throttle = true, Building, active.Throttle
+	if !later {
+		b.Role, b.Intent = Active, Auto
+	}
+	if err := insert(ctx, tx, b); err != nil {
+		return err
+	}
+	switch {
+	case !later:
+		return b.ddl(ctx, tx, 0, "publish")
+	case b.IsInline() && !b.IsView(): // it is installed before its first event, so it has nothing to catch up with
+		return activate(ctx, tx, others, active, b)
+	}
+	return b.ddl(ctx, tx, active.Version, "grants")
+}
+
+func insert(ctx context.Context, tx pgx.Tx, b Build) error {
+	spec := registry.Spec{Kind: b.Kind, Fingerprint: b.Fingerprint, Segments: b.Segments}
+	if b.Role != Active { // a worker of a cancelled or dropped build must not find its fencing token valid again
+		spec.Epoch = rand.Int64N(1e15)
+	}
+	if err := registry.Register(ctx, tx, b.Ref, spec); err != nil {
+		return err
+	}
+	_, err := tx.Exec(ctx, pgsql.Expand(`
+INSERT INTO {schema}.projection_versions (consumer, version, types, target, role, intent, home, tables, claimed, added, prepared, key_rule, throttle)
+VALUES ($1, $2, $3, `+lastEventSQL+`, $4, $5, $6, $7, $8, $9, $10, $11, $12)`, b.Store),
+		b.Name, b.Version, b.Types, b.Role, b.Intent, b.Home, b.Tables, b.Claimed, pgsql.NotNull(b.Added), b.Prepared, b.KeyRule, b.Throttle)
+	return err
+}
+
+const lastEventSQL = `(SELECT coalesce(max(e.position), 0) FROM {schema}.events e WHERE e.type = ANY ($3::text[]))`
+
+// Restart replays the log into a view whose table was created again. Every event is delivered again, so no key stays blocked.
+func Restart(ctx context.Context, tx pgx.Tx, b Build, types []string) error {
+	if err := registry.Fence(ctx, tx, b.Ref); err != nil {
+		return err
+	}
+	if err := registry.Reset(ctx, tx, b.Ref, eventstore.Position{}); err != nil {
+		return err
+	}
+	const setTypes = "types = $3, added = ARRAY(SELECT t FROM unnest($3::text[]) t WHERE t <> ALL (types) OR t = ANY (added))"
+	if err := update(ctx, tx, b.Ref, setTypes+", target = "+lastEventSQL+", problem = '', "+restartWorkers, types); err != nil {
+		return err
+	}
+	if b.IsInline() {
+		if err := ResetInline(ctx, tx, b.Ref); err != nil {
+			return err
+		}
+	}
+	batch := &pgx.Batch{}
+	b.letters().Reset(batch, parking.By{Actor: "projection.Install", Reason: "the projection was started again from the beginning of the log"})
+	if err := tx.SendBatch(ctx, batch).Close(); err != nil || b.Role != Active {
+		return err
+	}
+	return b.ddl(ctx, tx, 0, "publish")
+}
+
+// SetIntent applies a change of ManualSwitch to a version that is still building. An operator's decision stays.
+func SetIntent(ctx context.Context, tx pgx.Tx, b Build, intent string) error {
+	if b.Role != Building || b.IsShadow() || b.Intent == intent || b.Intent == Requested || b.Intent == Rejected {
+		return nil
+	}
+	return update(ctx, tx, b.Ref, "intent = $3", intent)
+}
+
+// Discard deletes an inactive build with its tables and dead letters. The tables of a handler projection without Tables
+// stay. Only the owner of a version's tables can discard it; any worker can discard a shadow.
+func Discard(ctx context.Context, tx pgx.Tx, b Build) error {
+	// The tables go first, because a busy worker holds them while it waits for its segment.
+	if err := b.dropStorage(ctx, tx); err != nil {
+		return err
+	}
+	if err := registry.Delete(ctx, tx, b.Ref); err != nil {
+		return err
+	}
+	batch := &pgx.Batch{}
+	b.letters().Purge(batch)
+	batch.Queue(pgsql.Expand("DELETE FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2", b.Store), b.Name, b.Version)
+	return tx.SendBatch(ctx, batch).Close()
+}

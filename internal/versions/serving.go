@@ -1,0 +1,81 @@
+package versions
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Serving returns the build that a program with the given version reads, among those of one projection. It reports
+// false if no build is both complete and readable by that program.
+func Serving(builds []Build, version int) (Build, bool) {
+	own, known := Find(builds, version)
+	active, found := ActiveOf(builds)
+	switch {
+	case !known:
+		return active, found && active.Complete
+	case own.Role == Active:
+		return own, own.Complete
+	case own.IsView():
+		if own.Role == Building && own.Target < 0 || own.Role == Retired && own.Complete && own.keepsUpWith(active) {
+			return own, true
+		}
+		return active, found && active.Complete && hasColumns(active.Fingerprint, own.Fingerprint)
+	case len(own.Tables) > 0:
+		lacking := slices.ContainsFunc(own.Tables, func(t string) bool { return !slices.Contains(active.Tables, t) })
+		return active, active.Complete && !lacking
+	case own.Role == Retired && own.State == "paused" && found: // the successor has taken over its tables
+		return active, true
+	}
+	return own, true
+}
+
+func (b Build) keepsUpWith(active Build) bool {
+	if b.IsInline() {
+		return b.Tracked && (!b.HasPending || b.Live && !hasColumns(active.Fingerprint, b.Fingerprint))
+	}
+	return b.Live && b.State == "running" || !active.IsInline() && b.Floor >= active.Floor
+}
+
+// hasColumns compares the fingerprints of two views. It reports whether the first has the key and all columns of the second.
+func hasColumns(have, want string) bool {
+	split := func(fingerprint string) (keys, values []string) {
+		columns, _, _ := strings.Cut(fingerprint, " in schema ")
+		for column := range strings.SplitSeq(columns, ", ") { // a name from a db tag has no comma
+			if strings.HasSuffix(column, " key") {
+				keys = append(keys, column)
+			} else {
+				values = append(values, column)
+			}
+		}
+		return keys, values
+	}
+	haveKeys, haveValues := split(have)
+	wantKeys, wantValues := split(want)
+	return slices.Equal(haveKeys, wantKeys) && !slices.ContainsFunc(wantValues, func(column string) bool {
+		return !slices.Contains(haveValues, column) && !slices.Contains(haveValues, strings.TrimSuffix(column, " null"))
+	})
+}
+
+// ServingSQL selects version $2 of projection $1 and its active version. Every read of a view runs it, so it has only
+// the columns that [Serving] needs. A version installed by an earlier release may have no role yet, and counts as active.
+const ServingSQL = `
+SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), coalesce(v.intent, ''), coalesce(v.home, ''), v.tables,
+       coalesce(v.target, 0), coalesce(s.floor, v.backfilled, 0), v.tracked IS TRUE, (greatest(v.seen_until, s.leased) > clock_timestamp()) IS TRUE,
+       v.tracked IS TRUE AND v.role = 'retired'
+       AND (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = c.consumer AND p.version = c.version) IS NOT NULL
+  FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
+       LATERAL (SELECT min(g.floor) AS floor, max(g.expires_at) AS leased FROM {schema}.segments g
+                 WHERE g.consumer = c.consumer AND g.version = c.version) s
+ WHERE c.consumer = $1 AND (c.version = $2 OR v.role = 'active')`
+
+// CollectServing reads the result of [ServingSQL].
+func CollectServing(rows pgx.Rows) ([]Build, error) {
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
+		err = row.Scan(&b.Version, &b.Kind, &b.Fingerprint, &b.State, &b.Role, &b.Intent, &b.Home, &b.Tables, &b.Target, &b.Floor,
+			&b.Tracked, &b.Live, &b.HasPending)
+		b.Complete = b.Floor >= b.Target
+		return b, err
+	})
+}

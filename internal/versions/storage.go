@@ -1,0 +1,117 @@
+package versions
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+// hasStorage reports whether the tables of b are known and belong to it alone.
+func (b Build) hasStorage() bool { return b.IsView() || len(b.Tables) > 0 }
+
+// delegate returns the quoted name of the function that runs projection_ddl with the rights of the tables' owner.
+func (b Build) delegate() string {
+	return pgsql.Quote(b.Home, fmt.Sprintf("%s_v%d$ddl", b.Name, b.Number()))
+}
+
+// Delegate creates the functions through which workers without DDL rights switch and rebuild these versions. It skips
+// tables that the current role does not own. Home and Tables must come from code, because workers can write stored values.
+func Delegate(ctx context.Context, tx pgx.Tx, builds []Build) error {
+	var script strings.Builder
+	batch := &pgx.Batch{}
+	for _, b := range builds {
+		if !b.hasStorage() || b.IsShadow() {
+			continue
+		}
+		batch.Queue(delegateSQL, b.delegate(), b.Store, b.Home, b.Name, b.Version, b.Tables, b.Storage()).QueryRow(func(row pgx.Row) error {
+			var statements string
+			err := row.Scan(&statements)
+			script.WriteString(statements)
+			return err
+		})
+	}
+	if batch.Len() == 0 {
+		return nil
+	}
+	if err := tx.SendBatch(ctx, batch).Close(); err != nil || script.Len() == 0 {
+		return err
+	}
+	_, err := tx.Exec(ctx, script.String())
+	return err
+}
+
+const delegateSQL = `
+SELECT coalesce(min(format('CREATE OR REPLACE FUNCTION %1$s(op text, other int) RETURNS void LANGUAGE sql SECURITY DEFINER
+                            SET search_path = pg_catalog, pg_temp AS %2$L; GRANT EXECUTE ON FUNCTION %1$s(text, int) TO PUBLIC;', $1::text, body)), '')
+  FROM format('SELECT %I.projection_ddl(%L, %L, %s, %L, op, other)', $2::text, $3::text, $4::text, $5::int, $6::text[]) AS body, pg_class c
+ WHERE c.relname = coalesce(($6::text[])[1], $7::text)::name
+   AND c.relnamespace = to_regnamespace(quote_ident(CASE WHEN $6::text[] IS NULL THEN $3::text ELSE $7::text END))
+   AND pg_has_role(c.relowner, 'USAGE') AND has_schema_privilege($3::text, 'CREATE')
+   AND NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure($1::text || '(text, int)') AND p.prosrc = body)`
+
+// ddl runs operations of the SQL function projection_ddl, through the version's delegate if it has one.
+func (b Build) ddl(ctx context.Context, tx pgx.Tx, other int, ops ...string) error {
+	if !b.hasStorage() {
+		return nil
+	}
+	var delegated bool
+	if err := tx.QueryRow(ctx, "SELECT to_regprocedure($1) IS NOT NULL", b.delegate()+"(text, int)").Scan(&delegated); err != nil {
+		return err
+	}
+	batch := &pgx.Batch{}
+	for _, op := range ops {
+		if delegated {
+			batch.Queue("SELECT "+b.delegate()+"($1, $2)", op, other)
+		} else {
+			batch.Queue(pgsql.Expand("SELECT {schema}.projection_ddl($1, $2, $3, $4, $5, $6)", b.Store), b.Home, b.Name, b.Number(), b.Tables, op, other)
+		}
+	}
+	err := tx.SendBatch(ctx, batch).Close()
+	if pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		return fmt.Errorf("%w: call projection.Install or App.Migrate with the role that owns the tables", err)
+	}
+	return err
+}
+
+func (b Build) dropStorage(ctx context.Context, tx pgx.Tx) (err error) {
+	switch {
+	case !b.hasStorage():
+		return nil
+	case b.IsShadow():
+		return b.ddl(ctx, tx, 0, "discard")
+	case b.IsView():
+		_, err = tx.Exec(ctx, "DROP TABLE IF EXISTS "+pgsql.Quote(b.Home, b.Storage()))
+	default:
+		_, err = tx.Exec(ctx, pgsql.Expand("SELECT {schema}.drop_version_schema($1)", b.Store), b.Storage())
+	}
+	if err == nil {
+		_, err = tx.Exec(ctx, "DROP FUNCTION IF EXISTS "+b.delegate()+"(text, int)")
+	}
+	return err
+}
+
+// merge makes a view's table equal to its shadow, and writes only the rows that differ. Unlike a rename, this blocks no
+// reader and preserves the table's indexes, grants, dependents and older snapshots.
+func merge(ctx context.Context, tx pgx.Tx, live, shadow Build) error {
+	to, from := pgsql.Quote(live.Home, live.Storage()), pgsql.Quote(shadow.Home, shadow.Storage())
+	var columns, keys []string
+	if err := tx.QueryRow(ctx, `
+SELECT array_agg(quote_ident(a.attname)), array_agg(quote_ident(a.attname)) FILTER (WHERE a.attnum = ANY (i.indkey))
+  FROM pg_attribute a JOIN pg_index i ON i.indrelid = a.attrelid AND i.indisprimary
+ WHERE a.attrelid = $1::text::regclass AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''`, from).Scan(&columns, &keys); err != nil {
+		return err
+	}
+	list := func(alias string, names []string) string { return alias + strings.Join(names, ", "+alias) }
+	sameKey := "(" + list("l.", keys) + ") = (" + list("s.", keys) + ")"
+	// The shadow is dropped afterwards. Locking it first avoids a long merge that then cannot commit.
+	_, err := tx.Exec(ctx, fmt.Sprintf(`LOCK TABLE %[2]s;
+DELETE FROM %[1]s l WHERE NOT EXISTS (SELECT FROM %[2]s s WHERE %[3]s);
+UPDATE %[1]s l SET (%[4]s) = ROW(%[6]s) FROM %[2]s s WHERE %[3]s AND ROW(%[5]s)::record *<> ROW(%[6]s)::record;
+INSERT INTO %[1]s (%[4]s) SELECT %[6]s FROM %[2]s s WHERE NOT EXISTS (SELECT FROM %[1]s l WHERE %[3]s)`,
+		to, from, sameKey, list("", columns), list("l.", columns), list("s.", columns)))
+	return err
+}

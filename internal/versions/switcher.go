@@ -1,0 +1,171 @@
+package versions
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+)
+
+const (
+	// maxLag is how far a build may trail the active version when a switch begins.
+	maxLag = 3 * time.Second
+	// maxPollGap is the longest time between two steps that still counts as continuous observation.
+	maxPollGap = 5 * time.Second
+)
+
+// Switcher decides when a build of one projection becomes active, and switches to it. Any number of processes may run
+// one. It is not safe for concurrent use.
+type Switcher struct {
+	// Lease is how long the active version must be absent before a lower, deployed version replaces it. 0 means never.
+	Lease time.Duration
+	// Drain applies one batch of an inline build's backlog. Without it, an inline shadow cannot be merged.
+	Drain func(context.Context, pgx.Tx, Build) (more bool, err error)
+
+	steppedAt, absentSince time.Time
+	watched                watch
+}
+
+// watch is what a Switcher remembers about the next build.
+type watch struct {
+	generation uuid.UUID
+
+	goal   registry.Cut // of the active version
+	goalAt time.Time
+
+	floor   int64
+	floorAt time.Time
+
+	delay   backoff.Exponential
+	retryAt time.Time
+}
+
+// Step takes the current builds of the projection and switches if one is ready. It sends no statement unless a build
+// is pending. soon asks for another step after a short delay. A lasting failure is also stored as the build's problem.
+func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build) (soon bool, err error) {
+	active, ok := ActiveOf(builds)
+	if !ok {
+		return false, nil
+	}
+	next, wanted := candidate(builds, active, s.abandoned(active, time.Now()))
+	if !wanted {
+		if next, ok = Pending(builds); !ok && active.Complete {
+			return false, nil
+		} else if !ok {
+			next = active // a first version, which only needs its rate
+		}
+	}
+	w := &s.watched
+	if w.generation != next.Generation {
+		*w = watch{generation: next.Generation, floor: next.Floor, floorAt: time.Now()}
+	}
+	if err := w.storeRate(ctx, pool, next); err != nil || next.Role == Active {
+		return false, err
+	}
+	if ok, err := unblock(ctx, pool, active, next); !ok || !wanted || time.Now().Before(w.retryAt) {
+		return false, err
+	}
+	if soon, err = s.approach(ctx, pool, active, next); err == nil {
+		return soon, nil
+	}
+	w.retryAt = time.Now().Add(w.delay.Next())
+	if errors.Is(err, errNotReady) || pgsql.IsContention(err) {
+		return true, nil
+	}
+	if _, refused := errors.AsType[*pgconn.PgError](err); refused && !pgsql.IsTransient(err) && ctx.Err() == nil {
+		err = errors.Join(err, SetProblem(ctx, pool, next, "the switch failed: "+err.Error()))
+	}
+	return false, err
+}
+
+// abandoned reports whether no process has run the active version for a whole Lease. After an outage of the database
+// all heartbeats have expired, so only time during which this process could poll counts.
+func (s *Switcher) abandoned(active Build, now time.Time) bool {
+	if active.Live || active.State == "paused" || now.Sub(s.steppedAt) > maxPollGap {
+		s.absentSince = now
+	}
+	s.steppedAt = now
+	return s.Lease > 0 && now.Sub(s.absentSince) >= s.Lease
+}
+
+// candidate returns the build that becomes active once it has caught up.
+func candidate(builds []Build, active Build, abandoned bool) (Build, bool) {
+	usable := slices.DeleteFunc(slices.Clone(builds), func(b Build) bool {
+		return b.Role == Active || b.Overwritten || !b.Prepared || b.State != "running"
+	})
+	if b, ok := first(usable, func(b Build) bool { return b.Intent == Requested }); ok {
+		return b, true
+	}
+	slices.Reverse(usable) // highest version first, shadow last
+	return first(usable, func(b Build) bool {
+		return b.Intent == Auto && (b.IsShadow() || b.Live && (b.Version > active.Version || abandoned))
+	})
+}
+
+func (w *watch) storeRate(ctx context.Context, db pgsql.DB, b Build) error {
+	elapsed := time.Since(w.floorAt)
+	if elapsed < time.Second || b.Floor == w.floor && elapsed < 10*time.Second { // large batches commit seconds apart
+		return nil
+	}
+	rate := float64(max(b.Floor-w.floor, 0)) / elapsed.Seconds()
+	w.floor, w.floorAt = b.Floor, time.Now()
+	if rate == b.Rate {
+		return nil
+	}
+	return update(ctx, db, b.Ref, "rate = $3", rate)
+}
+
+// approach switches if next has reached a recent checkpoint of the active version. Under load it would never be seen
+// at the current one.
+func (s *Switcher) approach(ctx context.Context, pool *pgxpool.Pool, active, next Build) (soon bool, err error) {
+	w := &s.watched
+	fresh := w.goalAt.IsZero()
+	if fresh {
+		if w.goal, err = readCut(ctx, pool, active); err != nil {
+			return false, err
+		}
+		w.goalAt = time.Now()
+	}
+	if ok, err := reached(ctx, pool, next, w.goal); !ok {
+		return time.Since(w.goalAt) < maxLag, err
+	}
+	// Indexes are built before the active version is held, because that can take long.
+	if !next.IsShadow() || !next.IsView() {
+		err := unchanged(ctx, pool, active, next, func(tx pgx.Tx, _ []Build) error { return next.ddl(ctx, tx, active.Version, "indexes") })
+		if err != nil {
+			return false, err
+		}
+	}
+	recent := fresh || time.Since(w.goalAt) < maxLag
+	w.goalAt = time.Time{}
+	if !recent {
+		return true, nil
+	}
+	return true, s.handOver(ctx, pool, active, next, w.goal)
+}
+
+func readCut(ctx context.Context, db pgsql.DB, b Build) (registry.Cut, error) {
+	if b.IsInline() {
+		return inlineCut(ctx, db, b)
+	}
+	return registry.ReadCut(ctx, db, b.Ref)
+}
+
+// reached reports whether b covers goal. A view must also have reached its target. A handler projection cannot be
+// asked to, because it never passes the active version.
+func reached(ctx context.Context, db pgsql.DB, b Build, goal registry.Cut) (bool, error) {
+	if b.IsView() && !b.Complete || b.IsInline() && !inlineReady(b) {
+		return false, nil
+	}
+	cut, err := readCut(ctx, db, b)
+	return err == nil && cut.Covers(goal), err
+}

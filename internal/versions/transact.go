@@ -1,0 +1,84 @@
+package versions
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+)
+
+// Transact calls f in a transaction that excludes other changes to the projection's builds, which it passes.
+// If f has to wait for a lock, the transaction is rolled back and repeated until ctx ends.
+func Transact(ctx context.Context, pool *pgxpool.Pool, store, name string, f func(tx pgx.Tx, builds []Build) error) error {
+	return Retry(ctx, func() error { return transactOnce(ctx, pool, store, name, f) })
+}
+
+// Retry repeats a transaction that fails on a lock timeout or deadlock, until ctx ends.
+func Retry(ctx context.Context, transaction func() error) error {
+	for delay := (backoff.Exponential{Max: time.Second}); ; {
+		err := transaction()
+		if !pgsql.IsContention(err) {
+			return err
+		}
+		if !delay.Sleep(ctx) {
+			return fmt.Errorf("another transaction stays open: %w: %w", err, ctx.Err())
+		}
+	}
+}
+
+func transactOnce(ctx context.Context, pool *pgxpool.Pool, store, name string, f func(pgx.Tx, []Build) error) error {
+	return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+		// Readers queue behind a waiting DDL statement, so the lock timeout bounds their delay.
+		if _, err := tx.Exec(ctx, "SELECT set_config('lock_timeout', '200ms', true), set_config('statement_timeout', '0', true)"); err != nil {
+			return err
+		}
+		builds, err := Lock(ctx, tx, store, name)
+		if err != nil {
+			return err
+		}
+		return f(tx, builds)
+	})
+}
+
+// Lock excludes other changes to a projection's builds until tx ends, and returns the builds.
+func Lock(ctx context.Context, tx pgx.Tx, store, name string) (builds []Build, err error) {
+	b := &pgx.Batch{}
+	b.Queue("SELECT pg_advisory_xact_lock($1)", pgsql.LockKey(pgsql.Expand("daybook projection\x00{schema}\x00", store)+name))
+	QueueList(b, &builds, store, name)
+	err = tx.SendBatch(ctx, b).Close()
+	return builds, err
+}
+
+// update assigns columns of one build. Its arguments are numbered from $3.
+func update(ctx context.Context, db pgsql.DB, ref registry.Ref, assignments string, args ...any) error {
+	sql := "UPDATE {schema}.projection_versions SET " + assignments + " WHERE consumer = $1 AND version = $2"
+	_, err := db.Exec(ctx, pgsql.Expand(sql, ref.Store), append([]any{ref.Name, ref.Version}, args...)...)
+	return err
+}
+
+// restartWorkers is an assignment for [update].
+const restartWorkers = "generation = gen_random_uuid()"
+
+// SetTarget sets the position from which a build is complete.
+func SetTarget(ctx context.Context, db pgsql.DB, ref registry.Ref, target int64) error {
+	return update(ctx, db, ref, "target = $3", target)
+}
+
+// SetProblem records why a build cannot become active, unless it has restarted since b was read. The empty text clears it.
+func SetProblem(ctx context.Context, db pgsql.DB, b Build, problem string) error {
+	if b.Problem == problem {
+		return nil
+	}
+	return update(ctx, db, b.Ref, "problem = CASE generation WHEN $4::text::uuid THEN $3 ELSE problem END", problem, b.Generation.String())
+}
+
+func (b Build) letters() parking.Owner {
+	return parking.Owner{Schema: b.Store, Consumer: b.Name, Version: b.Version}
+}
