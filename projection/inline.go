@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,15 +11,22 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // Inline returns a hook for the engine that applies projections within the transaction of each append, so that a row is
-// never older than the log. The caller of the append commits. Every projection has Inline set and must be installed
-// before the first event of its types.
+// never older than the log. The caller of the append commits. Every projection has Inline set. A handler projection
+// must be installed before the first event of its types; for a view, [Install] folds the earlier events.
 //
 // Appends that touch the same row of a view wait for each other: rows are locked in one order before they are folded,
 // and the locks last until the append commits. An error of a fold or handler refuses the append. An append that does
 // not go through an engine with the hook, an INSERT by hand for example, is not seen.
+//
+// That changes once a view was installed on existing events, or got another version or fold. From then on the database
+// queues the events of appenders that lack the view. The next append with the view folds them before its own, and so
+// does a [Runner] that has the view in Config.Inline. If more than 256 are queued or one of them fails, the append
+// succeeds and its events wait in the queue too; read with [AtLeast] to wait for them.
 //
 // It panics on a mistake in a definition, since it runs while a program is wired up. The hook is safe for concurrent use.
 func Inline(projections ...Definition) func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error {
@@ -38,62 +46,144 @@ func Inline(projections ...Definition) func(context.Context, pgx.Tx, []eventstor
 	}
 }
 
+// inlineRun is the work of one append for one projection.
+type inlineRun struct {
+	d       *definition
+	own     []eventstore.RecordedEvent
+	plan    consumer.Plan // of own
+	claim   versions.InlineClaim
+	backlog *inlineBatch // events that other appends have queued
+}
+
 func applyInline(ctx context.Context, tx pgx.Tx, defined []*definition, events []eventstore.RecordedEvent) error {
-	type planned struct {
-		d    *definition
-		plan consumer.Plan
-		mine []eventstore.RecordedEvent
-	}
-	var all []planned
-	var locks []int64
+	var runs []*inlineRun
 	for _, d := range defined {
-		var mine []eventstore.RecordedEvent
+		r := inlineRun{d: d, claim: versions.InlineClaim{Direct: true}}
 		for _, e := range events {
-			if _, ok := slices.BinarySearch(d.types, e.Type); ok {
-				mine = append(mine, e)
+			if slices.Contains(d.types, e.Type) {
+				r.own = append(r.own, e)
 			}
 		}
-		if len(mine) == 0 {
+		if len(r.own) > 0 {
+			runs = append(runs, &r)
+		}
+	}
+	if err := claimInline(ctx, tx, runs); err != nil {
+		return err
+	}
+	var locks []int64
+	for _, r := range runs {
+		if err := r.prepare(ctx, tx); err != nil {
+			return inlineError(r.d, r.own, err)
+		}
+		locks = append(locks, rowLocks(r.plan)...)
+		if r.backlog != nil {
+			locks = append(locks, rowLocks(r.backlog.plan)...)
+		}
+	}
+	for _, r := range runs {
+		if r.backlog == nil {
 			continue
 		}
-		plan, err := d.applier.Plan(ctx, mine)
+		done, err := r.backlog.tryFold(ctx, tx, locks)
 		if err != nil {
-			return inlineError(d, mine, err)
+			return inlineError(r.d, nil, err)
 		}
-		if view, ok := plan.(interface{ lockKeys() []int64 }); ok {
-			locks = append(locks, view.lockKeys()...)
+		if !done {
+			r.own = nil
 		}
-		all = append(all, planned{d, plan, mine})
 	}
-	if len(all) == 0 {
+	return applyOwn(ctx, tx, slices.DeleteFunc(runs, func(r *inlineRun) bool { return len(r.own) == 0 }), locks)
+}
+
+// claimInline locks the queues of views. Every process does so in the same order, and before it locks rows.
+func claimInline(ctx context.Context, tx pgx.Tx, runs []*inlineRun) error {
+	b := guardedBatch()
+	for _, r := range slices.SortedFunc(slices.Values(runs), func(a, b *inlineRun) int {
+		return cmp.Or(cmp.Compare(a.d.ref.Name, b.d.ref.Name), cmp.Compare(a.d.ref.Version, b.d.ref.Version))
+	}) {
+		if r.d.table != nil {
+			versions.QueueInlineClaim(b, &r.claim, registry.Ref(r.d.ref), len(r.own)+queueBatch)
+		}
+	}
+	return sendGuarded(ctx, tx, b)
+}
+
+// prepare plans the append's own events and the backlog. It leaves out own events that have to stay queued.
+func (r *inlineRun) prepare(ctx context.Context, tx pgx.Tx) (err error) {
+	if !r.claim.Direct {
+		var claimed []eventstore.RecordedEvent
+		isOwn := make(map[int64]bool, len(r.own))
+		for _, e := range r.own {
+			if r.claim.Types != nil && !slices.Contains(r.claim.Types, e.Type) {
+				return fmt.Errorf("the fold for %q is not installed: call projection.Install or App.Migrate", e.Type)
+			}
+			if _, ok := slices.BinarySearch(r.claim.Positions, e.Position.Ordinal()); ok {
+				claimed, isOwn[e.Position.Ordinal()] = append(claimed, e), true
+			}
+		}
+		r.own = claimed
+		if others := slices.DeleteFunc(r.claim.Positions, func(p int64) bool { return isOwn[p] }); len(others) > 0 {
+			if r.backlog, err = r.d.planQueued(ctx, tx, registry.Ref(r.d.ref), r.d.applier, others); err != nil {
+				return err
+			}
+		}
+	}
+	r.plan, err = r.d.applier.Plan(ctx, r.own)
+	return err
+}
+
+func applyOwn(ctx context.Context, tx pgx.Tx, runs []*inlineRun, locks []int64) error {
+	if len(runs) == 0 {
 		return nil
 	}
 	// Handlers run between the two batches, with the settings that the transaction came with.
-	first, last := &pgx.Batch{}, &pgx.Batch{}
-	first.Queue(guardSQL)
-	last.Queue(guardSQL)
-	if len(locks) > 0 {
-		slices.Sort(locks)
-		// The rows are read by later statements, whose snapshots see what the lock waited for.
-		first.Queue("SELECT pg_advisory_xact_lock(k) FROM unnest($1::bigint[]) AS k", slices.Compact(locks))
-	}
-	for _, p := range all {
-		p.plan.Load(first)
-	}
-	first.Queue(unguardSQL)
-	if err := tx.SendBatch(ctx, first).Close(); err != nil {
-		return fmt.Errorf("projection: inline: %w", err)
-	}
-	for _, p := range all {
-		if err := p.plan.Apply(ctx, tx, last); err != nil {
-			return inlineError(p.d, p.mine, err)
+	first, last := guardedBatch(), guardedBatch()
+	queueRowLocks(first, locks)
+	for _, r := range runs {
+		r.plan.Load(first)
+		if !r.claim.Direct {
+			versions.QueueFolded(first, registry.Ref(r.d.ref), r.own)
 		}
 	}
-	if last.Len() == 1 { // handlers only
+	if err := sendGuarded(ctx, tx, first); err != nil {
+		return err
+	}
+	for _, r := range runs {
+		if err := r.plan.Apply(ctx, tx, last); err != nil {
+			return inlineError(r.d, r.own, err)
+		}
+	}
+	return sendGuarded(ctx, tx, last)
+}
+
+func rowLocks(plan consumer.Plan) []int64 {
+	if view, ok := plan.(interface{ lockKeys() []int64 }); ok {
+		return view.lockKeys()
+	}
+	return nil
+}
+
+// queueRowLocks locks rows in one order. Later statements read them, so their snapshots see what the lock waited for.
+func queueRowLocks(b *pgx.Batch, locks []int64) {
+	if len(locks) > 0 {
+		b.Queue("SELECT pg_advisory_xact_lock(k) FROM unnest($1::bigint[]) AS k", slices.Compact(slices.Sorted(slices.Values(locks))))
+	}
+}
+
+// guardedBatch returns a batch for [sendGuarded] whose statements avoid sequential scans.
+func guardedBatch() *pgx.Batch {
+	b := &pgx.Batch{}
+	b.Queue(guardSQL + ", " + versions.InlineAware)
+	return b
+}
+
+func sendGuarded(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	if b.Len() == 1 {
 		return nil
 	}
-	last.Queue(unguardSQL)
-	if err := tx.SendBatch(ctx, last).Close(); err != nil {
+	b.Queue(unguardSQL)
+	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return fmt.Errorf("projection: inline: %w", err)
 	}
 	return nil

@@ -118,7 +118,7 @@ func TestInlineRefusesTheAppend(t *testing.T) {
 
 func TestInlineMustBeFirst(t *testing.T) {
 	t.Parallel()
-	v := counts("late")
+	v := logged("late")
 	v.Inline = true
 	w := newWorld(t)
 	w.append("s", added{1})

@@ -1,0 +1,140 @@
+package projection
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// historyBatch is how many events of an inline view's history one transaction folds.
+const historyBatch = 2000
+
+// buildInline completes Install: it builds new inline views and makes them active.
+func buildInline(ctx context.Context, pool *pgxpool.Pool, defined []*definition) error {
+	all, err := versions.List(ctx, pool, defined[0].ref.Store)
+	if err != nil {
+		return fmt.Errorf("projection: install: %w", err)
+	}
+	for _, d := range defined {
+		builds := versions.Named(all, d.ref.Name)
+		b, _ := versions.Find(builds, d.ref.Version)
+		if !slices.ContainsFunc(builds, versions.Build.IsInlineView) || b.FoldsDirectly() || b.Role == versions.Retired && b.Intent != versions.Requested {
+			continue
+		}
+		if err := d.deployInline(ctx, pool, defined); err != nil {
+			return fmt.Errorf("projection: install %s: %w", d, err)
+		}
+	}
+	return nil
+}
+
+// deployInline prepares a version that is an inline view or replaces one.
+func (d *definition) deployInline(ctx context.Context, pool *pgxpool.Pool, defined []*definition) error {
+	ref := registry.Ref(d.ref)
+	err := versions.Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []versions.Build) error {
+		return versions.GuardInline(ctx, tx, builds)
+	})
+	if err != nil {
+		return err
+	}
+	for switcher := (versions.Switcher{Drain: d.drain}); ; {
+		more, foldErr := d.advanceInline(ctx, pool, ref)
+		if !d.inline {
+			return foldErr
+		}
+		builds, err := versions.Poll(ctx, pool, 0, []registry.Ref{ref})
+		if err != nil {
+			return errors.Join(foldErr, err)
+		}
+		b, _ := versions.Find(builds, ref.Version)
+		active, _ := versions.ActiveOf(builds)
+		switch {
+		case b.Role == versions.Active && b.Complete && (!more || foldErr != nil): // a stalled queue must not prevent restarts
+			return nil
+		case foldErr != nil:
+			return foldErr
+		case !more && (!versions.IsNext(builds, b) || !d.canBuild(b)):
+			return requireInHook(active, defined)
+		}
+		if _, err := switcher.Step(ctx, pool, builds); err != nil {
+			return err
+		}
+		if !more {
+			backoff.Sleep(ctx, 10*time.Millisecond)
+		}
+	}
+}
+
+// requireInHook refuses to leave a version active that would miss the events of this process.
+func requireInHook(active versions.Build, defined []*definition) error {
+	if !active.FoldsDirectly() || slices.ContainsFunc(defined, func(d *definition) bool { return registry.Ref(d.ref) == active.Ref }) {
+		return nil
+	}
+	return fmt.Errorf("version %d stays active and would miss this application's events: "+
+		"keep its definition in Install and Inline until the switch, or run daybook projection switch", active.Version)
+}
+
+// maintainInline advances an inline view for about a second, or until it has caught up.
+func (d *definition) maintainInline(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
+	for start := time.Now(); time.Since(start) < time.Second; {
+		if more, err := d.advanceInline(ctx, pool, b.Ref); err != nil || !more {
+			return err
+		}
+	}
+	return nil
+}
+
+// advanceInline takes one step in a transaction: it starts tracking, or folds a batch of the history or of the queue.
+func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) (more bool, err error) {
+	var delay time.Duration
+	var foldErr error
+	err = versions.Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []versions.Build) (err error) {
+		more, delay, foldErr = false, 0, nil
+		b, found := versions.Find(builds, ref.Version)
+		if !found {
+			return nil
+		}
+		if more, err = versions.Track(ctx, tx, builds, b); err != nil || more || !versions.InlineHasWork(builds, b) || !d.canBuild(b) {
+			return err
+		}
+		if b.Complete {
+			more, foldErr = d.drain(ctx, tx, b)
+		} else {
+			more = true
+			delay, foldErr = d.foldHistory(ctx, tx, b)
+		}
+		return foldErr
+	})
+	if foldErr != nil && ctx.Err() == nil && !pgsql.IsTransient(foldErr) && !errors.Is(foldErr, errLacksFold) {
+		return false, errors.Join(err, recordStall(ctx, pool, ref, foldErr))
+	}
+	backoff.Sleep(ctx, delay)
+	return more, err
+}
+
+// foldHistory folds one batch and returns the delay that the throttle requires.
+// It locks no rows, because appends leave a view alone until its history is complete.
+func (d *definition) foldHistory(ctx context.Context, tx pgx.Tx, b versions.Build) (time.Duration, error) {
+	limit, perEvent := historyBatch, time.Duration(0)
+	if b.Throttle > 0 && b.Role != versions.Active {
+		limit, perEvent = min(limit, b.Throttle), time.Second/time.Duration(b.Throttle)
+	}
+	events, err := versions.TakeHistory(ctx, tx, b, limit)
+	if err != nil {
+		return 0, err
+	}
+	if slices.ContainsFunc(events, d.lacksFold) {
+		return 0, errLacksFold
+	}
+	return time.Duration(len(events)) * perEvent, planBatch(ctx, b.Ref, d.bind(b, nil), events).fold(ctx, tx, nil)
+}

@@ -1,0 +1,119 @@
+package projection
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// queueBatch is how many queued events one transaction folds. Each row takes an entry in PostgreSQL's lock table.
+const queueBatch = 256
+
+// inlineBatch is a run of stored events for an inline view.
+type inlineBatch struct {
+	ref     registry.Ref
+	events  []eventstore.RecordedEvent
+	partial bool // some claimed events stay queued
+	plan    consumer.Plan
+	planErr error
+}
+
+func planBatch(ctx context.Context, ref registry.Ref, applier consumer.Applier, events []eventstore.RecordedEvent) *inlineBatch {
+	plan, err := applier.Plan(ctx, events)
+	if err != nil {
+		plan = nil
+	}
+	return &inlineBatch{ref: ref, events: events, plan: plan, planErr: err}
+}
+
+// planQueued plans claimed events, up to the first whose fold only newer code has.
+func (d *definition) planQueued(ctx context.Context, tx pgx.Tx, ref registry.Ref, applier consumer.Applier, positions []int64) (*inlineBatch, error) {
+	events, err := versions.ReadQueued(ctx, tx, ref.Store, positions)
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(events, d.lacksFold); i >= 0 {
+		events = events[:i]
+	}
+	batch := planBatch(ctx, ref, applier, events)
+	batch.partial = len(events) < len(positions)
+	return batch, nil
+}
+
+func (d *definition) lacksFold(e eventstore.RecordedEvent) bool {
+	return !slices.Contains(d.types, e.Type)
+}
+
+var errLacksFold = errors.New("the next event needs a fold that this definition lacks: deploy the code that has it, or raise Version")
+
+func (b *inlineBatch) fold(ctx context.Context, tx pgx.Tx, locks []int64) error {
+	if b.planErr != nil || len(b.events) == 0 {
+		return atEvent(b.events, b.planErr)
+	}
+	first, last := guardedBatch(), guardedBatch()
+	queueRowLocks(first, locks)
+	b.plan.Load(first)
+	if err := sendGuarded(ctx, tx, first); err != nil {
+		return err
+	}
+	if err := b.plan.Apply(ctx, tx, last); err != nil {
+		return atEvent(b.events, err)
+	}
+	versions.QueueFolded(last, b.ref, b.events)
+	versions.QueueStalled(last, b.ref, nil)
+	return sendGuarded(ctx, tx, last)
+}
+
+// tryFold folds within an append, which must not fail because of another append's event.
+// It reports whether all claimed events were folded.
+func (b *inlineBatch) tryFold(ctx context.Context, tx pgx.Tx, locks []int64) (done bool, err error) {
+	err = pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error { return b.fold(ctx, savepoint, locks) })
+	if err == nil || pgsql.IsContention(err) {
+		return !b.partial, err
+	}
+	return false, recordStall(ctx, tx, b.ref, err)
+}
+
+func recordStall(ctx context.Context, db pgsql.DB, ref registry.Ref, cause error) error {
+	b := &pgx.Batch{}
+	versions.QueueStalled(b, ref, cause)
+	return db.SendBatch(ctx, b).Close()
+}
+
+// canBuild reports whether d defines the inline view b.
+func (d *definition) canBuild(b versions.Build) bool {
+	return d.inline && d.table != nil && d.ref.Version == b.Number()
+}
+
+// drain folds one batch of an inline view's queue. The caller holds the lock of [versions.Transact].
+func (d *definition) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (more bool, err error) {
+	if !d.canBuild(b) {
+		return true, nil
+	}
+	var claim versions.InlineClaim
+	claiming := guardedBatch()
+	versions.QueueInlineClaim(claiming, &claim, b.Ref, queueBatch)
+	if err := sendGuarded(ctx, tx, claiming); err != nil || len(claim.Positions) == 0 {
+		return false, err
+	}
+	batch, err := d.planQueued(ctx, tx, b.Ref, d.bind(b, nil), claim.Positions)
+	if err != nil {
+		return false, err
+	}
+	if len(batch.events) == 0 {
+		return false, errLacksFold
+	}
+	var locks []int64
+	if !b.IsShadow() { // appends never write a shadow
+		locks = rowLocks(batch.plan)
+	}
+	return batch.partial || len(claim.Positions) == queueBatch, batch.fold(ctx, tx, locks)
+}
