@@ -31,20 +31,24 @@ func (v View[K, S]) Replay(events iter.Seq2[eventstore.RecordedEvent, error]) (m
 			continue
 		}
 		if chunk = append(chunk, e); len(chunk) == replayChunk {
-			if err := c.replay(chunk, rows); err != nil {
+			if err := c.replay(chunk, rows, nil); err != nil {
 				return nil, err
 			}
 			chunk = chunk[:0]
 		}
 	}
-	return rows, c.replay(chunk, rows)
+	return rows, c.replay(chunk, rows, nil)
 }
 
-func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[K]S) error {
+// replay folds events into rows. If selected is not nil, it skips the other keys.
+func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[K]S, selected func(K) bool) error {
 	p, err := c.plan(events)
 	if err == nil {
 		for i, k := range p.keys {
 			p.rows[i].state, p.rows[i].stored = rows[k]
+		}
+		if selected != nil {
+			p.steps = slices.DeleteFunc(p.steps, func(s step[S]) bool { return !selected(p.keys[s.key]) })
 		}
 		err = p.fold()
 	}
@@ -54,7 +58,7 @@ func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[K]S)
 	for i, k := range p.keys {
 		if p.rows[i].gone {
 			delete(rows, k)
-		} else {
+		} else if p.rows[i].seen > 0 {
 			rows[k] = p.rows[i].state
 		}
 	}

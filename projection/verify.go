@@ -1,0 +1,125 @@
+package projection
+
+import (
+	"context"
+	"hash/maphash"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/viewcheck"
+)
+
+// checkMemory limits the rows that a verification holds at a time.
+const checkMemory = 64 << 20
+
+// runCheck runs one requested verification or repair. A replica that lacks a fold leaves it to newer ones.
+func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Source, b versions.Build) error {
+	view, ok := d.applier.(interface {
+		checker(*service.Pool, Source, versions.Build) viewcheck.Worker
+	})
+	if !ok || slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(d.types, t) }) {
+		return nil
+	}
+	return view.checker(pool, src, b).Serve(ctx)
+}
+
+func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {
+	t := viewcheck.Table{Name: c.table.quoted, Upsert: c.table.upsert}
+	for _, p := range c.table.keys {
+		t.Keys = append(t.Keys, viewcheck.Column{Name: p.name, Wire: p.wire.name, Cast: func(e string) string { return p.keyCast(e, t.Name) }})
+	}
+	for _, p := range c.table.values {
+		t.Values = append(t.Values, viewcheck.Column{Name: p.name, Wire: p.wire.name, Cast: p.cast})
+	}
+	seed := maphash.MakeSeed()
+	return viewcheck.Worker{
+		Pool: pool, Source: src, Build: b, Types: c.names, Table: t, Memory: checkMemory,
+		NewRows: func() viewcheck.Rows { return &refolded[K, S]{c: c, seed: seed, rows: map[K]S{}} },
+	}
+}
+
+// refolded implements [viewcheck.Rows].
+type refolded[K comparable, S any] struct {
+	c        *compiled[K, S]
+	seed     maphash.Seed
+	selected func(K) bool
+	rows     map[K]S
+}
+
+// SelectHashes implements [viewcheck.Rows].
+func (r *refolded[K, S]) SelectHashes(from, to uint64) {
+	r.selected = func(k K) bool {
+		hash := maphash.Comparable(r.seed, k) % viewcheck.Hashes
+		return from <= hash && hash < to
+	}
+	maps.DeleteFunc(r.rows, func(k K, _ S) bool { return !r.selected(k) })
+}
+
+// SelectKey implements [viewcheck.Rows].
+func (r *refolded[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
+	cells, targets := cellsFor(r.c.table.keys)
+	if err := row.Scan(targets...); err != nil {
+		return nil, err
+	}
+	key, err := r.restoreKey(cells)
+	r.selected = func(k K) bool { return k == key }
+	return (&viewPlan[K, S]{c: r.c, keys: []K{key}}).lockKeys(), err
+}
+
+func (r *refolded[K, S]) restoreKey(cells []cell) (key K, err error) {
+	v := reflect.ValueOf(&key).Elem()
+	if err = restoreAll(r.c.table.keys, cells, v); err == nil {
+		err = settleAll(r.c.table.keys, v)
+	}
+	return key, err
+}
+
+// Fold implements [viewcheck.Rows].
+func (r *refolded[K, S]) Fold(events []eventstore.RecordedEvent) error {
+	return r.c.replay(events, r.rows, r.selected)
+}
+
+// Len implements [viewcheck.Rows].
+func (r *refolded[K, S]) Len() int { return len(r.rows) }
+
+// Encode implements [viewcheck.Rows].
+func (r *refolded[K, S]) Encode(size int, f func([]any) error) error {
+	for keys := range slices.Chunk(slices.Collect(maps.Keys(r.rows)), size) {
+		p := viewPlan[K, S]{keys: keys, rows: make([]row[S], len(keys))}
+		for i, k := range keys {
+			p.rows[i].state = r.rows[k]
+		}
+		columns, _, err := collectAll(r.c.table.keys, len(keys), p.keyAt)
+		if err != nil {
+			return err
+		}
+		values, _, err := collectAll(r.c.table.values, len(keys), p.stateAt)
+		if err == nil {
+			err = f(append(columns, values...))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Extra implements [viewcheck.Rows]. A key that cannot be decoded is extra too.
+func (r *refolded[K, S]) Extra(keys pgx.Rows, report func(string)) error {
+	var text string
+	cells, targets := cellsFor(r.c.table.keys)
+	_, err := pgx.ForEachRow(keys, append(targets, &text), func() error {
+		key, err := r.restoreKey(cells)
+		if _, expected := r.rows[key]; r.selected(key) && (err != nil || !expected) {
+			report(text)
+		}
+		return nil
+	})
+	return err
+}
