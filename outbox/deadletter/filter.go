@@ -17,7 +17,7 @@ import (
 // Filter selects letters. The zero value selects all that are open.
 type Filter struct {
 	Consumer string
-	// Version of the consumer; 0 for every version.
+	// Version of the consumer; 0 for every version. The rebuild of a projection's version N has the version -N.
 	Version int
 	Topic   string
 	// Sequence is the partition key. With it name the consumer, and of a relay the topic.
@@ -42,7 +42,7 @@ func (f Filter) validate() error {
 	states := []State{"", Open, Closed, Retrying, Parked, Behind, Applied, Discarded, TakenOver}
 	text := func(field, value string) error { return check.Text("Filter."+field, value, 0, "name what is stored") }
 	return cmp.Or(
-		check.That(f.Version >= 0 && f.Version <= math.MaxInt32, "Filter.Version", f.Version, "is no version", "name a version, or 0 for all"),
+		check.That(f.Version >= math.MinInt32 && f.Version <= math.MaxInt32, "Filter.Version", f.Version, "is no version", "name a version, or 0 for all"),
 		check.That(f.Version == 0 || f.Consumer != "", "Filter.Version", f.Version, "stands alone", "name the consumer too"),
 		check.That(f.Sequence == "" || f.Consumer != "", "Filter.Sequence", f.Sequence, "stands alone", "name the consumer too: each has its own sequences"),
 		check.Limit(f.Limit),

@@ -1,0 +1,129 @@
+// Package admin inspects and operates projections from any process. It needs a database connection, but no definitions.
+//
+// Rebuilds, switches and checks are stored as requests, which the application's workers carry out:
+//
+//	ops := admin.New(pool, "")
+//	if err := ops.Rebuild(ctx, "balances"); err != nil {
+//		return err
+//	}
+//	return ops.Wait(ctx, "balances", nil)
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// ErrRefused matches the error for an unknown projection or version, or for an operation that does not fit its state.
+// Nothing was changed.
+var ErrRefused = versions.ErrRefused
+
+// Projections operates the projections of one store. It is safe for concurrent use.
+type Projections struct {
+	pool   *pgxpool.Pool
+	schema string
+}
+
+// New returns the projections of the store in schema, by default "daybook". It does not connect.
+func New(pool *pgxpool.Pool, schema string) *Projections {
+	return &Projections{pool: pool, schema: cmp.Or(schema, pgsql.DefaultSchema)}
+}
+
+// Pause stops a version in all processes, or with version 0 all versions. No batch commits after it has returned.
+// Of an inline view, only a rebuild can be paused.
+func (p *Projections) Pause(ctx context.Context, name string, version int) error {
+	return p.onVersion(ctx, "pause", name, version, versions.Pause)
+}
+
+// Resume restarts a paused or stopped version. Version 0 selects all, except cancelled and replaced ones.
+func (p *Projections) Resume(ctx context.Context, name string, version int) error {
+	return p.onVersion(ctx, "resume", name, version, versions.Resume)
+}
+
+// Switch makes a version active once it has caught up. Version 0 selects the one that is being built.
+// It returns at once; see [Projections.Wait].
+func (p *Projections) Switch(ctx context.Context, name string, version int) error {
+	return p.onVersion(ctx, "switch", name, version, versions.Request)
+}
+
+// Drop deletes a version with its checkpoints and tables. It refuses one that is active or still deployed. The database
+// role must own the tables. Those of a handler projection without Tables are left in place.
+func (p *Projections) Drop(ctx context.Context, name string, version int) error {
+	return p.onVersion(ctx, "drop", name, version, versions.Drop)
+}
+
+// Rebuild replays the active version beside its rows, and replaces them when it has caught up. If a build is already
+// pending, it resumes that instead. It returns at once; see [Projections.Wait].
+func (p *Projections) Rebuild(ctx context.Context, name string) error {
+	return p.on(ctx, "rebuild", name, func([]versions.Build) error { return versions.Rebuild(ctx, p.pool, p.schema, name) })
+}
+
+// Rollback switches to the lower version that was active last. A process must run that version, so that it can catch up.
+// Higher versions then stay inactive until [Projections.Switch] names them.
+func (p *Projections) Rollback(ctx context.Context, name string) error {
+	return p.on(ctx, "roll back", name, func([]versions.Build) error { return versions.Rollback(ctx, p.pool, p.schema, name) })
+}
+
+// Cancel ends the pending rebuild, switch or rollback. A new version keeps its progress for [Projections.Switch].
+func (p *Projections) Cancel(ctx context.Context, name string) error {
+	return p.on(ctx, "cancel the rebuild of", name, func([]versions.Build) error { return versions.Cancel(ctx, p.pool, p.schema, name) })
+}
+
+// Throttle limits the current or next rebuild, until the switch. It never slows the active version. 0 removes the limit.
+func (p *Projections) Throttle(ctx context.Context, name string, eventsPerSecond int) error {
+	return p.on(ctx, "throttle", name, func([]versions.Build) error {
+		if eventsPerSecond < 0 || eventsPerSecond > math.MaxInt32 {
+			return fmt.Errorf("%w: rate %d: use 1 to %d events per second, or 0 for no limit", ErrRefused, eventsPerSecond, math.MaxInt32)
+		}
+		return versions.Throttle(ctx, p.pool, p.schema, name, eventsPerSecond)
+	})
+}
+
+func (p *Projections) onVersion(ctx context.Context, verb, name string, version int, f func(context.Context, *pgxpool.Pool, registry.Ref) error) error {
+	return p.on(ctx, verb, name, func([]versions.Build) error {
+		return f(ctx, p.pool, registry.Ref{Store: p.schema, Name: name, Version: version})
+	})
+}
+
+// on calls f with the builds of an installed projection.
+func (p *Projections) on(ctx context.Context, verb, name string, f func([]versions.Build) error) error {
+	builds, err := p.builds(ctx, safetext.Clean(name))
+	if err == nil && (len(builds) == 0 || builds[0].Name != name) {
+		err = fmt.Errorf("%w: no such projection is installed: see `daybook projection list`", ErrRefused)
+	}
+	if err == nil {
+		err = f(builds)
+	}
+	if err != nil {
+		return fmt.Errorf("projection: %s %q: %w", verb, name, err)
+	}
+	return nil
+}
+
+// builds lists builds, including those that an earlier release has installed.
+func (p *Projections) builds(ctx context.Context, names ...string) ([]versions.Build, error) {
+	if p.pool == nil {
+		return nil, errors.New("pool is nil: pass the store's pool to New")
+	}
+	if err := pgsql.CheckSchema(p.schema); err != nil {
+		return nil, err
+	}
+	const readOnly = "25006"
+	switch err := versions.Adopt(ctx, p.pool, p.schema, names...); {
+	case pgsql.IsMissing(err):
+		return nil, fmt.Errorf("schema %q has no store, or an outdated one: run `daybook migrate`: %w", p.schema, err)
+	case err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege, readOnly):
+		return nil, err
+	}
+	return versions.List(ctx, p.pool, p.schema, names...)
+}

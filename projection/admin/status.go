@@ -1,0 +1,116 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// Status describes one version of a projection, or a rebuild of that version.
+type Status struct {
+	Name    string `json:"name"`
+	Version int    `json:"version"`
+	// Kind is "view", "handlers", "inline view" or "inline handlers".
+	Kind string `json:"kind"`
+	// Role is "active", "building", "retired", or "shadow" for a rebuild of the active version.
+	Role string `json:"role"`
+	// State is "running", "rebuilding", "ready" (for a manual switch), "no worker", "blocked", "paused" or "stopped".
+	// The progress of [Projections.Verify] has the state "verifying".
+	State    string `json:"state"`
+	Reason   string `json:"reason"`
+	Segments int    `json:"segments"`
+	// Owners are the workers that hold a segment.
+	Owners []string `json:"owners"`
+	// Parked is the number of blocked partition keys.
+	Parked int `json:"parked"`
+	// Throttle is the limit of a rebuild in events per second, or 0.
+	Throttle int `json:"throttle"`
+	// Applied is the lowest checkpoint, and Head the end of the log.
+	Applied int64 `json:"applied"`
+	Head    int64 `json:"head"`
+	// Rate is the speed of a build in log positions per second, and ETA the time until it reaches the current Head.
+	// Both are 0 if unknown.
+	Rate float64       `json:"rate"`
+	ETA  time.Duration `json:"eta_ns"`
+}
+
+// List returns all versions of all projections, ordered by name and version. A shadow comes first.
+func (p *Projections) List(ctx context.Context) (all []Status, err error) {
+	builds, err := p.builds(ctx)
+	if err == nil {
+		all, err = p.describe(ctx, builds...)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("projection: list: %w", err)
+	}
+	return all, nil
+}
+
+// Show is [Projections.List] for one projection.
+func (p *Projections) Show(ctx context.Context, name string) (all []Status, err error) {
+	err = p.on(ctx, "show", name, func(builds []versions.Build) (err error) {
+		all, err = p.describe(ctx, builds...)
+		return err
+	})
+	return all, err
+}
+
+func (p *Projections) describe(ctx context.Context, builds ...versions.Build) ([]Status, error) {
+	var head int64
+	if err := p.pool.QueryRow(ctx, pgsql.Expand("SELECT coalesce(max(position), 0) FROM {schema}.events", p.schema)).Scan(&head); err != nil {
+		return nil, err
+	}
+	all := make([]Status, len(builds))
+	for i, b := range builds {
+		all[i] = statusOf(b, head)
+	}
+	return all, nil
+}
+
+func statusOf(b versions.Build, head int64) Status {
+	s := Status{
+		Name: b.Name, Version: b.Number(), Kind: "handlers", Role: b.Role, State: b.State, Reason: cmp.Or(b.Reason, b.Problem, versions.SegmentNote(b)),
+		Segments: b.Segments, Owners: pgsql.NotNull(b.Owners), Parked: b.Parked, Throttle: b.Throttle, Applied: b.Floor, Head: max(head, b.Floor),
+	}
+	if b.IsView() {
+		s.Kind = "view"
+	}
+	if b.IsInline() {
+		s.Kind = "inline " + s.Kind
+	}
+	if b.IsShadow() {
+		s.Role = "shadow"
+	}
+	levelWithLog := b.IsInline() && b.Complete && !b.HasPending && (b.Tracked || b.Role == versions.Active)
+	if levelWithLog {
+		s.Applied = s.Head
+	}
+	switch {
+	case b.State != "running":
+	case b.Problem != "":
+		s.State = "blocked"
+	case awaitsSwitch(b):
+		s.State, s.Reason = "ready", fmt.Sprintf("run `daybook projection switch %s`", b.Name)
+	case !b.Live && !levelWithLog && (!b.IsInline() || b.Rate == 0 || b.Complete): // Install builds inline views without a worker
+		s.State = "no worker"
+	case !b.Complete || b.Role == versions.Building || b.Intent == versions.Requested:
+		s.State = versions.Rebuilding
+		s.estimate(b.Rate)
+	}
+	return s
+}
+
+func awaitsSwitch(b versions.Build) bool {
+	return b.Role == versions.Building && b.Intent == versions.Manual && b.Prepared && b.Complete
+}
+
+func (s *Status) estimate(rate float64) {
+	const maxSeconds = 1e9 // fits a Duration
+	if s.Rate = rate; rate > 0 {
+		s.ETA = time.Duration(min(float64(s.Head-s.Applied)/rate, maxSeconds) * float64(time.Second))
+	}
+}

@@ -1,0 +1,95 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/viewcheck"
+)
+
+// Report is the result of [Projections.Verify].
+type Report struct {
+	// Position is the view's highest checkpoint at the time of the comparison.
+	Position int64 `json:"position"`
+	// Rows is the number of stored rows.
+	Rows int64 `json:"rows"`
+	// Different is the number of keys that differ. Differences lists at most 1,000 of them, ordered by key text.
+	Different   int64        `json:"different"`
+	Differences []Difference `json:"differences"`
+}
+
+// Difference is a key whose row differs from the result of its events.
+type Difference struct {
+	// Key is the key as SQL text, or a JSON array if it has several columns.
+	Key string `json:"key"`
+	// Kind is "missing", "extra" or "changed".
+	Kind string `json:"kind"`
+	// Columns names the changed columns.
+	Columns []string `json:"columns,omitempty"`
+}
+
+// Verify has a worker recompute the active version of a view from its events, and compare the result with one snapshot
+// of its rows. Events that are blocked or discarded are left out. Differences are not an error.
+//
+// It calls progress, unless that is nil, several times a second. It fails after 30 seconds without a worker.
+// The end of ctx cancels the verification.
+//
+// The worker holds one connection and about 64 MiB of rows; it reads the log several times for a larger view.
+// Events are folded in log order, so folds that depend on the order across partition keys can show differences.
+func (p *Projections) Verify(ctx context.Context, name string, progress func(Status)) (Report, error) {
+	found, err := p.check(ctx, "verify", name, nil, progress)
+	if err != nil {
+		return Report{}, err
+	}
+	report := Report{found.Position, found.Rows, found.Different, make([]Difference, len(found.Differences))}
+	for i, d := range found.Differences {
+		report.Differences[i] = Difference(d)
+	}
+	return report, nil
+}
+
+// Repair has a worker recompute one key of a view, and store or delete its row. The key is written as in [Difference].
+// The worker reads the whole log while the view keeps running. Repair waits like [Projections.Verify].
+func (p *Projections) Repair(ctx context.Context, name, key string) error {
+	_, err := p.check(ctx, "repair", name, &key, nil)
+	return err
+}
+
+func (p *Projections) check(ctx context.Context, verb, name string, key *string, progress func(Status)) (report *viewcheck.Report, err error) {
+	err = p.on(ctx, verb, name, func(builds []versions.Build) error {
+		b, _ := versions.ActiveOf(builds)
+		switch {
+		case !b.IsView():
+			return fmt.Errorf("%w: only views can be recomputed: rebuild a handler projection instead", ErrRefused)
+		case b.IsInline() && !b.Complete:
+			return fmt.Errorf("%w: version %d is still being built: wait for it", ErrRefused, b.Version)
+		case key != nil && !safetext.Valid(*key):
+			return fmt.Errorf("%w: key %q: use UTF-8 without zero bytes", ErrRefused, *key)
+		}
+		request, err := viewcheck.Submit(ctx, p.pool, b.Ref, key)
+		defer request.Withdraw(ctx, p.pool)
+		if err != nil {
+			return err
+		}
+		began := time.Now()
+		return poll(ctx, b, func() (done, attended bool, err error) {
+			state, err := request.State(ctx, p.pool)
+			if state.Error != "" {
+				err = errors.New(state.Error)
+			}
+			if err == nil && progress != nil {
+				s := statusOf(b, 0)
+				s.State, s.Reason, s.Applied, s.Head = "verifying", "", state.Done, state.Total
+				s.estimate(float64(state.Done) / max(time.Since(began), time.Millisecond).Seconds())
+				progress(s)
+			}
+			report = state.Report
+			return report != nil, state.Attended, err
+		})
+	})
+	return report, err
+}
