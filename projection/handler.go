@@ -1,15 +1,22 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/handlertx"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/replay"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // Projection is a read model made by handlers, for what is not a fold per key. Its tables are the user's.
@@ -23,13 +30,25 @@ type Projection struct {
 	// Events names the event types of the handlers.
 	Events   *eventstore.Catalog
 	Handlers []Handler
-	// Setup, if set, is run by [Install] when it registers this version, in the same transaction: for the tables. The
-	// schema readmodels is there.
+	// Tables gives each version its own tables, so that it can be built beside the active one. Setup creates them and
+	// handlers write them without a schema name. They are stored in the schema <Name>_v<Version>. Readers use the SQL
+	// views readmodels.<table>, which show the active version.
+	//
+	// Without Tables, the Setup of a new version must create new tables or clear the old ones. Otherwise that version
+	// stops instead of counting events twice.
+	Tables []string
+	// Setup creates the tables. [Install] runs it in the transaction that registers this version. With Tables it also
+	// runs for each rebuild. The schema readmodels exists.
 	Setup func(ctx context.Context, tx pgx.Tx) error
 	// Inline: the handlers run in the append's own transaction, through [Inline], and not in a [Runner].
 	Inline bool
 	// StoreSchema is the schema of the event store. Default "daybook".
 	StoreSchema string
+	// Segments spreads the partitions over this many workers. Events are then ordered only within a partition key, and
+	// handlers run concurrently. 0 keeps the installed count, which starts at 1.
+	Segments int
+	// ManualSwitch keeps a new version inactive until an operator switches to it.
+	ManualSwitch bool
 }
 
 // Handler says what events of one Go type do. Make it with [Handle].
@@ -61,6 +80,25 @@ func Handle[E any](f func(ctx context.Context, tx pgx.Tx, e Event[E]) error) Han
 // never failed. Attempts after a redrive go on counting. Runs that were rolled back for another event's sake do not count.
 func Attempt(ctx context.Context) int { return consumer.Attempt(ctx) }
 
+// Replaying reports whether the handler that received ctx works for an inactive version: one that is being built, or is
+// kept for rollback. The active version has already processed the event. A projection's first version is active at once.
+//
+// During replay, enqueuing messages, sending commands and appending events with ctx succeed without doing anything. Their
+// results have no token or version, so do not derive rows from them. Use Replaying to skip any other effect.
+func Replaying(ctx context.Context) bool { return replay.Active(ctx) }
+
+// Queue adds a statement to the handler's transaction without waiting for its result. The statements of many events then
+// share one round trip. They run in order, and before any later use of tx. A statement that fails makes its event fail.
+//
+// The arguments are encoded later: do not change what they point to. Queue panics unless ctx is that of a handler.
+func Queue(ctx context.Context, sql string, args ...any) {
+	s := handlertx.From(ctx)
+	if s == nil {
+		panic("projection: Queue called outside a handler: pass the context that the handler received")
+	}
+	s.Queue(sql, slices.Clone(args))
+}
+
 // ConsumerRef implements [Named].
 func (p Projection) ConsumerRef() consumer.Ref { return refFor(p.StoreSchema, p.Name, p.Version) }
 
@@ -71,8 +109,8 @@ func (p Projection) IsInline() bool { return p.Inline }
 func (p Projection) Catalog() *eventstore.Catalog { return p.Events }
 
 func (p Projection) define() (*definition, error) {
-	faults := []error{checkName(p.Name, p.Version)}
-	h := &handlers{name: p.Name, catalog: p.Events, byType: map[reflect.Type][]Handler{}}
+	faults := []error{checkName(p.Name, p.Version), p.checkTables()}
+	h := &handlers{name: p.Name, inline: p.Inline, catalog: p.Events, byType: map[reflect.Type][]Handler{}}
 	for i, one := range p.Handlers {
 		if one.run == nil {
 			faults = append(faults, fmt.Errorf("field Handlers[%d]: is zero: make it with Handle", i))
@@ -84,15 +122,33 @@ func (p Projection) define() (*definition, error) {
 	if err := errors.Join(append(faults, err)...); err != nil {
 		return nil, err
 	}
+	if len(p.Tables) > 0 {
+		h.schema = versions.Build{Ref: registry.Ref(p.ConsumerRef())}.Storage()
+	}
 	return &definition{
 		ref: p.ConsumerRef(), inline: p.Inline, types: names, fingerprint: "handlers", applier: h, setup: p.Setup,
+		segments: p.Segments, manual: p.ManualSwitch, tables: slices.Sorted(slices.Values(p.Tables)), bind: h.bind,
 	}, nil
 }
 
 type handlers struct {
-	name    string
-	catalog *eventstore.Catalog
-	byType  map[reflect.Type][]Handler
+	name      string
+	catalog   *eventstore.Catalog
+	byType    map[reflect.Type][]Handler
+	inline    bool
+	schema    string // empty without Tables
+	replaying bool
+	guard     *handlertx.Guard // nil until bound
+}
+
+// bind returns the applier of one build. An inactive build never passes the active one, so all its events are replays.
+func (h *handlers) bind(b versions.Build, background *pgxpool.Pool) consumer.Applier {
+	bound := *h
+	bound.replaying, bound.guard = b.Role != versions.Active, &handlertx.Guard{Build: b, Pool: background}
+	if h.schema != "" {
+		bound.schema = b.Storage()
+	}
+	return &bound
 }
 
 // Relaxed: handlers may do what must not be lost, such as appending events.
@@ -121,13 +177,36 @@ type handlerPlan struct {
 func (p *handlerPlan) Load(*pgx.Batch) {}
 
 // Apply implements [consumer.Plan].
-func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
-	guarded := consumer.Guard(tx)
+func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err error) {
+	if p.h.replaying {
+		ctx = replay.Mark(ctx)
+	}
+	if p.h.schema != "" {
+		var restore func() error
+		if restore, err = handlertx.Enter(ctx, tx, p.h.schema); err != nil {
+			return err
+		}
+		if p.h.inline { // the transaction is the appender's
+			defer func() { err = cmp.Or(err, restore()) }()
+		}
+	}
+	if err = p.runAll(ctx, tx); p.h.guard != nil {
+		err = p.h.guard.Check(ctx, tx, err)
+	}
+	return err
+}
+
+func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
+	session, ctx, guarded := handlertx.Open(ctx, tx, p.h.schema)
 	for i := range p.events {
+		session.Event = i
 		for _, one := range p.h.byType[reflect.TypeOf(p.payloads[i])] {
 			err := ctx.Err()
 			if err == nil {
 				err = p.run(ctx, guarded, one, i)
+			}
+			if session.Err() != nil { // the cause of err, possibly from an earlier event
+				return session.Err()
 			}
 			if err == nil {
 				err = consumer.CheckOpen(tx)
@@ -137,7 +216,8 @@ func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error 
 			}
 		}
 	}
-	return nil
+	session.Flush()
+	return session.Err()
 }
 
 func (p *handlerPlan) run(ctx context.Context, tx pgx.Tx, one Handler, i int) (err error) {

@@ -1,0 +1,86 @@
+// Package handlertx provides the transaction that a projection's Setup and handlers work in. It batches queued statements,
+// resolves table names in the schema of one version, and finds out which tables the user's code wrote.
+package handlertx
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/internal/consumer"
+)
+
+// maxQueued bounds the statements of one round trip.
+const maxQueued = 1000
+
+// Session is the state that handlers share during one batch of events. It is for one goroutine.
+type Session struct {
+	// Event is the index of the event that is being handled.
+	Event int
+
+	ctx    context.Context
+	tx     pgx.Tx
+	tag    string
+	batch  pgx.Batch
+	events []int // by queued statement
+	err    error
+}
+
+type sessionKey struct{}
+
+// Open starts a session and returns the context and transaction for handlers. Sessions with different tags share no cached
+// statements: the same SQL may have other column types in another version.
+func Open(ctx context.Context, tx pgx.Tx, tag string) (*Session, context.Context, pgx.Tx) {
+	s := &Session{ctx: ctx, tx: tx}
+	if tag != "" {
+		s.tag = "\n/* " + tag + " */"
+	}
+	return s, context.WithValue(ctx, sessionKey{}, s), &sessionTx{tx: consumer.Guard(tx), s: s}
+}
+
+// From returns the session of a handler's context, or nil.
+func From(ctx context.Context) *Session {
+	s, _ := ctx.Value(sessionKey{}).(*Session)
+	return s
+}
+
+// Queue adds a statement to the next round trip.
+func (s *Session) Queue(sql string, args []any) {
+	if s.err != nil {
+		return
+	}
+	s.batch.Queue(s.tagged(sql), args...)
+	if s.events = append(s.events, s.Event); len(s.events) >= maxQueued {
+		s.Flush()
+	}
+}
+
+// Err returns the failure of a queued statement. It is a [*consumer.EventError] if the event is known.
+func (s *Session) Err() error { return s.err }
+
+// Flush sends the queued statements, unless the handler is still reading a result. Check [Session.Err] afterwards.
+func (s *Session) Flush() {
+	if len(s.events) == 0 || s.tx.Conn().PgConn().IsBusy() {
+		return
+	}
+	defer s.discard()
+	done := 0
+	count := func(pgconn.CommandTag) error { done++; return nil }
+	for _, q := range s.batch.QueuedQueries {
+		q.Exec(count)
+	}
+	err := s.tx.SendBatch(s.ctx, &s.batch).Close()
+	if err == nil {
+		return
+	}
+	s.err = fmt.Errorf("queued statement: %w", err)
+	// pgx prepares and encodes all statements before it runs the first, so without a result any of them may have failed.
+	last := len(s.events) - 1
+	if done > 0 || s.events[0] == s.events[last] {
+		s.err = &consumer.EventError{Index: s.events[min(done, last)], Err: s.err}
+	}
+}
+
+func (s *Session) discard() { s.batch, s.events = pgx.Batch{}, s.events[:0] }
