@@ -62,7 +62,7 @@ type definition struct {
 	indexes  [][]string
 	// bind and bulk apply events to the tables of one build. bulk is nil for handlers.
 	bind func(b versions.Build, background *pgxpool.Pool) consumer.Applier
-	bulk func(b versions.Build) consumer.Bulk
+	bulk func(b versions.Build, background *pgxpool.Pool) consumer.Bulk
 }
 
 // declared returns the build that installing d creates.

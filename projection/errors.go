@@ -64,6 +64,28 @@ func (e *ShapeError) Error() string {
 		e.Projection, e.Version, e.Have, e.Want)
 }
 
+// RebuildingError says that a version is not ready to be read, and that the active version cannot stand in for it.
+// It matches [eventstore.ErrBusy], so a handler that returns it is retried without using up its attempts.
+type RebuildingError struct {
+	Projection string
+	// Version is the reader's version. It equals Active during the first build.
+	Version, Active int
+	// Reason says why Version is not ready.
+	Reason string
+}
+
+// Error names the version, the reason and where to see the progress.
+func (e *RebuildingError) Error() string {
+	return fmt.Sprintf("projection: %q version %d is rebuilding (%s), and no complete version has its columns: try again later, or see `daybook projection show %s`",
+		e.Projection, e.Version, e.Reason, e.Projection)
+}
+
+// Is matches [eventstore.ErrBusy].
+func (e *RebuildingError) Is(target error) bool { return target == eventstore.ErrBusy }
+
+// RetryAfter suggests a delay for an HTTP 503 response, like [ParkedError.RetryAfter].
+func (e *RebuildingError) RetryAfter(time.Time) time.Duration { return 2 * time.Second }
+
 // StoppedError says that a projection does not move, so that waiting for it is in vain.
 type StoppedError struct {
 	Projection string

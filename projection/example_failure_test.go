@@ -70,7 +70,7 @@ func (s shop) order(ctx context.Context, customer, article string, pieces int64)
 }
 
 // run runs a projection while f works.
-func (s shop) run(ctx context.Context, cfg projection.Config, p projection.Projection, f func(*projection.Runner) error) error {
+func (s shop) run(ctx context.Context, cfg projection.Config, p projection.Definition, f func(*projection.Runner) error) error {
 	if err := projection.Install(ctx, s.pool, p); err != nil {
 		return err
 	}

@@ -17,23 +17,31 @@ type batcher interface {
 func probe(ctx context.Context, db Querier, read func(pgx.Rows) error, sql string, args ...any) error {
 	send, ok := db.(batcher)
 	if !ok {
-		rows, err := db.Query(ctx, sql, args...)
-		if err != nil {
-			return err
-		}
-		defer rows.Close()
-		if err := read(rows); err != nil {
-			return err
-		}
-		return rows.Err()
+		return query(ctx, db, read, sql, args...)
 	}
 	b := &pgx.Batch{}
+	queueProbe(b, db, read, sql, args...)
+	return send.SendBatch(ctx, b).Close()
+}
+
+func queueProbe(b *pgx.Batch, db Querier, read func(pgx.Rows) error, sql string, args ...any) {
 	b.Queue(guardSQL)
 	b.Queue(sql, args...).Query(read)
 	if _, inTx := db.(pgx.Tx); inTx { // outside, the setting ends with the batch
 		b.Queue(unguardSQL)
 	}
-	return send.SendBatch(ctx, b).Close()
+}
+
+func query(ctx context.Context, db Querier, read func(pgx.Rows) error, sql string, args ...any) error {
+	rows, err := db.Query(ctx, sql, args...)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	if err := read(rows); err != nil {
+		return err
+	}
+	return rows.Err()
 }
 
 const (

@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // ReadOption changes how a view is read.
@@ -32,16 +31,23 @@ func Within(d time.Duration) ReadOption { return func(o *readOptions) { o.within
 
 // Lenient reads what there is when the wait of [AtLeast] was too long or is in vain because a sequence is set aside, in
 // place of a [*StaleError] or a [*ParkedError]. The row may then be older than the token, and nothing says so: who has to
-// know reads without Lenient first.
+// know reads without Lenient first. It also reads a first version that has not caught up, in place of a [*RebuildingError].
 func Lenient() ReadOption { return func(o *readOptions) { o.lenient = true } }
 
 // Get returns the row of key, or [ErrNotFound].
+//
+// While this version is being built, Get reads the active version if that has the same key and all of this version's
+// columns. Otherwise the error is a [*RebuildingError]. A replaced version is read for as long as it is kept up to date.
 func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOption) (S, error) {
 	var state S
-	t, err := v.forReading(ctx, db, opts)
+	r, err := v.reader(db)
+	if err == nil {
+		err = r.wait(ctx, v, opts)
+	}
 	if err != nil {
 		return state, err
 	}
+	t := r.own
 	at := reflect.ValueOf(&key).Elem()
 	if err := settleAll(t.keys, at); err != nil {
 		return state, err
@@ -54,16 +60,21 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 		args[i] = reflect.ValueOf(args[i]).Index(0).Interface()
 	}
 	found := false
-	err = probe(ctx, db, func(rows pgx.Rows) error {
-		cells, targets := cellsFor(t.values)
-		_, err := pgx.ForEachRow(rows, append(targets, new(int)), func() error {
-			found = true
-			return restoreAll(t.values, cells, reflect.ValueOf(&state).Elem())
-		})
+	cells, targets := cellsFor(t.values)
+	scan := func(rows pgx.Rows) error {
+		found = false
+		_, err := pgx.ForEachRow(rows, append(targets, new(int)), func() error { found = true; return nil })
 		return err
-	}, t.get, args...)
+	}
+	done, err := r.locate(ctx, func(b *pgx.Batch) { queueProbe(b, db, scan, t.get, args...) })
+	if err == nil && !done {
+		err = probe(ctx, db, scan, r.from.get, args...)
+	}
+	if err == nil && found {
+		err = r.undecodable(restoreAll(t.values, cells, reflect.ValueOf(&state).Elem()))
+	}
 	if err != nil {
-		return state, v.readError(err)
+		return state, r.failed(err)
 	}
 	if !found {
 		return state, fmt.Errorf("%w: %v in %q version %d", ErrNotFound, key, v.Name, v.Version)
@@ -78,50 +89,71 @@ type Row[K comparable, S any] struct {
 }
 
 // All yields every row in the order of the keys; texts are ordered by their bytes. It is one query, so the rows are of
-// one moment, and memory stays flat. An error is yielded once and ends the sequence.
+// one moment, and memory stays flat. An error is yielded once and ends the sequence. Versions are chosen as in [View.Get].
 func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) iter.Seq2[Row[K, S], error] {
 	return func(yield func(Row[K, S], error) bool) {
-		t, err := v.forReading(ctx, db, opts)
-		if err != nil {
+		r, err := v.reader(db)
+		if err == nil {
+			err = r.wait(ctx, v, opts)
+		}
+		more := true
+		if err == nil {
+			err = scanRows(ctx, r, r.own.byKey, nil, func(row Row[K, S], _ []cell) bool {
+				more = yield(row, nil)
+				return more
+			})
+		}
+		if err != nil && more {
 			yield(Row[K, S]{}, err)
-			return
-		}
-		rows, err := db.Query(ctx, t.all)
-		if err != nil {
-			yield(Row[K, S]{}, v.readError(err))
-			return
-		}
-		defer rows.Close()
-		keys, targets := cellsFor(t.keys)
-		values, valueTargets := cellsFor(t.values)
-		targets = append(targets, valueTargets...)
-		for rows.Next() {
-			var r Row[K, S]
-			err := rows.Scan(targets...)
-			if err == nil {
-				err = restoreAll(t.keys, keys, reflect.ValueOf(&r.Key).Elem())
-			}
-			if err == nil {
-				err = restoreAll(t.values, values, reflect.ValueOf(&r.State).Elem())
-			}
-			if err != nil {
-				yield(Row[K, S]{}, v.readError(err))
-				return
-			}
-			if !yield(r, nil) {
-				return
-			}
-		}
-		if err := rows.Err(); err != nil {
-			yield(Row[K, S]{}, v.readError(err))
 		}
 	}
 }
 
-func (v View[K, S]) forReading(ctx context.Context, db Querier, opts []ReadOption) (*table, error) {
+// scanRows calls each for the rows that the SQL clauses select, until it returns false.
+func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses string, args []any, each func(Row[K, S], []cell) bool) error {
+	if _, err := r.locate(ctx, nil); err != nil {
+		return r.failed(err)
+	}
+	t := r.from
+	cells, targets := cellsFor(t.columns())
+	err := query(ctx, r.db, func(rows pgx.Rows) error {
+		for rows.Next() {
+			if err := rows.Scan(targets...); err != nil {
+				return err
+			}
+			var row Row[K, S]
+			err := restoreAll(t.keys, cells, reflect.ValueOf(&row.Key).Elem())
+			if err == nil {
+				err = restoreAll(t.values, cells[len(t.keys):], reflect.ValueOf(&row.State).Elem())
+			}
+			if err != nil || !each(row, cells) {
+				return r.undecodable(err)
+			}
+		}
+		return nil
+	}, t.scan+clauses, args...)
+	if err != nil {
+		return r.failed(err)
+	}
+	return nil
+}
+
+func (v View[K, S]) reader(db Querier) (*reader, error) {
+	t, err := v.table()
+	if err != nil {
+		return nil, fmt.Errorf("projection: define %q version %d: %w", v.Name, v.Version, err)
+	}
+	return &reader{db: db, ref: v.ConsumerRef(), own: t}, nil
+}
+
+// wait applies the options. The version that meets a token is the one to read, even if another becomes active meanwhile.
+func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error {
 	var o readOptions
 	for _, opt := range opts {
 		opt(&o)
+	}
+	if r.lenient = o.lenient; o.token.IsZero() {
+		return nil
 	}
 	waiting := ctx
 	if o.within > 0 {
@@ -129,23 +161,16 @@ func (v View[K, S]) forReading(ctx context.Context, db Querier, opts []ReadOptio
 		waiting, cancel = context.WithTimeout(ctx, o.within)
 		defer cancel()
 	}
-	if err := NewWaiter(db, WaiterConfig{}).WaitFor(waiting, o.token, v); err != nil {
-		var stale *StaleError
-		var parked *ParkedError
-		if !o.lenient || ctx.Err() != nil || !errors.As(err, &stale) && !errors.As(err, &parked) {
-			return nil, err
-		}
+	q := newQuestion(o.token)
+	err := NewWaiter(r.db, WaiterConfig{}).waitFor(waiting, q, []Named{view})
+	_, stale := errors.AsType[*StaleError](err)
+	switch {
+	case err == nil && q.served != nil:
+		r.use(*q.served)
+	case err == nil:
+		r.from = r.own
+	case !o.lenient || ctx.Err() != nil || !stale && !errors.Is(err, ErrParked):
+		return err
 	}
-	t, err := v.table()
-	if err != nil {
-		return nil, fmt.Errorf("projection: define %q version %d: %w", v.Name, v.Version, err)
-	}
-	return t, nil
-}
-
-func (v View[K, S]) readError(err error) error {
-	if pgsql.IsMissing(err) {
-		return &NotInstalledError{v.Name, v.Version, "its table is not there"}
-	}
-	return fmt.Errorf("projection: read %q version %d: %w", v.Name, v.Version, err)
+	return nil
 }

@@ -13,10 +13,11 @@ import (
 // part is one column of a key or a value.
 type part struct {
 	wire
-	name  string // as written in the tag or derived from the field
-	path  []int  // of the field; nil when the value itself is the column
-	field string // for errors
-	null  bool   // a pointer
+	name  string       // as written in the tag or derived from the field
+	path  []int        // of the field; nil when the value itself is the column
+	field string       // for errors
+	null  bool         // a pointer
+	typ   reflect.Type // without that pointer
 }
 
 // partsOf lists the columns of t: a scalar is one column called scalar, a struct a column per field.
@@ -29,7 +30,7 @@ func partsOf(t reflect.Type, scalar, path string, key bool) ([]part, error) {
 		parts = []part{p}
 	} else if parts, err = structParts(t, path, nil, key); err != nil {
 		if w, ok := methodWire(t, path); ok {
-			parts, err = []part{{wire: w, name: scalar, field: path}}, nil
+			parts, err = []part{{wire: w, name: scalar, field: path, typ: t}}, nil
 		}
 	}
 	if err != nil {
@@ -91,7 +92,7 @@ func partFor(t reflect.Type, name, option, path string, index []int, key bool) (
 		w = uuidWire()
 	}
 	w.nullable = w.nullable && !key
-	return part{wire: w, name: name, path: index, field: path, null: null}, err
+	return part{wire: w, name: name, path: index, field: path, null: null, typ: t}, err
 }
 
 func (p *part) quoted() string { return pgsql.Quote(p.name) }

@@ -188,7 +188,7 @@ func TestPlansHaveNoScan(t *testing.T) {
 			explain(t, w, name, sql, "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", nil)
 		}
 		// The tables of a few rows per consumer are read whole by right.
-		small := []string{"store", "consumers", "segments", "checkpoints", "parked"}
+		small := []string{"store", "consumers", "segments", "checkpoints", "parked", "projection_versions"}
 		restart := &pgx.Batch{}
 		parking.Owner{Schema: "daybook"}.Reset(restart, parking.By{})
 		for name, sql := range map[string]string{"parked": parkedSQL, "letter": openLetterSQL, "restart": restart.QueuedQueries[0].SQL} {

@@ -25,7 +25,9 @@ type table struct {
 	upsert      string
 	remove      string
 	get         string
-	all         string
+	byKey       string // ORDER BY for scan
+	scan        string // all columns, before WHERE and ORDER BY
+	copy        string
 }
 
 func newTable(schema, name string, version int, k, s reflect.Type) (*table, error) {
@@ -44,10 +46,14 @@ func newTable(schema, name string, version int, k, s reflect.Type) (*table, erro
 			}
 		}
 	}
-	t := &table{schema: schema, name: tableName(name, version), keys: keys, values: values}
-	t.quoted = pgsql.Quote(schema, t.name)
-	t.build()
-	return t, nil
+	return (&table{keys: keys, values: values}).at(schema, tableName(name, version)), nil
+}
+
+// at returns the statements for the same columns in another table.
+func (t *table) at(schema, name string) *table {
+	other := &table{schema: schema, name: name, keys: t.keys, values: t.values, quoted: pgsql.Quote(schema, name)}
+	other.build()
+	return other
 }
 
 func tableName(name string, version int) string { return fmt.Sprintf("%s_v%d", name, version) }
@@ -60,7 +66,7 @@ func typeName(t reflect.Type) string {
 }
 
 func (t *table) build() {
-	both := append(append([]part{}, t.keys...), t.values...)
+	both := t.columns()
 	list := func(parts []part, sep string, f func(i int, p *part) string) string {
 		out := make([]string, len(parts))
 		for i := range parts {
@@ -118,13 +124,21 @@ func (t *table) build() {
 		list(t.keys, " AND ", func(i int, p *part) string {
 			return "x." + p.quoted() + " = " + p.keyCast(fmt.Sprintf("$%d::%s", i+1, p.wire.name), t.quoted)
 		})
-	t.all = "SELECT " + list(t.keys, ", ", func(_ int, p *part) string { return p.selected("x") }) + selected("x") +
-		" FROM " + t.quoted + " x ORDER BY " + list(t.keys, ", ", func(_ int, p *part) string { return "x." + p.quoted() })
+	t.scan = "SELECT " + list(both, ", ", func(_ int, p *part) string { return p.selected("x") }) + " FROM " + t.quoted + " x"
+	t.byKey = " ORDER BY " + list(t.keys, ", ", func(_ int, p *part) string { return "x." + p.quoted() })
+	t.copy = "COPY " + t.quoted + " (" + list(both, ", ", quoted) + ") FROM STDIN"
 }
 
 // collectAll encodes parts of each of vs as arguments of a statement. On an error index says which of vs it was.
 func collectAll(parts []part, n int, at func(int) reflect.Value) (args []any, index int, err error) {
-	args = make([]any, len(parts))
+	columns, index, err := encodeAll(parts, n, at)
+	for _, data := range columns {
+		args = append(args, data.values())
+	}
+	return args, index, err
+}
+
+func encodeAll(parts []part, n int, at func(int) reflect.Value) (columns []columnData, index int, err error) {
 	for i := range parts {
 		data := parts[i].newColumn(n)
 		for j := range n {
@@ -132,9 +146,9 @@ func collectAll(parts []part, n int, at func(int) reflect.Value) (args []any, in
 				return nil, j, err
 			}
 		}
-		args[i] = data.values()
+		columns = append(columns, data)
 	}
-	return args, 0, nil
+	return columns, 0, nil
 }
 
 func cellsFor(parts []part) (cells []cell, targets []any) {

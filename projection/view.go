@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // View is a read model with a row per key, made by pure folds: the rows of a batch are loaded, folded in memory and
@@ -42,10 +45,10 @@ import (
 //
 // A View is immutable, and its methods are safe for concurrent use.
 type View[K comparable, S any] struct {
-	// Name is the consumer's name, and the name of an SQL view on the version installed last.
+	// Name is the consumer's name, and the name of an SQL view on the active version.
 	Name string
 	// Version is part of the table's name, "balances_v1". Raise it whenever the folds or the columns change: the new
-	// version gets a table of its own and starts at the beginning of the log.
+	// version gets a table of its own, replays the log, and becomes active when it has caught up.
 	Version int
 	// Events names the event types of the folds.
 	Events *eventstore.Catalog
@@ -54,6 +57,14 @@ type View[K comparable, S any] struct {
 	Gone func(S) bool
 	// Inline: the view is applied by the append's own transaction, through [Inline], and not by a [Runner].
 	Inline bool
+	// Indexes lists the columns of each index, for [View.Find] and SQL readers. The key is appended to each. [Install]
+	// adds missing ones without a new Version; writes to the view wait meanwhile. An entry holds about 2,700 bytes.
+	Indexes [][]string
+	// Segments is the number of workers that share the view, in any number of processes. [Install] changes it without a
+	// rebuild; 0 keeps the stored number, at first 1. A view whose keys cross partitions stays on one segment.
+	Segments int
+	// ManualSwitch keeps a new version inactive until an operator switches to it.
+	ManualSwitch bool
 	// Schema holds the view's tables. Two stores of one database need one each. Default "readmodels".
 	Schema string
 	// StoreSchema is the schema of the event store. Default "daybook".
@@ -83,6 +94,11 @@ func (v View[K, S]) define() (*definition, error) {
 	}
 	return &definition{
 		ref: v.ConsumerRef(), inline: v.Inline, types: c.names, fingerprint: c.table.fingerprint, applier: c, table: c.table,
+		segments: v.Segments, manual: v.ManualSwitch, indexes: v.Indexes,
+		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
+		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
+			return c.bound(b, background).newBulk()
+		},
 	}, nil
 }
 
@@ -92,6 +108,16 @@ type compiled[K comparable, S any] struct {
 	table *table
 	names []string
 	folds map[reflect.Type][]Fold[K, S]
+
+	build      versions.Build // zero unless bound
+	background *pgxpool.Pool
+}
+
+// bound returns a copy that writes the table of b.
+func (c *compiled[K, S]) bound(b versions.Build, background *pgxpool.Pool) *compiled[K, S] {
+	other := *c
+	other.table, other.build, other.background = c.table.at(c.table.schema, b.Storage()), b, background
+	return &other
 }
 
 func (v View[K, S]) compile() (*compiled[K, S], error) {
@@ -107,6 +133,8 @@ func (v View[K, S]) compile() (*compiled[K, S], error) {
 	var err error
 	c.names, err = wireNames(v.Events, c.folds, "Folds")
 	faults = append(faults, err)
-	c.table, err = v.table()
+	if c.table, err = v.table(); err == nil {
+		_, err = c.table.indexColumns(v.Indexes)
+	}
 	return c, errors.Join(append(faults, err)...)
 }

@@ -73,8 +73,17 @@ func (r *row[S]) doc(columns []part, i int) *docNode {
 func (c *compiled[K, S]) Relaxed() bool { return true }
 
 // Plan implements [consumer.Applier].
-func (c *compiled[K, S]) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
-	return c.plan(events)
+func (c *compiled[K, S]) Plan(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
+	return c.checkedPlan(ctx, events)
+}
+
+// checkedPlan also makes sure that no other segment writes the same rows.
+func (c *compiled[K, S]) checkedPlan(ctx context.Context, events []eventstore.RecordedEvent) (*viewPlan[K, S], error) {
+	p, err := c.plan(events)
+	if err == nil && c.build.Segments > 1 {
+		err = p.checkKeys(ctx, c.background, c.build)
+	}
+	return p, err
 }
 
 func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S], error) {
@@ -161,7 +170,12 @@ func (p *viewPlan[K, S]) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error 
 	if err := p.fold(); err != nil {
 		return err
 	}
-	var kept, gone []int
+	kept, gone := p.changes()
+	return p.write(b, kept, gone)
+}
+
+// changes lists the folded rows to store and to delete.
+func (p *viewPlan[K, S]) changes() (kept, gone []int) {
 	for i := range p.rows {
 		switch {
 		case !p.rows[i].gone:
@@ -170,6 +184,10 @@ func (p *viewPlan[K, S]) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error 
 			gone = append(gone, i)
 		}
 	}
+	return kept, gone
+}
+
+func (p *viewPlan[K, S]) write(b *pgx.Batch, kept, gone []int) error {
 	if len(gone) > 0 {
 		args, _, err := collectAll(p.c.table.keys, len(gone), func(i int) reflect.Value { return p.keyAt(gone[i]) })
 		if err != nil {

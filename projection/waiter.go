@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // Querier runs queries: a *pgxpool.Pool, a pgx.Tx, a *pgx.Conn.
@@ -33,7 +34,7 @@ type WaiterConfig struct {
 type Waiter struct {
 	db       Querier
 	observer eventstore.Observer
-	patient  bool // waits also for an event that is tried again
+	patient  bool // waits also for an event that is tried again, and for the named version even if it is not active
 }
 
 // NewWaiter returns a waiter that asks db.
@@ -50,6 +51,9 @@ func NewWaiter(db Querier, cfg WaiterConfig) *Waiter {
 // a [*eventstore.HistoryError] for a token of another history, of a commit lost in a failover or beyond the log, a
 // [*NotInstalledError] for an unknown projection, [ErrInsideHandler] for a handler that waits for itself.
 // When ctx ends first the error is a [*StaleError].
+//
+// During a rebuild it waits for the version that the program reads; see [View.Get]. If none is readable it waits for
+// the switch, and a StaleError wraps a [*RebuildingError].
 func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, in ...Named) error {
 	if token.IsZero() || len(in) == 0 {
 		return nil
@@ -59,7 +63,7 @@ func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, in ...Name
 	for i, n := range in {
 		names[i] = n.ConsumerRef().Name
 	}
-	err := w.waitFor(ctx, token, in)
+	err := w.waitFor(ctx, newQuestion(token), in)
 	w.observer.ObserveWait(eventstore.WaitObservation{Consumers: names, Duration: time.Since(began), Err: err})
 	return err
 }
@@ -72,9 +76,8 @@ const (
 	lastPoll  = 50 * time.Millisecond
 )
 
-func (w *Waiter) waitFor(ctx context.Context, token eventstore.Token, in []Named) error {
-	q := newQuestion(token)
-	q.patient = w.patient
+func (w *Waiter) waitFor(ctx context.Context, q *question, in []Named) error {
+	q.in, q.patient, q.exact = in, w.patient, w.patient
 	for _, n := range in {
 		ref := n.ConsumerRef()
 		if consumer.Inside(ctx, ref) {
@@ -145,7 +148,10 @@ type question struct {
 	refs       []consumer.Ref
 	names      []string
 	versions   []int32
-	seenBehind []bool // by ref: its worker in this process was behind during this wait
+	seenBehind []bool          // by ref: its worker in this process was behind during this wait
+	in         []Named         // by ref
+	served     *versions.Build // met the token for a version that is not active
+	exact      bool            // no other version stands in for one that is not active
 	patient    bool
 	looked     bool // at what is set aside, whether or not all have arrived
 }
@@ -238,6 +244,8 @@ type behindBy struct {
 	version int
 	have    int64
 	idle    bool // nobody has the lease
+
+	rebuilding *RebuildingError
 }
 
 // ask returns the projection that is farthest behind, or nil when all have arrived.
@@ -249,8 +257,9 @@ func (q *question) ask(ctx context.Context, db Querier) (*behindBy, error) {
 	defer rows.Close()
 	var farthest *behindBy
 	var aside []consumer.Ref
+	var inactive []Named
 	for rows.Next() {
-		behind, parked, err := q.answer(rows)
+		behind, parked, err := q.answer(rows, &inactive)
 		if err != nil {
 			return nil, err
 		}
@@ -269,6 +278,13 @@ func (q *question) ask(ctx context.Context, db Querier) (*behindBy, error) {
 		}
 		farthest = farther(farthest, behind)
 	}
+	for _, n := range inactive {
+		behind, err := q.askInactive(ctx, db, n)
+		if err != nil {
+			return nil, err
+		}
+		farthest = farther(farthest, behind)
+	}
 	q.looked = true
 	return farthest, nil
 }
@@ -281,16 +297,18 @@ func farther(a, b *behindBy) *behindBy {
 }
 
 // answer reads what is known of one projection: nothing when it has arrived, how far it is when it has not, or which one
-// has set something aside below the token.
-func (q *question) answer(rows pgx.Rows) (behind *behindBy, aside *consumer.Ref, err error) {
+// has set something aside below the token. A version that is not active is added to inactive instead.
+func (q *question) answer(rows pgx.Rows, inactive *[]Named) (behind *behindBy, aside *consumer.Ref, err error) {
 	var (
 		epoch, name, kind, state, reason string
 		version                          int
 		since                            time.Time
 		reached, owned, parked, lost     bool
+		active                           bool
+		pending                          *int64
 		have                             int64
 	)
-	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked, &lost); err != nil {
+	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked, &lost, &active, &pending); err != nil {
 		return nil, nil, fmt.Errorf("projection: wait: %w", err)
 	}
 	switch {
@@ -304,8 +322,13 @@ func (q *question) answer(rows pgx.Rows) (behind *behindBy, aside *consumer.Ref,
 			Reason: "the token's commit was lost in a failover or recovery",
 			Remedy: "drop the token, read the current state and send the command again if it still applies",
 		}
+	case !q.exact && (!active || kind == ""):
+		*inactive = append(*inactive, q.in[slices.Index(q.refs, consumer.Ref{Store: q.store, Name: name, Version: version})])
+		return nil, nil, nil
 	case kind == "":
 		return nil, nil, &NotInstalledError{name, version, missingRow}
+	case pending != nil && *pending <= q.want:
+		return &behindBy{name: name, version: version, have: *pending - 1}, nil, nil
 	case kind == kindInline:
 		return nil, nil, nil
 	case state != "running" && !reached:
@@ -317,7 +340,7 @@ func (q *question) answer(rows pgx.Rows) (behind *behindBy, aside *consumer.Ref,
 		aside = &consumer.Ref{Store: q.store, Name: name, Version: version}
 	}
 	if !reached {
-		behind = &behindBy{name, version, have, !owned}
+		behind = &behindBy{name: name, version: version, have: have, idle: !owned}
 	}
 	return behind, aside, nil
 }
@@ -343,6 +366,9 @@ func (q *question) checkHead(ctx context.Context, db Querier) error {
 }
 
 func (q *question) stale(b *behindBy, cause error) error {
+	if b.rebuilding != nil {
+		cause = fmt.Errorf("%w: %w", b.rebuilding, cause)
+	}
 	return &StaleError{
 		Projection: b.name, Version: b.version, Want: eventstore.PositionAt(q.want), Have: eventstore.PositionAt(b.have),
 		Behind: max(q.want-b.have, 0), Idle: b.idle, Err: cause,
@@ -358,9 +384,13 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
                 WHERE p.consumer = r.consumer AND p.version = r.version),
        EXISTS (SELECT FROM {schema}.store s, unnest($4::bigint[]) AS m(position)
                 WHERE s.singleton AND CASE WHEN s.timeline <> nullif({schema}.wal_timeline(), 0) THEN {schema}.log_end(m.position - 1) < m.position
-                                           WHEN m.position <= s.timeline_start THEN {schema}.position_lost(m.position) END)
+                                           WHEN m.position <= s.timeline_start THEN {schema}.position_lost(m.position) END),
+       coalesce(v.role = 'active', true),
+       CASE WHEN c.kind <> 'inline' THEN NULL WHEN v.backfilled < v.target THEN v.backfilled + 1
+            ELSE (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = r.consumer AND p.version = r.version) END
   FROM unnest($1::text[], $2::int[]) AS r(consumer, version)
   LEFT JOIN LATERAL (SELECT * FROM {schema}.consumers c WHERE c.consumer = r.consumer AND c.version = r.version LIMIT 1) c ON true
+  LEFT JOIN {schema}.projection_versions v ON v.consumer = r.consumer AND v.version = r.version
   LEFT JOIN LATERAL (
     SELECT bool_and(greatest(s.floor, k.applied, 0) >= m.position) AS reached, min(greatest(s.floor, k.applied, 0)) AS have,
            bool_and(s.expires_at > clock_timestamp()) AS owned

@@ -40,6 +40,8 @@ type columnData interface {
 	add(v reflect.Value) error
 	addNull()
 	values() any
+	// literalAt returns a row's input text, or false for NULL.
+	literalAt(row int) (string, bool)
 }
 
 // cell receives one column of one row.
@@ -47,6 +49,8 @@ type cell interface {
 	target() any
 	store(v reflect.Value) error
 	isNull() bool
+	// literal returns the input text, or nil for NULL.
+	literal() *string
 }
 
 func wireOf[T any](name, sql string, encode func(reflect.Value) (T, error), decode func(T, reflect.Value) error) wire {

@@ -1,0 +1,99 @@
+package projection
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
+)
+
+func (w *world) wholeLog() (events []eventstore.RecordedEvent) {
+	for e, err := range w.store.ReadAll(w.t.Context(), eventstore.Position{}, eventstore.Filter{}) {
+		livetest.Check(w.t, err)
+		events = append(events, e)
+	}
+	return events
+}
+
+// foldInBulk applies the log in pages of five events, with one flush per stretch.
+func foldInBulk[K comparable, S any](w *world, v View[K, S], stretch int) {
+	c, err := v.compile()
+	livetest.Check(w.t, err)
+	for events := range slices.Chunk(w.wholeLog(), stretch) {
+		b := c.newBulk()
+		for page := range slices.Chunk(events, 5) {
+			_, err := b.Add(w.t.Context(), w.pool, page)
+			livetest.Check(w.t, err)
+		}
+		livetest.Check(w.t, pgx.BeginFunc(w.t.Context(), w.pool, func(tx pgx.Tx) error { return b.Flush(w.t.Context(), tx) }))
+	}
+}
+
+func TestBulkCopiesEveryColumnType(t *testing.T) {
+	t.Parallel()
+	copied, inserted := variedRows("copied"), variedRows("inserted")
+	w := newWorld(t, copied, inserted)
+	livetest.Check(t, w.runner(Config{}, inserted).CatchUp(t.Context(), w.append("a", firstNumbers(20)...)))
+	foldInBulk(w, copied, 20)
+	rows := func(name string) []string {
+		return livetest.Column[string](t, w.pool, "SELECT x::text FROM readmodels."+name+" x ORDER BY key")
+	}
+	if diff := cmp.Diff(rows("inserted"), rows("copied")); diff != "" || len(rows("copied")) != 20 {
+		t.Error(diff)
+	}
+}
+
+// Rows are created, deleted and created again within and across pages and flushes.
+func TestBulkMatchesModel(t *testing.T) {
+	t.Parallel()
+	v := View[int64, []int64]{
+		Name: "lists", Version: 1, Events: testEvents,
+		Folds: []Fold[int64, []int64]{On(func(e Event[added]) int64 { return e.Payload.N % 17 },
+			func(list []int64, e Event[added]) []int64 { return append(list, e.Payload.N) })},
+		Gone: func(list []int64) bool { return len(list) == 4 },
+	}
+	random, want := rand.New(rand.NewPCG(1, 2)), map[int64][]int64{}
+	var events []any
+	for range 200 {
+		n := random.Int64N(1000)
+		events = append(events, added{n})
+		if want[n%17] = append(want[n%17], n); len(want[n%17]) == 4 {
+			delete(want, n%17)
+		}
+	}
+	w := newWorld(t, v)
+	w.append("a", events...)
+	for _, stretch := range []int{13, 60, 200} {
+		w.exec("DELETE FROM readmodels.lists_v1")
+		foldInBulk(w, v, stretch)
+		if diff := cmp.Diff(want, rowsOf(w, v)); diff != "" {
+			t.Errorf("flush every %d events: %s", stretch, diff)
+		}
+	}
+}
+
+func TestBulkIsBoundedByRowSize(t *testing.T) {
+	t.Parallel()
+	large := strings.Repeat("x", bulkMemory/4)
+	type state struct{ Text *string }
+	v := View[int64, state]{
+		Name: "large", Version: 1, Events: testEvents,
+		Folds: []Fold[int64, state]{On(func(e Event[added]) int64 { return e.Payload.N }, func(state, Event[added]) state { return state{&large} })},
+	}
+	w := newWorld(t, v)
+	w.append("a", added{1}, added{1}, added{2}, added{3}, added{4})
+	c, err := v.compile()
+	livetest.Check(t, err)
+	b := c.newBulk()
+	for i, e := range w.wholeLog() {
+		if full, err := b.Add(t.Context(), w.pool, []eventstore.RecordedEvent{e}); err != nil || full != (i == 4) {
+			t.Errorf("event %d: full is %t, %v", i, full, err)
+		}
+	}
+}

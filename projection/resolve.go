@@ -1,0 +1,172 @@
+package projection
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// resolution says which version of a projection a program reads.
+type resolution struct {
+	own, serving versions.Build
+	rebuilding   *RebuildingError // set if none is readable
+}
+
+// resolve chooses among the result of [versions.ServingSQL]. The program's fingerprint stands in for a dropped version.
+func resolve(builds []versions.Build, ref consumer.Ref, fingerprint string) resolution {
+	own, installed := versions.Find(builds, ref.Version)
+	active, _ := versions.ActiveOf(builds)
+	if !installed {
+		own = versions.Build{Role: versions.Retired, State: "paused", Fingerprint: fingerprint}
+		own.Version = ref.Version
+		builds = append(builds, own)
+	}
+	serving, ok := versions.Serving(builds, ref.Version)
+	if !installed && (!ok || active.Version < ref.Version) { // the read reports that it is not installed
+		serving, ok = own, true
+	}
+	if ok {
+		return resolution{own: own, serving: serving}
+	}
+	e := &RebuildingError{Projection: ref.Name, Version: ref.Version, Active: active.Version}
+	switch {
+	case own.State != "running":
+		e.Reason = "it is " + own.State
+	case !own.Live && !own.IsInline():
+		e.Reason = "no process runs it"
+	case !own.Complete:
+		e.Reason = fmt.Sprintf("it is at position %d of %d", own.Floor, own.Target)
+	case own.Intent == versions.Manual || own.Intent == versions.Rejected:
+		e.Reason = "it waits for `daybook projection switch`"
+	default:
+		e.Reason = "it is not active"
+	}
+	return resolution{own, own, e}
+}
+
+// reader is one read of a view.
+type reader struct {
+	db  Querier
+	ref consumer.Ref
+	own *table
+	// from is the table to read, or nil while that is unknown. If it belongs to the active version, fallback is that version.
+	from     *table
+	fallback int
+	lenient  bool
+}
+
+func (r *reader) use(b versions.Build) {
+	if r.from = r.own; b.Version != r.ref.Version {
+		r.from, r.fallback = r.own.at(b.Home, tableName(r.ref.Name, b.Version)), b.Version
+	}
+}
+
+// inaccessible holds the view tables for which a lookup has failed, so that the server logs that error only once.
+var inaccessible sync.Map
+
+// locate sets r.from. Early, if not nil, queues a read of the own table in the same round trip as the lookup; done reports
+// that its result is the right one.
+func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool, err error) {
+	if r.from != nil {
+		return false, nil
+	}
+	// Anything but a pool may be in a transaction, which a failed statement would abort.
+	_, pooled := r.db.(*pgxpool.Pool)
+	if _, failed := inaccessible.Load(r.own.quoted); pooled && !failed {
+		if done, err = r.lookup(ctx, early); !pgsql.IsMissing(err) && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
+			return done, err
+		}
+		inaccessible.Store(r.own.quoted, true)
+	}
+	var store, own, plain bool
+	var published int
+	err = query(ctx, r.db, func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&store, &own, &plain, &published}, func() error { return nil })
+		return err
+	}, accessSQL, r.ref.Store, r.own.quoted, pgsql.Quote(r.own.schema, r.ref.Name))
+	switch {
+	case err != nil:
+		return false, err
+	case store && own:
+		inaccessible.Delete(r.own.quoted)
+		return r.lookup(ctx, early)
+	case store:
+		return r.lookup(ctx, nil)
+	case own && published > 0 && published < r.ref.Version:
+		return false, &RebuildingError{r.ref.Name, r.ref.Version, published, "it is not active, and this role may not read the store's projection_versions"}
+	case published == r.ref.Version && plain && !r.lenient: // the SQL view refuses to show an incomplete version
+		r.from = r.own.at(r.own.schema, r.ref.Name)
+	default:
+		r.from = r.own
+	}
+	return false, nil
+}
+
+func (r *reader) lookup(ctx context.Context, early func(*pgx.Batch)) (done bool, err error) {
+	var builds []versions.Build
+	sql := pgsql.Expand(versions.ServingSQL, r.ref.Store)
+	collect := func(rows pgx.Rows) (err error) {
+		builds, err = versions.CollectServing(rows)
+		return err
+	}
+	if send, ok := r.db.(batcher); ok && early != nil {
+		b := &pgx.Batch{}
+		b.Queue(sql, r.ref.Name, r.ref.Version).Query(collect) // first: a version that is complete now is so for the read
+		early(b)
+		done, err = true, send.SendBatch(ctx, b).Close()
+	} else {
+		err = query(ctx, r.db, collect, sql, r.ref.Name, r.ref.Version)
+	}
+	if err != nil {
+		return false, err
+	}
+	found := resolve(builds, r.ref, r.own.fingerprint)
+	if found.rebuilding != nil && (!r.lenient || found.own.Role != versions.Active) {
+		return false, found.rebuilding
+	}
+	r.use(found.serving)
+	return done && r.from == r.own, nil
+}
+
+// undecodable explains an error in decoding a row. Equal column types do not rule it out for a row of another version.
+func (r *reader) undecodable(err error) error {
+	if err == nil || r.fallback == 0 {
+		return err
+	}
+	return &RebuildingError{r.ref.Name, r.ref.Version, r.fallback, "a row of the active version does not fit its types"}
+}
+
+// codeIncomplete is raised by the SQL view of a version that has not caught up.
+const codeIncomplete = "DB008"
+
+func (r *reader) failed(err error) error {
+	if rebuilding, ok := errors.AsType[*RebuildingError](err); ok {
+		return rebuilding
+	}
+	switch {
+	case pgsql.Is(err, codeIncomplete):
+		return &RebuildingError{r.ref.Name, r.ref.Version, r.ref.Version, "it has not caught up"}
+	case pgsql.IsMissing(err):
+		return &NotInstalledError{r.ref.Name, r.ref.Version, "its table is not there"}
+	}
+	return fmt.Errorf("projection: read %q version %d: %w", r.ref.Name, r.ref.Version, err)
+}
+
+// accessSQL reports whether the role may read the versions in store $1, table $2 and SQL view $3, and which version
+// that view shows. A role that only reads views needs no rights in the store.
+const accessSQL = `
+SELECT CASE WHEN has_schema_privilege(to_regnamespace(quote_ident($1)), 'USAGE') THEN
+         (SELECT bool_and(has_table_privilege(to_regclass(quote_ident($1) || '.' || t), 'SELECT') IS TRUE)
+            FROM unnest('{consumers,segments,projection_versions,projection_pending}'::text[]) t) ELSE false END,
+       has_table_privilege(to_regclass($2), 'SELECT') IS TRUE, has_table_privilege(to_regclass($3), 'SELECT') IS TRUE,
+       (SELECT coalesce(max(substring(d.refobjid::regclass::text FROM '_v([0-9]{1,7})$')::int), 0)
+          FROM pg_rewrite w JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = w.oid AND d.refclassid = 'pg_class'::regclass
+         WHERE w.ev_class = to_regclass($3))`

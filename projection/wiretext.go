@@ -1,0 +1,98 @@
+package projection
+
+import (
+	"encoding"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"reflect"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// literalOf returns PostgreSQL's input text for a pointer to an encoded value. No session setting changes its meaning.
+func literalOf(pointer any) string {
+	switch v := pointer.(type) {
+	case *int64:
+		return strconv.FormatInt(*v, 10)
+	case *bool:
+		return strconv.FormatBool(*v)
+	case *float64:
+		return strconv.FormatFloat(*v, 'g', -1, 64)
+	case *[]byte:
+		return `\x` + hex.EncodeToString(*v)
+	case *time.Time:
+		year, era := v.UTC().Year(), ""
+		if year < 1 {
+			year, era = 1-year, " BC"
+		}
+		return fmt.Sprintf("%04d-%s+00%s", year, v.UTC().Format("01-02 15:04:05.999999"), era)
+	}
+	return *pointer.(*string)
+}
+
+func (c *column[T]) literalAt(row int) (string, bool) { return literalOf(&c.all[row]), !c.nulls[row] }
+
+func (s *scanned[T]) literal() *string {
+	if s.value == nil {
+		return nil
+	}
+	return new(literalOf(s.value))
+}
+
+var copyEscapes = strings.NewReplacer(`\`, `\\`, "\t", `\t`, "\n", `\n`, "\r", `\r`)
+
+// copyText encodes rows in the text format of COPY, which leaves the columns' exact types to the server.
+func copyText(columns []columnData, rows int) (data []byte) {
+	for row := range rows {
+		for _, c := range columns {
+			if text, ok := c.literalAt(row); ok {
+				data = append(data, copyEscapes.Replace(text)...)
+			} else {
+				data = append(data, `\N`...)
+			}
+			data = append(data, '\t')
+		}
+		data[len(data)-1] = '\n'
+	}
+	return data
+}
+
+// literal converts a user's value to t, the type that w stores, and returns its input text. Nil stands for NULL.
+func (w wire) literal(t reflect.Type, value any) (*string, error) {
+	from, to := reflect.Indirect(reflect.ValueOf(value)), reflect.New(t).Elem()
+	if !from.IsValid() {
+		return nil, nil
+	}
+	if err := convert(from, to); err != nil {
+		return nil, fmt.Errorf("pass a valid %s: %w", t, err)
+	}
+	data := w.newColumn(1)
+	if err := data.add(to); err != nil {
+		return nil, err
+	}
+	if text, ok := data.literalAt(0); ok {
+		return &text, nil
+	}
+	return nil, nil
+}
+
+func convert(from, to reflect.Value) error {
+	parser, parses := to.Addr().Interface().(encoding.TextUnmarshaler)
+	number := func(v reflect.Value) bool { return v.CanInt() || v.CanUint() || v.CanFloat() }
+	negative := func(v reflect.Value) bool { return v.CanInt() && v.Int() < 0 || v.CanFloat() && v.Float() < 0 }
+	switch {
+	case parses && from.Type() == reflect.TypeFor[string]():
+		return parser.UnmarshalText([]byte(from.String()))
+	case from.Kind() == to.Kind() && from.CanConvert(to.Type()), number(from) && to.CanFloat():
+		to.Set(from.Convert(to.Type()))
+	case number(from) && number(to):
+		if to.Set(from.Convert(to.Type())); !to.Convert(from.Type()).Equal(from) || negative(from) != negative(to) {
+			return errors.New("the number does not fit")
+		}
+	default:
+		return fmt.Errorf("got %s", from.Type())
+	}
+	return nil
+}
