@@ -128,6 +128,8 @@ func define(all []Definition) ([]*definition, error) {
 		switch d, err := p.define(); {
 		case err != nil:
 			f.Addf("define %s: %w", p.ConsumerRef(), err)
+		case d.segments < 0:
+			f.Addf("define %s: field Segments: %d: must not be negative", d, d.segments)
 		case seen[d.ref]:
 			f.Addf("define %s: the name is taken by another one here: give each its own", d)
 		case len(defined) > 0 && defined[0].ref.Store != d.ref.Store:
@@ -142,11 +144,4 @@ func define(all []Definition) ([]*definition, error) {
 
 func refFor(store, name string, version int) consumer.Ref {
 	return consumer.Ref{Store: cmp.Or(store, pgsql.DefaultSchema), Name: name, Version: version}
-}
-
-func (d *definition) spec() registry.Spec {
-	if d.inline {
-		return registry.Spec{Kind: kindInline, Fingerprint: d.fingerprint}
-	}
-	return registry.Spec{Kind: kindProjection, Fingerprint: d.fingerprint, Segments: 1}
 }

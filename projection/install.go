@@ -4,28 +4,29 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // Install creates the tables of projections and registers them in the store; what is there already stays as it is. It
 // needs a role that may create tables and write to the store's schema, and is safe from many processes at once. A
-// runner never creates anything, so programs call Install where they migrate.
+// runner needs no such rights, so programs call Install where they migrate.
 //
 // A view's tables belong to the role that installs them. When programs run with another role, give it USAGE on the
 // schema and SELECT, INSERT, UPDATE and DELETE on its tables, once and for all with ALTER DEFAULT PRIVILEGES.
 //
-// The SQL view with the projection's plain name is pointed at the version installed last. Older versions are kept.
+// A new version is built beside the active one: by a [Runner], or by Install itself for an inline view. Readers move to
+// it when it has caught up, and older versions stay until they are dropped. Reading the SQL view of a first version fails
+// with SQLSTATE DB008 until it has applied the events that existed at installation.
 //
-// The error is a [*ShapeError] when a version is installed with other columns or in another Schema, a
+// The error is a [*ShapeError] when a version is installed with other columns or Tables, in another Schema, or with
+// event types whose change would affect its rows. It is a
 // [*NotInstalledError] when the store itself is missing. A table that is there without being registered in the store,
 // because it is that of another store's projection for example, is refused.
 func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) error {
@@ -33,90 +34,149 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 	if err != nil || len(defined) == 0 {
 		return err
 	}
-	// Each statement must see what it has waited for, whatever the role's default isolation.
-	tx, err := pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
-	if err != nil {
-		return fmt.Errorf("projection: install: %w", err)
+	var held []versions.Build
+	for done := false; !done && err == nil; {
+		err = versions.Retry(ctx, func() error {
+			// Each statement must see what it has waited for, whatever the role's default isolation.
+			return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) (err error) {
+				done, err = installAll(ctx, tx, defined, &held)
+				return err
+			})
+		})
 	}
-	defer func() { _ = tx.Rollback(context.WithoutCancel(ctx)) }() // after the commit it does nothing
-	if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook projection install\x00"+defined[0].ref.Store)); err != nil {
-		return fmt.Errorf("projection: install: %w", err)
+	switch err.(type) {
+	case nil:
+		return buildInline(ctx, pool, defined)
+	case *ShapeError, *NotInstalledError:
+	default:
+		err = fmt.Errorf("projection: install: %w", err)
 	}
-	faults, err := inspect(ctx, tx, defined)
-	if err != nil {
-		return err
-	}
-	for i, fault := range faults {
-		if missing, ok := errors.AsType[*NotInstalledError](fault); ok && missing.Missing != missingStore {
-			fault = defined[i].install(ctx, tx, missing.Missing != missingRow)
-		}
-		if fault != nil {
-			return fault
-		}
-	}
-	if err := tx.Commit(ctx); err != nil {
-		return fmt.Errorf("projection: install: %w", err)
-	}
-	return nil
+	versions.Release(ctx, pool, held)
+	return err
 }
 
-// install creates a projection. If it is registered already, its table was dropped and it restarts from the beginning.
-func (d *definition) install(ctx context.Context, tx pgx.Tx, registered bool) error {
-	fail := func(what string, err error) error { return fmt.Errorf("projection: install %s: %s: %w", d, what, err) }
-	if d.table != nil && !registered {
-		if err := d.table.lossy(); err != nil {
-			return fail("check the types", err)
+// installAll installs all definitions in tx. If running versions must be stopped first, it only holds them, adds them
+// to held and returns false.
+func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]versions.Build) (done bool, err error) {
+	store := defined[0].ref.Store
+	if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook projection install\x00"+store)); err != nil {
+		return false, err
+	}
+	if err := versions.Adopt(ctx, tx, store, definedNames(defined)...); pgsql.IsMissing(err) {
+		return false, &NotInstalledError{defined[0].ref.Name, defined[0].ref.Version, missingStore}
+	} else if err != nil {
+		return false, err
+	}
+	builds, faults, err := inspect(ctx, tx, defined)
+	if err != nil {
+		return false, err
+	}
+	var exposed, owned []versions.Build
+	for i, d := range defined {
+		if _, changed := errors.AsType[*ShapeError](faults[i]); changed {
+			return false, faults[i]
+		}
+		own := d.declared()
+		owned = append(owned, own)
+		for _, b := range versions.Named(builds, d.ref.Name) {
+			if faults[i] != nil && d.mayClear(b) {
+				exposed = append(exposed, b)
+			}
+			if b.Adopted && b.IsView() && b.Home == own.Home && b.Tables == nil { // a rollback publishes it
+				owned = append(owned, b)
+			}
 		}
 	}
+	if len(exposed) > len(*held) {
+		// The holds are committed first. Otherwise Setup would wait for a running batch, and the batch for its fenced segment.
+		for _, b := range exposed {
+			if err := registry.Hold(ctx, tx, b.Ref, versions.HoldTime); err != nil {
+				return false, err
+			}
+		}
+		*held = exposed
+		return false, nil
+	}
+	for i, d := range defined {
+		if err := d.install(ctx, tx, versions.Named(builds, d.ref.Name), faults[i] != nil); err != nil {
+			return false, fmt.Errorf("%s: %w", d, err)
+		}
+	}
+	return true, versions.Delegate(ctx, tx, owned)
+}
+
+// mayClear reports whether the Setup of d could empty the tables of another version.
+func (d *definition) mayClear(b versions.Build) bool {
+	return d.setup != nil && !b.IsView() && len(b.Tables) == 0
+}
+
+// install creates d if it is missing, and stores the changes that need no new version.
+func (d *definition) install(ctx context.Context, tx pgx.Tx, builds []versions.Build, missing bool) (err error) {
+	// An unchanged definition takes no lock, so that starting a process does not wait for a running switch.
+	if missing || slices.ContainsFunc(d.ownBuilds(builds), d.outdated) {
+		if builds, err = versions.Lock(ctx, tx, d.ref.Store, d.ref.Name); err != nil {
+			return err
+		}
+		if missing {
+			err = d.create(ctx, tx, builds)
+		} else {
+			err = d.update(ctx, tx, builds)
+		}
+	}
+	if err != nil || d.table == nil {
+		return err
+	}
+	return d.ensureIndexes(ctx, tx)
+}
+
+// create makes the tables of d. If it is registered already, its table was dropped and it restarts from the beginning.
+func (d *definition) create(ctx context.Context, tx pgx.Tx, builds []versions.Build) error {
+	if d.table == nil {
+		return d.createHandlers(ctx, tx, builds)
+	}
+	stored, registered := versions.Find(builds, d.ref.Version)
+	if err := d.table.lossy(); err != nil && !registered {
+		return fmt.Errorf("check the types: %w", err)
+	}
+	if err := d.createTable(ctx, tx); err != nil {
+		return fmt.Errorf("create %s: %w", d.table.quoted, err)
+	}
+	if registered {
+		return versions.Restart(ctx, tx, stored, d.types)
+	}
+	return versions.Add(ctx, tx, d.declared(), builds)
+}
+
+func (d *definition) createHandlers(ctx context.Context, tx pgx.Tx, others []versions.Build) error {
 	if d.inline {
 		var late bool
 		if err := tx.QueryRow(ctx, pgsql.Expand(lateSQL, d.ref.Store), d.types).Scan(&late); err != nil {
-			return fail("look for earlier events", err)
+			return fmt.Errorf("look for earlier events: %w", err)
 		}
 		if late {
-			return fmt.Errorf("projection: install %s: the log has events of its types, which an inline projection would lack: use a Runner", d)
+			return errors.New("the log has events of its types, which an inline projection would lack: use a Runner")
 		}
 	}
-	if d.table != nil {
-		if err := d.table.install(ctx, tx, d.ref.Name); err != nil {
-			return fail("create "+d.table.quoted, err)
+	for _, other := range others {
+		if d.mayClear(other) { // its hold could expire during Setup
+			if err := registry.Fence(ctx, tx, other.Ref); err != nil {
+				return err
+			}
 		}
 	}
-	if registered {
-		if err := d.restart(ctx, tx); err != nil {
-			return fail("start again", err)
-		}
-		return nil
+	b := d.declared()
+	claimed, overwrites, err := d.runSetup(ctx, tx, b)
+	if err != nil {
+		return fmt.Errorf("run Setup: %w", err)
 	}
-	if d.setup != nil {
-		if err := makeSchema(ctx, tx, defaultSchema); err != nil { // where its tables usually go, whatever is installed first
-			return fail("create schema "+defaultSchema, err)
-		}
-		if err := d.setup(ctx, tx); err != nil {
-			return fail("Setup", err)
-		}
+	b.Claimed = claimed
+	if err := versions.Add(ctx, tx, b, others); err != nil || !overwrites {
+		return err
 	}
-	if err := registry.Register(ctx, tx, registry.Ref(d.ref), d.spec()); err != nil {
-		return fail("register", err)
-	}
-	return nil
+	return versions.Overwrite(ctx, tx, b.Ref)
 }
 
-// restart replays the log into an empty table. Every event is delivered again, so no key stays blocked.
-func (d *definition) restart(ctx context.Context, tx pgx.Tx) error {
-	if err := registry.Fence(ctx, tx, registry.Ref(d.ref)); err != nil {
-		return err
-	}
-	if err := registry.Reset(ctx, tx, registry.Ref(d.ref), eventstore.Position{}); err != nil {
-		return err
-	}
-	b := &pgx.Batch{}
-	b.Queue(guardSQL)
-	owner := parking.Owner{Schema: d.ref.Store, Consumer: d.ref.Name, Version: d.ref.Version}
-	owner.Reset(b, parking.By{Actor: "projection.Install", Reason: "the projection was started again from the beginning of the log"})
-	b.Queue(unguardSQL)
-	return tx.SendBatch(ctx, b).Close()
-}
+const lateSQL = `SELECT EXISTS (SELECT 1 FROM {schema}.events WHERE type = ANY ($1))`
 
 // makeSchema looks first: a role that may create tables in a schema need not have the right to create schemas.
 func makeSchema(ctx context.Context, tx pgx.Tx, schema string) error {
@@ -128,132 +188,27 @@ func makeSchema(ctx context.Context, tx pgx.Tx, schema string) error {
 	return err
 }
 
-func (t *table) install(ctx context.Context, tx pgx.Tx, name string) error {
-	plain := pgsql.Quote(t.schema, name)
-	if err := makeSchema(ctx, tx, t.schema); err != nil {
+func (d *definition) createTable(ctx context.Context, tx pgx.Tx) error {
+	if err := makeSchema(ctx, tx, d.table.schema); err != nil {
 		return err
 	}
-	if _, err := tx.Exec(ctx, t.create); err != nil {
-		if pgsql.Is(err, "42P07") { // duplicate_table
-			// Its rows are of events that this consumer has not read: folding the log onto them would count twice.
-			return fmt.Errorf("the table is there, but was not made by this projection of this store: "+
-				"drop it if nothing uses it any more, or set Schema: %w", err)
-		}
-		return err
+	plain := pgsql.Quote(d.table.schema, d.ref.Name)
+	var taken bool
+	batch := &pgx.Batch{}
+	batch.Queue(pgsql.Expand(nameTakenSQL, d.ref.Store), plain, d.table.schema, d.ref.Name).QueryRow(func(row pgx.Row) error { return row.Scan(&taken) })
+	batch.Queue(d.table.create)
+	err := tx.SendBatch(ctx, batch).Close()
+	switch {
+	case pgsql.Is(err, "42P07"): // duplicate_table
+		// Its rows are of events that this consumer has not read: folding the log onto them would count twice.
+		return fmt.Errorf("the table is there, but was not made by this projection of this store: "+
+			"drop it if nothing uses it any more, or set Schema: %w", err)
+	case err == nil && taken:
+		return fmt.Errorf("its SQL view needs the name %s, which belongs to a table: rename that table, or change Name or Schema", plain)
 	}
-	return pointView(ctx, tx, plain, t.quoted)
-}
-
-// repointPatience is how long a view waits for its readers at a time.
-const repointPatience = 200 * time.Millisecond
-
-// pointView points the plain SQL view at a table. That needs the view for itself for a moment, and while it waits for a
-// transaction that has read the view, all new readers queue behind it: so it gives up soon, and tries again until ctx
-// ends.
-func pointView(ctx context.Context, tx pgx.Tx, plain, table string) error {
-	view := "VIEW " + plain + " AS SELECT * FROM " + table
-	var exists bool
-	var timeout string
-	if err := tx.QueryRow(ctx, "SELECT to_regclass($1) IS NOT NULL, current_setting('lock_timeout')", plain).Scan(&exists, &timeout); err != nil {
-		return err
-	}
-	if !exists { // no readers to wait for
-		_, err := tx.Exec(ctx, "CREATE "+view)
-		return err
-	}
-	for {
-		err := pgx.BeginFunc(ctx, tx, func(sp pgx.Tx) error { return replaceView(ctx, sp, plain, view, timeout) })
-		if !pgsql.Is(err, pgsql.LockNotAvailable) {
-			return err
-		}
-		if !backoff.Sleep(ctx, backoff.Jitter(repointPatience*3/2)) {
-			return fmt.Errorf("replace the view %s: a transaction that has read it stays open: %w", plain, ctx.Err())
-		}
-	}
-}
-
-// replaceView runs under a short lock timeout, then restores the one from before.
-func replaceView(ctx context.Context, tx pgx.Tx, plain, view, before string) error {
-	const setTimeout = "SELECT set_config('lock_timeout', $1, true)"
-	if _, err := tx.Exec(ctx, setTimeout, fmt.Sprint(repointPatience.Milliseconds())); err != nil {
-		return err
-	}
-	// Replacing works unless columns differ; then the view is made anew, which fails if somebody built on it.
-	err := pgx.BeginFunc(ctx, tx, func(sp pgx.Tx) error {
-		_, err := sp.Exec(ctx, "CREATE OR REPLACE "+view)
-		return err
-	})
-	if err != nil && !pgsql.Is(err, pgsql.LockNotAvailable) {
-		_, err = tx.Exec(ctx, "DROP VIEW IF EXISTS "+plain+"; CREATE "+view)
-	}
-	if err != nil {
-		return fmt.Errorf("replace the view %s: %w", plain, err)
-	}
-	_, err = tx.Exec(ctx, setTimeout, before)
 	return err
 }
 
-const (
-	missingStore = "the event store's tables are not there"
-	missingRow   = "it is not registered in the store"
-)
-
-// Check verifies that projections, inline ones included, are installed as defined. It changes nothing and takes two
-// statements for any number of them. The error joins a [*NotInstalledError] or [*ShapeError] for each that is not.
-func Check(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) error {
-	defined, err := define(projections)
-	if err != nil || len(defined) == 0 {
-		return err
-	}
-	return check(ctx, pool, defined)
-}
-
-func check(ctx context.Context, db pgsql.DB, defined []*definition) error {
-	faults, err := inspect(ctx, db, defined)
-	return errors.Join(append(faults, err)...)
-}
-
-// inspect returns for each definition how the database differs from it, or nil.
-func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]error, error) {
-	refs, faults := make([]registry.Ref, len(defined)), make([]error, len(defined))
-	for i, d := range defined {
-		refs[i] = registry.Ref(d.ref)
-	}
-	found, err := registry.LookupAll(ctx, db, refs...)
-	switch {
-	case pgsql.IsMissing(err):
-		for i, ref := range refs {
-			faults[i] = &NotInstalledError{ref.Name, ref.Version, missingStore}
-		}
-		return faults, nil
-	case pgsql.Is(err, pgsql.InsufficientPrivilege):
-		return nil, fmt.Errorf("projection: check: the role may not read the store: grant it what the store's grants file lists: %w", err)
-	case err != nil:
-		return nil, fmt.Errorf("projection: check: %w", err)
-	}
-	tables := make([]string, len(defined))
-	for i, d := range defined {
-		switch have, want := found[i], d.spec(); {
-		case have.Kind == "":
-			faults[i] = &NotInstalledError{d.ref.Name, d.ref.Version, missingRow}
-		case have.Kind != want.Kind || have.Fingerprint != want.Fingerprint:
-			faults[i] = &ShapeError{d.ref.Name, d.ref.Version, have.Kind + ": " + have.Fingerprint, want.Kind + ": " + want.Fingerprint}
-		case have.Segments != want.Segments && !d.inline:
-			faults[i] = &ShapeError{d.ref.Name, d.ref.Version, fmt.Sprintf("%d segments", have.Segments), "1 segment"}
-		case d.table != nil:
-			tables[i] = d.table.quoted
-		}
-	}
-	var dropped []int
-	if err := db.QueryRow(ctx, droppedSQL, tables).Scan(&dropped); err != nil {
-		return nil, fmt.Errorf("projection: check: %w", err)
-	}
-	for _, i := range dropped {
-		faults[i] = &NotInstalledError{refs[i].Name, refs[i].Version, "table " + tables[i] + " is not there"}
-	}
-	return faults, nil
-}
-
-const droppedSQL = `SELECT array_agg(nth - 1) FROM unnest($1::text[]) WITH ORDINALITY AS t(name, nth) WHERE name <> '' AND to_regclass(nullif(name, '')) IS NULL`
-
-const lateSQL = `SELECT EXISTS (SELECT 1 FROM {schema}.events WHERE type = ANY ($1))`
+const nameTakenSQL = `
+SELECT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1) AND relkind <> 'v')
+    OR EXISTS (SELECT FROM {schema}.projection_versions WHERE home = $2 AND consumer <> $3 AND $3 = ANY (tables))`

@@ -265,8 +265,8 @@ func TestInstallOfAVersionLetsReadersIn(t *testing.T) {
 	defer func() { _ = open.Rollback(t.Context()) }()
 	livetest.Exec(t, open, "SELECT FROM readmodels.repointed")
 	view.Version = 2
-	installed := make(chan error, 1)
-	go func() { installed <- Install(t.Context(), w.pool, view) }()
+	w.install(view)
+	w.start(w.runner(Config{}, view))
 	for range 20 {
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		if _, err := w.pool.Exec(ctx, "SELECT pg_sleep(0.05); SELECT FROM readmodels.repointed"); err != nil {
@@ -274,15 +274,12 @@ func TestInstallOfAVersionLetsReadersIn(t *testing.T) {
 		}
 		cancel()
 	}
-	select {
-	case err := <-installed:
-		t.Fatalf("the view was replaced under a transaction that has read it: %v", err)
-	default:
+	const switched = "SELECT role = 'active' FROM daybook.projection_versions WHERE version = 2"
+	if ask[bool](w, switched) {
+		t.Fatal("the view was replaced under a transaction that has read it")
 	}
 	if err := open.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-installed; err != nil {
-		t.Fatal(err)
-	}
+	livetest.Until(t, w.pool, "version 2 is active", switched)
 }

@@ -1,0 +1,99 @@
+package projection
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+const (
+	missingStore = "the event store's tables are not there"
+	missingRow   = "it is not registered in the store"
+)
+
+// Check verifies that projections, inline ones included, are installed as defined. It changes nothing and normally takes two
+// round trips for any number of them. The error joins a [*NotInstalledError] or [*ShapeError] for each that is not.
+func Check(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) error {
+	defined, err := define(projections)
+	if err != nil || len(defined) == 0 {
+		return err
+	}
+	return check(ctx, pool, defined)
+}
+
+func check(ctx context.Context, db pgsql.DB, defined []*definition) error {
+	_, faults, err := inspect(ctx, db, defined)
+	return errors.Join(append(faults, err)...)
+}
+
+// inspect returns the stored builds, and for each definition how the database differs from it, or nil.
+func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.Build, []error, error) {
+	refs, tables, faults := make([]registry.Ref, len(defined)), make([]string, len(defined)), make([]error, len(defined))
+	for i, d := range defined {
+		refs[i] = registry.Ref(d.ref)
+		if d.table != nil {
+			tables[i] = d.table.quoted
+		}
+	}
+	var builds []versions.Build
+	var dropped []int
+	found, err := registry.LookupAll(ctx, db, refs...)
+	if err == nil {
+		batch := &pgx.Batch{}
+		versions.QueueList(batch, &builds, refs[0].Store, definedNames(defined)...)
+		batch.Queue(droppedSQL, tables).QueryRow(func(row pgx.Row) error { return row.Scan(&dropped) })
+		err = db.SendBatch(ctx, batch).Close()
+	}
+	switch {
+	case pgsql.IsMissing(err):
+		for i, ref := range refs {
+			faults[i] = &NotInstalledError{ref.Name, ref.Version, missingStore}
+		}
+		return nil, faults, nil
+	case pgsql.Is(err, pgsql.InsufficientPrivilege):
+		return nil, nil, fmt.Errorf("projection: check: the role may not read the store or the read models: grant it USAGE on their schema and what the store's grants file lists: %w", err)
+	case err != nil:
+		return nil, nil, fmt.Errorf("projection: check: %w", err)
+	}
+	for i, d := range defined {
+		stored, _ := versions.Find(versions.Named(builds, d.ref.Name), d.ref.Version)
+		switch have, want := found[i], d.declared(); {
+		case have.Kind == "":
+			faults[i] = &NotInstalledError{d.ref.Name, d.ref.Version, missingRow}
+		case have.Kind != want.Kind || have.Fingerprint != want.Fingerprint:
+			faults[i] = &ShapeError{d.ref.Name, d.ref.Version, have.Kind + ": " + have.Fingerprint, want.Kind + ": " + want.Fingerprint}
+		case !slices.Equal(stored.Tables, want.Tables):
+			faults[i] = d.differs("Tables", stored.Tables, want.Tables)
+		case slices.Contains(dropped, i):
+			faults[i] = &NotInstalledError{d.ref.Name, d.ref.Version, "table " + tables[i] + " is not there"}
+		default:
+			if ok, err := versions.AcceptsTypes(ctx, db, stored, d.types); err != nil {
+				return nil, nil, fmt.Errorf("projection: check %s: %w", d, err)
+			} else if !ok {
+				faults[i] = d.differs("event types", stored.Types, d.types)
+			}
+		}
+	}
+	return builds, faults, nil
+}
+
+func (d *definition) differs(what string, have, want []string) error {
+	return &ShapeError{d.ref.Name, d.ref.Version, fmt.Sprintf("%s %q", what, have), fmt.Sprintf("%s %q", what, want)}
+}
+
+func definedNames(defined []*definition) (names []string) {
+	for _, d := range defined {
+		names = append(names, d.ref.Name)
+	}
+	return names
+}
+
+const droppedSQL = `SELECT array_agg(nth - 1) FROM unnest($1::text[]) WITH ORDINALITY AS t(name, nth) WHERE name <> '' AND to_regclass(nullif(name, '')) IS NULL`

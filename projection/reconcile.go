@@ -1,0 +1,119 @@
+package projection
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// ownBuilds selects the version of d and its shadow from the builds of its projection.
+func (d *definition) ownBuilds(builds []versions.Build) []versions.Build {
+	return slices.DeleteFunc(slices.Clone(builds), func(b versions.Build) bool { return b.Number() != d.ref.Version })
+}
+
+func (d *definition) typesChanged(b versions.Build) bool {
+	return b.Types == nil || len(b.ChangedTypes(d.types)) > 0
+}
+
+// outdated reports whether update may have work to do on b.
+func (d *definition) outdated(b versions.Build) bool {
+	return d.typesChanged(b) || !b.Prepared || d.segments != 0 && d.segments != b.Segments ||
+		b.Role == versions.Building && b.Intent != d.declared().Intent
+}
+
+// update stores the changes of an installed definition. The caller holds [versions.Lock].
+func (d *definition) update(ctx context.Context, tx pgx.Tx, builds []versions.Build) error {
+	for _, b := range d.ownBuilds(builds) {
+		if !b.IsInline() && versions.MaySegment(b) {
+			if err := registry.Resegment(ctx, tx, b.Ref, d.segments); err != nil {
+				return err
+			}
+		}
+		if err := versions.SetIntent(ctx, tx, b, d.declared().Intent); err != nil {
+			return err
+		}
+		if !b.Prepared {
+			if err := d.prepare(ctx, tx, b); err != nil {
+				return err
+			}
+		}
+	}
+	return d.storeTypes(ctx, tx, builds)
+}
+
+func (d *definition) storeTypes(ctx context.Context, tx pgx.Tx, builds []versions.Build) error {
+	for _, b := range d.ownBuilds(builds) {
+		if ok, err := versions.SetTypes(ctx, tx, b, d.types); err != nil {
+			return err
+		} else if !ok {
+			return d.differs("event types", b.Types, d.types)
+		}
+	}
+	return nil
+}
+
+// reconcile stores the event types of definitions when a runner starts, because code can be deployed without Install.
+func reconcile(ctx context.Context, pool *pgxpool.Pool, defined []*definition) error {
+	store, names := defined[0].ref.Store, definedNames(defined)
+	if err := versions.Adopt(ctx, pool, store, names...); err != nil {
+		return err
+	}
+	builds, err := versions.List(ctx, pool, store, names...)
+	for _, d := range defined {
+		if slices.ContainsFunc(d.ownBuilds(versions.Named(builds, d.ref.Name)), d.typesChanged) {
+			err = errors.Join(err, versions.Transact(ctx, pool, store, d.ref.Name, func(tx pgx.Tx, builds []versions.Build) error {
+				return d.storeTypes(ctx, tx, builds)
+			}))
+		}
+	}
+	return err
+}
+
+// maintain does the work on a build that needs its definition and is not a worker's.
+func (d *definition) maintain(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
+	if d.inline {
+		return d.maintainInline(ctx, pool, b)
+	}
+	if b.Prepared {
+		return nil
+	}
+	return versions.Transact(ctx, pool, b.Store, b.Name, func(tx pgx.Tx, builds []versions.Build) error {
+		shadow, ok := versions.Find(builds, b.Version)
+		if !ok || shadow.Prepared {
+			return nil
+		}
+		return d.prepare(ctx, tx, shadow)
+	})
+}
+
+// prepare runs Setup for the shadow of a handler projection. A failure becomes the shadow's problem, so that a failed
+// rebuild keeps no process from starting.
+func (d *definition) prepare(ctx context.Context, tx pgx.Tx, shadow versions.Build) error {
+	err := pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
+		var owner string
+		var mine bool // the switch renames both schemas with that owner's rights
+		if err := tx.QueryRow(ctx, "SELECT r, r = current_user FROM pg_namespace, pg_get_userbyid(nspowner) r WHERE oid = $1::text::regnamespace",
+			d.declared().Storage()).Scan(&owner, &mine); err != nil {
+			return err
+		}
+		if !mine {
+			return fmt.Errorf("call projection.Install or App.Migrate with the role %q", owner)
+		}
+		if _, _, err := d.runSetup(ctx, tx, shadow); err != nil {
+			return err
+		}
+		return versions.Prepare(ctx, tx, shadow)
+	})
+	if err == nil || pgsql.IsTransient(err) {
+		return err
+	}
+	return versions.SetProblem(ctx, tx, shadow, "Setup has not created its tables: "+err.Error())
+}
