@@ -2,23 +2,26 @@ package projection
 
 import (
 	"context"
-	"sort"
-
-	"github.com/jackc/pgx/v5/pgxpool"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // CatchUp applies the log up to the last event of a token and nothing beyond it, and returns. It is for programs that
 // build a read model and end, and for tests that look at one at a certain moment; services call [Runner.Run]. What has
 // been applied before stays. When another process works on a projection, CatchUp waits for that one.
 //
+// A version that is being built counts as complete at the token. If it has reached the active version, it becomes active
+// before CatchUp returns, unless it has ManualSwitch. An inactive handler version cannot pass the active one.
+//
 // The errors are those of [Runner.Run] and [Waiter.WaitFor]. An event that fails is tried again as the configuration says:
 // CatchUp waits for that, and ends with a [*ParkedError] when the event waits for people. Sequences that the token does not
 // concern may be left set aside; the next runner goes on with them. The zero token is met at once.
 func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
-	if token.IsZero() {
+	if token.IsZero() || len(r.defined) == 0 {
 		return nil
 	}
 	var until eventstore.Position
@@ -27,7 +30,7 @@ func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 			until = m.Position
 		}
 	}
-	bounded := newRunner(r.pool, sourceUpTo(r.source, until), r.inner, r.defined)
+	bounded := &Runner{pool: r.pool, source: consumer.UpTo(r.source, until), inner: r.inner, defined: r.defined, bounded: true}
 	refs := make([]Named, len(r.defined))
 	for i, d := range r.defined {
 		refs[i] = named(d.ref)
@@ -44,6 +47,9 @@ func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 	waiter := NewWaiter(r.pool, WaiterConfig{})
 	waiter.patient = true // this is who tries again
 	reached := waiter.WaitFor(waiting, token, refs...)
+	if reached == nil {
+		reached = bounded.endAt(waiting, until)
+	}
 	stop()
 	if err := <-ended; err != nil {
 		return err
@@ -51,52 +57,20 @@ func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 	return reached
 }
 
+// endAt waits for the other segments and for any switch that is due, and makes the result readable.
+func (r *Runner) endAt(ctx context.Context, until eventstore.Position) error {
+	for delay := (backoff.Exponential{Min: time.Millisecond, Max: fastPoll}); ; delay.Sleep(ctx) {
+		if s := r.supervisor.Load(); s != nil { // the heartbeat is stored
+			if done, err := versions.EndAt(ctx, r.pool, r.refs(), until.Ordinal()); done || err != nil {
+				return err
+			}
+			s.pollSoon()
+		} else if ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
+}
+
 type named consumer.Ref
 
 func (n named) ConsumerRef() consumer.Ref { return consumer.Ref(n) }
-
-func sourceUpTo(s Source, end eventstore.Position) Source {
-	bounded := upTo{s, end}
-	if sequences, ok := s.(consumer.SequenceReader); ok { // its pages end with what was applied before
-		return struct {
-			upTo
-			consumer.SequenceReader
-		}{bounded, sequences}
-	}
-	return bounded
-}
-
-// upTo is a source that ends at a position.
-type upTo struct {
-	Source
-	end eventstore.Position
-}
-
-func (s upTo) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
-	if !after.Before(s.end) {
-		return eventstore.Page{Through: after}, nil
-	}
-	page, err := s.Source.ReadPage(ctx, after, f, limit)
-	if page.Through.After(s.end) {
-		page.Through = s.end
-		n := sort.Search(len(page.Events), func(i int) bool { return page.Events[i].Position.After(s.end) })
-		page.Events = page.Events[:n]
-	}
-	return page, err
-}
-
-// Carries says what the source does: a projection that is caught up with from a topic has followed that topic.
-func (s upTo) Carries() string { return consumer.CarriedBy(s.Source) }
-
-// Begin lets the source know who reads it.
-func (s upTo) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
-	return consumer.BeginAt(ctx, s.Source, db, ref)
-}
-
-func (s upTo) Wait(ctx context.Context, after eventstore.Position) error {
-	if after.Before(s.end) {
-		return s.Source.Wait(ctx, after)
-	}
-	<-ctx.Done()
-	return ctx.Err()
-}

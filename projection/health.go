@@ -1,15 +1,19 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // Health says how the projections of this runner are doing, as this process knows it; it does not touch the database.
@@ -18,27 +22,69 @@ import (
 // everything else goes on, and to take the process from its work would help nobody; the reason counts them. Observer has
 // the numbers for an alert. Handlers that ignore the end of their context, and still run, are counted in the reason too, with the
 // one that has done so for longest; see Config.Timeout.
+//
+// During a build the state is "rebuilding". It is unready only if reads fail until that build has finished.
 func (r *Runner) Health(context.Context) eventstore.Health {
 	h := eventstore.Health{Component: "projections", Ready: r.life.Running(), State: "running"}
 	if !h.Ready {
 		h.State, h.Reason = "not running", "call Run"
 	}
-	for i, w := range r.workers {
-		s := w.Status()
-		part := s.Health(fmt.Sprintf("projection %s v%d", r.defined[i].ref.Name, r.defined[i].ref.Version))
+	statuses := r.snapshot()
+	for _, d := range slices.Concat(r.defined, r.inline) {
+		part, hung := d.health(statuses)
 		switch {
 		case !h.Ready: // the first failure stands for all; the others are in Parts
 		case !part.Ready:
 			h.Ready, h.State, h.Since = false, part.State, part.Since
 			h.Reason = part.Component + " " + part.State + ": " + part.Reason
-		case part.State == parking.Degraded && h.State == "running":
+		case part.State == parking.Degraded && h.State != parking.Degraded, part.State == versions.Rebuilding && h.State == "running":
 			h.State, h.Since, h.Reason = part.State, part.Since, part.Component+": "+part.Reason
-		case s.Hung != "" && h.Reason == "":
-			h.Reason = part.Component + ": " + s.Hung
+		case hung != "" && h.Reason == "":
+			h.Reason = part.Component + ": " + hung
 		}
 		h.Parts = append(h.Parts, part)
 	}
 	return h
+}
+
+// health combines the rebuild state of d with the worst state of its workers. Inactive builds never fail readiness.
+func (d *definition) health(statuses []buildStatus) (h eventstore.Health, hung string) {
+	h = consumer.Status{State: consumer.Standby}.Health("")
+	var builds []versions.Build
+	var note string
+	for _, s := range statuses {
+		if s.Name != d.ref.Name {
+			continue
+		}
+		behind := func(w consumer.Status) bool { return w.Applied.Ordinal() < s.Target }
+		s.Complete = s.Complete || len(s.Workers) == max(s.Segments, 1) && !slices.ContainsFunc(s.Workers, behind) // newer than the poll
+		if builds = append(builds, s.Build); s.Number() != d.ref.Version {
+			continue
+		}
+		note = cmp.Or(note, versions.SegmentNote(s.Build))
+		for _, w := range s.Workers {
+			worker := w.Health("")
+			if !worker.Ready && s.Role != versions.Active {
+				worker.Ready, worker.State, worker.Reason = true, parking.Degraded, worker.State+": "+worker.Reason
+			}
+			if hung = cmp.Or(hung, w.Hung); severity(worker) >= severity(h) {
+				h = worker
+			}
+		}
+	}
+	if rebuild := versions.Health(builds, d.ref.Version); (rebuild.State != "running" || d.inline) && severity(rebuild) > severity(h) {
+		h = rebuild
+	}
+	h.Component, h.Reason = fmt.Sprintf("projection %s v%d", d.ref.Name, d.ref.Version), cmp.Or(h.Reason, note)
+	return h, hung
+}
+
+func severity(h eventstore.Health) int {
+	ready := []string{"standby", "running", versions.Rebuilding, parking.Degraded, "paused"}
+	if !h.Ready {
+		return len(ready)
+	}
+	return slices.Index(ready, h.State)
 }
 
 // Lag says how far a projection is behind the log.

@@ -5,13 +5,18 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // Source is what projections follow. The logs of the engines, such as *postgres.Log, satisfy it, and so does
@@ -31,6 +36,7 @@ type Config struct {
 	// limit handlers; Timeout does. Default 10 s.
 	Lease time.Duration
 	// BatchSize is the greatest number of events that one transaction applies. A batch also ends at 4 MiB. Default 500.
+	// A view that is rebuilt commits many batches at once; so does its first build, unless BatchSize is set.
 	BatchSize int
 	// OnFailure says what becomes of an event that fails. Default [Park].
 	OnFailure OnFailure
@@ -60,6 +66,9 @@ type Config struct {
 	Logger *slog.Logger
 	// Observer is told of each batch, of failures, and of what is set aside. Default: none.
 	Observer eventstore.Observer
+	// Inline lists inline views that this runner rebuilds, switches and verifies. The [Inline] hook still applies them.
+	// They may be the runner's only work.
+	Inline []Definition
 
 	probe func(place string)
 }
@@ -78,7 +87,8 @@ const (
 )
 
 // Runner follows the log and applies projections, each in its own transactions and at its own pace. Any number of
-// processes may run the same projections: one of them works on each, the others wait to take over.
+// processes may run the same projections: one of them works on each, the others wait to take over. The segments
+// of a projection are spread evenly over the processes. The runner also does the work of rebuilds and switches.
 //
 // An event that fails sets its sequence aside, which are the events with its partition key, and everything else goes on; see
 // [Park]. A projection stops when it has set aside as many as Config.MaxParked, with [Stop] when an event has failed
@@ -92,8 +102,11 @@ type Runner struct {
 	source  Source
 	inner   consumer.Config
 	defined []*definition
-	workers []*consumer.Worker
+	inline  []*definition
+	bounded bool // by CatchUp
 	life    service.Lifecycle
+
+	supervisor atomic.Pointer[supervisor] // of the latest Run
 }
 
 // NewRunner checks definitions and configuration; it does not touch the database. All running components made from
@@ -101,36 +114,36 @@ type Runner struct {
 func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Definition) (*Runner, error) {
 	inner := consumer.Config{
 		Lease: cfg.Lease, BatchSize: cfg.BatchSize, OnFailure: cfg.OnFailure, Attempts: cfg.Attempts, RetryBase: cfg.RetryBase,
-		RetryCap: cfg.RetryCap, Classify: cfg.Classify, MaxParked: cfg.MaxParked, Clock: cfg.Clock, Logger: cfg.Logger,
+		RetryCap: cfg.RetryCap, Classify: cfg.Classify, MaxParked: cfg.MaxParked, Clock: cfg.Clock,
+		Logger:  cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)),
 		Timeout: cmp.Or(cfg.Timeout, consumer.DefaultTimeout), Observer: cfg.Observer, Probe: cfg.probe, Home: pool,
 	}
 	f := service.Faults{Prefix: "projection: new runner: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the read models' database")
 	f.Require(source != nil, "source is nil: pass the store's Log, or an outbox.Subscription")
-	f.Require(len(projections) > 0, "there are no projections: pass at least one")
+	f.Require(len(projections)+len(cfg.Inline) > 0, "there are no projections: pass at least one")
 	err := inner.Validate()
 	f.Require(err == nil, "%w", err)
-	defined, err := define(projections)
+	all, err := define(slices.Concat(projections, cfg.Inline))
 	f.Add(err)
-	for _, d := range defined {
-		if d.inline {
+	var defined, inline []*definition
+	for _, d := range all {
+		listed := slices.ContainsFunc(cfg.Inline, func(p Definition) bool { return p != nil && p.ConsumerRef() == d.ref })
+		switch {
+		case d.inline && listed:
+			inline = append(inline, d)
+		case d.inline:
 			f.Add(fmt.Errorf("projection: define %s: Inline: is true: pass it to the Inline hook, not to a Runner", d))
+		case listed:
+			f.Addf("Config.Inline: %s is not inline: pass it as an argument instead", d)
+		default:
+			defined = append(defined, d)
 		}
 	}
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
-	return newRunner(pool, source, inner, defined), nil
-}
-
-func newRunner(pool *pgxpool.Pool, source Source, inner consumer.Config, defined []*definition) *Runner {
-	r := &Runner{pool: pool, source: source, inner: inner, defined: defined}
-	for _, d := range defined {
-		r.workers = append(r.workers, consumer.New(consumer.Spec{
-			Ref: d.ref, Filter: eventstore.Filter{Types: d.types}, Applier: d.applier,
-		}, source, inner))
-	}
-	return r
+	return &Runner{pool: pool, source: source, inner: inner, defined: defined, inline: inline}, nil
 }
 
 // Run works until ctx ends, and then returns nil within two seconds: a batch in hand may finish for one second. It
@@ -138,8 +151,59 @@ func newRunner(pool *pgxpool.Pool, source Source, inner consumer.Config, defined
 // different, and with a [*ShutdownError] when a handler ignores the end of its context. A database that is away is
 // waited for.
 func (r *Runner) Run(ctx context.Context) error {
-	setup := func(ctx context.Context, db *pgxpool.Pool) error { return check(ctx, db, r.defined) }
+	var builds []versions.Build
+	setup := func(ctx context.Context, db *pgxpool.Pool) (err error) {
+		if err = r.prepare(ctx, db); err == nil {
+			builds, err = r.poll(ctx, db)
+		}
+		return err
+	}
 	return r.life.Run(ctx, "projection: run: the runner", r.pool, setup, func(pool *service.Pool) error {
-		return consumer.Run(ctx, pool, r.workers...)
+		return r.supervise(ctx, pool, builds)
 	})
+}
+
+// prepare compares the definitions with the store and records the changes that are allowed.
+func (r *Runner) prepare(ctx context.Context, db *pgxpool.Pool) error {
+	all := slices.Concat(r.defined, r.inline)
+	if err := check(ctx, db, all); err != nil {
+		return err
+	}
+	if err := reconcile(ctx, db, all); err != nil || r.bounded {
+		return err
+	}
+	return versions.RaiseTargets(ctx, db, r.refs())
+}
+
+func (r *Runner) refs() (refs []registry.Ref) {
+	for _, d := range slices.Concat(r.defined, r.inline) {
+		refs = append(refs, registry.Ref(d.ref))
+	}
+	return refs
+}
+
+func (r *Runner) poll(ctx context.Context, db *pgxpool.Pool) ([]versions.Build, error) {
+	return versions.Poll(ctx, db, r.inner.LeaseOrDefault(), r.refs())
+}
+
+// definitionOf returns the definition that b is built from, or nil if this runner lacks it.
+func (r *Runner) definitionOf(b versions.Build) *definition {
+	candidates := r.defined
+	if b.IsInline() {
+		candidates = r.inline
+	}
+	for _, d := range candidates {
+		if d.ref.Name == b.Name && d.ref.Version == b.Number() && d.fingerprint == b.Fingerprint {
+			return d
+		}
+	}
+	return nil
+}
+
+// drain is [versions.Switcher.Drain]. It leaves builds without a definition to other processes.
+func (r *Runner) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (more bool, err error) {
+	if d := r.definitionOf(b); d != nil {
+		return d.drain(ctx, tx, b)
+	}
+	return true, nil
 }

@@ -1,0 +1,234 @@
+package projection
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// The supervisor polls at fastPoll after a change, and slows down to idlePoll.
+const fastPoll, idlePoll = 50 * time.Millisecond, time.Second
+
+// supervisor keeps the workers of one [Runner.Run] in line with the stored builds, and starts switches and checks.
+type supervisor struct {
+	*Runner
+	conns     *service.Pool
+	tasks     service.Tasks
+	switchers map[string]*versions.Switcher
+	changed   chan struct{}
+	running   sync.WaitGroup
+
+	mu     sync.Mutex
+	builds []versions.Build // of the last poll
+	groups map[registry.Ref]*workerGroup
+	hung   []string // for a ShutdownError
+}
+
+// workerGroup is a worker for each segment of a build.
+type workerGroup struct {
+	build   versions.Build
+	workers []*consumer.Worker
+	stop    context.CancelFunc
+	done    chan struct{}
+}
+
+type buildStatus struct {
+	versions.Build
+	Workers []consumer.Status
+}
+
+// snapshot returns all builds of the runner's projections as of the last poll.
+func (r *Runner) snapshot() (all []buildStatus) {
+	s := r.supervisor.Load()
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, b := range s.builds {
+		status := buildStatus{Build: b}
+		if g := s.groups[b.Ref]; g != nil {
+			for _, w := range g.workers {
+				status.Workers = append(status.Workers, w.Status())
+			}
+		}
+		all = append(all, status)
+	}
+	return all
+}
+
+// supervise runs until ctx ends. builds is the result of the first poll.
+func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []versions.Build) error {
+	s := &supervisor{
+		Runner: r, conns: conns, tasks: service.Tasks{Logger: r.inner.Logger}, changed: make(chan struct{}, 1),
+		switchers: map[string]*versions.Switcher{}, groups: map[registry.Ref]*workerGroup{},
+	}
+	s.update(ctx, builds)
+	r.supervisor.Store(s)
+	for delay := fastPoll; backoff.Sleep(ctx, fastPoll); {
+		select {
+		case <-ctx.Done():
+		case <-s.changed:
+			delay = fastPoll
+		case <-time.After(delay - fastPoll):
+			delay = min(2*delay, idlePoll)
+		}
+		bounded, cancel := context.WithTimeout(ctx, 2*idlePoll)
+		builds, err := r.poll(bounded, conns.Leases) // that connection is open anyway, so a standby needs no other
+		if cancel(); !s.tasks.Failed(ctx, "projection: polling", err) {
+			s.update(ctx, builds)
+		}
+	}
+	s.tasks.Wait(time.Second) // a check may be stuck in a fold
+	if s.running.Wait(); len(s.hung) > 0 {
+		slices.Sort(s.hung)
+		return &ShutdownError{Consumers: slices.Compact(s.hung)}
+	}
+	return nil
+}
+
+func (s *supervisor) pollSoon() {
+	select {
+	case s.changed <- struct{}{}:
+	default:
+	}
+}
+
+// named returns the builds of one projection as of the last poll.
+func (s *supervisor) named(name string) []versions.Build {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return versions.Named(s.builds, name)
+}
+
+// update acts on the result of a poll without blocking.
+func (s *supervisor) update(ctx context.Context, builds []versions.Build) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	previous := s.groups
+	s.builds, s.groups = builds, map[registry.Ref]*workerGroup{}
+	stepped := map[string]bool{}
+	for _, b := range builds {
+		d := s.definitionOf(b)
+		if d == nil {
+			continue
+		}
+		siblings := versions.Named(builds, b.Name)
+		if g := previous[b.Ref]; g != nil && g.build.SameWorkers(b) {
+			s.groups[b.Ref] = g
+			delete(previous, b.Ref)
+		} else if b.Runnable() {
+			s.groups[b.Ref] = s.start(ctx, b, s.spec(d, b, siblings), g)
+		}
+		s.maintain(ctx, d, b, siblings)
+		if !stepped[b.Name] && len(siblings) > 1 {
+			stepped[b.Name] = true
+			s.step(ctx, b.Name, siblings)
+		}
+	}
+	for _, g := range previous {
+		g.stop()
+	}
+}
+
+func (s *supervisor) maintain(ctx context.Context, d *definition, b versions.Build, siblings []versions.Build) {
+	switch {
+	case versions.MustMerge(b):
+		s.tasks.Go(ctx, "projection: merging the segments of "+b.String(), func() error {
+			defer s.pollSoon()
+			s.inner.Logger.Warn("projection "+versions.SegmentNote(b), "consumer", b.Name, "version", b.Version)
+			return versions.MergeSegments(ctx, s.conns.Work, b.Ref)
+		})
+	case !b.Prepared || b.IsInline() && versions.InlineHasWork(siblings, b):
+		s.tasks.Go(ctx, "projection: building "+b.String(), func() error {
+			if b.IsInline() {
+				defer s.pollSoon()
+			}
+			return d.maintain(ctx, s.conns.Work, b)
+		})
+	}
+	if b.HasCheck && !s.bounded {
+		s.tasks.Go(ctx, "projection: verifying", func() error { return d.runCheck(ctx, s.conns, s.source, b) })
+	}
+}
+
+func (s *supervisor) step(ctx context.Context, name string, builds []versions.Build) {
+	switcher := s.switchers[name]
+	if switcher == nil {
+		switcher = &versions.Switcher{Lease: s.inner.LeaseOrDefault(), Drain: s.drain}
+		s.switchers[name] = switcher
+	}
+	s.tasks.Go(ctx, "projection: switching "+name, func() error {
+		soon, err := switcher.Step(ctx, s.conns.Work, builds)
+		if soon {
+			s.pollSoon()
+		}
+		return err
+	})
+}
+
+// start runs workers for b as soon as the group that they replace, if any, has released its leases.
+func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.Spec, replaced *workerGroup) *workerGroup {
+	ctx, stop := context.WithCancel(run)
+	g := &workerGroup{b, consumer.NewSegments(spec, s.source, s.inner), stop, make(chan struct{})}
+	s.pollSoon()
+	s.running.Go(func() {
+		defer close(g.done)
+		if replaced != nil {
+			<-replaced.done
+		}
+		if late, ok := errors.AsType[*ShutdownError](consumer.Run(ctx, s.conns, g.workers...)); ok && run.Err() != nil {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.hung = append(s.hung, late.Consumers...)
+		}
+	})
+	return g
+}
+
+func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.Build) consumer.Spec {
+	latest := func() versions.Build {
+		now, _ := versions.Find(s.named(b.Name), b.Version)
+		return now
+	}
+	spec := consumer.Spec{
+		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types},
+		Applier: d.bind(b, s.conns.Background), Inactive: b.Role != versions.Active, OwnerSuffix: b.OwnerSuffix(d.types),
+		AbstainsOnTake: true,
+		Abstains: func(ctx context.Context, db *pgxpool.Pool) (string, error) {
+			if current, err := versions.IsCurrent(ctx, db, b); current || err != nil {
+				return "", err
+			}
+			s.pollSoon()
+			return "the version has changed; its workers restart", nil
+		},
+	}
+	if d.bulk != nil {
+		spec.Bulk = func() consumer.Bulk {
+			if spec.Inactive || s.inner.BatchSize == 0 && !latest().Complete { // nobody reads the rows yet
+				return d.bulk(b, s.conns.Background)
+			}
+			return nil
+		}
+	}
+	if spec.Inactive {
+		spec.Throttle = func() int { return latest().Throttle }
+	}
+	if active, _ := versions.ActiveOf(siblings); spec.Inactive && !b.IsView() && active.Segments > 0 {
+		spec.Ceiling = func(ctx context.Context) (registry.Cut, error) {
+			return versions.Ceiling(ctx, s.conns.Work, s.named(b.Name))
+		}
+	}
+	return spec
+}
