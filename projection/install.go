@@ -62,20 +62,22 @@ func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]v
 	if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook projection install\x00"+store)); err != nil {
 		return false, err
 	}
-	if err := versions.Adopt(ctx, tx, store, definedNames(defined)...); pgsql.IsMissing(err) {
-		return false, &NotInstalledError{defined[0].ref.Name, defined[0].ref.Version, missingStore}
-	} else if err != nil {
-		return false, err
-	}
 	builds, faults, err := inspect(ctx, tx, defined)
 	if err != nil {
 		return false, err
 	}
+	for _, fault := range faults {
+		if missing, ok := errors.AsType[*NotInstalledError](fault); fault != nil && (!ok || missing.Missing == missingStore) {
+			return false, fault
+		}
+	}
+	if slices.ContainsFunc(defined, func(d *definition) bool { return len(d.ownBuilds(builds)) == 0 }) {
+		if builds, err = adopt(ctx, tx, defined); err != nil {
+			return false, err
+		}
+	}
 	var exposed, owned []versions.Build
 	for i, d := range defined {
-		if _, changed := errors.AsType[*ShapeError](faults[i]); changed {
-			return false, faults[i]
-		}
 		own := d.declared()
 		owned = append(owned, own)
 		for _, b := range versions.Named(builds, d.ref.Name) {
@@ -98,7 +100,7 @@ func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]v
 		return false, nil
 	}
 	for i, d := range defined {
-		if err := d.install(ctx, tx, versions.Named(builds, d.ref.Name), faults[i] != nil); err != nil {
+		if err := d.install(ctx, tx, builds, faults[i] != nil); err != nil {
 			return false, fmt.Errorf("%s: %w", d, err)
 		}
 	}

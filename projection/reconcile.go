@@ -14,9 +14,9 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// ownBuilds selects the version of d and its shadow from the builds of its projection.
+// ownBuilds selects the version of d and its shadow.
 func (d *definition) ownBuilds(builds []versions.Build) []versions.Build {
-	return slices.DeleteFunc(slices.Clone(builds), func(b versions.Build) bool { return b.Number() != d.ref.Version })
+	return slices.DeleteFunc(versions.Named(builds, d.ref.Name), func(b versions.Build) bool { return b.Number() != d.ref.Version })
 }
 
 func (d *definition) typesChanged(b versions.Build) bool {
@@ -60,16 +60,21 @@ func (d *definition) storeTypes(ctx context.Context, tx pgx.Tx, builds []version
 	return nil
 }
 
+// adopt returns all builds of the definitions, including those that an earlier release installed.
+func adopt(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.Build, error) {
+	store, names := defined[0].ref.Store, definedNames(defined)
+	if err := versions.Adopt(ctx, db, store, names...); err != nil {
+		return nil, err
+	}
+	return versions.List(ctx, db, store, names...)
+}
+
 // reconcile stores the event types of definitions when a runner starts, because code can be deployed without Install.
 func reconcile(ctx context.Context, pool *pgxpool.Pool, defined []*definition) error {
-	store, names := defined[0].ref.Store, definedNames(defined)
-	if err := versions.Adopt(ctx, pool, store, names...); err != nil {
-		return err
-	}
-	builds, err := versions.List(ctx, pool, store, names...)
+	builds, err := adopt(ctx, pool, defined)
 	for _, d := range defined {
-		if slices.ContainsFunc(d.ownBuilds(versions.Named(builds, d.ref.Name)), d.typesChanged) {
-			err = errors.Join(err, versions.Transact(ctx, pool, store, d.ref.Name, func(tx pgx.Tx, builds []versions.Build) error {
+		if slices.ContainsFunc(d.ownBuilds(builds), d.typesChanged) {
+			err = errors.Join(err, versions.Transact(ctx, pool, d.ref.Store, d.ref.Name, func(tx pgx.Tx, builds []versions.Build) error {
 				return d.storeTypes(ctx, tx, builds)
 			}))
 		}
