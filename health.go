@@ -15,6 +15,7 @@ const readinessTimeout = 3 * time.Second
 // Health reports on the App, with one part per component. It queries the database.
 //
 // The App is ready while it runs and its store accepts commands. Without the [API] role, its workers must be ready too.
+// It is also unready while a projection cannot be read until its running rebuild has finished.
 // Any other problem, such as a broker outage or a dead letter, sets State to "degraded" and names the cause in Reason.
 // Those affect all replicas alike, so failing readiness would turn them into an outage. Alert on State != "running".
 func (a *App) Health(ctx context.Context) eventstore.Health {
@@ -41,6 +42,9 @@ func (a *App) Health(ctx context.Context) eventstore.Health {
 	}
 	store := r.store.Health(ctx)
 	include(store, store.State != "head held") // a long transaction delays consumers, not commands
+	for _, part := range a.rebuildHealth(ctx, r) {
+		include(part, true)
+	}
 	for _, c := range r.components {
 		include(c.Health(ctx), !a.cfg.has(API))
 	}

@@ -94,7 +94,8 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		add(Sagas, dispatcher, err)
 		all.dispatcher = dispatcher
 	}
-	if len(w.async) > 0 {
+	cfg.Projections.Inline = slices.Concat(cfg.Projections.Inline, w.inline)
+	if len(w.projections()) > 0 {
 		runner, err := projection.NewRunner(a.pool, events(), cfg.Projections, w.async...)
 		add(Projections, runner, err)
 	}

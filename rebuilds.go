@@ -1,0 +1,68 @@
+package daybook
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// builds lists the stored versions of the registered projections. Without workers, it uses the pool that readers use.
+func (a *App) builds(ctx context.Context, r *runtime) ([]versions.Build, error) {
+	var names []string
+	for _, p := range a.wiring.projections() {
+		names = append(names, p.ConsumerRef().Name)
+	}
+	if len(names) == 0 {
+		return nil, nil
+	}
+	db := a.pool
+	if r.pool != nil {
+		db = r.pool.Background
+	}
+	return versions.List(ctx, db, a.cfg.Schema, names...)
+}
+
+// rebuildHealth has one entry per projection that is being rebuilt or cannot be read, in whichever process it runs.
+func (a *App) rebuildHealth(ctx context.Context, r *runtime) (parts []eventstore.Health) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // a busy pool must not use up the probe's time
+	defer cancel()
+	builds, err := a.builds(ctx, r)
+	if err != nil {
+		return []eventstore.Health{{Component: "read models", Ready: true, State: "degraded", Reason: err.Error()}}
+	}
+	for _, p := range a.wiring.projections() {
+		ref := p.ConsumerRef()
+		if h := versions.Health(versions.Named(builds, ref.Name), ref.Version); h.State != "running" {
+			h.Component = fmt.Sprintf("read model %s v%d", ref.Name, ref.Version)
+			parts = append(parts, h)
+		}
+	}
+	return parts
+}
+
+// rebuildWork describes one build that will finish without a command, or returns "". A failed build is an error.
+func (a *App) rebuildWork(ctx context.Context, r *runtime) (pending string, err error) {
+	builds, err := a.builds(ctx, r)
+	if err != nil {
+		return "", err
+	}
+	for _, p := range a.wiring.projections() {
+		ref := p.ConsumerRef()
+		switch b, unfinished := versions.Unfinished(versions.Named(builds, ref.Name), ref.Version); {
+		case !(unfinished && b.Automatic()) && !(b.Role == versions.Active && b.HasPending):
+		case b.State == "paused":
+			pending = cmp.Or(pending, fmt.Sprintf("the build of projection %s is paused", ref))
+		case b.Blocked() != "":
+			return "", fmt.Errorf("daybook: the build of projection %s is blocked: %s", ref, b.Blocked())
+		case !b.Live:
+			pending = cmp.Or(pending, fmt.Sprintf("projection %s has no worker: check Config.Roles, and that App.Run is active", ref))
+		default:
+			pending = cmp.Or(pending, fmt.Sprintf("projection %s is rebuilding", ref))
+		}
+	}
+	return pending, nil
+}
