@@ -1,8 +1,8 @@
 // Command daybook installs and inspects the store in a PostgreSQL database.
 //
 // The database is the one that --database or DAYBOOK_DATABASE_URL names, else the development server that
-// `go run ./cmd/dev run` keeps on this machine. What cannot be undone (epoch keep, epoch new) and what changes dead letters
-// or sagas never falls back to that.
+// `go run ./cmd/dev run` keeps on this machine. What cannot be undone (epoch keep, epoch new) and what changes dead letters,
+// sagas or projections never falls back to that.
 package main
 
 import (
@@ -67,7 +67,8 @@ func command(s *settings) *cobra.Command {
 	root.SetErr(s.errOut)
 	root.PersistentFlags().StringVar(&s.url, "database", "", "connection URL (default $DAYBOOK_DATABASE_URL, else this machine's kept development server)")
 	root.PersistentFlags().StringVar(&s.schema, "schema", pgsql.DefaultSchema, "PostgreSQL schema of the store")
-	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadletterCommand(s), sagaCommand(s))
+	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadletterCommand(s), sagaCommand(s),
+		projectionCommand(s))
 	return root
 }
 

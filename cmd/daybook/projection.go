@@ -1,0 +1,170 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/projection/admin"
+)
+
+// exitDifferent reports that a verification has found differences.
+const exitDifferent = 3
+
+func projectionCommand(s *settings) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "projection",
+		Short: "Inspect, rebuild and verify projections",
+		Long: "Inspect, rebuild and verify projections. The application's workers do the work, so they must be running.\n\n" +
+			"Exit codes: 0 done, 1 failed, 2 refused, 3 verify found differences, 130 interrupted.",
+		Args:                       unknownVerb,
+		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		SuggestionsMinimumDistance: 2,
+	}
+	cmd.SetFlagErrorFunc(unknownFlag)
+	cmd.PersistentFlags().BoolVar(&s.json, "json", false, "the same as -o json")
+	cmd.PersistentFlags().FuncP("output", "o", "output `format`: text or json (default text)", func(format string) error {
+		if s.json = format == "json"; !s.json && format != "text" {
+			return errors.New("use text or json")
+		}
+		return nil
+	})
+	c := &projectionCLI{settings: s}
+	onVersion := func(f func(*admin.Projections, context.Context, string, int) error) projectionStep {
+		return func(ctx context.Context) error { return f(c.ops, ctx, c.name, c.version) }
+	}
+	rollback := func(ctx context.Context) error { return c.ops.Rollback(ctx, c.name) }
+	cmd.AddCommand(
+		c.verb("list", "List all projections and their versions", c.list),
+		c.verb("show NAME", "Show the versions of a projection, with progress, rate and ETA", c.show),
+		c.verb("pause NAME [VERSION]", "Pause all versions of a projection, or one", onVersion((*admin.Projections).Pause), c.show),
+		c.verb("resume NAME [VERSION]", "Resume paused or stopped versions", onVersion((*admin.Projections).Resume), c.show),
+		c.verb("drop NAME VERSION", "Delete an inactive version and its tables", onVersion((*admin.Projections).Drop), c.show),
+		c.waitingVerb("switch NAME [VERSION]", "Activate a version once it has caught up; by default the new one", onVersion((*admin.Projections).Switch)),
+		c.waitingVerb("rollback NAME", "Let the previous version catch up, then activate it", rollback),
+		c.rebuildCommand(), c.verifyCommand())
+	return cmd
+}
+
+// projectionCLI holds the arguments and connection of one projection command.
+type projectionCLI struct {
+	*settings
+	ops     *admin.Projections
+	name    string
+	version int
+	noWait  bool
+}
+
+type projectionStep = func(context.Context) error
+
+// verb returns a command that connects and runs steps in order.
+func (c *projectionCLI) verb(use, short string, steps ...projectionStep) *cobra.Command {
+	verb, operands, _ := strings.Cut(use, " ")
+	cmd := &cobra.Command{Use: use, Short: short, Args: cobra.NoArgs}
+	if operands != "" {
+		cmd.Args = sagaArgs(operands)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if len(args) > 0 {
+			c.name = args[0]
+		}
+		if len(args) > 1 {
+			if c.version, err = strconv.Atoi(strings.TrimPrefix(args[1], "v")); err != nil || c.version < 1 {
+				return fmt.Errorf("VERSION %q: use a number from 1; %s", args[1], seeHelp(cmd))
+			}
+		}
+		reads := verb == "list" || verb == "show" || verb == "verify" && !cmd.Flags().Changed("repair")
+		err = c.withDatabase(cmd.Context(), !reads, func(pool *pgxpool.Pool) error {
+			c.ops = admin.New(pool, c.schema)
+			for _, step := range steps {
+				if err := step(cmd.Context()); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		switch {
+		case errors.Is(err, admin.ErrRefused):
+			return &exitError{exitRefused, err}
+		case err != nil && cmd.Context().Err() != nil:
+			return &exitError{exitInterrupted, err}
+		}
+		return err
+	}
+	return cmd
+}
+
+func (c *projectionCLI) waitingVerb(use, short string, start projectionStep) *cobra.Command {
+	cmd := c.verb(use, short, start, c.wait, c.show)
+	cmd.Flags().BoolVar(&c.noWait, "no-wait", false, "return once the request is stored")
+	return cmd
+}
+
+func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
+	var rate int
+	var cancel bool
+	cmd = c.waitingVerb("rebuild NAME", "Rebuild a projection beside its live rows, or resume a pending build", func(ctx context.Context) error {
+		if cancel {
+			c.noWait = true
+			return c.ops.Cancel(ctx, c.name)
+		}
+		if cmd.Flags().Changed("rate") {
+			if err := c.ops.Throttle(ctx, c.name, rate); err != nil {
+				return err
+			}
+		}
+		return c.ops.Rebuild(ctx, c.name)
+	})
+	cmd.Flags().IntVar(&rate, "rate", 0, "limit the rebuild, also a running one, to this many events per second; 0 removes the limit")
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the pending rebuild, switch or rollback")
+	cmd.MarkFlagsMutuallyExclusive("rate", "cancel")
+	return cmd
+}
+
+func (c *projectionCLI) verifyCommand() *cobra.Command {
+	var keys []string
+	cmd := c.verb("verify NAME", "Recompute a view from its events and list the keys that differ", func(ctx context.Context) error {
+		for _, key := range keys {
+			if err := c.ops.Repair(ctx, c.name, key); err != nil {
+				return err
+			}
+			printf(c.errOut, "recomputed key %q\n", key)
+		}
+		bar := newProgressBar(c.errOut)
+		report, err := c.ops.Verify(ctx, c.name, bar.update)
+		bar.finish()
+		if err := printResult(c.settings, report, err, printVerification); err != nil || report.Different == 0 {
+			return err
+		}
+		return &exitError{exitDifferent, fmt.Errorf("%[1]s differs from its events: run `daybook projection verify %[1]s --repair KEY`, or rebuild it", c.name)}
+	})
+	cmd.Flags().StringArrayVar(&keys, "repair", nil, "first recompute and store the row of this `key`; can be repeated")
+	return cmd
+}
+
+func (c *projectionCLI) list(ctx context.Context) error {
+	all, err := c.ops.List(ctx)
+	return printResult(c.settings, all, err, printProjections)
+}
+
+func (c *projectionCLI) show(ctx context.Context) error {
+	all, err := c.ops.Show(ctx, c.name)
+	return printResult(c.settings, all, err, printProjections)
+}
+
+func (c *projectionCLI) wait(ctx context.Context) error {
+	if c.noWait {
+		return nil
+	}
+	bar := newProgressBar(c.errOut)
+	defer bar.finish()
+	if err := c.ops.Wait(ctx, c.name, bar.update); err != nil {
+		return fmt.Errorf("%w\na pending request stays stored: see `daybook projection show %[2]s`, or run `daybook projection rebuild %[2]s --cancel`", err, c.name)
+	}
+	return nil
+}

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/term"
+
+	"github.com/daybook-go/daybook/projection/admin"
+)
+
+func printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
+	if len(all) == 0 {
+		_, err := printLine(out, "no projections are installed")
+		return err
+	}
+	w := newTable(out, "NAME", "VERSION", "KIND", "ROLE", "STATE", "APPLIED", "RATE", "ETA", "SEGMENTS", "PARKED", "OWNERS", "REASON")
+	for _, s := range all {
+		rate, eta := pace(s)
+		if s.Throttle > 0 && s.Role != "active" {
+			rate += fmt.Sprintf(" (limit %d)", s.Throttle)
+		}
+		printf(w, "%s\t%d\t%s\t%s\t%s\t%d of %d\t%s\t%s\t%d\t%d\t%s\t%s\n", s.Name, s.Version, s.Kind, s.Role, s.State, s.Applied, s.Head,
+			rate, eta, s.Segments, s.Parked, cmp.Or(strings.Join(s.Owners, ","), "-"), s.Reason)
+	}
+	return w.Flush()
+}
+
+func pace(s admin.Status) (rate, eta string) {
+	if s.Rate <= 0 {
+		return "-", "-"
+	}
+	return fmt.Sprintf("%.0f/s", s.Rate), s.ETA.Round(time.Second).String()
+}
+
+func printVerification(out io.Writer, r admin.Report, _ time.Time) error {
+	if r.Different > 0 {
+		w := newTable(out, "KEY", "DIFFERENCE", "COLUMNS")
+		for _, d := range r.Differences {
+			printf(w, "%s\t%s\t%s\n", d.Key, d.Kind, cmp.Or(strings.Join(d.Columns, ", "), "-"))
+		}
+		if err := w.Flush(); err != nil {
+			return err
+		}
+	}
+	if more := r.Different - int64(len(r.Differences)); more > 0 {
+		printf(out, "and %d more\n", more)
+	}
+	_, err := printf(out, "%s in %s at position %d\n", counted(r.Different, "difference"), counted(r.Rows, "row"), r.Position)
+	return err
+}
+
+// progressBar redraws one line on a terminal. Elsewhere it prints a line for each state and each tenth of the work.
+type progressBar struct {
+	out     io.Writer
+	columns int // of the terminal, or 0
+	last    string
+}
+
+func newProgressBar(out io.Writer) *progressBar {
+	b := &progressBar{out: out}
+	if f, ok := out.(*os.File); ok {
+		b.columns, _, _ = term.GetSize(int(f.Fd())) // fails unless f is a terminal
+	}
+	return b
+}
+
+func (b *progressBar) update(s admin.Status) {
+	const cells = 20
+	percent := int(100 * min(s.Applied, s.Head) / max(s.Head, 1))
+	line := fmt.Sprintf("[%-*s] %3d%% %s", cells, strings.Repeat("=", percent*cells/100), percent, s.State)
+	if rate, eta := pace(s); s.Rate > 0 {
+		line += fmt.Sprintf(", %s, ETA %s", rate, eta)
+	}
+	step := fmt.Sprint(s.State, percent/10)
+	if b.columns > 0 {
+		printf(b.out, "\r%s\x1b[K", line[:min(len(line), b.columns-1)])
+	} else if step != b.last {
+		printLine(b.out, line)
+	}
+	b.last = step
+}
+
+func (b *progressBar) finish() {
+	if b.columns > 0 && b.last != "" {
+		printLine(b.out)
+	}
+}

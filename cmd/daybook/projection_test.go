@@ -1,0 +1,186 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/admin"
+)
+
+type credited struct{ Cents int64 }
+
+var creditEvents = eventstore.NewCatalog(eventstore.TypeOf[credited]("till.credited"))
+
+// tills is a store with 20 events of one cent, and the view "tills". Version N of the view multiplies by N.
+type tills struct {
+	t     *testing.T
+	pool  *pgxpool.Pool
+	store *postgres.Store
+}
+
+func newTills(t *testing.T) tills {
+	pool := postgrestest.New(t)
+	w := tills{t, pool, livetest.Store(t, pool, postgres.Config{})}
+	for range 20 {
+		event, err := creditEvents.Encode(credited{1})
+		livetest.Check(t, err)
+		_, err = w.store.Append(t.Context(), eventstore.To(eventstore.StreamID{Category: "till", ID: "a"}, eventstore.AnyVersion, event))
+		livetest.Check(t, err)
+	}
+	return w
+}
+
+func (w tills) install(version int) projection.Definition {
+	v := projection.View[string, int64]{Name: "tills", Version: version, ManualSwitch: true, Events: creditEvents, Folds: []projection.Fold[string, int64]{
+		projection.On(projection.ByStream, func(sum int64, e projection.Event[credited]) int64 { return sum + e.Payload.Cents*int64(version) }),
+	}}
+	livetest.Check(w.t, projection.Install(w.t.Context(), w.pool, v))
+	return v
+}
+
+func (w tills) deploy(version int) {
+	runner, err := projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, w.install(version))
+	livetest.Check(w.t, err)
+	livetest.Start(w.t, runner.Run)
+	livetest.Check(w.t, admin.New(w.pool, "").Wait(w.t.Context(), "tills", nil))
+}
+
+// run checks the exit code of a command, and that its output or error contains want.
+func (w tills) run(line string, code int, want string) string {
+	w.t.Helper()
+	cfg := w.pool.Config().ConnConfig
+	url := fmt.Sprintf("postgres://%s:%s@%s:%d/%s", cfg.User, cfg.Password, cfg.Host, cfg.Port, cfg.Database)
+	out, err := run(w.t, append(strings.Fields(line), "--database", url)...)
+	if exitCode(err) != code || !strings.Contains(fmt.Sprint(out, err), want) {
+		w.t.Fatalf("%s: exit code %d, want %d and %q:\n%s%v", line, exitCode(err), code, want, out, err)
+	}
+	return out
+}
+
+// change checks the versions that a projection command prints. Of the states it checks only "paused".
+func (w tills) change(line, want string) {
+	w.t.Helper()
+	var all []admin.Status
+	livetest.Check(w.t, json.Unmarshal([]byte(w.run("projection "+line+" -o json", 0, "")), &all))
+	var got []string
+	for _, s := range all {
+		if got = append(got, fmt.Sprint(s.Version, " ", s.Role)); s.State == "paused" {
+			got[len(got)-1] += " paused"
+		}
+	}
+	if strings.Join(got, ", ") != want {
+		w.t.Fatalf("%s: got %+v, want %s", line, all, want)
+	}
+}
+
+func (w tills) wantSum(want int) {
+	w.t.Helper()
+	if got := livetest.Ask[int](w.t, w.pool, "SELECT value FROM readmodels.tills"); got != want {
+		w.t.Fatalf("readers see %d, want %d", got, want)
+	}
+}
+
+func TestProjectionRequestsAndRefusals(t *testing.T) {
+	t.Parallel()
+	w := newTills(t)
+	w.run("projection list -o json", 0, "[]")
+	w.install(1)
+	w.run("projection list", 0, "no worker  0 of 20")
+	for line, want := range map[string]string{
+		"show till": "no such projection", "pause tills 7": "version 7 is not installed", "drop tills 1": "is active",
+		"switch tills": "name the version", "rollback tills": "no retired predecessor",
+		"rebuild tills --cancel": "no rebuild", "rebuild tills --rate -1": "rate -1",
+	} {
+		w.run("projection "+line, exitRefused, want)
+	}
+	for line, want := range map[string]string{
+		"list -o yaml": "text or json", "drop tills": "VERSION is missing", "pause tills 0": "from 1", "list --schema absent": "daybook migrate",
+	} {
+		w.run("projection "+line, 1, want)
+	}
+	w.run("projection rebuild tills --rate 5 --no-wait", 0, "(limit 5)")
+	w.change("pause tills 1", "1 shadow paused, 1 active paused")
+	w.change("rebuild tills --cancel", "1 active paused")
+	w.install(2)
+	w.change("rebuild tills --cancel", "1 active paused, 2 building paused")
+	w.change("resume tills", "1 active, 2 building paused")
+	w.change("switch tills 2 --no-wait", "1 active, 2 building")
+	w.change("drop tills 2", "1 active")
+	if livetest.Ask[bool](t, w.pool, "SELECT to_regclass('readmodels.tills_v2') IS NOT NULL") {
+		t.Error("the dropped version still has its table")
+	}
+
+	ops := admin.New(w.pool, "")
+	livetest.Check(t, ops.Rebuild(t.Context(), "tills"))
+	err := ops.Wait(t.Context(), "tills", func(admin.Status) { livetest.Check(t, ops.Cancel(t.Context(), "tills")) })
+	if err == nil || !strings.Contains(err.Error(), "cancelled") {
+		t.Errorf("waiting for a cancelled rebuild: %v", err)
+	}
+}
+
+func TestProjectionSwitchAndRollback(t *testing.T) {
+	t.Parallel()
+	testscale.Long(t)
+	w := newTills(t)
+	w.deploy(1)
+	w.deploy(2)
+	w.run("projection show tills", 0, "building  ready")
+	w.wantSum(20)
+	w.change("switch tills", "1 retired, 2 active")
+	w.wantSum(40)
+	w.run("projection drop tills 1", exitRefused, "still deployed")
+	w.change("rollback tills", "1 active, 2 retired")
+	w.wantSum(20)
+	w.run("projection rollback tills", exitRefused, "no retired predecessor")
+}
+
+func TestProjectionVerifyRepairAndRebuild(t *testing.T) {
+	t.Parallel()
+	testscale.Long(t)
+	w := newTills(t)
+	w.deploy(1)
+	livetest.Exec(t, w.pool, "UPDATE readmodels.tills_v1 SET value = 21; INSERT INTO readmodels.tills_v1 VALUES (E'\\x1b[2J', 1)")
+	w.run("projection verify tills -o json", exitDifferent, `"different": 2`)
+	if out := w.run("projection verify tills --repair a", exitDifferent, "1 difference in 2 rows at position 20"); strings.Contains(out, "\x1b") {
+		t.Errorf("a key reached the terminal unescaped: %q", out)
+	}
+	w.change("rebuild tills", "1 active")
+	w.run("projection verify tills", 0, "0 differences in 1 row")
+}
+
+func TestProjectionRebuildNamesAnUndecodableEvent(t *testing.T) {
+	t.Parallel()
+	testscale.Long(t)
+	w := newTills(t)
+	w.deploy(1)
+	livetest.Exec(t, w.pool, `SET LOCAL session_replication_role = replica; UPDATE daybook.events SET data = '\xc1' WHERE position = 7`)
+	w.run("projection rebuild tills", 1, "position 7")
+	w.run("deadletter list --consumer tills --version -1", 0, "till-a")
+	w.wantSum(20)
+}
+
+func TestProgressBar(t *testing.T) {
+	const line = "[==========          ]  50% rebuilding, 10/s, ETA 5s"
+	for columns, want := range map[int]string{0: line + "\n", 80: strings.Repeat("\r"+line+"\x1b[K", 2) + "\n", 4: "\r[==\x1b[K\r[==\x1b[K\n"} {
+		var out bytes.Buffer
+		bar := progressBar{out: &out, columns: columns}
+		for range 2 {
+			bar.update(admin.Status{State: "rebuilding", Applied: 50, Head: 100, Rate: 10, ETA: 5 * time.Second})
+		}
+		if bar.finish(); out.String() != want {
+			t.Errorf("%d columns: got %q, want %q", columns, out.String(), want)
+		}
+	}
+}
