@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/wire"
 )
 
 const (
@@ -63,7 +64,7 @@ func (b *bulkFold[K, S]) Add(ctx context.Context, db pgsql.DB, events []eventsto
 	fixed := int(3*reflect.TypeFor[K]().Size() + reflect.TypeFor[row[S]]().Size() + 3*reflect.TypeFor[int]().Size())
 	for i, at := range places {
 		held.rows[at].state, held.rows[at].gone = p.rows[i].state, p.rows[i].gone
-		size := fixed + heapSize(p.keyAt(i)) + heapSize(p.stateAt(i))
+		size := fixed + wire.HeapSize(p.keyAt(i)) + wire.HeapSize(p.stateAt(i))
 		b.size, b.sizes[at] = b.size+size-b.sizes[at], size
 	}
 	return b.size >= bulkMemory/max(held.c.build.Segments, 1), nil
@@ -129,6 +130,6 @@ func (p *viewPlan[K, S]) copyRows(ctx context.Context, tx pgx.Tx, rows []int) er
 	if err != nil {
 		return err
 	}
-	_, err = tx.Conn().PgConn().CopyFrom(ctx, bytes.NewReader(copyText(append(keys, values...), len(rows))), p.c.table.copy)
+	_, err = tx.Conn().PgConn().CopyFrom(ctx, bytes.NewReader(wire.CopyText(append(keys, values...), len(rows))), p.c.table.copy)
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/wire"
 )
 
 const defaultLimit, maxLimit = 100, 10_000
@@ -58,7 +59,7 @@ func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadO
 	}
 	page := Page[K, S]{Rows: []Row[K, S]{}}
 	var next string
-	err = scanRows(ctx, r, s.clauses, s.args, func(row Row[K, S], cells []cell) bool {
+	err = scanRows(ctx, r, s.clauses, s.args, func(row Row[K, S], cells []wire.Cell) bool {
 		if len(page.Rows) == s.limit {
 			page.Next = next
 		} else if page.Rows = append(page.Rows, row); len(page.Rows) == s.limit {
@@ -97,7 +98,7 @@ func newSearch(t *table, q Query) (s *search, err error) {
 			return nil, err
 		}
 		p := &s.columns[i]
-		switch value, err := p.literal(p.typ, q.Where[name]); {
+		switch value, err := p.Literal(p.typ, q.Where[name]); {
 		case err != nil:
 			return nil, &eventstore.InvalidError{Field: "Where", Value: name, Reason: "has an unusable value", Remedy: err.Error()}
 		case value == nil:
@@ -133,7 +134,7 @@ func orderBy(columns []part, order []int, descending bool) string {
 
 func (s *search) bind(p *part, text string) string {
 	s.args = append(s.args, text)
-	return fmt.Sprintf("$%d::text::%s", len(s.args), p.sql)
+	return fmt.Sprintf("$%d::text::%s", len(s.args), p.SQL)
 }
 
 // after returns the condition for rows that sort after values.
@@ -146,7 +147,7 @@ func (s *search) after(order []int, values []*string) string {
 		beyond = " < "
 	}
 	// An index can seek to a row comparison. It never matches NULL, which is right where NULLs came first.
-	nullsFollow := func(i int) bool { return !s.descending && (s.columns[i].null || s.columns[i].nullable) }
+	nullsFollow := func(i int) bool { return !s.descending && (s.columns[i].null || s.columns[i].Nullable) }
 	if !slices.Contains(values, nil) && !slices.ContainsFunc(order, nullsFollow) {
 		var columns, bounds []string
 		for n, i := range order {
@@ -171,10 +172,10 @@ func (s *search) after(order []int, values []*string) string {
 }
 
 // cursor encodes the sort values of a row.
-func (s *search) cursor(cells []cell) string {
+func (s *search) cursor(cells []wire.Cell) string {
 	values := make([]*string, len(s.order))
 	for n, i := range s.order {
-		values[n] = cells[i].literal()
+		values[n] = cells[i].Literal()
 	}
 	data, _ := json.Marshal(values) // strings always encode
 	return base64.RawURLEncoding.EncodeToString(data) + "." + s.checksum(data)
@@ -191,7 +192,7 @@ func (s *search) parseCursor(cursor string) (values []*string, ok bool) {
 func (s *search) checksum(data []byte) string {
 	text := fmt.Appendf(nil, "%s %t", data, s.descending)
 	for _, i := range s.order {
-		text = fmt.Appendf(text, ",%s %s", s.columns[i].name, s.columns[i].sql)
+		text = fmt.Appendf(text, ",%s %s", s.columns[i].name, s.columns[i].SQL)
 	}
 	return strconv.FormatUint(uint64(crc32.ChecksumIEEE(text)), 36)
 }

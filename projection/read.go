@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/wire"
 )
 
 // ReadOption changes how a view is read.
@@ -98,7 +99,7 @@ func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) ite
 		}
 		more := true
 		if err == nil {
-			err = scanRows(ctx, r, r.own.byKey, nil, func(row Row[K, S], _ []cell) bool {
+			err = scanRows(ctx, r, r.own.byKey, nil, func(row Row[K, S], _ []wire.Cell) bool {
 				more = yield(row, nil)
 				return more
 			})
@@ -110,7 +111,7 @@ func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) ite
 }
 
 // scanRows calls each for the rows that the SQL clauses select, until it returns false.
-func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses string, args []any, each func(Row[K, S], []cell) bool) error {
+func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses string, args []any, each func(Row[K, S], []wire.Cell) bool) error {
 	if _, err := r.locate(ctx, nil); err != nil {
 		return r.failed(err)
 	}

@@ -8,11 +8,12 @@ import (
 	"unicode"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/wire"
 )
 
 // part is one column of a key or a value.
 type part struct {
-	wire
+	wire.Codec
 	name  string       // as written in the tag or derived from the field
 	path  []int        // of the field; nil when the value itself is the column
 	field string       // for errors
@@ -24,13 +25,13 @@ type part struct {
 func partsOf(t reflect.Type, scalar, path string, key bool) ([]part, error) {
 	var parts []part
 	var err error
-	if isScalar(t) {
+	if wire.IsScalar(t) {
 		var p part
 		p, err = partFor(t, scalar, "", path, nil, key)
 		parts = []part{p}
 	} else if parts, err = structParts(t, path, nil, key); err != nil {
-		if w, ok := methodWire(t, path); ok {
-			parts, err = []part{{wire: w, name: scalar, field: path, typ: t}}, nil
+		if w, ok := wire.ForMethods(t, path); ok {
+			parts, err = []part{{Codec: w, name: scalar, field: path, typ: t}}, nil
 		}
 	}
 	if err != nil {
@@ -39,11 +40,11 @@ func partsOf(t reflect.Type, scalar, path string, key bool) ([]part, error) {
 	names := map[string]string{}
 	for _, p := range parts {
 		switch {
-		case key && (p.null || !p.key):
-			return nil, fmt.Errorf("%s: %s cannot be part of a key: use text, an integer, a bool, a time or a UUID", p.field, p.sql)
+		case key && (p.null || !p.Key):
+			return nil, fmt.Errorf("%s: %s cannot be part of a key: use text, an integer, a bool, a time or a UUID", p.field, p.SQL)
 		case names[p.name] != "":
 			return nil, fmt.Errorf("%s and %s are both column %q: give one another db tag", names[p.name], p.field, p.name)
-		case len(p.name) > 63 || p.name == "" || checkText(p.name) != nil:
+		case len(p.name) > 63 || p.name == "" || wire.CheckText(p.name) != nil:
 			return nil, fmt.Errorf("%s: column name %q: want 1 to 63 bytes of text", p.field, p.name)
 		}
 		names[p.name] = p.field
@@ -63,7 +64,7 @@ func structParts(t reflect.Type, path string, at []int, key bool) ([]part, error
 		tag, tagged := f.Tag.Lookup("db")
 		name, option, _ := strings.Cut(tag, ",")
 		switch {
-		case f.Anonymous && !tagged && f.Type.Kind() == reflect.Struct && !isScalar(f.Type):
+		case f.Anonymous && !tagged && f.Type.Kind() == reflect.Struct && !wire.IsScalar(f.Type):
 			inner, err := structParts(f.Type, here, index, key)
 			parts, faults = append(parts, inner...), append(faults, err)
 			continue
@@ -87,12 +88,12 @@ func partFor(t reflect.Type, name, option, path string, index []int, key bool) (
 	if null {
 		t = t.Elem()
 	}
-	w, err := wireFor(t, option, path)
-	if key && !w.key && option == "" && t.Kind() == reflect.Array && t.ConvertibleTo(uuidType) { // as in: type OrderID uuid.UUID
-		w = uuidWire()
+	choose := wire.For
+	if key {
+		choose = wire.ForKey
 	}
-	w.nullable = w.nullable && !key
-	return part{wire: w, name: name, path: index, field: path, null: null, typ: t}, err
+	w, err := choose(t, option, path)
+	return part{Codec: w, name: name, path: index, field: path, null: null, typ: t}, err
 }
 
 func (p *part) quoted() string { return pgsql.Quote(p.name) }
@@ -100,34 +101,34 @@ func (p *part) quoted() string { return pgsql.Quote(p.name) }
 // declaration is the column in CREATE TABLE. Keys compare by bytes, so that their order is the same in every database.
 func (p *part) declaration(key bool) string {
 	switch {
-	case key && p.text:
+	case key && p.Text:
 		return p.quoted() + ` text COLLATE "C" NOT NULL`
-	case p.null || p.nullable:
-		return p.quoted() + " " + p.sql
+	case p.null || p.Nullable:
+		return p.quoted() + " " + p.SQL
 	}
-	return p.quoted() + " " + p.sql + " NOT NULL"
+	return p.quoted() + " " + p.SQL + " NOT NULL"
 }
 
 // selected is the column of table alias in a SELECT, as the type that travels.
 func (p *part) selected(alias string) string {
-	if p.name == "" || p.wire.name == p.sql || p.sql == "boolean" {
+	if p.name == "" || p.Transport == p.SQL || p.SQL == "boolean" {
 		return alias + "." + p.quoted()
 	}
-	return alias + "." + p.quoted() + "::" + p.wire.name
+	return alias + "." + p.quoted() + "::" + p.Transport
 }
 
 // cast makes an expression of the type that travels one of the column's type.
 func (p *part) cast(expr string) string {
-	if p.wire.name == p.sql || p.sql == "boolean" {
+	if p.Transport == p.SQL || p.SQL == "boolean" {
 		return expr
 	}
-	return expr + "::" + p.sql
+	return expr + "::" + p.SQL
 }
 
 // keyCast is cast for a comparison with the primary key of table. The index is used only if the expression has the
 // column's own type, so where that type varies it is taken from the table's row type.
 func (p *part) keyCast(expr, table string) string {
-	if p.formerSQL == "" {
+	if p.FormerSQL == "" {
 		return p.cast(expr)
 	}
 	name := "E'" + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(p.name) + "'"
@@ -148,17 +149,17 @@ func (p *part) in(v reflect.Value) (field reflect.Value, ok bool) {
 	return v.Elem(), true
 }
 
-func (p *part) collect(v reflect.Value, into columnData) error {
+func (p *part) collect(v reflect.Value, into wire.Column) error {
 	field, ok := p.in(v)
 	if !ok {
-		into.addNull()
+		into.AddNull()
 		return nil
 	}
-	return p.named(into.add(field))
+	return p.named(into.Add(field))
 }
 
 // settleIn makes the part's field in v what the table would return. Doc is the field's state from the previous call.
-func (p *part) settleIn(v reflect.Value, doc *docNode) error {
+func (p *part) settleIn(v reflect.Value, doc *wire.DocNode) error {
 	field, ok := p.in(v)
 	if !ok {
 		return nil
@@ -167,36 +168,36 @@ func (p *part) settleIn(v reflect.Value, doc *docNode) error {
 		v = v.FieldByIndex(p.path)
 	}
 	if p.null { // what the pointer points to may be shared with an event
-		v.Set(detached(v))
+		v.Set(wire.Detached(v))
 		field = v.Elem()
 	}
 	var err error
 	switch {
-	case p.document != nil:
-		err = docWalk{}.settle(p.document(), doc, field)
-	case p.settle != nil:
-		if err = p.settle(field); p.nullable && errors.Is(err, errNull) {
-			err = setNull(v)
+	case p.IsDocument():
+		err = p.SettleDocument(doc, field)
+	case p.Settle != nil:
+		if err = p.Settle(field); p.Nullable && errors.Is(err, wire.ErrNull) {
+			err = wire.SetNull(v)
 		}
 	}
 	return p.named(err)
 }
 
-func (p *part) restore(v reflect.Value, c cell) error {
+func (p *part) restore(v reflect.Value, c wire.Cell) error {
 	if p.path != nil {
 		v = v.FieldByIndex(p.path)
 	}
-	if c.isNull() {
-		if !p.null && !p.nullable {
+	if c.IsNull() {
+		if !p.null && !p.Nullable {
 			return p.named(errors.New("the column is NULL"))
 		}
-		return p.named(setNull(v))
+		return p.named(wire.SetNull(v))
 	}
 	if p.null {
 		v.Set(reflect.New(v.Type().Elem()))
 		v = v.Elem()
 	}
-	return p.named(c.store(v))
+	return p.named(c.Store(v))
 }
 
 func (p *part) named(err error) error {

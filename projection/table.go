@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/wire"
 )
 
 // table is where a view's rows are, and every statement on it.
@@ -75,15 +76,15 @@ func (t *table) build() {
 		return strings.Join(out, sep)
 	}
 	quoted := func(_ int, p *part) string { return p.quoted() }
-	arrays := func(i int, p *part) string { return fmt.Sprintf("$%d::%s[]", i+1, p.wire.name) }
+	arrays := func(i int, p *part) string { return fmt.Sprintf("$%d::%s[]", i+1, p.Transport) }
 	alias := func(i int, _ *part) string { return fmt.Sprintf("c%d", i) }
 	sameKey := list(t.keys, " AND ", func(i int, p *part) string {
 		return "x." + p.quoted() + " = " + p.keyCast(fmt.Sprintf("u.c%d", i), t.quoted)
 	})
 
-	t.fingerprint = list(t.keys, ", ", func(_ int, p *part) string { return p.name + " " + cmp.Or(p.formerSQL, p.sql) + " key" })
+	t.fingerprint = list(t.keys, ", ", func(_ int, p *part) string { return p.name + " " + cmp.Or(p.FormerSQL, p.SQL) + " key" })
 	for i := range t.values {
-		t.fingerprint += ", " + t.values[i].name + " " + cmp.Or(t.values[i].formerSQL, t.values[i].sql)
+		t.fingerprint += ", " + t.values[i].name + " " + cmp.Or(t.values[i].FormerSQL, t.values[i].SQL)
 		if t.values[i].null {
 			t.fingerprint += " null"
 		}
@@ -122,7 +123,7 @@ func (t *table) build() {
 
 	t.get = "SELECT " + strings.TrimPrefix(selected("x")+", 1", ", ") + " FROM " + t.quoted + " x WHERE " +
 		list(t.keys, " AND ", func(i int, p *part) string {
-			return "x." + p.quoted() + " = " + p.keyCast(fmt.Sprintf("$%d::%s", i+1, p.wire.name), t.quoted)
+			return "x." + p.quoted() + " = " + p.keyCast(fmt.Sprintf("$%d::%s", i+1, p.Transport), t.quoted)
 		})
 	t.scan = "SELECT " + list(both, ", ", func(_ int, p *part) string { return p.selected("x") }) + " FROM " + t.quoted + " x"
 	t.byKey = " ORDER BY " + list(t.keys, ", ", func(_ int, p *part) string { return "x." + p.quoted() })
@@ -133,14 +134,14 @@ func (t *table) build() {
 func collectAll(parts []part, n int, at func(int) reflect.Value) (args []any, index int, err error) {
 	columns, index, err := encodeAll(parts, n, at)
 	for _, data := range columns {
-		args = append(args, data.values())
+		args = append(args, data.Values())
 	}
 	return args, index, err
 }
 
-func encodeAll(parts []part, n int, at func(int) reflect.Value) (columns []columnData, index int, err error) {
+func encodeAll(parts []part, n int, at func(int) reflect.Value) (columns []wire.Column, index int, err error) {
 	for i := range parts {
-		data := parts[i].newColumn(n)
+		data := parts[i].NewColumn(n)
 		for j := range n {
 			if err := parts[i].collect(at(j), data); err != nil {
 				return nil, j, err
@@ -151,15 +152,15 @@ func encodeAll(parts []part, n int, at func(int) reflect.Value) (columns []colum
 	return columns, 0, nil
 }
 
-func cellsFor(parts []part) (cells []cell, targets []any) {
+func cellsFor(parts []part) (cells []wire.Cell, targets []any) {
 	for i := range parts {
-		c := parts[i].newCell()
-		cells, targets = append(cells, c), append(targets, c.target())
+		c := parts[i].NewCell()
+		cells, targets = append(cells, c), append(targets, c.Target())
 	}
 	return cells, targets
 }
 
-func restoreAll(parts []part, cells []cell, v reflect.Value) error {
+func restoreAll(parts []part, cells []wire.Cell, v reflect.Value) error {
 	for i := range parts {
 		if err := parts[i].restore(v, cells[i]); err != nil {
 			return err
@@ -178,10 +179,10 @@ func settleAll(parts []part, v reflect.Value) error {
 	return nil
 }
 
-// lossy returns why the table should not be created; see wire.lossy.
+// lossy returns why the table should not be created; see wire.Codec.Lossy.
 func (t *table) lossy() (err error) {
 	for _, p := range slices.Concat(t.keys, t.values) {
-		err = errors.Join(err, p.lossy)
+		err = errors.Join(err, p.Lossy)
 	}
 	return err
 }
@@ -194,7 +195,7 @@ func (t *table) narrowColumn(err error) error {
 	}
 	for _, p := range slices.Concat(t.keys, t.values) {
 		// numeric_value_out_of_range, not_null_violation
-		if pg.Code == "22003" && p.formerSQL != "" || pg.Code == "23502" && p.nullable {
+		if pg.Code == "22003" && p.FormerSQL != "" || pg.Code == "23502" && p.Nullable {
 			return fmt.Errorf("projection: a value does not fit table %s: if an earlier release created it, raise the view's Version: %w", t.quoted, err)
 		}
 	}

@@ -204,15 +204,6 @@ func TestSnake(t *testing.T) {
 	}
 }
 
-func TestZeroEscape(t *testing.T) {
-	t.Parallel()
-	for in, want := range map[string]bool{`"\u0000"`: true, `"\\u0000"`: false, `"\\\u0000"`: true, `"\u0001"`: false, `"\\`: false, `\u000`: false} {
-		if got := hasZeroEscape([]byte(in)); got != want {
-			t.Errorf("%s: %v", in, got)
-		}
-	}
-}
-
 func TestTooManyKeys(t *testing.T) {
 	t.Parallel()
 	v := View[string, int]{

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/viewcheck"
+	"github.com/daybook-go/daybook/internal/wire"
 )
 
 // checkMemory limits the rows that a verification holds at a time.
@@ -32,10 +33,10 @@ func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Sourc
 func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {
 	t := viewcheck.Table{Name: c.table.quoted, Upsert: c.table.upsert}
 	for _, p := range c.table.keys {
-		t.Keys = append(t.Keys, viewcheck.Column{Name: p.name, Wire: p.wire.name, Cast: func(e string) string { return p.keyCast(e, t.Name) }})
+		t.Keys = append(t.Keys, viewcheck.Column{Name: p.name, Wire: p.Transport, Cast: func(e string) string { return p.keyCast(e, t.Name) }})
 	}
 	for _, p := range c.table.values {
-		t.Values = append(t.Values, viewcheck.Column{Name: p.name, Wire: p.wire.name, Cast: p.cast})
+		t.Values = append(t.Values, viewcheck.Column{Name: p.name, Wire: p.Transport, Cast: p.cast})
 	}
 	seed := maphash.MakeSeed()
 	return viewcheck.Worker{
@@ -72,7 +73,7 @@ func (r *refolded[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
 	return (&viewPlan[K, S]{c: r.c, keys: []K{key}}).lockKeys(), err
 }
 
-func (r *refolded[K, S]) restoreKey(cells []cell) (key K, err error) {
+func (r *refolded[K, S]) restoreKey(cells []wire.Cell) (key K, err error) {
 	v := reflect.ValueOf(&key).Elem()
 	if err = restoreAll(r.c.table.keys, cells, v); err == nil {
 		err = settleAll(r.c.table.keys, v)

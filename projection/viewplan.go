@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/wire"
 )
 
 // viewPlan is one attempt at a run of events: which keys they touch, and what each event does to them.
@@ -30,18 +31,18 @@ type step[S any] struct {
 
 type row[S any] struct {
 	state  S
-	stored bool      // in the table
-	gone   bool      // after the last event
-	seen   int       // 1 + the last event that touched it
-	steps  int       // folds still to run
-	docs   []docNode // by column
+	stored bool           // in the table
+	gone   bool           // after the last event
+	seen   int            // 1 + the last event that touched it
+	steps  int            // folds still to run
+	docs   []wire.DocNode // by column
 }
 
 // adopt records the documents of a stored row, which are settled already.
 func (r *row[S]) adopt(columns []part) error {
 	for i := range columns {
-		if v, ok := columns[i].in(reflect.ValueOf(&r.state).Elem()); ok && columns[i].document != nil {
-			if err := (docWalk{adopt: true}).settle(columns[i].document(), r.doc(columns, i), v); err != nil {
+		if v, ok := columns[i].in(reflect.ValueOf(&r.state).Elem()); ok && columns[i].IsDocument() {
+			if err := columns[i].AdoptDocument(r.doc(columns, i), v); err != nil {
 				return columns[i].named(err)
 			}
 		}
@@ -59,12 +60,12 @@ func (r *row[S]) settle(columns []part) error {
 	return nil
 }
 
-func (r *row[S]) doc(columns []part, i int) *docNode {
-	if columns[i].document == nil {
+func (r *row[S]) doc(columns []part, i int) *wire.DocNode {
+	if !columns[i].IsDocument() {
 		return nil
 	}
 	if r.docs == nil {
-		r.docs = make([]docNode, len(columns))
+		r.docs = make([]wire.DocNode, len(columns))
 	}
 	return &r.docs[i]
 }

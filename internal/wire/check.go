@@ -1,4 +1,4 @@
-package projection
+package wire
 
 import (
 	"cmp"
@@ -13,7 +13,7 @@ import (
 // jsonCheck describes how encoding/json treats a type.
 type jsonCheck struct {
 	unsupported  error // the type cannot be stored
-	lossy        error // see wire.lossy
+	lossy        error // see Codec.Lossy
 	needsAddress bool  // a marshal method with a pointer receiver is not called
 	seesSyntax   bool  // a value can depend on how the document is spelled
 

@@ -1,4 +1,4 @@
-package projection
+package wire
 
 import (
 	"bytes"
@@ -23,14 +23,14 @@ type sqlValue interface {
 	sql.Scanner
 }
 
-// methodWire stores a type whose fields cannot be stored through its methods, if it has suitable ones.
-func methodWire(t reflect.Type, path string) (w wire, ok bool) {
+// ForMethods stores a type whose fields cannot be stored through its methods, if it has suitable ones.
+func ForMethods(t reflect.Type, path string) (w Codec, ok bool) {
 	switch {
 	case t == reflect.TypeFor[url.URL]():
 		return convertedWire("text", "text", roundtrip.MarshalBinary,
 			func(v reflect.Value) (string, error) {
 				s := v.Addr().Interface().(*url.URL).String()
-				return s, checkText(s)
+				return s, CheckText(s)
 			},
 			func(s string, v reflect.Value) error {
 				if v.Addr().Interface().(*url.URL).UnmarshalBinary([]byte(s)) != nil {
@@ -40,14 +40,14 @@ func methodWire(t reflect.Type, path string) (w wire, ok bool) {
 			}), true
 	case hasTextByAddress(t):
 		w = textWire(t, path, t == bigIntType || isDecimal(t))
-		w.key = false // == may compare pointers in it
+		w.Key = false // == may compare pointers in it
 	default:
 		if w, ok = valuerWire(t); !ok {
 			return w, false
 		}
-		w.lossy = checkPromoted(t, path, roundtrip.Scan)
+		w.Lossy = checkPromoted(t, path, roundtrip.Scan)
 	}
-	return w, w.lossy == nil
+	return w, w.Lossy == nil
 }
 
 func isDecimal(t reflect.Type) bool { return strings.HasSuffix(t.Name(), "Decimal") }
@@ -57,12 +57,12 @@ func hasTextByAddress(t reflect.Type) bool {
 	return p.Implements(textMarshalerType) && p.Implements(textUnmarshalerType) && t != bigFloatType
 }
 
-// convertedWire is a wire for a type that converts itself with the given method. Decode always gets a zero value.
+// convertedWire is a Codec for a type that converts itself with the given method. Decode always gets a zero value.
 func convertedWire[T any](
 	name, sqlType string, method roundtrip.Methods, encode func(reflect.Value) (T, error), decode func(T, reflect.Value) error,
-) wire {
+) Codec {
 	w := wireOf(name, sqlType, encode, func(stored T, v reflect.Value) error { v.SetZero(); return decode(stored, v) })
-	w.settle = func(v reflect.Value) error {
+	w.Settle = func(v reflect.Value) error {
 		stored, err := encode(v)
 		if err != nil {
 			return err
@@ -79,7 +79,7 @@ func convertedWire[T any](
 }
 
 // textWire stores a type with MarshalText and UnmarshalText as text or numeric.
-func textWire(t reflect.Type, path string, numeric bool) wire {
+func textWire(t reflect.Type, path string, numeric bool) Codec {
 	encode := func(v reflect.Value) (string, error) {
 		b, err := v.Addr().Interface().(encoding.TextMarshaler).MarshalText()
 		if err != nil {
@@ -89,7 +89,7 @@ func textWire(t reflect.Type, path string, numeric bool) wire {
 		if numeric {
 			s = plainNumber(s)
 		}
-		return s, checkText(s)
+		return s, CheckText(s)
 	}
 	decode := func(s string, v reflect.Value) error {
 		return v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(s))
@@ -109,12 +109,12 @@ func textWire(t reflect.Type, path string, numeric bool) wire {
 	}
 	w := convertedWire("text", sqlType, roundtrip.UnmarshalText, func(v reflect.Value) (string, error) {
 		if nullable && isNull(v) {
-			return "", errNull
+			return "", ErrNull
 		}
 		return encode(v)
 	}, decode)
-	w.key, w.text, w.nullable = !numeric, !numeric, nullable
-	w.lossy = checkPromoted(t, path, roundtrip.UnmarshalText)
+	w.Key, w.Text, w.Nullable = !numeric, !numeric, nullable
+	w.Lossy = checkPromoted(t, path, roundtrip.UnmarshalText)
 	return w
 }
 
@@ -134,7 +134,7 @@ func succeeds(try func() bool) bool {
 }
 
 // valuerWire chooses the column by what Value returns for the zero value, or else for the first sample that Scan accepts.
-func valuerWire(t reflect.Type) (wire, bool) {
+func valuerWire(t reflect.Type) (Codec, bool) {
 	for _, sample := range []any{nil, "1", uuid.Max.String(), int64(1), 1.5, true, time.Unix(1, 0), []byte("{}")} {
 		probe, ok := reflect.New(t).Interface().(sqlValue)
 		if !ok {
@@ -153,11 +153,11 @@ func valuerWire(t reflect.Type) (wire, bool) {
 		}
 		switch value.(type) {
 		case string:
-			return scannedWire("text", func(s string) (string, error) { return s, checkText(s) }), true
+			return scannedWire("text", func(s string) (string, error) { return s, CheckText(s) }), true
 		case []byte:
 			return scannedWire("bytea", func(b []byte) ([]byte, error) {
 				if b == nil {
-					return nil, errNull
+					return nil, ErrNull
 				}
 				return bytes.Clone(b), nil
 			}), true
@@ -171,13 +171,13 @@ func valuerWire(t reflect.Type) (wire, bool) {
 			return scannedWire("boolean", unchanged[bool]), true
 		}
 	}
-	return wire{}, false
+	return Codec{}, false
 }
 
 func unchanged[T any](v T) (T, error) { return v, nil }
 
 // scannedWire stores a type whose Value returns a T or nil. Stored returns a T as the column holds it.
-func scannedWire[T any](sqlType string, stored func(T) (T, error)) wire {
+func scannedWire[T any](sqlType string, stored func(T) (T, error)) Codec {
 	w := convertedWire(sqlType, sqlType, roundtrip.Scan,
 		func(v reflect.Value) (T, error) {
 			value, err := v.Addr().Interface().(sqlValue).Value()
@@ -186,7 +186,7 @@ func scannedWire[T any](sqlType string, stored func(T) (T, error)) wire {
 			case err != nil:
 				return typed, err
 			case value == nil:
-				return typed, errNull
+				return typed, ErrNull
 			case !ok:
 				return typed, fmt.Errorf("%s.Value returned %T for a %s column: always return %T or nil", v.Type(), value, sqlType, typed)
 			}
@@ -199,12 +199,12 @@ func scannedWire[T any](sqlType string, stored func(T) (T, error)) wire {
 			}
 			return v.Addr().Interface().(sqlValue).Scan(value)
 		})
-	w.nullable = true
+	w.Nullable = true
 	return w
 }
 
-// setNull gives v, a pointer or a nullable type, the value for NULL.
-func setNull(v reflect.Value) error {
+// SetNull gives v, a pointer or a nullable type, the value for NULL.
+func SetNull(v reflect.Value) error {
 	v.SetZero()
 	if scanner, ok := v.Addr().Interface().(sql.Scanner); ok && !isNull(v) {
 		return scanner.Scan(nil)

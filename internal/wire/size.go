@@ -1,12 +1,12 @@
-package projection
+package wire
 
 import (
 	"reflect"
 	"unsafe"
 )
 
-// heapSize estimates the memory that v refers to, without v itself.
-func heapSize(v reflect.Value) int { return new(sizer).of(v) }
+// HeapSize estimates the memory that v refers to, without v itself.
+func HeapSize(v reflect.Value) int { return new(sizer).of(v) }
 
 type sizer struct{ seen map[unsafe.Pointer]bool }
 

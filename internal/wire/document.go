@@ -1,4 +1,4 @@
-package projection
+package wire
 
 import (
 	"errors"
@@ -85,14 +85,27 @@ func (p *docPlan) whole(v reflect.Value) bool {
 	return !p.split || v.Kind() != reflect.Struct && (v.IsNil() || p.omitEmpty && v.Kind() != reflect.Pointer && v.Len() == 0)
 }
 
-// docNode remembers a part of a document as it was last settled. The zero value remembers nothing.
-type docNode struct {
+// DocNode remembers a part of a document as it was last settled. The zero value remembers nothing.
+type DocNode struct {
 	watch roundtrip.Watch
 	// owned is the memory of a slice, map or pointer that only this part refers to. Any other memory may be shared with
 	// an event or another row, and is copied first.
 	owned   unsafe.Pointer
-	parts   []*docNode
-	entries reflect.Value // of a map: its keys to *docNode
+	parts   []*DocNode
+	entries reflect.Value // of a map: its keys to *DocNode
+}
+
+// IsDocument reports whether the column is jsonb.
+func (w *Codec) IsDocument() bool { return w.document != nil }
+
+// SettleDocument is Settle for a document. N is its state from the previous call.
+func (w *Codec) SettleDocument(n *DocNode, v reflect.Value) error {
+	return docWalk{}.settle(w.document(), n, v)
+}
+
+// AdoptDocument records in n a document that is settled already.
+func (w *Codec) AdoptDocument(n *DocNode, v reflect.Value) error {
+	return docWalk{adopt: true}.settle(w.document(), n, v)
 }
 
 // docWalk is one pass over a document.
@@ -101,7 +114,7 @@ type docWalk struct {
 	depth int
 }
 
-func (w docWalk) settle(p *docPlan, n *docNode, v reflect.Value) (err error) {
+func (w docWalk) settle(p *docPlan, n *DocNode, v reflect.Value) (err error) {
 	if n.watch.Unchanged(v) {
 		return nil
 	}
@@ -111,7 +124,7 @@ func (w docWalk) settle(p *docPlan, n *docNode, v reflect.Value) (err error) {
 				return err
 			}
 		}
-		*n = docNode{watch: roundtrip.WatchDeep(v)}
+		*n = DocNode{watch: roundtrip.WatchDeep(v)}
 		return nil
 	}
 	if w.depth++; w.depth > maxDocDepth {
@@ -119,7 +132,7 @@ func (w docWalk) settle(p *docPlan, n *docNode, v reflect.Value) (err error) {
 	}
 	if v.Kind() != reflect.Struct && v.UnsafePointer() != n.owned {
 		if !w.adopt {
-			v.Set(detached(v))
+			v.Set(Detached(v))
 		}
 		n.owned = v.UnsafePointer()
 	}
@@ -144,14 +157,14 @@ func (w docWalk) settle(p *docPlan, n *docNode, v reflect.Value) (err error) {
 }
 
 // part returns child i, which is at most one past the last.
-func (n *docNode) part(i int) *docNode {
+func (n *DocNode) part(i int) *DocNode {
 	if i == len(n.parts) {
-		n.parts = append(n.parts, &docNode{})
+		n.parts = append(n.parts, &DocNode{})
 	}
 	return n.parts[i]
 }
 
-func (w docWalk) elements(p *docPlan, n *docNode, v reflect.Value) error {
+func (w docWalk) elements(p *docPlan, n *DocNode, v reflect.Value) error {
 	count := v.Len()
 	for i := range count {
 		elem, node := v.Index(i), n.part(i)
@@ -164,7 +177,7 @@ func (w docWalk) elements(p *docPlan, n *docNode, v reflect.Value) error {
 		case i+1 < len(n.parts) && n.parts[i+1].watch.Same(elem):
 			n.parts = slices.Delete(n.parts, i, i+1)
 		case i+1 < count && node.watch.Same(v.Index(i+1)):
-			n.parts = slices.Insert(n.parts, i, &docNode{})
+			n.parts = slices.Insert(n.parts, i, &DocNode{})
 		}
 		if err := w.settle(p, n.parts[i], elem); err != nil {
 			return err
@@ -174,11 +187,11 @@ func (w docWalk) elements(p *docPlan, n *docNode, v reflect.Value) error {
 	return nil
 }
 
-func (w docWalk) entries(p *docPlan, n *docNode, v reflect.Value) error {
+func (w docWalk) entries(p *docPlan, n *DocNode, v reflect.Value) error {
 	key, elem := reflect.New(v.Type().Key()).Elem(), reflect.New(p.typ).Elem()
 	// Starting again drops the nodes of deleted keys.
 	if !n.entries.IsValid() || n.entries.Len() > 2*v.Len() {
-		n.entries = reflect.MakeMapWithSize(reflect.MapOf(key.Type(), reflect.TypeFor[*docNode]()), v.Len())
+		n.entries = reflect.MakeMapWithSize(reflect.MapOf(key.Type(), reflect.TypeFor[*DocNode]()), v.Len())
 	}
 	for entry := v.MapRange(); entry.Next(); {
 		key.SetIterKey(entry)
@@ -186,14 +199,14 @@ func (w docWalk) entries(p *docPlan, n *docNode, v reflect.Value) error {
 		found := n.entries.MapIndex(key)
 		if !found.IsValid() {
 			if key.Kind() == reflect.String {
-				if err := checkText(key.String()); err != nil {
+				if err := CheckText(key.String()); err != nil {
 					return fmt.Errorf("map key: %w", err)
 				}
 			}
-			found = reflect.ValueOf(&docNode{})
+			found = reflect.ValueOf(&DocNode{})
 			n.entries.SetMapIndex(key, found)
 		}
-		if node := found.Interface().(*docNode); !node.watch.Unchanged(elem) {
+		if node := found.Interface().(*DocNode); !node.watch.Unchanged(elem) {
 			if err := w.settle(p, node, elem); err != nil {
 				return err
 			}
@@ -203,8 +216,8 @@ func (w docWalk) entries(p *docPlan, n *docNode, v reflect.Value) error {
 	return nil
 }
 
-// detached returns a shallow copy of a slice, map or pointer in new memory.
-func detached(v reflect.Value) reflect.Value {
+// Detached returns a shallow copy of a slice, map or pointer in new memory.
+func Detached(v reflect.Value) reflect.Value {
 	switch v.Kind() {
 	case reflect.Slice:
 		return reflect.AppendSlice(reflect.MakeSlice(v.Type(), 0, min(v.Cap(), 2*v.Len())), v)

@@ -1,4 +1,4 @@
-package projection
+package wire
 
 import (
 	"bytes"
@@ -15,14 +15,14 @@ import (
 )
 
 // jsonWire stores a value as a jsonb document.
-func jsonWire(t reflect.Type, path string) (wire, error) {
+func jsonWire(t reflect.Type, path string) (Codec, error) {
 	c := checkJSON(t, path, false)
 	byAddress := c.needsAddress
 	if byAddress {
 		c = checkJSON(t, path, true)
 	}
 	if c.unsupported != nil {
-		return wire{}, c.unsupported
+		return Codec{}, c.unsupported
 	}
 	w := wireOf("text", "jsonb",
 		func(v reflect.Value) (string, error) {
@@ -30,7 +30,7 @@ func jsonWire(t reflect.Type, path string) (wire, error) {
 			return string(data), err
 		},
 		func(s string, v reflect.Value) error { return decodeJSON([]byte(s), v, c.seesSyntax) })
-	w.lossy = c.lossy
+	w.Lossy = c.lossy
 	w.document = sync.OnceValue(func() *docPlan { return docPlans{}.of(docKey{typ: t, addressable: byAddress}) })
 	return w, nil
 }
@@ -47,7 +47,7 @@ func encodeJSON(v reflect.Value, byAddress bool) ([]byte, error) {
 	if hasZeroEscape(data) {
 		return nil, errors.New("a text in it contains a zero byte, which jsonb cannot store: remove it in the fold")
 	}
-	return data, checkText(string(data))
+	return data, CheckText(string(data))
 }
 
 // decodeJSON replaces v. With canonical set, the result is the same whether or not the data has been through jsonb,
@@ -114,7 +114,7 @@ func plainNumber(s string) string {
 
 // roundTripJSON replaces v by the value that a jsonb column would return for it. It fails when data would be lost.
 func (p *docPlan) roundTripJSON(v reflect.Value) error {
-	if p.verbatim && (v.Kind() != reflect.String || checkText(v.String()) == nil) {
+	if p.verbatim && (v.Kind() != reflect.String || CheckText(v.String()) == nil) {
 		return nil
 	}
 	box := reflect.New(p.box).Elem()

@@ -1,4 +1,4 @@
-package projection
+package wire
 
 import (
 	"encoding"
@@ -32,9 +32,9 @@ func literalOf(pointer any) string {
 	return *pointer.(*string)
 }
 
-func (c *column[T]) literalAt(row int) (string, bool) { return literalOf(&c.all[row]), !c.nulls[row] }
+func (c *column[T]) LiteralAt(row int) (string, bool) { return literalOf(&c.all[row]), !c.nulls[row] }
 
-func (s *scanned[T]) literal() *string {
+func (s *scanned[T]) Literal() *string {
 	if s.value == nil {
 		return nil
 	}
@@ -43,11 +43,11 @@ func (s *scanned[T]) literal() *string {
 
 var copyEscapes = strings.NewReplacer(`\`, `\\`, "\t", `\t`, "\n", `\n`, "\r", `\r`)
 
-// copyText encodes rows in the text format of COPY, which leaves the columns' exact types to the server.
-func copyText(columns []columnData, rows int) (data []byte) {
+// CopyText encodes rows in the text format of COPY, which leaves the columns' exact types to the server.
+func CopyText(columns []Column, rows int) (data []byte) {
 	for row := range rows {
 		for _, c := range columns {
-			if text, ok := c.literalAt(row); ok {
+			if text, ok := c.LiteralAt(row); ok {
 				data = append(data, copyEscapes.Replace(text)...)
 			} else {
 				data = append(data, `\N`...)
@@ -59,8 +59,8 @@ func copyText(columns []columnData, rows int) (data []byte) {
 	return data
 }
 
-// literal converts a user's value to t, the type that w stores, and returns its input text. Nil stands for NULL.
-func (w wire) literal(t reflect.Type, value any) (*string, error) {
+// Literal converts a user's value to t, the type that w stores, and returns its input text. Nil stands for NULL.
+func (w *Codec) Literal(t reflect.Type, value any) (*string, error) {
 	from, to := reflect.Indirect(reflect.ValueOf(value)), reflect.New(t).Elem()
 	if !from.IsValid() {
 		return nil, nil
@@ -68,11 +68,11 @@ func (w wire) literal(t reflect.Type, value any) (*string, error) {
 	if err := convert(from, to); err != nil {
 		return nil, fmt.Errorf("pass a valid %s: %w", t, err)
 	}
-	data := w.newColumn(1)
-	if err := data.add(to); err != nil {
+	data := w.NewColumn(1)
+	if err := data.Add(to); err != nil {
 		return nil, err
 	}
-	if text, ok := data.literalAt(0); ok {
+	if text, ok := data.LiteralAt(0); ok {
 		return &text, nil
 	}
 	return nil, nil

@@ -1,4 +1,4 @@
-package projection
+package wire
 
 import (
 	"encoding"
@@ -25,8 +25,8 @@ var (
 // The driver counts microseconds in 64 bits and would wrap around beyond, without an error.
 const minYear, maxYear = -4712, 294_000
 
-// isScalar reports whether a type is one column although it is a struct or an array.
-func isScalar(t reflect.Type) bool {
+// IsScalar reports whether a type is one column although it is a struct or an array.
+func IsScalar(t reflect.Type) bool {
 	return t == timeType || t == uuidType || hasText(t) || t.Kind() != reflect.Struct
 }
 
@@ -34,19 +34,19 @@ func hasText(t reflect.Type) bool {
 	return t.Implements(textMarshalerType) && reflect.PointerTo(t).Implements(textUnmarshalerType)
 }
 
-// wireFor chooses by the option of the db tag, then by type. path names the field in errors.
-func wireFor(t reflect.Type, option, path string) (wire, error) {
+// For chooses by the option of the db tag, then by type. path names the field in errors.
+func For(t reflect.Type, option, path string) (Codec, error) {
 	switch option {
 	case "":
 	case "numeric":
 		if !hasTextByAddress(t) {
-			return wire{}, fmt.Errorf("%s: numeric needs a type with MarshalText and UnmarshalText, not %s", path, t)
+			return Codec{}, fmt.Errorf("%s: numeric needs a type with MarshalText and UnmarshalText, not %s", path, t)
 		}
 		return textWire(t, path, true), nil
 	case "jsonb":
 		return jsonWire(t, path)
 	default:
-		return wire{}, fmt.Errorf("%s: option %q is unknown: want numeric or jsonb", path, option)
+		return Codec{}, fmt.Errorf("%s: option %q is unknown: want numeric or jsonb", path, option)
 	}
 	switch {
 	case t == timeType:
@@ -62,7 +62,7 @@ func wireFor(t reflect.Type, option, path string) (wire, error) {
 	case reflect.Bool:
 		w := wireOf("bool", "boolean", func(v reflect.Value) (bool, error) { return v.Bool(), nil },
 			func(b bool, v reflect.Value) error { v.SetBool(b); return nil })
-		w.key = true
+		w.Key = true
 		return w, nil
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
 		reflect.Uint8, reflect.Uint16, reflect.Uint32:
@@ -79,24 +79,34 @@ func wireFor(t reflect.Type, option, path string) (wire, error) {
 		fallthrough
 	case reflect.Struct, reflect.Map, reflect.Array:
 		if checkJSON(t, path, false).unsupported != nil {
-			if w, ok := methodWire(t, path); ok {
+			if w, ok := ForMethods(t, path); ok {
 				return w, nil
 			}
 		}
 		return jsonWire(t, path)
 	}
-	return wire{}, fmt.Errorf("%s: %s cannot be stored in a column: use a concrete type, or give it MarshalText and UnmarshalText", path, t)
+	return Codec{}, fmt.Errorf("%s: %s cannot be stored in a column: use a concrete type, or give it MarshalText and UnmarshalText", path, t)
 }
 
-func stringWire() wire {
-	w := wireOf("text", "text", func(v reflect.Value) (string, error) { return v.String(), checkText(v.String()) },
+// ForKey is [For] for a column of a key.
+func ForKey(t reflect.Type, option, path string) (Codec, error) {
+	w, err := For(t, option, path)
+	if !w.Key && option == "" && t.Kind() == reflect.Array && t.ConvertibleTo(uuidType) { // as in: type OrderID uuid.UUID
+		w = uuidWire()
+	}
+	w.Nullable = false
+	return w, err
+}
+
+func stringWire() Codec {
+	w := wireOf("text", "text", func(v reflect.Value) (string, error) { return v.String(), CheckText(v.String()) },
 		func(s string, v reflect.Value) error { v.SetString(s); return nil })
-	w.settle = func(v reflect.Value) error { return checkText(v.String()) }
-	w.key, w.text = true, true
+	w.Settle = func(v reflect.Value) error { return CheckText(v.String()) }
+	w.Key, w.Text = true, true
 	return w
 }
 
-func intWire() wire {
+func intWire() Codec {
 	encode := func(v reflect.Value) (int64, error) {
 		if v.CanInt() {
 			return v.Int(), nil
@@ -114,12 +124,12 @@ func intWire() wire {
 		}
 		return nil
 	})
-	w.key = true
+	w.Key = true
 	return w
 }
 
 // uint64Wire also serves tables that an earlier release created with a bigint column.
-func uint64Wire() wire {
+func uint64Wire() Codec {
 	w := wireOf("text", "numeric(20)", func(v reflect.Value) (string, error) { return strconv.FormatUint(v.Uint(), 10), nil },
 		func(s string, v reflect.Value) error {
 			n, err := strconv.ParseUint(s, 10, v.Type().Bits())
@@ -129,15 +139,15 @@ func uint64Wire() wire {
 			v.SetUint(n)
 			return nil
 		})
-	w.key, w.formerSQL = true, "bigint"
+	w.Key, w.FormerSQL = true, "bigint"
 	return w
 }
 
-func bytesWire() wire {
+func bytesWire() Codec {
 	w := wireOf("bytea", "bytea",
 		func(v reflect.Value) ([]byte, error) { return append([]byte{}, v.Bytes()...), nil }, // never nil: that would be NULL
 		func(b []byte, v reflect.Value) error { v.SetBytes(b); return nil })
-	w.settle = func(v reflect.Value) error {
+	w.Settle = func(v reflect.Value) error {
 		v.SetBytes(append([]byte{}, v.Bytes()...)) // the bytes may be shared with an event or another row
 		return nil
 	}
@@ -152,26 +162,26 @@ func storedTime(t time.Time) (time.Time, error) {
 	return t, nil
 }
 
-func timeWire() wire {
+func timeWire() Codec {
 	settled := func(v reflect.Value) (time.Time, error) { return storedTime(v.Interface().(time.Time)) }
 	w := wireOf("timestamptz", "timestamptz", settled,
 		func(t time.Time, v reflect.Value) error { v.Set(reflect.ValueOf(t.UTC())); return nil })
-	w.settle = func(v reflect.Value) error {
+	w.Settle = func(v reflect.Value) error {
 		t, err := settled(v)
 		v.Set(reflect.ValueOf(t))
 		return err
 	}
-	w.key = true
+	w.Key = true
 	return w
 }
 
-func uuidWire() wire {
+func uuidWire() Codec {
 	w := wireOf("text", "uuid", func(v reflect.Value) (string, error) { return uuid.UUID(v.Bytes()).String(), nil },
 		func(s string, v reflect.Value) error {
 			id, err := uuid.Parse(s)
 			copy(v.Bytes(), id[:])
 			return err
 		})
-	w.key = true
+	w.Key = true
 	return w
 }
