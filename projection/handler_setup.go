@@ -59,7 +59,8 @@ func (d *definition) runSetup(ctx context.Context, tx pgx.Tx, b versions.Build) 
 			}
 		}
 	}
-	if len(d.tables) > 0 {
+	mayShare := func(o versions.Build) bool { return !o.IsView() && len(o.Tables) == 0 && !o.Overwritten }
+	if len(d.tables) > 0 && !slices.ContainsFunc(others, mayShare) {
 		claimed = nil
 	}
 	return claimed, overwrites, err

@@ -59,10 +59,10 @@ func collision(conn *pgconn.PgConn) []Table {
 
 func (g *Guard) allow(ctx context.Context, table Table, replaying bool) error {
 	b := g.Build
-	if len(b.Tables) > 0 {
-		if table.Schema == b.Storage() {
-			return nil
-		}
+	if len(b.Tables) > 0 && table.Schema == b.Storage() {
+		return nil
+	}
+	if len(b.Tables) > 0 && replaying {
 		return consumer.Stop(fmt.Errorf("projection: %s would replay events into %s, outside its own tables: "+
 			"create that table in Setup and write it without a schema name, or skip the write while projection.Replaying", b.Ref, table))
 	}

@@ -15,7 +15,7 @@ import (
 // ErrTableInUse is returned by [Claim] for a table that replay must not write to.
 var ErrTableInUse = errors.New("it may hold the rows of another version")
 
-// Claim lets a handler projection without Tables write a table that its Setup neither created nor cleared. The name is
+// Claim lets a handler projection write a table that its Setup neither created nor cleared. The name is
 // quoted and qualified. Versions that may write the same table are overwritten.
 func Claim(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref, table string, mustBeEmpty bool) error {
 	// One attempt only: the caller's open transaction may be what blocks it.
