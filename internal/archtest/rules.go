@@ -42,7 +42,7 @@ type rule struct {
 }
 
 // basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/roundtrip", "internal/safetext"}
+var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext"}
 
 // library is every package except the commands and examples.
 var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
@@ -72,14 +72,19 @@ var rules = []rule{
 	{pkg: "aggregate/admission", may: []string{"eventstore"}, foreign: [][]string{limiters}},
 
 	// PostgreSQL.
-	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/logtail", "internal/registry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/eventrows", "internal/logtail", "internal/registry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "eventstore/postgres/internal/...", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/bulk", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/registry", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/service", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry"}, foreign: [][]string{pgx, small}},
 	{pkg: "internal/parking", may: []string{"eventstore", "internal/registry", "internal/retry"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/consumer", may: runtimeAnd("internal/logtail", "internal/owner"), foreign: [][]string{ids, pgx, small}},
-	{pkg: "projection", may: runtimeAnd(), foreign: [][]string{ids, pgx, small, codecs}},
+	{pkg: "internal/eventrows", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
+	{pkg: "internal/versions", may: []string{"eventstore", "internal/eventrows", "internal/parking", "internal/registry"}, foreign: [][]string{ids, pgx}},
+	{pkg: "internal/handlertx", may: runtimeAnd("internal/versions"), foreign: [][]string{pgx}},
+	{pkg: "internal/viewcheck", may: runtimeAnd("internal/eventrows", "internal/versions"), foreign: [][]string{ids, pgx, small}},
+	{pkg: "projection/admin", may: []string{"eventstore", "internal/registry", "internal/service", "internal/versions", "internal/viewcheck"}, foreign: [][]string{ids, pgx}},
+	{pkg: "projection", may: runtimeAnd("internal/handlertx", "internal/versions", "internal/viewcheck"), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "internal/flow", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids}},
 	{pkg: "internal/timers", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "saga", may: runtimeAnd("internal/flow", "internal/timers", "saga/admin", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
@@ -130,6 +135,7 @@ var rules = []rule{
 	{pkg: "internal/keydetail"},
 	{pkg: "internal/pagesize", may: []string{"eventstore"}},
 	{pkg: "internal/pgsql", foreign: [][]string{pgx}},
+	{pkg: "internal/replay"},
 	{pkg: "internal/roundtrip"},
 	{pkg: "internal/valuetest"},
 	{pkg: "internal/owner"},

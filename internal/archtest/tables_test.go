@@ -23,23 +23,32 @@ var tableRules = map[string]tableRule{
 	"eventstore/postgres": {
 		owns:  "epochs events migrations outbox outbox_topics outcome_turn outcomes outcomes_0 outcomes_1 ranges snapshots store stream_snapshots streams",
 		reads: "consumers outbox_tails parked segments subscribers",
-		calls: "declare_lost", // the first step of cleaning the outbox
+		calls: "declare_lost queue_inline", // the first step of cleaning the outbox; a trigger on events
 	},
 	"internal/consumer": {
 		owns:  "members",
 		reads: "checkpoints consumers segments",
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
+	"internal/handlertx": {reads: "consumers"},
 	"internal/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",
 	},
 	"internal/registry": {
 		owns:  "checkpoints consumers segments",
-		reads: "redrives store",
+		reads: "parked redrives store",
 	},
 	"internal/release/bank": {reads: "letters sagas timers"},
 	"internal/timers":       {owns: "timers"},
+	"internal/versions": {
+		owns:  "projection_pending projection_versions",
+		reads: "consumers events letters outbox parked projection_checks segments store subscribers",
+	},
+	"internal/viewcheck": {
+		owns:  "projection_checks",
+		reads: "events letters projection_pending subscribers",
+	},
 	"outbox": {
 		owns:    "outbox_tails subscribers",
 		reads:   "consumers letters outbox outbox_topics segments store",
@@ -54,8 +63,9 @@ var tableRules = map[string]tableRule{
 		owns:  "inbox_versions",
 		reads: "held",
 	},
-	"projection": {reads: "checkpoints consumers events letters outbox parked segments store streams"},
-	"saga/admin": {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
+	"projection":       {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
+	"projection/admin": {reads: "events"},
+	"saga/admin":       {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
 	"saga/internal/store": {
 		owns:  "saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas",
 		reads: "consumers events letters parked segments timers",
