@@ -32,7 +32,7 @@ func build(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, next 
 
 // endregion
 
-// The steps of the rebuild guide: a reader of its own SQL view sees complete data after each one.
+// A switchover by hand: a reader of its own SQL view sees complete data after each one.
 func TestRebuildBesideTheOldVersion(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -57,7 +57,6 @@ func TestRebuildBesideTheOldVersion(t *testing.T) {
 
 func TestHandlerProjection(t *testing.T) {
 	t.Parallel()
-	// region handlers
 	deposits := projection.Projection{
 		Name: "deposits", Version: 1, Events: Events,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
@@ -71,7 +70,6 @@ func TestHandlerProjection(t *testing.T) {
 			}),
 		},
 	}
-	// endregion
 	pool, store := afterRun(t)
 	check(t, build(t.Context(), pool, store, deposits))
 	deposits.Version = 2
