@@ -44,6 +44,11 @@
 //	reply, err := app.Send(ctx, "ada", Deposit{Cents: 100})
 //	row, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(reply.Token))
 //
+// # Change a read model
+//
+// Raise its Version and deploy. The new version is built from the log beside the old one, and readers switch to it when
+// it has caught up.
+//
 // # Test it
 //
 // [github.com/daybook-go/daybook/daybooktest] runs the same wiring on a throw-away database.
@@ -65,6 +70,7 @@
 //   - [github.com/daybook-go/daybook/aggregate/commandhttp]: commands over HTTP.
 //   - [github.com/daybook-go/daybook/snapshot]: snapshots of long streams.
 //   - [github.com/daybook-go/daybook/projection]: read models.
+//   - [github.com/daybook-go/daybook/projection/admin]: rebuilding, rolling back and verifying read models.
 //   - [github.com/daybook-go/daybook/outbox]: publishing to brokers, and subscriptions. Its subpackages jetstream,
 //     kafka, rabbitmq, redisstream and sqlqueue are the brokers.
 //   - [github.com/daybook-go/daybook/outbox/inbox]: idempotent consumers in other services.
@@ -73,7 +79,8 @@
 //   - [github.com/daybook-go/daybook/saga]: processes with compensation, and delayed commands.
 //   - [github.com/daybook-go/daybook/saga/admin]: inspecting and repairing saga instances.
 //   - [github.com/daybook-go/daybook/saga/schedule]: cron jobs.
-//   - [github.com/daybook-go/daybook/cmd/daybook]: migrate, grants, status, check, epoch, deadletter and saga commands.
+//   - [github.com/daybook-go/daybook/cmd/daybook]: migrate, grants, status, check, epoch, projection, deadletter and
+//     saga commands.
 //
 // Further test helpers are in aggregatetest, projectiontest, sagatest and postgrestest.
 //
