@@ -1,13 +1,16 @@
 # Every target calls `go run ./cmd/dev`, which works without make as well.
 
 .DEFAULT_GOAL := help
-.PHONY: run run-checkout test torture race integration lint fuzz figures stop help
+.PHONY: run run-checkout run-orders test torture race integration lint fuzz figures stop help
 
 run: ## import the example ledger and print its balances
 	go run ./cmd/dev run
 
 run-checkout: ## let sagas bring 2,000 orders to their ends; ARGS="-chaos -seed 7 -orders 500", or a file
 	go run ./cmd/dev checkout $(ARGS)
+
+run-orders: ## import a small order log, rebuild its read models and print the report
+	go run ./cmd/dev orders
 
 test: ## the quick tests of every package, on real PostgreSQL; ARGS="-run X ./eventstore/..."
 	go run ./cmd/dev test -- $(ARGS)

@@ -3,6 +3,7 @@
 //
 //	go run ./cmd/dev run               import the example ledger and print its balances
 //	go run ./cmd/dev checkout [ARGS]   let sagas bring orders to their ends, and add everything up
+//	go run ./cmd/dev orders            import a small order log, rebuild its read models and print the report
 //	go run ./cmd/dev test [-- ARGS]    the quick tests, ARGS go to go test
 //	go run ./cmd/dev torture [-- ARGS] all tests, with the race detector
 //	go run ./cmd/dev integration       the tests with real brokers, PgBouncer and a standby
@@ -59,7 +60,8 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	root.SetArgs(args)
 	root.SetOut(out)
 	root.SetErr(errOut)
-	root.AddCommand(d.runCommand(), d.checkoutCommand(), d.testCommand(), d.tortureCommand(), d.integrationCommand(), d.stopCommand(), d.urlCommand(), d.lintCommand(), d.fuzzCommand(), d.figuresCommand())
+	root.AddCommand(d.runCommand(), d.checkoutCommand(), d.ordersCommand(),
+		d.testCommand(), d.tortureCommand(), d.integrationCommand(), d.stopCommand(), d.urlCommand(), d.lintCommand(), d.fuzzCommand(), d.figuresCommand())
 
 	err := root.ExecuteContext(ctx)
 	var exit *exitError

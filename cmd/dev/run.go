@@ -28,7 +28,7 @@ that is kept: it stays when the command ends, and the next command uses it
 again. "dev stop" stops it; its data stays.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return d.onServer(cmd.Context(), "go", "run", "./examples/ledger", "import", journal) // which ends with the balances
+			return d.onServer(cmd.Context(), []string{"go", "run", "./examples/ledger", "import", journal}) // which ends with the balances
 		},
 	}
 }
@@ -44,7 +44,22 @@ With -chaos the workers are killed at random meanwhile.
 The arguments are those of examples/checkout. The database is that of "dev run".`,
 		DisableFlagParsing: true, // the program has its own
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return d.onServer(cmd.Context(), append([]string{"go", "run", "./examples/checkout"}, absolute(args)...)...)
+			return d.onServer(cmd.Context(), append([]string{"go", "run", "./examples/checkout"}, absolute(args)...))
+		},
+	}
+}
+
+func (d *dev) ordersCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "orders",
+		Short: "Import a small order log, rebuild its read models and print the report",
+		Args:  cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			// A separate schema keeps the sample out of the reports on the user's own files.
+			orders := func(args ...string) []string {
+				return append([]string{"go", "run", "./examples/orders", "--schema", "orders_sample"}, args...)
+			}
+			return d.onServer(cmd.Context(), orders("import", "examples/orders/testdata/orders.csv"), orders("rebuild"), orders("report"))
 		},
 	}
 }
@@ -64,7 +79,7 @@ func absolute(args []string) []string {
 }
 
 // onServer runs an example on the server that is kept, and says which that is.
-func (d *dev) onServer(ctx context.Context, argv ...string) error {
+func (d *dev) onServer(ctx context.Context, commands ...[]string) error {
 	sources := append(pgserver.RunSources(),
 		pgserver.SystemPackages(d.out, pgserver.Kept(pgserver.KeptOptions{})))
 	found, err := pgserver.Find(ctx, sources...)
@@ -74,7 +89,12 @@ func (d *dev) onServer(ctx context.Context, argv ...string) error {
 	defer found.Close()
 	fmt.Fprintln(d.out, found)
 	env := []string{pgserver.RunVariable + "=" + found.URL(), pgserver.AnnouncedVariable + "=1"}
-	return d.command(ctx, ".", env, argv...)
+	for _, argv := range commands {
+		if err := d.command(ctx, ".", env, argv...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (d *dev) stopCommand() *cobra.Command {

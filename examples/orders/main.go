@@ -1,0 +1,152 @@
+// Orders replays an order log as commands on orders, items and packages, and reports from read models that can be
+// rebuilt while they are in use.
+//
+//	go run ./examples/orders import examples/orders/testdata/orders.csv
+//	go run ./examples/orders rebuild
+//	go run ./examples/orders report --before 2025-03-15T00:00:00Z -o json
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/examples/internal/database"
+	"github.com/daybook-go/daybook/internal/pgserver"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := new(program).command().ExecuteContext(ctx)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "orders:", err)
+		os.Exit(1)
+	}
+}
+
+// program is one call of the command line.
+type program struct {
+	schema, before, output string // flags
+
+	// Only tests set these.
+	url      string
+	observer eventstore.Observer
+}
+
+func (p *program) command() *cobra.Command {
+	root := &cobra.Command{
+		Use: "orders", SilenceErrors: true, SilenceUsage: true,
+		Long: "Import an order log and report on it.\n\nDAYBOOK_DATABASE_URL names the database. Without it, a local server is started.",
+	}
+	root.CompletionOptions.HiddenDefaultCmd = true
+	root.PersistentFlags().StringVar(&p.schema, "schema", defaultSchema, "PostgreSQL schema of the event store")
+	report := &cobra.Command{Use: "report", Short: "Print totals", Args: cobra.NoArgs, RunE: p.report}
+	report.Flags().StringVar(&p.before, "before", "", "count only events before this RFC 3339 time")
+	report.Flags().StringVarP(&p.output, "output", "o", "text", "text or json")
+	root.AddCommand(report,
+		&cobra.Command{Use: "import FILE", Short: "Replay a CSV order log", RunE: p.importFile},
+		&cobra.Command{Use: "rebuild", Short: "Rebuild the read models", Args: cobra.NoArgs, RunE: p.rebuild},
+		&cobra.Command{Use: "work", Short: "Run the projection workers until interrupted", Args: cobra.NoArgs, RunE: p.work})
+	return root
+}
+
+// run runs the projection workers until task returns.
+func (p *program) run(cmd *cobra.Command, task func(context.Context, *shop) error) error {
+	ctx := cmd.Context()
+	if p.url == "" {
+		url, release, err := pgserver.ForRun(ctx, cmd.ErrOrStderr())
+		if err != nil {
+			return err
+		}
+		defer release()
+		p.url = url
+	}
+	pool, err := database.Connect(ctx, p.url, nil)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	s := newShop(pool, daybook.Config{
+		Schema: cmp.Or(p.schema, defaultSchema), Roles: []daybook.Role{daybook.Projections}, Observer: p.observer,
+		Lease:  3 * time.Second, // the wait of the next command if this one is killed
+		Logger: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelWarn})),
+	})
+	if err := s.app.Migrate(ctx); err != nil { // in production, a deployment step
+		return err
+	}
+	return s.app.Run(ctx, func(ctx context.Context) error { return task(ctx, s) })
+}
+
+func (p *program) importFile(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 {
+		return fmt.Errorf("import takes one file, not %d: use orders import FILE", len(args))
+	}
+	file, err := os.Open(args[0])
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	commands, err := readLog(file)
+	if err != nil {
+		return fmt.Errorf("%s: %w (nothing was imported)", file.Name(), err)
+	}
+	return p.run(cmd, func(ctx context.Context, s *shop) error {
+		imported, err := s.replay(ctx, commands)
+		if err != nil {
+			return fmt.Errorf("%s: %w (stopped after %d new rows; the next import skips them)", file.Name(), err, imported)
+		}
+		fmt.Fprintf(cmd.OutOrStdout(), "%d rows imported, %d already present\n", imported, len(commands)-imported)
+		return s.app.WaitIdle(ctx)
+	})
+}
+
+func (p *program) report(cmd *cobra.Command, _ []string) error {
+	if p.output != "text" && p.output != "json" {
+		return fmt.Errorf("--output %q is unknown: use text or json", p.output)
+	}
+	include := func(time.Time) bool { return true }
+	if cmd.Flags().Changed("before") {
+		limit, err := time.Parse(time.RFC3339, p.before)
+		if err != nil {
+			return fmt.Errorf("--before %q is not an RFC 3339 time: write it as 2025-03-15T00:00:00Z", p.before)
+		}
+		include = func(t time.Time) bool { return t.Before(limit) }
+	}
+	return p.run(cmd, func(ctx context.Context, s *shop) error {
+		totals, err := s.report(ctx, include)
+		if err != nil {
+			return err
+		}
+		if p.output == "json" {
+			return json.NewEncoder(cmd.OutOrStdout()).Encode(totals)
+		}
+		for _, name := range slices.Sorted(maps.Keys(totals)) {
+			fmt.Fprintf(cmd.OutOrStdout(), "%-24s %12v\n", name, totals[name])
+		}
+		return nil
+	})
+}
+
+func (p *program) rebuild(cmd *cobra.Command, _ []string) error {
+	return p.run(cmd, func(ctx context.Context, s *shop) error { return s.rebuild(ctx, cmd.OutOrStdout()) })
+}
+
+func (p *program) work(cmd *cobra.Command, _ []string) error {
+	return p.run(cmd, func(ctx context.Context, _ *shop) error {
+		<-ctx.Done()
+		return nil
+	})
+}

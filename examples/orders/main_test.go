@@ -1,0 +1,156 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+)
+
+const sample = "testdata/orders.csv"
+
+func TestMain(m *testing.M) {
+	livetest.RunChild(func(ctx context.Context, w livetest.Worker) error {
+		cmd := (&program{url: w.Pool.Config().ConnString(), observer: crashPoints{reach: livetest.Reaching(w.At)}}).command()
+		cmd.SetArgs(strings.SplitN(w.Role, " ", 2))
+		return cmd.ExecuteContext(ctx)
+	})
+	os.Exit(m.Run())
+}
+
+type crashPoints struct {
+	eventstore.NopObserver
+	reach func(point string)
+}
+
+func (c crashPoints) ObserveAppend(eventstore.AppendObservation) { c.reach("append") }
+
+func (c crashPoints) ObserveBatch(b eventstore.BatchObservation) {
+	if b.Version < 0 { // the copy that a rebuild fills
+		c.reach("replay")
+	}
+}
+
+// cli runs commands on one database.
+type cli struct {
+	t    *testing.T
+	pool *pgxpool.Pool
+}
+
+func (c cli) try(args ...string) (string, error) {
+	var out strings.Builder
+	cmd := (&program{url: postgrestest.URL(c.pool)}).command()
+	cmd.SetArgs(args)
+	cmd.SetOut(&out)
+	err := cmd.ExecuteContext(c.t.Context())
+	return out.String(), err
+}
+
+func (c cli) run(args ...string) string {
+	c.t.Helper()
+	out, err := c.try(args...)
+	livetest.Check(c.t, err)
+	return out
+}
+
+func (c cli) killAt(point, command string) {
+	c.t.Helper()
+	p := livetest.Spawn(c.t, livetest.Child{DB: c.pool, Role: command, At: point + ":kill"})
+	p.Says("at ")
+	p.Dies()
+}
+
+// checkReports compares the reports with the expected states that lie next to the log.
+func (c cli) checkReports(log string) {
+	c.t.Helper()
+	data, err := os.ReadFile(strings.TrimSuffix(log, ".csv") + "-expected.json")
+	livetest.Check(c.t, err)
+	var want map[string]any
+	livetest.Check(c.t, json.Unmarshal(data, &want))
+	for state := range want {
+		args := []string{"report", "-o", "json"}
+		if limit, ok := strings.CutPrefix(state, "before "); ok {
+			args = append(args, "--before", limit)
+		}
+		var got any
+		livetest.Check(c.t, json.Unmarshal([]byte(c.run(args...)), &got))
+		if diff := cmp.Diff(want[state], got); diff != "" {
+			c.t.Errorf("%s (-want +got):\n%s", state, diff)
+		}
+	}
+}
+
+func writeLog(t *testing.T, rows string) string {
+	path := filepath.Join(t.TempDir(), "log.csv")
+	livetest.Check(t, os.WriteFile(path, []byte(header+rows), 0o600))
+	return path
+}
+
+func wantText(t *testing.T, got any, want string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(got), want) {
+		t.Errorf("got %v, want %q", got, want)
+	}
+}
+
+func TestRepeatedImportDoublesNothing(t *testing.T) {
+	t.Parallel()
+	c := cli{t, postgrestest.New(t)}
+	wantText(t, c.run("import", sample), "200 rows imported, 0 already present")
+	wantText(t, c.run("import", sample), "0 rows imported, 200 already present")
+	c.checkReports(sample)
+}
+
+func TestSecondFileWithTheSameEventIDs(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	c := cli{t, postgrestest.New(t)}
+	c.run("import", writeLog(t, placed+"2,payment reminder,2025-03-02 09:00:00Z,,7,,\n"))
+	otherPrice := strings.Replace(placed, "1250.5", "3", 1)
+	for row, want := range map[string]string{
+		otherPrice:                                     `order "7": item "a": event "1" was imported with other values`,
+		"2,pay order,2025-03-02 09:00:00Z,,7,,":        `order "7": event "2" was imported with other values`,
+		"3,payment reminder,2025-03-02 09:00:00Z,,7,,": `order "7": "payment reminder" already happened in event "2"`,
+		"3,place order,2025-03-02 09:00:00Z,c,7,,1":    `order "7": "place order" already happened in event "1"`,
+		"3,pay order,2025-02-01 09:00:00Z,,7,,":        `order "7": "pay order" needs an earlier "place order"`,
+		"3,create package,2025-03-02 09:00:00Z,a,,p,":  `package "p": item "a": "create package" needs an earlier "pick item"`,
+	} {
+		_, err := c.try("import", writeLog(t, row))
+		wantText(t, err, "log.csv: line 2: "+want)
+	}
+	c.run("import", writeLog(t, "1,place order,2025-04-01 09:00:00Z,c,8,,10"))
+	c.run("import", writeLog(t, otherPrice), "--schema", "other")
+	wantText(t, c.run("report"), " 1260.50\n")
+	wantText(t, c.run("report", "--before", "2025-04-01T11:00:00+02:00"), " 1250.50\n")
+	wantText(t, c.run("report", "--schema", "other"), " 3.00\n")
+}
+
+func TestReportsSurviveKillsAndRebuild(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	log := sample
+	if dir := os.Getenv("DAYBOOK_ACCEPTANCE_DATA"); dir != "" {
+		log = filepath.Join(dir, "order-log.csv")
+	}
+	t.Log("importing", log)
+	c := cli{t, postgrestest.New(t)}
+	c.killAt("append:2", "import "+log)
+	wantText(t, c.run("import", log), fmt.Sprintf(", %d already present", 2*batchSize))
+	c.checkReports(log)
+	c.killAt("replay:1", "rebuild")
+	c.checkReports(log)
+	livetest.Exec(t, c.pool, "UPDATE readmodels.sales_orders_v1 SET price = 0; DELETE FROM readmodels.sales_activity_v1")
+	c.run("rebuild")
+	c.checkReports(log)
+}
