@@ -1,0 +1,178 @@
+package projection
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/outbox"
+)
+
+func TestBrokerSourceRebuildsAndSwitches(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for _, from := range []string{"outbox", "log"} {
+		t.Run(from, func(t *testing.T) {
+			t.Parallel()
+			v1, v2 := counts("brokered"), counts("brokered")
+			v2.Version = 2
+			f := newStreamWorld(t, v1).traffic()
+			var cfg outbox.SubscriptionConfig
+			if from == "log" {
+				cfg.CatchUp = f.store.Log()
+			}
+			f.run(f.relay(f.channel, outbox.Config{}))
+			f.follow(f.subscription(f.channel, cfg), Config{}, v1)
+			f.append(40)
+			f.install(v2)
+			second := f.subscription(f.channel, cfg)
+			f.run(f.reader(second, Config{BatchSize: 7}, v2))
+			f.append(40)
+			f.untilSwitched(v2)
+			f.following(second)
+
+			f.exec("UPDATE readmodels.brokered_v2 SET sum = sum + 1")
+			livetest.Check(t, versions.Rebuild(t.Context(), f.pool, "daybook", v2.Name))
+			f.append(40)
+			f.untilSwitched(v2)
+			f.append(10)
+			f.wait(f.token, v1, v2)
+			f.checkRows(v1)
+			f.checkRows(v2)
+		})
+	}
+}
+
+func TestBrokerSourceWithACleanedTopicKeepsTheActiveVersion(t *testing.T) {
+	t.Parallel()
+	v1, v2 := counts("cleaned"), counts("cleaned")
+	v2.Version = 2
+	f := newStreamWorld(t, v1).traffic()
+	f.append(10)
+	source := f.subscription(f.channel, outbox.SubscriptionConfig{})
+	livetest.Check(t, f.reader(source, Config{}, v1).CatchUp(t.Context(), f.token))
+	f.exec("INSERT INTO daybook.outbox_topics (topic, cleaned) VALUES ($1, $2) ON CONFLICT (topic) DO UPDATE SET cleaned = $2", topicAll, f.head())
+	f.install(v2)
+	stopped := mustBe[*StoppedError](t, f.reader(source, Config{}, v2).CatchUp(t.Context(), f.token))
+	if !strings.Contains(stopped.Reason, "CatchUp") || f.storedBuild(v1).Role != versions.Active {
+		t.Errorf("version 1 is %s after: %v", f.storedBuild(v1).Role, stopped)
+	}
+	f.checkRows(v2)
+}
+
+// replayLog records each event, and whether it was replayed.
+func replayLog(version int) Projection {
+	return Projection{
+		Name: "replay_log", Version: version, Events: testEvents, Tables: []string{"replay_log"},
+		Setup: func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, "CREATE TABLE replay_log (n bigint PRIMARY KEY, replayed boolean)")
+			return err
+		},
+		Handlers: []Handler{Handle(func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
+			Queue(ctx, "INSERT INTO replay_log VALUES ($1, $2)", e.Payload.N, Replaying(ctx))
+			return nil
+		})},
+	}
+}
+
+func TestBrokerSourceAtHeadLeavesNoGapInARebuild(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	view := counts("recent")
+	w := newStreamWorld(t, view, replayLog(1))
+	source := w.subscription(w.channel, outbox.SubscriptionConfig{StartAt: outbox.AtHead})
+	for _, n := range []int64{1, 10} { // the first is before the start
+		livetest.Check(t, w.reader(source, Config{}, view, replayLog(1)).CatchUp(t.Context(), w.append("a", added{n})))
+	}
+	token := w.append("a", added{100})
+	w.install(replayLog(2))
+	livetest.Check(t, versions.Rebuild(t.Context(), w.pool, "daybook", view.Name))
+	w.run(w.reader(source, Config{}, view, replayLog(2)))
+	w.untilSwitched(view)
+	w.wait(token, view, replayLog(2))
+	live := ask[[]int64](w.world, "SELECT array_agg(n) FROM readmodels.replay_log WHERE NOT replayed")
+	if sum := rowsOf(w.world, view)["a"].Sum; sum != 110 || !slices.Equal(live, []int64{100}) {
+		t.Errorf("the view has %d and version 2 ran %v live, want 110 and [100]", sum, live)
+	}
+}
+
+func TestSegmentedPredecessorEndsReplayPerPartition(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	v1, v2 := replayLog(1), replayLog(2)
+	v1.Segments, v2.Segments = 6, 2
+	f := newStreamWorld(t, v1).traffic()
+	f.append(20)
+	livetest.Check(t, f.runner(Config{}, v1).CatchUp(t.Context(), f.token))
+	f.append(40)
+	f.exec("UPDATE daybook.segments SET owner = 'slow', expires_at = now() + interval '1 hour' WHERE segment % 2 = 0")
+	stop := f.start(f.runner(Config{}, v1))
+	livetest.Until(t, f.pool, "half of the segments advance", "SELECT min(floor) >= $1 FROM daybook.segments WHERE segment % 2 = 1", f.head())
+	stop()
+	f.install(v2)
+	livetest.Check(t, f.runner(Config{BatchSize: 7}, v2).CatchUp(t.Context(), f.token))
+	want := ask[[]int64](f.world, "SELECT array_agg(n ORDER BY n) FROM replay_log_v1.replay_log")
+	got := ask[[]int64](f.world, "SELECT array_agg(n ORDER BY n) FROM readmodels.replay_log WHERE replayed")
+	if all := ask[int](f.world, "SELECT count(*) FROM readmodels.replay_log"); all != 60 || !slices.Equal(got, want) || len(want) <= 20 || len(want) == 60 {
+		t.Errorf("%d events, replayed %v, want 60 and %v", all, got, want)
+	}
+}
+
+func TestCatchUpMakesANewVersionReadable(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	first, second := w.append("a", added{1}), w.append("a", added{10})
+	w.append("a", added{100})
+	view := counts("stepwise")
+	for i, step := range []struct {
+		to       eventstore.Token
+		own, sql int64
+	}{{first, 1, 1}, {second, 11, 11}, {first, 1, 11}} { // the last is behind the active version
+		view.Version = i + 1
+		w.install(view)
+		livetest.Check(t, w.runner(Config{}, view).CatchUp(t.Context(), step.to))
+		if own, sql := rowsOf(w, view)["a"].Sum, ask[int64](w, "SELECT sum FROM readmodels.stepwise"); own != step.own || sql != step.sql {
+			t.Errorf("version %d reads %d and SQL %d, want %d and %d", view.Version, own, sql, step.own, step.sql)
+		}
+	}
+}
+
+// largestBatch observes the most events that one transaction has applied.
+type largestBatch struct {
+	eventstore.NopObserver
+	events atomic.Int64
+}
+
+func (o *largestBatch) ObserveBatch(b eventstore.BatchObservation) {
+	o.events.Store(max(o.events.Load(), int64(b.Events)))
+}
+
+func TestThrottleCanBeLiftedDuringARebuild(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	view := counts("throttled")
+	w := newWorld(t, view)
+	w.append("a", slices.Repeat([]any{added{1}}, 1000)...)
+	view.Version = 2
+	w.install(view)
+	w.exec("UPDATE daybook.projection_versions SET throttle = 5") // longer than any wait here
+	var largest largestBatch
+	w.start(w.runner(Config{Observer: &largest}, view))
+	livetest.Until(t, w.pool, "the rebuild advances", "SELECT EXISTS (SELECT FROM readmodels.throttled_v2 WHERE sum > 1)")
+	if n := largest.events.Load(); n != 1 {
+		t.Errorf("%d events in one transaction at 5 a second", n)
+	}
+	w.exec("UPDATE daybook.projection_versions SET throttle = 0")
+	w.untilSwitched(view)
+	if got := rowsOf(w, view)["a"].Sum; got != 1000 {
+		t.Errorf("sum %d, want 1000", got)
+	}
+}
