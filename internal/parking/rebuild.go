@@ -58,9 +58,13 @@ func (o Owner) ReplaceWith(ctx context.Context, tx pgx.Tx, from Owner) error {
 const cancelRedrivesSQL = `
 UPDATE {schema}.redrives SET state = 'cancelled', ended_at = clock_timestamp() WHERE consumer = $1 AND version = $2 AND state = 'running'`
 
+// moveLettersSQL copies the audit trail, which is append-only.
 const moveLettersSQL = `
 WITH moved AS MATERIALIZED (
   SELECT l.letter, u.id::uuid FROM unnest($4::bigint[], $5::text[]) AS u(position, id)
     JOIN {schema}.letters l ON l.consumer = $1 AND l.version = $2 AND l.topic = '' AND l.position = u.position),
-audit AS (UPDATE {schema}.letter_actions a SET version = $3, letter = m.id FROM moved m WHERE a.letter = m.letter)
+audit AS (
+  INSERT INTO {schema}.letter_actions (at, actor, what, consumer, version, letter, redrive, reason)
+  SELECT a.at, a.actor, a.what, a.consumer, $3::int, m.id, a.redrive, a.reason
+    FROM {schema}.letter_actions a JOIN moved m USING (letter) ORDER BY a.action)
 UPDATE {schema}.letters l SET version = $3, letter = m.id FROM moved m WHERE l.letter = m.letter`
