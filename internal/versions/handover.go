@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -152,13 +153,21 @@ func activate(ctx context.Context, tx pgx.Tx, builds []Build, active, next Build
 	return next.ddl(ctx, tx, active.Version, "grants", "publish")
 }
 
+// replacedPrefix starts the stored reason of a version that [stopSharing] has paused.
+const replacedPrefix = "replaced by "
+
+// redeployed reports whether b runs again after [stopSharing] has paused it, with its tables intact.
+func (b Build) redeployed() bool {
+	return b.Live && b.Intent == Auto && !b.Overwritten && b.State == "paused" && strings.HasPrefix(b.Reason, replacedPrefix)
+}
+
 // stopSharing stops a predecessor without Tables that could write to the tables of next.
 func stopSharing(ctx context.Context, tx pgx.Tx, former, next Build) error {
 	if !next.hasStorage() {
 		if former.hasStorage() || former.Overwritten || next.Claimed == nil || len(next.Claimed) > 0 {
 			return nil
 		}
-		return registry.SetPaused(ctx, tx, former.Ref, true, "replaced by "+next.String()+", which may use the same tables")
+		return registry.SetPaused(ctx, tx, former.Ref, true, replacedPrefix+next.String()+", which may use the same tables")
 	}
 	names := next.Tables
 	if next.IsView() {

@@ -56,7 +56,16 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 	if !ok {
 		return false, nil
 	}
-	next, wanted := candidate(builds, active, s.abandoned(active, time.Now()))
+	abandoned := s.abandoned(active, time.Now())
+	if abandoned && slices.ContainsFunc(builds, Build.redeployed) {
+		return true, Transact(ctx, pool, active.Store, active.Name, func(tx pgx.Tx, builds []Build) error {
+			if b, ok := first(builds, Build.redeployed); ok {
+				return resume(ctx, tx, b)
+			}
+			return nil
+		})
+	}
+	next, wanted := candidate(builds, active, abandoned)
 	if !wanted {
 		if next, ok = Pending(builds); !ok && active.Complete {
 			return false, nil
@@ -74,10 +83,12 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 	if ok, err := unblock(ctx, pool, active, next); !ok || !wanted || time.Now().Before(w.retryAt) {
 		return false, err
 	}
+	began := time.Now()
 	if soon, err = s.approach(ctx, pool, active, next); err == nil {
 		return soon, nil
 	}
-	w.retryAt = time.Now().Add(w.delay.Next())
+	// An attempt holds the active version, so failing attempts get at most a third of the time.
+	w.retryAt = time.Now().Add(w.delay.Next() + 2*time.Since(began))
 	if errors.Is(err, errNotReady) || pgsql.IsContention(err) {
 		return true, nil
 	}
