@@ -97,9 +97,9 @@ func (d *definition) maintainInline(ctx context.Context, pool *pgxpool.Pool, b v
 // advanceInline takes one step in a transaction: it starts tracking, or folds a batch of the history or of the queue.
 func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) (more bool, err error) {
 	var delay time.Duration
-	var foldErr error
+	var stalled bool
 	err = versions.Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []versions.Build) (err error) {
-		more, delay, foldErr = false, 0, nil
+		more, delay, stalled = false, 0, false
 		b, found := versions.Find(builds, ref.Version)
 		if !found {
 			return nil
@@ -108,15 +108,16 @@ func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref 
 			return err
 		}
 		if b.Complete {
-			more, foldErr = d.drain(ctx, tx, b)
+			more, err = d.drain(ctx, tx, b)
 		} else {
 			more = true
-			delay, foldErr = d.foldHistory(ctx, tx, b)
+			delay, err = d.foldHistory(ctx, tx, b)
 		}
-		return foldErr
+		stalled = err != nil && !tx.Conn().IsClosed() && !pgsql.IsTransient(err) && !errors.Is(err, errLacksFold)
+		return err
 	})
-	if foldErr != nil && ctx.Err() == nil && !pgsql.IsTransient(foldErr) && !errors.Is(foldErr, errLacksFold) {
-		return false, errors.Join(err, recordStall(ctx, pool, ref, foldErr))
+	if stalled && ctx.Err() == nil {
+		return false, errors.Join(err, recordStall(ctx, pool, ref, err))
 	}
 	backoff.Sleep(ctx, delay)
 	return more, err

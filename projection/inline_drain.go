@@ -101,6 +101,9 @@ func (d *definition) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (mo
 	var claim versions.InlineClaim
 	claiming := guardedBatch()
 	versions.QueueInlineClaim(claiming, &claim, b.Ref, queueBatch)
+	if b.Stalled() { // another process may have folded the failed event
+		versions.QueueStalled(claiming, b.Ref, nil)
+	}
 	if err := sendGuarded(ctx, tx, claiming); err != nil || len(claim.Positions) == 0 {
 		return false, err
 	}

@@ -50,7 +50,7 @@ func InlineHasWork(builds []Build, b Build) bool {
 	case !b.IsInlineView() || !b.Prepared || b.State != "running":
 		return false
 	case b.Tracked:
-		return b.HasPending || !b.Complete
+		return b.HasPending || !b.Complete || b.Stalled()
 	case b.Role == Active:
 		return !b.Complete
 	case b.Role == Building:
