@@ -176,3 +176,39 @@ func TestThrottleCanBeLiftedDuringARebuild(t *testing.T) {
 		t.Errorf("sum %d, want 1000", got)
 	}
 }
+
+func TestFailedBulkIsRepeatedInBatches(t *testing.T) {
+	t.Parallel()
+	view := counts("repeated")
+	f := newStreamWorld(t, view).traffic()
+	f.append(60)
+	var failed atomic.Bool
+	view.Version = 2
+	view.Folds[0] = On(ByStream, func(c count, e Event[added]) count {
+		if e.Payload.N == 13 && !failed.Swap(true) {
+			panic("once")
+		}
+		return c.added(e)
+	})
+	f.install(view)
+	// With one attempt the build would stop, unless the failure happens in a bulk.
+	livetest.Check(t, f.runner(Config{BatchSize: 5, OnFailure: Stop, Attempts: 1}, view).CatchUp(t.Context(), f.token))
+	f.checkRows(view)
+}
+
+func TestEventsParkedByThePredecessorRunLiveUnderStop(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	v1, v2 := replayLog(1), replayLog(2)
+	v2.Segments = 2
+	w := newWorld(t, v1)
+	w.exec("ALTER TABLE replay_log_v1.replay_log ADD CHECK (n <> 2)")
+	w.append("a", added{1}, added{2}, added{3})
+	livetest.Check(t, w.runner(Config{Attempts: 1}, v1).CatchUp(t.Context(), w.append("b", added{4})))
+	w.install(v2)
+	w.start(w.runner(Config{OnFailure: Stop, Attempts: 1}, v2))
+	livetest.Until(t, w.pool, "all events are applied", "SELECT count(*) = 4 FROM readmodels.replay_log")
+	if live := ask[[]int64](w, "SELECT array_agg(n ORDER BY n) FROM readmodels.replay_log WHERE NOT replayed"); !slices.Equal(live, []int64{2, 3}) {
+		t.Errorf("ran %v live, want [2 3]", live)
+	}
+}

@@ -31,6 +31,7 @@ type application struct {
 	lastBatch time.Time // when the last paced batch began
 
 	throttledUntil time.Time
+	lastFlush      time.Duration // of a Bulk
 
 	keeps    bool                                 // what is queued is held, because the source does not have it for ever
 	careful  int                                  // so many batches are still applied event by event

@@ -25,8 +25,10 @@ type Bulk interface {
 // maxBulks bounds the memory of a process. Further workers apply single batches meanwhile.
 const maxBulks = 2
 
-// bulkFor bounds the work that a crash loses, and the age of the reported progress.
-const bulkFor = 2 * time.Second
+// bulkFor bounds the work that a crash loses, and the age of the reported progress. It grows if flushes are slow.
+func bulkFor(lastFlush time.Duration) time.Duration {
+	return min(max(2*time.Second, 20*lastFlush), 10*time.Second)
+}
 
 type bulksKey struct{}
 
@@ -48,7 +50,9 @@ func (a *application) applyAll(batch Batch) error {
 	began := time.Now()
 	to, n, err := a.fill(bulk, batch)
 	if err == nil {
+		filled := time.Now()
 		err = a.transactWith(a.work, flush{bulk}, batch.Events, to, nil)
+		a.lastFlush = time.Since(filled)
 	}
 	a.w.cfg.Observer.ObserveBatch(eventstore.BatchObservation{
 		Consumer: a.w.spec.Name, Version: a.w.spec.Version, Events: n, Through: to.Floor(), Duration: time.Since(began), Err: err,
@@ -77,7 +81,7 @@ func (a *application) fill(bulk Bulk, batch Batch) (to Progress, n int, err erro
 				return to, n, err
 			}
 		}
-		if full || !batch.More || a.w.rate() > 0 || time.Since(began) > bulkFor {
+		if full || !batch.More || a.w.rate() > 0 || time.Since(began) > bulkFor(a.lastFlush) {
 			break
 		}
 	}
