@@ -36,6 +36,7 @@ func TestUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 	released, current := build(t, source), build(t, root)
+	t.Run("version raise beside the release", func(t *testing.T) { raiseVersion(t, released, current) })
 	for name, c := range map[string]struct{ begins, finishes string }{
 		"upgrade":                        {released, current},
 		"release on the migrated schema": {released, released},
@@ -46,9 +47,7 @@ func TestUpgrade(t *testing.T) {
 			url := postgrestest.URL(postgrestest.Empty(t))
 			run := func(program string, args ...string) string {
 				t.Helper()
-				cmd := exec.CommandContext(t.Context(), program, args...)
-				cmd.Env = append(os.Environ(), "DAYBOOK_DATABASE_URL="+url)
-				return output(t, cmd)
+				return output(t, command(t, url, program, args...))
 			}
 			run(c.begins, "migrate")
 			token := run(c.begins, "begin")
@@ -102,6 +101,12 @@ func build(t *testing.T, module string) string {
 	program := filepath.Join(t.TempDir(), "bank.exe") // Windows requires the suffix
 	output(t, exec.CommandContext(t.Context(), "go", "build", "-C", module, "-ldflags=-w", "-o", program, bank))
 	return program
+}
+
+func command(t *testing.T, url, program string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Env = append(os.Environ(), "DAYBOOK_DATABASE_URL="+url)
+	return cmd
 }
 
 func output(t *testing.T, cmd *exec.Cmd) string {

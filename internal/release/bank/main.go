@@ -4,12 +4,14 @@
 //	bank migrate        install or upgrade the schema
 //	bank begin          leave unfinished work of every kind, and print a read-your-writes token
 //	bank finish TOKEN   finish that work, and print the results
+//	bank serve VERSION  install and run that version of the view, and post each amount read from standard input
 package main
 
 import (
 	"context"
 	"fmt"
 	"os"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -32,9 +34,12 @@ func main() {
 	}
 	s := open(ctx, pool)
 	defer s.store.Close()
-	if os.Args[1] == "begin" {
+	switch os.Args[1] {
+	case "begin":
 		s.begin(ctx)
-	} else {
+	case "serve":
+		s.serve(ctx, must(strconv.Atoi(os.Args[2])))
+	default:
 		s.finish(ctx, must(eventstore.ParseToken(os.Args[2])))
 	}
 }
