@@ -85,6 +85,7 @@ func TestQueuedFailureParksItsOwnEvent(t *testing.T) {
 func TestHandlerVersionsShareNoCachedStatements(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
+	w.exec("CREATE SCHEMA IF NOT EXISTS readmodels")
 	livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error {
 		for schema, amount := range map[string]any{"smallint": 1, "text": "many"} {
 			livetest.Check(t, handlertx.CreateSchema(t.Context(), tx, "daybook", schema, nil, func(ctx context.Context, tx pgx.Tx) error {

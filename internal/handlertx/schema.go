@@ -65,10 +65,11 @@ func CreateSchema(ctx context.Context, tx pgx.Tx, store, schema string, tables [
 	return restore()
 }
 
-// finishSQL also marks Setup's indexes: a switch copies only unmarked ones to the next version.
+// finishSQL grants readmodels too, where the function that switches versions is stored.
+// It also marks the indexes of Setup: a switch copies only unmarked ones to the next version.
 const finishSQL = `
 SELECT array_to_string(ARRAY(
-  SELECT format('GRANT USAGE ON SCHEMA %1$s TO %2$s; GRANT USAGE ON ALL SEQUENCES IN SCHEMA %1$s TO %2$s;
+  SELECT format('GRANT USAGE ON SCHEMA readmodels, %1$s TO %2$s; GRANT USAGE ON ALL SEQUENCES IN SCHEMA %1$s TO %2$s;
                  GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA %1$s TO %2$s', $1::text, x.grantee::regrole)
     FROM pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) x
    WHERE c.oid = $2::text::regclass AND x.privilege_type = 'UPDATE' AND x.grantee <> 0
