@@ -21,6 +21,9 @@ func child(ctx context.Context, c livetest.Worker) error {
 	if c.Role == crashStrict.Name || c.Role == crashCounts.Name {
 		return followInChild(ctx, c)
 	}
+	if c.Role == drillRole {
+		return drillWorker(ctx, c)
+	}
 	run := Config{Lease: c.Lease, BatchSize: c.BatchSize}
 	var awake batchTeller
 	run.Observer = &awake
