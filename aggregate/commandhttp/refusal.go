@@ -167,9 +167,15 @@ func undeclared(err error) *Problem {
 // fault is an error that the caller cannot help. Its text stays in the log.
 func fault(err error) *Problem {
 	var network net.Error
+	var readModel interface{ RetryAfter(time.Time) time.Duration } // as in package projection, which needs pgx
 	switch {
 	case errors.Is(err, eventstore.ErrUnconfirmed):
 		return &Problem{Kind: kindUnconfirmed, RetryAfter: second, Err: err}
+	case errors.As(err, &readModel):
+		return &Problem{
+			Kind: kindUnavailable, Title: "The data is not available yet", Remedy: "send the same request again after Retry-After",
+			RetryAfter: readModel.RetryAfter(time.Now()), Err: err,
+		}
 	case eventstore.IsRetryable(err):
 		return &Problem{Kind: kindBusy, RetryAfter: second, Err: err}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):

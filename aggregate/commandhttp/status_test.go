@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/projection"
 )
 
 // token makes one of the world's epoch, unless another is given.
@@ -124,6 +125,7 @@ func TestStatuses(t *testing.T) {
 		{"timeout", 503, fails(context.DeadlineExceeded), free, `{}`, nil, retry},
 		{"unconfirmed", 503, fails(eventstore.ErrUnconfirmed), free, `{}`, nil, retry},
 		{"unavailable", 503, fails(fmt.Errorf("secret: %w", &net.OpError{Op: "dial", Err: errors.New("refused")})), free, `{}`, nil, retry},
+		{"unavailable", 503, waits(fmt.Errorf("secret: %w", &projection.RebuildingError{})), get, "", []string{fresh}, retry},
 		{"expired", 503, fails(&bus.ExpiredError{}), free, `{}`, nil, func(a answer) bool { return !retry(a) }},
 		{"stale", 503, waits(&commandhttp.StaleError{Lag: commandhttp.Lag{Behind: 3}}), get, "", []string{fresh}, retry},
 		{"stale", 503, waits(&commandhttp.StaleError{}), post, one, []string{fresh, "Prefer: handling=lenient"}, retry},
@@ -168,8 +170,8 @@ func TestStatuses(t *testing.T) {
 			t.Errorf("no request brings about %s", kind.Name)
 		}
 	}
-	if lines := strings.Count(w.log.String(), "level=ERROR"); lines != 8 {
-		t.Errorf("%d faults are logged, want 8:\n%s", lines, w.log)
+	if lines := strings.Count(w.log.String(), "level=ERROR"); lines != 9 {
+		t.Errorf("%d faults are logged, want 9:\n%s", lines, w.log)
 	}
 }
 
