@@ -36,7 +36,10 @@ func On[K comparable, S, E any](key func(Event[E]) K, fold func(S, Event[E]) S) 
 		visit: func(payload any, r *eventstore.RecordedEvent, each func(K, func(S) S)) error {
 			e, err := typed[E](payload, r)
 			if err == nil {
-				each(key(e), func(s S) S { return fold(s, e) })
+				each(key(e), func(s S) S {
+					e, _ := typed[E](payload, r) // again: capturing it would copy every event to the heap
+					return fold(s, e)
+				})
 			}
 			return err
 		},

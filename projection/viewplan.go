@@ -88,8 +88,9 @@ func (c *compiled[K, S]) checkedPlan(ctx context.Context, events []eventstore.Re
 }
 
 func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S], error) {
-	p := &viewPlan[K, S]{c: c, events: events, index: map[K]int{}}
-	firstEvent := []int{} // by key
+	p := &viewPlan[K, S]{c: c, events: events, index: make(map[K]int, len(events))}
+	p.steps, p.keys = make([]step[S], 0, len(events)), make([]K, 0, len(events))
+	firstEvent := make([]int, 0, len(events)) // by key
 	for i := range events {
 		known := len(p.keys)
 		if err := p.visit(i); err != nil {
