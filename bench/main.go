@@ -87,6 +87,7 @@ var groups = []group{
 	{"read", readFigures},
 	{"latency", latencyFigures},
 	{"views", viewFigures},
+	{"rebuild", rebuildFigures},
 	{"fanout", fanoutFigures},
 	{"hot", hotFigures},
 	{"commands", commandFigures},
@@ -135,7 +136,7 @@ func run(ctx context.Context, only string) error {
 		figures = append(figures, list...)
 	}
 	if !known {
-		return fmt.Errorf("bench: no group %q; there are append, read, latency, views, fanout, hot, commands, stream, streamlatency, relays, letters, timers, sagas", only)
+		return fmt.Errorf("bench: no group %q; there are append, read, latency, views, rebuild, fanout, hot, commands, stream, streamlatency, relays, letters, timers, sagas", only)
 	}
 	return write(figures, only)
 }

@@ -47,7 +47,7 @@ var postedType = eventstore.TypeOf[posted]("account.posted")
 // form to nowhere; and it watches the memory of reading a million events.
 func readFigures(ctx context.Context, e *env) ([]figure, error) {
 	catalog := eventstore.NewCatalog(postedType)
-	if err := fillLog(ctx, e, catalog); err != nil {
+	if err := fillLog(ctx, e, catalog, logEvents); err != nil {
 		return nil, err
 	}
 	store, err := postgres.New(ctx, e.pool, postgres.Config{})
@@ -118,8 +118,8 @@ func peakMemory(ctx context.Context, store *postgres.Store, catalog *eventstore.
 	return float64(peak) / (1 << 20), err
 }
 
-// fillLog writes a million events with their streams in one statement, of 20 events a stream.
-func fillLog(ctx context.Context, e *env, catalog *eventstore.Catalog) error {
+// fillLog writes n events with their streams in one statement, of 20 events a stream.
+func fillLog(ctx context.Context, e *env, catalog *eventstore.Catalog, n int) error {
 	id := uuid.MustParse("0192f0c1-7b1a-7c3e-8f00-000000000003")
 	data, err := catalog.Encode(posted{
 		Entry: id, Account: id, Owner: "Ada Lovelace", Text: "Monthly rent for the flat in Berlin, paid in advance", Cents: 1, Balance: 123_456,
@@ -139,9 +139,9 @@ func fillLog(ctx context.Context, e *env, catalog *eventstore.Catalog) error {
 		args := []any{}
 		switch strings.Count(sql, "$") {
 		case 1:
-			args = []any{logEvents}
+			args = []any{n}
 		case 8:
-			args = []any{logEvents, data.Type, data.ContentType, sample.Tenant, sample.CorrelationID, sample.CausationID, sample.Actor, data.Data}
+			args = []any{n, data.Type, data.ContentType, sample.Tenant, sample.CorrelationID, sample.CausationID, sample.Actor, data.Data}
 		}
 		if _, err := e.pool.Exec(ctx, sql, args...); err != nil {
 			return err

@@ -1,0 +1,135 @@
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/projection"
+)
+
+var rebuildEvents = flag.Int("rebuild-events", logEvents, "log size of the group rebuild, a multiple of 200")
+
+// rebuildRounds is below rounds because each one reads the whole log twice.
+const rebuildRounds = 3
+
+// rebuilds measures replays of one log.
+type rebuilds struct {
+	*env
+	store   *postgres.Store
+	catalog *eventstore.Catalog
+}
+
+// rebuildFigures compares replays with a plain decoded read of the same log.
+func rebuildFigures(ctx context.Context, e *env) (figures []figure, err error) {
+	n, r := *rebuildEvents, rebuilds{env: e, catalog: eventstore.NewCatalog(postedType)}
+	if n < 200 || n%200 != 0 {
+		return nil, fmt.Errorf("-rebuild-events %d: use a positive multiple of 200", n)
+	}
+	if err := fillLog(ctx, e, r.catalog, n); err != nil {
+		return nil, err
+	}
+	if r.store, err = postgres.New(ctx, e.pool, postgres.Config{}); err != nil {
+		return nil, err
+	}
+	defer r.store.Close()
+	var reads, views, growth []float64
+	for version := 1; version <= rebuildRounds; version++ {
+		start := time.Now()
+		if _, err := readDecoded(ctx, r.store, r.catalog, 0, nil); err != nil {
+			return nil, err
+		}
+		read := float64(n) / time.Since(start).Seconds()
+		whole, err := r.rate(ctx, r.view("balances", version, n/20), n, n/20)
+		if err != nil {
+			return nil, err
+		}
+		tenth, err := r.rate(ctx, r.view("tenth", version, n/200), n/10, n/200)
+		if err != nil {
+			return nil, err
+		}
+		fmt.Printf("  read %.0f/s, view %.0f/s, view of a tenth of the log %.0f/s\n", read, whole, tenth)
+		reads, views, growth = append(reads, read), append(views, whole/read), append(growth, tenth/whole)
+	}
+	var wide float64
+	heap := peakHeap(func() { wide, err = r.rate(ctx, r.view("entries", 1, n), n, n) })
+	if err != nil {
+		return nil, err
+	}
+	handler, err := r.rate(ctx, r.handler(n/20), n, n/20)
+	if err != nil {
+		return nil, err
+	}
+	fmt.Printf("  view with a key per event %.0f/s, handler %.0f/s\n", wide, handler)
+	const against = "the decoded read of the same log"
+	return []figure{
+		newFigure("rebuild", fmt.Sprintf("view, %d events, %d keys", n, n/20), "", against, 0.7, true, views),
+		newFigure("rebuild", fmt.Sprintf("peak heap of a view with %d keys", n), " MiB", "a fixed limit", 256, false, []float64{heap}),
+		newFigure("rebuild", "handler that queues one upsert per event", "", against, 0.15, true, []float64{handler / median(reads)}),
+		newFigure("rebuild", fmt.Sprintf("time per event at %d events", n), "×", "a tenth of the events and keys", 1.25, false, growth),
+	}, nil
+}
+
+// accountOf spreads events over keys in turn, so that no batch has two events of one key.
+func accountOf(e projection.Event[posted], keys int) string {
+	return strconv.FormatInt(e.Position.Ordinal()%int64(keys), 10)
+}
+
+func (r rebuilds) view(name string, version, keys int) projection.Definition {
+	type balance struct {
+		Owner          string
+		Cents, Entries int64
+	}
+	return projection.View[string, balance]{
+		Name: name, Version: version, Events: r.catalog,
+		Folds: []projection.Fold[string, balance]{projection.On(
+			func(e projection.Event[posted]) string { return accountOf(e, keys) },
+			func(b balance, e projection.Event[posted]) balance {
+				return balance{e.Payload.Owner, b.Cents + e.Payload.Cents, b.Entries + 1}
+			})},
+	}
+}
+
+func (r rebuilds) handler(keys int) projection.Definition {
+	return projection.Projection{
+		Name: "revenue", Version: 1, Events: r.catalog, Tables: []string{"revenue"},
+		Setup: func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, `CREATE TABLE revenue (account text COLLATE "C" PRIMARY KEY, cents bigint NOT NULL) WITH (fillfactor = 80)`)
+			return err
+		},
+		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[posted]) error {
+			projection.Queue(ctx, "INSERT INTO revenue VALUES ($1, $2) ON CONFLICT (account) DO UPDATE SET cents = revenue.cents + excluded.cents",
+				accountOf(e, keys), e.Payload.Cents)
+			return nil
+		})},
+	}
+}
+
+// rate installs p, replays the first events of the log and switches to it. It checks the rows and returns events per second.
+func (r rebuilds) rate(ctx context.Context, p projection.Definition, events, keys int) (float64, error) {
+	runner, err := projection.NewRunner(r.pool, r.store.Log(), projection.Config{}, p)
+	if err != nil {
+		return 0, err
+	}
+	start := time.Now()
+	if err := projection.Install(ctx, r.pool, p); err != nil {
+		return 0, err
+	}
+	if err := runner.CatchUp(ctx, eventstore.MakeToken(r.store.Epoch(), eventstore.Mark{Position: eventstore.PositionAt(int64(events))})); err != nil {
+		return 0, err
+	}
+	took, ref := time.Since(start), p.ConsumerRef()
+	var rows, cents, active int
+	err = r.pool.QueryRow(ctx, `SELECT count(*), sum(cents), (SELECT version FROM daybook.projection_versions WHERE consumer = $1 AND role = 'active')
+		FROM readmodels.`+ref.Name, ref.Name).Scan(&rows, &cents, &active)
+	if err == nil && (rows != keys || cents != events || active != ref.Version) {
+		err = fmt.Errorf("%s: version %d is active with %d rows and %d cents, want %d and %d", ref, active, rows, cents, keys, events)
+	}
+	return float64(events) / took.Seconds(), err
+}
