@@ -163,6 +163,7 @@ func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error 
 		defer cancel()
 	}
 	q := newQuestion(o.token)
+	q.reading = true
 	err := NewWaiter(r.db, WaiterConfig{}).waitFor(waiting, q, []Named{view})
 	_, stale := errors.AsType[*StaleError](err)
 	switch {

@@ -20,8 +20,16 @@ type resolution struct {
 	rebuilding   *RebuildingError // set if none is readable
 }
 
-// resolve chooses among the result of [versions.ServingSQL]. The program's fingerprint stands in for a dropped version.
-func resolve(builds []versions.Build, ref consumer.Ref, fingerprint string) resolution {
+// resolve applies [versions.Serving]. The program's fingerprint stands in for that of a dropped version.
+func resolve(ctx context.Context, db Querier, ref consumer.Ref, fingerprint string) (resolution, error) {
+	rows, err := db.Query(ctx, pgsql.Expand(versions.ServingSQL, ref.Store), ref.Name, ref.Version)
+	if err != nil {
+		return resolution{}, err
+	}
+	builds, err := versions.CollectServing(rows)
+	if err != nil {
+		return resolution{}, err
+	}
 	own, installed := versions.Find(builds, ref.Version)
 	active, _ := versions.ActiveOf(builds)
 	if !installed {
@@ -34,7 +42,7 @@ func resolve(builds []versions.Build, ref consumer.Ref, fingerprint string) reso
 		serving, ok = own, true
 	}
 	if ok {
-		return resolution{own: own, serving: serving}
+		return resolution{own: own, serving: serving}, nil
 	}
 	e := &RebuildingError{Projection: ref.Name, Version: ref.Version, Active: active.Version}
 	switch {
@@ -49,7 +57,7 @@ func resolve(builds []versions.Build, ref consumer.Ref, fingerprint string) reso
 	default:
 		e.Reason = "it is not active"
 	}
-	return resolution{own, own, e}
+	return resolution{own, own, e}, nil
 }
 
 // reader is one read of a view.
@@ -111,29 +119,31 @@ func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool,
 }
 
 func (r *reader) lookup(ctx context.Context, early func(*pgx.Batch)) (done bool, err error) {
-	var builds []versions.Build
-	sql := pgsql.Expand(versions.ServingSQL, r.ref.Store)
-	collect := func(rows pgx.Rows) (err error) {
-		builds, err = versions.CollectServing(rows)
-		return err
-	}
-	if send, ok := r.db.(batcher); ok && early != nil {
+	if send, ok := r.db.(batcher); ok {
+		var ready bool
 		b := &pgx.Batch{}
-		b.Queue(sql, r.ref.Name, r.ref.Version).Query(collect) // first: a version that is complete now is so for the read
-		early(b)
-		done, err = true, send.SendBatch(ctx, b).Close()
-	} else {
-		err = query(ctx, r.db, collect, sql, r.ref.Name, r.ref.Version)
+		// First: a version that is complete now is still complete for the read.
+		b.Queue(pgsql.Expand(readySQL, r.ref.Store), r.ref.Name, r.ref.Version).QueryRow(func(row pgx.Row) error { return row.Scan(&ready) })
+		if early != nil {
+			early(b)
+		}
+		if err := send.SendBatch(ctx, b).Close(); err != nil {
+			return false, err
+		}
+		if ready {
+			r.from = r.own
+			return early != nil, nil
+		}
 	}
+	found, err := resolve(ctx, r.db, r.ref, r.own.fingerprint)
 	if err != nil {
 		return false, err
 	}
-	found := resolve(builds, r.ref, r.own.fingerprint)
 	if found.rebuilding != nil && (!r.lenient || found.own.Role != versions.Active) {
 		return false, found.rebuilding
 	}
 	r.use(found.serving)
-	return done && r.from == r.own, nil
+	return false, nil
 }
 
 // undecodable explains an error in decoding a row. Equal column types do not rule it out for a row of another version.
@@ -159,6 +169,11 @@ func (r *reader) failed(err error) error {
 	}
 	return fmt.Errorf("projection: read %q version %d: %w", r.ref.Name, r.ref.Version, err)
 }
+
+// readySQL is the cheap test for the usual case, a version that is active and complete.
+const readySQL = `
+SELECT EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2 AND role = 'active'
+                  AND (target <= backfilled OR target <= (SELECT min(floor) FROM {schema}.segments WHERE consumer = $1 AND version = $2)))`
 
 // accessSQL reports whether the role may read the versions in store $1, table $2 and SQL view $3, and which version
 // that view shows. A role that only reads views needs no rights in the store.

@@ -139,6 +139,21 @@ func TestTokenWaitsThroughTheSwitch(t *testing.T) {
 	wantRow(t, w.pool, v2, sumOnly{300}, AtLeast(w.append("a", added{3})))
 }
 
+func TestWaiterAwaitsTheSuccessorOfAnIdleVersion(t *testing.T) {
+	t.Parallel()
+	v1, v2 := counts("read"), sameColumns(2)
+	w := newWorld(t, v1)
+	token := w.append("a", added{1})
+	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+	w.install(v2)
+	wantRow(t, w.pool, v2, sumOnly{1}, AtLeast(token))
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	db := polled{w.pool, func() { w.start(w.runner(Config{}, v2)) }}
+	livetest.Check(t, NewWaiter(db, WaiterConfig{}).WaitFor(ctx, token, v2))
+	wantRow(t, w.pool, v2, sumOnly{100})
+}
+
 func TestReaderOfADroppedVersion(t *testing.T) {
 	t.Parallel()
 	active := moreColumns(2)

@@ -53,7 +53,8 @@ func NewWaiter(db Querier, cfg WaiterConfig) *Waiter {
 // When ctx ends first the error is a [*StaleError].
 //
 // During a rebuild it waits for the version that the program reads; see [View.Get]. If none is readable it waits for
-// the switch, and a StaleError wraps a [*RebuildingError].
+// the switch, and a StaleError wraps a [*RebuildingError]. It also waits for an automatic switch if no process runs the
+// active version, so a program that raises Version, runs it and waits then sees the new rows.
 func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, in ...Named) error {
 	if token.IsZero() || len(in) == 0 {
 		return nil
@@ -152,6 +153,7 @@ type question struct {
 	in         []Named         // by ref
 	served     *versions.Build // met the token for a version that is not active
 	exact      bool            // no other version stands in for one that is not active
+	reading    bool            // the caller reads the version that meets the token
 	patient    bool
 	looked     bool // at what is set aside, whether or not all have arrived
 }

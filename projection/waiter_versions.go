@@ -6,10 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -23,12 +20,7 @@ func (q *question) askInactive(ctx context.Context, db Querier, n Named) (*behin
 		}
 		fingerprint = t.fingerprint
 	}
-	var found resolution
-	err := query(ctx, db, func(rows pgx.Rows) error {
-		builds, err := versions.CollectServing(rows)
-		found = resolve(builds, ref, fingerprint)
-		return err
-	}, pgsql.Expand(versions.ServingSQL, ref.Store), ref.Name, ref.Version)
+	found, err := resolve(ctx, db, ref, fingerprint)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", err)
 	}
@@ -42,15 +34,25 @@ func (q *question) askInactive(ctx context.Context, db Querier, n Named) (*behin
 		}
 		behind = cmp.Or(behind, awaitsSwitch)
 		behind.rebuilding = found.rebuilding
-	case err == nil && behind == nil:
+	case err == nil && behind == nil && (q.reading || !found.takingOver()):
 		q.served = &found.serving
-	case found.serving.Version != ref.Version && found.own.Role == versions.Building && found.own.Intent != versions.Rejected &&
-		(stopped || errors.Is(err, ErrParked) || err == nil && behind.idle):
-		// The active version will not reach the token, but the one that replaces it may.
+	case found.takingOver(), found.replacing() && (stopped || errors.Is(err, ErrParked) || err == nil && behind.idle):
+		// The active version stands still, so the outcome depends on the one that replaces it.
 		behind, err = q.askVersion(ctx, db, ref, ref.Version)
 		behind = cmp.Or(behind, awaitsSwitch)
 	}
 	return behind, err
+}
+
+// replacing reports whether the own version is catching up while the active one stands in for it.
+func (r resolution) replacing() bool {
+	return r.serving.Version != r.own.Version && r.own.Intent != versions.Rejected &&
+		(r.own.Role == versions.Building || !r.own.Complete && r.own.State == "running")
+}
+
+// takingOver reports whether, in addition, no process runs the active version and the switch needs no operator.
+func (r resolution) takingOver() bool {
+	return r.replacing() && r.own.Intent != versions.Manual && !r.serving.IsInline() && len(r.serving.Owners) == 0
 }
 
 func (q *question) askVersion(ctx context.Context, db Querier, ref consumer.Ref, version int) (*behindBy, error) {

@@ -33,7 +33,7 @@ func Serving(builds []Build, version int) (Build, bool) {
 
 func (b Build) keepsUpWith(active Build) bool {
 	if b.IsInline() {
-		return b.Tracked && (!b.HasPending || b.Live && !hasColumns(active.Fingerprint, b.Fingerprint))
+		return b.Tracked && (!b.HasPending || b.Live && !b.Stalled())
 	}
 	return b.Live && b.State == "running" || !active.IsInline() && b.Floor >= active.Floor
 }
@@ -58,23 +58,25 @@ func hasColumns(have, want string) bool {
 	})
 }
 
-// ServingSQL selects version $2 of projection $1 and its active version. Every read of a view runs it, so it has only
+// ServingSQL selects version $2 of projection $1 and its active version. Each read during a rebuild runs it, so it has only
 // the columns that [Serving] needs. A version installed by an earlier release may have no role yet, and counts as active.
 const ServingSQL = `
 SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), coalesce(v.intent, ''), coalesce(v.home, ''), v.tables,
-       coalesce(v.target, 0), coalesce(s.floor, v.backfilled, 0), v.tracked IS TRUE, (greatest(v.seen_until, s.leased) > clock_timestamp()) IS TRUE,
-       v.tracked IS TRUE AND v.role = 'retired'
+       coalesce(v.target, 0), coalesce(s.floor, v.backfilled, 0), v.tracked IS TRUE, s.owners,
+       (v.seen_until > clock_timestamp()) IS TRUE OR s.owners IS NOT NULL,
+       coalesce(v.problem, ''), v.tracked IS TRUE AND v.role = 'retired'
        AND (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = c.consumer AND p.version = c.version) IS NOT NULL
   FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
-       LATERAL (SELECT min(g.floor) AS floor, max(g.expires_at) AS leased FROM {schema}.segments g
-                 WHERE g.consumer = c.consumer AND g.version = c.version) s
+       LATERAL (SELECT min(g.floor) AS floor,
+                       array_agg(g.owner) FILTER (WHERE g.owner NOT IN ('', 'hold', 'operator') AND g.expires_at > clock_timestamp()) AS owners
+                  FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) s
  WHERE c.consumer = $1 AND (c.version = $2 OR v.role = 'active')`
 
 // CollectServing reads the result of [ServingSQL].
 func CollectServing(rows pgx.Rows) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
 		err = row.Scan(&b.Version, &b.Kind, &b.Fingerprint, &b.State, &b.Role, &b.Intent, &b.Home, &b.Tables, &b.Target, &b.Floor,
-			&b.Tracked, &b.Live, &b.HasPending)
+			&b.Tracked, &b.Owners, &b.Live, &b.Problem, &b.HasPending)
 		b.Complete = b.Floor >= b.Target
 		return b, err
 	})
