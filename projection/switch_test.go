@@ -294,6 +294,6 @@ func TestSwitchFunctionRefusesReaders(t *testing.T) {
 	if _, err := d.pool.Exec(t.Context(), `SELECT readmodels."tally_v1$ddl"('shadow', 1)`); !pgsql.Is(err, pgsql.InsufficientPrivilege) {
 		t.Errorf("got %v", err)
 	}
-	d.owner.exec("REVOKE ALL ON SCHEMA daybook FROM " + pgsql.Quote(ask[string](d.world, "SELECT current_user")))
+	d.owner.exec("REVOKE ALL ON ALL TABLES IN SCHEMA daybook FROM " + pgsql.Quote(ask[string](d.world, "SELECT current_user")))
 	d.sees(10, 10)
 }

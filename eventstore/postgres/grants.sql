@@ -4,7 +4,8 @@
 GRANT USAGE ON SCHEMA {schema} TO {role};
 GRANT USAGE, SELECT ON SEQUENCE {schema}.log_position TO {role};
 GRANT SELECT ON ALL SEQUENCES IN SCHEMA {schema} TO {role};
-GRANT SELECT ON {schema}.store, {schema}.migrations, {schema}.ranges, {schema}.epochs, {schema}.outbox_topics, {schema}.outcome_turn TO {role};
+GRANT SELECT ON {schema}.store, {schema}.migrations, {schema}.ranges, {schema}.epochs, {schema}.outbox_topics, {schema}.outcome_turn,
+  {schema}.projection_complete TO {role};
 GRANT SELECT, INSERT ON {schema}.events, {schema}.outbox, {schema}.outcomes TO {role};
 GRANT SELECT, INSERT, UPDATE ON {schema}.streams TO {role};
 GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.consumers, {schema}.segments, {schema}.checkpoints, {schema}.outbox_tails,

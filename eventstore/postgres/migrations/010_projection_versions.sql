@@ -76,25 +76,23 @@ CREATE TABLE {schema}.projection_checks (
   FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers ON DELETE CASCADE
 );
 
--- Whether a build has reached its target in the caller's snapshot. It has its owner's rights, so readers need none on the
--- store. Without p_raise, a version that has no row counts as complete, because an earlier release installed it.
+-- The builds that have reached their target in the reader's snapshot. The SQL view of a projection looks itself up here
+-- with its owner's rights, so its readers need none on the store.
 --
--- The SQL views pass p_raise, which turns partial rows into an error. A view's definition does not follow snapshots, so a
--- long transaction can be led to a build, or to a rebuilt schema, that is newer than its snapshot. That is an error too.
-CREATE FUNCTION {schema}.projection_complete(p_name text, p_version int, p_raise boolean) RETURNS boolean
-LANGUAGE plpgsql STABLE PARALLEL SAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-DECLARE
-  storage  name := p_name || '_v' || p_version;
-  complete boolean;
+-- A view's definition does not follow snapshots. A long transaction can therefore be led to a rebuilt schema whose rows it
+-- cannot see. Its snapshot of pg_namespace then disagrees with to_regnamespace, which is always current.
+CREATE VIEW {schema}.projection_complete AS
+SELECT v.consumer, v.version FROM {schema}.projection_versions v
+ WHERE v.target <= coalesce((SELECT min(s.floor) FROM {schema}.segments s WHERE s.consumer = v.consumer AND s.version = v.version), v.backfilled)
+   AND (v.tables IS NULL OR (SELECT n.oid = to_regnamespace(n.nspname) FROM pg_namespace n WHERE n.nspname = (v.consumer || '_v' || v.version)::name));
+
+-- Gives SQL readers an error in place of partial rows.
+CREATE FUNCTION {schema}.require_complete(p_name text, p_version int, p_complete boolean) RETURNS boolean
+LANGUAGE plpgsql STABLE PARALLEL SAFE AS $$
 BEGIN
-  SELECT v.target <= coalesce((SELECT min(s.floor) FROM {schema}.segments s WHERE s.consumer = p_name AND s.version = p_version), v.backfilled)
-         AND (v.tables IS NULL OR NOT p_raise OR EXISTS (SELECT FROM pg_namespace n WHERE n.nspname = storage AND n.oid = to_regnamespace(storage)))
-    INTO complete FROM {schema}.projection_versions v WHERE v.consumer = p_name AND v.version = p_version;
-  IF p_raise AND complete IS NOT TRUE THEN
-    RAISE EXCEPTION 'daybook: projection % version % is rebuilding', p_name, p_version
-      USING ERRCODE = 'DB008', HINT = 'Retry in a new transaction. "daybook projection show" reports the progress.';
-  END IF;
-  RETURN complete IS NOT FALSE;
+  IF p_complete THEN RETURN true; END IF;
+  RAISE EXCEPTION 'daybook: projection % version % is rebuilding', p_name, p_version
+    USING ERRCODE = 'DB008', HINT = 'Retry in a new transaction. "daybook projection show" reports the progress.';
 END $$;
 
 -- Refuses the lease and the commit of a worker that would corrupt a projection. Workers of every release wait on DB006
@@ -305,7 +303,9 @@ BEGIN
   FOREACH t IN ARRAY coalesce(tables, ARRAY[base]) LOOP
     IF op = 'publish' THEN
       PERFORM {schema}.point_view(home, t,
-        format('SELECT * FROM %s WHERE {schema}.projection_complete(%L, %s, true)', format(form, home, live, t), base, ver));
+        format('SELECT * FROM %1$s WHERE {schema}.require_complete(%2$L, %3$s,
+                  EXISTS (SELECT FROM {schema}.projection_complete c WHERE c.consumer = %2$L AND c.version = %3$s))',
+               format(form, home, live, t), base, ver));
     ELSIF op IN ('grants', 'indexes') THEN
       src := to_regclass(format(form, home, base || '_v' || other, t));
       dst := format(form, home, CASE other WHEN ver THEN shadow ELSE live END, t)::regclass;
@@ -316,7 +316,7 @@ END $$;
 
 REVOKE EXECUTE ON FUNCTION {schema}.track_inline(), {schema}.queue_inline(), {schema}.fence_projection() FROM PUBLIC;
 -- Stated for databases whose default privileges withhold it.
-GRANT EXECUTE ON FUNCTION {schema}.projection_complete(text, int, boolean), {schema}.copy_grants(regclass, regclass),
+GRANT EXECUTE ON FUNCTION {schema}.require_complete(text, int, boolean), {schema}.copy_grants(regclass, regclass),
   {schema}.copy_indexes(regclass, regclass), {schema}.point_view(text, text, text), {schema}.drop_version_schema(text),
   {schema}.projection_ddl(text, text, int, text[], text, int) TO PUBLIC;
 
@@ -330,6 +330,7 @@ BEGIN
             WHERE c.oid = '{schema}.consumers'::regclass AND x.privilege_type IN ('SELECT', 'UPDATE') LOOP
     EXECUTE format('GRANT %s ON {schema}.projection_versions, {schema}.projection_pending, {schema}.projection_checks TO %s',
       CASE g.privilege_type WHEN 'SELECT' THEN 'SELECT' ELSE 'INSERT, UPDATE, DELETE' END, g.role);
-    IF g.privilege_type = 'UPDATE' THEN EXECUTE format('GRANT EXECUTE ON FUNCTION {schema}.track_inline() TO %s', g.role); END IF;
+    EXECUTE format('GRANT %s TO %s',
+      CASE g.privilege_type WHEN 'SELECT' THEN 'SELECT ON {schema}.projection_complete' ELSE 'EXECUTE ON FUNCTION {schema}.track_inline()' END, g.role);
   END LOOP;
 END $$;
