@@ -297,3 +297,13 @@ func TestSwitchFunctionRefusesReaders(t *testing.T) {
 	d.owner.exec("REVOKE ALL ON ALL TABLES IN SCHEMA daybook FROM " + pgsql.Quote(ask[string](d.world, "SELECT current_user")))
 	d.sees(10, 10)
 }
+
+func TestSwitchFunctionCopiesNothingFromAWorkersTable(t *testing.T) {
+	d := deployTally(t, tallyView(1))
+	d.owner.exec("GRANT CREATE ON SCHEMA readmodels TO PUBLIC")
+	d.exec(`CREATE TABLE readmodels.tally_v99 (sum bigint); CREATE INDEX ON readmodels.tally_v99 (sum);
+		SELECT readmodels."tally_v1$ddl"('grants', 99), readmodels."tally_v1$ddl"('indexes', 99)`)
+	if ask[bool](d.world, "SELECT has_table_privilege('readmodels.tally_v1', 'TRIGGER') OR count(*) > 1 FROM pg_indexes WHERE tablename = 'tally_v1'") {
+		t.Error("a grant or an index was copied")
+	}
+}

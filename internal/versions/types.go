@@ -28,6 +28,9 @@ func AcceptsTypes(ctx context.Context, db pgsql.DB, b Build, types []string) (ok
 	if len(changed) == 0 {
 		return true, nil
 	}
+	if b.IsInlineView() && slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(types, t) }) {
+		return false, nil // only code with every stored type can drain its queue
+	}
 	applied, err := registry.Progress(ctx, db, b.Ref) // empty for an inline build, which has passed every event
 	if err != nil {
 		return false, err

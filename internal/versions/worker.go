@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
@@ -27,12 +26,20 @@ SELECT EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND 
 	return current, err
 }
 
-// OwnerSuffix tells the trigger fence_projection whether a worker that handles types knows all that were added to b.
+// OwnerSuffix tells the trigger fence_projection which of b's added types are among those that a worker handles.
 func (b Build) OwnerSuffix(types []string) string {
-	if len(b.Added) == 0 || slices.ContainsFunc(b.Added, func(t string) bool { return !slices.Contains(types, t) }) {
+	if len(b.Added) == 0 {
 		return ""
 	}
-	return "#" + strconv.Itoa(len(b.Added))
+	suffix := "#"
+	for _, t := range b.Added {
+		if slices.Contains(types, t) {
+			suffix += "1"
+		} else {
+			suffix += "0"
+		}
+	}
+	return suffix
 }
 
 // Ceiling returns how far an inactive handler version may replay: the cut of the active one. builds may be out of date,

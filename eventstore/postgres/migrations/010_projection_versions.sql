@@ -35,6 +35,7 @@ CREATE TABLE {schema}.projection_versions (
   claimed     text[],                                 -- tables that a handler without Tables may write; NULL: any
   types       text[],                                 -- the event types that it handles; NULL: unknown
   added       text[]  NOT NULL DEFAULT '{}',          -- those of types that some deployed code lacks; only grows
+  fields      text[],                                 -- of a view's jsonb columns when it was first seen; NULL: unknown
   prepared    boolean NOT NULL DEFAULT true,          -- its tables exist
   adopted     boolean NOT NULL DEFAULT false,         -- an earlier release installed it
   overwritten boolean NOT NULL DEFAULT false,         -- another version has taken its tables
@@ -100,7 +101,8 @@ END $$;
 CREATE FUNCTION {schema}.fence_projection() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-  v record;
+  v       record;
+  lacking text[];
 BEGIN
   SELECT p.role, p.added INTO v FROM {schema}.projection_versions p WHERE p.consumer = NEW.consumer AND p.version = NEW.version;
   IF NOT FOUND THEN RETURN NULL; END IF;
@@ -109,12 +111,16 @@ BEGIN
     RAISE EXCEPTION 'daybook: projection % version % is inactive and cannot emit: deploy the active version, or compile this one with the current release',
       NEW.consumer, NEW.version USING ERRCODE = 'DB006';
   END IF;
-  -- A worker that handles all added types ends its name with their count. Others may run until such an event exists.
-  IF v.added <> '{}' AND NEW.owner NOT LIKE '%#' || cardinality(v.added) THEN
-    IF least((SELECT min(e.position) FROM {schema}.events e WHERE e.position > OLD.floor AND e.type = ANY (v.added)),
-             (SELECT min(o.first_position) FROM {schema}.outbox o WHERE o.first_position > OLD.floor AND o.type = ANY (v.added))) IS NOT NULL THEN
+  IF v.added = '{}' THEN RETURN NULL; END IF;
+  -- A worker's name ends with # and a digit for each added type: 1 if it handles that type. It may run until an event of
+  -- a type that it lacks exists.
+  lacking := ARRAY(SELECT a.type FROM unnest(v.added) WITH ORDINALITY AS a(type, n)
+                    WHERE substr(substring(NEW.owner FROM '#([01]+)$'), a.n::int, 1) IS DISTINCT FROM '1');
+  IF lacking <> '{}' THEN
+    IF least((SELECT min(e.position) FROM {schema}.events e WHERE e.position > OLD.floor AND e.type = ANY (lacking)),
+             (SELECT min(o.first_position) FROM {schema}.outbox o WHERE o.first_position > OLD.floor AND o.type = ANY (lacking))) IS NOT NULL THEN
       RAISE EXCEPTION 'daybook: this process would skip events of the types % in projection % version %: deploy code that handles them, or raise Version',
-        v.added, NEW.consumer, NEW.version USING ERRCODE = 'DB006';
+        lacking, NEW.consumer, NEW.version USING ERRCODE = 'DB006';
     END IF;
   END IF;
   RETURN NULL;
@@ -169,7 +175,7 @@ END $$;
 
 -- The remaining functions have their caller's rights.
 
--- Grants on dst the privileges that roles have on src and on the columns that both share. src may be NULL.
+-- Grants on dst the privileges that roles have on src and on the columns that both share.
 CREATE FUNCTION {schema}.copy_grants(src regclass, dst regclass) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   g record;
@@ -188,7 +194,7 @@ BEGIN
 END $$;
 
 -- Creates on dst the indexes that were added to src by hand, unless their columns no longer fit. Indexes that belong to a
--- projection's definition have the comment 'daybook'. src may be NULL.
+-- projection's definition have the comment 'daybook'.
 CREATE FUNCTION {schema}.copy_indexes(src regclass, dst regclass) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   i record;
@@ -298,6 +304,9 @@ BEGIN
   ELSIF op = 'discard' THEN
     PERFORM {schema}.drop_version_schema(shadow);
   ELSIF op = 'swap' AND tables IS NOT NULL THEN
+    IF (SELECT count(DISTINCT nspowner) FROM pg_namespace WHERE nspname IN (live, shadow)) > 1 THEN
+      RAISE EXCEPTION 'daybook: the schemas % and % have different owners', live, shadow USING ERRCODE = 'insufficient_privilege';
+    END IF;
     EXECUTE format('ALTER SCHEMA %1$I RENAME TO %3$I; ALTER SCHEMA %2$I RENAME TO %1$I; ALTER SCHEMA %3$I RENAME TO %2$I', live, shadow, live || '$tmp');
   END IF;
   FOREACH t IN ARRAY coalesce(tables, ARRAY[base]) LOOP
@@ -309,6 +318,10 @@ BEGIN
     ELSIF op IN ('grants', 'indexes') THEN
       src := to_regclass(format(form, home, base || '_v' || other, t));
       dst := format(form, home, CASE other WHEN ver THEN shadow ELSE live END, t)::regclass;
+      -- The caller chooses other, and may have created such a table. A real version has the owner of dst or of the SQL view.
+      CONTINUE WHEN NOT EXISTS (SELECT FROM pg_class s, pg_class trusted
+                                 WHERE s.oid = src AND trusted.oid IN (dst, to_regclass(format('%I.%I', home, t)))
+                                   AND pg_has_role(s.relowner, trusted.relowner, 'USAGE'));
       IF op = 'grants' THEN PERFORM {schema}.copy_grants(src, dst); ELSE PERFORM {schema}.copy_indexes(src, dst); END IF;
     END IF;
   END LOOP;
