@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +29,10 @@ func buildInline(ctx context.Context, pool *pgxpool.Pool, defined []*definition)
 	for _, d := range defined {
 		builds := versions.Named(all, d.ref.Name)
 		b, _ := versions.Find(builds, d.ref.Version)
-		if !slices.ContainsFunc(builds, versions.Build.IsInlineView) || b.FoldsDirectly() || b.Role == versions.Retired && b.Intent != versions.Requested {
+		active, _ := versions.ActiveOf(builds)
+		// A higher version retires when its deployment is late and old replicas switch back.
+		returns := b.Intent == versions.Requested || b.Intent == versions.Auto && b.Version > active.Version
+		if !slices.ContainsFunc(builds, versions.Build.IsInlineView) || b.FoldsDirectly() || b.Role == versions.Retired && !returns {
 			continue
 		}
 		if err := d.deployInline(ctx, pool, defined); err != nil {
@@ -50,7 +54,9 @@ func (d *definition) deployInline(ctx context.Context, pool *pgxpool.Pool, defin
 	for switcher := (versions.Switcher{Drain: d.drain}); ; {
 		more, foldErr := d.advanceInline(ctx, pool, ref)
 		if !d.inline {
-			return foldErr
+			builds, err := versions.List(ctx, pool, ref.Store, ref.Name)
+			active, _ := versions.ActiveOf(builds)
+			return cmp.Or(foldErr, err, requireInHook(active, defined))
 		}
 		builds, err := versions.Poll(ctx, pool, 0, []registry.Ref{ref})
 		if err != nil {

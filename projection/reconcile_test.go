@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 func tallyWithAddedFold() View[string, tallyRow] {
@@ -86,4 +89,57 @@ func TestDefinitionCannotTakeTheNameOfATable(t *testing.T) {
 	if err := Install(t.Context(), w.pool, tallyView(1)); !strings.Contains(fmt.Sprint(err), "rename that table") {
 		t.Errorf("got %v", err)
 	}
+}
+
+func TestDefinitionExchangesAnUnusedFold(t *testing.T) {
+	before, after := tallyView(1), tallyWithAddedFold()
+	before.Folds = append(before.Folds, On(ByStream, func(s tallyRow, _ Event[other]) tallyRow { return s }))
+	d := deployTally(t, before)
+	d.stop()
+	d.deploy(after)
+	d.append("c", removed{100})
+	d.sees(10, 110)
+
+	before.Name, before.Inline, after.Name, after.Inline = "direct", true, "direct", true
+	d.owner.install(before)
+	mustBe[*ShapeError](t, Install(t.Context(), d.owner.pool, after))
+}
+
+func TestDefinitionMustKeepAnAdoptedInlinePredecessor(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, inlineTally(1))
+	w.exec("DELETE FROM daybook.projection_versions")
+	if err := Install(t.Context(), w.pool, tallyView(2)); !strings.Contains(fmt.Sprint(err), "keep its definition") {
+		t.Errorf("got %v", err)
+	}
+	w.install(inlineTally(1), tallyView(2))
+}
+
+func TestDefinitionInstalledAgainAfterALateDeployment(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, inlineTally(1))
+	d, old := deployment{world: w}, w.withHook(Inline(inlineTally(1)))
+	w.install(inlineTally(2))
+	w.exec("UPDATE daybook.projection_versions SET seen_until = (CASE version WHEN 1 THEN 'infinity' ELSE '-infinity' END)::timestamptz")
+	switcher := versions.Switcher{Lease: time.Nanosecond}
+	livetest.Eventually(t, "old replicas switch back", func() bool {
+		_, err := switcher.Step(t.Context(), w.pool, d.stored())
+		livetest.Check(t, err)
+		return d.stored()[0].Role == versions.Active
+	})
+	old.append("a", added{1})
+	w.install(inlineTally(2))
+	w.wantTally(2)
+}
+
+func TestDefinitionReportsTheRateOfAFirstVersion(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	w := newWorld(t, tallyView(1))
+	w.exec("UPDATE daybook.projection_versions SET target = 1000000")
+	w.start(w.runner(Config{}, tallyView(1)))
+	livetest.Eventually(t, "a rate is stored", func() bool {
+		w.append("a", added{1})
+		return ask[bool](w, "SELECT rate > 0 FROM daybook.projection_versions")
+	})
 }

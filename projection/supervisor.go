@@ -132,7 +132,7 @@ func (s *supervisor) update(ctx context.Context, builds []versions.Build) {
 			s.groups[b.Ref] = s.start(ctx, b, s.spec(d, b, siblings), g)
 		}
 		s.maintain(ctx, d, b, siblings)
-		if !stepped[b.Name] && len(siblings) > 1 {
+		if !stepped[b.Name] && (len(siblings) > 1 || !b.Complete) {
 			stepped[b.Name] = true
 			s.step(ctx, b.Name, siblings)
 		}
