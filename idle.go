@@ -10,6 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
@@ -143,6 +145,10 @@ func (a *App) blockedWork(ctx context.Context, name string, c postgres.ConsumerS
 	l := page.Letters[0]
 	failure := fmt.Sprintf("%s failed at %q of key %q: %s", name, l.Type, l.Sequence, l.Error)
 	if l.State == deadletter.Parked {
+		ref := registry.Ref{Store: a.cfg.Schema, Name: c.Consumer, Version: c.Version}
+		if needs, err := versions.NeedsOperator(ctx, a.pool, ref, l.Sequence); !needs {
+			return failure, err
+		}
 		return "", errors.New("daybook: " + failure + ": fix the cause, then run `daybook deadletter redrive`")
 	}
 	return failure, nil

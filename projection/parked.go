@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // ErrParked is matched by [*ParkedError].
@@ -154,14 +155,16 @@ func (q *question) parked(ctx context.Context, db Querier, ref consumer.Ref) (*b
 
 // parkedSQL finds what is set aside below a token and may concern it: of a thousand sequences in a partition hardly one. That
 // streams share a partition key is looked up in an index that has only such streams, usually none.
-const parkedSQL = `
+// A key that is only deferred counts as draining.
+var parkedSQL = `
 WITH p AS MATERIALIZED (
-  SELECT p.topic, p.sequence, p.partition, p.state, p.first_position, p.since, p.due_at,
+  SELECT p.consumer, p.version, p.topic, p.sequence, p.partition, p.state, p.first_position, p.since, p.due_at,
          p.partition = ANY ($5::int[]) OR p.hash IS NULL
          OR EXISTS (SELECT FROM unnest($6::int[], $7::bigint[]) AS h(partition, hash) WHERE h.partition = p.partition AND h.hash = p.hash) AS named
     FROM unnest($3::int[], $4::bigint[]) AS m(partition, position)
     JOIN {schema}.parked p ON p.consumer = $1 AND p.version = $2 AND p.partition = m.partition AND p.first_position <= m.position)
-SELECT p.topic, p.sequence, p.partition, p.state, p.first_position, p.since, p.due_at, k.keyed
+SELECT p.topic, p.sequence, p.partition, CASE WHEN ` + versions.ResumesSQL + ` THEN 'draining' ELSE p.state END,
+       p.first_position, p.since, p.due_at, k.keyed
   FROM p, LATERAL (SELECT EXISTS (SELECT FROM {schema}.streams s WHERE s.partition_key <> '')
                       AND EXISTS (SELECT FROM {schema}.streams s WHERE s.partition_key = p.sequence AND s.partition_key <> '') AS keyed) k
  WHERE p.named OR k.keyed

@@ -50,7 +50,8 @@ type watch struct {
 }
 
 // Step takes the current builds of the projection and switches if one is ready. It sends no statement unless a build
-// is pending. soon asks for another step after a short delay. A lasting failure is also stored as the build's problem.
+// is pending or has blocked keys.
+// soon asks for another step after a short delay. A lasting failure is also stored as the build's problem.
 func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build) (soon bool, err error) {
 	active, ok := ActiveOf(builds)
 	if !ok {
@@ -64,6 +65,9 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 			}
 			return nil
 		})
+	}
+	if err := resumeDeferred(ctx, pool, active, builds); err != nil {
+		return false, err
 	}
 	next, wanted := candidate(builds, active, abandoned)
 	if !wanted {
