@@ -71,13 +71,16 @@ func (c cli) killAt(point, command string) {
 	p.Dies()
 }
 
-// checkReports compares the reports with the expected states that lie next to the log.
-func (c cli) checkReports(log string) {
+// checkReports compares the reports with the expected states that lie next to the log, except the omitted ones.
+func (c cli) checkReports(log string, omit ...string) {
 	c.t.Helper()
 	data, err := os.ReadFile(strings.TrimSuffix(log, ".csv") + "-expected.json")
 	livetest.Check(c.t, err)
 	var want map[string]any
 	livetest.Check(c.t, json.Unmarshal(data, &want))
+	for _, state := range omit {
+		delete(want, state)
+	}
 	for state := range want {
 		args := []string{"report", "-o", "json"}
 		if limit, ok := strings.CutPrefix(state, "before "); ok {
@@ -140,8 +143,8 @@ func TestReportsSurviveKillsAndRebuild(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	log := sample
-	if dir := os.Getenv("DAYBOOK_ACCEPTANCE_DATA"); dir != "" {
-		log = filepath.Join(dir, "order-log.csv")
+	if testscale.Factor() >= 1 {
+		log = largestLog()
 	}
 	t.Log("importing", log)
 	c := cli{t, postgrestest.New(t)}
@@ -153,4 +156,32 @@ func TestReportsSurviveKillsAndRebuild(t *testing.T) {
 	livetest.Exec(t, c.pool, "UPDATE readmodels.sales_orders_v1 SET price = 0; DELETE FROM readmodels.sales_activity_v1")
 	c.run("rebuild")
 	c.checkReports(log)
+}
+
+func largestLog() string {
+	if dir := os.Getenv("DAYBOOK_ACCEPTANCE_DATA"); dir != "" {
+		return filepath.Join(dir, "order-log.csv")
+	}
+	return sample
+}
+
+// The whole acceptance log is slow under the race detector. Its first quarter reaches past the earlier expected state.
+func TestReportOnTheStartOfTheLog(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	file, err := os.Open(largestLog())
+	livetest.Check(t, err)
+	defer file.Close()
+	commands, err := readLog(file)
+	livetest.Check(t, err)
+	c := cli{t, postgrestest.New(t)}
+	p := program{url: postgrestest.URL(c.pool)}
+	cmd := p.command()
+	cmd.SetContext(t.Context())
+	livetest.Check(t, p.run(cmd, func(ctx context.Context, s *shop) error {
+		_, err := s.replay(ctx, commands[:min(len(commands), 5500)])
+		return err
+	}))
+	c.run("rebuild")
+	c.checkReports(file.Name(), "end of log")
 }
