@@ -110,6 +110,9 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	if version >= timelinesVersion { // a restored store may be settled before it is migrated
 		steps = []string{adoptTimelineSQL, advanceSequencesSQL}
 	}
+	if version >= rebuildsVersion {
+		steps = append(steps, restoreInlineTriggerSQL)
+	}
 	b := &pgx.Batch{} // one transaction
 	for _, sql := range steps {
 		b.Queue(pgsql.Expand(sql, schema))
@@ -151,4 +154,12 @@ UPDATE {schema}.store s
 SELECT setval('{schema}.log_position', x.top)
   FROM (SELECT greatest((SELECT max(position) FROM {schema}.events), (SELECT max(last_position) FROM {schema}.outbox)) AS top) x
  WHERE x.top > coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)`
+)
+
+const (
+	rebuildsVersion = 10
+	// Logical replication copies the rows of tracked inline views, but not the trigger that feeds them.
+	restoreInlineTriggerSQL = `
+SELECT {schema}.track_inline() WHERE EXISTS (SELECT FROM {schema}.projection_versions WHERE tracked)
+   AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = '{schema}.events'::regclass AND tgname = 'queue_inline')`
 )

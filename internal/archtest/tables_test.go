@@ -22,7 +22,7 @@ type tableRule struct {
 var tableRules = map[string]tableRule{
 	"eventstore/postgres": {
 		owns:  "epochs events migrations outbox outbox_topics outcome_turn outcomes outcomes_0 outcomes_1 ranges snapshots store stream_snapshots streams",
-		reads: "consumers outbox_tails parked segments subscribers",
+		reads: "consumers outbox_tails parked projection_versions segments subscribers",
 		calls: "declare_lost queue_inline", // the first step of cleaning the outbox; a trigger on events
 	},
 	"internal/consumer": {
