@@ -23,7 +23,7 @@ var tableRules = map[string]tableRule{
 	"eventstore/postgres": {
 		owns:  "epochs events migrations outbox outbox_topics outcome_turn outcomes outcomes_0 outcomes_1 ranges snapshots store stream_snapshots streams",
 		reads: "consumers outbox_tails parked projection_versions segments subscribers",
-		calls: "declare_lost queue_inline", // the first step of cleaning the outbox; a trigger on events
+		calls: "declare_lost queue_inline track_inline", // the first step of cleaning the outbox; a trigger on events and its creation
 	},
 	"internal/consumer": {
 		owns:  "members",
