@@ -65,7 +65,7 @@ func TestLagIsThatOfTheSlowestSegment(t *testing.T) {
 	if err := registry.Register(t.Context(), w.pool, registry.Ref(v.ConsumerRef()), registry.Spec{Kind: kindProjection, Segments: 2}); err != nil {
 		t.Fatal(err)
 	}
-	w.exec("UPDATE daybook.segments SET floor = 3 - 2 * segment, owner = 'w' || segment, expires_at = 'infinity'")
+	w.exec("UPDATE daybook.segments SET floor = 3 - 2 * (segment - 1), owner = 'w' || (segment - 1), expires_at = 'infinity'")
 	lags, err := w.runner(Config{}, v).Lag(t.Context())
 	if err != nil || lags[0].Behind != 2 || lags[0].Owner != "w0, w1" {
 		t.Errorf("got %+v, %v", lags, err)
