@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/wire"
 )
 
 const (
@@ -74,6 +75,8 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 			faults[i] = d.differs("Tables", stored.Tables, want.Tables)
 		case slices.Contains(dropped, i):
 			faults[i] = &NotInstalledError{d.ref.Name, d.ref.Version, "table " + tables[i] + " is not there"}
+		case len(wire.LostFields(stored.Fields, want.Fields)) > 0:
+			faults[i] = d.differs("jsonb fields", wire.LostFields(stored.Fields, want.Fields), wire.LostFields(want.Fields, stored.Fields))
 		default:
 			if ok, err := versions.AcceptsTypes(ctx, db, stored, d.types); err != nil {
 				return nil, nil, fmt.Errorf("projection: check %s: %w", d, err)

@@ -78,7 +78,7 @@ func (d *definition) declared() versions.Build {
 		b.Intent = versions.Manual
 	}
 	if d.table != nil {
-		b.Home = d.table.schema
+		b.Home, b.Fields = d.table.schema, d.table.fields()
 	}
 	return b
 }

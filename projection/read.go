@@ -38,7 +38,8 @@ func Lenient() ReadOption { return func(o *readOptions) { o.lenient = true } }
 // Get returns the row of key, or [ErrNotFound].
 //
 // While this version is being built, Get reads the active version if that has the same key and all of this version's
-// columns. Otherwise the error is a [*RebuildingError]. A replaced version is read for as long as it is kept up to date.
+// columns and jsonb fields. Otherwise the error is a [*RebuildingError]. A replaced version is read for as long as it is
+// kept up to date.
 func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOption) (S, error) {
 	var state S
 	r, err := v.reader(db)

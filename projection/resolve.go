@@ -20,8 +20,8 @@ type resolution struct {
 	rebuilding   *RebuildingError // set if none is readable
 }
 
-// resolve applies [versions.Serving]. The program's fingerprint stands in for that of a dropped version.
-func resolve(ctx context.Context, db Querier, ref consumer.Ref, fingerprint string) (resolution, error) {
+// resolve applies [versions.Serving] to the program's own columns, t, which is nil for handlers.
+func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *table) (resolution, error) {
 	rows, err := db.Query(ctx, pgsql.Expand(versions.ServingSQL, ref.Store), ref.Name, ref.Version)
 	if err != nil {
 		return resolution{}, err
@@ -33,11 +33,13 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, fingerprint stri
 	own, installed := versions.Find(builds, ref.Version)
 	active, _ := versions.ActiveOf(builds)
 	if !installed {
-		own = versions.Build{Role: versions.Retired, State: "paused", Fingerprint: fingerprint}
+		own = versions.Build{Role: versions.Retired, State: "paused", Fingerprint: versions.Handlers}
 		own.Version = ref.Version
-		builds = append(builds, own)
 	}
-	serving, ok := versions.Serving(builds, ref.Version)
+	if t != nil {
+		own.Fingerprint, own.Fields = t.fingerprint, t.fields()
+	}
+	serving, ok := versions.Serving([]versions.Build{own, active}, ref.Version)
 	if !installed && (!ok || active.Version < ref.Version) { // the read reports that it is not installed
 		serving, ok = own, true
 	}
@@ -135,7 +137,7 @@ func (r *reader) lookup(ctx context.Context, early func(*pgx.Batch)) (done bool,
 			return early != nil, nil
 		}
 	}
-	found, err := resolve(ctx, r.db, r.ref, r.own.fingerprint)
+	found, err := resolve(ctx, r.db, r.ref, r.own)
 	if err != nil {
 		return false, err
 	}

@@ -179,6 +179,19 @@ func settleAll(parts []part, v reflect.Value) error {
 	return nil
 }
 
+// fields lists the paths in the jsonb columns, which the fingerprint does not cover. T is nil for handlers.
+func (t *table) fields() (fields []string) {
+	if t == nil {
+		return nil
+	}
+	for _, p := range t.values {
+		if p.IsDocument() {
+			fields = append(fields, wire.Fields(p.name, p.typ)...)
+		}
+	}
+	return fields
+}
+
 // lossy returns why the table should not be created; see wire.Codec.Lossy.
 func (t *table) lossy() (err error) {
 	for _, p := range slices.Concat(t.keys, t.values) {

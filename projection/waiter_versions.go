@@ -12,15 +12,15 @@ import (
 
 // askInactive is ask for a version that is not active. The token counts as met by the version that its program reads.
 func (q *question) askInactive(ctx context.Context, db Querier, n Named) (*behindBy, error) {
-	ref, fingerprint := n.ConsumerRef(), versions.Handlers
+	ref := n.ConsumerRef()
+	var t *table
 	if view, ok := n.(interface{ table() (*table, error) }); ok {
-		t, err := view.table()
-		if err != nil {
+		var err error
+		if t, err = view.table(); err != nil {
 			return nil, fmt.Errorf("projection: define %s: %w", ref, err)
 		}
-		fingerprint = t.fingerprint
 	}
-	found, err := resolve(ctx, db, ref, fingerprint)
+	found, err := resolve(ctx, db, ref, t)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", err)
 	}

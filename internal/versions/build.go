@@ -52,6 +52,7 @@ type Build struct {
 	Target, Backfilled                      int64
 	Home                                    string
 	Tables, Claimed, Types, Added           []string
+	Fields                                  []string
 	Prepared, Adopted, Overwritten, Tracked bool
 	KeyRule, Problem                        string
 	Throttle                                int
@@ -153,7 +154,7 @@ const minHeartbeat = 3 * time.Second
 
 func collect(rows pgx.Rows, store string) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
-		err = row.Scan(&b.Name, &b.Version, &b.Role, &b.Intent, &b.Target, &b.Backfilled, &b.Home, &b.Tables, &b.Claimed, &b.Types, &b.Added,
+		err = row.Scan(&b.Name, &b.Version, &b.Role, &b.Intent, &b.Target, &b.Backfilled, &b.Home, &b.Tables, &b.Claimed, &b.Types, &b.Added, &b.Fields,
 			&b.Prepared, &b.Adopted, &b.Overwritten, &b.Tracked, &b.KeyRule, &b.Problem, &b.Throttle, &b.Rate, &b.Generation, &b.RetiredAt,
 			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Floor, &b.Owners, &b.Live, &b.Parked, &b.HasPending, &b.HasCheck)
 		b.Store, b.Complete = store, b.Floor >= b.Target
@@ -172,7 +173,7 @@ renewed AS (
     FROM due WHERE v.consumer = due.consumer AND v.version = due.version)`
 
 const listSQL = `
-SELECT v.consumer, v.version, v.role, v.intent, v.target, v.backfilled, v.home, v.tables, v.claimed, v.types, v.added,
+SELECT v.consumer, v.version, v.role, v.intent, v.target, v.backfilled, v.home, v.tables, v.claimed, v.types, v.added, v.fields,
        v.prepared, v.adopted, v.overwritten, v.tracked, v.key_rule, v.problem, v.throttle, v.rate, v.generation::text, coalesce(v.retired_at, 'epoch'),
        c.kind, c.fingerprint, c.state, c.reason, s.n, coalesce(s.floor, v.backfilled), s.owners,
        v.seen_until > clock_timestamp() OR s.owners IS NOT NULL,

@@ -64,9 +64,9 @@ func insert(ctx context.Context, tx pgx.Tx, b Build) error {
 		return err
 	}
 	_, err := tx.Exec(ctx, pgsql.Expand(`
-INSERT INTO {schema}.projection_versions (consumer, version, types, target, role, intent, home, tables, claimed, added, prepared, key_rule, throttle)
-VALUES ($1, $2, $3, `+lastEventSQL+`, $4, $5, $6, $7, $8, $9, $10, $11, $12)`, b.Store),
-		b.Name, b.Version, b.Types, b.Role, b.Intent, b.Home, b.Tables, b.Claimed, pgsql.NotNull(b.Added), b.Prepared, b.KeyRule, b.Throttle)
+INSERT INTO {schema}.projection_versions (consumer, version, types, target, role, intent, home, tables, claimed, added, prepared, key_rule, throttle, fields)
+VALUES ($1, $2, $3, `+lastEventSQL+`, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`, b.Store),
+		b.Name, b.Version, b.Types, b.Role, b.Intent, b.Home, b.Tables, b.Claimed, pgsql.NotNull(b.Added), b.Prepared, b.KeyRule, b.Throttle, b.Fields)
 	return err
 }
 
@@ -81,7 +81,7 @@ func Restart(ctx context.Context, tx pgx.Tx, b Build, types []string) error {
 		return err
 	}
 	const setTypes = "types = $3, added = ARRAY(SELECT t FROM unnest($3::text[]) t WHERE t <> ALL (types) OR t = ANY (added))"
-	if err := update(ctx, tx, b.Ref, setTypes+", target = "+lastEventSQL+", problem = '', "+restartWorkers, types); err != nil {
+	if err := update(ctx, tx, b.Ref, setTypes+", target = "+lastEventSQL+", fields = NULL, problem = '', "+restartWorkers, types); err != nil {
 		return err
 	}
 	if b.IsInline() {
@@ -95,6 +95,15 @@ func Restart(ctx context.Context, tx pgx.Tx, b Build, types []string) error {
 		return err
 	}
 	return b.ddl(ctx, tx, 0, "publish")
+}
+
+// RecordFields stores the fields of a view's jsonb columns if they are unknown. Later additions are not stored, because
+// older rows lack them.
+func RecordFields(ctx context.Context, tx pgx.Tx, b Build, fields []string) error {
+	if b.Fields != nil || fields == nil {
+		return nil
+	}
+	return update(ctx, tx, b.Ref, "fields = $3", fields)
 }
 
 // SetIntent applies a change of ManualSwitch to a version that is still building. An operator's decision stays.

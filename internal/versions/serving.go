@@ -21,10 +21,9 @@ func Serving(builds []Build, version int) (Build, bool) {
 		if own.Role == Building && own.Target < 0 || own.Role == Retired && own.Complete && own.keepsUpWith(active) {
 			return own, true
 		}
-		return active, found && active.Complete && hasColumns(active.Fingerprint, own.Fingerprint)
+		return active, found && active.Complete && hasColumns(active.Fingerprint, own.Fingerprint) && containsAll(active.Fields, own.Fields)
 	case len(own.Tables) > 0:
-		lacking := slices.ContainsFunc(own.Tables, func(t string) bool { return !slices.Contains(active.Tables, t) })
-		return active, active.Complete && !lacking
+		return active, active.Complete && containsAll(active.Tables, own.Tables)
 	case own.Role == Retired && own.State == "paused" && found: // the successor has taken over its tables
 		return active, true
 	}
@@ -36,6 +35,10 @@ func (b Build) keepsUpWith(active Build) bool {
 		return b.Tracked && (!b.HasPending || b.Live && !b.Stalled())
 	}
 	return b.Live && b.State == "running" || !active.IsInline() && b.Floor >= active.Floor
+}
+
+func containsAll(have, want []string) bool {
+	return !slices.ContainsFunc(want, func(s string) bool { return !slices.Contains(have, s) })
 }
 
 // hasColumns compares the fingerprints of two views. It reports whether the first has the key and all columns of the second.
@@ -61,7 +64,7 @@ func hasColumns(have, want string) bool {
 // ServingSQL selects version $2 of projection $1 and its active version. Each read during a rebuild runs it, so it has only
 // the columns that [Serving] needs. A version installed by an earlier release may have no role yet, and counts as active.
 const ServingSQL = `
-SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), coalesce(v.intent, ''), coalesce(v.home, ''), v.tables,
+SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), coalesce(v.intent, ''), coalesce(v.home, ''), v.tables, v.fields,
        coalesce(v.target, 0), coalesce(s.floor, v.backfilled, 0), v.tracked IS TRUE, s.owners,
        (v.seen_until > clock_timestamp()) IS TRUE OR s.owners IS NOT NULL,
        coalesce(v.problem, ''), v.tracked IS TRUE AND v.role = 'retired'
@@ -75,7 +78,7 @@ SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), co
 // CollectServing reads the result of [ServingSQL].
 func CollectServing(rows pgx.Rows) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
-		err = row.Scan(&b.Version, &b.Kind, &b.Fingerprint, &b.State, &b.Role, &b.Intent, &b.Home, &b.Tables, &b.Target, &b.Floor,
+		err = row.Scan(&b.Version, &b.Kind, &b.Fingerprint, &b.State, &b.Role, &b.Intent, &b.Home, &b.Tables, &b.Fields, &b.Target, &b.Floor,
 			&b.Tracked, &b.Owners, &b.Live, &b.Problem, &b.HasPending)
 		b.Complete = b.Floor >= b.Target
 		return b, err

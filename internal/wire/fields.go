@@ -1,0 +1,68 @@
+package wire
+
+import (
+	"cmp"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/daybook-go/daybook/internal/roundtrip"
+)
+
+// maxFieldDepth bounds the listing of types that refer to each other.
+const maxFieldDepth = 12
+
+// custom marks a value that decodes itself, so that its structure is unknown.
+const custom = ": custom"
+
+// Fields lists the paths and JSON kinds in a jsonb column of type t, such as "lines[].text: string". The texts are
+// stored, and must not change. Names are in lower case, because decoding ignores case.
+func Fields(column string, t reflect.Type) []string { return fieldsAt(column, t, nil) }
+
+func fieldsAt(path string, t reflect.Type, outer []reflect.Type) []string {
+	if slices.Contains(outer, t) || len(outer) > maxFieldDepth {
+		return []string{path + custom}
+	}
+	if t.Kind() == reflect.Pointer && t.Name() == "" {
+		return fieldsAt(path, t.Elem(), outer)
+	}
+	outer = append(outer, t)
+	switch kind := t.Kind(); {
+	case roundtrip.Has(t, roundtrip.UnmarshalJSON) || kind == reflect.Pointer:
+		return []string{path + custom}
+	case roundtrip.Has(t, roundtrip.UnmarshalText), kind == reflect.String, kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8:
+		return []string{path + ": string"}
+	case kind == reflect.Bool:
+		return []string{path + ": boolean"}
+	case kind == reflect.Slice, kind == reflect.Array:
+		return fieldsAt(path+"[]", t.Elem(), outer)
+	case kind == reflect.Map:
+		return fieldsAt(path+".*", t.Elem(), outer)
+	case kind != reflect.Struct:
+		return []string{path + ": number"}
+	}
+	fields := []string{path + ": object"}
+	for f := range t.Fields() {
+		tag := f.Tag.Get("json")
+		name, _, _ := strings.Cut(tag, ",")
+		isStruct := f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer && f.Type.Elem().Kind() == reflect.Struct
+		if f.Anonymous && name == "" && isStruct {
+			fields = append(fields, fieldsAt(path, f.Type, outer)[1:]...)
+		} else if f.IsExported() && tag != "-" {
+			fields = append(fields, fieldsAt(path+"."+strings.ToLower(cmp.Or(name, f.Name)), f.Type, outer)...)
+		}
+	}
+	return fields
+}
+
+// LostFields returns the stored [Fields] that a type with the current ones would not read.
+func LostFields(stored, current []string) []string {
+	covers := func(a, b string) bool {
+		path, isCustom := strings.CutSuffix(a, custom)
+		rest, below := strings.CutPrefix(b, path)
+		return isCustom && below && strings.IndexAny(rest, ".[:") == 0
+	}
+	return slices.DeleteFunc(slices.Clone(stored), func(s string) bool {
+		return slices.ContainsFunc(current, func(c string) bool { return c == s || covers(c, s) || covers(s, c) })
+	})
+}
