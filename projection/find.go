@@ -21,7 +21,7 @@ const defaultLimit, maxLimit = 100, 10_000
 // Query selects rows for [View.Find]. Columns are named as in SQL. The zero value selects the first 100 rows by key.
 type Query struct {
 	// Where lists columns and the values they must equal. Nil matches NULL. A value has the field's type, is a number
-	// that fits it, or is a string for a type with UnmarshalText.
+	// that fits it, or is a string for a type with UnmarshalText. A type like sql.Null also takes its inner value.
 	Where map[string]any
 	// OrderBy lists the columns to sort by; the key breaks ties. NULL sorts after all other values.
 	OrderBy []string

@@ -65,7 +65,7 @@ func (w *Codec) Literal(t reflect.Type, value any) (*string, error) {
 	if !from.IsValid() {
 		return nil, nil
 	}
-	if err := convert(from, to); err != nil {
+	if err := w.convert(from, to); err != nil {
 		return nil, fmt.Errorf("pass a valid %s: %w", t, err)
 	}
 	data := w.NewColumn(1)
@@ -78,7 +78,7 @@ func (w *Codec) Literal(t reflect.Type, value any) (*string, error) {
 	return nil, nil
 }
 
-func convert(from, to reflect.Value) error {
+func (w *Codec) convert(from, to reflect.Value) error {
 	parser, parses := to.Addr().Interface().(encoding.TextUnmarshaler)
 	number := func(v reflect.Value) bool { return v.CanInt() || v.CanUint() || v.CanFloat() }
 	negative := func(v reflect.Value) bool { return v.CanInt() && v.Int() < 0 || v.CanFloat() && v.Float() < 0 }
@@ -91,8 +91,22 @@ func convert(from, to reflect.Value) error {
 		if to.Set(from.Convert(to.Type())); !to.Convert(from.Type()).Equal(from) || negative(from) != negative(to) {
 			return errors.New("the number does not fit")
 		}
+	case isNullWrapper(to.Type()):
+		to.Field(1).SetBool(true)
+		return w.convert(from, to.Field(0))
+	case parses && number(from) && w.SQL == "numeric":
+		if from.CanFloat() {
+			return parser.UnmarshalText(strconv.AppendFloat(nil, from.Float(), 'f', -1, from.Type().Bits()))
+		}
+		return parser.UnmarshalText(fmt.Appendf(nil, "%d", from.Interface()))
 	default:
 		return fmt.Errorf("got %s", from.Type())
 	}
 	return nil
+}
+
+// isNullWrapper reports whether t has the layout of sql.Null: a value, then Valid.
+func isNullWrapper(t reflect.Type) bool {
+	return t.Kind() == reflect.Struct && t.NumField() == 2 && t.Field(0).IsExported() &&
+		t.Field(1).Name == "Valid" && t.Field(1).Type.Kind() == reflect.Bool
 }
