@@ -124,8 +124,12 @@ func (e *StaleError) Error() string {
 	if e.Idle {
 		hint = " (no process runs it: is Runner.Run running, or App.Run with the Projections role?)"
 	}
-	return fmt.Sprintf("projection: %q version %d is at position %s, at most %d events behind %s%s: the write is stored, but not yet visible here: %v",
-		e.Projection, e.Version, e.Have, e.Behind, e.Want, hint, e.Err)
+	lag := fmt.Sprintf("is at position %s, at most %d events behind %s", e.Have, e.Behind, e.Want)
+	if e.Behind == 0 && e.Have == e.Want {
+		lag = fmt.Sprintf("has reached position %s and waits for its rebuild or switch to finish", e.Want)
+	}
+	return fmt.Sprintf("projection: %q version %d %s%s: the write is stored, but not yet visible here: %v",
+		e.Projection, e.Version, lag, hint, e.Err)
 }
 
 // Unwrap returns the context's error.

@@ -47,6 +47,9 @@ type StaleError struct{ Lag }
 
 // Error says how many events are missing at most.
 func (e *StaleError) Error() string {
+	if e.Behind == 0 {
+		return "commandhttp: the read model is not ready yet"
+	}
 	return "commandhttp: what is read is at most " + strconv.FormatInt(e.Behind, 10) + " events behind"
 }
 
@@ -229,8 +232,10 @@ func unwaited(err error, token eventstore.Token, ours Tokens) error {
 
 func tooLong(lag *Lag, interrupted bool) *Problem {
 	p := &Problem{Kind: kindStale, Detail: "what is read is behind; what was written is stored", RetryAfter: time.Second}
-	if lag.Behind >= 0 {
+	if lag.Behind > 0 {
 		p.Detail = "what is read is at most " + strconv.FormatInt(lag.Behind, 10) + " events behind; what was written is stored"
+	}
+	if lag.Behind >= 0 {
 		p.Extensions = map[string]any{"want": lag.Want, "have": lag.Have, "behind": lag.Behind, "working": lag.Working}
 	}
 	switch {
