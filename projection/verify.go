@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/viewcheck"
@@ -19,12 +20,14 @@ import (
 // checkMemory limits the rows that a verification holds at a time.
 const checkMemory = 64 << 20
 
-// runCheck runs one requested verification or repair. A replica that lacks a fold leaves it to newer ones.
+// runCheck runs one requested verification or repair.
 func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Source, b versions.Build) error {
 	view, ok := d.applier.(interface {
 		checker(*service.Pool, Source, versions.Build) viewcheck.Worker
 	})
-	if !ok || slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(d.types, t) }) {
+	// A replica that lacks a fold may have to refuse the check, so newer ones get time to take it.
+	lacksFold := slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(d.types, t) })
+	if !ok || lacksFold && !backoff.Sleep(ctx, 2*idlePoll) {
 		return nil
 	}
 	return view.checker(pool, src, b).Serve(ctx)
@@ -51,6 +54,7 @@ type refolded[K comparable, S any] struct {
 	seed     maphash.Seed
 	selected func(K) bool
 	rows     map[K]S
+	keySeen  bool
 }
 
 // SelectHashes implements [viewcheck.Rows].
@@ -69,7 +73,10 @@ func (r *refolded[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
 		return nil, err
 	}
 	key, err := r.restoreKey(cells)
-	r.selected = func(k K) bool { return k == key }
+	r.selected = func(k K) bool {
+		r.keySeen = r.keySeen || k == key
+		return k == key
+	}
 	return (&viewPlan[K, S]{c: r.c, keys: []K{key}}).lockKeys(), err
 }
 
@@ -85,6 +92,9 @@ func (r *refolded[K, S]) restoreKey(cells []wire.Cell) (key K, err error) {
 func (r *refolded[K, S]) Fold(events []eventstore.RecordedEvent) error {
 	return r.c.replay(events, r.rows, r.selected)
 }
+
+// KeySeen implements [viewcheck.Rows].
+func (r *refolded[K, S]) KeySeen() bool { return r.keySeen }
 
 // Len implements [viewcheck.Rows].
 func (r *refolded[K, S]) Len() int { return len(r.rows) }

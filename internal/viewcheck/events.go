@@ -3,6 +3,7 @@ package viewcheck
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -86,6 +87,11 @@ func (w Worker) fold(ctx context.Context, db pgsql.DB, rows Rows, a applied, aft
 		if err != nil {
 			return err
 		}
+		for _, e := range page.Events {
+			if !slices.Contains(w.Types, e.Type) {
+				return fmt.Errorf("the worker has no fold for %q at position %s: deploy the code that has it, or raise Version", e.Type, e.Position)
+			}
+		}
 		if err := rows.Fold(page.Events); err != nil {
 			return foldError{err}
 		}
@@ -95,11 +101,16 @@ func (w Worker) fold(ctx context.Context, db pgsql.DB, rows Rows, a applied, aft
 	return nil
 }
 
+// readTypes includes the event types that only other code of this version folds.
+func (w Worker) readTypes() []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(w.Types, w.Build.Types))))
+}
+
 // readSource waits for a page that reaches beyond a position.
 func (w Worker) readSource(ctx context.Context, position int64) (eventstore.Page, error) {
 	after := eventstore.PositionAt(position)
 	for {
-		page, err := w.Source.ReadPage(ctx, after, eventstore.Filter{Types: w.Types, PageBytes: pagesize.Bytes}, pageEvents)
+		page, err := w.Source.ReadPage(ctx, after, eventstore.Filter{Types: w.readTypes(), PageBytes: pagesize.Bytes}, pageEvents)
 		if err != nil || page.Through.After(after) {
 			return page, err
 		}
@@ -115,7 +126,7 @@ func (w Worker) readInline(ctx context.Context, db pgsql.DB, after, end int64) (
 SELECT e.* FROM {schema}.events e WHERE e.position > $3 AND e.position <= $4 AND e.type = ANY ($5)
    AND NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)
  ORDER BY e.position LIMIT $6`, "position", pagesize.EventSize, pagesize.Bytes)
-	rows, _ := db.Query(ctx, w.sql(sql), w.Build.Name, w.Build.Version, after, end, w.Types, pageEvents)
+	rows, _ := db.Query(ctx, w.sql(sql), w.Build.Name, w.Build.Version, after, end, w.readTypes(), pageEvents)
 	events, _, err := eventrows.Collect(rows, 0)
 	if len(events) == 0 {
 		return eventstore.Page{Through: eventstore.PositionAt(end)}, err

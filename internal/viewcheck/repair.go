@@ -55,7 +55,10 @@ func (c *check) tryRepair(ctx context.Context) error {
 			return err
 		}
 		if rows.Len() == 0 {
-			_, err := tx.Exec(ctx, "DELETE"+c.Table.fromKey(c.Table.parsed), *c.key)
+			tag, err := tx.Exec(ctx, "DELETE"+c.Table.fromKey(c.Table.parsed), *c.key)
+			if err == nil && tag.RowsAffected() == 0 && !rows.KeySeen() {
+				return fmt.Errorf("key %q has neither a row nor applied events: write it as verify reports it", *c.key)
+			}
 			return err
 		}
 		return rows.Encode(1, func(columns []any) error {

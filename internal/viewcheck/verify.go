@@ -37,6 +37,8 @@ type Rows interface {
 	SelectKey(row pgx.Row) (locks []int64, err error)
 	Fold(events []eventstore.RecordedEvent) error
 	Len() int
+	// KeySeen reports whether a folded event had the key of SelectKey.
+	KeySeen() bool
 	// Encode passes at most size rows at a time to f, as one array per column.
 	Encode(size int, f func(columns []any) error) error
 	// Extra reads stored keys, each followed by its text. It reports those that are selected and have no row.
