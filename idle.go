@@ -26,6 +26,9 @@ import (
 func (a *App) WaitIdle(ctx context.Context) error {
 	poll := backoff.Exponential{Min: 4 * time.Millisecond, Max: 100 * time.Millisecond}
 	last := "the database has not answered"
+	if err := a.retrySwitches(ctx); err != nil && ctx.Err() == nil {
+		return err
+	}
 	for {
 		pending, err := a.pendingWork(ctx)
 		if err == nil && pending == "" {

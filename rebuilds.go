@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -44,6 +45,19 @@ func (a *App) rebuildHealth(ctx context.Context, r *runtime) (parts []eventstore
 	return parts
 }
 
+// retrySwitches keeps WaitIdle from reporting an earlier failure before a starting runner has tried again.
+func (a *App) retrySwitches(ctx context.Context) error {
+	r, err := a.open(ctx)
+	if err != nil {
+		return err
+	}
+	builds, err := a.builds(ctx, r)
+	for _, p := range a.wiring.projections() {
+		err = cmp.Or(err, versions.RetrySwitches(ctx, a.pool, builds, registry.Ref(p.ConsumerRef())))
+	}
+	return err
+}
+
 // rebuildWork describes one build that will finish without a command, or returns "". A failed build is an error.
 func (a *App) rebuildWork(ctx context.Context, r *runtime) (pending string, err error) {
 	builds, err := a.builds(ctx, r)
@@ -52,7 +66,10 @@ func (a *App) rebuildWork(ctx context.Context, r *runtime) (pending string, err 
 	}
 	for _, p := range a.wiring.projections() {
 		ref := p.ConsumerRef()
-		switch b, unfinished := versions.Unfinished(versions.Named(builds, ref.Name), ref.Version); {
+		siblings := versions.Named(builds, ref.Name)
+		switch b, unfinished := versions.Unfinished(siblings, ref.Version); {
+		case !unfinished && versions.MayReturn(siblings, b):
+			pending = cmp.Or(pending, fmt.Sprintf("projection %s is about to replace a higher version that has no worker", ref))
 		case !(unfinished && b.Automatic()) && !(b.Role == versions.Active && b.HasPending):
 		case b.State == "paused":
 			pending = cmp.Or(pending, fmt.Sprintf("the build of projection %s is paused", ref))

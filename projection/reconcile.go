@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -59,6 +60,11 @@ func (d *definition) storeTypes(ctx context.Context, tx pgx.Tx, builds []version
 		} else if !ok {
 			return d.differs("event types", b.Types, d.types)
 		}
+		gained := slices.DeleteFunc(b.ChangedTypes(d.types), func(t string) bool { return slices.Contains(b.Types, t) })
+		if b.IsInline() && !b.IsView() && len(gained) > 0 { // Install has no logger of its own
+			slog.WarnContext(ctx, "inline handler projection has new event types, which older replicas skip: replace them before they append such events",
+				"consumer", b.Name, "version", b.Version, "types", gained)
+		}
 	}
 	return nil
 }
@@ -73,9 +79,11 @@ func adopt(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.
 }
 
 // reconcile stores the event types of definitions when a runner starts, because code can be deployed without Install.
+// It also has failed switches retried.
 func reconcile(ctx context.Context, pool *pgxpool.Pool, defined []*definition) error {
 	builds, err := adopt(ctx, pool, defined)
 	for _, d := range defined {
+		err = errors.Join(err, versions.RetrySwitches(ctx, pool, builds, registry.Ref(d.ref)))
 		if slices.ContainsFunc(d.ownBuilds(builds), d.typesChanged) {
 			err = errors.Join(err, versions.Transact(ctx, pool, d.ref.Store, d.ref.Name, func(tx pgx.Tx, builds []versions.Build) error {
 				return d.storeTypes(ctx, tx, builds)

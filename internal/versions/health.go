@@ -40,6 +40,14 @@ func Unfinished(builds []Build, version int) (Build, bool) {
 	return own, own.Intent == Auto && !active.Live && active.State != "paused" // deployed again, in place of its successor
 }
 
+// MayReturn reports whether b replaces a higher active version unless a worker takes that one's leases again.
+// A process releases its leases when it stops, but its heartbeat has to expire.
+func MayReturn(builds []Build, b Build) bool {
+	active, _ := ActiveOf(builds)
+	return b.Intent == Auto && !b.Overwritten && b.Version < active.Version &&
+		!active.IsInline() && active.State == "running" && len(active.Owners) == 0
+}
+
 // Health reports the rebuild state of a projection for a program with the given version. Component is left empty.
 //
 // It is unready only while reads fail and waiting will end that. Anything that needs an operator or a worker is

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -97,9 +98,30 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 		return true, nil
 	}
 	if _, refused := errors.AsType[*pgconn.PgError](err); refused && !pgsql.IsTransient(err) && ctx.Err() == nil {
-		err = errors.Join(err, SetProblem(ctx, pool, next, "the switch failed: "+err.Error()))
+		err = errors.Join(err, SetProblem(ctx, pool, next, switchPrefix+err.Error()))
 	}
 	return false, err
+}
+
+// switchPrefix starts the stored problem of a build whose switch the database has refused.
+const switchPrefix = "the switch failed: "
+
+// RetrySwitches clears the problems that [Switcher.Step] has stored for these versions and their shadows, because the
+// cause may be gone. The next attempt stores one that persists. A connection without write access changes nothing.
+func RetrySwitches(ctx context.Context, db pgsql.DB, builds []Build, mine ...registry.Ref) error {
+	const readOnlyTransaction = "25006"
+	for _, b := range builds {
+		retried := strings.HasPrefix(b.Problem, switchPrefix) || strings.HasPrefix(b.Problem, blockedPrefix) && b.Parked == 0
+		if !retried || !slices.ContainsFunc(mine, func(r registry.Ref) bool {
+			return r.Name == b.Name && (r.Version == b.Version || r.Version == b.Number())
+		}) {
+			continue
+		}
+		if err := SetProblem(ctx, db, b, ""); err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege) && !pgsql.Is(err, readOnlyTransaction) {
+			return err
+		}
+	}
+	return nil
 }
 
 // abandoned reports whether no process has run the active version for a whole Lease. After an outage of the database

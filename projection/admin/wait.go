@@ -23,6 +23,9 @@ func (p *Projections) Wait(ctx context.Context, name string, progress func(Statu
 		if !pending {
 			awaited = before
 		}
+		if err := versions.RetrySwitches(ctx, p.pool, builds, awaited.Ref); err != nil {
+			return err
+		}
 		var switcher versions.Switcher
 		floor := awaited.Floor
 		return poll(ctx, awaited, func() (done, attended bool, err error) {

@@ -245,7 +245,10 @@ BEGIN
   FOREACH statement IN ARRAY dependents LOOP
     BEGIN
       EXECUTE statement;
-    EXCEPTION WHEN syntax_error_or_access_rule_violation THEN
+    EXCEPTION WHEN wrong_object_type THEN
+      RAISE EXCEPTION 'daybook: the materialized view % depends on %, whose columns change: drop it, and create it again after the switch',
+        substring(statement FROM 'VIEW ((?:"[^"]*"|[^ "])+)'), target;
+    WHEN syntax_error_or_access_rule_violation THEN
       RAISE EXCEPTION 'daybook: % depends on % and cannot follow its new columns (%): change or drop it',
         substring(statement FROM 'VIEW ((?:"[^"]*"|[^ "])+)'), target, SQLERRM;
     END;

@@ -1,0 +1,98 @@
+package projection
+
+import (
+	"context"
+	"log"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/projection/admin"
+)
+
+func TestChecksWithoutAnAddedFold(t *testing.T) {
+	t.Parallel()
+	testscale.Long(t)
+	for name, inline := range map[string]bool{"async": false, "inline": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			full := counts("reverted")
+			full.Inline = inline
+			old := full
+			old.Folds = full.Folds[:1]
+			w := newWorld(t, old)
+			w.install(full)
+			run := func(v Definition) func() {
+				if inline {
+					return w.start(w.runner(Config{Inline: []Definition{v}}))
+				}
+				return w.start(w.runner(Config{}, v))
+			}
+			stop := run(old)
+			w.wait(w.append("a", added{1}), old)
+			livetest.Check(t, admin.New(w.pool, "").Repair(t.Context(), old.Name, "a"))
+			c := checksOf(w, old)
+			c.want("")
+			stop()
+
+			stop = run(full)
+			w.wait(w.append("a", removed{1}), full)
+			stop()
+			key := "a"
+			for _, key := range []*string{nil, &key} {
+				if s := c.run(key); !strings.Contains(s.Error, `no fold for "test.removed"`) {
+					t.Errorf("got %+v", s)
+				}
+			}
+		})
+	}
+}
+
+func TestRepairRefusesAnUnknownKey(t *testing.T) {
+	t.Parallel()
+	key := "unknown"
+	if s := checksOf(centsPerKey(t, 1)).run(&key); !strings.Contains(s.Error, "neither a row nor") {
+		t.Errorf("got %+v", s)
+	}
+}
+
+func TestSwitchIsRetriedBeforeAWaitEnds(t *testing.T) {
+	t.Parallel()
+	testscale.Long(t)
+	for _, name := range []string{"CatchUp", "Wait"} {
+		t.Run(name, func(t *testing.T) {
+			d, next := deployTally(t, counts("tally")), tallyView(2)
+			d.stop()
+			d.owner.exec("CREATE MATERIALIZED VIEW mv AS SELECT sum FROM readmodels.tally")
+			stop := d.deploy(next)
+			d.reports("create it again after the switch")
+			stop()
+			d.owner.exec("DROP MATERIALIZED VIEW mv")
+			if name == "Wait" {
+				d.run(next)
+				livetest.Check(t, admin.New(d.pool, "").Wait(t.Context(), "tally", nil))
+			} else {
+				livetest.Check(t, d.runner(Config{}, next).CatchUp(t.Context(), d.append("a", added{0})))
+			}
+			d.sees(20, 20)
+		})
+	}
+}
+
+// This test is not parallel, because it redirects the default logger.
+func TestANewInlineHandlerIsWarnedOfOnce(t *testing.T) {
+	var out strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&out)
+	p := Projection{Name: "growing", Version: 1, Events: testEvents, Inline: true, Handlers: tallyHandlers(1).Handlers}
+	w := newWorld(t, p)
+	p.Handlers = append(p.Handlers, Handle(func(context.Context, pgx.Tx, Event[removed]) error { return nil }))
+	w.install(p)
+	w.install(p)
+	if got := out.String(); strings.Count(got, "older replicas skip") != 1 || !strings.Contains(got, "test.removed") {
+		t.Errorf("logged %q", got)
+	}
+}
