@@ -189,7 +189,7 @@ func TestRelayAwakePublishesNoFurtherPage(t *testing.T) {
 	before := len(late.messages())
 	frozen.Resume()
 	frozen.Says("awake")
-	frozen.Says("another owner has taken over")
+	frozen.Says("segment=0 from=running") // the segment with the page has ended, by the fence or by rebalancing
 	w.balanced(2)
 	if n := len(late.messages()); n != before || n != 20 {
 		t.Errorf("it published %d messages before and %d after it stood still", before, n-before)
