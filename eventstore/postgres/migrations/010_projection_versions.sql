@@ -1,6 +1,6 @@
 -- Projections are rebuilt beside the version that readers use, and then switched in one transaction.
 --
--- Serves programs from version 8 on.
+-- Serves programs from version 4 on.
 --
 -- A build is one row of consumers. Version N of a view is stored in the table name_vN, and that of a handler projection
 -- in the schema name_vN. A rebuild of the same version is a shadow: it has the version -N and is stored in name_vN$next.
