@@ -114,10 +114,7 @@ func (c *crasher) Write(text []byte) (int, error) {
 type statement struct{}
 
 func (c *crasher) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
-	switch {
-	case strings.HasPrefix(data.SQL, "CREATE TABLE") && strings.Contains(data.SQL, "readmodels"):
-		c.reached(atInstall)
-	case strings.Contains(data.SQL, "CREATE TABLE"), strings.Contains(data.SQL, "CREATE SCHEMA"):
+	if strings.Contains(data.SQL, "CREATE TABLE") || strings.Contains(data.SQL, "CREATE SCHEMA") {
 		c.reached(atMigration)
 	}
 	return context.WithValue(ctx, statement{}, data.SQL)
@@ -134,6 +131,8 @@ func (c *crasher) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.Tra
 	point, commits := "", false
 	for _, q := range data.Batch.QueuedQueries {
 		switch {
+		case strings.HasPrefix(q.SQL, "CREATE TABLE") && strings.Contains(q.SQL, "readmodels"):
+			c.reached(atInstall)
 		case strings.Contains(q.SQL, "commit_batch"):
 			commits = true
 		case strings.Contains(q.SQL, "outbox_tails"):
