@@ -16,9 +16,6 @@ import (
 
 var rebuildEvents = flag.Int("rebuild-events", logEvents, "log size of the group rebuild, a multiple of 200")
 
-// rebuildRounds is below rounds because each one reads the whole log twice.
-const rebuildRounds = 3
-
 // rebuilds measures replays of one log.
 type rebuilds struct {
 	*env
@@ -39,8 +36,8 @@ func rebuildFigures(ctx context.Context, e *env) (figures []figure, err error) {
 		return nil, err
 	}
 	defer r.store.Close()
-	var reads, views, growth []float64
-	for version := 1; version <= rebuildRounds; version++ {
+	var handlers, views, growth []float64
+	for version := 1; version <= rounds; version++ {
 		start := time.Now()
 		if _, err := readDecoded(ctx, r.store, r.catalog, 0, nil); err != nil {
 			return nil, err
@@ -54,24 +51,24 @@ func rebuildFigures(ctx context.Context, e *env) (figures []figure, err error) {
 		if err != nil {
 			return nil, err
 		}
-		fmt.Printf("  read %.0f/s, view %.0f/s, view of a tenth of the log %.0f/s\n", read, whole, tenth)
-		reads, views, growth = append(reads, read), append(views, whole/read), append(growth, tenth/whole)
+		handler, err := r.rate(ctx, r.handler(fmt.Sprint("revenue", version), n/20), n, n/20)
+		if err != nil {
+			return nil, err
+		}
+		fmt.Printf("  read %.0f/s, view %.0f/s, view of a tenth of the log %.0f/s, handler %.0f/s\n", read, whole, tenth, handler)
+		handlers, views, growth = append(handlers, handler/read), append(views, whole/read), append(growth, tenth/whole)
 	}
 	var wide float64
 	heap := peakHeap(func() { wide, err = r.rate(ctx, r.view("entries", 1, n), n, n) })
 	if err != nil {
 		return nil, err
 	}
-	handler, err := r.rate(ctx, r.handler(n/20), n, n/20)
-	if err != nil {
-		return nil, err
-	}
-	fmt.Printf("  view with a key per event %.0f/s, handler %.0f/s\n", wide, handler)
+	fmt.Printf("  view with a key per event %.0f/s\n", wide)
 	const against = "the decoded read of the same log"
 	return []figure{
 		newFigure("rebuild", fmt.Sprintf("view, %d events, %d keys", n, n/20), "", against, 0.7, true, views),
 		newFigure("rebuild", fmt.Sprintf("peak heap of a view with %d keys", n), " MiB", "a fixed limit", 256, false, []float64{heap}),
-		newFigure("rebuild", "handler that queues one upsert per event", "", against, 0.15, true, []float64{handler / median(reads)}),
+		newFigure("rebuild", "handler that queues one upsert per event", "", against, 0.15, true, handlers),
 		newFigure("rebuild", fmt.Sprintf("time per event at %d events", n), "×", "a tenth of the events and keys", 1.25, false, growth),
 	}, nil
 }
@@ -96,16 +93,16 @@ func (r rebuilds) view(name string, version, keys int) projection.Definition {
 	}
 }
 
-func (r rebuilds) handler(keys int) projection.Definition {
+func (r rebuilds) handler(name string, keys int) projection.Definition {
+	upsert := "INSERT INTO " + name + " AS r VALUES ($1, $2) ON CONFLICT (account) DO UPDATE SET cents = r.cents + excluded.cents"
 	return projection.Projection{
-		Name: "revenue", Version: 1, Events: r.catalog, Tables: []string{"revenue"},
+		Name: name, Version: 1, Events: r.catalog, Tables: []string{name},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, `CREATE TABLE revenue (account text COLLATE "C" PRIMARY KEY, cents bigint NOT NULL) WITH (fillfactor = 80)`)
+			_, err := tx.Exec(ctx, `CREATE TABLE `+name+` (account text COLLATE "C" PRIMARY KEY, cents bigint NOT NULL) WITH (fillfactor = 80)`)
 			return err
 		},
 		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[posted]) error {
-			projection.Queue(ctx, "INSERT INTO revenue VALUES ($1, $2) ON CONFLICT (account) DO UPDATE SET cents = revenue.cents + excluded.cents",
-				accountOf(e, keys), e.Payload.Cents)
+			projection.Queue(ctx, upsert, accountOf(e, keys), e.Payload.Cents)
 			return nil
 		})},
 	}
