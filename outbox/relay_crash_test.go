@@ -127,7 +127,7 @@ func TestRelayFrozen(t *testing.T) {
 	before := len(late.messages())
 	frozen.Resume()
 	frozen.Says("awake")
-	frozen.Says("another owner has taken over")
+	frozen.Says("segment=0 from=running") // by the fence or by rebalancing
 	w.balanced(2) // it is there again, and has its part
 	livetest.Eventually(t, "its message in hand arrives late", func() bool { return len(late.messages()) > before })
 	w.send(10, "t", 1)
