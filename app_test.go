@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -120,6 +121,7 @@ func TestSubscriptionsAndInboxUseTheBroker(t *testing.T) {
 }
 
 func TestClockDrivesTimersAndSchedules(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var hours, fired atomic.Int64
 	clock := func() time.Time { return time.Date(2030, 1, 1, int(hours.Load()), 30, 0, 0, time.UTC) }

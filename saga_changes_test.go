@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -54,6 +55,7 @@ func wantPayments(t *testing.T, pool *pgxpool.Pool, want string) {
 }
 
 func TestRenamedSagaIsRefusedUntilTheOldOneIsRetired(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for kind, define := range map[string]func(string) saga.Definition{
 		"reactor": payOnPlaced, "process": func(name string) saga.Definition { return checkoutSaga(name, 1) },
@@ -82,6 +84,7 @@ func TestRenamedSagaIsRefusedUntilTheOldOneIsRetired(t *testing.T) {
 }
 
 func TestInstanceSurvivesARemovedSagaAndARenamedStep(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	app, _ := deploySagas(t, pool, payUntilShipped("pay"))
@@ -107,6 +110,7 @@ func TestInstanceSurvivesARemovedSagaAndARenamedStep(t *testing.T) {
 }
 
 func TestFailedReactorCommandIsRedriven(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	var fixed atomic.Bool

@@ -185,6 +185,7 @@ func TestInlineThrottledBuildIsCancelled(t *testing.T) {
 }
 
 func TestInlineVersionsSideBySide(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := inlineTally(1), inlineTally(2)
 	old := inlineWorld(t, v1)
@@ -210,6 +211,7 @@ func TestInlineVersionsSideBySide(t *testing.T) {
 
 // Streams do not serialize these appends: only the queue and the row lock do.
 func TestInlineQueueWithSharedRow(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := View[string, int64]{Name: "total", Version: 1, Events: testEvents, Inline: true, Folds: []Fold[string, int64]{
 		On(func(Event[added]) string { return "all" }, func(n int64, _ Event[added]) int64 { return n + 1 }),

@@ -60,6 +60,7 @@ SELECT coalesce(sum(n) = 6 AND max(n) = $2 AND count(*) = least($1::int, 6), fal
 }
 
 func TestSegmentsOfADeadProcessAreTakenOver(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	view := counts("orphaned")
 	view.Segments = 6
@@ -130,6 +131,7 @@ func trails(name string) View[string, []int64] {
 }
 
 func TestSegmentedViewChecksItsKeys(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type write struct{ stream, partitionKey, key string }
 	for name, c := range map[string]struct {

@@ -35,6 +35,7 @@ func (w *world) manyHandlers(n int, handle func(context.Context) error) (defs []
 
 // More handlers than connections wait for a projection that starts after them. None uses up an attempt.
 func TestSharedPoolServesAnAwaitedProjection(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, size := range map[string]int{"default": 0, "smallest": service.MinConns, "two handlers": 5} {
 		t.Run(name, func(t *testing.T) {

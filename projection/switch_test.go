@@ -206,6 +206,7 @@ func TestSwitchOnRequestAndRollback(t *testing.T) {
 }
 
 func TestSwitchWaitsForAFailedEvent(t *testing.T) {
+	testscale.Long(t)
 	var fixed atomic.Bool
 	d := deployTally(t, tallyView(1))
 	d.deploy(tallyView(2, func(e Event[added]) {

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -59,6 +60,7 @@ func (w *scriptWorld) greeted(source Source, definitions ...Definition) string {
 }
 
 func TestStartPosition(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const all = "old old old old new new new new"
 	for name, c := range map[string]struct {
@@ -133,6 +135,7 @@ func TestStartPositionIsRequiredForExistingEvents(t *testing.T) {
 }
 
 func TestStartPositionOverABroker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		declare func(Definition) Definition

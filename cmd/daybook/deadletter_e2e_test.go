@@ -180,6 +180,7 @@ const settled = `SELECT count(*) = $1 FROM daybook.parked WHERE state = 'parked'
 // A projection fails at ten orders; somebody mends, tries again with a canary, is stopped by a failure, and goes on. The
 // program is killed in the middle of a plan. R-DL02, and the order of every sequence.
 func TestDeadLettersFromAFailureToItsEnd(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s := newShop(t)
 	const all, bad = 30, 10

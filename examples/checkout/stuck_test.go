@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // orders writes a file of orders.
@@ -26,6 +27,7 @@ func orders(t *testing.T, rows ...string) (path string) {
 
 // An order that is stuck is counted, apart from those that ended, and the program fails and says where it stands.
 func TestStuckIsCounted(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s := newShell(t)
 	// Whichever attempt takes the money of the second order, a cent of it was given back before, and so the refund is refused.
