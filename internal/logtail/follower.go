@@ -12,7 +12,7 @@ import (
 
 const (
 	// IdleTick is how often a follower advances while the log grows by events that it does not select.
-	IdleTick  = 10 * time.Millisecond
+	IdleTick  = 20 * time.Millisecond
 	scoutTick = time.Millisecond
 	// throttleAfter is the number of skipped pages in quick succession after which a follower is throttled.
 	throttleAfter = 8
