@@ -178,10 +178,17 @@ func (s *supervisor) step(ctx context.Context, name string, builds []versions.Bu
 	})
 }
 
+// rebuildBatch is the default batch size of an inactive view. Larger pages save queries, and no reader waits for them.
+const rebuildBatch = 2000
+
 // start runs workers for b as soon as the group that they replace, if any, has released its leases.
 func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.Spec, replaced *workerGroup) *workerGroup {
 	ctx, stop := context.WithCancel(run)
-	g := &workerGroup{b, consumer.NewSegments(spec, s.source, s.inner), stop, make(chan struct{})}
+	cfg := s.inner
+	if spec.Inactive && spec.Bulk != nil && cfg.BatchSize == 0 {
+		cfg.BatchSize = rebuildBatch
+	}
+	g := &workerGroup{b, consumer.NewSegments(spec, s.source, cfg), stop, make(chan struct{})}
 	s.pollSoon()
 	s.running.Go(func() {
 		defer close(g.done)
