@@ -128,7 +128,7 @@ func TestRelayFrozen(t *testing.T) {
 	frozen.Resume()
 	frozen.Says("awake")
 	frozen.Says("segment=0 from=running") // by the fence or by rebalancing
-	w.balanced(2) // it is there again, and has its part
+	w.balanced(2)                         // it is there again, and has its part
 	livetest.Eventually(t, "its message in hand arrives late", func() bool { return len(late.messages()) > before })
 	w.send(10, "t", 1)
 	w.sent()
