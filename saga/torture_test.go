@@ -265,6 +265,9 @@ func TestTorture(t *testing.T) {
 	if t.Failed() {
 		return
 	}
+	if shares > 0 { // a worker must live long enough to commit a batch, which takes longer on a slow machine
+		often = min(max(often, calm/6), 2*tortureOften)
+	}
 	w, took, slowest := run(slower*max(calm, least), shares, (*tortureWorld).disturb)
 	t.Logf("%d sagas: undisturbed in %v, the slowest in %v; with %d kills and %d stops in %v (%.1f times), the slowest in %v (%.1f times)", n,
 		calm.Round(time.Millisecond), calmest.Round(time.Millisecond), w.kills, w.stops, took.Round(time.Millisecond), float64(took)/float64(calm),
