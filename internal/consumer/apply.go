@@ -73,7 +73,7 @@ func applyEvents(t *Tenure) error {
 		if err != nil {
 			return err
 		}
-		batch, err := a.next(earliest(a.due(), until))
+		batch, err := a.next(backoff.Earliest(a.due(), until))
 		if err != nil {
 			return t.lookedAt(err)
 		}
@@ -137,14 +137,6 @@ func (a *application) due() time.Time {
 		return time.Time{}
 	}
 	return a.nextMove
-}
-
-// earliest of two times, where zero stands for never.
-func earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
 }
 
 // idle passes by events of others. Readers wait for the progress also when nothing was of interest.

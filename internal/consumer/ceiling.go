@@ -57,7 +57,7 @@ func (f *ceilingFeed) begin() bool {
 // Next implements [Feed].
 func (f *ceilingFeed) Next(ctx context.Context, until time.Time) (Batch, error) {
 	if f.pass == nil && !f.begin() {
-		if !backoff.Sleep(ctx, time.Until(earliest(f.refresh, until))) || time.Now().Before(f.refresh) {
+		if !backoff.Sleep(ctx, time.Until(backoff.Earliest(f.refresh, until))) || time.Now().Before(f.refresh) {
 			return Batch{}, ctx.Err()
 		}
 		f.refresh = time.Now().Add(f.delay.Next())
