@@ -37,6 +37,7 @@ type Config struct {
 	Lease time.Duration
 	// BatchSize is the greatest number of events that one transaction applies. A batch also ends at 4 MiB. Default 500.
 	// A view that is rebuilt commits many batches at once; so does its first build, unless BatchSize is set.
+	// The default for an inactive view is 2,000.
 	BatchSize int
 	// OnFailure says what becomes of an event that fails. Default [Park].
 	OnFailure OnFailure
