@@ -154,17 +154,23 @@ func TestTimesThatNoColumnHolds(t *testing.T) {
 // A place in the log that was deleted by hand is no other process's, and is reported.
 func TestDeletedPlaceIsReported(t *testing.T) {
 	t.Parallel()
-	v := counts("placeless")
-	w := newWorld(t, v)
-	r := w.runner(Config{}, v)
-	w.start(r)
-	w.wait(w.append("s", added{7}), v)
-	w.exec("DELETE FROM daybook.segments")
-	w.append("s", added{7})
-	livetest.Eventually(t, "the missing place in the health", func() bool {
-		h := r.Health(t.Context())
-		return !h.Ready && strings.Contains(h.Parts[0].Reason, "not installed")
-	})
+	for _, table := range []string{"segments", "consumers"} {
+		v := counts("placeless")
+		w := newWorld(t, v)
+		r := w.runner(Config{}, v)
+		w.start(r)
+		w.wait(w.append("s", added{7}), v)
+		w.exec("DELETE FROM daybook.segments")
+		w.exec("DELETE FROM daybook." + table)
+		w.append("s", added{7})
+		livetest.Eventually(t, "the supervisor to stop the worker", func() bool {
+			builds := r.snapshot()
+			return len(builds) == 0 || table == "segments" && len(builds[0].Workers) == 0
+		})
+		if h := r.Health(t.Context()); h.Ready || !strings.Contains(h.Parts[0].Reason, "not installed") {
+			t.Errorf("health without rows in %s: %+v", table, h)
+		}
+	}
 }
 
 // The head of the log may be the position of a message instead of an event.

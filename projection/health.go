@@ -29,9 +29,10 @@ func (r *Runner) Health(context.Context) eventstore.Health {
 	if !h.Ready {
 		h.State, h.Reason = "not running", "call Run"
 	}
+	polled := r.supervisor.Load() != nil
 	statuses := r.snapshot()
 	for _, d := range slices.Concat(r.defined, r.inline) {
-		part, hung := d.health(statuses)
+		part, hung := d.health(statuses, polled)
 		switch {
 		case !h.Ready: // the first failure stands for all; the others are in Parts
 		case !part.Ready:
@@ -48,7 +49,7 @@ func (r *Runner) Health(context.Context) eventstore.Health {
 }
 
 // health combines the rebuild state of d with the worst state of its workers. Inactive builds never fail readiness.
-func (d *definition) health(statuses []buildStatus) (h eventstore.Health, hung string) {
+func (d *definition) health(statuses []buildStatus, polled bool) (h eventstore.Health, hung string) {
 	h = consumer.Status{State: consumer.Standby}.Health("")
 	var builds []versions.Build
 	var note string
@@ -62,6 +63,9 @@ func (d *definition) health(statuses []buildStatus) (h eventstore.Health, hung s
 			continue
 		}
 		note = cmp.Or(note, versions.SegmentNote(s.Build))
+		if s.Segments == 0 && !s.IsInline() {
+			s.Workers = []consumer.Status{notInstalled}
+		}
 		for _, w := range s.Workers {
 			worker := w.Health("")
 			if !worker.Ready && s.Role != versions.Active {
@@ -72,12 +76,18 @@ func (d *definition) health(statuses []buildStatus) (h eventstore.Health, hung s
 			}
 		}
 	}
+	if polled && len(builds) == 0 && !d.inline {
+		h = notInstalled.Health("")
+	}
 	if rebuild := versions.Health(builds, d.ref.Version); (rebuild.State != "running" || d.inline) && severity(rebuild) > severity(h) {
 		h = rebuild
 	}
 	h.Component, h.Reason = fmt.Sprintf("projection %s v%d", d.ref.Name, d.ref.Version), cmp.Or(h.Reason, note)
 	return h, hung
 }
+
+// notInstalled stands in for the workers of a build whose rows were deleted.
+var notInstalled = consumer.Status{State: consumer.Waiting, Reason: "not installed in the store: call projection.Install or App.Migrate"}
 
 func severity(h eventstore.Health) int {
 	ready := []string{"standby", "running", versions.Rebuilding, parking.Degraded, "paused"}
