@@ -53,6 +53,30 @@ var (
 	JSON Codec = codec.NewJSON(invalidArgument)
 )
 
+// MsgpackJSONTags is [Msgpack] for types that describe their fields with json tags, which Msgpack ignores:
+//
+//	json:"-"             the field is not stored, unless a msgpack tag gives it a name
+//	json:"name"          the stored name; without one, the name in the msgpack tag, then the Go name
+//	omitempty, omitzero  empty or zero values are left out; structs and arrays are always stored
+//	msgpack:"-"          the field is not stored, whatever its json tag says
+//
+// The option "string" and MarshalJSON methods are not used.
+//
+// An existing type can switch to it with [EncodedAs]. Its earlier events are still read by Msgpack's rules, including
+// their json:"-" fields. New events have the content type application/vnd.daybook.json-tags+msgpack. Every catalog
+// reads it; a release of Daybook without this codec returns a [*DecodeError], so upgrade all readers first.
+var MsgpackJSONTags Codec = codec.NewMsgpackJSONTags(invalidArgument)
+
+// builtinCodec returns the codec of this package that reads contentType.
+func builtinCodec(contentType string) (Codec, bool) {
+	for _, c := range [...]Codec{Msgpack, JSON, MsgpackJSONTags} {
+		if c.ContentType() == contentType {
+			return c, true
+		}
+	}
+	return nil, false
+}
+
 func invalidArgument(field string, v any, reason, remedy string) error {
 	return &InvalidError{Field: field, Value: fmt.Sprintf("%T", v), Reason: reason, Remedy: remedy}
 }

@@ -15,6 +15,11 @@ func checkPayload[C any](codec eventstore.Codec) error {
 	d := dropping{tag: "msgpack", own: []string{"EncodeMsgpack", "MarshalMsgpack", "MarshalBinary", "MarshalText"}}
 	switch codec {
 	case eventstore.Msgpack:
+	case eventstore.MsgpackJSONTags:
+		if err := checkDropped[C](d); err != nil {
+			return err
+		}
+		d.tag = "json"
 	case eventstore.JSON:
 		d.tag, d.own = "json", []string{"MarshalJSON", "MarshalText"}
 	default:
@@ -23,6 +28,10 @@ func checkPayload[C any](codec eventstore.Codec) error {
 	if _, err := codec.Marshal(new(*C)); err != nil {
 		return err
 	}
+	return checkDropped[C](d)
+}
+
+func checkDropped[C any](d dropping) error {
 	d.seen = map[reflect.Type]bool{}
 	t := reflect.TypeFor[C]()
 	if path := d.find(t, t.Name()); path != "" {

@@ -35,8 +35,22 @@ type planned struct {
 	err  error
 }
 
-// CheckType reports whether c can store every value of t. It returns nil for a codec from another package.
+// messageCodec is a codec for generated types that are used as pointers.
+type messageCodec interface {
+	CheckMessageType(reflect.Type) error
+}
+
+// TakesPointers reports whether the event types of c are pointers instead of structs.
+func TakesPointers(c any) bool {
+	_, ok := c.(messageCodec)
+	return ok
+}
+
+// CheckType reports whether c can store every value of t. It returns nil for a user's own codec.
 func CheckType(c any, t reflect.Type) (err error) {
+	if m, ok := c.(messageCodec); ok {
+		return m.CheckMessageType(t)
+	}
 	if p, ok := c.(interface {
 		planOf(reflect.Type) (*plan, error)
 	}); ok {

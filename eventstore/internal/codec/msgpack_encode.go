@@ -23,7 +23,12 @@ import (
 type Msgpack struct{ planner }
 
 // ContentType implements eventstore.Codec.
-func (c *Msgpack) ContentType() string { return "application/msgpack" }
+func (c *Msgpack) ContentType() string {
+	if c.dialect == dialectJSONTags {
+		return jsonTagsContentType
+	}
+	return "application/msgpack"
+}
 
 var scratch = sync.Pool{New: func() any { b := make([]byte, 0, 512); return &b }}
 

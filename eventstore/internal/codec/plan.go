@@ -13,6 +13,7 @@ type dialect uint8
 const (
 	dialectMsgpack dialect = iota
 	dialectJSON
+	dialectJSONTags // MessagePack, with the fields that json tags select and name
 )
 
 type shape uint8
@@ -154,7 +155,7 @@ func (b *planBuilder) plan(t reflect.Type, path string) *plan {
 		}
 	case reflect.Array:
 		p.shape, p.elem = shapeArray, b.plan(t.Elem(), path+"[]")
-		if b.dialect == dialectMsgpack && p.elem.shape == shapeUint && p.elem.bits == 8 {
+		if b.dialect != dialectJSON && p.elem.shape == shapeUint && p.elem.bits == 8 {
 			p.shape = shapeByteArray
 		}
 	case reflect.Map:

@@ -32,6 +32,9 @@ func (b *planBuilder) structFields(p *plan, byName map[string]int, t reflect.Typ
 			continue
 		}
 		tag, ok := b.tag(f, here)
+		if ok && !tag.skip && b.dialect == dialectJSONTags {
+			tag = b.applyJSONTag(tag, t, f, here)
+		}
 		if !ok || tag.skip {
 			continue
 		}
