@@ -1,0 +1,151 @@
+// Package shape describes how Go types are stored, and finds the changes that would lose stored data. It needs no
+// database. A shape holds field names and types, and never a stored value or map key.
+package shape
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// Kinds of [Node]. Scalars use Go's names, such as "int64", or those of their codec. These texts are stored.
+const (
+	Struct = "struct"
+	List   = "list"
+	Map    = "map"
+	Any    = "any" // not described; compatible with everything
+
+	// Prefixes of the name of a type that marshals itself.
+	Text   = "text "
+	Binary = "binary "
+	Custom = "custom "
+)
+
+// Node is the shape of a value. Pointers are transparent, and a recursive type is a cycle of nodes.
+type Node struct {
+	Kind string
+	// Fields holds a struct's fields by stored name. A numbered field is "#3 label", and its label is not compared.
+	Fields    map[string]*Field
+	Key, Elem *Node // a map has both; a list or an array, whose Kind is like "[3]", has Elem
+
+	// The rest describes the running code, and is not stored.
+	IgnoreCase bool
+	Reads      func(data []byte) bool // reports whether an encoded value decodes intact; may be nil
+}
+
+// Field is a field of a struct. Only its Node is stored.
+type Field struct {
+	*Node
+	Aliases  []string
+	Optional bool // a payload may omit it
+}
+
+// Describer is a codec that knows the shapes of its types.
+type Describer interface{ Shape(reflect.Type) *Node }
+
+// Of returns the shape in which codec stores t. It is [Any] unless codec is a [Describer].
+func Of(codec any, t reflect.Type) *Node {
+	if d, ok := codec.(Describer); ok {
+		return d.Shape(t)
+	}
+	return &Node{Kind: Any}
+}
+
+func (n *Node) names() []string { return slices.Sorted(maps.Keys(n.Fields)) }
+
+// field returns the field that reads a stored name, or nil.
+func (n *Node) field(stored string) *Field {
+	if f := n.Fields[stored]; f != nil {
+		return f
+	}
+	number, _, _ := strings.Cut(stored, " ")
+	for name, f := range n.Fields {
+		if slices.Contains(f.Aliases, stored) || n.IgnoreCase && strings.EqualFold(name, stored) ||
+			strings.HasPrefix(number, "#") && strings.HasPrefix(name, number+" ") {
+			return f
+		}
+	}
+	return nil
+}
+
+// joinPath writes field names as RenameField takes them.
+func joinPath(names ...string) string {
+	escaped := make([]string, len(names))
+	for i, name := range names {
+		escaped[i] = strings.ReplaceAll(name, ".", `\.`)
+	}
+	return strings.Join(escaped, ".")
+}
+
+// MarshalJSON writes a scalar as its kind, a struct as an object, a list as ["list", elem] and a map as
+// ["map", key, elem]. A node that occurs again is "@" and its first path.
+func (n *Node) MarshalJSON() ([]byte, error) { return json.Marshal(n.tree("@", map[*Node]string{})) }
+
+func (n *Node) tree(path string, seen map[*Node]string) any {
+	if n.Kind != Struct && n.Elem == nil {
+		return n.Kind
+	}
+	if first, ok := seen[n]; ok {
+		return first
+	}
+	seen[n] = path
+	if n.Kind == Struct {
+		fields := map[string]any{}
+		for _, name := range n.names() {
+			fields[name] = n.Fields[name].tree(path+"."+joinPath(name), seen)
+		}
+		return fields
+	}
+	defer delete(seen, n) // repeating a list is easier to read than a reference
+	if n.Key != nil {
+		return []any{n.Kind, n.Key.Kind, n.Elem.tree(path+"[]", seen)}
+	}
+	return []any{n.Kind, n.Elem.tree(path+"[]", seen)}
+}
+
+// UnmarshalJSON reads the output of [Node.MarshalJSON].
+func (n *Node) UnmarshalJSON(data []byte) error {
+	var tree any
+	if err := json.Unmarshal(data, &tree); err != nil {
+		return err
+	}
+	*n = Node{}
+	_, err := n.parse(tree, "@", map[string]*Node{})
+	return err
+}
+
+// parse fills n and returns it, or returns the node that tree refers to.
+func (n *Node) parse(tree any, path string, seen map[string]*Node) (_ *Node, err error) {
+	switch tree := tree.(type) {
+	case string:
+		if first := seen[tree]; first != nil {
+			return first, nil
+		}
+		if n.Kind = tree; !strings.HasPrefix(tree, "@") && !slices.Contains([]string{"", Struct, List, Map}, tree) {
+			return n, nil
+		}
+	case map[string]any:
+		seen[path], n.Kind, n.Fields = n, Struct, map[string]*Field{}
+		for _, name := range slices.Sorted(maps.Keys(tree)) {
+			field, err := new(Node).parse(tree[name], path+"."+joinPath(name), seen)
+			if err != nil {
+				return nil, err
+			}
+			n.Fields[name] = &Field{Node: field}
+		}
+		return n, nil
+	case []any:
+		if len(tree) == 3 && tree[0] == Map {
+			n.Key = &Node{Kind: fmt.Sprint(tree[1])}
+		} else if len(tree) != 2 || tree[0] == Map || tree[0] == Struct {
+			break
+		}
+		seen[path], n.Kind = n, fmt.Sprint(tree[0])
+		n.Elem, err = new(Node).parse(tree[len(tree)-1], path+"[]", seen)
+		return n, err
+	}
+	return nil, fmt.Errorf("the shape at %q is malformed", path)
+}
