@@ -42,7 +42,7 @@ type rule struct {
 }
 
 // basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext"}
+var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape"}
 
 // library is every package except the commands and examples.
 var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
@@ -136,6 +136,8 @@ var rules = []rule{
 	{pkg: "internal/pagesize", may: []string{"eventstore"}},
 	{pkg: "internal/pgsql", foreign: [][]string{pgx}},
 	{pkg: "internal/replay"},
+	{pkg: "internal/shape"},
+	{pkg: "internal/shapecheck", may: []string{"eventstore"}, foreign: [][]string{pgx}},
 	{pkg: "internal/roundtrip"},
 	{pkg: "internal/wire", foreign: [][]string{ids}},
 	{pkg: "internal/valuetest"},

@@ -41,6 +41,9 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/release/bank": {reads: "letters sagas timers"},
 	"internal/timers":       {owns: "timers"},
+	"internal/shapecheck": {
+		owns: "shapes",
+	},
 	"internal/versions": {
 		owns:  "projection_pending projection_versions",
 		reads: "consumers events letters outbox parked projection_checks segments store subscribers",
