@@ -26,6 +26,7 @@ var (
 
 const (
 	testcontainers = "github.com/testcontainers/testcontainers-go"
+	protobuf       = "google.golang.org/protobuf"
 	anything       = "*"
 )
 
@@ -66,6 +67,7 @@ var rules = []rule{
 	// The core, which a user's domain compiles with.
 	{pkg: "eventstore", may: []string{"eventstore/internal/codec"}, foreign: [][]string{ids, codecs}},
 	{pkg: "eventstore/internal/codec", foreign: [][]string{ids, codecs}},
+	{pkg: "eventstore/protobuf/...", may: []string{"eventstore"}, foreign: [][]string{{protobuf}}},
 	{pkg: "eventstore/memory", may: []string{"eventstore", "snapshot"}, foreign: [][]string{ids}},
 	{pkg: "snapshot", may: []string{"eventstore"}},
 	{pkg: "aggregate", may: []string{"eventstore", "snapshot"}, foreign: [][]string{ids, small, caches}},
@@ -111,13 +113,13 @@ var rules = []rule{
 	{pkg: "eventstore/eventstoretest", may: []string{"eventstore", "internal/testscale"}, foreign: [][]string{ids, testTools, small}},
 	{pkg: "eventstore/postgres/postgrestest", may: []string{"eventstore/postgres", "internal/pgserver"}, foreign: [][]string{pgx, {testcontainers, "github.com/moby/moby/api"}}},
 	{pkg: "snapshot/snapshottest", may: []string{"snapshot", "eventstore"}, foreign: [][]string{ids, testTools}},
-	{pkg: "aggregate/aggregatetest", may: []string{"aggregate", "eventstore", "snapshot"}, foreign: [][]string{ids, testTools}},
+	{pkg: "aggregate/aggregatetest", may: []string{"internal/cmptest", "aggregate", "eventstore", "snapshot"}, foreign: [][]string{ids, testTools}},
 	{pkg: "projection/projectiontest", may: []string{"projection", "eventstore"}, foreign: [][]string{ids, pgx, testTools}},
 	{
 		// Scenarios with crashes run on PostgreSQL, with a bus and a dispatcher.
 		pkg: "saga/sagatest", may: []string{
 			"saga", "eventstore", "eventstore/postgres", "eventstore/postgres/postgrestest", "aggregate", "aggregate/bus", "outbox",
-			"outbox/commands", "outbox/deadletter", "internal/flow", "internal/registry", "internal/timers", "internal/testscale", "saga/admin", "saga/internal/...",
+			"outbox/commands", "outbox/deadletter", "internal/cmptest", "internal/flow", "internal/registry", "internal/timers", "internal/testscale", "saga/admin", "saga/internal/...",
 		},
 		foreign: [][]string{ids, pgx, testTools},
 	},
@@ -126,6 +128,7 @@ var rules = []rule{
 	// Plumbing and programs.
 	{pkg: "internal/pgserver", foreign: [][]string{pgx}},
 	{pkg: "internal/testscale"},
+	{pkg: "internal/cmptest", foreign: [][]string{testTools}},
 	{pkg: "internal/livetest", may: []string{"eventstore/...", "internal/pgserver", "internal/testscale"}, foreign: [][]string{pgx, testTools}},
 	{pkg: "internal/retry", may: []string{"eventstore"}},
 	{pkg: "internal/retry/retrytest", may: []string{"eventstore", "internal/retry"}},
@@ -167,6 +170,8 @@ var neverReach = []struct{ pkg, prefix, why string }{
 	{"aggregate/aggregatetest", pgx[0], "a domain's tests run without PostgreSQL"},
 	{"aggregate/bus", pgx[0], "commands are handled without knowing PostgreSQL"},
 	{"aggregate/commandhttp", pgx[0], "an API is declared without knowing PostgreSQL"},
+	{"", module + "eventstore/protobuf", "only programs that import the codec link it"},
+	{"aggregate/aggregatetest", protobuf, "a domain and its tests compile without protobuf"},
 	{"projection", module + "eventstore/postgres", "projections take the log as an interface"},
 	{"saga", module + "eventstore/postgres", "sagas take the log as an interface"},
 	{"saga", module + "aggregate", "sagas declare the one method that they need"},

@@ -8,6 +8,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/daybook-go/daybook/internal/cmptest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -194,8 +195,7 @@ func (s *Scenario) happened(name string) {
 	}
 }
 
-// everything compares unexported fields too, where a type has no Equal method: a difference must not hide there.
-var everything = gocmp.Exporter(func(reflect.Type) bool { return true })
+var everything = cmptest.Everything
 
 func describe(commands []flow.Command) string {
 	texts := make([]string, len(commands))
