@@ -47,9 +47,8 @@ func (b *planBuilder) applyJSONTag(tag fieldTag, owner reflect.Type, f reflect.S
 // IgnoredJSONTags returns the paths of the fields of t whose json tag c ignores. Hidden fields are stored despite
 // json:"-". Renamed fields are stored under their Go name, which loses nothing. A name in a msgpack tag is deliberate
 // and is not reported. A struct type that occurs several times is reported at its first path.
-func IgnoredJSONTags(c any, t reflect.Type) (hidden, renamed []string) {
-	m, ok := c.(*Msgpack)
-	if !ok || m.dialect != dialectMsgpack {
+func (c *Msgpack) IgnoredJSONTags(t reflect.Type) (hidden, renamed []string) {
+	if c.dialect != dialectMsgpack {
 		return nil, nil
 	}
 	seen := map[*plan]bool{}
@@ -74,7 +73,7 @@ func IgnoredJSONTags(c any, t reflect.Type) (hidden, renamed []string) {
 			visit(f.plan, path+".")
 		}
 	}
-	if root, err := m.planOf(t); err == nil {
+	if root, err := c.planOf(t); err == nil {
 		visit(root, "")
 	}
 	return hidden, renamed
