@@ -6,6 +6,8 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // Catalog knows a set of event types: it turns events into what is stored and back. A package of domain code has one,
@@ -13,17 +15,29 @@ import (
 //
 // A Catalog is immutable and safe for concurrent use.
 type Catalog struct {
-	byName map[string]*registration
+	index
+	stored map[string]*registration // every readable name: current, former, split and retired
+	byName map[string]*registration // current types
 	byType map[reflect.Type]*registration
+}
+
+type index = upcast.Index
+
+func emptyCatalog() *Catalog {
+	return &Catalog{
+		index: upcast.Types{}, stored: map[string]*registration{},
+		byName: map[string]*registration{}, byType: map[reflect.Type]*registration{},
+	}
 }
 
 // NewCatalog makes a catalog of types.
 //
 // It panics if a type cannot be stored without loss (see [Msgpack] for the rules), if a name is taken or malformed, if
-// a Go type has two names, or if there are no types. The text lists every fault with its field and remedy. Since
-// catalogs are package variables, a mistake stops every program and test before main.
+// a Go type has two names, if the steps of a type do not lead to its Go type, or if there are no types. The text lists
+// every fault with its field and remedy. Since catalogs are package variables, a mistake stops every program and test
+// before main.
 func NewCatalog(types ...AnyEventType) *Catalog {
-	made := &Catalog{byName: map[string]*registration{}, byType: map[reflect.Type]*registration{}}
+	made := emptyCatalog()
 	var faults []error
 	for i, t := range types {
 		if t == nil {
@@ -31,27 +45,32 @@ func NewCatalog(types ...AnyEventType) *Catalog {
 			continue
 		}
 		r := t.register()
-		if err := errors.Join(r.validate(), made.add(&r)); err != nil {
+		if err := errors.Join(r.compile(), made.add(r)); err != nil {
 			faults = append(faults, err)
 		}
+	}
+	if len(faults) == 0 {
+		faults = made.linkParts()
 	}
 	made.mustBeWhole("NewCatalog", faults, "pass at least one TypeOf")
 	return made
 }
 
 // Join makes a catalog of everything in catalogs. One type may be in several of them. It panics if two of them give
-// one name to different Go types, different names to one Go type, or different codecs to one type.
+// one name to different Go types, different names to one Go type, or different codecs or upcasters to one type.
 func Join(catalogs ...*Catalog) *Catalog {
-	joined := &Catalog{byName: map[string]*registration{}, byType: map[reflect.Type]*registration{}}
+	joined := emptyCatalog()
 	var faults []error
 	for i, c := range catalogs {
 		if c == nil {
 			faults = append(faults, fmt.Errorf("argument %d is nil: pass the result of NewCatalog", i+1))
 			continue
 		}
-		for _, name := range c.Types() {
-			r := c.byName[name]
-			if same, ok := joined.byName[name]; ok && same.goType == r.goType && same.codec.ContentType() == r.codec.ContentType() {
+		for _, r := range c.registrations() {
+			if same, ok := joined.stored[r.Name]; ok && same.Name == r.Name && same.goType == r.goType && contentType(same.codec) == contentType(r.codec) {
+				if !same.SameHistory(&r.Type) {
+					faults = append(faults, fmt.Errorf("event type %q has different upcasters, former names or parts in two catalogs: declare it once, in a variable that both use", r.Name))
+				}
 				continue
 			}
 			if err := joined.add(r); err != nil {
@@ -64,7 +83,7 @@ func Join(catalogs ...*Catalog) *Catalog {
 }
 
 func (c *Catalog) mustBeWhole(operation string, faults []error, remedy string) {
-	if len(faults) == 0 && len(c.byName) == 0 {
+	if len(faults) == 0 && len(c.stored) == 0 {
 		faults = append(faults, fmt.Errorf("there are no event types: %s", remedy))
 	}
 	if len(faults) > 0 {
@@ -73,15 +92,65 @@ func (c *Catalog) mustBeWhole(operation string, faults []error, remedy string) {
 }
 
 func (c *Catalog) add(r *registration) error {
-	if other, ok := c.byName[r.name]; ok {
-		return fmt.Errorf("event type %q is registered twice, for %s (%s) and %s (%s): give each event a name and codec of its own",
-			r.name, other.goType, contentType(other.codec), r.goType, contentType(r.codec))
+	for _, name := range r.storedNames() {
+		if other, ok := c.stored[name]; ok {
+			return nameTaken(name, other, r)
+		}
 	}
-	if other, ok := c.byType[r.goType]; ok {
-		return fmt.Errorf("%s has two names, %q and %q: keep the one that is stored already", r.goType, other.name, r.name)
+	if r.goType != nil && r.parts == nil {
+		if other, ok := c.byType[r.goType]; ok {
+			return fmt.Errorf("%s has two names, %q and %q: keep the one that is stored already, or declare it with RenamedFrom", r.goType, other.Name, r.Name)
+		}
+		c.byName[r.Name], c.byType[r.goType] = r, r
 	}
-	c.byName[r.name], c.byType[r.goType] = r, r
+	for _, name := range r.storedNames() {
+		c.stored[name], upcast.Of(c)[name] = r, &r.Type
+	}
 	return nil
+}
+
+func nameTaken(name string, a, b *registration) error {
+	remedy := "give each event a name and codec of its own"
+	use := func(r *registration) (text string) {
+		switch {
+		case r.goType == nil:
+			text = "Retired"
+		case r.Name != name:
+			text = fmt.Sprintf("RenamedFrom of %q", r.Name)
+		case r.parts != nil:
+			text = "Split"
+		default:
+			return fmt.Sprintf("%s (%s)", r.goType, contentType(r.codec))
+		}
+		remedy = "a stored name has one meaning, so remove one declaration or choose a new name"
+		return text
+	}
+	first, second := use(a), use(b)
+	return fmt.Errorf("event type %q is registered twice, for %s and %s: %s", name, first, second, remedy)
+}
+
+// registrations returns the current, split and retired types by name.
+func (c *Catalog) registrations() (all []*registration) {
+	for _, name := range slices.Sorted(maps.Keys(c.stored)) {
+		if r := c.stored[name]; r.Name == name {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// linkParts connects each split type to the catalog's declarations of its parts.
+func (c *Catalog) linkParts() (faults []error) {
+	for _, r := range c.registrations() {
+		for _, declared := range r.parts {
+			if part, ok := c.stored[declared.Name()]; !ok {
+				faults = append(faults, fmt.Errorf("split of %q: part %q is not in the catalog: pass it to NewCatalog too", r.Name, declared.Name()))
+			} else if err := r.AddPart(&part.Type, declared.register().goType); err != nil {
+				faults = append(faults, fmt.Errorf("split of %q: %w", r.Name, err))
+			}
+		}
+	}
+	return faults
 }
 
 func contentType(codec Codec) string {
@@ -91,10 +160,19 @@ func contentType(codec Codec) string {
 	return codec.ContentType()
 }
 
-// Types returns the wire names, sorted. The slice belongs to the caller.
+// Types returns the wire names of the current types, sorted. The slice belongs to the caller. A [Filter] needs
+// [Catalog.StoredTypes], which adds the names of older events.
 func (c *Catalog) Types() []string { return slices.Sorted(maps.Keys(c.byName)) }
 
-// Contains reports whether the catalog knows the wire name.
+// StoredTypes returns names and every other wire name whose events can be read as one of them, because of [RenamedFrom]
+// or [Split]. Without names it returns all that the catalog reads, including retired ones. The result is sorted.
+func (c *Catalog) StoredTypes(names ...string) []string {
+	stored := append(upcast.Of(c).Stored(names...), names...)
+	slices.Sort(stored)
+	return slices.Compact(stored)
+}
+
+// Contains reports whether name is the wire name of a current type.
 func (c *Catalog) Contains(name string) bool {
 	_, ok := c.byName[name]
 	return ok
@@ -106,7 +184,7 @@ func (c *Catalog) TypeName(t reflect.Type) (string, bool) {
 	if !ok {
 		return "", false
 	}
-	return r.name, true
+	return r.Name, true
 }
 
 // GoType returns the Go type of a wire name.

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 var (
@@ -21,6 +22,9 @@ var (
 	// ErrUnknownType: an event's wire name is in no catalog. Deploy the code that knows it before going on; skipping
 	// the event would lose it. Details are in [*UnknownTypeError].
 	ErrUnknownType = errors.New("eventstore: unknown event type")
+	// ErrNewerVersion: a payload was written by newer code. Retry after the deployment, or in another process; skipping
+	// it would lose it. Details are in [*NewerVersionError].
+	ErrNewerVersion = upcast.ErrNewerVersion
 	// ErrInvalid: the caller passed something that cannot be stored or read. Details are in [*InvalidError].
 	ErrInvalid = errors.New("eventstore: invalid input")
 	// ErrBusy: the database gave up waiting for a lock, or broke a deadlock or a serialization failure. Nothing was
@@ -99,6 +103,10 @@ func (e *DecodeError) Error() string {
 
 // Unwrap returns the cause.
 func (e *DecodeError) Unwrap() error { return e.Err }
+
+// NewerVersionError is the cause of a [*DecodeError] for a payload written by newer code. Its int fields Stored and Known
+// are the payload's schema version and the newest one that this process reads. It matches [ErrNewerVersion].
+type NewerVersionError = upcast.NewerVersionError
 
 // InvalidError names a field that cannot be accepted, why, and what to do. It matches [ErrInvalid]. Nothing was
 // written.

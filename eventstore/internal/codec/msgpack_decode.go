@@ -23,18 +23,23 @@ var (
 
 // Unmarshal implements eventstore.Codec.
 func (c *Msgpack) Unmarshal(data []byte, v any) error {
+	_, err := c.UnmarshalFields(data, v, nil, false)
+	return err
+}
+
+// read decodes all of r into v.
+func (c *Msgpack) read(r *msgpackReader, v any) error {
 	value, p, err := c.target(v)
 	if err != nil {
 		return err
 	}
-	if p.shape == shapeStruct && len(data) > 0 && data[0] == codeNil {
+	if p.shape == shapeStruct && len(r.data) > 0 && r.data[0] == codeNil {
 		return errNoValue
 	}
-	r := msgpackReader{data: data}
 	if err := r.value(p, value, 0); err != nil {
 		return err
 	}
-	if r.pos != len(data) {
+	if r.pos != len(r.data) {
 		return errTrailing
 	}
 	return nil
@@ -195,20 +200,21 @@ func (r *msgpackReader) structure(p *plan, v reflect.Value, code byte, depth int
 	if err != nil {
 		return r.reason(p, code, err)
 	}
+	if r.report != nil || len(r.renames) > 0 && r.renames[p.typ] != nil {
+		return r.changedStructure(p, v, n, depth)
+	}
 	next := 0
 	for range n {
 		name, err := r.text()
 		if err != nil {
-			if errors.Is(err, errCode) {
-				return &fieldError{reason: "a field's name is not text"}
-			}
-			return err
+			return nameError(err)
 		}
 		// Fields mostly come in the order in which they were written, so the map is a second try.
 		i := next
 		if i >= len(p.fields) || p.fields[i].name != string(name) {
 			known := false
 			if i, known = p.byName[string(name)]; !known {
+				r.unknown = true
 				if err := r.skip(depth); err != nil {
 					return err
 				}
@@ -222,6 +228,13 @@ func (r *msgpackReader) structure(p *plan, v reflect.Value, code byte, depth int
 		}
 	}
 	return nil
+}
+
+func nameError(err error) error {
+	if errors.Is(err, errCode) {
+		return &fieldError{reason: "a field's name is not text"}
+	}
+	return err
 }
 
 // firstChunk is how many elements get memory before their bytes have been seen: hostile data must not buy much memory

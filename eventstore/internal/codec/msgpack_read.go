@@ -2,6 +2,8 @@ package codec
 
 import (
 	"time"
+
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // msgpackReader goes through MessagePack bytes. No method reads behind the data or believes a length that the data
@@ -9,6 +11,10 @@ import (
 type msgpackReader struct {
 	data []byte
 	pos  int
+
+	renames upcast.Renames
+	unknown bool        // a stored field was skipped
+	report  *dropReport // nil in the first pass
 }
 
 func (r *msgpackReader) peek() (byte, error) {

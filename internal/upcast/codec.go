@@ -1,0 +1,74 @@
+package upcast
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+)
+
+// Codec has the methods of eventstore.Codec.
+type Codec interface {
+	ContentType() string
+	Marshal(v any) ([]byte, error)
+	Unmarshal(data []byte, v any) error
+}
+
+// FieldCodec is a codec that stores struct fields by name, so it can rename them and report unknown ones.
+type FieldCodec interface {
+	Codec
+	// CheckType reports whether the codec can store every value of t.
+	CheckType(t reflect.Type) error
+	// Fields returns the struct that t is, or holds in pointers, slices, arrays and map values, and its fields by stored
+	// name. The owner is nil if there is no such struct or it marshals itself.
+	Fields(t reflect.Type) (owner reflect.Type, fields map[string]Field)
+	// UnmarshalFields is Unmarshal with renames. If report is set, it returns the stored fields that neither v nor
+	// renames knows.
+	UnmarshalFields(data []byte, v any, renames Renames, report bool) ([]Dropped, error)
+}
+
+// Field is a stored field of a Go struct.
+type Field struct {
+	Name  string // the name that the codec writes
+	Index []int  // as for reflect.Type.FieldByIndex
+}
+
+// Renames maps a struct type and a stored field name to the index of the Go field that receives the value. A nil index
+// drops the value.
+type Renames map[reflect.Type]map[string][]int
+
+// Dropped is a stored field that the Go type does not have and no step declares.
+type Dropped struct {
+	// Path joins the stored field names from the root with dots.
+	Path string
+	// Zero is set if every dropped value was nil, false, zero or empty.
+	Zero bool
+	// Hidden is the length of the end of Path that may be data: a stored map that is read as a struct has its keys
+	// where field names are expected.
+	Hidden int
+}
+
+// String returns the path in a form that is safe to log.
+func (d Dropped) String() string {
+	return d.Path[:len(d.Path)-d.Hidden] + strings.Repeat("*", min(d.Hidden, 1))
+}
+
+// Unmarshal decodes a stored payload into v. A codec that is no [FieldCodec] reports nothing and cannot rename.
+func Unmarshal(codec Codec, data []byte, v any, renames Renames, report bool) ([]Dropped, error) {
+	if c, ok := codec.(FieldCodec); ok {
+		return c.UnmarshalFields(data, v, renames, report)
+	}
+	if len(renames) > 0 {
+		return nil, fmt.Errorf("the codec of %s cannot rename or drop fields: use Upcast", codec.ContentType())
+	}
+	return nil, codec.Unmarshal(data, v)
+}
+
+func checkType(codec Codec, t reflect.Type) error {
+	switch c := codec.(type) {
+	case FieldCodec:
+		return c.CheckType(t)
+	case interface{ CheckMessageType(reflect.Type) error }:
+		return c.CheckMessageType(t)
+	}
+	return nil
+}

@@ -1,0 +1,216 @@
+package upcast
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// splitPath returns the field names in a path. "[]" after a name is optional, and `\.` is a dot inside a name.
+func splitPath(path string) []string {
+	names := strings.Split(strings.ReplaceAll(path, `\.`, "\x00"), ".")
+	for i, name := range names {
+		for strings.HasSuffix(name, "[]") {
+			name = strings.TrimSuffix(name, "[]")
+		}
+		names[i] = strings.ReplaceAll(name, "\x00", ".")
+	}
+	return names
+}
+
+// storedField is the subject of a Rename or Drop. Steps belong to a struct type rather than a path, because a change of
+// the struct affects every place that uses it: other fields, recursive types and the input types of earlier steps.
+type storedField struct {
+	owner reflect.Type
+	name  string
+}
+
+// addFieldSteps puts the renames and drops of one version in front of those of v.
+func (c *Chain) addFieldSteps(v *version, steps []Step) error {
+	later := v.renames
+	v.renames = Renames{}
+	for owner, names := range later {
+		v.renames[owner] = maps.Clone(names)
+	}
+	var faults []error
+	var order []storedField
+	declared := map[storedField][]Step{}
+	for _, s := range steps {
+		f, index, err := c.resolve(v, later, s)
+		if err != nil {
+			faults = append(faults, fmt.Errorf("%s: %w", s, err))
+		}
+		if err != nil || f.owner == nil {
+			continue
+		}
+		for _, other := range declared[f] {
+			if slices.Equal(splitPath(other.Path), splitPath(s.Path)) || !slices.Equal(v.renames[f.owner][f.name], index) {
+				faults = append(faults, fmt.Errorf("%s and %s both change field %q of %s: remove one, or use Upcast", other, s, f.name, f.owner))
+			}
+		}
+		if v.renames[f.owner] == nil {
+			v.renames[f.owner] = map[string][]int{}
+		}
+		v.renames[f.owner][f.name] = index
+		declared[f], order = append(declared[f], s), append(order, f)
+	}
+	for _, f := range order {
+		// While the old name is still in use, the other places of the struct may need their stored value unchanged.
+		reused, _ := c.field(f.owner, f.name, later)
+		if reused != nil && !slices.Equal(reused, v.renames[f.owner][f.name]) && len(declared[f]) < c.uses(f.owner, v.goType, map[reflect.Type]bool{}) {
+			faults = append(faults, fmt.Errorf("%s: %s still has a field %q and is used in several places: declare the step for each place, or use Upcast", declared[f][0], f.owner, f.name))
+		}
+	}
+	return errors.Join(faults...)
+}
+
+// resolve returns the stored field that s changes and the index of the Go field that receives it. The field has no
+// owner if decoding need not act on the step.
+func (c *Chain) resolve(v *version, later Renames, s Step) (f storedField, index []int, err error) {
+	path := splitPath(s.Path)
+	if slices.Contains(path, "") {
+		return f, nil, errors.New(`the path has an empty name: write stored field names, as in "Lines.Price"`)
+	}
+	if _, ok := c.codecFor(v.goType).(FieldCodec); !ok {
+		if s.Kind == Rename {
+			err = fmt.Errorf("the codec of %s cannot rename fields: use Upcast", c.Codec().ContentType())
+		}
+		return f, nil, err
+	}
+	parents, name := path[:len(path)-1], path[len(path)-1]
+	owner, err := c.structAt(v, parents)
+	f = storedField{owner, name}
+	if owner == nil || s.Kind == Drop {
+		return f, nil, err
+	}
+	to := splitPath(s.To)
+	newParents, newName := to[:len(to)-1], to[len(to)-1]
+	if len(newParents) > 0 && !slices.Equal(newParents, parents) {
+		return f, nil, fmt.Errorf("a field cannot move to another struct: pass only the new name %q, or use Upcast", newName)
+	}
+	index, known := c.field(owner, newName, later)
+	if !known {
+		return f, nil, c.noField(owner, newName, "pass the old name first, then the new one")
+	}
+	return f, index, nil
+}
+
+// structAt returns the struct type at a stored path, or nil if a step drops it.
+func (c *Chain) structAt(v *version, path []string) (reflect.Type, error) {
+	for t := v.goType; ; path = path[1:] {
+		owner, _ := c.fields(t)
+		if owner == nil {
+			return nil, fmt.Errorf("%s is not stored as named fields: correct the path, or use Upcast", t)
+		}
+		if len(path) == 0 {
+			return owner, nil
+		}
+		index, known := c.field(owner, path[0], v.renames)
+		if !known {
+			return nil, c.noField(owner, path[0], "correct the path, or declare the change of that field too")
+		}
+		if index == nil {
+			return nil, nil
+		}
+		t = owner.FieldByIndex(index).Type
+	}
+}
+
+func (c *Chain) fields(t reflect.Type) (reflect.Type, map[string]Field) {
+	if codec, ok := c.codecFor(t).(FieldCodec); ok {
+		return codec.Fields(t)
+	}
+	return nil, nil
+}
+
+// field finds a field of owner by a former name, its stored name or its Go name.
+func (c *Chain) field(owner reflect.Type, name string, renames Renames) (index []int, known bool) {
+	if index, ok := renames[owner][name]; ok {
+		return index, true
+	}
+	_, fields := c.fields(owner)
+	if f, ok := fields[name]; ok {
+		return f.Index, true
+	}
+	goField, _ := owner.FieldByName(name)
+	candidates := [][]int{goField.Index}
+	for _, codec := range c.codecs[1:] {
+		if codec, ok := codec.(FieldCodec); ok {
+			_, others := codec.Fields(owner)
+			candidates = append(candidates, others[name].Index)
+		}
+	}
+	for _, index := range candidates {
+		if nameOf(fields, index) != "" {
+			return index, true
+		}
+	}
+	return nil, false
+}
+
+// nameOf returns the stored name of the field at index, or "" if it is not stored.
+func nameOf(fields map[string]Field, index []int) string {
+	for _, f := range fields {
+		if slices.Equal(f.Index, index) {
+			return f.Name
+		}
+	}
+	return ""
+}
+
+func (c *Chain) noField(owner reflect.Type, name, remedy string) error {
+	_, fields := c.fields(owner)
+	return fmt.Errorf("%s has no stored field %q, only %q: %s", owner, name, slices.Sorted(maps.Keys(fields)), remedy)
+}
+
+// uses counts the paths from t to the struct wanted. A recursive type is entered once.
+func (c *Chain) uses(wanted, t reflect.Type, entered map[reflect.Type]bool) (n int) {
+	owner, fields := c.fields(t)
+	if owner == wanted {
+		n++
+	}
+	if owner == nil || entered[owner] {
+		return n
+	}
+	entered[owner] = true
+	defer delete(entered, owner)
+	for name, f := range fields {
+		if name == f.Name {
+			n += c.uses(wanted, owner.FieldByIndex(f.Index).Type, entered)
+		}
+	}
+	return n
+}
+
+// FieldAt follows a field that codec stored in a version up to the current one. The path holds the stored field names
+// from the root. FieldAt returns the name of the last one in [Chain.TypeAt], which is unchanged if no step renames it,
+// or false if a step drops the field or one of its parents.
+func (c *Chain) FieldAt(codec Codec, stored int, path []string) (name string, kept bool) {
+	last := path[len(path)-1]
+	named, ok := codec.(FieldCodec)
+	v := c.at(stored)
+	if !ok {
+		return last, !slices.ContainsFunc(c.steps, func(s Step) bool {
+			dropped := splitPath(s.Path)
+			return s.Kind == Drop && s.From >= stored && c.TypeAt(s.From) == v.goType && slices.Equal(dropped, path[:min(len(dropped), len(path))])
+		})
+	}
+	t := v.goType
+	for _, segment := range path {
+		owner, fields := named.Fields(t)
+		index, declared := v.renames[owner][segment]
+		if !declared {
+			index = fields[segment].Index
+		} else if index == nil {
+			return "", false
+		}
+		if name = nameOf(fields, index); name == "" {
+			return last, true
+		}
+		t = owner.FieldByIndex(index).Type
+	}
+	return name, true
+}

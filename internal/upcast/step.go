@@ -1,0 +1,120 @@
+// Package upcast converts stored payloads of older versions to today's Go types. A [Chain] serves one event type, saga
+// state or command; [Types] adds the renamed, split and retired event types of a catalog.
+package upcast
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"sync"
+)
+
+// Kind says which function of package eventstore declared a step.
+type Kind uint8
+
+// The kinds of steps.
+const (
+	Rename Kind = iota
+	Drop
+	Convert
+)
+
+// Step is one change between the versions From and From+1.
+type Step struct {
+	Kind Kind
+	From int
+	// Path is the stored field of a Rename or Drop, and To its new name.
+	Path, To string
+	// In and Out are the Go types of a Convert.
+	In, Out reflect.Type
+
+	read    Reader
+	convert func(any) (any, error)
+}
+
+var errNilResult = errors.New("the function returned a nil pointer")
+
+// Func returns the step that calls fn.
+func Func[In, Out any](from int, fn func(In) (Out, error)) Step {
+	s := Step{Kind: Convert, From: from, In: reflect.TypeFor[In](), Out: reflect.TypeFor[Out](), read: &ReaderOf[In]{}}
+	if fn != nil {
+		s.convert = func(v any) (any, error) { return fn(v.(In)) }
+	}
+	return s
+}
+
+// String returns the step as it is declared.
+func (s Step) String() string {
+	switch s.Kind {
+	case Rename:
+		return fmt.Sprintf("RenameField(%d, %q, %q)", s.From, s.Path, s.To)
+	case Drop:
+		return fmt.Sprintf("DropField(%d, %q)", s.From, s.Path)
+	}
+	return fmt.Sprintf("Upcast(%d, func(%s) %s)", s.From, s.In, s.Out)
+}
+
+// Declaration is the result of a list of eventstore.TypeOption.
+type Declaration struct {
+	Codec  Codec
+	Former []string
+	Steps  []Step
+}
+
+func (d *Declaration) declaration() *Declaration { return d }
+
+// Declared applies a list of eventstore.TypeOption, whose argument embeds a Declaration. Nil options are skipped.
+func Declared[Option ~func(*Config), Config any](opts []Option) Declaration {
+	var config Config
+	for _, opt := range opts {
+		if opt != nil {
+			opt(&config)
+		}
+	}
+	return *any(&config).(interface{ declaration() *Declaration }).declaration()
+}
+
+// Reader decodes payloads into values of one Go type. Its arguments are those of [Unmarshal].
+type Reader interface {
+	Read(codec Codec, data []byte, renames Renames, report bool) (any, []Dropped, error)
+}
+
+// ReaderOf is the [Reader] of T.
+type ReaderOf[T any] struct {
+	// free holds values to decode into. A local variable would escape to the heap, because the codec takes it as any.
+	free sync.Pool
+}
+
+// Read implements [Reader].
+func (r *ReaderOf[T]) Read(codec Codec, data []byte, renames Renames, report bool) (any, []Dropped, error) {
+	var value T
+	dropped, err := r.Into(&value, codec, data, renames, report)
+	if err != nil {
+		return nil, nil, err
+	}
+	return value, dropped, nil
+}
+
+// Into is Read without the allocation for an interface value.
+func (r *ReaderOf[T]) Into(value *T, codec Codec, data []byte, renames Renames, report bool) ([]Dropped, error) {
+	target, ok := r.free.Get().(*T)
+	if !ok {
+		target = new(T)
+	}
+	dropped, err := Unmarshal(codec, data, target, renames, report)
+	var zero T
+	*value, *target = *target, zero
+	r.free.Put(target)
+	return dropped, err
+}
+
+type reflectReader struct{ goType reflect.Type }
+
+func (r reflectReader) Read(codec Codec, data []byte, renames Renames, report bool) (any, []Dropped, error) {
+	target := reflect.New(r.goType)
+	dropped, err := Unmarshal(codec, data, target.Interface(), renames, report)
+	if err != nil {
+		return nil, nil, err
+	}
+	return target.Elem().Interface(), dropped, nil
+}

@@ -1,0 +1,158 @@
+package upcast
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+)
+
+// Type is a current, split or retired event type.
+type Type struct {
+	Name string
+	// Former holds the earlier wire names, sorted.
+	Former []string
+	// Chain is nil if the type is retired.
+	Chain *Chain
+	// Split is set if the type is split. It takes a value of the chain's Go type.
+	Split func(any) ([]any, error)
+	// Parts are the types that Split may return.
+	Parts []*Type
+
+	entries map[reflect.Type]entry
+}
+
+// entry says where a value returned by Split enters the chain of a part.
+type entry struct {
+	part    *Type
+	version *version // nil if the part is retired
+}
+
+// Current reports whether the type is neither split nor retired.
+func (t *Type) Current() bool { return t.Chain != nil && t.Split == nil }
+
+// AddPart lets Split return the Go type of any version of part, which was declared with goType.
+func (t *Type) AddPart(part *Type, goType reflect.Type) error {
+	if part.reaches(t) {
+		return fmt.Errorf("part %q leads back to %q: give the part a wire name of its own", part.Name, t.Name)
+	}
+	if slices.Contains(t.Parts, part) {
+		return nil
+	}
+	entries := map[reflect.Type]entry{}
+	if part.Chain == nil {
+		entries[goType] = entry{part: part}
+	} else {
+		// If versions share a Go type, a value that today's code builds is the newest of them.
+		for i, v := range part.Chain.versions {
+			entries[v.goType] = entry{part, &part.Chain.versions[i]}
+		}
+	}
+	if _, ok := entries[goType]; !ok || goType == nil {
+		return fmt.Errorf("part %q does not name a Go type of that event: pass its TypeOf", part.Name)
+	}
+	for shared, other := range t.entries {
+		if _, ok := entries[shared]; ok {
+			return fmt.Errorf("parts %q and %q both use %s: give each a Go type of its own", other.part.Name, part.Name, shared)
+		}
+		entries[shared] = other
+	}
+	t.entries, t.Parts = entries, append(t.Parts, part)
+	return nil
+}
+
+// reaches compares names, because joined catalogs may each have their own copy of a part.
+func (t *Type) reaches(other *Type) bool {
+	return t.Name == other.Name || slices.ContainsFunc(t.Parts, func(part *Type) bool { return part.reaches(other) })
+}
+
+// Expand passes the current events that value stands for to emit, in order. The value has the chain's Go type.
+func (t *Type) Expand(value any, emit func(name string, payload any)) error {
+	if t.Split == nil {
+		emit(t.Name, value)
+		return nil
+	}
+	values, err := call(t.Split, value)
+	if err != nil {
+		return fmt.Errorf("split: %w", err)
+	}
+	for i, value := range values {
+		e, ok := t.entries[reflect.TypeOf(value)]
+		if !ok || isNilPointer(value) {
+			return fmt.Errorf("split: result %d (%T) is nil or not a declared part: return values of the types passed to Split", i+1, value)
+		}
+		if e.version == nil {
+			continue
+		}
+		if value, err = e.version.convert(value); err == nil {
+			err = e.part.Expand(value, emit)
+		}
+		if err != nil {
+			return fmt.Errorf("part %q: %w", e.part.Name, err)
+		}
+	}
+	return nil
+}
+
+// Yields returns the sorted names of the current types that the type can decode to.
+func (t *Type) Yields() (names []string) {
+	if t.Current() {
+		return []string{t.Name}
+	}
+	for _, part := range t.Parts {
+		names = append(names, part.Yields()...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// SameHistory reports whether two types declare the same changes. Functions are compared by their types.
+func (t *Type) SameHistory(other *Type) bool {
+	return t.history() == other.history() && (t.Chain == nil ||
+		slices.EqualFunc(t.Chain.steps, other.Chain.steps, func(a, b Step) bool { return a.In == b.In }))
+}
+
+// history describes the declared changes of the type, and is empty without any.
+func (t *Type) history() string {
+	if t.Chain == nil {
+		return "retired"
+	}
+	if t.Current() && t.Chain.Version() == 1 && len(t.Former) == 0 {
+		return ""
+	}
+	var parts []string
+	for _, part := range t.Parts {
+		parts = append(parts, part.Name)
+	}
+	slices.Sort(parts)
+	return fmt.Sprintf("%q %s %q", t.Former, t.Chain.Fingerprint(), parts)
+}
+
+// Types holds the types of a catalog by stored name, former names included.
+type Types map[string]*Type
+
+func (ts Types) upcastTypes() Types { return ts }
+
+// Index is embedded in eventstore.Catalog. It gives [Of] access without adding to the catalog's API.
+type Index interface{ upcastTypes() Types }
+
+// Of returns the types of an *eventstore.Catalog. The caller must not change them.
+func Of(catalog Index) Types { return catalog.upcastTypes() }
+
+// Stored returns the sorted stored names that can decode to one of names. Without names it returns all.
+func (ts Types) Stored(names ...string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(ts)), func(stored string) bool {
+		return len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return ts[name] != nil && ts[stored].reaches(ts[name]) })
+	})
+}
+
+// Fingerprint identifies the declared changes of the types that [Types.Stored] selects, and is empty without any.
+func (ts Types) Fingerprint(names ...string) string {
+	var text []byte
+	for _, name := range ts.Stored(names...) {
+		if history := ts[name].history(); history != "" {
+			text = fmt.Appendf(text, "%q %s\n", name, history)
+		}
+	}
+	return digest(text)
+}
