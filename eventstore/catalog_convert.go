@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
-	"strconv"
 
 	"github.com/google/uuid"
 
@@ -82,7 +81,8 @@ var errNotSingle = errors.New("the type is split or retired, so it has no single
 type Part struct {
 	// Type is the current wire name.
 	Type string
-	// ID is the stored event's ID for the first part. Later parts get a UUID derived from it and their index.
+	// ID is the stored event's ID. The second and later results of a split function get a UUID derived from it and
+	// their index, which is the same on every read.
 	ID      uuid.UUID
 	Payload any
 }
@@ -106,10 +106,10 @@ func (c *Catalog) appendParts(parts []Part, e *RecordedEvent) ([]Part, error) {
 		return append(parts, Part{Type: r.Name, ID: e.ID, Payload: payload}), nil
 	}
 	var split []Part
-	if err := r.Expand(payload, func(name string, payload any) {
+	if err := r.Expand(payload, func(name, key string, payload any) {
 		id := e.ID
-		if index := len(split); index > 0 {
-			id = uuid.NewSHA1(e.ID, []byte("\x00part "+strconv.Itoa(index))) // no topic has this name; see Route.Message
+		if key != "" {
+			id = uuid.NewSHA1(e.ID, []byte("\x00part"+key)) // no topic has this name; see Route.Message
 		}
 		split = append(split, Part{Type: name, ID: id, Payload: payload})
 	}); err != nil {

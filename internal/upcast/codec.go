@@ -52,7 +52,12 @@ func (d Dropped) String() string {
 	return d.Path[:len(d.Path)-d.Hidden] + strings.Repeat("*", min(d.Hidden, 1))
 }
 
-// Unmarshal decodes a stored payload into v. A codec that is no [FieldCodec] reports nothing and cannot rename.
+// reportingCodec reports unknown fields, but cannot rename.
+type reportingCodec interface {
+	UnmarshalReport(data []byte, v any) ([]Dropped, error)
+}
+
+// Unmarshal decodes a stored payload into v. A user's own codec reports nothing and cannot rename.
 func Unmarshal(codec Codec, data []byte, v any, renames Renames, report bool) ([]Dropped, error) {
 	if c, ok := codec.(FieldCodec); ok {
 		return c.UnmarshalFields(data, v, renames, report)
@@ -60,15 +65,15 @@ func Unmarshal(codec Codec, data []byte, v any, renames Renames, report bool) ([
 	if len(renames) > 0 {
 		return nil, fmt.Errorf("the codec of %s cannot rename or drop fields: use Upcast", codec.ContentType())
 	}
+	if c, ok := codec.(reportingCodec); ok && report {
+		return c.UnmarshalReport(data, v)
+	}
 	return nil, codec.Unmarshal(data, v)
 }
 
 func checkType(codec Codec, t reflect.Type) error {
-	switch c := codec.(type) {
-	case FieldCodec:
+	if c, ok := codec.(interface{ CheckType(reflect.Type) error }); ok {
 		return c.CheckType(t)
-	case interface{ CheckMessageType(reflect.Type) error }:
-		return c.CheckMessageType(t)
 	}
 	return nil
 }

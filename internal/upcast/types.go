@@ -5,6 +5,8 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strconv"
+	"strings"
 )
 
 // Type is a current, split or retired event type.
@@ -67,9 +69,19 @@ func (t *Type) reaches(other *Type) bool {
 }
 
 // Expand passes the current events that value stands for to emit, in order. The value has the chain's Go type.
-func (t *Type) Expand(value any, emit func(name string, payload any)) error {
+//
+// An event's key is its index in each split that led to it, without trailing zeros. The key of a part therefore stays
+// the same when another part is split or retired later.
+func (t *Type) Expand(value any, emit func(name, key string, payload any)) error {
+	return t.expand(value, "", emit)
+}
+
+func (t *Type) expand(value any, key string, emit func(name, key string, payload any)) error {
 	if t.Split == nil {
-		emit(t.Name, value)
+		for strings.HasSuffix(key, "/0") {
+			key = strings.TrimSuffix(key, "/0")
+		}
+		emit(t.Name, key, value)
 		return nil
 	}
 	values, err := call(t.Split, value)
@@ -85,7 +97,7 @@ func (t *Type) Expand(value any, emit func(name string, payload any)) error {
 			continue
 		}
 		if value, err = e.version.convert(value); err == nil {
-			err = e.part.Expand(value, emit)
+			err = e.part.expand(value, key+"/"+strconv.Itoa(i), emit)
 		}
 		if err != nil {
 			return fmt.Errorf("part %q: %w", e.part.Name, err)
