@@ -43,6 +43,7 @@ func defineAfter(name string, wait, spread time.Duration, events *eventstore.Cat
 	}
 	checkDuration(c, "", "Spread", spread)
 	m := &afterMachine{core: newCore[delayed](name, 1, "after", events, Start[delayed]{}), wait: wait, spread: spread, when: when}
+	m.state = stateChain[delayed](c, nil)
 	if wire, ok := m.wire(when.event); ok {
 		m.starts[wire] = startPlan{}
 	}

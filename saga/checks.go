@@ -9,6 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/stored"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // checks collects the faults of a definition.
@@ -105,6 +107,15 @@ func checkState[S any](c *checks) {
 	if path := unstored(t, t.Name(), map[reflect.Type]bool{}); path != "" {
 		c.fault("", "give it a name in the tag, or take it out of the state", "the state would lose field %s, whose tag is `msgpack:\"-\"`", path)
 	}
+}
+
+// stateChain checks the upcasters of a state. A fault of the type itself is left to checkState.
+func stateChain[S any](c *checks, steps []eventstore.TypeOption) *upcast.Chain {
+	chain, err := stored.NewChain(reflect.TypeFor[S](), eventstore.Msgpack, steps)
+	if err != nil && (len(steps) > 0 || len(c.faults) == 0) {
+		c.fault("", "correct the upcasters", "field StateUpcasters: %v", err)
+	}
+	return chain
 }
 
 // unstored finds an exported field that its tag keeps from being stored. Types that marshal themselves are believed.

@@ -14,7 +14,8 @@ func (p Process[S]) define() *definition {
 	c := &checks{saga: p.Name, version: p.Version, catalog: p.Events}
 	checkProcess(c, &p)
 	m := p.machine()
-	return c.definition(flow.Parts{Machine: m, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
+	m.state = stateChain[S](c, p.StateUpcasters)
+	return c.definition(flow.Parts{Machine: m, State: m.state, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }
 
 // machine takes the type parameter out. What is missing is left out; the checks have found it.
@@ -112,14 +113,6 @@ func newCore[S any](name string, version int, kind string, catalog *eventstore.C
 	c := core{
 		name: name, version: version, kind: kind, catalog: catalog,
 		starts: map[string]startPlan{}, keys: map[string][]keyed{}, answers: map[string]bool{},
-		state: statePlan{
-			encode: func(s any) ([]byte, error) { return eventstore.Msgpack.Marshal(s.(S)) },
-			decode: func(data []byte) (any, error) {
-				var s S
-				err := eventstore.Msgpack.Unmarshal(data, &s)
-				return s, err
-			},
-		},
 	}
 	for _, on := range start.on {
 		if wire, ok := c.wire(on.event); ok {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/stored"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // core is what machines have in common: a name, events, and a state. It has no type parameters; what is typed is in closures.
@@ -22,18 +24,12 @@ type core struct {
 	keys    map[string][]keyed
 	answers map[string]bool
 	plan    []string // the names of all steps, in order
-	state   statePlan
+	state   *upcast.Chain
 }
 
 type startPlan struct {
 	key   *keyed
 	begin func(any, *eventstore.RecordedEvent) (any, error)
-}
-
-// statePlan stores the user's state.
-type statePlan struct {
-	encode func(any) ([]byte, error)
-	decode func([]byte) (any, error)
 }
 
 func (c *core) Name() string    { return c.name }
@@ -106,27 +102,25 @@ func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Insta
 }
 
 func (c *core) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {
-	if data, err = c.state.encode(i.Data); err != nil {
+	if data, err = stored.EncodeState(c.state, i.Data, i.Unknown); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the state of %s: %w", i.Ref, err)
 	}
 	if steps, err = json.Marshal(flow.Progress{Steps: i.Steps, Extra: i.Extra, Plan: c.plan, Cause: i.Stuck.Cause}); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the steps of %s: %w", i.Ref, err)
 	}
-	return data, eventstore.Msgpack.ContentType(), steps, nil
+	return data, stored.ContentType(c.state), steps, nil
 }
 
 func (c *core) Restore(i *flow.Instance, data []byte, contentType string, steps []byte) error {
-	if want := eventstore.Msgpack.ContentType(); contentType != want {
-		return fmt.Errorf("saga: restore %s: its state is stored as %q, not %q", i.Ref, contentType, want)
-	}
 	var p flow.Progress
 	if err := json.Unmarshal(steps, &p); err != nil {
 		return fmt.Errorf("saga: restore the steps of %s: %w", i.Ref, err)
 	}
-	state, err := c.state.decode(data)
+	state, unknown, err := stored.DecodeState(c.state, contentType, data)
 	if err != nil {
-		return fmt.Errorf("saga: restore the state of %s: %w", i.Ref, err)
+		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, i.Ref, err)
 	}
+	i.Unknown = unknown
 	if i.Data, i.Steps, i.Extra = state, p.Steps, p.Extra; i.Extra == nil {
 		i.Extra = map[string]string{}
 	}

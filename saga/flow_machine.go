@@ -28,7 +28,8 @@ func (f Flow[S]) define() *definition {
 	c := &checks{saga: f.Name, version: f.Version, catalog: f.Events}
 	checkFlow(c, &f)
 	m := f.machine()
-	return c.definition(flow.Parts{Machine: m, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
+	m.state = stateChain[S](c, f.StateUpcasters)
+	return c.definition(flow.Parts{Machine: m, State: m.state, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }
 
 func checkFlow[S any](c *checks, f *Flow[S]) {

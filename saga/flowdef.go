@@ -20,6 +20,8 @@ type Flow[S any] struct {
 	Start   Start[S]
 	// Reactions; several to one thing are called in order.
 	Reactions []Reaction[S]
+	// StateUpcasters migrates the stored state, as in a [Process].
+	StateUpcasters []eventstore.TypeOption
 }
 
 // Reaction is a pure function that a [Flow] calls. Make it with [React], [ReactKey], [ReactTimer], [ReactReply] or

@@ -35,6 +35,13 @@ type Process[S any] struct {
 	UndoRetry Retry
 	// UndoDeadline is how long undoing one step may take before the instance is reported as stuck. Default 1 h.
 	UndoDeadline time.Duration
+	// StateUpcasters migrates the stored state of running instances after S has changed. The steps are
+	// [eventstore.RenameField], [eventstore.DropField] and [eventstore.Upcast]. They count versions of the state from 1,
+	// independently of Version. Adding a field needs none.
+	//
+	// An instance whose state might be misread, or is newer than the code, buffers its inputs and is reported as stuck. It
+	// continues when a process that can read it runs.
+	StateUpcasters []eventstore.TypeOption
 }
 
 // Start says which events begin an instance, and with which state. Make it with [StartOn], [StartOnKey] or [StartOnAny].

@@ -160,6 +160,7 @@ func add[C any](b *Bus, t CommandType[C], by routing, h Handler) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	known, made := b.routes.Load(), newRoute(t, by, h)
+	made.logger = b.logger
 	if other, taken := known.byName[made.name]; taken {
 		refuse(t, "the name has a handler already, for %s: give each command a name of its own and register it once", other.goType)
 	}

@@ -21,7 +21,8 @@ type Command struct {
 	// Payload is the Go value of the type. With a Payload, Data is of no account; without, it is decoded from Data.
 	Payload any
 	// Data is the stored form of the payload, and ContentType says in which form it is: that of the type's own codec, or
-	// that of [eventstore.Msgpack] or [eventstore.JSON]. Empty: that of the type's own codec.
+	// that of [eventstore.Msgpack] or [eventstore.JSON]. Empty: that of the type's own codec. With [Upcasters] it also names
+	// the version, so store both.
 	Data        []byte
 	ContentType string
 

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/replay"
+	"github.com/daybook-go/daybook/internal/stored"
 )
 
 // dispatch is what the bus and its middleware know about one command under way. It is for one goroutine at a time.
@@ -138,13 +139,12 @@ func (r *route) read(c *Command) error {
 		c.Data, c.ContentType = nil, ""
 		return nil
 	}
-	codec, ok := r.codecFor(c.ContentType)
-	if !ok {
-		return fmt.Errorf("its content type %s has no codec: send %s", shorten(c.ContentType), r.codec.ContentType())
-	}
-	payload, err := r.decode(codec, c.Data)
+	payload, ignored, err := r.decode(c.ContentType, c.Data)
 	if err != nil {
-		return fmt.Errorf("decode: %w", err)
+		return err
+	}
+	if len(ignored) > 0 && !r.warned.Swap(true) {
+		r.logger.Warn("bus: a stored command has an unknown field, which is ignored", "type", r.name, "field", ignored[0].String())
 	}
 	c.Payload = payload
 	return nil
@@ -159,7 +159,7 @@ func (r *route) write(c *Command) error {
 	if err != nil {
 		return fmt.Errorf("encode: %w", err)
 	}
-	c.Data, c.ContentType = data, r.codec.ContentType()
+	c.Data, c.ContentType = data, stored.ContentType(r.chain)
 	return nil
 }
 

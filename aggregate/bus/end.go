@@ -67,11 +67,7 @@ func (b *Bus) legible(c *Command, r *route, known bool) (err error) {
 
 // tryRead is read, of which a panic is an error too.
 func (b *Bus) tryRead(c *Command, r *route) (err error) {
-	defer func() {
-		if value := recover(); value != nil {
-			err = fmt.Errorf("decode: a panic with a %T", value)
-		}
-	}()
+	defer decodePanic(&err)
 	return r.read(c)
 }
 

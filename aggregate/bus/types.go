@@ -2,11 +2,15 @@ package bus
 
 import (
 	"fmt"
+	"log/slog"
 	"reflect"
 	"strings"
+	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/stored"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // CommandType ties a Go type to the name under which its commands are sent. Make it with [TypeOf] and keep it in a
@@ -14,16 +18,18 @@ import (
 type CommandType[C any] struct {
 	name   string
 	config typeConfig
+	chain  *upcast.Chain
 }
 
 // Name returns the wire name.
 func (t CommandType[C]) Name() string { return t.name }
 
-// TypeOption sets what most command types leave out; see [EncodedAs], [Target] and [WithoutKey].
+// TypeOption sets what most command types leave out; see [EncodedAs], [Target], [Upcasters] and [WithoutKey].
 type TypeOption func(*typeConfig)
 
 type typeConfig struct {
 	codec      eventstore.Codec
+	steps      []eventstore.TypeOption
 	target     func(payload any) string
 	targetType reflect.Type // of the payload that target takes
 	withoutKey bool
@@ -85,7 +91,11 @@ func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
 	if err := checkPayload[C](config.codec); err != nil {
 		refuse("%v", err)
 	}
-	return CommandType[C]{name: name, config: config}
+	chain, err := stored.NewChain(goType, config.codec, config.steps)
+	if err != nil {
+		refuse("Upcasters: %v", err)
+	}
+	return CommandType[C]{name: name, config: config, chain: chain}
 }
 
 // route is a command type as a bus keeps it.
@@ -95,7 +105,9 @@ type route struct {
 	codec  eventstore.Codec
 	routing
 	withoutKey bool
-	decode     func(codec eventstore.Codec, data []byte) (any, error)
+	chain      *upcast.Chain
+	logger     *slog.Logger
+	warned     atomic.Bool // about an unknown field
 	validate   func(payload any) error
 	handle     Handler
 }
@@ -103,12 +115,7 @@ type route struct {
 func newRoute[C any](t CommandType[C], by routing, handle Handler) *route {
 	r := &route{
 		name: t.name, goType: reflect.TypeFor[C](), codec: t.config.codec, routing: by, withoutKey: t.config.withoutKey,
-		handle: handle,
-		decode: func(codec eventstore.Codec, data []byte) (any, error) {
-			var payload C
-			err := codec.Unmarshal(data, &payload)
-			return payload, err
-		},
+		handle: handle, chain: t.chain,
 		validate: func(payload any) error {
 			command := payload.(C)
 			if v, ok := any(&command).(validator); ok {
@@ -135,7 +142,7 @@ func (r *route) codecFor(contentType string) (eventstore.Codec, bool) {
 	if contentType == "" {
 		return r.codec, true
 	}
-	for _, codec := range [...]eventstore.Codec{r.codec, eventstore.Msgpack, eventstore.JSON} {
+	for _, codec := range [...]eventstore.Codec{r.codec, eventstore.Msgpack, eventstore.JSON, eventstore.MsgpackJSONTags} {
 		if strings.ToLower(codec.ContentType()) == contentType {
 			return codec, true
 		}

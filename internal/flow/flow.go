@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/stored"
 )
 
 // Ref names one run of an instance.
@@ -123,6 +124,7 @@ type Instance struct {
 	Steps     []Step            // those that have begun or been skipped, in the order in which they began
 	Extra     map[string]string // of the machine; small
 	Data      any               // the user's state, of the machine's type
+	Unknown   stored.Unknown    // stored fields that the type of Data lacks
 	StartedBy uuid.UUID         // the event that began it
 	Tenant    string
 	// CorrelationID is that of the event that began it, or the event's id.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // Parts is a checked definition. Either Machine or Reactor is set.
@@ -14,7 +15,8 @@ type Parts struct {
 	Machine Machine
 	Reactor Reactor
 	Events  *eventstore.Catalog
-	Sends   []Send // flows and WhenEach do not declare their commands
+	State   *upcast.Chain // nil unless the user defines the state
+	Sends   []Send        // flows and WhenEach do not declare their commands
 
 	StartTypes []string // events that start an instance or trigger the reactor
 	Start      Start

@@ -2,6 +2,7 @@ package flow
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -22,7 +23,11 @@ const (
 type Cause struct {
 	Code  string `json:"code"`
 	Timer string `json:"timer,omitempty"`
+	State bool   `json:"state,omitempty"` // the input fails with [ErrState]
 }
+
+// ErrState marks a stored state that this code cannot read, or might misread.
+var ErrState = errors.New("cannot read the state")
 
 // Cause codes. They are stored.
 const (
@@ -56,7 +61,7 @@ func CauseOf(s Stuck, progress []byte) Cause {
 	case match[1] == "":
 		return Cause{Code: InputFailed}
 	default:
-		return Cause{TimerFailed, match[1]}
+		return Cause{Code: TimerFailed, Timer: match[1]}
 	}
 }
 
@@ -106,7 +111,7 @@ func (i *Instance) firstStuck(now time.Time) Stuck {
 	}
 	for _, key := range slices.Sorted(maps.Keys(i.Extra)) {
 		if timer, ok := strings.CutPrefix(key, failedTimerExtra); ok {
-			return Stuck{Reason: DeadLetter, Text: i.Extra[key], Since: now, Cause: Cause{TimerFailed, timer}}
+			return Stuck{Reason: DeadLetter, Text: i.Extra[key], Since: now, Cause: Cause{Code: TimerFailed, Timer: timer}}
 		}
 	}
 	if i.Stuck.Reason == Paused || i.Stuck.Reason == HandlerMissing { // the runtime clears these

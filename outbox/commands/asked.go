@@ -117,7 +117,7 @@ func (b *batch) carryOutForSaga(ctx context.Context, e *entry, left allowance) (
 		}
 		ctx = context.WithValue(ctx, undoneKey{}, u)
 	}
-	v, err := b.Dispatcher.carryOut(ctx, e.command, left.each)
+	v, err := b.Dispatcher.carryOut(ctx, e, left.each)
 	if err != nil || !v.ended {
 		return v, err
 	}

@@ -54,7 +54,8 @@ type Dispatcher struct {
 	life     service.Lifecycle
 	bare     atomic.Bool // the bus has no bus.Idempotent
 
-	unhandled atomic.Pointer[entry] // the command that is left to another process
+	unhandled       atomic.Pointer[handover]
+	unreadableSince sync.Map // registered command type -> time.Time
 
 	// Set by Run.
 	db   *pgxpool.Pool

@@ -43,6 +43,10 @@ func (a applier) Plan(ctx context.Context, events []eventstore.RecordedEvent) (c
 		return nil, context.Cause(ctx)
 	}
 	if !b.ended() {
+		if a.held.Err() == nil { // a command was left to newer code
+			_ = b.tell(ctx) // on failure the next owner stores the results
+			return nil, consumer.ErrAbstain
+		}
 		return nil, consumer.ErrEnding
 	}
 	a.cfg.probe(probeRan)
@@ -135,7 +139,9 @@ func (b *batch) carryOut(ctx context.Context) {
 						return
 					}
 					began := time.Now()
-					b.end(ctx, e, left)
+					if b.end(ctx, e, left); e.verdict == nil {
+						break // later commands of the target must not overtake it
+					}
 					left = left.after(e, time.Since(began))
 				}
 			}
@@ -193,7 +199,7 @@ func (b *batch) end(ctx context.Context, e *entry, left allowance) {
 		if e.ofSaga {
 			v, err = b.carryOutForSaga(within, e, left)
 		} else {
-			v, err = b.Dispatcher.carryOut(within, e.command, left.each)
+			v, err = b.Dispatcher.carryOut(within, e, left.each)
 		}
 		if err != nil {
 			return

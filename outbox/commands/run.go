@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pgsql"
@@ -25,8 +26,10 @@ const (
 	sealPatience = 5 * time.Second
 )
 
-// carryOut runs a command until it has come to an end, for as long as limit. The error is that of ctx.
-func (d *Dispatcher) carryOut(ctx context.Context, c bus.Command, limit time.Duration) (verdict, error) {
+// carryOut runs a command until it has come to an end, for as long as limit. The error is that of ctx, or that of
+// leaving the command to newer code.
+func (d *Dispatcher) carryOut(ctx context.Context, e *entry, limit time.Duration) (verdict, error) {
+	c := e.command
 	if limit <= 0 {
 		return d.seal(ctx, c, verdict{
 			state: bus.OperationFailed, code: CodeTargetHung, reason: "a command before it for the same target hung; it was not carried out, and may be sent again under a new key",
@@ -47,6 +50,11 @@ func (d *Dispatcher) carryOut(ctx context.Context, c bus.Command, limit time.Dur
 				return d.seal(ctx, c, v)
 			}
 			return v, nil
+		}
+		if errors.Is(err, eventstore.ErrNewerVersion) {
+			if err := d.leave(ctx, d.unreadable(e, err)); err != nil {
+				return verdict{}, err
+			}
 		}
 		if d.waitOut(ctx, err) { // the attempt does not count, and the timeout starts again
 			end = time.Now().Add(limit)

@@ -107,6 +107,8 @@ func (r *inspection) storedProblem() []Problem {
 	case i.stuck == flow.HandlerMissing:
 		p.Text = cmp.Or(p.Text, fmt.Sprintf("no program that runs has version %d of its definition", i.version))
 		p.Remedy = fmt.Sprintf("run a program that has version %d of %s: it takes what was kept, in order", i.version, sanitize(i.saga, 100))
+	case r.inputFails() && r.cause().State: // every action needs the state
+		p.Remedy = "deploy the code that wrote its state, or declare the change in StateUpcasters; it then continues by itself"
 	case r.inputFails() && i.firstInput == store.InputTimer: // a timer cannot be skipped
 		r.advise(&p, fmt.Sprintf("%s kept for it, and its definition fails at the first, a timer: mend the program, and it goes on", countIs(i.held, "input")),
 			r.cliCommand("retry", ""))

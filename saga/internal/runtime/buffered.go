@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -16,6 +17,7 @@ import (
 type inputFailure struct {
 	attempts int
 	next     time.Time
+	state    bool // its state cannot be read
 }
 
 // drain processes buffered inputs of an instance in order, and reports whether there were any.
@@ -155,15 +157,16 @@ func (t *txn) writeWithout(ctx context.Context, tx pgx.Tx, b *pgx.Batch, in *ins
 // resolved first. Retries continue at the longest backoff, so that deploying a fix is enough.
 func (p *poller) inputFailed(ctx context.Context, id store.ID, cause error) error {
 	attempts := p.failures[id].attempts + 1
+	state := errors.Is(cause, flow.ErrState)
 	if !p.policy.Spent(attempts) {
-		p.failures[id] = inputFailure{attempts, time.Now().Add(p.policy.Delay(attempts, nil))}
+		p.failures[id] = inputFailure{attempts, time.Now().Add(p.policy.Delay(attempts, nil)), state}
 		return nil
 	}
-	p.failures[id] = inputFailure{attempts, time.Now().Add(p.policy.Cap)}
+	p.failures[id] = inputFailure{attempts, time.Now().Add(p.policy.Cap), state}
 	t := p.newTxn()
 	return p.transact(ctx, t, t.beginLocked(id), func(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
 		if in := t.instances[id]; in != nil && in.Buffered > 0 && in.PausedAt == nil && !in.inputFails() {
-			t.setStuck(in, flow.Cause{Code: flow.InputFailed}.Failure(attempts, cause, t.Now))
+			t.setStuck(in, flow.Cause{Code: flow.InputFailed, State: state}.Failure(attempts, cause, t.Now))
 			t.Store.Annotate(b, in.Row, flow.Entry{Kind: "stuck", Text: in.Header.Stuck.Text})
 		}
 		return nil

@@ -108,6 +108,10 @@ func (p *poller) health() (h eventstore.Health, timersOverdueSince *time.Time) {
 	case p.status.Stuck > 0:
 		h.State, h.Reason, h.Since = parking.Degraded, describeStuck(p.status.Stuck), *cmp.Or(p.status.StuckSince, &p.since)
 	}
+	if h.Ready && p.unreadable > 0 {
+		h.State, h.Reason = parking.Degraded, joinReasons(h.Reason, fmt.Sprintf("this process cannot read the state of %d of the instances: "+
+			"deploy newer code or StateUpcasters; `daybook saga show` has the cause", p.unreadable))
+	}
 	return h, p.status.OverdueSince
 }
 

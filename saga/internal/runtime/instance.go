@@ -3,6 +3,7 @@ package runtime
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/google/uuid"
@@ -108,14 +109,18 @@ func (t *txn) react(ctx context.Context, in *instance, s input) error {
 	return nil
 }
 
-// mismatched reports a definition that was changed under the instance's version. The inputs are then buffered, and the
-// poller retries them until the definition is restored. An instance that has reacted in this transaction is not mismatched.
+// mismatched reports a definition that was changed under the instance's version, or cannot read its state. The inputs
+// are then buffered until the poller of a process with a matching definition retries them.
+// An instance that has reacted in this transaction is not mismatched.
 func (t *txn) mismatched(in *instance) bool {
 	if in.changed {
 		return len(in.buffer) > 0
 	}
+	if err := t.safely(in.restore); err != nil {
+		return errors.Is(err, flow.ErrState)
+	}
 	m, ok := in.machine.(interface{ Mismatch(*flow.Instance) error })
-	return ok && t.safely(in.restore) == nil && m.Mismatch(in.state) != nil
+	return ok && m.Mismatch(in.state) != nil
 }
 
 // apply runs the reaction to an input.

@@ -33,10 +33,11 @@ type poller struct {
 	failures map[store.ID]inputFailure
 	guard    service.Guard[string]
 
-	mu     sync.Mutex
-	status store.Status
-	err    error     // of the last poll
-	since  time.Time // when polls began or ceased to fail
+	mu         sync.Mutex
+	status     store.Status
+	unreadable int       // instances with inputs whose state this process cannot read
+	err        error     // of the last poll
+	since      time.Time // when polls began or ceased to fail
 }
 
 func (p *poller) wakeUp() {
@@ -71,7 +72,12 @@ func (p *poller) report(err error) {
 			p.log.Info("saga manager: polling recovered")
 		}
 	}
-	p.err = err
+	p.err, p.unreadable = err, 0
+	for _, f := range p.failures {
+		if f.state {
+			p.unreadable++
+		}
+	}
 }
 
 // poll does a limited amount of work and reports whether there may be more.

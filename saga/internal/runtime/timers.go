@@ -77,7 +77,7 @@ func (sg *Saga) fireReady(ctx context.Context, due []timers.Timer) error {
 		sg.cfg.Probe("fired")
 		return t.write(ctx, tx, b)
 	})
-	if len(due) == 1 && causedByInput(err) && sg.policy.Spent(due[0].Attempts+1) {
+	if len(due) == 1 && causedByInput(err) && !errors.Is(err, eventstore.ErrNewerVersion) && sg.policy.Spent(due[0].Attempts+1) {
 		return sg.exhaustTimer(ctx, due[0], err)
 	}
 	return err
@@ -103,6 +103,8 @@ func (t *txn) applyTimers(ctx context.Context, due []timers.Timer) error {
 // Several timers that timed out together are retried one by one.
 func (sg *Saga) classifyTimerError(err error, alone bool) error {
 	switch {
+	case alone && errors.Is(err, eventstore.ErrNewerVersion): // left to newer code
+		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 	case causedByInput(err):
 		return timers.Failed(err)
 	case err == nil, timers.Lost(err):

@@ -1,0 +1,57 @@
+package bus
+
+import (
+	"fmt"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/stored"
+	"github.com/daybook-go/daybook/internal/upcast"
+)
+
+// Upcasters migrates commands that were stored before the type changed. The steps are [eventstore.RenameField],
+// [eventstore.DropField] and [eventstore.Upcast]. A version above 1 is part of Command.ContentType.
+//
+// Without a step, a command that has an unknown field and lacks a known one is an [*InvalidCommandError], because the
+// field may have been renamed. So is a command of a newer version; that error also matches [eventstore.ErrNewerVersion].
+func Upcasters(steps ...eventstore.TypeOption) TypeOption {
+	return func(c *typeConfig) { c.steps = append(c.steps, steps...) }
+}
+
+// decode returns the payload in data, and the fields of it that the type lacks.
+func (r *route) decode(contentType string, data []byte) (payload any, unknown []upcast.Dropped, err error) {
+	base, version := stored.ParseContentType(contentType)
+	switch codec, ok := r.codecFor(base); {
+	case !ok:
+		return nil, nil, fmt.Errorf("its content type %s has no codec: send %s", shorten(contentType), stored.ContentType(r.chain))
+	case codec == eventstore.JSON && r.codec != eventstore.JSON: // from another system, which may add and omit fields
+		payload, _, err = r.chain.Decode(codec, version, data)
+	default:
+		payload, unknown, err = stored.Decode(r.chain, codec, version, data)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("decode: %w", err)
+	}
+	return payload, unknown, nil
+}
+
+func init() {
+	stored.Commands = func(b any) map[string]*upcast.Chain {
+		chains := map[string]*upcast.Chain{}
+		for name, r := range b.(*Bus).routes.Load().byName {
+			chains[name] = r.chain
+		}
+		return chains
+	}
+	stored.CheckCommand = func(b any, name, contentType string, data []byte) (unknown []upcast.Dropped, err error) {
+		defer decodePanic(&err)
+		_, unknown, err = b.(*Bus).routes.Load().byName[name].decode(contentType, data)
+		return unknown, err
+	}
+}
+
+// decodePanic, when deferred, turns a panic of a codec or an upcaster into an error.
+func decodePanic(err *error) {
+	if value := recover(); value != nil {
+		*err = fmt.Errorf("decode: a panic with a %T", value)
+	}
+}
