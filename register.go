@@ -116,8 +116,17 @@ func (a *App) Snapshots(policy snapshot.Policy) aggregate.Option {
 // If C has a method Validate() error, it runs first. [App.Send], [App.Enqueue] and sagas can then send a C.
 func Command[C, S, E any](app *App, name string, repository *aggregate.Repository[S, E],
 	decide func(C, S) ([]E, error), opts ...aggregate.HandleOption) {
+	CommandWith(app, name, repository, decide, nil, opts...)
+}
+
+// CommandWith is [Command] with an option for the command's type, usually [bus.Upcasters]. It may be nil.
+func CommandWith[C, S, E any](app *App, name string, repository *aggregate.Repository[S, E],
+	decide func(C, S) ([]E, error), option bus.TypeOption, opts ...aggregate.HandleOption) {
+	if option == nil {
+		option = bus.Upcasters()
+	}
 	app.register(func(w *wiring) error {
-		bus.HandleAddressed(app.bus, bus.TypeOf[C](name), repository, decide, opts...)
+		bus.HandleAddressed(app.bus, bus.TypeOf[C](name, option), repository, decide, opts...)
 		if !slices.ContainsFunc(w.aggregates, func(r registeredAggregate) bool { return r.repository == repository }) {
 			return fmt.Errorf("command %q: the repository is not from this App: create it with daybook.Aggregate", name)
 		}

@@ -43,7 +43,7 @@ type rule struct {
 }
 
 // basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/upcast"}
+var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/stored", "internal/upcast"}
 
 // library is every package except the commands and examples.
 var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
@@ -142,6 +142,8 @@ var rules = []rule{
 	{pkg: "internal/shape"},
 	{pkg: "internal/shapecheck", may: []string{"eventstore"}, foreign: [][]string{pgx}},
 	{pkg: "internal/roundtrip"},
+	{pkg: "internal/stored", may: []string{"eventstore"}, foreign: [][]string{codecs}},
+	{pkg: "internal/stored/live", may: []string{"eventstore"}, foreign: [][]string{pgx}},
 	{pkg: "internal/upcast"},
 	{pkg: "internal/wire", foreign: [][]string{ids}},
 	{pkg: "internal/valuetest"},

@@ -40,6 +40,7 @@ var tableRules = map[string]tableRule{
 		reads: "parked redrives store",
 	},
 	"internal/release/bank": {reads: "letters sagas timers"},
+	"internal/stored/live":  {reads: "letters operations outbox saga_commands sagas segments"},
 	"internal/timers":       {owns: "timers"},
 	"internal/shapecheck": {
 		owns: "shapes",

@@ -27,7 +27,7 @@ func NewChain(t reflect.Type, codec eventstore.Codec, steps []eventstore.TypeOpt
 	if len(d.Steps) != len(steps) {
 		return nil, errors.New("an option is not an upcaster: pass only RenameField, DropField and Upcast")
 	}
-	return upcast.NewChain(t, codec, d.Steps)
+	return upcast.NewChain(t, codec, d.Steps, eventstore.Msgpack, eventstore.JSON, eventstore.MsgpackJSONTags)
 }
 
 // versionSuffix precedes a schema version above 1 in a content type. It is not a parameter, because releases without
