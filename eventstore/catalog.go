@@ -19,6 +19,8 @@ type Catalog struct {
 	stored map[string]*registration // every readable name: current, former, split and retired
 	byName map[string]*registration // current types
 	byType map[reflect.Type]*registration
+
+	replaces map[string]string // upcast.ReplacesHeader by current name
 }
 
 type index = upcast.Index
@@ -53,6 +55,7 @@ func NewCatalog(types ...AnyEventType) *Catalog {
 		faults = made.linkParts()
 	}
 	made.mustBeWhole("NewCatalog", faults, "pass at least one TypeOf")
+	made.replaces = upcast.Of(made).Replaces()
 	return made
 }
 
@@ -79,6 +82,7 @@ func Join(catalogs ...*Catalog) *Catalog {
 		}
 	}
 	joined.mustBeWhole("Join", faults, "pass at least one catalog")
+	joined.replaces = upcast.Of(joined).Replaces()
 	return joined
 }
 

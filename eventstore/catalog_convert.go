@@ -14,6 +14,9 @@ import (
 // Encode returns event, a value of a registered Go type, as what a store appends. ID, metadata and flags are left
 // zero, and the schema version is the current one. The event is not changed and not kept.
 //
+// A type with [RenamedFrom] and a part of a [Split] get the metadata header "daybook-replaces". Keep it: it makes older
+// code wait at the event instead of skipping it.
+//
 // An unknown Go type and a value that cannot be stored without loss give an [*InvalidError].
 func (c *Catalog) Encode(event any) (EventData, error) {
 	r, ok := c.byType[reflect.TypeOf(event)]
@@ -27,7 +30,11 @@ func (c *Catalog) Encode(event any) (EventData, error) {
 			Remedy: err.Error(),
 		}
 	}
-	return EventData{Type: r.Name, SchemaVersion: r.Chain.Version(), ContentType: r.codec.ContentType(), Data: data}, nil
+	e := EventData{Type: r.Name, SchemaVersion: r.Chain.Version(), ContentType: r.codec.ContentType(), Data: data}
+	if value, ok := c.replaces[r.Name]; ok {
+		e.Metadata.Headers = map[string]string{upcast.ReplacesHeader: value}
+	}
+	return e, nil
 }
 
 func (c *Catalog) unknownGoType(event any) error {
@@ -155,6 +162,11 @@ func DecodeAs[E any](c *Catalog, e RecordedEvent) (Event[E], error) {
 func (c *Catalog) find(e *RecordedEvent) (*registration, Codec, error) {
 	r, ok := c.stored[e.Type]
 	if !ok {
+		if _, marked := e.Metadata.Headers[upcast.ReplacesHeader]; marked {
+			if err := upcast.CheckReplaced(c.Types(), e.Type, e.Metadata.Headers); err != nil {
+				return nil, nil, decodeError(e, err)
+			}
+		}
 		return nil, nil, &UnknownTypeError{Type: e.Type, Stream: e.Stream, Version: e.Version, Position: e.Position}
 	}
 	if r.Chain == nil {

@@ -8,6 +8,8 @@ import (
 	"unicode"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // maxTopic bounds a topic's name in bytes; brokers take less than PostgreSQL does.
@@ -22,7 +24,8 @@ const maxTopic = 200
 type Route struct {
 	// Topic is 1 to 200 bytes of UTF-8 without control characters. A store takes one route for a topic.
 	Topic string
-	// Categories and Types select events of these categories and wire names; empty selects all.
+	// Categories and Types select events of these categories and wire names; empty selects all. Types follows renames and
+	// splits as in [Filter].
 	Categories []string
 	Types      []string
 	// Where selects by content; nil selects all. It gets the event as it will be stored, with id and metadata.
@@ -64,7 +67,7 @@ func (r Route) Validate() error {
 // Accepts reports whether the route publishes the event.
 func (r Route) Accepts(stream StreamID, e EventData) bool {
 	return (len(r.Categories) == 0 || slices.Contains(r.Categories, stream.Category)) &&
-		(len(r.Types) == 0 || slices.Contains(r.Types, e.Type)) &&
+		upcast.Selects(r.Types, e.Type, e.Metadata.Headers) &&
 		(r.Where == nil || r.Where(stream, e))
 }
 

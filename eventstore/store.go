@@ -103,7 +103,9 @@ type StreamReader interface {
 // Filter selects events of the log. Empty lists select everything; an event must match each list that is not empty.
 type Filter struct {
 	Categories []string
-	Types      []string
+	// Types are stored names; [Catalog.StoredTypes] adds the earlier names of a type. A name also selects the events that
+	// were written in its place after [RenamedFrom] or [Split], so that older code does not miss them.
+	Types []string
 	// Limit is the greatest number of events; 0 means no limit.
 	Limit int
 	// PageBytes limits the payloads and headers of one [Page]: the page ends with the event that reaches this size. A page

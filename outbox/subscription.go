@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/upcast"
 	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
@@ -278,7 +279,7 @@ func selected(messages []eventstore.OutboxMessage, f eventstore.Filter) []events
 }
 
 func wanted(e *eventstore.RecordedEvent, f eventstore.Filter) bool {
-	return (len(f.Types) == 0 || slices.Contains(f.Types, e.Type)) &&
+	return upcast.Selects(f.Types, e.Type, e.Metadata.Headers) &&
 		(len(f.Categories) == 0 || slices.Contains(f.Categories, e.Stream.Category))
 }
 

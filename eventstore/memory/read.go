@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // ReadStream yields the events of one stream; see [eventstore.StreamReader]. It yields what was stored when the loop
@@ -113,5 +114,5 @@ func (s *Store) end() eventstore.Position {
 
 func matches(f eventstore.Filter, e eventstore.RecordedEvent) bool {
 	return (len(f.Categories) == 0 || slices.Contains(f.Categories, e.Stream.Category)) &&
-		(len(f.Types) == 0 || slices.Contains(f.Types, e.Type))
+		upcast.Selects(f.Types, e.Type, e.Metadata.Headers)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 const (
@@ -223,6 +224,6 @@ SELECT `+eventColumns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
-   AND (cardinality($4::text[]) = 0 OR e.type = ANY ($4::text[]))
+   AND `+upcast.SelectsSQL("$4::text[]")+`
    AND (cardinality($5::text[]) = 0 OR split_part(e.stream_id, '-', 1) = ANY ($5::text[]))
  ORDER BY e.position LIMIT $3`)

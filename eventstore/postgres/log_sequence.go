@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/eventrows"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 const (
@@ -144,7 +145,7 @@ WITH keys AS MATERIALIZED (
     SELECT s.stream_id, s.version FROM {schema}.streams s WHERE s.partition_key = $4::text AND s.partition_key <> '') x
    LIMIT 65),
 found AS MATERIALIZED (
-  SELECT k.stream_id, e.position, e.type, ` + pagesize.EventSize + ` AS size
+  SELECT k.stream_id, e.position, ` + upcast.SelectsSQL("$6::text[]") + ` AS selected, ` + pagesize.EventSize + ` AS size
     FROM keys k
    CROSS JOIN LATERAL (
      WITH RECURSIVE b(lo, hi) AS (
@@ -167,7 +168,7 @@ cut AS MATERIALIZED (
 m AS MATERIALIZED (` + pagesize.SQL("e.position", `
   SELECT f.position, f.size FROM found f, cut
    WHERE f.position <= cut.upto
-     AND (cardinality($6::text[]) = 0 OR f.type = ANY ($6::text[]))
+     AND f.selected
      AND (cardinality($7::text[]) = 0 OR split_part(f.stream_id, '-', 1) = ANY ($7::text[]))
    ORDER BY f.position LIMIT $3`, "position", "e.size", "$9::bigint") + `)
 SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventColumns + `
@@ -182,7 +183,7 @@ SELECT `+eventColumns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint AND e.partition = $5::bigint
    AND (e.partition_key = $4::text OR e.partition_key = '' AND e.stream_id = $4::text)
-   AND (cardinality($6::text[]) = 0 OR e.type = ANY ($6::text[]))
+   AND `+upcast.SelectsSQL("$6::text[]")+`
    AND (cardinality($7::text[]) = 0 OR split_part(e.stream_id, '-', 1) = ANY ($7::text[]))
  ORDER BY e.position LIMIT $3`)
 )

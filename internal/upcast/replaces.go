@@ -1,0 +1,66 @@
+package upcast
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// ReplacesHeader marks the events of a renamed type and the parts of a split. It lets a reader that knows only the
+// earlier name find them, and wait for newer code instead of skipping them.
+//
+// The value is "(type<earlier,earlier)". It repeats the event's type, so a copy on an event of another type has no effect.
+const ReplacesHeader = "daybook-replaces"
+
+// Replaces returns the values of [ReplacesHeader] for the current types that need one.
+func (ts Types) Replaces() map[string]string {
+	earlier := map[string][]string{}
+	for _, stored := range slices.Sorted(maps.Keys(ts)) {
+		for _, name := range ts[stored].Yields() {
+			if name != stored {
+				earlier[name] = append(earlier[name], stored)
+			}
+		}
+	}
+	values := map[string]string{}
+	for name, list := range earlier {
+		values[name] = "(" + name + "<" + strings.Join(list, ",") + ")"
+	}
+	return values
+}
+
+// replaced returns one of types that an event replaces, or "".
+func replaced(types []string, name string, headers map[string]string) string {
+	own, list, ok := strings.Cut(strings.Trim(headers[ReplacesHeader], "()"), "<")
+	if ok && own == name {
+		for earlier := range strings.SplitSeq(list, ",") {
+			if slices.Contains(types, earlier) {
+				return earlier
+			}
+		}
+	}
+	return ""
+}
+
+// Selects reports whether a type filter is empty, names the event's type, or names a type that the event replaces.
+func Selects(types []string, name string, headers map[string]string) bool {
+	return len(types) == 0 || slices.Contains(types, name) || replaced(types, name, headers) != ""
+}
+
+// SelectsSQL is [Selects] for a row e of the events table. types is an expression of type text[].
+func SelectsSQL(types string) string {
+	return fmt.Sprintf(`(cardinality(%[1]s) = 0 OR e.type = ANY (%[1]s) OR position('%[2]s'::bytea IN e.headers) > 0
+        AND string_to_array(split_part(split_part(encode(e.headers, 'escape'), '(' || e.type || '<', 2), ')', 1), ',') && %[1]s)`,
+		types, ReplacesHeader)
+}
+
+// CheckReplaced decides about an event whose type a reader does not read. It returns nil if the event may be skipped.
+// If the event replaces one of the reader's current types, the error matches [ErrNewerVersion].
+func CheckReplaced(current []string, name string, headers map[string]string) error {
+	earlier := replaced(current, name, headers)
+	if earlier == "" {
+		return nil
+	}
+	return fmt.Errorf("%w: event type %q replaces %q: deploy code that declares this with RenamedFrom or Split", ErrNewerVersion, name, earlier)
+}
