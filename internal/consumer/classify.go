@@ -202,6 +202,9 @@ func (a *application) blame(f *failedError) eventstore.FailureKind {
 
 // kindOf judges a failure that is not the database's.
 func (w *Worker) kindOf(err error) (kind eventstore.FailureKind) {
+	if errors.Is(err, eventstore.ErrNewerVersion) {
+		return eventstore.Environment
+	}
 	var decode *eventstore.DecodeError
 	var unknown *eventstore.UnknownTypeError
 	if errors.As(err, &decode) || errors.As(err, &unknown) {

@@ -32,6 +32,9 @@ type Member struct {
 	reason  string    // why it has
 	changed chan struct{}
 	missing []Missing
+
+	withdrawn string    // why the member leaves its segments to newer code
+	returns   time.Time // when it tries again
 }
 
 // Missing is a segment that nobody owns although somebody should.
@@ -89,6 +92,8 @@ func (m *Member) falls(segment int) (mine bool, why string, changed <-chan struc
 	case m.left:
 	case m.err != nil && !known:
 		why = m.err.Error()
+	case m.withdrawn != "" && len(m.names) == 0:
+		why = m.withdrawn
 	case known:
 		mine = ownerOf(segment, m.names) == m.name
 	}
@@ -222,7 +227,9 @@ func (m *Member) once(ctx context.Context, db *pgxpool.Pool, beats bool, patienc
 		err    error
 	)
 	asked := time.Now()
-	if beats {
+	if absent, returning := m.presence(); absent {
+		_, err = db.Exec(ctx, pgsql.Expand(leaveSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name)
+	} else if beats || returning {
 		_, err = db.Exec(ctx, pgsql.Expand(beatSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name, m.cfg.Lease.Seconds())
 	}
 	if err == nil {

@@ -128,13 +128,16 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 		switch {
 		case ctx.Err() != nil && l == nil:
 			return
+		case outdated(err):
+			w.yield(ctx, err)
+			continue
 		case err != nil:
 			w.become(Waiting, err.Error())
 			pauses.Sleep(ctx)
 			continue
 		case l == nil:
 			w.become(state, why)
-			sleepToTick(ctx, min(w.cfg.Lease/4, time.Second))
+			sleepToTick(ctx, w.standbyPoll())
 			continue
 		}
 		if l.State == string(Stopped) {
@@ -165,6 +168,9 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 		case errors.Is(err, errPaused):
 			l.release(ctx)
 			w.become(Paused, "")
+		case outdated(err):
+			l.release(ctx)
+			w.yield(ctx, err)
 		default:
 			// The outcome of the last commit may be unknown: only the floor tells, and taking the lease again reads it.
 			w.become(Waiting, err.Error())

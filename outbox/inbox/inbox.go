@@ -27,6 +27,9 @@ type Message = eventstore.OutboxMessage
 // nothing else, because it runs again when its transaction is repeated. tx is committed by the inbox: Commit and Rollback
 // refuse, Begin gives a savepoint. An error, or a panic, sets aside everything of the message's partition key; the other
 // keys go on. It must not rest longer than Config.Lease between two statements, and must watch ctx.
+//
+// Decode with [eventstore.Catalog.DecodeAll] to apply upcasters; m.Type is the stored name. Return its error: after
+// [eventstore.ErrNewerVersion] the inbox waits for a process with newer code, without a dead letter.
 type Handler func(ctx context.Context, tx pgx.Tx, m Message) error
 
 // Attempt is which attempt at its message a handler makes, from 1, those before a redrive included.
