@@ -112,10 +112,10 @@ func Transient(err error) error {
 	return &transientError{err}
 }
 
-// IsTransient reports whether err is marked by [Transient].
+// IsTransient reports whether err is marked by [Transient] or matches [eventstore.ErrNewerVersion].
 func IsTransient(err error) bool {
 	var transient *transientError
-	return errors.As(err, &transient)
+	return errors.As(err, &transient) || errors.Is(err, eventstore.ErrNewerVersion)
 }
 
 // retryableError marks an error of the store after which the work is run again. An error of the domain never carries

@@ -218,7 +218,7 @@ func (r *Repository[S, E]) loadAsOf(ctx context.Context, stream eventstore.Strea
 		if err != nil || recorded.RecordedAt.After(t) {
 			return state, err
 		}
-		if err := r.foldOne(&state, stream, recorded); err != nil {
+		if err := r.foldOne(&state, stream, recorded, nil); err != nil {
 			return state, err
 		}
 	}
@@ -241,7 +241,7 @@ func (r *Repository[S, E]) fold(state *loaded[S], stream eventstore.StreamID, ev
 }
 
 // foldAfter is fold for events that begin with the last event of state. isLast recognizes that event; found is false if
-// it is missing. each sees the type of every folded event. Both functions may be nil.
+// it is missing. each sees the current type of every folded event. Both functions may be nil.
 func (r *Repository[S, E]) foldAfter(
 	state *loaded[S], stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error],
 	isLast func(eventstore.RecordedEvent) bool, each func(eventType string),
@@ -252,11 +252,8 @@ func (r *Repository[S, E]) foldAfter(
 		case err != nil:
 			return false, err
 		case found:
-			if err := r.foldOne(state, stream, recorded); err != nil {
+			if err := r.foldOne(state, stream, recorded, each); err != nil {
 				return false, err
-			}
-			if each != nil {
-				each(recorded.Type)
 			}
 		case !isLast(recorded):
 			return false, nil
@@ -267,23 +264,29 @@ func (r *Repository[S, E]) foldAfter(
 	return found, nil
 }
 
-func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID, recorded eventstore.RecordedEvent) error {
+// foldOne folds a stored event. It counts as one version, also if it is split or retired.
+func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID, recorded eventstore.RecordedEvent, each func(string)) error {
 	if recorded.Version != state.version+1 {
 		// Going on would decide on a state that never was.
 		return fmt.Errorf("stream %q has version %d where %d must follow: its history is not complete", stream, recorded.Version, state.version+1)
 	}
-	event, err := r.typ.decode(recorded)
+	parts, err := r.typ.catalog.DecodeAll(recorded)
 	if err != nil {
 		return err
 	}
-	state.state = r.typ.evolve(state.state, event)
+	for _, part := range parts {
+		state.state = r.typ.evolve(state.state, part.Payload.(E)) // checked by Define
+		if each != nil {
+			each(part.Type)
+		}
+		if r.snapshots != nil {
+			state.types = withType(state.types, part.Type)
+		}
+	}
 	state.version, state.last = recorded.Version, recorded.ID
 	state.folded++
-	if r.snapshots != nil {
-		state.types = withType(state.types, recorded.Type)
-		if state.since.IsZero() {
-			state.since = recorded.RecordedAt
-		}
+	if r.snapshots != nil && state.since.IsZero() {
+		state.since = recorded.RecordedAt
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/upcast"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -32,7 +33,7 @@ type snapshots[S any] struct {
 	audited     *lru.Cache[eventstore.StreamID, eventstore.Position] // unverified snapshots that matched a replay
 }
 
-func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, save func(snapshotJob) bool) (*snapshots[S], error) {
+func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, events *eventstore.Catalog, save func(snapshotJob) bool) (*snapshots[S], error) {
 	policy = policy.WithDefaults()
 	if err := checkState[S](policy.Codec); err != nil {
 		return nil, err
@@ -41,7 +42,8 @@ func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, save func
 	if !promised {
 		bound = -1
 	}
-	fingerprint := snapshot.Fingerprint(reflect.TypeFor[S](), policy.Codec.ContentType(), policy.Revision)
+	format := policy.Codec.ContentType() + upcast.Of(events).Fingerprint() // upcasters change the folded state
+	fingerprint := snapshot.Fingerprint(reflect.TypeFor[S](), format, policy.Revision)
 	audited, err := lru.New[eventstore.StreamID, eventstore.Position](maxAudited)
 	if err != nil {
 		return nil, err

@@ -3,7 +3,6 @@ package aggregatetest
 import (
 	"errors"
 	"fmt"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -12,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/cmptest"
 )
 
 // Scenario is one history of one aggregate. It is for the goroutine of its test.
@@ -45,6 +45,23 @@ func (s *Scenario[S, E]) Given(events ...E) *Scenario[S, E] {
 	s.settled("Given")
 	s.decided, s.events, s.err = false, nil, nil
 	s.record("Given", events)
+	return s
+}
+
+// GivenStored is Given for events as earlier code stored them. They pass through the catalog's upcasters.
+func (s *Scenario[S, E]) GivenStored(events ...eventstore.EventData) *Scenario[S, E] {
+	s.t.Helper()
+	s.Given()
+	for i, data := range events {
+		s.version++
+		parts, err := s.typ.Catalog().DecodeAll(eventstore.RecordedEvent{EventData: data, Stream: s.typ.Stream("scenario"), Version: s.version})
+		if err != nil {
+			s.t.Fatalf("aggregatetest: GivenStored: event %d: %v", i+1, err)
+		}
+		for _, part := range parts {
+			s.state = s.typ.Fold(s.state, part.Payload.(E))
+		}
+	}
 	return s
 }
 
@@ -115,8 +132,7 @@ func (s *Scenario[S, E]) State() S {
 	return s.state
 }
 
-// everything compares unexported fields too, where a type has no Equal method: a difference must not hide there.
-var everything = cmp.Exporter(func(reflect.Type) bool { return true })
+var everything = cmptest.Everything
 
 // record folds events as they come back from the codec.
 func (s *Scenario[S, E]) record(step string, events []E) {

@@ -110,6 +110,7 @@ func TestExplainRefusalKnowsNothing(t *testing.T) {
 		{bus.Reply{}, &aggregate.RefusedError{Code: "funds", Text: "why"}, 422, "funds", "funds|why"},
 		{bus.Reply{}, errTooBig, 500, "fault", ""},
 		{bus.Reply{}, eventstore.ErrBusy, 503, "busy", ""},
+		{bus.Reply{}, &eventstore.DecodeError{Err: eventstore.ErrNewerVersion}, 503, "unavailable", ""},
 		{bus.Reply{}, &aggregate.VersionError{Want: eventstore.Exactly(1), Have: 2}, 412, "precondition", ""},
 		{bus.Reply{}, &eventstore.ClosedError{}, 409, "closed", ""},
 	} {

@@ -176,6 +176,8 @@ func fault(err error) *Problem {
 			Kind: kindUnavailable, Title: "The data is not available yet", Remedy: "send the same request again after Retry-After",
 			RetryAfter: readModel.RetryAfter(time.Now()), Err: err,
 		}
+	case errors.Is(err, eventstore.ErrNewerVersion):
+		return &Problem{Kind: kindUnavailable, Title: "The server is being upgraded", RetryAfter: second, Err: err}
 	case eventstore.IsRetryable(err):
 		return &Problem{Kind: kindBusy, RetryAfter: second, Err: err}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
