@@ -3,10 +3,7 @@ package projection
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"maps"
-	"reflect"
 	"regexp"
 	"slices"
 
@@ -50,7 +47,7 @@ type Definition interface {
 type definition struct {
 	ref         consumer.Ref
 	inline      bool
-	types       []string // wire names, sorted
+	types       []string // stored names, sorted
 	fingerprint string
 	applier     consumer.Applier
 	table       *table // nil for handlers
@@ -97,22 +94,6 @@ func checkName(name string, version int) error {
 		"field Name: %q: want 1 to 48 of a-z, 0-9 and _, a letter first, not ending like \"_v1\"", name)
 	f.Require(version >= 1 && version <= 1_000_000, "field Version: %d: must be at least 1", version)
 	return f.Err()
-}
-
-// wireNames returns the sorted names of the event types that are handled.
-func wireNames[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, field string) (names []string, err error) {
-	if catalog == nil {
-		return nil, errors.New("field Events: is nil: set the catalog that names the event types")
-	}
-	var f service.Faults
-	f.Require(len(byType) > 0, "field %s: is empty: nothing would ever happen", field)
-	for _, t := range slices.SortedFunc(maps.Keys(byType), func(a, b reflect.Type) int { return cmp.Compare(a.String(), b.String()) }) {
-		name, ok := catalog.TypeName(t)
-		f.Require(ok, "field %s: event type %s is not in Events: add it to the catalog with eventstore.TypeOf", field, t)
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return slices.Compact(names), f.Err()
 }
 
 // define checks definitions and their names against each other.

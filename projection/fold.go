@@ -17,6 +17,8 @@ import (
 //	Position   eventstore.Position // place in the log
 //	RecordedAt time.Time           // when it was appended, UTC
 //	Metadata   eventstore.Metadata
+//
+// The parts of an [eventstore.Split] event differ only in Payload and ID, and commit together.
 type Event[E any] = eventstore.Event[E]
 
 // maxKeys bounds what one event may touch in one view, and with it the memory and the locks of a batch.
@@ -84,12 +86,6 @@ func typed[E any](payload any, r *eventstore.RecordedEvent) (Event[E], error) {
 		Payload: p, ID: r.ID, Stream: r.Stream, Version: r.Version, Position: r.Position,
 		RecordedAt: r.RecordedAt, Metadata: r.Metadata,
 	}, nil
-}
-
-// decode also survives a panic of the event type's own unmarshaller.
-func decode(catalog *eventstore.Catalog, e eventstore.RecordedEvent) (payload any, err error) {
-	defer recovered("decoding the event", &err)
-	return catalog.Decode(e)
 }
 
 // recovered turns a panic of user code into an error. The value of the panic is user code's own text.

@@ -110,7 +110,7 @@ func (p Projection) Catalog() *eventstore.Catalog { return p.Events }
 
 func (p Projection) define() (*definition, error) {
 	faults := []error{checkName(p.Name, p.Version), p.checkTables()}
-	h := &handlers{name: p.Name, inline: p.Inline, catalog: p.Events, byType: map[reflect.Type][]Handler{}}
+	h := &handlers{name: p.Name, inline: p.Inline, byType: map[reflect.Type][]Handler{}}
 	for i, one := range p.Handlers {
 		if one.run == nil {
 			faults = append(faults, fmt.Errorf("field Handlers[%d]: is zero: make it with Handle", i))
@@ -118,7 +118,8 @@ func (p Projection) define() (*definition, error) {
 		}
 		h.byType[one.event] = append(h.byType[one.event], one)
 	}
-	names, err := wireNames(p.Events, h.byType, "Handlers")
+	var err error
+	h.decoder, err = newDecoder(p.Events, h.byType, "Handlers")
 	if err := errors.Join(append(faults, err)...); err != nil {
 		return nil, err
 	}
@@ -126,14 +127,14 @@ func (p Projection) define() (*definition, error) {
 		h.schema = versions.Build{Ref: registry.Ref(p.ConsumerRef())}.Storage()
 	}
 	return &definition{
-		ref: p.ConsumerRef(), inline: p.Inline, types: names, fingerprint: "handlers", applier: h, setup: p.Setup,
+		ref: p.ConsumerRef(), inline: p.Inline, types: h.names, fingerprint: "handlers", applier: h, setup: p.Setup,
 		segments: p.Segments, manual: p.ManualSwitch, tables: slices.Sorted(slices.Values(p.Tables)), bind: h.bind,
 	}, nil
 }
 
 type handlers struct {
+	decoder
 	name      string
-	catalog   *eventstore.Catalog
 	byType    map[reflect.Type][]Handler
 	inline    bool
 	schema    string // empty without Tables
@@ -156,21 +157,19 @@ func (h *handlers) Relaxed() bool { return false }
 
 // Plan implements [consumer.Applier].
 func (h *handlers) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
-	p := &handlerPlan{h: h, events: events, payloads: make([]any, len(events))}
+	p := &handlerPlan{h: h, parts: make([]decoded, 0, len(events))}
 	for i := range events {
-		payload, err := decode(h.catalog, events[i])
-		if err != nil {
+		var err error
+		if p.parts, err = h.decode(p.parts, events, i); err != nil {
 			return nil, &consumer.EventError{Index: i, Err: err}
 		}
-		p.payloads[i] = payload
 	}
 	return p, nil
 }
 
 type handlerPlan struct {
-	h        *handlers
-	events   []eventstore.RecordedEvent
-	payloads []any
+	h     *handlers
+	parts []decoded
 }
 
 // Load implements [consumer.Plan].
@@ -198,12 +197,12 @@ func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err e
 
 func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	session, ctx, guarded := handlertx.Open(ctx, tx, p.h.schema)
-	for i := range p.events {
-		session.Event = i
-		for _, one := range p.h.byType[reflect.TypeOf(p.payloads[i])] {
+	for _, part := range p.parts {
+		session.Event = part.index
+		for _, one := range p.h.byType[reflect.TypeOf(part.payload)] {
 			err := ctx.Err()
 			if err == nil {
-				err = p.run(ctx, guarded, one, i)
+				err = p.run(ctx, guarded, one, part)
 			}
 			if session.Err() != nil { // the cause of err, possibly from an earlier event
 				return session.Err()
@@ -212,7 +211,7 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 				err = consumer.CheckOpen(tx)
 			}
 			if err != nil {
-				return &consumer.EventError{Index: i, Err: err}
+				return &consumer.EventError{Index: part.index, Err: err}
 			}
 		}
 	}
@@ -220,7 +219,7 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	return session.Err()
 }
 
-func (p *handlerPlan) run(ctx context.Context, tx pgx.Tx, one Handler, i int) (err error) {
+func (p *handlerPlan) run(ctx context.Context, tx pgx.Tx, one Handler, part decoded) (err error) {
 	defer recovered("a handler of projection "+p.h.name, &err)
-	return one.run(ctx, tx, p.payloads[i], &p.events[i])
+	return one.run(ctx, tx, part.payload, part.event)
 }

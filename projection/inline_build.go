@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
@@ -119,7 +120,8 @@ func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref 
 			more = true
 			delay, err = d.foldHistory(ctx, tx, b)
 		}
-		stalled = err != nil && !tx.Conn().IsClosed() && !pgsql.IsTransient(err) && !errors.Is(err, errLacksFold)
+		stalled = err != nil && !tx.Conn().IsClosed() && !pgsql.IsTransient(err) && !errors.Is(err, errLacksFold) &&
+			!errors.Is(err, eventstore.ErrNewerVersion)
 		return err
 	})
 	if stalled && ctx.Err() == nil {

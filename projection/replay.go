@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // replayChunk bounds the memory of a replay beyond its rows.
@@ -27,7 +28,7 @@ func (v View[K, S]) Replay(events iter.Seq2[eventstore.RecordedEvent, error]) (m
 		if err != nil {
 			return nil, fmt.Errorf("projection: replay %q version %d: %w", v.Name, v.Version, err)
 		}
-		if _, ok := slices.BinarySearch(c.names, e.Type); !ok {
+		if !upcast.Selects(c.names, e.Type, e.Metadata.Headers) {
 			continue
 		}
 		if chunk = append(chunk, e); len(chunk) == replayChunk {

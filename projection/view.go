@@ -106,7 +106,7 @@ func (v View[K, S]) define() (*definition, error) {
 type compiled[K comparable, S any] struct {
 	view  View[K, S]
 	table *table
-	names []string
+	decoder
 	folds map[reflect.Type][]Fold[K, S]
 
 	build      versions.Build // zero unless bound
@@ -131,7 +131,7 @@ func (v View[K, S]) compile() (*compiled[K, S], error) {
 		c.folds[f.event] = append(c.folds[f.event], f)
 	}
 	var err error
-	c.names, err = wireNames(v.Events, c.folds, "Folds")
+	c.decoder, err = newDecoder(v.Events, c.folds, "Folds")
 	faults = append(faults, err)
 	if c.table, err = v.table(); err == nil {
 		_, err = c.table.indexColumns(v.Indexes)

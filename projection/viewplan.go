@@ -25,8 +25,8 @@ type viewPlan[K comparable, S any] struct {
 }
 
 type step[S any] struct {
-	event, key int
-	fold       func(S) S
+	event, part, key int
+	fold             func(S) S
 }
 
 type row[S any] struct {
@@ -91,9 +91,15 @@ func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S
 	p := &viewPlan[K, S]{c: c, events: events, index: make(map[K]int, len(events))}
 	p.steps, p.keys = make([]step[S], 0, len(events)), make([]K, 0, len(events))
 	firstEvent := make([]int, 0, len(events)) // by key
+	var parts []decoded
+	var err error
 	for i := range events {
 		known := len(p.keys)
-		if err := p.visit(i); err != nil {
+		parts, err = c.decode(parts[:0], events, i)
+		for n := 0; n < len(parts) && err == nil; n++ {
+			err = p.visit(parts[n], n)
+		}
+		if err != nil {
 			return nil, &consumer.EventError{Index: i, Err: err}
 		}
 		for range p.keys[known:] {
@@ -111,17 +117,12 @@ func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S
 
 func (p *viewPlan[K, S]) keyAt(i int) reflect.Value { return reflect.ValueOf(&p.keys[i]).Elem() }
 
-// visit decodes one event and asks the folds which keys it touches.
-func (p *viewPlan[K, S]) visit(i int) (err error) {
-	event := &p.events[i]
-	payload, err := decode(p.c.view.Events, *event)
-	if err != nil {
-		return err
-	}
+// visit asks the folds which keys one part of an event touches.
+func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
 	defer recovered("a key function of view "+p.c.view.Name, &err)
-	for _, f := range p.c.folds[reflect.TypeOf(payload)] {
+	for _, f := range p.c.folds[reflect.TypeOf(d.payload)] {
 		var fault error
-		err := f.visit(payload, event, func(k K, fold func(S) S) {
+		err := f.visit(d.payload, d.event, func(k K, fold func(S) S) {
 			if err := settleAll(p.c.table.keys, reflect.ValueOf(&k).Elem()); err != nil && fault == nil {
 				fault = err
 			}
@@ -131,7 +132,7 @@ func (p *viewPlan[K, S]) visit(i int) (err error) {
 				p.index[k] = n
 				p.keys = append(p.keys, k)
 			}
-			p.steps = append(p.steps, step[S]{i, n, fold})
+			p.steps = append(p.steps, step[S]{d.index, part, n, fold})
 		})
 		if err != nil {
 			return err
@@ -219,14 +220,14 @@ func (p *viewPlan[K, S]) stateAt(i int) reflect.Value {
 	return reflect.ValueOf(&p.rows[i].state).Elem()
 }
 
-// fold runs all steps, event by event.
+// fold runs all steps, event by event. Each part of a split counts as an event.
 func (p *viewPlan[K, S]) fold() error {
 	for _, s := range p.steps {
 		p.rows[s.key].steps++
 	}
 	for from := 0; from < len(p.steps); {
 		to := from + 1
-		for to < len(p.steps) && p.steps[to].event == p.steps[from].event {
+		for to < len(p.steps) && p.steps[to].event == p.steps[from].event && p.steps[to].part == p.steps[from].part {
 			to++
 		}
 		if err := p.foldEvent(p.steps[from:to]); err != nil {

@@ -88,7 +88,7 @@ func (w Worker) fold(ctx context.Context, db pgsql.DB, rows Rows, a applied, aft
 			return err
 		}
 		for _, e := range page.Events {
-			if !slices.Contains(w.Types, e.Type) {
+			if !slices.Contains(w.Types, e.Type) && slices.Contains(w.Build.Types, e.Type) {
 				return fmt.Errorf("the worker has no fold for %q at position %s: deploy the code that has it, or raise Version", e.Type, e.Position)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/upcast"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -26,7 +27,8 @@ type Events struct {
 	payloads []any
 }
 
-// In says in which stream events happened: "account-ada".
+// In says in which stream events happened: "account-ada". An [eventstore.EventData] stands for an event as earlier code
+// stored it, and passes through the upcasters.
 func In(stream string, events ...any) Events { return Events{stream, events} }
 
 // Fold returns the rows that a view has after events, without a database.
@@ -174,7 +176,10 @@ func (h *history) add(t testing.TB, catalog *eventstore.Catalog, events Events) 
 		h.versions = map[eventstore.StreamID]eventstore.Version{}
 	}
 	for _, payload := range events.payloads {
-		data, err := catalog.Encode(payload)
+		data, stored := payload.(eventstore.EventData)
+		if !stored {
+			data, err = catalog.Encode(payload)
+		}
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -196,7 +201,7 @@ type source struct {
 func (s source) ReadPage(_ context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	page := eventstore.Page{Through: after}
 	for _, e := range s.h.all[min(int(after.Ordinal()), len(s.h.all)):] {
-		if slices.Contains(f.Types, e.Type) {
+		if upcast.Selects(f.Types, e.Type, e.Metadata.Headers) {
 			if len(page.Events) == limit {
 				break
 			}
