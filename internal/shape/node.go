@@ -6,8 +6,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"math"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -56,19 +58,27 @@ func Of(codec any, t reflect.Type) *Node {
 
 func (n *Node) names() []string { return slices.Sorted(maps.Keys(n.Fields)) }
 
-// field returns the field that reads a stored name, or nil.
-func (n *Node) field(stored string) *Field {
-	if f := n.Fields[stored]; f != nil {
-		return f
+// field returns the name of the field that reads a stored name, or "".
+func (n *Node) field(stored string) string {
+	if n.Fields[stored] != nil {
+		return stored
 	}
 	number, _, _ := strings.Cut(stored, " ")
 	for name, f := range n.Fields {
 		if slices.Contains(f.Aliases, stored) || n.IgnoreCase && strings.EqualFold(name, stored) ||
 			strings.HasPrefix(number, "#") && strings.HasPrefix(name, number+" ") {
-			return f
+			return name
 		}
 	}
-	return nil
+	return ""
+}
+
+// capacity returns how many elements a list or an array can hold.
+func (n *Node) capacity() int {
+	if length, err := strconv.Atoi(strings.Trim(n.Kind, "[]")); err == nil {
+		return length
+	}
+	return math.MaxInt
 }
 
 // joinPath writes field names as RenameField takes them.

@@ -1,0 +1,180 @@
+package codec
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	shapes "github.com/daybook-go/daybook/internal/shape"
+)
+
+// Shape implements [shapes.Describer].
+func (c *Msgpack) Shape(t reflect.Type) *shapes.Node { return c.describe(t, c.Unmarshal) }
+
+// Shape implements [shapes.Describer].
+func (c *JSON) Shape(t reflect.Type) *shapes.Node { return c.describe(t, c.Unmarshal) }
+
+func (p *planner) describe(t reflect.Type, unmarshal func([]byte, any) error) *shapes.Node {
+	root, err := p.planOf(t)
+	if err != nil {
+		return &shapes.Node{Kind: "a type that this codec refuses", Reads: func([]byte) bool { return false }}
+	}
+	return describer{p.dialect == dialectJSON, unmarshal, map[*plan]*shapes.Node{}}.node(root)
+}
+
+// describer converts plans to shapes.
+type describer struct {
+	json      bool
+	unmarshal func([]byte, any) error
+	made      map[*plan]*shapes.Node
+}
+
+func (d describer) node(p *plan) *shapes.Node {
+	if p.shape == shapePointer || p.shape == shapeWrap {
+		return d.node(p.elem)
+	}
+	if n := d.made[p]; n != nil {
+		return n
+	}
+	n := &shapes.Node{}
+	d.made[p] = n
+	switch p.shape {
+	case shapeStruct:
+		n.Kind, n.IgnoreCase, n.Fields = shapes.Struct, d.json, map[string]*shapes.Field{}
+		for _, f := range p.fields {
+			n.Fields[f.name] = &shapes.Field{Node: d.field(p, f), Optional: f.omit}
+		}
+		for name, i := range p.byName {
+			if f := n.Fields[p.fields[i].name]; name != p.fields[i].name {
+				f.Aliases = append(f.Aliases, name)
+			}
+		}
+	case shapeSlice:
+		n.Kind, n.Elem = shapes.List, d.node(p.elem)
+	case shapeArray:
+		n.Kind, n.Elem = fmt.Sprintf("[%d]", p.typ.Len()), d.node(p.elem)
+	case shapeMap:
+		n.Kind, n.Key, n.Elem = shapes.Map, d.node(p.key), d.node(p.elem)
+		if d.json { // keys are quoted, whatever their type
+			keys := reflect.MapOf(p.key.typ, reflect.TypeFor[int]())
+			n.Key = &shapes.Node{Kind: n.Key.Kind, Reads: func(key []byte) bool {
+				object, err := json.Marshal(map[string]int{string(key): 0})
+				return err == nil && d.decodes(object, keys)
+			}}
+		}
+	default:
+		n.Kind = d.scalar(p)
+		n.Reads = func(data []byte) bool {
+			return d.decodes(data, p.typ) && (d.json || p.shape != shapeString || !holdsBinary(data))
+		}
+	}
+	return n
+}
+
+// field accounts for the tag option "string", with which encoding/json quotes a scalar.
+func (d describer) field(owner *plan, f fieldPlan) *shapes.Node {
+	n := d.node(f.plan)
+	options := strings.Split(owner.typ.FieldByIndex(f.index).Tag.Get("json"), ",")[1:]
+	scalar := f.plan.shape <= shapeString || f.plan.shape == shapePointer && f.plan.elem.shape <= shapeString
+	if !d.json || !scalar || !slices.Contains(options, "string") {
+		return n
+	}
+	return &shapes.Node{Kind: shapes.Text + n.Kind, Reads: func(data []byte) bool {
+		var text string
+		return json.Unmarshal(data, &text) == nil && n.Reads([]byte(text))
+	}}
+}
+
+func (d describer) scalar(p *plan) string {
+	switch {
+	case d.json && p.typ == reflect.TypeFor[json.Number]():
+		return shapes.Custom + p.typ.String()
+	case p.shape == shapeInt:
+		return fmt.Sprint("int", p.bits)
+	case p.shape == shapeUint:
+		return fmt.Sprint("uint", p.bits)
+	case p.shape == shapeBytes && d.json:
+		return "base64"
+	case p.shape == shapeBytes:
+		return "bytes"
+	case p.shape == shapeTime && !d.json:
+		return "time"
+	case p.shape == shapeTime, p.own.kind == ownText:
+		return shapes.Text + p.typ.String()
+	case p.shape == shapeByteArray:
+		return fmt.Sprintf("%s[%d]byte", shapes.Binary, p.typ.Len())
+	case p.own.kind == ownBinary:
+		return shapes.Binary + p.typ.String()
+	case p.shape == shapeOwn:
+		return shapes.Custom + p.typ.String()
+	}
+	return p.typ.Kind().String()
+}
+
+func (d describer) decodes(data []byte, t reflect.Type) (ok bool) {
+	defer func() { _ = recover() }() // an application's unmarshal method may panic on another type's bytes
+	return d.unmarshal(data, reflect.New(t).Interface()) == nil
+}
+
+// holdsBinary reports whether a MessagePack value is a byte string that is not text, such as a UUID.
+func holdsBinary(data []byte) bool {
+	content, err := (&msgpackReader{data: data}).text()
+	return err == nil && data[0] >= codeBin8 && data[0] <= codeBin32 && (!utf8.Valid(content) || bytes.IndexByte(content, 0) >= 0)
+}
+
+// Split implements [shapes.Splitter].
+func (c *Msgpack) Split(data []byte) (form shapes.Form, members []shapes.Member) {
+	r := msgpackReader{data: data}
+	if r.skip(0) != nil || r.pos != len(data) || data[0] == codeNil {
+		return shapes.Absent, nil
+	}
+	r.pos, form = 0, shapes.Object
+	n, err := r.length(data[0], 0x80, codeMap16, 2)
+	if err != nil {
+		if n, err = r.length(data[0], 0x90, codeArray16, 1); err != nil {
+			return shapes.Scalar, nil
+		}
+		form = shapes.Array
+	}
+	next := func() []byte {
+		start := r.pos
+		_ = r.skip(0) // validated above
+		return data[start:r.pos]
+	}
+	members = make([]shapes.Member, n)
+	for i := range members {
+		if form == shapes.Object {
+			members[i].Key = next()
+			name, _ := (&msgpackReader{data: members[i].Key}).text() // other keys have no name
+			members[i].Name = string(name)
+		}
+		members[i].Value = next()
+	}
+	return form, members
+}
+
+// Split implements [shapes.Splitter].
+func (c *JSON) Split(data []byte) (form shapes.Form, members []shapes.Member) {
+	var object map[string]json.RawMessage
+	var array []json.RawMessage
+	switch data = bytes.TrimSpace(data); {
+	case !json.Valid(data) || data[0] == 'n':
+		return shapes.Absent, nil
+	case data[0] == '{' && json.Unmarshal(data, &object) == nil:
+		for _, name := range slices.Sorted(maps.Keys(object)) {
+			members = append(members, shapes.Member{Name: name, Key: []byte(name), Value: object[name]})
+		}
+		return shapes.Object, members
+	case data[0] == '[' && json.Unmarshal(data, &array) == nil:
+		for _, value := range array {
+			members = append(members, shapes.Member{Value: value})
+		}
+		return shapes.Array, members
+	}
+	return shapes.Scalar, nil
+}
