@@ -1,0 +1,70 @@
+package commands
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
+)
+
+type (
+	refundAmount  struct{ Amount int }
+	refundSum     struct{ Sum int }
+	refundWithFee struct{ Amount, Fee int }
+)
+
+// echoBus handles a refund by returning it as the result, or by failing with err.
+func echoBus[C any](err error, steps ...eventstore.TypeOption) *bus.Bus {
+	b := bus.New(bus.Config{})
+	bus.Handle(b, bus.TypeOf[C]("refund", bus.Upcasters(steps...)), func(_ context.Context, c C) (bus.Reply, error) {
+		return bus.Reply{Result: c}, err
+	})
+	return b
+}
+
+func TestChangedCommandWaitsForCapableCode(t *testing.T) {
+	t.Parallel()
+	old, added := echoBus[refundAmount](nil), echoBus[refundWithFee](nil)
+	migrated := echoBus[refundSum](nil, eventstore.RenameField(1, "Amount", "Sum"))
+	for name, c := range map[string]struct {
+		payload                 any
+		sender, unable, capable *bus.Bus
+		reason, result          string
+		afterWait               bus.OperationState
+	}{
+		"renamed field": {refundAmount{500}, old, echoBus[refundSum](nil), migrated, `RenameField(1, "Amount", "Sum")`, `{"Sum":500}`, bus.OperationFailed},
+		"newer command": {refundSum{500}, migrated, old, migrated, "newer", `{"Sum":500}`, bus.OperationFailed},
+		"newer event":   {refundAmount{500}, old, echoBus[refundAmount](eventstore.ErrNewerVersion), old, "newer", `{"Amount":500}`, bus.OperationFailed},
+		"added field":   {refundWithFee{500, 7}, added, old, added, `"Fee"`, `{"Amount":500,"Fee":7}`, bus.OperationDone},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			dispatcher := func(b *bus.Bus, wait time.Duration) *Dispatcher {
+				d, err := NewDispatcher(w.pool, Local(w.store.Outbox()), b, Config{WaitForHandler: wait, Attempts: 1})
+				livetest.Check(t, err)
+				return d
+			}
+			w.bus = c.sender
+			stop := w.start(dispatcher(c.unable, time.Microsecond))
+			w.ends(w.send(c.payload), c.afterWait)
+			livetest.Until(t, w.pool, "the checkpoint passes it", `SELECT floor >= (SELECT coalesce(max(first_position), 1) FROM daybook.outbox) FROM daybook.segments`)
+			livetest.Check(t, stop())
+
+			id, unable := w.send(c.payload), dispatcher(c.unable, time.Hour)
+			w.start(unable)
+			livetest.Eventually(t, "health explains the wait", func() bool {
+				h := unable.Health(t.Context())
+				return h.State == "degraded" && strings.Contains(h.Reason, c.reason)
+			})
+			w.start(dispatcher(c.capable, 0))
+			if got := string(w.ends(id, bus.OperationDone).Result); got != c.result {
+				t.Errorf("the handler received %s, want %s", got, c.result)
+			}
+		})
+	}
+}
