@@ -31,6 +31,7 @@ func (c *checks) fault(step, remedy, reason string, args ...any) {
 // definition completes parts and attaches the faults found.
 func (c *checks) definition(parts flow.Parts, diagram func() string) *definition {
 	parts.Events, parts.Sends = c.catalog, c.sends
+	parts.StartTypes = parts.StoredTypes(parts.StartTypes)
 	return &definition{name: c.saga, version: c.version, parts: parts, err: errors.Join(c.faults...), diagram: diagram}
 }
 

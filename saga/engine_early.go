@@ -3,6 +3,7 @@ package saga
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -65,16 +66,16 @@ func unkeep(text string) (*eventstore.RecordedEvent, error) {
 func (c *course) early(step *stepPlan, answer answerPlan, wire string) error {
 	if c.i.State == flow.Running {
 		if before, ok := c.i.Extra[earlyExtra+step.name]; ok {
-			e, err := unkeep(before)
+			part, err := c.earlyAnswer(step, before)
 			if err != nil {
 				return err
 			}
-			if step.answers[e.Type].outcome == succeeded {
+			if e := part.Event; step.answers[e.Type].outcome == succeeded {
 				c.ignore(step.name, wire+", when "+e.Type+" had come before the step began")
 				return nil
 			}
 		}
-		text, err := keep(c.in.Event)
+		text, err := keep(c.in.StoredEvent())
 		if err != nil {
 			return fmt.Errorf("saga: keep %q: %w", wire, err)
 		}
@@ -108,20 +109,45 @@ func (c *course) takeEarly(step *stepPlan) (string, outcome, error) {
 		return "", 0, nil
 	}
 	delete(c.i.Extra, earlyExtra+step.name)
+	part, err := c.earlyAnswer(step, text)
+	if err != nil {
+		return "", 0, err
+	}
+	answer := step.answers[part.Event.Type]
+	c.i.Data, err = answer.fold(c.i.Data, part.Payload, part.Event)
+	return part.Event.Type, answer.outcome, err
+}
+
+// earlyAnswer decodes a stored early answer. Among the parts of a split event the first success counts, or else the last
+// answer, as among separate events.
+func (c *course) earlyAnswer(step *stepPlan, text string) (found flow.EventPart, err error) {
 	e, err := unkeep(text)
 	if err != nil {
-		return "", 0, err
+		return found, err
 	}
-	answer, ok := step.answers[e.Type]
-	if !ok {
-		return "", 0, fmt.Errorf("saga: %s: %q was kept for %q, which does not wait for it: raise Version when answers change", c.i.Ref, e.Type, step.name)
-	}
-	payload, err := c.m.Decode(*e)
+	parts, err := flow.Expand(c.m, e)
 	if err != nil {
-		return "", 0, err
+		return found, err
 	}
-	c.i.Data, err = answer.fold(c.i.Data, payload, e)
-	return e.Type, answer.outcome, err
+	for _, part := range parts {
+		answer, ok := step.answers[part.Event.Type]
+		if ok && part.Split {
+			keys, err := c.m.Keys(part.Event, part.Payload)
+			if err != nil {
+				return found, err
+			}
+			ok = slices.Contains(keys, c.i.Key)
+		}
+		if ok {
+			if found = part; answer.outcome == succeeded {
+				break
+			}
+		}
+	}
+	if found.Event == nil {
+		err = fmt.Errorf("saga: %s: %q was kept for %q, which does not wait for it: raise Version when answers change", c.i.Ref, e.Type, step.name)
+	}
+	return found, err
 }
 
 func (c *course) dropEarly(step *stepPlan, why string) {

@@ -37,6 +37,8 @@ func (c *core) Version() int    { return c.version }
 func (c *core) Kind() string    { return c.kind }
 func (c *core) Types() []string { return c.types }
 
+func (c *core) Catalog() *eventstore.Catalog { return c.catalog }
+
 func (c *core) Decode(e eventstore.RecordedEvent) (any, error) { return c.catalog.Decode(e) }
 
 func (c *core) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, error) {

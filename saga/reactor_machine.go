@@ -43,6 +43,8 @@ func (m *reactorMachine) Name() string    { return m.name }
 func (m *reactorMachine) Version() int    { return 1 }
 func (m *reactorMachine) Types() []string { return m.types }
 
+func (m *reactorMachine) Catalog() *eventstore.Catalog { return m.catalog }
+
 func (m *reactorMachine) Decode(e eventstore.RecordedEvent) (any, error) { return m.catalog.Decode(e) }
 
 func (m *reactorMachine) Commands(ctx context.Context, prep flow.Preparer, e *eventstore.RecordedEvent, payload any) ([]flow.Command, error) {

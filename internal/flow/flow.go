@@ -3,6 +3,7 @@
 package flow
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -194,13 +195,17 @@ const (
 type Input struct {
 	Now     time.Time
 	Event   *eventstore.RecordedEvent
-	Payload any    // of Event, decoded
-	ByKey   bool   // the event was found by a declared key, not by the command that caused it
-	Origin  Origin // of Event or Reply
+	Stored  *eventstore.RecordedEvent // the event that Event is an [EventPart] of; nil: Event itself
+	Payload any                       // of Event, decoded
+	ByKey   bool                      // the event was found by a declared key, not by the command that caused it
+	Origin  Origin                    // of Event or Reply
 	Reply   *Reply
 	Timer   string
 	Action  *Action
 }
+
+// StoredEvent returns the event as the log has it. Its ID identifies a delivery, whatever parts it has.
+func (in Input) StoredEvent() *eventstore.RecordedEvent { return cmp.Or(in.Stored, in.Event) }
 
 // Command is what an instance sends.
 type Command struct {

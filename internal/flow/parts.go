@@ -81,10 +81,10 @@ func (p Parts) Version() int {
 	return p.Machine.Version()
 }
 
-// TypesOf returns the sorted event types that any of versions reads.
+// TypesOf returns the sorted event types that any of versions reads, including former names.
 func TypesOf(versions []Parts) (types []string) {
 	for _, v := range versions {
-		types = append(types, v.Types()...)
+		types = append(types, v.StoredTypes(v.Types())...)
 	}
 	slices.Sort(types)
 	return slices.Compact(types)

@@ -176,8 +176,8 @@ func (a *action) passToMachine(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (re
 func (a *action) attachAnswer(s *input) (err error) {
 	s.Action.Event = &eventstore.RecordedEvent{
 		EventData: eventstore.EventData{
-			ID: uuid.NewSHA1(uuid.MustParse(a.item.Plan), fmt.Appendf(nil, "item %d", *a.item.Number)), Type: a.args.Type, SchemaVersion: 1,
-			ContentType: eventstore.JSON.ContentType(), Data: a.args.Payload,
+			ID: uuid.NewSHA1(uuid.MustParse(a.item.Plan), fmt.Appendf(nil, "item %d", *a.item.Number)), Type: a.args.Type,
+			SchemaVersion: flow.SchemaVersion(a.in.machine, a.args.Type), ContentType: eventstore.JSON.ContentType(), Data: a.args.Payload,
 			Metadata: eventstore.Metadata{Tenant: a.in.Header.Tenant, CorrelationID: a.in.Header.CorrelationID, Actor: s.Action.Actor},
 		},
 		RecordedAt: a.Now.UTC(),

@@ -94,14 +94,42 @@ func (t *txn) applyOnce(ctx context.Context, in *instance, s input, seen map[sto
 			return nil
 		}
 		seen[in.Delivery(e.ID)] = true
-		if !slices.Contains(in.machine.Types(), e.Type) {
-			return t.ignoreUnread(in, s)
-		}
-		if s.Payload, err = in.machine.Decode(*e); err != nil {
-			return err
-		}
+		return t.applyParts(ctx, in, s)
 	}
 	return t.apply(ctx, in, s)
+}
+
+// applyParts applies the parts of a buffered event that concern the instance.
+func (t *txn) applyParts(ctx context.Context, in *instance, whole input) error {
+	parts, err := flow.Expand(in.machine, whole.Event)
+	if err != nil {
+		return err
+	}
+	applied := false
+	for _, part := range parts {
+		s := whole
+		s.Stored, s.Event, s.Payload = whole.Event, part.Event, part.Payload
+		if part.Split {
+			v, err := t.routeIn(in.machine, part)
+			if err != nil {
+				return err
+			}
+			if s.ByKey = slices.Contains(v.keys, in.Key); !v.answers {
+				s.Origin = flow.Origin{}
+			}
+			if !s.ByKey && s.Origin == (flow.Origin{}) && v.start != in.Key {
+				continue
+			}
+		}
+		if err := t.apply(ctx, in, s); err != nil {
+			return err
+		}
+		applied = true
+	}
+	if !applied {
+		return t.ignoreUnread(in, whole)
+	}
+	return nil
 }
 
 // ignoreUnread skips an event that the instance's version does not read. A process without that version buffered it.

@@ -25,10 +25,11 @@ func (a eventApplier) Plan(ctx context.Context, events []eventstore.RecordedEven
 	if a.sg.reactor != nil {
 		return a.sg.planReactor(ctx, events)
 	}
-	p := &eventPlan{txn: a.sg.newTxn(), events: make([]routedEvent, len(events))}
+	p := &eventPlan{txn: a.sg.newTxn(), events: make([]routedEvent, 0, len(events))}
 	for i := range events {
-		err := a.sg.safely(func() (err error) {
-			p.events[i], err = a.sg.route(&events[i])
+		err := a.sg.safely(func() error {
+			parts, err := a.sg.route(&events[i], i)
+			p.events = append(p.events, parts...)
 			return err
 		})
 		if err != nil {
@@ -38,66 +39,78 @@ func (a eventApplier) Plan(ctx context.Context, events []eventstore.RecordedEven
 	return p, nil
 }
 
-// routedEvent is an event with its route in each version that reads it.
+// routedEvent is an event, or one part of a split event, with its route in each version that reads it.
 type routedEvent struct {
-	event  *eventstore.RecordedEvent
+	event  *eventstore.RecordedEvent // as stored
+	index  int                       // of event in the batch
+	part   int
 	cause  uuid.UUID // the command that caused it, if it may be an answer to one
 	routes []route
 }
 
 // route lists the instances that an event concerns in one version.
 type route struct {
+	flow.EventPart
 	machine flow.Machine
-	payload any
 	starts  bool
 	start   string
 	keys    []string
 	answers bool
 }
 
-// route asks each version that reads the event. Only the newest starts instances.
-func (sg *Saga) route(e *eventstore.RecordedEvent) (routedEvent, error) {
-	c := routedEvent{event: e}
+// route asks each version that reads the event, and returns its parts in order.
+func (sg *Saga) route(e *eventstore.RecordedEvent, index int) ([]routedEvent, error) {
+	routed := []routedEvent{{event: e, index: index}}
+	read, answers := false, false
 	for _, m := range sg.machines {
-		if !slices.Contains(m.Types(), e.Type) {
-			continue
+		parts, err := flow.Expand(m, e)
+		if err != nil {
+			return nil, err
 		}
-		v := route{machine: m}
-		var err error
-		if v.payload, err = m.Decode(*e); err != nil {
-			return c, err
-		}
-		if m == sg.newest {
-			if v.start, v.starts, err = m.Starts(e, v.payload); err != nil {
-				return c, fmt.Errorf("saga: key of what %q begins: %w", sg.name, err)
+		for _, part := range parts {
+			v, err := sg.routeIn(m, part)
+			if err != nil {
+				return nil, err
 			}
-			if v.starts {
-				if err := flow.CheckKey(v.start); err != nil {
-					return c, fmt.Errorf("saga: begin an instance of %q: %w", sg.name, err)
-				}
+			for len(routed) <= part.Index {
+				routed = append(routed, routedEvent{event: e, index: index, part: len(routed)})
 			}
+			routed[part.Index].routes = append(routed[part.Index].routes, v)
+			read, answers = true, answers || v.answers
 		}
-		if v.keys, err = m.Keys(e, v.payload); err != nil {
-			return c, fmt.Errorf("saga: keys of %q: %w", sg.name, err)
-		}
-		for _, key := range v.keys {
-			if err := flow.CheckKey(key); err != nil {
-				return c, fmt.Errorf("saga: an instance of %q: %w", sg.name, err)
-			}
-		}
-		if v.answers = m.Answers(e); v.answers && c.cause == uuid.Nil {
-			if id, err := uuid.Parse(e.Metadata.CausationID); err == nil {
-				c.cause = id
-			}
-		}
-		c.routes = append(c.routes, v)
 	}
-	if len(c.routes) == 0 { // only a version that this process lacks reads it
+	if answers || !read { // if unread here, a version that this process lacks may read it
 		if id, err := uuid.Parse(e.Metadata.CausationID); err == nil {
-			c.cause = id
+			for n := range routed {
+				routed[n].cause = id
+			}
 		}
 	}
-	return c, nil
+	return routed, nil
+}
+
+// routeIn finds the instances that a part concerns in one version. Only the newest starts instances.
+func (sg *Saga) routeIn(m flow.Machine, part flow.EventPart) (v route, err error) {
+	v = route{EventPart: part, machine: m, answers: m.Answers(part.Event)}
+	if m == sg.newest {
+		if v.start, v.starts, err = m.Starts(v.Event, v.Payload); err != nil {
+			return v, fmt.Errorf("saga: key of what %q begins: %w", sg.name, err)
+		}
+		if v.starts {
+			if err := flow.CheckKey(v.start); err != nil {
+				return v, fmt.Errorf("saga: begin an instance of %q: %w", sg.name, err)
+			}
+		}
+	}
+	if v.keys, err = m.Keys(v.Event, v.Payload); err != nil {
+		return v, fmt.Errorf("saga: keys of %q: %w", sg.name, err)
+	}
+	for _, key := range v.keys {
+		if err := flow.CheckKey(key); err != nil {
+			return v, fmt.Errorf("saga: an instance of %q: %w", sg.name, err)
+		}
+	}
+	return v, nil
 }
 
 // routeFor returns the route in m, or nil if m does not read the event.
@@ -155,7 +168,7 @@ func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	}
 	for i := range p.events {
 		if err := p.deliver(ctx, i, seen); err != nil {
-			return inputError(i, err)
+			return inputError(p.events[i].index, err)
 		}
 	}
 	p.cfg.Probe("reacted")
@@ -165,7 +178,7 @@ func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 // deliver gives an event once to each instance that it concerns.
 func (p *eventPlan) deliver(ctx context.Context, i int, seen map[store.Delivery]bool) error {
 	c, t := &p.events[i], p.txn
-	s := input{Input: flow.Input{Event: c.event}, index: i, causation: c.event.ID.String()}
+	s := input{Input: flow.Input{Event: c.event, Stored: c.event}, index: c.index, causation: c.event.ID.String()}
 	delivered := map[*instance]bool{}
 	deliver := func(in *instance, v *route, s input) error {
 		if delivered[in] || seen[in.ID.Delivery(c.event.ID)] {
@@ -173,7 +186,10 @@ func (p *eventPlan) deliver(ctx context.Context, i int, seen map[store.Delivery]
 		}
 		delivered[in] = true
 		if v != nil {
-			s.Payload = v.payload
+			s.Event, s.Payload = v.Event, v.Payload
+		}
+		if o := t.origins[c.cause]; v != nil && v.Split && o.From == in.ID && t.buffers(in) {
+			s.Origin = o.Origin // a later part may be an answer
 		}
 		return t.react(ctx, in, s)
 	}
@@ -194,7 +210,7 @@ func (p *eventPlan) deliver(ctx context.Context, i int, seen map[store.Delivery]
 			if seen[store.ID{Key: v.start}.Delivery(c.event.ID)] {
 				continue // it began a run, or was noted by one
 			}
-			if err := p.start(ctx, v, s, deliver, delivered); err != nil {
+			if err := p.start(ctx, c, v, s, deliver, delivered); err != nil {
 				return err
 			}
 		}
@@ -219,18 +235,21 @@ func (p *eventPlan) predatesRun(c *routedEvent, in *instance, seen map[store.Del
 	if o, ok := p.origins[c.cause]; ok && o.From.Key == in.Key && o.From.Run != in.Run {
 		return true
 	}
+	if c.part > 0 && in.New && in.Header.StartedBy == c.event.ID { // an earlier part started it
+		return false
+	}
 	return c.event.Position.Ordinal() <= in.Began || seen[store.ID{Key: in.Key}.Delivery(c.event.ID)]
 }
 
 // start starts a run, or delivers the event to the active one.
-func (p *eventPlan) start(ctx context.Context, v *route, s input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
+func (p *eventPlan) start(ctx context.Context, c *routedEvent, v *route, s input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
 	t := p.txn
 	last := t.latest[v.start]
 	switch {
 	case last != nil && !last.ended():
 		own := v
 		if last.machine != nil && last.machine != v.machine {
-			if own = p.events[s.index].routeFor(last.machine); own == nil {
+			if own = c.routeFor(last.machine); own == nil {
 				return nil // its version does not read it
 			}
 		}
@@ -239,7 +258,7 @@ func (p *eventPlan) start(ctx context.Context, v *route, s input, deliver func(*
 		t.counts[Ignored]++
 		return nil
 	}
-	s.Payload = v.payload
+	s.Event, s.Payload = v.Event, v.Payload
 	if err := t.startRun(ctx, v.machine, v.start, s); err != nil {
 		return err
 	}

@@ -82,8 +82,8 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, s input)
 	if err != nil {
 		return instanceError("begin ", ref, err)
 	}
-	in.state.Ref, in.state.Version, in.state.StartedBy, in.state.Tenant = ref, m.Version(), s.Event.ID, s.Event.Metadata.Tenant
-	in.state.CorrelationID = cmp.Or(s.Event.Metadata.CorrelationID, s.Event.ID.String())
+	in.state.Ref, in.state.Version, in.state.StartedBy, in.state.Tenant = ref, m.Version(), s.StoredEvent().ID, s.Event.Metadata.Tenant
+	in.state.CorrelationID = cmp.Or(s.Event.Metadata.CorrelationID, s.StoredEvent().ID.String())
 	if in.state.StartedAt.IsZero() {
 		in.state.StartedAt = t.Now
 	}
@@ -96,8 +96,11 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, s input)
 
 // react applies an input, or buffers it if the instance cannot process it now.
 func (t *txn) react(ctx context.Context, in *instance, s input) error {
-	if in.machine != nil && in.PausedAt == nil && in.Buffered == 0 && !t.mismatched(in) {
+	if !t.buffers(in) {
 		return t.apply(ctx, in, s)
+	}
+	if s.Event = s.StoredEvent(); s.Event != nil && len(in.buffer) > 0 && in.last == s.index {
+		return nil // the whole event was buffered for an earlier part
 	}
 	encoded, err := store.EncodeInput(s.Input, s.causation)
 	if err != nil {
@@ -107,6 +110,10 @@ func (t *txn) react(ctx context.Context, in *instance, s input) error {
 	t.markChanged(in, s.index)
 	t.counts[Held]++
 	return nil
+}
+
+func (t *txn) buffers(in *instance) bool {
+	return in.machine == nil || in.PausedAt != nil || in.Buffered > 0 || t.mismatched(in)
 }
 
 // mismatched reports a definition that was changed under the instance's version, or cannot read its state. The inputs
@@ -148,7 +155,12 @@ func (t *txn) apply(ctx context.Context, in *instance, s input) error {
 func (t *txn) record(in *instance, s input, fx flow.Effects) {
 	t.counts[Reactions]++
 	t.counts[Ignored] += int64(fx.Ignored)
-	if e := s.Event; e != nil {
+	if e := s.StoredEvent(); e != nil {
+		for n := range fx.History {
+			if fx.History[n].Event == s.Event.ID {
+				fx.History[n].Event = e.ID
+			}
+		}
 		in.Position = max(in.Position, e.Position.Ordinal())
 		fx.History = withEvent(fx.History, e, in.Ended)
 	}

@@ -28,11 +28,23 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 		e := &events[i]
 		var commands []flow.Command
 		err := sg.safely(func() error {
-			payload, err := sg.reactor.Decode(*e)
-			if err == nil {
-				commands, err = sg.reactor.Commands(ctx, sg.sender, e, payload)
+			parts, err := flow.Expand(sg.reactor, e)
+			if err != nil {
+				return err
 			}
-			return err
+			for _, part := range parts {
+				made, err := sg.reactor.Commands(ctx, sg.sender, part.Event, part.Payload)
+				if err != nil {
+					return err
+				}
+				for _, c := range made {
+					if part.Split { // numbered as before the split, so that a redelivery does not repeat them
+						c.ID, c.Intent = flow.ReactorCommandID(sg.name, e.ID, len(commands)), len(commands)+1
+					}
+					commands = append(commands, c)
+				}
+			}
+			return nil
 		})
 		if err != nil {
 			return nil, &consumer.EventError{Index: i, Err: fmt.Errorf("saga: %s: %w", sg.name, err)}

@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -54,7 +55,7 @@ func (sg *Saga) filter() eventstore.Filter {
 	}
 	sg.versionWatch.mu.Lock()
 	defer sg.versionWatch.mu.Unlock()
-	return eventstore.Filter{Types: sg.versionWatch.types}
+	return eventstore.Filter{Types: distinct(slices.Concat(sg.versionWatch.types, sg.types))}
 }
 
 // Announce records the newest version of this process in the store.
