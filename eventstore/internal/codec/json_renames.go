@@ -121,14 +121,17 @@ func (w *jsonWalker) structure(p *plan) error {
 	renames := w.renames[p.typ]
 	filled := make([]int, 0, 16)
 	var unknown []upcast.Dropped
-	recognized := false
+	recognized, i := false, -1
 	for w.pos++; w.next() != '}'; {
 		start := w.pos
 		name, err := w.name()
 		if err != nil {
 			return err
 		}
-		i := p.lookupFolded(name, renames)
+		// Fields mostly come in the order of the struct.
+		if i++; renames != nil || i < 0 || i >= len(p.fields) || p.fields[i].name != string(name) {
+			i = p.lookupFolded(name, renames)
+		}
 		recognized, w.unknown = recognized || i != fieldUnknown, w.unknown || i == fieldUnknown
 		f := &fieldPlan{} // encoding/json skips the empty name, which no field has
 		if i >= 0 {
