@@ -146,10 +146,11 @@ func (c *Catalog) registrations() (all []*registration) {
 // linkParts connects each split type to the catalog's declarations of its parts.
 func (c *Catalog) linkParts() (faults []error) {
 	for _, r := range c.registrations() {
-		for _, declared := range r.parts {
-			if part, ok := c.stored[declared.Name()]; !ok {
-				faults = append(faults, fmt.Errorf("split of %q: part %q is not in the catalog: pass it to NewCatalog too", r.Name, declared.Name()))
-			} else if err := r.AddPart(&part.Type, declared.register().goType); err != nil {
+		for _, t := range r.parts {
+			declared := t.register()
+			if part, ok := c.stored[declared.Name]; !ok {
+				faults = append(faults, fmt.Errorf("split of %q: part %q is not in the catalog: pass it to NewCatalog too", r.Name, declared.Name))
+			} else if err := r.AddPart(&part.Type, declared.goType, declared.steps); err != nil {
 				faults = append(faults, fmt.Errorf("split of %q: %w", r.Name, err))
 			}
 		}

@@ -33,8 +33,8 @@ type entry struct {
 // Current reports whether the type is neither split nor retired.
 func (t *Type) Current() bool { return t.Chain != nil && t.Split == nil }
 
-// AddPart lets Split return the Go type of any version of part, which was declared with goType.
-func (t *Type) AddPart(part *Type, goType reflect.Type) error {
+// AddPart lets Split return the Go type of any version of part, which was declared with goType and steps.
+func (t *Type) AddPart(part *Type, goType reflect.Type, steps []Step) error {
 	if part.reaches(t) {
 		return fmt.Errorf("part %q leads back to %q: give the part a wire name of its own", part.Name, t.Name)
 	}
@@ -44,6 +44,11 @@ func (t *Type) AddPart(part *Type, goType reflect.Type) error {
 	entries := map[reflect.Type]entry{}
 	if part.Chain == nil {
 		entries[goType] = entry{part: part}
+		for _, s := range steps {
+			if s.Kind == Convert {
+				entries[s.In] = entry{part: part}
+			}
+		}
 	} else {
 		// If versions share a Go type, a value that today's code builds is the newest of them.
 		for i, v := range part.Chain.versions {
