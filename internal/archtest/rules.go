@@ -43,7 +43,7 @@ type rule struct {
 }
 
 // basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/stored", "internal/upcast"}
+var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/personal", "internal/keyring", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/stored", "internal/upcast"}
 
 // library is every package except the commands and examples.
 var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
@@ -138,6 +138,8 @@ var rules = []rule{
 	{pkg: "internal/keydetail"},
 	{pkg: "internal/pagesize", may: []string{"eventstore"}},
 	{pkg: "internal/pgsql", foreign: [][]string{pgx}},
+	{pkg: "internal/personal", foreign: [][]string{ids, codecs}},
+	{pkg: "internal/keyring", foreign: [][]string{ids, pgx}},
 	{pkg: "internal/replay"},
 	{pkg: "internal/shape"},
 	{pkg: "internal/shapecheck", may: []string{"eventstore"}, foreign: [][]string{pgx}},
@@ -157,7 +159,7 @@ var rules = []rule{
 	{pkg: "examples/...", may: []string{"..."}, foreign: [][]string{{anything}}},
 
 	// Parts that grow below the ones above, each with the rights of its parent.
-	{pkg: "eventstore/privacy/...", may: []string{"eventstore"}, foreign: [][]string{ids, {"github.com/tink-crypto/tink-go/v2"}}},
+	{pkg: "eventstore/privacy/...", may: []string{"eventstore"}, foreign: [][]string{ids, pgx, caches, {"github.com/tink-crypto/tink-go/v2"}}},
 	{pkg: "aggregate/...", may: []string{"aggregate", "eventstore", "snapshot", "internal/panics"}, foreign: [][]string{ids, small}},
 	{pkg: "projection/...", may: []string{"projection", "eventstore", "internal/consumer"}, foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "saga/...", may: runtimeAnd("internal/owner", "internal/timers"), foreign: [][]string{ids, pgx, small, codecs, {"github.com/adhocore/gronx"}}},

@@ -31,6 +31,7 @@ var tableRules = map[string]tableRule{
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
 	"internal/handlertx": {reads: "consumers"},
+	"internal/keyring":   {owns: "keyring subject_keys"},
 	"internal/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",

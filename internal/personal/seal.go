@@ -1,0 +1,128 @@
+package personal
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+)
+
+// Payload is a payload that is about to be stored.
+type Payload struct {
+	// Data is replaced by the sealed envelope. The bytes that it referred to are not changed.
+	Data *[]byte
+	// Owner is what readers pass to [CheckOwner].
+	Owner uuid.UUID
+	// Derived means that the values were copied from stored data. Those of a forgotten subject are then erased, where
+	// they would otherwise be refused with [ErrForgotten].
+	Derived bool
+}
+
+// Seal encrypts marked payloads.
+func (k Keys) Seal(ctx context.Context, payloads []Payload) error {
+	var subjects []string
+	for _, p := range payloads {
+		subjects = append(subjects, Subjects(*p.Data)...)
+	}
+	slices.Sort(subjects)
+	subjects = slices.Compact(subjects)
+	if slices.ContainsFunc(subjects, func(s string) bool { return CheckSubject(s) != nil }) {
+		return errMalformed
+	}
+	keys, err := use(k, func(s Source) (map[string]Key, error) { return s.WriteKeys(ctx, subjects) })
+	if err != nil {
+		return err
+	}
+	for _, p := range payloads {
+		if err := k.seal(p, keys); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (k Keys) seal(p Payload, keys map[string]Key) (err error) {
+	var e envelope
+	if !e.parse(*p.Data) || e.sealed() {
+		return errMalformed
+	}
+	data := slices.Concat([]byte(magic), []byte{kindSealed}, k.id[:], p.Owner[:], e.header[subjectsAt:])
+	for range e.count {
+		subject, secret := e.next()
+		var ciphertext []byte
+		if key := keys[string(subject)]; key != nil {
+			if ciphertext, err = key.Encrypt(secret, data[:len(e.header)]); err != nil {
+				return fmt.Errorf("privacy: encrypt: %w", err)
+			}
+		} else if blank := bytes.HasPrefix(secret, []byte{1}); !blank && !p.Derived {
+			return fmt.Errorf("%w: %q takes no new personal values: give a returning person a new subject", ErrForgotten, subject)
+		}
+		data = appendChunk(data, ciphertext)
+	}
+	*p.Data = appendChecksum(data)
+	return nil
+}
+
+// Reveal returns the codec's bytes of an envelope, and the subjects whose values are erased in them. Other data is
+// returned as it is.
+func Reveal(data []byte) (plain []byte, forgotten []string, err error) {
+	if !IsEnvelope(data) {
+		return data, nil, nil
+	}
+	return AppendRevealed(nil, data)
+}
+
+// AppendRevealed is [Reveal] for an envelope and a buffer of the caller's.
+func AppendRevealed(buffer, data []byte) (plain []byte, forgotten []string, err error) {
+	return reveal(buffer, data, nil)
+}
+
+// reveal also leaves the values of the subjects in skip erased.
+func reveal(buffer, data []byte, skip []string) (plain []byte, forgotten []string, err error) {
+	var e envelope
+	if !e.parse(data) {
+		return nil, nil, errMalformed
+	}
+	values := make([]reader, 0, 2)
+	for range e.count {
+		subject, secret := e.next()
+		if len(skip) > 0 && slices.Contains(skip, string(subject)) {
+			secret = nil
+		} else if e.sealed() {
+			if secret, err = e.decrypt(subject, secret); err != nil {
+				return nil, nil, err
+			}
+		}
+		if len(secret) == 0 {
+			values, forgotten = append(values, reader{}), append(forgotten, string(subject))
+		} else {
+			values = append(values, reader{rest: secret[1:]})
+		}
+	}
+	plain, err = e.splice(buffer, values)
+	return plain, forgotten, err
+}
+
+// decrypt returns nil if the subject is forgotten.
+func (e *envelope) decrypt(subject, ciphertext []byte) ([]byte, error) {
+	key, err := use(e.keys(), func(s Source) (Key, error) { return s.ReadKey(subject) })
+	if key == nil || err != nil {
+		return nil, err
+	}
+	secret, err := key.Decrypt(ciphertext, e.header)
+	if err != nil {
+		return nil, fmt.Errorf("%w: the values of subject %q fail authentication", ErrTampered, subject)
+	}
+	return secret, nil
+}
+
+// Equal reports whether two payloads have the same content. Values that are erased in stored are not compared.
+func Equal(stored, other []byte) (bool, error) {
+	stored, forgotten, err := Reveal(stored)
+	if err == nil && IsEnvelope(other) {
+		other, _, err = reveal(nil, other, forgotten)
+	}
+	return err == nil && bytes.Equal(stored, other), err
+}

@@ -1,0 +1,148 @@
+package personal
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"regexp"
+	"strings"
+	"sync"
+	"unicode/utf8"
+)
+
+// Erased replaces the personal strings of a forgotten subject. It is part of the stored format.
+const Erased = "[erased]"
+
+// Role is the first word of a privacy tag. A field without a tag has the empty role.
+type Role string
+
+// Package privacy documents the roles.
+const (
+	RoleSubject  Role = "subject"
+	RolePersonal Role = "personal"
+	RoleErased   Role = "erased"
+	RolePublic   Role = "public"
+)
+
+// Tag is a parsed privacy tag.
+type Tag struct {
+	Role Role
+	// Subject is the Go name of the field that holds the subject, if the tag names one.
+	Subject string
+}
+
+// mistyped matches an attempt at a privacy tag with a misspelled key or broken syntax.
+var mistyped = regexp.MustCompile(`(?i)\bp[privacyste]{4,7}\s*[:=]\s*["']?(personal|subject|erased)`)
+
+// ParseTag reads the privacy tag of f.
+func ParseTag(f reflect.StructField) (Tag, error) {
+	text, tagged := f.Tag.Lookup("privacy")
+	if !tagged && !mistyped.MatchString(string(f.Tag)) {
+		return Tag{}, nil
+	}
+	role, subject, named := strings.Cut(text, ",subject=")
+	switch tag := (Tag{Role(role), subject}); {
+	case (tag.Role == RolePersonal || tag.Role == RoleErased) && named == (subject != ""),
+		(tag.Role == RoleSubject || tag.Role == RolePublic) && !named:
+		return tag, nil
+	}
+	return Tag{}, fmt.Errorf(`field %s has the invalid tag %#q: write privacy:"personal", "personal,subject=Field", "subject", "erased" or "public"`, f.Name, f.Tag)
+}
+
+// walkFields visits the struct fields that t reaches. visit reports whether to enter the field's type.
+func walkFields(t reflect.Type, seen map[reflect.Type]bool, visit func(owner reflect.Type, f reflect.StructField) bool) {
+	if t == nil || seen[t] {
+		return
+	}
+	seen[t] = true
+	switch t.Kind() {
+	case reflect.Map:
+		walkFields(t.Key(), seen, visit)
+		fallthrough
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		walkFields(t.Elem(), seen, visit)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if visit(t, f) {
+				walkFields(f.Type, seen, visit)
+			}
+		}
+	}
+}
+
+type survey struct {
+	personal bool
+	err      error
+}
+
+var surveys sync.Map // reflect.Type -> survey
+
+func surveyOf(t reflect.Type) survey {
+	if s, ok := surveys.Load(t); ok {
+		return s.(survey)
+	}
+	var s survey
+	walkFields(t, map[reflect.Type]bool{}, func(_ reflect.Type, f reflect.StructField) bool {
+		tag, err := ParseTag(f)
+		s = survey{s.personal || tag.Role == RolePersonal, errors.Join(s.err, err)}
+		return true
+	})
+	surveys.Store(t, s)
+	return s
+}
+
+// Has reports whether t has a personal field at any depth.
+func Has(t reflect.Type) bool { return surveyOf(t).personal }
+
+// Codec is the writing half of eventstore.Codec.
+type Codec interface {
+	Marshal(v any) ([]byte, error)
+}
+
+// Locator is a codec that supports personal fields.
+type Locator interface {
+	// CheckPersonal reports tags of t that the codec cannot honour.
+	CheckPersonal(t reflect.Type) error
+	// LocatePersonal returns the personal values of v in the order of data, which Marshal returned for v.
+	LocatePersonal(v any, data []byte) ([]Value, error)
+}
+
+// Check reports the mistakes in the privacy tags of t.
+func Check(codec any, t reflect.Type) error {
+	if s := surveyOf(t); s.err != nil || !s.personal {
+		return s.err
+	}
+	locator, ok := codec.(Locator)
+	if !ok {
+		return fmt.Errorf("%s has personal fields, which codec %T cannot encrypt: use eventstore.Msgpack or eventstore.JSON", t, codec)
+	}
+	return locator.CheckPersonal(t)
+}
+
+// Marshal encodes v. The result is a marked envelope if v has personal values.
+func Marshal(codec Codec, v any) ([]byte, error) {
+	data, err := codec.Marshal(v)
+	t := reflect.TypeOf(v)
+	if err != nil || surveyOf(t) == (survey{}) {
+		return data, err
+	}
+	if err := Check(codec, t); err != nil {
+		return nil, err
+	}
+	values, err := codec.(Locator).LocatePersonal(v, data)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(values) == 0:
+		return data, nil
+	}
+	return mark(data, values), nil
+}
+
+// CheckSubject reports whether subject can have a key.
+func CheckSubject(subject string) error {
+	if subject == "" || len(subject) > 512 || !utf8.ValidString(subject) || strings.ContainsRune(subject, 0) {
+		return errors.New("a subject must be 1 to 512 bytes of UTF-8 without zero bytes")
+	}
+	return nil
+}
