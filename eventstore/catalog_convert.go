@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/upcast"
 )
 
@@ -16,6 +17,7 @@ import (
 //
 // A type with [RenamedFrom] and a part of a [Split] get the metadata header "daybook-replaces". Keep it: it makes older
 // code wait at the event instead of skipping it.
+// Personal fields (see package privacy) are only marked in the result; the store encrypts them.
 //
 // An unknown Go type and a value that cannot be stored without loss give an [*InvalidError].
 func (c *Catalog) Encode(event any) (EventData, error) {
@@ -23,7 +25,7 @@ func (c *Catalog) Encode(event any) (EventData, error) {
 	if !ok {
 		return EventData{}, c.unknownGoType(event)
 	}
-	data, err := r.codec.Marshal(event)
+	data, err := personal.Marshal(r.codec, event)
 	if err != nil {
 		return EventData{}, &InvalidError{
 			Field: fmt.Sprintf("event %q", r.Name), Value: r.goType.String(), Reason: "cannot be stored",
@@ -173,6 +175,9 @@ func (c *Catalog) find(e *RecordedEvent) (*registration, Codec, error) {
 		return r, nil, nil
 	}
 	if err := r.Chain.CheckVersion(e.SchemaVersion); err != nil {
+		return nil, nil, decodeError(e, err)
+	}
+	if err := personal.CheckOwner(e.Data, e.ID); err != nil {
 		return nil, nil, decodeError(e, err)
 	}
 	if e.ContentType == r.codec.ContentType() {

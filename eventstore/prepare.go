@@ -7,6 +7,8 @@ import (
 	"strconv"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/personal"
 )
 
 const (
@@ -49,6 +51,9 @@ func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool
 		for k, e := range w.Events {
 			size += len(e.Data)
 			events[k], err = completeEvent(e, shared)
+			if err == nil && personal.IsMarked(e.Data) {
+				err = checkPersonal(ctx, w, e)
+			}
 			if _, twice := ids[e.ID]; twice && err == nil {
 				err = &InvalidError{
 					Field: "ID", Value: e.ID.String(), Reason: "is given to two events of one append", Remedy: "give each event an id of its own",
@@ -77,6 +82,20 @@ func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool
 		}
 	}
 	return prepared, total > 0 && len(ids) == total, nil
+}
+
+// checkPersonal refuses an event whose personal values could never be erased.
+func checkPersonal(ctx context.Context, w Write, e EventData) error {
+	fault := &InvalidError{Field: "event", Value: e.Type}
+	switch {
+	case !personal.Accepts(ctx):
+		fault.Reason, fault.Remedy = "has personal fields, which this store cannot encrypt", "use the PostgreSQL store"
+	case personal.HasValue(e.Data, w.Stream.ID), personal.HasValue(e.Data, w.PartitionKey):
+		fault.Reason, fault.Remedy = "has a personal value that is also its stream ID or key, which cannot be erased", "use an opaque ID"
+	default:
+		return nil
+	}
+	return fault
 }
 
 func checkWrite(w Write) error {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 )
 
 // Append stores the events of all writes, or none; see [eventstore.Appender].
@@ -32,7 +33,7 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventst
 
 // prepare is [eventstore.Prepare] with payloads that nobody else can change.
 func prepare(ctx context.Context, writes []eventstore.Write) (prepared []eventstore.Write, ownIDs bool, err error) {
-	prepared, ownIDs, err = eventstore.Prepare(ctx, writes)
+	prepared, ownIDs, err = eventstore.Prepare(personal.Accepting(ctx), writes)
 	for _, w := range prepared {
 		for i := range w.Events {
 			w.Events[i].Data = bytes.Clone(w.Events[i].Data)

@@ -30,7 +30,7 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventst
 	}
 	start := time.Now()
 	var result eventstore.AppendResult
-	p, err := s.plan(ctx, writes)
+	p, err := s.plan(ctx, s.pool, writes)
 	if err == nil && len(p.writes) > 0 {
 		if err = s.again(ctx, p.positions(), func() error { return s.appendOwn(ctx, p) }); err == nil {
 			result = p.result(s.epoch)

@@ -163,7 +163,7 @@ func (l *lockedStreams) appendOnce(ctx context.Context, claim eventstore.Claim, 
 		return eventstore.Outcome{}, err
 	}
 	s := l.tx.store
-	p, err := s.planOnce(ctx, claim, outcome, writes)
+	p, err := s.planOnce(ctx, l.tx.tx, claim, outcome, writes)
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}

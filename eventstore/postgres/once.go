@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/keydetail"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/replay"
 )
@@ -53,7 +54,7 @@ func (s *Store) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 }
 
 func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (eventstore.Outcome, error) {
-	p, err := s.planOnce(ctx, claim, outcome, writes)
+	p, err := s.planOnce(ctx, s.pool, claim, outcome, writes)
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}
@@ -78,11 +79,11 @@ func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 	return p.ended(s.epoch), nil
 }
 
-func (s *Store) planOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (*plan, error) {
+func (s *Store) planOnce(ctx context.Context, q pgsql.DB, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (*plan, error) {
 	if err := eventstore.ValidateOnce(claim, outcome, writes); err != nil {
 		return nil, err
 	}
-	p, err := s.plan(ctx, writes)
+	p, err := s.plan(ctx, q, writes)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +93,7 @@ func (s *Store) planOnce(ctx context.Context, claim eventstore.Claim, outcome ev
 			Field: "key", Value: claim.Key, Reason: "is locked by the caller itself", Remedy: "append through what WithStreamsLocked gives",
 		}
 	}
-	return p, nil
+	return p, s.seal(ctx, q, personal.Payload{Data: &p.once.outcome.Result, Derived: true})
 }
 
 // queueKey waits for the key. It comes before the locks of streams, whose order among each other is the same everywhere.

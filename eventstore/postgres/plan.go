@@ -11,6 +11,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
+	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // The driver counts microseconds in 64 bits and would wrap around beyond, without an error.
@@ -46,8 +48,8 @@ type outcome struct {
 	storedAfter  eventstore.Version // the version that the write followed, if it is stored whole
 }
 
-func (s *Store) plan(ctx context.Context, writes []eventstore.Write) (*plan, error) {
-	prepared, ownIDs, err := eventstore.Prepare(ctx, writes)
+func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write) (*plan, error) {
+	prepared, ownIDs, err := eventstore.Prepare(personal.Accepting(ctx), writes)
 	if err != nil {
 		return nil, err
 	}
@@ -56,6 +58,9 @@ func (s *Store) plan(ctx context.Context, writes []eventstore.Write) (*plan, err
 		return nil, &eventstore.InvalidError{
 			Field: "Config.Clock", Value: p.at.String(), Reason: "lies outside what timestamptz can hold", Remedy: "mend the clock",
 		}
+	}
+	if err := s.sealEvents(ctx, q, prepared); err != nil {
+		return nil, err
 	}
 	p.rows.Reserve(p.events)
 	for i, w := range prepared {
@@ -71,6 +76,9 @@ func (s *Store) plan(ctx context.Context, writes []eventstore.Write) (*plan, err
 		if err := p.rows.Add(w, s.cfg.Routes); err != nil {
 			return nil, err
 		}
+	}
+	if err := s.seal(ctx, q, p.rows.MappedEnvelopes()...); err != nil {
+		return nil, err
 	}
 	return p, p.rows.CheckSize()
 }

@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -42,7 +42,10 @@ func (s *Store) explain(ctx context.Context, q pgsql.DB, p *plan, cause error) (
 				return eventstore.AppendResult{}, fmt.Errorf("postgres: append: look behind a conflict: %w", err)
 			case stored.ID != w.Events[k].ID:
 				return eventstore.AppendResult{}, cause
-			case !sameContent(stored.EventData, w.Events[k]):
+			}
+			if same, err := sameContent(stored.EventData, w.Events[k]); err != nil {
+				return eventstore.AppendResult{}, fmt.Errorf("postgres: append: look behind a conflict: %w", err)
+			} else if !same {
 				return eventstore.AppendResult{}, fmt.Errorf("%w: stream %q version %d", eventstore.ErrReusedID, w.Stream, stored.Version)
 			}
 			o.version, o.last, o.partition = stored.Version, stored.Position.Ordinal(), int32(stored.Partition)
@@ -111,6 +114,9 @@ func (p *plan) lookAgain(ctx context.Context, q pgsql.DB) error {
 const streamHeadSQL = `SELECT version, closed FROM {schema}.streams WHERE stream_id = $1`
 
 // sameContent compares what the caller decides. Metadata of the context (a trace, for example) may differ in a repeat.
-func sameContent(a, b eventstore.EventData) bool {
-	return a.Type == b.Type && a.SchemaVersion == b.SchemaVersion && a.ContentType == b.ContentType && a.Flags == b.Flags && bytes.Equal(a.Data, b.Data)
+func sameContent(a, b eventstore.EventData) (bool, error) {
+	if a.Type != b.Type || a.SchemaVersion != b.SchemaVersion || a.ContentType != b.ContentType || a.Flags != b.Flags {
+		return false, nil
+	}
+	return personal.Equal(a.Data, b.Data)
 }

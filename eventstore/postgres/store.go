@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
+	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/logtail"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
@@ -86,6 +87,7 @@ type Store struct {
 	epoch       uuid.UUID
 	secret      []byte // under which requests are hashed
 	keys        heldKeys
+	keyring     keyring.Finder
 	turns       turns
 	idleLimit   time.Duration
 	locking     chan struct{} // one element for each call of WithStreamsLocked that goes on

@@ -54,7 +54,7 @@ func (t *TxStore) append(ctx context.Context, writes []eventstore.Write) (*plan,
 	if err := t.broken(); err != nil {
 		return nil, eventstore.AppendResult{}, err
 	}
-	p, err := t.store.plan(ctx, writes)
+	p, err := t.store.plan(ctx, t.tx, writes)
 	if err != nil || len(p.writes) == 0 {
 		return p, eventstore.AppendResult{}, err
 	}

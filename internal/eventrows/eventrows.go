@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 )
 
 // Collect reads and closes rows of [Columns]. It also returns the size of their payloads and headers.
@@ -48,6 +49,7 @@ func (d *Decoder) Event(rows pgx.Rows, before ...any) (eventstore.RecordedEvent,
 	if err != nil {
 		return e, err
 	}
+	personal.Expect(e.Data)
 	d.Bytes += len(e.Data) + len(d.headers)
 	text := string(d.streamText)
 	category, id, _ := strings.Cut(text, "-")

@@ -57,15 +57,12 @@ func (f *Finder) Find(ctx context.Context, db pgsql.DB, schema string) (personal
 	return keys, err
 }
 
-// Seal encrypts the marked ones among payloads, and checks that the sealed ones stay with their owners. It does no I/O
-// unless one is marked.
+// Seal encrypts the payloads that are marked, or sealed for another owner. It does no I/O if there are none.
 func (f *Finder) Seal(ctx context.Context, db pgsql.DB, schema string, payloads ...personal.Payload) error {
 	var marked []personal.Payload
 	for _, p := range payloads {
-		if personal.IsMarked(*p.Data) {
+		if personal.IsMarked(*p.Data) || personal.CheckOwner(*p.Data, p.Owner) != nil {
 			marked = append(marked, p)
-		} else if err := personal.CheckOwner(*p.Data, p.Owner); err != nil {
-			return err
 		}
 	}
 	if len(marked) == 0 {

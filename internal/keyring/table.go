@@ -55,16 +55,15 @@ func (t Table) SetRoot(ctx context.Context, id uuid.UUID, old, root []byte) (boo
 // Keys are subjects' keys as of one snapshot.
 type Keys struct {
 	Root     []byte // wraps the keys
-	Erasures uint64
 	Subjects []string
 	Wrapped  [][]byte // parallel to Subjects; nil if forgotten
 }
 
 func (t Table) keys(ctx context.Context, selection string, args ...any) (k Keys, err error) {
 	err = t.row(ctx, `
-SELECT r.root, r.erasures, k.* FROM {schema}.keyring r,
+SELECT r.root, k.* FROM {schema}.keyring r,
        (SELECT array_agg(subject ORDER BY subject), array_agg(wrapped ORDER BY subject) FROM (`+selection+`) s) k LIMIT 1`,
-		args...).Scan(&k.Root, &k.Erasures, &k.Subjects, &k.Wrapped)
+		args...).Scan(&k.Root, &k.Subjects, &k.Wrapped)
 	return k, err
 }
 

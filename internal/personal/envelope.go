@@ -215,7 +215,7 @@ func CheckOwner(data []byte, owner uuid.UUID) error {
 		return nil
 	}
 	if sealedFor := uuid.UUID(data[ownerAt:subjectsAt]); sealedFor != owner {
-		return fmt.Errorf("%w: it was encrypted for ID %s, not %s: to copy a payload, decode and encode it again", ErrTampered, sealedFor, owner)
+		return fmt.Errorf("%w: it was encrypted for ID %s, not %s", ErrTampered, sealedFor, owner)
 	}
 	return nil
 }

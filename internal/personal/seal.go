@@ -20,7 +20,17 @@ type Payload struct {
 	Derived bool
 }
 
-// Seal encrypts marked payloads.
+type sealingKey struct{}
+
+// Accepting marks the context of a store that seals marked payloads, or holds them only in memory.
+func Accepting(ctx context.Context) context.Context {
+	return context.WithValue(ctx, sealingKey{}, true)
+}
+
+// Accepts reports whether ctx comes from [Accepting].
+func Accepts(ctx context.Context) bool { return ctx.Value(sealingKey{}) != nil }
+
+// Seal encrypts envelopes. A sealed one is encrypted again for its new owner.
 func (k Keys) Seal(ctx context.Context, payloads []Payload) error {
 	var subjects []string
 	for _, p := range payloads {
@@ -45,18 +55,23 @@ func (k Keys) Seal(ctx context.Context, payloads []Payload) error {
 
 func (k Keys) seal(p Payload, keys map[string]Key) (err error) {
 	var e envelope
-	if !e.parse(*p.Data) || e.sealed() {
+	if !e.parse(*p.Data) {
 		return errMalformed
 	}
 	data := slices.Concat([]byte(magic), []byte{kindSealed}, k.id[:], p.Owner[:], e.header[subjectsAt:])
 	for range e.count {
 		subject, secret := e.next()
+		if e.sealed() {
+			if secret, err = e.decrypt(subject, secret); err != nil {
+				return err
+			}
+		}
 		var ciphertext []byte
 		if key := keys[string(subject)]; key != nil {
 			if ciphertext, err = key.Encrypt(secret, data[:len(e.header)]); err != nil {
 				return fmt.Errorf("privacy: encrypt: %w", err)
 			}
-		} else if blank := bytes.HasPrefix(secret, []byte{1}); !blank && !p.Derived {
+		} else if blank := len(secret) == 0 || secret[0] == 1; !blank && !p.Derived {
 			return fmt.Errorf("%w: %q takes no new personal values: give a returning person a new subject", ErrForgotten, subject)
 		}
 		data = appendChunk(data, ciphertext)
@@ -71,16 +86,6 @@ func Reveal(data []byte) (plain []byte, forgotten []string, err error) {
 	if !IsEnvelope(data) {
 		return data, nil, nil
 	}
-	return AppendRevealed(nil, data)
-}
-
-// AppendRevealed is [Reveal] for an envelope and a buffer of the caller's.
-func AppendRevealed(buffer, data []byte) (plain []byte, forgotten []string, err error) {
-	return reveal(buffer, data, nil)
-}
-
-// reveal also leaves the values of the subjects in skip erased.
-func reveal(buffer, data []byte, skip []string) (plain []byte, forgotten []string, err error) {
 	var e envelope
 	if !e.parse(data) {
 		return nil, nil, errMalformed
@@ -88,9 +93,7 @@ func reveal(buffer, data []byte, skip []string) (plain []byte, forgotten []strin
 	values := make([]reader, 0, 2)
 	for range e.count {
 		subject, secret := e.next()
-		if len(skip) > 0 && slices.Contains(skip, string(subject)) {
-			secret = nil
-		} else if e.sealed() {
+		if e.sealed() {
 			if secret, err = e.decrypt(subject, secret); err != nil {
 				return nil, nil, err
 			}
@@ -101,7 +104,7 @@ func reveal(buffer, data []byte, skip []string) (plain []byte, forgotten []strin
 			values = append(values, reader{rest: secret[1:]})
 		}
 	}
-	plain, err = e.splice(buffer, values)
+	plain, err = e.splice(make([]byte, 0, len(data)-subjectsAt), values)
 	return plain, forgotten, err
 }
 
@@ -118,11 +121,14 @@ func (e *envelope) decrypt(subject, ciphertext []byte) ([]byte, error) {
 	return secret, nil
 }
 
-// Equal reports whether two payloads have the same content. Values that are erased in stored are not compared.
+// Equal reports whether two payloads have the same content.
 func Equal(stored, other []byte) (bool, error) {
-	stored, forgotten, err := Reveal(stored)
-	if err == nil && IsEnvelope(other) {
-		other, _, err = reveal(nil, other, forgotten)
+	if bytes.Equal(stored, other) {
+		return true, nil
+	}
+	stored, _, err := Reveal(stored)
+	if err == nil {
+		other, _, err = Reveal(other)
 	}
 	return err == nil && bytes.Equal(stored, other), err
 }

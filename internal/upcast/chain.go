@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+
+	"github.com/daybook-go/daybook/internal/personal"
 )
 
 // ErrNewerVersion is eventstore.ErrNewerVersion.
@@ -60,7 +62,7 @@ func NewChainWith(read Reader, goType reflect.Type, codec Codec, steps []Step, o
 	}
 	v := version{goType: goType, read: read}
 	c.versions = []version{v}
-	var faults []error
+	faults := []error{personal.Check(codec, goType)}
 	for _, group := range slices.Backward(byVersion) {
 		var fieldSteps []Step
 		for _, s := range group {

@@ -25,9 +25,10 @@ func NewJSON(invalid Invalid) *JSON { return &JSON{planner{dialect: dialectJSON,
 
 // planner makes and keeps the plans of one codec.
 type planner struct {
-	dialect dialect
-	invalid Invalid
-	plans   sync.Map // reflect.Type -> *planned
+	dialect  dialect
+	invalid  Invalid
+	plans    sync.Map // reflect.Type -> *planned
+	personal sync.Map // *plan -> *personalPlan
 }
 
 type planned struct {

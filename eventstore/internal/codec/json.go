@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 	"unicode/utf8"
+
+	"github.com/daybook-go/daybook/internal/personal"
 )
 
 // JSON is encoding/json between two walks: one before writing refuses what JSON would alter, one after reading
@@ -137,6 +139,10 @@ func checkJSONInside(p *plan, v reflect.Value, depth int) error {
 
 // Unmarshal implements eventstore.Codec.
 func (c *JSON) Unmarshal(data []byte, v any) error {
+	if personal.IsEnvelope(data) {
+		_, err := c.unmarshalEnvelope(c, data, v, nil, false)
+		return err
+	}
 	value, p, err := c.target(v)
 	if err != nil {
 		return err

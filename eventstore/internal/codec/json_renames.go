@@ -7,11 +7,15 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // UnmarshalFields implements upcast.FieldCodec. It replaces only names, so values keep their exact text.
 func (c *JSON) UnmarshalFields(data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error) {
+	if personal.IsEnvelope(data) {
+		return c.unmarshalEnvelope(c, data, v, renames, report)
+	}
 	_, p, err := c.target(v)
 	if err != nil {
 		return nil, err

@@ -4,11 +4,15 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // UnmarshalFields implements upcast.FieldCodec. Only a payload with unknown fields pays for the report, by a second pass.
 func (c *Msgpack) UnmarshalFields(data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error) {
+	if personal.IsEnvelope(data) {
+		return c.unmarshalEnvelope(c, data, v, renames, report)
+	}
 	r := msgpackReader{data: data, renames: renames}
 	if err := c.read(&r, v); err != nil || !report || !r.unknown {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 )
 
 // runs are sequences of adjacent events that a topic receives unchanged. Each becomes one outbox row.
@@ -45,6 +46,16 @@ func (r *Rows) route(routes []eventstore.Route, id eventstore.StreamID, stream s
 		}
 	}
 	return nil
+}
+
+// MappedEnvelopes returns the mapped messages with personal values, for the store to encrypt.
+func (r *Rows) MappedEnvelopes() (payloads []personal.Payload) {
+	for i, data := range r.mapped.data {
+		if personal.IsEnvelope(data) {
+			payloads = append(payloads, personal.Payload{Data: &r.mapped.data[i], Owner: r.mapped.ids[i].Bytes, Derived: true})
+		}
+	}
+	return payloads
 }
 
 // CheckSize rejects an append whose mapped messages are too large.

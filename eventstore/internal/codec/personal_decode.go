@@ -1,0 +1,60 @@
+package codec
+
+import (
+	"reflect"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/upcast"
+)
+
+// unmarshalEnvelope is UnmarshalFields for a payload with personal values.
+func (p *planner) unmarshalEnvelope(c coder, data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error) {
+	plain, forgotten, err := personal.Reveal(data)
+	if err != nil {
+		return nil, err
+	}
+	if personal.IsEnvelope(plain) {
+		return nil, personal.ErrTampered
+	}
+	dropped, err := c.UnmarshalFields(plain, v, renames, report)
+	if err != nil || len(forgotten) == 0 {
+		return dropped, err
+	}
+	value, root, err := p.source(v)
+	if err == nil {
+		p.personalPlanOf(c, root).flagErased(root, value, reflect.Value{}, forgotten)
+	}
+	return dropped, err
+}
+
+// flagErased sets the fields tagged "erased" whose subject is among forgotten.
+func (pp *personalPlan) flagErased(p *plan, v, inherited reflect.Value, forgotten []string) {
+	switch p.shape {
+	case shapePointer:
+		if !v.IsNil() {
+			pp.flagErased(p.elem, v.Elem(), inherited, forgotten)
+		}
+	case shapeSlice, shapeArray:
+		for i := range v.Len() {
+			pp.flagErased(p.elem, v.Index(i), inherited, forgotten)
+		}
+	case shapeMap:
+		elem := reflect.New(p.elem.typ).Elem()
+		for key, value := range v.Seq2() {
+			elem.Set(value)
+			pp.flagErased(p.elem, elem, inherited, forgotten)
+			v.SetMapIndex(key, elem)
+		}
+	case shapeStruct:
+		s := pp.structs[p]
+		for i := 0; s != nil && i < len(p.fields); i++ {
+			field, subject := v.FieldByIndex(p.fields[i].index), s.subjectOf(i, v, inherited)
+			if s.fields[i].Role != personal.RoleErased {
+				pp.flagErased(p.fields[i].plan, field, subject, forgotten)
+			} else if field.Kind() == reflect.Bool && slices.Contains(forgotten, subjectText(subject)) {
+				field.SetBool(true)
+			}
+		}
+	}
+}

@@ -1,0 +1,195 @@
+package codec
+
+import (
+	"bytes"
+	"encoding"
+	"encoding/json"
+	"reflect"
+	"strconv"
+
+	"github.com/daybook-go/daybook/internal/personal"
+)
+
+// LocatePersonal implements personal.Locator.
+func (c *Msgpack) LocatePersonal(v any, data []byte) ([]personal.Value, error) {
+	return c.locate(c, v, data)
+}
+
+// LocatePersonal implements personal.Locator.
+func (c *JSON) LocatePersonal(v any, data []byte) ([]personal.Value, error) {
+	return c.locate(c, v, data)
+}
+
+func (p *planner) locate(c coder, v any, data []byte) ([]personal.Value, error) {
+	value, root, err := p.source(v)
+	if err != nil {
+		return nil, err
+	}
+	l := locator{personalPlan: p.personalPlanOf(c, root), data: data}
+	err = l.walk(root, value, member{end: len(data)}, reflect.Value{})
+	return l.values, err
+}
+
+// locator walks a value together with its bytes.
+type locator struct {
+	*personalPlan
+	data   []byte
+	values []personal.Value
+}
+
+// member is the place of a struct field, map value or element in the bytes.
+type member struct {
+	name       string // of a struct field
+	start, end int
+}
+
+func (l *locator) walk(p *plan, v reflect.Value, at member, subject reflect.Value) error {
+	if !personal.Has(p.typ) || bytes.Equal(l.data[at.start:at.end], l.null()) {
+		return nil
+	}
+	if p.shape == shapePointer {
+		return l.walk(p.elem, v.Elem(), at, subject)
+	}
+	split := msgpackMembers
+	if l.json {
+		split = jsonMembers
+	}
+	members, err := split(l.data[:at.end], at.start, p.shape)
+	for i := 0; i < len(members) && err == nil; i++ {
+		switch m := members[i]; p.shape {
+		case shapeStruct:
+			err = l.field(p, v, m, subject)
+		case shapeMap: // the bytes have an order of their own
+			elem := reflect.New(p.elem.typ)
+			if err = l.codec.Unmarshal(l.data[m.start:m.end], elem.Interface()); err == nil {
+				err = l.walk(p.elem, elem.Elem(), m, subject)
+			}
+		default:
+			err = l.walk(p.elem, v.Index(i), m, subject)
+		}
+	}
+	return err
+}
+
+func (l *locator) field(p *plan, owner reflect.Value, m member, inherited reflect.Value) error {
+	i, s := p.byName[m.name], l.structs[p]
+	f, subject := p.fields[i], s.subjectOf(i, owner, inherited)
+	v := owner.FieldByIndex(f.index)
+	if s.fields[i].Role != personal.RolePersonal {
+		if err := l.walk(f.plan, v, m, subject); err != nil {
+			return at("."+f.goName, err)
+		}
+		return nil
+	}
+	value := personal.Value{Start: m.start, End: m.end, Subject: subjectText(subject), Erased: s.fields[i].erased}
+	value.Blank = isBlank(f.plan, v) || bytes.Equal(l.data[m.start:m.end], value.Erased)
+	if value.Subject == "" && value.Blank {
+		return nil
+	}
+	if err := personal.CheckSubject(value.Subject); err != nil {
+		return &fieldError{path: "." + f.goName, reason: "is personal, but its subject is zero or invalid", err: err, remedy: "set the subject field"}
+	}
+	l.values = append(l.values, value)
+	return nil
+}
+
+// subjectOf returns the subject of field i of owner.
+func (s *personalStruct) subjectOf(i int, owner, inherited reflect.Value) reflect.Value {
+	for _, index := range [...][]int{s.fields[i].subject, s.subject} {
+		if index != nil {
+			return owner.FieldByIndex(index)
+		}
+	}
+	return inherited
+}
+
+// subjectText returns a subject as Forget takes it, or "" if it is zero or has no text.
+func subjectText(v reflect.Value) string {
+	if v = reflect.Indirect(v); !v.IsValid() || v.IsZero() {
+		return ""
+	}
+	switch m, marshals := reflect.TypeAssert[encoding.TextMarshaler](v); {
+	case marshals:
+		if text, err := m.MarshalText(); err == nil {
+			return string(text)
+		}
+		return ""
+	case v.CanInt():
+		return strconv.FormatInt(v.Int(), 10)
+	case v.CanUint():
+		return strconv.FormatUint(v.Uint(), 10)
+	}
+	return v.String()
+}
+
+// isBlank reports whether v consists only of zero and erased values.
+func isBlank(p *plan, v reflect.Value) bool {
+	switch p.shape {
+	case shapeString:
+		return v.Len() == 0 || v.String() == personal.Erased
+	case shapePointer:
+		return v.IsNil() || isBlank(p.elem, v.Elem())
+	case shapeMap, shapeBytes:
+		return v.Len() == 0
+	case shapeSlice, shapeArray:
+		for i := range v.Len() {
+			if !isBlank(p.elem, v.Index(i)) {
+				return false
+			}
+		}
+		return true
+	case shapeStruct:
+		for _, f := range p.fields {
+			if !isBlank(f.plan, v.FieldByIndex(f.index)) {
+				return false
+			}
+		}
+		return true
+	}
+	return v.IsZero()
+}
+
+// msgpackMembers splits the container at data[start:].
+func msgpackMembers(data []byte, start int, container shape) ([]member, error) {
+	r := msgpackReader{data: data, pos: start}
+	fix, code16 := byte(0x90), byte(codeArray16)
+	if container == shapeStruct || container == shapeMap {
+		fix, code16 = 0x80, codeMap16
+	}
+	n, err := r.length(data[start], fix, code16, 1)
+	members := make([]member, n)
+	for i := 0; i < n && err == nil; i++ {
+		var name []byte
+		switch container {
+		case shapeStruct:
+			name, err = r.text()
+		case shapeMap:
+			err = r.skip(0)
+		}
+		if start := r.pos; err == nil {
+			err = r.skip(0)
+			members[i] = member{string(name), start, r.pos}
+		}
+	}
+	return members, err
+}
+
+// jsonMembers splits the container at data[start:].
+func jsonMembers(data []byte, start int, _ shape) (members []member, err error) {
+	d := json.NewDecoder(bytes.NewReader(data[start:]))
+	open, err := d.Token()
+	for err == nil && d.More() {
+		var key json.Token
+		if open == json.Delim('{') {
+			if key, err = d.Token(); err != nil {
+				break
+			}
+		}
+		var value json.RawMessage
+		err = d.Decode(&value)
+		name, _ := key.(string)
+		end := start + int(d.InputOffset())
+		members = append(members, member{name, end - len(value), end})
+	}
+	return members, err
+}

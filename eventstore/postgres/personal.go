@@ -1,0 +1,30 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+// sealEvents encrypts the personal values of prepared writes in place.
+func (s *Store) sealEvents(ctx context.Context, q pgsql.DB, writes []eventstore.Write) error {
+	var payloads []personal.Payload
+	for _, w := range writes {
+		for i := range w.Events {
+			if e := &w.Events[i]; personal.IsEnvelope(e.Data) {
+				payloads = append(payloads, personal.Payload{Data: &e.Data, Owner: e.ID})
+			}
+		}
+	}
+	return s.seal(ctx, q, payloads...)
+}
+
+func (s *Store) seal(ctx context.Context, q pgsql.DB, payloads ...personal.Payload) error {
+	if err := s.keyring.Seal(ctx, q, s.cfg.Schema, payloads...); err != nil {
+		return fmt.Errorf("postgres: append: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,46 @@
+// Package privacy encrypts personal fields with a key per person, so that destroying the key erases them from an
+// immutable log. This is known as crypto-shredding. Package erasure forgets a person.
+//
+// Tag the fields of events, saga states and queued commands:
+//
+//	type Registered struct {
+//		Customer string    `privacy:"subject"`
+//		Email    string    `privacy:"personal"`
+//		Born     time.Time `privacy:"personal"`
+//		Erased   bool      `privacy:"erased"`
+//	}
+//
+// Then set daybook.Config.Privacy, or call [Open] in an application without an App. The in-memory store and the test
+// kits need no keys. Other stores refuse personal values that they cannot encrypt.
+//
+// # Tags
+//
+//	subject                 identifies the person for this struct and the structs inside it that have no subject
+//	personal                is encrypted as a whole; any type that the codec stores
+//	personal,subject=Field  belongs to the person in another field of the same struct
+//	erased                  an optional bool that decoding sets once the subject is forgotten; also takes subject=Field
+//	public                  is not personal, although it looks like a copy of a personal field
+//
+// A subject is a string, an integer or a value with MarshalText, and must not be zero. It is never encrypted or erased,
+// so use an opaque ID that is unique in the whole store. Stream IDs, keys and metadata are not encrypted either.
+//
+// After an erasure, personal strings decode as [Erased] and other values as zero. Structs and pointers hold erased
+// values, and slices and maps are nil.
+package privacy
+
+import "github.com/daybook-go/daybook/internal/personal"
+
+// Erased is the value of a personal string whose subject was forgotten. A user can type the same text; a field tagged
+// privacy:"erased" is unambiguous.
+const Erased = personal.Erased
+
+var (
+	// ErrUnavailable means that the key table or the KMS failed. Workers wait until the keys are back.
+	ErrUnavailable = personal.ErrUnavailable
+	// ErrNoKeys means that the process has not opened the store's keys. It also matches [ErrUnavailable].
+	ErrNoKeys = personal.ErrNoKeys
+	// ErrTampered means that an encrypted payload or its key was changed, removed, or copied from another row.
+	ErrTampered = personal.ErrTampered
+	// ErrForgotten means that a write has personal values of a forgotten subject. Zero and erased values are accepted.
+	ErrForgotten = personal.ErrForgotten
+)

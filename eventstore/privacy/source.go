@@ -1,0 +1,207 @@
+package privacy
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tink-crypto/tink-go/v2/aead"
+	"github.com/tink-crypto/tink-go/v2/aead/aesgcm"
+	"github.com/tink-crypto/tink-go/v2/keyset"
+
+	"github.com/daybook-go/daybook/internal/keyring"
+	"github.com/daybook-go/daybook/internal/personal"
+)
+
+// keyTimeout limits the wait for one batch of keys. Decoding has no context that could end it.
+const keyTimeout = 10 * time.Second
+
+// source implements personal.Source.
+type source struct {
+	*cache
+	roots    *roots
+	renewing chan struct{} // a lock that a context can give up on
+	lifetime context.Context
+	cancel   func()
+}
+
+func newSource(r *roots, cacheSize int) *source {
+	s := &source{cache: newCache(cacheSize), roots: r, renewing: make(chan struct{}, 1)}
+	s.lifetime, s.cancel = context.WithCancel(context.Background())
+	return s
+}
+
+func (s *source) close() {
+	s.cancel()
+	s.renew(time.Time{}, keyring.Changes{})
+}
+
+// lease checks for erasures if the last check is too old.
+func (s *source) lease(ctx context.Context) (version, error) {
+	if v, leased := s.state(); leased {
+		return v, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
+	defer cancel()
+	select {
+	case s.renewing <- struct{}{}:
+		defer func() { <-s.renewing }()
+	case <-ctx.Done():
+		return version{}, ctx.Err()
+	}
+	for {
+		v, leased := s.state()
+		if leased {
+			return v, nil
+		}
+		began := time.Now()
+		changes, err := s.roots.table.ChangesSince(ctx, v.erasures, batchSize)
+		if err != nil {
+			return version{}, err
+		}
+		s.renew(began, changes)
+	}
+}
+
+func (s *source) Erasures(ctx context.Context) (uint64, error) {
+	v, err := s.lease(ctx)
+	return v.erasures, unavailable(ctx, err)
+}
+
+func (s *source) ReadKey(subject []byte) (personal.Key, error) {
+	if key, ok := s.get(subject); ok {
+		return key, nil
+	}
+	key, err := s.readKey(string(subject))
+	return key, unavailable(context.Background(), err)
+}
+
+func (s *source) readKey(subject string) (personal.Key, error) {
+	if err := personal.CheckSubject(subject); err != nil {
+		return nil, fmt.Errorf("%w: %v", ErrTampered, err)
+	}
+	ctx, cancel := context.WithTimeout(s.lifetime, keyTimeout)
+	defer cancel()
+	for {
+		v, err := s.lease(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if key, ok := s.get([]byte(subject)); ok {
+			return key, nil
+		}
+		loaded, err := s.load(ctx, s.batchOf(subject))
+		if err != nil {
+			return nil, err
+		}
+		key, found := loaded.keys[subject]
+		if err := loaded.damaged[subject]; err != nil {
+			return nil, err
+		} else if !found {
+			return nil, fmt.Errorf("%w: subject %q has no key and was not forgotten: restore the key, or forget the subject", ErrTampered, subject)
+		}
+		if _, leased := s.state(); s.add(v, loaded.keys) && leased {
+			return key, nil
+		}
+	}
+}
+
+// WriteKeys bypasses the cache. A cached key may have been lost in a failover, and values written under it would be too.
+func (s *source) WriteKeys(ctx context.Context, subjects []string) (map[string]personal.Key, error) {
+	keys := make(map[string]personal.Key, len(subjects))
+	for batch := range slices.Chunk(subjects, batchSize) {
+		if err := s.ensure(ctx, batch, keys); err != nil {
+			return nil, unavailable(ctx, err)
+		}
+	}
+	return keys, nil
+}
+
+// ensure adds the keys of subjects to keys. New keys are read back, because another process may have stored its own.
+func (s *source) ensure(ctx context.Context, subjects []string, keys map[string]personal.Key) error {
+	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
+	defer cancel()
+	for {
+		v, _ := s.state()
+		loaded, err := s.load(ctx, subjects)
+		if err != nil {
+			return err
+		}
+		s.add(v, loaded.keys)
+		maps.Copy(keys, loaded.keys)
+		var missing []string
+		for _, subject := range subjects {
+			if err := loaded.damaged[subject]; err != nil {
+				return err
+			} else if _, found := keys[subject]; !found {
+				missing = append(missing, subject)
+			}
+		}
+		if subjects = missing; len(subjects) == 0 {
+			return nil
+		}
+		if err := s.create(ctx, loaded.root, subjects); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *source) create(ctx context.Context, r *root, subjects []string) error {
+	rows := keyring.Keys{Root: r.wrapped, Subjects: subjects, Wrapped: make([][]byte, len(subjects))}
+	for i, subject := range subjects {
+		key, err := keyset.NewHandle(aead.AES256GCMNoPrefixKeyTemplate())
+		if err != nil {
+			return err
+		}
+		if rows.Wrapped[i], err = r.wrapKey(subject, key); err != nil {
+			return err
+		}
+	}
+	_, err := s.roots.table.Create(ctx, rows)
+	return err
+}
+
+// loadedKeys has an entry in keys or damaged for each subject with a row.
+type loadedKeys struct {
+	root    *root
+	keys    map[string]personal.Key
+	damaged map[string]error
+}
+
+func (s *source) load(ctx context.Context, subjects []string) (loadedKeys, error) {
+	l := loadedKeys{keys: make(map[string]personal.Key, len(subjects)), damaged: map[string]error{}}
+	rows, err := s.roots.table.Load(ctx, subjects)
+	if err != nil {
+		return l, err
+	}
+	if l.root, err = s.roots.unwrap(ctx, rows.Root); err != nil {
+		return l, err
+	}
+	for i, subject := range rows.Subjects {
+		if key, err := l.root.subjectKey(subject, rows.Wrapped[i]); err != nil {
+			l.damaged[subject] = err
+		} else {
+			l.keys[subject] = key
+		}
+	}
+	return l, nil
+}
+
+// subjectKey returns nil for a forgotten subject.
+func (r *root) subjectKey(subject string, wrapped []byte) (personal.Key, error) {
+	if wrapped == nil {
+		return nil, nil
+	}
+	handle, err := r.unwrapKey(subject, wrapped)
+	if err != nil {
+		return nil, err
+	}
+	if primary, err := handle.Primary(); err == nil && handle.Len() == 1 {
+		if key, ok := primary.Key().(*aesgcm.Key); ok {
+			return aesgcm.NewAEAD(key) // skips the search for a key on each decryption
+		}
+	}
+	return aead.New(handle)
+}
