@@ -48,6 +48,7 @@ type definition struct {
 	ref         consumer.Ref
 	inline      bool
 	types       []string // stored names, sorted
+	handled     []string // current names
 	fingerprint string
 	applier     consumer.Applier
 	table       *table // nil for handlers

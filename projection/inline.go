@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/upcast"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -62,6 +63,8 @@ func applyInline(ctx context.Context, tx pgx.Tx, defined []*definition, events [
 		for _, e := range events {
 			if slices.Contains(d.types, e.Type) {
 				r.own = append(r.own, e)
+			} else if err := upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers); err != nil {
+				return inlineError(d, nil, err)
 			}
 		}
 		if len(r.own) > 0 {

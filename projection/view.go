@@ -93,7 +93,7 @@ func (v View[K, S]) define() (*definition, error) {
 		return nil, err
 	}
 	return &definition{
-		ref: v.ConsumerRef(), inline: v.Inline, types: c.names, fingerprint: c.table.fingerprint, applier: c, table: c.table,
+		ref: v.ConsumerRef(), inline: v.Inline, types: c.names, handled: c.handled, fingerprint: c.table.fingerprint, applier: c, table: c.table,
 		segments: v.Segments, manual: v.ManualSwitch, indexes: v.Indexes,
 		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
 		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
