@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -121,7 +122,7 @@ func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref 
 			delay, err = d.foldHistory(ctx, tx, b)
 		}
 		stalled = err != nil && !tx.Conn().IsClosed() && !pgsql.IsTransient(err) && !errors.Is(err, errLacksFold) &&
-			!errors.Is(err, eventstore.ErrNewerVersion)
+			!errors.Is(err, eventstore.ErrNewerVersion) && !errors.Is(err, personal.ErrUnavailable)
 		return err
 	})
 	if stalled && ctx.Err() == nil {

@@ -274,6 +274,9 @@ func (a *application) failed(batch Batch, failed *failedError, o outcome) (n int
 // away is what an event has found away, which everything waits for.
 func (a *application) away(e eventstore.RecordedEvent, failed *failedError) error {
 	a.tellFailure(parking.Failure{Message: e, Kind: eventstore.Environment, Err: failed.err}, 0)
+	if outdated(failed.err) {
+		return fmt.Errorf("consumer: %s at position %s: %w", a.w.spec.Ref, e.Position, failed.err)
+	}
 	return fmt.Errorf("consumer: %s waits for what %q at position %s found away: %w", a.w.spec.Ref, e.Type, e.Position, failed.err)
 }
 

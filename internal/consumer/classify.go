@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/service"
@@ -202,7 +203,7 @@ func (a *application) blame(f *failedError) eventstore.FailureKind {
 
 // kindOf judges a failure that is not the database's.
 func (w *Worker) kindOf(err error) (kind eventstore.FailureKind) {
-	if errors.Is(err, eventstore.ErrNewerVersion) {
+	if errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, personal.ErrUnavailable) {
 		return eventstore.Environment
 	}
 	var decode *eventstore.DecodeError

@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/panics"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -114,8 +115,10 @@ RETURNING id::text, attempt, repair_key`), w.Build.Name, w.Build.Version).Scan(&
 type foldError struct{ error }
 
 func isOutage(err error) bool {
-	_, folding := errors.AsType[foldError](err)
-	return !folding && service.Unavailable(err)
+	if fold, ok := errors.AsType[foldError](err); ok {
+		return errors.Is(fold.error, personal.ErrUnavailable)
+	}
+	return service.Unavailable(err)
 }
 
 func (c *check) run(ctx context.Context) (report Report, err error) {
