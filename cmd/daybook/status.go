@@ -175,6 +175,8 @@ func checkCommand(s *settings) *cobra.Command {
 				if len(defects) > 0 {
 					return fmt.Errorf("check: %d defects (at most %d are shown): something wrote past the store; see docs/operations/runbooks.md", len(defects), most)
 				}
+				printLine(s.errOut, "Checked the order and completeness of the log only. Whether your code can read the payloads was not checked: "+
+					"App.Migrate, App.Run and daybook.CheckShapes do that.")
 				_, err = printLine(s.out, "no defects")
 				return err
 			})
