@@ -61,6 +61,9 @@ type Config struct {
 	Lease time.Duration
 	// Clock replaces the time of events, timers and schedules in tests. Default: real time.
 	Clock func() time.Time
+	// AllowDataLoss names the events, commands and saga states, as the error of [CheckShapes] quotes them, whose
+	// incompatible changes are logged and do not prevent the start. It is for stored data that no upcaster can read.
+	AllowDataLoss []string
 
 	// Middleware wraps every command, outermost first. Validation, retries and idempotency always follow it.
 	Middleware []bus.Middleware

@@ -39,6 +39,8 @@ type runtime struct {
 
 // Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections and
 // sagas. It is idempotent, and safe from several processes at once. The database role must be allowed to create tables.
+//
+// It installs no projection or saga if the code would lose stored data; see [CheckShapes].
 func (a *App) Migrate(ctx context.Context) error { return explainDenied(a.migrate(ctx)) }
 
 func (a *App) migrate(ctx context.Context) error {
@@ -55,7 +57,8 @@ func (a *App) migrate(ctx context.Context) error {
 		return saga.Schema(a.cfg.Schema).Install(ctx, pool, a.wiring.sagas...)
 	}
 	// Check everything before installing anything: a new saga version stops the old one from taking events.
-	errs := []error{installSagas(true)}
+	recordShapes, shapesErr := a.shapes().check(ctx, pool)
+	errs := []error{shapesErr, installSagas(true)}
 	for _, p := range a.wiring.projections() {
 		if changed, ok := errors.AsType[*projection.ShapeError](projection.Check(ctx, pool, p)); ok {
 			errs = append(errs, changed)
@@ -67,7 +70,10 @@ func (a *App) migrate(ctx context.Context) error {
 	if err := projection.Install(ctx, pool, a.wiring.projections()...); err != nil {
 		return err
 	}
-	return installSagas(false)
+	if err := installSagas(false); err != nil {
+		return err
+	}
+	return listMistakes(recordShapes())
 }
 
 // connect checks the wiring and returns a temporary pool whose settings suit the App's connections.
@@ -143,6 +149,9 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		return err
 	}
 	if err := a.warnOfInactiveSagas(ctx, pool); err != nil {
+		return err
+	}
+	if err := a.shapes().admit(ctx, pool); err != nil {
 		return err
 	}
 	r.workers, err = a.newWorkers(sources{

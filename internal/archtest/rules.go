@@ -142,7 +142,7 @@ var rules = []rule{
 	{pkg: "internal/keyring", foreign: [][]string{ids, pgx}},
 	{pkg: "internal/replay"},
 	{pkg: "internal/shape"},
-	{pkg: "internal/shapecheck", may: []string{"eventstore"}, foreign: [][]string{pgx}},
+	{pkg: "internal/shapecheck", may: []string{"internal/stored/live"}, foreign: [][]string{pgx}},
 	{pkg: "internal/roundtrip"},
 	{pkg: "internal/stored", may: []string{"eventstore"}, foreign: [][]string{codecs}},
 	{pkg: "internal/stored/live", may: []string{"eventstore"}, foreign: [][]string{pgx}},

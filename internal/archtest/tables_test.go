@@ -44,7 +44,8 @@ var tableRules = map[string]tableRule{
 	"internal/stored/live":  {reads: "letters operations outbox saga_commands sagas segments"},
 	"internal/timers":       {owns: "timers"},
 	"internal/shapecheck": {
-		owns: "shapes",
+		owns:  "shapes",
+		reads: "events",
 	},
 	"internal/versions": {
 		owns:  "projection_pending projection_versions",

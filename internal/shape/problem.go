@@ -1,11 +1,15 @@
 package shape
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"strings"
 )
+
+// ErrIncompatible matches every [Problem].
+var ErrIncompatible = errors.New("daybook: the code cannot read stored data")
 
 // Change classifies a [Problem].
 type Change int
@@ -78,6 +82,9 @@ func Merge(problems []Problem, more ...Problem) []Problem {
 	}
 	return problems
 }
+
+// Is matches [ErrIncompatible].
+func (Problem) Is(target error) bool { return target == ErrIncompatible }
 
 func (p Problem) Error() string {
 	subject := fmt.Sprintf("%s %q", p.kind, p.Name)

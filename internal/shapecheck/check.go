@@ -1,0 +1,141 @@
+// Package shapecheck compares the code with the stored events, saga state and commands before an application starts.
+// It is the only writer of the table shapes.
+//
+// The first check of a scope reads all its payloads and records their shapes. Later checks compare the record with the
+// code and read a fixed number of payloads. Only an incompatible change reads the payloads that no check has seen, to
+// learn whether the affected fields were ever stored.
+package shapecheck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/shape"
+)
+
+// Checker checks the scopes of one application.
+type Checker struct {
+	DB     pgsql.DB
+	Schema string
+	Logger *slog.Logger
+	Ignore []string // names of types whose problems are only logged
+	// SafeHead returns a position at or below which no event can appear any more.
+	SafeHead func() (int64, error)
+}
+
+// Check returns all problems in one error, and writes nothing. Call accept once the application is certain to start.
+func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() error, err error) {
+	var refusals []error
+	var problems []shape.Problem
+	changed := make([]*record, len(scopes))
+	for i, s := range scopes {
+		if changed[i], problems, err = c.check(ctx, s); err != nil {
+			return nil, fmt.Errorf("check the shapes of %s: %w", s.name, err)
+		}
+		for _, p := range problems {
+			if !slices.ContainsFunc(refusals, func(other error) bool { return other.Error() == p.Error() }) {
+				refusals = append(refusals, p)
+			}
+		}
+	}
+	return func() error { return c.accept(ctx, scopes, changed) }, errors.Join(refusals...)
+}
+
+// accept saves the changed records, and checks a scope again if another process has saved it first.
+func (c Checker) accept(ctx context.Context, scopes []Scope, changed []*record) error {
+	var again []Scope
+	for i, r := range changed {
+		if r == nil {
+			continue
+		}
+		if saved, err := c.save(ctx, scopes[i], r); err != nil {
+			return fmt.Errorf("record the shapes of %s: %w", scopes[i].name, err)
+		} else if !saved {
+			again = append(again, scopes[i])
+		}
+	}
+	if len(again) == 0 {
+		return nil
+	}
+	accept, err := c.Check(ctx, again...)
+	if err != nil {
+		return err
+	}
+	return accept()
+}
+
+// check returns the record to save, if any, and the reasons to refuse the code.
+func (c Checker) check(ctx context.Context, s Scope) (*record, []shape.Problem, error) {
+	r, err := c.load(ctx, s)
+	if err != nil {
+		return nil, nil, err
+	}
+	entries := s.Entries()
+	release := s.fingerprint(entries, c.Ignore)
+	if slices.Contains(r.Accepted, release) {
+		problems, err := c.checkAccepted(ctx, s, r)
+		return nil, problems, err
+	}
+
+	suspected := s.changesTo(r.Declared...)
+	unread := func(e shape.Entry) bool { return s.partial && !hasName(r.Declared, e.Name) }
+	enforced := func(name string) bool { return !slices.Contains(c.Ignore, name) }
+	// The record cannot answer for ignored problems, for values, or for data that a consumer did not read before.
+	fromStart := len(r.Accepted) == 0 || slices.ContainsFunc(r.Ignored, enforced) ||
+		slices.ContainsFunc(entries, unread) || s.partial && len(suspected) > 0 ||
+		slices.ContainsFunc(s.Compare(r.Stored...), func(p shape.Problem) bool { return p.Unsure })
+	if fromStart {
+		r.Position, r.Ignored = 0, nil
+		r.Stored = slices.DeleteFunc(r.Stored, func(e shape.Entry) bool {
+			return !slices.ContainsFunc(s.Compare(e), func(p shape.Problem) bool { return !p.Unsure })
+		})
+	}
+	safe, err := c.SafeHead() // before reading, so that an append in flight is left for a later check
+	if err != nil {
+		return nil, nil, err
+	}
+	survey, end, err := c.survey(ctx, s, r.Position, suspected, fromStart || len(suspected) > 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	problems := s.confirm(r, survey, suspected)
+	r.Accepted = append(r.Accepted, release)
+	r.advance(s, survey, entries, suspected, min(safe, end))
+	for _, p := range problems {
+		if !slices.Contains(r.Ignored, p.Name) {
+			r.Ignored = append(r.Ignored, p.Name)
+		}
+	}
+	return r, c.refuse(problems, func(shape.Problem) bool { return true }), nil
+}
+
+// checkAccepted checks code that has started before. Fields, types and versions that it lacks come from a later
+// release, and must not prevent a restart or a rollback. It is refused only for a field stored under another name.
+func (c Checker) checkAccepted(ctx context.Context, s Scope, r *record) ([]shape.Problem, error) {
+	// State and commands are checked again when they are decoded, and finding them is not free.
+	if s.partial || s.Kind != shape.Event && len(s.changesTo(r.Declared...)) == 0 {
+		return nil, nil
+	}
+	survey, _, err := c.survey(ctx, s, r.Position, nil, false)
+	if err != nil {
+		return nil, err
+	}
+	problems := shape.Merge(s.Compare(r.Stored...), survey.Problems()...)
+	return c.refuse(problems, func(p shape.Problem) bool { return p.Change == shape.Dropped && p.Renamed }), nil
+}
+
+// refuse returns the fatal problems that are not ignored, and logs the others.
+func (c Checker) refuse(problems []shape.Problem, fatal func(shape.Problem) bool) (refused []shape.Problem) {
+	for _, p := range problems {
+		if fatal(p) && !slices.Contains(c.Ignore, p.Name) {
+			refused = append(refused, p)
+		} else {
+			c.Logger.Warn("daybook: this release cannot read all stored data, which is expected only during a deploy or after a rollback", "problem", p.Error())
+		}
+	}
+	return refused
+}

@@ -1,0 +1,185 @@
+package daybook
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"reflect"
+	"slices"
+	"sync"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/shape"
+	"github.com/daybook-go/daybook/internal/shapecheck"
+	"github.com/daybook-go/daybook/internal/stored"
+	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// ErrIncompatibleChange matches the error of [App.Migrate], [App.Run] and [CheckShapes] if the code would lose or
+// misread stored data. The error's text has the declaration that resolves each change.
+var ErrIncompatibleChange = shape.ErrIncompatible
+
+// Shapes lists the parts of an application that read stored data, for [CheckShapes].
+type Shapes struct {
+	// Aggregates holds the catalog of each stream category. It must read every event of the category in full.
+	Aggregates map[string]*eventstore.Catalog
+	// Projections and Sagas may declare their own types for events, with only the fields that they need.
+	Projections []projection.Definition
+	Sagas       []saga.Definition
+	// Bus has the handlers of queued commands.
+	Bus *bus.Bus
+
+	// Schema, Logger and AllowDataLoss are as in [Config].
+	Schema        string
+	Logger        *slog.Logger
+	AllowDataLoss []string
+}
+
+// CheckShapes is the start-up check of [App] for applications without one. Call it after [postgres.Migrate], and before
+// installing or serving anything. It fails with [ErrIncompatibleChange] if a stored event, the state of an unfinished
+// saga or a queued command has a field that was renamed, dropped or retyped without a declaration, or if an aggregate
+// lacks a stored event type or version. Otherwise it records the shapes of the types.
+//
+// The first call reads all stored payloads. Later ones read at most 1,000 events per aggregate, unless they find an
+// undeclared change. Types that have passed before can start again after a later release has added fields, types or
+// versions. The check cannot see a change of meaning, or into types and codecs that do their own marshalling.
+func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
+	if pool == nil {
+		return errors.New("daybook: check shapes: the pool is nil: pass the pool of the store's database")
+	}
+	if len(shapes.Aggregates)+len(shapes.Projections)+len(shapes.Sagas) == 0 && shapes.Bus == nil {
+		return errors.New("daybook: check shapes: nothing to check: set Aggregates, Projections, Sagas or Bus")
+	}
+	shapes.Logger = cmp.Or(shapes.Logger, slog.Default())
+	return explainDenied(shapes.admit(ctx, pool))
+}
+
+func init() {
+	shape.OfApp = func(app any) (sets []shape.Set) {
+		scopes, _ := app.(*App).shapes().scopes() // Migrate and Run report invalid definitions
+		for _, s := range scopes {
+			sets = append(sets, s.Set)
+		}
+		return sets
+	}
+}
+
+func (a *App) shapes() Shapes {
+	s := Shapes{
+		Aggregates: map[string]*eventstore.Catalog{}, Projections: a.wiring.projections(), Sagas: a.wiring.sagas, Bus: a.bus,
+		Schema: a.cfg.Schema, Logger: a.cfg.Logger, AllowDataLoss: a.cfg.AllowDataLoss,
+	}
+	for _, r := range a.wiring.aggregates {
+		s.Aggregates[r.category] = r.events
+	}
+	return s
+}
+
+// admit checks and records the shapes of a process that is about to serve.
+func (s Shapes) admit(ctx context.Context, pool *pgxpool.Pool) error {
+	accept, err := s.check(ctx, pool)
+	if err != nil {
+		return listMistakes(err)
+	}
+	s.reportJSONTags()
+	return listMistakes(accept())
+}
+
+// check writes nothing. Calling accept records the shapes.
+func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool) (accept func() error, err error) {
+	scopes, err := s.scopes()
+	if err != nil {
+		return nil, err
+	}
+	safeHead := sync.OnceValues(func() (int64, error) {
+		// Migrate has no store. These settings work with and without a pooler.
+		store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.Schema, Logger: s.Logger, TransactionPooler: true})
+		if errors.Is(err, eventstore.ErrHistory) { // a restored database can be migrated before its epoch is settled
+			return 0, nil
+		} else if err != nil {
+			return 0, err
+		}
+		defer store.Close()
+		head, err := store.SafeHead(ctx)
+		return head.Ordinal(), err
+	})
+	return shapecheck.Checker{DB: pool, Schema: s.Schema, Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}.Check(ctx, scopes...)
+}
+
+func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
+	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
+		if s.Aggregates[category] == nil || (eventstore.StreamID{Category: category, ID: "1"}).Validate() != nil {
+			return nil, fmt.Errorf("Shapes.Aggregates: entry %q is invalid: use the Category and Catalog of an aggregate type", category)
+		}
+		scopes = append(scopes, shapecheck.Aggregate(category, upcast.Of(s.Aggregates[category])))
+	}
+	aggregates := scopes
+	addConsumer := func(name string, events *eventstore.Catalog) {
+		if scope := shapecheck.Consumer(name, upcast.Of(events), aggregates); len(scope.Types) > 0 {
+			scopes = append(scopes, scope)
+		}
+	}
+	for i, p := range s.Projections {
+		if isNil(p) {
+			return scopes, fmt.Errorf("Shapes.Projections: element %d is nil: pass a View or a Projection", i)
+		}
+		if p.Catalog() != nil {
+			addConsumer("projection "+p.ConsumerRef().Name, p.Catalog())
+		}
+	}
+	for i, d := range s.Sagas {
+		if isNil(d) {
+			return scopes, fmt.Errorf("Shapes.Sagas: element %d is nil: pass a definition", i)
+		}
+		parts, err := d.Parts()
+		if err != nil {
+			return scopes, err
+		}
+		addConsumer("saga events "+d.Name(), parts.Events)
+		if parts.State != nil {
+			scopes = append(scopes, shapecheck.State(d.Name(), parts.Version(), parts.State))
+		}
+	}
+	if s.Bus != nil {
+		scopes = append(scopes, shapecheck.Commands(stored.Commands(s.Bus)))
+	}
+	return scopes, nil
+}
+
+// reportJSONTags logs the json tags that have no effect on the aggregates' events. No data is lost, so the start goes on.
+func (s Shapes) reportJSONTags() {
+	type detector interface {
+		IgnoredJSONTags(reflect.Type) (hidden, renamed []string)
+	}
+	var ignoringNames []string
+	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
+		for _, name := range s.Aggregates[category].Types() {
+			chain := upcast.Of(s.Aggregates[category])[name].Chain
+			codec, ok := chain.Codec().(detector)
+			if !ok {
+				continue
+			}
+			hidden, renamed := codec.IgnoredJSONTags(chain.GoType())
+			if len(hidden) > 0 {
+				s.Logger.Warn(`daybook: fields tagged json:"-" are written to the log: add eventstore.EncodedAs(eventstore.MsgpackJSONTags) `+
+					`to the TypeOf, or name them in a msgpack tag to keep storing them`, "event", name, "fields", hidden)
+			}
+			if len(renamed) > 0 {
+				ignoringNames = append(ignoringNames, name)
+			}
+		}
+	}
+	if len(ignoringNames) > 0 {
+		s.Logger.Info("daybook: these events are stored under their Go field names: to use their json tags, "+
+			"add eventstore.EncodedAs(eventstore.MsgpackJSONTags) to the TypeOf", "events", ignoringNames)
+	}
+}
