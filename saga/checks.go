@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/stored"
 	"github.com/daybook-go/daybook/internal/upcast"
 )
@@ -104,6 +105,9 @@ func checkState[S any](c *checks) {
 	if _, err := eventstore.Msgpack.Marshal(new(*S)); err != nil {
 		c.fault("", "change the field, or keep what it stands for", "the state %s cannot be stored: %v", t, err)
 		return
+	}
+	if err := personal.Check(eventstore.Msgpack, t); err != nil {
+		c.fault("", "correct its privacy tags", "the state %s: %v", t, err)
 	}
 	if path := unstored(t, t.Name(), map[reflect.Type]bool{}); path != "" {
 		c.fault("", "give it a name in the tag, or take it out of the state", "the state would lose field %s, whose tag is `msgpack:\"-\"`", path)

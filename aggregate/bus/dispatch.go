@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/replay"
 	"github.com/daybook-go/daybook/internal/stored"
 )
@@ -155,7 +156,7 @@ func (r *route) write(c *Command) error {
 	if c.Data != nil {
 		return nil
 	}
-	data, err := r.codec.Marshal(c.Payload)
+	data, err := personal.Marshal(r.codec, c.Payload)
 	if err != nil {
 		return fmt.Errorf("encode: %w", err)
 	}

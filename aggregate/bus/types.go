@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/stored"
 	"github.com/daybook-go/daybook/internal/upcast"
@@ -89,6 +90,9 @@ func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
 		refuse("Target takes a %s: pass a function of %s", config.targetType, goType)
 	}
 	if err := checkPayload[C](config.codec); err != nil {
+		refuse("%v", err)
+	}
+	if err := personal.Check(config.codec, goType); err != nil {
 		refuse("%v", err)
 	}
 	chain, err := stored.NewChain(goType, config.codec, config.steps)

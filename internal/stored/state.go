@@ -11,6 +11,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/upcast"
 )
 
@@ -19,7 +20,7 @@ import (
 type Unknown map[string][]byte
 
 // DecodeState is [Decode] for a value that will be rewritten. An unknown field with a value inside a slice or map is an
-// error, because elements have no identity by which to put it back.
+// error, because elements have no identity by which to put it back. So is one in a state with personal fields.
 func DecodeState(chain *upcast.Chain, contentType string, data []byte) (any, Unknown, error) {
 	base, version := ParseContentType(contentType)
 	if want := chain.Codec().ContentType(); base != want {
@@ -28,6 +29,9 @@ func DecodeState(chain *upcast.Chain, contentType string, data []byte) (any, Unk
 	state, dropped, err := Decode(chain, chain.Codec(), version, data)
 	if len(dropped) == 0 {
 		return state, nil, err
+	}
+	if personal.IsEnvelope(data) || personal.Has(chain.GoType()) {
+		data = nil // an unknown field may be personal, so none is copied
 	}
 	unknown := Unknown{}
 	for _, field := range dropped {
@@ -42,7 +46,7 @@ func DecodeState(chain *upcast.Chain, contentType string, data []byte) (any, Unk
 
 // EncodeState reverses [DecodeState].
 func EncodeState(chain *upcast.Chain, state any, unknown Unknown) ([]byte, error) {
-	data, err := chain.Codec().Marshal(state)
+	data, err := personal.Marshal(chain.Codec(), state)
 	if err != nil {
 		return nil, err
 	}

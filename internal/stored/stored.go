@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/upcast"
 )
 
@@ -77,7 +78,7 @@ func Decode(chain *upcast.Chain, codec eventstore.Codec, version int, data []byt
 	}
 	misread := &MisreadError{Field: unknown[0], Version: version}
 	if fields, ok := codec.(upcast.FieldCodec); ok && version == chain.Version() {
-		if misread.Absent = absentField(fields, formatOf(codec), chain.GoType(), data); misread.Absent == "" {
+		if misread.Absent = absentField(fields, formatOf(codec), chain.GoType(), personal.Redacted(data)); misread.Absent == "" {
 			return value, unknown, nil
 		}
 	}

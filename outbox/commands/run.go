@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
 )
@@ -150,11 +151,17 @@ func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settled, don
 	return settled{}, context.Cause(ctx)
 }
 
-// waitOut waits and returns true if err is due to load shedding or a database outage. It also returns true if ctx ends.
-// A handler that cannot reach another service is not waited for.
+// waitOut waits and returns true if err is due to load shedding, unavailable keys or a database outage. It also returns
+// true if ctx ends. A handler that cannot reach another service is not waited for.
 func (d *Dispatcher) waitOut(ctx context.Context, err error) bool {
 	if overloaded, ok := errors.AsType[*admission.OverloadedError](err); ok {
 		backoff.Sleep(ctx, max(overloaded.RetryAfter, backoff.DefaultMin))
+		return true
+	}
+	if errors.Is(err, personal.ErrUnavailable) {
+		d.waits(err)
+		defer d.waits(nil)
+		backoff.Sleep(ctx, time.Second)
 		return true
 	}
 	if errors.Is(err, service.ErrAbandoned) || d.ping(ctx) == nil {

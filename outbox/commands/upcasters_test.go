@@ -3,12 +3,14 @@ package commands
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/personal"
 )
 
 type (
@@ -67,4 +69,20 @@ func TestChangedCommandWaitsForCapableCode(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCommandWaitsForUnavailableKeys(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.bus = echoBus[refundAmount](nil)
+	id := w.send(refundAmount{500})
+	var decodes atomic.Int32
+	w.bus = echoBus[refundSum](nil, eventstore.Upcast(1, func(c refundAmount) (refundSum, error) {
+		if decodes.Add(1) <= 2 { // the check of the batch, and the first attempt
+			return refundSum{}, personal.ErrUnavailable
+		}
+		return refundSum{c.Amount}, nil
+	}))
+	w.run(Config{Attempts: 1})
+	w.ends(id, bus.OperationDone)
 }

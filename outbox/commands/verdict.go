@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
@@ -78,6 +79,8 @@ func final(reply bus.Reply, err error) (verdict, bool) {
 	switch {
 	case err == nil:
 		return succeeded(reply), true
+	case errors.Is(err, personal.ErrUnavailable):
+		return verdict{}, false
 	case errors.As(err, &refused):
 		return verdict{
 			state: bus.OperationRefused, code: refused.Code, reason: refused.Text, stream: reply.Stream, version: reply.Version, stored: true,

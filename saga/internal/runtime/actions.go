@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -154,6 +155,8 @@ func (a *action) passToMachine(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (re
 	switch {
 	case ctx.Err() != nil: // a timeout is retried, not refused
 		return nil, ctx.Err()
+	case errors.Is(refusal, personal.ErrUnavailable):
+		return nil, refusal
 	case refusal != nil && revived == 0:
 		return refusal, nil
 	case refusal != nil: // only timers needed the retry

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -21,6 +22,9 @@ func inputError(index int, err error) error { return &consumer.EventError{Index:
 
 // causedByInput reports a failure of a definition or its commands, or values that the database rejects (classes 22 and 23).
 func causedByInput(err error) bool {
+	if errors.Is(err, personal.ErrUnavailable) {
+		return false
+	}
 	_, reaction := errors.AsType[reactionError](err)
 	_, input := errors.AsType[*consumer.EventError](err)
 	return reaction || input || errors.Is(err, eventstore.ErrInvalid) || pgsql.Is(err, "22", "23")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -124,7 +125,7 @@ func (t *txn) mismatched(in *instance) bool {
 		return len(in.buffer) > 0
 	}
 	if err := t.safely(in.restore); err != nil {
-		return errors.Is(err, flow.ErrState)
+		return errors.Is(err, flow.ErrState) && !errors.Is(err, personal.ErrUnavailable)
 	}
 	m, ok := in.machine.(interface{ Mismatch(*flow.Instance) error })
 	return ok && m.Mismatch(in.state) != nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -109,7 +110,7 @@ func (sg *Saga) classifyTimerError(err error, alone bool) error {
 		return timers.Failed(err)
 	case err == nil, timers.Lost(err):
 		return err
-	case databaseBusy(err), alone && errors.Is(err, context.DeadlineExceeded):
+	case databaseBusy(err), errors.Is(err, personal.ErrUnavailable), alone && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 	}
 	return err
