@@ -179,6 +179,9 @@ func (r *Repository[S, E]) goOn(ctx context.Context, stream eventstore.StreamID,
 	if from.version == 0 {
 		return state, false, nil
 	}
+	if erasures, err := r.countErasures(ctx); err != nil || erasures != from.erasures {
+		return state, false, err
+	}
 	opened, err := from.state.open()
 	if err != nil {
 		return state, false, nil

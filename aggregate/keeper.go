@@ -76,11 +76,15 @@ func (r *Repository[S, E]) rebuildSnapshot(ctx context.Context, id string) error
 		if err := r.snapshots.store.Delete(ctx, stream); err != nil {
 			return err
 		}
+		erasures, err := r.countErasures(ctx)
+		if err != nil {
+			return err
+		}
 		state, err := r.replay(ctx, stream, eventstore.Range{})
 		if err != nil || state.version == 0 {
 			return err
 		}
-		j := snapshotJob{stream: stream, version: state.version, last: state.last, takenAt: r.snapshots.policy.Clock()}
+		j := snapshotJob{stream: stream, version: state.version, last: state.last, erasures: erasures, takenAt: r.snapshots.policy.Clock()}
 		if j.data, err = r.snapshots.encode(state.state); err != nil {
 			return err
 		}

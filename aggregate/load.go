@@ -114,6 +114,8 @@ type trail struct {
 	unusable bool
 	// era is when the load began; see eras. seen is how many snapshots were stored by then.
 	era, seen uint64
+	// erasures is the count of forgotten subjects when the load began.
+	erasures uint64
 }
 
 func (t trail) endsWith(e eventstore.RecordedEvent) bool {
@@ -137,6 +139,10 @@ func (r *Repository[S, E]) load(ctx context.Context, stream eventstore.StreamID)
 }
 
 func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID) (state loaded[S], err error) {
+	erasures, err := r.countErasures(ctx)
+	if err != nil {
+		return state, err
+	}
 	era, eventsOnly := r.eras.begin(stream)
 	if r.cache != nil && !eventsOnly {
 		if from, ok := r.cache.get(stream); ok {
@@ -159,12 +165,12 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 	if r.snapshots == nil || eventsOnly {
 		state, err = r.replay(ctx, stream, eventstore.Range{})
 	} else {
-		state, err = r.loadWithSnapshot(ctx, stream)
+		state, err = r.loadWithSnapshot(ctx, stream, r.fingerprint(erasures))
 	}
 	if err != nil {
 		return loaded[S]{}, err
 	}
-	state.era, state.seen, state.replayed = era, seen, state.folded
+	state.era, state.seen, state.replayed, state.erasures = era, seen, state.folded, erasures
 	r.remember(stream, &state)
 	return state, nil
 }

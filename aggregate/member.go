@@ -87,6 +87,9 @@ func (m Member[S, E]) Create(decide func(S) ([]E, error)) error {
 		m.m.asked = true
 		return &ExistsError{Stream: m.m.id, Version: v}
 	}
+	if !m.m.known { // after an error, the count is out of date and the state is not kept
+		m.m.base.erasures, _ = m.m.repository.countErasures(m.m.work.ctx)
+	}
 	m.m.known, m.m.create = true, true
 	return m.m.decide(decide)
 }

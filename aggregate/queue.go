@@ -18,6 +18,7 @@ type snapshotJob struct {
 	version  eventstore.Version
 	last     uuid.UUID // of the event at version
 	unusable bool      // what is there must go first
+	erasures uint64    // see trail
 	data     []byte
 	takenAt  time.Time
 	start    time.Time

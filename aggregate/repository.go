@@ -20,6 +20,7 @@ type Repository[S, E any] struct {
 	vault     *vault[S]     // nil: states of this type cannot be kept aside
 	cache     *cache[S]     // nil: none
 	eras      eras
+	erasures  *erasures
 	lanes     bool
 }
 
@@ -81,7 +82,11 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 	if r.observer == nil {
 		r.observer = eventstore.NopObserver{}
 	}
-	r.lanes = !config.noLanes
+	r.lanes, r.erasures = !config.noLanes, newErasures(store, typ.catalog)
+	if r.erasures.personal && r.erasures.counter == nil && (config.cacheBytes > 0 || config.store != nil) {
+		panic(fmt.Sprintf("aggregate: new repository %q: a cache or snapshots would keep forgotten personal fields, because %T has no method Erasures: "+
+			"forward it to the wrapped store, or leave WithCache and WithSnapshots out", typ.category, store))
+	}
 	v, err := newVault[S]()
 	if err == nil {
 		r.vault = v

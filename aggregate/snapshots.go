@@ -1,6 +1,7 @@
 package aggregate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,14 +72,14 @@ func (s *snapshots[S]) decode(data []byte) (state S, err error) {
 
 // loadWithSnapshot folds what came after the newest snapshot into its state. If that cannot be used, for whatever
 // reason, an older one is tried, as many as are kept, and then the events; there is one warning and never an error.
-func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventstore.StreamID) (loaded[S], error) {
+func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventstore.StreamID, fingerprint string) (loaded[S], error) {
 	if err := stream.Validate(); err != nil {
 		return loaded[S]{}, err
 	}
 	s := r.snapshots
 	unusable, before := false, eventstore.Version(0)
 	for range s.policy.Keep {
-		kept, events, err := s.store.Load(ctx, stream, s.fingerprint, before)
+		kept, events, err := s.store.Load(ctx, stream, fingerprint, before)
 		if err != nil {
 			if !gone(ctx) {
 				s.trouble.failed(ctx, cannotRead, stream, 0, err)
@@ -175,7 +176,7 @@ func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.S
 	s.trouble.worked(ctx, cannotEncode, stream)
 	job := snapshotJob{
 		ctx: context.WithoutCancel(ctx), stream: stream, version: version, last: pending[len(pending)-1].ID,
-		unusable: before.unusable, data: data, takenAt: facts.Now, start: start,
+		unusable: before.unusable, erasures: before.erasures, data: data, takenAt: facts.Now, start: start,
 	}
 	// A state of its own events alone is right whatever was dropped before.
 	if !s.queue.offer(job, func() bool { return before.version == 0 || r.eras.now(before.era) }) {
@@ -241,8 +242,11 @@ func (r *Repository[S, E]) saveSnapshot(ctx context.Context, j snapshotJob) (err
 			return fmt.Errorf("delete the unusable one: %w", err)
 		}
 	}
+	if erasures, err := r.countErasures(ctx); err != nil || erasures != j.erasures {
+		return cmp.Or(err, errors.New("a data subject was forgotten after the state was loaded"))
+	}
 	return s.store.Save(ctx, snapshot.Snapshot{
-		Stream: j.stream, Fingerprint: s.fingerprint, Version: j.version, Position: last.Position,
+		Stream: j.stream, Fingerprint: r.fingerprint(j.erasures), Version: j.version, Position: last.Position,
 		ContentType: s.contentType(), Data: j.data, TakenAt: j.takenAt.UTC(),
 	}, s.policy.Keep)
 }

@@ -94,7 +94,7 @@ func (m *memberOf[S, E]) merge(ctx context.Context) bool {
 		return false
 	}
 	r, from := m.repository, m.base.version
-	var next loaded[S]
+	next := loaded[S]{trail: trail{erasures: m.base.erasures}}
 	if from > 0 {
 		state, err := m.aside.state.open()
 		if err != nil {

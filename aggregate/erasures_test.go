@@ -1,0 +1,78 @@
+package aggregate_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+type personNamed struct {
+	ID   string `privacy:"subject"`
+	Name string `privacy:"personal"`
+}
+
+type erasingStore struct {
+	*memory.Store
+	erasures uint64
+	err      error
+}
+
+func (s *erasingStore) Erasures(context.Context) (uint64, error) { return s.erasures, s.err }
+
+// people has the store's erasure count at the time of the fold as its state.
+func (s *erasingStore) people() *aggregate.Type[uint64, personNamed] {
+	return aggregate.Define("person", func(uint64, personNamed) uint64 { return s.erasures },
+		eventstore.NewCatalog(eventstore.TypeOf[personNamed]("person.named")))
+}
+
+func TestAnErasureInvalidatesCachesAndSnapshots(t *testing.T) {
+	t.Parallel()
+	ctx, store := t.Context(), &erasingStore{Store: memory.New(memory.Config{}), erasures: 3}
+	repo := aggregate.NewRepository(store, store.people(), aggregate.WithCache(1<<20), aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)))
+	wantSnapshots := func(want int64) {
+		t.Helper()
+		if n, err := store.Snapshots().DeleteCategory(ctx, "person"); n != want || err != nil {
+			t.Errorf("%d snapshots, %v, want %d", n, err, want)
+		}
+	}
+	handle := func(meanwhile uint64) {
+		_, err := repo.Handle(ctx, "1", func(uint64) ([]personNamed, error) {
+			store.erasures += meanwhile
+			return []personNamed{{"1", "Ann"}}, nil
+		})
+		if err := errors.Join(err, repo.Snapshots().Drain(ctx)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	handle(0)
+	store.erasures++
+	if got, err := repo.Load(ctx, "1"); got.State != 4 || err != nil {
+		t.Errorf("the state was folded at %d erasures, %v, want 4", got.State, err)
+	}
+	wantSnapshots(1)
+	handle(1)
+	wantSnapshots(0)
+
+	store.err = errors.New("key store is down")
+	if _, err := repo.Load(ctx, "1"); !errors.Is(err, store.err) {
+		t.Errorf("load without the count: %v", err)
+	}
+}
+
+func TestCacheOfPersonalFieldsNeedsTheErasureCount(t *testing.T) {
+	t.Parallel()
+	store := &erasingStore{Store: memory.New(memory.Config{})}
+	defer func() {
+		if text := fmt.Sprint(recover()); !strings.Contains(text, "has no method Erasures") {
+			t.Errorf("panic: %s", text)
+		}
+	}()
+	aggregate.NewRepository(struct{ aggregate.Store }{store}, store.people(), aggregate.WithCache(1<<20))
+}
