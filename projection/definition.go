@@ -53,6 +53,8 @@ type definition struct {
 	applier     consumer.Applier
 	table       *table // nil for handlers
 	setup       func(context.Context, pgx.Tx) error
+	onForget    func(context.Context, pgx.Tx, string) error
+	erasure     string // see erasureOf
 
 	segments int // 0 keeps the stored count
 	manual   bool
@@ -117,7 +119,7 @@ func define(all []Definition) ([]*definition, error) {
 		case len(defined) > 0 && defined[0].ref.Store != d.ref.Store:
 			f.Addf("define %s: StoreSchema %q differs from %q of %s: one call is about one store", d, d.ref.Store, defined[0].ref.Store, defined[0])
 		default:
-			seen[d.ref] = true
+			seen[d.ref], d.erasure = true, erasureOf(d, p.Catalog())
 			defined = append(defined, d)
 		}
 	}

@@ -49,6 +49,12 @@ type Projection struct {
 	Segments int
 	// ManualSwitch keeps a new version inactive until an operator switches to it.
 	ManualSwitch bool
+	// OnForget removes the personal values of a forgotten subject from the tables. A [Runner] calls it for every erasure,
+	// under the rules of a handler, and retries it until it succeeds. Events handled afterwards carry erased values.
+	//
+	// Without it, a projection that reads the subject's event types is rebuilt. If it is inline or has no Tables, the
+	// erasure stays pending instead.
+	OnForget func(ctx context.Context, tx pgx.Tx, subject string) error
 }
 
 // Handler says what events of one Go type do. Make it with [Handle].
@@ -128,7 +134,7 @@ func (p Projection) define() (*definition, error) {
 	}
 	return &definition{
 		ref: p.ConsumerRef(), inline: p.Inline, types: h.names, handled: h.handled, fingerprint: "handlers", applier: h, setup: p.Setup,
-		segments: p.Segments, manual: p.ManualSwitch, tables: slices.Sorted(slices.Values(p.Tables)), bind: h.bind,
+		segments: p.Segments, manual: p.ManualSwitch, tables: slices.Sorted(slices.Values(p.Tables)), bind: h.bind, onForget: p.OnForget,
 	}, nil
 }
 

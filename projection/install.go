@@ -125,6 +125,9 @@ func (d *definition) install(ctx context.Context, tx pgx.Tx, builds []versions.B
 			err = d.update(ctx, tx, builds)
 		}
 	}
+	if err == nil {
+		err = versions.DeclareErasure(ctx, tx, registry.Ref(d.ref), d.erasure)
+	}
 	if err != nil || d.table == nil {
 		return err
 	}

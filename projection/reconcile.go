@@ -83,7 +83,7 @@ func adopt(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.
 func reconcile(ctx context.Context, pool *pgxpool.Pool, defined []*definition) error {
 	builds, err := adopt(ctx, pool, defined)
 	for _, d := range defined {
-		err = errors.Join(err, versions.RetrySwitches(ctx, pool, builds, registry.Ref(d.ref)))
+		err = errors.Join(err, versions.RetrySwitches(ctx, pool, builds, registry.Ref(d.ref)), versions.DeclareErasure(ctx, pool, registry.Ref(d.ref), d.erasure))
 		if slices.ContainsFunc(d.ownBuilds(builds), d.typesChanged) {
 			err = errors.Join(err, versions.Transact(ctx, pool, d.ref.Store, d.ref.Name, func(tx pgx.Tx, builds []versions.Build) error {
 				return d.storeTypes(ctx, tx, builds)

@@ -140,6 +140,7 @@ func (s *supervisor) update(ctx context.Context, builds []versions.Build) {
 	for _, g := range previous {
 		g.stop()
 	}
+	s.forget(ctx, builds)
 }
 
 func (s *supervisor) maintain(ctx context.Context, d *definition, b versions.Build, siblings []versions.Build) {

@@ -13,10 +13,11 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.consumers, {schema}.segments, {
   {schema}.letters, {schema}.held, {schema}.redrives, {schema}.redrive_items, {schema}.inbox_versions, {schema}.timers,
   {schema}.sagas, {schema}.saga_names, {schema}.saga_history, {schema}.saga_commands, {schema}.saga_inputs, {schema}.saga_plans,
   {schema}.schedules, {schema}.schedule_firings, {schema}.projection_versions, {schema}.projection_pending, {schema}.projection_checks,
-  {schema}.saga_plan_items, {schema}.shapes TO {role};
+  {schema}.projection_erasures, {schema}.saga_plan_items, {schema}.shapes TO {role};
 GRANT SELECT, INSERT ON {schema}.letter_actions TO {role};
+GRANT SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, completed_at) ON {schema}.erasures TO {role};
 REVOKE EXECUTE ON PROCEDURE {schema}.add_range(bigint, bigint) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION {schema}.ensure_ranges(int), {schema}.partition_of(text, int),
   {schema}.commit_batch(text, int, int, bigint, bigint, bigint, bigint, text[], int[], bigint[], bigint[], boolean),
   {schema}.declare_lost(interval, timestamptz), {schema}.raise_cleaned(interval, timestamptz), {schema}.drop_cleaned(int),
-  {schema}.turn_outcomes(interval, timestamptz), {schema}.refuse_known_key(), {schema}.track_inline() TO {role};
+  {schema}.turn_outcomes(interval, timestamptz), {schema}.refuse_known_key(), {schema}.track_inline(), {schema}.erase_copies(text, bytea) TO {role};

@@ -25,6 +25,11 @@ var tableRules = map[string]tableRule{
 		reads: "consumers outbox_tails parked projection_versions segments subscribers",
 		calls: "declare_lost queue_inline track_inline", // the first step of cleaning the outbox; a trigger on events and its creation
 	},
+	"eventstore/privacy/erasure": {
+		owns:  "erasures",
+		reads: "events outbox",
+		calls: "erase_copies", // error texts are linked to a subject across all tables, some of which workers cannot update
+	},
 	"internal/consumer": {
 		owns:  "members",
 		reads: "checkpoints consumers segments",
@@ -48,7 +53,7 @@ var tableRules = map[string]tableRule{
 		reads: "events",
 	},
 	"internal/versions": {
-		owns:  "projection_pending projection_versions",
+		owns:  "projection_erasures projection_pending projection_versions",
 		reads: "consumers events letters outbox parked projection_checks segments store subscribers",
 	},
 	"internal/viewcheck": {

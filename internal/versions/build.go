@@ -1,5 +1,5 @@
 // Package versions records which version of a projection is active, and switches between versions. It is the only
-// writer of the tables projection_versions and projection_pending.
+// writer of the tables projection_versions, projection_pending and projection_erasures.
 //
 // A build is one consumer with its own tables. Rebuilding version N uses a shadow: a build with the version -N, which
 // replaces the rows of N when it has caught up.

@@ -205,5 +205,8 @@ func replace(ctx context.Context, tx pgx.Tx, active, shadow Build) (err error) {
 	if err := update(ctx, tx, active.Ref, "problem = '', "+restartWorkers); err != nil {
 		return err
 	}
+	if err := inheritMarks(ctx, tx, active); err != nil {
+		return err
+	}
 	return Discard(ctx, tx, shadow)
 }

@@ -34,3 +34,163 @@ BEGIN
       CASE g.privilege_type WHEN 'SELECT' THEN 'SELECT' ELSE 'INSERT, UPDATE' END, g.role);
   END LOOP;
 END $$;
+
+-- The audit trail and progress of Forget. Rows are never deleted.
+CREATE TABLE {schema}.erasures (
+  subject      text COLLATE "C" PRIMARY KEY,
+  number       bigint NOT NULL,                   -- keyring.erasures after the key was destroyed
+  actor        text NOT NULL,
+  reason       text NOT NULL,
+  requested_at timestamptz NOT NULL,
+  phase        text NOT NULL DEFAULT 'keys',      -- then 'transactions', 'copies', 'projections', 'done'
+  leases_end   timestamptz,                       -- no process uses the key after this time
+  transactions text[] NOT NULL DEFAULT '{}',      -- those that were open at that time
+  streams      text[] NOT NULL DEFAULT '{}',      -- with events of the subject; cleared on completion
+  events       bigint NOT NULL DEFAULT 0,
+  completed_at timestamptz
+);
+CREATE INDEX erasures_open ON {schema}.erasures (number) WHERE completed_at IS NULL;
+
+-- Builds whose tables may still hold values of a forgotten subject.
+CREATE TABLE {schema}.projection_erasures (
+  consumer text COLLATE "C" NOT NULL,
+  version  int NOT NULL,
+  subject  text COLLATE "C" NOT NULL,
+  error    text NOT NULL DEFAULT '', -- of the last call of OnForget
+  PRIMARY KEY (consumer, version, subject),
+  FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers ON DELETE CASCADE
+);
+
+-- 'callback' if the definition has OnForget, else 'rebuild' if its events have personal fields.
+ALTER TABLE {schema}.projection_versions ADD COLUMN on_erasure text NOT NULL DEFAULT '';
+
+-- Keeps only the prefixes that code parses.
+CREATE FUNCTION {schema}.redacted(t text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+  SELECT CASE t WHEN '' THEN '' ELSE concat(
+    substring(t FROM '^(failed|expired|refused|blocked|inline|the switch failed|what was kept for it failed|timer \S+ failed \d+ times)') || ': ',
+    '[erased]') END
+$$;
+
+-- Replaces the string that follows a key in a MessagePack map.
+CREATE FUNCTION {schema}.redacted_field(data bytea, field bytea) RETURNS bytea LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+  key_at int := position(set_byte('\x00', 0, 160 + length(field)) || field IN data);
+  value_at int := key_at + length(field); -- counted from 0
+  tag int;
+  width int;
+  size int;
+BEGIN
+  IF key_at = 0 OR value_at >= length(data) THEN RETURN data; END IF;
+  tag := get_byte(data, value_at);
+  width := CASE WHEN tag BETWEEN 161 AND 191 THEN 0 WHEN tag BETWEEN 217 AND 219 THEN 1 << (tag - 217) END;
+  IF width IS NULL THEN RETURN data; END IF;
+  size := CASE width WHEN 0 THEN tag - 160 ELSE 0 END;
+  FOR i IN 1 .. width LOOP
+    size := size * 256 + get_byte(data, value_at + i);
+  END LOOP;
+  RETURN overlay(data PLACING '\xa8'::bytea || '[erased]'::bytea FROM value_at + 1 FOR 1 + width + size);
+END $$;
+
+-- Redacts the texts in sagas.progress. The pattern works on JSON text, because jsonb rejects \u0000.
+CREATE FUNCTION {schema}.redacted_progress(progress bytea) RETURNS bytea LANGUAGE sql IMMUTABLE AS $$
+  SELECT convert_to(regexp_replace(convert_from(progress, 'UTF8'),
+    '([{,]"(?:text":"(?:(?:failed|expired|refused): )?|stuck:(?:[^"\\]|\\.)*":"[a-z_]*\\n|standing:(?:[^"\\]|\\.)*":"))(?:[^"\\]|\\.)*"',
+    '\1[erased]"', 'g'), 'UTF8')
+$$;
+
+-- Removes the unencrypted copies that the store may hold of a forgotten subject's values: snapshots and error texts.
+-- needle occurs in every payload of the subject. It runs as the owner, because workers cannot update outcomes or the outbox.
+CREATE FUNCTION {schema}.erase_copies(p_subject text, needle bytea) RETURNS void LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_custom_plan SET standard_conforming_strings = on AS $$
+DECLARE
+  n bigint;
+  own_streams text[];
+  own_keys text[];
+  own_commands text[];
+  instance record;
+BEGIN
+  SELECT e.number, e.streams INTO STRICT n, own_streams FROM {schema}.erasures e WHERE e.subject = p_subject AND e.completed_at IS NULL;
+  own_keys := own_streams || p_subject || ARRAY(SELECT substr(s, strpos(s, '-') + 1) FROM unnest(own_streams) s);
+
+  -- A snapshot of personal data is valid for the erasure count in its fingerprint. Those of other streams are carried over.
+  WITH stale AS (
+    DELETE FROM {schema}.stream_snapshots s
+     WHERE coalesce(substring(s.fingerprint FROM '\+e(\d+)$')::bigint < n, s.stream_id = ANY (own_streams)) RETURNING s.*)
+  INSERT INTO {schema}.stream_snapshots (stream_id, fingerprint, version, position, content_type, data, taken_at)
+  SELECT s.stream_id, regexp_replace(s.fingerprint, '\d+$', n::text), s.version, s.position, s.content_type, s.data, s.taken_at
+    FROM stale s WHERE s.fingerprint LIKE '%+e' || n - 1 AND s.stream_id <> ALL (own_streams) ON CONFLICT DO NOTHING;
+
+  FOR instance IN
+    WITH seen AS (SELECT e.id, e.position FROM {schema}.events e WHERE e.stream_id = ANY (own_streams))
+    SELECT s.saga, s.key, s.run FROM {schema}.sagas s WHERE position(needle IN s.data) > 0 OR s.started_by IN (SELECT id FROM seen)
+    UNION SELECT h.saga, h.key, h.run FROM {schema}.saga_history h WHERE h.event IN (SELECT id FROM seen)
+    UNION SELECT i.saga, i.key, i.run FROM {schema}.saga_inputs i WHERE position(needle IN i.body) > 0
+    UNION SELECT c.saga, c.key, c.run FROM {schema}.saga_commands c
+           WHERE position(needle IN c.data) > 0 OR c.target = ANY (own_keys) OR c.position IN (SELECT position FROM seen)
+    ORDER BY 1, 2, 3
+  LOOP
+    UPDATE {schema}.sagas s SET stuck_text = {schema}.redacted(s.stuck_text), progress = {schema}.redacted_progress(s.progress), revision = s.revision + 1
+     WHERE (s.saga, s.key, s.run) = (instance.saga, instance.key, instance.run);
+    UPDATE {schema}.saga_history h SET text = {schema}.redacted(h.text) WHERE (h.saga, h.key, h.run) = (instance.saga, instance.key, instance.run);
+    UPDATE {schema}.saga_inputs i SET body = {schema}.redacted_field(i.body, 'reason')
+     WHERE (i.saga, i.key, i.run) = (instance.saga, instance.key, instance.run) AND i.kind = 'reply';
+    UPDATE {schema}.saga_plan_items i SET result = '[erased]' FROM {schema}.saga_plans p
+     WHERE p.plan = i.plan AND (p.saga, i.key, i.run) = (instance.saga, instance.key, instance.run) AND i.result <> '';
+    UPDATE {schema}.timers t SET error = '[erased]'
+     WHERE t.queue = 'saga:' || instance.saga AND t.error <> ''
+       AND starts_with(t.name, concat(octet_length(instance.key), ':', instance.key, ':', instance.run, ':'));
+    WITH sent AS (
+      UPDATE {schema}.saga_commands c SET reason = {schema}.redacted(c.reason)
+       WHERE (c.saga, c.key, c.run) = (instance.saga, instance.key, instance.run) RETURNING c.command)
+    SELECT own_commands || array_agg(command::text) INTO own_commands FROM sent;
+    -- A dead letter does not name its instance, but its error can quote the state.
+    UPDATE {schema}.letters l SET errors = '{[erased]}', first_errors = '{[erased]}'
+     WHERE l.consumer = 'saga-' || instance.saga AND (l.errors <> '{[erased]}' OR l.first_errors <> '{[erased]}');
+  END LOOP;
+
+  -- The result of a command keeps its text only if the command is still stored and has no link to the subject.
+  WITH unrelated AS MATERIALIZED (
+    SELECT o.id::text FROM {schema}.outbox o
+     WHERE o.topic = 'commands' AND position(needle IN o.data) = 0 AND o.key <> ALL (own_keys) AND o.id::text <> ALL (coalesce(own_commands, '{}'))
+    EXCEPT SELECT o.id::text FROM {schema}.operations o WHERE o.stream = ANY (own_streams)),
+  results AS (
+    UPDATE {schema}.operations o SET reason = {schema}.redacted(o.reason), note = '', revision = o.revision + 1
+     WHERE (o.reason <> {schema}.redacted(o.reason) OR o.note <> '') AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = o.id::text)),
+  replies AS (
+    UPDATE {schema}.outbox o SET data = {schema}.redacted_field(o.data, 'Reason')
+     WHERE CASE o.type WHEN 'daybook.command.reply' THEN o.data <> {schema}.redacted_field(o.data, 'Reason') END
+       AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = o.causation_id)),
+  held_replies AS (
+    UPDATE {schema}.held h SET data = {schema}.redacted_field(h.data, 'Reason')
+     WHERE h.type = 'daybook.command.reply' AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = h.causation_id))
+  UPDATE {schema}.letters l SET data = {schema}.redacted_field(l.data, 'Reason'), errors = '{[erased]}', first_errors = '{[erased]}'
+   WHERE l.type = 'daybook.command.reply' AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = l.causation_id);
+
+  -- The text of a deferred event is fixed, and its retry depends on it.
+  UPDATE {schema}.letters l SET first_errors = '{[erased]}',
+         errors = coalesce((SELECT array_agg(t) FROM unnest(l.errors) t WHERE t LIKE 'deferred: the active version %'), '{[erased]}')
+   WHERE position(needle IN l.data) > 0 OR l.stream_id = ANY (own_streams) OR l.sequence = ANY (own_keys) OR l.causation_id = ANY (own_commands);
+
+  -- Nothing links these texts to a subject.
+  UPDATE {schema}.outcomes SET reason = '[erased]' WHERE reason NOT IN ('', '[erased]');
+  UPDATE {schema}.schedule_firings SET error = '[erased]' WHERE failures > 0 AND error NOT IN ('', '[erased]');
+  UPDATE {schema}.timers SET error = '[erased]' WHERE queue NOT LIKE 'saga:%' AND error NOT IN ('', '[erased]');
+  UPDATE {schema}.consumers SET reason = '[erased]' WHERE state = 'stopped';
+  UPDATE {schema}.projection_versions SET problem = {schema}.redacted(problem) WHERE problem ~ '^(blocked|inline|the switch failed): ';
+  UPDATE {schema}.projection_checks SET report = NULL, repair_key = NULL, error = 'a subject was forgotten meanwhile: try again' WHERE ended_at IS NOT NULL;
+END $$;
+REVOKE EXECUTE ON FUNCTION {schema}.erase_copies(text, bytea) FROM PUBLIC;
+
+DO $$
+DECLARE
+  g record;
+BEGIN
+  FOR g IN SELECT x.privilege_type, CASE x.grantee WHEN 0 THEN 'PUBLIC' ELSE x.grantee::regrole::text END AS role
+             FROM pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) x
+            WHERE c.oid = '{schema}.consumers'::regclass AND x.privilege_type IN ('SELECT', 'UPDATE') LOOP
+    EXECUTE format(CASE g.privilege_type WHEN 'SELECT' THEN 'GRANT SELECT ON {schema}.erasures, {schema}.projection_erasures TO %1$s' ELSE
+      'GRANT INSERT, UPDATE (phase, leases_end, transactions, streams, events, completed_at) ON {schema}.erasures TO %1$s;
+       GRANT INSERT, UPDATE, DELETE ON {schema}.projection_erasures TO %1$s;
+       GRANT EXECUTE ON FUNCTION {schema}.erase_copies(text, bytea) TO %1$s' END, g.role);
+  END LOOP;
+END $$;

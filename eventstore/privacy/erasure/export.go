@@ -1,0 +1,81 @@
+package erasure
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+// Export writes the [Request] of every erasure as one line of JSON. Keep the list apart from the database's backups,
+// because a restore brings back the keys that were destroyed after the backup.
+func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
+	lines := json.NewEncoder(w)
+	for s, err := range e.All(ctx) {
+		if err != nil {
+			return err
+		}
+		if err := lines.Encode(s.Request); err != nil {
+			return e.explain(err)
+		}
+	}
+	return nil
+}
+
+// Import calls [Erasures.Start] for each line of an export, and returns how many erasures the store lacked.
+// If any line is invalid, nothing changes. Call it after a restore, before the application starts.
+func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err error) {
+	err = e.transact(ctx, func(tx pgx.Tx) error {
+		return readRequests(r, func(request Request) error {
+			isNew, err := e.record(ctx, tx, request)
+			if isNew {
+				added++
+			}
+			return err
+		})
+	})
+	if err != nil {
+		return 0, e.explain(fmt.Errorf("import: %w", err))
+	}
+	return added, nil
+}
+
+const maxLine = 1 << 20
+
+// readRequests accepts blank lines, and the byte order marks and UTF-16 of Windows shells.
+func readRequests(r io.Reader, each func(Request) error) error {
+	lines := bufio.NewScanner(transform.NewReader(r, unicode.BOMOverride(transform.Nop)))
+	lines.Buffer(nil, maxLine)
+	n := 1
+	for ; lines.Scan(); n++ {
+		line := strings.TrimSpace(strings.TrimLeft(lines.Text(), "\ufeff"))
+		if line == "" {
+			continue
+		}
+		var request Request
+		err := json.Unmarshal([]byte(line), &request)
+		switch {
+		case !utf8.ValidString(line): // decoding would change the subject
+			err = errors.New("the text is not UTF-8: save the file as UTF-8")
+		case err != nil:
+			err = fmt.Errorf("%w: use one JSON object per line, as `daybook erasure export` writes", err)
+		default:
+			err = each(request)
+		}
+		if err != nil {
+			return fmt.Errorf("line %d: %w", n, err)
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return fmt.Errorf("line %d: %w", n, err)
+	}
+	return nil
+}

@@ -1,0 +1,120 @@
+package erasure
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// Status is the audit record and progress of an erasure.
+type Status struct {
+	Request
+	// Events is the number of events with values of the subject. If it is 0 on completion, check the subject's spelling.
+	Events int64 `json:"events"`
+	// CompletedAt is zero while anything is pending.
+	CompletedAt time.Time `json:"completed_at,omitzero"`
+	// Pending describes what the erasure waits for, with a remedy where it needs one.
+	Pending []string `json:"pending,omitempty"`
+
+	phase    string
+	backends []int
+	outlook  outlook
+}
+
+// Complete reports whether nothing is pending.
+func (s Status) Complete() bool { return !s.CompletedAt.IsZero() }
+
+// outlook says whether waiting helps, from best to worst.
+type outlook int
+
+const (
+	working outlook = iota
+	stalled
+	blocked
+)
+
+// All yields every erasure, ordered by subject. An error ends the sequence.
+func (e *Erasures) All(ctx context.Context) iter.Seq2[Status, error] {
+	return func(yield func(Status, error) bool) {
+		for after, more := "", true; more; {
+			page, err := e.read(ctx, "subject > $1 ORDER BY subject LIMIT 1000", after)
+			if err != nil {
+				yield(Status{}, e.explain(err))
+				return
+			}
+			for _, s := range page {
+				if after = s.Subject; !yield(s, nil) {
+					return
+				}
+			}
+			more = len(page) > 0
+		}
+	}
+}
+
+func (e *Erasures) status(ctx context.Context, subject string) (Status, error) {
+	found, err := e.read(ctx, "subject = $1", subject)
+	if err != nil {
+		return Status{}, err
+	} else if len(found) == 0 {
+		return Status{}, pgx.ErrNoRows
+	}
+	return found[0], nil
+}
+
+func (e *Erasures) read(ctx context.Context, where, subject string) ([]Status, error) {
+	if err := e.check(); err != nil {
+		return nil, err
+	}
+	rows, _ := e.pool.Query(ctx, e.sql(`
+SELECT subject, actor, reason, requested_at, events, completed_at, phase, CASE phase WHEN 'transactions' THEN ARRAY(`+awaitedSQL+`) END
+  FROM {schema}.erasures e WHERE `+where), subject)
+	page, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Status, err error) {
+		var completed pgtype.Timestamptz
+		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &completed, &s.phase, &s.backends)
+		s.RequestedAt, s.CompletedAt = s.RequestedAt.UTC(), completed.Time.UTC()
+		return s, err
+	})
+	for i := 0; i < len(page) && err == nil; i++ {
+		err = e.describe(ctx, &page[i])
+	}
+	return page, err
+}
+
+// describe fills in what an erasure waits for.
+func (e *Erasures) describe(ctx context.Context, s *Status) error {
+	switch {
+	case s.Complete():
+		return nil
+	case s.phase == phaseKeys:
+		s.Pending = []string{"processes may still have the key cached"}
+		return nil
+	case len(s.backends) > 0:
+		s.outlook, s.Pending = stalled, []string{fmt.Sprintf("transactions that may have read the values are still open, in the backends %d", s.backends)}
+		return nil
+	}
+	marked, err := versions.ListUnerased(ctx, e.pool, e.schema, s.Subject)
+	if s.outlook = blocked; len(marked) == 0 || s.phase != phaseProjections {
+		s.outlook, s.Pending = working, []string{"copies have yet to be found and removed"}
+	}
+	for _, u := range marked {
+		switch {
+		case u.NeedsOperator:
+		case !u.Live:
+			u.Waits += ", but has no worker: start the application (without App, list inline projections in projection.Config.Inline)"
+			fallthrough
+		case u.Callback:
+			s.outlook = min(s.outlook, stalled)
+		default:
+			s.outlook = working
+		}
+		s.Pending = append(s.Pending, fmt.Sprintf("projection %s %s", u.Ref, u.Waits))
+	}
+	return err
+}

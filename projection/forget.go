@@ -1,0 +1,71 @@
+package projection
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/handlertx"
+	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/replay"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// erasureOf returns how d takes part in erasures, or "" if it reads no personal fields.
+func erasureOf(d *definition, catalog *eventstore.Catalog) string {
+	if d.onForget != nil {
+		return versions.EraseByCallback
+	}
+	for _, name := range d.types {
+		if t, ok := catalog.GoType(name); ok && personal.Has(t) {
+			return versions.EraseByRebuild
+		}
+	}
+	return ""
+}
+
+// forget calls OnForget for pending erasures, on one connection.
+func (s *supervisor) forget(ctx context.Context, builds []versions.Build) {
+	builds = slices.DeleteFunc(slices.Clone(builds), func(b versions.Build) bool {
+		d := s.definitionOf(b)
+		return d == nil || d.onForget == nil
+	})
+	if len(builds) == 0 {
+		return
+	}
+	erase := func(tx pgx.Tx, b versions.Build, subject string) error {
+		ctx, cancel := context.WithTimeout(ctx, s.inner.Timeout)
+		defer cancel()
+		return s.definitionOf(b).forget(ctx, tx, b, subject)
+	}
+	s.tasks.Go(ctx, "projection: forgetting", func() (err error) {
+		for _, b := range builds {
+			err = errors.Join(err, versions.EraseWith(ctx, s.conns.Work, b, erase))
+		}
+		return err
+	})
+}
+
+// forget runs OnForget with the context and transaction that a handler of b would get.
+func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, subject string) (err error) {
+	defer recovered("OnForget of projection "+b.Name, &err)
+	if b.Role != versions.Active {
+		ctx = replay.Mark(ctx)
+	}
+	var schema string
+	if len(d.tables) > 0 {
+		schema = b.Storage()
+		if _, err := handlertx.Enter(ctx, tx, schema); err != nil {
+			return err
+		}
+	}
+	session, ctx, guarded := handlertx.Open(ctx, tx, schema)
+	if err = d.onForget(ctx, guarded, subject); err == nil {
+		session.Flush()
+	}
+	return cmp.Or(session.Err(), err)
+}
