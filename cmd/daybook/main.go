@@ -68,7 +68,7 @@ func command(s *settings) *cobra.Command {
 	root.PersistentFlags().StringVar(&s.url, "database", "", "connection URL (default $DAYBOOK_DATABASE_URL, else this machine's kept development server)")
 	root.PersistentFlags().StringVar(&s.schema, "schema", pgsql.DefaultSchema, "PostgreSQL schema of the store")
 	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadletterCommand(s), sagaCommand(s),
-		projectionCommand(s))
+		projectionCommand(s), forgetCommand(s), erasureCommand(s), keysCommand(s))
 	return root
 }
 

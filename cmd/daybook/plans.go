@@ -81,13 +81,18 @@ func plansCommand[API, P any](s *settings, cmd *cobra.Command, ownerFlag, waitUs
 // confirm asks before more than one item is changed, and refuses without a terminal. It returns the number of items
 // that the user agreed to, or 0 if there was no need to ask.
 func (s *settings) confirm(ctx context.Context, act action, verb string, n int, item, selection string) (int, error) {
-	switch {
-	case n <= 1 || act.yes:
+	if n <= 1 || act.yes {
 		return 0, nil
-	case s.terminal == nil || !s.terminal():
-		return 0, &exitError{exitRefused, fmt.Errorf("%s are selected, and there is no terminal to ask: give --yes to %s them all", counted(n, item), verb)}
 	}
-	printf(s.errOut, "%s %s? [y/N] ", strings.ToUpper(verb[:1])+verb[1:], selection)
+	return n, s.ask(ctx, strings.ToUpper(verb[:1])+verb[1:]+" "+selection, counted(n, item)+" are selected", verb+" them all")
+}
+
+// ask returns nil if the operator answers yes. Without a terminal, the error gives the reason for asking and the effect of --yes.
+func (s *settings) ask(ctx context.Context, question, reason, effect string) error {
+	if s.terminal == nil || !s.terminal() {
+		return &exitError{exitRefused, fmt.Errorf("%s, and there is no terminal to ask: give --yes to %s", reason, effect)}
+	}
+	printf(s.errOut, "%s? [y/N] ", question)
 	answer := make(chan string, 1)
 	go func() { // a read from a terminal cannot be cancelled
 		text, _ := bufio.NewReader(s.in).ReadString('\n') // end of input means no
@@ -97,10 +102,10 @@ func (s *settings) confirm(ctx context.Context, act action, verb string, n int, 
 	case <-ctx.Done():
 	case text := <-answer:
 		if text == "y" || text == "yes" {
-			return n, nil
+			return nil
 		}
 	}
-	return 0, &exitError{exitRefused, errNotConfirmed}
+	return &exitError{exitRefused, errNotConfirmed}
 }
 
 var errNotConfirmed = errors.New("not confirmed, nothing was changed: answer y, or give --yes")

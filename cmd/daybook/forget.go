@@ -1,0 +1,142 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+)
+
+// exitPending reports that a key is destroyed, but copies may remain.
+const exitPending = 3
+
+func (s *settings) withErasures(ctx context.Context, named bool, f func(*erasure.Erasures) error) error {
+	return s.withDatabase(ctx, named, func(pool *pgxpool.Pool) error { return f(erasure.New(pool, s.schema)) })
+}
+
+func forgetCommand(s *settings) *cobra.Command {
+	var act action
+	var noWait bool
+	cmd := &cobra.Command{
+		Use:   "forget SUBJECT",
+		Short: "Erase the personal data of a subject",
+		Long: "Destroy the subject's key and remove copies of its values. This cannot be undone. Repeat the command to resume it.\n" +
+			"The application's workers update the projections, so they must be running.\n\n" +
+			"Exit codes: 0 done, 1 failed, 2 not confirmed, 3 the key is destroyed but copies may remain.",
+		Args: sagaArgs("SUBJECT"),
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx, request := cmd.Context(), erasure.Request{Subject: args[0], Actor: act.options().Actor, Reason: act.reason}
+		if act.reason == "" {
+			return errors.New("--reason is required: give a reference such as a ticket number")
+		}
+		return s.withErasures(ctx, true, func(e *erasure.Erasures) error {
+			if !act.yes {
+				if err := s.ask(ctx, fmt.Sprintf("Forget subject %q permanently", request.Subject), "forgetting cannot be undone", "confirm"); err != nil {
+					return err
+				}
+			}
+			if noWait {
+				return printResult(s, request.Subject, e.Start(ctx, request), printStarted)
+			}
+			status, err := e.Forget(ctx, request)
+			if errors.Is(err, erasure.ErrPending) {
+				return &exitError{exitPending, err}
+			}
+			return printResult(s, status, err, printForgotten)
+		})
+	}
+	f := cmd.Flags()
+	f.StringVar(&act.reason, "reason", "", "why, without personal data; kept permanently (required)")
+	f.StringVar(&act.actor, "actor", "", "who asks (default user@host)")
+	f.BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
+	f.BoolVar(&noWait, "no-wait", false, "return once the key is destroyed")
+	return cmd
+}
+
+func printStarted(w io.Writer, subject string, _ time.Time) error {
+	_, err := printf(w, "The key of subject %q is destroyed. `daybook erasure list` shows what is pending.\n", subject)
+	return err
+}
+
+func printForgotten(w io.Writer, s erasure.Status, _ time.Time) error {
+	if s.Events == 0 {
+		printLine(w, "No event has personal fields of this subject: check its spelling.")
+	}
+	_, err := printf(w, "Subject %q is forgotten (%s). Keep a new `daybook erasure export` apart from your backups.\n", s.Subject, counted(int(s.Events), "event"))
+	return err
+}
+
+func erasureCommand(s *settings) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "erasure", Short: "List erasures, and reapply them after a restore",
+		Args: unknownVerb, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	list := &cobra.Command{
+		Use: "list", Short: "Show who was forgotten, by whom, why and when, and what is pending", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return s.withErasures(cmd.Context(), false, func(e *erasure.Erasures) error { return s.listErasures(cmd.Context(), e) })
+		},
+	}
+	list.Flags().BoolVar(&s.json, "json", false, "print one JSON object per erasure")
+	cmd.AddCommand(list, &cobra.Command{
+		Use: "export", Short: "Print all erasures as JSON lines", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { // the development server's list must not replace a real one
+			return s.withErasures(cmd.Context(), true, func(e *erasure.Erasures) error { return e.Export(cmd.Context(), s.out) })
+		},
+	}, &cobra.Command{
+		Use: "import FILE", Short: "Forget every subject of an export; - reads standard input", Args: sagaArgs("FILE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return s.withErasures(cmd.Context(), true, func(e *erasure.Erasures) error { return s.importErasures(cmd.Context(), e, args[0]) })
+		},
+	})
+	return cmd
+}
+
+func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error {
+	w := newTable(s.out, "SUBJECT", "REQUESTED", "BY", "REASON", "EVENTS", "STATE")
+	for status, err := range e.All(ctx) {
+		state := "pending: " + strings.Join(status.Pending, "; ")
+		if status.Complete() {
+			state = "completed " + status.CompletedAt.Format(time.RFC3339)
+		}
+		if err == nil && s.json {
+			err = printJSON(s.out, status)
+		} else if err == nil {
+			_, err = printf(w, "%s\t%s\t%s\t%s\t%d\t%s\n",
+				status.Subject, status.RequestedAt.Format(time.RFC3339), clean(status.Actor, 60), clean(status.Reason, 60), status.Events, state)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if s.json {
+		return nil
+	}
+	return w.Flush()
+}
+
+func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path string) error {
+	in := s.in
+	if path != "-" {
+		file, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		in = file
+	}
+	added, err := e.Import(ctx, in)
+	if err == nil {
+		_, err = printf(s.out, "%s added. The application's workers remove the copies; `daybook erasure list` shows what is pending.\n", counted(added, "erasure"))
+	}
+	return err
+}

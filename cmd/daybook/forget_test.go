@@ -1,0 +1,87 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/text/encoding/unicode"
+
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+)
+
+// expecting returns a function that runs a command on the database at url, and checks its exit code and output.
+func expecting(t *testing.T, url string) func(code int, want string, args ...string) string {
+	return func(code int, want string, args ...string) string {
+		t.Helper()
+		out, err := run(t, append(args, "--database", url)...)
+		got := 0
+		if err != nil {
+			out, got = err.Error(), exitCode(err)
+		}
+		if got != code || !strings.Contains(out, want) {
+			t.Errorf("%v: exit %d, %q, want %d, %q", args, got, out, code, want)
+		}
+		return out
+	}
+}
+
+func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
+	t.Parallel()
+	pool := postgrestest.New(t)
+	expect := expecting(t, postgrestest.URL(pool))
+	expect(1, "--reason is required", "forget", "7", "--yes")
+	expect(1, "SUBJECT is empty", "forget", "", "--reason=r", "--yes")
+	expect(1, "daybook migrate", "forget", "7", "--reason=r", "--yes", "--schema=other")
+	expect(exitRefused, "give --yes", "forget", "7", "--reason=r")
+	if out := expect(0, "", "erasure", "export"); out != "" {
+		t.Fatalf("refused commands have erased %s", out)
+	}
+	expect(0, "is destroyed", "forget", "7", "--reason=ticket\x1b[2J", "--actor=support", "--yes", "--no-wait")
+	if out := expect(0, "pending: processes may still have the key cached", "erasure", "list"); strings.Contains(out, "\x1b") {
+		t.Errorf("control character in %q", out)
+	}
+	livetest.Exec(t, pool, "UPDATE daybook.erasures SET leases_end = now()")
+	expect(0, "check its spelling", "forget", "7", "--reason=again", "--yes")
+	wantIn(t, expect(0, `"completed_at"`, "erasure", "list", "--json"), `"actor": "support"`, `"reason": "ticket`)
+}
+
+func TestErasureImportIsAtomicAndRepeatable(t *testing.T) {
+	t.Parallel()
+	expect, path := expecting(t, postgrestest.URL(postgrestest.New(t))), filepath.Join(t.TempDir(), "erasures.jsonl")
+	const line = `{"subject":"Zoë","actor":"a","reason":"r","requested_at":"2025-01-02T03:04:05Z"}` + "\n"
+	wide, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(line)
+	livetest.Check(t, err)
+	for _, c := range []struct {
+		text string
+		code int
+		want string
+	}{
+		{line + line[:30], 1, "line 2"},
+		{line + `{"id":"7"}`, 1, "Subject"},
+		{strings.Replace(line, "ë", "\xeb", 1), 1, "save the file as UTF-8"},
+		{"\ufeff" + line + " \r\n" + line, 0, "1 erasure added"},
+		{wide, 0, "0 erasures added"},
+	} {
+		livetest.Check(t, os.WriteFile(path, []byte(c.text), 0o600))
+		expect(c.code, c.want, "erasure", "import", path)
+	}
+	if out := expect(0, "", "erasure", "export"); out != line {
+		t.Errorf("exported %q", out)
+	}
+}
+
+func TestKeysRotateToTheAddedKey(t *testing.T) {
+	t.Parallel()
+	expect, path := expecting(t, postgrestest.URL(postgrestest.New(t))), filepath.Join(t.TempDir(), "keyset.json")
+	expect(0, "Added a key", "keys", "add", path)
+	expect(0, "rewrapped", "keys", "rotate", path)
+	old, err := os.ReadFile(path)
+	livetest.Check(t, err)
+	expect(0, "Added a key", "keys", "add", path)
+	expect(0, "rewrapped", "keys", "rotate", path)
+	livetest.Check(t, os.WriteFile(path, old, 0o600))
+	expect(1, "privacy", "keys", "rotate", path)
+}

@@ -1,0 +1,43 @@
+package main
+
+import (
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/eventstore/privacy"
+)
+
+func keysCommand(s *settings) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "keys", Short: "Create and rotate the local keyset that protects personal data",
+		Long: "Create and rotate the local keyset that protects personal data.\n\n" +
+			"To rotate: run `keys add`, copy the file to every process, then run `keys rotate`.",
+		Args: unknownVerb, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(&cobra.Command{
+		Use: "add FILE", Short: "Create a keyset file, or add a new primary key to it", Args: sagaArgs("FILE"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if err := privacy.AddLocalKey(args[0]); err != nil {
+				return err
+			}
+			_, err := printf(s.out, "Added a key to %s. Back it up apart from the database: personal data cannot be read without it.\n", args[0])
+			return err
+		},
+	}, &cobra.Command{
+		Use: "rotate FILE", Short: "Rewrap the store's keys with the primary key of a keyset file", Args: sagaArgs("FILE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return s.withDatabase(cmd.Context(), true, func(pool *pgxpool.Pool) error {
+				keys, err := privacy.Open(cmd.Context(), pool, privacy.Config{Schema: s.schema, KMS: privacy.LocalKeyset(args[0])})
+				if err != nil {
+					return err
+				}
+				defer keys.Close()
+				if err = keys.Rotate(cmd.Context()); err == nil {
+					_, err = printLine(s.out, "All keys are rewrapped.")
+				}
+				return err
+			})
+		},
+	})
+	return cmd
+}
