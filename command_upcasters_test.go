@@ -1,0 +1,48 @@
+package daybook_test
+
+import (
+	"testing"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// withCharge registers a reactor that sends a C for each placed order.
+func withCharge[C any](command C, decide func(C, Order) ([]Event, error), steps ...eventstore.TypeOption) func(*daybook.App) {
+	return func(app *daybook.App) {
+		daybook.CommandWith(app, "order.charge", registerOrders(app), decide, bus.Upcasters(steps...))
+		app.Sagas(saga.NewReactor("charge", Events, saga.When(func(e saga.Event[Placed]) (string, C) { return e.Stream.ID, command })))
+	}
+}
+
+func TestDeadLetteredCommandIsUpcastOnRedrive(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	type before struct{ Amount int }
+	type after struct{ Sum int }
+	pool := postgrestest.New(t)
+	app := start(t, newApp(t, pool, withCharge(before{500}, func(before, Order) ([]Event, error) { panic("bug") })))
+	place(t, app, "1")
+	wantError(t, waitIdle(t, app), "redrive")
+	app.Close()
+
+	decide := func(c after, _ Order) ([]Event, error) {
+		if c.Sum != 500 {
+			t.Errorf("charged %d, want 500", c.Sum)
+		}
+		return []Event{Paid{}}, nil
+	}
+	wantError(t, newApp(t, pool, withCharge(after{}, decide)).Migrate(t.Context()), `RenameField(1, "Amount", "Sum")`)
+	start(t, newApp(t, pool, withCharge(after{}, decide, eventstore.RenameField(1, "Amount", "Sum"))))
+	letters, err := deadletter.New(pool, deadletter.Config{})
+	livetest.Check(t, err)
+	_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "saga-charge-replies"}), deadletter.Options{Actor: "ann", Reason: "test"})
+	livetest.Check(t, err)
+	livetest.Until(t, pool, "the order is paid", `SELECT EXISTS (SELECT FROM daybook.events WHERE type = 'order.paid')`)
+}
