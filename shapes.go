@@ -64,12 +64,13 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 }
 
 func init() {
-	shape.OfApp = func(app any) (sets []shape.Set) {
-		scopes, _ := app.(*App).shapes().scopes() // Migrate and Run report invalid definitions
+	shape.OfApp = func(app any) (all []shape.Scope, _ error) {
+		a := app.(*App)
+		scopes, err := a.shapes().scopes()
 		for _, s := range scopes {
-			sets = append(sets, s.Set)
+			all = append(all, s.Scope)
 		}
-		return sets
+		return all, errors.Join(err, errors.Join(a.wiring.mistakes...))
 	}
 }
 

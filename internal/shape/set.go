@@ -20,8 +20,8 @@ const (
 var (
 	// BuiltIn holds the codecs that can read every type.
 	BuiltIn []upcast.Codec
-	// OfApp returns the sets of a *daybook.App, which need not have a database.
-	OfApp func(app any) []Set
+	// OfApp returns the scopes of a *daybook.App, which need not have a database.
+	OfApp func(app any) ([]Scope, error)
 )
 
 // Entry is the shape of one version of a type in one encoding. Its JSON is stored.
@@ -37,6 +37,13 @@ type Entry struct {
 type Set struct {
 	Kind  string
 	Types upcast.Types
+}
+
+// Scope is the set of one aggregate, consumer or saga state, or of the commands.
+type Scope struct {
+	Set
+	Name    string // stored
+	Partial bool   // a consumer, which may read only some fields
 }
 
 // Entries returns the shapes that the code writes, sorted by name.

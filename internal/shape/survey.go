@@ -52,8 +52,14 @@ type sample struct {
 	*reader
 	splitter Splitter
 	opaque   bool
-	derived  map[*Node]*Node // by the node that reads it
-	filled   map[string]bool // names of the fields that received a value
+	derived  map[*Node]*Node        // by the node that reads it
+	filled   map[string]bool        // names of the fields that received a value
+	resolved map[storedField]string // caches resolve
+}
+
+type storedField struct {
+	owner *Node
+	name  string
 }
 
 // Survey returns an empty survey.
@@ -64,7 +70,7 @@ func (s *Survey) Add(e Entry, data []byte, redacted bool) {
 	key := sampleKey{e.Name, e.ContentType, max(e.Version, 1)}
 	m := s.byKey[key]
 	if m == nil {
-		m = &sample{reader: s.set.reader(e), derived: map[*Node]*Node{}, filled: map[string]bool{}}
+		m = &sample{reader: s.set.reader(e), derived: map[*Node]*Node{}, filled: map[string]bool{}, resolved: map[storedField]string{}}
 		if s.unreadable += len(m.problems); len(m.problems) > 0 && s.unreadable > maxUnreadable {
 			return
 		}
@@ -160,7 +166,12 @@ func (m *sample) walkFields(members []Member, n, derived *Node, path []string) {
 	filled := make([]string, 0, 16)
 	for _, member := range members {
 		here := append(path, member.Name)
-		field, kept := m.resolve(n, here)
+		field, kept := m.resolved[storedField{n, member.Name}]
+		if !kept {
+			if field, kept = m.resolve(n, here); kept && field != "" {
+				m.resolved[storedField{n, member.Name}] = field
+			}
+		}
 		if kept && field == "" {
 			unknown = append(unknown, member)
 			continue

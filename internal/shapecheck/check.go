@@ -34,7 +34,7 @@ func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() erro
 	changed := make([]*record, len(scopes))
 	for i, s := range scopes {
 		if changed[i], problems, err = c.check(ctx, s); err != nil {
-			return nil, fmt.Errorf("check the shapes of %s: %w", s.name, err)
+			return nil, fmt.Errorf("check the shapes of %s: %w", s.Name, err)
 		}
 		for _, p := range problems {
 			if !slices.ContainsFunc(refusals, func(other error) bool { return other.Error() == p.Error() }) {
@@ -53,7 +53,7 @@ func (c Checker) accept(ctx context.Context, scopes []Scope, changed []*record) 
 			continue
 		}
 		if saved, err := c.save(ctx, scopes[i], r); err != nil {
-			return fmt.Errorf("record the shapes of %s: %w", scopes[i].name, err)
+			return fmt.Errorf("record the shapes of %s: %w", scopes[i].Name, err)
 		} else if !saved {
 			again = append(again, scopes[i])
 		}
@@ -82,11 +82,11 @@ func (c Checker) check(ctx context.Context, s Scope) (*record, []shape.Problem, 
 	}
 
 	suspected := s.changesTo(r.Declared...)
-	unread := func(e shape.Entry) bool { return s.partial && !hasName(r.Declared, e.Name) }
+	unread := func(e shape.Entry) bool { return s.Partial && !hasName(r.Declared, e.Name) }
 	enforced := func(name string) bool { return !slices.Contains(c.Ignore, name) }
 	// The record cannot answer for ignored problems, for values, or for data that a consumer did not read before.
 	fromStart := len(r.Accepted) == 0 || slices.ContainsFunc(r.Ignored, enforced) ||
-		slices.ContainsFunc(entries, unread) || s.partial && len(suspected) > 0 ||
+		slices.ContainsFunc(entries, unread) || s.Partial && len(suspected) > 0 ||
 		slices.ContainsFunc(s.Compare(r.Stored...), func(p shape.Problem) bool { return p.Unsure })
 	if fromStart {
 		r.Position, r.Ignored = 0, nil
@@ -117,7 +117,7 @@ func (c Checker) check(ctx context.Context, s Scope) (*record, []shape.Problem, 
 // release, and must not prevent a restart or a rollback. It is refused only for a field stored under another name.
 func (c Checker) checkAccepted(ctx context.Context, s Scope, r *record) ([]shape.Problem, error) {
 	// State and commands are checked again when they are decoded, and finding them is not free.
-	if s.partial || s.Kind != shape.Event && len(s.changesTo(r.Declared...)) == 0 {
+	if s.Partial || s.Kind != shape.Event && len(s.changesTo(r.Declared...)) == 0 {
 		return nil, nil
 	}
 	survey, _, err := c.survey(ctx, s, r.Position, nil, false)

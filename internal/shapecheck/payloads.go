@@ -75,7 +75,7 @@ func (c Checker) readEvents(ctx context.Context, s Scope, names []string, after 
 			return after, err
 		}
 		if page%reportEvery == 0 {
-			c.Logger.Info("daybook: checking stored events against the code", "scope", s.name, "position", after)
+			c.Logger.Info("daybook: checking stored events against the code", "scope", s.Name, "position", after)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func encode[T shape.Entry | []shape.Entry | *record](v T) string {
 
 func (c Checker) load(ctx context.Context, s Scope) (*record, error) {
 	r := new(record)
-	err := c.DB.QueryRow(ctx, pgsql.Expand(`SELECT record, revision FROM {schema}.shapes WHERE scope = $1`, c.Schema), s.name).Scan(r, &r.revision)
+	err := c.DB.QueryRow(ctx, pgsql.Expand(`SELECT record, revision FROM {schema}.shapes WHERE scope = $1`, c.Schema), s.Name).Scan(r, &r.revision)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return r, nil
 	}
@@ -77,12 +77,12 @@ func (c Checker) save(ctx context.Context, s Scope, r *record) (bool, error) {
 	tag, err := c.DB.Exec(ctx, pgsql.Expand(`
 INSERT INTO {schema}.shapes AS s (scope, revision, record) VALUES ($1, $2::bigint + 1, $3::text::jsonb)
     ON CONFLICT (scope) DO UPDATE SET revision = excluded.revision, record = excluded.record WHERE s.revision = $2`, c.Schema),
-		s.name, r.revision, encode(r))
+		s.Name, r.revision, encode(r))
 	switch {
 	case pgsql.IsContention(err):
 		return false, nil
 	case pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction):
-		c.Logger.Warn("daybook: this role cannot record shapes, so every start repeats the check: run it once with a role that can", "scope", s.name)
+		c.Logger.Warn("daybook: this role cannot record shapes, so every start repeats the check: run it once with a role that can", "scope", s.Name)
 		return true, nil
 	}
 	return tag.RowsAffected() == 1, err

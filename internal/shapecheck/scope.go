@@ -13,18 +13,16 @@ import (
 // Scope is a part of the store with the types that read it. Each has its own record, which keeps the applications that
 // share a store apart.
 type Scope struct {
-	shape.Set
-	name string // stored
+	shape.Scope
 
 	category    string // of an aggregate
-	partial     bool   // a consumer, which may read only some fields
 	saga        string
 	sagaVersion int
 }
 
 // Aggregate is the scope of the events in a stream category. The types must read all of them in full.
 func Aggregate(category string, types upcast.Types) Scope {
-	return Scope{Set: shape.Set{Kind: shape.Event, Types: types}, name: "aggregate " + category, category: category}
+	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Event, Types: types}, Name: "aggregate " + category}, category: category}
 }
 
 // Consumer is the scope of a reader of events in any category. It omits the types that one of aggregates checks.
@@ -36,14 +34,14 @@ func Consumer(name string, all upcast.Types, aggregates []Scope) Scope {
 			return own != nil && own.Chain != nil && own.Chain.GoType() == t.Chain.GoType() && own.Chain.Fingerprint() == t.Chain.Fingerprint()
 		})
 	})
-	return Scope{Set: shape.Set{Kind: shape.Event, Types: types}, name: name, partial: true}
+	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Event, Types: types}, Name: name, Partial: true}}
 }
 
 // State is the scope of the unfinished instances of one version of a saga.
 func State(saga string, version int, chain *upcast.Chain) Scope {
 	name := fmt.Sprintf("%s v%d", saga, version)
 	types := upcast.Types{name: {Name: name, Chain: chain}}
-	return Scope{Set: shape.Set{Kind: shape.State, Types: types}, name: "saga state " + name, saga: saga, sagaVersion: version}
+	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.State, Types: types}, Name: "saga state " + name}, saga: saga, sagaVersion: version}
 }
 
 // Commands is the scope of the stored commands that may still run. All applications share its record.
@@ -52,7 +50,7 @@ func Commands(chains map[string]*upcast.Chain) Scope {
 	for name, chain := range chains {
 		types[name] = &upcast.Type{Name: name, Chain: chain}
 	}
-	return Scope{Set: shape.Set{Kind: shape.Command, Types: types}, name: "commands"}
+	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Command, Types: types}, Name: "commands"}}
 }
 
 // fingerprint identifies everything that decides how the code reads the scope.
@@ -88,14 +86,14 @@ func (s Scope) confirm(r *record, survey *shape.Survey, suspected []shape.Proble
 		return slices.ContainsFunc(p.Candidates, func(field string) bool { return !survey.Filled(p.Name, field) })
 	}
 	for _, p := range suspected { // they have the better description
-		if slices.ContainsFunc(found, p.Same) && (!s.partial || p.Change != shape.Dropped || misnamed(p)) {
+		if slices.ContainsFunc(found, p.Same) && (!s.Partial || p.Change != shape.Dropped || misnamed(p)) {
 			problems = append(problems, p)
 		}
 	}
 	for _, p := range found {
 		// A new consumer has no earlier declaration to compare with.
 		renamed := p.Change == shape.Dropped && p.Renamed && !hasName(r.Declared, p.Name) && misnamed(p)
-		if !slices.ContainsFunc(suspected, p.Same) && (!s.partial || renamed || p.Change == shape.Retyped) {
+		if !slices.ContainsFunc(suspected, p.Same) && (!s.Partial || renamed || p.Change == shape.Retyped) {
 			problems = append(problems, p)
 		}
 	}
