@@ -69,6 +69,7 @@
 //	eventstore.ErrUnconfirmed       no answer, also when sent again            look at the stream before trying again
 //	*eventstore.InvalidError        an id or event that cannot be stored       correct the field it names
 //	*eventstore.UnknownTypeError    the stream has an event this code lacks    deploy the code that knows it
+//	eventstore.ErrNewerVersion      newer code has written to the stream       send it to a newer process
 //	*eventstore.DecodeError         an event that this code cannot read        mend the code
 //	ErrMisuse                       a Work was used wrongly                    mend the code
 //	*VersionError                   IfVersion does not hold                    show the caller what changed

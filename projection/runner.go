@@ -50,6 +50,7 @@ type Config struct {
 	// Classify judges what handlers return: whether another attempt may help, whether none does, or whether something is
 	// away that all events need. Errors of the connection to the database, and events that cannot be decoded or have an
 	// unknown type, are judged without it. Default: every other error is transient.
+	// Newer events ([eventstore.ErrNewerVersion]) and unavailable privacy keys always make the worker wait.
 	Classify eventstore.Classifier
 	// MaxParked is how many sequences a projection sets aside; before the next event that fails it stops. Default 10,000, at
 	// most 100,000.
