@@ -1,0 +1,119 @@
+// Package protobuf stores generated Protocol Buffers messages as events. A message is a pointer everywhere: in catalogs,
+// decisions, folds, sagas and upcasters.
+//
+//	var Events = eventstore.NewCatalog(
+//		eventstore.TypeOf[*finepb.Paid]("fine.paid", eventstore.EncodedAs(protobuf.Codec)),
+//	)
+//
+// An aggregate can use proto.Message as its event type. Handlers must not modify the messages that they receive.
+//
+// # Changing a message
+//
+// Shapes identify fields and enum values by number, so adding or renaming one needs no declaration. To remove one,
+// reserve its number and declare it with [eventstore.DropField]. A changed number or type needs [eventstore.Upcast]
+// from a copy of the old message. Upcast also converts a struct that a built-in codec stored into a message.
+//
+// # Limits
+//
+// Shapes do not describe oneof membership, proto2 defaults, required fields, extensions or the content of an Any.
+// Package privacy cannot encrypt the fields of a message. Commands and saga state cannot hold messages; copy the fields.
+//
+// Equal messages have equal bytes within one build of a program. The protobuf module does not promise that across its
+// versions or changes of the message, so an append that another build repeats with the same event IDs may be refused.
+package protobuf
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/upcast"
+)
+
+// Codec stores messages in the binary wire format, with the content type application/protobuf. Unknown fields stay in
+// the decoded message. A known field that was stored with another wire type is an error.
+var Codec eventstore.Codec = codec{}
+
+type codec struct{}
+
+// ContentType implements eventstore.Codec.
+func (codec) ContentType() string { return "application/protobuf" }
+
+// CheckMessageType lets catalogs accept pointers as event types.
+func (c codec) CheckMessageType(t reflect.Type) error { return c.CheckType(t) }
+
+// CheckType reports whether t is a pointer to a generated message.
+func (codec) CheckType(t reflect.Type) error {
+	switch {
+	case isMessage(t):
+		return nil
+	case isMessage(reflect.PointerTo(t)):
+		return fmt.Errorf("%s is a protobuf message, which must not be copied: use *%[1]s", t)
+	}
+	return fmt.Errorf("%s is not a generated protobuf message: use a type from protoc-gen-go, or another codec", t)
+}
+
+// isMessage is false for a struct that embeds a message, whose other fields would be lost, and for dynamic messages.
+func isMessage(t reflect.Type) bool {
+	if t.Kind() != reflect.Pointer || t.Elem().Kind() != reflect.Struct || !t.Implements(reflect.TypeFor[proto.Message]()) {
+		return false
+	}
+	state, ok := t.Elem().FieldByName("state")
+	return ok && len(state.Index) == 1
+}
+
+// Marshal implements eventstore.Codec.
+func (codec) Marshal(v any) ([]byte, error) {
+	if variable, ok := pointerVariable(v); ok {
+		v = variable.Interface()
+	}
+	m, err := asMessage(v)
+	if err != nil {
+		return nil, err
+	}
+	return proto.MarshalOptions{Deterministic: true}.Marshal(m)
+}
+
+// Unmarshal implements eventstore.Codec. v is a message, or the address of a variable that receives a new one.
+func (c codec) Unmarshal(data []byte, v any) error {
+	_, err := c.UnmarshalReport(data, v)
+	return err
+}
+
+// UnmarshalReport is Unmarshal, and returns the stored fields that the message neither declares nor reserves.
+func (codec) UnmarshalReport(data []byte, v any) ([]upcast.Dropped, error) {
+	if variable, ok := pointerVariable(v); ok {
+		variable.Set(reflect.New(variable.Type().Elem()))
+		v = variable.Interface()
+	}
+	m, err := asMessage(v)
+	if err != nil {
+		return nil, err
+	}
+	if err := proto.Unmarshal(data, m); err != nil {
+		return nil, err
+	}
+	var unknown unknownFields
+	unknown.visit(m.ProtoReflect())
+	return unknown.dropped, unknown.err
+}
+
+// pointerVariable returns *v if v is a pointer to a pointer.
+func pointerVariable(v any) (reflect.Value, bool) {
+	variable := reflect.Indirect(reflect.ValueOf(v))
+	return variable, variable.Kind() == reflect.Pointer
+}
+
+func asMessage(v any) (proto.Message, error) {
+	m, ok := v.(proto.Message)
+	if !ok {
+		return nil, fmt.Errorf("%T is not a protobuf message: pass a pointer to a generated type", v)
+	}
+	if !m.ProtoReflect().IsValid() {
+		return nil, errors.New("the message is nil: pass a pointer to a value")
+	}
+	return m, nil
+}
