@@ -111,7 +111,7 @@ var rules = []rule{
 	broker("sqlqueue", watermill[0]+"-sql", pgx[0]),
 
 	// What tests import: the package it is for, the core, testing.
-	{pkg: "eventstore/eventstoretest", may: []string{"eventstore", "internal/testscale"}, foreign: [][]string{ids, testTools, small}},
+	{pkg: "eventstore/eventstoretest", may: []string{"eventstore", "internal/shapetest", "internal/testscale"}, foreign: [][]string{ids, testTools, small}},
 	{pkg: "eventstore/postgres/postgrestest", may: []string{"eventstore/postgres", "internal/pgserver"}, foreign: [][]string{pgx, {testcontainers, "github.com/moby/moby/api"}}},
 	{pkg: "snapshot/snapshottest", may: []string{"snapshot", "eventstore"}, foreign: [][]string{ids, testTools}},
 	{pkg: "aggregate/aggregatetest", may: []string{"internal/cmptest", "aggregate", "eventstore", "snapshot"}, foreign: [][]string{ids, testTools}},
@@ -129,6 +129,7 @@ var rules = []rule{
 	// Plumbing and programs.
 	{pkg: "internal/pgserver", foreign: [][]string{pgx}},
 	{pkg: "internal/testscale"},
+	{pkg: "internal/shapetest"},
 	{pkg: "internal/cmptest", foreign: [][]string{testTools}},
 	{pkg: "internal/livetest", may: []string{"eventstore/...", "internal/pgserver", "internal/testscale"}, foreign: [][]string{pgx, testTools}},
 	{pkg: "internal/retry", may: []string{"eventstore"}},

@@ -1,0 +1,39 @@
+package daybooktest
+
+import (
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/shape"
+	"github.com/daybook-go/daybook/internal/shapetest"
+)
+
+// CheckShapes compares an application's events, saga states and commands with the golden file at path. It takes cfg and
+// register as [Start] does, but needs no database.
+//
+//	daybooktest.CheckShapes(t, "testdata/shapes.json", daybook.Config{}, register)
+//
+// The test fails, with the declaration that fixes it, if the code would lose data of any recorded version. It also
+// fails if the file is missing or lacks a new field or type. Run it with DAYBOOK_UPDATE_SHAPES=1 to write the file, and
+// commit that. An update retains earlier versions and never accepts an incompatible change.
+//
+// The check assumes that data of every recorded shape exists. Delete an entry from the file when that is not so: the
+// type was never deployed, the command is never queued, or all instances of a saga version have finished.
+func CheckShapes(t testing.TB, path string, cfg daybook.Config, register func(*daybook.App)) {
+	t.Helper()
+	pool, err := pgxpool.New(t.Context(), "host=unused.invalid") // registration needs a pool, but does not connect
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer pool.Close()
+	app := daybook.New(pool, cfg)
+	defer app.Close()
+	register(app)
+	scopes, err := shape.OfApp(app)
+	if err != nil {
+		t.Fatal(err)
+	}
+	shapetest.Check(t, path, scopes...)
+}
