@@ -34,7 +34,7 @@ func (a *App) seal() error {
 	_, lettersErr := deadletter.New(a.pool, a.cfg.DeadLetters)
 	inlineErr := catch(func() error { projection.Inline(w.inline...); return nil })
 	return listMistakes(a.cfg.validate(), pgsql.CheckSchema(a.cfg.Schema), errors.Join(w.mistakes...),
-		eventstore.ValidateRoutes(w.routes), w.checkEventTopic(), w.checkEventNames(), inlineErr, workersErr, lettersErr)
+		eventstore.ValidateRoutes(w.routes), w.checkEventTopic(), w.checkEventNames(), a.checkPersonal(), inlineErr, workersErr, lettersErr)
 }
 
 // unopenedLog and unopenedOutbox let constructors validate their arguments before there is a store. They are never read.

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -65,6 +66,9 @@ type Config struct {
 	// incompatible changes are logged and do not prevent the start. It is for stored data that no upcaster can read.
 	AllowDataLoss []string
 
+	// Privacy configures the keys of personal fields; see package privacy. They use up to two connections beyond MaxConns.
+	Privacy privacy.Config
+
 	// Middleware wraps every command, outermost first. Validation, retries and idempotency always follow it.
 	Middleware []bus.Middleware
 	// Idempotency holds options for [bus.Idempotent].
@@ -104,7 +108,7 @@ func (c *Config) setDefaults() {
 		inherit(c.MaxConns-1, &c.Store.MaxConns)
 	}
 	inherit(defaultWaitForHandler, &c.Commands.WaitForHandler)
-	inherit(c.Schema, &c.Store.Schema, &c.Schedules.Schema, &c.DeadLetters.Schema)
+	inherit(c.Schema, &c.Store.Schema, &c.Schedules.Schema, &c.DeadLetters.Schema, &c.Privacy.Schema)
 	inherit(c.Lease, &c.Projections.Lease, &c.Sagas.Lease, &c.Commands.Lease, &c.Schedules.Lease, &c.Relay.Lease)
 	inherit(c.Observer, &c.Store.Observer, &c.Projections.Observer, &c.Sagas.Observer, &c.Commands.Observer, &c.Relay.Observer)
 	inherit(c.Logger, &c.Store.Logger, &c.Projections.Logger, &c.Sagas.Logger, &c.Commands.Logger,
@@ -146,6 +150,7 @@ func (c *Config) validate() error {
 	}
 	return errors.Join(append(errs,
 		c.sameSchema("Config.Store.Schema", c.Store.Schema),
+		c.sameSchema("Config.Privacy.Schema", c.Privacy.Schema),
 		c.sameSchema("Config.Schedules.Schema", c.Schedules.Schema),
 		c.sameSchema("Config.DeadLetters.Schema", c.DeadLetters.Schema))...)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
@@ -32,6 +33,7 @@ var errStopped = errors.New("daybook: the App has stopped: pass work that needs 
 type runtime struct {
 	workers
 	store *postgres.Store
+	keys  *privacy.Keys // nil without personal fields and a KMS
 	// pool and letters are nil in a process without workers.
 	pool    *service.Pool
 	letters *deadletter.Letters
@@ -145,6 +147,9 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		}
 		return err
 	}
+	if r.keys, err = a.openKeys(ctx, pool); err != nil {
+		return err
+	}
 	if err := a.checkInstalled(ctx, pool, r.store); err != nil {
 		return err
 	}
@@ -174,6 +179,9 @@ func (r *runtime) close() {
 	}
 	if r.store != nil {
 		r.store.Close()
+	}
+	if r.keys != nil {
+		r.keys.Close()
 	}
 }
 

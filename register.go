@@ -30,6 +30,7 @@ type wiring struct {
 	jobs          []schedule.Job
 	routes        []eventstore.Route
 	publishes     bool // also if the broker is nil in this process
+	needsKeys     bool // a registered type has personal fields
 	broker        message.Publisher
 	inboxes       map[string]*inbox.Inbox
 	// eventTopic and commandTopic are nil when consumers read PostgreSQL directly.

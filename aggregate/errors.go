@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 )
 
 var (
@@ -112,10 +113,11 @@ func Transient(err error) error {
 	return &transientError{err}
 }
 
-// IsTransient reports whether err is marked by [Transient] or matches [eventstore.ErrNewerVersion].
+// IsTransient reports whether err is marked by [Transient] or matches [eventstore.ErrNewerVersion] or
+// privacy.ErrUnavailable.
 func IsTransient(err error) bool {
 	var transient *transientError
-	return errors.As(err, &transient) || errors.Is(err, eventstore.ErrNewerVersion)
+	return errors.As(err, &transient) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, personal.ErrUnavailable)
 }
 
 // retryableError marks an error of the store after which the work is run again. An error of the domain never carries

@@ -12,6 +12,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 )
 
 const (
@@ -37,6 +39,8 @@ type App struct {
 // Start creates a database and an App, calls register, migrates, and runs the App until the test ends. A wiring mistake
 // or an unclean shutdown fails the test. Unless cfg says otherwise, warnings go to the test's output, and retries and
 // timers wait milliseconds instead of seconds.
+//
+// Without Config.Privacy.KMS, personal fields are encrypted under a temporary keyset.
 func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	t.Helper()
 	if cfg.Logger == nil {
@@ -46,6 +50,13 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	cfg.Sagas.RetryBase = cmp.Or(cfg.Sagas.RetryBase, time.Millisecond)
 	cfg.Sagas.Poll = cmp.Or(cfg.Sagas.Poll, quick)
 	cfg.Schedules.Poll = cmp.Or(cfg.Schedules.Poll, quick)
+	if cfg.Privacy.KMS == nil {
+		keyset := filepath.Join(t.TempDir(), "keyset.json")
+		if err := privacy.AddLocalKey(keyset); err != nil {
+			t.Fatal(err)
+		}
+		cfg.Privacy.KMS = privacy.LocalKeyset(keyset)
+	}
 
 	pool := postgrestest.New(t)
 	app := daybook.New(pool, cfg)

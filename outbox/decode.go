@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -100,6 +101,7 @@ func Decode(msg *message.Message) (Received, error) {
 		CausationID: d.text(HeaderCausationID), Actor: d.text(HeaderActor), Headers: d.headers(),
 	}
 	e.Data = msg.Payload
+	personal.Expect(e.Data)
 	return d.result(r)
 }
 

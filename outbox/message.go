@@ -12,6 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keyring"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/replay"
 )
@@ -89,6 +91,9 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 	if replay.ActiveIn(ctx, tx) {
 		return nil
 	}
+	if err := new(keyring.Finder).Seal(ctx, tx, string(s), cols.envelopes()...); err != nil {
+		return fmt.Errorf("outbox: enqueue: %w", err)
+	}
 	sql := pgsql.Expand(enqueueSQL, string(s))
 	_, err = tx.Exec(ctx, sql, cols.topics, cols.keys, cols.ids, cols.types, cols.schemaVersions, cols.contentTypes, cols.flags,
 		cols.tenants, cols.correlations, cols.causations, cols.actors, cols.headers, cols.data)
@@ -105,6 +110,16 @@ type columns struct {
 	ids                   []string
 	schemaVersions, flags []int32
 	headers, data         [][]byte
+}
+
+// envelopes returns the payloads with personal values.
+func (c columns) envelopes() (payloads []personal.Payload) {
+	for i, data := range c.data {
+		if personal.IsEnvelope(data) {
+			payloads = append(payloads, personal.Payload{Data: &c.data[i], Owner: uuid.MustParse(c.ids[i])})
+		}
+	}
+	return payloads
 }
 
 const (
@@ -167,7 +182,7 @@ func (m Message) complete(ctx context.Context) (eventstore.EventData, error) {
 		ID: m.ID, Type: m.Type, SchemaVersion: m.SchemaVersion, ContentType: m.ContentType, Data: m.Data, Metadata: m.Metadata, Flags: m.Flags,
 	})
 	w.PartitionKey = m.Key
-	prepared, _, err := eventstore.Prepare(ctx, []eventstore.Write{w})
+	prepared, _, err := eventstore.Prepare(personal.Accepting(ctx), []eventstore.Write{w})
 	if err != nil {
 		return eventstore.EventData{}, err
 	}

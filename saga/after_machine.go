@@ -31,6 +31,13 @@ type delayed struct {
 	Data                                []byte
 }
 
+func (d delayed) CommandData() []byte { return d.Data }
+
+func (d delayed) WithCommandData(data []byte) flow.DelayedCommand {
+	d.Data = data
+	return d
+}
+
 func defineAfter(name string, wait, spread time.Duration, events *eventstore.Catalog, when Trigger, unless Cancel) *definition {
 	c := &checks{saga: name, version: 1, catalog: events}
 	c.named()

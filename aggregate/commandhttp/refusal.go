@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 )
 
 const second = time.Second
@@ -158,7 +159,7 @@ func known(err error) *Problem {
 // undeclared is a refusal that the registry does not know.
 func undeclared(err error) *Problem {
 	var r refusal
-	if errors.As(err, &r) || errors.Is(err, aggregate.ErrRefused) {
+	if errors.As(err, &r) || errors.Is(err, aggregate.ErrRefused) || errors.Is(err, personal.ErrForgotten) {
 		return &Problem{Kind: kindRule, Detail: err.Error()}
 	}
 	return nil
@@ -182,7 +183,7 @@ func fault(err error) *Problem {
 		return &Problem{Kind: kindBusy, RetryAfter: second, Err: err}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return &Problem{Kind: kindTimeout, RetryAfter: second, Err: err}
-	case errors.As(err, &network):
+	case errors.As(err, &network), errors.Is(err, personal.ErrUnavailable):
 		return &Problem{Kind: kindUnavailable, RetryAfter: 2 * second, Err: err}
 	}
 	return &Problem{Kind: kindFault, Err: err}

@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"crypto/hmac"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,8 +12,6 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/keydetail"
-	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/replay"
 )
@@ -87,13 +84,14 @@ func (s *Store) planOnce(ctx context.Context, q pgsql.DB, claim eventstore.Claim
 	if err != nil {
 		return nil, err
 	}
-	p.once = &once{claim: claim, outcome: outcome, request: keydetail.Hash(s.secret, claim.Scope, claim.Key, claim.Request), lock: s.keyLock("key", claim)}
+	p.once = &once{claim: claim, outcome: outcome, lock: s.keyLock("key", claim)}
 	if h := s.pool.held(ctx); h != nil && h.key != nil && *h.key == p.once.lock {
 		return nil, &eventstore.InvalidError{
 			Field: "key", Value: claim.Key, Reason: "is locked by the caller itself", Remedy: "append through what WithStreamsLocked gives",
 		}
 	}
-	return p, s.seal(ctx, q, personal.Payload{Data: &p.once.outcome.Result, Derived: true})
+	p.once.request, err = s.keyring.Fingerprint(ctx, q, s.cfg.Schema, s.requestOf(claim))
+	return p, err
 }
 
 // queueKey waits for the key. It comes before the locks of streams, whose order among each other is the same everywhere.
@@ -183,7 +181,9 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	if err != nil {
 		return eventstore.Outcome{}, false, err
 	}
-	if !hmac.Equal(request, keydetail.Hash(s.secret, claim.Scope, claim.Key, claim.Request)) {
+	if same, err := s.requestOf(claim).Matches(request); err != nil {
+		return eventstore.Outcome{}, false, err
+	} else if !same {
 		return eventstore.Outcome{}, false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
 	}
 	o.Kind, o.At = eventstore.OutcomeKind(kind), o.At.UTC()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keydetail"
 	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
@@ -20,6 +21,12 @@ func (s *Store) sealEvents(ctx context.Context, q pgsql.DB, writes []eventstore.
 		}
 	}
 	return s.seal(ctx, q, payloads...)
+}
+
+func (s *Store) requestOf(claim eventstore.Claim) personal.Request {
+	return personal.ParseRequest(claim.Request, func(request []byte) []byte {
+		return keydetail.Hash(s.secret, claim.Scope, claim.Key, request)
+	})
 }
 
 func (s *Store) seal(ctx context.Context, q pgsql.DB, payloads ...personal.Payload) error {

@@ -70,6 +70,7 @@ func Open(ctx context.Context, pool *pgxpool.Pool, cfg Config) (_ *Keys, err err
 	} else if err != nil {
 		return nil, unavailable(ctx, err)
 	}
+	pool.Reset() // an application without personal values needs no connection
 	s := newSource(r, cmp.Or(cfg.CacheSize, 50_000))
 	unregister, err := personal.Register(r.ring, s)
 	if err != nil {

@@ -74,3 +74,15 @@ func (f *Finder) Seal(ctx context.Context, db pgsql.DB, schema string, payloads 
 	}
 	return keys.Seal(ctx, marked)
 }
+
+// Fingerprint returns the stored form of a request, for [personal.Request.Matches].
+func (f *Finder) Fingerprint(ctx context.Context, db pgsql.DB, schema string, r personal.Request) ([]byte, error) {
+	if !personal.IsEnvelope(r.Data) {
+		return r.Hash(r.Data), nil
+	}
+	hash, digests, err := r.Fingerprint()
+	if err == nil {
+		err = f.Seal(ctx, db, schema, personal.Payload{Data: &digests, Derived: true})
+	}
+	return append(hash, digests...), err
+}

@@ -2,7 +2,11 @@ package personal
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
+	"fmt"
+	"reflect"
+	"strings"
 
 	"github.com/vmihailenco/msgpack/v5"
 )
@@ -19,4 +23,98 @@ func HasValue(marked []byte, text string) bool {
 	asJSON, _ := json.Marshal(text) // a string always encodes
 	asMsgpack, _ := msgpack.Marshal(text)
 	return bytes.Contains(e.secrets.rest, appendChunk(nil, asJSON)) || bytes.Contains(e.secrets.rest, appendChunk(nil, asMsgpack))
+}
+
+const copyRemedy = `would be stored unencrypted: tag it privacy:"personal" and the person's ID privacy:"subject", or tag it privacy:"public"`
+
+// CheckNames reports the untagged fields of t that have the name and type of a personal field of events.
+func CheckNames(t reflect.Type, events []reflect.Type) (errs []error) {
+	type field struct {
+		name   string
+		goType reflect.Type
+	}
+	owners, seen := map[field]reflect.Type{}, map[reflect.Type]bool{}
+	for _, event := range events {
+		walkFields(event, seen, func(owner reflect.Type, f reflect.StructField) bool {
+			if roleOf(f) == RolePersonal {
+				owners[field{f.Name, f.Type}] = owner
+			}
+			return true
+		})
+	}
+	walkFields(t, map[reflect.Type]bool{}, func(owner reflect.Type, f reflect.StructField) bool {
+		if source := owners[field{f.Name, f.Type}]; source != nil && roleOf(f) == "" {
+			errs = append(errs, fmt.Errorf("field %s.%s is personal in %s, but %s", owner, f.Name, source, copyRemedy))
+		}
+		return roleOf(f) == ""
+	})
+	return errs
+}
+
+// roleOf counts a field that no codec stores as public.
+func roleOf(f reflect.StructField) Role {
+	if !f.IsExported() && !f.Anonymous {
+		return RolePublic
+	}
+	role, _, _ := strings.Cut(f.Tag.Get("privacy"), ",")
+	return Role(role)
+}
+
+// CheckCopies reports an untagged field of outputs that contains a personal string of input or outputs. It does not find
+// short or transformed strings, or other types. The error names fields and no value.
+func CheckCopies(input any, outputs ...any) (err error) {
+	const maxSources = 100
+	sources := map[string]string{} // text -> field
+	for _, v := range append([]any{input}, outputs...) {
+		if Has(reflect.TypeOf(v)) {
+			walkStrings(v, func(text, field string, role Role) {
+				if role == RolePersonal && len(text) >= minCopy && text != Erased && len(sources) < maxSources {
+					sources[text] = field
+				}
+			})
+		}
+	}
+	for i := 0; i < len(outputs) && len(sources) > 0; i++ {
+		walkStrings(outputs[i], func(text, field string, role Role) {
+			for value, source := range sources {
+				if role == "" && err == nil && strings.Contains(text, value) {
+					err = fmt.Errorf("field %s has the personal value of %s, and %s", field, source, copyRemedy)
+				}
+			}
+		})
+	}
+	return err
+}
+
+// walkStrings visits the strings in root with their field and the role that covers them. It stops after a fixed number
+// of values, which also ends a cycle.
+func walkStrings(root any, visit func(text, field string, role Role)) {
+	budget := 10_000
+	var walk func(reflect.Value, string, Role)
+	walk = func(v reflect.Value, field string, role Role) {
+		if budget--; budget < 0 {
+			return
+		}
+		switch v.Kind() {
+		case reflect.String:
+			visit(v.String(), field, role)
+		case reflect.Pointer:
+			walk(v.Elem(), field, role)
+		case reflect.Slice, reflect.Array, reflect.Map:
+			if v.Kind() != reflect.Map && v.Type().Elem().Kind() == reflect.Uint8 {
+				return
+			}
+			for key, elem := range v.Seq2() {
+				walk(key, field, role)
+				walk(elem, field, role)
+			}
+		case reflect.Struct:
+			for f, value := range v.Fields() {
+				if f.IsExported() || f.Anonymous {
+					walk(value, v.Type().String()+"."+f.Name, cmp.Or(role, roleOf(f)))
+				}
+			}
+		}
+	}
+	walk(reflect.ValueOf(root), "", "")
 }

@@ -119,24 +119,31 @@ func (e *envelope) next() (subject, secret []byte) {
 
 // parse reports whether data is an undamaged envelope.
 func (e *envelope) parse(data []byte) bool {
-	end := len(data) - crc32.Size
-	if !IsEnvelope(data) || end < subjectsAt || data[kindAt] != kindMarked && data[kindAt] != kindSealed ||
-		crc32.Checksum(data[:end], castagnoli) != binary.BigEndian.Uint32(data[end:]) {
-		return false
+	return len(data) > 0 && e.parsePrefix(data) == len(data)
+}
+
+// parsePrefix returns the length of the undamaged envelope that data starts with, or 0.
+func (e *envelope) parsePrefix(data []byte) int {
+	if !IsEnvelope(data) || len(data) < subjectsAt || data[kindAt] != kindMarked && data[kindAt] != kindSealed {
+		return 0
 	}
-	r := reader{rest: data[subjectsAt:end]}
-	e.count = r.number(end)
+	r := reader{rest: data[subjectsAt:]}
+	e.count = r.number(len(data))
 	e.subjects = r
 	for range e.count {
 		r.take(1)
 		r.chunk()
 	}
 	e.body, e.slots = r.chunk(), r.chunk()
-	e.header, e.secrets = data[:end-len(r.rest)], r
+	e.header, e.secrets = data[:len(data)-len(r.rest)], r
 	for range e.count {
 		r.chunk()
 	}
-	return !r.failed && len(r.rest) == 0 && e.count > 0
+	end := len(data) - len(r.rest)
+	if sum := r.take(crc32.Size); r.failed || e.count == 0 || binary.BigEndian.Uint32(sum) != crc32.Checksum(data[:end], castagnoli) {
+		return 0
+	}
+	return end + crc32.Size
 }
 
 // splice appends the body with the values of each subject put back. A subject whose reader has nil stays erased.

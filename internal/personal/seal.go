@@ -53,18 +53,16 @@ func (k Keys) Seal(ctx context.Context, payloads []Payload) error {
 	return nil
 }
 
-func (k Keys) seal(p Payload, keys map[string]Key) (err error) {
+func (k Keys) seal(p Payload, keys map[string]Key) error {
 	var e envelope
 	if !e.parse(*p.Data) {
 		return errMalformed
 	}
 	data := slices.Concat([]byte(magic), []byte{kindSealed}, k.id[:], p.Owner[:], e.header[subjectsAt:])
 	for range e.count {
-		subject, secret := e.next()
-		if e.sealed() {
-			if secret, err = e.decrypt(subject, secret); err != nil {
-				return err
-			}
+		subject, secret, err := e.open()
+		if err != nil {
+			return err
 		}
 		var ciphertext []byte
 		if key := keys[string(subject)]; key != nil {
@@ -92,11 +90,9 @@ func Reveal(data []byte) (plain []byte, forgotten []string, err error) {
 	}
 	values := make([]reader, 0, 2)
 	for range e.count {
-		subject, secret := e.next()
-		if e.sealed() {
-			if secret, err = e.decrypt(subject, secret); err != nil {
-				return nil, nil, err
-			}
+		subject, secret, err := e.open()
+		if err != nil {
+			return nil, nil, err
 		}
 		if len(secret) == 0 {
 			values, forgotten = append(values, reader{}), append(forgotten, string(subject))
@@ -106,6 +102,14 @@ func Reveal(data []byte) (plain []byte, forgotten []string, err error) {
 	}
 	plain, err = e.splice(make([]byte, 0, len(data)-subjectsAt), values)
 	return plain, forgotten, err
+}
+
+// open is next with the secret decrypted. The secret of a forgotten subject is empty.
+func (e *envelope) open() (subject, secret []byte, err error) {
+	if subject, secret = e.next(); e.sealed() {
+		secret, err = e.decrypt(subject, secret)
+	}
+	return subject, secret, err
 }
 
 // decrypt returns nil if the subject is forgotten.

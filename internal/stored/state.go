@@ -26,6 +26,9 @@ func DecodeState(chain *upcast.Chain, contentType string, data []byte) (any, Unk
 	if want := chain.Codec().ContentType(); base != want {
 		return nil, nil, fmt.Errorf("it is stored as %q, not %q", contentType, want)
 	}
+	if personal.IsEnvelope(data) && !personal.Has(chain.GoType()) && version == chain.Version() {
+		return nil, nil, fmt.Errorf("it has personal fields, which %s would store unencrypted: run code with the privacy tags, or add an upcaster", chain.GoType())
+	}
 	state, dropped, err := Decode(chain, chain.Codec(), version, data)
 	if len(dropped) == 0 {
 		return state, nil, err

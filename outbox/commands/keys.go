@@ -3,7 +3,6 @@ package commands
 import (
 	"bytes"
 	"context"
-	"crypto/hmac"
 	"fmt"
 	"slices"
 
@@ -13,6 +12,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/keydetail"
+	"github.com/daybook-go/daybook/internal/keyring"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -26,8 +27,10 @@ type keyedCommands struct {
 	commands []bus.Command
 
 	// Set by check.
-	secret []byte
-	unseen []bus.Command
+	secret   []byte
+	keyring  keyring.Finder
+	requests map[string][]byte // fingerprints by operation ID
+	unseen   []bus.Command
 }
 
 // check returns an [*eventstore.ReusedKeyError] if a key belongs to a different command. It writes nothing.
@@ -54,13 +57,20 @@ func (k *keyedCommands) check(ctx context.Context) error {
 	if err := k.tx.SendBatch(ctx, b).Close(); err != nil {
 		return err
 	}
-	k.unseen = nil
+	k.unseen, k.requests = nil, requests
 	for i, c := range k.commands {
-		request := requestHash(k.secret, c)
+		var err error
+		request, same := requestOf(k.secret, c), true
 		switch first, seen := requests[ids[i]]; {
 		case !seen:
-			requests[ids[i]], k.unseen = request, append(k.unseen, c)
-		case len(first) > 0 && !bytes.Equal(first, request): // an operation that a dispatcher created has no request
+			k.unseen = append(k.unseen, c)
+			requests[ids[i]], err = k.keyring.Fingerprint(ctx, k.tx, k.schema, request)
+		case len(first) > 0: // an operation that a dispatcher created has no request
+			same, err = request.Matches(first)
+		}
+		if err != nil {
+			return err
+		} else if !same {
 			return &eventstore.ReusedKeyError{Scope: c.Scope, Key: c.Key}
 		}
 	}
@@ -75,7 +85,7 @@ func (k *keyedCommands) record(ctx context.Context) error {
 	slices.SortFunc(k.unseen, func(x, y bus.Command) int { return bytes.Compare(x.ID[:], y.ID[:]) }) // the lock order
 	b, add, raced := &pgx.Batch{}, pgsql.Expand(addSQL, k.schema), false
 	for _, c := range k.unseen {
-		b.Queue(add, c.ID.String(), c.Scope, c.Type, requestHash(k.secret, c), deadlineOf(c)).Exec(func(tag pgconn.CommandTag) error {
+		b.Queue(add, c.ID.String(), c.Scope, c.Type, k.requests[c.ID.String()], deadlineOf(c)).Exec(func(tag pgconn.CommandTag) error {
 			raced = raced || tag.RowsAffected() == 0
 			return nil
 		})
@@ -96,16 +106,17 @@ func markBusy(err error) error {
 
 // producedOutcome reports whether the request hash of a successful outcome is that of c. It is for commands that reach no
 // handler, so it tries each form in which a handler could have stored c.
-func producedOutcome(c bus.Command, stream string, secret, stored []byte) bool {
+func producedOutcome(c bus.Command, stream string, secret, stored []byte) (bool, error) {
+	hash := func(request []byte) []byte { return keydetail.Hash(secret, scopeOf(c), keyOf(c), request) }
 	for _, operation := range []string{"handle " + stream, "transact"} {
 		for _, detail := range [][]byte{nil, keydetail.Target(c.Target)} {
 			request := fmt.Appendf(nil, "%s\x00%s\x00%s%s", operation, c.Type, c.Data, detail)
-			if hmac.Equal(keydetail.Hash(secret, scopeOf(c), keyOf(c), request), stored) {
-				return true
+			if same, err := personal.ParseRequest(request, hash).Matches(stored); same || err != nil {
+				return same, err
 			}
 		}
 	}
-	return false
+	return false, nil
 }
 
 const requestsSQL = `SELECT o.id::text, o.request FROM {schema}.operations o WHERE o.id = ANY ($1::text[]::uuid[])`

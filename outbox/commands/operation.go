@@ -89,6 +89,9 @@ func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 	case err != nil:
 		return o, err
 	}
+	if o.Result, err = revealResult(id, o.ContentType, o.Result); err != nil {
+		return o, err
+	}
 	o.State, o.Progress = bus.OperationState(state), float64(progress)
 	if stream != "" {
 		if o.Stream, err = eventstore.ParseStreamID(stream); err != nil {

@@ -205,6 +205,9 @@ func (b *batch) end(ctx context.Context, e *entry, left allowance) {
 			return
 		}
 	}
+	if b.encryptResult(ctx, e.command.ID, &v) != nil {
+		return
+	}
 	// Nothing that a handler says may keep the end from being stored.
 	v.code, v.reason = safetext.Truncate(v.code, maxCode), safetext.Truncate(v.reason, maxReason)
 	if !v.stream.IsZero() && v.stream.Validate() != nil {

@@ -17,6 +17,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keyring"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/replay"
 	"github.com/daybook-go/daybook/outbox"
@@ -34,10 +36,11 @@ type QueueConfig struct {
 // Queue accepts commands that are carried out later, and tells what became of them. It implements [bus.Operations] and
 // is safe for concurrent use. It has nothing to close.
 type Queue struct {
-	pool   *pgxpool.Pool
-	schema string
-	wake   func()
-	secret atomic.Pointer[[]byte] // of the store
+	pool    *pgxpool.Pool
+	schema  string
+	wake    func()
+	secret  atomic.Pointer[[]byte] // of the store
+	keyring keyring.Finder
 
 	add, find, remembered, own string
 }
@@ -100,9 +103,13 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	if err != nil {
 		return uuid.Nil, err
 	}
+	fingerprint, err := q.keyring.Fingerprint(ctx, q.pool, string(q.schema), request)
+	if err != nil {
+		return uuid.Nil, err
+	}
 	added := false
 	err = pgx.BeginTxFunc(ctx, q.pool, brief(restLimit), func(tx pgx.Tx) error {
-		tag, err := tx.Exec(ctx, q.add, c.ID.String(), c.Scope, c.Type, request, deadlineOf(c))
+		tag, err := tx.Exec(ctx, q.add, c.ID.String(), c.Scope, c.Type, fingerprint, deadlineOf(c))
 		if added = tag.RowsAffected() == 1; err != nil || !added {
 			return err
 		}
@@ -117,7 +124,10 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 		return c.ID, nil
 	}
 	var same bool
-	switch err := q.pool.QueryRow(ctx, q.remembered, c.ID.String(), c.Scope, request).Scan(&same); {
+	if err = q.pool.QueryRow(ctx, q.remembered, c.ID.String(), c.Scope).Scan(&same, &fingerprint); same && len(fingerprint) > 0 {
+		same, err = request.Matches(fingerprint)
+	}
+	switch {
 	case errors.Is(err, pgx.ErrNoRows): // removed since, long after its end
 		return c.ID, nil
 	case err != nil:
@@ -144,23 +154,27 @@ func keyOf(c bus.Command) string {
 }
 
 // request is the keyed hash of what is asked. Who reads the table cannot try out what that was.
-func (q *Queue) request(ctx context.Context, c bus.Command) ([]byte, error) {
+func (q *Queue) request(ctx context.Context, c bus.Command) (personal.Request, error) {
 	secret := q.secret.Load()
 	if secret == nil {
 		var own []byte
 		if err := q.pool.QueryRow(ctx, q.own).Scan(&own); err != nil {
-			return nil, err
+			return personal.Request{}, err
 		}
 		secret = &own
 		q.secret.Store(secret)
 	}
-	return requestHash(*secret, c), nil
+	return requestOf(*secret, c), nil
 }
 
-func requestHash(secret []byte, c bus.Command) []byte {
+func requestOf(secret []byte, c bus.Command) personal.Request {
+	return personal.Request{Data: c.Data, Hash: func(data []byte) []byte { return requestHash(secret, c, data) }}
+}
+
+func requestHash(secret []byte, c bus.Command, data []byte) []byte {
 	// Type and data, as for a command that is carried out at once: a repeat under another precondition is a repeat.
 	h := hmac.New(sha256.New, secret)
-	parts := [][]byte{[]byte("operation"), []byte(c.Type), c.Data}
+	parts := [][]byte{[]byte("operation"), []byte(c.Type), data}
 	if c.To != "" { // else the data says it
 		parts = append(parts, []byte(c.To))
 	}
@@ -178,7 +192,7 @@ const (
 INSERT INTO {schema}.operations (id, scope, type, request, deadline) VALUES ($1::uuid, $2, $3, $4, $5) ON CONFLICT (id) DO NOTHING`
 
 	// A row that a dispatcher made for a command that came without a queue has no request.
-	rememberedSQL = `SELECT o.scope = $2 AND (o.request = $3 OR o.request = '') FROM {schema}.operations o WHERE o.id = $1::uuid`
+	rememberedSQL = `SELECT o.scope = $2, o.request FROM {schema}.operations o WHERE o.id = $1::uuid`
 
 	secretSQL = `SELECT s.secret FROM {schema}.store s`
 )

@@ -38,6 +38,14 @@ func ReplyID(command uuid.UUID) uuid.UUID { return uuid.NewSHA1(command, []byte(
 // DecodeReply reads a message on a topic of replies, as a consumer gets it. The command's id is the message's
 // CausationID.
 func DecodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err error) {
+	if command, r, err = decodeReply(e); err == nil {
+		r.Result, err = revealResult(command, r.ContentType, r.Result)
+	}
+	return command, r, err
+}
+
+// decodeReply leaves the result encrypted.
+func decodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err error) {
 	if e.Type != ReplyType {
 		return command, r, fmt.Errorf("commands: decode reply: %q is none: let only dispatchers publish on the topic", e.Type)
 	}

@@ -51,7 +51,7 @@ func (s *SagaSender) Prepare(ctx context.Context, to string, payload any) (flow.
 	if err := storable(c); err != nil {
 		return flow.Command{}, fmt.Errorf("commands: prepare %q: %w", c.Type, err)
 	}
-	return flow.Command{Type: c.Type, Target: c.Target, ContentType: c.ContentType, Data: c.Data}, nil
+	return flow.Command{Type: c.Type, Target: c.Target, ContentType: c.ContentType, Data: c.Data, Payload: payload}, nil
 }
 
 // Knows returns nil when the bus has a handler for payloads of a type, else an [*bus.UnknownCommandError]. A saga.Manager
@@ -132,7 +132,7 @@ func (s *SagaSender) Replies(saga string) (consumer.Source, func(eventstore.Reco
 }
 
 func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
-	id, r, err := DecodeReply(e)
+	id, r, err := decodeReply(e)
 	if err != nil {
 		return flow.Reply{}, err
 	}

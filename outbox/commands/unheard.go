@@ -43,12 +43,16 @@ func (d *Dispatcher) outcome(ctx context.Context, c bus.Command) (verdict, bool,
 	var version int64
 	var request, secret []byte
 	err := d.db.QueryRow(ctx, d.sql.outcome, scopeOf(c), keyOf(c)).Scan(&kind, &code, &reason, &stream, &version, &request, &secret)
+	own := true
+	if err == nil && kind == eventstore.OutcomeDone && hasCallerKey(c) {
+		own, err = producedOutcome(c, stream, secret, request)
+	}
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return verdict{}, false, nil
 	case err != nil:
 		return verdict{}, false, err
-	case kind == eventstore.OutcomeDone && hasCallerKey(c) && !producedOutcome(c, stream, secret, request):
+	case !own:
 		reused := &eventstore.ReusedKeyError{Scope: scopeOf(c), Key: c.Key}
 		return verdict{state: bus.OperationFailed, code: CodeReusedKey, reason: reused.Error()}, true, nil
 	}

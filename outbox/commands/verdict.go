@@ -42,6 +42,8 @@ const (
 	CodeForbidden = "forbidden"
 	// CodeClosed: the stream takes no more events.
 	CodeClosed = "stream_closed"
+	// CodeForgotten: it would store personal values of a forgotten subject.
+	CodeForgotten = "subject_forgotten"
 )
 
 const (
@@ -112,6 +114,8 @@ func final(reply bus.Reply, err error) (verdict, bool) {
 		return bad(bus.OperationRefused, CodeVersion)
 	case errors.Is(err, eventstore.ErrReusedKey):
 		return bad(bus.OperationFailed, CodeReusedKey)
+	case errors.Is(err, personal.ErrForgotten):
+		return bad(bus.OperationRefused, CodeForgotten)
 	case errors.Is(err, eventstore.ErrStreamClosed):
 		return bad(bus.OperationRefused, CodeClosed)
 	case errors.Is(err, eventstore.ErrInvalid):
@@ -159,7 +163,10 @@ func encodeResult(result any) (data []byte, contentType string, err error) {
 		data, contentType = r, "application/octet-stream"
 	default:
 		contentType = eventstore.JSON.ContentType()
-		if data, err = eventstore.JSON.Marshal(result); err != nil {
+		if data, err = personal.Marshal(eventstore.JSON, result); err != nil {
+			if personal.Has(reflect.TypeOf(result)) {
+				return nil, "", err
+			}
 			// By address, so that marshal methods with a pointer receiver are called, as in the codec.
 			if data, err = json.Marshal(roundtrip.Copy(reflect.ValueOf(result)).Addr().Interface()); err != nil {
 				return nil, "", fmt.Errorf("%w: return a value that JSON can hold, or []byte", err)

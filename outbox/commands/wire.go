@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -168,7 +169,7 @@ func command(e eventstore.RecordedEvent) (bus.Command, error) {
 		}
 	}
 	c.Key, c.Scope, c.ReplyTo = own[headerKey], own[headerScope], own[headerReplyTo]
-	var fault error
+	fault := personal.CheckOwner(e.Data, e.ID)
 	refuse := func(name, reason string) {
 		if fault == nil {
 			fault = &eventstore.InvalidError{

@@ -15,7 +15,7 @@ import (
 )
 
 // twice runs a reaction two times and demands one outcome.
-func (s *Scenario) twice(name string, run func() (*flow.Instance, flow.Effects, error)) error {
+func (s *Scenario) twice(name string, in flow.Input, run func() (*flow.Instance, flow.Effects, error)) error {
 	s.t.Helper()
 	i, fx, err := run()
 	if refusal := (*saga.ActionError)(nil); errors.As(err, &refusal) {
@@ -35,9 +35,18 @@ func (s *Scenario) twice(name string, run func() (*flow.Instance, flow.Effects, 
 	if diff := gocmp.Diff(i.Data, back.Data, everything, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
 		s.fatalf("%s: the state comes back as another (-stored +read):\n%s", name, diff)
 	}
+	s.checkCopies(name, in, i.Data, fx.Commands)
 	s.i = back
 	s.carry(fx)
 	return nil
+}
+
+// checkCopies fails the test if a personal value could not be erased from the state or a command.
+func (s *Scenario) checkCopies(name string, in flow.Input, state any, commands []flow.Command) {
+	s.t.Helper()
+	if err := flow.CheckCopies(in.Payload, state, commands); err != nil {
+		s.fatalf("%s: %v", name, err)
+	}
 }
 
 // stored is an instance as the database gives it back.

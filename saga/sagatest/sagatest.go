@@ -262,7 +262,7 @@ func (s *Scenario) begin(name, key string, in flow.Input) {
 			s.fatalf("%s: %T begins the instance %q, not %q: a scenario is about one", name, in.Payload, key, s.i.Key)
 		}
 	}
-	s.twice(name, func() (*flow.Instance, flow.Effects, error) {
+	s.twice(name, in, func() (*flow.Instance, flow.Effects, error) {
 		return s.parts.Machine.Begin(s.t.Context(), s.source, ref, in)
 	})
 }
@@ -278,7 +278,7 @@ func (s *Scenario) react(name string, in flow.Input) {
 func (s *Scenario) tryReact(name string, in flow.Input) error {
 	s.t.Helper()
 	before := s.i
-	return s.twice(name, func() (*flow.Instance, flow.Effects, error) {
+	return s.twice(name, in, func() (*flow.Instance, flow.Effects, error) {
 		i := s.stored(name, before)
 		fx, err := s.parts.Machine.React(s.t.Context(), s.source, i, in)
 		return i, fx, err
@@ -298,5 +298,6 @@ func (s *Scenario) reactor(name string, in flow.Input) {
 		s.fatalf("%s: the reaction is not pure (-first +second):\n%s", name, diff)
 	}
 	s.lines = append(s.lines, "          "+in.Event.Type)
+	s.checkCopies(name, in, nil, both[0])
 	s.carry(flow.Effects{Commands: both[0]})
 }

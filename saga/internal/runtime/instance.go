@@ -41,6 +41,11 @@ func (in *instance) restore() error {
 		return nil
 	}
 	state := in.Header
+	if personal.IsEnvelope(in.Data) {
+		if err := personal.CheckOwner(in.Data, in.Owner()); err != nil {
+			return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, state.Ref, err)
+		}
+	}
 	if err := in.machine.Restore(&state, in.Data, in.ContentType, in.Progress); err != nil {
 		return instanceError("restore ", state.Ref, err)
 	}
@@ -154,6 +159,7 @@ func (t *txn) apply(ctx context.Context, in *instance, s input) error {
 
 // record adds the effects of a reaction to the transaction.
 func (t *txn) record(in *instance, s input, fx flow.Effects) {
+	t.warnOfCopies(s.Payload, in.state.Data, fx.Commands)
 	t.counts[Reactions]++
 	t.counts[Ignored] += int64(fx.Ignored)
 	if e := s.StoredEvent(); e != nil {

@@ -37,6 +37,7 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 				if err != nil {
 					return err
 				}
+				sg.warnOfCopies(part.Payload, nil, made)
 				for _, c := range made {
 					if part.Split { // numbered as before the split, so that a redelivery does not repeat them
 						c.ID, c.Intent = flow.ReactorCommandID(sg.name, e.ID, len(commands)), len(commands)+1
@@ -56,7 +57,7 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 			p.all = append(p.all, store.Command{Command: c, From: store.ID{Key: e.ID.String()}, Metadata: meta, Position: e.Position.Ordinal()})
 		}
 	}
-	return p, nil
+	return p, sg.seal(ctx, sg.pool.Load().Background, p.all)
 }
 
 // Load implements [consumer.Plan]. A command whose row exists was sent before.

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/timers"
@@ -65,6 +66,8 @@ type Saga struct {
 	gate         timerGate
 	versionWatch versionWatch
 	stuckLog     logLimiter
+	keyring      keyring.Finder
+	warnedOfCopy atomic.Bool
 	totals       [counters]atomic.Int64
 }
 
@@ -106,6 +109,8 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 // Run fires timers, polls and cleans up until ctx ends.
 func (sg *Saga) Run(ctx context.Context, pool *service.Pool) error {
 	sg.pool.Store(pool)
+	// A reactor may plan inside a transaction, and must not need a second connection then. A failed lookup is repeated.
+	_, _ = sg.keyring.Find(ctx, pool.Background, sg.Store.Schema)
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	cleanup := service.Periodic{Every: cleanEvery, Do: sg.clean, Logger: sg.log, Failed: "saga cleanup failed", Recovered: "saga cleanup recovered"}

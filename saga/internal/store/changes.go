@@ -4,6 +4,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -59,6 +60,20 @@ func (c *Changes) Save(r Row, m flow.Machine, i *flow.Instance) error {
 		c.updated.add(row...)
 	}
 	return nil
+}
+
+// Envelopes returns the saved states with personal values. Seal them after the last [Changes.Save].
+func (c *Changes) Envelopes() (payloads []personal.Payload) {
+	const key, run, state = 0, 1, 10 // columns of Save
+	for _, rows := range [...]columns{c.inserted, c.updated} {
+		for i := 0; len(rows) > 0 && i < rows[state].Len(); i++ {
+			if data := rows[state].Index(i).Addr().Interface().(*[]byte); personal.IsEnvelope(*data) {
+				id := ID{rows[key].Index(i).String(), int(rows[run].Index(i).Int())}
+				payloads = append(payloads, personal.Payload{Data: data, Owner: id.Owner(), Derived: true})
+			}
+		}
+	}
+	return payloads
 }
 
 const insertSQL = `

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -9,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -16,6 +18,11 @@ import (
 type ID struct {
 	Key string
 	Run int
+}
+
+// Owner ties an encrypted state to its instance.
+func (id ID) Owner() uuid.UUID {
+	return uuid.NewSHA1(uuid.Nil, fmt.Appendf(nil, "%d %s", id.Run, id.Key))
 }
 
 // Row is a stored instance.
@@ -50,6 +57,7 @@ func (s Store) Lock(b *pgx.Batch, keys, commands []string, ids []ID, found func(
 		}, func() error {
 			h.Ref = flow.Ref{Saga: s.Saga, Key: r.Key, Run: r.Run}
 			h.Stuck.Since, h.Stuck.Cause = stuckSince.Time, flow.CauseOf(h.Stuck, r.Progress)
+			personal.Expect(r.Data)
 			found(r)
 			r = Row{}
 			return nil

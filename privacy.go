@@ -1,0 +1,78 @@
+package daybook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/stored"
+	"github.com/daybook-go/daybook/internal/upcast"
+)
+
+// checkPersonal reports saga states and commands that would store a personal field of an event unencrypted. It also
+// records whether the App needs keys. Aggregate states and views need no tags: an erasure recomputes them.
+func (a *App) checkPersonal() error {
+	w := &a.wiring
+	var errs []error
+	var events []reflect.Type
+	check := func(kind, name string, chain *upcast.Chain, sources []reflect.Type) {
+		if _, taggable := chain.Codec().(personal.Locator); taggable {
+			w.needsKeys = w.needsKeys || personal.Has(chain.GoType())
+			for _, err := range personal.CheckNames(chain.GoType(), sources) {
+				errs = append(errs, fmt.Errorf("%s %q: %w", kind, name, err))
+			}
+		}
+	}
+	for _, r := range w.aggregates {
+		events = append(events, personalTypes(r.events, r.events.Types())...)
+	}
+	for _, p := range w.projections() {
+		if c := p.Catalog(); c != nil {
+			events = append(events, personalTypes(c, c.Types())...)
+		}
+	}
+	for _, d := range w.sagas {
+		if isNil(d) {
+			continue
+		}
+		if parts, err := d.Parts(); err == nil {
+			read := personalTypes(parts.Events, parts.Types())
+			if events = append(events, read...); parts.State != nil {
+				check("saga", d.Name(), parts.State, read)
+			}
+		}
+	}
+	commands := stored.Commands(a.bus)
+	for _, name := range slices.Sorted(maps.Keys(commands)) {
+		check("command", name, commands[name], events)
+	}
+	w.needsKeys = w.needsKeys || len(events) > 0
+	return errors.Join(errs...)
+}
+
+// personalTypes returns the Go types of the named events that have personal fields.
+func personalTypes(c *eventstore.Catalog, names []string) (types []reflect.Type) {
+	for _, name := range names {
+		if t, _ := c.GoType(name); personal.Has(t) {
+			types = append(types, t)
+		}
+	}
+	return types
+}
+
+// openKeys returns nil if keys are neither needed nor configured.
+func (a *App) openKeys(ctx context.Context, pool *pgxpool.Pool) (*privacy.Keys, error) {
+	if !a.wiring.needsKeys && a.cfg.Privacy.KMS == nil && os.Getenv(privacy.KeysetEnv) == "" {
+		return nil, nil
+	}
+	return privacy.Open(ctx, pool, a.cfg.Privacy)
+}

@@ -1,0 +1,46 @@
+package runtime
+
+import (
+	"context"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/saga/internal/store"
+)
+
+// seal encrypts the personal values of commands and states in place.
+func (sg *Saga) seal(ctx context.Context, db pgsql.DB, commands []store.Command, payloads ...personal.Payload) error {
+	for i := range commands {
+		if c := &commands[i]; personal.IsEnvelope(c.Data) {
+			payloads = append(payloads, personal.Payload{Data: &c.Data, Owner: c.ID, Derived: true})
+		}
+	}
+	return sg.keyring.Seal(ctx, db, sg.Store.Schema, payloads...)
+}
+
+// sealDelayed encrypts the command inside the state of a saga.After.
+func (sg *Saga) sealDelayed(ctx context.Context, db pgsql.DB, state *flow.Instance) error {
+	if state == nil {
+		return nil
+	}
+	delayed, ok := state.Data.(flow.DelayedCommand)
+	if !ok {
+		return nil
+	}
+	data := delayed.CommandData()
+	err := sg.seal(ctx, db, nil, personal.Payload{Data: &data, Derived: true})
+	state.Data = delayed.WithCommandData(data)
+	return err
+}
+
+// warnOfCopies logs the first personal value that the saga stores in an untagged field. The match may be a coincidence,
+// so the saga continues.
+func (sg *Saga) warnOfCopies(event, state any, commands []flow.Command) {
+	if !personal.AnyOpen() || sg.warnedOfCopy.Load() {
+		return
+	}
+	if err := flow.CheckCopies(event, state, commands); err != nil && !sg.warnedOfCopy.Swap(true) {
+		sg.log.Warn("saga: a personal value is stored where it cannot be erased", "error", err.Error())
+	}
+}
