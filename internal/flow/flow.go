@@ -219,7 +219,7 @@ type Command struct {
 	// As [Preparer] made it.
 	Type, Target, ContentType string
 	Data                      []byte
-	Payload                   any // for tests without a database
+	Payload                   any // for tests and [CheckCopies]
 }
 
 // Timer is set by name, in place of one that was set before.

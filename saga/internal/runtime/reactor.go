@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -20,6 +21,7 @@ type reactorPlan struct {
 	*txn
 	all    []store.Command
 	unsent map[uuid.UUID]bool
+	marked bool // a command has personal values, and can be stored only after Apply has encrypted them
 }
 
 func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
@@ -54,20 +56,37 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 			Tenant: e.Metadata.Tenant, CorrelationID: cmp.Or(e.Metadata.CorrelationID, e.ID.String()), CausationID: e.ID.String(), Actor: actorOf(sg.name),
 		}
 		for _, c := range commands {
+			p.marked = p.marked || personal.IsMarked(c.Data)
 			p.all = append(p.all, store.Command{Command: c, From: store.ID{Key: e.ID.String()}, Metadata: meta, Position: e.Position.Ordinal()})
 		}
 	}
-	return p, sg.seal(ctx, sg.pool.Load().Background, p.all)
+	return p, nil
 }
 
 // Load implements [consumer.Plan]. A command whose row exists was sent before.
 func (p *reactorPlan) Load(b *pgx.Batch) {
 	p.txn, p.unsent = p.newTxn(), map[uuid.UUID]bool{}
+	if !p.marked {
+		p.insert(b)
+	}
+}
+
+func (p *reactorPlan) insert(b *pgx.Batch) {
 	p.Store.InsertOnce(b, p.all, func(id uuid.UUID) { p.unsent[id] = true })
 }
 
 // Apply implements [consumer.Plan].
 func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
+	if p.marked {
+		if err := p.seal(ctx, tx, p.all); err != nil {
+			return err
+		}
+		var b pgx.Batch
+		p.insert(&b)
+		if err := tx.SendBatch(ctx, &b).Close(); err != nil {
+			return err
+		}
+	}
 	t := p.txn
 	for _, s := range p.all {
 		if p.unsent[s.ID] {

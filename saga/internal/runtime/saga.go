@@ -109,8 +109,6 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 // Run fires timers, polls and cleans up until ctx ends.
 func (sg *Saga) Run(ctx context.Context, pool *service.Pool) error {
 	sg.pool.Store(pool)
-	// A reactor may plan inside a transaction, and must not need a second connection then. A failed lookup is repeated.
-	_, _ = sg.keyring.Find(ctx, pool.Background, sg.Store.Schema)
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	cleanup := service.Periodic{Every: cleanEvery, Do: sg.clean, Logger: sg.log, Failed: "saga cleanup failed", Recovered: "saga cleanup recovered"}
