@@ -1,0 +1,43 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+)
+
+// region golden
+
+func TestShapes(t *testing.T) {
+	daybooktest.CheckShapes(t, "testdata/shapes.json", daybook.Config{}, func(app *daybook.App) {
+		register(app, "daybook", declared)
+	})
+}
+
+// endregion
+
+func TestTotalSurvivesRenameAndErasure(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var out strings.Builder
+	pool := postgrestest.New(t)
+	livetest.Check(t, run(t.Context(), pool, &out))
+	for _, want := range []string{
+		"version 1\ntotal 4700, paid by ada@example.com, bob@example.com\n",
+		`eventstore.RenameField(1, "Amount", "Sum")`,
+		"rebuild the view\ntotal 4700, paid by ada@example.com, bob@example.com\n",
+		"customer c1\ntotal 4700, paid by [erased], bob@example.com\n",
+	} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the output lacks %q:\n%s", want, &out)
+		}
+	}
+	if left := livetest.Column[string](t, pool, "SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'evolution%'"); len(left) > 0 {
+		t.Errorf("schemas %q were not removed", left)
+	}
+}
