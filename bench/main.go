@@ -97,6 +97,7 @@ var groups = []group{
 	{"letters", letterFigures},
 	{"timers", timerFigures},
 	{"sagas", sagaFigures},
+	{"evolution", evolutionFigures},
 }
 
 // env is what a group works with.
@@ -136,7 +137,7 @@ func run(ctx context.Context, only string) error {
 		figures = append(figures, list...)
 	}
 	if !known {
-		return fmt.Errorf("bench: no group %q; there are append, read, latency, views, rebuild, fanout, hot, commands, stream, streamlatency, relays, letters, timers, sagas", only)
+		return fmt.Errorf("bench: no group %q; there are append, read, latency, views, rebuild, fanout, hot, commands, stream, streamlatency, relays, letters, timers, sagas, evolution", only)
 	}
 	return write(figures, only)
 }

@@ -43,6 +43,15 @@ type line struct {
 
 var postedType = eventstore.TypeOf[posted]("account.posted")
 
+func samplePosted() posted {
+	id := uuid.MustParse("0192f0c1-7b1a-7c3e-8f00-000000000003")
+	return posted{
+		Entry: id, Account: id, Owner: "Ada Lovelace", Text: "Monthly rent for the flat in Berlin, paid in advance", Cents: 1, Balance: 123_456,
+		At: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Approved: true, Labels: []string{"rent", "home"},
+		Lines: []line{{"Assets:Bank:Checking", -85_000}, {"Expenses:Home:Rent", 85_000}},
+	}
+}
+
 // readFigures compares reading the log in Go, decoded to values, with what psql needs to copy the same rows in binary
 // form to nowhere; and it watches the memory of reading a million events.
 func readFigures(ctx context.Context, e *env) ([]figure, error) {
@@ -120,12 +129,7 @@ func peakMemory(ctx context.Context, store *postgres.Store, catalog *eventstore.
 
 // fillLog writes n events with their streams in one statement, of 20 events a stream.
 func fillLog(ctx context.Context, e *env, catalog *eventstore.Catalog, n int) error {
-	id := uuid.MustParse("0192f0c1-7b1a-7c3e-8f00-000000000003")
-	data, err := catalog.Encode(posted{
-		Entry: id, Account: id, Owner: "Ada Lovelace", Text: "Monthly rent for the flat in Berlin, paid in advance", Cents: 1, Balance: 123_456,
-		At: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Approved: true, Labels: []string{"rent", "home"},
-		Lines: []line{{"Assets:Bank:Checking", -85_000}, {"Expenses:Home:Rent", 85_000}},
-	})
+	data, err := catalog.Encode(samplePosted())
 	if err != nil {
 		return err
 	}
