@@ -54,6 +54,9 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 	if r.pool != nil {
 		workerCtx := service.WithPool(ctx, r.pool)
 		s.start(workerCtx, r.letters.Run)
+		if r.keys != nil {
+			s.start(ctx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })
+		}
 		for _, c := range slices.Backward(r.components) {
 			s.start(workerCtx, c.Run)
 		}
