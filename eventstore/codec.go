@@ -55,10 +55,10 @@ var (
 
 // MsgpackJSONTags is [Msgpack] for types that describe their fields with json tags, which Msgpack ignores:
 //
-//	json:"-"             the field is not stored, unless a msgpack tag gives it a name
-//	json:"name"          the stored name; without one, the name in the msgpack tag, then the Go name
-//	omitempty, omitzero  empty or zero values are left out; structs and arrays are always stored
-//	msgpack:"-"          the field is not stored, whatever its json tag says
+//   - A field tagged json:"-" is not stored, unless a msgpack tag gives it a name.
+//   - The stored name comes from the json tag, then the msgpack tag, then the Go field.
+//   - The options omitempty and omitzero apply, except to structs and arrays.
+//   - A field tagged msgpack:"-" is not stored, whatever its json tag says.
 //
 // The option "string" and MarshalJSON methods are not used.
 //
