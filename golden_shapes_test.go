@@ -185,7 +185,7 @@ func TestGoldenFileReportsMissingRegistrations(t *testing.T) {
 	g := newGoldenFile(t)
 	wantError(t, g.run(goldenApp(func(*daybook.App) {}), true), "nothing to check")
 	g.accepts(goldenUses[goldenAmount]()["saga"], "does not exist")
-	g.refuses(goldenApp(withSagas()), "saga state refund v1 is no longer registered")
+	g.refuses(goldenApp(withSagas()), `"saga state refund v1" is no longer registered`)
 	g.refuses(goldenApp(func(app *daybook.App) { app.Project(nil) }), "argument 1 is nil")
 }
 

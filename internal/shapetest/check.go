@@ -68,7 +68,7 @@ func compare(recorded []record, scopes []shape.Scope) (retained []record, proble
 		switch {
 		case r.Consumer && (i < 0 || readsLess(scopes[i].Compare(r.Entry))):
 		case i < 0:
-			problems = append(problems, r.Scope+" is no longer registered: register it under this name while it has stored data")
+			problems = append(problems, strconv.Quote(r.Scope)+" is no longer registered: register it under this name while it has stored data")
 		default:
 			retained, entries[r.Scope] = append(retained, r), append(entries[r.Scope], r.Entry)
 		}
