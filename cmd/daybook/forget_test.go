@@ -59,6 +59,7 @@ func TestErasureImportIsAtomicAndRepeatable(t *testing.T) {
 		code int
 		want string
 	}{
+		{"\n", 1, "the list is empty"},
 		{line + line[:30], 1, "line 2"},
 		{line + `{"id":"7"}`, 1, "Subject"},
 		{strings.Replace(line, "ë", "\xeb", 1), 1, "save the file as UTF-8"},

@@ -31,7 +31,8 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 }
 
 // Import calls [Erasures.Start] for each line of an export, and returns how many erasures the store lacked.
-// If any line is invalid, nothing changes. Call it after a restore, before the application starts.
+// An invalid line or an empty list is an error, and nothing changes.
+// Call it after a restore, before the application starts.
 func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err error) {
 	err = e.transact(ctx, func(tx pgx.Tx) error {
 		return readRequests(r, func(request Request) error {
@@ -54,12 +55,13 @@ const maxLine = 1 << 20
 func readRequests(r io.Reader, each func(Request) error) error {
 	lines := bufio.NewScanner(transform.NewReader(r, unicode.BOMOverride(transform.Nop)))
 	lines.Buffer(nil, maxLine)
-	n := 1
+	n, empty := 1, true
 	for ; lines.Scan(); n++ {
 		line := strings.TrimSpace(strings.TrimLeft(lines.Text(), "\ufeff"))
 		if line == "" {
 			continue
 		}
+		empty = false
 		var request Request
 		err := json.Unmarshal([]byte(line), &request)
 		switch {
@@ -76,6 +78,8 @@ func readRequests(r io.Reader, each func(Request) error) error {
 	}
 	if err := lines.Err(); err != nil {
 		return fmt.Errorf("line %d: %w", n, err)
+	} else if empty {
+		return errors.New("the list is empty, as after a failed export: skip the import only if no subject was ever forgotten")
 	}
 	return nil
 }
