@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/panics"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -131,7 +132,7 @@ func (t *Tenure) logNews(news parking.News) {
 		m := p.Message
 		lines.log(log, slog.LevelWarn, lineParked, append(placeOf(p.Topic, m.PartitionKey, m.Partition),
 			"position", m.Position.String(), "type", m.Type, "kind", p.Kind.String(), "attempts", p.Attempts,
-			"letter", parking.LetterID(owner, p.Topic, m.Position).String(), "error", ReasonOf(p.Err))...)
+			"letter", parking.LetterID(owner, p.Topic, m.Position).String(), "error", personal.Loggable(m.Data, ReasonOf(p.Err)))...)
 	}
 	for _, s := range news.Released {
 		lines.log(log, slog.LevelInfo, lineReleased, append(placeOf(s.Topic, s.Sequence, s.Partition), "since", s.Since)...)
@@ -180,7 +181,7 @@ func (t *Tenure) LogPanic(f parking.Failure, attempt int) {
 	}
 	m := f.Message
 	t.w.cfg.Lines.log(t.w.log, slog.LevelError, linePanicked, append(placeOf(f.Topic, m.PartitionKey, m.Partition),
-		"position", m.Position.String(), "type", m.Type, "attempt", attempt, "panic", oneLine(p.what+": "+panics.Describe(p.value)), "stack", p.stack)...)
+		"position", m.Position.String(), "type", m.Type, "attempt", attempt, "panic", oneLine(p.what+": "+personal.Loggable(m.Data, panics.Describe(p.value))), "stack", p.stack)...)
 }
 
 // panicOf finds the panic in an error, whose methods may panic themselves.

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -214,7 +215,7 @@ func (b *batch) end(ctx context.Context, e *entry, left allowance) {
 		v.stream = eventstore.StreamID{}
 	}
 	if v.state == bus.OperationFailed {
-		b.log.Warn("a command failed", "type", e.command.Type, "id", e.command.ID, "code", v.code, "reason", v.reason)
+		b.log.Warn("a command failed", "type", e.command.Type, "id", e.command.ID, "code", v.code, "reason", personal.Loggable(e.event.Data, v.reason))
 	}
 	b.mu.Lock()
 	e.verdict = &v
