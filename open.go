@@ -54,6 +54,11 @@ func (a *App) migrate(ctx context.Context) error {
 	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{Schema: a.cfg.Schema}); err != nil {
 		return err
 	}
+	if keys, err := a.openExistingKeys(ctx, pool); err != nil {
+		return err
+	} else if keys != nil {
+		defer keys.Close()
+	}
 	installSagas := func(dryRun bool) error {
 		ctx := flow.WithHooks(ctx, flow.Hooks{RequireStart: true, RefuseRename: true, DryRun: dryRun})
 		return saga.Schema(a.cfg.Schema).Install(ctx, pool, a.wiring.sagas...)

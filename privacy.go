@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/stored"
 	"github.com/daybook-go/daybook/internal/upcast"
@@ -67,6 +68,22 @@ func personalTypes(c *eventstore.Catalog, names []string) (types []reflect.Type)
 		}
 	}
 	return types
+}
+
+// openExistingKeys lets Migrate build inline views from encrypted events. It returns nil if no keys exist or none are
+// configured: most migrations decrypt nothing.
+func (a *App) openExistingKeys(ctx context.Context, pool *pgxpool.Pool) (*privacy.Keys, error) {
+	if len(a.wiring.inline) == 0 {
+		return nil, nil
+	}
+	if _, root, err := (keyring.Table{DB: pool, Schema: a.cfg.Schema}).Root(ctx); root == nil {
+		return nil, err
+	}
+	keys, err := a.openKeys(ctx, pool)
+	if errors.Is(err, privacy.ErrNoKeys) {
+		return nil, nil
+	}
+	return keys, err
 }
 
 // openKeys returns nil if keys are neither needed nor configured.

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -65,7 +66,7 @@ func storable(c bus.Command) error {
 		ID: c.ID, Type: c.Type, ContentType: c.ContentType, Data: c.Data,
 	})
 	w.PartitionKey = c.Target
-	_, _, err := eventstore.Prepare(context.Background(), []eventstore.Write{w})
+	_, _, err := eventstore.Prepare(personal.Accepting(context.Background()), []eventstore.Write{w})
 	var invalid *eventstore.InvalidError
 	if !errors.As(err, &invalid) {
 		return err
