@@ -71,8 +71,9 @@ CREATE FUNCTION {schema}.redacted(t text) RETURNS text LANGUAGE sql IMMUTABLE AS
     '[erased]') END
 $$;
 
--- Replaces the string that follows a key in a MessagePack map.
-CREATE FUNCTION {schema}.redacted_field(data bytea, field bytea) RETURNS bytea LANGUAGE plpgsql IMMUTABLE AS $$
+-- Replaces the string or bytes that follow a key in a MessagePack map, by default with the string "[erased]".
+CREATE FUNCTION {schema}.redacted_field(data bytea, field bytea, encoded bytea DEFAULT decode('a8', 'hex') || '[erased]'::bytea) RETURNS bytea
+LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
   key_at int := position(set_byte('\x00', 0, 160 + length(field)) || field IN data);
   value_at int := key_at + length(field); -- counted from 0
@@ -82,14 +83,19 @@ DECLARE
 BEGIN
   IF key_at = 0 OR value_at >= length(data) THEN RETURN data; END IF;
   tag := get_byte(data, value_at);
-  width := CASE WHEN tag BETWEEN 161 AND 191 THEN 0 WHEN tag BETWEEN 217 AND 219 THEN 1 << (tag - 217) END;
+  width := CASE WHEN tag BETWEEN 161 AND 191 THEN 0 WHEN tag BETWEEN 217 AND 219 THEN 1 << (tag - 217)
+                WHEN tag BETWEEN 196 AND 198 THEN 1 << (tag - 196) END;
   IF width IS NULL THEN RETURN data; END IF;
   size := CASE width WHEN 0 THEN tag - 160 ELSE 0 END;
   FOR i IN 1 .. width LOOP
     size := size * 256 + get_byte(data, value_at + i);
   END LOOP;
-  RETURN overlay(data PLACING '\xa8'::bytea || '[erased]'::bytea FROM value_at + 1 FOR 1 + width + size);
+  RETURN overlay(data PLACING encoded FROM value_at + 1 FOR 1 + width + size);
 END $$;
+
+CREATE FUNCTION {schema}.without_result(reply bytea) RETURNS bytea LANGUAGE sql IMMUTABLE AS $$
+  SELECT {schema}.redacted_field({schema}.redacted_field(reply, 'Result', decode('c400', 'hex')), 'ContentType', decode('a0', 'hex'))
+$$;
 
 -- Redacts the texts in sagas.progress. The pattern works on JSON text, because jsonb rejects \u0000.
 CREATE FUNCTION {schema}.redacted_progress(progress bytea) RETURNS bytea LANGUAGE sql IMMUTABLE AS $$
@@ -107,6 +113,8 @@ DECLARE
   own_streams text[];
   own_keys text[];
   own_commands text[];
+  named_streams text[];
+  envelope CONSTANT bytea := '\301DBPRIV';
   instance record;
 BEGIN
   SELECT e.number, e.streams INTO STRICT n, own_streams FROM {schema}.erasures e WHERE e.subject = p_subject AND e.completed_at IS NULL;
@@ -136,6 +144,8 @@ BEGIN
      WHERE (i.saga, i.key, i.run) = (instance.saga, instance.key, instance.run) AND i.kind = 'reply';
     UPDATE {schema}.saga_plan_items i SET result = '[erased]' FROM {schema}.saga_plans p
      WHERE p.plan = i.plan AND (p.saga, i.key, i.run) = (instance.saga, instance.key, instance.run) AND i.result <> '';
+    UPDATE {schema}.saga_plans p SET arguments = '{}' FROM {schema}.saga_plan_items i -- an operator's answer is not encrypted
+     WHERE p.plan = i.plan AND (p.saga, i.key, i.run) = (instance.saga, instance.key, instance.run) AND p.action = 'answer' AND p.state <> 'running';
     UPDATE {schema}.timers t SET error = '[erased]'
      WHERE t.queue = 'saga:' || instance.saga AND t.error <> ''
        AND starts_with(t.name, concat(octet_length(instance.key), ':', instance.key, ':', instance.run, ':'));
@@ -165,6 +175,26 @@ BEGIN
      WHERE h.type = 'daybook.command.reply' AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = h.causation_id))
   UPDATE {schema}.letters l SET data = {schema}.redacted_field(l.data, 'Reason'), errors = '{[erased]}', first_errors = '{[erased]}'
    WHERE l.type = 'daybook.command.reply' AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = l.causation_id);
+
+  -- A result without tags is removed if its command carries the subject's values, or its stream has the subject's ID.
+  named_streams := ARRAY(SELECT s FROM unnest(own_streams) s WHERE substr(s, strpos(s, '-') + 1) = p_subject);
+  UPDATE {schema}.outcomes o SET result = '', content_type = ''
+   WHERE o.result <> '' AND (position(needle IN substr(o.request, 33)) > 0 OR o.streams && named_streams);
+  WITH own AS MATERIALIZED (
+    SELECT o.id FROM {schema}.operations o WHERE position(needle IN substr(o.request, 33)) > 0 OR o.stream = ANY (named_streams)
+    UNION SELECT o.id FROM {schema}.outbox o WHERE o.topic = 'commands' AND position(envelope IN o.data) = 1 AND position(needle IN o.data) > 0
+    UNION SELECT c.command FROM {schema}.saga_commands c WHERE position(envelope IN c.data) = 1 AND position(needle IN c.data) > 0),
+  results AS (
+    UPDATE {schema}.operations o SET result = '', content_type = '', revision = o.revision + 1
+     WHERE o.id IN (TABLE own) AND o.result <> '' AND position(envelope IN o.result) = 0),
+  replies AS (
+    UPDATE {schema}.outbox o SET data = {schema}.without_result(o.data)
+     WHERE o.type = 'daybook.command.reply' AND o.causation_id IN (SELECT id::text FROM own) AND position(envelope IN o.data) = 0),
+  held_replies AS (
+    UPDATE {schema}.held h SET data = {schema}.without_result(h.data)
+     WHERE h.type = 'daybook.command.reply' AND h.causation_id IN (SELECT id::text FROM own) AND position(envelope IN h.data) = 0)
+  UPDATE {schema}.letters l SET data = {schema}.without_result(l.data)
+   WHERE l.type = 'daybook.command.reply' AND l.causation_id IN (SELECT id::text FROM own) AND position(envelope IN l.data) = 0;
 
   -- The text of a deferred event is fixed, and its retry depends on it.
   UPDATE {schema}.letters l SET first_errors = '{[erased]}',
