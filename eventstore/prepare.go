@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/google/uuid"
@@ -87,11 +88,12 @@ func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool
 // checkPersonal refuses an event whose personal values could never be erased.
 func checkPersonal(ctx context.Context, w Write, e EventData) error {
 	fault := &InvalidError{Field: "event", Value: e.Type}
+	isPersonal := func(text string) bool { return personal.HasValue(e.Data, text) }
 	switch {
 	case !personal.Accepts(ctx):
 		fault.Reason, fault.Remedy = "has personal fields, which this store cannot encrypt", "use the PostgreSQL store"
-	case personal.HasValue(e.Data, w.Stream.ID), personal.HasValue(e.Data, w.PartitionKey):
-		fault.Reason, fault.Remedy = "has a personal value that is also its stream ID or key, which cannot be erased", "use an opaque ID"
+	case slices.ContainsFunc(append(personal.Subjects(e.Data), w.Stream.ID, w.PartitionKey), isPersonal):
+		fault.Reason, fault.Remedy = "has a personal value that is also its subject, stream ID or key, which cannot be erased", "use an opaque ID"
 	default:
 		return nil
 	}

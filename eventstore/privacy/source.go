@@ -70,15 +70,15 @@ func (s *source) Erasures(ctx context.Context) (uint64, error) {
 	return v.erasures, unavailable(ctx, err)
 }
 
-func (s *source) ReadKey(subject []byte) (personal.Key, error) {
-	if key, ok := s.get(subject); ok {
+func (s *source) ReadKey(subject []byte, cached bool) (personal.Key, error) {
+	if key, ok := s.get(subject); ok && cached {
 		return key, nil
 	}
-	key, err := s.readKey(string(subject))
+	key, err := s.readKey(string(subject), cached)
 	return key, unavailable(context.Background(), err)
 }
 
-func (s *source) readKey(subject string) (personal.Key, error) {
+func (s *source) readKey(subject string, cached bool) (personal.Key, error) {
 	if err := personal.CheckSubject(subject); err != nil {
 		return nil, fmt.Errorf("%w: %v", ErrTampered, err)
 	}
@@ -89,7 +89,7 @@ func (s *source) readKey(subject string) (personal.Key, error) {
 		if err != nil {
 			return nil, err
 		}
-		if key, ok := s.get([]byte(subject)); ok {
+		if key, ok := s.get([]byte(subject)); ok && cached {
 			return key, nil
 		}
 		loaded, err := s.load(ctx, s.batchOf(subject))

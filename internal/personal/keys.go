@@ -27,8 +27,8 @@ type Key interface {
 
 // Source provides the keys of one store.
 type Source interface {
-	// ReadKey returns the key of a subject. A subject that never had one is [ErrTampered].
-	ReadKey(subject []byte) (Key, error)
+	// ReadKey returns the key of a subject, from the cache if allowed. A subject that never had one is [ErrTampered].
+	ReadKey(subject []byte, cached bool) (Key, error)
 	// WriteKeys returns the keys of subjects, and creates the missing ones.
 	WriteKeys(ctx context.Context, subjects []string) (map[string]Key, error)
 	// Expect announces a call of ReadKey, so that keys can be loaded in batches. It does no I/O.

@@ -114,15 +114,17 @@ func (e *envelope) open() (subject, secret []byte, err error) {
 
 // decrypt returns nil if the subject is forgotten.
 func (e *envelope) decrypt(subject, ciphertext []byte) ([]byte, error) {
-	key, err := use(e.keys(), func(s Source) (Key, error) { return s.ReadKey(subject) })
-	if key == nil || err != nil {
-		return nil, err
+	// The cached key is out of date if the payload was written after an erasure or a failover.
+	for _, cached := range [...]bool{true, false} {
+		key, err := use(e.keys(), func(s Source) (Key, error) { return s.ReadKey(subject, cached) })
+		if key == nil || err != nil {
+			return nil, err
+		}
+		if secret, err := key.Decrypt(ciphertext, e.header); err == nil {
+			return secret, nil
+		}
 	}
-	secret, err := key.Decrypt(ciphertext, e.header)
-	if err != nil {
-		return nil, fmt.Errorf("%w: the values of subject %q fail authentication", ErrTampered, subject)
-	}
-	return secret, nil
+	return nil, fmt.Errorf("%w: the values of subject %q fail authentication", ErrTampered, subject)
 }
 
 // Equal reports whether two payloads have the same content.
