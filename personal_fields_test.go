@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/stored"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
@@ -40,9 +41,9 @@ func (c joinClub) decide(clubMember) ([]any, error) { return []any{memberJoined(
 
 var (
 	annJoins     = joinClub{"ann", "PII-ann@example.com"}
-	clubEvents   = eventstore.NewCatalog(eventstore.TypeOf[memberJoined]("member.joined"))
-	clubMembers  = aggregate.Define("member", func(_ clubMember, e any) clubMember { return clubMember{e.(memberJoined).Email} }, clubEvents)
-	clubContacts = projection.View[string, clubMember]{Name: "contacts", Version: 1, Events: clubEvents, Folds: []projection.Fold[string, clubMember]{
+	joinEvents   = eventstore.NewCatalog(eventstore.TypeOf[memberJoined]("member.joined"))
+	clubMembers  = aggregate.Define("member", func(_ clubMember, e any) clubMember { return clubMember{e.(memberJoined).Email} }, joinEvents)
+	clubContacts = projection.View[string, clubMember]{Name: "contacts", Version: 1, Events: joinEvents, Folds: []projection.Fold[string, clubMember]{
 		projection.On(projection.ByStream, func(_ clubMember, e projection.Event[memberJoined]) clubMember { return clubMember{e.Payload.Email} }),
 	}}
 	clubWelcome = greetingSaga(func(e memberJoined) greetMember { return greetMember(e) }, func(s greetMember) greetMember { return s })
@@ -53,25 +54,25 @@ func greetingSaga[S any](begin func(memberJoined) S, greet func(S) greetMember) 
 		return saga.Step[S]{Name: name, Send: saga.Send(func(s S) (string, greetMember) { return name, greet(s) }), NothingToUndo: "test"}
 	}
 	return saga.Define(saga.Process[S]{
-		Name: "welcome", Version: 1, Events: clubEvents, Steps: []saga.Step[S]{step("first"), step("second")},
+		Name: "welcome", Version: 1, Events: joinEvents, Steps: []saga.Step[S]{step("first"), step("second")},
 		Start: saga.StartOn(func(e saga.Event[memberJoined]) S { return begin(e.Payload) }),
 	})
 }
 
-// club passes an email address through a view and every kind of saga.
-type club struct{ greeted sync.Map }
+// greeter passes an email address through a view and every kind of saga.
+type greeter struct{ greeted sync.Map }
 
-func (c *club) register(app *daybook.App) {
+func (c *greeter) register(app *daybook.App) {
 	c.registerCommands(app)
 	greet := func(to string) saga.Trigger {
 		return saga.When(func(e saga.Event[memberJoined]) (string, greetMember) { return to, greetMember(e.Payload) })
 	}
 	app.Project(clubContacts)
-	app.Sagas(clubWelcome, saga.NewReactor("react", clubEvents, greet("reactor")),
-		saga.After("remind", time.Millisecond, clubEvents, greet("after"), saga.Unless()))
+	app.Sagas(clubWelcome, saga.NewReactor("react", joinEvents, greet("reactor")),
+		saga.After("remind", time.Millisecond, joinEvents, greet("after"), saga.Unless()))
 }
 
-func (c *club) registerCommands(app *daybook.App) {
+func (c *greeter) registerCommands(app *daybook.App) {
 	members := daybook.Aggregate(app, clubMembers)
 	daybook.Command(app, "member.join", members, joinClub.decide)
 	daybook.Handle(app, "member.greet", func(ctx context.Context, id string, g greetMember) (bus.Reply, error) {
@@ -81,7 +82,7 @@ func (c *club) registerCommands(app *daybook.App) {
 	})
 }
 
-func (c *club) wantGreeted(t *testing.T, email string, ids ...string) {
+func (c *greeter) wantGreeted(t *testing.T, email string, ids ...string) {
 	t.Helper()
 	for _, id := range ids {
 		livetest.Eventually(t, id+" greets "+email, func() bool { got, _ := c.greeted.Load(id); return got == email })
@@ -100,7 +101,7 @@ func finishQueued(t *testing.T, app *daybooktest.App, command any, key string) b
 
 func TestPersonalFieldsAreEncryptedInEveryTable(t *testing.T) {
 	t.Parallel()
-	var c club
+	var c greeter
 	app := daybooktest.Start(t, daybook.Config{MaxConns: 6}, c.register)
 	finishQueued(t, app, annJoins, "join")
 	finishQueued(t, app, annJoins, "join")
@@ -122,7 +123,7 @@ func TestPersonalFieldsAreEncryptedInEveryTable(t *testing.T) {
 
 func TestSagaContinuesAfterItsSubjectIsForgotten(t *testing.T) {
 	t.Parallel()
-	var c club
+	var c greeter
 	destroyed := make(chan struct{})
 	app := daybooktest.Start(t, daybook.Config{Middleware: []bus.Middleware{func(next bus.Handler) bus.Handler {
 		return func(ctx context.Context, command *bus.Command) (bus.Reply, error) {
@@ -169,7 +170,7 @@ func TestQueuedWriteForAForgottenSubjectIsRefused(t *testing.T) {
 func TestWorkersWaitForUnavailableKeys(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	var c club
+	var c greeter
 	var log livetest.Lines
 	path := t.TempDir() + "/keyset.json"
 	livetest.Check(t, privacy.AddLocalKey(path))
@@ -210,14 +211,14 @@ func TestWorkersWaitForUnavailableKeys(t *testing.T) {
 func TestAppRefusesPersonalFieldsThatItCannotProtect(t *testing.T) {
 	t.Setenv(privacy.KeysetEnv, "")
 	pool := postgrestest.New(t)
-	_, err := newApp(t, pool, new(club).registerCommands).Open(t.Context())
+	_, err := newApp(t, pool, new(greeter).registerCommands).Open(t.Context())
 	wantError(t, err, "Config.Privacy", privacy.KeysetEnv)
 
 	type public struct {
 		Email string `privacy:"public"`
 	}
 	err = newApp(t, pool, func(app *daybook.App) {
-		new(club).registerCommands(app)
+		new(greeter).registerCommands(app)
 		daybook.Handle(app, "untagged", func(context.Context, string, clubMember) (r bus.Reply, _ error) { return r, nil })
 		daybook.Handle(app, "declared", func(context.Context, string, public) (r bus.Reply, _ error) { return r, nil })
 		app.Sagas(greetingSaga(func(memberJoined) (s clubMember) { return s }, func(clubMember) (g greetMember) { return g }))
@@ -247,7 +248,7 @@ func TestCopyUnderAnotherNameIsReported(t *testing.T) {
 
 	var log livetest.Lines
 	finishQueued(t, daybooktest.Start(t, daybook.Config{Logger: log.Logger()}, func(app *daybook.App) {
-		new(club).registerCommands(app)
+		new(greeter).registerCommands(app)
 		app.Sagas(leaky)
 	}), annJoins, "join")
 	if strings.Count(log.String(), want) != 1 || strings.Contains(log.String(), annJoins.Email) {
@@ -262,4 +263,31 @@ func TestKitsNeedNoKeys(t *testing.T) {
 	if rows := projectiontest.Fold(t, clubContacts, projectiontest.In("member-ann", joined)); rows["ann"].Email != joined.Email {
 		t.Error(rows)
 	}
+}
+
+func TestEncryptedSagaSurvivesCrashes(t *testing.T) {
+	testscale.Long(t)
+	sagatest.CrashEverywhere(t, clubWelcome, sagatest.Crashes{
+		Bus: func(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
+			b := bus.New(bus.Config{}, append(middleware, bus.Idempotent(w.Store))...)
+			greetings := aggregate.Define("greeting", func(n int, _ any) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[greetMember]("greeted")))
+			bus.HandleAddressed(b, bus.TypeOf[greetMember]("member.greet"), aggregate.NewRepository(w.Store, greetings),
+				func(g greetMember, _ int) ([]any, error) { return []any{g}, nil })
+			return b
+		},
+		Start: func(ctx context.Context, w sagatest.World) error {
+			_, err := aggregate.NewRepository(w.Store, clubMembers).Handle(ctx, "ann", annJoins.decide)
+			return err
+		},
+	})
+}
+
+func TestSagaStateIsNotRewrittenWithoutItsTags(t *testing.T) {
+	type untagged struct{ Member, Email string }
+	parts, err := greetingSaga(func(e memberJoined) untagged { return untagged(e) }, func(s untagged) greetMember { return greetMember(s) }).Parts()
+	livetest.Check(t, err)
+	state, err := joinEvents.Encode(memberJoined(annJoins))
+	livetest.Check(t, err)
+	_, _, err = stored.DecodeState(parts.State, state.ContentType, state.Data)
+	wantError(t, err, "would store unencrypted")
 }

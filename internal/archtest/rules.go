@@ -119,7 +119,7 @@ var rules = []rule{
 	{
 		// Scenarios with crashes run on PostgreSQL, with a bus and a dispatcher.
 		pkg: "saga/sagatest", may: []string{
-			"saga", "eventstore", "eventstore/postgres", "eventstore/postgres/postgrestest", "aggregate", "aggregate/bus", "outbox",
+			"saga", "eventstore", "eventstore/postgres", "eventstore/postgres/postgrestest", "eventstore/privacy", "aggregate", "aggregate/bus", "outbox",
 			"outbox/commands", "outbox/deadletter", "internal/cmptest", "internal/flow", "internal/registry", "internal/timers", "internal/testscale", "saga/admin", "saga/internal/...",
 		},
 		foreign: [][]string{ids, pgx, testTools},

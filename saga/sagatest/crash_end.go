@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -209,6 +210,9 @@ func (r *crashRun) look(ctx context.Context) (got result) {
 func eventsOf(ctx context.Context, w World) (lines []string, err error) {
 	for e, err := range w.Store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
 		if err != nil {
+			return nil, err
+		}
+		if e.Data, _, err = personal.Reveal(e.Data); err != nil { // ciphertext differs in every run
 			return nil, err
 		}
 		lines = append(lines, fmt.Sprintf("%s %s %q", e.Stream, e.Type, e.Data))

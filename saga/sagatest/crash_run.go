@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -67,6 +69,11 @@ func (r *crashRun) run() result {
 	r.must("open the store", err)
 	r.t.Cleanup(opened.Close)
 	r.w.Store = opened
+	keyset := filepath.Join(r.t.TempDir(), "keyset.json")
+	r.must("create a keyset", privacy.AddLocalKey(keyset))
+	keys, err := privacy.Open(ctx, r.w.Pool, privacy.Config{KMS: privacy.LocalKeyset(keyset)})
+	r.must("open the keys", err)
+	r.t.Cleanup(keys.Close)
 	r.must("install the saga", saga.Install(ctx, r.w.Pool, r.def))
 	r.sender = &holding{r: r}
 
