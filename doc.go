@@ -49,6 +49,17 @@
 // Raise its Version and deploy. The new version is built from the log beside the old one, and readers switch to it when
 // it has caught up.
 //
+// # Change an event
+//
+// Declare an upcaster in the catalog. An App refuses to start if an undeclared change would lose stored data.
+//
+//	eventstore.TypeOf[Deposited]("account.deposited", eventstore.RenameField(1, "Amount", "Cents"))
+//
+// # Erase a person
+//
+// Fields tagged privacy:"personal" are encrypted with a key per person. [App.Forget] destroys that key and rebuilds
+// the affected read models.
+//
 // # Test it
 //
 // [github.com/daybook-go/daybook/daybooktest] runs the same wiring on a throw-away database.
@@ -64,6 +75,8 @@
 //   - [github.com/daybook-go/daybook/eventstore]: events, streams, catalogs and tokens.
 //   - [github.com/daybook-go/daybook/eventstore/postgres]: the event store.
 //   - [github.com/daybook-go/daybook/eventstore/memory]: an in-memory store for tests.
+//   - [github.com/daybook-go/daybook/eventstore/privacy]: encrypted personal fields. Its subpackage erasure erases them.
+//   - [github.com/daybook-go/daybook/eventstore/protobuf]: Protocol Buffers messages as events.
 //   - [github.com/daybook-go/daybook/aggregate]: repositories, transactions and idempotency keys.
 //   - [github.com/daybook-go/daybook/aggregate/bus]: command routing and middleware.
 //   - [github.com/daybook-go/daybook/aggregate/admission]: load shedding.
@@ -79,8 +92,8 @@
 //   - [github.com/daybook-go/daybook/saga]: processes with compensation, and delayed commands.
 //   - [github.com/daybook-go/daybook/saga/admin]: inspecting and repairing saga instances.
 //   - [github.com/daybook-go/daybook/saga/schedule]: cron jobs.
-//   - [github.com/daybook-go/daybook/cmd/daybook]: migrate, grants, status, check, epoch, projection, deadletter and
-//     saga commands.
+//   - [github.com/daybook-go/daybook/cmd/daybook]: migrate, grants, status, check, epoch, projection, deadletter,
+//     saga, forget, erasure and keys commands.
 //
 // Further test helpers are in aggregatetest, projectiontest, sagatest and postgrestest.
 //
