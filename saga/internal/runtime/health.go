@@ -110,7 +110,7 @@ func (p *poller) health() (h eventstore.Health, timersOverdueSince *time.Time) {
 	}
 	if h.Ready && p.unreadable > 0 {
 		h.State, h.Reason = parking.Degraded, joinReasons(h.Reason, fmt.Sprintf("this process cannot read the state of %d of the instances: "+
-			"deploy newer code or StateUpcasters; `daybook saga show` has the cause", p.unreadable))
+			"deploy newer code or StateUpcasters; `daybook saga why` has the cause", p.unreadable))
 	}
 	return h, p.status.OverdueSince
 }
