@@ -21,6 +21,9 @@
 //	erased                  an optional bool that decoding sets once the subject is forgotten; also takes subject=Field
 //	public                  is not personal, although it looks like a copy of a personal field
 //
+// Any other value is refused by an App, and in a type that has a subject, personal or erased tag. Elsewhere it is taken
+// for another library's tag and ignored.
+//
 // A subject is a string, an integer or a value with MarshalText, and must not be zero. It is never encrypted or erased,
 // so use an opaque ID that is unique in the whole store. Stream IDs, keys and metadata are not encrypted either.
 //

@@ -56,8 +56,11 @@ func roleOf(f reflect.StructField) Role {
 	if !f.IsExported() && !f.Anonymous {
 		return RolePublic
 	}
-	role, _, _ := strings.Cut(f.Tag.Get("privacy"), ",")
-	return Role(role)
+	if _, tagged := f.Tag.Lookup("privacy"); !tagged {
+		return ""
+	}
+	tag, _ := ParseTag(f) // another library's tag has no role
+	return tag.Role
 }
 
 // CheckCopies reports an untagged field of outputs that contains a personal string of input or outputs. It does not find
@@ -86,19 +89,32 @@ func CheckCopies(input any, outputs ...any) (err error) {
 	return err
 }
 
-// walkStrings visits the strings in root with their field and the role that covers them. It stops after a fixed number
-// of values, which also ends a cycle.
+// Holds reports whether v needs [Marshal], or has such a value in an interface.
+func Holds(v any) (found bool) {
+	walkValues(v, func(v reflect.Value, _ string, _ Role) { found = found || !surveyOf(v.Type()).plain() })
+	return found
+}
+
 func walkStrings(root any, visit func(text, field string, role Role)) {
+	walkValues(root, func(v reflect.Value, field string, role Role) {
+		if v.Kind() == reflect.String {
+			visit(v.String(), field, role)
+		}
+	})
+}
+
+// walkValues visits the values in root with their field and the role that covers them. It stops after a fixed number
+// of values, which also ends a cycle.
+func walkValues(root any, visit func(v reflect.Value, field string, role Role)) {
 	budget := 10_000
 	var walk func(reflect.Value, string, Role)
 	walk = func(v reflect.Value, field string, role Role) {
-		if budget--; budget < 0 {
+		if budget--; budget < 0 || !v.IsValid() {
 			return
 		}
+		visit(v, field, role)
 		switch v.Kind() {
-		case reflect.String:
-			visit(v.String(), field, role)
-		case reflect.Pointer:
+		case reflect.Pointer, reflect.Interface:
 			walk(v.Elem(), field, role)
 		case reflect.Slice, reflect.Array, reflect.Map:
 			if v.Kind() != reflect.Map && v.Type().Elem().Kind() == reflect.Uint8 {

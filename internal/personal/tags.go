@@ -72,8 +72,12 @@ func walkFields(t reflect.Type, seen map[reflect.Type]bool, visit func(owner ref
 
 type survey struct {
 	personal bool
-	err      error
+	optedIn  bool  // a tag other than "public" is valid; else the key may belong to another library
+	err      error // of the invalid tags
 }
+
+// plain reports whether the type is stored as if it had no tags.
+func (s survey) plain() bool { return !s.optedIn || !s.personal && s.err == nil }
 
 var surveys sync.Map // reflect.Type -> survey
 
@@ -84,7 +88,9 @@ func surveyOf(t reflect.Type) survey {
 	var s survey
 	walkFields(t, map[reflect.Type]bool{}, func(_ reflect.Type, f reflect.StructField) bool {
 		tag, err := ParseTag(f)
-		s = survey{s.personal || tag.Role == RolePersonal, errors.Join(s.err, err)}
+		s.personal = s.personal || tag.Role == RolePersonal
+		s.optedIn = s.optedIn || tag.Role != "" && tag.Role != RolePublic
+		s.err = errors.Join(s.err, err)
 		return true
 	})
 	surveys.Store(t, s)
@@ -107,9 +113,14 @@ type Locator interface {
 	LocatePersonal(v any, data []byte) ([]Value, error)
 }
 
-// Check reports the mistakes in the privacy tags of t.
+// CheckTags reports every invalid privacy tag of t, including those that [Check] ignores.
+func CheckTags(t reflect.Type) error { return surveyOf(t).err }
+
+// Check reports the mistakes in the privacy tags of t. It ignores a type with no subject, personal or erased tag.
 func Check(codec any, t reflect.Type) error {
-	if s := surveyOf(t); s.err != nil || !s.personal {
+	if s := surveyOf(t); s.plain() {
+		return nil
+	} else if s.err != nil {
 		return s.err
 	}
 	locator, ok := codec.(Locator)
@@ -123,7 +134,7 @@ func Check(codec any, t reflect.Type) error {
 func Marshal(codec Codec, v any) ([]byte, error) {
 	data, err := codec.Marshal(v)
 	t := reflect.TypeOf(v)
-	if err != nil || surveyOf(t) == (survey{}) {
+	if err != nil || surveyOf(t).plain() {
 		return data, err
 	}
 	if err := Check(codec, t); err != nil {

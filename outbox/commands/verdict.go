@@ -164,8 +164,8 @@ func encodeResult(result any) (data []byte, contentType string, err error) {
 	default:
 		contentType = eventstore.JSON.ContentType()
 		if data, err = personal.Marshal(eventstore.JSON, result); err != nil {
-			if personal.Has(reflect.TypeOf(result)) {
-				return nil, "", err
+			if personal.Holds(result) {
+				return nil, "", fmt.Errorf("its personal fields cannot be encrypted: %w", err)
 			}
 			// By address, so that marshal methods with a pointer receiver are called, as in the codec.
 			if data, err = json.Marshal(roundtrip.Copy(reflect.ValueOf(result)).Addr().Interface()); err != nil {
