@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -50,7 +52,7 @@ type Config struct {
 	// Roles selects what this process runs. Default: API and Workers.
 	Roles []Role
 	// MaxConns limits the connections that the App opens, in addition to those of the pool passed to [New].
-	// Default 16, at least 6.
+	// Default 16, at least 6, or 8 with a KMS.
 	MaxConns int32
 	// Schema is the PostgreSQL schema of the event store. Default "daybook".
 	Schema string
@@ -66,7 +68,7 @@ type Config struct {
 	// incompatible changes are logged and do not prevent the start. It is for stored data that no upcaster can read.
 	AllowDataLoss []string
 
-	// Privacy configures the keys of personal fields; see package privacy. They use up to two connections beyond MaxConns.
+	// Privacy configures the keys of personal fields; see package privacy. With a KMS, they take two of MaxConns.
 	Privacy privacy.Config
 
 	// Middleware wraps every command, outermost first. Validation, retries and idempotency always follow it.
@@ -92,8 +94,17 @@ func (c *Config) has(role Role) bool {
 
 func (c *Config) hasWorkers() bool { return c.has(Projections) || c.has(Sagas) || c.has(Messaging) }
 
-// workerConns is what the store and its LISTEN connection leave of MaxConns.
-func (c *Config) workerConns() int32 { return c.MaxConns - c.Store.MaxConns - 1 }
+func (c *Config) keyConns() int32 {
+	if c.Privacy.KMS == nil {
+		return 0
+	}
+	return keyring.Conns
+}
+
+// sharedConns is the part of MaxConns for the store and the workers: all but those for LISTEN and for keys.
+func (c *Config) sharedConns() int32 { return c.MaxConns - 1 - c.keyConns() }
+
+func (c *Config) workerConns() int32 { return c.sharedConns() - c.Store.MaxConns }
 
 func (c *Config) setDefaults() {
 	if len(c.Roles) == 0 {
@@ -102,10 +113,13 @@ func (c *Config) setDefaults() {
 	c.MaxConns = cmp.Or(c.MaxConns, defaultMaxConns)
 	c.Schema = cmp.Or(c.Schema, string(outbox.DefaultSchema))
 	c.Logger = cmp.Or(c.Logger, slog.Default())
+	if path := os.Getenv(privacy.KeysetEnv); c.Privacy.KMS == nil && path != "" {
+		c.Privacy.KMS = privacy.LocalKeyset(path)
+	}
 	if c.hasWorkers() {
-		inherit((c.MaxConns-1)/2, &c.Store.MaxConns)
+		inherit(c.sharedConns()/2, &c.Store.MaxConns)
 	} else {
-		inherit(c.MaxConns-1, &c.Store.MaxConns)
+		inherit(c.sharedConns(), &c.Store.MaxConns)
 	}
 	inherit(defaultWaitForHandler, &c.Commands.WaitForHandler)
 	inherit(c.Schema, &c.Store.Schema, &c.Schedules.Schema, &c.DeadLetters.Schema, &c.Privacy.Schema)
@@ -139,12 +153,12 @@ func (c *Config) validate() error {
 	for _, route := range c.Store.Routes {
 		errs = append(errs, fmt.Errorf("Config.Store.Routes: topic %q would have no broker: pass the route to App.PublishRoute instead", route.Topic))
 	}
-	storeLimit := c.MaxConns - 1
+	storeLimit := c.sharedConns()
 	if c.hasWorkers() {
 		storeLimit -= service.MinConns
 	}
-	if c.MaxConns < minConns {
-		errs = append(errs, fmt.Errorf("Config.MaxConns: %d is too small: use at least %d, or 0 for %d", c.MaxConns, minConns, defaultMaxConns))
+	if least := minConns + c.keyConns(); c.MaxConns < least {
+		errs = append(errs, fmt.Errorf("Config.MaxConns: %d is too small: use at least %d, or 0 for %d", c.MaxConns, least, defaultMaxConns))
 	} else if n := c.Store.MaxConns; n < 2 || n > storeLimit {
 		errs = append(errs, fmt.Errorf("Config.Store.MaxConns: %d does not fit MaxConns %d: use 2 to %d", n, c.MaxConns, storeLimit))
 	}

@@ -84,8 +84,8 @@ SELECT (SELECT count(*) = 2 FROM daybook.sagas WHERE stuck <> '') AND (SELECT co
    AND (SELECT count(*) = 2 FROM daybook.stream_snapshots)`)
 	const copies = `async_v1.email inline_v1.email by_email_v1.key by_email_v1.email inline_list.email called.email rebuilt.email
 		stream_snapshots.data letters.errors letters.first_errors operations.note operations.reason operations.result outcomes.result outbox.data
-		sagas.stuck_text sagas.progress saga_history.text saga_commands.reason`
-	c.wantLeaks(dumpOf(c), "ann", copies+" outcomes.reason")
+		sagas.stuck_text sagas.progress saga_history.text saga_commands.reason outcomes.reason`
+	c.wantLeaks(dumpOf(c), "ann", copies)
 	c.wantCard(other, "ann", Card{emailOf("ann"), 1})
 
 	status := c.forget(app, "ann")

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"reflect"
 	"slices"
 
@@ -19,13 +18,31 @@ import (
 	"github.com/daybook-go/daybook/internal/upcast"
 )
 
-// checkPersonal reports saga states and commands that would store a personal field of an event unencrypted. It also
-// records whether the App needs keys. Aggregate states and views need no tags: an erasure recomputes them.
+// checkPersonal reports invalid privacy tags, and saga states and commands that would store a personal field of an event
+// unencrypted. It also records whether the App needs keys. Aggregate states and views need no tags: an erasure
+// recomputes them.
 func (a *App) checkPersonal() error {
 	w := &a.wiring
 	var errs []error
 	var events []reflect.Type
+	checked := map[reflect.Type]bool{}
+	checkTags := func(kind, name string, t reflect.Type) {
+		if err := personal.CheckTags(t); err != nil && !checked[t] {
+			errs = append(errs, fmt.Errorf("%s %q: %w; give an unrelated tag another key", kind, name, err))
+		}
+		checked[t] = true
+	}
+	personalTypes := func(c *eventstore.Catalog, names []string) (types []reflect.Type) {
+		for _, name := range names {
+			t, _ := c.GoType(name)
+			if checkTags("event", name, t); personal.Has(t) {
+				types = append(types, t)
+			}
+		}
+		return types
+	}
 	check := func(kind, name string, chain *upcast.Chain, sources []reflect.Type) {
+		checkTags(kind, name, chain.GoType())
 		if _, taggable := chain.Codec().(personal.Locator); taggable {
 			w.needsKeys = w.needsKeys || personal.Has(chain.GoType())
 			for _, err := range personal.CheckNames(chain.GoType(), sources) {
@@ -60,16 +77,6 @@ func (a *App) checkPersonal() error {
 	return errors.Join(errs...)
 }
 
-// personalTypes returns the Go types of the named events that have personal fields.
-func personalTypes(c *eventstore.Catalog, names []string) (types []reflect.Type) {
-	for _, name := range names {
-		if t, _ := c.GoType(name); personal.Has(t) {
-			types = append(types, t)
-		}
-	}
-	return types
-}
-
 // openExistingKeys lets Migrate build inline views from encrypted events. It returns nil if no keys exist or none are
 // configured: most migrations decrypt nothing.
 func (a *App) openExistingKeys(ctx context.Context, pool *pgxpool.Pool) (*privacy.Keys, error) {
@@ -88,7 +95,7 @@ func (a *App) openExistingKeys(ctx context.Context, pool *pgxpool.Pool) (*privac
 
 // openKeys returns nil if keys are neither needed nor configured.
 func (a *App) openKeys(ctx context.Context, pool *pgxpool.Pool) (*privacy.Keys, error) {
-	if !a.wiring.needsKeys && a.cfg.Privacy.KMS == nil && os.Getenv(privacy.KeysetEnv) == "" {
+	if !a.wiring.needsKeys && a.cfg.Privacy.KMS == nil {
 		return nil, nil
 	}
 	return privacy.Open(ctx, pool, a.cfg.Privacy)

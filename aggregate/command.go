@@ -42,6 +42,10 @@ func (c *command) refuse(ctx context.Context, err error) (Receipt, error) {
 	if c.work.failed != nil || !lasts {
 		return c.before(ctx, err)
 	}
+	_, streams, _ := c.work.writes()
+	for _, s := range streams { // an erasure finds the refusal by the streams whose state it may quote
+		outcome.Streams = append(outcome.Streams, eventstore.OutcomeStream{Stream: s.Stream, Version: s.Version - eventstore.Version(s.Events)})
+	}
 	stored, failure := c.key.record(ctx, c.config.retry, outcome)
 	switch {
 	case errors.Is(failure, eventstore.ErrReusedKey):
@@ -72,6 +76,9 @@ func (c *command) before(ctx context.Context, err error) (Receipt, error) {
 
 // receipt converts an outcome into the caller's result.
 func (c *command) receipt(outcome eventstore.Outcome) (Receipt, error) {
+	if outcome.Kind == eventstore.OutcomeRefused {
+		outcome.Streams = nil // the first refusal reports no versions either
+	}
 	receipt := Receipt{
 		Token: outcome.Token, RecordedAt: outcome.RecordedAt, Versions: outcome.Versions(), Result: outcome.Result, Repeated: outcome.Repeated,
 		events: map[eventstore.StreamID]int{},

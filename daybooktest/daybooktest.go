@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/keyring"
 )
 
 const (
@@ -40,7 +41,8 @@ type App struct {
 // or an unclean shutdown fails the test. Unless cfg says otherwise, warnings go to the test's output, and retries and
 // timers wait milliseconds instead of seconds.
 //
-// Without Config.Privacy.KMS, personal fields are encrypted under a temporary keyset.
+// Without Config.Privacy.KMS, personal fields are encrypted under a temporary keyset, whose connections are added to a
+// Config.MaxConns that is set.
 func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	t.Helper()
 	if cfg.Logger == nil {
@@ -56,6 +58,9 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 			t.Fatal(err)
 		}
 		cfg.Privacy.KMS = privacy.LocalKeyset(keyset)
+		if cfg.MaxConns > 0 {
+			cfg.MaxConns += keyring.Conns
+		}
 	}
 
 	pool := postgrestest.New(t)

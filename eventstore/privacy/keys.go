@@ -54,7 +54,7 @@ func Open(ctx context.Context, pool *pgxpool.Pool, cfg Config) (_ *Keys, err err
 		return nil, fmt.Errorf("%w, with a KMS or with %s naming a file from privacy.AddLocalKey", ErrNoKeys, KeysetEnv)
 	}
 	settings := pool.Config()
-	settings.MaxConns = 2
+	settings.MaxConns = keyring.Conns
 	pgsql.CloseIdle(settings, 15*time.Second)
 	if pool, err = pgsql.NewPool(ctx, settings); err != nil {
 		return nil, unavailable(ctx, err)

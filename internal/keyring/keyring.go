@@ -16,6 +16,9 @@ import (
 // Lease is how long a process uses cached keys without checking for erasures. All releases must agree on it.
 const Lease = 2 * time.Second
 
+// Conns is the number of connections that open keys may use.
+const Conns = 2
+
 // Destroy removes the key of subject and prevents a new one. It returns the number of forgotten subjects, and is
 // idempotent. tx must be a short transaction: no key can be created until it ends.
 func Destroy(ctx context.Context, tx pgsql.DB, schema, subject string) (erasures uint64, err error) {
@@ -25,7 +28,7 @@ func Destroy(ctx context.Context, tx pgsql.DB, schema, subject string) (erasures
 	err = tx.QueryRow(ctx, pgsql.Expand(`
 WITH ring AS (SELECT erasures, `+durable+` FROM {schema}.keyring FOR UPDATE),
 destroyed AS (
-  INSERT INTO {schema}.subject_keys AS k (subject, erasure) SELECT $1, erasures + 1 FROM ring
+  INSERT INTO {schema}.subject_keys AS k (subject, erasure, had_key) SELECT $1, erasures + 1, false FROM ring
       ON CONFLICT (subject) DO UPDATE SET wrapped = NULL, erasure = excluded.erasure WHERE k.erasure IS NULL
   RETURNING erasure)
 UPDATE {schema}.keyring SET erasures = coalesce((SELECT erasure FROM destroyed), (SELECT erasures FROM ring)) RETURNING erasures`,

@@ -36,7 +36,7 @@ func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, how stri
 }
 
 // MarkErasure marks the builds that have a callback or read one of the event types in which a subject occurs.
-// The messages of a topic may have been cleaned, so for its readers any personal field counts.
+// The messages of a topic may have been cleaned, so for its readers any personal field counts if the subject had a key.
 func MarkErasure(ctx context.Context, tx pgx.Tx, store, subject string, types []string) error {
 	if err := Adopt(ctx, tx, store); err != nil {
 		return err
@@ -54,7 +54,8 @@ func MarkErasure(ctx context.Context, tx pgx.Tx, store, subject string, types []
 INSERT INTO {schema}.projection_erasures (consumer, version, subject)
 SELECT v.consumer, v.version, $1 FROM {schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version)
   JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = abs(v.version)
- WHERE v.prepared AND (coalesce(v.types, $2) && $2::text[] OR d.on_erasure = 'callback' OR d.on_erasure <> '' AND c.source <> '')
+ WHERE v.prepared AND (coalesce(v.types, $2) && $2::text[] OR d.on_erasure = 'callback'
+    OR d.on_erasure <> '' AND c.source <> '' AND (SELECT k.had_key FROM {schema}.subject_keys k WHERE k.subject = $1))
     ON CONFLICT DO NOTHING`, store), subject, pgsql.NotNull(types))
 	return err
 }

@@ -57,7 +57,7 @@ func (d *Dispatcher) outcome(ctx context.Context, c bus.Command) (verdict, bool,
 		return verdict{state: bus.OperationFailed, code: CodeReusedKey, reason: reused.Error()}, true, nil
 	}
 	v := verdict{stored: true}
-	if id, err := eventstore.ParseStreamID(stream); err == nil {
+	if id, err := eventstore.ParseStreamID(stream); err == nil && kind == eventstore.OutcomeDone {
 		v.stream, v.version = id, eventstore.Version(version)
 	}
 	switch kind {

@@ -16,6 +16,7 @@ CREATE TABLE {schema}.subject_keys (
   subject text COLLATE "C" PRIMARY KEY,
   wrapped bytea,                       -- a Tink keyset, wrapped by keyring.root; NULL once forgotten
   erasure bigint,                      -- keyring.erasures after the subject was forgotten
+  had_key boolean NOT NULL DEFAULT true, -- false if it was forgotten before it had any value
   CHECK ((wrapped IS NULL) <> (erasure IS NULL))
 );
 CREATE INDEX subject_keys_erasure ON {schema}.subject_keys (erasure) WHERE erasure IS NOT NULL;
@@ -105,11 +106,19 @@ CREATE FUNCTION {schema}.redacted_progress(progress bytea) RETURNS bytea LANGUAG
 $$;
 
 -- Removes the unencrypted copies that the store may hold of a forgotten subject's values: snapshots and error texts.
--- needle occurs in every payload of the subject. It runs as the owner, because workers cannot update outcomes or the outbox.
-CREATE FUNCTION {schema}.erase_copies(p_subject text, needle bytea) RETURNS void LANGUAGE plpgsql SECURITY DEFINER
+-- It runs as the owner, because workers cannot update outcomes or the outbox. Workers can write to erasures, so it checks
+-- that the key is destroyed and that the listed streams are the subject's.
+CREATE FUNCTION {schema}.erase_copies(p_subject text) RETURNS void LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_custom_plan SET standard_conforming_strings = on AS $$
 DECLARE
+  id_bytes CONSTANT bytea := convert_to(p_subject, 'UTF8');
+  -- Occurs in every payload of the subject: 0xc1, the length of its ID as a varint, and the ID.
+  needle CONSTANT bytea := CASE WHEN length(id_bytes) < 128 THEN set_byte('\xc100', 1, length(id_bytes))
+    ELSE set_byte(set_byte('\xc10000', 1, 128 + length(id_bytes) % 128), 2, length(id_bytes) / 128) END || id_bytes;
   n bigint;
+  known boolean;
+  refusals text[];
+  mention text;
   own_streams text[];
   own_keys text[];
   own_commands text[];
@@ -117,7 +126,10 @@ DECLARE
   envelope CONSTANT bytea := '\301DBPRIV';
   instance record;
 BEGIN
-  SELECT e.number, e.streams INTO STRICT n, own_streams FROM {schema}.erasures e WHERE e.subject = p_subject AND e.completed_at IS NULL;
+  SELECT k.erasure, k.had_key, e.streams INTO n, known, own_streams FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject)
+   WHERE e.subject = p_subject AND e.completed_at IS NULL;
+  IF n IS NULL THEN RAISE 'subject % is not being forgotten: use `daybook forget`', quote_literal(p_subject); END IF;
+  own_streams := ARRAY(SELECT DISTINCT e.stream_id FROM {schema}.events e WHERE e.stream_id = ANY (own_streams) AND position(needle IN e.data) > 0);
   own_keys := own_streams || p_subject || ARRAY(SELECT substr(s, strpos(s, '-') + 1) FROM unnest(own_streams) s);
 
   -- A snapshot of personal data is valid for the erasure count in its fingerprint. Those of other streams are carried over.
@@ -128,13 +140,29 @@ BEGIN
   SELECT s.stream_id, regexp_replace(s.fingerprint, '\d+$', n::text), s.version, s.position, s.content_type, s.data, s.taken_at
     FROM stale s WHERE s.fingerprint LIKE '%+e' || n - 1 AND s.stream_id <> ALL (own_streams) ON CONFLICT DO NOTHING;
 
+  IF NOT known AND own_streams = '{}' THEN RETURN; END IF;
+
+  -- A command concerns the subject if it carries its values or ran on one of its streams. If its operation names no
+  -- stream, its target or the text of its refusal decides.
+  refusals := ARRAY(SELECT DISTINCT left(o.reason, 200) FROM {schema}.outcomes o WHERE o.streams && own_streams AND o.reason NOT IN ('', '[erased]'));
+  own_commands := ARRAY(
+    SELECT o.id::text FROM {schema}.operations o
+     WHERE position(needle IN substr(o.request, 33)) > 0 OR o.stream = ANY (own_streams)
+        OR o.stream = '' AND o.state = 'refused' AND EXISTS (SELECT FROM unnest(refusals) t WHERE strpos(o.reason, t) > 0)
+    UNION SELECT c.id::text
+      FROM (SELECT o.id, o.key, o.data FROM {schema}.outbox o WHERE o.topic = 'commands'
+            UNION ALL SELECT s.command, s.target, s.data FROM {schema}.saga_commands s) c
+     WHERE position(needle IN c.data) > 0
+        OR c.key = ANY (own_keys) AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.id AND o.stream <> ''));
+
   FOR instance IN
-    WITH seen AS (SELECT e.id, e.position FROM {schema}.events e WHERE e.stream_id = ANY (own_streams))
+    WITH seen AS (SELECT e.id, e.position FROM {schema}.events e
+                   WHERE e.stream_id = ANY (own_streams) AND (position(needle IN e.data) > 0 OR position(envelope IN e.data) <> 1))
     SELECT s.saga, s.key, s.run FROM {schema}.sagas s WHERE position(needle IN s.data) > 0 OR s.started_by IN (SELECT id FROM seen)
     UNION SELECT h.saga, h.key, h.run FROM {schema}.saga_history h WHERE h.event IN (SELECT id FROM seen)
     UNION SELECT i.saga, i.key, i.run FROM {schema}.saga_inputs i WHERE position(needle IN i.body) > 0
     UNION SELECT c.saga, c.key, c.run FROM {schema}.saga_commands c
-           WHERE position(needle IN c.data) > 0 OR c.target = ANY (own_keys) OR c.position IN (SELECT position FROM seen)
+           WHERE c.command::text = ANY (own_commands) OR c.position IN (SELECT position FROM seen)
     ORDER BY 1, 2, 3
   LOOP
     UPDATE {schema}.sagas s SET stuck_text = {schema}.redacted(s.stuck_text), progress = {schema}.redacted_progress(s.progress), revision = s.revision + 1
@@ -153,16 +181,25 @@ BEGIN
       UPDATE {schema}.saga_commands c SET reason = {schema}.redacted(c.reason)
        WHERE (c.saga, c.key, c.run) = (instance.saga, instance.key, instance.run) RETURNING c.command)
     SELECT own_commands || array_agg(command::text) INTO own_commands FROM sent;
-    -- A dead letter does not name its instance, but its error can quote the state.
+    -- An error that can quote the state names the instance as flow.Ref.String does. Only the part of the key that needs
+    -- no escaping is compared.
+    mention := substring(instance.key FROM '^[ !#-\[\]-~]{0,100}');
+    mention := concat(instance.saga, ' "', mention, CASE mention WHEN instance.key THEN '"' END);
     UPDATE {schema}.letters l SET errors = '{[erased]}', first_errors = '{[erased]}'
-     WHERE l.consumer = 'saga-' || instance.saga AND (l.errors <> '{[erased]}' OR l.first_errors <> '{[erased]}');
+     WHERE l.consumer = 'saga-' || instance.saga AND strpos(array_to_string(l.errors || l.first_errors, ' '), mention) > 0;
   END LOOP;
 
-  -- The result of a command keeps its text only if the command is still stored and has no link to the subject.
+  -- A refusal with neither streams nor personal values could be about anyone.
+  UPDATE {schema}.outcomes o SET reason = '[erased]'
+   WHERE o.reason NOT IN ('', '[erased]') AND (position(needle IN substr(o.request, 33)) > 0 OR o.streams && own_streams
+      OR o.key = ANY (own_commands) OR o.streams = '{}' AND length(o.request) <= 32);
+
+  -- The result of a command keeps its text if enough of the command is stored to show that it does not concern the subject.
   WITH unrelated AS MATERIALIZED (
-    SELECT o.id::text FROM {schema}.outbox o
-     WHERE o.topic = 'commands' AND position(needle IN o.data) = 0 AND o.key <> ALL (own_keys) AND o.id::text <> ALL (coalesce(own_commands, '{}'))
-    EXCEPT SELECT o.id::text FROM {schema}.operations o WHERE o.stream = ANY (own_streams)),
+    SELECT o.id::text FROM {schema}.outbox o WHERE o.topic = 'commands'
+    UNION SELECT c.command::text FROM {schema}.saga_commands c
+    UNION SELECT o.id::text FROM {schema}.operations o WHERE o.request <> '' AND o.stream <> ''
+    EXCEPT SELECT unnest(own_commands)),
   results AS (
     UPDATE {schema}.operations o SET reason = {schema}.redacted(o.reason), note = '', revision = o.revision + 1
      WHERE (o.reason <> {schema}.redacted(o.reason) OR o.note <> '') AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = o.id::text)),
@@ -202,14 +239,13 @@ BEGIN
    WHERE position(needle IN l.data) > 0 OR l.stream_id = ANY (own_streams) OR l.sequence = ANY (own_keys) OR l.causation_id = ANY (own_commands);
 
   -- Nothing links these texts to a subject.
-  UPDATE {schema}.outcomes SET reason = '[erased]' WHERE reason NOT IN ('', '[erased]');
   UPDATE {schema}.schedule_firings SET error = '[erased]' WHERE failures > 0 AND error NOT IN ('', '[erased]');
   UPDATE {schema}.timers SET error = '[erased]' WHERE queue NOT LIKE 'saga:%' AND error NOT IN ('', '[erased]');
   UPDATE {schema}.consumers SET reason = '[erased]' WHERE state = 'stopped';
   UPDATE {schema}.projection_versions SET problem = {schema}.redacted(problem) WHERE problem ~ '^(blocked|inline|the switch failed): ';
   UPDATE {schema}.projection_checks SET report = NULL, repair_key = NULL, error = 'a subject was forgotten meanwhile: try again' WHERE ended_at IS NOT NULL;
 END $$;
-REVOKE EXECUTE ON FUNCTION {schema}.erase_copies(text, bytea) FROM PUBLIC;
+REVOKE EXECUTE ON FUNCTION {schema}.erase_copies(text) FROM PUBLIC;
 
 DO $$
 DECLARE
@@ -221,6 +257,6 @@ BEGIN
     EXECUTE format(CASE g.privilege_type WHEN 'SELECT' THEN 'GRANT SELECT ON {schema}.erasures, {schema}.projection_erasures TO %1$s' ELSE
       'GRANT INSERT, UPDATE (phase, leases_end, transactions, streams, events, completed_at) ON {schema}.erasures TO %1$s;
        GRANT INSERT, UPDATE, DELETE ON {schema}.projection_erasures TO %1$s;
-       GRANT EXECUTE ON FUNCTION {schema}.erase_copies(text, bytea) TO %1$s' END, g.role);
+       GRANT EXECUTE ON FUNCTION {schema}.erase_copies(text) TO %1$s' END, g.role);
   END LOOP;
 END $$;

@@ -80,7 +80,7 @@ SELECT set_config('lock_timeout', '500ms', true), set_config('statement_timeout'
 	if err != nil || tag.RowsAffected() == 0 {
 		return err
 	}
-	b, needle := &pgx.Batch{}, personal.Needle(subject)
+	b := &pgx.Batch{}
 	switch phase {
 	case phaseKeys: // the lease is counted from now, because the time at which Start committed is unknown
 		b.Queue(e.sql(`UPDATE {schema}.erasures SET leases_end = clock_timestamp() + make_interval(secs => $2) WHERE subject = $1 AND leases_end IS NULL`),
@@ -90,15 +90,15 @@ UPDATE {schema}.erasures SET phase = 'transactions', transactions = ARRAY(SELECT
  WHERE subject = $1 AND leases_end < statement_timestamp()`), subject)
 	case phaseTransactions:
 		var types []string
-		if err := tx.QueryRow(ctx, e.sql(scanSQL), subject, needle).Scan(&types); err != nil {
+		if err := tx.QueryRow(ctx, e.sql(scanSQL), subject, personal.Needle(subject)).Scan(&types); err != nil {
 			return err
 		}
 		return versions.MarkErasure(ctx, tx, e.schema, subject, types)
 	case phaseCopies:
-		b.Queue(e.sql("SELECT {schema}.erase_copies($1, $2)"), subject, needle)
+		b.Queue(e.sql("SELECT {schema}.erase_copies($1)"), subject)
 		b.Queue(e.sql("UPDATE {schema}.erasures SET phase = 'projections' WHERE subject = $1"), subject)
 	case phaseProjections: // until now, new errors could quote the rows of a projection
-		b.Queue(e.sql("SELECT {schema}.erase_copies($1, $2)"), subject, needle)
+		b.Queue(e.sql("SELECT {schema}.erase_copies($1)"), subject)
 		b.Queue(e.sql("UPDATE {schema}.erasures SET phase = 'done', streams = '{}', completed_at = clock_timestamp() WHERE subject = $1"), subject)
 	}
 	return tx.SendBatch(ctx, b).Close()
