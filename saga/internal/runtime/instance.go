@@ -41,13 +41,16 @@ func (in *instance) restore() error {
 		return nil
 	}
 	state := in.Header
-	if personal.IsEnvelope(in.Data) {
-		if err := personal.CheckOwner(in.Data, in.Owner()); err != nil {
-			return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, state.Ref, err)
-		}
+	if err := in.checkOwner(in.Data); err != nil {
+		return err
 	}
 	if err := in.machine.Restore(&state, in.Data, in.ContentType, in.Progress); err != nil {
 		return instanceError("restore ", state.Ref, err)
+	}
+	if delayed, ok := state.Data.(flow.DelayedCommand); ok {
+		if err := in.checkOwner(delayed.CommandData()); err != nil {
+			return err
+		}
 	}
 	in.state = &state
 	return nil

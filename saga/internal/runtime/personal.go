@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/personal"
@@ -20,7 +21,7 @@ func (sg *Saga) seal(ctx context.Context, db pgsql.DB, commands []store.Command,
 }
 
 // sealDelayed encrypts the command inside the state of a saga.After.
-func (sg *Saga) sealDelayed(ctx context.Context, db pgsql.DB, state *flow.Instance) error {
+func (sg *Saga) sealDelayed(ctx context.Context, db pgsql.DB, id store.ID, state *flow.Instance) error {
 	if state == nil {
 		return nil
 	}
@@ -29,9 +30,20 @@ func (sg *Saga) sealDelayed(ctx context.Context, db pgsql.DB, state *flow.Instan
 		return nil
 	}
 	data := delayed.CommandData()
-	err := sg.seal(ctx, db, nil, personal.Payload{Data: &data, Derived: true})
+	err := sg.seal(ctx, db, nil, personal.Payload{Data: &data, Owner: id.Owner(sg.name), Derived: true})
 	state.Data = delayed.WithCommandData(data)
 	return err
+}
+
+// checkOwner refuses data that was encrypted for another instance.
+func (in *instance) checkOwner(data []byte) error {
+	if !personal.IsEnvelope(data) {
+		return nil
+	}
+	if err := personal.CheckOwner(data, in.Owner(in.Header.Ref.Saga)); err != nil {
+		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, in.Header.Ref, err)
+	}
+	return nil
 }
 
 // warnOfCopies logs the first personal value that the saga stores in an untagged field. The match may be a coincidence,

@@ -24,14 +24,14 @@ const maxEnqueue = 5000
 func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	slices.SortFunc(t.changed, func(x, y *instance) int { return cmp.Or(cmp.Compare(x.Key, y.Key), cmp.Compare(x.Run, y.Run)) })
 	for _, in := range t.changed {
-		if err := t.sealDelayed(ctx, tx, in.state); err != nil {
+		if err := t.sealDelayed(ctx, tx, in.ID, in.state); err != nil {
 			return err
 		}
 		if err := t.save(in); err != nil {
 			return inputError(in.last, fmt.Errorf("saga: encode %s: %w", in.Header.Ref, err))
 		}
 	}
-	if err := t.seal(ctx, tx, t.sends, t.changes.Envelopes()...); err != nil {
+	if err := t.seal(ctx, tx, t.sends, t.changes.Envelopes(t.name)...); err != nil {
 		return err
 	}
 	for n := range t.sends {

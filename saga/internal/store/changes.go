@@ -63,13 +63,13 @@ func (c *Changes) Save(r Row, m flow.Machine, i *flow.Instance) error {
 }
 
 // Envelopes returns the saved states with personal values. Seal them after the last [Changes.Save].
-func (c *Changes) Envelopes() (payloads []personal.Payload) {
+func (c *Changes) Envelopes(saga string) (payloads []personal.Payload) {
 	const key, run, state = 0, 1, 10 // columns of Save
 	for _, rows := range [...]columns{c.inserted, c.updated} {
 		for i := 0; len(rows) > 0 && i < rows[state].Len(); i++ {
 			if data := rows[state].Index(i).Addr().Interface().(*[]byte); personal.IsEnvelope(*data) {
 				id := ID{rows[key].Index(i).String(), int(rows[run].Index(i).Int())}
-				payloads = append(payloads, personal.Payload{Data: data, Owner: id.Owner(), Derived: true})
+				payloads = append(payloads, personal.Payload{Data: data, Owner: id.Owner(saga), Derived: true})
 			}
 		}
 	}

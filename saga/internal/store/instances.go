@@ -21,8 +21,8 @@ type ID struct {
 }
 
 // Owner ties an encrypted state to its instance.
-func (id ID) Owner() uuid.UUID {
-	return uuid.NewSHA1(uuid.Nil, fmt.Appendf(nil, "%d %s", id.Run, id.Key))
+func (id ID) Owner(saga string) uuid.UUID {
+	return uuid.NewSHA1(uuid.Nil, fmt.Appendf(nil, "%s\x00%d %s", saga, id.Run, id.Key))
 }
 
 // Row is a stored instance.
