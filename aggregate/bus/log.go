@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
 )
 
 // Log writes one line for each command, when it has ended: its type and id, the outcome, how long it took by the bus's
@@ -92,7 +93,7 @@ func refused(reply Reply, err error) bool {
 	}
 	for _, answer := range [...]error{
 		aggregate.ErrRefused, aggregate.ErrVersion, aggregate.ErrExists, ErrForbidden, ErrInvalidCommand, eventstore.ErrReusedKey,
-		eventstore.ErrInvalid, eventstore.ErrStreamClosed,
+		eventstore.ErrInvalid, eventstore.ErrStreamClosed, personal.ErrForgotten,
 	} {
 		if errors.Is(err, answer) {
 			return true
