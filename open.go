@@ -67,6 +67,9 @@ func (a *App) migrate(ctx context.Context) error {
 	recordShapes, shapesErr := a.shapes().check(ctx, pool)
 	errs := []error{shapesErr, installSagas(true)}
 	for _, p := range a.wiring.projections() {
+		if errors.Is(shapesErr, ErrIncompatibleChange) {
+			break // until a rename is declared, the event's projections seem to need a new version
+		}
 		if changed, ok := errors.AsType[*projection.ShapeError](projection.Check(ctx, pool, p)); ok {
 			errs = append(errs, changed)
 		}

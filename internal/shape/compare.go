@@ -119,6 +119,8 @@ func fitOf(stored, now *Node) fit {
 		return sometimes
 	case strings.HasPrefix(from, Binary) && to == "string": // decodes, but not to the value's text
 		return never
+	case (from == "int64" || from == "uint64") && to == "float64": // exact up to 2^53
+		return sometimes
 	case marshalsItself(from), marshalsItself(to), from == Struct && to == Map, from == "bytes" && to == "string":
 		return sometimes
 	}
@@ -139,5 +141,5 @@ func widens(from, to string) bool {
 	a, aBits := parse(from)
 	b, bBits := parse(to)
 	i, j := slices.Index(families, a), slices.Index(families, b)
-	return i >= 0 && i <= j && (aBits < bBits || to == "float64")
+	return i >= 0 && i <= j && aBits < bBits
 }

@@ -87,27 +87,33 @@ func Merge(problems []Problem, more ...Problem) []Problem {
 func (Problem) Is(target error) bool { return target == ErrIncompatible }
 
 func (p Problem) Error() string {
+	cause, remedy := p.Explain()
+	return cause + ": " + remedy
+}
+
+// Explain returns the two parts of the error's text.
+func (p Problem) Explain() (cause, remedy string) {
 	subject := fmt.Sprintf("%s %q", p.kind, p.Name)
 	switch p.Change {
 	case Dropped:
-		return fmt.Sprintf("%s: stored field %q would be lost, because %s does not read it: %s", subject, joinPath(p.path...), p.goType, p.fixDropped())
+		return fmt.Sprintf("%s: stored field %q would be lost, because %s does not read it", subject, joinPath(p.path...), p.goType), p.fixDropped()
 	case Retyped:
 		if len(p.path) > 0 {
 			subject += fmt.Sprintf(": field %q", joinPath(p.path...))
 		}
 		if p.stored == "" {
-			return fmt.Sprintf("%s has stored values that do not fit %s: %s", subject, p.now, p.fixRetyped())
+			return fmt.Sprintf("%s has stored values that do not fit %s", subject, p.now), p.fixRetyped()
 		}
-		return fmt.Sprintf("%s changed from %s to %s: %s", subject, p.stored, p.now, p.fixRetyped())
+		return fmt.Sprintf("%s changed from %s to %s", subject, p.stored, p.now), p.fixRetyped()
 	case Renumbered:
-		return fmt.Sprintf("%s: the number of field %q was changed or reused: restore it, or %s", subject, joinPath(p.path...), p.fixRetyped())
+		return fmt.Sprintf("%s: the number of field %q was changed or reused", subject, joinPath(p.path...)), "restore it, or " + p.fixRetyped()
 	case Removed:
-		return fmt.Sprintf("%s is stored, but no longer registered: %s", subject, p.fixRemoved())
+		return subject + " is stored, but no longer registered", p.fixRemoved()
 	case Newer:
-		return fmt.Sprintf("%s is stored in version %d, but the code ends at version %d: restore its RenameField, DropField or Upcast from version %[3]d",
-			subject, p.version, p.from)
+		return fmt.Sprintf("%s is stored in version %d, but the code ends at version %d", subject, p.version, p.from),
+			fmt.Sprintf("restore its RenameField, DropField or Upcast from version %d", p.from)
 	}
-	return fmt.Sprintf("%s is stored as %q, which no codec reads: restore its EncodedAs option", subject, p.contentType)
+	return fmt.Sprintf("%s is stored as %q, which no codec reads", subject, p.contentType), "restore its EncodedAs option"
 }
 
 // add says where a step goes.
@@ -135,6 +141,9 @@ func (p Problem) fixDropped() string {
 		fixes = append(fixes, fmt.Sprintf("if it is now %s, %s or tag the field `%s:%q`",
 			name, p.add("RenameField(%d, %q, %q)", p.from, path, name), tag, p.Field()))
 	}
+	if len(fixes) == 0 {
+		fixes = append(fixes, "to keep it, restore the field")
+	}
 	fixes = append(fixes, "to discard it, "+p.add("DropField(%d, %q)", p.from, path))
 	if len(p.Candidates) == 0 {
 		fixes = append(fixes, "to convert or move it, use eventstore.Upcast")
@@ -161,6 +170,6 @@ func (p Problem) fixRemoved() string {
 	if len(p.Candidates) == 1 {
 		successor = fmt.Sprintf("%q", p.Candidates[0])
 	}
-	return fmt.Sprintf("if it was renamed, add eventstore.RenamedFrom(%q) to the TypeOf of %s; to skip its events, add eventstore.Retired(%[1]q) to the catalog",
-		p.Name, successor)
+	return fmt.Sprintf("if it was renamed, add eventstore.RenamedFrom(%q) to the TypeOf of %s; to skip its events, add eventstore.Retired(%[1]q) to the catalog; "+
+		"otherwise restore its TypeOf", p.Name, successor)
 }

@@ -134,7 +134,9 @@ func (c Checker) refuse(problems []shape.Problem, fatal func(shape.Problem) bool
 		if fatal(p) && !slices.Contains(c.Ignore, p.Name) {
 			refused = append(refused, p)
 		} else {
-			c.Logger.Warn("daybook: this release cannot read all stored data, which is expected only during a deploy or after a rollback", "problem", p.Error())
+			cause, _ := p.Explain() // the remedy would discard a later release's data
+			c.Logger.Warn("daybook: this release cannot read all stored data, which is expected during a deploy, after a rollback or with AllowDataLoss: "+
+				"once a release reads it, rebuild the projections and snapshots that need it", "problem", cause)
 		}
 	}
 	return refused

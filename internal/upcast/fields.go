@@ -93,24 +93,24 @@ func (c *Chain) resolve(v *version, later Renames, s Step) (f storedField, index
 	}
 	index, known := c.field(owner, newName, later)
 	if !known {
-		return f, nil, c.noField(owner, newName, "pass the old name first, then the new one")
+		return f, nil, c.noField(owner, parents, newName, "pass the old name first, then the new one")
 	}
 	return f, index, nil
 }
 
 // structAt returns the struct type at a stored path, or nil if a step drops it.
 func (c *Chain) structAt(v *version, path []string) (reflect.Type, error) {
-	for t := v.goType; ; path = path[1:] {
+	for t, i := v.goType, 0; ; i++ {
 		owner, _ := c.fields(t)
 		if owner == nil {
 			return nil, fmt.Errorf("%s is not stored as named fields: correct the path, or use Upcast", t)
 		}
-		if len(path) == 0 {
+		if i == len(path) {
 			return owner, nil
 		}
-		index, known := c.field(owner, path[0], v.renames)
+		index, known := c.field(owner, path[i], v.renames)
 		if !known {
-			return nil, c.noField(owner, path[0], "correct the path, or declare the change of that field too")
+			return nil, c.noField(owner, path[:i], path[i], "correct the path")
 		}
 		if index == nil {
 			return nil, nil
@@ -161,9 +161,16 @@ func nameOf(fields map[string]Field, index []int) string {
 	return ""
 }
 
-func (c *Chain) noField(owner reflect.Type, name, remedy string) error {
+// noField reports a step that names a missing field. The step may be deployed already, and must then not be edited.
+func (c *Chain) noField(owner reflect.Type, parents []string, name, remedy string) error {
 	_, fields := c.fields(owner)
-	return fmt.Errorf("%s has no stored field %q, only %q: %s", owner, name, slices.Sorted(maps.Keys(fields)), remedy)
+	path := append(slices.Clone(parents), name)
+	for i := range path {
+		path[i] = strings.ReplaceAll(path[i], ".", `\.`)
+	}
+	later := fmt.Sprintf("%d, %q", c.steps[len(c.steps)-1].From+1, strings.Join(path, "."))
+	return fmt.Errorf(`%s has no stored field %q, only %q: if it has changed since, keep this step and add RenameField(%s, "NewName") or DropField(%s); otherwise %s`,
+		owner, name, slices.Sorted(maps.Keys(fields)), later, later, remedy)
 }
 
 // uses counts the paths from t to the struct wanted. A recursive type is entered once.
