@@ -145,8 +145,12 @@ func TestRelayWaitsForTheBroker(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newRelayWorld(t)
-			var down atomic.Bool
+			var down, recovering atomic.Bool
 			b := &tape{before: func(_ string, got Received) error {
+				// One case recovers at the relay's probe, the other at the message itself.
+				if recovering.Load() && got.Kind == map[string]Kind{"error": KindMessage, "panic": KindSkip}[name] {
+					down.Store(false)
+				}
 				if down.Load() && got.Kind != KindHead {
 					return fail()
 				}
@@ -181,7 +185,7 @@ func TestRelayWaitsForTheBroker(t *testing.T) {
 			if lag, err := r.Lag(t.Context()); err != nil || lag.Behind < 1 || lag.Age <= 0 || lag.Owner == "" || lag.Head.Ordinal() != position {
 				t.Errorf("the lag is %+v, %v", lag, err)
 			}
-			down.Store(false)
+			recovering.Store(true)
 			w.sent()
 			livetest.Eventually(t, "health is ready", func() bool { return r.Health(t.Context()).Ready })
 			if n := checkChains(t, b.all()); n != 2 {

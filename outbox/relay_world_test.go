@@ -249,6 +249,11 @@ func checkChains(t testing.TB, all []taken) (messages int) {
 	tail := map[relayPlace]eventstore.Position{}
 	for _, g := range all {
 		at := relayPlace{g.Topic, g.Partition}
+		if probe := last[at]; probe.Kind == KindSkip && (g.Kind == KindEvent || g.Kind == KindMessage) && !g.Redriven &&
+			g.Position == probe.Position && g.Previous == probe.Previous {
+			last[at] = g.Received // the broker recovered at the relay's probe, and the message replaces that marker
+			continue
+		}
 		if !g.Position.After(last[at].Position) {
 			t.Errorf("%s at %s of %v comes after %s", g.Kind, g.Position, at, last[at].Position)
 		}
