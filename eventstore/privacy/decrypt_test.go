@@ -1,0 +1,94 @@
+package privacy_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/google/uuid"
+	"github.com/tink-crypto/tink-go/v2/aead/subtle"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/personal"
+)
+
+func TestPersonalFieldsFollowJSONTags(t *testing.T) {
+	type tagged struct {
+		Customer string `privacy:"subject" json:"id"`
+		Email    string `privacy:"personal" json:"Plan"`
+		Plan     string `json:"Email"`
+		Fax      string `privacy:"personal" json:"fax,omitempty"`
+		Password string `privacy:"personal" json:"-"`
+		Home     struct {
+			Street string `json:"street"`
+		} `privacy:"personal" json:"home"`
+	}
+	f, c := newFixture(t), catalogOf[tagged](eventstore.EncodedAs(eventstore.MsgpackJSONTags))
+	want := tagged{Customer: "ann", Email: "PII mail", Plan: "pro", Password: "PII password"}
+	want.Home.Street = "PII street"
+	e := f.add(c, want)
+	want.Password = ""
+	if f.want(c, e, want); bytes.Contains(e.Data, []byte("PII")) {
+		t.Errorf("stored in clear: %q", e.Data)
+	}
+	f.want(c, f.add(catalogOf[tagged](), want), want) // from before the switch
+	f.forget("ann")
+	want.Email, want.Home.Street = privacy.Erased, privacy.Erased
+	f.want(c, e, want)
+}
+
+// fixedKey gives all subjects one key, which is the same in every fuzzing process.
+type fixedKey struct {
+	personal.Source
+	key personal.Key
+}
+
+func (k fixedKey) ReadKey([]byte, bool) (personal.Key, error) { return k.key, nil }
+
+func (k fixedKey) WriteKeys(_ context.Context, subjects []string) (map[string]personal.Key, error) {
+	keys := map[string]personal.Key{}
+	for _, subject := range subjects {
+		keys[subject] = k.key
+	}
+	return keys, nil
+}
+
+// A sealed input decrypts to the original or fails with a typed error. A marked input is sealed first, which takes
+// arbitrary plaintext through decryption.
+func FuzzDecrypt(f *testing.F) {
+	ring := personal.Keyring{ID: uuid.Max}
+	f.Cleanup(must(personal.Register(ring, fixedKey{key: must(subtle.NewAESGCM(make([]byte, 32)))})))
+	seal := func(data *[]byte) error {
+		return must(ring.Keys()).Seal(context.Background(), []personal.Payload{{Data: data}})
+	}
+	codecs, originals := []eventstore.Codec{eventstore.Msgpack, eventstore.JSON, eventstore.MsgpackJSONTags}, map[string]bool{}
+	for _, codec := range codecs {
+		originals[string(must(codec.Marshal(ann)))] = true
+		data := must(personal.Marshal(codec, ann))
+		livetest.Check(f, seal(&data))
+		f.Add(data)
+		f.Add(must(personal.Marshal(codec, booking())))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		data = withChecksum(data)
+		plain, _, err := personal.Reveal(data)
+		switch marked := personal.IsMarked(data); {
+		case err != nil && !errors.Is(err, privacy.ErrTampered) && !errors.Is(err, privacy.ErrNoKeys):
+			t.Fatalf("untyped error: %v", err)
+		case err == nil && personal.IsEnvelope(data) && !marked && !originals[string(plain)]:
+			t.Fatalf("changed data is revealed as %q", plain)
+		case marked && seal(&data) == nil:
+			if got, _, sealedErr := personal.Reveal(data); !bytes.Equal(got, plain) || (err == nil) != (sealedErr == nil) {
+				t.Fatalf("decrypted %q, %v, want %q, %v", got, sealedErr, plain, err)
+			}
+		}
+		for _, codec := range codecs {
+			if codec.Unmarshal(data, new(Booked)) == nil && err != nil {
+				t.Fatalf("%s ignores %v", codec.ContentType(), err)
+			}
+		}
+	})
+}
