@@ -44,6 +44,12 @@ func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, events *e
 		bound = -1
 	}
 	format := policy.Codec.ContentType() + upcast.Of(events).Fingerprint() // upcasters change the folded state
+	if _, ok := store.(interface{ KeyedByEventShapes() }); ok {
+		for _, name := range events.Types() {
+			t, _ := events.GoType(name)
+			format += snapshot.Fingerprint(t, name, 0)
+		}
+	}
 	fingerprint := snapshot.Fingerprint(reflect.TypeFor[S](), format, policy.Revision)
 	audited, err := lru.New[eventstore.StreamID, eventstore.Position](maxAudited)
 	if err != nil {
