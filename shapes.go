@@ -113,7 +113,11 @@ func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool) (accept func() er
 		head, err := store.SafeHead(ctx)
 		return head.Ordinal(), err
 	})
-	return shapecheck.Checker{DB: pool, Schema: s.Schema, Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}.Check(ctx, scopes...)
+	checker := shapecheck.Checker{DB: pool, Schema: s.Schema, Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}
+	if err := checker.CheckTags(ctx, scopes...); err != nil {
+		return nil, err
+	}
+	return checker.Check(ctx, scopes...)
 }
 
 func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {

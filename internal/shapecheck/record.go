@@ -21,6 +21,8 @@ type record struct {
 	Position int64         `json:"position"`
 	Ignored  []string      `json:"ignored,omitempty"` // types that were accepted despite problems
 
+	Personal map[string][]string `json:"personal,omitempty"` // fields that were ever tagged, by type; erasures read the names
+
 	revision int64
 }
 
@@ -31,6 +33,7 @@ func (r *record) advance(s Scope, survey *shape.Survey, entries []shape.Entry, s
 		return slices.ContainsFunc(s.Compare(e), func(p shape.Problem) bool { return slices.ContainsFunc(suspected, p.Same) })
 	})
 	r.Declared = union(r.Declared, entries...)
+	r.Personal = s.withPersonal(r.Personal)
 	if s.Kind != shape.Event { // state and commands do not stay in the store
 		return
 	}

@@ -53,9 +53,9 @@ func Commands(chains map[string]*upcast.Chain) Scope {
 	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Command, Types: types}, Name: "commands"}}
 }
 
-// fingerprint identifies everything that decides how the code reads the scope.
+// fingerprint identifies everything that decides how the code reads the scope, and what it encrypts.
 func (s Scope) fingerprint(entries []shape.Entry, ignore []string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%s %s %q", encode(entries), s.Readers(), ignore))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %s %q %q", encode(entries), s.Readers(), ignore, s.withPersonal(nil)))
 	return fmt.Sprintf("%x", sum[:12])
 }
 
