@@ -20,7 +20,8 @@ import (
 // WaitIdle waits until the registered projections and sagas, asynchronous commands and the relay have nothing left to
 // do, in whichever process they run. It is meant for tests and batch jobs; under steady traffic, wait for a token.
 //
-// It waits for rebuilds and their switch, unless that is manual, and fails if one is blocked.
+// It waits for rebuilds and their switch, unless that is manual, and fails if one is blocked. It waits for erasures as
+// [App.Forget] does.
 // It does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. It fails if a
 // consumer has stopped or has a parked dead letter. If ctx ends first, the error names the pending work.
 func (a *App) WaitIdle(ctx context.Context) error {
@@ -78,6 +79,9 @@ func (a *App) pendingWork(ctx context.Context) (string, error) {
 	}
 	if pending = cmp.Or(pending, rebuild); pending == "" && r.sagas != nil {
 		pending, err = r.sagas.Pending(ctx)
+	}
+	if pending == "" && err == nil && r.keys != nil {
+		pending, err = a.finishErasures(ctx)
 	}
 	if pending != "" || err != nil {
 		return pending, err
