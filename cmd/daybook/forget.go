@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/keyring"
 )
 
 // exitPending reports that a key is destroyed, but copies may remain.
@@ -38,7 +39,12 @@ func forgetCommand(s *settings) *cobra.Command {
 		if act.reason == "" {
 			return errors.New("--reason is required: give a reference such as a ticket number")
 		}
-		return s.withErasures(ctx, true, func(e *erasure.Erasures) error {
+		return s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
+			e := erasure.New(pool, s.schema)
+			// The erasure itself reports a database error, with its remedy.
+			if known, err := keyring.Knows(ctx, pool, s.schema, request.Subject); err == nil && !known {
+				printf(s.errOut, "Subject %q has no encrypted data: check its spelling. Once forgotten, this ID can never store personal data.\n", request.Subject)
+			}
 			if !act.yes {
 				if err := s.ask(ctx, fmt.Sprintf("Forget subject %q permanently", request.Subject), "forgetting cannot be undone", "confirm"); err != nil {
 					return err
@@ -68,7 +74,10 @@ func printStarted(w io.Writer, subject string, _ time.Time) error {
 }
 
 func printForgotten(w io.Writer, s erasure.Status, _ time.Time) error {
-	if s.Events == 0 {
+	if s.Unencrypted > 0 {
+		printf(w, "Not erased: %s in the subject's streams, stored without encryption. Personal values there remain in the log and in read models.\n",
+			counted(int(s.Unencrypted), "event"))
+	} else if s.Events == 0 {
 		printLine(w, "No event has personal fields of this subject: check its spelling.")
 	}
 	_, err := printf(w, "Subject %q is forgotten (%s). Keep a new `daybook erasure export` apart from your backups.\n", s.Subject, counted(int(s.Events), "event"))
@@ -107,6 +116,9 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error 
 		state := "pending: " + strings.Join(status.Pending, "; ")
 		if status.Complete() {
 			state = "completed " + status.CompletedAt.Format(time.RFC3339)
+		}
+		if status.Unencrypted > 0 {
+			state += "; not erased: " + counted(int(status.Unencrypted), "unencrypted event")
 		}
 		if err == nil && s.json {
 			err = printJSON(s.out, status)

@@ -46,6 +46,23 @@ func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
 	livetest.Exec(t, pool, "UPDATE daybook.erasures SET leases_end = now()")
 	expect(0, "check its spelling", "forget", "7", "--reason=again", "--yes")
 	wantIn(t, expect(0, `"completed_at"`, "erasure", "list", "--json"), `"actor": "support"`, `"reason": "ticket`)
+	livetest.Exec(t, pool, "UPDATE daybook.erasures SET unencrypted = 2")
+	expect(0, "Not erased: 2 events", "forget", "7", "--reason=again", "--yes")
+	expect(0, "not erased: 2 unencrypted events", "erasure", "list")
+}
+
+func TestForgetWarnsOfAnUnknownSubjectBeforeConfirmation(t *testing.T) {
+	t.Parallel()
+	pool := postgrestest.New(t)
+	livetest.Exec(t, pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('ann', 'key')")
+	for subject, warned := range map[string]bool{"ann": false, "Ann": true} {
+		var out strings.Builder
+		cmd := command(&settings{out: &out, errOut: &out})
+		cmd.SetArgs([]string{"forget", subject, "--reason=r", "--database", postgrestest.URL(pool)})
+		if err := cmd.ExecuteContext(t.Context()); exitCode(err) != exitRefused || strings.Contains(out.String(), "check its spelling") != warned {
+			t.Errorf("%s: %v, output %q", subject, err, &out)
+		}
+	}
 }
 
 func TestErasureImportIsAtomicAndRepeatable(t *testing.T) {

@@ -15,7 +15,7 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.consumers, {schema}.segments, {
   {schema}.schedules, {schema}.schedule_firings, {schema}.projection_versions, {schema}.projection_pending, {schema}.projection_checks,
   {schema}.projection_erasures, {schema}.saga_plan_items, {schema}.shapes TO {role};
 GRANT SELECT, INSERT ON {schema}.letter_actions TO {role};
-GRANT SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, completed_at) ON {schema}.erasures TO {role};
+GRANT SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, unencrypted, completed_at) ON {schema}.erasures TO {role};
 REVOKE EXECUTE ON PROCEDURE {schema}.add_range(bigint, bigint) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION {schema}.ensure_ranges(int), {schema}.partition_of(text, int),
   {schema}.commit_batch(text, int, int, bigint, bigint, bigint, bigint, text[], int[], bigint[], bigint[], boolean),

@@ -27,7 +27,7 @@ var tableRules = map[string]tableRule{
 	},
 	"eventstore/privacy/erasure": {
 		owns:  "erasures",
-		reads: "events outbox",
+		reads: "events outbox shapes",
 		calls: "erase_copies", // error texts are linked to a subject across all tables, some of which workers cannot update
 	},
 	"internal/consumer": {
@@ -54,7 +54,7 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/versions": {
 		owns:  "projection_erasures projection_pending projection_versions",
-		reads: "consumers events letters outbox parked projection_checks segments store subscribers",
+		reads: "consumers events letters outbox parked projection_checks segments store subject_keys subscribers",
 	},
 	"internal/viewcheck": {
 		owns:  "projection_checks",

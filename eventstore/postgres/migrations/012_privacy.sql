@@ -48,6 +48,7 @@ CREATE TABLE {schema}.erasures (
   transactions text[] NOT NULL DEFAULT '{}',      -- those that were open at that time
   streams      text[] NOT NULL DEFAULT '{}',      -- with events of the subject; cleared on completion
   events       bigint NOT NULL DEFAULT 0,
+  unencrypted  bigint NOT NULL DEFAULT 0,         -- events of tagged types that were stored without encryption
   completed_at timestamptz
 );
 CREATE INDEX erasures_open ON {schema}.erasures (number) WHERE completed_at IS NULL;
@@ -255,7 +256,7 @@ BEGIN
              FROM pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) x
             WHERE c.oid = '{schema}.consumers'::regclass AND x.privilege_type IN ('SELECT', 'UPDATE') LOOP
     EXECUTE format(CASE g.privilege_type WHEN 'SELECT' THEN 'GRANT SELECT ON {schema}.erasures, {schema}.projection_erasures TO %1$s' ELSE
-      'GRANT INSERT, UPDATE (phase, leases_end, transactions, streams, events, completed_at) ON {schema}.erasures TO %1$s;
+      'GRANT INSERT, UPDATE (phase, leases_end, transactions, streams, events, unencrypted, completed_at) ON {schema}.erasures TO %1$s;
        GRANT INSERT, UPDATE, DELETE ON {schema}.projection_erasures TO %1$s;
        GRANT EXECUTE ON FUNCTION {schema}.erase_copies(text) TO %1$s' END, g.role);
   END LOOP;

@@ -93,6 +93,9 @@ UPDATE {schema}.erasures SET phase = 'transactions', transactions = ARRAY(SELECT
 		if err := tx.QueryRow(ctx, e.sql(scanSQL), subject, personal.Needle(subject)).Scan(&types); err != nil {
 			return err
 		}
+		if _, err := tx.Exec(ctx, e.sql(unencryptedSQL), subject, types); err != nil {
+			return err
+		}
 		return versions.MarkErasure(ctx, tx, e.schema, subject, types)
 	case phaseCopies:
 		b.Queue(e.sql("SELECT {schema}.erase_copies($1)"), subject)
@@ -120,3 +123,15 @@ UPDATE {schema}.erasures
    SET phase = 'copies', transactions = '{}', streams = ARRAY(SELECT DISTINCT stream_id FROM found), events = (SELECT coalesce(sum(n), 0) FROM found)
  WHERE subject = $1
 RETURNING ARRAY(SELECT type FROM found UNION SELECT type FROM {schema}.outbox WHERE position($2::bytea IN data) > 0)`
+
+// unencryptedSQL counts the events of tagged types that are not envelopes. It looks in the streams that scanSQL found,
+// and in those whose ID is the subject.
+const unencryptedSQL = `
+WITH tagged AS (
+  SELECT substr(scope, length('aggregate ') + 1) AS category, jsonb_object_keys(record -> 'personal') AS type
+    FROM {schema}.shapes WHERE scope LIKE 'aggregate %')
+UPDATE {schema}.erasures r SET unencrypted = (
+  SELECT count(*) FROM {schema}.events e
+   WHERE e.stream_id = ANY (r.streams || ARRAY(SELECT category || '-' || r.subject FROM tagged))
+     AND e.type = ANY ($2::text[] || ARRAY(SELECT type FROM tagged)) AND substr(e.data, 1, 7) <> decode('c1', 'hex') || 'DBPRIV'::bytea)
+ WHERE subject = $1`

@@ -17,6 +17,9 @@ type Status struct {
 	Request
 	// Events is the number of events with values of the subject. If it is 0 on completion, check the subject's spelling.
 	Events int64 `json:"events"`
+	// Unencrypted counts the events in the subject's streams that have a type with personal fields but no encrypted
+	// value, usually because they were written before the tags. They are not erased.
+	Unencrypted int64 `json:"unencrypted,omitempty"`
 	// CompletedAt is zero while anything is pending.
 	CompletedAt time.Time `json:"completed_at,omitzero"`
 	// Pending describes what the erasure waits for, with a remedy where it needs one.
@@ -73,11 +76,11 @@ func (e *Erasures) read(ctx context.Context, where, subject string) ([]Status, e
 		return nil, err
 	}
 	rows, _ := e.pool.Query(ctx, e.sql(`
-SELECT subject, actor, reason, requested_at, events, completed_at, phase, CASE phase WHEN 'transactions' THEN ARRAY(`+awaitedSQL+`) END
+SELECT subject, actor, reason, requested_at, events, unencrypted, completed_at, phase, CASE phase WHEN 'transactions' THEN ARRAY(`+awaitedSQL+`) END
   FROM {schema}.erasures e WHERE `+where), subject)
 	page, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Status, err error) {
 		var completed pgtype.Timestamptz
-		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &completed, &s.phase, &s.backends)
+		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &completed, &s.phase, &s.backends)
 		s.RequestedAt, s.CompletedAt = s.RequestedAt.UTC(), completed.Time.UTC()
 		return s, err
 	})
