@@ -61,10 +61,11 @@ func applyInline(ctx context.Context, tx pgx.Tx, defined []*definition, events [
 	for _, d := range defined {
 		r := inlineRun{d: d, claim: versions.InlineClaim{Direct: true}}
 		for _, e := range events {
-			if slices.Contains(d.types, e.Type) {
-				r.own = append(r.own, e)
-			} else if err := upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers); err != nil {
+			if err := d.checkReplaced(e); err != nil {
 				return inlineError(d, nil, err)
+			}
+			if upcast.Selects(d.types, e.Type, e.Metadata.Headers) { // unhandled parts of a split are queued too
+				r.own = append(r.own, e)
 			}
 		}
 		if len(r.own) > 0 {
@@ -118,16 +119,16 @@ func (r *inlineRun) prepare(ctx context.Context, tx pgx.Tx) (err error) {
 		var claimed []eventstore.RecordedEvent
 		isOwn := make(map[int64]bool, len(r.own))
 		for _, e := range r.own {
-			if r.claim.Types != nil && !slices.Contains(r.claim.Types, e.Type) {
+			if r.claim.Types != nil && slices.Contains(r.d.types, e.Type) && !slices.Contains(r.claim.Types, e.Type) {
 				return fmt.Errorf("the fold for %q is not installed: call projection.Install or App.Migrate", e.Type)
 			}
-			if _, ok := slices.BinarySearch(r.claim.Positions, e.Position.Ordinal()); ok {
+			if _, ok := slices.BinarySearch(r.claim.Positions, e.Position.Ordinal()); ok && !r.d.lacksFold(r.claim.Types)(e) {
 				claimed, isOwn[e.Position.Ordinal()] = append(claimed, e), true
 			}
 		}
 		r.own = claimed
 		if others := slices.DeleteFunc(r.claim.Positions, func(p int64) bool { return isOwn[p] }); len(others) > 0 {
-			if r.backlog, err = r.d.planQueued(ctx, tx, registry.Ref(r.d.ref), r.d.applier, others); err != nil {
+			if r.backlog, err = r.d.planQueued(ctx, tx, registry.Ref(r.d.ref), r.d.applier, r.claim.Types, others); err != nil {
 				return err
 			}
 		}

@@ -11,9 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -121,8 +119,7 @@ func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref 
 			more = true
 			delay, err = d.foldHistory(ctx, tx, b)
 		}
-		stalled = err != nil && !tx.Conn().IsClosed() && !pgsql.IsTransient(err) && !errors.Is(err, errLacksFold) &&
-			!errors.Is(err, eventstore.ErrNewerVersion) && !errors.Is(err, personal.ErrUnavailable)
+		stalled = err != nil && !tx.Conn().IsClosed() && !pgsql.IsTransient(err) && !mustWait(err)
 		return err
 	})
 	if stalled && ctx.Err() == nil {
@@ -143,7 +140,7 @@ func (d *definition) foldHistory(ctx context.Context, tx pgx.Tx, b versions.Buil
 	if err != nil {
 		return 0, err
 	}
-	if slices.ContainsFunc(events, d.lacksFold) {
+	if slices.ContainsFunc(events, d.lacksFold(b.Types)) {
 		return 0, errLacksFold
 	}
 	return time.Duration(len(events)) * perEvent, planBatch(ctx, b.Ref, d.bind(b, nil), events).fold(ctx, tx, nil)

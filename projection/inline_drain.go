@@ -9,8 +9,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/upcast"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -35,12 +37,12 @@ func planBatch(ctx context.Context, ref registry.Ref, applier consumer.Applier, 
 }
 
 // planQueued plans claimed events, up to the first whose fold only newer code has.
-func (d *definition) planQueued(ctx context.Context, tx pgx.Tx, ref registry.Ref, applier consumer.Applier, positions []int64) (*inlineBatch, error) {
+func (d *definition) planQueued(ctx context.Context, tx pgx.Tx, ref registry.Ref, applier consumer.Applier, types []string, positions []int64) (*inlineBatch, error) {
 	events, err := versions.ReadQueued(ctx, tx, ref.Store, positions)
 	if err != nil {
 		return nil, err
 	}
-	if i := slices.IndexFunc(events, d.lacksFold); i >= 0 {
+	if i := slices.IndexFunc(events, d.lacksFold(types)); i >= 0 {
 		events = events[:i]
 	}
 	batch := planBatch(ctx, ref, applier, events)
@@ -48,8 +50,25 @@ func (d *definition) planQueued(ctx context.Context, tx pgx.Tx, ref registry.Ref
 	return batch, nil
 }
 
-func (d *definition) lacksFold(e eventstore.RecordedEvent) bool {
-	return !slices.Contains(d.types, e.Type)
+// lacksFold returns a test for the events that only newer code can fold into a build with these types.
+func (d *definition) lacksFold(types []string) func(eventstore.RecordedEvent) bool {
+	return func(e eventstore.RecordedEvent) bool {
+		return !slices.Contains(d.types, e.Type) &&
+			(slices.Contains(types, e.Type) || !upcast.Selects(d.types, e.Type, e.Metadata.Headers) || d.checkReplaced(e) != nil)
+	}
+}
+
+// checkReplaced fails if e replaces a handled type and d does not read it.
+func (d *definition) checkReplaced(e eventstore.RecordedEvent) error {
+	if slices.Contains(d.types, e.Type) {
+		return nil
+	}
+	return upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)
+}
+
+// mustWait reports an error that concerns this process, and does not stall the view for others.
+func mustWait(err error) bool {
+	return errors.Is(err, errLacksFold) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, personal.ErrUnavailable)
 }
 
 var errLacksFold = errors.New("the next event needs a fold that this definition lacks: deploy the code that has it, or raise Version")
@@ -79,6 +98,9 @@ func (b *inlineBatch) tryFold(ctx context.Context, tx pgx.Tx, locks []int64) (do
 	if err == nil || pgsql.IsContention(err) {
 		return !b.partial, err
 	}
+	if mustWait(err) {
+		return false, nil
+	}
 	return false, recordStall(ctx, tx, b.ref, err)
 }
 
@@ -107,7 +129,7 @@ func (d *definition) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (mo
 	if err := sendGuarded(ctx, tx, claiming); err != nil || len(claim.Positions) == 0 {
 		return false, err
 	}
-	batch, err := d.planQueued(ctx, tx, b.Ref, d.bind(b, nil), claim.Positions)
+	batch, err := d.planQueued(ctx, tx, b.Ref, d.bind(b, nil), claim.Types, claim.Positions)
 	if err != nil {
 		return false, err
 	}

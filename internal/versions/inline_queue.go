@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // InlineClaim tells a transaction which events to fold into an inline view.
@@ -74,7 +75,7 @@ func TakeHistory(ctx context.Context, tx pgx.Tx, b Build, limit int) ([]eventsto
 	}
 	const maxScanned = 20_000 // keeps the transaction short when few events match
 	through := min(b.Backfilled+maxScanned, b.Target)
-	events, err := readEvents(ctx, tx, b.Store, "e.position > $1 AND e.position <= $2 AND e.type = ANY ($3) ORDER BY e.position LIMIT $4",
+	events, err := readEvents(ctx, tx, b.Store, "e.position > $1 AND e.position <= $2 AND "+upcast.SelectsSQL("$3::text[]")+" ORDER BY e.position LIMIT $4",
 		b.Backfilled, through, b.Types, limit)
 	if err != nil {
 		return nil, err

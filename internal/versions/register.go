@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // Adopt records the versions that an earlier release installed, of the named projections or of all.
@@ -63,9 +64,13 @@ func insert(ctx context.Context, tx pgx.Tx, b Build) error {
 	if err := registry.Register(ctx, tx, b.Ref, spec); err != nil {
 		return err
 	}
+	target := lastEventSQL
+	if b.IsInlineView() { // it reads no earlier event beyond its target
+		target = "(SELECT coalesce(max(e.position), 0) FROM {schema}.events e WHERE " + upcast.SelectsSQL("$3::text[]") + ")"
+	}
 	_, err := tx.Exec(ctx, pgsql.Expand(`
 INSERT INTO {schema}.projection_versions (consumer, version, types, target, role, intent, home, tables, claimed, added, prepared, key_rule, throttle, fields)
-VALUES ($1, $2, $3, `+lastEventSQL+`, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`, b.Store),
+VALUES ($1, $2, $3, `+target+`, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`, b.Store),
 		b.Name, b.Version, b.Types, b.Role, b.Intent, b.Home, b.Tables, b.Claimed, pgsql.NotNull(b.Added), b.Prepared, b.KeyRule, b.Throttle, b.Fields)
 	return err
 }

@@ -31,7 +31,7 @@ func AcceptsTypes(ctx context.Context, db pgsql.DB, b Build, types []string) (ok
 	if b.IsInlineView() && slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(types, t) }) {
 		return false, nil // only code with every stored type can drain its queue
 	}
-	applied, err := registry.Progress(ctx, db, b.Ref) // empty for an inline build, which has passed every event
+	applied, err := registry.Progress(ctx, db, b.Ref) // empty for an inline build, which has passed every event outside its queue
 	if err != nil {
 		return false, err
 	}
@@ -41,7 +41,8 @@ SELECT NOT EXISTS (
                UNION ALL
                SELECT o.type, o.partition, o.first_position FROM {schema}.outbox o
                 WHERE o.topic IN (SELECT s.topic FROM {schema}.subscribers s WHERE s.consumer = $1 AND s.version = $2)) e
-   WHERE e.type = ANY ($3::text[]) AND (e.type = ANY ($4::text[]) OR e.position <= coalesce(($5::bigint[])[e.partition + 1], e.position)))`, b.Store),
+   WHERE e.type = ANY ($3::text[]) AND (e.type = ANY ($4::text[]) OR e.position <= coalesce(($5::bigint[])[e.partition + 1], e.position)
+     AND NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)))`, b.Store),
 		b.Name, b.Version, changed, b.Types, applied).Scan(&ok)
 	return ok, err
 }
