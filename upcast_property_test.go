@@ -28,6 +28,19 @@ type chargeRelease struct {
 	version, factor, offset int
 }
 
+// before is a charge one Upcast before T.
+type before[T any] charged
+
+func doubleInto[T ~struct{ Cents int }](from, plus int) eventstore.TypeOption {
+	return eventstore.Upcast(from, func(c before[T]) (T, error) { return T{2*c.Cents + plus}, nil })
+}
+
+// doublings lists Upcast steps from the last to the first.
+var doublings = []func(from, plus int) eventstore.TypeOption{
+	doubleInto[charged], doubleInto[before[charged]], doubleInto[before[before[charged]]],
+	doubleInto[before[before[before[charged]]]], doubleInto[before[before[before[before[charged]]]]],
+}
+
 // randomChain goes back from the current release, one random change at a time.
 func randomChain(r *rand.Rand) (*eventstore.Catalog, []chargeRelease) {
 	at := chargeRelease{name: "tab.charged", field: "Cents", version: 2 + r.IntN(5), factor: 1}
@@ -35,7 +48,7 @@ func randomChain(r *rand.Rand) (*eventstore.Catalog, []chargeRelease) {
 	var opts []eventstore.TypeOption
 	for at.version--; at.version > 0; at.version-- {
 		if k := r.IntN(9); at.field == "Cents" && r.IntN(3) > 0 {
-			opts = append(opts, eventstore.Upcast(at.version, func(c charged) (charged, error) { return charged{2*c.Cents + k}, nil }))
+			opts = append(opts, doublings[len(releases)-1](at.version, k))
 			at.factor, at.offset = 2*at.factor, at.offset+k*at.factor
 		} else {
 			earlier := fmt.Sprint("Amount", at.version)

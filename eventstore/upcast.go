@@ -48,7 +48,7 @@ func RenamedFrom(names ...string) TypeOption {
 //
 // The steps of old run before fn, and the rules of [Upcast] apply to fn. It returns values of the parts' Go types. A
 // value of a part's current type is used as it is; a value of a type that one of the part's upcasters takes is upcast.
-// A part may itself be split or retired later.
+// Each Upcast of a part therefore needs an input type of its own. A part may itself be split or retired later.
 func Split[E any](old EventType[E], fn func(E) ([]any, error), parts ...AnyEventType) AnyEventType {
 	return &splitType[E]{old, fn, append([]AnyEventType{}, parts...)}
 }

@@ -190,6 +190,7 @@ func TestUpcastDeclarationsAreValidated(t *testing.T) {
 		"pass it to NewCatalog too":         {split},
 		"use Retired":                       {es.Split(combinedType, splitCombined)},
 		"pass its TypeOf":                   {split, es.TypeOf[fee]("opened")},
+		"no clear version":                  {split, es.TypeOf[accountOpened]("opened", es.Upcast(1, func(e accountOpened) (accountOpened, error) { return e, nil }))},
 		"leads back":                        {split, es.Split(openedType, func(accountOpened) ([]any, error) { return nil, nil }, combinedType)},
 		`Retired("")`:                       {es.Retired("")},
 	} {

@@ -50,8 +50,12 @@ func (t *Type) AddPart(part *Type, goType reflect.Type, steps []Step) error {
 			}
 		}
 	} else {
-		// If versions share a Go type, a value that today's code builds is the newest of them.
 		for i, v := range part.Chain.versions {
+			if earlier, ok := entries[v.goType]; ok && len(earlier.version.converts) != len(v.converts) {
+				return fmt.Errorf("part %q uses %s both before and after %s, so a result has no clear version: "+
+					"give that Upcast an input type of its own, and return that type from the split if it must be upcast",
+					part.Name, v.goType, earlier.version.converts[0])
+			}
 			entries[v.goType] = entry{part, &part.Chain.versions[i]}
 		}
 	}
