@@ -15,7 +15,7 @@ import (
 // Encode returns event, a value of a registered Go type, as what a store appends. ID, metadata and flags are left
 // zero, and the schema version is the current one. The event is not changed and not kept.
 //
-// A type with [RenamedFrom] and a part of a [Split] get the metadata header "daybook-replaces". Keep it: it makes older
+// A type with [RenamedFrom] and a part of a [Split] get the metadata header "daybook-replaces". It makes older
 // code wait at the event instead of skipping it.
 // Personal fields (see package privacy) are only marked in the result; the store encrypts them.
 //
@@ -34,7 +34,7 @@ func (c *Catalog) Encode(event any) (EventData, error) {
 	}
 	e := EventData{Type: r.Name, SchemaVersion: r.Chain.Version(), ContentType: r.codec.ContentType(), Data: data}
 	if value, ok := c.replaces[r.Name]; ok {
-		e.Metadata.Headers = map[string]string{upcast.ReplacesHeader: value}
+		e.Replaces, e.Metadata.Headers = value, map[string]string{upcast.ReplacesHeader: value}
 	}
 	return e, nil
 }

@@ -26,6 +26,9 @@ type EventData struct {
 	// Metadata is joined with the metadata of the append's context; what is set here wins.
 	Metadata Metadata
 	Flags    Flags
+	// Replaces is the header "daybook-replaces" as [Catalog.Encode] set it. An append restores the header from it, so
+	// Metadata can be overwritten. It is empty in a stored event.
+	Replaces string `json:",omitempty" msgpack:",omitempty"`
 }
 
 // RecordedEvent is an event as it stands in the log. It never changes.

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 const (
@@ -123,6 +124,10 @@ func completeEvent(e EventData, shared Metadata) (EventData, error) {
 	if err := checkLimitedText("ContentType", e.ContentType, maxTypeName); err != nil {
 		return e, err
 	}
+	if e.Replaces != "" && e.Metadata.Headers[upcast.ReplacesHeader] != e.Replaces {
+		e.Metadata = Metadata{Headers: map[string]string{upcast.ReplacesHeader: e.Replaces}}.Merge(e.Metadata)
+	}
+	e.Replaces = ""
 	if err := e.Metadata.validate("event"); err != nil {
 		return e, err
 	}
