@@ -78,6 +78,42 @@ func TestACommandOnNewerEventsCanBeSentAgain(t *testing.T) {
 	}
 }
 
+func TestAnUnknownEventTypeIsNotARefusal(t *testing.T) {
+	t.Parallel()
+	store, key := memory.New(memory.Config{}), aggregate.WithIdempotencyKey("k")
+	added := eventstore.NewCatalog(tippedType)
+	appendTab(t, store, "1", encodeTab(t, added, tipped{1}))
+	handle := func(events *eventstore.Catalog) error {
+		tabs := aggregate.NewRepository(store, tabType(events))
+		_, err := tabs.Handle(t.Context(), "2", func(tab) ([]any, error) {
+			_, err := tabs.Load(t.Context(), "1")
+			return nil, err
+		}, key)
+		return err
+	}
+	if err := handle(oldTabEvents); !errors.Is(err, eventstore.ErrUnknownType) || !aggregate.IsTransient(err) {
+		t.Errorf("old code: %v", err)
+	}
+	livetest.Check(t, handle(added))
+}
+
+func TestOverwrittenMetadataKeepsARenameVisible(t *testing.T) {
+	t.Parallel()
+	events := encodeTab(t, newTabEvents, charged{1})
+	events[0].Metadata = eventstore.Metadata{Actor: "ann", Headers: map[string]string{"a": "b"}}
+	for _, store := range []eventstore.Store{memory.New(memory.Config{}), livetest.Store(t, postgrestest.New(t), postgres.Config{})} {
+		appendTab(t, store, "1", events)
+		var got eventstore.EventData
+		for e, err := range store.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{Types: []string{"tab.ordered"}}) {
+			livetest.Check(t, err)
+			got = e.EventData
+		}
+		if got.Metadata.Actor != "ann" || got.Metadata.Headers["a"] != "b" || got.Replaces != "" || len(events[0].Metadata.Headers) != 1 {
+			t.Errorf("%T: appended %+v, read %+v", store, events[0], got)
+		}
+	}
+}
+
 func TestGoneIsAskedAfterEachPartOfASplit(t *testing.T) {
 	t.Parallel()
 	view := tabView("tabs", newTabEvents, tabFold[charged](), tabFold[tipped]())

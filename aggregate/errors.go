@@ -113,11 +113,12 @@ func Transient(err error) error {
 	return &transientError{err}
 }
 
-// IsTransient reports whether err is marked by [Transient] or matches [eventstore.ErrNewerVersion] or
-// privacy.ErrUnavailable.
+// IsTransient reports whether err is marked by [Transient] or matches [eventstore.ErrNewerVersion],
+// [eventstore.ErrUnknownType] or privacy.ErrUnavailable.
 func IsTransient(err error) bool {
 	var transient *transientError
-	return errors.As(err, &transient) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, personal.ErrUnavailable)
+	return errors.As(err, &transient) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, eventstore.ErrUnknownType) ||
+		errors.Is(err, personal.ErrUnavailable)
 }
 
 // retryableError marks an error of the store after which the work is run again. An error of the domain never carries

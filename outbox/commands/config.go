@@ -38,7 +38,7 @@ type Config struct {
 	Lease time.Duration
 	// WaitForHandler is how long after it was sent a command of an unknown type waits for a process that has its handler,
 	// as during a rolling deploy. The dispatcher gives up its lease meanwhile, so other commands wait too. Older commands
-	// fail. Default 0: they fail at once.
+	// fail. Default 0: they fail at once. The same holds for a command whose handler loads an event of an unknown type.
 	//
 	// A command with a value in an added field waits likewise, and then runs without that field. A command that this code
 	// might misread (see [bus.Upcasters]), or whose handler loads a newer event, waits and then fails; for these, 0 means

@@ -52,7 +52,7 @@ func (d *Dispatcher) carryOut(ctx context.Context, e *entry, limit time.Duration
 			}
 			return v, nil
 		}
-		if errors.Is(err, eventstore.ErrNewerVersion) {
+		if errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, eventstore.ErrUnknownType) && d.cfg.WaitForHandler > 0 {
 			if err := d.leave(ctx, d.unreadable(e, err)); err != nil {
 				return verdict{}, err
 			}
