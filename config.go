@@ -121,6 +121,7 @@ func (c *Config) setDefaults() {
 	} else {
 		inherit(c.sharedConns(), &c.Store.MaxConns)
 	}
+	c.Sagas.StrictFields = true // the start-up check refuses undeclared removals
 	inherit(defaultWaitForHandler, &c.Commands.WaitForHandler)
 	inherit(c.Schema, &c.Store.Schema, &c.Schedules.Schema, &c.DeadLetters.Schema, &c.Privacy.Schema)
 	inherit(c.Lease, &c.Projections.Lease, &c.Sagas.Lease, &c.Commands.Lease, &c.Schedules.Lease, &c.Relay.Lease)

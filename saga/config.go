@@ -53,6 +53,9 @@ type Config struct {
 	// aside like what fails. Health says which still run; beyond 64 in a process the saga stops. Timers have Timeout or Lease,
 	// whichever is longer. Default 30 s.
 	Timeout time.Duration
+	// StrictFields holds an instance whose state has an unknown field that a rewrite would lose (inside a slice or map), or
+	// that may have become an omitempty field of another type. daybook.App sets it. Default: the field counts as removed.
+	StrictFields bool
 	// Clock says what time it is, for definitions, due times and everything that is written down. Default: the clock of the
 	// database. It is for tests.
 	Clock func() time.Time
@@ -99,5 +102,8 @@ func (c Config) resolve(faults *service.Faults) runtime.Config {
 	if err := consumers.Validate(); err != nil {
 		faults.Addf("%w", err)
 	}
-	return runtime.Config{Config: consumers, KeepEnded: cmp.Or(c.KeepEnded, defaultKeepEnded), Poll: cmp.Or(c.Poll, defaultPoll), Wake: c.Wake}
+	return runtime.Config{
+		Config: consumers, KeepEnded: cmp.Or(c.KeepEnded, defaultKeepEnded), Poll: cmp.Or(c.Poll, defaultPoll), Wake: c.Wake,
+		StrictFields: c.StrictFields,
+	}
 }

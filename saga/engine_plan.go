@@ -119,10 +119,10 @@ func (c *core) Restore(i *flow.Instance, data []byte, contentType string, steps 
 		return fmt.Errorf("saga: restore the steps of %s: %w", i.Ref, err)
 	}
 	state, unknown, err := stored.DecodeState(c.state, contentType, data)
-	if err != nil {
+	if err != nil && stored.EvidenceOf(err) != stored.Weak {
 		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, i.Ref, err)
 	}
-	i.Unknown = unknown
+	i.Unknown, i.Doubt = unknown, err
 	if i.Data, i.Steps, i.Extra = state, p.Steps, p.Extra; i.Extra == nil {
 		i.Extra = map[string]string{}
 	}

@@ -111,6 +111,7 @@ func TestEarlyAndManualAnswersWithUpcasters(t *testing.T) {
 	o.await("manual", "true")
 	o.deploy(process(renamedFines))
 	answer("early", "ask", admin.HandAnswer{})
+	o.awaitRefunds("a=500 a=500 a=480")
 	answer("manual", "ask", admin.HandAnswer{})
 	livetest.Until(t, o.pool, "the answers are applied", `SELECT bool_and(state <> 'running') FROM daybook.saga_plans`)
 	answer("manual", "waive", admin.HandAnswer{Type: "fine.dropped", Payload: []byte(`{"Fee":3}`)})

@@ -71,6 +71,23 @@ func TestStateIsRewrittenWholeOrRefused(t *testing.T) {
 	}
 }
 
+type optionalState[T any] struct {
+	Amount int
+	Extra  T `msgpack:",omitempty"`
+}
+
+func TestOmittedStateFieldSuggestsARenameIfTheValueFits(t *testing.T) {
+	data, err := eventstore.Msgpack.Marshal(bonusState{1, 2})
+	livetest.Check(t, err)
+	for want, rewrite := range map[stored.Evidence]func(*testing.T, []byte) ([]byte, error){
+		stored.Weak: rewriteAs[optionalState[string]], stored.Plausible: rewriteAs[optionalState[int]], stored.Strong: rewriteAs[sumState],
+	} {
+		if _, err := rewrite(t, data); stored.EvidenceOf(err) != want {
+			t.Errorf("evidence %d, want %d: %v", stored.EvidenceOf(err), want, err)
+		}
+	}
+}
+
 func FuzzStateRewrite(f *testing.F) {
 	seed, err := eventstore.Msgpack.Marshal(nestedState[bonusState]{One: &bonusState{1, 2}, List: []bonusState{{}}, Map: map[int]bonusState{1: {}}})
 	livetest.Check(f, err)

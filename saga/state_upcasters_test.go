@@ -61,6 +61,7 @@ type fineOffice struct {
 	store   *postgres.Store
 	manager *saga.Manager
 	stop    func()
+	strict  bool
 }
 
 func newFineOffice(t *testing.T, d saga.Definition) *fineOffice {
@@ -78,7 +79,7 @@ func (o *fineOffice) deploy(d saga.Definition) {
 		return bus.Reply{}, nil
 	})
 	livetest.Check(o, saga.Install(o.Context(), o.pool, d))
-	cfg := saga.Config{Attempts: 1, Poll: 20 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}
+	cfg := saga.Config{StrictFields: o.strict, Attempts: 1, Poll: 20 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}
 	m, err := saga.NewManager(o.pool, o.store.Log(), commands.ForSagas(b, o.store.Outbox()), cfg, d)
 	livetest.Check(o, err)
 	o.manager, o.stop = m, livetest.Start(o, m.Run)
@@ -156,8 +157,30 @@ func TestAddedStateFieldSurvivesARollback(t *testing.T) {
 	o.awaitRefunds("a=500")
 	o.deploy(added)
 	o.append(fineEvents, "b", fineWaived{})
+	o.awaitRefunds("a=500 b=70")
 	o.append(fineEvents, "a", fineWaived{})
 	o.awaitRefunds("a=500 b=70 a=520")
+}
+
+type linesState[T interface{ due() int }] struct {
+	Lines []T
+	Note  string `msgpack:",omitempty"`
+}
+
+func (s linesState[T]) due() int { return s.Lines[0].due() }
+
+func TestRemovedStateFieldHoldsOnlyAStrictSaga(t *testing.T) {
+	o := newFineOffice(t, refundFlow(fineEvents, linesState[bonusState]{Lines: []bonusState{{500, 20}}}))
+	o.append(fineEvents, "a", finePaid{})
+	o.await("a", "true")
+	removed := refundFlow(fineEvents, linesState[amountState]{})
+	o.strict = true
+	o.deploy(removed)
+	o.append(fineEvents, "a", fineWaived{})
+	o.await("a", "stuck_text LIKE '%Lines.Bonus%'")
+	o.strict = false
+	o.deploy(removed)
+	o.awaitRefunds("a=500")
 }
 
 func TestInvalidStateUpcastersAreRefused(t *testing.T) {

@@ -23,6 +23,9 @@ type Config struct {
 	Logger *slog.Logger
 	// Clock says whether a deadline has passed. Default: time.Now.
 	Clock func() time.Time
+	// StrictFields extends the check for renamed fields (see [Upcasters]) to absent omitempty fields and to types that are
+	// encoded as JSON. Types with upcasters are always checked so. daybook.App sets it.
+	StrictFields bool
 }
 
 // Bus finds the handler of a command and runs it behind the middleware. Handlers are registered at set-up; Bus is safe
@@ -31,6 +34,7 @@ type Bus struct {
 	logger *slog.Logger
 	clock  func() time.Time
 	chain  Handler
+	strict bool
 
 	mu     sync.Mutex // held while a route is added
 	routes atomic.Pointer[routes]
@@ -45,7 +49,7 @@ type routes struct {
 // New returns a bus without handlers. The first middleware is the outermost; doc.go has the order that gives the
 // guarantees of the package. New panics when a middleware is nil, or returns nil.
 func New(config Config, middleware ...Middleware) *Bus {
-	b := &Bus{logger: config.Logger, clock: config.Clock}
+	b := &Bus{logger: config.Logger, clock: config.Clock, strict: config.StrictFields}
 	if b.logger == nil {
 		b.logger = slog.Default()
 	}
@@ -160,7 +164,7 @@ func add[C any](b *Bus, t CommandType[C], by routing, h Handler) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	known, made := b.routes.Load(), newRoute(t, by, h)
-	made.logger = b.logger
+	made.logger, made.strict = b.logger, b.strict || made.chain.Version() > 1
 	if other, taken := known.byName[made.name]; taken {
 		refuse(t, "the name has a handler already, for %s: give each command a name of its own and register it once", other.goType)
 	}

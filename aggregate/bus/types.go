@@ -111,6 +111,7 @@ type route struct {
 	withoutKey bool
 	chain      *upcast.Chain
 	logger     *slog.Logger
+	strict     bool
 	warned     atomic.Bool // about an unknown field
 	validate   func(payload any) error
 	handle     Handler

@@ -13,6 +13,7 @@ import (
 //
 // Without a step, a command that has an unknown field and lacks a known one is an [*InvalidCommandError], because the
 // field may have been renamed. So is a command of a newer version; that error also matches [eventstore.ErrNewerVersion].
+// Config.StrictFields says which absent fields count.
 func Upcasters(steps ...eventstore.TypeOption) TypeOption {
 	return func(c *typeConfig) { c.steps = append(c.steps, steps...) }
 }
@@ -27,6 +28,9 @@ func (r *route) decode(contentType string, data []byte) (payload any, unknown []
 		payload, _, err = r.chain.Decode(codec, version, data)
 	default:
 		payload, unknown, err = stored.Decode(r.chain, codec, version, data)
+		if e := stored.EvidenceOf(err); e > 0 && !r.strict && (e < stored.Strong || codec == eventstore.JSON) {
+			err = nil
+		}
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("decode: %w", err)

@@ -126,6 +126,7 @@ type Instance struct {
 	Extra     map[string]string // of the machine; small
 	Data      any               // the user's state, of the machine's type
 	Unknown   stored.Unknown    // stored fields that the type of Data lacks
+	Doubt     error             // set if Data is complete only if its unknown fields were removed on purpose
 	StartedBy uuid.UUID         // the event that began it
 	Tenant    string
 	// CorrelationID is that of the event that began it, or the event's id.

@@ -67,37 +67,58 @@ func msgpackMembers(data []byte) map[string][]byte {
 	return members
 }
 
-// absentField returns the name of a field, at any depth of t, that data lacks. An omitted empty field counts as absent.
-func absentField(codec upcast.FieldCodec, split format, t reflect.Type, data []byte) string {
+// findAbsent records the field, at any depth of t, whose absence from data is the strongest evidence of a rename.
+func (e *MisreadError) findAbsent(codec upcast.FieldCodec, t reflect.Type, data []byte) {
+	split := formatOf(codec)
 	switch t.Kind() {
 	case reflect.Pointer:
-		return absentField(codec, split, t.Elem(), data)
+		e.findAbsent(codec, t.Elem(), data)
 	case reflect.Slice, reflect.Array, reflect.Map:
 		for _, member := range split(data) {
-			if name := absentField(codec, split, t.Elem(), member); name != "" {
-				return name
-			}
+			e.findAbsent(codec, t.Elem(), member)
 		}
 	case reflect.Struct:
 		owner, fields := codec.Fields(t)
 		if len(fields) == 0 {
-			return ""
+			return
 		}
 		members := split(data)
 		if members == nil {
-			return ""
+			return
 		}
+		unknown := maps.Clone(members)
+		maps.DeleteFunc(unknown, func(name string, _ []byte) bool { return fields[name].Index != nil })
 		for _, name := range slices.Sorted(maps.Keys(fields)) {
-			member, stored := members[name]
-			if name != fields[name].Name { // an alias
-				continue
-			} else if !stored {
-				return name
+			f, evidence := fields[name], Evidence(0)
+			switch fieldType := owner.FieldByIndex(f.Index).Type; {
+			case name != f.Name: // an alias
+			case members[name] != nil:
+				e.findAbsent(codec, fieldType, members[name])
+			case !f.Omit:
+				evidence = Strong
+			case couldHold(codec, fieldType, unknown):
+				evidence = Plausible
+			default:
+				evidence = Weak
 			}
-			if name := absentField(codec, split, owner.FieldByIndex(fields[name].Index).Type, member); name != "" {
-				return name
+			if evidence > e.Evidence {
+				e.Absent, e.Evidence = name, evidence
 			}
 		}
 	}
-	return ""
+}
+
+// couldHold reports whether one of values decodes to a non-zero t. All kinds of numbers count as one type.
+func couldHold(codec upcast.Codec, t reflect.Type, values map[string][]byte) bool {
+	fits := func(t reflect.Type, value []byte) bool {
+		target := reflect.New(t)
+		return codec.Unmarshal(value, target.Interface()) == nil && !target.Elem().IsZero()
+	}
+	integer := reflect.Zero(t).CanInt() || reflect.Zero(t).CanUint()
+	for _, value := range values {
+		if fits(t, value) || integer && fits(reflect.TypeFor[float64](), value) {
+			return true
+		}
+	}
+	return false
 }

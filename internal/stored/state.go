@@ -21,6 +21,7 @@ type Unknown map[string][]byte
 
 // DecodeState is [Decode] for a value that will be rewritten. An unknown field with a value inside a slice or map is an
 // error, because elements have no identity by which to put it back. So is one in a state with personal fields.
+// If the error has [Weak] evidence, the other results are valid too.
 func DecodeState(chain *upcast.Chain, contentType string, data []byte) (any, Unknown, error) {
 	base, version := ParseContentType(contentType)
 	if want := chain.Codec().ContentType(); base != want {
@@ -30,21 +31,22 @@ func DecodeState(chain *upcast.Chain, contentType string, data []byte) (any, Unk
 		return nil, nil, fmt.Errorf("it has personal fields, which %s would store unencrypted: run code with the privacy tags, or add an upcaster", chain.GoType())
 	}
 	state, dropped, err := Decode(chain, chain.Codec(), version, data)
-	if len(dropped) == 0 {
+	if len(dropped) == 0 || EvidenceOf(err) > Weak {
 		return state, nil, err
 	}
+	evidence := Weak
 	if personal.IsEnvelope(data) || personal.Has(chain.GoType()) {
-		data = nil // an unknown field may be personal, so none is copied
+		data, evidence = nil, Strong // an unknown field may be personal, so none is copied
 	}
 	unknown := Unknown{}
 	for _, field := range dropped {
 		if value := fieldAt(chain.GoType(), data, field.Path); value != nil {
 			unknown[field.Path] = value
 		} else if !field.Zero {
-			return nil, nil, &MisreadError{Field: field, Version: version}
+			err = &MisreadError{Field: field, Version: version, Evidence: evidence}
 		}
 	}
-	return state, unknown, nil
+	return state, unknown, err
 }
 
 // EncodeState reverses [DecodeState].

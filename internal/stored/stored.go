@@ -55,9 +55,28 @@ func ParseContentType(contentType string) (base string, version int) {
 
 // MisreadError reports a stored field that may have been renamed, or that a rewrite would lose.
 type MisreadError struct {
-	Field   upcast.Dropped
-	Version int    // of the payload
-	Absent  string // a field of the Go type that the payload lacks, if any
+	Field    upcast.Dropped
+	Version  int    // of the payload
+	Absent   string // a field of the Go type that the payload lacks, if any
+	Evidence Evidence
+}
+
+// Evidence grades the signs that an unknown field was renamed, and not just removed.
+type Evidence int
+
+// The grades of evidence.
+const (
+	Weak      Evidence = iota + 1 // at most omitempty fields are absent
+	Plausible                     // one of them could hold the unknown value
+	Strong                        // a field that is always stored is absent, or the version is older
+)
+
+// EvidenceOf returns the evidence of a [*MisreadError], and 0 for other errors.
+func EvidenceOf(err error) Evidence {
+	if misread, ok := errors.AsType[*MisreadError](err); ok {
+		return misread.Evidence
+	}
+	return 0
 }
 
 func (e *MisreadError) Error() string {
@@ -70,17 +89,18 @@ func (e *MisreadError) Error() string {
 }
 
 // Decode upcasts a payload. It accepts unknown fields, and returns them, only if the payload has the current version and
-// every field of the Go type. They were then added or removed, and not renamed.
+// every field of the Go type. They were then added or removed, and not renamed. With a [*MisreadError], the other results
+// are valid too.
 func Decode(chain *upcast.Chain, codec eventstore.Codec, version int, data []byte) (any, []upcast.Dropped, error) {
 	value, unknown, err := chain.Decode(codec, version, data)
 	if err != nil || len(unknown) == 0 {
 		return value, nil, err
 	}
 	misread := &MisreadError{Field: unknown[0], Version: version}
-	if fields, ok := codec.(upcast.FieldCodec); ok && version == chain.Version() {
-		if misread.Absent = absentField(fields, formatOf(codec), chain.GoType(), personal.Redacted(data)); misread.Absent == "" {
-			return value, unknown, nil
-		}
+	if fields, ok := codec.(upcast.FieldCodec); !ok || version != chain.Version() {
+		misread.Evidence = Strong
+	} else if misread.findAbsent(fields, chain.GoType(), personal.Redacted(data)); misread.Absent == "" {
+		return value, unknown, nil
 	}
-	return nil, nil, misread
+	return value, unknown, misread
 }

@@ -30,6 +30,7 @@ type FieldCodec interface {
 type Field struct {
 	Name  string // the name that the codec writes
 	Index []int  // as for reflect.Type.FieldByIndex
+	Omit  bool   // an empty value is not stored
 }
 
 // Renames maps a struct type and a stored field name to the index of the Go field that receives the value. A nil index

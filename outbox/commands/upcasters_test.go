@@ -41,6 +41,7 @@ func TestChangedCommandWaitsForCapableCode(t *testing.T) {
 		"renamed field": {refundAmount{500}, old, echoBus[refundSum](nil), migrated, `RenameField(1, "Amount", "Sum")`, `{"Sum":500}`, bus.OperationFailed},
 		"newer command": {refundSum{500}, migrated, old, migrated, "newer", `{"Sum":500}`, bus.OperationFailed},
 		"newer event":   {refundAmount{500}, old, echoBus[refundAmount](eventstore.ErrNewerVersion), old, "newer", `{"Amount":500}`, bus.OperationFailed},
+		"unknown event": {refundAmount{500}, old, echoBus[refundAmount](eventstore.ErrUnknownType), old, "unknown event", `{"Amount":500}`, bus.OperationFailed},
 		"added field":   {refundWithFee{500, 7}, added, old, added, `"Fee"`, `{"Amount":500,"Fee":7}`, bus.OperationDone},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -68,6 +69,38 @@ func TestChangedCommandWaitsForCapableCode(t *testing.T) {
 				t.Errorf("the handler received %s, want %s", got, c.result)
 			}
 		})
+	}
+}
+
+func TestCommandWithARemovedFieldRunsAtOnce(t *testing.T) {
+	t.Parallel()
+	type withOptional struct {
+		Amount int
+		Tip    int `msgpack:",omitempty" json:",omitempty"`
+	}
+	for _, later := range []*bus.Bus{echoBus[refundAmount](nil), echoBus[withOptional](nil)} {
+		w := newWorld(t)
+		w.bus = echoBus[refundWithFee](nil)
+		id := w.send(refundWithFee{500, 7})
+		w.bus = later
+		w.run(Config{})
+		if got := string(w.ends(id, bus.OperationDone).Result); got != `{"Amount":500}` {
+			t.Errorf("the handler received %s", got)
+		}
+	}
+}
+
+func TestJSONSendersMayAddAndOmitFieldsUnlessStrict(t *testing.T) {
+	for _, strict := range []bool{false, true} {
+		b, got := bus.New(bus.Config{StrictFields: strict}), 0
+		bus.Handle(b, bus.TypeOf[refundWithFee]("refund", bus.EncodedAs(eventstore.JSON)), func(_ context.Context, c refundWithFee) (bus.Reply, error) {
+			got = c.Amount
+			return bus.Reply{}, nil
+		})
+		_, err := b.Dispatch(t.Context(), bus.Command{Type: "refund", Data: []byte(`{"Amount":500,"Trace":7}`)})
+		if (err != nil) != strict || (got == 500) == strict {
+			t.Errorf("strict %v: refunded %d: %v", strict, got, err)
+		}
 	}
 }
 

@@ -38,7 +38,7 @@ func (p *planner) Fields(t reflect.Type) (reflect.Type, map[string]upcast.Field)
 	}
 	fields := make(map[string]upcast.Field, len(inner.byName))
 	for name, i := range inner.byName {
-		fields[name] = upcast.Field{Name: inner.fields[i].name, Index: inner.fields[i].index}
+		fields[name] = upcast.Field{Name: inner.fields[i].name, Index: inner.fields[i].index, Omit: inner.fields[i].omit}
 	}
 	return inner.typ, fields
 }

@@ -161,7 +161,7 @@ func (a *action) passToMachine(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (re
 		return refusal, nil
 	case refusal != nil: // only timers needed the retry
 		in.state = nil // the machine may have changed it
-		if err := a.safely(in.restore); err != nil {
+		if err := a.safely(func() error { return a.restore(in) }); err != nil {
 			return nil, reactionError{err}
 		}
 		if in.state.Stuck.Reason == flow.DeadLetter {

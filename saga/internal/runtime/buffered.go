@@ -147,7 +147,7 @@ func (t *txn) ignoreUnread(in *instance, s input) error {
 
 // clearFailure restores the stuck state from before an input failed or the definition was missing.
 func (t *txn) clearFailure(in *instance) error {
-	if err := t.safely(in.restore); err != nil {
+	if err := t.safely(func() error { return t.restore(in) }); err != nil {
 		return reactionError{err}
 	}
 	if s := &in.state.Stuck; s.Reason == flow.HandlerMissing || s.Cause.Code == flow.InputFailed {

@@ -36,7 +36,7 @@ type input struct {
 }
 
 // restore decodes the state on first use.
-func (in *instance) restore() error {
+func (sg *Saga) restore(in *instance) error {
 	if in.state != nil {
 		return nil
 	}
@@ -51,6 +51,12 @@ func (in *instance) restore() error {
 		if err := in.checkOwner(delayed.CommandData()); err != nil {
 			return err
 		}
+	}
+	if state.Doubt != nil && sg.cfg.StrictFields {
+		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, state.Ref, state.Doubt)
+	}
+	if state.Doubt != nil && !sg.warnedOfField.Swap(true) {
+		sg.log.Warn("saga: an unknown field of a stored state is treated as removed", "detail", state.Doubt)
 	}
 	in.state = &state
 	return nil
@@ -132,7 +138,7 @@ func (t *txn) mismatched(in *instance) bool {
 	if in.changed {
 		return len(in.buffer) > 0
 	}
-	if err := t.safely(in.restore); err != nil {
+	if err := t.safely(func() error { return t.restore(in) }); err != nil {
 		return errors.Is(err, flow.ErrState) && !errors.Is(err, personal.ErrUnavailable)
 	}
 	m, ok := in.machine.(interface{ Mismatch(*flow.Instance) error })
@@ -144,7 +150,7 @@ func (t *txn) apply(ctx context.Context, in *instance, s input) error {
 	s.Now = t.Now
 	var fx flow.Effects
 	err := t.safely(func() (err error) {
-		if err = in.restore(); err != nil {
+		if err = t.restore(in); err != nil {
 			return err
 		}
 		if in.state.Stuck.Reason == flow.HandlerMissing {

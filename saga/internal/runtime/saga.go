@@ -27,6 +27,7 @@ type Config struct {
 	consumer.Config
 	KeepEnded, Poll time.Duration
 	Wake            func()
+	StrictFields    bool
 }
 
 // Sender is saga.Sender.
@@ -60,15 +61,16 @@ type Saga struct {
 	log    *slog.Logger
 	policy retry.Policy
 
-	pool         atomic.Pointer[service.Pool] // of the latest Run
-	timers       *timers.Runner               // nil for a reactor
-	poller       *poller
-	gate         timerGate
-	versionWatch versionWatch
-	stuckLog     logLimiter
-	keyring      keyring.Finder
-	warnedOfCopy atomic.Bool
-	totals       [counters]atomic.Int64
+	pool          atomic.Pointer[service.Pool] // of the latest Run
+	timers        *timers.Runner               // nil for a reactor
+	poller        *poller
+	gate          timerGate
+	versionWatch  versionWatch
+	stuckLog      logLimiter
+	keyring       keyring.Finder
+	warnedOfCopy  atomic.Bool
+	warnedOfField atomic.Bool
+	totals        [counters]atomic.Int64
 }
 
 // New prepares a saga from its versions, oldest first. It does not use the database.
