@@ -30,7 +30,7 @@ type AnyEventType interface {
 // [DropField] and [RenamedFrom].
 type TypeOption func(*typeConfig)
 
-type typeConfig struct{ upcast.Declaration }
+type typeConfig struct{ upcast.Options }
 
 // EncodedAs stores new events of the type by codec instead of [Msgpack]. Events that were stored by [Msgpack] or [JSON]
 // before stay readable, as each stored event names its codec.

@@ -61,17 +61,22 @@ type Declaration struct {
 	Steps  []Step
 }
 
-func (d *Declaration) declaration() *Declaration { return d }
+// Options gives an option access to the Declaration. It holds a pointer so that the type that embeds it is comparable.
+type Options struct{ *Declaration }
 
-// Declared applies a list of eventstore.TypeOption, whose argument embeds a Declaration. Nil options are skipped.
+func (o *Options) bind(d *Declaration) { o.Declaration = d }
+
+// Declared applies a list of eventstore.TypeOption, whose argument embeds [Options]. Nil options are skipped.
 func Declared[Option ~func(*Config), Config any](opts []Option) Declaration {
 	var config Config
+	var declared Declaration
+	any(&config).(interface{ bind(*Declaration) }).bind(&declared)
 	for _, opt := range opts {
 		if opt != nil {
 			opt(&config)
 		}
 	}
-	return *any(&config).(interface{ declaration() *Declaration }).declaration()
+	return declared
 }
 
 // Reader decodes payloads into values of one Go type. Its arguments are those of [Unmarshal].
