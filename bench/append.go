@@ -20,7 +20,6 @@ import (
 const (
 	eventsPerAppend = 3
 	appendsPerName  = 20 // a new stream after this many appends
-	slot            = 2 * time.Second
 )
 
 // payload is the data of every event: 300 bytes that do not compress to nothing.

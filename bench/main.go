@@ -2,36 +2,50 @@
 // made in turns on the same server, five times; the median counts. It prints one line for each figure and writes
 // figures.json. A bound that is missed is reported as "short".
 //
-//	go run .            all groups
-//	go run . append     one group
+//	go run .                       all groups, except those whose name ends in -long
+//	go run . peers                 one group
+//	go run . peers/load,append     a list of entries and groups
+//	go run . -quick peers/load     one short round; figures.json is not written
+//
+// figures.json is saved after each entry, so an interrupted run keeps its results.
 package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pgserver"
 )
 
-const reportFile = "figures.json"
+var (
+	quick      = flag.Bool("quick", false, "measure one short round and do not write "+reportFile)
+	cpuProfile = flag.String("cpuprofile", "", "write a CPU profile of this process to `file`")
+)
 
-// rounds is how often each pair is measured, in turns.
-const rounds = 5
+// -quick lowers these.
+var (
+	// rounds is how often each pair is measured, in turns.
+	rounds = 5
+	// slot is how long one side of a round runs.
+	slot = 2 * time.Second
+)
 
 // figure is one line of the report.
 type figure struct {
 	Group    string    `json:"group"`
+	Entry    string    `json:"entry,omitempty"`
 	Name     string    `json:"name"`
 	Measured float64   `json:"measured"`
 	Rounds   []float64 `json:"rounds"`
@@ -72,11 +86,14 @@ func newFigure(group, name, unit, against string, bound float64, atLeast bool, v
 }
 
 func median(values []float64) float64 {
+	if len(values) == 0 { // the measurement failed
+		return 0
+	}
 	sorted := slices.Sorted(slices.Values(values))
 	return sorted[len(sorted)/2]
 }
 
-// group measures related figures on a fresh database.
+// group measures related figures on a fresh database. A large group is split into entries named "group/entry".
 type group struct {
 	name string
 	run  func(ctx context.Context, e *env) ([]figure, error)
@@ -108,62 +125,119 @@ type env struct {
 
 func main() {
 	flag.Parse()
+	if *quick {
+		rounds, slot = 1, time.Second
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := run(ctx, flag.Arg(0)); err != nil {
+	if err := run(ctx, strings.Join(flag.Args(), ",")); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
+// selectGroups resolves a comma-separated list of groups and entries, in the list's order.
+func selectGroups(only string) ([]group, error) {
+	if only == "" {
+		return slices.DeleteFunc(slices.Clone(groups), func(g group) bool { return strings.HasSuffix(g.name, "-long") }), nil
+	}
+	var selected []group
+	for name := range strings.FieldsSeq(strings.ReplaceAll(only, ",", " ")) {
+		var others []string
+		for _, g := range groups {
+			if g.name != name && !strings.HasPrefix(g.name, name+"/") {
+				others = append(others, g.name)
+			} else if !slices.ContainsFunc(selected, func(s group) bool { return s.name == g.name }) {
+				selected = append(selected, g)
+			}
+		}
+		if len(others) == len(groups) {
+			return nil, fmt.Errorf("bench: no group %q; there are %s", name, strings.Join(others, ", "))
+		}
+	}
+	return selected, nil
+}
+
+// run measures the selected entries. One that fails does not stop the others.
 func run(ctx context.Context, only string) error {
+	selected, err := selectGroups(only)
+	if err != nil {
+		return err
+	}
 	server, err := pgserver.Start(ctx, pgserver.Options{Fsync: true, Settings: map[string]string{"shared_buffers": "512MB", "max_wal_size": "4GB"}})
 	if err != nil {
 		return err
 	}
 	defer server.Close()
-	fmt.Printf("PostgreSQL %s, fsync on, server and clients on this machine\n", server.Version())
-	var figures []figure
-	known := false
-	for _, g := range groups {
-		if only != "" && only != g.name {
-			continue
-		}
-		known = true
-		list, err := runGroup(ctx, server, g)
+	if *cpuProfile != "" {
+		file, err := os.Create(*cpuProfile)
 		if err != nil {
-			return fmt.Errorf("bench: %s: %w", g.name, err)
+			return err
 		}
-		figures = append(figures, list...)
+		defer file.Close()
+		if err := pprof.StartCPUProfile(file); err != nil {
+			return err
+		}
+		defer pprof.StopCPUProfile()
 	}
-	if !known {
-		return fmt.Errorf("bench: no group %q; there are append, read, latency, views, rebuild, fanout, hot, commands, stream, streamlatency, relays, letters, timers, sagas, evolution", only)
+	fmt.Printf("PostgreSQL %s, fsync on, server and clients on this machine\n", server.Version())
+	var failed error
+	total, short := 0, 0
+	for _, g := range selected {
+		list, err := runGroup(ctx, server, g)
+		if err == nil && !*quick {
+			err = save(reportFile, g.name, list)
+		}
+		if err != nil {
+			fmt.Printf("%s failed: %v\n", g.name, err)
+			failed = errors.Join(failed, fmt.Errorf("bench: %s: %w", g.name, err))
+		}
+		for _, f := range list {
+			total++
+			if !f.OK {
+				short++
+			}
+		}
+		if ctx.Err() != nil {
+			break
+		}
 	}
-	return write(figures, only)
+	fmt.Printf("%d figures, %d short\n", total, short)
+	return failed
 }
 
 func runGroup(ctx context.Context, server *pgserver.Server, g group) ([]figure, error) {
-	pool, err := freshDatabase(ctx, server, "bench_"+g.name)
+	database := "bench_" + strings.NewReplacer("/", "_", "-", "_").Replace(g.name)
+	pool, err := freshDatabase(ctx, server, database)
 	if err != nil {
 		return nil, err
 	}
-	defer pool.Close()
 	started := time.Now()
 	list, err := g.run(ctx, &env{server: server, pool: pool})
+	pool.Close()
 	for _, f := range list {
 		fmt.Println(f)
 	}
 	fmt.Printf("%s took %s\n", g.name, time.Since(started).Round(time.Second))
-	return list, err
+	if err != nil {
+		return list, err
+	}
+	// Otherwise autovacuum would work on this database while the next entry is measured.
+	return list, execOnServer(context.WithoutCancel(ctx), server, "DROP DATABASE "+database+" WITH (FORCE)")
+}
+
+func execOnServer(ctx context.Context, server *pgserver.Server, sql string) error {
+	conn, err := pgx.Connect(ctx, server.URL())
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	_, err = conn.Exec(ctx, sql)
+	return err
 }
 
 func freshDatabase(ctx context.Context, server *pgserver.Server, name string) (*pgxpool.Pool, error) {
-	admin, err := pgxpool.New(ctx, server.URL())
-	if err != nil {
-		return nil, err
-	}
-	defer admin.Close()
-	if _, err := admin.Exec(ctx, "CREATE DATABASE "+name); err != nil {
+	if err := execOnServer(ctx, server, "CREATE DATABASE "+name); err != nil {
 		return nil, err
 	}
 	cfg, err := pgxpool.ParseConfig(server.URL())
@@ -177,33 +251,4 @@ func freshDatabase(ctx context.Context, server *pgserver.Server, name string) (*
 		return nil, err
 	}
 	return pool, errors.Join(postgres.Migrate(ctx, pool, postgres.MigrateConfig{}))
-}
-
-// write stores the report. A run of one group replaces only that group's figures.
-func write(figures []figure, only string) error {
-	short := 0
-	for _, f := range figures {
-		if !f.OK {
-			short++
-		}
-	}
-	fmt.Printf("%d figures, %d short\n", len(figures), short)
-	if only != "" {
-		var stored []figure
-		data, err := os.ReadFile(reportFile)
-		if err == nil {
-			err = json.Unmarshal(data, &stored)
-		}
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("bench: read %s: %w", reportFile, err)
-		}
-		figures = append(slices.DeleteFunc(stored, func(f figure) bool { return f.Group == only }), figures...)
-		rank := func(f figure) int { return slices.IndexFunc(groups, func(g group) bool { return g.name == f.Group }) }
-		slices.SortStableFunc(figures, func(a, b figure) int { return rank(a) - rank(b) })
-	}
-	data, err := json.MarshalIndent(figures, "", "  ")
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(reportFile, append(data, '\n'), 0o644)
 }
