@@ -21,9 +21,9 @@ const busyRetries = 5
 // them first, which takes ranges that are far too small and a process that hardly runs.
 const roomRetries = 50
 
-// Append stores the events of all writes in one transaction of its own, in one round trip (three when there are hooks);
+// Append stores the events of all writes in one transaction, in one round trip (three when there are hooks);
 // see [eventstore.Appender]. Deadlocks with other transactions are run again a few times before they reach the caller
-// as [eventstore.ErrBusy].
+// as [eventstore.ErrBusy]. Concurrent appends may share a transaction; see [Config.DisableGroupCommit].
 func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	if replay.Active(ctx) {
 		return eventstore.AppendResult{}, nil
@@ -32,9 +32,8 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventst
 	var result eventstore.AppendResult
 	p, err := s.plan(ctx, s.pool, writes)
 	if err == nil && len(p.writes) > 0 {
-		if err = s.again(ctx, p.positions(), func() error { return s.appendOwn(ctx, p) }); err == nil {
+		if err = s.commit(ctx, p); err == nil {
 			result = p.result(s.epoch)
-			s.committed(p)
 		} else {
 			result, err = s.explain(ctx, s.pool, p, err)
 		}
@@ -86,10 +85,9 @@ func (s *Store) appendOwn(ctx context.Context, p *plan) error {
 	}
 	defer conn.Release()
 	if len(s.cfg.Hooks) == 0 || p.events == 0 {
-		b := &pgx.Batch{}
-		if s.cfg.TransactionPooler {
-			b.Queue(readCommittedSQL)
-			b.Queue(s.sql.guard)
+		b := s.newAppendBatch()
+		if p.prefersGenericPlan() {
+			b.Queue(genericAppendSQL)
 		}
 		p.queue(b)
 		if err := conn.SendBatch(ctx, b).Close(); err != nil {
@@ -113,6 +111,16 @@ func (s *Store) appendOwn(ctx context.Context, p *plan) error {
 		return appendError(err)
 	}
 	return nil
+}
+
+// newAppendBatch starts a pipeline that is one transaction with the store's settings.
+func (s *Store) newAppendBatch() *pgx.Batch {
+	b := &pgx.Batch{}
+	if s.cfg.TransactionPooler {
+		b.Queue(readCommittedSQL)
+		b.Queue(s.sql.guard)
+	}
+	return b
 }
 
 // runIn runs the plan and the hooks inside tx; it never commits. The settings of the store hold for its own statements

@@ -1,8 +1,10 @@
 package postgres
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -78,11 +80,17 @@ func unconfirmed(err error) bool {
 	if pgconn.SafeToRetry(err) || pgsql.Is(err, pgsql.IdleInTransaction) { // the latter ends the transaction before any COMMIT
 		return false
 	}
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return pgErr.Severity == "FATAL" || pgErr.Severity == "PANIC"
+	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return !rolledBack(err)
 	}
 	var connectErr *pgconn.ConnectError
 	return !errors.As(err, &connectErr)
+}
+
+// rolledBack reports whether the server aborted the transaction. Class 08 may come from a pooler that lost the server.
+func rolledBack(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && cmp.Or(pgErr.SeverityUnlocalized, pgErr.Severity) == "ERROR" && !strings.HasPrefix(pgErr.Code, "08")
 }
 
 // appendError wraps the failure of an append that ran in a transaction of its own.

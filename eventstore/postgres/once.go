@@ -33,7 +33,7 @@ type once struct {
 	stored  *time.Time // when the outcome was stored, nil when it was not
 }
 
-// AppendOnce stores events and outcome in one transaction of its own and one round trip (three when there are hooks); see
+// AppendOnce stores events and outcome in one transaction and one round trip (three when there are hooks); see
 // [eventstore.OnceAppender]. Callers with one key follow each other, over all processes. The outcome is kept for
 // [Config.KeepKeys] at least.
 //
@@ -56,7 +56,7 @@ func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 		return eventstore.Outcome{}, err
 	}
 	for range lookUps {
-		err = s.again(ctx, p.positions(), func() error { return s.appendOwn(ctx, p) })
+		err = s.commit(ctx, p)
 		known := errors.Is(err, errKnownKey)
 		if !known && !errors.Is(err, eventstore.ErrConflict) && !errors.Is(err, eventstore.ErrStreamClosed) {
 			break
@@ -72,7 +72,6 @@ func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 	if err != nil {
 		return eventstore.Outcome{}, p.explained(ctx, s.pool, err)
 	}
-	s.committed(p)
 	return p.ended(s.epoch), nil
 }
 

@@ -31,8 +31,8 @@ RETURNING stored_at`
 
 	// With streams it is stored unless the append before it in the transaction was refused. $10 to $12 are the streams, all of
 	// them locked and so with a row, with their versions after the append and the number of their events: each must be at that
-	// version, and those with events must have been brought there by this transaction. With one stream the statement's plan
-	// is kept; that for several is made anew each time, for the length of the arrays.
+	// version, and those with events must have been brought there by this transaction. The statement for several streams is
+	// planned on every call unless a generic plan is forced.
 	storeOutcomeOneSQL = storeOutcomeSQL + `
    AND EXISTS (
   SELECT FROM {schema}.streams s

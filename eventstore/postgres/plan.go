@@ -103,17 +103,32 @@ func (p *plan) queue(b *pgx.Batch) {
 	if p.once != nil {
 		defer p.queueOutcome(b)
 	}
-	if len(p.writes) == 1 && p.events > 0 {
-		if expected, exact := p.writes[0].Expected.Exact(); exact {
-			p.queueOne(b, expected)
-			return
-		}
+	if expected, ok := p.single(); ok {
+		p.queueOne(b, expected)
+		return
 	}
 	p.once.queueKey(b, p.sql)
 	if len(p.writes) > 0 {
 		p.queueMany(b)
 	}
 }
+
+// single reports whether p appends events to one stream at an exact version.
+func (p *plan) single() (expected eventstore.Version, ok bool) {
+	if len(p.writes) != 1 || p.events == 0 {
+		return 0, false
+	}
+	return p.writes[0].Expected.Exact()
+}
+
+// prefersGenericPlan reports whether planning the statements of queueMany would cost more than it saves. PostgreSQL
+// would plan them on every call. Large appends need that, for their hash joins.
+func (p *plan) prefersGenericPlan() bool {
+	_, single := p.single()
+	return !single && len(p.writes) > 0 && len(p.writes) <= 16 && p.positions() <= 256
+}
+
+const genericAppendSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`
 
 func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 	o := &p.outcomes[0]

@@ -32,7 +32,7 @@ func (p *plan) queueIDSearch(b *pgx.Batch) (queued bool) {
 	for i, w := range p.writes {
 		o, ids := &p.outcomes[i], rest[:len(w.Events)]
 		rest = rest[len(ids):]
-		if expected, exact := w.Expected.Exact(); len(ids) == 0 || w.NewIDs || exact && expected == 0 {
+		if !mayRepeatIDs(w) {
 			continue
 		}
 		queued = true
@@ -47,6 +47,12 @@ func (p *plan) queueIDSearch(b *pgx.Batch) (queued bool) {
 		})
 	}
 	return queued
+}
+
+// mayRepeatIDs reports whether the stream could already have one of the write's event IDs.
+func mayRepeatIDs(w eventstore.Write) bool {
+	expected, exact := w.Expected.Exact()
+	return len(w.Events) > 0 && !w.NewIDs && (!exact || expected > 0)
 }
 
 const (

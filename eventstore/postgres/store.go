@@ -55,6 +55,11 @@ type Config struct {
 	// recognised; see [Store.AppendOnce]. They go after two and a half times as long. Give the same to every process that opens the
 	// store: the shortest counts. At least a second. Default 24 hours.
 	KeepKeys time.Duration
+	// DisableGroupCommit gives every append its own transaction. By default, when more than four small appends run at
+	// once, they share transactions, and each caller still gets its own result. A pgx tracer does not see the callers'
+	// contexts in a shared transaction. Group commit is also off with Hooks, and if the pool passed to [New] has
+	// PrepareConn or BeforeAcquire.
+	DisableGroupCommit bool
 }
 
 func (c Config) withDefaults(pool *pgxpool.Pool) (_ Config, err error) {
@@ -83,6 +88,7 @@ func (c Config) withDefaults(pool *pgxpool.Pool) (_ Config, err error) {
 type Store struct {
 	pool        *ownPool
 	cfg         Config
+	group       *groupQueue // nil without group commit
 	sql         statements
 	epoch       uuid.UUID
 	secret      []byte // under which requests are hashed
@@ -122,6 +128,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, sql: newStatements(cfg.Schema), notify: make(chan struct{}, 1), id: uuid.NewString()}
+	s.group = s.newGroupQueue(pool)
 	pool, err = pgsql.NewPool(ctx, ownConfig(pool, cfg))
 	if err != nil {
 		return nil, fmt.Errorf("postgres: open pool: %w", err)

@@ -1,5 +1,5 @@
 // Package appendsql builds the statement that inserts the events and outbox rows of one append, and its arguments.
-// Package postgres takes the locks, sends the statement and interprets the result.
+// Package postgres takes the locks, sends the statement and interprets the result. A [Group] combines several appends.
 package appendsql
 
 import (
@@ -12,7 +12,10 @@ import (
 )
 
 // Statements holds the variants of the append for one schema.
-type Statements struct{ existing, create, many variants }
+type Statements struct {
+	existing, create, many variants
+	group                  groupStatements
+}
 
 // variants differ in what they publish: nothing, all events on one topic, runs of events, or mapped messages too.
 type variants struct{ plain, whole, runs, mapped string }
@@ -24,6 +27,7 @@ func New(schema string) Statements {
 		existing: variants{x(appendExistingSQL), x(appendExistingWholeSQL), x(appendExistingThinSQL), x(appendExistingOwnSQL)},
 		create:   variants{x(appendNewSQL), x(appendNewWholeSQL), x(appendNewThinSQL), x(appendNewOwnSQL)},
 		many:     variants{plain: x(appendManySQL), runs: x(appendManyThinSQL), mapped: x(appendManyOwnSQL)},
+		group:    newGroupStatements(schema),
 	}
 }
 

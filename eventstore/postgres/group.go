@@ -1,0 +1,147 @@
+package postgres
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"hash/maphash"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/groupcommit"
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+const (
+	// groupThreshold is the number of concurrent appends up to which separate transactions are as fast as a shared one.
+	groupThreshold = 4
+	// groupAcquireTimeout is how long a group waits for a connection before its members try for themselves.
+	groupAcquireTimeout = 5 * time.Second
+	// maxMemberWeight keeps large appends from delaying small ones.
+	maxMemberWeight = groupcommit.Capacity / 8
+)
+
+type groupQueue = groupcommit.Queue[*plan]
+
+var streamSeed = maphash.MakeSeed()
+
+// newGroupQueue returns nil if appends cannot share transactions. Hooks of the store and of the application's pool
+// expect the context of a single caller.
+func (s *Store) newGroupQueue(pool *pgxpool.Pool) *groupQueue {
+	if s.cfg.DisableGroupCommit || len(s.cfg.Hooks) > 0 || pgsql.PrepareHook(pool.Config()) != nil {
+		return nil
+	}
+	return &groupQueue{Threshold: groupThreshold, Workers: min(2, 1+int(s.cfg.MaxConns)/4), Commit: s.commitGroup}
+}
+
+// commit stores p, in a group if possible. A group only accepts appends: conflicts, duplicates, lock waits and retries
+// are left to the direct path. After ErrUnconfirmed a group may still write the results in p.
+func (s *Store) commit(ctx context.Context, p *plan) error {
+	direct := func() error {
+		err := s.again(ctx, p.positions(), func() error { return s.appendOwn(ctx, p) })
+		if err == nil {
+			s.committed(p)
+		}
+		return err
+	}
+	weight := p.weight()
+	if s.group == nil || p.events == 0 || weight > maxMemberWeight || s.pool.held(ctx) != nil || p.ownIDs && slices.ContainsFunc(p.writes, mayRepeatIDs) {
+		return direct()
+	}
+	locks := make([]uint64, 0, 4)
+	for _, w := range p.writes {
+		locks = append(locks, maphash.Comparable(streamSeed, w.Stream))
+	}
+	if p.once != nil {
+		locks = append(locks, uint64(p.once.lock))
+	}
+	return s.group.Do(ctx, locks, weight, p.detach, direct)
+}
+
+// weight is the share of a group that p takes. One unit is 2 streams, 8 positions or 32 KiB.
+func (p *plan) weight() int {
+	size := p.rows.Bytes()
+	if p.once != nil {
+		size += len(p.once.outcome.Result)
+	}
+	return 1 + max((len(p.writes)-1)/2, (p.positions()-1)/8, (size-1)/(32<<10))
+}
+
+// detach copies the caller's buffers, because a group outlives a cancelled caller.
+func (p *plan) detach() *plan {
+	p.rows.Detach()
+	if p.once != nil {
+		p.once.outcome.Result = bytes.Clone(p.once.outcome.Result)
+	}
+	return p
+}
+
+// commitGroup stores the waiting appends in one round trip and one transaction.
+func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, error) {
+	acquiring, cancel := context.WithTimeout(context.Background(), groupAcquireTimeout)
+	defer cancel()
+	conn, err := s.pool.Acquire(acquiring)
+	ctx, plans := take()
+	if err != nil {
+		return nil, nil // each member gets its own error
+	}
+	defer conn.Release()
+	if len(plans) == 0 {
+		return nil, nil
+	}
+	b, g := s.newAppendBatch(), groupOf(plans)
+	s.sql.appends.QueueGroup(b, g)
+	if err := conn.SendBatch(ctx, b).Close(); rolledBack(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, err)
+	}
+	committed, results := make([]bool, len(plans)), g.Results
+	var last int64
+	for i, p := range plans {
+		if committed[i] = results[0].Accepted; committed[i] {
+			p.accept(results)
+			last = max(last, p.last)
+		}
+		results = results[len(p.writes):]
+	}
+	s.appended(last)
+	if slices.ContainsFunc(plans, func(p *plan) bool { return p.once != nil }) {
+		s.turnSoon()
+	}
+	return committed, nil
+}
+
+func groupOf(plans []*plan) *appendsql.Group {
+	g, events := &appendsql.Group{}, 0
+	for _, p := range plans {
+		events += p.events
+	}
+	g.Reserve(events)
+	for _, p := range plans {
+		for i, w := range p.writes {
+			g.AddWrite(w, p.at, p.outcomes[i].partition, p.outcomes[i].partitionKey)
+		}
+		if o := p.once; o != nil {
+			g.AddOutcome(o.claim, o.lock, o.request, o.outcome)
+		}
+		g.EndMember(&p.rows)
+	}
+	return g
+}
+
+// accept takes the results of p's writes from the start of results.
+func (p *plan) accept(results []appendsql.WriteResult) {
+	for i := range p.outcomes {
+		o, r := &p.outcomes[i], results[i]
+		o.version, o.partition, o.last = r.Version, r.Partition, r.Last
+		p.last, p.recorded = max(p.last, r.Last), r.RecordedAt
+	}
+	if p.once != nil {
+		p.once.stored = &p.recorded
+	}
+}

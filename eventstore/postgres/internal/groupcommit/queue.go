@@ -1,0 +1,188 @@
+// Package groupcommit collects concurrent calls into batches. It never waits for a batch to fill: a batch is the calls
+// that arrived while the previous one ran. An idle queue has no goroutines.
+package groupcommit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+const (
+	// Capacity is the highest total weight of a batch.
+	Capacity = 128
+	// backlog is the number of waiting calls that starts a further worker.
+	backlog = 8
+	// stallTimeout is how long a batch counts against Workers, so that one hung connection does not stop the queue.
+	stallTimeout = time.Second
+)
+
+// Queue batches items of type T. Set its fields before the first call.
+type Queue[T any] struct {
+	// Threshold is the number of concurrent calls that run directly.
+	Threshold int
+	// Workers limits the concurrent batches.
+	Workers int
+	// Commit acquires a connection and then calls take exactly once, even if that failed. The batch may be empty. Its
+	// context ends when all its callers have left. Commit returns which items it committed; the others run directly. An
+	// error means that the result is unknown, and goes to every caller.
+	Commit func(take func() (context.Context, []T)) (committed []bool, err error)
+
+	mu      sync.Mutex
+	active  int            // calls of Do
+	locks   map[uint64]int // the number of active calls that need each lock
+	waiting []*call[T]
+	workers int
+}
+
+type call[T any] struct {
+	item      T
+	weight    int
+	batch     *batch // nil while waiting
+	done      chan struct{}
+	committed bool
+	err       error
+}
+
+type batch struct {
+	callers int
+	cancel  context.CancelFunc
+}
+
+// Do commits an item in a batch, or else calls direct. A call that shares a lock with an active call runs directly, so
+// no lock occurs twice in a batch. The weight is between 1 and Capacity. The result of item may be used after Do has
+// returned an error.
+func (q *Queue[T]) Do(ctx context.Context, locks []uint64, weight int, item func() T, direct func() error) error {
+	join := q.enter(locks)
+	defer q.leave(locks)
+	if !join || ctx.Err() != nil {
+		return direct()
+	}
+	c := &call[T]{item: item(), weight: weight, done: make(chan struct{})}
+	q.mu.Lock()
+	q.waiting = append(q.waiting, c)
+	q.startWorker()
+	q.mu.Unlock()
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+		if q.abandon(c) {
+			return fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, ctx.Err())
+		}
+	}
+	if c.committed || c.err != nil {
+		return c.err
+	}
+	return direct()
+}
+
+// Waiting returns the number of calls that wait for a batch.
+func (q *Queue[T]) Waiting() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.waiting)
+}
+
+func (q *Queue[T]) enter(locks []uint64) (join bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.locks == nil {
+		q.locks = map[uint64]int{}
+	}
+	q.active++
+	join = q.active > q.Threshold
+	for _, lock := range locks {
+		q.locks[lock]++
+		join = join && q.locks[lock] == 1
+	}
+	return join
+}
+
+func (q *Queue[T]) leave(locks []uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.active--
+	for _, lock := range locks {
+		if q.locks[lock]--; q.locks[lock] == 0 {
+			delete(q.locks, lock)
+		}
+	}
+}
+
+// abandon withdraws a cancelled call and reports whether its batch is running.
+func (q *Queue[T]) abandon(c *call[T]) (running bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	select {
+	case <-c.done:
+		return false
+	default:
+	}
+	if c.batch == nil {
+		q.waiting = slices.DeleteFunc(q.waiting, func(other *call[T]) bool { return other == c })
+		return false
+	}
+	if c.batch.callers--; c.batch.callers == 0 {
+		c.batch.cancel()
+	}
+	return true
+}
+
+// startWorker starts a batch if one is due. The caller holds mu.
+func (q *Queue[T]) startWorker() {
+	if q.workers < q.Workers && len(q.waiting) > q.workers*backlog {
+		q.workers++
+		go q.work()
+	}
+}
+
+func (q *Queue[T]) endWorker() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.workers--
+	q.startWorker()
+}
+
+// work runs one batch.
+func (q *Queue[T]) work() {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	var calls []*call[T]
+	var stalled *time.Timer
+	committed, err := q.Commit(func() (context.Context, []T) {
+		calls, stalled = q.take(&batch{cancel: cancel}), time.AfterFunc(stallTimeout, q.endWorker)
+		items := make([]T, len(calls))
+		for i, c := range calls {
+			items[i] = c.item
+		}
+		return ctx, items
+	})
+	for i, c := range calls {
+		c.committed, c.err = i < len(committed) && committed[i], err
+		close(c.done)
+	}
+	if stalled.Stop() {
+		q.endWorker()
+	}
+}
+
+// take moves the oldest waiting calls into b.
+func (q *Queue[T]) take(b *batch) []*call[T] {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	weight := 0
+	for _, c := range q.waiting {
+		if weight += c.weight; weight > Capacity {
+			break
+		}
+		c.batch = b
+		b.callers++
+	}
+	calls := slices.Clone(q.waiting[:b.callers])
+	q.waiting = slices.Delete(q.waiting, 0, b.callers)
+	return calls
+}
