@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -78,34 +77,16 @@ var benchRun atomic.Int64
 func appendFor(ctx context.Context, store eventstore.Appender, callers int, d time.Duration) (float64, error) {
 	ctx = eventstore.WithMetadata(ctx, sample)
 	run := benchRun.Add(1)
-	var total atomic.Int64
-	var wg sync.WaitGroup
-	errs := make(chan error, callers)
-	start := time.Now()
-	for c := range callers {
-		wg.Go(func() {
-			for i := 0; time.Since(start) < d; i++ {
-				stream := eventstore.NewStreamID("account", fmt.Sprintf("%d-%d-%d", run, c, i/appendsPerName))
-				events := make([]eventstore.EventData, eventsPerAppend)
-				for k := range events {
-					events[k] = eventstore.EventData{Type: "account.deposited", ContentType: eventstore.Msgpack.ContentType(), Data: payload}
-				}
-				expected := eventstore.Exactly(eventstore.Version(i % appendsPerName * eventsPerAppend))
-				if _, err := store.Append(ctx, eventstore.To(stream, expected, events...)); err != nil {
-					errs <- err
-					return
-				}
-				total.Add(1)
-			}
-		})
-	}
-	wg.Wait()
-	select {
-	case err := <-errs:
-		return 0, err
-	default:
-		return float64(total.Load()) / time.Since(start).Seconds(), nil
-	}
+	return callsPerSecond(ctx, callers, d, func(ctx context.Context, c, i int) error {
+		stream := eventstore.NewStreamID("account", fmt.Sprintf("%d-%d-%d", run, c, i/appendsPerName))
+		events := make([]eventstore.EventData, eventsPerAppend)
+		for k := range events {
+			events[k] = eventstore.EventData{Type: "account.deposited", ContentType: eventstore.Msgpack.ContentType(), Data: payload}
+		}
+		expected := eventstore.Exactly(eventstore.Version(i % appendsPerName * eventsPerAppend))
+		_, err := store.Append(ctx, eventstore.To(stream, expected, events...))
+		return err
+	})
 }
 
 // pgbenchScript writes the transaction: one INSERT of three rows with the bytes and columns of our events.

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -18,40 +16,28 @@ import (
 
 type counters = aggregate.Repository[int64, counted]
 
-// commandFigures measures what commands cost when they meet, when the stream is long, and when they have a key.
-func commandFigures(ctx context.Context, e *env) ([]figure, error) {
-	var figures []figure
-	for _, measure := range []func(context.Context, *env) (figure, error){laneFigure, cacheFigure, snapshotFigure, keyFigure, outcomeFigure} {
+// singleFigure makes an entry of one measurement.
+func singleFigure(measure func(context.Context, *env) (figure, error)) func(context.Context, *env) ([]figure, error) {
+	return func(ctx context.Context, e *env) ([]figure, error) {
 		f, err := measure(ctx, e)
 		if err != nil {
 			return nil, err
 		}
-		figures = append(figures, f)
+		return []figure{f}, nil
 	}
-	return figures, nil
 }
 
 // alternately measures a pair in turns and returns the ratios of the second to the first.
 func alternately(name string, first, second func() (float64, error)) ([]float64, error) {
-	ratios := make([]float64, 0, rounds)
-	for range rounds {
-		a, err := first()
-		if err != nil {
-			return nil, err
-		}
-		b, err := second()
-		if err != nil {
-			return nil, err
-		}
-		fmt.Printf("  %s: %.1f and %.1f\n", name, a, b)
-		ratios = append(ratios, b/a)
+	values, err := compare(name, side{"first", first}, side{"second", second})
+	if err != nil {
+		return nil, err
 	}
-	return ratios, nil
+	return divide(values[1], values[0]), nil
 }
 
 // laneFigure lets 64 callers command one aggregate, with and without lanes. Both have a cache, so that the length of the
-// stream does not count. Bare optimistic retry begins again at once; what the pauses of Retry alone make of it is printed
-// beside it.
+// stream does not count. The baseline retries with the default backoff, but without a limit, so that no command fails.
 func laneFigure(ctx context.Context, e *env) (figure, error) {
 	const callers = 64
 	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: callers})
@@ -60,23 +46,16 @@ func laneFigure(ctx context.Context, e *env) (figure, error) {
 	}
 	defer store.Close()
 	patient := aggregate.WithRetry(aggregate.Retry{Retries: 1_000_000})
-	atOnce := aggregate.WithRetry(aggregate.Retry{Retries: 1_000_000, Base: 1, Cap: 1})
-	bare := aggregate.NewRepository(store, counter, aggregate.WithCache(1<<20), aggregate.WithoutLanes(), atOnce)
 	pausing := aggregate.NewRepository(store, counter, aggregate.WithCache(1<<20), aggregate.WithoutLanes(), patient)
 	lanes := aggregate.NewRepository(store, counter, aggregate.WithCache(1<<20), patient)
-	ratios, err := alternately("64 callers on one stream, bare and with lanes (commands/s)",
+	ratios, err := alternately("64 callers on one stream, without and with lanes (commands/s)",
 		func() (float64, error) {
-			return commandsFor(ctx, bare, callers, oneStream(uuid.NewString()), countOne, nil)
+			return commandsFor(ctx, pausing, callers, oneStream(uuid.NewString()), countOne, nil)
 		},
 		func() (float64, error) {
 			return commandsFor(ctx, lanes, callers, oneStream(uuid.NewString()), countOne, nil)
 		})
-	if err != nil {
-		return figure{}, err
-	}
-	rate, err := commandsFor(ctx, pausing, callers, oneStream(uuid.NewString()), countOne, nil)
-	fmt.Printf("  the same without lanes, but with random pauses: %.1f\n", rate)
-	return newFigure("commands", "64 callers on one stream, with lanes", "×", "bare optimistic retry", 5, true, ratios), err
+	return newFigure("commands", "64 callers on one stream, with lanes", "×", "retry with the default backoff", 2, true, ratios), err
 }
 
 // cacheFigure compares commands on streams of 1,000 events with and without a cache.
@@ -203,33 +182,14 @@ func note(int) ([]noted, error) {
 func commandsFor[S, E any](ctx context.Context, r *aggregate.Repository[S, E], callers int, target func(caller, n int) string,
 	decide func(S) ([]E, error), option func() aggregate.HandleOption,
 ) (float64, error) {
-	ctx = eventstore.WithMetadata(ctx, sample)
-	var total atomic.Int64
-	var wg sync.WaitGroup
-	errs := make(chan error, callers)
-	start := time.Now()
-	for c := range callers {
-		wg.Go(func() {
-			for n := 0; time.Since(start) < slot; n++ {
-				var opts []aggregate.HandleOption
-				if option != nil {
-					opts = append(opts, option())
-				}
-				if _, err := r.Handle(ctx, target(c, n), decide, opts...); err != nil {
-					errs <- err
-					return
-				}
-				total.Add(1)
-			}
-		})
-	}
-	wg.Wait()
-	select {
-	case err := <-errs:
-		return 0, err
-	default:
-		return float64(total.Load()) / time.Since(start).Seconds(), nil
-	}
+	return callsPerSecond(eventstore.WithMetadata(ctx, sample), callers, slot, func(ctx context.Context, caller, n int) error {
+		var opts []aggregate.HandleOption
+		if option != nil {
+			opts = append(opts, option())
+		}
+		_, err := r.Handle(ctx, target(caller, n), decide, opts...)
+		return err
+	})
 }
 
 func oneStream(id string) func(int, int) string { return func(int, int) string { return id } }

@@ -100,6 +100,11 @@ type group struct {
 }
 
 var groups = []group{
+	{"peers/append", withPeers(peerAppendFigures)},
+	{"peers/command", withPeers(peerCommandFigures)},
+	{"peers/load", withPeers(peerLoadFigures)},
+	{"dispatch/keyed", dispatchFigures("1,000 keys", nthKeyed)},
+	{"dispatch/unordered", dispatchFigures("unordered", nthUnordered)},
 	{"append", appendFigures},
 	{"read", readFigures},
 	{"latency", latencyFigures},
@@ -107,10 +112,16 @@ var groups = []group{
 	{"rebuild", rebuildFigures},
 	{"fanout", fanoutFigures},
 	{"hot", hotFigures},
-	{"commands", commandFigures},
+	{"commands/queues", singleFigure(laneFigure)},
+	{"commands/cache", singleFigure(cacheFigure)},
+	{"commands/snapshot", singleFigure(snapshotFigure)},
+	{"commands/key", singleFigure(keyFigure)},
+	{"commands/outcome", singleFigure(outcomeFigure)},
 	{"stream", streamFigures},
 	{"streamlatency", streamLatencyFigures},
-	{"relays", relayFigures},
+	{"relays/free", withRoutedStore(relayIntoFreeBroker)},
+	{"relays/jetstream", withRoutedStore(relayIntoJetStream)},
+	{"relays/four", withRoutedStore(fourRelays)},
 	{"letters", letterFigures},
 	{"timers", timerFigures},
 	{"sagas", sagaFigures},
@@ -160,6 +171,9 @@ func selectGroups(only string) ([]group, error) {
 
 // run measures the selected entries. One that fails does not stop the others.
 func run(ctx context.Context, only string) error {
+	if os.Getenv(workerServerVar) != "" {
+		return runWorkerProcess(ctx)
+	}
 	selected, err := selectGroups(only)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -62,4 +63,16 @@ func callsPerSecond(ctx context.Context, callers int, d time.Duration, call func
 	}
 	err := running.Wait()
 	return float64(total.Load()) / time.Since(start).Seconds(), err
+}
+
+// checkRowCount verifies that a measurement stored all the rows it counted.
+func checkRowCount(ctx context.Context, pool *pgxpool.Pool, table string, want int64) error {
+	var got int64
+	if err := pool.QueryRow(ctx, "SELECT count(*) FROM "+table).Scan(&got); err != nil {
+		return err
+	}
+	if got != want {
+		return fmt.Errorf("%s has %d rows, want %d", table, got, want)
+	}
+	return nil
 }

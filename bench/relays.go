@@ -24,28 +24,24 @@ const (
 	// forwarded is how many messages one round of the comparison with the forwarder publishes: so many that it is not the start
 	// of either that is measured.
 	forwarded = 60_000
+	// forwardedToJetStream is lower because both sides are slower there.
+	forwardedToJetStream = 21_000
 	// delivered is how many one round of the comparison of one relay with four publishes.
 	delivered = 6_000
 	// distance is how long a message needs to the broker, and its acknowledgement back.
 	distance = 2 * time.Millisecond
 )
 
-// relayFigures compares relays with the forwarder of Watermill, and four of them with one.
-func relayFigures(ctx context.Context, e *env) ([]figure, error) {
-	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32, Routes: route})
-	if err != nil {
-		return nil, err
-	}
-	defer store.Close()
-	var figures []figure
-	for _, measure := range []func(context.Context, *env, *postgres.Store) ([]figure, error){againstForwarder, fourRelays} {
-		list, err := measure(ctx, e, store)
+// withRoutedStore gives a measurement a store that writes all events to the outbox.
+func withRoutedStore(measure func(context.Context, *env, *postgres.Store) ([]figure, error)) func(context.Context, *env) ([]figure, error) {
+	return func(ctx context.Context, e *env) ([]figure, error) {
+		store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32, Routes: route})
 		if err != nil {
-			return figures, err
+			return nil, err
 		}
-		figures = append(figures, list...)
+		defer store.Close()
+		return measure(ctx, e, store)
 	}
-	return figures, nil
 }
 
 // counting is a broker that costs nothing, and tells when it has got so many events.
@@ -53,6 +49,7 @@ type counting struct {
 	want int64
 	got  atomic.Int64
 	all  chan struct{}
+	last *message.Message // set before all is closed
 }
 
 func newCounting(want int64) *counting { return &counting{want: want, all: make(chan struct{})} }
@@ -63,6 +60,7 @@ func (c *counting) Publish(_ string, messages ...*message.Message) error {
 			continue
 		}
 		if c.got.Add(1) == c.want {
+			c.last = m
 			close(c.all)
 		}
 	}
@@ -90,13 +88,12 @@ func until(ctx context.Context, all <-chan struct{}, run func(context.Context) e
 	}
 }
 
-// againstForwarder publishes as many messages from the outbox as from the tables of watermill-sql, into a broker that costs
-// nothing, and into a JetStream in this process, which confirms each.
-func againstForwarder(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
-	free, err := forwarderRatio(ctx, e, store, "a broker that costs nothing", nil)
-	if err != nil {
-		return nil, err
-	}
+func relayIntoFreeBroker(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
+	return forwarderRatio(ctx, e, store, "a broker that costs nothing", nil, forwarded)
+}
+
+// relayIntoJetStream uses a JetStream in this process, which confirms each message.
+func relayIntoJetStream(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
 	broker, err := startJetStream(0)
 	if err != nil {
 		return nil, err
@@ -107,11 +104,23 @@ func againstForwarder(ctx context.Context, e *env, store *postgres.Store) ([]fig
 		return nil, err
 	}
 	defer publisher.Close()
-	confirmed, err := forwarderRatio(ctx, e, store, "JetStream", publisher)
-	return []figure{free, confirmed}, err
+	return forwarderRatio(ctx, e, store, "JetStream", publisher, forwardedToJetStream)
 }
 
-func forwarderRatio(ctx context.Context, e *env, store *postgres.Store, name string, broker message.Publisher) (figure, error) {
+// printBrokerLimit shows the rate that no relay can exceed: copies of one of its messages, sent without a database.
+func printBrokerLimit(ctx context.Context, broker message.Publisher, msg *message.Message) error {
+	for _, callers := range []int{8, 64} { // the default of Config.Lanes, and one per partition
+		rate, err := callsPerSecond(ctx, callers, slot/4, func(context.Context, int, int) error { return broker.Publish(topic, msg) })
+		if err != nil {
+			return err
+		}
+		fmt.Printf("    broker alone, %d in flight: %.0f/s\n", callers, rate)
+	}
+	return nil
+}
+
+// forwarderRatio publishes n messages from the outbox, and as many from the tables of watermill-sql.
+func forwarderRatio(ctx context.Context, e *env, store *postgres.Store, name string, broker message.Publisher, n int) ([]figure, error) {
 	into := func(count *counting) message.Publisher {
 		if broker == nil {
 			return count
@@ -127,18 +136,18 @@ func forwarderRatio(ctx context.Context, e *env, store *postgres.Store, name str
 	}
 	ratios := make([]float64, 0, rounds)
 	for range rounds {
-		if err := fillQueue(ctx, e.pool, queue, forwarded); err != nil {
-			return figure{}, err
+		if err := fillQueue(ctx, e.pool, queue, n); err != nil {
+			return nil, err
 		}
-		to := newCounting(forwarded)
+		to := newCounting(int64(n))
 		theirs, err := until(ctx, to.all, func(ctx context.Context) error { return forward(ctx, e.pool, queue, into(to)) })
 		if err != nil {
-			return figure{}, fmt.Errorf("forwarder: %w", err)
+			return nil, fmt.Errorf("forwarder: %w", err)
 		}
-		if err := appendEvents(ctx, store, forwarded); err != nil {
-			return figure{}, err
+		if err := appendEvents(ctx, store, n); err != nil {
+			return nil, err
 		}
-		to = newCounting(forwarded)
+		to = newCounting(int64(n))
 		ours, err := until(ctx, to.all, func(ctx context.Context) error {
 			relay, err := outbox.NewRelay(e.pool, store.Outbox(), into(to), outbox.Config{})
 			if err != nil {
@@ -147,12 +156,17 @@ func forwarderRatio(ctx context.Context, e *env, store *postgres.Store, name str
 			return relay.Run(ctx)
 		})
 		if err != nil {
-			return figure{}, fmt.Errorf("relay: %w", err)
+			return nil, fmt.Errorf("relay: %w", err)
 		}
-		fmt.Printf("  %d messages by the forwarder in %s, by a relay in %s\n", forwarded, theirs.Round(time.Millisecond), ours.Round(time.Millisecond))
+		fmt.Printf("  %d messages: forwarder %.0f/s, relay %.0f/s\n", n, float64(n)/theirs.Seconds(), float64(n)/ours.Seconds())
+		if broker != nil {
+			if err := printBrokerLimit(ctx, broker, to.last.Copy()); err != nil {
+				return nil, err
+			}
+		}
 		ratios = append(ratios, theirs.Seconds()/ours.Seconds())
 	}
-	return newFigure("relays", "relay into "+name, "", "watermill-sql 4.1 and Watermill's forwarder", 5, true, ratios), nil
+	return []figure{newFigure("relays", "relay into "+name, "", "watermill-sql 4.1 and Watermill's forwarder", 5, true, ratios)}, nil
 }
 
 // forwarderTopic is where messages wait for the forwarder.
@@ -199,7 +213,7 @@ func forward(ctx context.Context, pool *pgxpool.Pool, queue wsql.SubscriberConfi
 }
 
 // appenders is how many append at one time what is to be published.
-const appenders = 8
+const appenders = 32
 
 // appendEvents appends n events, three at a time, to as many streams, so that all partitions have their share.
 func appendEvents(ctx context.Context, store *postgres.Store, n int) error {
