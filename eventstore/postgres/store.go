@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
 	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/logtail"
 	"github.com/daybook-go/daybook/internal/pgsql"
@@ -207,6 +208,8 @@ type statements struct {
 	secret, lockKey, lockKeyOne, holdKey, firstOutcome, turnOutcomes                  string
 	storeOutcomeAlone, storeOutcomeOne, storeOutcomeMany                              string
 	outboxCleaned, outboxCleanedTopic, epochs, declareLost, raiseCleaned, dropCleaned string
+
+	imports importer.Statements
 }
 
 func newStatements(schema string) statements {
@@ -229,6 +232,7 @@ func newStatements(schema string) statements {
 		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL), storeOutcomeAlone: x(storeOutcomeAloneSQL),
 		storeOutcomeOne: x(storeOutcomeOneSQL), storeOutcomeMany: x(storeOutcomeManySQL),
 		declareLost: x(declareLostSQL), raiseCleaned: x(raiseCleanedSQL), dropCleaned: x(dropCleanedSQL),
+		imports: importer.NewStatements(schema, guardSQL, unguardSQL, lockAllSQL),
 	}
 }
 

@@ -74,7 +74,7 @@ var rules = []rule{
 	{pkg: "aggregate/admission", may: []string{"eventstore"}, foreign: [][]string{limiters}},
 
 	// PostgreSQL.
-	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/eventrows", "internal/logtail", "internal/registry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/eventrows", "internal/logtail", "internal/registry", "internal/service", "internal/shapecheck"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "eventstore/postgres/internal/...", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
 	{pkg: "eventstore/privacy/erasure", may: []string{"internal/bulk", "internal/service", "internal/versions"}, foreign: [][]string{pgx, {"golang.org/x/text"}}},
 	{pkg: "internal/bulk", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},
@@ -144,7 +144,7 @@ var rules = []rule{
 	{pkg: "internal/keyring", foreign: [][]string{ids, pgx}},
 	{pkg: "internal/replay"},
 	{pkg: "internal/shape"},
-	{pkg: "internal/shapecheck", may: []string{"internal/stored/live"}, foreign: [][]string{pgx}},
+	{pkg: "internal/shapecheck", may: []string{"eventstore", "internal/stored/live"}, foreign: [][]string{pgx}},
 	{pkg: "internal/roundtrip"},
 	{pkg: "internal/stored", may: []string{"eventstore"}, foreign: [][]string{codecs}},
 	{pkg: "internal/stored/live", may: []string{"eventstore"}, foreign: [][]string{pgx}},

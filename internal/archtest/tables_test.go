@@ -133,7 +133,10 @@ func checkTables(texts map[string][]string, rules map[string]tableRule) (faults 
 		if path.Ext(file) != ".go" {
 			continue
 		}
-		pkg := strings.TrimSuffix(path.Dir(file), "/internal/appendsql") // it only builds the statements of its parent
+		pkg := path.Dir(file)
+		if within(pkg, "eventstore/postgres/internal") { // these packages are parts of the store
+			pkg = "eventstore/postgres"
+		}
 		for _, a := range store.accesses(strings.Join(all, ";")) {
 			needs := permit{pkg, a.table}
 			if a.insert {

@@ -3,7 +3,7 @@
 //
 // The first check of a scope reads all its payloads and records their shapes. Later checks compare the record with the
 // code and read a fixed number of payloads. Only an incompatible change reads the payloads that no check has seen, to
-// learn whether the affected fields were ever stored.
+// learn whether the affected fields were ever stored. So does the first check after a bulk import.
 package shapecheck
 
 import (
@@ -74,9 +74,14 @@ func (c Checker) check(ctx context.Context, s Scope) (*record, []shape.Problem, 
 	if err != nil {
 		return nil, nil, err
 	}
+	if r.imported, err = c.importedAfter(ctx, s, r.Position); err != nil {
+		return nil, nil, err
+	}
 	entries := s.Entries()
 	release := s.fingerprint(entries, c.Ignore)
-	if slices.Contains(r.Accepted, release) {
+	// The latest release must also read imported events. An earlier one is a rollback, which must be able to start.
+	accepted := slices.Contains(r.Accepted, release)
+	if accepted && (!r.imported || release != r.Accepted[len(r.Accepted)-1]) {
 		problems, err := c.checkAccepted(ctx, s, r)
 		return nil, problems, err
 	}
@@ -86,7 +91,7 @@ func (c Checker) check(ctx context.Context, s Scope) (*record, []shape.Problem, 
 	enforced := func(name string) bool { return !slices.Contains(c.Ignore, name) }
 	// The record cannot answer for ignored problems, for values, or for data that a consumer did not read before.
 	fromStart := len(r.Accepted) == 0 || slices.ContainsFunc(r.Ignored, enforced) ||
-		slices.ContainsFunc(entries, unread) || s.Partial && len(suspected) > 0 ||
+		slices.ContainsFunc(entries, unread) || s.Partial && (r.imported || len(suspected) > 0) ||
 		slices.ContainsFunc(s.Compare(r.Stored...), func(p shape.Problem) bool { return p.Unsure })
 	if fromStart {
 		r.Position, r.Ignored = 0, nil
@@ -98,12 +103,14 @@ func (c Checker) check(ctx context.Context, s Scope) (*record, []shape.Problem, 
 	if err != nil {
 		return nil, nil, err
 	}
-	survey, end, err := c.survey(ctx, s, r.Position, suspected, fromStart || len(suspected) > 0)
+	survey, end, err := c.survey(ctx, s, r.Position, suspected, fromStart || r.imported || len(suspected) > 0)
 	if err != nil {
 		return nil, nil, err
 	}
 	problems := s.confirm(r, survey, suspected)
-	r.Accepted = append(r.Accepted, release)
+	if !accepted {
+		r.Accepted = append(r.Accepted, release)
+	}
 	r.advance(s, survey, entries, suspected, min(safe, end))
 	for _, p := range problems {
 		if !slices.Contains(r.Ignored, p.Name) {

@@ -24,6 +24,7 @@ type record struct {
 	Personal map[string][]string `json:"personal,omitempty"` // fields that were ever tagged, by type; erasures read the names
 
 	revision int64
+	imported bool // an import has added events above Position
 }
 
 // advance records the code's entries and the survey of the events up to position. No stored data confirmed the

@@ -91,8 +91,8 @@ func (s Scope) confirm(r *record, survey *shape.Survey, suspected []shape.Proble
 		}
 	}
 	for _, p := range found {
-		// A new consumer has no earlier declaration to compare with.
-		renamed := p.Change == shape.Dropped && p.Renamed && !hasName(r.Declared, p.Name) && misnamed(p)
+		// A new consumer has no earlier declaration to compare with, and imported events follow none.
+		renamed := p.Change == shape.Dropped && p.Renamed && (r.imported || !hasName(r.Declared, p.Name)) && misnamed(p)
 		if !slices.ContainsFunc(suspected, p.Same) && (!s.Partial || renamed || p.Change == shape.Retyped) {
 			problems = append(problems, p)
 		}

@@ -1,0 +1,93 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
+	"github.com/daybook-go/daybook/internal/replay"
+	"github.com/daybook-go/daybook/internal/shapecheck"
+)
+
+// ImportConfig configures [Store.Import]. The zero value works.
+type ImportConfig struct {
+	// Publish applies [Config.Routes] to the events. Default false: brokers do not receive them, and a projection that is
+	// already fed by a subscription needs a rebuild. Skipped events are never published.
+	Publish bool
+}
+
+// ImportResult counts the events of an import. The first Imported + Skipped events are stored, even after an error.
+type ImportResult struct {
+	Imported int64 // written by this call
+	Skipped  int64 // already stored with the same stream, version and ID; payloads are not compared
+}
+
+// Import copies the history of another store into the log, in the order given. Each event needs Stream, Version, ID, Type
+// and RecordedAt. Position, Partition and the metadata of ctx are ignored. Streams may interleave. The versions of each
+// must start at 1 or continue the stored stream, without gaps.
+//
+// It commits every 5,000 events or 4 MiB, and can run beside appends and readers. To resume after any error, run it again
+// with the same IDs, from the start or from any event up to the first that is missing.
+//
+// Hooks, projections and installed sagas process the events like new ones, so install sagas afterwards. The
+// application's next start checks all imported payloads against its event types. Personal fields are encrypted only in
+// payloads from [eventstore.Catalog.Encode] or from another Daybook store, whose keys must be open in this process.
+func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.RecordedEvent, error], cfg ImportConfig) (result ImportResult, _ error) {
+	switch {
+	case events == nil:
+		return result, errors.New("postgres: import: events is nil: pass an iterator, such as another store's ReadAll")
+	case s.pool.held(ctx) != nil:
+		return result, errors.New("postgres: import: the caller holds stream locks: call Import outside WithStreamsLocked")
+	case replay.Active(ctx):
+		return result, nil
+	}
+	w := importer.Writer{SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring}
+	if cfg.Publish {
+		w.Routes = s.cfg.Routes
+	}
+	for chunk, err := range importer.Chunks(ctx, events) {
+		var written []eventstore.RecordedEvent
+		if err == nil {
+			err = s.again(ctx, len(chunk)*(1+len(w.Routes)), func() (err error) {
+				written, err = s.importChunk(ctx, w, chunk)
+				return err
+			})
+		}
+		if err != nil {
+			return result, fmt.Errorf("postgres: import stopped with %d events stored: %w", result.Imported+result.Skipped, err)
+		}
+		result.Imported += int64(len(written))
+		result.Skipped += int64(len(chunk) - len(written))
+	}
+	return result, nil
+}
+
+// importChunk stores one chunk in a transaction, and returns the events that were new.
+func (s *Store) importChunk(ctx context.Context, w importer.Writer, chunk []eventstore.RecordedEvent) ([]eventstore.RecordedEvent, error) {
+	tx, err := s.pool.BeginTx(ctx, s.restless())
+	if err != nil {
+		return nil, err
+	}
+	defer tx.Rollback(ctx) // does nothing after the commit
+	w.Now = s.now()
+	written, err := w.Write(ctx, tx, chunk)
+	if err != nil || len(written) == 0 {
+		return nil, mapError(err)
+	}
+	for _, hook := range s.cfg.Hooks {
+		if err := hook(ctx, tx, written); err != nil {
+			return nil, err
+		}
+	}
+	if err := shapecheck.MarkImported(ctx, tx, s.cfg.Schema, written); err != nil {
+		return nil, mapError(err)
+	}
+	if err := tx.Commit(ctx); err != nil {
+		return nil, appendError(err)
+	}
+	s.appended(written[len(written)-1].Position.Ordinal())
+	return written, nil
+}

@@ -1,0 +1,88 @@
+// Package importer validates the events of a bulk import and writes them with COPY. Package postgres owns the
+// transactions and retries.
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/personal"
+)
+
+// The limits of one transaction, which holds back the safe head until it commits.
+const (
+	chunkEvents = 5000
+	chunkBytes  = 4 << 20
+)
+
+// Chunks validates and buffers source, so that no transaction waits for it. It copies payloads and headers.
+func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, error]) iter.Seq2[[]eventstore.RecordedEvent, error] {
+	return func(yield func([]eventstore.RecordedEvent, error) bool) {
+		var chunk []eventstore.RecordedEvent
+		var count, size int
+		ids := map[uuid.UUID]bool{}
+		withoutMetadata := personal.Accepting(context.Background())
+		for e, err := range source {
+			count++
+			if err = cmp.Or(err, ctx.Err()); err != nil {
+				yield(nil, fmt.Errorf("read event %d: %w", count, err))
+				return
+			}
+			if err := prepare(withoutMetadata, &e, ids); err != nil {
+				yield(nil, fmt.Errorf("event %d (stream %q, version %d): %w", count, e.Stream, e.Version, err))
+				return
+			}
+			chunk, size, ids[e.ID] = append(chunk, e), size+len(e.Data), true
+			for name, value := range e.Metadata.Headers {
+				size += len(name) + len(value)
+			}
+			if len(chunk) == chunkEvents || size >= chunkBytes {
+				if !yield(chunk, nil) {
+					return
+				}
+				chunk, size = chunk[:0], 0
+				clear(ids)
+			}
+		}
+		if len(chunk) > 0 {
+			yield(chunk, nil)
+		}
+	}
+}
+
+// prepare applies the checks and defaults of an append to e. ids holds the earlier IDs of the chunk.
+func prepare(ctx context.Context, e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
+	e.RecordedAt = e.RecordedAt.UTC().Truncate(time.Microsecond)
+	switch year := e.RecordedAt.Year(); {
+	case e.ID == uuid.Nil:
+		return invalid("ID", e.ID, "is not set", "use the source's ID, or derive one from stream and version with uuid.NewSHA1")
+	case ids[e.ID]:
+		return invalid("ID", e.ID, "occurs twice", "pass each event once, with an ID of its own")
+	case e.Version < 1:
+		return invalid("Version", e.Version, "is below 1", "add 1 if the source counts from 0")
+	case e.RecordedAt.IsZero():
+		return invalid("RecordedAt", e.RecordedAt, "is not set", "use the time at which the source stored the event")
+	case year < 1 || year > 9999: // messages carry the time in RFC 3339
+		return invalid("RecordedAt", e.RecordedAt, "is outside the years 1 to 9999", "check the unit of the source's timestamps")
+	}
+	writes, _, err := eventstore.Prepare(ctx, []eventstore.Write{{Stream: e.Stream, PartitionKey: e.PartitionKey, Events: []eventstore.EventData{e.EventData}}})
+	if cause, ok := errors.AsType[*eventstore.InvalidError](err); ok {
+		return cause // without the event's index in the write
+	} else if err != nil {
+		return err
+	}
+	e.EventData = writes[0].Events[0]
+	e.Data = append([]byte{}, e.Data...)
+	return nil
+}
+
+func invalid(field string, value any, reason, remedy string) error {
+	return &eventstore.InvalidError{Field: field, Value: fmt.Sprint(value), Reason: reason, Remedy: remedy}
+}

@@ -1,0 +1,132 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// stream is one stream's part of a chunk.
+type stream struct {
+	head
+	id    eventstore.StreamID
+	name  string
+	first eventstore.Version
+	ids   []uuid.UUID // of the events from version first
+}
+
+// head is a row of the table streams, before the chunk is written.
+type head struct {
+	version   eventstore.Version
+	closed    bool
+	partition int
+	key       string // empty if the stream is its own partition key
+	floor     int64
+}
+
+func (s *stream) last() eventstore.Version { return s.first + eventstore.Version(len(s.ids)) - 1 }
+
+type streams map[eventstore.StreamID]*stream
+
+// group splits a chunk by stream. The first event of a new stream sets its partition key.
+func (w Writer) group(chunk []eventstore.RecordedEvent) (list []*stream, byID streams, _ error) {
+	byID = streams{}
+	for i := range chunk {
+		e := &chunk[i]
+		s := byID[e.Stream]
+		if s == nil {
+			s = &stream{id: e.Stream, name: e.Stream.String(), first: e.Version}
+			if e.PartitionKey != s.name {
+				s.key = e.PartitionKey
+			}
+			s.partition = eventstore.PartitionOf(cmp.Or(s.key, s.name), w.Partitions)
+			list, byID[e.Stream] = append(list, s), s
+		}
+		if e.Version != s.last()+1 {
+			return nil, nil, s.versionError(e.Version, s.last()+1)
+		}
+		s.ids = append(s.ids, e.ID)
+	}
+	return list, byID, nil
+}
+
+func (s *stream) versionError(got, want eventstore.Version) error {
+	return invalid("Version", got, fmt.Sprintf("is out of sequence: stream %q needs version %d next", s.name, want),
+		"pass each stream's events in order, numbered from 1 without gaps")
+}
+
+// lock locks the streams and reads their heads. The read is a later statement, so it sees what the lock waited for.
+func (w Writer) lock(ctx context.Context, tx pgx.Tx, list []*stream) error {
+	names, partitions := make([]string, len(list)), make([]int32, len(list))
+	for i, s := range list {
+		names[i], partitions[i] = s.name, int32(s.partition)
+	}
+	b := &pgx.Batch{}
+	b.Queue(w.SQL.guard)
+	b.Queue(w.SQL.lock, names, partitions)
+	b.Queue(w.SQL.heads, names).Query(func(rows pgx.Rows) error {
+		var ord int
+		var h head
+		_, err := pgx.ForEachRow(rows, []any{&ord, &h.version, &h.closed, &h.partition, &h.key, &h.floor}, func() error {
+			list[ord-1].head = h
+			return nil
+		})
+		return err
+	})
+	return tx.SendBatch(ctx, b).Close()
+}
+
+// verify checks that each part continues its stream, and that the versions already stored have the same IDs.
+func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
+	var resumed []*stream
+	var names []string
+	var from, to, floors []int64
+	for _, s := range list {
+		switch {
+		case s.first > s.version+1:
+			return s.versionError(s.first, s.version+1)
+		case s.closed && s.last() > s.version:
+			return &eventstore.ClosedError{Stream: s.id}
+		case s.first <= s.version:
+			resumed, names, floors = append(resumed, s), append(names, s.name), append(floors, s.floor)
+			from, to = append(from, int64(s.first)), append(to, int64(min(s.last(), s.version)))
+		}
+	}
+	if len(resumed) == 0 {
+		return nil
+	}
+	var ord int
+	var version eventstore.Version
+	var stored uuid.UUID
+	rows, _ := tx.Query(ctx, w.SQL.storedIDs, names, from, to, floors) // ForEachRow returns the error
+	_, err := pgx.ForEachRow(rows, []any{&ord, &version, (*[16]byte)(&stored)}, func() error {
+		if s := resumed[ord-1]; s.ids[version-s.first] != stored {
+			return fmt.Errorf("%w: stream %q version %d is stored with ID %s, not %s: use the same IDs in every run, and append to a stream only after its import",
+				eventstore.ErrConflict, s.name, version, stored, s.ids[version-s.first])
+		}
+		return nil
+	})
+	return err
+}
+
+// advance updates the heads and restores the session's settings.
+func (w Writer) advance(ctx context.Context, tx pgx.Tx, list []*stream) error {
+	var names, keys []string
+	var versions, floors []int64
+	var partitions []int32
+	for _, s := range list {
+		if s.last() > s.version {
+			names, keys, partitions = append(names, s.name), append(keys, s.key), append(partitions, int32(s.partition))
+			versions, floors = append(versions, int64(s.last())), append(floors, s.floor)
+		}
+	}
+	b := &pgx.Batch{}
+	b.Queue(w.SQL.advance, names, versions, partitions, keys, floors)
+	b.Queue(w.SQL.unguard)
+	return tx.SendBatch(ctx, b).Close()
+}
