@@ -15,9 +15,22 @@ const (
 
 type busyViewsKey struct{}
 
+// Pauser is an [Applier] whose events are not always urgent.
+type Pauser interface {
+	// Pause returns how long to collect events after a batch that reached the end of the source.
+	Pause() time.Duration
+}
+
 // applyPaced applies a batch. When several views are saturated, each then pauses, so that they run fewer and larger
 // transactions and leave time for appends. A waiter in this process ends the pause.
 func (a *application) applyPaced(batch Batch) error {
+	if p, ok := a.w.spec.Applier.(Pauser); ok && !batch.More {
+		err := a.apply(batch)
+		if d := p.Pause(); err == nil && d > 0 {
+			backoff.SleepOrWake(a.held, d, a.awaited)
+		}
+		return err
+	}
 	if batch.More || !a.w.spec.Applier.Relaxed() {
 		return a.apply(batch)
 	}

@@ -80,6 +80,12 @@ func NewRunner(cfg Config, handle Handler) (*Runner, error) {
 // how late a timer is.
 func (r *Runner) Wake() { tell(r.woken) }
 
+// NeedsWake reports whether a new timer that is due after d could be late without [Runner.Wake]. With Config.Clock any
+// timer could, because that clock may jump.
+func (r *Runner) NeedsWake(d time.Duration) bool {
+	return r.cfg.Clock != nil || d <= r.cfg.Poll+r.cfg.Ahead
+}
+
 // Run claims and handles timers until ctx ends, and then returns within two seconds: calls have one second to end, then
 // their contexts end; timers that are held are given back. A database that is away is waited for. The error is nil or a
 // [*ShutdownError]. db is a pool.

@@ -2,6 +2,8 @@ package runtime
 
 import (
 	"context"
+	"slices"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -19,6 +21,20 @@ type replyApplier struct {
 
 // Relaxed implements [consumer.Applier].
 func (replyApplier) Relaxed() bool { return false }
+
+const (
+	pauseAfterReplies = 32
+	replyPause        = 20 * time.Millisecond
+)
+
+// Pause implements [consumer.Pauser]. Where events answer the steps, replies only confirm them. Fewer transactions for
+// such replies leave the instances' locks to the events.
+func (a replyApplier) Pause() time.Duration {
+	if a.sg.quietReplies.Load() < pauseAfterReplies {
+		return 0
+	}
+	return replyPause
+}
 
 // Plan implements [consumer.Applier].
 func (a replyApplier) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
@@ -88,4 +104,14 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		t.changes.Reply(r)
 	}
 	return t.write(ctx, tx, b)
+}
+
+// Committed implements [consumer.Committed].
+func (p *replyPlan) Committed() {
+	p.txn.Committed()
+	if len(p.sends) > 0 || slices.ContainsFunc(p.changed, func(in *instance) bool { return len(in.history) > 0 }) {
+		p.quietReplies.Store(0)
+	} else {
+		p.quietReplies.Add(int64(len(p.replies)))
+	}
 }

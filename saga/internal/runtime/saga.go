@@ -70,6 +70,7 @@ type Saga struct {
 	keyring       keyring.Finder
 	warnedOfCopy  atomic.Bool
 	warnedOfField atomic.Bool
+	quietReplies  atomic.Int64 // consecutive replies that advanced no instance
 	totals        [counters]atomic.Int64
 }
 

@@ -29,6 +29,8 @@ type txn struct {
 	counts  [counters]int64
 	stuck   []stuckChange
 	removed int // buffered inputs
+
+	timerSoon bool // a timer was set that polling would claim too late
 }
 
 func (sg *Saga) newTxn() *txn {
@@ -109,7 +111,7 @@ func (t *txn) Committed() {
 	if t.counts[Sent] > 0 {
 		t.cfg.Wake()
 	}
-	if t.counts[TimersSet] > 0 {
+	if t.timerSoon {
 		t.timers.Wake()
 	}
 	if t.counts[Held] > 0 {

@@ -83,6 +83,7 @@ func (t *txn) writeTimers(b *pgx.Batch) {
 				cancel = append(cancel, timers.Named(name))
 				continue
 			}
+			t.timerSoon = t.timerSoon || t.timers.NeedsWake(cmp.Or(timer.From, t.Now).Add(timer.After).Sub(t.Now))
 			set = append(set, timers.Setting{Queue: queue, Name: name, After: timer.After, From: timer.From, Spread: timer.Spread, Does: safetext.Clean(timer.Does)})
 		}
 	}

@@ -86,12 +86,16 @@ func nullableID(id uuid.UUID) *string {
 }
 
 const (
-	// IndexPlans makes a transaction look rows up by index, even with statistics of empty tables. For the same reason,
+	// indexScans makes a transaction look rows up by index, even with statistics of empty tables. For the same reason,
 	// statements join arrays through LATERAL subqueries that cannot be flattened (OFFSET 0).
-	IndexPlans = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_hashjoin', 'off', true),
+	indexScans = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_hashjoin', 'off', true),
   set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true)`
 
-	// OrderedPlans is IndexPlans for statements that read the first few entries of one index.
-	OrderedPlans = IndexPlans + `,
+	// IndexPlans looks rows up by index with cached plans. PostgreSQL would plan a statement with short arrays on every
+	// call, which takes longer than running it.
+	IndexPlans = indexScans + `, set_config('plan_cache_mode', 'force_generic_plan', true)`
+
+	// OrderedPlans is for statements that read the first few entries of one index.
+	OrderedPlans = indexScans + `,
   set_config('plan_cache_mode', 'force_custom_plan', true), set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)`
 )
