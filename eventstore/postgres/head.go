@@ -91,11 +91,6 @@ func (s *Store) take(got headReading, known int64) (safe int64, ok bool) {
 	return s.head.safe.Load(), true
 }
 
-// quietAt reports whether position is the safe head and no commit was announced since that was read.
-func (s *Store) quietAt(position int64) bool {
-	return s.head.wakeUps.Load() == int64(s.wake.now()) && s.head.safe.Load() == position
-}
-
 // lost is the answer when the highest position known is gone.
 func (s *Store) lost(known int64) error {
 	return &eventstore.HistoryError{

@@ -15,7 +15,10 @@ import (
 
 // Outbox is what the store has to publish, as relays and consumers read it. Make one for each consumer: it remembers how
 // long the consumer has been idle. All methods are safe for concurrent use.
-type Outbox struct{ log *Log }
+type Outbox struct {
+	log  *Log
+	open openRows
+}
 
 // Outbox returns a reader of the outbox.
 func (s *Store) Outbox() *Outbox { return &Outbox{log: s.Log()} }
@@ -33,21 +36,30 @@ func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (events
 	if r.upTo > 0 {
 		r.end = max(min(r.end, r.upTo), r.after)
 	}
-	if s.quietAt(r.after) && s.tail.EndsAt(ctx, r.after) {
+	if r.after == s.head.safe.Load() && s.tail.EndsAt(ctx, r.after) {
 		return eventstore.OutboxPage{Through: q.After}, nil
 	}
 	// What is known to be decided needs no new reading of the head.
-	if safe := s.head.safe.Load(); r.after < safe && (r.upTo == 0 || r.end <= safe) {
+	safe := s.head.safe.Load()
+	decided := r.after < safe && (r.upTo == 0 || r.end <= safe)
+	if decided {
 		r.end = min(r.end, safe)
-		return r.run(ctx, s, false)
 	}
-	return r.run(ctx, s, true)
+	selection := outboxSelection{q.Topic, q.PartitionKey, q.Partition, q.LastPartition, s.head.timelineStart.Load()}
+	r.openFrom = o.open.from(selection, r.after)
+	page, err := r.run(ctx, s, !decided)
+	if err == nil && r.scanned.through >= r.after {
+		o.open.remember(selection, r.scanned)
+	}
+	return page, err
 }
 
 // outboxReading is one page on its way.
 type outboxReading struct {
 	query            eventstore.OutboxQuery
 	after, upTo, end int64
+	openFrom         int64 // no row that begins below it is open at after
+	scanned          openBound
 	page             eventstore.OutboxPage
 	through, cleaned int64
 	bytes            int // of the payloads and headers in page
@@ -61,6 +73,9 @@ func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (event
 	known := s.head.highest.Load()
 	var got headReading
 	p.add(s.sql.outboxSettings, nil, fmt.Sprint(r.end))
+	if !s.ranges.many() && !s.cfg.TransactionPooler {
+		p.add(outboxPlansSQL, nil)
+	}
 	if withHead {
 		s.queueHead(p, known, &got)
 	}
@@ -77,6 +92,9 @@ func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (event
 		}
 	}
 	n := len(r.page.Messages)
+	if r.scanned.through = r.through; n >= r.query.Limit {
+		r.scanned.through = r.page.Messages[n-1].Position.Ordinal()
+	}
 	if n >= r.query.Limit || r.bytes >= byteLimit(r.query.PageBytes) {
 		r.through = r.page.Messages[n-1].Position.Ordinal()
 	}
@@ -86,7 +104,7 @@ func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (event
 
 // queue adds the reading of the messages and, as a later statement, of how far they were cleaned.
 func (r *outboxReading) queue(p *pipeline, s *Store) {
-	args := []any{r.after, r.end, r.query.Limit, byteLimit(r.query.PageBytes)}
+	args := []any{r.after, r.end, r.query.Limit, byteLimit(r.query.PageBytes), max(r.openFrom, r.after>>12<<12)}
 	sql := s.sql.outbox
 	switch topic, one := r.query.Topic, r.query.Partition != eventstore.AllPartitions; {
 	case r.query.PartitionKey != "":
@@ -119,15 +137,15 @@ func (r *outboxReading) collect(rows pgx.Rows) error {
 	var d eventrows.Decoder
 	var topic pgtype.DriverBytes
 	for rows.Next() {
-		if raw := rows.RawValues(); raw[2] == nil {
+		if raw := rows.RawValues(); raw[3] == nil {
 			dest := make([]any, len(raw))
-			dest[0] = &r.through
+			dest[0], dest[1] = &r.through, &r.scanned.from
 			if err := rows.Scan(dest...); err != nil {
 				return err
 			}
 			continue
 		}
-		e, err := d.Event(rows, &r.through, &topic)
+		e, err := d.Event(rows, &r.through, &r.scanned.from, &topic)
 		if err != nil {
 			return err
 		}
@@ -180,7 +198,7 @@ const (
 	outboxColumns = `o.first_position, o.last_position, o.from_version, o.to_version, o.id, o.partition, o.schema_version, o.flags, o.topic, o.key,
          o.stream_id, o.type, o.content_type, o.tenant, o.correlation_id, o.causation_id, o.actor, o.headers, o.data, o.recorded_at`
 
-	// Rows that are open at $1 begin in its block of 4,096 positions; of the rows that begin beyond it, in order, those up
+	// Rows that are open at $1 begin at $5 or later (see openRows); of the rows that begin beyond it, in order, those up
 	// to row $3 + 1 and its equals are looked at. Where there are that many, nothing at or below the first position of the
 	// last belongs to a row that was not looked at. Both bounds are parameters, so that a plan made with them leaves other
 	// ranges alone; the safe head is a setting made by the statement before.
@@ -197,9 +215,10 @@ cut AS MATERIALIZED (
 w AS MATERIALIZED (
   SELECT y.* FROM beyond y
   UNION ALL
-  SELECT ` + outboxColumns + ` FROM {schema}.outbox o
-   WHERE o.first_position >= ($1::bigint >> 12) << 12 AND o.first_position <= $1::bigint AND o.last_position > $1::bigint`
-	outboxC = `),
+  (SELECT ` + outboxColumns + ` FROM {schema}.outbox o
+   WHERE o.first_position >= $5::bigint AND o.first_position <= $1::bigint AND o.last_position > $1::bigint`
+	outboxC = `
+   ORDER BY o.first_position)),
 m AS MATERIALIZED (
   SELECT z.* FROM (
     SELECT w.topic, ` + eventColumns + `
@@ -214,25 +233,27 @@ m AS MATERIALIZED (
            w.content_type, w.tenant, w.correlation_id, w.causation_id, w.actor, w.headers, w.data
       FROM cut, w WHERE w.data IS NOT NULL AND w.first_position > $1::bigint AND w.first_position <= cut.upto) z
    ORDER BY z.position FETCH FIRST ($3::bigint) ROWS WITH TIES)
-SELECT cut.upto, e.topic, ` + eventColumns + `
+SELECT cut.upto, least(cut.upto + 1, (SELECT min(w.first_position) FROM w WHERE w.last_position >
+         (SELECT CASE WHEN count(*) >= $3::bigint THEN max(m.position) ELSE (SELECT c.upto FROM cut c) END FROM m))),
+       e.topic, ` + eventColumns + `
   FROM cut LEFT JOIN (
     SELECT e.*, sum(` + pagesize.EventSize + `) OVER (ORDER BY e.position GROUPS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
       FROM m e) e ON coalesce(e.bytes_before, 0) < $4::bigint
  ORDER BY e.position, e.topic`
 
 	outboxSQL               = outboxA + outboxB + outboxC
-	outboxPartitionSQL      = outboxA + ` AND o.partition = $5::bigint` + outboxB + ` AND o.partition = $5::bigint` + outboxC
-	outboxTopicSQL          = outboxA + ` AND o.topic = $5::text` + outboxB + ` AND o.topic = $5::text` + outboxC
-	outboxPartitionTopicSQL = outboxA + ` AND o.partition = $5::bigint AND o.topic = $6::text` +
-		outboxB + ` AND o.partition = $5::bigint AND o.topic = $6::text` + outboxC
+	outboxPartitionSQL      = outboxA + ` AND o.partition = $6::bigint` + outboxB + ` AND o.partition = $6::bigint` + outboxC
+	outboxTopicSQL          = outboxA + ` AND o.topic = $6::text` + outboxB + ` AND o.topic = $6::text` + outboxC
+	outboxPartitionTopicSQL = outboxA + ` AND o.partition = $6::bigint AND o.topic = $7::text` +
+		outboxB + ` AND o.partition = $6::bigint AND o.topic = $7::text` + outboxC
 
 	// A range of partitions is picked out of what is read in order of position: by the index on partitions the planner would
 	// collect and sort a whole backlog for each page. That is why the partition is an expression.
 	outboxRangeSQL = outboxA + inRange + outboxB + inRange + outboxC
-	inRange        = ` AND o.partition + 0 BETWEEN $5::bigint AND $6::bigint AND ($7::text = '' OR o.topic = $7::text)`
+	inRange        = ` AND o.partition + 0 BETWEEN $6::bigint AND $7::bigint AND ($8::text = '' OR o.topic = $8::text)`
 
-	outboxKeySQL = outboxA + ` AND o.partition = $5::bigint AND o.topic = $6::text AND o.key = $7::text` +
-		outboxB + ` AND o.partition = $5::bigint AND o.topic = $6::text AND o.key = $7::text` + outboxC
+	outboxKeySQL = outboxA + ` AND o.partition = $6::bigint AND o.topic = $7::text AND o.key = $8::text` +
+		outboxB + ` AND o.partition = $6::bigint AND o.topic = $7::text AND o.key = $8::text` + outboxC
 
 	// By the key of its one row: a scan that enable_seqscan = off makes expensive would be compiled each time (jit).
 	outboxCleanedSQL = `SELECT s.outbox_cleaned FROM {schema}.store s WHERE s.singleton`
@@ -243,6 +264,10 @@ SELECT cut.upto, e.topic, ` + eventColumns + `
 	// bounds for a page of few rows, instead of reading it in order.
 	outboxSettingsSQL = `
 SELECT set_config('daybook.safe', $1, true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
+
+	// Planning a page takes several times as long as reading a short one. A cached plan may stem from an empty table, where
+	// all indexes cost the same; without sorts it uses the one that is in order of position.
+	outboxPlansSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_sort', 'off', true)`
 
 	epochsSQL = `
 SELECT x.epoch FROM (SELECT e.epoch, e.ended_at FROM {schema}.epochs e

@@ -99,6 +99,9 @@ func (t *Tail) EndsAt(ctx context.Context, position int64) bool {
 		return false
 	}
 	_, ok, _ := t.readShared(ctx, r, position, eventstore.Filter{Types: []string{""}}, 1) // no event has this type
+	t.mu.Lock()
+	r.skips = 0 // no fetch would end its throttling
+	t.mu.Unlock()
 	return ok && t.Head() == position
 }
 

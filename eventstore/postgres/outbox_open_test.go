@@ -1,0 +1,85 @@
+package postgres_test
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+)
+
+// One Outbox serves several selections, which stop inside interleaved rows and sometimes go back.
+func TestOutboxPagesDoNotDependOnEarlierReads(t *testing.T) {
+	t.Parallel()
+	store, pool := freshStore(t, postgres.Config{})
+	random := rand.New(rand.NewPCG(1, 2))
+	streams := make([]int, 150)
+	for i := range streams {
+		streams[i] = i/4 + random.IntN(3)
+	}
+	mustExec(t, pool, `SELECT setval('daybook.log_position', 150)`)
+	mustExec(t, pool, `INSERT INTO daybook.events (position, version, id, partition, stream_id, type, data)
+	  SELECT n, row_number() OVER (PARTITION BY s ORDER BY n), gen_random_uuid(), s % 3, 's-' || s, 't', ''
+	    FROM unnest($1::int[]) WITH ORDINALITY u(s, n)`, streams)
+	mustExec(t, pool, `INSERT INTO daybook.outbox (first_position, last_position, partition, topic, key, stream_id, from_version, to_version)
+	  SELECT min(position), max(position), partition, 't' || min(position) % 2, stream_id, stream_id, 1, max(version)
+	    FROM daybook.events GROUP BY stream_id, partition`)
+	const all = eventstore.AllPartitions
+	queries := []eventstore.OutboxQuery{{Partition: all}, {Partition: all, Topic: "t0"}, {Partition: 0}, {Partition: 1}, {Partition: 1, LastPartition: 2}}
+	shared, messages := store.Outbox(), 0
+	for range 300 {
+		q := &queries[random.IntN(len(queries))]
+		q.Limit, q.UpTo = 1+random.IntN(6), eventstore.PositionAt(q.After.Ordinal()+1+random.Int64N(6))
+		want, err := store.Outbox().ReadPage(t.Context(), *q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := shared.ReadPage(t.Context(), *q)
+		if err != nil || got.Through != want.Through || !slices.Equal(lines(got.Messages), lines(want.Messages)) {
+			t.Fatalf("%+v: got %q, want %q; error %v", *q, lines(got.Messages), lines(want.Messages), err)
+		}
+		messages += len(got.Messages)
+		if q.After = got.Through; random.IntN(8) == 0 {
+			q.After = eventstore.PositionAt(max(q.After.Ordinal()-random.Int64N(12), 0))
+		}
+	}
+	if messages < len(streams) {
+		t.Errorf("only %d messages were compared", messages)
+	}
+}
+
+// A plan that was cached while the tables were empty reads only the rows of its page from a backlog.
+func TestOutboxReadsOnlyTheRowsOfItsPage(t *testing.T) {
+	t.Parallel()
+	for _, prepare := range []string{"SELECT", "VACUUM ANALYZE daybook.outbox, daybook.events"} {
+		store, pool := freshStore(t, postgres.Config{MaxConns: 1, Routes: routes()[:1]})
+		mustExec(t, pool, prepare)
+		outbox, q := store.Outbox(), eventstore.OutboxQuery{Topic: "all", Partition: eventstore.AllPartitions, Limit: 5}
+		read := func(want int) (entries int) {
+			page, err := outbox.ReadPage(t.Context(), q)
+			if err != nil || len(page.Messages) != want {
+				t.Fatalf("%d messages, want %d; error %v", len(page.Messages), want, err)
+			}
+			q.After = page.Through
+			mustExec(t, store.Pool(), `SELECT pg_stat_force_next_flush()`)
+			return value[int](t, store.Pool(), `SELECT sum(idx_tup_read)::int FROM pg_stat_user_indexes WHERE relname ~ '^(outbox|events)_\d'`)
+		}
+		read(0)
+		writes := make([]eventstore.Write, 300)
+		for i := range writes {
+			writes[i] = eventstore.To(newStream("order"), eventstore.NoStream, newEvent("1"))
+		}
+		mustAppend(t, store, writes...)
+		q.After = eventstore.PositionAt(150)
+		if before, after := read(5), read(5); after == before || after-before > 30 {
+			t.Errorf("%s: a page of 5 read %d index entries", prepare, after-before)
+		}
+		if n := value[int](t, pool, `SELECT sum(idx_scan)::int FROM pg_stat_user_indexes WHERE indexrelname ~ '^outbox_\d.*partition'`); n > 0 {
+			t.Errorf("%s: %d scans of the index on partitions without a partition", prepare, n)
+		}
+		if n := value[int](t, store.Pool(), `SELECT custom_plans FROM pg_prepared_statements WHERE statement = $1`, postgres.Statements("daybook")["outboxTopic"]); n > 0 {
+			t.Errorf("%s: %d custom plans", prepare, n)
+		}
+	}
+}

@@ -1,0 +1,24 @@
+package logtail
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestFollowerOfTheHeadIsNeverThrottled(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, ctx, start := newLog(), Follow(t.Context()), time.Now()
+		for at := range int64(3 * throttleAfter) {
+			l.append("other", 1)
+			if l.EndsAt(ctx, at) {
+				t.Fatalf("the position after %d was not seen", at)
+			}
+			l.Throttle(ctx, at+1)
+		}
+		if d := time.Since(start); d != 0 {
+			t.Errorf("throttled for %v", d)
+		}
+	})
+}
