@@ -103,6 +103,7 @@ var groups = []group{
 	{"peers/append", withPeers(peerAppendFigures)},
 	{"peers/command", withPeers(peerCommandFigures)},
 	{"peers/load", withPeers(peerLoadFigures)},
+	{"peers/sagas", sagaPeerFigures},
 	{"dispatch/keyed", dispatchFigures("1,000 keys", nthKeyed)},
 	{"dispatch/unordered", dispatchFigures("unordered", nthUnordered)},
 	{"append", appendFigures},
