@@ -25,7 +25,7 @@ SELECT u.ord, e.version, e.id
   FROM unnest($1::text[], $2::bigint[], $3::bigint[], $4::bigint[]) WITH ORDINALITY AS u(stream_id, lo, hi, floor, ord),
        LATERAL (SELECT x.version, x.id FROM {schema}.events x
                  WHERE x.stream_id = u.stream_id AND x.version BETWEEN u.lo AND u.hi AND x.position > u.floor
-                 LIMIT u.hi - u.lo + 1) e`
+                 ORDER BY x.version LIMIT u.hi - u.lo + 1) e`
 
 	// registerSQL fires the statement trigger that keeps readers below the positions drawn afterwards.
 	registerSQL = `INSERT INTO {schema}.events (position) SELECT 0 WHERE false`

@@ -1,0 +1,264 @@
+package postgres_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+)
+
+// foreignHistory returns n events of interleaved streams, with every field that an import stores.
+func foreignHistory(n, streams int) []eventstore.RecordedEvent {
+	random, versions := rand.New(rand.NewPCG(1, 2)), make([]eventstore.Version, streams)
+	events := make([]eventstore.RecordedEvent, n)
+	for i := range events {
+		s, e := random.IntN(streams), &events[i]
+		versions[s]++
+		e.EventData = ownEvent([]string{"x", "y!", "x\x00\t\n\\.!"}[random.IntN(3)])
+		e.Stream, e.Version = eventstore.NewStreamID("order", fmt.Sprintf(`ü"{,%d`, s)), versions[s]
+		e.PartitionKey = []string{e.Stream.String(), "shared"}[s%2]
+		e.Partition = eventstore.PartitionOf(e.PartitionKey, eventstore.DefaultPartitions)
+		e.SchemaVersion, e.Flags, e.ContentType, e.RecordedAt = 2, 4, "text/plain", time.UnixMicro(random.Int64N(1e15)).UTC()
+		if i%2 == 0 {
+			e.Metadata = eventstore.Metadata{Tenant: "t", CorrelationID: "co", CausationID: "ca", Actor: "a", Headers: map[string]string{"n": fmt.Sprint(i)}}
+		}
+	}
+	return events
+}
+
+// importSource yields events and then failure, if any. It reuses its payload buffer, as a database driver may.
+func importSource(events []eventstore.RecordedEvent, failure error) iter.Seq2[eventstore.RecordedEvent, error] {
+	return func(yield func(eventstore.RecordedEvent, error) bool) {
+		var buffer []byte
+		for _, e := range events {
+			buffer = append(buffer[:0], e.Data...)
+			if e.Data = buffer; !yield(e, nil) {
+				return
+			}
+		}
+		if failure != nil {
+			yield(eventstore.RecordedEvent{}, failure)
+		}
+	}
+}
+
+func mustImport(t *testing.T, store *postgres.Store, events []eventstore.RecordedEvent, cfg postgres.ImportConfig, skipped int64) {
+	t.Helper()
+	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{Actor: "not stored"})
+	got, err := store.Import(ctx, importSource(events, nil), cfg)
+	if want := (postgres.ImportResult{Imported: int64(len(events)) - skipped, Skipped: skipped}); err != nil || got != want {
+		t.Fatalf("import: %+v, %v, want %+v", got, err, want)
+	}
+}
+
+func wantImported(t *testing.T, store *postgres.Store, want []eventstore.RecordedEvent) {
+	t.Helper()
+	got := logEvents(t, store, eventstore.Position{})
+	if len(got) != len(want) {
+		t.Fatalf("the log has %d events, want %d", len(got), len(want))
+	}
+	for i, e := range got {
+		if e.Position = want[i].Position; !reflect.DeepEqual(e, want[i]) {
+			t.Fatalf("event %d:\n got %+v\nwant %+v", i, e, want[i])
+		}
+	}
+	if defects, err := store.Check(t.Context(), 5); err != nil || len(defects) > 0 {
+		t.Errorf("check: %v, %v", defects, err)
+	}
+}
+
+func TestImportStoresEveryField(t *testing.T) {
+	t.Parallel()
+	for _, pooler := range []bool{false, true} {
+		const schema = "Day-Book"
+		pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
+		if pooler {
+			pool = pooled(t, pool, 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
+		} else {
+			pool = rolePool(t, pool, schema)
+		}
+		store := openStore(t, pool, postgres.Config{Schema: schema, TransactionPooler: pooler, MaxConns: 1, Routes: routes()})
+		events := foreignHistory(350, 7) // more than the table partitions hold
+		mustImport(t, store, events[:5], postgres.ImportConfig{}, 0)
+		mustImport(t, store, events, postgres.ImportConfig{}, 5)
+		wantImported(t, store, events)
+		if n := value[int](t, pool, `SELECT count(*) FROM "Day-Book".outbox`); n != 0 {
+			t.Errorf("%d outbox rows without Publish", n)
+		}
+		last := events[len(events)-1]
+		mustAppend(t, store, eventstore.To(last.Stream, eventstore.Exactly(last.Version), newEvent("next")))
+		if got := streamEvents(t, store, last.Stream); len(got) != int(last.Version)+1 || got[last.Version].PartitionKey != last.PartitionKey {
+			t.Errorf("the stream after an append: %+v", got)
+		}
+	}
+}
+
+func TestImportRefusesBadInput(t *testing.T) {
+	t.Parallel()
+	store, pool := freshStore(t, postgres.Config{})
+	events := foreignHistory(4, 1)
+	mustImport(t, store, events[:2], postgres.ImportConfig{}, 0)
+	refuse := func(input []eventstore.RecordedEvent, kind error, text string) {
+		t.Helper()
+		got, err := store.Import(t.Context(), importSource(input, nil), postgres.ImportConfig{})
+		if !errors.Is(err, kind) || !strings.Contains(err.Error(), text) || got != (postgres.ImportResult{}) {
+			t.Errorf("got %+v, %v, want %v with %q", got, err, kind, text)
+		}
+	}
+	for text, change := range map[string]func(*eventstore.RecordedEvent){
+		"needs version 4":  func(e *eventstore.RecordedEvent) { e.Version = 5 },
+		"out of sequence":  func(e *eventstore.RecordedEvent) { e.Version = 3 },
+		"needs version 1":  func(e *eventstore.RecordedEvent) { e.Stream.ID = "new" },
+		"counts from 0":    func(e *eventstore.RecordedEvent) { e.Version = 0 },
+		"uuid.NewSHA1":     func(e *eventstore.RecordedEvent) { e.ID = uuid.Nil },
+		"occurs twice":     func(e *eventstore.RecordedEvent) { e.ID = events[2].ID },
+		"RecordedAt":       func(e *eventstore.RecordedEvent) { e.RecordedAt = time.Time{} },
+		"check the unit":   func(e *eventstore.RecordedEvent) { e.RecordedAt = time.Unix(1.7e12, 0) },
+		"event 4 (stream ": func(e *eventstore.RecordedEvent) { e.Type = "" },
+	} {
+		input := slices.Clone(events)
+		change(&input[3])
+		refuse(input, eventstore.ErrInvalid, text)
+	}
+	refuse(events[3:], eventstore.ErrInvalid, "needs version 3")
+	refuse(foreignHistory(4, 1), eventstore.ErrConflict, "is stored with ID")
+	mustExec(t, pool, `UPDATE daybook.streams SET closed = true`)
+	refuse(events, eventstore.ErrStreamClosed, "closed")
+	mustImport(t, store, events[:2], postgres.ImportConfig{}, 2)
+	wantImported(t, store, events[:2])
+}
+
+func TestImportResumesAfterAFailure(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ events, bytes, stored int }{{5010, 1, 5000}, {6, 1 << 20, 4}} {
+		var hookErr error
+		store, _ := freshStore(t, postgres.Config{Hooks: []postgres.Hook{
+			func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return hookErr }}})
+		events := foreignHistory(c.events, 3)
+		for i := range events {
+			events[i].Data = make([]byte, c.bytes)
+		}
+		got, err := store.Import(t.Context(), importSource(events, errBad), postgres.ImportConfig{})
+		if !errors.Is(err, errBad) || got != (postgres.ImportResult{Imported: int64(c.stored)}) {
+			t.Fatalf("a failing source: %+v, %v", got, err)
+		}
+		hookErr = errBad
+		got, err = store.Import(t.Context(), importSource(events, nil), postgres.ImportConfig{})
+		if !errors.Is(err, errBad) || got != (postgres.ImportResult{Skipped: int64(c.stored)}) {
+			t.Fatalf("a failing hook: %+v, %v", got, err)
+		}
+		hookErr = nil
+		mustImport(t, store, events[c.stored-2:], postgres.ImportConfig{}, 2)
+		wantImported(t, store, events)
+	}
+}
+
+func TestImportBesideAppendsReadersAndAnotherImport(t *testing.T) {
+	t.Parallel()
+	other, pool := freshStore(t, postgres.Config{})
+	events := foreignHistory(50, 5)
+	var second errgroup.Group
+	var secondResult postgres.ImportResult
+	var hooked []eventstore.RecordedEvent
+	store := openStore(t, pool, postgres.Config{Hooks: []postgres.Hook{func(_ context.Context, _ pgx.Tx, written []eventstore.RecordedEvent) error {
+		hooked = written
+		mustAppend(t, other, eventstore.To(newStream("live"), eventstore.NoStream, newEvent("later")))
+		if head, err := other.SafeHead(t.Context()); err != nil || !head.Before(written[0].Position) {
+			t.Errorf("the safe head is %v (%v), but position %v is not committed", head, err, written[0].Position)
+		}
+		second.Go(func() (err error) {
+			secondResult, err = other.Import(t.Context(), importSource(events, nil), postgres.ImportConfig{})
+			return err
+		})
+		awaitBlocked(t, pool, 1)
+		return nil
+	}}})
+	store.SetIdleLimit(time.Hour)
+	mustImport(t, store, events[:30], postgres.ImportConfig{}, 0)
+	if err := second.Wait(); err != nil || secondResult != (postgres.ImportResult{Imported: 20, Skipped: 30}) {
+		t.Fatalf("the second import: %+v, %v", secondResult, err)
+	}
+	log := logEvents(t, other, eventstore.Position{})
+	wantImported(t, other, slices.Insert(events, 30, log[30]))
+	if !reflect.DeepEqual(hooked, log[:30]) {
+		t.Errorf("the hook got %+v", hooked)
+	}
+}
+
+func TestImportPublishesTheSameMessagesAsAppend(t *testing.T) {
+	t.Parallel()
+	appended, _ := freshStore(t, postgres.Config{Routes: routes()})
+	imported, pool := freshStore(t, postgres.Config{Routes: routes()})
+	events := foreignHistory(60, 2)
+	border := 1
+	for events[border].Stream != events[border-1].Stream {
+		border++
+	}
+	mustExec(t, pool, `SELECT setval('daybook.log_position', $1)`, 4095-border) // a run crosses a block's border
+	for _, e := range events {
+		mustAppend(t, appended, eventstore.Write{Stream: e.Stream, Expected: eventstore.AnyVersion, PartitionKey: e.PartitionKey, Events: []eventstore.EventData{e.EventData}})
+	}
+	mustImport(t, imported, events[:40], postgres.ImportConfig{Publish: true}, 0)
+	mustImport(t, imported, events, postgres.ImportConfig{Publish: true}, 40)
+	wantImported(t, imported, events)
+	for _, route := range routes() {
+		messages := func(store *postgres.Store) []eventstore.OutboxMessage {
+			list := readOutbox(t, store.Outbox(), eventstore.OutboxQuery{Topic: route.Topic, Partition: eventstore.AllPartitions, Limit: 17})
+			for i := range list {
+				list[i].Position, list[i].RecordedAt = eventstore.Position{}, time.Time{}
+			}
+			return list
+		}
+		if got, want := messages(imported), messages(appended); len(want) == 0 || !reflect.DeepEqual(got, want) {
+			t.Errorf("topic %s:\n got %+v\nwant %+v", route.Topic, got, want)
+		}
+	}
+	if value[bool](t, pool, `SELECT min(recorded_at) < now() - interval '1 day' FROM daybook.outbox`) {
+		t.Error("outbox rows are backdated, so their subscribers would be declared lost")
+	}
+}
+
+func ExampleStore_Import() {
+	livetest.Example(func(ctx context.Context, _ *pgxpool.Pool, store *postgres.Store) error {
+		history := func(yield func(eventstore.RecordedEvent, error) bool) {
+			for i, payload := range []string{`{"Amount":100}`, `{"Amount":250}`} { // rows of the old store
+				e := eventstore.RecordedEvent{
+					Stream: eventstore.NewStreamID("account", "42"), Version: eventstore.Version(i + 1),
+					RecordedAt: time.Date(2019, time.March, i+1, 9, 0, 0, 0, time.UTC),
+					EventData:  eventstore.EventData{Type: "account.deposited", ContentType: "application/json", Data: []byte(payload)},
+				}
+				e.ID = uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "%s/%d", e.Stream, e.Version)) // the same in every run
+				if !yield(e, nil) {
+					return
+				}
+			}
+		}
+		for range 2 {
+			result, err := store.Import(ctx, history, postgres.ImportConfig{})
+			if err != nil {
+				return err
+			}
+			fmt.Printf("%+v\n", result)
+		}
+		return nil
+	})
+	// Output:
+	// {Imported:2 Skipped:0}
+	// {Imported:0 Skipped:2}
+}
