@@ -20,6 +20,9 @@ const (
 	// window bounds the positions that one page looks at, so that a filter which matches little cannot make one
 	// statement scan the whole log, and so that only the ranges it touches are locked.
 	window = 200_000
+	// replanSpan is the number of positions above which a filtered page is planned with its values. Only such a plan can
+	// use the indexes of [IndexEvents].
+	replanSpan = 10_000
 
 	pollMin = 50 * time.Millisecond
 	pollMax = time.Second
@@ -177,6 +180,7 @@ func beyondEnd(after, end int64) error {
 func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	var page eventPage
 	p := newPipeline()
+	p.replan = upTo-after > replanSpan && len(f.Types)+len(f.Categories) > 0
 	if s.cfg.TransactionPooler {
 		p.add(s.sql.guard, nil)
 	}

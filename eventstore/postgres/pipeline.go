@@ -16,7 +16,10 @@ import (
 // Its statements are either unnamed or prepared. Unnamed ones are planned with the values of their parameters, so that
 // ranges of the log that the values rule out are not even locked; prepared ones keep their plan, which saves half the
 // time of a small read but locks every range. A log of few ranges is read by prepared statements.
-type pipeline struct{ statements []statement }
+type pipeline struct {
+	statements []statement
+	replan     bool // send the statements unnamed in any case
+}
 
 type statement struct {
 	sql  string
@@ -53,7 +56,7 @@ func (s *Store) run(ctx context.Context, p *pipeline) error {
 }
 
 func (s *Store) runOnce(ctx context.Context, p *pipeline) error {
-	if s.ranges.many() || s.cfg.TransactionPooler {
+	if p.replan || s.ranges.many() || s.cfg.TransactionPooler {
 		return s.pool.with(ctx, func(conn *pgx.Conn) error { return p.unnamed(ctx, conn) })
 	}
 	b := &pgx.Batch{}

@@ -50,9 +50,15 @@ func Selects(types []string, name string, headers map[string]string) bool {
 
 // SelectsSQL is [Selects] for a row e of the events table. types is an expression of type text[].
 func SelectsSQL(types string) string {
-	return fmt.Sprintf(`(cardinality(%[1]s) = 0 OR e.type = ANY (%[1]s) OR position('%[2]s'::bytea IN e.headers) > 0
+	return fmt.Sprintf(`(cardinality(%[1]s) = 0 OR e.type = ANY (%[1]s) OR %[2]s
         AND string_to_array(split_part(split_part(encode(e.headers, 'escape'), '(' || e.type || '<', 2), ')', 1), ',') && %[1]s)`,
-		types, ReplacesHeader)
+		types, HasReplacesSQL("e.headers"))
+}
+
+// HasReplacesSQL tests a column of encoded headers for [ReplacesHeader]. Do not change it: it is the predicate of an
+// optional index. It is an equality because the planner expects "> 0" to hold for a third of all rows.
+func HasReplacesSQL(headers string) string {
+	return fmt.Sprintf(`least(position('%s'::bytea IN %s), 1) = 1`, ReplacesHeader, headers)
 }
 
 // CheckReplaced decides about an event whose type a reader does not read. It returns nil if the event may be skipped.

@@ -1,0 +1,45 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+// IndexEvents indexes the log by event type and stream category, so that a read or a rebuild that selects few events
+// does not scan the others. The indexes are optional, because every append pays for them. An empty schema means "daybook".
+//
+// Appends and reads continue during the build, which waits for open transactions. It is idempotent, resumes an
+// interrupted build, and covers future table partitions. It needs the tables' owner and a connection without a pooler.
+func IndexEvents(ctx context.Context, pool *pgxpool.Pool, schema string) error {
+	schema, err := schemaName(schema)
+	if err != nil {
+		return err
+	}
+	if err := checkPool(ctx, pool); err != nil {
+		return err
+	}
+	err = pgsql.WithConn(ctx, pool.Config(), func(conn *pgx.Conn) error {
+		if _, pooler, err := inspectConn(ctx, conn); err != nil {
+			return err
+		} else if pooler {
+			return errors.New("the connection goes through a pooler: connect directly")
+		}
+		return eventindex.Build(ctx, conn, schema)
+	})
+	switch {
+	case pgsql.IsMissing(err):
+		return &SchemaError{Schema: schema, Want: latestVersion()}
+	case pgsql.Is(err, pgsql.InsufficientPrivilege):
+		return fmt.Errorf("postgres: index events: %w: connect as the role that runs migrations", err)
+	case err != nil:
+		return fmt.Errorf("postgres: index events: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,114 @@
+// Package eventindex builds the optional indexes of the events table while it is in use.
+package eventindex
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/upcast"
+)
+
+type index struct{ suffix, definition string }
+
+var indexes = []index{
+	// A filter by type also selects the events that replace the type, so it needs the first two.
+	{"_replacing", `(position) WHERE ` + upcast.HasReplacesSQL("headers")},
+	{"_by_type", `(type, position)`},
+	{"_by_category", `(split_part(stream_id, '-', 1), position)`},
+}
+
+// Build creates the indexes that are missing. It changes the session, so the caller must close conn afterwards.
+func Build(ctx context.Context, conn *pgx.Conn, schema string) error {
+	if _, err := conn.Exec(ctx, `SET statement_timeout = 0; SET lock_timeout = 0`); err != nil {
+		return err
+	}
+	// Poll for the lock: a waiting statement holds a snapshot, which the other build would wait for.
+	err := retry(ctx, func() (locked bool, err error) {
+		err = conn.QueryRow(ctx, `SELECT pg_try_advisory_lock($1)`, pgsql.LockKey("daybook index events "+schema)).Scan(&locked)
+		return locked, err
+	})
+	if err != nil {
+		return err
+	}
+	for _, x := range indexes {
+		if err := x.build(ctx, conn, schema); err != nil {
+			return fmt.Errorf("events%s: %w", x.suffix, err)
+		}
+	}
+	return nil
+}
+
+// build declares the index on the parent first, so that table partitions added from then on get it.
+func (x index) build(ctx context.Context, conn *pgx.Conn, schema string) error {
+	events, parent := pgsql.Quote(schema, "events"), pgsql.Quote(schema, "events"+x.suffix)
+	var declared bool
+	err := conn.QueryRow(ctx, `SELECT to_regclass($1) IS NOT NULL`, parent).Scan(&declared)
+	if err == nil && !declared {
+		err = execBlocking(ctx, conn, `CREATE INDEX events`+x.suffix+` ON ONLY `+events+` `+x.definition)
+	}
+	if err != nil {
+		return err
+	}
+	rows, _ := conn.Query(ctx, unindexedSQL, events, parent) // CollectRows returns the error
+	partitions, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct {
+		Name    string
+		HasRows bool
+	}])
+	if err != nil {
+		return err
+	}
+	for _, p := range partitions {
+		table, child := pgsql.Quote(schema, p.Name), pgsql.Quote(schema, p.Name+x.suffix)
+		steps := []string{
+			`DROP INDEX CONCURRENTLY IF EXISTS ` + child, // left by an interrupted build
+			`CREATE INDEX CONCURRENTLY ` + pgsql.Quote(p.Name+x.suffix) + ` ON ` + table + ` ` + x.definition,
+		}
+		if p.HasRows && x == indexes[len(indexes)-1] {
+			steps = append(steps, `ANALYZE `+table)
+		}
+		for _, sql := range steps {
+			if _, err := conn.Exec(ctx, sql); err != nil {
+				return err
+			}
+		}
+		if err := execBlocking(ctx, conn, `ALTER INDEX `+parent+` ATTACH PARTITION `+child); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// execBlocking runs a quick statement whose lock blocks appends. It waits only briefly each time, because they queue behind it.
+func execBlocking(ctx context.Context, conn *pgx.Conn, sql string) error {
+	return retry(ctx, func() (bool, error) {
+		_, err := conn.Exec(ctx, `SET LOCAL lock_timeout = '200ms'; `+sql) // one implicit transaction
+		if pgsql.IsContention(err) {
+			return false, nil
+		}
+		return true, err
+	})
+}
+
+func retry(ctx context.Context, try func() (done bool, err error)) error {
+	for attempt := 1; ; attempt++ {
+		if done, err := try(); done || err != nil {
+			return err
+		}
+		if !backoff.Sleep(ctx, backoff.Nth(attempt)) {
+			return fmt.Errorf("wait for an open transaction or another build: %w", ctx.Err())
+		}
+	}
+}
+
+// unindexedSQL lists the partitions of table $1 that have no partition of index $2.
+const unindexedSQL = `
+SELECT c.relname::text, pg_relation_size(c.oid) > 0
+  FROM pg_inherits p JOIN pg_class c ON c.oid = p.inhrelid
+ WHERE p.inhparent = $1::text::regclass
+   AND NOT EXISTS (SELECT FROM pg_inherits a JOIN pg_index i ON i.indexrelid = a.inhrelid
+                    WHERE a.inhparent = $2::text::regclass AND i.indrelid = c.oid)
+ ORDER BY c.oid`
