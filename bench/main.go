@@ -106,6 +106,8 @@ var groups = []group{
 	{"peers/sagas", sagaPeerFigures},
 	{"dispatch/keyed", dispatchFigures("1,000 keys", nthKeyed)},
 	{"dispatch/unordered", dispatchFigures("unordered", nthUnordered)},
+	{"growth/index", indexFigures},
+	{"import/bulk", bulkImportFigures},
 	{"append", appendFigures},
 	{"read", readFigures},
 	{"latency", latencyFigures},
