@@ -30,7 +30,7 @@ lint: ## gofmt, build, vet, staticcheck, go.mod, file sizes and API compatibilit
 fuzz: ## every fuzz target for TIME (default 10s)
 	go run ./cmd/dev fuzz --time $(or $(TIME),10s)
 
-figures: ## measure and compare with the bounds; ONLY=group limits it
+figures: ## measure and compare with the bounds; ONLY=peers,relays/free limits it
 	go run ./cmd/dev figures $(ONLY)
 
 stop: ## stop the server that run keeps; its data stays

@@ -136,8 +136,8 @@ func (d *dev) urlCommand() *cobra.Command {
 
 func (d *dev) figuresCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "figures [GROUP]",
-		Short: "Measure, and compare with the bounds; GROUP limits it",
+		Use:   "figures [GROUP,...]",
+		Short: "Measure, and compare with the bounds; a list of groups or entries limits it",
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return d.command(cmd.Context(), "bench", nil, append([]string{"go", "run", "."}, args...)...)
