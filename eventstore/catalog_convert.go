@@ -146,7 +146,9 @@ func DecodeAs[E any](c *Catalog, e RecordedEvent) (Event[E], error) {
 		if err != nil {
 			return Event[E]{}, decodeError(&e, err)
 		}
-		r.warn(&e, dropped)
+		if len(dropped) > 0 {
+			r.warn(&e, dropped)
+		}
 		return event, nil
 	}
 	payload, err := r.decode(codec, &e)
@@ -194,13 +196,15 @@ func (r *registration) decode(codec Codec, e *RecordedEvent) (any, error) {
 	if err != nil {
 		return nil, decodeError(e, err)
 	}
-	r.warn(e, dropped)
+	if len(dropped) > 0 {
+		r.warn(e, dropped)
+	}
 	return payload, nil
 }
 
 // warn logs the first loss of stored fields of the type.
 func (r *registration) warn(e *RecordedEvent, dropped []upcast.Dropped) {
-	if len(dropped) == 0 || r.warned.Swap(true) {
+	if r.warned.Swap(true) {
 		return
 	}
 	slog.Warn("eventstore: decoding dropped stored fields: declare RenameField or DropField, unless newer code added them",

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // maxDepth bounds how deep values may be nested, in both directions: what can be written can be read, a cycle of
@@ -29,9 +30,13 @@ type planner struct {
 	invalid  Invalid
 	plans    sync.Map // reflect.Type -> *planned
 	personal sync.Map // *plan -> *personalPlan
+	// first is a direct-mapped cache of plans by the type's address. Hashing the type would take a fifth of the time of
+	// a small decode. The first type keeps its slot, so that readers never contend.
+	first [509]atomic.Pointer[planned]
 }
 
 type planned struct {
+	typ  reflect.Type
 	plan *plan
 	err  error
 }
@@ -61,12 +66,20 @@ func CheckType(c any, t reflect.Type) (err error) {
 }
 
 func (p *planner) planOf(t reflect.Type) (*plan, error) {
+	slot := &p.first[reflect.ValueOf(t).Pointer()%uintptr(len(p.first))]
+	cached := slot.Load()
+	if cached != nil && cached.typ == t {
+		return cached.plan, cached.err
+	}
 	known, ok := p.plans.Load(t)
 	if !ok {
 		plan, err := buildPlan(t, p.dialect)
-		known, _ = p.plans.LoadOrStore(t, &planned{plan, err})
+		known, _ = p.plans.LoadOrStore(t, &planned{t, plan, err})
 	}
 	found := known.(*planned)
+	if cached == nil {
+		slot.Store(found)
+	}
 	return found.plan, found.err
 }
 

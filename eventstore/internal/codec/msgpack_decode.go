@@ -248,7 +248,12 @@ func (r *msgpackReader) slice(p *plan, v reflect.Value, code byte, depth int) er
 	if err != nil {
 		return r.reason(p, code, err)
 	}
-	v.Set(reflect.MakeSlice(p.typ, 0, firstChunk(n, p.elem.typ)))
+	if n == 0 {
+		v.Set(reflect.MakeSlice(p.typ, 0, 0))
+		return nil
+	}
+	v.SetZero()
+	v.Grow(firstChunk(n, p.elem.typ)) // MakeSlice would also allocate a slice header
 	for i := range n {
 		if i == v.Cap() {
 			v.Grow(1)
@@ -259,6 +264,7 @@ func (r *msgpackReader) slice(p *plan, v reflect.Value, code byte, depth int) er
 			return at(fmt.Sprintf("[%d]", i), err)
 		}
 	}
+	v.SetCap(n) // appends to copies of the value must not share memory
 	return nil
 }
 
