@@ -276,17 +276,28 @@ func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID,
 		// Going on would decide on a state that never was.
 		return fmt.Errorf("stream %q has version %d where %d must follow: its history is not complete", stream, recorded.Version, state.version+1)
 	}
-	parts, err := r.typ.catalog.DecodeAll(recorded)
-	if err != nil {
-		return err
-	}
-	for _, part := range parts {
-		state.state = r.typ.evolve(state.state, part.Payload.(E)) // checked by Define
+	apply := func(eventType string, event E) {
+		state.state = r.typ.evolve(state.state, event)
 		if each != nil {
-			each(part.Type)
+			each(eventType)
 		}
 		if r.snapshots != nil {
-			state.types = withType(state.types, part.Type)
+			state.types = withType(state.types, eventType)
+		}
+	}
+	if recorded.Type == r.typ.soleType { // saves the allocation of an interface value
+		event, err := r.typ.decode(recorded)
+		if err != nil {
+			return err
+		}
+		apply(recorded.Type, event)
+	} else {
+		parts, err := r.typ.catalog.DecodeAll(recorded)
+		if err != nil {
+			return err
+		}
+		for _, part := range parts {
+			apply(part.Type, part.Payload.(E)) // checked by Define
 		}
 	}
 	state.version, state.last = recorded.Version, recorded.ID

@@ -20,6 +20,7 @@ type Type[S, E any] struct {
 	partitionKey func(id string) string
 	unaffected   unaffected
 	refusals     []Refusal
+	soleType     string // the wire name of E, unless E is an interface
 }
 
 // TypeOption sets what most types leave out; see [PartitionedBy], [Unaffected] and [Refuses].
@@ -73,8 +74,9 @@ func Define[S, E any](category string, evolve func(S, E) S, catalog *eventstore.
 	if err != nil {
 		refuse("%v", err)
 	}
+	soleType, _ := catalog.TypeName(reflect.TypeFor[E]())
 	return &Type[S, E]{
-		category: category, evolve: evolve, catalog: catalog,
+		category: category, evolve: evolve, catalog: catalog, soleType: soleType,
 		partitionKey: config.partitionKey, unaffected: rules, refusals: config.refusals,
 	}
 }
