@@ -135,6 +135,11 @@ func TestTorture(t *testing.T) {
 		seed: seed, pool: writers, store: openStore(t, writers, postgres.Config{MaxConns: 24, Routes: tortureRoutes()}), admin: main, stop: make(chan struct{}),
 		ledger: tortureLedger{stored: map[uuid.UUID]torturePlace{}, neverStored: map[uuid.UUID]bool{}},
 	}
+	x.store.WatchGroups(func() {}, func(committed int) {
+		if committed > 1 {
+			x.count("group commit")
+		}
+	})
 	for i := range 6 {
 		x.hot = append(x.hot, eventstore.NewStreamID("hot", fmt.Sprint(i)))
 	}

@@ -20,7 +20,7 @@ import (
 // tortureDeeds must each have happened at least once, or the run was too short to mean anything.
 var tortureDeeds = []string{
 	"exact", "hot", "several", "checked", "conflict", "transaction", "rolled back", "savepoint released", "savepoint rolled back",
-	"prepared", "raw", "raw into a range", "copy", "killed", "cut off", "range attached", "unrelated", "message alone",
+	"prepared", "raw", "raw into a range", "copy", "killed", "cut off", "range attached", "unrelated", "message alone", "group commit",
 }
 
 // write makes appends of random kinds until the run ends.
@@ -32,6 +32,8 @@ func (x *torture) write(r *rand.Rand, number int) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		var err error
 		switch kind := r.IntN(100); {
+		case kind < 5:
+			x.burst(ctx, r, number)
 		case kind < 20:
 			own, version, err = x.exact(ctx, r, own, version)
 		case kind < 40:
@@ -100,6 +102,21 @@ func (x *torture) append(ctx context.Context, name string, writes ...eventstore.
 		x.ledger.rolledBack(writes)
 	}
 	return err
+}
+
+// burst makes concurrent appends that qualify for group commit, on new, existing and contended streams.
+func (x *torture) burst(ctx context.Context, r *rand.Rand, number int) {
+	writes := x.randomWrites(r, 1)
+	for range 7 {
+		id := eventstore.NewStreamID("burst", fmt.Sprint(r.IntN(200)))
+		writes = append(writes, eventstore.To(id, eventstore.AnyVersion, tortureEventsOf(r, 1+r.IntN(3))...))
+	}
+	for _, err := range concurrently(len(writes), func(i int) error {
+		writes[i].NewIDs = true
+		return x.append(ctx, "burst", writes[i])
+	}) {
+		x.judge(number, err)
+	}
 }
 
 // exact extends a stream that nobody else writes. When the outcome is not known, the same ids are sent again, which
