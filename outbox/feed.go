@@ -26,7 +26,7 @@ type feed struct {
 	held    held                  // came before their predecessors
 	end     eventstore.Position   // the log reached this far when pending was looked at
 	space   []item                // what pending is cut from
-	changed []bool                // partitions that have moved since the last batch
+	marks   marker
 
 	log     *consumer.LogFeed // while far behind, or nil
 	until   eventstore.Position
@@ -46,12 +46,13 @@ type missing struct {
 func (s *Subscription) follow(ctx context.Context, f consumer.Follower) *feed {
 	partitions := s.rows.Partitions()
 	d := &feed{
-		sub: s, f: f, reader: s.attach(), read: make([]eventstore.Position, partitions), changed: make([]bool, partitions),
+		sub: s, f: f, reader: s.attach(), read: make([]eventstore.Position, partitions),
 		space: make([]item, f.Limit),
 	}
 	for p := range d.read {
 		d.read[p] = f.Applied.At(p)
 	}
+	d.marks = newMarker(d.read)
 	return d
 }
 
@@ -91,6 +92,10 @@ func (d *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error
 			}
 			if len(d.held.items) > 0 {
 				d.missing = d.held.hole()
+			}
+		case d.marks.overdue(time.Now()):
+			if batch := d.marked(consumer.Batch{}); len(batch.Marks) > 0 {
+				return batch, nil
 			}
 		default:
 			if err := d.receive(ctx, until); err != nil {
@@ -136,7 +141,7 @@ func (d *feed) catchUp(ctx context.Context, until time.Time) (consumer.Batch, er
 func (d *feed) raise(floor eventstore.Position) {
 	for p, at := range d.read {
 		if floor.After(at) {
-			d.read[p] = floor
+			d.read[p], d.marks.reported[p] = floor, floor
 		}
 	}
 	d.lowest, d.moved = d.floor(), time.Now()
@@ -157,7 +162,7 @@ func (d *feed) receive(ctx context.Context, until time.Time) error {
 		return d.ask(ctx)
 	}
 	due = backoff.Earliest(due, backoff.Earliest(until, d.held.until()))
-	waiting, cancel := context.WithDeadline(ctx, due)
+	waiting, cancel := context.WithDeadline(ctx, backoff.Earliest(due, d.marks.deadline))
 	defer cancel()
 	n, overrun, err := d.reader.next(waiting, d.space)
 	d.pending = d.space[:n]
@@ -260,7 +265,7 @@ func (d *feed) judge(it item, batch *consumer.Batch) {
 		if it.Kind != KindHead && wanted(&it.RecordedEvent, d.f.Filter) {
 			batch.Events = append(batch.Events, it.RecordedEvent)
 		}
-		d.read[p], d.changed[p] = it.Position, true
+		d.read[p], d.marks.active[p] = it.Position, true
 	}
 }
 
@@ -268,15 +273,10 @@ func (d *feed) judge(it item, batch *consumer.Batch) {
 func (d *feed) marked(batch consumer.Batch) consumer.Batch {
 	for p, relay := range d.sub.relayProgress() {
 		if judge(d.read[p], relay.tail, relay.through) == apply {
-			d.read[p], d.changed[p] = relay.through, true
+			d.read[p] = relay.through
 		}
 	}
-	for p, changed := range d.changed {
-		if changed {
-			batch.Marks = append(batch.Marks, eventstore.Mark{Partition: p, Position: d.read[p]})
-			d.changed[p] = false
-		}
-	}
+	batch.Marks = d.marks.next(d.read, time.Now())
 	batch.More = len(d.pending) > 0 || d.missing != nil
 	return batch
 }
@@ -303,7 +303,7 @@ func (d *feed) fill(ctx context.Context) (consumer.Batch, error) {
 		// just registered below it.
 		return consumer.Batch{}, d.sub.rows.Wait(ctx, after)
 	}
-	d.read[m.partition], d.changed[m.partition] = page.Through, true
+	d.read[m.partition], d.marks.active[m.partition] = page.Through, true
 	if !page.Through.Before(m.upTo) {
 		if m.found != m.upTo && m.upTo.After(timelineStart(d.sub.rows)) {
 			return consumer.Batch{}, consumer.Stop(fmt.Errorf("outbox: %s: the message at position %s of partition %d of topic %q was published, "+
