@@ -1,12 +1,10 @@
 package main
 
 import (
-	"context"
 	"slices"
 
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
@@ -18,9 +16,8 @@ func newAccentKeys() accentKeys {
 	return accentKeys{norm.NFC: journal.NewKeyer(), norm.NFD: journal.NewKeyer()}
 }
 
-// stored reports whether b has e under a key other than its own. Call it once per entry, in file order.
-func (k accentKeys) stored(ctx context.Context, b *book.Book, own string, e journal.Entry) (bool, error) {
-	found := false
+// aliases returns the keys other than its own under which e may be stored. Call it once per entry, in file order.
+func (k accentKeys) aliases(own string, e journal.Entry) (others []string) {
 	e.Postings = slices.Clone(e.Postings)
 	for form, keys := range k {
 		e.Description = form.String(e.Description)
@@ -28,12 +25,8 @@ func (k accentKeys) stored(ctx context.Context, b *book.Book, own string, e jour
 			e.Postings[i].Account, e.Postings[i].Commodity = form.String(p.Account), form.String(p.Commodity)
 		}
 		if key := keys.Key(e); key != own {
-			loaded, err := b.Entry(ctx, key)
-			if err != nil {
-				return false, err
-			}
-			found = found || loaded.Exists()
+			others = append(others, key)
 		}
 	}
-	return found, nil
+	return others
 }

@@ -34,7 +34,7 @@ func TestKillAtEveryPoint(t *testing.T) {
 					s, pool = emptyShell(t)
 				}
 				armed := shell{url: s.url, env: []string{armedAt(point, nth)}}
-				if r := armed.run(t, "import", path); r.code != -1 {
+				if r := armed.run(t, "import", oneByOne, path); r.code != -1 {
 					t.Fatalf("the program was to be killed, and ended with %d:\n%s%s", r.code, r.out, r.notes)
 				}
 				s.must(t, "import", path)
@@ -60,7 +60,7 @@ func TestKillAtRandomPoints(t *testing.T) {
 		if seed.IntN(4) == 0 {
 			stored, after = 0, time.Duration(seed.IntN(350))*time.Millisecond
 		}
-		if s.killAfter(t, pool, stored, after, "import", path) {
+		if s.killAfter(t, pool, stored, after, "import", oneByOne, path) {
 			killed++
 			here++
 			if stored > 0 {
@@ -172,7 +172,7 @@ func TestKillTheServer(t *testing.T) {
 		// The last twentieth is left alone, so that there is something to kill it in.
 		part := total * 19 / 20 / times
 		struck, r := s.strike(t, pool, 1+i*part+seed.IntN(part), time.Duration(seed.IntN(30))*time.Millisecond,
-			func(*os.Process) error { return server.Kill() }, "import", path)
+			func(*os.Process) error { return server.Kill() }, "import", oneByOne, path)
 		switch {
 		case r.code == 0 && i >= times/2:
 			t.Logf("the import was done before kill %d of %d", i+1, times)

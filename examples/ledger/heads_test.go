@@ -37,7 +37,7 @@ func TestImportSendsFewHeads(t *testing.T) {
 		counter.Publisher = b.Publisher
 		return broker{counter, b.Subscriber}
 	}}
-	if code := p.run(t.Context(), []string{"import", longJournal(t)}); code != 0 {
+	if code := p.run(t.Context(), []string{"import", oneByOne, longJournal(t)}); code != 0 {
 		t.Fatalf("exit code %d:\n%s", code, notes)
 	}
 	heads, events := counter.heads.Load(), counter.events.Load()

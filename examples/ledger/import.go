@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,13 +12,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
 func (p *program) importCommand() *cobra.Command {
 	var strict, asIs bool
+	var batch int
 	from := fromStream
 	command := &cobra.Command{
 		Use:   "import FILE",
@@ -38,6 +39,9 @@ they follow what is stored, and nothing is published meanwhile.`,
 			if err := from.check(); err != nil {
 				return err
 			}
+			if batch < 1 {
+				return fmt.Errorf("--batch %d is too small: use 1 or more", batch)
+			}
 			file, err := os.Open(args[0])
 			if err != nil {
 				return err
@@ -45,9 +49,10 @@ they follow what is stored, and nothing is published meanwhile.`,
 			defer file.Close() // it was only read
 			lag := newLagMeter(p.now)
 			p.observer = lag.watching(p.observer)
-			return p.withLedger(cmd.Context(), mode{reports: from}, func(ctx context.Context, l *ledger) error {
+			return p.withLedger(cmd.Context(), mode{reports: from, cache: cacheBytes}, func(ctx context.Context, l *ledger) error {
 				l.begun(ctx)
-				i := &importing{ledger: l, from: from, lag: lag, progress: newProgress(p.notes, file), began: p.now(), asIs: asIs}
+				i := &importing{ledger: l, from: from, progress: newProgress(p.notes, file), began: p.now(), asIs: asIs}
+				i.batcher = batcher{book: l.book, lag: lag, limit: batch}
 				if !strict {
 					i.options = append(i.options, book.OpeningAccounts())
 				}
@@ -60,22 +65,19 @@ they follow what is stored, and nothing is published meanwhile.`,
 	}
 	command.Flags().BoolVar(&strict, "strict", false, "refuse entries to accounts that are not open, instead of opening them")
 	command.Flags().BoolVar(&asIs, "as-is", false, "skip the balance and commodity checks, for an export that hledger has checked")
+	command.Flags().IntVar(&batch, "batch", defaultBatch, "maximum number of entries per transaction")
 	sourceFlag(command, &from)
 	return command
 }
 
 // importing is one run of an import.
 type importing struct {
+	batcher
 	ledger   *ledger
 	from     source
-	lag      *lagMeter
 	progress progress
-	options  []book.PostOption
 	began    time.Time
 	asIs     bool
-
-	posted, known int              // entries
-	token         eventstore.Token // of everything that was posted
 }
 
 // post posts the entries of a file until the first that cannot be.
@@ -83,29 +85,16 @@ func (i *importing) post(ctx context.Context, file *os.File) error {
 	defer i.progress.done()
 	keys, accents := journal.NewKeyer(), newAccentKeys()
 	for entry, err := range journal.Read(io.TeeReader(file, i.progress), file.Name()) {
-		if err != nil {
-			return err
-		}
-		entry.AsIs = i.asIs
-		key := keys.Key(entry)
-		var posted book.Posted
-		if posted.Already, err = accents.stored(ctx, i.ledger.book, key, entry); err == nil && !posted.Already {
-			posted, err = i.ledger.book.Post(ctx, key, entry, i.options...)
+		if err == nil {
+			entry.AsIs = i.asIs
+			key := keys.Key(entry)
+			err = i.add(ctx, entry, key, accents.aliases(key, entry))
 		}
 		if err != nil {
-			return err
-		}
-		if posted.Already {
-			i.known++
-			continue
-		}
-		i.posted++
-		i.lag.wrote(posted.Token)
-		if i.token, err = i.token.Merge(posted.Token); err != nil {
-			return err
+			return cmp.Or(i.flush(ctx), err) // a queued entry comes earlier in the file
 		}
 	}
-	return nil
+	return i.flush(ctx)
 }
 
 // explain adds to an error what became of the file.
@@ -113,6 +102,8 @@ func (i *importing) explain(err error) error {
 	fate := "whether that entry was stored is not certain; run the same command again"
 	if refused(err) {
 		fate = "nothing of that entry was stored; correct the file and import it again"
+	} else if i.uncertain > 0 {
+		fate = fmt.Sprintf("whether the next %d entries were stored is not certain; run the same command again", i.uncertain)
 	}
 	var rule *journal.RuleError
 	if errors.As(err, &rule) && slices.Contains([]string{journal.RuleZeroSum, journal.RuleBothSides, journal.RuleCommodity}, rule.Rule) {

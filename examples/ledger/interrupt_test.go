@@ -19,7 +19,7 @@ func TestInterrupt(t *testing.T) {
 	s, pool := newShell(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	cmd, _, notes := s.command(ctx, "import", path)
+	cmd, _, notes := s.command(ctx, "import", oneByOne, path)
 	cmd.Stderr = nil
 	pipe, err := cmd.StderrPipe()
 	if err != nil {

@@ -188,7 +188,7 @@ func TestKillTheWorker(t *testing.T) {
 				path := journalFor(t, nth)
 				s, pool := newShell(t)
 				victim := shell{url: s.url, env: []string{armedAt(point, nth)}}.work(t)
-				s.must(t, "import", path)
+				s.must(t, "import", oneByOne, path)
 				if !victim.died(t) {
 					t.Fatalf("the worker was to be killed")
 				}
@@ -213,7 +213,7 @@ func TestKillTheServerAtEveryPoint(t *testing.T) {
 				worker := armed.work(t)
 				killed := make(chan error, 1)
 				go func() { killed <- killWhenAsked(t, server, ask) }()
-				r := s.run(t, "import", path)
+				r := s.run(t, "import", oneByOne, path)
 				if err := <-killed; err != nil {
 					t.Fatal(err)
 				}

@@ -117,7 +117,7 @@ func TestChangeOfSource(t *testing.T) {
 		if i%4 > 1 {
 			end = func(p *os.Process) error { return p.Kill() }
 		}
-		struck, r := s.strike(t, pool, 1+i*total/changes, time.Duration(i)*5*time.Millisecond, end, "import", "--source", sources[i%2], path)
+		struck, r := s.strike(t, pool, 1+i*total/changes, time.Duration(i)*5*time.Millisecond, end, "import", oneByOne, "--source", sources[i%2], path)
 		if struck {
 			inside++
 		} else if r.code != 0 {
