@@ -202,6 +202,8 @@ const (
 	// to row $3 + 1 and its equals are looked at. Where there are that many, nothing at or below the first position of the
 	// last belongs to a row that was not looked at. Both bounds are parameters, so that a plan made with them leaves other
 	// ranges alone; the safe head is a setting made by the statement before.
+	//
+	// A row may cover many events, so cut also ends where whole rows hold $3 messages. Later rows are not joined to events.
 	outboxA = `
 WITH bound AS MATERIALIZED (
   SELECT least($2::bigint, coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint) AS upto),
@@ -211,9 +213,13 @@ beyond AS MATERIALIZED (
 	outboxB = `
    ORDER BY o.first_position FETCH FIRST ($3::bigint + 1) ROWS WITH TIES),
 cut AS MATERIALIZED (
-  SELECT CASE WHEN (SELECT count(*) FROM beyond) > $3::bigint THEN (SELECT max(y.first_position) FROM beyond y) ELSE b.upto END AS upto FROM bound b),
+  SELECT least(
+    CASE WHEN (SELECT count(*) FROM beyond) > $3::bigint THEN (SELECT max(y.first_position) FROM beyond y) ELSE b.upto END,
+    (SELECT min(f.last_position)
+       FROM (SELECT y.last_position, sum(coalesce(y.to_version - y.from_version, 0) + 1) OVER (ORDER BY y.last_position) AS messages
+               FROM beyond y) f WHERE f.messages >= $3::bigint)) AS upto FROM bound b),
 w AS MATERIALIZED (
-  SELECT y.* FROM beyond y
+  SELECT y.* FROM beyond y WHERE y.first_position <= (SELECT c.upto FROM cut c)
   UNION ALL
   (SELECT ` + outboxColumns + ` FROM {schema}.outbox o
    WHERE o.first_position >= $5::bigint AND o.first_position <= $1::bigint AND o.last_position > $1::bigint`
