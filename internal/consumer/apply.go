@@ -40,7 +40,8 @@ type application struct {
 	seen     time.Time                            // what the clock has said last
 }
 
-func applyEvents(t *Tenure) error {
+// begin prepares a tenure for reading its source.
+func (t *Tenure) begin() error {
 	t.w.evict(t.held, t.db, t.lease)
 	if err := t.w.follow(t.held, t.db, t.lease); err != nil {
 		return err
@@ -53,9 +54,14 @@ func applyEvents(t *Tenure) error {
 		return t.lookedAt(err)
 	}
 	if t.applied.IsZero() && !start.IsZero() && !t.w.spec.FixedStart {
-		if err := t.move(ProgressAt(start)); err != nil {
-			return err
-		}
+		return t.move(ProgressAt(start))
+	}
+	return nil
+}
+
+func applyEvents(t *Tenure) error {
+	if err := t.begin(); err != nil {
+		return err
 	}
 	a := &application{
 		Tenure: t, keeps: CarriedBy(t.w.source) != "", condemns: map[eventstore.Position]*failedError{},
