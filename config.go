@@ -27,6 +27,8 @@ const (
 	defaultMaxConns = 16
 	// minConns is one connection to listen, two for the store, and the workers' minimum.
 	minConns = 1 + 2 + service.MinConns
+	// defaultCommandWorkers leaves workers free while some handlers wait for other services.
+	defaultCommandWorkers = 64
 	// defaultWaitForHandler covers the time in a rolling deploy between the first new sender and the first new worker.
 	defaultWaitForHandler = 2 * time.Minute
 )
@@ -123,6 +125,7 @@ func (c *Config) setDefaults() {
 	}
 	c.Sagas.StrictFields = true // the start-up check refuses undeclared removals
 	inherit(defaultWaitForHandler, &c.Commands.WaitForHandler)
+	inherit(defaultCommandWorkers, &c.Commands.Workers)
 	inherit(c.Schema, &c.Store.Schema, &c.Schedules.Schema, &c.DeadLetters.Schema, &c.Privacy.Schema)
 	inherit(c.Lease, &c.Projections.Lease, &c.Sagas.Lease, &c.Commands.Lease, &c.Schedules.Lease, &c.Relay.Lease)
 	inherit(c.Observer, &c.Store.Observer, &c.Projections.Observer, &c.Sagas.Observer, &c.Commands.Observer, &c.Relay.Observer)

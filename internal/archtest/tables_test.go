@@ -66,8 +66,8 @@ var tableRules = map[string]tableRule{
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
 	"outbox/commands": {
-		owns:  "operations",
-		reads: "consumers outcomes saga_commands store",
+		owns:  "command_offers operations",
+		reads: "consumers outbox outbox_topics outcomes saga_commands segments store",
 	},
 	"outbox/deadletter": {reads: "checkpoints consumers events letter_actions letters outbox parked redrive_items redrives segments store"},
 	"outbox/inbox": {

@@ -3,6 +3,8 @@ package commands
 import (
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -42,36 +44,44 @@ type standing struct {
 // the batch is not noticed here, and need not be: a step is closed together with the sending of its undo, which seals
 // the command under its key before it does anything, or because its command can have had no effect; when it has one all
 // the same, its answer comes to the saga as a late one. A batch that has the undo has been read after its step was closed.
-func (b *batch) ask(ctx context.Context) error {
-	if len(b.asking) == 0 {
+func (d *Dispatcher) ask(ctx context.Context, entries []*entry) error {
+	asking := slices.DeleteFunc(slices.Clone(entries), func(e *entry) bool { return !e.ofSaga })
+	if len(asking) == 0 {
 		return nil
 	}
 	var ids, undone []string
-	for _, e := range b.asking {
+	for _, e := range asking {
 		ids = append(ids, e.command.ID.String())
 		if e.command.Undoes != uuid.Nil {
 			undone = append(undone, e.command.Undoes.String())
 		}
 	}
-	found, err := b.standings(ctx, ids, undone)
+	found, err := d.standings(ctx, ids, undone)
 	if err != nil {
 		return fmt.Errorf("commands: ask how the commands of sagas stand: %w", err)
 	}
-	for _, e := range b.asking {
-		e.standing, e.undoes = found[e.command.ID], found[e.command.Undoes]
+	for _, e := range asking {
+		e.standing, e.undoes, e.asked = found[e.command.ID], found[e.command.Undoes], time.Now()
 	}
 	return nil
 }
 
-func (d *Dispatcher) standings(ctx context.Context, ids, undone []string) (map[uuid.UUID]*standing, error) {
-	rows, err := d.db.Query(ctx, d.sql.standing, ids, append([]string{}, undone...)) // nil would be NULL
-	if err != nil {
-		return nil, err
-	}
-	found := make(map[uuid.UUID]*standing, len(ids)+len(undone))
+func (d *Dispatcher) standings(ctx context.Context, ids, undone []string) (found map[uuid.UUID]*standing, err error) {
+	b := &pgx.Batch{}
+	b.Queue(indexPlansSQL)
+	b.Queue(d.sql.standing, ids, append([]string{}, undone...)).Query(func(rows pgx.Rows) (err error) { // nil would be NULL
+		found, err = scanStandings(rows)
+		return err
+	})
+	err = d.db.SendBatch(ctx, b).Close()
+	return found, err
+}
+
+func scanStandings(rows pgx.Rows) (map[uuid.UUID]*standing, error) {
+	found := map[uuid.UUID]*standing{}
 	var id, saga string
 	var s standing
-	_, err = pgx.ForEachRow(rows, []any{
+	_, err := pgx.ForEachRow(rows, []any{
 		&id, &s.closed, &s.state, &s.code, &s.reason, &s.done, &saga, &s.command.Type, &s.command.Target, &s.command.ContentType, &s.command.Data,
 	}, func() error {
 		one := s
@@ -90,47 +100,47 @@ func (d *Dispatcher) standings(ctx context.Context, ids, undone []string) (map[u
 func (s *standing) over() (verdict, bool) {
 	switch {
 	case s == nil:
-		return verdict{state: bus.OperationRefused, code: CodeSagaOver, reason: "its saga is over and was removed; it is not carried out"}, true
+		return verdict{state: bus.OperationRefused, code: CodeSagaOver, reason: "its saga is over and was removed; it is not carried out", sealed: true}, true
 	case s.closed:
-		return verdict{state: bus.OperationRefused, code: CodeSagaOver, reason: "its step is over; it is not carried out"}, true
+		return verdict{state: bus.OperationRefused, code: CodeSagaOver, reason: "its step is over; it is not carried out", sealed: true}, true
 	case s.state.Finished():
-		return verdict{state: s.state, code: s.code, reason: s.reason}, true
+		return verdict{state: s.state, code: s.code, reason: s.reason, sealed: true}, true
 	}
 	return verdict{}, false
 }
 
 // carryOutForSaga is carryOut for a command of a saga. It is not carried out when its step is over. An undo makes sure first
 // that what it undoes takes no effect any more.
-func (b *batch) carryOutForSaga(ctx context.Context, e *entry, left allowance) (verdict, error) {
+func (d *Dispatcher) carryOutForSaga(ctx context.Context, e *entry, left allowance) (verdict, error) {
 	if v, over := e.standing.over(); over {
 		return v, nil
 	}
 	if e.command.Undoes != uuid.Nil && left.each > 0 {
-		u, fault, err := b.settleUndone(ctx, e.undoes, e.command)
+		u, fault, err := d.settleUndone(ctx, e.undoes, e.command)
 		switch {
 		case err != nil:
 			return verdict{}, err
 		case fault != nil:
-			return b.seal(ctx, e.command, verdict{
+			return d.seal(ctx, e.command, verdict{
 				state: bus.OperationFailed, code: CodeExhausted, reason: "the command that it undoes could not be ended for good: " + fault.Error(),
 			})
 		}
 		ctx = context.WithValue(ctx, undoneKey{}, u)
 	}
-	v, err := b.Dispatcher.carryOut(ctx, e, left.each)
+	v, err := d.carryOut(ctx, e, left.each)
 	if err != nil || !v.ended {
 		return v, err
 	}
 	// Somebody has ended it under its key: its undo, or who gave it up.
 	for {
-		found, err := b.standings(ctx, []string{e.command.ID.String()}, nil)
+		found, err := d.standings(ctx, []string{e.command.ID.String()}, nil)
 		if err == nil {
 			if late, over := found[e.command.ID].over(); over {
 				return late, nil
 			}
 			return v, nil
 		}
-		if !b.waitOut(ctx, err) || ctx.Err() != nil {
+		if !d.waitOut(ctx, err) || ctx.Err() != nil {
 			return v, context.Cause(ctx)
 		}
 	}

@@ -34,9 +34,13 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 		at := d.cfg.Clock().UTC()
 		now = &at
 	}
+	var pending *time.Time
+	if err := d.db.QueryRow(ctx, d.expand(pendingSinceSQL)).Scan(&pending); err != nil {
+		return err
+	}
 	for {
 		var removed int
-		if err := d.db.QueryRow(ctx, d.sql.clean, d.cfg.KeepOperations, now, cleanBatch).Scan(&removed); err != nil {
+		if err := d.db.QueryRow(ctx, d.sql.clean, d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
 			return err
 		}
 		if removed < cleanBatch {
@@ -52,11 +56,18 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	return nil
 }
 
+// pendingSinceSQL returns when the first command after the checkpoint was sent. Operations that finished since then are
+// retained, because they tell the next leader which commands to skip.
+const pendingSinceSQL = `
+SELECT (SELECT o.recorded_at FROM {schema}.outbox o
+         WHERE o.topic = 'commands' AND o.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + ownSegment + `)
+         ORDER BY o.first_position LIMIT 1)`
+
 // cleanSQL leaves alone what somebody else has locked, such as another cleaner after a takeover.
 const cleanSQL = `
 WITH old AS MATERIALIZED (
   SELECT o.id FROM {schema}.operations o
-   WHERE o.finished_at < coalesce($2::timestamptz, clock_timestamp()) - $1::interval
+   WHERE o.finished_at < least(coalesce($2::timestamptz, clock_timestamp()) - $1::interval, $4::timestamptz)
    ORDER BY o.finished_at LIMIT $3::int FOR UPDATE SKIP LOCKED),
 gone AS (
   DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)

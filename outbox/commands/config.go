@@ -23,10 +23,10 @@ const (
 
 // Config of a [Dispatcher]. The zero value works.
 type Config struct {
-	// Workers is how many commands are carried out at once, never two of one target. Default 8.
+	// Workers is how many commands this process runs at once, never two of one target. Default 8; 64 in a daybook.App.
 	Workers int
-	// BatchSize is the greatest number of commands between two checkpoints: what is run again, without effect, after a
-	// crash. One slow command keeps those of the next batch waiting. Default 100.
+	// BatchSize is how many commands are read at once, and buffered per target. No command starts while that many results
+	// are uncommitted, so at most BatchSize + Workers commands of a process run again after its crash. Default 100.
 	BatchSize int
 	// Timeout is how long one command may take, with all its attempts; its own deadline may be sooner. Time during which
 	// the database is away or a gate ([bus.Admit]) sends commands away does not count. Default 30 s.
@@ -34,10 +34,10 @@ type Config struct {
 	// Attempts is how often a command is tried that fails for another reason than that of its domain: conflicts, a service
 	// that does not answer. Default 5.
 	Attempts int
-	// Lease is how long a dispatcher that fell silent keeps the others from taking over. Default 10 s.
+	// Lease is how long a dispatcher that fell silent keeps the others from taking over its commands. Default 10 s.
 	Lease time.Duration
 	// WaitForHandler is how long after it was sent a command of an unknown type waits for a process that has its handler,
-	// as during a rolling deploy. The dispatcher gives up its lease meanwhile, so other commands wait too. Older commands
+	// as during a rolling deploy. Later commands of its target wait with it. Older commands
 	// fail. Default 0: they fail at once. The same holds for a command whose handler loads an event of an unknown type.
 	//
 	// A command with a value in an added field waits likewise, and then runs without that field. A command that this code
@@ -51,7 +51,7 @@ type Config struct {
 	// Logger gets a line per change of the dispatcher's state and per command that failed, and none for any other command.
 	// Default: slog.Default(); slog.New(slog.DiscardHandler) is for who wants none.
 	Logger *slog.Logger
-	// Observer is told of each batch. Default: none.
+	// Observer is told of each commit of results, in the process that holds the lease. Default: none.
 	Observer eventstore.Observer
 	// Wake, usually that of the store, is called after replies were stored, so that a relay publishes them at once. Without it
 	// the relay looks within a second.
@@ -65,7 +65,7 @@ type Config struct {
 // The places that Config.probe is told, besides those of the consumer.
 const (
 	probeRan     = "ran"     // the commands of a batch have ended, and nothing of that is committed
-	probeTold    = "told"    // some ends are committed, and the checkpoint is not
+	probeTold    = "told"    // some ends are committed, and other commands are unfinished
 	probeReplied = "replied" // the replies are in the transaction, which is not committed
 )
 
@@ -91,6 +91,7 @@ func (c Config) validate() error {
 
 func (c Config) withDefaults() Config {
 	c.Workers = cmp.Or(c.Workers, defaultWorkers)
+	c.Lease = c.inner().LeaseOrDefault()
 	c.BatchSize = cmp.Or(c.BatchSize, defaultBatch)
 	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
 	c.Attempts = cmp.Or(c.Attempts, defaultAttempts)

@@ -25,17 +25,16 @@ import (
 const (
 	dispatcherName    = "commands"
 	dispatcherVersion = 1
+	ownSegment        = `g.consumer = 'commands' AND g.version = 1 AND g.segment = 0`
 )
 
-// Dispatcher carries out the commands of the outbox by a bus. Run one in as many processes as you like: one of them
-// works, by a lease, the others wait to take over. Which source they have does not matter: all are the one consumer
-// "commands" of the store.
+// Dispatcher runs the commands of the outbox on a bus. Run one in as many processes as you like. One of them holds a lease
+// and orders the commands. When its workers are busy, or it lacks a handler, it offers commands to the others. Their
+// sources may differ: all are the one consumer "commands" of the store.
 //
-// Commands of one target are carried out in the order in which they were sent, those of several targets side by side, at
-// most Config.Workers at once. No transaction of the dispatcher is open meanwhile. Then the ends of a batch, the replies
-// to their senders and the checkpoint are committed in one transaction. A dispatcher that dies before that leaves a
-// batch that the next one runs again: the idempotency keys of the commands, which are their ids unless they came with
-// others, make the second run bring the first outcomes.
+// Commands of one target run in the order in which they were sent, and a slow one delays only that target. Commands without
+// a target run on any free worker. A result and its reply are committed in one transaction. If a process dies before that,
+// the command runs again, and its idempotency key, which is its ID unless it came with another, returns the first outcome.
 //
 // A Dispatcher is safe for concurrent use, but Run only once at a time.
 type Dispatcher struct {
@@ -54,12 +53,16 @@ type Dispatcher struct {
 	life     service.Lifecycle
 	bare     atomic.Bool // the bus has no bus.Idempotent
 
-	unhandled       atomic.Pointer[handover]
-	unreadableSince sync.Map // registered command type -> time.Time
+	busy atomic.Int32 // workers in use
+
+	blocked         atomic.Pointer[handover] // a command that this leader cannot run
+	unhandled       atomic.Pointer[handover] // the command for which it gave up the lease
+	yielded         map[string]bool          // the types of such commands; only the leader uses it
+	handled         sync.Map                 // registered command types
+	unreadableSince sync.Map                 // registered command type -> time.Time
 
 	// Set by Run.
-	db   *pgxpool.Pool
-	held context.Context // of Run: no command begins after it has ended
+	db *pgxpool.Pool
 
 	mu      sync.Mutex
 	away    string // why the database cannot be reached, as commands have found; empty when it can
@@ -95,14 +98,14 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	cfg = cfg.withDefaults()
 	d := &Dispatcher{
 		pool: pool, source: source, cfg: cfg, schema: source.Schema(), outbox: outbox.Schema(source.Schema()),
-		slots: make(chan struct{}, cfg.Workers+maxHung), held: context.Background(),
+		slots: make(chan struct{}, cfg.Workers+maxHung), yielded: map[string]bool{},
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.bus, d.calls.Linger = onceBy(b, d.forgotten), b, linger
-	in := func(sql string) string { return pgsql.Expand(sql, d.schema) }
+	in := d.expand
 	d.sql = statements{in(finishSQL), in(runSQL), in(relayedSQL), in(cleanSQL), in(standingSQL), in(outcomeSQL)}
 	ref := consumer.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
-	d.worker = consumer.New(consumer.Spec{Ref: ref, Applier: applier{d}, Abstains: d.abstains}, source, cfg.inner())
+	d.worker = consumer.NewFeedTask(consumer.Spec{Ref: ref, Abstains: d.abstains}, source, cfg.inner(), d.lead)
 	return d, nil
 }
 
@@ -119,9 +122,10 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 }
 
 func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
-	d.db, d.held = pool.Work, ctx
+	d.db = pool.Work
 	var background sync.WaitGroup
 	background.Go(func() { d.clean(ctx) })
+	background.Go(func() { d.claimOffers(ctx, pool) })
 	err := consumer.Run(ctx, pool, d.worker)
 	background.Wait()
 	var late []string
@@ -159,7 +163,8 @@ func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 
 // Health says how the dispatcher is doing, as this process knows it; it does not touch the database. It is not ready
 // while it waits for the database, when it has stopped, when so many handlers ignore the end of their contexts that nothing
-// else can run, and when the bus turned out to have no [bus.Idempotent]. One that waits while another process works is ready in state "standby".
+// else can run, and when the bus turned out to have no [bus.Idempotent]. One without the lease is ready in state "standby",
+// also while it runs offered commands.
 func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	if !d.life.Running() {
 		return eventstore.Health{Component: "dispatcher", State: "not running", Reason: "call Run"}
@@ -167,6 +172,9 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	h := d.worker.Status().Health("dispatcher")
 	if h.State == string(consumer.Standby) && h.Reason != "" && d.unhandled.Load() != nil {
 		h.State = "degraded"
+	}
+	if blocked := d.blocked.Load(); blocked != nil && h.State == string(consumer.Running) {
+		h.State, h.Reason = "degraded", blocked.Error()
 	}
 	if hung := d.calls.Hung(); len(hung) > 0 {
 		h.Reason = service.DescribeHung(hung)

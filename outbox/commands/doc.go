@@ -18,12 +18,12 @@
 // # Guarantees
 //
 //   - Atomicity: a command is carried out if and only if the transaction that sent it has committed.
-//   - Once: exactly one dispatcher works over all processes, by a lease, whichever sources they have. What a crash makes it
+//   - Once: one dispatcher, which holds a lease, assigns each command to one process at a time. What a crash makes it
 //     run again is recognised by the command's idempotency key, its id if it has no other, and brings the first outcome.
 //   - Order: commands of one target are carried out one after the other, in the order in which they were sent.
-//   - Every command comes to an end that does not change any more: done, refused, expired or failed. The end, the reply to
-//     its sender and the dispatcher's checkpoint are committed together; ends that are stored under their keys may be told
-//     a moment before. A sender that asked for a reply (Command.ReplyTo) gets one message in the outbox, of which a
+//   - Every command comes to an end that does not change any more: done, refused, expired or failed. The end and the reply to
+//     its sender are committed together. The checkpoint never passes an unfinished command.
+//     A sender that asked for a reply (Command.ReplyTo) gets one message in the outbox, of which a
 //     broker may deliver copies with the same id.
 //   - A command past its deadline when it is about to run never runs, now or later.
 //   - A command of a saga whose step is over is refused, with code [CodeSagaOver], without its handler being called: also
@@ -38,7 +38,8 @@
 //     cannot carry out, because it has no handler for it, cannot read it, or forbids it: another program may have done it.
 //   - A database that is away is waited for without end, and uses up neither attempts nor time of a command.
 //   - One source can be exchanged for the other: nothing is lost, nothing done twice, and the order is kept.
-//   - No transaction of the dispatcher is open while a handler runs.
+//   - A slow command delays only its own target, as long as a worker is free in some process.
+//   - No transaction of the dispatcher waits for a handler.
 //
 // # Caveats
 //
@@ -47,12 +48,13 @@
 //     Repository.Handle or aggregate.Transact is covered by no key, and a crash may do it again; so it is for types that
 //     are declared [bus.WithoutKey].
 //   - Keys are kept for as long as the store keeps outcomes, by default 24 h. If no dispatcher runs for longer than that
-//     after one died in the middle of a batch, the commands of that batch may take effect again.
+//     after one died with uncommitted results, those commands may take effect again.
 //   - What a command of a saga does under the declaration [bus.WithoutKey] cannot be ended so: a handler of it that stands still
 //     may go on after the undo.
 //   - A saga's command whose row is gone, because the saga is over and was removed, is refused like one whose step is over.
-//   - Commands are carried out in batches of what is there. A slow command keeps those of the next batch waiting.
-//     When one has hung for Config.Timeout, those behind it for the same target share that much once more; what is not begun
+//   - Reading pauses while 10,000 commands or 32 MiB are buffered. Commands that wait behind another of their target fill
+//     at most about half of that. An idle process looks for offered commands once a second.
+//   - When a command has hung for Config.Timeout, those already queued for the same target may share that much once more; what is not begun
 //     by then fails, unexecuted. Commands that are slow without hanging each have their time.
 //   - A handler that ignores the end of its context costs a goroutine until it ends. Beyond 64 of them nothing else runs;
 //     Health says so.
@@ -62,11 +64,11 @@
 //   - A relay publishes commands too, also where nobody reads them from the broker, and so the replies to sagas. Without any
 //     relay commands are removed when they are carried out, and replies to sagas when these have passed them, up to the first
 //     message of the outbox that waits for a relay.
-//   - A gate in the bus ([bus.Admit]) that sends commands away holds the batch until it lets them in: they were accepted, and
+//   - A gate in the bus ([bus.Admit]) that sends commands away holds their workers until it lets them in: they were accepted, and
 //     wait in the outbox.
 //   - A middleware that keeps the reply back when there is an error makes a refusal look like a failure: the command goes
 //     through the bus a second time, which tells that it is one.
-//   - The class of a command says which targets of a batch come first; a batch is what is there, by position.
+//   - The class of a command says which of about Config.BatchSize waiting targets come first.
 //
 // # Errors
 //

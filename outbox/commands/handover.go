@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/stored"
 	"github.com/daybook-go/daybook/internal/upcast"
@@ -21,28 +21,89 @@ import (
 // defaultWaitForReader replaces a zero Config.WaitForHandler for commands that only other code can read.
 const defaultWaitForReader = 2 * time.Minute
 
+// Processes of releases before schema version 13 claim no offers. If a command that cannot run here stays unclaimed for
+// yieldAfter, the leader leaves the lease to them for yieldFor, once per command type.
+const yieldAfter, yieldFor = 3 * time.Second, 2 * time.Second
+
 // handover is a command that is left to another process.
 type handover struct {
 	command     bus.Command
 	until       time.Time
 	why         string
 	unknownType bool
+	yieldUntil  time.Time // limits the time without the lease, unless zero
 }
 
-// handOver returns [consumer.ErrAbstain] if the batch has a command that waits for a process with other code.
-func (b *batch) handOver(ctx context.Context) error {
-	types := b.bus.Types()
-	for _, e := range b.entries {
-		if _, over := e.standing.over(); e.fault != nil || e.ofSaga && over {
-			continue
-		}
-		if h := b.handoverOf(e, slices.Contains(types, e.command.Type)); h != nil {
-			if err := b.leave(ctx, h); err != nil {
-				return err
-			}
-		}
+func (h *handover) Error() string {
+	return fmt.Sprintf("%s: it waits until %s at most for a process that can run it (Config.WaitForHandler)",
+		h.why, h.until.UTC().Format(time.RFC3339))
+}
+
+// handOver returns a [*handover] if the command must wait for a process with other code.
+func (d *Dispatcher) handOver(ctx context.Context, e *entry) error {
+	if _, over := e.standing.over(); e.ofSaga && over {
+		return nil
+	}
+	if h := d.handoverOf(e, d.handles(e.command.Type)); h != nil {
+		return d.leave(ctx, h)
 	}
 	return nil
+}
+
+// handles reports whether the bus has a handler for a command type. Handlers are never removed.
+func (d *Dispatcher) handles(commandType string) bool {
+	_, known := d.handled.Load(commandType)
+	if !known && slices.Contains(d.bus.Types(), commandType) {
+		d.handled.Store(commandType, true)
+		return true
+	}
+	return known
+}
+
+// reviewHandovers ends the waits that are over, reports the others to Health, and decides whether to yield the lease.
+func (l *leader) reviewHandovers() {
+	now := time.Now()
+	if now.Before(l.nextReview) {
+		return
+	}
+	l.nextReview = now.Add(tellEvery)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var first *handover
+	types := sync.OnceValue(l.bus.Types)
+	for _, e := range l.offered {
+		h := e.offer.handover
+		if h == nil || e.offer.claimed {
+			continue
+		}
+		if l.canOffer && (now.After(h.until) || e.command.PastDeadline(now) || h.unknownType && slices.Contains(types(), e.command.Type)) {
+			e.offer.handover = nil // its worker checks again, by the database's clock
+			continue
+		}
+		first = cmp.Or(first, h)
+		if !l.yielding && (!l.canOffer || now.Sub(e.offer.since) > yieldAfter && !l.yielded[e.command.Type] && !l.runsSlowCommand()) {
+			if l.canOffer {
+				l.yielded[e.command.Type], h.yieldUntil = true, now.Add(yieldFor)
+			}
+			l.yielding = true
+			l.unhandled.Store(h)
+			signal(l.wake)
+		}
+	}
+	if l.blocked.Swap(first) == nil && first != nil {
+		l.log.Warn("dispatcher waits for a handler", "reason", first.Error())
+	}
+	l.schedule()
+}
+
+// runsSlowCommand reports whether yielding, which waits for the running commands, would delay other keys for long.
+func (l *leader) runsSlowCommand() bool {
+	for e := range l.running {
+		if time.Since(e.began) > yieldFor/4 {
+			return true
+		}
+	}
+	return false
 }
 
 // handoverOf returns nil if e has no reason to wait.
@@ -62,7 +123,7 @@ func (d *Dispatcher) handoverOf(e *entry, registered bool) *handover {
 	if why == "" || d.cfg.WaitForHandler == 0 {
 		return nil
 	}
-	return &handover{c, e.event.RecordedAt.Add(d.cfg.WaitForHandler), why, !registered}
+	return &handover{command: c, until: e.event.RecordedAt.Add(d.cfg.WaitForHandler), why: why, unknownType: !registered}
 }
 
 // unreadable describes the wait for code that can read a command, or the events that its handler loads. The time starts
@@ -79,15 +140,13 @@ func (d *Dispatcher) unreadable(e *entry, cause error) *handover {
 	}
 }
 
-// leave returns [consumer.ErrAbstain], unless the wait is over.
+// leave returns h, unless the wait is over.
 func (d *Dispatcher) leave(ctx context.Context, h *handover) error {
 	why, err := d.waitReason(ctx, d.db, h)
 	if why == "" {
 		return err
 	}
-	d.unhandled.Store(h)
-	d.log.Warn("dispatcher waits for a handler", "reason", why)
-	return consumer.ErrAbstain
+	return h
 }
 
 // abstains says why this process leaves the lease to others.
@@ -108,11 +167,10 @@ func (d *Dispatcher) waitReason(ctx context.Context, db *pgxpool.Pool, h *handov
 	if err := db.QueryRow(ctx, pgsql.Expand(waitsSQL, d.schema), c.ID.String(), h.until, deadlineOf(c)).Scan(&waits); err != nil {
 		return "", fmt.Errorf("commands: check command %s: %w", c.ID, err)
 	}
-	if !waits || h.unknownType && slices.Contains(d.bus.Types(), c.Type) {
+	if !waits || h.unknownType && d.handles(c.Type) || !h.yieldUntil.IsZero() && time.Now().After(h.yieldUntil) {
 		return "", nil
 	}
-	return fmt.Sprintf("%s: commands wait until %s at most for a process that can run it (Config.WaitForHandler)",
-		h.why, h.until.UTC().Format(time.RFC3339)), nil
+	return h.Error(), nil
 }
 
 const waitsSQL = `

@@ -92,6 +92,7 @@ func (d *Dispatcher) seal(ctx context.Context, c bus.Command, v verdict) (verdic
 		return verdict{}, err
 	}
 	found := s.verdict
+	v.sealed = true
 	switch {
 	case s.ok && found.state == bus.OperationExpired && v.code != CodePanic && c.PastDeadline(time.Now()):
 		return found, nil // its own deadline had passed meanwhile, and it had not taken effect

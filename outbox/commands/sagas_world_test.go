@@ -178,4 +178,5 @@ func (w *sagaWorld) settles() {
 	w.t.Helper()
 	last := w.send(add{"settled", time.Now().UnixNano()})
 	w.ends(last, bus.OperationDone)
+	w.caughtUp()
 }

@@ -12,79 +12,62 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// tellEvery is how often a batch that takes long tells what it knows already.
-const tellEvery = 50 * time.Millisecond
+// batch is the work of one commit: verdicts, their replies, and new offers. It implements consumer.Plan.
+type batch struct {
+	*Dispatcher
+	ends    []*entry // by ID, which is the lock order
+	replies []*entry // those that this commit finishes and whose sender wants a reply
+	offers  []any    // the arguments of offerSQL, if any
+}
 
-// tellWhileRunning tells of commands that are under way, and of those that have ended while others of their batch have
-// not. Only ends that are stored under their keys are told here: a dispatcher that was replaced may do so too, since
-// nobody can come to another end. What a dispatcher has decided by itself is committed with the checkpoint.
-func (b *batch) tellWhileRunning(ctx context.Context) {
-	for backoff.Sleep(ctx, tellEvery) {
-		if err := b.tell(ctx); err != nil && ctx.Err() == nil {
-			b.log.Debug("what commands are doing could not be told, and will be", "error", err.Error())
+// newBatch keeps the first verdict of a command that was sent twice.
+func newBatch(d *Dispatcher, ended []*entry) *batch {
+	ends := slices.Clone(ended)
+	slices.SortStableFunc(ends, func(x, y *entry) int { return bytes.Compare(x.command.ID[:], y.command.ID[:]) })
+	return &batch{Dispatcher: d, ends: slices.CompactFunc(ends, func(x, y *entry) bool { return x.command.ID == y.command.ID })}
+}
+
+// began returns when its first command started, or latest if that is earlier.
+func (b *batch) began(latest time.Time) time.Time {
+	for _, e := range b.ends {
+		if !e.began.IsZero() && e.began.Before(latest) {
+			latest = e.began
 		}
+	}
+	return latest
+}
+
+// Load stores the offers and finishes the operations.
+func (b *batch) Load(q *pgx.Batch) {
+	q.Queue(indexPlansSQL)
+	if b.offers != nil {
+		q.Queue(b.expand(offerSQL), b.offers...)
+	}
+	if len(b.ends) > 0 {
+		b.cfg.probe(probeRan)
+		q.Queue(b.sql.finish, finishArgs(b.ends)...).Query(func(rows pgx.Rows) (err error) {
+			b.replies, err = awaitingReply(rows, b.ends)
+			return err
+		})
 	}
 }
 
-func (b *batch) tell(ctx context.Context) error {
-	b.reporting.Lock()
-	defer b.reporting.Unlock()
-	ends := b.ends(func(e *entry) bool { return !e.told && e.verdict.stored })
-	running := b.running()
-	if len(ends)+len(running) == 0 {
-		return nil
-	}
-	replied := false
-	err := pgx.BeginTxFunc(ctx, b.db, brief(b.cfg.Lease), func(tx pgx.Tx) error {
-		if len(running) > 0 {
-			if _, err := tx.Exec(ctx, b.sql.run, runArgs(running)...); err != nil {
-				return err
-			}
-		}
-		if len(ends) == 0 {
-			return nil
-		}
-		rows, err := tx.Query(ctx, b.sql.finish, finishArgs(ends)...)
-		if err != nil {
-			return err
-		}
-		asked, err := awaitingReply(rows, ends)
-		if err != nil {
-			return err
-		}
-		replied = len(asked) > 0
-		return b.sendReplies(ctx, tx, asked)
-	})
-	b.mu.Lock()
-	for _, r := range running {
-		if err != nil && r.said {
-			r.entry.said.again()
-		}
-		r.toldRunning = r.toldRunning || err == nil
-	}
-	for _, e := range ends {
-		if e.told = err == nil; e.told {
-			b.results -= len(e.verdict.result)
-			e.verdict.result = nil
-		}
-	}
-	b.mu.Unlock()
-	if err != nil {
-		return err
-	}
-	b.cfg.probe(probeTold)
-	for _, r := range running {
-		ends = append(ends, r.entry)
-	}
-	notifyWatchers(ends)
-	if replied {
+// Apply sends the replies.
+func (b *batch) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
+	err := b.sendReplies(ctx, tx, b.replies)
+	b.cfg.probe(probeReplied)
+	return err
+}
+
+// Committed wakes those who wait for the verdicts.
+func (b *batch) Committed() {
+	notifyWatchers(b.ends)
+	if len(b.replies) > 0 {
 		b.cfg.Wake()
 	}
-	return nil
 }
 
 func notifyWatchers(entries []*entry) {
@@ -93,46 +76,6 @@ func notifyWatchers(entries []*entry) {
 		ids[i] = e.command.ID
 	}
 	changes.tell(ids)
-}
-
-// ends are the commands that have ended and that want is true for, in the order in which everybody locks them. Of two
-// with one id, which are the same command sent twice, the first counts.
-func (b *batch) ends(want func(*entry) bool) []*entry {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	var ends []*entry
-	for _, e := range b.entries {
-		if e.verdict != nil && want(e) {
-			ends = append(ends, e)
-		}
-	}
-	slices.SortStableFunc(ends, func(x, y *entry) int { return bytes.Compare(x.command.ID[:], y.command.ID[:]) })
-	return slices.CompactFunc(ends, func(x, y *entry) bool { return x.command.ID == y.command.ID })
-}
-
-// runner is a command under way about which there is something to tell.
-type runner struct {
-	*entry
-	fraction float64
-	note     string
-	said     bool // the handler has said something new
-	age      time.Duration
-}
-
-func (b *batch) running() []runner {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	var all []runner
-	for _, e := range b.entries {
-		if e.verdict != nil || e.began.IsZero() {
-			continue
-		}
-		r := runner{entry: e, age: time.Since(e.began)}
-		if r.fraction, r.note, r.said = e.said.take(); r.said || !e.toldRunning {
-			all = append(all, r)
-		}
-	}
-	return all
 }
 
 // awaitingReply reads the result of finishSQL. It returns the entries that it finished and whose sender wants a reply.
@@ -234,5 +177,5 @@ UPDATE {schema}.operations AS o
    SET state = 'running', progress = u.progress, note = u.note, changed_at = clock_timestamp(), revision = o.revision + 1,
        started_at = coalesce(o.started_at, clock_timestamp() - make_interval(secs => u.age))
   FROM unnest($1::text[], $2::real[], $3::text[], $4::double precision[]) AS u(id, progress, note, age)
- WHERE o.id = u.id::uuid AND o.finished_at IS NULL`
+ WHERE o.id = ANY ($1::text[]::uuid[]) AND o.id::text = u.id AND o.finished_at IS NULL`
 )

@@ -68,7 +68,12 @@ type verdict struct {
 	ended bool
 	// unheard: its handler was not asked, so that nothing is known of what is stored under its key.
 	unheard bool
+	// sealed: the command was ended under its key as far as that is possible, or its saga rules out a rerun.
+	sealed bool
 }
+
+// irrevocable reports whether a rerun of the command would have no effect.
+func (v verdict) irrevocable() bool { return v.stored || v.sealed }
 
 // final judges what a dispatch returned. It reports false for what another attempt may not meet.
 func final(reply bus.Reply, err error) (verdict, bool) {

@@ -1,0 +1,262 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/owner"
+	"github.com/daybook-go/daybook/internal/service"
+)
+
+const (
+	maxClaimPoll   = time.Second
+	shutdownGrace  = time.Second
+	releaseTimeout = 300 * time.Millisecond
+)
+
+// claimant runs commands that the [leader] offers. Its claims outlast a change of leader.
+type claimant struct {
+	*workers
+	conns *service.Pool
+	name  string
+	work  context.Context
+
+	// Used by the loop only.
+	usable                bool
+	claims                map[int64]*claim // by position
+	lastBusy, nextRenewal time.Time
+}
+
+// claim is the right to run an offered command for Config.Lease.
+type claim struct {
+	token  string
+	cancel context.CancelFunc
+	expiry *time.Timer // cancels the handler
+	err    error       // why it ended without a verdict; guarded by mu
+}
+
+// claimOffers runs offered commands until ctx ends.
+func (d *Dispatcher) claimOffers(ctx context.Context, pool *service.Pool) {
+	work, abandon := context.WithCancel(context.WithoutCancel(ctx))
+	c := &claimant{workers: newWorkers(d), conns: pool, name: owner.Name(), work: work, claims: map[int64]*claim{}}
+	c.group.Go(func() {
+		<-ctx.Done()
+		signal(c.wake)
+		backoff.Sleep(work, shutdownGrace)
+		abandon()
+	})
+	var delay backoff.Exponential
+	for work.Err() == nil && (ctx.Err() == nil || len(c.claims) > 0) {
+		err := errors.Join(c.renew(), c.claim(ctx), c.finish(), c.release(work))
+		c.report(work)
+		pause := min(max(time.Since(c.lastBusy)/2, minPoll), maxClaimPoll)
+		if err == nil {
+			delay.Reset()
+		} else {
+			if !delay.Active() && ctx.Err() == nil && !service.Unavailable(err) { // the lease reports outages
+				d.log.Warn("dispatcher: running offered commands failed", "error", err.Error())
+			}
+			pause = delay.Next()
+		}
+		if len(c.claims) > 0 {
+			backoff.SleepOrWake(work, min(pause, tellEvery, d.cfg.Lease/6), c.wake)
+		} else {
+			backoff.Sleep(ctx, pause)
+		}
+	}
+	abandon()
+	c.group.Wait()
+	for _, held := range c.claims {
+		held.err = ctx.Err()
+	}
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+	_ = c.release(last) // otherwise the claims expire
+}
+
+// claim takes offers for the free workers and starts them.
+func (c *claimant) claim(ctx context.Context) (err error) {
+	c.mu.Lock()
+	free := c.free()
+	c.mu.Unlock()
+	if free <= 0 || ctx.Err() != nil || c.worker.Status().State != consumer.Standby {
+		return nil
+	}
+	if !c.usable {
+		if c.usable, err = c.offersUsable(ctx, c.conns.Background); !c.usable {
+			return err
+		}
+	}
+	own, _ := c.selected(func(*claim) bool { return true })
+	var positions []int64
+	tokens, expires := map[int64]string{}, time.Now().Add(c.cfg.Lease)
+	if err := c.send(c.work, c.conns.Background, func(b *pgx.Batch) {
+		b.Queue(c.expand(claimSQL), c.bus.Types(), c.name, own, free, c.cfg.Lease.Seconds()).Query(func(rows pgx.Rows) error {
+			var position int64
+			var token string
+			_, err := pgx.ForEachRow(rows, []any{&position, &token}, func() error {
+				positions, tokens[position] = append(positions, position), token
+				return nil
+			})
+			return err
+		})
+	}); err != nil || len(positions) == 0 {
+		return err
+	}
+	c.lastBusy = time.Now()
+	events, err := c.readCommands(c.work, byPositionSQL, positions)
+	var entries []*entry
+	if err == nil {
+		entries, err = c.entries(c.work, events, math.MaxInt64)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, position := range positions {
+		running, cancel := context.WithCancel(c.work)
+		held := &claim{token: tokens[position], cancel: cancel, expiry: time.AfterFunc(time.Until(expires), cancel)}
+		c.claims[position] = held
+		switch i := slices.IndexFunc(entries, func(e *entry) bool { return e.position() == position }); {
+		case err != nil || ctx.Err() != nil:
+			held.err = errors.Join(err, ctx.Err())
+		case i < 0 || entries[i].fault != nil: // a duplicate, or unreadable here: the leader decides
+			held.err = &handover{}
+		case c.free() <= 0 || time.Now().After(expires):
+			held.err = context.Canceled
+		default:
+			c.start(running, entries[i], c.executeAndSeal, func(_ *entry, err error) { held.err = err })
+		}
+	}
+	return err
+}
+
+// executeAndSeal returns an irrevocable verdict, because it is committed ahead of the checkpoint.
+func (c *claimant) executeAndSeal(ctx context.Context, e *entry) (verdict, error) {
+	v, err := c.execute(ctx, e)
+	if err != nil || v.irrevocable() {
+		return v, err
+	}
+	return c.seal(ctx, e.command, v)
+}
+
+// selected returns the positions, never nil, and the tokens of the claims that match.
+func (c *claimant) selected(match func(*claim) bool) (positions []int64, tokens []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	positions = []int64{}
+	for position, held := range c.claims {
+		if match(held) {
+			positions, tokens = append(positions, position), append(tokens, held.token)
+		}
+	}
+	return positions, tokens
+}
+
+func (c *claimant) forget(positions []int64) {
+	for _, position := range positions {
+		c.claims[position].expiry.Stop()
+		c.claims[position].cancel()
+		delete(c.claims, position)
+	}
+}
+
+// renew extends the claims, if that is due, and cancels the handlers of those that are lost.
+func (c *claimant) renew() error {
+	asked := time.Now()
+	if len(c.claims) == 0 || asked.Before(c.nextRenewal) {
+		return nil
+	}
+	positions, tokens := c.selected(func(*claim) bool { return true })
+	var renewed []int64
+	if err := c.send(c.work, c.conns.Leases, func(b *pgx.Batch) {
+		b.Queue(c.expand(renewSQL), positions, tokens, c.cfg.Lease.Seconds()).Query(into(&renewed, pgx.RowTo))
+	}); err != nil {
+		return err
+	}
+	c.nextRenewal = asked.Add(c.cfg.Lease / 3)
+	for position, held := range c.claims {
+		if slices.Contains(renewed, position) {
+			held.expiry.Reset(c.cfg.Lease - time.Since(asked))
+		} else {
+			held.cancel()
+		}
+	}
+	return nil
+}
+
+// finish deletes offers and stores their verdicts in one transaction. It discards the verdicts of lost claims.
+func (c *claimant) finish() error {
+	c.mu.Lock()
+	ended := slices.Clone(c.ended)
+	c.mu.Unlock()
+	if len(ended) == 0 {
+		return nil
+	}
+	var positions, deleted []int64
+	var tokens []string
+	for _, e := range ended {
+		positions, tokens = append(positions, e.position()), append(tokens, c.claims[e.position()].token)
+	}
+	ctx, cancel := context.WithTimeout(c.work, max(c.cfg.Lease, restLimit))
+	defer cancel()
+	var plan *batch
+	if err := pgx.BeginTxFunc(ctx, c.db, brief(c.cfg.Lease), func(tx pgx.Tx) error {
+		fence, store := &pgx.Batch{}, &pgx.Batch{}
+		fence.Queue(indexPlansSQL)
+		fence.Queue(c.expand(completeSQL), positions, tokens).Query(into(&deleted, pgx.RowTo))
+		if err := tx.SendBatch(ctx, fence).Close(); err != nil {
+			return err
+		}
+		plan = newBatch(c.Dispatcher, slices.DeleteFunc(ended, func(e *entry) bool { return !slices.Contains(deleted, e.position()) }))
+		plan.Load(store)
+		if err := tx.SendBatch(ctx, store).Close(); err != nil {
+			return err
+		}
+		return plan.Apply(ctx, tx, nil)
+	}); err != nil {
+		return err
+	}
+	plan.Committed()
+	c.forget(positions)
+	c.lastBusy = time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dropEnded(len(positions))
+	return nil
+}
+
+// release gives back the claims that ended without a verdict. It does not claim a command again that it cannot read.
+func (c *claimant) release(ctx context.Context) error {
+	positions, tokens := c.selected(func(held *claim) bool { return held.err != nil })
+	if len(positions) == 0 {
+		return nil
+	}
+	declined, _ := c.selected(func(held *claim) bool { return errors.As(held.err, new(*handover)) })
+	c.forget(positions)
+	return c.send(ctx, c.db, func(b *pgx.Batch) { b.Queue(c.expand(releaseSQL), positions, tokens, declined, c.name) })
+}
+
+const (
+	claimSQL = `
+UPDATE {schema}.command_offers SET token = gen_random_uuid(), expires_at = clock_timestamp() + make_interval(secs => $5)
+ WHERE position = ANY (ARRAY(
+  SELECT o.position FROM {schema}.command_offers o
+   WHERE ` + unclaimed + ` AND o.type = ANY ($1::text[]) AND $2::text <> ALL (o.declined) AND o.position <> ALL ($3::bigint[])
+     AND o.epoch = (SELECT g.epoch FROM {schema}.segments g JOIN {schema}.consumers c USING (consumer, version)
+                     WHERE ` + ownSegment + ` AND g.expires_at > clock_timestamp() AND c.state = 'running')
+   ORDER BY o.rank LIMIT $4 FOR UPDATE SKIP LOCKED))
+RETURNING position, token::text`
+
+	ownClaims   = ` WHERE position = ANY ($1::bigint[]) AND token = ANY ($2::text[]::uuid[]) RETURNING position`
+	renewSQL    = `UPDATE {schema}.command_offers SET expires_at = clock_timestamp() + make_interval(secs => $3)` + ownClaims
+	completeSQL = `DELETE FROM {schema}.command_offers` + ownClaims
+	releaseSQL  = `
+UPDATE {schema}.command_offers SET token = NULL, expires_at = '-infinity',
+       declined = CASE WHEN position = ANY ($3::bigint[]) THEN declined || $4::text ELSE declined END` + ownClaims
+)

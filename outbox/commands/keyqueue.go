@@ -1,0 +1,143 @@
+package commands
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pagesize"
+)
+
+// Reading pauses at these limits. Beyond half of them only the first command of each key is buffered.
+const (
+	maxBuffered      = 10_000
+	maxBufferedBytes = 32 << 20
+)
+
+// keyQueues holds the unfinished commands of each ordering key. It does no I/O and is not safe for concurrent use.
+type keyQueues struct {
+	depth        int // commands buffered per key
+	keys         map[string]*keyQueue
+	ready        []*keyQueue // their first command can start; sorted by rank
+	turn         int64
+	count, bytes int
+}
+
+type keyQueue struct {
+	name      string
+	partition int
+	entries   []*entry
+	// The key's commands at positions from to through did not fit and must be read again. from is 0 if there are none.
+	from, through int64
+
+	urgency int // of its most urgent command
+	rank    int64
+	since   time.Time // when it became ready
+}
+
+// saturated reports whether reading more would exceed the limits or only add to the commands that wait for a worker.
+func (q *keyQueues) saturated() bool {
+	return len(q.ready) >= q.depth || max(q.count, len(q.keys)) >= maxBuffered || q.bytes >= maxBufferedBytes
+}
+
+func (q *keyQueues) add(e *entry) {
+	name := e.event.PartitionKey
+	if e.event.Version > 0 { // a misrouted event needs no order, and cannot be read again by key
+		name = "\x00" + e.event.Position.String()
+	}
+	k := q.keys[name]
+	if k == nil {
+		k = &keyQueue{name: name, partition: e.event.Partition}
+		q.keys[name] = k
+	} else if k.from != 0 || len(k.entries) >= q.depth || q.count >= maxBuffered/2 || q.bytes >= maxBufferedBytes/2 {
+		k.from, k.through = cmp.Or(k.from, e.position()), e.position()
+		return
+	}
+	q.buffer(k, e)
+}
+
+func (q *keyQueues) buffer(k *keyQueue, e *entry) {
+	e.key, k.entries = k, append(k.entries, e)
+	q.count++
+	q.bytes += pagesize.Of(&e.event)
+	if len(k.entries) == 1 {
+		q.enqueue(k)
+	} else if e.urgency() < k.urgency {
+		if i := slices.Index(q.ready, k); i >= 0 {
+			q.ready = slices.Delete(q.ready, i, i+1)
+			q.enqueue(k)
+		}
+	}
+}
+
+// enqueue makes a key ready, or forgets it if it has no commands. Keys take turns. Each level of urgency is worth depth
+// turns, so no class starves.
+func (q *keyQueues) enqueue(k *keyQueue) {
+	if len(k.entries) == 0 {
+		if k.from == 0 {
+			delete(q.keys, k.name)
+		}
+		return
+	}
+	k.urgency = slices.MinFunc(k.entries, func(x, y *entry) int { return x.urgency() - y.urgency() }).urgency()
+	q.turn++
+	k.rank, k.since = q.turn+int64(k.urgency*q.depth), time.Now()
+	i, _ := slices.BinarySearchFunc(q.ready, k.rank, func(k *keyQueue, rank int64) int { return cmp.Compare(k.rank, rank) })
+	q.ready = slices.Insert(q.ready, i, k)
+}
+
+// take returns the first command of the i-th ready key. The key waits until that command is removed.
+func (q *keyQueues) take(i int) *entry {
+	k := q.ready[i]
+	q.ready = slices.Delete(q.ready, i, i+1)
+	return k.entries[0]
+}
+
+// remove drops a command that take returned.
+func (q *keyQueues) remove(e *entry) {
+	k := e.key
+	k.entries[0], k.entries = nil, k.entries[1:]
+	q.count--
+	q.bytes -= pagesize.Of(&e.event)
+	q.enqueue(k)
+}
+
+// drained returns copies of the keys that need a refill.
+func (q *keyQueues) drained() (keys []keyQueue) {
+	for _, k := range q.keys {
+		if len(k.entries) == 0 {
+			keys = append(keys, *k)
+		}
+	}
+	return keys
+}
+
+// refill gives a drained key its unfinished commands up to a position.
+func (q *keyQueues) refill(name string, entries []*entry, through int64) {
+	k := q.keys[name]
+	if k.from = through + 1; k.from > k.through {
+		k.from = 0
+	}
+	if k.from == 0 && len(entries) == 0 {
+		delete(q.keys, name)
+	}
+	for _, e := range entries {
+		q.buffer(k, e)
+	}
+}
+
+// unfinished returns the first position of each key that has no verdict. The checkpoint must stay before them.
+func (q *keyQueues) unfinished() []eventstore.Mark {
+	marks := make([]eventstore.Mark, 0, len(q.keys))
+	for _, k := range q.keys {
+		first := k.from
+		if i := slices.IndexFunc(k.entries, func(e *entry) bool { return e.verdict == nil }); i >= 0 {
+			first = k.entries[i].position()
+		}
+		if first != 0 {
+			marks = append(marks, eventstore.Mark{Partition: k.partition, Position: eventstore.PositionAt(first)})
+		}
+	}
+	return marks
+}

@@ -1,0 +1,216 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+const (
+	offerAfter    = 20 * time.Millisecond  // a command that has waited this long for a worker is offered
+	withdrawAfter = 100 * time.Millisecond // until then the leader prefers commands that it has not offered
+	claimantsLast = 5 * time.Second        // after a claim, the leader assumes for this long that there will be more
+
+	minPoll, maxOfferPoll = 5 * time.Millisecond, 100 * time.Millisecond
+)
+
+var errClaimed = errors.New("commands: another process has claimed the command")
+
+// offer is the leader's view of a command that other processes may claim. Only the first command of a key is offered.
+type offer struct {
+	since    time.Time
+	stored   bool // it has a row, which must be withdrawn before the command runs here
+	claimed  bool
+	handover *handover // why it cannot run here
+}
+
+// offersUsable is false before schema version 13, and for a role without rights on the table.
+func (d *Dispatcher) offersUsable(ctx context.Context, db *pgxpool.Pool) (usable bool, err error) {
+	err = db.QueryRow(ctx, "SELECT has_table_privilege(to_regclass($1), 'DELETE') IS TRUE", pgsql.Quote(d.schema, "command_offers")).Scan(&usable)
+	return usable, err
+}
+
+// adopt deletes the unclaimed offers of earlier leaders and notes the claimed ones.
+func (l *leader) adopt() (err error) {
+	if l.canOffer, err = l.offersUsable(l.held, l.db); err == nil {
+		err = l.send(l.held, l.db, func(b *pgx.Batch) {
+			b.Queue(horizonSQL, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
+			if l.canOffer {
+				b.Queue(l.expand(withdrawAllSQL), l.tenure.Epoch())
+				b.Queue(l.expand("SELECT position FROM {schema}.command_offers")).Query(into(&l.adopted, pgx.RowTo))
+			}
+		})
+	}
+	if err != nil {
+		return fmt.Errorf("commands: take over the offers: %w", err)
+	}
+	return nil
+}
+
+// next takes the command that a free worker should run, if any. The caller holds mu.
+func (l *leader) next() *entry {
+	ready := l.queues.ready
+	for i, e := range l.offered {
+		if !e.offer.stored || e.offer.claimed || e.offer.handover != nil {
+			continue
+		}
+		if len(ready) == 0 || e.key.rank < ready[0].rank && (e.key.urgency < ready[0].urgency || time.Since(e.offer.since) > withdrawAfter) {
+			l.offered = slices.Delete(l.offered, i, i+1)
+			return e
+		}
+	}
+	// A more urgent command whose offer is being committed keeps its turn.
+	if len(ready) == 0 || slices.ContainsFunc(l.offered, func(e *entry) bool {
+		return !e.offer.stored && e.offer.handover == nil && e.key.urgency < ready[0].urgency
+	}) {
+		return nil
+	}
+	return l.queues.take(0)
+}
+
+func (l *leader) withdrawAndExecute(ctx context.Context, e *entry) (verdict, error) {
+	if e.offer.stored {
+		var withdrawn []int64
+		if err := l.send(ctx, l.db, func(b *pgx.Batch) {
+			b.Queue(l.expand(withdrawSQL), l.tenure.Epoch(), e.position()).Query(into(&withdrawn, pgx.RowTo))
+		}); err != nil {
+			return verdict{}, fmt.Errorf("commands: withdraw the offer of command %s: %w", e.command.ID, err)
+		}
+		if len(withdrawn) == 0 {
+			return verdict{}, errClaimed
+		}
+		e.offer = offer{}
+	}
+	return l.execute(ctx, e)
+}
+
+// newOffers returns the commands to offer with the next commit. Until one is claimed, a single offer tests whether any
+// process is there to help. The caller holds mu.
+func (l *leader) newOffers() (offers []*entry) {
+	if !l.canOffer || l.stopping() {
+		return nil
+	}
+	want := 1
+	if time.Since(l.lastClaim) < claimantsLast {
+		want = 2 * l.cfg.Workers
+	}
+	for _, e := range l.offered {
+		if e.offer.claimed {
+			want++
+		} else if e.offer.handover == nil {
+			want--
+		}
+	}
+	for i := 0; want > 0 && i < len(l.queues.ready); {
+		k := l.queues.ready[i]
+		if e := k.entries[0]; e.fault != nil || e.left.hung || time.Since(k.since) < offerAfter {
+			i++
+			continue
+		}
+		e := l.queues.take(i)
+		e.offer.since, l.offered = time.Now(), append(l.offered, e)
+		want--
+	}
+	for _, e := range l.offered {
+		if !e.offer.stored {
+			offers = append(offers, e)
+		}
+	}
+	return offers
+}
+
+// offerArgs returns the arguments of offerSQL, or nil. The caller holds mu.
+func (l *leader) offerArgs(offers []*entry) []any {
+	if len(offers) == 0 {
+		return nil
+	}
+	var positions, ranks []int64
+	var types []string
+	for _, e := range offers {
+		positions, types, ranks = append(positions, e.position()), append(types, e.command.Type), append(ranks, e.key.rank)
+	}
+	return []any{l.tenure.Epoch(), positions, types, ranks}
+}
+
+// pollOffers finds out which offers are claimed and which have finished, if that is due.
+func (l *leader) pollOffers() error {
+	began := time.Now()
+	if began.Before(l.nextPoll) {
+		return nil
+	}
+	var positions []int64
+	var ids []string
+	l.mu.Lock()
+	for _, e := range l.offered {
+		if e.offer.stored {
+			positions, ids = append(positions, e.position()), append(ids, e.command.ID.String())
+		}
+	}
+	l.mu.Unlock()
+	if l.nextPoll = began.Add(minPoll); len(ids) == 0 {
+		return nil
+	}
+	states := make(map[int64]string, len(ids))
+	if err := l.send(l.work, l.db, func(b *pgx.Batch) {
+		b.Queue(l.expand(offerStatesSQL), positions, ids).Query(func(rows pgx.Rows) error {
+			var position int64
+			var state string
+			_, err := pgx.ForEachRow(rows, []any{&position, &state}, func() error { states[position] = state; return nil })
+			return err
+		})
+	}); err != nil {
+		return fmt.Errorf("commands: poll the offers: %w", err)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.offered = slices.DeleteFunc(l.offered, func(e *entry) bool {
+		switch states[e.position()] {
+		case "open":
+			e.offer.claimed = false
+		case "claimed":
+			if !e.offer.claimed {
+				e.offer.claimed, l.lastClaim = true, began
+			}
+		case "missing": // withdrawn by a successor, or here without confirmation: the fence of a new offer tells which
+			e.offer.stored, e.offer.claimed = false, false
+		case "finished":
+			l.queues.remove(e)
+			notifyWatchers([]*entry{e})
+			l.elsewhere, l.lastClaim = l.elsewhere+1, began
+			return true
+		}
+		return false
+	})
+	l.nextPoll = time.Now().Add(min(max(time.Since(l.lastClaim)/4, time.Since(began), minPoll), maxOfferPoll))
+	l.schedule()
+	return nil
+}
+
+const (
+	horizonSQL = `SELECT coalesce(pg_sequence_last_value($1::text::regclass), 0)`
+
+	offerSQL = `
+INSERT INTO {schema}.command_offers (epoch, position, type, rank)
+SELECT $1::bigint, * FROM unnest($2::bigint[], $3::text[], $4::bigint[]) ON CONFLICT DO NOTHING`
+
+	// As with leases, a claim that ends later than any can was made under a clock that has been set back.
+	unclaimed = `o.expires_at NOT BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours'`
+
+	withdrawAllSQL = `
+DELETE FROM {schema}.command_offers o
+ WHERE ` + unclaimed + ` AND $1 = (SELECT g.epoch FROM {schema}.segments g WHERE ` + ownSegment + `)`
+	withdrawSQL = withdrawAllSQL + ` AND o.position = $2 RETURNING o.position`
+
+	offerStatesSQL = `
+SELECT u.position, coalesce(
+       (SELECT CASE WHEN ` + unclaimed + ` THEN 'open' ELSE 'claimed' END FROM {schema}.command_offers o WHERE o.position = u.position),
+       (SELECT CASE WHEN o.finished_at IS NOT NULL THEN 'finished' END FROM {schema}.operations o WHERE o.id = u.id::uuid), 'missing')
+  FROM unnest($1::bigint[], $2::text[]) AS u(position, id)`
+)

@@ -1,0 +1,70 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/eventrows"
+	"github.com/daybook-go/daybook/internal/pagesize"
+)
+
+// entries decodes commands. Up to the position horizon it leaves out those that have finished.
+func (d *Dispatcher) entries(ctx context.Context, events []eventstore.RecordedEvent, horizon int64) ([]*entry, error) {
+	entries := make([]*entry, len(events))
+	var ids []string
+	for i, event := range events {
+		e := &entry{event: event, ofSaga: event.Metadata.Headers[headerSaga] != "", left: allowance{each: d.cfg.Timeout}}
+		e.command, e.fault = command(event)
+		if entries[i] = e; e.position() <= horizon {
+			ids = append(ids, event.ID.String())
+		}
+	}
+	if len(ids) > 0 {
+		var finished []uuid.UUID
+		if err := d.send(ctx, d.db, func(b *pgx.Batch) { b.Queue(d.expand(finishedSQL), ids).Query(into(&finished, pgx.RowTo)) }); err != nil {
+			return nil, fmt.Errorf("commands: look for finished commands: %w", err)
+		}
+		entries = slices.DeleteFunc(entries, func(e *entry) bool { return slices.Contains(finished, e.event.ID) })
+	}
+	return entries, d.ask(ctx, entries)
+}
+
+// readCommands runs a query that selects commandColumns.
+func (d *Dispatcher) readCommands(ctx context.Context, sql string, args ...any) (events []eventstore.RecordedEvent, err error) {
+	err = d.send(ctx, d.db, func(b *pgx.Batch) {
+		b.Queue(d.expand(sql), args...).Query(func(rows pgx.Rows) (err error) {
+			events, _, err = eventrows.Collect(rows, 0)
+			return err
+		})
+	})
+	if err != nil {
+		return nil, fmt.Errorf("commands: read the outbox: %w", err)
+	}
+	return events, nil
+}
+
+const (
+	finishedSQL = `SELECT id::text FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND state NOT IN ('accepted', 'running')`
+
+	commandColumns = `e.first_position, 0::bigint, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, '', e.key, e.type,
+       e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.data`
+
+	byPositionSQL = `
+SELECT ` + commandColumns + ` FROM unnest($1::bigint[]) p,
+       LATERAL (SELECT * FROM {schema}.outbox o WHERE o.first_position = p AND o.topic = 'commands' LIMIT 1) e`
+
+	// byKeySQL returns nothing if commands in the range may have been cleaned.
+	byKeySQL = `
+SELECT ` + commandColumns + ` FROM (
+  SELECT e.*, sum(` + pagesize.EventSize + `) OVER (ORDER BY e.first_position ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
+    FROM (SELECT * FROM {schema}.outbox o
+           WHERE o.partition = $1::int AND o.topic = 'commands' AND o.key = $2 AND o.data IS NOT NULL AND o.first_position BETWEEN $3 AND $4
+           ORDER BY o.first_position LIMIT $5) e) e
+ WHERE coalesce(e.bytes_before, 0) < $6 AND NOT EXISTS (SELECT FROM {schema}.outbox_topics t WHERE t.topic = 'commands' AND t.cleaned >= $3)
+ ORDER BY e.first_position`
+)
