@@ -50,11 +50,11 @@ func (s *Store) health(ctx context.Context, patience time.Duration) eventstore.H
 	if err := s.repairSequence(ctx); err != nil {
 		return bad("sequence behind", err.Error())
 	}
-	var drawn, count, top, size int64
+	var drawn, top, size int64
 	if err := s.pool.QueryRow(ctx, s.sql.lastDrawn).Scan(&drawn); err != nil {
 		return bad("unreachable", err.Error())
 	}
-	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(&count, &top, &size); err != nil {
+	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(nil, &top, &size); err != nil {
 		return bad("unreachable", err.Error())
 	}
 	if drawn >= top-size {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"sync/atomic"
+
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
 )
 
 const (
@@ -19,6 +21,7 @@ type ranges struct {
 	size    atomic.Int64 // positions in one range
 	lowAt   atomic.Int64 // from this position on more ranges are needed
 	working atomic.Bool
+	layout  atomic.Pointer[streamread.Layout]
 }
 
 func (r *ranges) many() bool { return r.count.Load() > manyRanges }
@@ -49,11 +52,13 @@ func (s *Store) ensureRanges(ctx context.Context, ahead int64) error {
 }
 
 func (s *Store) readRanges(ctx context.Context) error {
-	var count, top, size int64
-	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(&count, &top, &size); err != nil {
+	var starts []int64
+	var top, size int64
+	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(&starts, &top, &size); err != nil {
 		return fmt.Errorf("postgres: read ranges: %w", err)
 	}
-	s.ranges.count.Store(count)
+	s.ranges.layout.Store(streamread.NewLayout(s.cfg.Schema, s.sql.streams, starts))
+	s.ranges.count.Store(int64(len(starts)))
 	s.ranges.size.Store(size)
 	s.ranges.lowAt.Store(top - size)
 	return nil
@@ -73,5 +78,6 @@ const (
 	ensureRangesSQL = `SELECT {schema}.ensure_ranges($1::int)`
 
 	rangesTopSQL = `
-SELECT count(*), coalesce(max(r.next_position), 1), (SELECT s.range_size FROM {schema}.store s WHERE s.singleton) FROM {schema}.ranges r`
+SELECT array_agg(r.first_position ORDER BY r.first_position), coalesce(max(r.next_position), 1),
+       (SELECT s.range_size FROM {schema}.store s WHERE s.singleton) FROM {schema}.ranges r`
 )

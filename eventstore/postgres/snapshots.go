@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -23,39 +22,33 @@ var _ snapshot.Store = (*Snapshots)(nil)
 // Snapshots returns the snapshot store of the same schema.
 func (s *Store) Snapshots() *Snapshots { return &Snapshots{store: s} }
 
-// Load reads a snapshot and the first page of events from its version on in one round trip (two or three on a log of more
-// than 16 ranges); see [snapshot.Store].
+// Load reads a snapshot and the first page of events from its version on in one round trip (the events take further
+// ones on a log of more than 7 ranges); see [snapshot.Store].
 func (s *Snapshots) Load(
 	ctx context.Context, stream eventstore.StreamID, fingerprint string, before eventstore.Version,
 ) (snapshot.Snapshot, iter.Seq2[eventstore.RecordedEvent, error], error) {
-	snap := snapshot.Snapshot{Stream: stream, Fingerprint: fingerprint}
 	if err := stream.Validate(); err != nil {
 		return snapshot.Snapshot{}, nil, err
 	}
 	if before == 0 {
 		before = math.MaxInt64
 	}
-	fetch := s.fetch
-	if s.store.ranges.many() {
-		fetch = s.fetchPruned
-	}
-	page, err := fetch(ctx, &snap, before)
-	if err != nil && s.store.renewed(err) {
+	var snap snapshot.Snapshot
+	var events iter.Seq2[eventstore.RecordedEvent, error]
+	fetch := func() error {
+		b := s.batch()
 		snap = snapshot.Snapshot{Stream: stream, Fingerprint: fingerprint}
-		page, err = fetch(ctx, &snap, before)
+		events = s.queueLoad(ctx, b, &snap, before)
+		return s.store.pool.SendBatch(ctx, b).Close()
+	}
+	err := fetch()
+	if err != nil && s.store.renewed(err) {
+		err = fetch()
 	}
 	if err != nil {
 		return snapshot.Snapshot{}, nil, fmt.Errorf("postgres: load snapshot of %q: %w", stream, err)
 	}
-	if snap.Version == 0 {
-		snap = snapshot.Snapshot{}
-	}
-	if first, events := max(snap.Version, 1), page.events; len(events) == 0 && first > 1 || len(events) > 0 && events[0].Version != first {
-		// Between the two statements a snapshot was saved or deleted, or its position is not that of its version: what
-		// belongs to the snapshot at hand is read by version alone.
-		return snap, s.store.ReadStream(ctx, stream, eventstore.Range{From: first}), nil
-	}
-	return snap, s.rest(ctx, stream, page), nil
+	return snap, events, nil
 }
 
 // batch starts a batch that has the store's settings, also behind a pooler.
@@ -67,28 +60,23 @@ func (s *Snapshots) batch() *pgx.Batch {
 	return b
 }
 
-// fetch reads a snapshot and the events from its version on in one round trip.
-func (s *Snapshots) fetch(ctx context.Context, snap *snapshot.Snapshot, before eventstore.Version) (page eventPage, err error) {
-	b := s.batch()
-	stream := snap.Stream.String()
-	b.Queue(s.store.sql.snapshotLoad, stream, snap.Fingerprint, int64(before)).QueryRow(func(row pgx.Row) error { return scanSnapshot(row, snap) })
-	b.Queue(s.store.sql.snapshotEvents, stream, snap.Fingerprint, int64(before), streamPage).Query(func(rows pgx.Rows) (err error) {
-		page, err = collectPage(rows, 16)
+// queueLoad queues the read of the snapshot that snap names. Once b has run, snap is that snapshot or zero, and the
+// result yields the events from its version on.
+func (s *Snapshots) queueLoad(ctx context.Context, b *pgx.Batch, snap *snapshot.Snapshot, before eventstore.Version) iter.Seq2[eventstore.RecordedEvent, error] {
+	store, stream := s.store, snap.Stream
+	c := store.ranges.layout.Load().Open(stream, eventstore.Range{})
+	b.Queue(store.sql.snapshotLoad, stream.String(), snap.Fingerprint, int64(before)).QueryRow(func(row pgx.Row) error {
+		err := scanSnapshot(row, snap)
+		if snap.Version == 0 {
+			*snap = snapshot.Snapshot{}
+		}
+		c.StartAt(snap.Version, snap.Position)
 		return err
 	})
-	err = s.store.pool.SendBatch(ctx, b).Close()
-	return page, err
-}
-
-// fetchPruned does the same on a log of many ranges, in one round trip more: the plan of the second statement would lock
-// every range if it did not know the snapshot's position.
-func (s *Snapshots) fetchPruned(ctx context.Context, snap *snapshot.Snapshot, before eventstore.Version) (eventPage, error) {
-	row := s.store.pool.QueryRow(ctx, s.store.sql.snapshotLoad, snap.Stream.String(), snap.Fingerprint, int64(before))
-	if err := scanSnapshot(row, snap); err != nil {
-		return eventPage{}, err
+	c.QueueFromSnapshot(b, snap.Fingerprint, before)
+	return func(yield func(eventstore.RecordedEvent, error) bool) {
+		store.readOn(ctx, store.pool, stream, c, yield)
 	}
-	after := max(snap.Position.Ordinal()-1, 0)
-	return s.store.streamPage(ctx, s.store.pool, snap.Stream, int64(max(snap.Version, 1)), math.MaxInt64, streamPage, after)
 }
 
 // scanSnapshot leaves the version at 0 when there is none.
@@ -100,21 +88,6 @@ func scanSnapshot(row pgx.Row, snap *snapshot.Snapshot) error {
 	}
 	snap.Position, snap.TakenAt = eventstore.PositionAt(position), snap.TakenAt.UTC()
 	return err
-}
-
-// rest yields the page at hand and reads on behind it.
-func (s *Snapshots) rest(ctx context.Context, stream eventstore.StreamID, page eventPage) iter.Seq2[eventstore.RecordedEvent, error] {
-	return func(yield func(eventstore.RecordedEvent, error) bool) {
-		for _, e := range page.events {
-			if !yield(e, nil) {
-				return
-			}
-		}
-		if !page.full(streamPage, pagesize.Bytes) {
-			return
-		}
-		s.store.ReadStream(ctx, stream, eventstore.Range{From: page.events[len(page.events)-1].Version + 1})(yield)
-	}
 }
 
 // Save stores a snapshot unless a later one is there, and removes the oldest beyond keep, in one round trip.
@@ -167,18 +140,6 @@ func (s *Snapshots) DeleteCategory(ctx context.Context, category string) (remove
 	}
 	return removed, nil
 }
-
-// The snapshot's own event comes first, at its very position: older ranges need not be looked at.
-var snapshotEventsSQL = limitBytes("version", pagesize.Bytes, `
-SELECT `+eventColumns+`
-  FROM {schema}.events e
- WHERE e.stream_id = $1
-   AND e.version >= coalesce((SELECT s.version FROM {schema}.stream_snapshots s
-                               WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version < $3 ORDER BY s.version DESC LIMIT 1), 1)
-   AND e.position >= coalesce((SELECT s.position FROM {schema}.stream_snapshots s
-                                WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version < $3 ORDER BY s.version DESC LIMIT 1),
-                              (SELECT h.floor_position FROM {schema}.streams h WHERE h.stream_id = $1), 0)
- ORDER BY e.version LIMIT $4`)
 
 const (
 	snapshotLoadSQL = `

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
 	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/logtail"
 	"github.com/daybook-go/daybook/internal/pgsql"
@@ -196,12 +197,13 @@ func (s *Store) now() *time.Time {
 // statements are the store's statements with the schema written in.
 type statements struct {
 	appends                                                                           appendsql.Statements
+	streams                                                                           streamread.Statements
 	lockOne, lockAll, guard, unguard, outside                                         string
-	readStream, floorPosition, appended, searchIDs, streamHead                        string
+	appended, searchIDs, streamHead                                                   string
 	safeHead, page, pageFiltered, lastDrawn                                           string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
 	blocker, ensureRanges, rangesTop, notify, consumers, check, relayHealth           string
-	snapshotLoad, snapshotEvents, snapshotSave, snapshotTrim                          string
+	snapshotLoad, snapshotSave, snapshotTrim                                          string
 	snapshotDelete, snapshotDeleteOld, snapshotDeleteMany, snapshotDeleteManyOld      string
 	outbox, outboxPartition, outboxTopic, outboxPartitionTopic                        string
 	outboxSettings, checkOutbox                                                       string
@@ -217,12 +219,12 @@ func newStatements(schema string) statements {
 	return statements{
 		appends: appendsql.New(schema), lockOne: x(lockOneSQL), lockAll: x(lockAllSQL),
 		guard: x(guardSQL), unguard: x(unguardSQL), outside: x(outsideSQL), searchIDs: x(searchIDsSQL),
-		readStream: x(readStreamSQL), floorPosition: x(floorPositionSQL), appended: x(appendedSQL), streamHead: x(streamHeadSQL),
+		streams: streamread.NewStatements(schema), appended: x(appendedSQL), streamHead: x(streamHeadSQL),
 		safeHead: x(safeHeadSQL), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(lastDrawnSQL),
 		sequence: x(sequenceSQL), sequenceScan: x(sequenceScanSQL), sequenceSettings: x(sequenceSettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
 		blocker: x(blockerSQL), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
 		consumers: x(consumersSQL), relayHealth: x(relayHealthSQL), check: x(checkSQL), checkOutbox: x(checkOutboxSQL),
-		snapshotLoad: x(snapshotLoadSQL), snapshotEvents: x(snapshotEventsSQL),
+		snapshotLoad: x(snapshotLoadSQL),
 		snapshotSave: x(snapshotSaveSQL), snapshotTrim: x(snapshotTrimSQL),
 		snapshotDelete: x(snapshotDeleteSQL), snapshotDeleteOld: x(snapshotDeleteOldSQL),
 		snapshotDeleteMany: x(snapshotDeleteManySQL), snapshotDeleteManyOld: x(snapshotDeleteManyOldSQL),

@@ -75,7 +75,7 @@ var rules = []rule{
 
 	// PostgreSQL.
 	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/eventrows", "internal/logtail", "internal/registry", "internal/service", "internal/shapecheck"}, foreign: [][]string{ids, pgx, small}},
-	{pkg: "eventstore/postgres/internal/...", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
+	{pkg: "eventstore/postgres/internal/...", may: []string{"eventstore", "internal/eventrows"}, foreign: [][]string{ids, pgx}},
 	{pkg: "eventstore/privacy/erasure", may: []string{"internal/bulk", "internal/service", "internal/versions"}, foreign: [][]string{pgx, {"golang.org/x/text"}}},
 	{pkg: "internal/bulk", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/registry", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},

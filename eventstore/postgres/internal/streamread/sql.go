@@ -1,0 +1,66 @@
+package streamread
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/daybook-go/daybook/internal/eventrows"
+	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+// The size limits of the Capped query. Over a full page they add up to at most [pagesize.Bytes].
+const (
+	leadingEvents = 32
+	leadingBytes  = 32 << 10
+	laterBytes    = (pagesize.Bytes - leadingEvents*leadingBytes) / (pageEvents - leadingEvents)
+)
+
+// Queries read one page of a stream. Their arguments are the stream, the first and last version, and the row limit.
+type Queries struct {
+	// Capped returns NULL for the payload and headers of a large event.
+	Capped string
+	// Summed ends the page at the byte limit. Its running sum doubles the server's work.
+	Summed string
+}
+
+// Statements are the statements for the whole events table.
+type Statements struct {
+	Queries
+	Head, FromSnapshot string
+}
+
+// NewStatements returns the statements for a schema.
+func NewStatements(schema string) Statements {
+	const from = "(SELECT version FROM start)"
+	return Statements{
+		Queries: newQueries(schema, ""),
+		Head:    pgsql.Expand(`SELECT version, floor_position FROM {schema}.streams WHERE stream_id = $1`, schema),
+		FromSnapshot: pgsql.Expand(`
+WITH start AS MATERIALIZED (
+  SELECT coalesce((SELECT s.version FROM {schema}.stream_snapshots s
+                    WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version < $3 ORDER BY s.version DESC LIMIT 1), 1) AS version)`+
+			pageSQL(cappedColumns(from), "e.version >= "+from), schema),
+	}
+}
+
+func newQueries(schema, bounds string) Queries {
+	where := "e.version BETWEEN $2::bigint AND $3::bigint" + bounds
+	summed := pagesize.SQL(eventrows.Columns, pageSQL(eventrows.Columns, where), "version", pagesize.EventSize, pagesize.Bytes)
+	return Queries{Capped: pgsql.Expand(pageSQL(cappedColumns("$2::bigint"), where), schema), Summed: pgsql.Expand(summed, schema)}
+}
+
+func pageSQL(columns, where string) string {
+	return `
+SELECT ` + columns + `
+  FROM {schema}.events e
+ WHERE e.stream_id = $1 AND ` + where + `
+ ORDER BY e.version LIMIT $4`
+}
+
+// cappedColumns returns the columns of a page whose first version is the expression from.
+func cappedColumns(from string) string {
+	ifSmall := fmt.Sprintf("CASE WHEN %s <= CASE WHEN e.version - %s < %d THEN %d ELSE %d END THEN ",
+		pagesize.EventSize, from, leadingEvents, leadingBytes, laterBytes)
+	return strings.NewReplacer("e.headers", ifSmall+"e.headers END", "e.data", ifSmall+"e.data END").Replace(eventrows.Columns)
+}
