@@ -108,6 +108,8 @@ var groups = []group{
 	{"dispatch/unordered", dispatchFigures("unordered", nthUnordered)},
 	{"growth/index", indexFigures},
 	{"import/bulk", bulkImportFigures},
+	{"growth/partitions", partitionGrowthFigures},
+	{"growth-long", sizeGrowthFigures},
 	{"append", appendFigures},
 	{"read", readFigures},
 	{"latency", latencyFigures},
