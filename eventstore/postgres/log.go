@@ -20,9 +20,8 @@ const (
 	// window bounds the positions that one page looks at, so that a filter which matches little cannot make one
 	// statement scan the whole log, and so that only the ranges it touches are locked.
 	window = 200_000
-	// replanSpan is the number of positions above which a filtered page is planned with its values. Only such a plan can
-	// use the indexes of [IndexEvents].
-	replanSpan = 10_000
+	// sparsePage is the initial capacity of a page that may have few events.
+	sparsePage = 256
 
 	pollMin = 50 * time.Millisecond
 	pollMax = time.Second
@@ -180,16 +179,24 @@ func beyondEnd(after, end int64) error {
 func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	var page eventPage
 	p := newPipeline()
-	p.replan = upTo-after > replanSpan && len(f.Types)+len(f.Categories) > 0
+	sizeHint := int(min(int64(limit), upTo-after)) // catching up: full pages are likely
+	filtered := len(f.Types)+len(f.Categories) > 0
+	if filtered && s.density.MayBeSparse(after, upTo) {
+		p.replan, sizeHint = true, min(sizeHint, sparsePage)
+	}
 	if s.cfg.TransactionPooler {
 		p.add(s.sql.guard, nil)
 	}
 	p.add(`SELECT set_config('daybook.safe', $1, true)`, nil, fmt.Sprint(upTo))
-	s.queuePage(p, after, upTo, f, limit, int(min(int64(limit), upTo-after)), &page) // catching up: full pages are likely
+	s.queuePage(p, after, upTo, f, limit, sizeHint, &page)
 	if err := s.run(ctx, p); err != nil {
 		return eventstore.Page{}, fmt.Errorf("postgres: read the log: %w", err)
 	}
-	return page.upTo(upTo, limit, byteLimit(f.PageBytes)), nil
+	result := page.upTo(upTo, limit, byteLimit(f.PageBytes))
+	if filtered {
+		s.density.Observe(after, result.Through.Ordinal(), len(result.Events))
+	}
+	return result, nil
 }
 
 func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, limit, sizeHint int, page *eventPage) {

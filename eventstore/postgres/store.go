@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
 	"github.com/daybook-go/daybook/internal/keyring"
@@ -103,6 +104,7 @@ type Store struct {
 	partitions  int
 	head        head
 	tail        logtail.Tail
+	density     eventindex.Density
 	held        holder
 	wake        signal
 	ranges      ranges

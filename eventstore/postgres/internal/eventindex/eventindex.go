@@ -1,4 +1,4 @@
-// Package eventindex builds the optional indexes of the events table while it is in use.
+// Package eventindex builds the optional indexes of the events table while it is in use, and decides which reads try them.
 package eventindex
 
 import (
