@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"strconv"
 	"strings"
 
@@ -96,7 +97,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 	}
 	sql := pgsql.Expand(enqueueSQL, string(s))
 	_, err = tx.Exec(ctx, sql, cols.topics, cols.keys, cols.ids, cols.types, cols.schemaVersions, cols.contentTypes, cols.flags,
-		cols.tenants, cols.correlations, cols.causations, cols.actors, cols.headers, cols.data)
+		cols.tenants, cols.correlations, cols.causations, cols.actors, cols.headers, cols.data, cols.keyHashes)
 	if err != nil {
 		return fmt.Errorf("outbox: enqueue in schema %q: %w", string(s), explain(err))
 	}
@@ -106,8 +107,8 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 // columns are messages, one array each field.
 type columns struct {
 	topics, keys, types, contentTypes, tenants, correlations, causations, actors []string
-	// ids are text, which every mode of the driver can send.
-	ids                   []string
+	// ids and keyHashes are text, which every mode of the driver can send.
+	ids, keyHashes        []string
 	schemaVersions, flags []int32
 	headers, data         [][]byte
 }
@@ -152,6 +153,7 @@ func prepare(ctx context.Context, messages []Message) (columns, error) {
 			return columns{}, err
 		}
 		r.topics, r.keys, r.ids = append(r.topics, m.Topic), append(r.keys, m.Key), append(r.ids, e.ID.String())
+		r.keyHashes = append(r.keyHashes, keyHash(m.Key))
 		r.types, r.contentTypes = append(r.types, e.Type), append(r.contentTypes, e.ContentType)
 		r.schemaVersions, r.flags = append(r.schemaVersions, int32(e.SchemaVersion)), append(r.flags, int32(e.Flags))
 		r.tenants, r.actors = append(r.tenants, e.Metadata.Tenant), append(r.actors, e.Metadata.Actor)
@@ -160,6 +162,14 @@ func prepare(ctx context.Context, messages []Message) (columns, error) {
 		r.headers, r.data = append(r.headers, pgsql.NotNull(headers)), append(r.data, pgsql.NotNull(e.Data))
 	}
 	return r, nil
+}
+
+// keyHash returns the hash of [eventstore.PartitionOf] in decimal. The SQL function partition_of would compute it byte by
+// byte in PL/pgSQL.
+func keyHash(key string) string {
+	h := fnv.New64a()
+	h.Write([]byte(key))
+	return strconv.FormatUint(h.Sum64(), 10)
 }
 
 // complete returns the message as the event that it is stored like.
@@ -231,11 +241,11 @@ WITH safe AS MATERIALIZED (
          (SELECT s.partitions FROM {schema}.store s) AS partitions)
 INSERT INTO {schema}.outbox (first_position, last_position, partition, topic, key, id, type, schema_version, content_type, flags,
                              tenant, correlation_id, causation_id, actor, headers, data)
-SELECT m.position, m.position, {schema}.partition_of(m.key, m.partitions), m.topic, m.key, m.id::uuid, m.type, m.schema_version, m.content_type, m.flags,
+SELECT m.position, m.position, m.key_hash::numeric % m.partitions, m.topic, m.key, m.id::uuid, m.type, m.schema_version, m.content_type, m.flags,
        m.tenant, m.correlation_id, m.causation_id, m.actor, m.headers, m.data
   FROM (SELECT nextval('{schema}.log_position') AS position, safe.partitions, u.*
           FROM safe,
                unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[], $6::text[], $7::int[],
-                      $8::text[], $9::text[], $10::text[], $11::text[], $12::bytea[], $13::bytea[])
-               AS u(topic, key, id, type, schema_version, content_type, flags, tenant, correlation_id, causation_id, actor, headers, data)
+                      $8::text[], $9::text[], $10::text[], $11::text[], $12::bytea[], $13::bytea[], $14::text[])
+               AS u(topic, key, id, type, schema_version, content_type, flags, tenant, correlation_id, causation_id, actor, headers, data, key_hash)
         OFFSET 0) AS m`
