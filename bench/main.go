@@ -107,6 +107,7 @@ var groups = []group{
 	{"dispatch/keyed", dispatchFigures("1,000 keys", nthKeyed)},
 	{"dispatch/unordered", dispatchFigures("unordered", nthUnordered)},
 	{"growth/index", indexFigures},
+	{"import/ledger", ledgerFigures},
 	{"import/bulk", bulkImportFigures},
 	{"growth/partitions", partitionGrowthFigures},
 	{"growth-long", sizeGrowthFigures},
