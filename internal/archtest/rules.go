@@ -70,11 +70,11 @@ var rules = []rule{
 	{pkg: "eventstore/protobuf/...", may: []string{"eventstore"}, foreign: [][]string{{protobuf}}},
 	{pkg: "eventstore/memory", may: []string{"eventstore", "snapshot"}, foreign: [][]string{ids}},
 	{pkg: "snapshot", may: []string{"eventstore"}},
-	{pkg: "aggregate", may: []string{"eventstore", "snapshot"}, foreign: [][]string{ids, small, caches}},
+	{pkg: "aggregate", may: []string{"eventstore", "snapshot", "internal/prefetch"}, foreign: [][]string{ids, small, caches}},
 	{pkg: "aggregate/admission", may: []string{"eventstore"}, foreign: [][]string{limiters}},
 
 	// PostgreSQL.
-	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/eventrows", "internal/logtail", "internal/registry", "internal/service", "internal/shapecheck"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/eventrows", "internal/logtail", "internal/prefetch", "internal/registry", "internal/service", "internal/shapecheck"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "eventstore/postgres/internal/...", may: []string{"eventstore", "internal/eventrows"}, foreign: [][]string{ids, pgx}},
 	{pkg: "eventstore/privacy/erasure", may: []string{"internal/bulk", "internal/service", "internal/versions"}, foreign: [][]string{pgx, {"golang.org/x/text"}}},
 	{pkg: "internal/bulk", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},
@@ -143,6 +143,7 @@ var rules = []rule{
 	{pkg: "internal/personal", foreign: [][]string{ids, codecs}},
 	{pkg: "internal/keyring", foreign: [][]string{ids, pgx}},
 	{pkg: "internal/replay"},
+	{pkg: "internal/prefetch", may: []string{"eventstore", "snapshot"}},
 	{pkg: "internal/shape"},
 	{pkg: "internal/shapecheck", may: []string{"eventstore", "internal/stored/live"}, foreign: [][]string{pgx}},
 	{pkg: "internal/roundtrip"},
