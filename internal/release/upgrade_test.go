@@ -37,6 +37,15 @@ func TestUpgrade(t *testing.T) {
 	}
 	released, current := build(t, source), build(t, root)
 	t.Run("version raise beside the release", func(t *testing.T) { raiseVersion(t, released, current) })
+	t.Run("rollback with open offers", func(t *testing.T) {
+		t.Parallel()
+		url := postgrestest.URL(postgrestest.Empty(t))
+		output(t, command(t, url, current, "migrate"))
+		output(t, command(t, url, current, "crash"))
+		if got, want := output(t, command(t, url, released, "drain")), "a1b2c3d4"; got != want {
+			t.Errorf("got balances %q, want %q", got, want)
+		}
+	})
 	for name, c := range map[string]struct{ begins, finishes string }{
 		"upgrade":                        {released, current},
 		"release on the migrated schema": {released, released},

@@ -84,7 +84,7 @@ func (d *Dispatcher) claimOffers(ctx context.Context, pool *service.Pool) {
 // claim takes offers for the free workers and starts them.
 func (c *claimant) claim(ctx context.Context) (err error) {
 	c.mu.Lock()
-	free := c.free()
+	free := min(c.free(), cap(c.slots)-len(c.slots)) // hung handlers hold slots
 	c.mu.Unlock()
 	if free <= 0 || ctx.Err() != nil || c.worker.Status().State != consumer.Standby {
 		return nil

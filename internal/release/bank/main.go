@@ -5,6 +5,8 @@
 //	bank begin          leave unfinished work of every kind, and print a read-your-writes token
 //	bank finish TOKEN   finish that work, and print the results
 //	bank serve VERSION  install and run that version of the view, and post each amount read from standard input
+//	bank crash          exit with asynchronous commands in every state
+//	bank drain          finish those commands, and print the balances
 package main
 
 import (
@@ -37,6 +39,10 @@ func main() {
 	switch os.Args[1] {
 	case "begin":
 		s.begin(ctx)
+	case "crash":
+		s.crashWithOffers(ctx)
+	case "drain":
+		s.drain(ctx)
 	case "serve":
 		s.serve(ctx, must(strconv.Atoi(os.Args[2])))
 	default:

@@ -1,0 +1,42 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/outbox/commands"
+)
+
+var queuedAccounts = []string{"a", "b", "c", "d"}
+
+// crashWithOffers exits while one command is offered and another has finished ahead of the checkpoint.
+func (s *service) crashWithOffers(ctx context.Context) {
+	b := bus.New(bus.Config{}, bus.Idempotent(s.store))
+	bus.HandleAddressed(b, bus.TypeOf[post]("account.post"), s.accounts, func(p post, a account) ([]event, error) {
+		if p != (post{2}) {
+			<-ctx.Done()
+		}
+		return p.decide(a)
+	})
+	queue := must(commands.NewQueue(s.pool, commands.QueueConfig{}))
+	dispatcher := must(commands.NewDispatcher(s.pool, commands.Local(s.store.Outbox()), b, commands.Config{Workers: 2, Timeout: time.Hour}))
+	for i, id := range queuedAccounts {
+		must(queue.Enqueue(ctx, must(b.Prepare(ctx, post{int64(i + 1)}, bus.To(id)))))
+	}
+	go func() { check(dispatcher.Run(ctx)) }()
+	s.awaitCount(ctx, 1, "daybook.operations WHERE state = 'done'")
+	s.awaitCount(ctx, 1, "daybook.command_offers")
+	must(s.pool.Exec(ctx, "UPDATE daybook.segments SET owner = ''")) // saves the wait for the lease
+	os.Exit(0)
+}
+
+func (s *service) drain(ctx context.Context) {
+	defer s.start(ctx, 0, 0)()
+	s.awaitCount(ctx, int64(len(queuedAccounts)), "daybook.operations WHERE state = 'done'")
+	for _, id := range queuedAccounts {
+		fmt.Print(id, must(s.accounts.Load(ctx, id)).State.Balance)
+	}
+}
