@@ -98,7 +98,7 @@ var rules = []rule{
 	{pkg: "outbox/inbox", may: runtimeAnd("outbox", "outbox/internal/subscribe"), foreign: [][]string{ids, pgx, small, watermill}},
 	{pkg: "outbox/deadletter", may: []string{"eventstore", "internal/bulk", "internal/parking", "internal/registry", "internal/retry", "internal/service"}, foreign: [][]string{ids, pgx}},
 	{
-		pkg: "outbox/commands", may: runtimeAnd("internal/eventrows", "internal/flow", "outbox", "aggregate", "aggregate/bus", "aggregate/admission"),
+		pkg: "outbox/commands", may: runtimeAnd("internal/eventrows", "internal/flow", "internal/logtail", "internal/owner", "outbox", "aggregate", "aggregate/bus", "aggregate/admission"),
 		foreign: [][]string{ids, pgx, small, codecs},
 	},
 
