@@ -10,7 +10,14 @@ import (
 const upperHex = "0123456789ABCDEF"
 
 // escape percent-encodes a header value. What needs it is rare, so the text itself comes back as a rule.
-func escape(text string) string { return escapeWhere(text, opaque) }
+func escape(text string) string {
+	for i := range len(text) { // opaque is inlined here, but not in escapeWhere
+		if opaque(text[i]) {
+			return escapeWhere(text, opaque)
+		}
+	}
+	return text
+}
 
 // escapeName percent-encodes a header name.
 func escapeName(name string) string { return escapeWhere(name, notToken) }

@@ -102,7 +102,8 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 func (d *driver) send(ctx context.Context, topic string, msg *message.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	header := nats.Header{broker.UUIDHeader: {msg.UUID}}
+	header := make(nats.Header, 1+len(msg.Metadata))
+	header.Set(broker.UUIDHeader, msg.UUID)
 	for name, value := range msg.Metadata {
 		header.Set(name, value)
 	}
