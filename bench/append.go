@@ -31,7 +31,7 @@ var sample = eventstore.Metadata{
 // appendFigures compares appends with what pgbench reaches by inserting the same rows into a flat table with the same
 // two indexes and no check at all, with as many clients.
 func appendFigures(ctx context.Context, e *env) ([]figure, error) {
-	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32})
+	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32, DisableGroupCommit: true})
 	if err != nil {
 		return nil, err
 	}

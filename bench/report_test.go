@@ -1,0 +1,42 @@
+package main
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestSelectGroups(t *testing.T) {
+	selected, err := selectGroups("stream, dispatch/unordered,dispatch")
+	var names []string
+	for _, g := range selected {
+		names = append(names, g.name)
+	}
+	if want := []string{"stream", "dispatch/unordered", "dispatch/keyed"}; err != nil || !slices.Equal(names, want) {
+		t.Errorf("got %q, want %q; error %v", names, want, err)
+	}
+	if _, err := selectGroups("stream,peer"); err == nil || !strings.Contains(err.Error(), `"peer"`) {
+		t.Errorf("unknown group: got error %v", err)
+	}
+}
+
+func TestSaveReplacesOnlyItsEntry(t *testing.T) {
+	file := filepath.Join(t.TempDir(), reportFile)
+	for _, run := range [][2]string{{"read", "read"}, {"peers", "append"}, {"peers/load", "old load"}, {"peers/append", "append"}, {"peers/load", "load"}} {
+		if err := save(file, run[0], []figure{{Name: run[1]}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	data, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var stored []struct{ Name string }
+	want := []struct{ Name string }{{"append"}, {"load"}, {"read"}}
+	if err := json.Unmarshal(data, &stored); err != nil || !slices.Equal(stored, want) {
+		t.Errorf("got %v, want %v; error %v", stored, want, err)
+	}
+}
