@@ -41,8 +41,8 @@ type standing struct {
 }
 
 // ask finds out, in one query, how the commands of sagas in a batch stand. A step that is closed while its command waits in
-// the batch is not noticed here, and need not be: a step is closed together with the sending of its undo, which seals
-// the command under its key before it does anything, or because its command can have had no effect; when it has one all
+// the batch is not noticed here, and need not be: a step is closed together with the sending of its undo, which waits
+// for the command and seals it under its key, or because its command can have had no effect; when it has one all
 // the same, its answer comes to the saga as a late one. A batch that has the undo has been read after its step was closed.
 func (d *Dispatcher) ask(ctx context.Context, entries []*entry) error {
 	asking := slices.DeleteFunc(slices.Clone(entries), func(e *entry) bool { return !e.ofSaga })

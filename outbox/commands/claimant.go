@@ -28,10 +28,11 @@ type claimant struct {
 	name  string
 	work  context.Context
 
+	claims map[int64]*claim // by position; only the loop changes it, with mu held
+
 	// Used by the loop only.
-	usable                bool
-	claims                map[int64]*claim // by position
-	lastBusy, nextRenewal time.Time
+	usable   bool
+	lastBusy time.Time
 }
 
 // claim is the right to run an offered command for Config.Lease.
@@ -52,9 +53,14 @@ func (d *Dispatcher) claimOffers(ctx context.Context, pool *service.Pool) {
 		backoff.Sleep(work, shutdownGrace)
 		abandon()
 	})
+	c.group.Go(func() {
+		for backoff.Sleep(work, d.cfg.Lease/4) {
+			c.renew()
+		}
+	})
 	var delay backoff.Exponential
 	for work.Err() == nil && (ctx.Err() == nil || len(c.claims) > 0) {
-		err := errors.Join(c.renew(), c.claim(ctx), c.finish(), c.release(work))
+		err := errors.Join(c.claim(ctx), c.finish(), c.release(work))
 		c.report(work)
 		pause := min(max(time.Since(c.lastBusy)/2, minPoll), maxClaimPoll)
 		if err == nil {
@@ -66,7 +72,7 @@ func (d *Dispatcher) claimOffers(ctx context.Context, pool *service.Pool) {
 			pause = delay.Next()
 		}
 		if len(c.claims) > 0 {
-			backoff.SleepOrWake(work, min(pause, tellEvery, d.cfg.Lease/6), c.wake)
+			backoff.SleepOrWake(work, min(pause, tellEvery), c.wake)
 		} else {
 			backoff.Sleep(ctx, pause)
 		}
@@ -159,6 +165,8 @@ func (c *claimant) selected(match func(*claim) bool) (positions []int64, tokens 
 }
 
 func (c *claimant) forget(positions []int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, position := range positions {
 		c.claims[position].expiry.Stop()
 		c.claims[position].cancel()
@@ -166,28 +174,27 @@ func (c *claimant) forget(positions []int64) {
 	}
 }
 
-// renew extends the claims, if that is due, and cancels the handlers of those that are lost.
-func (c *claimant) renew() error {
-	asked := time.Now()
-	if len(c.claims) == 0 || asked.Before(c.nextRenewal) {
-		return nil
-	}
+// renew extends the claims. The handler of one that cannot be extended is cancelled when it expires.
+func (c *claimant) renew() {
 	positions, tokens := c.selected(func(*claim) bool { return true })
+	if len(positions) == 0 {
+		return
+	}
 	var renewed []int64
+	expires := time.Now().Add(c.cfg.Lease)
 	if err := c.send(c.work, c.conns.Leases, func(b *pgx.Batch) {
 		b.Queue(c.expand(renewSQL), positions, tokens, c.cfg.Lease.Seconds()).Query(into(&renewed, pgx.RowTo))
 	}); err != nil {
-		return err
+		c.log.Debug("dispatcher: renewing claims failed", "error", err.Error())
+		return
 	}
-	c.nextRenewal = asked.Add(c.cfg.Lease / 3)
-	for position, held := range c.claims {
-		if slices.Contains(renewed, position) {
-			held.expiry.Reset(c.cfg.Lease - time.Since(asked))
-		} else {
-			held.cancel()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, position := range renewed {
+		if held := c.claims[position]; held != nil {
+			held.expiry.Reset(time.Until(expires))
 		}
 	}
-	return nil
 }
 
 // finish deletes offers and stores their verdicts in one transaction. It discards the verdicts of lost claims.
@@ -253,10 +260,17 @@ UPDATE {schema}.command_offers SET token = gen_random_uuid(), expires_at = clock
    ORDER BY o.rank LIMIT $4 FOR UPDATE SKIP LOCKED))
 RETURNING position, token::text`
 
-	ownClaims   = ` WHERE position = ANY ($1::bigint[]) AND token = ANY ($2::text[]::uuid[]) RETURNING position`
-	renewSQL    = `UPDATE {schema}.command_offers SET expires_at = clock_timestamp() + make_interval(secs => $3)` + ownClaims
-	completeSQL = `DELETE FROM {schema}.command_offers` + ownClaims
-	releaseSQL  = `
+	ownClaims = ` WHERE position = ANY ($1::bigint[]) AND token = ANY ($2::text[]::uuid[])`
+
+	// renewSQL uses the connection for leases, so it waits for no lock.
+	renewSQL = `
+UPDATE {schema}.command_offers SET expires_at = clock_timestamp() + make_interval(secs => $3)
+ WHERE position = ANY (ARRAY(SELECT position FROM {schema}.command_offers` + ownClaims + ` FOR UPDATE SKIP LOCKED))
+RETURNING position`
+
+	completeSQL = `DELETE FROM {schema}.command_offers` + ownClaims + ` RETURNING position`
+
+	releaseSQL = `
 UPDATE {schema}.command_offers SET token = NULL, expires_at = '-infinity',
        declined = CASE WHEN position = ANY ($3::bigint[]) THEN declined || $4::text ELSE declined END` + ownClaims
 )

@@ -29,6 +29,7 @@
 //   - A command of a saga whose step is over is refused, with code [CodeSagaOver], without its handler being called: also
 //     when it comes late, again, or out of a dead letter, and long after keys were forgotten. One whose end the saga knows
 //     ends so again.
+//   - A saga's undo waits while the command that it undoes runs, also if their targets differ.
 //   - Before the handler of a saga's undo runs, what it undoes is ended under its key: if that has had no effect in the store
 //     it never has one, when it is delivered later, or in a process that stands still in its midst. A commit that is under way
 //     either wins, and the undo's handler is told so, or is refused. The handler runs in any case, as something may have
@@ -68,6 +69,8 @@
 //     wait in the outbox.
 //   - A middleware that keeps the reply back when there is an error makes a refusal look like a failure: the command goes
 //     through the bus a second time, which tells that it is one.
+//   - A result that is not stored under its key, such as [CodeVersion], may be committed ahead of the checkpoint. The command
+//     then first goes through the bus once more, expired, so that no rerun takes effect. Send a corrected one under a new key.
 //   - The class of a command says which of about Config.BatchSize waiting targets come first.
 //
 // # Errors

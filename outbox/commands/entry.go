@@ -29,6 +29,7 @@ type entry struct {
 	began   time.Time // zero before
 	verdict *verdict  // nil before its end
 	key     *keyQueue
+	undos   []*keyQueue // keys whose first command undoes this one
 	left    allowance
 	offer   offer
 

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pagesize"
 )
@@ -19,7 +21,8 @@ const (
 type keyQueues struct {
 	depth        int // commands buffered per key
 	keys         map[string]*keyQueue
-	ready        []*keyQueue // their first command can start; sorted by rank
+	ready        []*keyQueue             // their first command can start; sorted by rank
+	sagaKeys     map[uuid.UUID]*keyQueue // where the buffered commands of sagas are
 	turn         int64
 	count, bytes int
 }
@@ -34,6 +37,10 @@ type keyQueue struct {
 	urgency int // of its most urgent command
 	rank    int64
 	since   time.Time // when it became ready
+}
+
+func newKeyQueues(depth int) keyQueues {
+	return keyQueues{depth: depth, keys: map[string]*keyQueue{}, sagaKeys: map[uuid.UUID]*keyQueue{}}
 }
 
 // saturated reports whether reading more would exceed the limits or only add to the commands that wait for a worker.
@@ -59,6 +66,9 @@ func (q *keyQueues) add(e *entry) {
 
 func (q *keyQueues) buffer(k *keyQueue, e *entry) {
 	e.key, k.entries = k, append(k.entries, e)
+	if e.ofSaga {
+		q.sagaKeys[e.command.ID] = k
+	}
 	q.count++
 	q.bytes += pagesize.Of(&e.event)
 	if len(k.entries) == 1 {
@@ -72,13 +82,19 @@ func (q *keyQueues) buffer(k *keyQueue, e *entry) {
 }
 
 // enqueue makes a key ready, or forgets it if it has no commands. Keys take turns. Each level of urgency is worth depth
-// turns, so no class starves.
+// turns, so no class starves. An undo waits for the command that it undoes, whose handler may have external effects.
 func (q *keyQueues) enqueue(k *keyQueue) {
 	if len(k.entries) == 0 {
 		if k.from == 0 {
 			delete(q.keys, k.name)
 		}
 		return
+	}
+	if undo := k.entries[0]; undo.ofSaga {
+		if do := q.sagaKeys[undo.command.Undoes].find(undo.command.Undoes); do != nil && do.position() < undo.position() {
+			do.undos = append(do.undos, k)
+			return
+		}
 	}
 	k.urgency = slices.MinFunc(k.entries, func(x, y *entry) int { return x.urgency() - y.urgency() }).urgency()
 	q.turn++
@@ -100,7 +116,23 @@ func (q *keyQueues) remove(e *entry) {
 	k.entries[0], k.entries = nil, k.entries[1:]
 	q.count--
 	q.bytes -= pagesize.Of(&e.event)
+	if e.ofSaga && k.find(e.command.ID) == nil {
+		delete(q.sagaKeys, e.command.ID)
+	}
 	q.enqueue(k)
+	for _, waiting := range e.undos {
+		q.enqueue(waiting)
+	}
+}
+
+// find returns the first buffered command with an ID, or nil. k may be nil.
+func (k *keyQueue) find(id uuid.UUID) *entry {
+	for i := 0; k != nil && i < len(k.entries); i++ {
+		if k.entries[i].command.ID == id {
+			return k.entries[i]
+		}
+	}
+	return nil
 }
 
 // drained returns copies of the keys that need a refill.

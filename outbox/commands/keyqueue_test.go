@@ -18,7 +18,7 @@ func TestKeyQueuesMatchAModel(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(50) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		q := keyQueues{depth: 3, keys: map[string]*keyQueue{}}
+		q := newKeyQueues(3)
 		model := map[string][]*entry{}
 		var running []*entry
 		for step := int64(1); step < 2000; step++ {
@@ -64,7 +64,7 @@ func TestKeyQueuesMatchAModel(t *testing.T) {
 func TestBacklogsOfSlowKeysLeaveRoomForOthers(t *testing.T) {
 	t.Parallel()
 	for _, data := range [][]byte{nil, make([]byte, 32<<10)} {
-		q := keyQueues{depth: 100, keys: map[string]*keyQueue{}}
+		q := newKeyQueues(100)
 		for n := range int64(3 * maxBuffered) {
 			e := queued(fmt.Sprint(n%200), n+1)
 			e.event.Data = data

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
@@ -46,6 +48,7 @@ type leader struct {
 	startErr error
 	offered  []*entry
 	yielding bool
+	lastUndo time.Time // when an undo was last read
 }
 
 // lead runs one tenure.
@@ -54,7 +57,7 @@ func (d *Dispatcher) lead(ctx context.Context, t *consumer.Tenure) error {
 	work, abandon := context.WithCancel(t.Work())
 	l := &leader{
 		workers: newWorkers(d), tenure: t, held: held, work: work, room: make(chan struct{}, 1), read: t.Applied(),
-		queues: keyQueues{depth: d.cfg.BatchSize, keys: map[string]*keyQueue{}},
+		queues: newKeyQueues(d.cfg.BatchSize),
 	}
 	defer d.blocked.Store(nil)
 	defer l.group.Wait()
@@ -78,6 +81,7 @@ func (l *leader) loop() error {
 		}
 		err, l.readErr, l.startErr = cmp.Or(err, l.startErr), nil, nil
 		running, pause := len(l.running), l.pause()
+		last = last && running+len(l.ended) == 0
 		l.mu.Unlock()
 		switch {
 		case err != nil && (running == 0 || consumer.EndsTenure(err)):
@@ -98,7 +102,7 @@ func (l *leader) loop() error {
 
 func (l *leader) stopping() bool { return l.yielding || l.held.Err() != nil }
 
-// resume starts the reader and the commands that wait. It reports whether the next step is the tenure's last.
+// resume starts the reader and the commands that wait. It reports whether the next step may be the tenure's last.
 func (l *leader) resume() (last bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -159,6 +163,9 @@ func (l *leader) deliver(events []eventstore.RecordedEvent, read consumer.Progre
 	defer l.mu.Unlock()
 	for _, e := range entries {
 		l.queues.add(e)
+		if e.command.Undoes != uuid.Nil {
+			l.lastUndo = time.Now()
+		}
 	}
 	l.read = read
 	l.schedule()
@@ -193,11 +200,17 @@ func (l *leader) refill() error {
 		if len(events) == 0 {
 			return fmt.Errorf("commands: the command at position %d is no longer in the outbox", k.through)
 		}
+		asked := time.Now()
 		entries, err := l.decode(events)
 		if err != nil {
 			return err
 		}
 		l.mu.Lock()
+		if !l.lastUndo.Before(asked) { // it could not wait for these commands, so their steps must be checked again
+			for _, e := range entries {
+				e.asked = time.Time{}
+			}
+		}
 		l.queues.refill(k.name, entries, events[len(events)-1].Position.Ordinal())
 		l.schedule()
 		l.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/testscale"
@@ -139,6 +140,23 @@ func TestRefusalAheadOfTheCheckpointSurvivesARerun(t *testing.T) {
 		t.Error("the rerun succeeded")
 	}
 	w.wantNumbers(till, 1)
+}
+
+func TestUndoWaitsForItsRunningCommand(t *testing.T) {
+	t.Parallel()
+	w := newSagaWorld(t)
+	g := w.gate()
+	w.run(patient(2))
+	do := w.do(put{"slow", 1})
+	w.sends(do)
+	g.holds(1)
+	w.closes(do)
+	undo := w.undo(do, "another target")
+	w.sends(undo)
+	w.ends(w.send(add{"later", 1}), bus.OperationDone)
+	close(g.open)
+	w.reply(undo, flow.ReplyDone)
+	w.wantTold(do, 1, undone{done: true, known: true})
 }
 
 func TestFailedCommitCancelsNoHandler(t *testing.T) {
