@@ -74,6 +74,7 @@ func TestStreamReadsEqualPlainQuery(t *testing.T) {
 		}
 		events := manyEvents(1 + random.IntN(50))
 		events[0].Data = make([]byte, []int{0, 1, 5_000, 40_000}[random.IntN(4)])
+		events[len(events)-1].Metadata.Headers = map[string]string{"note": strings.Repeat("x", step%4*200)}
 		mustAppend(t, writer, eventstore.To(streams[1+random.IntN(len(streams)-1)], eventstore.AnyVersion, events...))
 		skipPositions(t, writer, random.IntN(140))
 	}
@@ -113,6 +114,7 @@ func TestStreamReadsEqualPlainQuery(t *testing.T) {
 
 // An append during a read can put one event into a table partition that was read, and the next into one that was not.
 func TestStreamReadHasNoGapAfterConcurrentAppend(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, id := openStore(t, smallRanges(t), postgres.Config{}), newStream("s")
 	skipPositions(t, store, 1550) // the last table partition of a block
@@ -132,6 +134,7 @@ func TestStreamReadHasNoGapAfterConcurrentAppend(t *testing.T) {
 }
 
 func TestOldStreamIsReadFromOneTablePartition(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, id := openStore(t, smallRanges(t), postgres.Config{}), newStream("old")
 	skipPositions(t, store, 110)

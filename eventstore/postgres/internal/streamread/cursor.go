@@ -121,7 +121,7 @@ func (c *Cursor) collect(rows pgx.Rows) error {
 	capped := false
 	for !capped && rows.Next() {
 		raw := rows.RawValues()
-		capped = raw[len(raw)-1] == nil
+		capped = raw[len(raw)-2] == nil || raw[len(raw)-1] == nil // headers, payload
 		e, err := d.Event(rows)
 		if err != nil {
 			return err

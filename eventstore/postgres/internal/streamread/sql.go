@@ -11,14 +11,15 @@ import (
 
 // The size limits of the Capped query. Over a full page they add up to at most [pagesize.Bytes].
 const (
+	headerBytes   = 512
 	leadingEvents = 32
 	leadingBytes  = 32 << 10
-	laterBytes    = (pagesize.Bytes - leadingEvents*leadingBytes) / (pageEvents - leadingEvents)
+	laterBytes    = (pagesize.Bytes - pageEvents*headerBytes - leadingEvents*leadingBytes) / (pageEvents - leadingEvents)
 )
 
 // Queries read one page of a stream. Their arguments are the stream, the first and last version, and the row limit.
 type Queries struct {
-	// Capped returns NULL for the payload and headers of a large event.
+	// Capped returns NULL for a large payload or large headers.
 	Capped string
 	// Summed ends the page at the byte limit. Its running sum doubles the server's work.
 	Summed string
@@ -58,9 +59,12 @@ SELECT ` + columns + `
  ORDER BY e.version LIMIT $4`
 }
 
-// cappedColumns returns the columns of a page whose first version is the expression from.
+// cappedColumns returns the columns of a page whose first version is the expression from. Keep the expressions short:
+// the server initializes each operator per execution and table partition.
 func cappedColumns(from string) string {
-	ifSmall := fmt.Sprintf("CASE WHEN %s <= CASE WHEN e.version - %s < %d THEN %d ELSE %d END THEN ",
-		pagesize.EventSize, from, leadingEvents, leadingBytes, laterBytes)
-	return strings.NewReplacer("e.headers", ifSmall+"e.headers END", "e.data", ifSmall+"e.data END").Replace(eventrows.Columns)
+	return strings.NewReplacer(
+		"e.headers", fmt.Sprintf("CASE WHEN octet_length(e.headers) <= %d THEN e.headers END", headerBytes),
+		"e.data", fmt.Sprintf("CASE WHEN octet_length(e.data) <= CASE WHEN e.version - %s < %d THEN %d ELSE %d END THEN e.data END",
+			from, leadingEvents, leadingBytes, laterBytes),
+	).Replace(eventrows.Columns)
 }
