@@ -17,7 +17,8 @@ type Member[S, E any] struct {
 	err error
 }
 
-// In returns the aggregate id as a member of w. Asking twice gives the same member. Nothing is read until it is needed.
+// In returns the aggregate id as a member of w. Asking twice gives the same member. Nothing is read until it is needed;
+// [Repository.Preload] reads several aggregates at once.
 //
 // The member's methods return an error that matches [ErrMisuse] when w belongs to another store than r, when w is over,
 // or when another repository has taken part in w with the same aggregate: two of them could not see each other's
@@ -134,19 +135,23 @@ func (m *memberOf[S, E]) load() error {
 	if m.known {
 		return nil
 	}
-	r, w := m.repository, m.work
-	var base loaded[S]
-	var err error
-	if seen, ok := w.aside[m.id].(keptState[S]); ok {
-		base, err = r.loadFrom(w.ctx, m.id, seen)
-	} else {
-		base, err = r.load(w.ctx, m.id)
-	}
+	w := m.work
+	base, err := m.repository.loadMember(w.ctx, w, m.id)
 	if err != nil {
 		return w.fail(classify(w.operation, err))
 	}
 	m.setBase(base)
 	return nil
+}
+
+func (r *Repository[S, E]) loadMember(ctx context.Context, w *Work, stream eventstore.StreamID) (loaded[S], error) {
+	if state, ok := w.preloaded[preloadKey{r, stream}].(loaded[S]); ok {
+		return state, nil
+	}
+	if seen, ok := w.aside[stream].(keptState[S]); ok {
+		return r.loadFrom(ctx, stream, seen)
+	}
+	return r.load(ctx, stream)
 }
 
 // setBase goes on from what was read, and sets it aside before a decision has it in its hands.

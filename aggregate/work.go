@@ -16,7 +16,8 @@ type Work struct {
 	store     Store
 	operation string
 	members   map[eventstore.StreamID]member
-	order     []member // as first touched
+	order     []member           // as first touched
+	preloaded map[preloadKey]any // a loaded of the repository's state type
 	// aside holds what earlier runs have read: a keptState for each stream, of the type of its member.
 	aside  map[eventstore.StreamID]any
 	result []byte

@@ -11,11 +11,19 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
 	"github.com/daybook-go/daybook/internal/eventrows"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/prefetch"
 )
 
 // ReadStream reads one stream in pages of up to 1,000 events or 4 MiB, each a statement of its own, so that no transaction stays open
 // while the caller works; see [eventstore.StreamReader]. Pages agree because a stream only grows.
 func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+	fetched, err := prefetch.Take(ctx, s, prefetch.Read{Stream: stream, Range: r}, (*Store).readMany)
+	if err != nil {
+		return func(yield func(eventstore.RecordedEvent, error) bool) { yield(eventstore.RecordedEvent{}, err) }
+	}
+	if fetched.Events != nil {
+		return fetched.Events
+	}
 	return s.readStream(ctx, s.pool, stream, r)
 }
 

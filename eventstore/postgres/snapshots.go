@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/prefetch"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -31,6 +32,10 @@ func (s *Snapshots) Load(
 		return snapshot.Snapshot{}, nil, err
 	}
 	if before == 0 {
+		fetched, err := prefetch.Take(ctx, s.store, prefetch.Read{Stream: stream, Fingerprint: fingerprint}, (*Store).readMany)
+		if err != nil || fetched.Events != nil {
+			return fetched.Snapshot, fetched.Events, err
+		}
 		before = math.MaxInt64
 	}
 	var snap snapshot.Snapshot

@@ -23,6 +23,9 @@ func (b *Book) PostAll(ctx context.Context, entries []Keyed, opts ...PostOption)
 		opt(&p)
 	}
 	receipt, err := b.transact(ctx, func(w *aggregate.Work) error {
+		if err := b.preload(w, entries...); err != nil {
+			return err
+		}
 		for _, e := range entries {
 			p.key, p.entry = e.Key, e.Entry
 			if err := b.post(w, p); err != nil {
@@ -32,4 +35,15 @@ func (b *Book) PostAll(ctx context.Context, entries []Keyed, opts ...PostOption)
 		return nil
 	})
 	return receipt.Token, err
+}
+
+// preload reads the accounts of the entries together.
+func (b *Book) preload(w *aggregate.Work, entries ...Keyed) error {
+	var names []string
+	for _, e := range entries {
+		for _, p := range e.Entry.Postings {
+			names = append(names, p.Account)
+		}
+	}
+	return b.accounts.Preload(w, names...)
 }

@@ -156,6 +156,9 @@ func (b *Book) post(w *aggregate.Work, p posting) error {
 	} else if err := member.Create(record.Decide); err != nil {
 		return rejected(p.entry.Line, "", err)
 	}
+	if err := b.preload(w, Keyed{Entry: p.entry}); err != nil {
+		return err
+	}
 	for _, part := range p.entry.Postings {
 		member := b.accounts.In(w, part.Account)
 		if p.opens {
