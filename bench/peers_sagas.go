@@ -100,19 +100,24 @@ func (g *orderEngine) rate(ctx context.Context) (float64, error) {
 	return callsPerSecond(ctx, ordersInFlight, time.Second, func(ctx context.Context, _, _ int) error { return g.next(ctx, false) })
 }
 
-// rateWithSlowSteps counts completions within a fixed time, which leaves out the wait for the last slow step.
+// rateWithSlowSteps counts completions up to the first one after a fixed time. That leaves out the wait for the last
+// slow step.
 func (g *orderEngine) rateWithSlowSteps(ctx context.Context) (float64, error) {
 	const period = 2 * time.Second
-	var completed atomic.Int64
+	var mu sync.Mutex
+	var completed float64
+	var took time.Duration
 	start := time.Now()
 	_, err := callsPerSecond(ctx, ordersInFlight, period, func(ctx context.Context, _, _ int) error {
 		err := g.next(ctx, true)
-		if time.Since(start) < period {
-			completed.Add(1)
+		mu.Lock()
+		defer mu.Unlock()
+		if took < period {
+			completed, took = completed+1, time.Since(start)
 		}
 		return err
 	})
-	return float64(completed.Load()) / period.Seconds(), err
+	return completed / took.Seconds(), err
 }
 
 // latency returns the median of consecutive orders in milliseconds.
