@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/groupcommit"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
@@ -184,6 +185,7 @@ func TestGroupDoesNotWaitForOtherTransactions(t *testing.T) {
 }
 
 func TestGroupOutlivesACancelledMember(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	mustExec(t, pool, `CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS $$ BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END $$`)
@@ -337,6 +339,7 @@ func TestGroupTokensCoverMappedMessages(t *testing.T) {
 }
 
 func TestGroupsBeyondCapacityAndTablePartitions(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 300}))
 	g := openGated(t, pool, postgres.Config{MaxConns: 2})
@@ -408,4 +411,22 @@ func TestConformanceWithGroupCommit(t *testing.T) {
 		store.WatchGroups(func() {}, func(n int) { grouped.Add(int64(n)) })
 		return store
 	}, features)
+}
+
+func TestGroupIsCancelledWhenAllCallersHaveLeft(t *testing.T) {
+	t.Parallel()
+	caller, leave := context.WithCancel(t.Context())
+	defer leave()
+	ended := make(chan struct{})
+	q := groupcommit.Queue[int]{Workers: 1, Commit: func(take func() (context.Context, []int)) ([]bool, error) {
+		defer close(ended)
+		ctx, _ := take()
+		leave()
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}}
+	if err := q.Do(caller, nil, 1, func() int { return 1 }, func() error { return nil }); !errors.Is(err, eventstore.ErrUnconfirmed) {
+		t.Errorf("got %v, want ErrUnconfirmed", err)
+	}
+	within(t, patience, "the end of the group", func() { <-ended })
 }

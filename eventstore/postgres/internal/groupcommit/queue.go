@@ -37,6 +37,7 @@ type Queue[T any] struct {
 	locks   map[uint64]int // the number of active calls that need each lock
 	waiting []*call[T]
 	workers int
+	pending bool // a worker has yet to take its batch
 }
 
 type call[T any] struct {
@@ -134,8 +135,9 @@ func (q *Queue[T]) abandon(c *call[T]) (running bool) {
 
 // startWorker starts a batch if one is due. The caller holds mu.
 func (q *Queue[T]) startWorker() {
-	if q.workers < q.Workers && len(q.waiting) > q.workers*backlog {
+	if !q.pending && q.workers < q.Workers && len(q.waiting) > q.workers*backlog {
 		q.workers++
+		q.pending = true
 		go q.work()
 	}
 }
@@ -184,5 +186,7 @@ func (q *Queue[T]) take(b *batch) []*call[T] {
 	}
 	calls := slices.Clone(q.waiting[:b.callers])
 	q.waiting = slices.Delete(q.waiting, 0, b.callers)
+	q.pending = false
+	q.startWorker()
 	return calls
 }
