@@ -156,15 +156,34 @@ func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 	case expected == 0: // only another creation of the same stream can make this one wait
 		p.once.queueKey(b, p.sql)
 	case p.once.locks():
-		b.Queue(p.sql.lockKeyOne, stream, p.once.lock)
+		b.Queue(p.sql.lockKeyOne, stream, p.once.lock).Query(o.scanHead)
 	default:
-		b.Queue(p.sql.lockOne, stream)
+		b.Queue(p.sql.lockOne, stream).Query(o.scanHead)
 	}
 	if p.queueIDSearch(b) {
 		defer b.Queue(endIDSearchSQL)
 	}
+	if sql, args, ok := p.sql.appends.Small(&p.rows, p.at, expected); ok {
+		b.Queue(sql, args...).Query(func(rows pgx.Rows) error {
+			_, err := pgx.ForEachRow(rows, []any{&o.last, &o.partition, &p.recorded}, func() error {
+				o.accepted, o.actual, o.version = true, expected, expected+eventstore.Version(p.events)
+				p.first, p.last, p.recorded = cmp.Or(p.first, o.last), o.last, p.recorded.UTC()
+				return nil
+			})
+			return err
+		})
+		return
+	}
 	sql, args := p.sql.appends.One(&p.rows, p.at, expected, o.partition, o.partitionKey)
 	b.Queue(sql, args...).QueryRow(scan)
+}
+
+// scanHead reads the head that was locked, which explains a refusal. A locking read returns the latest row version.
+func (o *outcome) scanHead(rows pgx.Rows) error {
+	if rows.Next() {
+		return rows.Scan((*int64)(&o.actual), &o.closed)
+	}
+	return rows.Err()
 }
 
 func (p *plan) queueMany(b *pgx.Batch) {
@@ -257,7 +276,7 @@ func (p *plan) result(epoch uuid.UUID) eventstore.AppendResult {
 }
 
 // lockOneSQL locks the head of a stream that exists.
-const lockOneSQL = `SELECT 1 FROM {schema}.streams WHERE stream_id = $1 FOR NO KEY UPDATE`
+const lockOneSQL = `SELECT version, closed FROM {schema}.streams WHERE stream_id = $1 FOR NO KEY UPDATE`
 
 // lockAllSQL locks the heads of streams $1, existing or not, in one order, and writes nothing to those that exist.
 const lockAllSQL = `

@@ -13,8 +13,8 @@ import (
 
 // Statements holds the variants of the append for one schema.
 type Statements struct {
-	existing, create, many variants
-	group                  groupStatements
+	existing, create, small, many variants
+	group                         groupStatements
 }
 
 // variants differ in what they publish: nothing, all events on one topic, runs of events, or mapped messages too.
@@ -26,6 +26,7 @@ func New(schema string) Statements {
 	return Statements{
 		existing: variants{x(appendExistingSQL), x(appendExistingWholeSQL), x(appendExistingThinSQL), x(appendExistingOwnSQL)},
 		create:   variants{x(appendNewSQL), x(appendNewWholeSQL), x(appendNewThinSQL), x(appendNewOwnSQL)},
+		small:    variants{plain: x(appendSmallSQL), whole: x(appendSmallWholeSQL)},
 		many:     variants{plain: x(appendManySQL), runs: x(appendManyThinSQL), mapped: x(appendManyOwnSQL)},
 		group:    newGroupStatements(schema),
 	}
@@ -71,7 +72,7 @@ func (s *Statements) One(r *Rows, at *time.Time, expected eventstore.Version, pa
 	switch {
 	case r.Mapped() > 0:
 		sql, args = v.mapped, r.mapped.compact(append(args, runs.topics, runs.first, runs.last, r.topics))
-	case len(runs.topics) == 1 && runs.first[0] == 1 && runs.last[0] == int32(n):
+	case r.oneRun():
 		sql, args = v.whole, append(args, runs.topics[0])
 	case len(runs.topics) > 0:
 		sql, args = v.runs, append(args, runs.topics, runs.first, runs.last)

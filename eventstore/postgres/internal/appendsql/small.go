@@ -1,0 +1,63 @@
+package appendsql
+
+import (
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// maxSmall bounds the events of a small append, which returns a row for each.
+const maxSmall = 16
+
+// Starting the statement is most of the cost of a small append, so these statements have as few nodes as possible.
+const (
+	headSmallSQL = `
+WITH h AS (
+  UPDATE {schema}.streams SET version = ($2::bigint[])[cardinality($2::bigint[])]
+   WHERE stream_id = $1 AND version + 1 = ($2::bigint[])[1] AND NOT closed AND ` + noStoredIDs + `
+  RETURNING partition, partition_key, coalesce($3::timestamptz, clock_timestamp()) AS at)`
+
+	insertSmallSQL = `
+  INSERT INTO {schema}.events (stream_id, version, recorded_at, partition, partition_key, id, type, data,
+         content_type, schema_version, flags, tenant, correlation_id, causation_id, actor, headers)
+  SELECT $1, unnest($2::bigint[]), h.at, h.partition, h.partition_key, unnest($4::uuid[]), unnest($5::text[]), unnest($6::bytea[]),
+         $7::text, $8::int, $9::int, $10::text, $11::text, $12::text, $13::text, $14::bytea
+    FROM h
+  RETURNING position, partition, recorded_at`
+
+	appendSmallSQL      = headSmallSQL + insertSmallSQL
+	appendSmallWholeSQL = headSmallSQL + `,
+ins AS (` + insertSmallSQL + `, version)` + wholeOneSQL + `
+SELECT position, partition, recorded_at FROM ins`
+)
+
+// Small is a faster [Statements.One] for the usual append: a few events with equal metadata, to an existing stream,
+// published on one topic or not at all. The statement returns the position, partition and time of each stored event.
+func (s *Statements) Small(r *Rows, at *time.Time, expected eventstore.Version) (sql string, args []any, ok bool) {
+	c := &r.events
+	if expected == 0 || len(c.ids) > maxSmall || r.Mapped() > 0 || len(r.runs.topics) > 0 && !r.oneRun() || !c.equalMetadata() {
+		return "", nil, false
+	}
+	versions := make([]int64, len(c.ids))
+	for i := range versions {
+		versions[i] = int64(expected) + int64(i) + 1
+	}
+	args = []any{
+		c.streams[0], versions, at, c.ids, c.types, c.data,
+		c.contentTypes[0], c.schemaVersions[0], c.flags[0], c.tenants[0], c.correlations[0], c.causations[0], c.actors[0], c.headers[0],
+	}
+	if r.oneRun() {
+		return s.small.whole, append(args, r.runs.topics[0]), true
+	}
+	return s.small.plain, args, true
+}
+
+// oneRun reports whether a single outbox row publishes all events.
+func (r *Rows) oneRun() bool {
+	return len(r.runs.topics) == 1 && r.runs.first[0] == 1 && int(r.runs.last[0]) == len(r.events.ids)
+}
+
+func (c *columns) equalMetadata() bool {
+	return max(len(uniform(c.contentTypes)), len(uniform(c.schemaVersions)), len(uniform(c.flags)), len(uniform(c.tenants)),
+		len(uniform(c.correlations)), len(uniform(c.causations)), len(uniform(c.actors)), len(uniformBytes(c.headers))) == 1
+}
