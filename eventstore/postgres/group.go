@@ -95,6 +95,7 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 	}
 	b, g := s.newAppendBatch(), groupOf(plans)
 	s.sql.appends.QueueGroup(b, g)
+	// Only the server's own error proves a rollback. A wrong guess would store AnyVersion appends twice.
 	if err := conn.SendBatch(ctx, b).Close(); rolledBack(err) {
 		return nil, nil
 	} else if err != nil {

@@ -430,3 +430,19 @@ func TestGroupIsCancelledWhenAllCallersHaveLeft(t *testing.T) {
 	}
 	within(t, patience, "the end of the group", func() { <-ended })
 }
+
+func TestGroupThatHangsWhileConnectingIsReplaced(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var workers atomic.Int32
+	q := groupcommit.Queue[int]{Workers: 1, Commit: func(take func() (context.Context, []int)) ([]bool, error) {
+		if workers.Add(1) == 1 {
+			<-t.Context().Done()
+		}
+		take()
+		return []bool{true}, nil
+	}}
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	livetest.Check(t, q.Do(ctx, nil, 1, func() int { return 1 }, func() error { return errors.New("ran directly") }))
+}

@@ -50,6 +50,7 @@ type call[T any] struct {
 }
 
 type batch struct {
+	taken   bool
 	callers int
 	cancel  context.CancelFunc
 }
@@ -142,10 +143,11 @@ func (q *Queue[T]) startWorker() {
 	}
 }
 
-func (q *Queue[T]) endWorker() {
+func (q *Queue[T]) endWorker(b *batch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.workers--
+	q.pending = q.pending && b.taken
 	q.startWorker()
 }
 
@@ -154,9 +156,10 @@ func (q *Queue[T]) work() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	var calls []*call[T]
-	var stalled *time.Timer
+	b := &batch{cancel: cancel}
+	stalled := time.AfterFunc(stallTimeout, func() { q.endWorker(b) })
 	committed, err := q.Commit(func() (context.Context, []T) {
-		calls, stalled = q.take(&batch{cancel: cancel}), time.AfterFunc(stallTimeout, q.endWorker)
+		calls = q.take(b)
 		items := make([]T, len(calls))
 		for i, c := range calls {
 			items[i] = c.item
@@ -168,7 +171,7 @@ func (q *Queue[T]) work() {
 		close(c.done)
 	}
 	if stalled.Stop() {
-		q.endWorker()
+		q.endWorker(b)
 	}
 }
 
@@ -186,7 +189,7 @@ func (q *Queue[T]) take(b *batch) []*call[T] {
 	}
 	calls := slices.Clone(q.waiting[:b.callers])
 	q.waiting = slices.Delete(q.waiting, 0, b.callers)
-	q.pending = false
+	q.pending, b.taken = false, true
 	q.startWorker()
 	return calls
 }
