@@ -50,9 +50,13 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	}
 	for chunk, err := range importer.Chunks(ctx, events) {
 		var written []eventstore.RecordedEvent
+		var batch importer.Batch
 		if err == nil {
-			err = s.again(ctx, len(chunk)*(1+len(w.Routes)), func() (err error) {
-				written, err = s.importChunk(ctx, w, chunk)
+			batch, err = w.Prepare(ctx, s.pool, chunk)
+		}
+		if err == nil {
+			err = s.again(ctx, batch.Positions(), func() (err error) {
+				written, err = s.importChunk(ctx, w, batch)
 				return err
 			})
 		}
@@ -66,14 +70,14 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 }
 
 // importChunk stores one chunk in a transaction, and returns the events that were new.
-func (s *Store) importChunk(ctx context.Context, w importer.Writer, chunk []eventstore.RecordedEvent) ([]eventstore.RecordedEvent, error) {
+func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch importer.Batch) ([]eventstore.RecordedEvent, error) {
 	tx, err := s.pool.BeginTx(ctx, s.restless())
 	if err != nil {
 		return nil, err
 	}
 	defer tx.Rollback(ctx) // does nothing after the commit
 	w.Now = s.now()
-	written, err := w.Write(ctx, tx, chunk)
+	written, err := w.Write(ctx, tx, batch)
 	if err != nil || len(written) == 0 {
 		return nil, mapError(err)
 	}

@@ -234,6 +234,19 @@ func TestImportPublishesTheSameMessagesAsAppend(t *testing.T) {
 	}
 }
 
+func TestImportRoutesBeforeItsTransaction(t *testing.T) {
+	t.Parallel()
+	pool, locks := postgrestest.New(t), -1
+	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "t", Where: func(eventstore.StreamID, eventstore.EventData) bool {
+		locks = value[int](t, pool, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database
+			WHERE d.datname = current_database() AND l.relation = 'daybook.streams'::regclass AND l.mode = 'RowExclusiveLock'`)
+		return true
+	}}}})
+	if mustImport(t, store, foreignHistory(1, 1), postgres.ImportConfig{Publish: true}, 0); locks != 0 {
+		t.Errorf("the route ran with %d locks on streams", locks)
+	}
+}
+
 func ExampleStore_Import() {
 	livetest.Example(func(ctx context.Context, _ *pgxpool.Pool, store *postgres.Store) error {
 		history := func(yield func(eventstore.RecordedEvent, error) bool) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // blockSize is the number of positions in a block. An outbox row must stay within one.
@@ -28,7 +29,7 @@ type message struct {
 }
 
 // route applies the routes. Each selected run has one event.
-func (w Writer) route(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) (selected []run, mapped []*message, err error) {
+func (w Writer) route(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (selected []run, mapped []*message, err error) {
 	var payloads []personal.Payload
 	for _, route := range w.Routes {
 		for i := range events {
@@ -47,7 +48,7 @@ func (w Writer) route(ctx context.Context, tx pgx.Tx, events []eventstore.Record
 			}
 		}
 	}
-	return selected, mapped, w.seal(ctx, tx, payloads)
+	return selected, mapped, w.seal(ctx, db, payloads)
 }
 
 func (r run) continues(previous run) bool {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,10 +27,35 @@ type Writer struct {
 	Keyring    *keyring.Finder
 }
 
-// Write stores the new events of chunk and returns them as stored. It leaves chunk unchanged, so it can be retried.
+// Batch is a chunk that is encrypted and routed.
+type Batch struct {
+	events   []eventstore.RecordedEvent
+	selected []run // these and mapped point into events
+	mapped   []*message
+}
+
+// Positions returns the most positions that the batch can take.
+func (b Batch) Positions() int { return len(b.events) + len(b.mapped) }
+
+// Prepare takes over chunk. It runs before the transaction, because keys and routes can be slow.
+func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.RecordedEvent) (Batch, error) {
+	var payloads []personal.Payload
+	for i := range chunk {
+		if e := &chunk[i]; personal.IsEnvelope(e.Data) {
+			payloads = append(payloads, personal.Payload{Data: &e.Data, Owner: e.ID, Derived: true})
+		}
+	}
+	if err := w.seal(ctx, db, payloads); err != nil {
+		return Batch{}, err
+	}
+	selected, mapped, err := w.route(ctx, db, chunk)
+	return Batch{chunk, selected, mapped}, err
+}
+
+// Write stores the new events of batch and returns them as stored. It can be retried after a rollback.
 // Like an append, it locks the streams, then registers as a writer, and only then draws positions.
-func (w Writer) Write(ctx context.Context, tx pgx.Tx, chunk []eventstore.RecordedEvent) ([]eventstore.RecordedEvent, error) {
-	list, byID, err := w.group(chunk)
+func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore.RecordedEvent, error) {
+	list, byID, err := w.group(batch.events)
 	if err != nil {
 		return nil, err
 	}
@@ -39,27 +65,25 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, chunk []eventstore.Recorde
 	if err := w.verify(ctx, tx, list); err != nil {
 		return nil, err
 	}
-	events, err := w.newEvents(ctx, tx, chunk, byID)
-	if err != nil || len(events) == 0 {
-		return nil, err
+	count := 0
+	for _, s := range list {
+		count += int(max(s.last()-s.version, 0))
 	}
-	selected, mapped, err := w.route(ctx, tx, events)
-	if err != nil {
-		return nil, err
+	if count == 0 {
+		return nil, nil
 	}
+	stored := func(e *eventstore.RecordedEvent) bool { return e.Version <= byID[e.Stream].version }
+	selected := slices.DeleteFunc(slices.Clone(batch.selected), func(r run) bool { return stored(r.first) })
+	mapped := slices.DeleteFunc(slices.Clone(batch.mapped), func(m *message) bool { return stored(m.source) })
 	var positions []int64
 	var now time.Time
 	b := &pgx.Batch{}
 	b.Queue(w.SQL.register)
-	b.Queue(w.SQL.draw, len(events)+len(mapped), w.Now).QueryRow(func(row pgx.Row) error { return row.Scan(&positions, &now) })
+	b.Queue(w.SQL.draw, count+len(mapped), w.Now).QueryRow(func(row pgx.Row) error { return row.Scan(&positions, &now) })
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return nil, err
 	}
-	for i := range events {
-		if events[i].Position = eventstore.PositionAt(positions[i]); events[i].Version == 1 {
-			byID[events[i].Stream].floor = positions[i] - 1
-		}
-	}
+	events := place(batch.events, byID, positions)
 	if err := w.copyEvents(ctx, tx, events, byID); err != nil {
 		return nil, err
 	}
@@ -72,27 +96,26 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, chunk []eventstore.Recorde
 	return events, w.advance(ctx, tx, list)
 }
 
-// newEvents returns the events that are not stored yet, encrypted.
-func (w Writer) newEvents(ctx context.Context, tx pgx.Tx, chunk []eventstore.RecordedEvent, byID streams) ([]eventstore.RecordedEvent, error) {
+// place gives positions and partitions to the events that are not stored yet, and returns copies of them.
+func place(chunk []eventstore.RecordedEvent, byID streams, positions []int64) []eventstore.RecordedEvent {
 	events := make([]eventstore.RecordedEvent, 0, len(chunk))
-	var payloads []personal.Payload
-	for _, e := range chunk {
-		if s := byID[e.Stream]; e.Version > s.version {
-			e.Partition, e.PartitionKey = s.partition, cmp.Or(s.key, s.name)
-			if events = append(events, e); personal.IsEnvelope(e.Data) {
-				payloads = append(payloads, personal.Payload{Data: &events[len(events)-1].Data, Owner: e.ID, Derived: true})
+	for i := range chunk {
+		if e, s := &chunk[i], byID[chunk[i].Stream]; e.Version > s.version {
+			e.Position, e.Partition, e.PartitionKey = eventstore.PositionAt(positions[len(events)]), s.partition, cmp.Or(s.key, s.name)
+			if events = append(events, *e); e.Version == 1 {
+				s.floor = e.Position.Ordinal() - 1
 			}
 		}
 	}
-	return events, w.seal(ctx, tx, payloads)
+	return events
 }
 
 // seal encrypts payloads with this store's keys, even if another store has encrypted them: an erasure must reach them.
-func (w Writer) seal(ctx context.Context, tx pgx.Tx, payloads []personal.Payload) error {
+func (w Writer) seal(ctx context.Context, db pgsql.DB, payloads []personal.Payload) error {
 	if len(payloads) == 0 {
 		return nil
 	}
-	keys, err := w.Keyring.Find(ctx, tx, w.Schema)
+	keys, err := w.Keyring.Find(ctx, db, w.Schema)
 	if err != nil {
 		return err
 	}
