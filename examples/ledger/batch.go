@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"os"
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -15,6 +16,14 @@ const (
 	batchBytes   = 256 << 10 // estimated size at which a batch is full, whatever its length
 	postingBytes = 256       // estimated size of a posting without its texts
 )
+
+// batchFor returns the default batch size. Entries from a pipe must not stay queued while its writer pauses.
+func batchFor(file *os.File) int {
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
+		return 1
+	}
+	return defaultBatch
+}
 
 // batcher posts entries several at a time, with the same result as one by one.
 type batcher struct {
@@ -74,7 +83,7 @@ func (b *batcher) has(ctx context.Context, keys []string) (bool, error) {
 func (b *batcher) flush(ctx context.Context) error {
 	entries := b.pending
 	b.pending, b.bytes = nil, 0
-	if len(entries) > 1 {
+	if len(entries) > 1 && ctx.Err() == nil {
 		token, err := b.book.PostAll(ctx, entries, b.options...)
 		if err == nil {
 			return b.wrote(len(entries), token)

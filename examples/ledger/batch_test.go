@@ -140,6 +140,24 @@ func TestUnconfirmedBatch(t *testing.T) {
 	}
 }
 
+func TestPipesAreNotBatched(t *testing.T) {
+	t.Parallel()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	defer w.Close()
+	file, err := os.Open(journalFile(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	if pipe, regular := batchFor(r), batchFor(file); pipe != 1 || regular != defaultBatch {
+		t.Errorf("batches of %d for a pipe and %d for a file", pipe, regular)
+	}
+}
+
 func TestBatchMustBePositive(t *testing.T) {
 	t.Parallel()
 	if r := (shell{}).run(t, "import", "--batch=0", "nowhere.csv"); r.code != 1 || !strings.Contains(r.notes, "use 1 or more") {

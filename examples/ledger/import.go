@@ -47,6 +47,9 @@ they follow what is stored, and nothing is published meanwhile.`,
 				return err
 			}
 			defer file.Close() // it was only read
+			if !cmd.Flags().Changed("batch") {
+				batch = batchFor(file)
+			}
 			lag := newLagMeter(p.now)
 			p.observer = lag.watching(p.observer)
 			return p.withLedger(cmd.Context(), mode{reports: from, cache: cacheBytes}, func(ctx context.Context, l *ledger) error {
@@ -65,7 +68,7 @@ they follow what is stored, and nothing is published meanwhile.`,
 	}
 	command.Flags().BoolVar(&strict, "strict", false, "refuse entries to accounts that are not open, instead of opening them")
 	command.Flags().BoolVar(&asIs, "as-is", false, "skip the balance and commodity checks, for an export that hledger has checked")
-	command.Flags().IntVar(&batch, "batch", defaultBatch, "maximum number of entries per transaction")
+	command.Flags().IntVar(&batch, "batch", defaultBatch, "maximum number of entries per transaction; 1 for a pipe unless given")
 	sourceFlag(command, &from)
 	return command
 }
