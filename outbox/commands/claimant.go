@@ -16,6 +16,7 @@ import (
 )
 
 const (
+	gather         = time.Millisecond // lets commands that end together share a claim and a commit
 	maxClaimPoll   = time.Second
 	shutdownGrace  = time.Second
 	releaseTimeout = 300 * time.Millisecond
@@ -73,6 +74,9 @@ func (d *Dispatcher) claimOffers(ctx context.Context, pool *service.Pool) {
 		}
 		if len(c.claims) > 0 {
 			backoff.SleepOrWake(work, min(pause, tellEvery), c.wake)
+			if d.busy.Load() > 0 {
+				backoff.Sleep(work, gather)
+			}
 		} else {
 			backoff.Sleep(ctx, pause)
 		}

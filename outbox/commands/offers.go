@@ -97,9 +97,9 @@ func (l *leader) newOffers() (offers []*entry) {
 	if !l.canOffer || l.stopping() {
 		return nil
 	}
-	want := 1
+	want, atLeast := 1, 1
 	if time.Since(l.lastClaim) < claimantsLast {
-		want = 2 * l.cfg.Workers
+		want, atLeast = 3*l.cfg.Workers, l.cfg.Workers
 	}
 	for _, e := range l.offered {
 		if e.offer.claimed {
@@ -107,6 +107,9 @@ func (l *leader) newOffers() (offers []*entry) {
 		} else if e.offer.handover == nil {
 			want--
 		}
+	}
+	if want < atLeast && len(l.ended) == 0 { // not worth a commit of its own
+		want = 0
 	}
 	for i := 0; want > 0 && i < len(l.queues.ready); {
 		k := l.queues.ready[i]
@@ -188,7 +191,11 @@ func (l *leader) pollOffers() error {
 		}
 		return false
 	})
-	l.nextPoll = time.Now().Add(min(max(time.Since(l.lastClaim)/4, time.Since(began), minPoll), maxOfferPoll))
+	pause := max(time.Since(l.lastClaim)/4, time.Since(began), minPoll)
+	if len(l.queues.ready) > 0 { // a freed key would wait for a worker anyway
+		pause = max(pause, 3*minPoll)
+	}
+	l.nextPoll = time.Now().Add(min(pause, maxOfferPoll))
 	l.schedule()
 	return nil
 }
