@@ -39,9 +39,13 @@ func TestUpgrade(t *testing.T) {
 	t.Run("version raise beside the release", func(t *testing.T) { raiseVersion(t, released, current) })
 	t.Run("rollback with open offers", func(t *testing.T) {
 		t.Parallel()
-		url := postgrestest.URL(postgrestest.Empty(t))
+		pool := postgrestest.Empty(t)
+		url := postgrestest.URL(pool)
 		output(t, command(t, url, current, "migrate"))
 		output(t, command(t, url, current, "crash"))
+		if _, err := pool.Exec(t.Context(), "UPDATE daybook.segments SET owner = ''"); err != nil { // saves the wait for the lease
+			t.Fatal(err)
+		}
 		if got, want := output(t, command(t, url, released, "drain")), "a1b2c3d4"; got != want {
 			t.Errorf("got balances %q, want %q", got, want)
 		}

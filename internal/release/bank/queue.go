@@ -29,7 +29,6 @@ func (s *service) crashWithOffers(ctx context.Context) {
 	go func() { check(dispatcher.Run(ctx)) }()
 	s.awaitCount(ctx, 1, "daybook.operations WHERE state = 'done'")
 	s.awaitCount(ctx, 1, "daybook.command_offers")
-	must(s.pool.Exec(ctx, "UPDATE daybook.segments SET owner = ''")) // saves the wait for the lease
 	os.Exit(0)
 }
 
