@@ -45,7 +45,7 @@ var tableRules = map[string]tableRule{
 		owns:  "checkpoints consumers segments",
 		reads: "parked redrives store",
 	},
-	"internal/release/bank": {reads: "letters sagas timers"},
+	"internal/release/bank": {reads: "command_offers letters operations sagas timers"},
 	"internal/stored/live":  {reads: "letters operations outbox saga_commands sagas segments"},
 	"internal/timers":       {owns: "timers"},
 	"internal/shapecheck": {
