@@ -52,8 +52,8 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	a.checkWiring = sync.OnceValue(a.seal)
 	a.wiring = wiring{inboxes: map[string]*inbox.Inbox{}}
 
-	busConfig := bus.Config{StrictFields: true, Logger: cfg.Logger} // deadlines come from contexts, so the bus keeps real time
-	a.bus = bus.New(busConfig)                                      // lets registration go on if the middleware is invalid
+	busConfig := bus.Config{StrictFields: true, RetryableTimeouts: true, Logger: cfg.Logger} // deadlines use real time
+	a.bus = bus.New(busConfig)                                                               // lets registration go on if the middleware is invalid
 	a.register(func(*wiring) (err error) {
 		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(lazyStore{a}, cfg.Idempotency...)}
 		a.bus = bus.New(busConfig, slices.Concat(cfg.Middleware, builtIn)...)

@@ -15,6 +15,8 @@ import (
 //
 // With [bus.WithKey], a repeated request returns its first result. The same key with a different command or id is an
 // [*eventstore.ReusedKeyError]. Inside a command handler, which may run again, a key or [bus.WithID] is required.
+//
+// A deadline of ctx limits this call, not the command: after a timeout, retry with the same key.
 func (a *App) Send(ctx context.Context, id string, command any, opts ...bus.SendOption) (bus.Reply, error) {
 	if err := a.checkSend(ctx, command, opts); err != nil {
 		return bus.Reply{}, err

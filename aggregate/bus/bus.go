@@ -26,6 +26,9 @@ type Config struct {
 	// StrictFields extends the check for renamed fields (see [Upcasters]) to absent omitempty fields and to types that are
 	// encoded as JSON. Types with upcasters are always checked so. daybook.App sets it.
 	StrictFields bool
+	// RetryableTimeouts keeps a deadline of the context of [Bus.Send] from becoming the command's. A call that times out
+	// can then always be retried under its key; only [WithDeadline] expires the command. daybook.App sets it.
+	RetryableTimeouts bool
 }
 
 // Bus finds the handler of a command and runs it behind the middleware. Handlers are registered at set-up; Bus is safe
@@ -35,6 +38,8 @@ type Bus struct {
 	clock  func() time.Time
 	chain  Handler
 	strict bool
+
+	retryableTimeouts bool
 
 	mu     sync.Mutex // held while a route is added
 	routes atomic.Pointer[routes]
@@ -49,7 +54,7 @@ type routes struct {
 // New returns a bus without handlers. The first middleware is the outermost; doc.go has the order that gives the
 // guarantees of the package. New panics when a middleware is nil, or returns nil.
 func New(config Config, middleware ...Middleware) *Bus {
-	b := &Bus{logger: config.Logger, clock: config.Clock, strict: config.StrictFields}
+	b := &Bus{logger: config.Logger, clock: config.Clock, strict: config.StrictFields, retryableTimeouts: config.RetryableTimeouts}
 	if b.logger == nil {
 		b.logger = slog.Default()
 	}

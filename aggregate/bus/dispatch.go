@@ -37,11 +37,15 @@ type dispatch struct {
 // Send carries out a command given as a Go value, in this process, and returns when it is done. It is Dispatch of what
 // [Bus.Prepare] makes, without the way through bytes.
 //
-// A deadline of ctx becomes the command's: past it the command does not begin.
+// A deadline of ctx becomes the command's: past it the command does not begin. See [Config.RetryableTimeouts].
 func (b *Bus) Send(ctx context.Context, payload any, opts ...SendOption) (reply Reply, err error) {
 	c := Command{}
 	defer b.guard(ctx, &c, &err)
-	made, route, err := b.command(ctx, payload, opts)
+	inherited := ctx
+	if b.retryableTimeouts {
+		inherited = context.WithoutCancel(ctx)
+	}
+	made, route, err := b.command(inherited, payload, opts)
 	if err != nil {
 		return Reply{}, err
 	}
