@@ -77,7 +77,9 @@ func TestImportEncryptsWithTheTargetsKeys(t *testing.T) {
 	}
 	_, source := open()
 	app, target := open()
-	importValues(t, source, "member", joinEvents, memberJoined(annJoins), memberJoined{"bob", "PII-bob@example.com"})
+	asJSON := eventstore.NewCatalog(eventstore.TypeOf[memberJoined]("member.joined", eventstore.EncodedAs(eventstore.JSON)))
+	importValues(t, source, "member", asJSON, memberJoined(annJoins))
+	importValues(t, source, "member", joinEvents, memberJoined{"bob", "PII-bob@example.com"})
 	_, err := keyring.Destroy(t.Context(), app.Pool, "daybook", "bob")
 	livetest.Check(t, err)
 	_, err = target.Import(t.Context(), source.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{})
@@ -95,5 +97,19 @@ func TestImportEncryptsWithTheTargetsKeys(t *testing.T) {
 	}
 	if want := []string{annJoins.Email, privacy.Erased}; !slices.Equal(emails, want) {
 		t.Errorf("the inline view has %q, want %q", emails, want)
+	}
+}
+
+func TestRunChecksWhatItsAppImported(t *testing.T) {
+	f := newFineLog(t)
+	app := newApp(t, f.pool, func(app *daybook.App) {
+		app.Project(fineTotal(finePaid[paidSum](), func(p paidSum) int64 { return p.Sum }))
+	})
+	livetest.Check(t, app.Migrate(t.Context()))
+	store, err := app.Open(t.Context())
+	livetest.Check(t, err)
+	importValues(t, store, "fine", finePaid[paidAmount](), paidAmount{1})
+	if err := app.Run(t.Context(), app.WaitIdle); !errors.Is(err, daybook.ErrIncompatibleChange) {
+		t.Errorf("got %v, want a refusal", err)
 	}
 }

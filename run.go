@@ -41,7 +41,11 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 		return errors.New("daybook: Run was already called: create a new App for each run")
 	}
 	defer a.release()
+	wasOpen := a.opened.Load() != nil
 	r, err := a.open(ctx)
+	if err == nil && wasOpen {
+		err = explainDenied(a.checkImports(ctx))
+	}
 	if err != nil {
 		if len(tasks) == 0 && errors.Is(err, context.Canceled) {
 			return nil

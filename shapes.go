@@ -85,6 +85,19 @@ func (a *App) shapes() Shapes {
 	return s
 }
 
+// checkImports repeats the check of [App.Open] if history may have been imported since.
+func (a *App) checkImports(ctx context.Context) error {
+	pool, _, err := a.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	if imported, err := shapecheck.HasImports(ctx, pool, a.cfg.Schema); err != nil || !imported {
+		return err
+	}
+	return a.shapes().admit(ctx, pool)
+}
+
 // admit checks and records the shapes of a process that is about to serve.
 func (s Shapes) admit(ctx context.Context, pool *pgxpool.Pool) error {
 	accept, err := s.check(ctx, pool)

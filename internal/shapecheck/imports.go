@@ -28,6 +28,12 @@ SELECT 'import ' || c, 1, jsonb_build_object('position', $2::bigint) FROM unnest
 	return err
 }
 
+// HasImports reports whether any event was imported.
+func HasImports(ctx context.Context, db pgsql.DB, schema string) (imported bool, err error) {
+	err = db.QueryRow(ctx, pgsql.Expand(`SELECT EXISTS (SELECT FROM {schema}.shapes WHERE scope LIKE 'import %')`, schema)).Scan(&imported)
+	return imported, err
+}
+
 // importedAfter reports whether an import may have added events to the scope above position.
 func (c Checker) importedAfter(ctx context.Context, s Scope, position int64) (imported bool, err error) {
 	if s.Kind != shape.Event {
