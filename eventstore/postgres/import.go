@@ -25,9 +25,9 @@ type ImportResult struct {
 	Skipped  int64 // already stored with the same stream, version and ID; payloads are not compared
 }
 
-// Import copies the history of another store into the log, in the order given. Each event needs Stream, Version, ID, Type
-// and RecordedAt. Position, Partition and the metadata of ctx are ignored. Streams may interleave. The versions of each
-// must start at 1 or continue the stored stream, without gaps.
+// Import copies the history of another store into the log, in the order given. Each event needs Stream, Version, ID, Type,
+// ContentType and RecordedAt. JSON payloads must be well-formed. Position, Partition and the metadata of ctx are ignored.
+// Streams may interleave. The versions of each must start at 1 or continue the stored stream, without gaps.
 //
 // It commits every 5,000 events or 4 MiB, and can run beside appends and readers. To resume after any error, run it again
 // with the same IDs, from the start or from any event up to the first that is missing.

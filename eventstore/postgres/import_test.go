@@ -127,6 +127,8 @@ func TestImportRefusesBadInput(t *testing.T) {
 		"needs version 1":  func(e *eventstore.RecordedEvent) { e.Stream.ID = "new" },
 		"counts from 0":    func(e *eventstore.RecordedEvent) { e.Version = 0 },
 		"uuid.NewSHA1":     func(e *eventstore.RecordedEvent) { e.ID = uuid.Nil },
+		"Catalog.Encode":   func(e *eventstore.RecordedEvent) { e.ContentType = "" },
+		"not valid JSON":   func(e *eventstore.RecordedEvent) { e.ContentType, e.Data = "application/json", []byte(`{"a`) },
 		"occurs twice":     func(e *eventstore.RecordedEvent) { e.ID = events[2].ID },
 		"RecordedAt":       func(e *eventstore.RecordedEvent) { e.RecordedAt = time.Time{} },
 		"check the unit":   func(e *eventstore.RecordedEvent) { e.RecordedAt = time.Unix(1.7e12, 0) },
@@ -142,6 +144,16 @@ func TestImportRefusesBadInput(t *testing.T) {
 	refuse(events, eventstore.ErrStreamClosed, "closed")
 	mustImport(t, store, events[:2], postgres.ImportConfig{}, 2)
 	wantImported(t, store, events[:2])
+}
+
+func TestImportDropsTheCharsetOfJSON(t *testing.T) {
+	t.Parallel()
+	store, _ := freshStore(t, postgres.Config{})
+	events := foreignHistory(1, 1)
+	events[0].ContentType, events[0].Data = "application/json; charset=UTF-8", []byte("{}")
+	mustImport(t, store, events, postgres.ImportConfig{}, 0)
+	events[0].ContentType = "application/json"
+	wantImported(t, store, events)
 }
 
 func TestImportResumesAfterAFailure(t *testing.T) {

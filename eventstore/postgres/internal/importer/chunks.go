@@ -5,9 +5,11 @@ package importer
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -21,6 +23,8 @@ const (
 	chunkEvents = 5000
 	chunkBytes  = 4 << 20
 )
+
+const jsonType = "application/json"
 
 // Chunks validates and buffers source, so that no transaction waits for it. It copies payloads and headers.
 func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, error]) iter.Seq2[[]eventstore.RecordedEvent, error] {
@@ -60,6 +64,9 @@ func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, erro
 // prepare applies the checks and defaults of an append to e. ids holds the earlier IDs of the chunk.
 func prepare(ctx context.Context, e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
 	e.RecordedAt = e.RecordedAt.UTC().Truncate(time.Microsecond)
+	if strings.EqualFold(strings.ReplaceAll(e.ContentType, " ", ""), jsonType+";charset=utf-8") {
+		e.ContentType = jsonType // codecs match the exact text
+	}
 	switch year := e.RecordedAt.Year(); {
 	case e.ID == uuid.Nil:
 		return invalid("ID", e.ID, "is not set", "use the source's ID, or derive one from stream and version with uuid.NewSHA1")
@@ -71,6 +78,10 @@ func prepare(ctx context.Context, e *eventstore.RecordedEvent, ids map[uuid.UUID
 		return invalid("RecordedAt", e.RecordedAt, "is not set", "use the time at which the source stored the event")
 	case year < 1 || year > 9999: // messages carry the time in RFC 3339
 		return invalid("RecordedAt", e.RecordedAt, "is outside the years 1 to 9999", "check the unit of the source's timestamps")
+	case e.ContentType == "": // no built-in codec reads the default of an append
+		return invalid("ContentType", "", "is not set", `name the payload's encoding, such as "application/json", or use Catalog.Encode`)
+	case e.ContentType == jsonType && !personal.IsEnvelope(e.Data) && !json.Valid(e.Data):
+		return invalid("Data", fmt.Sprint(len(e.Data), " bytes"), "is not valid JSON", "repair the payload, or correct its ContentType")
 	}
 	writes, _, err := eventstore.Prepare(ctx, []eventstore.Write{{Stream: e.Stream, PartitionKey: e.PartitionKey, Events: []eventstore.EventData{e.EventData}}})
 	if cause, ok := errors.AsType[*eventstore.InvalidError](err); ok {
