@@ -285,7 +285,7 @@ func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID,
 			state.types = withType(state.types, eventType)
 		}
 	}
-	if recorded.Type == r.typ.soleType { // saves the allocation of an interface value
+	if r.typ.catalog.Contains(recorded.Type) { // a current type needs no slice of parts
 		event, err := r.typ.decode(recorded)
 		if err != nil {
 			return err

@@ -19,7 +19,7 @@ func TestLoadAllocatesOnlyInterfaceValues(t *testing.T) {
 	if got := allocationsPerFold(t, pointMoved{1, 2}); got > 0.5 {
 		t.Errorf("%.1f allocations per struct event, want 0", got)
 	}
-	if got := allocationsPerFold[any](t, pointMoved{1, 2}); got > 1.5 && testing.CoverMode() == "" { // coverage limits inlining
+	if got := allocationsPerFold[any](t, pointMoved{1, 2}); got > 1.5 {
 		t.Errorf("%.1f allocations per interface event, want 1", got)
 	}
 }

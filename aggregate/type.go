@@ -20,7 +20,6 @@ type Type[S, E any] struct {
 	partitionKey func(id string) string
 	unaffected   unaffected
 	refusals     []Refusal
-	soleType     string // the wire name of E, unless E is an interface
 }
 
 // TypeOption sets what most types leave out; see [PartitionedBy], [Unaffected] and [Refuses].
@@ -74,9 +73,8 @@ func Define[S, E any](category string, evolve func(S, E) S, catalog *eventstore.
 	if err != nil {
 		refuse("%v", err)
 	}
-	soleType, _ := catalog.TypeName(reflect.TypeFor[E]())
 	return &Type[S, E]{
-		category: category, evolve: evolve, catalog: catalog, soleType: soleType,
+		category: category, evolve: evolve, catalog: catalog,
 		partitionKey: config.partitionKey, unaffected: rules, refusals: config.refusals,
 	}
 }
