@@ -17,11 +17,11 @@ import (
 // long the consumer has been idle. All methods are safe for concurrent use.
 type Outbox struct {
 	log  *Log
-	open openRows
+	open *openRows
 }
 
 // Outbox returns a reader of the outbox.
-func (s *Store) Outbox() *Outbox { return &Outbox{log: s.Log()} }
+func (s *Store) Outbox() *Outbox { return &Outbox{log: s.Log(), open: new(openRows)} }
 
 // ReadPage returns the next messages that q selects, in one round trip, in order of their own position: messages of
 // concurrent appends interleave. It looks at no more than Limit + 1 rows of the outbox beyond those open at After, and at
