@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -16,7 +17,7 @@ func TestTimersAreSpread(t *testing.T) {
 	t.Parallel()
 	const herd, window = 1_000, time.Hour
 	places := func() []time.Duration {
-		tn := &txn{Saga: &Saga{name: "herd"}}
+		tn := &txn{Saga: &Saga{name: "herd", timers: new(timers.Runner)}}
 		for n := range herd {
 			tn.changed = append(tn.changed, &instance{
 				Row:    store.Row{Header: flow.Instance{Ref: flow.Ref{Saga: "herd", Key: fmt.Sprint(n), Run: 1}}},
