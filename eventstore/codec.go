@@ -25,7 +25,7 @@ type Codec interface {
 //
 //	what                          rule
 //	field names                   the Go field's name, or the name in the codec's own tag (`msgpack:"x"`, `json:"x"`)
-//	unknown / missing fields      ignored / zero, so fields can be added and removed
+//	unknown / missing fields      ignored / zero; declare a renamed or removed field with RenameField or DropField
 //	integers                      every value of the Go type; a stored one that does not fit is an error, never wrapped
 //	floats                        every value; stored integers are accepted if they are exact. JSON refuses NaN and infinities
 //	text                          any bytes; JSON refuses invalid UTF-8 when writing, and lone surrogates when reading
