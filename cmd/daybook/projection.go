@@ -42,6 +42,7 @@ func projectionCommand(s *settings) *cobra.Command {
 	cmd.AddCommand(
 		c.verb("list", "List all projections and their versions", c.list),
 		c.verb("show NAME", "Show the versions of a projection, with progress, rate and ETA", c.show),
+		c.verb("history NAME", "List who changed a projection, when and why", c.history),
 		c.verb("pause NAME [VERSION]", "Pause all versions of a projection, or one", onVersion((*admin.Projections).Pause), c.show),
 		c.verb("resume NAME [VERSION]", "Resume paused or stopped versions", onVersion((*admin.Projections).Resume), c.show),
 		c.verb("drop NAME VERSION", "Delete an inactive version and its tables", onVersion((*admin.Projections).Drop), c.show),
@@ -58,6 +59,7 @@ type projectionCLI struct {
 	name    string
 	version int
 	noWait  bool
+	by      action
 }
 
 type projectionStep = func(context.Context) error
@@ -69,6 +71,11 @@ func (c *projectionCLI) verb(use, short string, steps ...projectionStep) *cobra.
 	if operands != "" {
 		cmd.Args = sagaArgs(operands)
 	}
+	readOnly := verb == "list" || verb == "show" || verb == "history"
+	if !readOnly {
+		cmd.Flags().StringVar(&c.by.reason, "reason", "", "why; recorded with each change in the projection's history")
+		cmd.Flags().StringVar(&c.by.actor, "actor", "", "who makes the change (default user@host)")
+	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if len(args) > 0 {
 			c.name = args[0]
@@ -78,9 +85,9 @@ func (c *projectionCLI) verb(use, short string, steps ...projectionStep) *cobra.
 				return fmt.Errorf("VERSION %q: use a number from 1; %s", args[1], seeHelp(cmd))
 			}
 		}
-		reads := verb == "list" || verb == "show" || verb == "verify" && !cmd.Flags().Changed("repair")
+		reads := readOnly || verb == "verify" && !cmd.Flags().Changed("repair")
 		err = c.withDatabase(cmd.Context(), !reads, func(pool *pgxpool.Pool) error {
-			c.ops = admin.New(pool, c.schema)
+			c.ops = admin.New(pool, c.schema).As(c.by.options().Actor, c.by.reason)
 			for _, step := range steps {
 				if err := step(cmd.Context()); err != nil {
 					return err
@@ -155,6 +162,14 @@ func (c *projectionCLI) list(ctx context.Context) error {
 func (c *projectionCLI) show(ctx context.Context) error {
 	all, err := c.ops.Show(ctx, c.name)
 	return printResult(c.settings, all, err, printProjections)
+}
+
+func (c *projectionCLI) history(ctx context.Context) error {
+	if _, err := c.ops.Show(ctx, c.name); err != nil { // refuses an unknown name
+		return err
+	}
+	all, err := c.ops.History(ctx, c.name)
+	return printResult(c.settings, all, err, printProjectionHistory)
 }
 
 func (c *projectionCLI) wait(ctx context.Context) error {

@@ -30,6 +30,21 @@ func printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
 	return w.Flush()
 }
 
+func printProjectionHistory(out io.Writer, all []admin.Action, _ time.Time) error {
+	if len(all) == 0 {
+		_, err := printLine(out, "no actions are recorded")
+		return err
+	}
+	w := newTable(out, "TIME", "ACTION", "ACTOR", "REASON")
+	for _, a := range all {
+		if a.Version != 0 {
+			a.Action += fmt.Sprint(" v", a.Version)
+		}
+		printf(w, "%s\t%s\t%s\t%s\n", a.At.Format(time.RFC3339), a.Action, a.Actor, cmp.Or(a.Reason, "-"))
+	}
+	return w.Flush()
+}
+
 func pace(s admin.Status) (rate, eta string) {
 	if s.Rate <= 0 {
 		return "-", "-"

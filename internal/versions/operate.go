@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/registry"
 )
@@ -21,10 +20,10 @@ func refuse(format string, args ...any) error {
 const pausedByOperator = "paused by an operator"
 
 // Pause stops the workers of a version and its shadow. Version 0 selects all versions that can be paused.
-func Pause(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
+func Pause(ctx context.Context, pool Beginner, ref registry.Ref) error {
 	return forEach(ctx, pool, ref, func(tx pgx.Tx, b Build) error {
 		switch {
-		case b.IsInline() && (b.Role != Building || !b.IsView()):
+		case !b.canPause():
 			return refuse("version %d is inline, so appends apply it: only its rebuild can be paused", b.Version)
 		case b.State == "paused":
 			return nil
@@ -34,15 +33,14 @@ func Pause(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
 }
 
 // Resume restarts a paused or stopped version and its shadow. Version 0 selects all versions that can be resumed.
-func Resume(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
+func Resume(ctx context.Context, pool Beginner, ref registry.Ref) error {
 	return forEach(ctx, pool, ref, func(tx pgx.Tx, b Build) error {
 		switch {
 		case b.Overwritten:
 			return refuseOverwritten(b)
 		case b.Blocked() == "":
 			return nil
-		case b.State != "paused" || b.Reason == pausedByOperator:
-		case b.Intent == Rejected, b.Role == Retired && !b.IsView() && len(b.Tables) == 0:
+		case b.needsSwitch():
 			return refuse("version %d is paused (%s): switch to it instead", b.Version, b.Reason)
 		}
 		return resume(ctx, tx, b)
@@ -50,7 +48,7 @@ func Resume(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
 }
 
 // forEach calls f for the builds that ref selects. It returns a refusal only if f refuses all of them.
-func forEach(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref, f func(pgx.Tx, Build) error) error {
+func forEach(ctx context.Context, pool Beginner, ref registry.Ref, f func(pgx.Tx, Build) error) error {
 	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		refusal := refuseUnknown(ref)
 		for _, b := range builds {
@@ -86,7 +84,7 @@ func resume(ctx context.Context, tx pgx.Tx, b Build) error {
 }
 
 // Request asks for a switch to a version, or with version 0 to the pending build. It replaces an earlier request.
-func Request(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
+func Request(ctx context.Context, pool Beginner, ref registry.Ref) error {
 	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Find(builds, ref.Version)
 		if ref.Version == 0 {
@@ -102,20 +100,25 @@ func Request(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
 }
 
 // Rollback asks for a switch to the lower version that was active last.
-func Rollback(ctx context.Context, pool *pgxpool.Pool, store, name string) error {
+func Rollback(ctx context.Context, pool Beginner, store, name string) error {
 	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
 		active, _ := ActiveOf(builds)
-		var previous Build
-		for _, b := range builds {
-			if b.Role == Retired && b.Version < active.Version && !b.RetiredAt.Before(previous.RetiredAt) {
-				previous = b
-			}
-		}
+		previous := predecessor(builds, active)
 		if previous.Version == 0 {
 			return refuse("version %d has no retired predecessor: switch to a version by its number, or cancel the rebuild", active.Version)
 		}
 		return request(ctx, tx, builds, previous)
 	})
+}
+
+// predecessor returns the lower version that was active last, or the zero Build.
+func predecessor(builds []Build, active Build) (previous Build) {
+	for _, b := range builds {
+		if b.Role == Retired && b.Version < active.Version && !b.RetiredAt.Before(previous.RetiredAt) {
+			previous = b
+		}
+	}
+	return previous
 }
 
 func request(ctx context.Context, tx pgx.Tx, builds []Build, b Build) error {
@@ -150,7 +153,7 @@ func withdraw(ctx context.Context, tx pgx.Tx, builds []Build, b Build) error {
 }
 
 // Cancel deletes a shadow, withdraws the request for a retired version, or pauses and rejects a new version.
-func Cancel(ctx context.Context, pool *pgxpool.Pool, store, name string) error {
+func Cancel(ctx context.Context, pool Beginner, store, name string) error {
 	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Pending(builds)
 		active, _ := ActiveOf(builds)
@@ -172,7 +175,7 @@ func Cancel(ctx context.Context, pool *pgxpool.Pool, store, name string) error {
 }
 
 // Drop deletes a version that is neither active nor deployed.
-func Drop(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
+func Drop(ctx context.Context, pool Beginner, ref registry.Ref) error {
 	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Find(builds, ref.Version)
 		switch {
@@ -188,7 +191,7 @@ func Drop(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
 }
 
 // Throttle limits the events per second of a projection's inactive builds. 0 removes the limit.
-func Throttle(ctx context.Context, pool *pgxpool.Pool, store, name string, eventsPerSecond int) error {
+func Throttle(ctx context.Context, pool Beginner, store, name string, eventsPerSecond int) error {
 	return forEach(ctx, pool, registry.Ref{Store: store, Name: name}, func(tx pgx.Tx, b Build) error {
 		return update(ctx, tx, b.Ref, "throttle = $3", eventsPerSecond)
 	})

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // Pending returns the build of a projection that is due to become active: a requested one, else a shadow, else the
@@ -30,7 +29,7 @@ func Pending(builds []Build) (Build, bool) {
 
 // Rebuild resumes the pending build of a projection and retries its failed events. If there is none, it starts a shadow
 // of the active version.
-func Rebuild(ctx context.Context, pool *pgxpool.Pool, store, name string) error {
+func Rebuild(ctx context.Context, pool Beginner, store, name string) error {
 	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
 		active, ok := ActiveOf(builds)
 		if !ok {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/parking"
@@ -14,9 +13,14 @@ import (
 	"github.com/daybook-go/daybook/internal/registry"
 )
 
+// Beginner starts transactions, as a *pgxpool.Pool does.
+type Beginner interface {
+	BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
+}
+
 // Transact calls f in a transaction that excludes other changes to the projection's builds, which it passes.
 // If f has to wait for a lock, the transaction is rolled back and repeated until ctx ends.
-func Transact(ctx context.Context, pool *pgxpool.Pool, store, name string, f func(tx pgx.Tx, builds []Build) error) error {
+func Transact(ctx context.Context, pool Beginner, store, name string, f func(tx pgx.Tx, builds []Build) error) error {
 	return Retry(ctx, func() error { return transactOnce(ctx, pool, store, name, f) })
 }
 
@@ -33,7 +37,7 @@ func Retry(ctx context.Context, transaction func() error) error {
 	}
 }
 
-func transactOnce(ctx context.Context, pool *pgxpool.Pool, store, name string, f func(pgx.Tx, []Build) error) error {
+func transactOnce(ctx context.Context, pool Beginner, store, name string, f func(pgx.Tx, []Build) error) error {
 	return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		// Readers queue behind a waiting DDL statement, so the lock timeout bounds their delay.
 		if _, err := tx.Exec(ctx, "SELECT set_config('lock_timeout', '200ms', true), set_config('statement_timeout', '0', true)"); err != nil {

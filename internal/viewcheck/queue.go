@@ -36,14 +36,20 @@ type Request struct {
 	id    uuid.UUID
 }
 
-// Submit requests a verification, or with a key its repair. It also deletes results that nobody has collected.
+// Submit requests a verification, or with a key its repair. It also deletes results older than 30 days.
 func Submit(ctx context.Context, db pgsql.DB, ref registry.Ref, key *string) (Request, error) {
 	r := Request{ref.Store, uuid.New()}
 	_, err := db.Exec(ctx, pgsql.Expand(`
-WITH abandoned AS (DELETE FROM {schema}.projection_checks WHERE ended_at < clock_timestamp() - interval '1 hour')
+WITH abandoned AS (DELETE FROM {schema}.projection_checks WHERE ended_at < clock_timestamp() - interval '30 days')
 INSERT INTO {schema}.projection_checks (id, consumer, version, repair_key) VALUES ($1, $2, $3, $4)`, r.store), r.id.String(), ref.Name, ref.Version, key)
 	return r, err
 }
+
+// Stored returns the request with this ID.
+func Stored(store string, id uuid.UUID) Request { return Request{store, id} }
+
+// ID identifies r for [Stored].
+func (r Request) ID() uuid.UUID { return r.id }
 
 // State is the progress of a request.
 type State struct {

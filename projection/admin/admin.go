@@ -32,6 +32,8 @@ var ErrRefused = versions.ErrRefused
 type Projections struct {
 	pool   *pgxpool.Pool
 	schema string
+
+	actor, reason string
 }
 
 // New returns the projections of the store in schema, by default "daybook". It does not connect.
@@ -65,18 +67,24 @@ func (p *Projections) Drop(ctx context.Context, name string, version int) error 
 // Rebuild replays the active version beside its rows, and replaces them when it has caught up. If a build is already
 // pending, it resumes that instead. It returns at once; see [Projections.Wait].
 func (p *Projections) Rebuild(ctx context.Context, name string) error {
-	return p.on(ctx, "rebuild", name, func([]versions.Build) error { return versions.Rebuild(ctx, p.pool, p.schema, name) })
+	return p.on(ctx, "rebuild", name, func([]versions.Build) error {
+		return versions.Rebuild(ctx, p.recording("rebuild", name, 0), p.schema, name)
+	})
 }
 
 // Rollback switches to the lower version that was active last. A process must run that version, so that it can catch up.
 // Higher versions then stay inactive until [Projections.Switch] names them.
 func (p *Projections) Rollback(ctx context.Context, name string) error {
-	return p.on(ctx, "roll back", name, func([]versions.Build) error { return versions.Rollback(ctx, p.pool, p.schema, name) })
+	return p.on(ctx, "roll back", name, func([]versions.Build) error {
+		return versions.Rollback(ctx, p.recording("rollback", name, 0), p.schema, name)
+	})
 }
 
 // Cancel ends the pending rebuild, switch or rollback. A new version keeps its progress for [Projections.Switch].
 func (p *Projections) Cancel(ctx context.Context, name string) error {
-	return p.on(ctx, "cancel the rebuild of", name, func([]versions.Build) error { return versions.Cancel(ctx, p.pool, p.schema, name) })
+	return p.on(ctx, "cancel the rebuild of", name, func([]versions.Build) error {
+		return versions.Cancel(ctx, p.recording("cancel", name, 0), p.schema, name)
+	})
 }
 
 // Throttle limits the current or next rebuild, until the switch. It never slows the active version. 0 removes the limit.
@@ -85,13 +93,13 @@ func (p *Projections) Throttle(ctx context.Context, name string, eventsPerSecond
 		if eventsPerSecond < 0 || eventsPerSecond > math.MaxInt32 {
 			return fmt.Errorf("%w: rate %d: use 1 to %d events per second, or 0 for no limit", ErrRefused, eventsPerSecond, math.MaxInt32)
 		}
-		return versions.Throttle(ctx, p.pool, p.schema, name, eventsPerSecond)
+		return versions.Throttle(ctx, p.recording("throttle", name, 0), p.schema, name, eventsPerSecond)
 	})
 }
 
-func (p *Projections) onVersion(ctx context.Context, verb, name string, version int, f func(context.Context, *pgxpool.Pool, registry.Ref) error) error {
+func (p *Projections) onVersion(ctx context.Context, verb, name string, version int, f func(context.Context, versions.Beginner, registry.Ref) error) error {
 	return p.on(ctx, verb, name, func([]versions.Build) error {
-		return f(ctx, p.pool, registry.Ref{Store: p.schema, Name: name, Version: version})
+		return f(ctx, p.recording(verb, name, version), registry.Ref{Store: p.schema, Name: name, Version: version})
 	})
 }
 

@@ -36,6 +36,9 @@ type Status struct {
 	// Both are 0 if unknown.
 	Rate float64       `json:"rate"`
 	ETA  time.Duration `json:"eta_ns"`
+	// Allowed lists the operations that apply to this version now: "pause", "resume", "rebuild", "verify", "switch",
+	// "rollback" (to it) and "cancel". Ignore it in progress reports.
+	Allowed []string `json:"allowed,omitempty"`
 }
 
 // List returns all versions of all projections, ordered by name and version. A shadow comes first.
@@ -67,6 +70,7 @@ func (p *Projections) describe(ctx context.Context, builds ...versions.Build) ([
 	all := make([]Status, len(builds))
 	for i, b := range builds {
 		all[i] = statusOf(b, head)
+		all[i].Allowed = versions.Allowed(versions.Named(builds, b.Name), b)
 	}
 	return all, nil
 }

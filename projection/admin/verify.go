@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/viewcheck"
@@ -45,11 +47,50 @@ func (p *Projections) Verify(ctx context.Context, name string, progress func(Sta
 	if err != nil {
 		return Report{}, err
 	}
+	return reportOf(found), nil
+}
+
+func reportOf(found *viewcheck.Report) Report {
 	report := Report{found.Position, found.Rows, found.Different, make([]Difference, len(found.Differences))}
 	for i, d := range found.Differences {
 		report.Differences[i] = Difference(d)
 	}
-	return report, nil
+	return report
+}
+
+// StartVerify requests a verification like [Projections.Verify], and returns at once. [Projections.History] reports its
+// progress and result. It is refused while another one waits for a worker.
+func (p *Projections) StartVerify(ctx context.Context, name string) error {
+	return p.on(ctx, "verify", name, func([]versions.Build) error {
+		return versions.Transact(ctx, p.pool, p.schema, name, func(tx pgx.Tx, builds []versions.Build) error {
+			b, err := checkable(builds, nil)
+			if err != nil {
+				return err
+			}
+			if b.HasCheck {
+				return fmt.Errorf("%w: a verification is already waiting for a worker", ErrRefused)
+			}
+			request, err := viewcheck.Submit(ctx, tx, b.Ref, nil)
+			if err != nil {
+				return err
+			}
+			return p.recording("verify", name, b.Version).insert(ctx, tx, request.ID())
+		})
+	})
+}
+
+// checkable returns the active build if it can be recomputed.
+func checkable(builds []versions.Build, key *string) (versions.Build, error) {
+	b, _ := versions.ActiveOf(builds)
+	switch {
+	case !b.IsView():
+		return b, fmt.Errorf("%w: only views can be recomputed: rebuild a handler projection instead", ErrRefused)
+	case b.IsInline() && !b.Complete:
+		return b, fmt.Errorf("%w: version %d is still being built: wait for it", ErrRefused, b.Version)
+	case key != nil && !safetext.Valid(*key):
+		return b, fmt.Errorf("%w: key %q: use UTF-8 without zero bytes", ErrRefused, *key)
+	}
+	return b, nil
 }
 
 // Repair has a worker recompute one key of a view, and store or delete its row. The key is written as in [Difference].
@@ -61,16 +102,19 @@ func (p *Projections) Repair(ctx context.Context, name, key string) error {
 
 func (p *Projections) check(ctx context.Context, verb, name string, key *string, progress func(Status)) (report *viewcheck.Report, err error) {
 	err = p.on(ctx, verb, name, func(builds []versions.Build) error {
-		b, _ := versions.ActiveOf(builds)
-		switch {
-		case !b.IsView():
-			return fmt.Errorf("%w: only views can be recomputed: rebuild a handler projection instead", ErrRefused)
-		case b.IsInline() && !b.Complete:
-			return fmt.Errorf("%w: version %d is still being built: wait for it", ErrRefused, b.Version)
-		case key != nil && !safetext.Valid(*key):
-			return fmt.Errorf("%w: key %q: use UTF-8 without zero bytes", ErrRefused, *key)
+		b, err := checkable(builds, key)
+		if err != nil {
+			return err
 		}
-		request, err := viewcheck.Submit(ctx, p.pool, b.Ref, key)
+		var db versions.Beginner = p.pool
+		if key != nil {
+			db = p.recording(verb, name, b.Version)
+		}
+		var request viewcheck.Request
+		err = pgx.BeginTxFunc(ctx, db, pgx.TxOptions{}, func(tx pgx.Tx) (err error) {
+			request, err = viewcheck.Submit(ctx, tx, b.Ref, key)
+			return err
+		})
 		defer request.Withdraw(ctx, p.pool)
 		if err != nil {
 			return err

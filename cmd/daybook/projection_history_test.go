@@ -1,0 +1,42 @@
+package main
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/projection/admin"
+)
+
+func TestProjectionHistoryRecordsOnlyChanges(t *testing.T) {
+	t.Parallel()
+	w := newTills(t)
+	w.install(1)
+	w.run("projection history tills -o json", 0, "[]")
+	w.run("projection history till", exitRefused, "no such projection")
+	w.run("projection pause tills 1 --actor ada --reason audit\x1b", 0, "paused")
+	w.run("projection rollback tills --reason mistake", exitRefused, "no retired predecessor")
+	w.run("projection resume tills 99999999999", exitRefused, "not installed")
+	w.run("projection resume tills --reason "+strings.Repeat("x", 4001), exitRefused, "reason")
+	w.run("projection resume tills", 0, "no worker")
+
+	var all []admin.Action
+	livetest.Check(t, json.Unmarshal([]byte(w.run("projection history tills -o json", 0, "")), &all))
+	if len(all) != 2 || all[0].Action != "resume" || all[0].Actor != whoami() || all[1].Actor != "ada" {
+		t.Fatalf("history: %+v", all)
+	}
+	wantIn(t, w.run("projection history tills", 0, "pause v1"), "audit�")
+}
+
+func TestProjectionCommandsWorkWithoutTheHistoryTable(t *testing.T) {
+	t.Parallel()
+	w := newTills(t)
+	w.install(1)
+	_, err := w.pool.Exec(t.Context(), "DROP TABLE daybook.projection_actions")
+	livetest.Check(t, err)
+	w.change("pause tills", "1 active paused")
+	w.run("projection resume tills --reason audit", exitRefused, "daybook migrate")
+	w.change("show tills", "1 active paused")
+	w.run("projection history tills", 0, "no actions")
+}

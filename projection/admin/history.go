@@ -1,0 +1,123 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/viewcheck"
+)
+
+// As returns a copy of p that records who acts and why, in at most 200 and 4,000 bytes. The record commits with each
+// change and is permanent, so leave personal data out. Without As, the actor is the database user.
+//
+// Before schema version 14, a change with a reason is refused, and others are not recorded.
+func (p *Projections) As(actor, reason string) *Projections {
+	return &Projections{pool: p.pool, schema: p.schema, actor: actor, reason: reason}
+}
+
+// Action is a recorded operation on a projection.
+type Action struct {
+	At   time.Time `json:"at"`
+	Name string    `json:"name"`
+	// Action is "pause", "resume", "rebuild", "cancel", "throttle", "switch", "rollback", "drop", "repair" or "verify".
+	Action  string `json:"action"`
+	Version int    `json:"version,omitempty"` // 0 if the action named none
+	Actor   string `json:"actor"`
+	Reason  string `json:"reason"`
+
+	// State is "waiting", "running", "done" or "failed" for the latest [Projections.StartVerify], and otherwise empty.
+	// Done and Total are its progress. Report or Error is its result, which is stored for at least 30 days.
+	State  string  `json:"state,omitempty"`
+	Done   int64   `json:"done,omitempty"`
+	Total  int64   `json:"total,omitempty"`
+	Report *Report `json:"report,omitempty"`
+	Error  string  `json:"error,omitempty"`
+
+	check uuid.UUID // zero unless a verification is stored
+}
+
+// History returns the latest 100 actions on a projection, newest first. An empty name selects all projections.
+func (p *Projections) History(ctx context.Context, name string) ([]Action, error) {
+	rows, _ := p.pool.Query(ctx, pgsql.Expand(`
+SELECT a.at, a.consumer, a.action, a.version, a.actor, a.reason, (SELECT c.id FROM {schema}.projection_checks c WHERE c.id = a.id)
+  FROM {schema}.projection_actions a WHERE $1 = '' OR a.consumer = $1 ORDER BY a.at DESC LIMIT 100`, p.schema), safetext.Clean(name))
+	all, err := bulk.Collect(rows, func(a *Action) []any {
+		return []any{&a.At, &a.Name, &a.Action, &a.Version, &a.Actor, &a.Reason, &a.check}
+	})
+	for i := range all {
+		if all[i].check != uuid.Nil {
+			err = p.readVerification(ctx, &all[i])
+			break
+		}
+	}
+	if err != nil && !pgsql.IsMissing(err) {
+		return nil, fmt.Errorf("projection: history of %q: %w", name, err)
+	}
+	return append([]Action{}, all...), nil
+}
+
+func (p *Projections) readVerification(ctx context.Context, a *Action) error {
+	s, err := viewcheck.Stored(p.schema, a.check).State(ctx, p.pool)
+	a.State, a.Done, a.Total, a.Error = "waiting", s.Done, s.Total, s.Error
+	switch {
+	case s.Error != "":
+		a.State = "failed"
+	case s.Report != nil:
+		a.State, a.Report = "done", new(reportOf(s.Report))
+	case s.Attended:
+		a.State = "running"
+	}
+	return err
+}
+
+// recorder starts transactions that contain the record of an action, so a refused change leaves none.
+type recorder struct {
+	*Projections
+	action, name string
+	version      int
+}
+
+func (p *Projections) recording(action, name string, version int) recorder {
+	return recorder{p, action, name, version}
+}
+
+func (r recorder) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
+	tx, err := r.pool.BeginTx(ctx, options)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.insert(ctx, tx, uuid.New()); err != nil {
+		_ = tx.Rollback(ctx) // a failed rollback closes the connection
+		return nil, err
+	}
+	return tx, nil
+}
+
+func (r recorder) insert(ctx context.Context, tx pgx.Tx, id uuid.UUID) error {
+	const check bulk.Validator = "history"
+	err := cmp.Or(check.Text("actor", r.actor, 200, "name a person or a program"), check.Text("reason", r.reason, 4000, "use a few lines of text"),
+		check.That(r.version == int(int32(r.version)), "version", r.version, "is not installed", "see `daybook projection list`"))
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	var writable bool
+	err = tx.QueryRow(ctx, "SELECT has_table_privilege(to_regclass($1), 'INSERT') IS TRUE", pgsql.Quote(r.schema, "projection_actions")).Scan(&writable)
+	switch {
+	case err != nil:
+	case writable:
+		_, err = tx.Exec(ctx, pgsql.Expand(`
+INSERT INTO {schema}.projection_actions (id, consumer, version, action, actor, reason)
+VALUES ($1, $2, $3, $4, coalesce(nullif($5, ''), current_user::text), $6)`, r.schema), id.String(), r.name, r.version, r.action, r.actor, r.reason)
+	case r.reason != "" || r.action == "verify":
+		err = fmt.Errorf("%w: the action cannot be recorded: run `daybook migrate`, and grant INSERT on projection_actions", ErrRefused)
+	}
+	return err
+}
