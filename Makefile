@@ -1,10 +1,13 @@
 # Every target calls `go run ./cmd/dev`, which works without make as well.
 
 .DEFAULT_GOAL := help
-.PHONY: run run-checkout run-orders test torture race integration lint fuzz figures stop help
+.PHONY: run demo run-checkout run-orders test torture race integration lint fuzz figures stop help
 
 run: ## import the example ledger and print its balances
 	go run ./cmd/dev run
+
+demo: ## serve the console on a live checkout with one stuck order; ARGS="-port 9000"
+	go run ./cmd/dev demo $(ARGS)
 
 run-checkout: ## let sagas bring 2,000 orders to their ends; ARGS="-chaos -seed 7 -orders 500", or a file
 	go run ./cmd/dev checkout $(ARGS)
@@ -21,7 +24,7 @@ torture: ## all tests, crash suites included, with the race detector, at a tenth
 race: ## torture at full size (up to an hour)
 	FULL=1 go run ./cmd/dev torture -- $(ARGS)
 
-integration: ## the tests with real brokers, PgBouncer and a standby, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
+integration: ## the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
 	go run ./cmd/dev integration -- $(ARGS)
 
 lint: ## gofmt, build, vet, staticcheck, go.mod, file sizes and API compatibility

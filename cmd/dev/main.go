@@ -2,11 +2,12 @@
 // as make targets.
 //
 //	go run ./cmd/dev run               import the example ledger and print its balances
+//	go run ./cmd/dev demo [ARGS]       serve the console on a live checkout with one stuck order
 //	go run ./cmd/dev checkout [ARGS]   let sagas bring orders to their ends, and add everything up
 //	go run ./cmd/dev orders            import a small order log, rebuild its read models and print the report
 //	go run ./cmd/dev test [-- ARGS]    the quick tests, ARGS go to go test
 //	go run ./cmd/dev torture [-- ARGS] all tests, with the race detector
-//	go run ./cmd/dev integration       the tests with real brokers, PgBouncer and a standby
+//	go run ./cmd/dev integration       the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus
 //	go run ./cmd/dev stop              stop the server that run keeps
 //	go run ./cmd/dev url               print its URL, for psql
 //	go run ./cmd/dev lint              gofmt, vet, staticcheck, tidy check, release guards
@@ -60,7 +61,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	root.SetArgs(args)
 	root.SetOut(out)
 	root.SetErr(errOut)
-	root.AddCommand(d.runCommand(), d.checkoutCommand(), d.ordersCommand(),
+	root.AddCommand(d.runCommand(), d.demoCommand(), d.checkoutCommand(), d.ordersCommand(),
 		d.testCommand(), d.tortureCommand(), d.integrationCommand(), d.stopCommand(), d.urlCommand(), d.lintCommand(), d.fuzzCommand(), d.figuresCommand())
 
 	err := root.ExecuteContext(ctx)

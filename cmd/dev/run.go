@@ -33,6 +33,17 @@ again. "dev stop" stops it; its data stays.`,
 	}
 }
 
+func (d *dev) demoCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:                "demo [-port N] [-orders N]",
+		Short:              "Serve the console on a live checkout with one stuck order",
+		DisableFlagParsing: true, // the program has its own
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return d.onServer(cmd.Context(), append([]string{"go", "run", "./examples/demo"}, args...))
+		},
+	}
+}
+
 func (d *dev) checkoutCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "checkout [-orders N] [-seed N] [-chaos] [-v] [FILE]",

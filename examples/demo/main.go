@@ -1,0 +1,110 @@
+// Demo runs the checkout example with live traffic and serves the console and Prometheus metrics. Order 812 gets stuck
+// until it is retried, and the invoice of order 807 is a dead letter until it is redriven.
+//
+//	make demo
+//
+// Each start drops and recreates the schema daybook_demo. To watch a worker fail, run it separately and kill it:
+//
+//	make demo ARGS="-roles api,sagas,messaging"
+//	make demo ARGS="-roles projections -join daybook_demo"
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/examples/internal/database"
+	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/projection"
+)
+
+var (
+	port   = flag.Uint("port", 8420, "port on 127.0.0.1; a free one is used if it is 0 or busy")
+	orders = flag.Uint("orders", 5000, "number of live orders, about one per second")
+	roles  = flag.String("roles", "api,workers", "roles of this process: api, workers, projections, sagas, messaging")
+	join   = flag.String("join", "", "work on the `schema` of another demo, without resetting it or placing orders")
+	lease  = flag.Duration("lease", 10*time.Second, "time until a silent worker counts as dead")
+)
+
+func main() {
+	if flag.Parse(); flag.NArg() > 0 {
+		fmt.Fprintf(os.Stderr, "demo: unexpected argument %q: see -help\n", flag.Arg(0))
+		os.Exit(2)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx); err != nil && ctx.Err() == nil {
+		fmt.Fprintln(os.Stderr, "demo:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context) error {
+	listener, err := listen(*port)
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+	url, release, err := pgserver.ForRun(ctx, os.Stderr)
+	if err != nil {
+		return err
+	}
+	defer release()
+	pool, err := database.Connect(ctx, url, nil)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	schema := *join
+	if schema == "" {
+		conn, err := pool.Acquire(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Release()
+		if schema, err = resetSchema(ctx, conn); err != nil {
+			return err
+		}
+	}
+
+	config := daybook.Config{
+		Schema: schema, Lease: *lease,
+		Logger:      slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
+		Projections: projection.Config{Classify: classify},
+	}
+	for role := range strings.SplitSeq(*roles, ",") {
+		config.Roles = append(config.Roles, daybook.Role(strings.TrimSpace(role)))
+	}
+	app := daybook.New(pool, config)
+	registerShop(app)
+	app.Project(orderView(schema), salesView(schema), invoices(schema))
+	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
+	defer broker.Close()
+	app.Publish("shop-events", broker)
+	if err := app.Migrate(ctx); err != nil {
+		return err
+	}
+	handler, err := routes(app)
+	if err != nil {
+		return err
+	}
+
+	return app.Run(ctx, serve(listener, handler), func(ctx context.Context) error {
+		fmt.Printf("\nConsole  http://%[1]s/ops/\nMetrics  http://%[1]s/metrics\nSchema   %s\n\n", listener.Addr(), schema)
+		if *join != "" {
+			return nil
+		}
+		fmt.Printf("Order %s gets stuck: find it and retry it. Then redrive the dead letter. Ctrl-C stops the demo.\n", stuckOrder)
+		return traffic{app, pool, orderView(schema)}.run(ctx, *orders)
+	})
+}

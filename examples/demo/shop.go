@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/examples/checkout/checkout"
+	"github.com/daybook-go/daybook/examples/checkout/order"
+	"github.com/daybook-go/daybook/examples/checkout/payment"
+	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/examples/checkout/shipping"
+	"github.com/daybook-go/daybook/examples/checkout/stock"
+	"github.com/daybook-go/daybook/saga/schedule"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+const stuckOrder = "812"
+
+var errCarrier = errors.New("carrier API: 503 Service Unavailable")
+
+// registerShop registers the checkout's domain, with a simulated payment provider and carrier.
+func registerShop(app *daybook.App) {
+	orders := daybook.Aggregate(app, order.Type)
+	daybook.Command(app, "order.place", orders, order.Place.Decide)
+	daybook.Command(app, "order.invoice", orders, order.Invoice.Decide)
+	daybook.Command(app, "order.tell-customer", orders, order.TellCustomer.Decide)
+	daybook.Command(app, "order.confirm", orders, order.Confirm.Decide)
+	daybook.Command(app, "order.cancel", orders, order.Cancel.Decide)
+
+	items := daybook.Aggregate(app, stock.Type, app.Snapshots(snapshot.Every(100)))
+	daybook.Command(app, "stock.receive", items, stock.Receive.Decide)
+	daybook.Command(app, "stock.reserve", items, stock.Reserve.Decide)
+	daybook.Command(app, "stock.release", items, stock.Release.Decide)
+	daybook.Command(app, "stock.take-out", items, stock.TakeOut.Decide)
+
+	payments := daybook.Aggregate(app, payment.Type)
+	daybook.Command(app, "payment.take", payments, charge)
+	daybook.Command(app, "payment.refund", payments, refund)
+
+	parcels := daybook.Aggregate(app, shipping.Type)
+	var failing atomic.Value // the ID of the stuck order's first hand-over; an operator's retry has a new ID
+	daybook.Handle(app, "shipping.hand-over", func(ctx context.Context, id string, c shipping.HandOver) (bus.Reply, error) {
+		if command, _ := bus.CommandFrom(ctx); id == stuckOrder {
+			if failing.CompareAndSwap(nil, command.ID); failing.Load() == command.ID {
+				return bus.Reply{}, errCarrier
+			}
+		}
+		receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
+			if err := parcels.In(w, id).Decide(c.Decide); err != nil || c.Country == shipping.NoCarrier {
+				return err
+			}
+			return orders.In(w, id).Decide(order.Send{}.Decide)
+		})
+		return bus.Reply{Token: receipt.Token, Repeated: receipt.Repeated}, err
+	})
+
+	app.Sagas(checkout.All()...)
+	restock := func(sku string) func(context.Context, schedule.Firing) error {
+		return func(ctx context.Context, f schedule.Firing) error {
+			_, err := app.Send(ctx, sku, stock.Receive{Quantity: 5}, bus.WithKey(sku+" "+f.Slot.UTC().String()))
+			return err
+		}
+	}
+	app.Schedule(
+		schedule.Job{Name: "restock-honey", Cron: "*/20 * * * * *", Run: restock("honey")},
+		schedule.Job{Name: "restock-lamps", Cron: "30 6 * * MON-FRI", Zone: "Europe/Berlin", Run: restock("lamp")})
+}
+
+func charge(c payment.Take, p payment.Payment) ([]payment.Event, error) {
+	if c.Card == provider.CardDeclined {
+		return payment.Decline{Charge: "charge-" + c.Order, Reason: "the card was declined"}.Decide(p)
+	}
+	return payment.Settle{Order: c.Order, Charge: "charge-" + c.Order, Receipt: "receipt-" + c.Order, Cents: c.Cents}.Decide(p)
+}
+
+func refund(c payment.Refund, p payment.Payment) ([]payment.Event, error) {
+	return payment.GiveBack{Charge: "charge-" + c.Order, Cents: p.Held()}.Decide(p)
+}

@@ -1,0 +1,80 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/examples/checkout/basket"
+	"github.com/daybook-go/daybook/examples/checkout/order"
+	"github.com/daybook-go/daybook/examples/checkout/shipping"
+	"github.com/daybook-go/daybook/examples/checkout/stock"
+	"github.com/daybook-go/daybook/projection"
+)
+
+const (
+	firstOrder    = 801
+	initialOrders = 15 // placed without a delay
+	refundedOrder = "803"
+)
+
+// traffic simulates the customers.
+type traffic struct {
+	app    *daybook.App
+	pool   *pgxpool.Pool
+	status projection.View[string, order.Status]
+}
+
+// run places the initial orders, then live ones at a rate that swings between 0.4 and 1.6 per second.
+func (t traffic) run(ctx context.Context, live uint) error {
+	baskets := basket.Generate(100, 1) // nine of them are compensated
+	for sku, quantity := range basket.Needs(baskets) {
+		if _, err := t.app.Send(ctx, sku, stock.Receive{Quantity: quantity * int64(2+live/100)}); err != nil {
+			return err
+		}
+	}
+	for n := range initialOrders + live {
+		var delay time.Duration
+		if n >= initialOrders {
+			delay = time.Duration(float64(time.Second) / (1 + 0.6*math.Sin(float64(n)/20)))
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(delay):
+		}
+		id := fmt.Sprint(firstOrder + n)
+		if err := t.place(ctx, id, baskets[n%100]); err != nil && ctx.Err() == nil {
+			fmt.Fprintf(os.Stderr, "order %s: %v\n", id, err) // the demo outlasts a database outage
+		}
+	}
+	fmt.Println("All orders are placed. The console stays open.")
+	return nil
+}
+
+// place sends an order and reads it back, as a confirmation page would.
+func (t traffic) place(ctx context.Context, id string, c order.Place) error {
+	switch id {
+	case stuckOrder, deadLetterOrder:
+		c.SKU, c.Card, c.Country = "kettle", "visa", "DK"
+	case refundedOrder:
+		c.SKU, c.Card, c.Country = "teapot", "visa", shipping.NoCarrier
+	}
+	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{CorrelationID: "request-" + id, Actor: c.Account})
+	reply, err := t.app.Send(ctx, id, c)
+	if err != nil {
+		return err
+	}
+	_, err = t.status.Get(ctx, t.pool, id, projection.AtLeast(reply.Token), projection.Within(time.Second))
+	if _, stale := errors.AsType[*projection.StaleError](err); stale {
+		return nil // expected while the view is paused or has no worker
+	}
+	return err
+}
