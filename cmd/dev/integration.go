@@ -12,15 +12,17 @@ import (
 func (d *dev) integrationCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "integration [-- ARGS]",
-		Short: "Run the tests with real brokers, PgBouncer and a standby; ARGS go to go test",
-		Long: `Run the tests with real brokers, PgBouncer and a standby server. ARGS go to
-go test, packages included, named from the folder integration:
+		Short: "Run the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus; ARGS go to go test",
+		Long: `Run the tests with real brokers, PgBouncer, a standby server, Chromium and Prometheus.
+ARGS go to go test, packages included, named from the folder integration:
 
   go run ./cmd/dev integration -- -v ./jetstream
 
-RabbitMQ, Redis and PgBouncer must be installed (on Debian and Ubuntu, apt-get install
-rabbitmq-server redis-server pgbouncer); the tests start their own, on 127.0.0.1, and need no
-running service. The database is found as for dev test. The race detector is off,
+RabbitMQ, Redis, PgBouncer, Chromium and Prometheus must be installed (on Debian,
+apt-get install rabbitmq-server redis-server pgbouncer chromium prometheus). The tests
+start their own, on 127.0.0.1, and need no running service.
+
+The database is found as for dev test. The race detector is off,
 -race among ARGS turns it on. The size is a tenth; FULL=1 runs all of it.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return d.integration(cmd.Context(), args)
