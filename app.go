@@ -1,6 +1,7 @@
 package daybook
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -22,6 +24,10 @@ type App struct {
 	cfg   Config
 	bus   *bus.Bus
 	queue *commands.Queue
+
+	// hooks and collect are nil without Config.Telemetry.
+	hooks   *instrument.Hooks
+	collect func(context.Context, *pgxpool.Pool) error
 
 	mu     sync.Mutex // guards the fields of this group; wiring is immutable once sealed
 	sealed bool
@@ -51,12 +57,13 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	a := &App{pool: pool, cfg: cfg, phase: starting, opening: make(chan struct{}, 1)}
 	a.checkWiring = sync.OnceValue(a.seal)
 	a.wiring = wiring{inboxes: map[string]*inbox.Inbox{}}
+	a.register(a.attachTelemetry)
 
 	busConfig := bus.Config{StrictFields: true, RetryableTimeouts: true, Logger: cfg.Logger} // deadlines use real time
 	a.bus = bus.New(busConfig)                                                               // lets registration go on if the middleware is invalid
 	a.register(func(*wiring) (err error) {
 		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(lazyStore{a}, cfg.Idempotency...)}
-		a.bus = bus.New(busConfig, slices.Concat(cfg.Middleware, builtIn)...)
+		a.bus = bus.New(busConfig, slices.Concat(a.cfg.Middleware, builtIn)...)
 		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})
 		return err
 	})

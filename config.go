@@ -62,6 +62,8 @@ type Config struct {
 	Logger *slog.Logger
 	// Observer receives measurements from all components. Default none.
 	Observer eventstore.Observer
+	// Telemetry turns on OpenTelemetry traces and metrics, beside any Observer; see package telemetry. Default off.
+	Telemetry Telemetry
 	// Lease is how long the work of a crashed process waits for another one. Default 10 s, and 30 s for scheduled jobs.
 	Lease time.Duration
 	// Clock replaces the time of events, timers and schedules in tests. Default: real time.
@@ -128,7 +130,7 @@ func (c *Config) setDefaults() {
 	inherit(defaultCommandWorkers, &c.Commands.Workers)
 	inherit(c.Schema, &c.Store.Schema, &c.Schedules.Schema, &c.DeadLetters.Schema, &c.Privacy.Schema)
 	inherit(c.Lease, &c.Projections.Lease, &c.Sagas.Lease, &c.Commands.Lease, &c.Schedules.Lease, &c.Relay.Lease)
-	inherit(c.Observer, &c.Store.Observer, &c.Projections.Observer, &c.Sagas.Observer, &c.Commands.Observer, &c.Relay.Observer)
+	inherit(c.Observer, c.observers()...)
 	inherit(c.Logger, &c.Store.Logger, &c.Projections.Logger, &c.Sagas.Logger, &c.Commands.Logger,
 		&c.Schedules.Logger, &c.Relay.Logger, &c.DeadLetters.Logger)
 	// Projections and the relay use their clocks only for backoff, which would never end on a test's stopped clock.

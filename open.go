@@ -207,6 +207,7 @@ func (a *App) Close() {
 
 // release stores pending snapshots and disconnects.
 func (a *App) release() {
+	a.hooks.Unregister()
 	a.opening <- struct{}{}
 	a.enter(stopped)
 	<-a.opening

@@ -264,6 +264,7 @@ func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.H
 	inherit(a.cfg.Schema, &cfg.Schema)
 	inherit(a.cfg.Logger, &cfg.Logger)
 	inherit(a.cfg.Observer, &cfg.Observer)
+	cfg.Observer = a.hooks.Beside(cfg.Observer)
 	inherit(a.cfg.Lease, &cfg.Lease)
 	name := fmt.Sprintf("inbox %q version %d", cfg.Name, max(cfg.Version, 1))
 	a.register(func(w *wiring) (err error) {

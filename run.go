@@ -55,8 +55,9 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 
 	s := supervisor{shutDown: stop}
 	s.start(ctx, r.store.Run)
+	a.startTelemetry(ctx, &s, r)
 	if r.pool != nil {
-		workerCtx := service.WithPool(ctx, r.pool)
+		workerCtx := service.WithPool(a.hooks.WorkerContext(ctx), r.pool)
 		s.start(workerCtx, r.letters.Run)
 		if r.keys != nil {
 			s.start(ctx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })

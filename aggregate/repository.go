@@ -5,6 +5,7 @@ import (
 	"reflect"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -78,7 +79,7 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 		// They would be stored by another goroutine, in the middle of what the transaction's owner does with it.
 		panic(fmt.Sprintf("aggregate: new repository %q: snapshots on a store that is bound to a transaction: leave WithSnapshots out", typ.category))
 	}
-	r := &Repository[S, E]{store: store, typ: typ, retry: config.retry, observer: config.observer}
+	r := &Repository[S, E]{store: store, typ: typ, retry: config.retry, observer: instrument.Of(store).Beside(config.observer)}
 	if r.observer == nil {
 		r.observer = eventstore.NopObserver{}
 	}

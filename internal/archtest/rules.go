@@ -43,7 +43,7 @@ type rule struct {
 }
 
 // basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/backoff", "internal/keydetail", "internal/pagesize", "internal/personal", "internal/keyring", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/stored", "internal/upcast"}
+var basics = []string{"internal/backoff", "internal/instrument", "internal/keydetail", "internal/pagesize", "internal/personal", "internal/keyring", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/stored", "internal/upcast"}
 
 // library is every package except the commands and examples.
 var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
@@ -143,6 +143,8 @@ var rules = []rule{
 	{pkg: "internal/personal", foreign: [][]string{ids, codecs}},
 	{pkg: "internal/keyring", foreign: [][]string{ids, pgx}},
 	{pkg: "internal/replay"},
+	{pkg: "internal/instrument", may: []string{"eventstore"}, foreign: [][]string{ids}},
+	{pkg: "internal/instrument/attach", may: []string{"aggregate/bus"}, foreign: [][]string{pgx}},
 	{pkg: "internal/prefetch", may: []string{"eventstore", "snapshot"}},
 	{pkg: "internal/shape"},
 	{pkg: "internal/shapecheck", may: []string{"eventstore", "internal/stored/live"}, foreign: [][]string{pgx}},
@@ -166,7 +168,7 @@ var rules = []rule{
 	{pkg: "aggregate/...", may: []string{"aggregate", "eventstore", "snapshot", "internal/panics"}, foreign: [][]string{ids, small}},
 	{pkg: "projection/...", may: []string{"projection", "eventstore", "internal/consumer"}, foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "saga/...", may: runtimeAnd("internal/owner", "internal/timers"), foreign: [][]string{ids, pgx, small, codecs, {"github.com/adhocore/gronx"}}},
-	{pkg: "telemetry/...", may: []string{"..."}, foreign: [][]string{telemetry}},
+	{pkg: "telemetry/...", may: []string{"..."}, foreign: [][]string{pgx, telemetry}},
 }
 
 // neverReach lists what packages must not reach by any number of steps.
@@ -178,6 +180,8 @@ var neverReach = []struct{ pkg, prefix, why string }{
 	{"aggregate/aggregatetest", pgx[0], "a domain's tests run without PostgreSQL"},
 	{"aggregate/bus", pgx[0], "commands are handled without knowing PostgreSQL"},
 	{"aggregate/commandhttp", pgx[0], "an API is declared without knowing PostgreSQL"},
+	{"", telemetry[0], "only programs that import package telemetry link OpenTelemetry"},
+	{"telemetry", telemetry[0] + "/sdk", "the application chooses the SDK"},
 	{"", module + "eventstore/protobuf", "only programs that import the codec link it"},
 	{"aggregate/aggregatetest", protobuf, "a domain and its tests compile without protobuf"},
 	{"projection", module + "eventstore/postgres", "projections take the log as an interface"},

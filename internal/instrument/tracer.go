@@ -1,0 +1,116 @@
+package instrument
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// Tracer creates spans and converts trace context to and from headers.
+type Tracer interface {
+	// Enabled reports whether there is anything to record spans. It must not allocate.
+	Enabled() bool
+	Start(context.Context, Op) (context.Context, Span)
+	// Headers returns the trace context of ctx, or nil.
+	Headers(ctx context.Context) map[string]string
+	// Continue adds the trace context in headers to ctx, unless it is malformed or ctx has a span.
+	Continue(ctx context.Context, headers map[string]string) context.Context
+	// WithSpanOf replaces the span of ctx with that of other.
+	WithSpanOf(ctx, other context.Context) context.Context
+}
+
+// Kind is the role of a span.
+type Kind uint8
+
+// The kinds of spans.
+const (
+	Internal Kind = iota
+	Client
+	Consumer
+)
+
+// Op describes a span to start.
+type Op struct {
+	Name string
+	Kind Kind
+	// Cause is set for asynchronous work, and takes the place of the context's span.
+	Cause *Cause
+	// ChildOnly omits the span if it would start a trace.
+	ChildOnly bool
+}
+
+// Cause is the stored trace context that asynchronous work continues.
+type Cause struct {
+	Headers map[string]string
+	Age     time.Duration
+}
+
+// Stale reports whether the trace is too old to add spans to. The work then starts a trace that links to it.
+func (c Cause) Stale() bool { return c.Age > time.Hour }
+
+// Recorder is a span that is being recorded.
+type Recorder interface {
+	Rename(name string)
+	Set(...slog.Attr)
+	Finish(error)
+}
+
+// Span is a started span. The zero value records nothing, and allows only Recording and End.
+type Span struct{ Recorder }
+
+// ErrPanic is the error of a span that a panic passed through.
+var ErrPanic = errors.New("panic")
+
+// Recording reports whether the span takes attributes.
+func (s Span) Recording() bool { return s.Recorder != nil }
+
+// End ends the span with *err. If it is deferred it also records a panic, which continues.
+func (s Span) End(err *error) {
+	if !s.Recording() {
+		return
+	}
+	if p := recover(); p != nil {
+		s.Finish(ErrPanic)
+		panic(p)
+	}
+	s.Finish(*err)
+}
+
+// Tracing reports whether h creates spans.
+func (h *Hooks) Tracing() bool { return h != nil && h.Tracer != nil && h.Tracer.Enabled() }
+
+// Headers returns the trace context of ctx, or nil.
+func (h *Hooks) Headers(ctx context.Context) map[string]string {
+	if !h.Tracing() {
+		return nil
+	}
+	return h.Tracer.Headers(ctx)
+}
+
+// Inject adds the trace context of ctx to its metadata, so that events and messages store it.
+func (h *Hooks) Inject(ctx context.Context) context.Context {
+	headers := h.Headers(ctx)
+	if headers == nil {
+		return ctx
+	}
+	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{Headers: headers})
+	if headers[eventstore.HeaderTracestate] == "" { // an inherited one belongs to the replaced traceparent
+		delete(eventstore.MetadataFrom(ctx).Headers, eventstore.HeaderTracestate)
+	}
+	return ctx
+}
+
+// CauseOf returns the trace context of a message.
+func (h *Hooks) CauseOf(e *eventstore.RecordedEvent) *Cause {
+	cause, now := &Cause{Headers: e.Metadata.Headers}, time.Now
+	if h.Clock != nil {
+		now = h.Clock
+	}
+	if !e.RecordedAt.IsZero() { // a foreign message may have no time
+		cause.Age = now().Sub(e.RecordedAt)
+	}
+	return cause
+}

@@ -1,0 +1,54 @@
+package daybook
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/instrument/attach"
+)
+
+// Telemetry turns on OpenTelemetry traces and metrics. Create it with telemetry.New.
+type Telemetry func(attach.App) (attach.Parts, error)
+
+// attachTelemetry adds Config.Telemetry to the configuration of the components.
+func (a *App) attachTelemetry(*wiring) error {
+	c := &a.cfg
+	if c.Telemetry == nil {
+		return nil
+	}
+	parts, err := c.Telemetry(attach.App{Schema: c.Schema, Logger: c.Logger, Workers: c.hasWorkers()})
+	if err != nil {
+		return fmt.Errorf("Config.Telemetry: %w", err)
+	}
+	parts.Clock = c.Store.Clock
+	a.hooks, a.collect = &parts.Hooks, parts.Run
+	a.hooks.Register()
+	c.Middleware = slices.Concat(parts.Middleware, c.Middleware)
+	for _, observer := range c.observers() {
+		*observer = a.hooks.Beside(*observer)
+	}
+	return nil
+}
+
+// observers returns the Observer fields of the components.
+func (c *Config) observers() []*eventstore.Observer {
+	return []*eventstore.Observer{&c.Store.Observer, &c.Projections.Observer, &c.Sagas.Observer, &c.Commands.Observer, &c.Relay.Observer}
+}
+
+// startTelemetry starts the collection of gauges, if there is one.
+func (a *App) startTelemetry(ctx context.Context, s *supervisor, r *runtime) {
+	if a.collect == nil {
+		return
+	}
+	db := a.pool
+	if r.pool != nil {
+		db = r.pool.Background
+	}
+	s.start(ctx, func(ctx context.Context) error { return a.collect(ctx, db) })
+}
+
+// TelemetryHooks instruments every repository on the App's store, whatever observer it has.
+func (l lazyStore) TelemetryHooks() *instrument.Hooks { return l.app.hooks }

@@ -1,0 +1,124 @@
+package telemetry
+
+import (
+	"context"
+	"reflect"
+	"sync"
+
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+	"go.opentelemetry.io/otel/trace/noop"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/instrument/attach"
+)
+
+const (
+	// maxSiblings limits the spans of one name under one stored parent, for large appends and endless retries.
+	maxSiblings = 32
+	// maxFamilies bounds the memory for counting siblings. The counts restart when it is reached.
+	maxFamilies = 8192
+	// maxTracestate limits the bytes that a client can add to each event.
+	maxTracestate = 512
+)
+
+var spanKinds = [...]trace.SpanKind{
+	instrument.Internal: trace.SpanKindInternal, instrument.Client: trace.SpanKindClient, instrument.Consumer: trace.SpanKindConsumer,
+}
+
+// tracer implements [instrument.Tracer].
+type tracer struct {
+	otel trace.Tracer
+	// placeholder is the global provider, if the application had not set one when the App was created.
+	placeholder trace.TracerProvider
+
+	mu       sync.Mutex
+	siblings map[family]int
+}
+
+type family struct {
+	parent trace.SpanID
+	name   string
+}
+
+func addTracing(parts *attach.Parts, provider trace.TracerProvider) {
+	t := &tracer{siblings: map[family]int{}}
+	if provider == nil {
+		provider = otel.GetTracerProvider()
+		// The API cannot tell whether a provider is set. If this type is renamed, only the shortcut in Enabled is lost.
+		if reflect.TypeOf(provider).String() == "*global.tracerProvider" {
+			t.placeholder = provider
+		}
+	}
+	if _, off := provider.(noop.TracerProvider); off {
+		return
+	}
+	t.otel = provider.Tracer(scope)
+	parts.Tracer, parts.Middleware = t, append(parts.Middleware, t.traceCommands)
+}
+
+func (t *tracer) Enabled() bool {
+	return t.placeholder == nil || t.placeholder != otel.GetTracerProvider()
+}
+
+func (t *tracer) Start(ctx context.Context, op instrument.Op) (context.Context, instrument.Span) {
+	options := []trace.SpanStartOption{trace.WithSpanKind(spanKinds[op.Kind])}
+	if op.Cause == nil {
+		ctx = t.Continue(ctx, eventstore.MetadataFrom(ctx).Headers)
+	} else {
+		parent := trace.SpanContextFromContext(t.Continue(context.Background(), op.Cause.Headers))
+		if parent.IsValid() && op.Cause.Stale() {
+			options = append(options, trace.WithLinks(trace.Link{SpanContext: parent}))
+			parent = trace.SpanContext{}
+		} else if parent.IsSampled() && !t.admit(family{parent.SpanID(), op.Name}) {
+			unsampled := parent.WithTraceFlags(parent.TraceFlags().WithSampled(false))
+			return trace.ContextWithSpanContext(ctx, unsampled), instrument.Span{}
+		}
+		ctx = trace.ContextWithSpanContext(ctx, parent)
+	}
+	if op.ChildOnly && !trace.SpanContextFromContext(ctx).IsValid() {
+		return ctx, instrument.Span{}
+	}
+	ctx, span := t.otel.Start(ctx, op.Name, options...)
+	if !span.IsRecording() {
+		span.End()
+		return ctx, instrument.Span{}
+	}
+	return ctx, instrument.Span{Recorder: recorder{span}}
+}
+
+// admit counts a span, and reports whether its family has room for it.
+func (t *tracer) admit(f family) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.siblings) >= maxFamilies {
+		clear(t.siblings)
+	}
+	t.siblings[f]++
+	return t.siblings[f] <= maxSiblings
+}
+
+func (*tracer) Headers(ctx context.Context) map[string]string {
+	if !trace.SpanContextFromContext(ctx).IsValid() {
+		return nil
+	}
+	headers := propagation.MapCarrier{}
+	propagation.TraceContext{}.Inject(ctx, headers)
+	if len(headers[eventstore.HeaderTracestate]) > maxTracestate {
+		delete(headers, eventstore.HeaderTracestate)
+	}
+	return headers
+}
+
+func (*tracer) Continue(ctx context.Context, headers map[string]string) context.Context {
+	if trace.SpanContextFromContext(ctx).IsValid() {
+		return ctx
+	}
+	return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier(headers))
+}
+
+func (*tracer) WithSpanOf(ctx, other context.Context) context.Context {
+	return trace.ContextWithSpan(ctx, trace.SpanFromContext(other))
+}
