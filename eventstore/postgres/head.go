@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/statussql"
 )
 
 // head is what this process knows of the end of the log. Nothing else computes it.
@@ -210,48 +211,7 @@ func (h *holder) since(pid int, above int64) time.Duration {
 }
 
 const (
-	// registeredX rebuilds the position above which a writer registered from the 31 bits that its lock carries, near H.
-	// An X above H (registered after H was read) comes out above H and does not matter.
-	registeredX = `h.h - ((h.h - l.objid::bigint + 16777216) & 2147483647) + 16777216`
-
-	registeredLocks = `l.locktype = 'advisory' AND l.granted AND l.objsubid = 2 AND l.classid = '{schema}.log_position'::regclass::oid
-       AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())`
-
-	// The reference to h.h inside the lateral query makes PostgreSQL read H before the locks; the other order loses
-	// events. The head also stays at or below the sequence, which is read after the statement's snapshot was taken.
-	// The whole log is searched only if a failover lost position $1.
-	safeHeadSQL = `
-WITH t AS MATERIALIZED (
-  SELECT CASE WHEN x.timeline <> nullif({schema}.wal_timeline(), 0) THEN ` + unrecorded + ` ELSE x.timeline_start END AS start,
-         (` + lastDrawnSQL + `) AS drawn
-    FROM {schema}.store x WHERE x.singleton),
-h AS MATERIALIZED (
-  SELECT coalesce(greatest((SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint),
-                           (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint)),
-                  CASE WHEN $1::bigint BETWEEN 1 AND t.start THEN {schema}.log_end(0) END) AS h, t.start, t.drawn
-    FROM t),
-s AS MATERIALIZED (
-  SELECT h.h, least(h.h, x.x, CASE WHEN h.drawn < h.h THEN h.drawn END) AS safe, h.start, h.drawn
-    FROM h, LATERAL (SELECT min(` + registeredX + `) AS x FROM pg_locks l WHERE ` + registeredLocks + `) x)
-SELECT s.h, s.safe, s.start, s.drawn < greatest(s.h, s.start),
-       CASE WHEN $1::bigint BETWEEN 1 AND s.start AND s.h > $1::bigint THEN {schema}.position_lost($1::bigint) ELSE false END,
-       set_config('daybook.safe', coalesce(s.safe, 0)::text, true)
-  FROM s`
-
-	// unrecorded stands for the start of a timeline that ensure_timeline has not recorded yet.
-	unrecorded = `9223372036854775807`
-
-	lastDrawnSQL = `SELECT coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)`
-
-	blockerSQL = `
-SELECT coalesce(l.pid, 0), coalesce(a.application_name, ''), 
-       CASE WHEN l.pid IS NULL THEN 'prepared' ELSE coalesce(a.state, 'not visible to this role without pg_read_all_stats') END,
-       coalesce(extract(epoch FROM clock_timestamp() - coalesce(a.xact_start, p.prepared)), 0)::float8, ` + registeredX + `, coalesce(p.gid, '')
-  FROM (SELECT $1::bigint AS h) h, pg_locks l
-  LEFT JOIN pg_stat_activity a ON a.pid = l.pid
-  LEFT JOIN LATERAL (SELECT x.gid, x.prepared FROM pg_locks t JOIN pg_prepared_xacts x ON x.transaction = t.transactionid
-                      WHERE l.pid IS NULL AND t.pid IS NULL AND t.locktype = 'transactionid'
-                        AND t.virtualtransaction = l.virtualtransaction LIMIT 1) p ON true
- WHERE ` + registeredLocks + `
- ORDER BY 5, coalesce(a.xact_start, p.prepared) LIMIT 1`
+	safeHeadSQL  = statussql.SafeHead
+	lastDrawnSQL = statussql.LastDrawn
+	blockerSQL   = statussql.Blocker
 )

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/statussql"
 )
 
 // Status is what an operator wants to know first.
@@ -95,7 +96,7 @@ func (s *Store) Status(ctx context.Context) (Status, error) {
 	if err := s.run(ctx, p); err != nil {
 		return st, fmt.Errorf("postgres: read consumers: %w", err)
 	}
-	rows, err := s.pool.Query(ctx, slotsSQL, slotLags)
+	rows, err := s.pool.Query(ctx, slotsSQL, statussql.SlotLimit)
 	if err != nil {
 		return st, fmt.Errorf("postgres: read replication slots: %w", err)
 	}
@@ -124,41 +125,8 @@ func consumerStatus(row pgx.CollectableRow, head int64) (ConsumerStatus, error) 
 	return c, err
 }
 
-// slotLags is how many bytes of write-ahead log a slot may keep before anybody is told.
-const slotLags = 1 << 30
-
-const slotsSQL = `
-SELECT slot_name::text, active, pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint
-  FROM pg_replication_slots
- WHERE pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn) >= $1::bigint
- ORDER BY slot_name`
-
-// oldestUnsent is when the first message that a relay's segment g has not sent was recorded: of each partition the first,
-// by the index on partitions, from the block of positions on that the floor is in.
-const oldestUnsent = `
-         (SELECT min(m.recorded_at) FROM generate_series(g.first_partition, g.last_partition) AS p(n), LATERAL (
-            SELECT o.recorded_at FROM {schema}.outbox o
-             WHERE o.partition = p.n AND o.first_position >= (g.floor >> 12) << 12 AND o.last_position > g.floor AND o.first_position <= $1::bigint
-             ORDER BY o.first_position LIMIT 1) m)`
-
-// consumersSQL looks at no more than 1,000 rows of the outbox for who follows a topic: of a quiet one there may be none
-// among millions. Whether there is one beyond them is known from what the relays have sent last.
-const consumersSQL = `
-WITH aside AS MATERIALIZED (SELECT consumer, version, partition, count(*) AS n FROM {schema}.parked GROUP BY consumer, version, partition)
-SELECT c.consumer, c.version, c.kind, coalesce(g.segment, 0), c.state, c.reason, c.since,
-       CASE WHEN g.expires_at > statement_timestamp() THEN g.owner ELSE '' END, coalesce(g.floor, $1::bigint),
-       CASE WHEN g.floor < $1::bigint AND c.kind = 'relay' THEN` + oldestUnsent + `
-            WHEN g.floor < $1::bigint AND c.source LIKE 'topic %' THEN
-         (SELECT coalesce(min(x.recorded_at) FILTER (WHERE x.topic = substr(c.source, 7)),
-                          CASE WHEN count(*) = 1000 AND EXISTS (SELECT FROM {schema}.outbox_tails t
-                                      WHERE t.consumer = 'outbox-relay' AND t.topic = substr(c.source, 7) AND t.position > g.floor) THEN max(x.recorded_at) END)
-            FROM (SELECT o.recorded_at, o.topic FROM {schema}.outbox o
-                   WHERE o.first_position >= (g.floor >> 12) << 12 AND o.last_position > g.floor AND o.first_position <= $1::bigint
-                   ORDER BY o.first_position LIMIT 1000) x)
-            WHEN g.floor < $1::bigint THEN
-         (SELECT e.recorded_at FROM {schema}.events e WHERE e.position > g.floor AND e.position <= $1::bigint ORDER BY e.position LIMIT 1) END,
-       (SELECT coalesce(sum(a.n), 0)::bigint FROM aside a WHERE a.consumer = c.consumer AND a.version = c.version
-           AND a.partition BETWEEN g.first_partition AND g.last_partition),
-       CASE WHEN g.expires_at <= statement_timestamp() THEN greatest(g.expires_at, g.committed_at, c.since) END
-  FROM {schema}.consumers c LEFT JOIN {schema}.segments g USING (consumer, version)
- ORDER BY c.consumer, c.version, g.segment`
+const (
+	slotsSQL     = statussql.Slots
+	oldestUnsent = statussql.OldestUnsent
+	consumersSQL = statussql.Consumers
+)

@@ -1,0 +1,161 @@
+package overview
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/statussql"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// segmentRow is a row of segmentsSQL. The version of a shadow is negative.
+type segmentRow struct {
+	Segment
+	name, kind, reason, source, role, intent string
+	state                                    State
+	version, first, last                     int
+	oldest, seen                             time.Time
+	deployed                                 bool
+}
+
+// A switch revokes leases without recording when. The heartbeat of the version dates those.
+const segmentsSQL = `
+SELECT s.consumer, s.version, s.kind, s.state, s.reason, s.segment, s.owner, s.floor, s.oldest, s.parked,
+       CASE WHEN g.expires_at = '-infinity' AND v.role IS NOT NULL THEN greatest(s.no_worker, least(v.seen_until, now())) ELSE s.no_worker END,
+       c.source, coalesce(g.first_partition, 0), coalesce(g.last_partition, 2147483647),
+       coalesce(v.role, ''), coalesce(v.intent, ''), coalesce(v.seen_until > now(), false), greatest(v.seen_until, s.since)
+  FROM (` + statussql.Consumers + `) s(consumer, version, kind, segment, state, reason, since, owner, floor, oldest, parked, no_worker)
+  JOIN {schema}.consumers c USING (consumer, version)
+  LEFT JOIN {schema}.segments g USING (consumer, version, segment)
+  LEFT JOIN {schema}.projection_versions v USING (consumer, version)
+ ORDER BY s.consumer, abs(s.version), s.version DESC, s.segment`
+
+func (r *reader) readConsumers(ctx context.Context) error {
+	rows, err := bulk.Collect(r.query(ctx, segmentsSQL, r.Log.SafeHead), func(s *segmentRow) []any {
+		return []any{&s.name, &s.version, &s.kind, &s.state, &s.reason, &s.Number, &s.Owner, &s.Checkpoint, &s.oldest, &s.BlockedKeys,
+			&s.NoWorkerSince, &s.source, &s.first, &s.last, &s.role, &s.intent, &s.deployed, &s.seen}
+	})
+	if err != nil {
+		return err
+	}
+	r.Consumers, r.noRelay = []Consumer{}, true
+	for len(rows) > 0 {
+		n := 1
+		for n < len(rows) && rows[n].name == rows[0].name && rows[n].version == rows[0].version {
+			n++
+		}
+		c, err := r.fold(ctx, rows[:n])
+		if err != nil {
+			return err
+		}
+		r.Consumers, rows = append(r.Consumers, c), rows[n:]
+	}
+	for i := range r.Consumers {
+		c := &r.Consumers[i]
+		if c.State == NoWorker && !c.deployed && r.hasSuccessor(*c) {
+			c.State = Outgoing
+		}
+		if c.InService() {
+			r.DeadLetters.add(c.DeadLetters)
+		}
+		if c.Kind == "relay" {
+			r.Outbox.add(c.Lag)
+			r.noRelay = false
+		}
+	}
+	return nil
+}
+
+// hasSuccessor reports whether a running version will replace c without an operator.
+func (r *reader) hasSuccessor(c Consumer) bool {
+	return slices.ContainsFunc(r.Consumers, func(o Consumer) bool {
+		return o.Name == c.Name && o.Version > c.Version && o.State == Rebuilding && o.automatic
+	})
+}
+
+// fold combines the segments of one consumer.
+func (r *reader) fold(ctx context.Context, rows []segmentRow) (Consumer, error) {
+	first := &rows[0]
+	c := Consumer{
+		Name: first.name, Version: max(first.version, -first.version), Shadow: first.version < 0, Kind: first.kind, Role: first.role,
+		State: first.state, Reason: first.reason, LagUnknown: first.kind == "inbox", Owners: []string{},
+		deployed: first.deployed, automatic: first.intent != versions.Manual,
+	}
+	r.describeBuild(&c, first)
+	c.Checkpoint = first.Checkpoint
+	for _, s := range rows {
+		if !c.LagUnknown {
+			if err := r.readLag(ctx, &s, max(maxCounted/len(rows), minCounted)); err != nil {
+				return c, err
+			}
+			c.Ahead = c.Ahead || s.Checkpoint > r.Log.end
+		}
+		if s.Owner == "hold" || s.Owner == "operator" { // reservations, not workers
+			s.Owner = ""
+		}
+		if s.Owner != "" && !slices.Contains(c.Owners, s.Owner) {
+			c.Owners = append(c.Owners, s.Owner)
+		}
+		if !s.NoWorkerSince.IsZero() && c.Working() {
+			c.State = NoWorker
+		}
+		c.Lag.add(s.Lag)
+		c.Checkpoint, c.NoWorkerFor = min(c.Checkpoint, s.Checkpoint), max(c.NoWorkerFor, r.age(s.NoWorkerSince))
+		c.Segments = append(c.Segments, s.Segment)
+	}
+	if c.Kind == "inline" && c.State == NoWorker { // it has no lease to tell the time
+		c.NoWorkerFor = r.age(first.seen)
+	}
+	for _, l := range r.letters {
+		if l.Consumer == first.name && l.Version == first.version {
+			c.DeadLetters, c.Retrying = Backlog{Count: l.Parked, Age: r.age(l.OldestParked)}, l.Retrying
+		}
+	}
+	r.settle(&c, first.intent)
+	return c, nil
+}
+
+// describeBuild adds what projection/admin knows of a projection. An inline one has its checkpoint only there.
+func (r *reader) describeBuild(c *Consumer, row *segmentRow) {
+	for _, p := range r.projections {
+		if p.Name != c.Name || p.Version != c.Version || (p.Role == "shadow") != c.Shadow {
+			continue
+		}
+		state := State(p.State)
+		if c.State == Running && state != Running && (state != NoWorker || c.Kind == "inline") { // otherwise the leases decide
+			c.State, c.Reason = state, cmp.Or(c.Reason, p.Reason)
+		}
+		if p.ETA > 0 {
+			c.CatchUp = &CatchUp{ETA: p.ETA}
+		}
+		if c.Kind == "inline" && p.Applied < p.Head && c.State != Running {
+			row.Checkpoint = p.Applied
+		}
+	}
+}
+
+// settle derives the values that depend on all segments.
+func (r *reader) settle(c *Consumer, intent string) {
+	inactive := c.Role == versions.Building || c.Role == versions.Retired
+	switch {
+	case inactive && intent == versions.Rejected,
+		c.Role == versions.Retired && intent != versions.Requested,
+		c.Kind == "saga" && c.State == Paused && strings.HasPrefix(c.Reason, "retired by "):
+		c.State = Retired
+	case inactive && c.State == NoWorker:
+		c.State = Waiting
+	}
+	switch {
+	case !c.Working() || c.LagUnknown:
+		c.CatchUp = nil
+	case c.CatchUp == nil && c.Lag.Age < keepingUp:
+		c.CatchUp = &CatchUp{}
+	}
+	if c.isProjection() {
+		c.Progress = 1 - float64(r.Log.distance(c.Checkpoint, r.Log.SafeHead))/float64(max(r.Log.distance(0, r.Log.SafeHead), 1))
+	}
+}

@@ -1,0 +1,127 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Severity says how urgent a problem is.
+type Severity string
+
+// The severities, in rising order.
+const (
+	OK       Severity = "ok"       // of a reading in which nothing needs attention
+	Info     Severity = "info"     // deliberate, or likely to pass by itself
+	Warning  Severity = "warning"  // some work is late or waits for an operator
+	Critical Severity = "critical" // processing has stopped, or data may be inconsistent
+)
+
+func (s Severity) rank() int { return slices.Index([]Severity{OK, Info, Warning, Critical}, s) }
+
+// AtLeast reports whether s is as urgent as o, or more.
+func (s Severity) AtLeast(o Severity) bool { return s.rank() >= o.rank() }
+
+// Kind identifies the rule that found a problem.
+type Kind string
+
+// The kinds of problems.
+const (
+	CheckpointAhead Kind = "checkpoint_ahead"
+	SafeHeadStalled Kind = "safe_head_stalled"
+	ConsumerStopped Kind = "stopped"
+	WorkerMissing   Kind = "no_worker"
+	OutboxStale     Kind = "outbox_stale"
+	TimersOverdue   Kind = "timers_overdue"
+	SagaStuck       Kind = "saga_stuck"
+	DeadLetters     Kind = "dead_letters"
+	Lagging         Kind = "lag"
+	Rebuild         Kind = "rebuild"
+	ScheduleLate    Kind = "schedule_late"
+	ScheduleFailed  Kind = "schedule_failed"
+	ErasurePending  Kind = "erasure_pending"
+	SlotLagging     Kind = "replication_slot"
+	WorkPaused      Kind = "paused"
+)
+
+// Kinds lists all kinds. Problems of equal severity are ranked in this order, which puts causes before their effects.
+func Kinds() []Kind {
+	return []Kind{CheckpointAhead, SafeHeadStalled, ConsumerStopped, WorkerMissing, OutboxStale, TimersOverdue, SagaStuck, DeadLetters,
+		Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
+}
+
+// Problem is one finding. Its texts contain stored names and keys, which the caller must escape.
+type Problem struct {
+	Severity Severity `json:"severity"`
+	Kind     Kind     `json:"kind"`
+	Subject  Subject  `json:"subject"`
+	// Summary is one sentence. Remedy says what to do, with commands in backquotes.
+	Summary string `json:"summary"`
+	Remedy  string `json:"remedy"`
+	// Detail is a stored reason or error. It is the only field that may quote a payload.
+	Detail string        `json:"detail,omitempty"`
+	Age    time.Duration `json:"age_ns,omitempty"`
+}
+
+// Subject is what a problem is about. It is zero for the store as a whole.
+type Subject struct {
+	Consumer     string `json:"consumer,omitempty"`
+	ConsumerKind string `json:"consumer_kind,omitempty"`
+	Version      int    `json:"version,omitempty"`
+	Saga         string `json:"saga,omitempty"`
+	Key          string `json:"key,omitempty"` // set if exactly one instance is affected
+	Job          string `json:"job,omitempty"`
+}
+
+// Attention returns the problems that need an operator: all but those of severity Info.
+func (r Reading) Attention() []Problem {
+	if i := slices.IndexFunc(r.Problems, func(p Problem) bool { return p.Severity == Info }); i >= 0 {
+		return r.Problems[:i:i]
+	}
+	return r.Problems
+}
+
+// Headline returns the most urgent problem that needs attention, or OK and a sentence that says there is none.
+func (r Reading) Headline() (Severity, string) {
+	if urgent := r.Attention(); len(urgent) > 0 {
+		return urgent[0].Severity, urgent[0].Summary
+	}
+	return OK, "Nothing needs attention."
+}
+
+func (r *Reading) diagnose() {
+	r.Problems = []Problem{}
+	r.checkStore()
+	for _, c := range r.Consumers {
+		r.checkConsumer(c)
+	}
+	r.checkWorkers()
+	for _, s := range r.Sagas {
+		r.checkSaga(s)
+	}
+	r.checkSchedules()
+	kinds := Kinds()
+	slices.SortStableFunc(r.Problems, func(a, b Problem) int {
+		return cmp.Or(b.Severity.rank()-a.Severity.rank(), slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind), cmp.Compare(b.Age, a.Age))
+	})
+}
+
+// report adds a problem with the subject, detail and age of about.
+func (r *Reading) report(about Problem, severity Severity, kind Kind, summary, remedy string) {
+	about.Severity, about.Kind, about.Summary, about.Remedy = severity, kind, summary, remedy
+	r.Problems = append(r.Problems, about)
+}
+
+// of words the count, such as "1 event" or "about 52000 events".
+func (b Backlog) of(noun string) string {
+	if b.Count != 1 {
+		noun += "s"
+	}
+	if b.Estimated {
+		return fmt.Sprintf("about %d %s", b.Count, noun)
+	}
+	return fmt.Sprintf("%d %s", b.Count, noun)
+}
+
+func count(n int, noun string) string { return Backlog{Count: int64(n)}.of(noun) }

@@ -1,0 +1,224 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/saga/admin"
+	"github.com/daybook-go/daybook/saga/schedule"
+)
+
+// How long a condition may last before it needs attention.
+const (
+	workerGrace = 30 * time.Second // covers a restart
+	stallLimit  = 30 * time.Second
+	lagLimit    = time.Minute
+	// longLimit applies to a build that awaits its deployment and to an erasure. It also makes lag critical.
+	longLimit = 10 * time.Minute
+)
+
+const startWorkers = "Start the application's workers, or check their logs if they are running."
+
+// escalate returns the higher severity if serious holds.
+func escalate(serious bool, lower, higher Severity) Severity {
+	if serious {
+		return higher
+	}
+	return lower
+}
+
+func (r *Reading) checkStore() {
+	if b := r.Log.Blocker; b != nil && r.Log.Stall >= stallLimit {
+		remedy := fmt.Sprintf("Let it finish, or end it with `SELECT pg_terminate_backend(%d)`.", b.PID)
+		if b.PID == 0 {
+			remedy = fmt.Sprintf("Commit or roll back the prepared transaction %q.", b.Prepared)
+		}
+		r.report(Problem{Age: r.Log.Stall, Detail: b.Application}, Critical, SafeHeadStalled,
+			fmt.Sprintf("An open transaction has hidden new events from all consumers for %s.", Span(r.Log.Stall)), remedy)
+	}
+	for _, s := range r.Log.Slots {
+		r.report(Problem{}, Warning, SlotLagging, fmt.Sprintf("Replication slot %q retains %.1f GB of write-ahead log.", s.Name, float64(s.Bytes)/(1<<30)),
+			"Let its reader catch up, or drop the slot before the disk fills. Daybook uses no slots.")
+	}
+	if o := r.Outbox; r.noRelay && o.Age >= lagLimit {
+		r.report(Problem{Age: o.Age}, Warning, OutboxStale, fmt.Sprintf("The outbox holds %s, but no relay has ever run.", o.of("message")),
+			"Start a process that has a broker and the Messaging role, or run outbox.Relay.")
+	}
+	if e := r.Erasures; e.Count > 0 {
+		r.report(Problem{Age: e.Age}, escalate(e.Age >= longLimit, Info, Warning), ErasurePending,
+			fmt.Sprintf("The store has %s, the oldest requested %s ago.", e.of("unfinished erasure"), Span(e.Age)), "See the cause with `daybook erasure list`.")
+	}
+}
+
+func (c Consumer) problem(age time.Duration) Problem {
+	return Problem{Subject: Subject{Consumer: c.Name, ConsumerKind: c.Kind, Version: c.Version}, Detail: c.Reason, Age: age}
+}
+
+// command returns a `daybook projection` command for c.
+func (c Consumer) command(verb string) string {
+	return fmt.Sprintf("`daybook projection %s %s`", verb, c.Name)
+}
+
+func (r *Reading) checkConsumer(c Consumer) {
+	if !c.InService() {
+		return
+	}
+	about, title := c.problem(0), c.title()
+	if c.Ahead {
+		r.report(about, Critical, CheckpointAhead, title+" has processed events that are no longer in the log.",
+			"Commits were lost, usually in a restore. Stop all processes, run `daybook epoch new`, and rebuild the consumer.")
+	}
+	if d := c.DeadLetters; d.Count > 0 {
+		r.report(Problem{Subject: about.Subject, Age: d.Age}, Warning, DeadLetters, fmt.Sprintf("%s has %s.", title, d.of("dead letter")),
+			"Find the cause with `daybook deadletter groups`, fix it, then redrive or discard.")
+	} else if c.Retrying > 0 {
+		r.report(Problem{Subject: about.Subject}, Info, DeadLetters, fmt.Sprintf("%s is retrying %s.", title, count(int(c.Retrying), "failed message")),
+			"See the errors with `daybook deadletter groups`.")
+	}
+	serving := c.Role == "" || c.Role == "active"
+	switch c.State {
+	case Stopped:
+		r.report(about, escalate(serving, Warning, Critical), ConsumerStopped, title+" has stopped after an error.", "Fix the cause, then restart its workers.")
+	case Paused:
+		remedy := "Resume it when the reason for the pause has passed."
+		if c.isProjection() {
+			remedy = "Resume it with " + c.command("resume") + "."
+		}
+		missed := serving && c.Lag.Age >= lagLimit && (c.deployed || !c.isProjection())
+		r.report(about, escalate(missed, Info, Warning), WorkPaused, title+" is paused.", remedy)
+	case Blocked:
+		r.report(about, Warning, Rebuild, title+" cannot finish building.", "See the cause with "+c.command("show")+".")
+	case Waiting:
+		r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" is waiting for a worker to build it.",
+			"Deploy this version, or abandon the build with "+c.command("cancel")+".")
+	case Ready:
+		r.report(Problem{Subject: about.Subject}, Info, Rebuild, title+" is built and waiting for a switch.", "Activate it with "+c.command("switch")+".")
+	case Rebuilding:
+		r.report(about, Info, Rebuild, fmt.Sprintf("%s has replayed %d%% of the log.", title, int(c.Progress*100)), "Follow it with "+c.command("show")+".")
+	case Running:
+		r.checkLag(c)
+	}
+}
+
+func (r *Reading) checkLag(c Consumer) {
+	severity, about := escalate(c.Lag.Age >= longLimit, Warning, Critical), c.problem(c.Lag.Age)
+	switch {
+	case c.Lag.Age < lagLimit:
+	case c.Kind == "relay":
+		r.report(about, severity, OutboxStale, fmt.Sprintf("The outbox has %s, the oldest from %s ago.", c.Lag.of("unpublished message"), Span(c.Lag.Age)),
+			"Check the broker and the relay's log.")
+	default:
+		r.report(about, severity, Lagging, fmt.Sprintf("%s is %s behind (%s).", c.title(), Span(c.Lag.Age), c.Lag.of("event")),
+			"If it is not catching up, check its worker's log for a slow or failing handler.")
+	}
+}
+
+// checkWorkers reports all consumers without a worker together, because one dead process leaves many.
+func (r *Reading) checkWorkers() {
+	for _, severity := range []Severity{Critical, Info} {
+		var names []string
+		var latest Consumer
+		for _, c := range r.Consumers {
+			if c.State == NoWorker && escalate(c.NoWorkerFor >= workerGrace, Info, Critical) == severity {
+				if names = append(names, c.Name); len(names) == 1 || c.NoWorkerFor < latest.NoWorkerFor {
+					latest = c
+				}
+			}
+		}
+		switch age := latest.NoWorkerFor; {
+		case len(names) > 1:
+			r.report(Problem{Age: age}, severity, WorkerMissing,
+				fmt.Sprintf("%d consumers have had no worker for %s (%s).", len(names), Span(age), safetext.Shorten(strings.Join(names, ", "), 80)), startWorkers)
+		case len(names) == 1:
+			r.report(latest.problem(age), severity, WorkerMissing, fmt.Sprintf("%s has had no worker for %s.", latest.title(), Span(age)), startWorkers+latest.ifRemoved())
+		}
+	}
+}
+
+// ifRemoved says how to silence a consumer that the application no longer has.
+func (c Consumer) ifRemoved() string {
+	if c.Kind == "projection" {
+		return " If you removed it from the application, run " + c.command("pause") + "."
+	}
+	return ""
+}
+
+var stuckCauses = map[string]string{
+	admin.ReasonDeadLetter:         "a command or event failed",
+	admin.ReasonReplyOverdue:       "a reply is overdue",
+	admin.ReasonTimerOverdue:       "a timer is overdue",
+	admin.ReasonCompensationFailed: "a compensation failed",
+	admin.ReasonHandlerMissing:     "no process runs its version",
+	admin.ReasonOutboxBlocked:      "its messages are not being delivered",
+}
+
+func (r *Reading) checkSaga(s Saga) {
+	subject := Subject{Saga: s.Saga}
+	if age := r.age(s.OverdueSince); s.Timers > 0 {
+		r.report(Problem{Subject: subject, Age: age}, escalate(age >= longLimit, Warning, Critical), TimersOverdue,
+			fmt.Sprintf("Saga %s has %s, the oldest due %s ago.", s.Saga, count(s.Timers, "overdue timer"), Span(age)), startWorkers)
+	}
+	if s.Paused > 0 {
+		r.report(Problem{Subject: subject}, Info, WorkPaused, fmt.Sprintf("Saga %s has %s.", s.Saga, count(s.Paused, "paused instance")),
+			fmt.Sprintf("See `daybook saga list %s --reason-is paused`.", s.Saga))
+	}
+	if s.Stuck == 0 {
+		return
+	}
+	about, instances := Problem{Subject: subject, Age: r.age(s.StuckSince)}, count(s.Stuck, "stuck instance")
+	if s.MoreStuck {
+		instances = "at least " + instances
+	}
+	summary := fmt.Sprintf("Saga %s has %s, the oldest for %s.", s.Saga, instances, Span(about.Age))
+	remedy := fmt.Sprintf("See `daybook saga list %s --stuck`.", s.Saga)
+	if e := s.example; s.Stuck == 1 && e.Key != "" {
+		var step string
+		if e.Step != "" {
+			step = " at step " + e.Step
+		}
+		about.Subject.Key, about.Detail = e.Key, e.Text
+		summary = fmt.Sprintf("Saga %s %s is stuck%s because %s.", s.Saga, safetext.Shorten(e.Key, 80), step, cmp.Or(stuckCauses[e.Reason], e.Reason))
+		if isShellWord(e.Key) {
+			remedy = fmt.Sprintf("See the cause and the fix with `daybook saga why %s %s`.", s.Saga, e.Key)
+		}
+	}
+	r.report(about, escalate(s.StuckBy[admin.ReasonCompensationFailed] > 0, Warning, Critical), SagaStuck, summary, remedy)
+}
+
+// isShellWord matches the keys that are safe to paste into a shell as an argument.
+var isShellWord = regexp.MustCompile(`^\w[\w.:@/-]*$`).MatchString
+
+func (r *Reading) checkSchedules() {
+	s := r.Schedules
+	if s.Late.Count > 0 {
+		t, remedy := s.Summary.Troubled[0], startWorkers
+		if t.Orphaned {
+			remedy = "No running process has this job. Start one, or delete the schedule if the job was removed."
+		} else if t.Open {
+			remedy = "An earlier run has not finished. Check the job's log."
+		}
+		r.report(Problem{Subject: Subject{Job: t.Job}, Age: t.Late}, Warning, ScheduleLate,
+			fmt.Sprintf("Schedule %s is %s late%s.", t.Job, Span(t.Late), among(int(s.Late.Count), "late")), remedy)
+	}
+	if s.Failed > 0 {
+		about, summary := Problem{}, fmt.Sprintf("The last run of %s failed.", count(s.Failed, "schedule"))
+		if i := slices.IndexFunc(s.Summary.Troubled, func(t schedule.Trouble) bool { return !t.Failed.IsZero() }); i >= 0 {
+			t := s.Summary.Troubled[i]
+			about = Problem{Subject: Subject{Job: t.Job}, Detail: t.Error, Age: r.age(t.Failed)}
+			summary = fmt.Sprintf("The last run of schedule %s failed%s.", t.Job, among(s.Failed, "failed"))
+		}
+		r.report(about, Warning, ScheduleFailed, summary, "Fix the job. Its next successful run clears this warning.")
+	}
+}
+
+func among(n int, adjective string) string {
+	if n == 1 {
+		return ""
+	}
+	return fmt.Sprintf(" (one of %d %s schedules)", n, adjective)
+}
