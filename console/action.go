@@ -1,0 +1,128 @@
+package console
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+const (
+	maxFormBytes   = 16 << 10
+	maxReasonBytes = 500
+	maxSubmissions = 1024
+)
+
+// actionFunc describes an action without running it. It is called for the confirmation page and again on submission.
+type actionFunc func(context.Context, *request) (action, error)
+
+// action is a change that an operator confirms.
+type action struct {
+	Title, Text string
+	Facts       []fact
+	Button      string
+	Danger      bool
+	// Back is the page that shows the result.
+	Back string
+	// State identifies the situation that the operator saw. A submission is refused if it has changed. This also stops a
+	// duplicate that reaches another process.
+	State string
+	// Run makes the change and records the user and the reason.
+	Run func(ctx context.Context, reason string) (message string, err error)
+}
+
+type fact struct{ Name, Value string }
+
+// confirmation is the form of an action.
+type confirmation struct {
+	Action                       action
+	Nonce, State, Reason, Notice string
+}
+
+func (a action) fingerprint() string { return fmt.Sprintf("%x", sha256.Sum256([]byte(a.State))) }
+
+func (a action) form(status int, reason, notice string) page {
+	data := confirmation{Action: a, Nonce: rand.Text(), State: a.fingerprint(), Reason: reason, Notice: notice}
+	return page{Template: "confirm", Title: a.Title, Data: data, Static: true, status: status}
+}
+
+func (describe actionFunc) confirm(ctx context.Context, r *request) (page, error) {
+	a, err := describe(ctx, r)
+	return a.form(http.StatusOK, "", ""), err
+}
+
+func (describe actionFunc) execute(ctx context.Context, r *request) (page, error) {
+	a, err := describe(ctx, r)
+	if err != nil {
+		return page{}, err
+	}
+	reason := safetext.Printable(strings.Join(strings.Fields(r.http.PostForm.Get("reason")), " "))
+	switch {
+	case reason == "":
+		return a.form(http.StatusBadRequest, reason, "Enter a reason."), nil
+	case len(reason) > maxReasonBytes:
+		return a.form(http.StatusBadRequest, reason, fmt.Sprintf("The reason has %d bytes. Shorten it to %d.", len(reason), maxReasonBytes)), nil
+	case r.http.PostForm.Get("state") != a.fingerprint():
+		return a.form(http.StatusConflict, reason, "The state has changed since you opened this form. Check the details and confirm again."), nil
+	}
+	message, err := a.Run(ctx, reason)
+	if err == nil {
+		return page{Redirect: a.Back, flash: message}, nil
+	}
+	if f := classify(err); f.status == http.StatusServiceUnavailable {
+		return a.form(f.status, reason, fmt.Sprintf("%s. %s Check whether the action took effect before you repeat it. (%v)", f.Title, f.Text, err)), nil
+	}
+	return a.form(http.StatusConflict, reason, err.Error()), nil
+}
+
+// submit handles the POST of a confirmation form.
+func (c *Console) submit(w http.ResponseWriter, r *request, describe actionFunc) (page, error) {
+	if c.origins.Check(r.http) != nil {
+		return page{}, forbidden("The form came from another origin. Behind a proxy, use HTTPS, forward the Host header or set Config.TrustedOrigins.")
+	}
+	r.http.Body = http.MaxBytesReader(w, r.http.Body, maxFormBytes)
+	if r.http.ParseForm() != nil {
+		return page{}, badRequest("The form is malformed or has more than %s bytes. Go back and shorten the reason.", number(maxFormBytes))
+	}
+	nonce := r.http.PostForm.Get("nonce")
+	if nonce == "" {
+		return page{}, badRequest("The action was not confirmed. Submit it from its confirmation page.")
+	}
+	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", r.user.Name, r.with(), nonce))
+	return c.submissions.once(key, func() (page, error) {
+		// A second click aborts the first request, which must still finish.
+		return c.run(context.WithoutCancel(r.http.Context()), r, describe.execute)
+	})
+}
+
+// submissions remembers recent forms, so that a duplicate gets the result of the original.
+type submissions struct {
+	results *lru.Cache[[sha256.Size]byte, func() (page, error)]
+}
+
+func newSubmissions() *submissions {
+	results, _ := lru.New[[sha256.Size]byte, func() (page, error)](maxSubmissions) // fails only for a size below 1
+	return &submissions{results}
+}
+
+// once runs a form unless it is running or has succeeded.
+func (s *submissions) once(key [sha256.Size]byte, run func() (page, error)) (page, error) {
+	result := sync.OnceValues(func() (page, error) {
+		p, err := run()
+		if p.Redirect == "" {
+			s.results.Remove(key)
+		}
+		return p, err
+	})
+	if first, found, _ := s.results.PeekOrAdd(key, result); found {
+		result = first
+	}
+	return result()
+}

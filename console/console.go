@@ -1,0 +1,175 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+const (
+	requestTimeout = 10 * time.Second
+	maxRequests    = 64
+
+	contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+
+// Config configures a [Console].
+type Config struct {
+	// Authorize identifies the user of each request. It is required.
+	Authorize Authorizer
+	// TrustedOrigins lists other origins that may submit actions, such as "http://ops.example.com". It is needed only
+	// behind a proxy that serves plain HTTP and replaces the Host header.
+	TrustedOrigins []string
+}
+
+// Console is the [http.Handler] of the web console. It is safe for concurrent use.
+type Console struct {
+	app         appview.Source
+	authorize   Authorizer
+	origins     *http.CrossOriginProtection
+	logger      *slog.Logger
+	site        *site
+	db          *database
+	submissions *submissions
+	active      chan struct{} // one element for each request that uses the database or waits for it
+
+	lifetime context.Context // ends with Close
+	stop     context.CancelFunc
+}
+
+// New returns the console of app. It connects on the first request, so it can be created during registration. It works
+// in a process of any role, whether or not the App is running.
+func New(app *daybook.App, cfg Config) (*Console, error) {
+	if app == nil {
+		return nil, errors.New("console: app is nil: pass the result of daybook.New")
+	}
+	if cfg.Authorize == nil {
+		return nil, errors.New("console: Config.Authorize is required: use console.BasicAuth, or a function that checks your application's session")
+	}
+	source := app.Store().(appview.Source)
+	view := source.AppView()
+	if view.Pool == nil {
+		return nil, errors.New("console: the App's pool is nil: pass a pool to daybook.New")
+	}
+	if err := pgsql.CheckSchema(view.Schema); err != nil {
+		return nil, fmt.Errorf("console: %w", err)
+	}
+	origins := http.NewCrossOriginProtection()
+	for _, origin := range cfg.TrustedOrigins {
+		if err := origins.AddTrustedOrigin(strings.TrimSuffix(origin, "/")); err != nil {
+			return nil, fmt.Errorf("console: Config.TrustedOrigins: %w: write scheme://host[:port]", err)
+		}
+	}
+	site, err := loadSite()
+	if err != nil {
+		return nil, fmt.Errorf("console: %w", err)
+	}
+	c := &Console{
+		app: source, authorize: cfg.Authorize, origins: origins, logger: view.Logger, site: site,
+		db: newDatabase(view), submissions: newSubmissions(), active: make(chan struct{}, maxRequests),
+	}
+	c.lifetime, c.stop = context.WithCancel(context.Background())
+	return c, nil
+}
+
+// Close cancels running requests and closes the console's connections. Later requests get status 503. The App stays open.
+func (c *Console) Close() {
+	c.stop()
+	c.db.close()
+}
+
+// ServeHTTP serves the page named by the last segment of the path.
+func (c *Console) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	_, name := path.Split(req.URL.Path)
+	if asset, ok := c.site.assets[name]; ok { // public, because the page that denies access needs them
+		asset.serve(w, req.URL.Query().Get("v") == c.site.version)
+		return
+	}
+	if target, ok := addSlash(req, name); ok {
+		redirect(w, target)
+		return
+	}
+	user, err := c.identify(w, req)
+	if errors.Is(err, errResponded) {
+		return
+	}
+	view := c.app.AppView()
+	r := &request{console: c, http: req, name: name, query: req.URL.Query(), user: user, app: view, schema: view.Schema, now: time.Now()}
+	var p page
+	if err == nil {
+		p, err = c.dispatch(w, r)
+	}
+	if err != nil {
+		p = c.errorPage(r, err)
+	}
+	c.render(w, r, p)
+}
+
+// addSlash detects a request for the mount point without its final slash, where relative links would not resolve.
+func addSlash(req *http.Request, name string) (target string, ok bool) {
+	original, err := url.ParseRequestURI(req.RequestURI)
+	if err != nil || strings.HasSuffix(original.Path, "/") {
+		return "", false
+	}
+	return "./" + path.Base(original.EscapedPath()) + "/", name == "" || strings.HasSuffix(req.Pattern, "/"+name)
+}
+
+// redirect keeps target relative. [http.Redirect] would resolve it against a path that may have lost its prefix.
+func redirect(w http.ResponseWriter, target string) {
+	w.Header().Set("Location", target)
+	w.WriteHeader(http.StatusSeeOther)
+}
+
+func (c *Console) dispatch(w http.ResponseWriter, r *request) (page, error) {
+	route, ok := routes[r.name]
+	if !ok {
+		return page{}, notFound("The console has no page at this address.")
+	}
+	if err := checkQuery(r.http.URL.RawQuery); err != nil {
+		return page{}, err
+	}
+	reads := r.http.Method == http.MethodGet || r.http.Method == http.MethodHead
+	switch {
+	case route.action == nil && reads:
+		return c.run(r.http.Context(), r, route.page)
+	case route.action == nil:
+		w.Header().Set("Allow", "GET, HEAD")
+	case r.user.Role != Operator:
+		return page{}, forbidden("Actions need the operator role. You are signed in as a viewer.")
+	case reads:
+		return c.run(r.http.Context(), r, route.action.confirm)
+	case r.http.Method == http.MethodPost:
+		return c.submit(w, r, route.action)
+	default:
+		w.Header().Set("Allow", "GET, HEAD, POST")
+	}
+	return page{}, &failure{status: http.StatusMethodNotAllowed, Title: "Method not allowed", Text: "Use the console's links and forms."}
+}
+
+// run calls handle with the database, within the limits on time and concurrency.
+func (c *Console) run(ctx context.Context, r *request, handle pageFunc) (_ page, err error) {
+	select {
+	case c.active <- struct{}{}:
+		defer func() { <-c.active }()
+	default:
+		return page{}, unavailable("The console is busy", "Too many requests are waiting for the database. Try again in a few seconds.", nil)
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	defer context.AfterFunc(c.lifetime, cancel)()
+	if r.pool, r.store, err = c.db.open(ctx); err != nil {
+		return page{}, err
+	}
+	return handle(ctx, r)
+}

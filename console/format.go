@@ -1,0 +1,154 @@
+package console
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"html/template"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+// maxJSONBytes limits one JSON block on a page.
+const maxJSONBytes = 256 << 10
+
+var templateFuncs = template.FuncMap{
+	"link": link, "number": number, "plural": plural, "duration": duration, "shorten": safetext.Shorten,
+	"ago": agoHTML, "timestamp": timestampHTML, "badge": badgeHTML, "icon": iconHTML, "json": jsonHTML, "empty": emptyHTML,
+	"prose": proseHTML,
+}
+
+// number formats an integer of any type with thousands separators, and a float64 rounded to one.
+func number(n any) string {
+	text := fmt.Sprintf("%d", n)
+	if f, ok := n.(float64); ok {
+		text = fmt.Sprintf("%.0f", f)
+	}
+	for i := len(text) - 3; i > 0 && text[i-1] != '-'; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+// plural counts a noun whose plural ends in s.
+func plural(n any, noun string) string {
+	if number(n) != "1" {
+		noun += "s"
+	}
+	return number(n) + " " + noun
+}
+
+// duration formats d with at most two units.
+func duration(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d < time.Millisecond:
+		return "0s"
+	case d < time.Second:
+		return fmt.Sprintf("%dms", d/time.Millisecond)
+	case d < time.Minute:
+		return fmt.Sprintf("%ds", d/time.Second)
+	case d < time.Hour:
+		return strings.TrimSuffix(fmt.Sprintf("%dm %ds", d/time.Minute, d%time.Minute/time.Second), " 0s")
+	case d < day:
+		return strings.TrimSuffix(fmt.Sprintf("%dh %dm", d/time.Hour, d%time.Hour/time.Minute), " 0m")
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%dd %dh", d/day, d%day/time.Hour), " 0h")
+}
+
+// markup fills a constant HTML format with escaped text.
+func markup(format string, texts ...string) template.HTML {
+	args := make([]any, len(texts))
+	for i, text := range texts {
+		args[i] = template.HTMLEscapeString(text)
+	}
+	return template.HTML(fmt.Sprintf(format, args...))
+}
+
+func agoHTML(t time.Time) template.HTML {
+	age := time.Since(t)
+	switch {
+	case age.Abs() < time.Second:
+		return timeHTML(t, "just now")
+	case age < 0:
+		return timeHTML(t, "in "+duration(age.Abs()))
+	}
+	largest, _, _ := strings.Cut(duration(age), " ")
+	return timeHTML(t, largest+" ago")
+}
+
+func timestampHTML(t time.Time) template.HTML {
+	return timeHTML(t, t.UTC().Format("2006-01-02 15:04:05 MST"))
+}
+
+func timeHTML(t time.Time, text string) template.HTML {
+	if t.IsZero() {
+		return `<span class="muted">–</span>`
+	}
+	t = t.UTC()
+	return markup(`<time datetime="%s" title="%s">%s</time>`, t.Format(time.RFC3339), t.Format("2006-01-02 15:04:05.000 MST"), text)
+}
+
+// badgeHTML shows a state. Without a tone, the state selects the color.
+func badgeHTML(state any, tone ...string) template.HTML {
+	text := fmt.Sprint(state)
+	return markup(`<span class="badge %s">%s</span>`, append(tone, toneOf(text))[0], text)
+}
+
+func toneOf(state string) string {
+	switch strings.ToLower(state) {
+	case "ok", "live", "active", "done", "completed", "succeeded", "resolved", "redriven", "caught up":
+		return "ok"
+	case "running", "waiting", "building", "rebuilding", "verifying", "catching up", "scheduled":
+		return "info"
+	case "paused", "retrying", "compensating", "overdue", "late", "missed", "blocked", "behind", "warning":
+		return "warn"
+	case "stuck", "failed", "parked", "stopped", "no worker", "critical":
+		return "bad"
+	}
+	return "muted"
+}
+
+func iconHTML(name string) template.HTML {
+	return markup(`<svg class="icon" viewBox="0 0 20 20" aria-hidden="true"><use href="#icon-%s"/></svg>`, name)
+}
+
+func emptyHTML(title, hint string) template.HTML {
+	return markup(`<div class="empty"><strong>%s</strong><p>`, title) + proseHTML(hint) + `</p></div>`
+}
+
+var backquoted = regexp.MustCompile("`([^`]+)`")
+
+// proseHTML sets the backquoted parts of a sentence as code.
+func proseHTML(text string) template.HTML {
+	return template.HTML(backquoted.ReplaceAllString(template.HTMLEscapeString(text), "<code>$1</code>"))
+}
+
+var jsonToken = regexp.MustCompile(`"(?:[^"\\]|\\.)*":?|[\w.+-]+|[^"\w.+-]+`)
+
+// jsonHTML indents and highlights a string or bytes. Large or invalid JSON is shown as plain text.
+func jsonHTML(value any) template.HTML {
+	text := fmt.Sprintf("%s", value)
+	if len(text) > maxJSONBytes {
+		return markup(`<pre>%s</pre><p class="muted small">Shortened from %s.</p>`, safetext.Truncate(text, maxJSONBytes), plural(len(text), "byte"))
+	}
+	var indented bytes.Buffer
+	if json.Indent(&indented, []byte(text), "", "  ") != nil || indented.Len() > maxJSONBytes {
+		return markup(`<pre>%s</pre>`, safetext.Clean(text))
+	}
+	return `<pre class="json">` + template.HTML(jsonToken.ReplaceAllStringFunc(indented.String(), func(token string) string {
+		format := `<span class="literal">%s</span>`
+		switch {
+		case strings.HasSuffix(token, `":`):
+			format = `<span class="key">%s</span>`
+		case token[0] == '"':
+			format = `<span class="string">%s</span>`
+		case strings.ContainsAny(token, "{}[], \n"):
+			format = "%s"
+		}
+		return string(markup(format, token))
+	})) + `</pre>`
+}

@@ -1,0 +1,113 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+const (
+	// flashCookie carries an action's result to the next page, which another process may serve. It has no Path, so the
+	// browser scopes it to the console's prefix.
+	flashCookie   = "daybook_result"
+	maxFlashBytes = 1000
+	// refreshHeader marks the requests of console.js.
+	refreshHeader = "Daybook-Refresh"
+)
+
+type pageFunc func(context.Context, *request) (page, error)
+
+// page is a response: a template with its data, or a redirect.
+type page struct {
+	Template               string
+	Title, Subtitle, Badge string
+	Actions                []button // shown to operators
+	Data                   any
+	Static                 bool // turns self-refresh off
+	Redirect               string
+
+	status int    // default 200
+	flash  string // shown after the redirect
+}
+
+// button links to an action. Style is "", "primary" or "danger".
+type button struct{ Label, URL, Style string }
+
+// frame is the dot of every page template.
+type frame struct {
+	page
+	User             User
+	Operator         bool
+	Route            string
+	Section          section
+	Sections         []section
+	Search, Flash    string
+	Database, Schema string
+	AssetVersion     string
+}
+
+func (c *Console) render(w http.ResponseWriter, r *request, p page) {
+	h := w.Header()
+	h.Set("Content-Security-Policy", contentSecurityPolicy)
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Referrer-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store")
+	if p.Redirect != "" {
+		if p.flash != "" {
+			setFlash(w, r.http, p.flash, 60)
+		}
+		redirect(w, p.Redirect)
+		return
+	}
+	f := c.frame(r, p)
+	f.Flash = takeFlash(w, r.http)
+	var body bytes.Buffer
+	if err := c.site.templates[p.Template].Execute(&body, f); err != nil {
+		c.logger.Error("console: rendering failed", "page", r.name, "error", err)
+		http.Error(w, "The page could not be rendered. See the application's log.", http.StatusInternalServerError)
+		return
+	}
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(cmp.Or(p.status, http.StatusOK))
+	_, _ = body.WriteTo(w) // fails only if the client has left
+}
+
+func (c *Console) frame(r *request, p page) frame {
+	current := routes[r.name]
+	p.Static = p.Static || current.page == nil
+	f := frame{
+		page: p, User: r.user, Operator: r.user.Role == Operator, Route: r.name, Search: safetext.Clean(r.param("q")),
+		Database: c.db.name, Schema: r.schema, AssetVersion: c.site.version,
+	}
+	for _, s := range sections {
+		if _, ok := routes[s.Route]; ok {
+			f.Sections = append(f.Sections, s)
+		}
+		if s.Route == current.section {
+			f.Section = s
+		}
+	}
+	return f
+}
+
+func setFlash(w http.ResponseWriter, r *http.Request, message string, maxAge int) {
+	http.SetCookie(w, &http.Cookie{
+		Name: flashCookie, Value: url.QueryEscape(safetext.Truncate(message, maxFlashBytes)), MaxAge: maxAge,
+		HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteStrictMode,
+	})
+}
+
+// takeFlash returns the result of the last action once. A refresh in another tab does not consume it.
+func takeFlash(w http.ResponseWriter, r *http.Request) string {
+	cookie, err := r.Cookie(flashCookie)
+	if err != nil || r.Header.Get(refreshHeader) != "" {
+		return ""
+	}
+	setFlash(w, r, "", -1)
+	message, _ := url.QueryUnescape(cookie.Value) // empty if malformed
+	return message
+}
