@@ -74,9 +74,14 @@ var rules = []rule{
 	{pkg: "aggregate/admission", may: []string{"eventstore"}, foreign: [][]string{limiters}},
 
 	// PostgreSQL.
-	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/eventrows", "internal/logtail", "internal/prefetch", "internal/registry", "internal/service", "internal/shapecheck"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/eventrows", "internal/logtail", "internal/prefetch", "internal/registry", "internal/service", "internal/shapecheck", "internal/statussql"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "eventstore/postgres/internal/...", may: []string{"eventstore", "internal/eventrows"}, foreign: [][]string{ids, pgx}},
 	{pkg: "eventstore/privacy/erasure", may: []string{"internal/bulk", "internal/service", "internal/versions"}, foreign: [][]string{pgx, {"golang.org/x/text"}}},
+	{pkg: "internal/statussql"},
+	{
+		pkg: "internal/overview", foreign: [][]string{pgx},
+		may: []string{"internal/bulk", "internal/retry", "internal/statussql", "internal/versions", "outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule"},
+	},
 	{pkg: "internal/bulk", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/registry", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/service", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry"}, foreign: [][]string{pgx, small}},

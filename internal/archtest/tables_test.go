@@ -37,6 +37,7 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/handlertx": {reads: "consumers"},
 	"internal/keyring":   {owns: "keyring subject_keys"},
+	"internal/overview":  {reads: "checkpoints consumers erasures events outbox outbox_topics projection_versions sagas segments store"},
 	"internal/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",
@@ -134,7 +135,7 @@ func checkTables(texts map[string][]string, rules map[string]tableRule) (faults 
 			continue
 		}
 		pkg := path.Dir(file)
-		if within(pkg, "eventstore/postgres/internal") { // these packages are parts of the store
+		if within(pkg, "eventstore/postgres/internal") || pkg == "internal/statussql" { // these packages are parts of the store
 			pkg = "eventstore/postgres"
 		}
 		for _, a := range store.accesses(strings.Join(all, ";")) {

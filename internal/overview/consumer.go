@@ -58,7 +58,7 @@ type Consumer struct {
 	Segments    []Segment `json:"segments"`
 
 	deployed  bool // a process defines this version of a projection
-	automatic bool // it needs no manual switch
+	candidate bool // it runs, and can become active without an operator
 }
 
 // Segment is a range of partitions with its own lease and checkpoint.

@@ -54,11 +54,8 @@ func (r *reader) readConsumers(ctx context.Context) error {
 		}
 		r.Consumers, rows = append(r.Consumers, c), rows[n:]
 	}
-	for i := range r.Consumers {
-		c := &r.Consumers[i]
-		if c.State == NoWorker && !c.deployed && r.hasSuccessor(*c) {
-			c.State = Outgoing
-		}
+	r.markDeployments()
+	for _, c := range r.Consumers {
 		if c.InService() {
 			r.DeadLetters.add(c.DeadLetters)
 		}
@@ -70,11 +67,16 @@ func (r *reader) readConsumers(ctx context.Context) error {
 	return nil
 }
 
-// hasSuccessor reports whether a running version will replace c without an operator.
-func (r *reader) hasSuccessor(c Consumer) bool {
-	return slices.ContainsFunc(r.Consumers, func(o Consumer) bool {
-		return o.Name == c.Name && o.Version > c.Version && o.State == Rebuilding && o.automatic
-	})
+// markDeployments finds the active versions that another version is replacing. After a rollback, that is a retired one.
+func (r *reader) markDeployments() {
+	for i, c := range r.Consumers {
+		if c.State != NoWorker || c.deployed {
+			continue
+		}
+		if next := slices.IndexFunc(r.Consumers, func(o Consumer) bool { return o.Name == c.Name && o.candidate }); next >= 0 {
+			r.Consumers[i].State, r.Consumers[next].State = Outgoing, Rebuilding
+		}
+	}
 }
 
 // fold combines the segments of one consumer.
@@ -83,7 +85,7 @@ func (r *reader) fold(ctx context.Context, rows []segmentRow) (Consumer, error) 
 	c := Consumer{
 		Name: first.name, Version: max(first.version, -first.version), Shadow: first.version < 0, Kind: first.kind, Role: first.role,
 		State: first.state, Reason: first.reason, LagUnknown: first.kind == "inbox", Owners: []string{},
-		deployed: first.deployed, automatic: first.intent != versions.Manual,
+		deployed: first.deployed,
 	}
 	r.describeBuild(&c, first)
 	c.Checkpoint = first.Checkpoint
@@ -141,6 +143,7 @@ func (r *reader) describeBuild(c *Consumer, row *segmentRow) {
 // settle derives the values that depend on all segments.
 func (r *reader) settle(c *Consumer, intent string) {
 	inactive := c.Role == versions.Building || c.Role == versions.Retired
+	c.candidate = inactive && !c.Shadow && c.Working() && (c.deployed || len(c.Owners) > 0) && (intent == versions.Auto || intent == versions.Requested)
 	switch {
 	case inactive && intent == versions.Rejected,
 		c.Role == versions.Retired && intent != versions.Requested,

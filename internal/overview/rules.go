@@ -95,7 +95,7 @@ func (r *Reading) checkConsumer(c Consumer) {
 		r.report(about, Warning, Rebuild, title+" cannot finish building.", "See the cause with "+c.command("show")+".")
 	case Waiting:
 		r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" is waiting for a worker to build it.",
-			"Deploy this version, or abandon the build with "+c.command("cancel")+".")
+			"Deploy this version, or abandon the build with `daybook projection rebuild "+c.Name+" --cancel`.")
 	case Ready:
 		r.report(Problem{Subject: about.Subject}, Info, Rebuild, title+" is built and waiting for a switch.", "Activate it with "+c.command("switch")+".")
 	case Rebuilding:
