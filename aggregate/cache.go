@@ -163,15 +163,15 @@ func (r *Repository[S, E]) aside(l loaded[S]) (keptState[S], bool) {
 // loadFrom reads the stream from the version of a state that was set aside, and folds what came after it. If the event
 // at that version is not the remembered one, or the state cannot be opened, everything is loaded anew.
 func (r *Repository[S, E]) loadFrom(ctx context.Context, stream eventstore.StreamID, from keptState[S]) (loaded[S], error) {
-	start := time.Now()
-	state, stands, err := r.goOn(ctx, stream, from)
-	if err == nil && !stands {
-		r.forget(stream)
-		return r.load(ctx, stream)
-	}
-	r.remember(stream, &state)
-	r.observeLoad(start, stream, state, true, err)
-	return state, err
+	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded[S], error) {
+		state, stands, err := r.goOn(ctx, stream, from)
+		if err == nil && !stands {
+			r.forget(stream)
+			return r.read(ctx, stream)
+		}
+		r.remember(stream, &state)
+		return state, err
+	})
 }
 
 // goOn is loadFrom without another way out: stands is false when the state is not one of the stream's.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"log/slog"
 	"slices"
 	"strconv"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // Loaded is the state of an aggregate at a version. It belongs to the caller.
@@ -64,22 +66,17 @@ func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOpti
 		opt(&config)
 	}
 	stream := r.typ.Stream(id)
-	var state loaded[S]
-	var err error
-	start := time.Now()
-	switch {
-	case config.asOf != nil:
-		state, err = r.loadAsOf(ctx, stream, config)
-		r.observeLoad(start, stream, state, false, err)
-	case config.at != nil:
-		state, err = r.loadAt(ctx, stream, *config.at)
-		r.observeLoad(start, stream, state, false, err)
-	case config.replay:
-		state, err = r.replay(ctx, stream, eventstore.Range{})
-		r.observeLoad(start, stream, state, false, err)
-	default:
-		state, err = r.load(ctx, stream)
-	}
+	state, err := r.observeLoad(ctx, stream, config == loadConfig{}, func(ctx context.Context) (loaded[S], error) {
+		switch {
+		case config.asOf != nil:
+			return r.loadAsOf(ctx, stream, config)
+		case config.at != nil:
+			return r.loadAt(ctx, stream, *config.at)
+		case config.replay:
+			return r.replay(ctx, stream, eventstore.Range{})
+		}
+		return r.read(ctx, stream)
+	})
 	if err != nil {
 		return Loaded[S]{}, fmt.Errorf("aggregate: load %s: %w", stream, err)
 	}
@@ -132,10 +129,7 @@ func withType(types []string, name string) []string {
 
 // load returns the current state: from memory if it still stands, else from a snapshot, else from the events.
 func (r *Repository[S, E]) load(ctx context.Context, stream eventstore.StreamID) (loaded[S], error) {
-	start := time.Now()
-	state, err := r.read(ctx, stream)
-	r.observeLoad(start, stream, state, true, err)
-	return state, err
+	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded[S], error) { return r.read(ctx, stream) })
 }
 
 func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID) (state loaded[S], err error) {
@@ -175,8 +169,17 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 	return state, nil
 }
 
-// observeLoad tells the observer of a load; promised: the policy of the snapshots was to keep it short.
-func (r *Repository[S, E]) observeLoad(start time.Time, stream eventstore.StreamID, state loaded[S], promised bool, err error) {
+// observeLoad runs load inside a span and reports it. promised is true if the snapshot policy applies to it.
+func (r *Repository[S, E]) observeLoad(ctx context.Context, stream eventstore.StreamID, promised bool,
+	load func(context.Context) (loaded[S], error)) (state loaded[S], err error) {
+	ctx, span := instrument.Of(r.observer).StartLoad(ctx, stream)
+	defer span.End(&err)
+	start := time.Now()
+	state, err = load(ctx)
+	if span.Recording() {
+		span.Set(slog.Int64("daybook.stream.version", int64(state.version)), slog.Int("daybook.load.events", state.folded),
+			slog.Int64("daybook.snapshot.version", int64(state.snapshot)), slog.Bool("daybook.load.cached", state.cached))
+	}
 	seen := eventstore.LoadObservation{
 		Category: stream.Category, Events: state.folded, Cached: state.cached, Snapshot: !state.cached && state.snapshot > 0,
 		Duration: time.Since(start), Err: err,
@@ -185,6 +188,7 @@ func (r *Repository[S, E]) observeLoad(start time.Time, stream eventstore.Stream
 		seen.Overshoot = max(state.folded-s.bound, 0)
 	}
 	r.observer.ObserveLoad(seen)
+	return state, err
 }
 
 func (r *Repository[S, E]) loadAt(ctx context.Context, stream eventstore.StreamID, v eventstore.Version) (loaded[S], error) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // job is a message to publish, or a head when there is none.
@@ -201,6 +202,11 @@ func (l *lanes) send(at *lane, j job) error {
 
 // publish makes the message anew each time: a publisher may have changed the one of the last attempt.
 func (l *lanes) publish(j job) (err error) {
+	ctx, span := l.ctx, instrument.Span{}
+	if j.isMessage() {
+		ctx, span = instrument.From(ctx).StartSend(ctx, j.message)
+	}
+	defer span.End(&err)
 	defer func() {
 		if p := recover(); p != nil {
 			err = consumer.Panicked("the publisher", p)
@@ -219,6 +225,6 @@ func (l *lanes) publish(j job) (err error) {
 	default:
 		msg = l.encoder.encodeHead(j.topic, j.partition, j.position, j.previous)
 	}
-	msg.SetContext(l.ctx)
+	msg.SetContext(ctx)
 	return l.publisher.Publish(j.topic, msg)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
@@ -77,7 +78,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 			Field: "tx", Value: "nil", Reason: "is no transaction", Remedy: "pass the transaction that the messages belong to",
 		}}
 	}
-	cols, err := prepare(ctx, messages)
+	cols, err := prepare(instrument.Nearest(ctx).Inject(ctx), messages)
 	if err != nil {
 		return inEnqueue(err)
 	}

@@ -163,7 +163,7 @@ func (h *handlers) Relaxed() bool { return false }
 
 // Plan implements [consumer.Applier].
 func (h *handlers) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
-	p := &handlerPlan{h: h, parts: make([]decoded, 0, len(events))}
+	p := &handlerPlan{h: h, events: events, parts: make([]decoded, 0, len(events))}
 	for i := range events {
 		var err error
 		if p.parts, err = h.decode(p.parts, events, i); err != nil {
@@ -174,8 +174,9 @@ func (h *handlers) Plan(_ context.Context, events []eventstore.RecordedEvent) (c
 }
 
 type handlerPlan struct {
-	h     *handlers
-	parts []decoded
+	h      *handlers
+	events []eventstore.RecordedEvent
+	parts  []decoded
 }
 
 // Load implements [consumer.Plan].
@@ -227,5 +228,5 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 
 func (p *handlerPlan) run(ctx context.Context, tx pgx.Tx, one Handler, part decoded) (err error) {
 	defer recovered("a handler of projection "+p.h.name, &err)
-	return one.run(ctx, tx, part.payload, part.event)
+	return one.run(consumer.EventContext(ctx, p.events[part.index].ID), tx, part.payload, part.event)
 }

@@ -165,7 +165,7 @@ func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error 
 	}
 	q := newQuestion(o.token)
 	q.reading = true
-	err := NewWaiter(r.db, WaiterConfig{}).waitFor(waiting, q, []Named{view})
+	err := NewWaiter(r.db, WaiterConfig{}).observedWait(waiting, q, []Named{view})
 	_, stale := errors.AsType[*StaleError](err)
 	switch {
 	case err == nil && q.served != nil:

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -213,7 +214,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 	spec := consumer.Spec{
 		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types},
 		Applier: d.bind(b, s.conns.Background), Inactive: b.Role != versions.Active, OwnerSuffix: b.OwnerSuffix(d.types),
-		AbstainsOnTake: true,
+		AbstainsOnTake: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
 		Abstains: func(ctx context.Context, db *pgxpool.Pool) (string, error) {
 			if current, err := versions.IsCurrent(ctx, db, b); current || err != nil {
 				return "", err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -59,13 +60,24 @@ func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, in ...Name
 	if token.IsZero() || len(in) == 0 {
 		return nil
 	}
+	return w.observedWait(ctx, newQuestion(token), in)
+}
+
+// observedWait is waitFor with a span and an observation.
+func (w *Waiter) observedWait(ctx context.Context, q *question, in []Named) (err error) {
+	hooks := instrument.Nearest(ctx)
+	if _, unobserved := w.observer.(eventstore.NopObserver); unobserved && hooks == nil {
+		return w.waitFor(ctx, q, in)
+	}
 	began := time.Now()
 	names := make([]string, len(in))
 	for i, n := range in {
 		names[i] = n.ConsumerRef().Name
 	}
-	err := w.waitFor(ctx, newQuestion(token), in)
-	w.observer.ObserveWait(eventstore.WaitObservation{Consumers: names, Duration: time.Since(began), Err: err})
+	ctx, span := hooks.StartWait(ctx, names)
+	defer span.End(&err)
+	err = w.waitFor(ctx, q, in)
+	hooks.Beside(w.observer).ObserveWait(eventstore.WaitObservation{Consumers: names, Duration: time.Since(began), Err: err})
 	return err
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -74,12 +75,24 @@ func (a *API) enter(r *http.Request, class admission.Class, public bool) (*visit
 			v.class = caller.Class
 		}
 	}
-	ctx := eventstore.WithMetadata(r.Context(), v.caller.metadata())
+	ctx := eventstore.WithMetadata(continueTrace(r), v.caller.metadata())
 	if a.cfg.Gate != nil {
 		ctx = bus.Admitted(ctx) // a gate of the bus need not ask again
 	}
 	v.r = r.WithContext(context.WithValue(ctx, callerKey{}, v.caller))
 	return v, v.admit()
+}
+
+// continueTrace returns the context of r. With telemetry but no HTTP instrumentation, it adds the caller's trace context.
+func continueTrace(r *http.Request) context.Context {
+	hooks := instrument.Nearest(r.Context())
+	if !hooks.Tracing() {
+		return r.Context()
+	}
+	return hooks.Tracer.Continue(r.Context(), map[string]string{
+		eventstore.HeaderTraceparent: r.Header.Get(eventstore.HeaderTraceparent),
+		eventstore.HeaderTracestate:  strings.Join(r.Header.Values(eventstore.HeaderTracestate), ","),
+	})
 }
 
 func refusedCaller(err error) error {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/replay"
 )
 
@@ -24,10 +25,12 @@ const roomRetries = 50
 // Append stores the events of all writes in one transaction, in one round trip (three when there are hooks);
 // see [eventstore.Appender]. Deadlocks with other transactions are run again a few times before they reach the caller
 // as [eventstore.ErrBusy]. Concurrent appends may share a transaction; see [Config.DisableGroupCommit].
-func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
 	if replay.Active(ctx) {
 		return eventstore.AppendResult{}, nil
 	}
+	ctx, span := instrument.Of(s.cfg.Observer).StartAppend(ctx, writes)
+	defer span.End(&err)
 	start := time.Now()
 	var result eventstore.AppendResult
 	p, err := s.plan(ctx, s.pool, writes)

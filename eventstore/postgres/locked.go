@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/replay"
 )
@@ -125,7 +126,7 @@ type lockedStreams struct {
 }
 
 // Append writes into the transaction; see [eventstore.LockedStreams].
-func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
 	if replay.Active(ctx) {
 		return eventstore.AppendResult{}, nil
 	}
@@ -134,6 +135,8 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 	if err := l.only(); err != nil {
 		return eventstore.AppendResult{}, err
 	}
+	ctx, span := instrument.Of(l.tx.store.cfg.Observer).StartAppend(ctx, writes)
+	defer span.End(&err)
 	start := time.Now()
 	p, result, err := l.tx.append(ctx, writes)
 	if err == nil {
@@ -145,13 +148,15 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 
 // AppendOnce writes into the transaction; see [eventstore.OnceAppender]. An outcome that is stored already is found
 // before anything is written, so that the transaction stays usable.
-func (l *lockedStreams) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
+func (l *lockedStreams) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (_ eventstore.Outcome, err error) {
 	if replay.Active(ctx) {
 		outcome.Repeated = true
 		return outcome, nil
 	}
 	ctx, unlock := l.alone(ctx)
 	defer unlock()
+	ctx, span := instrument.Of(l.tx.store.cfg.Observer).StartAppend(ctx, writes)
+	defer span.End(&err)
 	start := time.Now()
 	got, err := l.appendOnce(ctx, claim, outcome, writes)
 	l.tx.store.observe(start, writes, got.Repeated, err)

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/replay"
 )
@@ -39,11 +40,13 @@ type once struct {
 //
 // After [eventstore.ErrUnconfirmed] send the call again with the same Claim.Call: it comes back with its own outcome,
 // whether it was stored then or now.
-func (s *Store) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
+func (s *Store) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (_ eventstore.Outcome, err error) {
 	if replay.Active(ctx) {
 		outcome.Repeated = true
 		return outcome, nil
 	}
+	ctx, span := instrument.Of(s.cfg.Observer).StartAppend(ctx, writes)
+	defer span.End(&err)
 	start := time.Now()
 	got, err := s.appendOnce(ctx, claim, outcome, writes)
 	s.observe(start, writes, got.Repeated, err)

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/replay"
 )
 
@@ -40,10 +41,12 @@ var (
 func (*TxStore) BoundToTransaction() {}
 
 // Append writes into the transaction; see [eventstore.Appender] and [TxStore]. The hooks of the store run too.
-func (t *TxStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+func (t *TxStore) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
 	if replay.ActiveIn(ctx, t.tx) {
 		return eventstore.AppendResult{}, nil
 	}
+	ctx, span := instrument.Of(t.store.cfg.Observer).StartAppend(ctx, writes)
+	defer span.End(&err)
 	start := time.Now()
 	_, result, err := t.append(ctx, writes)
 	t.store.observe(start, writes, false, err)

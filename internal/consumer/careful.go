@@ -153,13 +153,15 @@ var afterEvent = [...]string{
 }
 
 // one applies one event within a transaction that has others.
-func (t *Tenure) one(s *service.Conn, tx pgx.Tx, e eventstore.RecordedEvent) (Plan, error) {
+func (t *Tenure) one(s *service.Conn, tx pgx.Tx, e eventstore.RecordedEvent) (_ Plan, err error) {
 	fail := func(m made) error {
 		m.user = true // whatever the database refuses here, it is of the event
 		return t.judged(m, inspect(t.work, s.Conn, m.err), 1)
 	}
 	events := []eventstore.RecordedEvent{e}
-	m, err := t.attempt(t.work, events, func(ctx context.Context, m *made) {
+	ctx, spans := t.w.startSpans(t.work, events)
+	defer spans.end(&err)
+	m, err := t.attempt(ctx, events, func(ctx context.Context, m *made) {
 		s.Attach(ctx)
 		first := &pgx.Batch{}
 		first.Queue(beforeEvent)

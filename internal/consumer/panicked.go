@@ -3,6 +3,7 @@ package consumer
 import (
 	"fmt"
 
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/panics"
 )
 
@@ -16,6 +17,8 @@ type panicError struct {
 
 func (e *panicError) Error() string { return e.text }
 func (e *panicError) Unwrap() error { return e.cause }
+
+func (e *panicError) Is(target error) bool { return target == instrument.ErrPanic }
 
 // Panicked makes an error of a panic that is being recovered: call it in the function that recovers. what names what
 // panicked, package first. The worker logs where it came from.

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/registry"
 )
@@ -38,6 +39,8 @@ type Spec struct {
 	// Whoever changes its answer must raise the epoch of the segment behind that, as with Abstains.
 	Select  func() eventstore.Filter
 	Applier Applier
+	// Destination, if set, gives each event a span, unless the worker is Inactive; see [EventContext].
+	Destination instrument.Destination
 	// FixedStart keeps the registered checkpoint even if it is zero and a [Beginner] proposes a later start.
 	FixedStart bool
 	// Abstains says why this process must leave the consumer to others for now; empty: it need not. The worker stands by

@@ -16,10 +16,12 @@ import (
 
 // transact applies events, moves the progress and changes what is set aside, in one transaction of two round trips: BEGIN
 // with what must be read, then the effects with the fence and COMMIT. Handlers add their own statements in between.
-func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) error {
+func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) (err error) {
 	if i := slices.IndexFunc(events, t.deferred); i >= 0 {
 		return &failedError{index: i, kind: eventstore.Permanent, err: parking.ErrDeferred}
 	}
+	ctx, spans := t.w.startSpans(ctx, events)
+	defer spans.end(&err)
 	return t.transactWith(ctx, t.w.spec.Applier, events, to, c)
 }
 

@@ -61,8 +61,8 @@ type Recorder interface {
 // Span is a started span. The zero value records nothing, and allows only Recording and End.
 type Span struct{ Recorder }
 
-// ErrPanic is the error of a span that a panic passed through.
-var ErrPanic = errors.New("panic")
+// ErrPanic marks the error of a span as a panic.
+var ErrPanic = errors.New("panicked")
 
 // Recording reports whether the span takes attributes.
 func (s Span) Recording() bool { return s.Recorder != nil }

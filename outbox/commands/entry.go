@@ -65,8 +65,8 @@ func (a allowance) after(v verdict, took time.Duration) allowance {
 	return a
 }
 
-// execute runs a command. After an error it is still unfinished; a [*handover] asks for a process with other code.
-func (d *Dispatcher) execute(ctx context.Context, e *entry) (verdict, error) {
+// runEntry runs a command. After an error it is still unfinished; a [*handover] asks for a process with other code.
+func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (verdict, error) {
 	if e.fault != nil {
 		v := verdict{state: bus.OperationFailed, code: CodeInvalid, reason: e.fault.Error(), sealed: true}
 		if e.event.Version > 0 { // a misrouted event

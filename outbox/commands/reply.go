@@ -72,6 +72,7 @@ func replyTo(e *entry) (outbox.Message, error) {
 		Topic: c.ReplyTo, Key: cmp.Or(c.Target, c.ID.String()), ID: ReplyID(c.ID), Type: ReplyType, ContentType: eventstore.Msgpack.ContentType(), Data: data,
 		Metadata: eventstore.Metadata{
 			Tenant: c.Metadata.Tenant, Actor: c.Metadata.Actor, CorrelationID: cmp.Or(c.Metadata.CorrelationID, c.ID.String()), CausationID: c.ID.String(),
+			Headers: replyHeaders(e),
 		},
 	}, nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/outbox"
@@ -79,6 +80,7 @@ func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler 
 	in.state.log = cfg.Logger.With("inbox", cfg.Name, "version", in.ref.Version, "topic", cfg.Topic)
 	in.worker = consumer.New(consumer.Spec{
 		Ref: in.ref, Partitions: cfg.Partitions, Applier: &applier{in: in, handle: handler},
+		Destination: instrument.Destination{Name: cfg.Topic},
 	}, source{in}, cfg.inner(pool))
 	return in, nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/panics"
 	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/timers"
@@ -155,9 +156,11 @@ func (a *run) watch(ctx context.Context, cancel context.CancelCauseFunc) {
 
 // safely makes an error of a panic.
 func (a *run) safely(ctx context.Context, f Firing) (err error) {
+	ctx, span := instrument.From(ctx).StartJob(ctx, f.Job, f.Attempt)
+	defer span.End(&err)
 	defer func() {
 		if value := recover(); value != nil {
-			err = fmt.Errorf("the job panicked: %s", panics.Describe(value))
+			err = fmt.Errorf("the job %w: %s", instrument.ErrPanic, panics.Describe(value))
 			a.r.cfg.Logger.Error("a job panicked", "job", f.Job, "tenant", f.Tenant, "slot", f.Slot, "panic", panics.Describe(value), "stack", panics.Stack())
 		}
 	}()

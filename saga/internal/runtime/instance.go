@@ -23,7 +23,7 @@ type instance struct {
 	changed   bool
 	last      int // index of the input that changed it last
 	history   []flow.Entry
-	timers    map[string]*flow.Timer // a nil timer is cancelled
+	timers    map[string]*pendingTimer // a nil timer is cancelled
 	cancelAll bool
 	buffer    []store.Input
 }
@@ -33,6 +33,17 @@ type input struct {
 	flow.Input
 	index     int    // within the batch
 	causation string // causation ID of the resulting commands
+
+	// A reply's message and a timer's payload hold the trace context of their cause. Buffering drops both.
+	message      *eventstore.RecordedEvent
+	timerPayload []byte
+	trace        map[string]string // trace context for the resulting commands and timers
+}
+
+// pendingTimer is a timer to set, with the trace context of the reaction that set it.
+type pendingTimer struct {
+	flow.Timer
+	trace map[string]string
 }
 
 // restore decodes the state on first use.
@@ -89,11 +100,13 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, s input)
 	in.ID = store.ID{Key: key, Run: run}
 	ref := flow.Ref{Saga: t.name, Key: key, Run: run}
 	s.Now = t.Now
+	ctx, span := t.startSpan(ctx, in, &s)
 	var fx flow.Effects
 	err := t.safely(func() (err error) {
 		in.state, fx, err = m.Begin(ctx, t.sender, ref, s.Input)
 		return err
 	})
+	defer span.End(&err)
 	if err != nil {
 		return instanceError("begin ", ref, err)
 	}
@@ -106,6 +119,7 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, s input)
 	t.instances[in.ID], t.latest[key] = in, in
 	t.counts[Started]++
 	t.record(in, s, fx)
+	t.describeSpan(span, in, s, fx)
 	return nil
 }
 
@@ -148,6 +162,7 @@ func (t *txn) mismatched(in *instance) bool {
 // apply runs the reaction to an input.
 func (t *txn) apply(ctx context.Context, in *instance, s input) error {
 	s.Now = t.Now
+	ctx, span := t.startSpan(ctx, in, &s)
 	var fx flow.Effects
 	err := t.safely(func() (err error) {
 		if err = t.restore(in); err != nil {
@@ -159,10 +174,12 @@ func (t *txn) apply(ctx context.Context, in *instance, s input) error {
 		fx, err = in.machine.React(ctx, t.sender, in.state, s.Input)
 		return err
 	})
+	defer span.End(&err)
 	if err != nil {
 		return instanceError("", in.Header.Ref, err)
 	}
 	t.record(in, s, fx)
+	t.describeSpan(span, in, s, fx)
 	return nil
 }
 
@@ -187,7 +204,7 @@ func (t *txn) record(in *instance, s input, fx flow.Effects) {
 	in.history = append(in.history, fx.History...)
 	for _, c := range fx.Commands {
 		meta := eventstore.Metadata{
-			Tenant: in.Header.Tenant, CorrelationID: in.Header.CorrelationID, CausationID: s.causation, Actor: actorOf(t.name),
+			Tenant: in.Header.Tenant, CorrelationID: in.Header.CorrelationID, CausationID: s.causation, Actor: actorOf(t.name), Headers: s.trace,
 		}
 		if meta.CausationID == "" {
 			if meta.CausationID = in.Header.StartedBy.String(); c.Undoes != uuid.Nil {
@@ -200,7 +217,7 @@ func (t *txn) record(in *instance, s input, fx flow.Effects) {
 		t.changes.Close(id)
 	}
 	if in.timers == nil && len(fx.Timers)+len(fx.Cancel) > 0 {
-		in.timers = map[string]*flow.Timer{}
+		in.timers = map[string]*pendingTimer{}
 	}
 	if fx.CancelAll {
 		in.cancelAll = true
@@ -210,7 +227,7 @@ func (t *txn) record(in *instance, s input, fx flow.Effects) {
 		in.timers[name] = nil
 	}
 	for _, timer := range fx.Timers {
-		in.timers[timer.Name] = &timer
+		in.timers[timer.Name] = &pendingTimer{timer, s.trace}
 	}
 }
 

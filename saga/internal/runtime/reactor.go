@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -26,8 +27,10 @@ type reactorPlan struct {
 
 func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
 	p := &reactorPlan{txn: sg.newTxn()}
+	hooks := instrument.From(ctx)
 	for i := range events {
 		e := &events[i]
+		ctx, span := hooks.StartProcess(ctx, instrument.Destination{Name: sg.name}, e)
 		var commands []flow.Command
 		err := sg.safely(func() error {
 			parts, err := flow.Expand(sg.reactor, e)
@@ -49,11 +52,13 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 			}
 			return nil
 		})
+		span.End(&err)
 		if err != nil {
 			return nil, &consumer.EventError{Index: i, Err: fmt.Errorf("saga: %s: %w", sg.name, err)}
 		}
 		meta := eventstore.Metadata{
 			Tenant: e.Metadata.Tenant, CorrelationID: cmp.Or(e.Metadata.CorrelationID, e.ID.String()), CausationID: e.ID.String(), Actor: actorOf(sg.name),
+			Headers: hooks.Headers(ctx),
 		}
 		for _, c := range commands {
 			p.marked = p.marked || personal.IsMarked(c.Data)

@@ -94,7 +94,7 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		if in == nil { // of a reactor
 			continue
 		}
-		s := input{Input: flow.Input{Reply: r, Origin: o.Origin}, index: i, causation: r.Command.String()}
+		s := input{Input: flow.Input{Reply: r, Origin: o.Origin}, index: i, causation: r.Command.String(), message: &p.events[i]}
 		if err := t.react(ctx, in, s); err != nil {
 			return inputError(i, err)
 		}

@@ -92,7 +92,7 @@ func (t *txn) applyTimers(ctx context.Context, due []timers.Timer) error {
 			t.counts[TimersIgnored]++
 			continue
 		}
-		if err := t.react(ctx, in, input{Input: flow.Input{Timer: name}, index: n}); err != nil {
+		if err := t.react(ctx, in, input{Input: flow.Input{Timer: name}, index: n, timerPayload: timer.Payload}); err != nil {
 			return reactionError{err}
 		}
 		t.counts[TimersFired]++

@@ -84,7 +84,10 @@ func (t *txn) writeTimers(b *pgx.Batch) {
 				continue
 			}
 			t.timerSoon = t.timerSoon || t.timers.NeedsWake(cmp.Or(timer.From, t.Now).Add(timer.After).Sub(t.Now))
-			set = append(set, timers.Setting{Queue: queue, Name: name, After: timer.After, From: timer.From, Spread: timer.Spread, Does: safetext.Clean(timer.Does)})
+			trace, _ := eventstore.EncodeHeaders(timer.trace) // strings always encode
+			set = append(set, timers.Setting{
+				Queue: queue, Name: name, After: timer.After, From: timer.From, Spread: timer.Spread, Does: safetext.Clean(timer.Does), Payload: trace,
+			})
 		}
 	}
 	if len(cancel) > 0 {
