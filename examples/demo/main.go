@@ -14,6 +14,7 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"strings"
@@ -21,11 +22,16 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"go.opentelemetry.io/otel/exporters/prometheus"
+	"go.opentelemetry.io/otel/sdk/metric"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/telemetry"
 )
 
 var (
@@ -76,9 +82,17 @@ func run(ctx context.Context) error {
 			return err
 		}
 	}
+	return runApp(ctx, pool, schema, listener)
+}
 
+func runApp(ctx context.Context, pool *pgxpool.Pool, schema string, listener net.Listener) error {
+	exporter, err := prometheus.New()
+	if err != nil {
+		return err
+	}
 	config := daybook.Config{
 		Schema: schema, Lease: *lease,
+		Telemetry:   telemetry.New(telemetry.Config{MeterProvider: metric.NewMeterProvider(metric.WithReader(exporter))}),
 		Logger:      slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 		Projections: projection.Config{Classify: classify},
 	}
@@ -94,12 +108,13 @@ func run(ctx context.Context) error {
 	if err := app.Migrate(ctx); err != nil {
 		return err
 	}
-	handler, err := routes(app)
+	ui, err := console.New(app, console.Config{Authorize: localUser})
 	if err != nil {
 		return err
 	}
+	defer ui.Close()
 
-	return app.Run(ctx, serve(listener, handler), func(ctx context.Context) error {
+	return app.Run(ctx, serve(listener, routes(ui)), func(ctx context.Context) error {
 		fmt.Printf("\nConsole  http://%[1]s/ops/\nMetrics  http://%[1]s/metrics\nSchema   %s\n\n", listener.Addr(), schema)
 		if *join != "" {
 			return nil

@@ -6,32 +6,31 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/console"
 )
 
-func routes(app *daybook.App) (http.Handler, error) {
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.Handler())
-	mux.Handle("GET /readyz", app.Readiness())
-	mux.Handle("GET /{$}", http.RedirectHandler("/ops/", http.StatusFound))
-	return localOnly(mux), nil
-}
+// localUser admits requests from this machine whose Host header names it. A real service checks its own login instead.
+var localUser = console.Loopback(console.User{Name: "demo", Role: console.Operator, Payloads: true})
 
-// localOnly rejects other host names. Otherwise a web page could reach the demo through DNS rebinding.
-func localOnly(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if host := (&url.URL{Host: r.Host}).Hostname(); host != "127.0.0.1" && host != "localhost" {
+func routes(ui http.Handler) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/ops/", ui)
+	mux.Handle("GET /{$}", http.RedirectHandler("/ops/", http.StatusFound))
+	metrics := promhttp.Handler()
+	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {
+		if _, err := localUser(w, r); err != nil {
 			http.Error(w, "Open the demo at 127.0.0.1 or localhost.", http.StatusForbidden)
 			return
 		}
-		next.ServeHTTP(w, r)
+		metrics.ServeHTTP(w, r)
 	})
+	return mux
 }
 
 func listen(port uint) (net.Listener, error) {

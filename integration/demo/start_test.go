@@ -57,7 +57,7 @@ func TestStartAgain(t *testing.T) {
 
 func TestHostCheck(t *testing.T) {
 	demo := startDemo(t, "-orders", "0", "-roles", "api")
-	for _, path := range []string{"/metrics"} {
+	for _, path := range []string{"/ops/", "/metrics"} {
 		for host, want := range map[string]int{demo.address: http.StatusOK, "localhost": http.StatusOK, "example.test": http.StatusForbidden} {
 			request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, demo.url+path, nil)
 			check(t, err)
