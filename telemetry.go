@@ -19,7 +19,9 @@ func (a *App) attachTelemetry(*wiring) error {
 	if c.Telemetry == nil {
 		return nil
 	}
-	parts, err := c.Telemetry(attach.App{Schema: c.Schema, Logger: c.Logger, Workers: c.hasWorkers()})
+	parts, err := c.Telemetry(attach.App{
+		Schema: c.Schema, Logger: c.Logger, Commands: func() []string { return a.bus.Types() }, Projections: a.projectionNames,
+	})
 	if err != nil {
 		return fmt.Errorf("Config.Telemetry: %w", err)
 	}
@@ -31,6 +33,13 @@ func (a *App) attachTelemetry(*wiring) error {
 		*observer = a.hooks.Beside(*observer)
 	}
 	return nil
+}
+
+func (a *App) projectionNames() (names []string) {
+	for _, p := range a.wiring.projections() {
+		names = append(names, p.ConsumerRef().Name)
+	}
+	return names
 }
 
 // observers returns the Observer fields of the components.

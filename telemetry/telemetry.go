@@ -20,10 +20,18 @@ type Config struct {
 }
 
 // New returns the value for [daybook.Config].Telemetry.
+//
+// Counters and histograms measure the work of one process: sum them. Gauges describe the whole store, and every process
+// reports them during App.Run: take their maximum. Each collection reads them on one connection of the workers' pool or,
+// without workers, of the pool passed to [daybook.New]. If that fails or takes over five seconds, the gauges are absent
+// and daybook.collector.up is 0.
+//
+// The package's directory has Prometheus alert rules (alerts.yaml) and a Grafana dashboard (dashboard.json).
 func New(cfg Config) daybook.Telemetry {
 	return func(app attach.App) (attach.Parts, error) {
 		var parts attach.Parts
 		addTracing(&parts, cfg.TracerProvider)
-		return parts, nil
+		err := addMetrics(&parts, cfg.MeterProvider, app)
+		return parts, err
 	}
 }

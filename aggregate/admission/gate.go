@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // Request is what a gate knows of a request.
@@ -75,7 +76,11 @@ func (g *Gate) Admit(ctx context.Context, r Request) (*Pass, error) {
 	if w != nil {
 		v = g.wait(ctx, w)
 	}
-	return g.tell(r, v)
+	pass, err := g.tell(r, v)
+	if v.reason != "" { // the application creates its gates, so they do not have the App's observer
+		instrument.Nearest(ctx).Beside(eventstore.NopObserver{}).ObserveAdmission(eventstore.AdmissionObservation{Err: err})
+	}
+	return pass, err
 }
 
 // arrive decides at once, or puts the request into the queue.

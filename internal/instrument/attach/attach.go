@@ -13,9 +13,10 @@ import (
 
 // App describes the App to instrument.
 type App struct {
-	Schema  string
-	Logger  *slog.Logger
-	Workers bool // the process has a worker role
+	Schema string
+	Logger *slog.Logger
+	// Commands and Projections return the registered names. Call them only after registration.
+	Commands, Projections func() []string
 }
 
 // Parts are added to the App. Every field may be zero.

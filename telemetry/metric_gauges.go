@@ -1,0 +1,155 @@
+package telemetry
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+
+	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+// Every state and reason has a series, at 0 unless it applies. A backend that receives pushed metrics would keep the last
+// value of a series that disappears.
+var (
+	consumerStates   = []overview.State{overview.Running, overview.NoWorker, overview.Paused, overview.Stopped, overview.Retired}
+	projectionStates = append([]overview.State{overview.Rebuilding, overview.Ready, overview.Waiting, overview.Blocked, overview.Outgoing}, consumerStates...)
+	stuckReasons     = []string{
+		admin.ReasonDeadLetter, admin.ReasonCompensationFailed, admin.ReasonReplyOverdue,
+		admin.ReasonTimerOverdue, admin.ReasonOutboxBlocked, admin.ReasonHandlerMissing,
+	}
+)
+
+type setGauge func(g gauge, value float64, attrs ...attribute.KeyValue)
+
+// stateGauges describe the whole store, so all of its processes report the same values.
+type stateGauges struct {
+	stall, ahead                                        gauge
+	projectionState, projectionLag, lagEvents, progress gauge
+	consumerState, consumerLag                          gauge
+	outbox, outboxAge, deadLetters, deadLetterAge       gauge
+	sagas, stuck, timerAge, scheduleAge                 gauge
+}
+
+func newStateGauges(in *instruments) stateGauges {
+	const lag = "Age of the oldest unprocessed event, or the time without a worker if that is longer."
+	return stateGauges{
+		stall:           in.gauge("daybook.eventstore.safe_head.stall", "s", "How long an open transaction has hidden events from consumers."),
+		ahead:           in.gauge("daybook.checkpoint.ahead", "{consumer}", "Consumers whose checkpoint is beyond the end of the log."),
+		projectionState: in.gauge("daybook.projection.state", "{projection}", "1 for the current state of a projection version."),
+		projectionLag:   in.gauge("daybook.projection.lag", "s", lag),
+		lagEvents:       in.gauge("daybook.projection.lag_events", "{event}", "Events that the active version has not passed; estimated above 10,000."),
+		progress:        in.gauge("daybook.projection.rebuild.progress", "1", "Share of the log that a projection version has passed."),
+		consumerState:   in.gauge("daybook.consumer.state", "{consumer}", "1 for the current state of a saga, relay, dispatcher or inbox."),
+		consumerLag:     in.gauge("daybook.consumer.lag", "s", lag),
+		outbox:          in.gauge("daybook.outbox.pending", "{message}", "Unpublished messages."),
+		outboxAge:       in.gauge("daybook.outbox.oldest.age", "s", "Age of the oldest unpublished message."),
+		deadLetters:     in.gauge("daybook.deadletter.count", "{message}", "Dead letters that wait for an operator."),
+		deadLetterAge:   in.gauge("daybook.deadletter.oldest.age", "s", "Age of the oldest dead letter."),
+		sagas:           in.gauge("daybook.saga.count", "{saga}", "Unfinished saga instances, up to 10,000."),
+		stuck:           in.gauge("daybook.saga.stuck", "{saga}", "Stuck saga instances; a lower bound above 20."),
+		timerAge:        in.gauge("daybook.timer.oldest.overdue", "s", "Delay of the most overdue saga timer; 0 below 30 s."),
+		scheduleAge:     in.gauge("daybook.schedule.oldest.overdue", "s", "Delay of the most overdue schedule."),
+	}
+}
+
+func (g *stateGauges) report(set setGauge, r overview.Reading) {
+	set(g.stall, r.Log.Stall.Seconds())
+	set(g.outbox, float64(r.Outbox.Count))
+	set(g.outboxAge, r.Outbox.Age.Seconds())
+	set(g.timerAge, r.OverdueTimers.Age.Seconds())
+	set(g.scheduleAge, r.Schedules.Late.Age.Seconds())
+	var ahead float64
+	for _, c := range r.Consumers {
+		ahead += oneIf(c.Ahead && c.InService())
+		if c.Kind == "projection" || c.Kind == "inline" {
+			g.reportProjection(set, c)
+		} else {
+			g.reportConsumer(set, c)
+		}
+	}
+	set(g.ahead, ahead)
+	g.reportDeadLetters(set, r.Consumers)
+	for _, s := range r.Sagas {
+		g.reportSaga(set, s)
+	}
+}
+
+func (g *stateGauges) reportProjection(set setGauge, c overview.Consumer) {
+	role := cmp.Or(c.Role, "active")
+	if c.Shadow {
+		role = "shadow"
+	}
+	name := projectionLabel.String(c.Name)
+	build := []attribute.KeyValue{name, attribute.Int("daybook.projection.version", c.Version), attribute.String("daybook.projection.role", role)}
+	for _, state := range projectionStates {
+		set(g.projectionState, oneIf(state == c.State), append(build, stateLabel("daybook.projection.state", state))...)
+	}
+	if c.InService() {
+		set(g.progress, c.Progress, build...)
+	}
+	if role != "active" {
+		return
+	}
+	set(g.projectionLag, lagSeconds(c), name)
+	if c.Lag.Count > 0 || c.State != overview.NoWorker {
+		set(g.lagEvents, float64(c.Lag.Count), name)
+	}
+}
+
+func (g *stateGauges) reportConsumer(set setGauge, c overview.Consumer) {
+	consumer := []attribute.KeyValue{
+		attribute.String("daybook.consumer.name", c.Name), attribute.Int("daybook.consumer.version", c.Version), attribute.String("daybook.consumer.kind", c.Kind),
+	}
+	for _, state := range consumerStates {
+		set(g.consumerState, oneIf(state == c.State), append(consumer, stateLabel("daybook.consumer.state", state))...)
+	}
+	if c.InService() && !c.LagUnknown {
+		set(g.consumerLag, lagSeconds(c), consumer...)
+	}
+}
+
+// reportDeadLetters adds up the versions of each consumer.
+func (g *stateGauges) reportDeadLetters(set setGauge, consumers []overview.Consumer) {
+	totals := map[string]overview.Backlog{}
+	for _, c := range consumers {
+		if sum := totals[c.Name]; c.InService() {
+			totals[c.Name] = overview.Backlog{Count: sum.Count + c.DeadLetters.Count, Age: max(sum.Age, c.DeadLetters.Age)}
+		}
+	}
+	for name, total := range totals {
+		handler := attribute.String("daybook.handler.name", name)
+		set(g.deadLetters, float64(total.Count), handler)
+		set(g.deadLetterAge, total.Age.Seconds(), handler)
+	}
+}
+
+func (g *stateGauges) reportSaga(set setGauge, s overview.Saga) {
+	name := attribute.String("daybook.saga.type", s.Saga)
+	set(g.sagas, float64(s.Running), name, attribute.String("daybook.saga.state", "running"))
+	set(g.sagas, float64(s.Compensating), name, attribute.String("daybook.saga.state", "compensating"))
+	for _, reason := range stuckReasons {
+		set(g.stuck, float64(s.StuckBy[reason]), name, attribute.String("daybook.saga.stuck.reason", reason))
+	}
+}
+
+// lagSeconds grows for a dead worker even if the store is idle.
+func lagSeconds(c overview.Consumer) float64 {
+	if c.State == overview.NoWorker {
+		return max(c.Lag.Age, c.NoWorkerFor, time.Millisecond).Seconds()
+	}
+	return c.Lag.Age.Seconds()
+}
+
+func stateLabel(key attribute.Key, state overview.State) attribute.KeyValue {
+	return key.String(strings.ReplaceAll(string(state), " ", "_"))
+}
+
+func oneIf(condition bool) float64 {
+	if condition {
+		return 1
+	}
+	return 0
+}
