@@ -221,7 +221,7 @@ func TestASagaIsPausedAndItsCommandWaits(t *testing.T) {
 	d.manage()
 	d.append("1", parcelOrdered{})
 	d.until("1", "it has sent its command", func(e saga.Explanation) bool { return len(e.Commands) == 1 && e.Commands[0].Where == saga.WhereOutbox })
-	wantIn(t, d.run("why", "delivery", "1"), `delivery "1" waits for an answer to book`, "is in the outbox at position", "before the dispatcher", "\nto come      ship\n")
+	wantIn(t, d.run("why", "delivery", "1"), `delivery "1" has been waiting for an answer to book`, "is in the outbox at position", "waiting for the dispatcher", "\nto come      ship\n")
 	d.run("pause", "delivery", "1", "--reason", "stocktaking", "--actor", "ann", "--wait")
 	wantIn(t, d.wantError(exitStuck, "paused", "why", "delivery", "1"), "was paused by ann: stocktaking", "daybook saga resume delivery 1 --reason WHY")
 	wantIn(t, d.run("list", "delivery", "--reason-is", "paused"), "\n1    1", "paused")

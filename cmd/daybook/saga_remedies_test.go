@@ -226,6 +226,9 @@ func TestRemediesAreAccepted(t *testing.T) {
 				t.Errorf("%s %s: offered is %s, want %s; %s", s.of, s.mode, got, s.offered, e.Problems[0].Remedy)
 				continue
 			}
+			if slices.Contains(verbs, "retry") != (len(e.Retryable) > 0) || slices.Contains(verbs, "cancel") && !e.Cancelable {
+				t.Errorf("%s %s: offered is %s, but Retryable is %q and Cancelable %t", s.of, s.mode, s.offered, e.Retryable, e.Cancelable)
+			}
 			b.Store(s.mode == "kept") // the cause is removed; without it what was kept is taken before anybody decides
 			args := strings.Fields(strings.ReplaceAll(e.Problems[0].Commands[n], "WHY", "mended"))[1:]
 			if verb != "show" {

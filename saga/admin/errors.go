@@ -38,13 +38,13 @@ func (e *NoInstanceError) Error() string {
 	}
 	switch {
 	case len(e.Letters) > 0:
-		return text + ": what should have begun it may be a letter; see `daybook deadletter show " + e.Letters[0].String() + "`"
+		return text + ": its start event may be a dead letter; see `daybook deadletter show " + e.Letters[0].String() + "`"
 	case len(e.Keys) > 0:
 		return text + ": near it are " + quoteList(e.Keys) + "; `daybook saga list " + shellWord(e.Saga) + "` lists them"
 	case len(e.Sagas) > 0:
 		return text + ": that saga has none; there are some of " + quoteList(e.Sagas)
 	}
-	return text + ": no saga has begun in this store"
+	return text + ": no saga has started in this store"
 }
 
 // Is matches [ErrNoInstance].

@@ -27,7 +27,7 @@ func TestExplainReplyOverdue(t *testing.T) {
 	}
 	e := w.explain(after(3606))
 	w.says(e, ReasonReplyOverdue, `checkout "812" is stuck at take-payment since 2026-01-02T12:00:05Z (1h), reply_overdue: `+
-		`TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z (1h) and was carried out at 2026-01-02T12:00:06Z; no answer has come since.`)
+		`TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z (1h) and was executed at 2026-01-02T12:00:06Z; no answer has arrived.`)
 	w.remedies(e, "daybook saga retry checkout 812 --step take-payment --reason WHY", "daybook saga answer checkout 812 --step take-payment --reason WHY")
 	if e := w.explain(after(65), OverdueAfter(time.Minute/2)); e.Reason != ReasonReplyOverdue {
 		t.Errorf("with a limit: %s", e)
@@ -43,7 +43,7 @@ func TestExplainReplyOverdue(t *testing.T) {
 	w.send("take-payment", flow.Undo, "Refund", "42", after(10))
 	e = w.explain(after(7210))
 	w.says(e, ReasonReplyOverdue, `checkout "812" is stuck at take-payment since 2026-01-02T12:00:10Z (2h), reply_overdue: Refund to 42 (undo of take-payment) was sent at `+
-		`2026-01-02T12:00:10Z (2h) and has left the outbox, and its end is not known; no answer has come since; it is being compensated.`)
+		`2026-01-02T12:00:10Z (2h) and has left the outbox, and its result is unknown; no answer has arrived; it is being compensated.`)
 	w.remedies(e, "daybook saga retry checkout 812 --step take-payment --reason WHY", "daybook saga mark checkout 812 --step take-payment --reason WHY")
 }
 
@@ -64,7 +64,7 @@ func TestExplainTimerOverdue(t *testing.T) {
 		`timer take-payment/deadline was due at 2026-01-02T12:01:00Z (31s) and has not fired; its manager runs; it compensates.`)
 	w.remedies(e, "daybook status")
 	w.exec(`UPDATE daybook.segments SET expires_at = $1 WHERE consumer = 'saga-checkout'`, after(20))
-	if e := w.explain(after(91)); !strings.Contains(e.Text, "its manager does not run in any process") || e.Problems[0].Remedy != "run a program with the manager of checkout" {
+	if e := w.explain(after(91)); !strings.Contains(e.Text, "its manager is not running in any process") || e.Problems[0].Remedy != "start a process that runs the manager of checkout" {
 		t.Errorf("%s", e)
 	}
 	// Somebody has it.
@@ -92,10 +92,10 @@ func TestExplainAManagerThatDoesNotRun(t *testing.T) {
 		}
 	}
 	e := w.explain(after(120))
-	w.says(e, ReasonOutboxBlocked, `checkout "812" is stuck since 2026-01-02T12:01:00Z (1m), outbox_blocked: its manager does not run in any process, and has not read what came since.`)
+	w.says(e, ReasonOutboxBlocked, `checkout "812" is stuck since 2026-01-02T12:01:00Z (1m), outbox_blocked: its manager is not running in any process, so new events are not processed.`)
 	w.remedies(e, "daybook status")
 	w.exec(`UPDATE daybook.consumers SET state = 'stopped', reason = 'the definition has changed', since = $1 WHERE consumer = 'saga-checkout'`, after(61))
-	w.says(w.explain(after(121)), ReasonOutboxBlocked, `checkout "812" is stuck since 2026-01-02T12:01:01Z (1m), outbox_blocked: its manager is stopped (the definition has changed), and has not read what came since.`)
+	w.says(w.explain(after(121)), ReasonOutboxBlocked, `checkout "812" is stuck since 2026-01-02T12:01:01Z (1m), outbox_blocked: its manager is stopped (the definition has changed), so new events are not processed.`)
 	w.exec(`UPDATE daybook.segments SET floor = 5`)
 	if e := w.explain(after(121)); e.Reason != "" {
 		t.Errorf("it has read all: %s", e)
@@ -120,18 +120,18 @@ func TestExplainTimersThatStandStill(t *testing.T) {
 	w.set("held = 3, stuck_text = 'what was kept for it failed 3 times: broken'")
 	e = w.explain(after(600))
 	w.remedies(e, "daybook saga retry checkout 812 --reason WHY", "daybook saga skip checkout 812 --reason WHY", "daybook saga cancel checkout 812 --reason WHY")
-	if !strings.HasPrefix(e.Problems[0].Remedy, "3 inputs are kept for it, at the first of which its definition fails: ") {
+	if !strings.HasPrefix(e.Problems[0].Remedy, "3 inputs are buffered, and the saga's code fails on the first: ") {
 		t.Errorf("%+v", e.Problems)
 	}
 	w.exec("INSERT INTO daybook.saga_inputs (saga, key, run, kind, body, arrived_at) VALUES ('checkout', '812', 1, 'timer', '', $1), ('checkout', '812', 1, 'event', '', $1)", noon)
 	w.remedies(w.explain(after(600)), "daybook saga retry checkout 812 --reason WHY", "daybook saga cancel checkout 812 --reason WHY") // not to pass by a timer
 	w.set("stuck_text = '', stuck = '', stuck_since = NULL, held = 0")
 	e = w.explain(after(600))
-	w.says(e, ReasonDeadLetter, `checkout "812" is stuck at take-payment since 2026-01-02T12:01:00Z (9m), dead_letter: timer take-payment/deadline was given up: it failed 5 times: no such receipt.`)
+	w.says(e, ReasonDeadLetter, `checkout "812" is stuck at take-payment since 2026-01-02T12:01:00Z (9m), dead_letter: timer take-payment/deadline has no attempts left: it failed 5 times: no such receipt.`)
 	w.remedies(e, "daybook saga retry checkout 812 --reason WHY", "daybook saga cancel checkout 812 --reason WHY")
 	w.set("stuck = '', stuck_since = NULL, held = 0, paused_at = $1, paused_by = 'ann', paused_why = 'x'", after(90))
-	w.says(w.explain(after(150)), ReasonPaused, `checkout "812" is paused since 2026-01-02T12:01:30Z (1m): it was paused by ann: x; `+
-		`it waits for the end of take-payment since 2026-01-02T12:00:05Z (2m25s); its timer stands still meanwhile.`)
+	w.says(w.explain(after(150)), ReasonPaused, `checkout "812" has been paused since 2026-01-02T12:01:30Z (1m): it was paused by ann: x; `+
+		`it has been waiting for the result of take-payment since 2026-01-02T12:00:05Z (2m25s); 1 timer is suspended.`)
 }
 
 // The last command has a step of its own.
@@ -144,8 +144,8 @@ func TestExplainTheLastCommand(t *testing.T) {
 	w.send("take-payment", flow.Do, "TakePayment", "42", after(1))
 	w.exec(`UPDATE daybook.saga_commands SET closed = true`)
 	w.ends(w.send("compensated", flow.End, "CancelOrder", "812", after(5)), "done", "", "", after(6))
-	w.says(w.explain(after(10)), "", `checkout "812" is being compensated and waits for its last command, CancelOrder to 812, to be carried out since 2026-01-02T12:00:05Z (5s); `+
-		`CancelOrder to 812 (compensated) was sent at 2026-01-02T12:00:05Z and was carried out at 2026-01-02T12:00:06Z.`)
+	w.says(w.explain(after(10)), "", `checkout "812" is being compensated and has been waiting for its last command, CancelOrder to 812, to be carried out since 2026-01-02T12:00:05Z (5s); `+
+		`CancelOrder to 812 (compensated) was sent at 2026-01-02T12:00:05Z and was executed at 2026-01-02T12:00:06Z.`)
 }
 
 func TestExplainOutboxBlocked(t *testing.T) {
@@ -161,22 +161,22 @@ func TestExplainOutboxBlocked(t *testing.T) {
 		t.Errorf("after 30 s: %s", e)
 	}
 	begins := `checkout "812" is stuck at take-payment since 2026-01-02T12:00:05Z (1m), outbox_blocked: TakePayment, sent at 2026-01-02T12:00:05Z, ` +
-		`is in the outbox at position ` + at(position) + ` behind 1 other command, before the dispatcher; the dispatcher `
-	ends := `; at the head of its partition stands Other ` + other.String() + `, position ` + at(head) + `, since 2026-01-02T12:00:01Z (1m4s).`
+		`is in the outbox at position ` + at(position) + ` behind 1 other command, waiting for the dispatcher; the dispatcher `
+	ends := `; the oldest command waiting in its partition is Other ` + other.String() + `, position ` + at(head) + `, since 2026-01-02T12:00:01Z (1m4s).`
 	e := w.explain(after(65))
 	w.says(e, ReasonOutboxBlocked, begins+`has never run`+ends)
 	w.remedies(e, "daybook status")
-	if e.Problems[0].Remedy != "run a program with the dispatcher" {
+	if e.Problems[0].Remedy != "start a process that runs the dispatcher" {
 		t.Error(e.Problems[0].Remedy)
 	}
 	w.consumer(dispatcherName, "dispatcher", 1, 0, after(20), noon)
-	w.says(w.explain(after(65)), ReasonOutboxBlocked, begins+`does not run in any process`+ends)
+	w.says(w.explain(after(65)), ReasonOutboxBlocked, begins+`is not running in any process`+ends)
 	w.exec(`UPDATE daybook.consumers SET state = 'stopped', reason = 'the history has changed' WHERE consumer = 'commands'`)
 	w.says(w.explain(after(65)), ReasonOutboxBlocked, begins+`is stopped (the history has changed)`+ends)
 	w.exec(`UPDATE daybook.consumers SET state = 'running'`)
 	w.exec(`UPDATE daybook.segments SET expires_at = $1`, after(80))
 	e = w.explain(after(65))
-	w.says(e, ReasonOutboxBlocked, begins+`runs, and nothing of it has been committed since 2026-01-02T12:00:05Z (1m)`+ends)
+	w.says(e, ReasonOutboxBlocked, begins+`runs, but has made no progress since 2026-01-02T12:00:05Z (1m)`+ends)
 	// It moves: this takes its time, and is no fault.
 	w.exec(`UPDATE daybook.segments SET committed_at = $1`, after(60))
 	if e := w.explain(after(65)); e.Reason != "" || e.Commands[0].Behind != 1 {
@@ -192,8 +192,8 @@ func TestExplainOutboxBlocked(t *testing.T) {
 	}
 	e = w.explain(after(120))
 	w.says(e, ReasonOutboxBlocked, `checkout "812" is stuck at take-payment since 2026-01-02T12:01:00Z (1m), outbox_blocked: TakePayment, sent at 2026-01-02T12:00:05Z, `+
-		`was carried out at 2026-01-02T12:01:00Z; the saga has not learned of it: its manager does not run in any process.`)
-	if e.Problems[0].Remedy != "run a program with the manager" {
+		`was executed at 2026-01-02T12:01:00Z; the saga has not received that result: its manager is not running in any process.`)
+	if e.Problems[0].Remedy != "start a process that runs the manager" {
 		t.Error(e.Problems[0].Remedy)
 	}
 	// What is closed is not waited for.
@@ -231,8 +231,8 @@ func TestExplainDeadLetters(t *testing.T) {
 	}
 	w.exec(`UPDATE daybook.letters SET state = 'parked'`)
 	e := w.explain(after(20))
-	w.says(e, ReasonDeadLetter, `checkout "812" is stuck since 2026-01-02T12:00:10Z (10s), dead_letter: payment.taken could not be taken by saga-checkout and is letter `+letter.String()+
-		`: no such receipt; TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and was carried out at 2026-01-02T12:00:06Z.`)
+	w.says(e, ReasonDeadLetter, `checkout "812" is stuck since 2026-01-02T12:00:10Z (10s), dead_letter: payment.taken could not be processed by saga-checkout and is dead letter `+letter.String()+
+		`: no such receipt; TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and was executed at 2026-01-02T12:00:06Z.`)
 	w.remedies(e, "daybook deadletter show "+letter.String(), "daybook deadletter redrive "+letter.String())
 	if len(e.Letters) != 1 || e.Letters[0].ID != letter {
 		t.Errorf("%+v", e.Letters)
@@ -253,7 +253,7 @@ func TestExplainDeadLetters(t *testing.T) {
 	w.exec(`INSERT INTO daybook.outbox_tails (consumer, version, topic, partition, position) VALUES ('outbox-relay', 2, 'commands', 1, 1)`)
 	letter = w.letter(relayName, 2, "commands", "42", "parked", "TakePayment", "", "too large", after(4))
 	e = w.explain(after(20))
-	w.says(e, ReasonDeadLetter, `checkout "812" is stuck at take-payment since 2026-01-02T12:00:05Z (15s), dead_letter: TakePayment, sent at 2026-01-02T12:00:05Z, was set aside by the relay as letter `+letter.String()+`.`)
+	w.says(e, ReasonDeadLetter, `checkout "812" is stuck at take-payment since 2026-01-02T12:00:05Z (15s), dead_letter: TakePayment, sent at 2026-01-02T12:00:05Z, cannot be published because of dead letter `+letter.String()+`.`)
 	w.remedies(e, "daybook deadletter show "+letter.String(), "daybook deadletter redrive "+letter.String())
 }
 

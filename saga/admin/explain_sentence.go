@@ -23,7 +23,7 @@ func (r *inspection) sentence(e Explanation) string {
 	}
 	switch {
 	case e.Stuck && e.Reason == ReasonPaused:
-		text += fmt.Sprintf(" is paused since %s: %s", formatSince(e.Since, r.now), e.Text)
+		text += fmt.Sprintf(" has been paused since %s: %s", formatSince(e.Since, r.now), e.Text)
 	case e.Stuck:
 		at := ""
 		if p := e.Problems[0]; p.Step != "" {
@@ -35,11 +35,11 @@ func (r *inspection) sentence(e Explanation) string {
 	}
 	switch {
 	case e.Reason == "" || e.Reason == ReasonPaused:
-		begins := " waits for "
+		begins := " has been waiting for "
 		if e.Reason == ReasonPaused {
-			begins = "; it waits for "
+			begins = "; it has been waiting for "
 		} else if i.state == string(flow.Compensating) {
-			begins = " is being compensated and waits for "
+			begins = " is being compensated and has been waiting for "
 		}
 		text += begins + sanitize(e.Awaits, 300) + " since " + formatSince(e.AwaitsSince, r.now)
 	case i.state == string(flow.Compensating):
@@ -85,7 +85,7 @@ func (r *inspection) nextTimer(e Explanation) string {
 	n := slices.IndexFunc(r.timers, func(t TimerInfo) bool { return !t.suspended() })
 	switch {
 	case n < 0 && len(r.timers) > 0 && e.Reason == ReasonPaused:
-		return fmt.Sprintf("; its %s still meanwhile", timersStand(len(r.timers)))
+		return "; " + countIs(len(r.timers), "timer") + " suspended"
 	case n < 0:
 		return ""
 	}
@@ -105,13 +105,6 @@ func (r *inspection) nextTimer(e Explanation) string {
 		text += " " + sanitize(t.Does, 300)
 	}
 	return text
-}
-
-func timersStand(timers int) string {
-	if timers == 1 {
-		return "timer stands"
-	}
-	return fmt.Sprintf("%d timers stand", timers)
 }
 
 // ending says how an instance ended.

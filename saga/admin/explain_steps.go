@@ -74,14 +74,37 @@ func (r *inspection) explain() Explanation {
 		e.Reason, e.Text, e.Since, e.Stuck = p.Reason, p.Text, p.Since, isBlocking(p)
 		e.Problems = append([]Problem{p}, slices.Delete(e.Problems, n, n+1)...)
 	}
+	r.offerActions(&e)
 	e.Sentence = r.sentence(e)
 	return e
 }
 
+// offerActions derives the applicable actions from the remedies.
+func (r *inspection) offerActions(e *Explanation) {
+	for _, p := range e.Problems {
+		for _, step := range []string{p.Step, ""} {
+			if slices.Contains(p.Commands, r.cliCommand("retry", step)) && !slices.Contains(e.Retryable, step) {
+				e.Retryable = append(e.Retryable, step)
+			}
+		}
+	}
+	pending := slices.ContainsFunc(r.actions, func(a ActionInfo) bool { return a.State == "open" })
+	e.Cancelable = r.beforePivot() && !pending && r.row.pausedAt.IsZero() && r.row.stuck != flow.HandlerMissing && !r.cause().State
+}
+
+// beforePivot reports whether the definition can still compensate the instance.
+func (r *inspection) beforePivot() bool {
+	return r.row.state == string(flow.Running) && r.progress.Extra[flow.NoCancelExtra] == ""
+}
+
 func (r *inspection) steps(e *Explanation) {
+	e.Order = slices.Clone(r.progress.Plan)
 	begun := map[string]bool{}
 	for _, s := range r.progress.Steps {
 		begun[s.Name] = true
+		if !slices.Contains(r.progress.Plan, s.Name) {
+			e.Order = append(e.Order, s.Name)
+		}
 		info := StepInfo{
 			Name: s.Name, State: string(s.State), Intent: s.Intent, Attempts: s.Attempts, Undos: s.UndoAttempts, Carried: s.Carried, Marked: s.Marked,
 			Text: s.Text, BeganAt: s.BeganAt, SentAt: s.SentAt, EndedAt: s.EndedAt,
@@ -139,11 +162,11 @@ func (r *inspection) awaits(now []StepInfo) (string, time.Time) {
 	switch {
 	case text != "":
 	case len(names) > 0:
-		text = "the end of " + strings.Join(names, ", ")
+		text = "the result of " + strings.Join(names, ", ")
 	case len(r.timers) > 0:
 		text = "timer " + r.timers[0].Name
 	default:
-		text = "what comes for it"
+		text = "its next event"
 	}
 	return text, since.UTC()
 }

@@ -35,8 +35,8 @@ func TestExplainAWaitingInstance(t *testing.T) {
 	w.exec(`INSERT INTO daybook.saga_history (saga, key, run, entry, at, kind, step, text) VALUES
 		('checkout', '812', 1, 1, $1, 'started', '', ''), ('checkout', '812', 1, 2, $1, 'sent', 'take-payment', 'TakePayment to 42')`, noon)
 	e := w.explain(after(185))
-	w.says(e, "", `checkout "812" waits for an answer to take-payment (TakePayment to 42) since 2026-01-02T12:00:05Z (3m); `+
-		`TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and was carried out at 2026-01-02T12:00:06Z; `+
+	w.says(e, "", `checkout "812" has been waiting for an answer to take-payment (TakePayment to 42) since 2026-01-02T12:00:05Z (3m); `+
+		`TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and was executed at 2026-01-02T12:00:06Z; `+
 		`next, at 2026-01-02T12:15:05Z (in 12m), timer take-payment/deadline undoes take-payment, then compensates.`)
 	if e.String() != e.Sentence || len(e.Done) != 1 || len(e.Now) != 1 || strings.Join(e.ToCome, " ") != "hand-over" || len(e.Timeline) != 2 || e.Timeline[1].Step != "take-payment" {
 		t.Errorf("%+v", e)
@@ -79,27 +79,27 @@ func TestExplainWhereACommandIs(t *testing.T) {
 	first := w.enqueue(uuid.New(), "Other", "42", after(1))
 	id := w.send("take-payment", flow.Do, "TakePayment", "42", after(5))
 	position := w.enqueue(id, "TakePayment", "42", after(5))
-	const begins = `checkout "812" waits for the end of take-payment since 2026-01-02T12:00:05Z (5s); TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and `
+	const begins = `checkout "812" has been waiting for the result of take-payment since 2026-01-02T12:00:05Z (5s); TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and `
 	at := func(p int64) string { return eventstore.PositionAt(p).String() }
-	w.says(w.explain(after(10)), "", begins+`is in the outbox at position `+at(position)+` behind 1 other command, before the dispatcher.`)
+	w.says(w.explain(after(10)), "", begins+`is in the outbox at position `+at(position)+` behind 1 other command, waiting for the dispatcher.`)
 
 	// With a relay that publishes commands.
 	w.consumer(relayName, "relay", 2, first, after(3600), after(5))
 	w.exec(`INSERT INTO daybook.outbox_tails (consumer, version, topic, partition, position) VALUES ('outbox-relay', 2, 'commands', 1, 1)`)
-	w.says(w.explain(after(10)), "", begins+`is in the outbox at position `+at(position)+`, before the relay.`)
+	w.says(w.explain(after(10)), "", begins+`is in the outbox at position `+at(position)+`, waiting for the relay.`)
 	w.exec(`UPDATE daybook.segments SET floor = $1 WHERE consumer = 'outbox-relay'`, position)
-	w.says(w.explain(after(10)), "", begins+`is published (position `+at(position)+`), and the dispatcher has not come to it.`)
+	w.says(w.explain(after(10)), "", begins+`is published (position `+at(position)+`), and is waiting for the dispatcher.`)
 
 	// The ends.
 	w.exec(`UPDATE daybook.segments SET floor = $1 WHERE consumer = 'commands'`, position)
-	w.says(w.explain(after(10)), "", begins+`has left the outbox, and its end is not known.`)
+	w.says(w.explain(after(10)), "", begins+`has left the outbox, and its result is unknown.`)
 	w.exec(`INSERT INTO daybook.operations (id, type, state, started_at) VALUES ($1, 't', 'running', $2)`, id, after(6))
-	w.says(w.explain(after(10)), "", begins+`is being carried out since 2026-01-02T12:00:06Z (4s).`)
+	w.says(w.explain(after(10)), "", begins+`has been running since 2026-01-02T12:00:06Z (4s).`)
 	for state, want := range map[string]string{
 		"refused": `was refused at 2026-01-02T12:00:07Z (declined: card <b>expired</b>�).`,
 		"expired": `has expired at 2026-01-02T12:00:07Z (declined: card <b>expired</b>�).`,
 		"failed":  `was given up by the dispatcher at 2026-01-02T12:00:07Z (declined: card <b>expired</b>�).`,
-		"done":    `was carried out at 2026-01-02T12:00:07Z.`,
+		"done":    `was executed at 2026-01-02T12:00:07Z.`,
 	} {
 		w.exec(`DELETE FROM daybook.operations`)
 		w.ends(id, state, "declined", "card <b>expired</b>\x1b", after(7))
@@ -114,7 +114,7 @@ func TestExplainRetrying(t *testing.T) {
 	w.instance(flow.Running, flow.Step{Name: "take-payment", State: flow.RetryLater, Intent: 2, Attempts: 2, SentAt: after(5), Text: "busy"})
 	w.timer("take-payment/retry", "sends take-payment again", after(12))
 	e := w.explain(after(10))
-	w.says(e, ReasonRetrying, `checkout "812": take-payment has failed twice (busy); attempt 3 is made at 2026-01-02T12:00:12Z; `+
+	w.says(e, ReasonRetrying, `checkout "812": take-payment has failed twice (busy); attempt 3 is due at 2026-01-02T12:00:12Z; `+
 		`next, at 2026-01-02T12:00:12Z (in 2s), timer take-payment/retry sends take-payment again.`)
 	w.remedies(e, "daybook saga retry checkout 812 --step take-payment --reason WHY")
 }
@@ -129,8 +129,8 @@ func TestExplainPaused(t *testing.T) {
 		('0190f5fe-7c00-7a00-8000-000000000000', 'checkout', 'pause', 'ann', 'stocktaking', 's', 'done', 1, 1, $1, $1)`, after(59))
 	w.exec(`INSERT INTO daybook.saga_plan_items (plan, item, key, run, state, done_at) VALUES ('0190f5fe-7c00-7a00-8000-000000000000', 1, '812', 1, 'done', $1)`, after(60))
 	e := w.explain(after(180))
-	w.says(e, ReasonPaused, `checkout "812" is paused since 2026-01-02T12:01:00Z (2m): it was paused by ann: stocktaking; 2 inputs are waiting for it meanwhile; `+
-		`it waits for the end of take-payment since 2026-01-02T12:00:05Z (2m55s).`)
+	w.says(e, ReasonPaused, `checkout "812" has been paused since 2026-01-02T12:01:00Z (2m): it was paused by ann: stocktaking; 2 inputs are buffered until it resumes; `+
+		`it has been waiting for the result of take-payment since 2026-01-02T12:00:05Z (2m55s).`)
 	w.remedies(e, "daybook saga resume checkout 812 --reason WHY")
 	if len(e.Actions) != 1 || e.Actions[0].Action != "pause" || e.Actions[0].Actor != "ann" || e.Actions[0].State != "done" || e.Held != 2 {
 		t.Errorf("%+v", e.Actions)
@@ -169,7 +169,7 @@ func TestExplainStuck(t *testing.T) {
 			"version", flow.Running,
 			flow.Step{Name: "hand-over", State: flow.Done},
 			flow.HandlerMissing, "",
-			`checkout "812" is stuck since 2026-01-02T12:00:10Z (1h), handler_missing: no program that runs has version 1 of its definition.`, nil,
+			`checkout "812" is stuck since 2026-01-02T12:00:10Z (1h), handler_missing: no running process has version 1 of its definition.`, nil,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -197,8 +197,8 @@ func TestExplainStuckAndPaused(t *testing.T) {
 	w.instance(flow.Running, flow.Step{Name: "hand-over", State: flow.Refused, Intent: 1, SentAt: noon})
 	w.stuck(flow.DeadLetter, "hand-over", "closed", after(10))
 	w.set(`awaits = 'somebody to decide about hand-over', paused_at = $1, paused_by = 'ann', paused_why = 'x', changed_at = $1`, after(60))
-	w.says(w.explain(after(70)), ReasonPaused, `checkout "812" is paused since 2026-01-02T12:01:00Z (10s): it was paused by ann: x; `+
-		`it waits for somebody to decide about hand-over since 2026-01-02T12:00:10Z (1m).`)
+	w.says(w.explain(after(70)), ReasonPaused, `checkout "812" has been paused since 2026-01-02T12:01:00Z (10s): it was paused by ann: x; `+
+		`it has been waiting for somebody to decide about hand-over since 2026-01-02T12:00:10Z (1m).`)
 }
 
 func TestExplainTheEnds(t *testing.T) {
@@ -214,7 +214,7 @@ func TestExplainTheEnds(t *testing.T) {
 	// Another run begins: that is the one.
 	w.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by, started_at, changed_at)
 		SELECT saga, key, 2, version, kind, 'running', '{}', content_type, data, started_by, $1, $1 FROM daybook.sagas`, after(100))
-	w.says(w.explain(after(160)), "", `checkout "812" run 2 of 2 waits for what comes for it since 2026-01-02T12:01:40Z (1m).`)
+	w.says(w.explain(after(160)), "", `checkout "812" run 2 of 2 has been waiting for its next event since 2026-01-02T12:01:40Z (1m).`)
 	if e := w.explain(after(160), OfRun(1)); e.Run != 1 || e.Runs != 2 || e.State != "compensated" {
 		t.Errorf("run 1: %+v", e)
 	}
@@ -232,7 +232,7 @@ func TestExplainWhatIsNotThere(t *testing.T) {
 		}
 		return missing
 	}
-	if err := look("checkout", "812"); err.Error() != `saga: no instance "812" of "checkout": no saga has begun in this store` {
+	if err := look("checkout", "812"); err.Error() != `saga: no instance "812" of "checkout": no saga has started in this store` {
 		t.Error(err)
 	}
 	w.instance(flow.Running)
@@ -248,7 +248,7 @@ func TestExplainWhatIsNotThere(t *testing.T) {
 	w.runs(after(5))
 	letter := w.letter(store.EventsConsumer("checkout"), 1, "", "order-9", "parked", "order.placed", "", "no account", after(8))
 	w.exec(`UPDATE daybook.letters SET stream_id = sequence`)
-	if err := look("checkout", "9"); err.Error() != `saga: no instance "9" of "checkout": what should have begun it may be a letter; see `+"`daybook deadletter show "+letter.String()+"`" {
+	if err := look("checkout", "9"); err.Error() != `saga: no instance "9" of "checkout": its start event may be a dead letter; see `+"`daybook deadletter show "+letter.String()+"`" {
 		t.Error(err)
 	}
 	for _, bad := range [][2]string{{"", "812"}, {"checkout", ""}, {"checkout", "a\x00"}, {"checkout", "\xff"}} {

@@ -52,6 +52,13 @@ type Explanation struct {
 	ToCome      []string   `json:"to_come"`
 	Compensated []StepInfo `json:"compensated"`
 	Other       []StepInfo `json:"other,omitempty"`
+	// Order names all steps in the order of the definition, or of their start if that is unknown. The final command is last.
+	Order []string `json:"order,omitempty"`
+
+	// Retryable names the steps with a problem that [Operator.Retry] addresses now. The empty name stands for a failed input
+	// or timer. Cancelable reports whether [Operator.Cancel] applies now.
+	Retryable  []string `json:"retryable,omitempty"`
+	Cancelable bool     `json:"cancelable,omitempty"`
 
 	Commands []CommandInfo `json:"commands"` // the last 100, in the order in which they were sent first
 	Timers   []TimerInfo   `json:"timers"`   // the next 100, the next to fire first

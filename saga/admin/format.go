@@ -2,6 +2,7 @@ package admin
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +14,23 @@ import (
 // sanitize shortens stored text and makes it safe for a terminal.
 func sanitize(text string, limit int) string {
 	return safetext.Printable(safetext.Shorten(text, limit))
+}
+
+// storedPhrases rewords the openings of stored causes. The stored text cannot change, because earlier releases parse it.
+var storedPhrases = []struct {
+	stored *regexp.Regexp
+	plain  string
+}{
+	{regexp.MustCompile(`^what was kept for it failed`), "a buffered input failed"},
+	{regexp.MustCompile(`^it is undone, and was tried as often as it may be:`), "the step was undone and has no attempts left:"},
+	{regexp.MustCompile(`^((?:undoing )?failed \d+ times), at last:`), "$1; last error:"},
+}
+
+func plainCause(text string) string {
+	for _, phrase := range storedPhrases {
+		text = phrase.stored.ReplaceAllString(text, phrase.plain)
+	}
+	return text
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

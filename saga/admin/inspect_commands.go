@@ -201,7 +201,7 @@ SELECT l.letter FROM {schema}.letters l WHERE l.consumer = $1 AND l.version = $2
    AND l.recorded_at <= $4 AND l.state IN ('retrying', 'parked') ORDER BY l.position LIMIT 1`
 )
 
-// WhereText describes the delivery state: "is in the outbox at position 77, before the dispatcher". It is safe for a
+// WhereText describes the delivery state: "is in the outbox at position 77, waiting for the dispatcher". It is safe for a
 // terminal.
 func (c CommandInfo) WhereText(now time.Time) string {
 	at := func(t time.Time) string {
@@ -224,15 +224,15 @@ func (c CommandInfo) WhereText(now time.Time) string {
 			text += fmt.Sprintf(" behind %s", formatCount(c.Behind, "other command"))
 		}
 		if c.head.consumer == relayName {
-			return text + ", before the relay"
+			return text + ", waiting for the relay"
 		}
-		return text + ", before the dispatcher"
+		return text + ", waiting for the dispatcher"
 	case WherePublished:
-		return "is published (position " + c.Position + "), and the dispatcher has not come to it"
+		return "is published (position " + c.Position + "), and is waiting for the dispatcher"
 	case WhereRunning:
-		return "is being carried out since " + formatSince(c.StartedAt, now)
+		return "has been running since " + formatSince(c.StartedAt, now)
 	case WhereDone:
-		return "was carried out" + at(c.FinishedAt)
+		return "was executed" + at(c.FinishedAt)
 	case WhereRefused:
 		return "was refused" + at(c.FinishedAt) + why
 	case WhereExpired:
@@ -240,7 +240,7 @@ func (c CommandInfo) WhereText(now time.Time) string {
 	case WhereFailed:
 		return "was given up by the dispatcher" + at(c.FinishedAt) + why
 	case WhereSetAside:
-		return "was set aside by the relay as letter " + c.Letter.String()
+		return "cannot be published because of dead letter " + c.Letter.String()
 	}
-	return "has left the outbox, and its end is not known"
+	return "has left the outbox, and its result is unknown"
 }

@@ -35,7 +35,7 @@ func (c consumerStatus) describe() string {
 		}
 		return text
 	case c.live == 0:
-		return "does not run in any process"
+		return "is not running in any process"
 	case c.live < c.segments:
 		return fmt.Sprintf("runs for %d of %d segments", c.live, c.segments)
 	}

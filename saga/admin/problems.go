@@ -82,7 +82,7 @@ func (r *inspection) paused() []Problem {
 		p.Text += ": " + why
 	}
 	if i.held > 0 {
-		p.Text += fmt.Sprintf("; %s waiting for it meanwhile", countIs(i.held, "input"))
+		p.Text += fmt.Sprintf("; %s buffered until it resumes", countIs(i.held, "input"))
 	}
 	return []Problem{p}
 }
@@ -100,37 +100,37 @@ func (r *inspection) storedProblem() []Problem {
 	if i.stuck == "" || i.stuck == flow.Paused {
 		return nil
 	}
-	p := Problem{Reason: i.stuck, Step: i.stuckStep, Since: i.stuckSince, Text: sanitize(i.stuckText, 500)}
+	p := Problem{Reason: i.stuck, Step: i.stuckStep, Since: i.stuckSince, Text: sanitize(plainCause(i.stuckText), 500)}
 	step := r.step(i.stuckStep)
 	undoing := step != nil && (step.State == flow.UndoFailed || step.State == flow.UndoLater || step.State == flow.Undoing)
 	switch {
 	case i.stuck == flow.HandlerMissing:
-		p.Text = cmp.Or(p.Text, fmt.Sprintf("no program that runs has version %d of its definition", i.version))
-		p.Remedy = fmt.Sprintf("run a program that has version %d of %s: it takes what was kept, in order", i.version, sanitize(i.saga, 100))
+		p.Text = cmp.Or(p.Text, fmt.Sprintf("no running process has version %d of its definition", i.version))
+		p.Remedy = fmt.Sprintf("deploy version %d of %s: it then processes the buffered inputs in order", i.version, sanitize(i.saga, 100))
 	case r.inputFails() && r.cause().State: // every action needs the state
 		p.Remedy = "deploy the code that wrote its state, or declare the change in StateUpcasters; it then continues by itself"
 	case r.inputFails() && i.firstInput == store.InputTimer: // a timer cannot be skipped
-		r.advise(&p, fmt.Sprintf("%s kept for it, and its definition fails at the first, a timer: mend the program, and it goes on", countIs(i.held, "input")),
+		r.advise(&p, fmt.Sprintf("%s buffered, and the saga's code fails on the first, a timer: deploy a fix", countIs(i.held, "input")),
 			r.cliCommand("retry", ""))
 	case r.inputFails():
-		r.advise(&p, fmt.Sprintf("%s kept for it, at the first of which its definition fails: mend the program, and it goes on; or pass that one by", countIs(i.held, "input")),
+		r.advise(&p, fmt.Sprintf("%s buffered, and the saga's code fails on the first: deploy a fix; or skip that input", countIs(i.held, "input")),
 			r.cliCommand("retry", ""), r.cliCommand("skip", ""))
 	case i.stuck == flow.CompensationFailed || undoing:
 		p.Text = cmp.Or(p.Text, "the undo of "+sanitize(i.stuckStep, 100)+" has failed")
 		if i.kind == "flow" && step != nil && step.State == flow.UndoFailed { // only its reactions make new commands
-			p.Remedy, p.Commands = "undo it by hand, and mark it as done", []string{r.cliCommand("mark", i.stuckStep)}
+			p.Remedy, p.Commands = "undo the step manually and mark it as undone", []string{r.cliCommand("mark", i.stuckStep)}
 			break
 		}
-		p.Remedy = "remove the cause and try the undo again; or undo it by hand, and mark it as done"
+		p.Remedy = "remove the cause and retry the compensation; or undo the step manually and mark it as undone"
 		p.Commands = []string{r.cliCommand("retry", i.stuckStep), r.cliCommand("mark", i.stuckStep)}
 	case i.stuckStep == "":
-		r.advise(&p, "remove the cause and try again", r.cliCommand("retry", ""))
+		r.advise(&p, "remove the cause and retry", r.cliCommand("retry", ""))
 	case i.kind == "flow" && step != nil && step.State != flow.Waiting: // only its reactions make new commands
-		r.advise(&p, "say by hand how it ended", r.cliCommand("answer", i.stuckStep))
+		r.advise(&p, "record its result manually", r.cliCommand("answer", i.stuckStep))
 	default:
-		r.advise(&p, "remove the cause and try the step again; or say by hand how it ended", r.cliCommand("retry", i.stuckStep), r.cliCommand("answer", i.stuckStep))
+		r.advise(&p, "remove the cause and retry the step; or record its result manually", r.cliCommand("retry", i.stuckStep), r.cliCommand("answer", i.stuckStep))
 	}
-	p.Text = cmp.Or(p.Text, "it waits for people")
+	p.Text = cmp.Or(p.Text, "it needs an operator")
 	return []Problem{p}
 }
 
@@ -145,8 +145,8 @@ func (r *inspection) inputFails() bool { return r.row.held > 0 && r.cause().Code
 // advise sets a problem's remedy, and offers cancellation where that is allowed.
 func (r *inspection) advise(p *Problem, remedy string, commands ...string) {
 	p.Remedy, p.Commands = remedy, commands
-	if r.row.state == string(flow.Running) && r.progress.Extra[flow.NoCancelExtra] == "" {
-		p.Remedy, p.Commands = remedy+"; or compensate", append(commands, r.cliCommand("cancel", ""))
+	if r.beforePivot() {
+		p.Remedy, p.Commands = remedy+"; or cancel the saga", append(commands, r.cliCommand("cancel", ""))
 	}
 }
 
@@ -163,18 +163,18 @@ func (r *inspection) restrictRemedy(p *Problem) {
 	switch {
 	case n >= 0:
 		a := r.actions[n]
-		first = fmt.Sprintf("%s has decided to %s it, and the managers have not carried that out: wait for it, or cancel that plan", sanitize(a.Actor, 100), a.Action)
+		first = fmt.Sprintf("%s asked to %s it, and no worker has done that yet: wait, or cancel that plan", sanitize(a.Actor, 100), a.Action)
 		instead = []string{"daybook saga plans " + a.Plan.String() + r.schemaFlag(), "daybook saga cancel-plan " + a.Plan.String() + " --reason WHY" + r.schemaFlag()}
 	case p.Reason == ReasonPaused:
 		return
 	case !i.pausedAt.IsZero():
 		first = "resume it first"
 	case r.ended():
-		first = "it has ended, and takes no decisions any more"
+		first = "it has ended and accepts no more actions"
 	case i.stuck == flow.HandlerMissing && p.Reason != flow.HandlerMissing:
-		first = "run a program that has its version first"
+		first = "deploy its version first"
 	case r.inputFails() && (p.Reason != i.stuck || p.Step != ""):
-		first = "what was kept for it comes first"
+		first = "fix or skip its failing input first"
 	default:
 		return
 	}
@@ -205,11 +205,11 @@ func (r *inspection) deadLetters() []Problem {
 			continue
 		}
 		p := Problem{
-			Reason: ReasonDeadLetter, Since: l.FailedAt, Remedy: "remove the cause and redrive the letter", Commands: show(l.ID),
-			Text: fmt.Sprintf("%s could not be taken by %s and is letter %s: %s", sanitize(l.Type, 100), sanitize(l.Consumer, 100), l.ID, sanitize(l.Error, 300)),
+			Reason: ReasonDeadLetter, Since: l.FailedAt, Remedy: "remove the cause and redrive the dead letter", Commands: show(l.ID),
+			Text: fmt.Sprintf("%s could not be processed by %s and is dead letter %s: %s", sanitize(l.Type, 100), sanitize(l.Consumer, 100), l.ID, sanitize(l.Error, 300)),
 		}
 		if l.State == "retrying" {
-			p.Reason, p.Remedy = ReasonRetrying, "wait, or redrive the letter now"
+			p.Reason, p.Remedy = ReasonRetrying, "wait, or redrive the dead letter now"
 		}
 		all = append(all, p)
 	}
@@ -219,7 +219,7 @@ func (r *inspection) deadLetters() []Problem {
 	for _, c := range r.commands {
 		if c.blockedAtRelay() {
 			all = append(all, Problem{
-				Reason: ReasonDeadLetter, Step: c.Step, Since: c.sent(), Remedy: "remove the cause and redrive the letter", Commands: show(c.Letter),
+				Reason: ReasonDeadLetter, Step: c.Step, Since: c.sent(), Remedy: "remove the cause and redrive the dead letter", Commands: show(c.Letter),
 				Text: fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now)),
 			})
 		}
@@ -241,14 +241,14 @@ func (r *inspection) retries() []Problem {
 			continue
 		}
 		p := Problem{
-			Reason: ReasonRetrying, Step: s.Name, Since: s.SentAt, Remedy: "wait, or try it now", Commands: []string{r.cliCommand("retry", s.Name)},
+			Reason: ReasonRetrying, Step: s.Name, Since: s.SentAt, Remedy: "wait, or retry now", Commands: []string{r.cliCommand("retry", s.Name)},
 			Text: fmt.Sprintf("%s%s has failed %s", what, sanitize(s.Name, 100), formatTimes(failed)),
 		}
 		if s.Text != "" {
 			p.Text += " (" + sanitize(s.Text, 300) + ")"
 		}
 		if t := r.timerOf(s.Name, flow.RetryTimer, flow.UndoTimer); t != nil {
-			p.Text += fmt.Sprintf("; attempt %d is made at %s", failed+1, formatTime(t.DueAt))
+			p.Text += fmt.Sprintf("; attempt %d is due at %s", failed+1, formatTime(t.DueAt))
 		}
 		all = append(all, p)
 	}

@@ -22,7 +22,7 @@ func (r *inspection) stalledCommands() []Problem {
 				p.Step = c.Step
 				p.Text = fmt.Sprintf("%s, sent at %s, %s; the %s %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now), consumerRole(consumer), p.Text)
 				if h := c.head; h.position != "" {
-					p.Text += fmt.Sprintf("; at the head of its partition stands %s %s, position %s, since %s",
+					p.Text += fmt.Sprintf("; the oldest command waiting in its partition is %s %s, position %s, since %s",
 						sanitize(h.kind, 100), h.id, h.position, formatSince(h.at, r.now))
 				}
 				all = append(all, p)
@@ -30,7 +30,7 @@ func (r *inspection) stalledCommands() []Problem {
 		case c.resultPending():
 			if p, blocked := r.stalledConsumer(store.RepliesConsumer(r.row.saga), c.FinishedAt); blocked {
 				p.Step = c.Step
-				p.Text = fmt.Sprintf("%s, sent at %s, %s; the saga has not learned of it: its manager %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now), p.Text)
+				p.Text = fmt.Sprintf("%s, sent at %s, %s; the saga has not received that result: its manager %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now), p.Text)
 				all = append(all, p)
 			}
 		}
@@ -49,11 +49,11 @@ func (r *inspection) stalledManager() []Problem {
 		return nil
 	}
 	p := Problem{
-		Reason: ReasonOutboxBlocked, Since: since, Text: "its manager " + c.describe() + ", and has not read what came since",
-		Remedy: "run a program with the manager of " + sanitize(r.row.saga, 100), Commands: []string{"daybook status" + r.schemaFlag()},
+		Reason: ReasonOutboxBlocked, Since: since, Text: "its manager " + c.describe() + ", so new events are not processed",
+		Remedy: "start a process that runs the manager of " + sanitize(r.row.saga, 100), Commands: []string{"daybook status" + r.schemaFlag()},
 	}
 	if c.state != "running" {
-		p.Remedy = "end what keeps the manager from running, and start it again"
+		p.Remedy = "fix the cause and restart the manager"
 	}
 	return []Problem{p}
 }
@@ -79,12 +79,12 @@ func (r *inspection) stalledConsumer(consumer string, since time.Time) (Problem,
 	role := consumerRole(consumer)
 	switch {
 	case !c.lacksWorker():
-		p.Text += ", and nothing of it has been committed since " + formatSince(since, r.now)
-		p.Remedy = "see what the " + role + " is busy with: its Health and log name handlers that hang"
+		p.Text += ", but has made no progress since " + formatSince(since, r.now)
+		p.Remedy = "check the logs and health report of the " + role + " for a hanging handler"
 	case c.name != "" && c.state != "running":
-		p.Remedy = "end what keeps the " + role + " from running, and start it again"
+		p.Remedy = "fix the cause and restart the " + role
 	default:
-		p.Remedy = "run a program with the " + role
+		p.Remedy = "start a process that runs the " + role
 	}
 	return p, true
 }
@@ -109,13 +109,13 @@ func (r *inspection) overdueTimers() []Problem {
 			p := Problem{
 				Reason: ReasonTimerOverdue, Step: timerStep(t.Name), Since: t.DueAt,
 				Text:   fmt.Sprintf("timer %s was due at %s and has not fired; its manager %s", sanitize(t.Name, 100), formatSince(t.DueAt, r.now), r.describeManager()),
-				Remedy: "run a program with the manager of " + sanitize(r.row.saga, 100), Commands: []string{"daybook status" + r.schemaFlag()},
+				Remedy: "start a process that runs the manager of " + sanitize(r.row.saga, 100), Commands: []string{"daybook status" + r.schemaFlag()},
 			}
 			if t.Error != "" {
 				p.Text += "; the last attempt failed: " + sanitize(t.Error, 300)
 			}
 			if !r.consumers[store.EventsConsumer(r.row.saga)].lacksWorker() {
-				p.Remedy = "see what its manager is busy with: its Health and log say"
+				p.Remedy = "check the logs and health report of its manager"
 			}
 			all = append(all, p)
 		case t.Error != "":
@@ -134,9 +134,9 @@ func (r *inspection) overdueTimers() []Problem {
 func (r *inspection) exhaustedTimer(t TimerInfo) Problem {
 	p := Problem{
 		Reason: flow.DeadLetter, Step: timerStep(t.Name), Since: t.DueAt,
-		Text: fmt.Sprintf("timer %s was given up: it failed %s", sanitize(t.Name, 100), formatTimes(t.Attempts)),
+		Text: fmt.Sprintf("timer %s has no attempts left: it failed %s", sanitize(t.Name, 100), formatTimes(t.Attempts)),
 	}
-	r.advise(&p, "remove the cause and try again", r.cliCommand("retry", ""))
+	r.advise(&p, "remove the cause and retry", r.cliCommand("retry", ""))
 	if t.Error != "" {
 		p.Text += ": " + sanitize(t.Error, 300)
 	}
@@ -180,12 +180,12 @@ func (r *inspection) overdueReplies() []Problem {
 		}
 		p := Problem{
 			Reason: ReasonReplyOverdue, Step: c.Step, Since: c.sent(),
-			Text:     fmt.Sprintf("%s was sent at %s and %s; no answer has come since", describeCommand(c), formatSince(c.sent(), r.now), c.WhereText(r.now)),
-			Remedy:   "send it again, which is the same command; or say by hand how it ended",
+			Text:     fmt.Sprintf("%s was sent at %s and %s; no answer has arrived", describeCommand(c), formatSince(c.sent(), r.now), c.WhereText(r.now)),
+			Remedy:   "retry, which resends the command with the same ID; or record its result manually",
 			Commands: []string{r.cliCommand("retry", c.Step), r.cliCommand("answer", c.Step)},
 		}
 		if c.Direction == string(flow.Undo) {
-			p.Remedy, p.Commands[1] = "send it again, which is the same command; or mark the step as undone", r.cliCommand("mark", c.Step)
+			p.Remedy, p.Commands[1] = "retry, which resends the command with the same ID; or mark the step as undone", r.cliCommand("mark", c.Step)
 		}
 		all = append(all, p)
 	}
