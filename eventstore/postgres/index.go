@@ -18,6 +18,16 @@ import (
 // Appends and reads continue during the build, which waits for open transactions. It is idempotent, resumes an
 // interrupted build, and covers future table partitions. It needs the tables' owner and a connection without a pooler.
 func IndexEvents(ctx context.Context, pool *pgxpool.Pool, schema string) error {
+	return buildIndexes(ctx, pool, schema, eventindex.Filters)
+}
+
+// IndexCorrelations indexes events and outbox messages by correlation ID, so that `daybook trace` and the console
+// search the whole log without scanning it. Every append pays for the index. It is built like that of [IndexEvents].
+func IndexCorrelations(ctx context.Context, pool *pgxpool.Pool, schema string) error {
+	return buildIndexes(ctx, pool, schema, eventindex.Correlations)
+}
+
+func buildIndexes(ctx context.Context, pool *pgxpool.Pool, schema string, indexes eventindex.Set) error {
 	schema, err := schemaName(schema)
 	if err != nil {
 		return err
@@ -31,7 +41,7 @@ func IndexEvents(ctx context.Context, pool *pgxpool.Pool, schema string) error {
 		} else if pooler {
 			return errors.New("the connection goes through a pooler: connect directly")
 		}
-		return eventindex.Build(ctx, conn, schema)
+		return eventindex.Build(ctx, conn, schema, indexes)
 	})
 	switch {
 	case pgsql.IsMissing(err):

@@ -3,6 +3,7 @@ package browse
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -28,7 +29,7 @@ type TraceQuery struct {
 // Trace holds the events and commands of a correlation ID within a range of positions.
 type Trace struct {
 	ID string `json:"correlation_id"`
-	// Complete means that the range is the whole log.
+	// Complete means that the range is the whole log and no limit was reached.
 	Complete bool  `json:"complete"`
 	Indexed  bool  `json:"indexed"`
 	From     int64 `json:"from,string"`
@@ -40,6 +41,20 @@ type Trace struct {
 	Sagas   []Saga `json:"sagas"`
 	// Nodes is the causation tree in depth-first order.
 	Nodes []*Node `json:"nodes"`
+}
+
+// Warning explains an incomplete trace. It is empty for a complete one.
+func (t Trace) Warning() string {
+	if t.Complete {
+		return ""
+	} else if t.Earlier == 0 && t.Later == 0 {
+		return "This trace may be incomplete: its sagas sent more commands than the limit. See `daybook saga history`."
+	}
+	text := fmt.Sprintf("This trace may be incomplete: it covers positions %d to %d of %d.", t.From, t.Through, t.End)
+	if !t.Indexed {
+		text += " To search a long log at once, run `daybook migrate --index-correlations`."
+	}
+	return text
 }
 
 // Trace reads the committed events and outbox messages of a correlation ID, and the sagas that connect them.
@@ -170,6 +185,7 @@ func (r Reader) traceSagas(ctx context.Context, t *Trace, nodes *tree, limit int
 		At                       time.Time
 		Step
 	}]("saga commands", r.query(ctx, traceCommandsSQL, ids, names, instances, runs, limit))
+	t.Complete = t.Complete && len(sent) < limit
 	for _, c := range sent {
 		n := nodes.byID[c.ID]
 		if n == nil {

@@ -39,6 +39,14 @@ type Step struct {
 	Reason    string `json:"reason,omitempty"`
 }
 
+// Label names the step, or its compensation.
+func (s *Step) Label() string {
+	if s.Direction == "undo" {
+		return "undo " + s.Name
+	}
+	return s.Name
+}
+
 type tree struct {
 	all  []*Node
 	byID map[string]*Node

@@ -1,4 +1,4 @@
-// Package eventindex builds the optional indexes of the events table while it is in use, and decides which reads try them.
+// Package eventindex builds the optional indexes of the log while it is in use, and decides which reads try them.
 package eventindex
 
 import (
@@ -8,21 +8,33 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/eventrows"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/upcast"
 )
 
-type index struct{ suffix, definition string }
+type index struct{ table, suffix, definition string }
 
-var indexes = []index{
+// Set is a group of indexes that are built together.
+type Set []index
+
+// Filters serve reads by type and category.
+var Filters = Set{
 	// A filter by type also selects the events that replace the type, so it needs the first two.
-	{"_replacing", `(position) WHERE ` + upcast.HasReplacesSQL("headers")},
-	{"_by_type", `(type, position)`},
-	{"_by_category", `(split_part(stream_id, '-', 1), position)`},
+	{"events", "_replacing", `(position) WHERE ` + upcast.HasReplacesSQL("headers")},
+	{"events", "_by_type", `(type, position)`},
+	{"events", "_by_category", `(split_part(stream_id, '-', 1), position)`},
+}
+
+// Correlations serve traces. Their predicate keeps other queries from using them, and omits outbox rows that only refer
+// to events.
+var Correlations = Set{
+	{"outbox", "_by_correlation", `(` + eventrows.TraceHash + `, first_position) WHERE ` + eventrows.TraceID + ` IS NOT NULL`},
+	{"events", "_by_correlation", `(` + eventrows.TraceHash + `, position) WHERE ` + eventrows.TraceID + ` IS NOT NULL`},
 }
 
 // Build creates the indexes that are missing. It changes the session, so the caller must close conn afterwards.
-func Build(ctx context.Context, conn *pgx.Conn, schema string) error {
+func Build(ctx context.Context, conn *pgx.Conn, schema string, indexes Set) error {
 	if _, err := conn.Exec(ctx, `SET statement_timeout = 0; SET lock_timeout = 0`); err != nil {
 		return err
 	}
@@ -35,25 +47,25 @@ func Build(ctx context.Context, conn *pgx.Conn, schema string) error {
 		return err
 	}
 	for _, x := range indexes {
-		if err := x.build(ctx, conn, schema); err != nil {
-			return fmt.Errorf("events%s: %w", x.suffix, err)
+		if err := x.build(ctx, conn, schema, x == indexes[len(indexes)-1]); err != nil {
+			return fmt.Errorf("%s%s: %w", x.table, x.suffix, err)
 		}
 	}
 	return nil
 }
 
 // build declares the index on the parent first, so that table partitions added from then on get it.
-func (x index) build(ctx context.Context, conn *pgx.Conn, schema string) error {
-	events, parent := pgsql.Quote(schema, "events"), pgsql.Quote(schema, "events"+x.suffix)
+func (x index) build(ctx context.Context, conn *pgx.Conn, schema string, analyze bool) error {
+	root, parent := pgsql.Quote(schema, x.table), pgsql.Quote(schema, x.table+x.suffix)
 	var declared bool
 	err := conn.QueryRow(ctx, `SELECT to_regclass($1) IS NOT NULL`, parent).Scan(&declared)
 	if err == nil && !declared {
-		err = execBlocking(ctx, conn, `CREATE INDEX events`+x.suffix+` ON ONLY `+events+` `+x.definition)
+		err = execBlocking(ctx, conn, `CREATE INDEX `+x.table+x.suffix+` ON ONLY `+root+` `+x.definition)
 	}
 	if err != nil {
 		return err
 	}
-	rows, _ := conn.Query(ctx, unindexedSQL, events, parent) // CollectRows returns the error
+	rows, _ := conn.Query(ctx, unindexedSQL, root, parent) // CollectRows returns the error
 	partitions, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct {
 		Name    string
 		HasRows bool
@@ -67,7 +79,7 @@ func (x index) build(ctx context.Context, conn *pgx.Conn, schema string) error {
 			`DROP INDEX CONCURRENTLY IF EXISTS ` + child, // left by an interrupted build
 			`CREATE INDEX CONCURRENTLY ` + pgsql.Quote(p.Name+x.suffix) + ` ON ` + table + ` ` + x.definition,
 		}
-		if p.HasRows && x == indexes[len(indexes)-1] {
+		if p.HasRows && analyze {
 			steps = append(steps, `ANALYZE `+table)
 		}
 		for _, sql := range steps {
