@@ -42,6 +42,7 @@ type Console struct {
 	site        *site
 	db          *database
 	submissions *submissions
+	trends      *trends
 	active      chan struct{} // one element for each request that uses the database or waits for it
 
 	lifetime context.Context // ends with Close
@@ -77,7 +78,7 @@ func New(app *daybook.App, cfg Config) (*Console, error) {
 	}
 	c := &Console{
 		app: source, authorize: cfg.Authorize, origins: origins, logger: view.Logger, site: site,
-		db: newDatabase(view), submissions: newSubmissions(), active: make(chan struct{}, maxRequests),
+		db: newDatabase(view), submissions: newSubmissions(), trends: newTrends(), active: make(chan struct{}, maxRequests),
 	}
 	c.lifetime, c.stop = context.WithCancel(context.Background())
 	return c, nil

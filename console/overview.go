@@ -1,8 +1,125 @@
 package console
 
-import "context"
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+type overviewData struct {
+	overview.Reading
+	// Urgent is nil if nothing needs attention.
+	Urgent  *overview.Problem
+	Others  []overview.Problem
+	Window  window
+	Windows []window
+	Charts  []chart
+}
 
 func overviewPage(ctx context.Context, r *request) (page, error) {
-	head, err := r.store.SafeHead(ctx)
-	return page{Template: "overview", Title: "Overview", Data: head.Ordinal()}, err
+	i := slices.IndexFunc(windows, func(w window) bool { return w.Name == cmp.Or(r.param("range"), windows[0].Name) })
+	if i < 0 {
+		return page{}, badRequest(`Parameter "range" is %q. Use 5m, 1h or 24h.`, r.param("range"))
+	}
+	reading, err := overview.Read(ctx, r.pool, r.schema)
+	if err != nil {
+		return page{}, err
+	}
+	r.console.trends.observe(&reading)
+	d := overviewData{Reading: reading, Others: reading.Problems, Window: windows[i], Windows: windows}
+	if len(reading.Attention()) > 0 {
+		d.Urgent, d.Others = &reading.Problems[0], reading.Problems[1:]
+	}
+	appends, err := appendChart(ctx, r, reading, d.Window)
+	d.Charts = []chart{appends, r.console.trends.lagChart(reading, d.Window)}
+	return page{Template: "overview", Title: "Overview", Data: d}, err
+}
+
+// Fix links to the page on which p is resolved. It returns nil if the remedy lies outside the console.
+func (d overviewData) Fix(p overview.Problem) *button {
+	s := p.Subject
+	switch {
+	case p.Kind == overview.DeadLetters:
+		return &button{Label: "View dead letters", URL: link("deadletters", "consumer", s.Consumer)}
+	case p.Kind == overview.TimersOverdue, p.Kind == overview.ScheduleLate, p.Kind == overview.ScheduleFailed:
+		return &button{Label: "View schedules", URL: link("schedules")}
+	case s.Key != "":
+		return &button{Label: "View saga", URL: link("saga", "saga", s.Saga, "key", s.Key)}
+	case p.Kind == overview.SagaStuck:
+		return &button{Label: "View sagas", URL: link("sagas", "saga", s.Saga, "state", "stuck")}
+	case p.Kind == overview.WorkPaused && s.Saga != "":
+		return &button{Label: "View sagas", URL: link("sagas", "saga", s.Saga, "state", "paused")}
+	case d.IsProjection(s.ConsumerKind):
+		return &button{Label: "View projection", URL: link("projection", "name", s.Consumer)}
+	case s.Consumer != "", p.Kind == overview.WorkerMissing:
+		return &button{Label: "View consumers", URL: "#consumers"}
+	}
+	return nil
+}
+
+// NeedsRemedy reports whether p takes more than an action in the console.
+func (overviewData) NeedsRemedy(p overview.Problem) bool {
+	return p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters
+}
+
+func (overviewData) IsProjection(kind string) bool { return kind == "projection" || kind == "inline" }
+
+// Capped formats a number of saga instances, whose counting stops at a limit.
+func (overviewData) Capped(n int, more bool) string {
+	if more || n >= admin.CountsCap {
+		return number(n) + "+"
+	}
+	return number(n)
+}
+
+// stat is a tile with one figure.
+type stat struct{ Label, Value, Hint, Tone, URL string }
+
+func (d overviewData) Stats() []stat {
+	var stuck, open int
+	var moreStuck bool
+	for _, s := range d.Sagas {
+		stuck, open, moreStuck = stuck+s.Stuck, open+s.Running+s.Compensating, moreStuck || s.MoreStuck
+	}
+	oldest := func(b overview.Backlog) string {
+		if b.Count == 0 {
+			return "none waiting"
+		}
+		return "oldest " + duration(b.Age)
+	}
+	return []stat{
+		d.consumerStat(),
+		{"Outbox age", duration(d.Outbox.Age), amount(d.Outbox, "message") + " pending", d.tone(overview.OutboxStale), "#consumers"},
+		{"Dead letters", number(d.DeadLetters.Count), oldest(d.DeadLetters), d.tone(overview.DeadLetters), link("deadletters")},
+		{"Stuck sagas", d.Capped(stuck, moreStuck), d.Capped(open, false) + " in progress", d.tone(overview.SagaStuck), link("sagas", "state", "stuck")},
+		{"Overdue timers", d.Capped(int(d.OverdueTimers.Count), false), oldest(d.OverdueTimers), d.tone(overview.TimersOverdue), link("schedules")},
+	}
+}
+
+// consumerStat leads with the workers, because a dead worker on an idle store has no lag.
+func (d overviewData) consumerStat() stat {
+	var working, all int
+	for _, c := range d.Consumers {
+		if c.InService() {
+			all++
+		}
+		if c.Working() {
+			working++
+		}
+	}
+	return stat{"Consumers running", number(working) + " of " + number(all), "highest lag " + duration(slowest(d.Reading).age),
+		d.tone(overview.WorkerMissing, overview.ConsumerStopped, overview.Lagging), "#consumers"}
+}
+
+// tone returns the color of the most urgent problem of these kinds.
+func (d overviewData) tone(kinds ...overview.Kind) string {
+	for _, p := range d.Attention() {
+		if slices.Contains(kinds, p.Kind) {
+			return toneOf(string(p.Severity))
+		}
+	}
+	return ""
 }

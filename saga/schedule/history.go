@@ -38,6 +38,8 @@ type reading struct {
 	schema string
 	tenant *string
 	limit  int
+	from   key
+	before *time.Time
 }
 
 // InSchema names the PostgreSQL schema of the store. Default "daybook".
@@ -48,6 +50,12 @@ func OfTenant(tenant string) Option { return func(r *reading) { r.tenant = &tena
 
 // AtMost is how many are returned. Default 100.
 func AtMost(n int) Option { return func(r *reading) { r.limit = n } }
+
+// From makes [List] start at the schedule of job and tenant, or at the next one. Use it for paging.
+func From(job, tenant string) Option { return func(r *reading) { r.from = key{job, tenant} } }
+
+// Before makes [History] return only earlier slots. Use it with [OfTenant] for paging.
+func Before(slot time.Time) Option { return func(r *reading) { r.before = &slot } }
 
 func readingOf(options []Option) reading {
 	r := reading{schema: pgsql.DefaultSchema, limit: 100}
@@ -61,7 +69,7 @@ func readingOf(options []Option) reading {
 // longer ago than Config.Keep are gone.
 func History(ctx context.Context, db DB, job string, options ...Option) ([]Record, error) {
 	o := readingOf(options)
-	rows, err := db.Query(ctx, pgsql.Expand(historySQL, o.schema), job, o.tenant, o.limit)
+	rows, err := db.Query(ctx, pgsql.Expand(historySQL, o.schema), job, o.tenant, o.limit, o.before)
 	if err != nil {
 		return nil, fmt.Errorf("schedule: history of %s: %w", job, err)
 	}
@@ -100,7 +108,7 @@ type Schedule struct {
 // List returns the schedules of the store, by job and tenant.
 func List(ctx context.Context, db DB, options ...Option) ([]Schedule, error) {
 	o := readingOf(options)
-	rows, err := db.Query(ctx, pgsql.Expand(listSQL, o.schema), o.tenant, o.limit, forgotten)
+	rows, err := db.Query(ctx, pgsql.Expand(listSQL, o.schema), o.tenant, o.limit, forgotten, o.from.job, o.from.tenant)
 	if err != nil {
 		return nil, fmt.Errorf("schedule: list: %w", err)
 	}
@@ -127,11 +135,13 @@ func utc(t *time.Time) time.Time {
 const (
 	historySQL = `
 SELECT tenant, slot, state, attempt, failures, error, owner, started_at, ended_at FROM {schema}.schedule_firings
- WHERE job = $1 AND ($2::text IS NULL OR tenant = $2) ORDER BY slot DESC, tenant LIMIT $3::int`
+ WHERE job = $1 AND ($2::text IS NULL OR tenant = $2) AND slot < coalesce($4::timestamptz, 'infinity')
+ ORDER BY slot DESC, tenant LIMIT $3::int`
 
 	listSQL = `
 SELECT s.job, s.tenant, s.expression, s.zone, s.missed, s.overlap, s.next_slot,
        greatest(extract(epoch FROM clock_timestamp() - s.next_slot), 0) * interval '1 second', s.last_slot, s.seen_at, s.seen_at < clock_timestamp() - $3::interval,
        (SELECT count(*) FROM {schema}.schedule_firings f WHERE f.job = s.job AND f.tenant = s.tenant AND f.ended_at IS NULL)::int
-  FROM {schema}.schedules s WHERE $1::text IS NULL OR s.tenant = $1 ORDER BY s.job, s.tenant LIMIT $2::int`
+  FROM {schema}.schedules s WHERE ($1::text IS NULL OR s.tenant = $1) AND (s.job, s.tenant) >= ($4::text, $5::text)
+ ORDER BY s.job, s.tenant LIMIT $2::int`
 )
