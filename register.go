@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -44,6 +45,7 @@ type registeredAggregate struct {
 	// repository is a *aggregate.Repository of any state and event type.
 	repository     any
 	drainSnapshots func(context.Context) error
+	view           appview.Aggregate
 }
 
 type subscription struct {
@@ -98,7 +100,7 @@ func Aggregate[S, E any](app *App, typ *aggregate.Type[S, E], opts ...aggregate.
 		if slices.ContainsFunc(w.aggregates, func(r registeredAggregate) bool { return r.category == typ.Category() }) {
 			err = errors.Join(err, fmt.Errorf("aggregate %q is registered twice: share its repository, or give each type its own category", typ.Category()))
 		}
-		w.aggregates = append(w.aggregates, registeredAggregate{typ.Category(), typ.Catalog(), repository, repository.Snapshots().Drain})
+		w.aggregates = append(w.aggregates, registeredAggregate{typ.Category(), typ.Catalog(), repository, repository.Snapshots().Drain, aggregateView(typ)})
 		return err
 	})
 	return repository

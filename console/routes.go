@@ -10,6 +10,11 @@ type route struct {
 // routes are single path segments, so that one relative link works from every page and under every prefix.
 var routes = map[string]route{
 	"": {page: overviewPage},
+
+	"search":  {page: searchPage},
+	"streams": {section: "streams", page: streamsPage},
+	"stream":  {section: "streams", page: streamPage},
+	"trace":   {section: "streams", page: tracePage},
 }
 
 // section is an entry of the sidebar.

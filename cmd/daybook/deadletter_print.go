@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -14,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/browse"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -165,6 +167,10 @@ func printDetail(out io.Writer, d deadletter.Detail, now time.Time) error {
 	if err := w.Flush(); err != nil {
 		return err
 	}
+	if payload := browse.PayloadJSON(m.ContentType, m.Data); !printable(m.Data) && !browse.Undecoded(payload) {
+		_, err := printVerbatim(out, fmt.Sprintf("\n%d bytes:\n%s\n", len(m.Data), browse.Indent(payload)))
+		return err
+	}
 	return printPayload(out, m.Data)
 }
 
@@ -229,5 +235,6 @@ func detailJSON(d deadletter.Detail) any {
 		ContentType   string              `json:"content_type"`
 		Metadata      eventstore.Metadata `json:"metadata"`
 		Data          []byte              `json:"data"`
-	}{d, d.Message.SchemaVersion, d.Message.ContentType, d.Message.Metadata, d.Message.Data}
+		Payload       json.RawMessage     `json:"payload"`
+	}{d, d.Message.SchemaVersion, d.Message.ContentType, d.Message.Metadata, d.Message.Data, browse.PayloadJSON(d.Message.ContentType, d.Message.Data)}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func migrateCommand(s *settings) *cobra.Command {
-	var print, indexEvents bool
+	var print, indexEvents, indexCorrelations bool
 	var cfg postgres.MigrateConfig
 	cmd := &cobra.Command{
 		Use:   "migrate",
@@ -26,8 +26,8 @@ func migrateCommand(s *settings) *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Schema = s.schema
-			if print && indexEvents {
-				return errors.New("migrate: --index-events cannot be printed, because its SQL depends on the table partitions: omit --print")
+			if print && (indexEvents || indexCorrelations) {
+				return errors.New("migrate: indexes cannot be printed, because their SQL depends on the table partitions: omit --print")
 			}
 			if print {
 				script, err := postgres.MigrationScript(cfg)
@@ -54,6 +54,11 @@ func migrateCommand(s *settings) *cobra.Command {
 				}
 				_, err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
 					info.Epoch, info.Partitions, s.schema, outcome(before, after), s.where(pool))
+				if err == nil && indexCorrelations {
+					if err = postgres.IndexCorrelations(cmd.Context(), pool, s.schema); err == nil {
+						_, err = printf(s.out, "events are indexed by correlation ID\n")
+					}
+				}
 				if err != nil || !indexEvents {
 					return err
 				}
@@ -67,6 +72,7 @@ func migrateCommand(s *settings) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&print, "print", false, "print the SQL instead of running it: of a new installation, or from a version on")
 	cmd.Flags().BoolVar(&indexEvents, "index-events", false, "also index events by type and category, online: faster filtered reads, slower appends")
+	cmd.Flags().BoolVar(&indexCorrelations, "index-correlations", false, "also index correlation IDs: faster traces, slower appends")
 	cmd.Flags().IntVar(&cfg.From, "from", 0, "with --print: the version that the store has (see daybook status); 0 for none")
 	cmd.Flags().IntVar(&cfg.Partitions, "partitions", 0, "partitions of a new store, fixed for ever (default 64)")
 	cmd.Flags().Int64Var(&cfg.RangeSize, "range-size", 0, "positions in one range of the tables of a new store (default 10000000)")

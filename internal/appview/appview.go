@@ -15,6 +15,8 @@ type App struct {
 	// Pooler is set if the configuration declares a transaction pooler.
 	Pooler bool
 	Logger *slog.Logger
+	// Aggregates are keyed by category.
+	Aggregates map[string]Aggregate
 }
 
 // Source is implemented by the result of App.Store.

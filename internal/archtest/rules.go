@@ -82,6 +82,7 @@ var rules = []rule{
 		pkg: "internal/overview", foreign: [][]string{pgx},
 		may: []string{"internal/bulk", "internal/retry", "internal/statussql", "internal/versions", "outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule"},
 	},
+	{pkg: "internal/browse", may: []string{"eventstore", "eventstore/postgres", "internal/appview", "internal/eventrows", "internal/panics", "outbox/commands"}, foreign: [][]string{ids, pgx, codecs, {protobuf}}},
 	{pkg: "internal/bulk", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/registry", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/service", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry"}, foreign: [][]string{pgx, small}},

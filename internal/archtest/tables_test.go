@@ -30,6 +30,7 @@ var tableRules = map[string]tableRule{
 		reads: "events outbox shapes",
 		calls: "erase_copies", // error texts are linked to a subject across all tables, some of which workers cannot update
 	},
+	"internal/browse": {reads: "events letters outbox saga_commands sagas streams"},
 	"internal/consumer": {
 		owns:  "members",
 		reads: "checkpoints consumers segments",

@@ -61,6 +61,11 @@ func PayloadJSON(contentType string, data []byte) json.RawMessage {
 	return out
 }
 
+// Undecoded reports whether a result of [PayloadJSON] only restates the stored bytes.
+func Undecoded(payload json.RawMessage) bool {
+	return bytes.HasPrefix(payload, []byte(`{"$hex"`)) || bytes.HasPrefix(payload, []byte(`{"$error":"cannot decode`))
+}
+
 // Indent formats JSON for reading. A document over 64 KiB is cut off, with a note.
 func Indent(document json.RawMessage) string {
 	if len(document) > maxShown {

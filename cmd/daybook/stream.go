@@ -1,0 +1,157 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/internal/browse"
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+const (
+	eventTime      = "2006-01-02T15:04:05.000Z07:00"
+	maxBrowseLimit = 10_000
+)
+
+// withReader needs only the SELECT privilege, so it also works on a standby or a restored copy.
+func (s *settings) withReader(ctx context.Context, limit int, f func(browse.Reader) error) error {
+	if limit < 1 || limit > maxBrowseLimit {
+		return fmt.Errorf("--limit %d: give a number from 1 to %d", limit, maxBrowseLimit)
+	}
+	if err := pgsql.CheckSchema(s.schema); err != nil {
+		return err
+	}
+	err := s.withDatabase(ctx, false, func(pool *pgxpool.Pool) error { return f(browse.Reader{DB: pool, Schema: s.schema}) })
+	if pgsql.IsMissing(err) {
+		return fmt.Errorf("no Daybook store in schema %q: check --database and --schema, or run `daybook migrate`", s.schema)
+	}
+	return err
+}
+
+func streamCommand(s *settings) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "stream",
+		Aliases: []string{"streams"},
+		Short:   "List streams and show their events",
+		Long:    "A stream holds the events of one entity. Its ID is a category, a dash and a key: order-812.",
+		Example: "  daybook stream list --category order\n  daybook stream show order-812",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(streamListCommand(s), streamShowCommand(s))
+	return cmd
+}
+
+type streamList struct {
+	Streams []browse.Stream `json:"streams"`
+	Next    string          `json:"next,omitempty"`
+}
+
+func streamListCommand(s *settings) *cobra.Command {
+	var filter browse.StreamFilter
+	var p paging
+	cmd := &cobra.Command{
+		Use:     "list",
+		Short:   "List streams with their last event",
+		Long:    "Lists streams in the byte order of their IDs. Filters are case-sensitive.",
+		Example: "  daybook stream list --category order\n  daybook stream list --prefix order-8 -o json",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return s.withReader(cmd.Context(), p.limit, func(r browse.Reader) error {
+				streams, next, err := r.Streams(cmd.Context(), filter, p.after, p.limit)
+				return printResult(s, streamList{streams, next}, err, printStreams)
+			})
+		},
+	}
+	cmd.Flags().StringVar(&filter.Category, "category", "", "only streams of this `CATEGORY`")
+	cmd.Flags().StringVar(&filter.Prefix, "prefix", "", "only IDs that start with `TEXT`; with --category, keys")
+	p.flags(cmd, "maximum number of streams")
+	s.outputFlag(cmd)
+	return cmd
+}
+
+func printStreams(out io.Writer, list streamList, _ time.Time) error {
+	if len(list.Streams) == 0 {
+		_, err := printLine(out, "no streams")
+		return err
+	}
+	w := newTable(out, "STREAM", "EVENTS", "LAST EVENT", "RECORDED")
+	for _, s := range list.Streams {
+		printf(w, "%s\t%d\t%s\t%s\n", s.ID, s.Version, s.LastType, s.LastAt.Format(eventTime))
+	}
+	if list.Next != "" {
+		printf(w, "more: --after '%s'\n", strings.ReplaceAll(list.Next, "'", `'\''`))
+	}
+	return w.Flush()
+}
+
+type streamEvents struct {
+	browse.Stream
+	Events []browse.Event `json:"events"`
+	Next   int64          `json:"next,omitempty"`
+}
+
+func streamShowCommand(s *settings) *cobra.Command {
+	var after int64
+	var limit int
+	cmd := &cobra.Command{
+		Use:   "show STREAM",
+		Short: "Show a stream's events, payloads and metadata",
+		Long: `Shows the events of a stream as they are stored, oldest first. Upcasters do not run.
+
+Payloads print as JSON. Personal fields print as "[encrypted]", and binary values as {"$hex": ...}.
+Text output shortens a payload over 64 KiB; -o json prints all of it.
+
+A page ends at --limit events or 4 MiB. The exit code is 2 if the stream has no events.`,
+		Example: "  daybook stream show order-812\n  daybook stream show order-812 -o json | jq '.events[].payload'",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if after < 0 {
+				return fmt.Errorf("--after %d: give a version, or 0 for the start", after)
+			}
+			return s.withReader(cmd.Context(), limit, func(r browse.Reader) error {
+				stream, err := r.Stream(cmd.Context(), args[0])
+				if errors.Is(err, browse.ErrNotFound) {
+					return &exitError{exitRefused, fmt.Errorf("%w: see `daybook stream list`", err)}
+				} else if err != nil {
+					return err
+				}
+				events, next, err := r.Events(cmd.Context(), stream, after, limit)
+				return printResult(s, streamEvents{stream, events, next}, err, printStream)
+			})
+		},
+	}
+	cmd.Flags().Int64Var(&after, "after", 0, "start after this `VERSION`")
+	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of events")
+	s.outputFlag(cmd)
+	return cmd
+}
+
+func printStream(out io.Writer, s streamEvents, _ time.Time) error {
+	_, err := printf(out, "%s is at version %d\n", s.ID, s.Version)
+	for _, e := range s.Events {
+		printf(out, "\nv%d  %s  %s  position %s\n", e.Version, e.Type, e.RecordedAt.Format(eventTime), e.Position)
+		for _, f := range [][2]string{{"id", e.ID.String()}, {"correlation", e.CorrelationID}, {"causation", e.CausationID}, {"actor", e.Actor}, {"tenant", e.Tenant}} {
+			if f[1] != "" {
+				printf(out, "  %-11s  %s\n", f[0], f[1])
+			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
+			printf(out, "  %-11s  %s: %s\n", "header", name, e.Headers[name])
+		}
+		_, err = printVerbatim(out, "  "+strings.ReplaceAll(browse.Indent(e.Payload), "\n", "\n  ")+"\n")
+	}
+	if s.Next > 0 {
+		_, err = printf(out, "\nmore: --after %d\n", s.Next)
+	}
+	return err
+}

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/browse"
+)
+
+func tailCommand(s *settings) *cobra.Command {
+	var query browse.TailQuery
+	var after int64
+	cmd := &cobra.Command{
+		Use:   "tail",
+		Short: "Print the newest events and wait for more",
+		Long: `Prints the newest events, then each new event until you press Ctrl-C.
+
+Each line has the position, time, stream, version, type and the start of the payload.
+With -o json, each line is one complete event. Personal fields print as "[encrypted]".
+
+Events appear in log order and none is skipped. An open transaction that has appended delays all
+later events; "daybook status" names it.
+
+--last searches the newest million events. To search the whole log, use --after 0.`,
+		Example: "  daybook tail --category order\n  daybook tail -n 50 --follow=false\n  daybook tail --after 0 --type order.placed -o json",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if query.Last < 0 {
+				return fmt.Errorf("--last %d: give a number of events, or 0 for new events only", query.Last)
+			}
+			if cmd.Flags().Changed("after") {
+				query.After = &after
+			}
+			ctx := cmd.Context()
+			return s.withStore(ctx, func(pool *pgxpool.Pool, store *postgres.Store) error {
+				reached, err := browse.Reader{DB: pool, Schema: s.schema}.Tail(ctx, store, query, s.printEventLine)
+				if query.Follow && ctx.Err() != nil {
+					return nil
+				} else if err != nil && reached >= 0 {
+					return fmt.Errorf("%w\nto resume, use --after %d", err, reached)
+				}
+				return err
+			})
+		},
+	}
+	cmd.Flags().StringSliceVar(&query.Categories, "category", nil, "only streams of this `CATEGORY` (repeatable)")
+	cmd.Flags().StringSliceVar(&query.Types, "type", nil, "only events of this `TYPE` (repeatable)")
+	cmd.Flags().IntVarP(&query.Last, "last", "n", 10, "start with the last `N` events")
+	cmd.Flags().Int64Var(&after, "after", 0, "start after this `POSITION` instead")
+	cmd.Flags().BoolVarP(&query.Follow, "follow", "f", true, "wait for new events")
+	cmd.MarkFlagsMutuallyExclusive("last", "after")
+	s.outputFlag(cmd)
+	return cmd
+}
+
+func (s *settings) printEventLine(e browse.Event) error {
+	if s.json {
+		line, err := e.JSON()
+		if err == nil {
+			_, err = printLine(s.out, string(line))
+		}
+		return err
+	}
+	_, err := printf(s.out, "%s  %s  %s v%d  %s  %s\n", e.Position, e.RecordedAt.Format(eventTime), e.Stream, e.Version, e.Type, clean(string(e.Payload), 200))
+	return err
+}
