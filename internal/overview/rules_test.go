@@ -1,0 +1,44 @@
+package overview
+
+import (
+	"testing"
+	"time"
+)
+
+func TestShortInterruptionsNeedNoAttention(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		limit time.Duration
+		after func(time.Duration) Reading
+		want  Severity
+	}{
+		"restart": {30 * time.Second, func(d time.Duration) Reading {
+			return Reading{Consumers: []Consumer{{State: NoWorker, NoWorkerFor: d}}}
+		}, Critical},
+		"migration before its deployment": {10 * time.Minute, func(d time.Duration) Reading {
+			return Reading{Consumers: []Consumer{{State: Waiting, NoWorkerFor: d}}}
+		}, Warning},
+		"burst": {time.Minute, func(d time.Duration) Reading {
+			return Reading{Consumers: []Consumer{{State: Running, Lag: Backlog{Age: d}}}}
+		}, Warning},
+		"slow append": {30 * time.Second, func(d time.Duration) Reading { return Reading{Log: Log{Blocker: &Blocker{}, Stall: d}} }, Critical},
+		"erasure":     {10 * time.Minute, func(d time.Duration) Reading { return Reading{Erasures: Backlog{Count: 1, Age: d}} }, Warning},
+	} {
+		for d, want := range map[time.Duration]Severity{c.limit - 1: OK, c.limit: c.want} {
+			r := c.after(d)
+			r.diagnose()
+			if got, text := r.Headline(); got != want {
+				t.Errorf("%s after %v: %s %q, want %s", name, d, got, text, want)
+			}
+		}
+	}
+}
+
+func TestLaggingReplicationSlot(t *testing.T) {
+	t.Parallel()
+	r := Reading{Log: Log{Slots: []Slot{{Name: "search", Bytes: 5 << 29}}}}
+	r.diagnose()
+	if _, got := r.Headline(); got != `Replication slot "search" retains 2.5 GB of write-ahead log.` {
+		t.Error(got)
+	}
+}
