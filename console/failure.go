@@ -49,6 +49,9 @@ func classify(err error) *failure {
 	if f, ok := errors.AsType[*failure](err); ok {
 		return f
 	}
+	if e, ok := errors.AsType[*eventstore.InvalidError](err); ok {
+		return classify(badRequest("The value %.100q of %s %s: %s.", e.Value, e.Field, e.Reason, e.Remedy))
+	}
 	schema, _ := errors.AsType[*postgres.SchemaError](err)
 	switch {
 	case schema != nil && schema.Have == 0:

@@ -15,6 +15,30 @@ var routes = map[string]route{
 	"streams": {section: "streams", page: streamsPage},
 	"stream":  {section: "streams", page: streamPage},
 	"trace":   {section: "streams", page: tracePage},
+
+	"projections":         {section: "projections", page: projectionsPage},
+	"projection":          {section: "projections", page: projectionPage},
+	"projection-pause":    {section: "projections", action: projectionAction("pause")},
+	"projection-resume":   {section: "projections", action: projectionAction("resume")},
+	"projection-rebuild":  {section: "projections", action: projectionAction("rebuild")},
+	"projection-verify":   {section: "projections", action: projectionAction("verify")},
+	"projection-switch":   {section: "projections", action: projectionAction("switch")},
+	"projection-rollback": {section: "projections", action: projectionAction("rollback")},
+	"projection-cancel":   {section: "projections", action: projectionAction("cancel")},
+
+	"sagas":       {section: "sagas", page: sagasPage},
+	"saga":        {section: "sagas", page: sagaPage},
+	"saga-retry":  {section: "sagas", action: sagaAction("retry")},
+	"saga-cancel": {section: "sagas", action: sagaAction("cancel")},
+	"saga-pause":  {section: "sagas", action: sagaAction("pause")},
+	"saga-resume": {section: "sagas", action: sagaAction("resume")},
+
+	"deadletters":        {section: "deadletters", page: deadLettersPage},
+	"deadletter":         {section: "deadletters", page: deadLetterPage},
+	"deadletter-redrive": {section: "deadletters", action: redriveLetters},
+	"deadletter-discard": {section: "deadletters", action: discardLetters},
+
+	"activity": {section: "activity", page: activityPage},
 }
 
 // section is an entry of the sidebar.

@@ -77,7 +77,7 @@ var tableRules = map[string]tableRule{
 		reads: "held",
 	},
 	"projection":       {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
-	"projection/admin": {reads: "events"},
+	"projection/admin": {owns: "projection_actions", reads: "events projection_checks"},
 	"saga/admin":       {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
 	"saga/internal/store": {
 		owns:  "saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas",

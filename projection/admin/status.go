@@ -25,6 +25,8 @@ type Status struct {
 	Segments int    `json:"segments"`
 	// Owners are the workers that hold a segment.
 	Owners []string `json:"owners"`
+	// Deployed reports whether a running worker process has this version, also while it is paused.
+	Deployed bool `json:"deployed"`
 	// Parked is the number of blocked partition keys.
 	Parked int `json:"parked"`
 	// Throttle is the limit of a rebuild in events per second, or 0.
@@ -78,7 +80,7 @@ func (p *Projections) describe(ctx context.Context, builds ...versions.Build) ([
 func statusOf(b versions.Build, head int64) Status {
 	s := Status{
 		Name: b.Name, Version: b.Number(), Kind: "handlers", Role: b.Role, State: b.State, Reason: cmp.Or(b.Reason, b.Problem, versions.SegmentNote(b)),
-		Segments: b.Segments, Owners: pgsql.NotNull(b.Owners), Parked: b.Parked, Throttle: b.Throttle, Applied: b.Floor, Head: max(head, b.Floor),
+		Segments: b.Segments, Owners: pgsql.NotNull(b.Owners), Deployed: b.Live, Parked: b.Parked, Throttle: b.Throttle, Applied: b.Floor, Head: max(head, b.Floor),
 	}
 	if b.IsView() {
 		s.Kind = "view"

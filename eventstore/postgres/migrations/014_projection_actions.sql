@@ -16,3 +16,6 @@ CREATE INDEX projection_actions_history ON {schema}.projection_actions (consumer
 
 -- Existing roles need no new grants.
 SELECT {schema}.copy_grants('{schema}.letter_actions', '{schema}.projection_actions');
+
+-- Lists the latest discards. Only operator actions and projection switches write this table, so the lock delays nothing else.
+CREATE INDEX letter_actions_history ON {schema}.letter_actions (at, consumer, action) WHERE what <> 'redrive';

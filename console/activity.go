@@ -1,0 +1,118 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	projections "github.com/daybook-go/daybook/projection/admin"
+	sagas "github.com/daybook-go/daybook/saga/admin"
+)
+
+// activity is a row in the history of operator actions. Target is empty on the target's own page.
+type activity struct {
+	At                    time.Time
+	Actor, Action, Reason string
+	Target, URL           string
+	State, Result         string
+}
+
+const waitsForWorker = "No worker is running, so it waits until one starts."
+
+// requested is the message after an action that a worker executes.
+func requested(label string, noWorker bool) string {
+	if noWorker {
+		return label + " requested. " + waitsForWorker
+	}
+	return label + " requested."
+}
+
+func newest(all []activity, limit int) []activity {
+	slices.SortStableFunc(all, func(a, b activity) int { return b.At.Compare(a.At) })
+	return all[:min(len(all), limit)]
+}
+
+func activityPage(ctx context.Context, r *request) (page, error) {
+	all, err := letterActivity(ctx, r, "")
+	if err != nil {
+		return page{}, err
+	}
+	actions, err := projections.New(r.pool, r.schema).History(ctx, "")
+	if err != nil {
+		return page{}, err
+	}
+	for _, a := range actions {
+		entry := projectionActivity(a)
+		entry.Target, entry.URL = "projection "+a.Name, link("projection", "name", a.Name)
+		all = append(all, entry)
+	}
+	plans, err := sagas.Plans(ctx, r.pool, "", false, sagas.InSchema(r.schema))
+	for _, p := range plans {
+		entry := activity{
+			At: p.CreatedAt, Actor: p.Actor, Action: p.Action + " " + p.Step, Reason: p.Reason, Target: p.Selection, URL: link("sagas", "saga", p.Saga),
+			State: p.State, Result: fmt.Sprintf("Applied to %d of %s.", p.Done, plural(p.Items, "instance")),
+		}
+		if p.Waits != "" {
+			entry.State, entry.Result = "waiting", waitsForWorker
+		} else if p.Refused == p.Items {
+			entry.State = "refused"
+		}
+		all = append(all, entry)
+	}
+	return page{Template: "activity", Title: "Activity", Data: newest(all, 100),
+		Subtitle: "The latest 100 operator actions on sagas, projections and dead letters, from the console, the CLI and Go code."}, err
+}
+
+func projectionActivity(a projections.Action) activity {
+	if a.Version != 0 {
+		a.Action += fmt.Sprint(" v", a.Version)
+	}
+	return activity{At: a.At, Actor: a.Actor, Action: a.Action, Reason: a.Reason, State: a.State}
+}
+
+// letterActivity returns the redrives and discards of a consumer, or of all.
+func letterActivity(ctx context.Context, r *request, consumer string) (all []activity, err error) {
+	plans, err := r.letters().Plans(ctx, consumer, false)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range plans {
+		entry := redriveActivity(p)
+		entry.Target, entry.URL = plural(p.Items, "dead letter")+" of "+p.Consumer, link("deadletters", "consumer", p.Consumer)
+		all = append(all, entry)
+	}
+	actions, err := r.letters().History(ctx, consumer)
+	for _, a := range actions {
+		entry := activity{At: a.At, Actor: a.Actor, Action: a.What, Reason: a.Reason, State: "done", Target: a.Consumer, URL: link("deadletters", "consumer", a.Consumer)}
+		if a.Letter != uuid.Nil {
+			entry.Target, entry.URL = "1 dead letter of "+a.Consumer, link("deadletter", "id", a.Letter)
+		}
+		all = append(all, entry)
+	}
+	return all, err
+}
+
+func redriveActivity(p deadletter.Plan) activity {
+	a := activity{At: p.CreatedAt, Actor: p.Actor, Action: "redrive", Reason: p.Reason, State: p.State, Result: fmt.Sprintf("%d of %d succeeded", p.Succeeded, p.Items)}
+	if p.Failed > 0 {
+		a.Result += fmt.Sprintf(", %d failed again", p.Failed)
+	}
+	switch a.Result += "."; {
+	case lacksWorker(p):
+		a.State, a.Result = "waiting", a.Result+" "+waitsForWorker
+	case !p.Settled():
+		a.State = "running"
+	case p.Failed > 0:
+		a.State = "failed"
+	}
+	return a
+}
+
+func lacksWorker(p deadletter.Plan) bool {
+	return strings.HasPrefix(p.ETA, "waits:") || strings.HasPrefix(p.ETA, "never:")
+}

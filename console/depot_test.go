@@ -1,0 +1,145 @@
+package console_test
+
+import (
+	"context"
+	"errors"
+	"html"
+	"log/slog"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+const (
+	awkwardKey    = "../a b/100%25.é東?&#+<i>"
+	parcelContent = "twelve rubies"
+)
+
+type (
+	parcelOrdered struct{ Content string }
+	parcelStep    struct{ Name string }
+	parcelState   struct{ ID, Content string }
+)
+
+var parcelType = aggregate.Define("parcel", func(n int, _ parcelOrdered) int { return n + 1 },
+	eventstore.NewCatalog(eventstore.TypeOf[parcelOrdered]("parcel.ordered")))
+
+// depot is a store with an operator at a standalone console. Its workers run in separate Apps.
+type depot struct {
+	*browser
+	pool   *pgxpool.Pool
+	app    *daybook.App
+	broken atomic.Bool // fails the step "ship" and the view
+}
+
+func newDepot(t *testing.T) *depot {
+	t.Parallel()
+	app, pool := emptyApp(t)
+	return &depot{browser: visit(t, app, operator), pool: pool, app: app}
+}
+
+// install returns a function that starts workers.
+func (d *depot) install(register func(*daybook.App), roles ...daybook.Role) (start func() (stop func())) {
+	const poll = 20 * time.Millisecond
+	app := daybook.New(d.pool, daybook.Config{Roles: roles, Logger: slog.New(slog.DiscardHandler),
+		Projections: projection.Config{Attempts: 1}, Sagas: saga.Config{Poll: poll}})
+	d.t.Cleanup(app.Close)
+	register(app)
+	livetest.Check(d.t, app.Migrate(d.t.Context()))
+	return func() func() { return livetest.Start(d.t, func(ctx context.Context) error { return app.Run(ctx) }) }
+}
+
+func (d *depot) delivery(app *daybook.App) {
+	daybook.Command(app, "parcel.step", daybook.Aggregate(app, parcelType), func(c parcelStep, _ int) ([]parcelOrdered, error) {
+		if c.Name == "ship" && d.broken.Load() {
+			return nil, errors.New("the <carrier> is closed")
+		}
+		return nil, nil
+	})
+	send := func(name string) saga.Command[parcelState] {
+		return saga.Send(func(p parcelState) (string, parcelStep) { return p.ID, parcelStep{name} })
+	}
+	app.Sagas(saga.Define(saga.Process[parcelState]{
+		Name: "delivery", Version: 1, Events: parcelType.Catalog(),
+		Start: saga.StartOn(func(e saga.Event[parcelOrdered]) parcelState { return parcelState{e.Stream.ID, e.Payload.Content} }),
+		Steps: []saga.Step[parcelState]{
+			{Name: "pack", Send: send("pack"), Undo: send("unpack"), Deadline: time.Hour},
+			{Name: "pay", Send: send("pay"), Pivot: true},
+			{Name: "ship", Send: send("ship")},
+		},
+	}))
+}
+
+// view registers "parcels", which adds its version number for each event.
+func (d *depot) view(version int) func(*daybook.App) {
+	return func(app *daybook.App) {
+		app.Project(projection.View[string, int]{Name: "parcels", Version: version, ManualSwitch: true, Events: parcelType.Catalog(),
+			Folds: []projection.Fold[string, int]{projection.On(projection.ByStream, func(n int, _ projection.Event[parcelOrdered]) int {
+				if d.broken.Load() {
+					panic("the <scale> is broken")
+				}
+				return n + version
+			})}})
+	}
+}
+
+func (d *depot) order(keys ...string) {
+	for _, key := range keys {
+		event, err := parcelType.Catalog().Encode(parcelOrdered{parcelContent})
+		livetest.Check(d.t, err)
+		_, err = d.app.Store().Append(d.t.Context(), eventstore.To(eventstore.NewStreamID("parcel", key), eventstore.AnyVersion, event))
+		livetest.Check(d.t, err)
+	}
+}
+
+func (d *depot) until(sql string, args ...any) {
+	d.t.Helper()
+	livetest.Until(d.t, d.pool, sql, sql, args...)
+}
+
+// await reloads a page until it has all parts.
+func (d *depot) await(address string, parts ...string) (r response) {
+	d.t.Helper()
+	livetest.Eventually(d.t, address+" shows "+strings.Join(parts, ", "), func() bool {
+		r = d.get(address)
+		return !slices.ContainsFunc(parts, func(part string) bool { return !r.has(part) })
+	}, func() string { return r.text() })
+	return r
+}
+
+// linkTo returns the first link that starts with prefix.
+func (r response) linkTo(prefix string) string {
+	r.t.Helper()
+	found := regexp.MustCompile(`href="(` + regexp.QuoteMeta(prefix) + `[^"]*)"`).FindStringSubmatch(r.body)
+	if found == nil {
+		r.t.Fatalf("%s has no link to %s:\n%s", r.url, prefix, r.text())
+	}
+	return html.UnescapeString(found[1])
+}
+
+var actionLink = regexp.MustCompile(`href="(?:saga|projection|deadletter)-(\w+)\?`)
+
+// offers checks the verbs of all action links on the page.
+func (r response) offers(want string) response {
+	r.t.Helper()
+	var verbs []string
+	for _, found := range actionLink.FindAllStringSubmatch(r.body, -1) {
+		verbs = append(verbs, found[1])
+	}
+	if got := strings.Join(verbs, " "); got != want {
+		r.t.Errorf("%s offers %q, want %q:\n%s", r.url, got, want, r.text())
+	}
+	return r
+}

@@ -1,0 +1,73 @@
+package console_test
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+)
+
+const parcelsPage = "projection?name=parcels"
+
+func TestProjectionActionsWaitForAWorker(t *testing.T) {
+	d := newDepot(t)
+	start := d.install(d.view(1))
+	d.order("1", "2")
+	d.await("projections", "no worker", "2 events")
+	d.get(parcelsPage).want(200).offers("pause rebuild verify")
+	visit(t, d.app, viewer).get(parcelsPage).want(200).offers("")
+	for _, verb := range []string{"resume", "switch", "rollback", "cancel"} {
+		d.get("projection-" + verb + "?name=parcels").want(409)
+	}
+	const waits = "requested. No worker is running"
+	d.act("projection-pause?name=parcels", "audit").want(200, "Version 1 paused", "ada pause v1 audit").offers("resume rebuild verify")
+	d.act("projection-resume?name=parcels", "audited").want(200, waits).offers("pause rebuild verify")
+	d.act("projection-rebuild?name=parcels", "doubts").want(200, waits, "Rebuild of version 1", "0%").lacks("has ended").offers("pause verify cancel")
+	d.act("projection-cancel?name=parcels", "verify first").want(200, "Build cancelled").lacks("Rebuild of version", "has ended")
+	d.act("projection-verify?name=parcels", "routine").want(200, waits, "Waiting for a worker").offers("pause rebuild")
+	start()
+	d.await(parcelsPage, "It found no differences")
+	d.get("activity").want(200, "ada rebuild projection parcels doubts", "audited", "verify first", "routine")
+}
+
+func TestVerifyFindsADamagedRowAndRebuildCorrectsIt(t *testing.T) {
+	testscale.Long(t)
+	d := newDepot(t)
+	d.install(d.view(1))()
+	d.order("rubies"+awkwardKey, "2")
+	d.until("SELECT count(*) = 2 FROM readmodels.parcels_v1")
+	livetest.Exec(t, d.pool, "UPDATE readmodels.parcels_v1 SET value = 9 WHERE key <> '2'")
+	d.act("projection-verify?name=parcels", "routine").want(200)
+	d.await(parcelsPage, "1 difference in 2 rows").want(200, "rubies"+awkwardKey+" changed value").lacks("<i>")
+	visit(t, d.app, viewer).get(parcelsPage).want(200, "1 difference").lacks("rubies")
+
+	const rebuild = "projection-rebuild?name=parcels"
+	stale := d.get(rebuild).form("second tab")
+	d.act(rebuild, "damaged").want(200)
+	d.await(parcelsPage, "The rebuild that ada requested")
+	d.wantParcels(2)
+	d.send(http.MethodPost, rebuild, stale).want(409, "state has changed")
+}
+
+func TestAProjectionIsSwitchedAndRolledBack(t *testing.T) {
+	testscale.Long(t)
+	d := newDepot(t)
+	d.install(d.view(1))()
+	d.order("1")
+	d.install(d.view(2))()
+	d.act(d.await(parcelsPage, "Version 2 ready").linkTo("projection-switch"), "release").want(200, "Switch to parcels v2 requested")
+	rollback := d.await(parcelsPage, "Readers use version 2").linkTo("projection-rollback")
+	d.wantParcels(2)
+	d.act(rollback, "wrong totals").want(200, "Roll back to parcels v1 requested")
+	d.await(parcelsPage, "Readers use version 1", "ada rollback wrong totals")
+	d.wantParcels(1)
+	d.get(rollback).want(409)
+}
+
+func (d *depot) wantParcels(want int) {
+	d.t.Helper()
+	if got := livetest.Ask[int](d.t, d.pool, "SELECT sum(value)::int FROM readmodels.parcels"); got != want {
+		d.t.Errorf("readers see a total of %d, want %d", got, want)
+	}
+}
