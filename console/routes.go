@@ -11,6 +11,9 @@ type route struct {
 var routes = map[string]route{
 	"": {page: overviewPage},
 
+	"schedules": {section: "schedules", page: schedulesPage},
+	"schedule":  {section: "schedules", page: schedulePage},
+
 	"search":  {page: searchPage},
 	"streams": {section: "streams", page: streamsPage},
 	"stream":  {section: "streams", page: streamPage},

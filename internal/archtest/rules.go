@@ -63,6 +63,8 @@ var rules = []rule{
 	// App and its test helper wire the library together.
 	{pkg: "", may: library, foreign: [][]string{ids, pgx, small, watermill}},
 	{pkg: "daybooktest", may: append([]string{""}, library...), foreign: [][]string{ids, pgx, small, watermill, testTools}},
+	{pkg: "console", may: append([]string{""}, library...), foreign: [][]string{ids, pgx, caches}},
+	{pkg: "internal/appview", may: []string{"eventstore"}, foreign: [][]string{pgx}},
 
 	// The core, which a user's domain compiles with.
 	{pkg: "eventstore", may: []string{"eventstore/internal/codec"}, foreign: [][]string{ids, codecs}},
