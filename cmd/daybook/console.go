@@ -1,0 +1,173 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/console"
+)
+
+const (
+	passwordVariable = "DAYBOOK_CONSOLE_PASSWORD"
+	// The minimum makes guessing impractical, because attempts are not limited.
+	minPasswordBytes, maxPasswordBytes = 12, 1024
+	// consoleDrainTime exceeds the console's request timeout, so that a running action finishes.
+	consoleDrainTime = 12 * time.Second
+)
+
+type consoleFlags struct {
+	listen, user, passwordFile string
+	readOnly, hidePayloads     bool
+}
+
+func consoleCommand(s *settings) *cobra.Command {
+	var f consoleFlags
+	cmd := &cobra.Command{
+		Use:   "console",
+		Short: "Serve the web console",
+		Long: `Serve the web console until interrupted.
+
+Without a password, the console listens only on a loopback address and accepts
+only requests for localhost. Every user of this machine can open it.
+
+Any other address, and any proxy, needs a password of at least 12 characters in
+DAYBOOK_CONSOLE_PASSWORD or --password-file. The console serves plain HTTP, so
+put a TLS proxy in front of it.
+
+Actions need --database or DAYBOOK_DATABASE_URL. To see aggregate state, or to
+use your own login, mount package console in your application.`,
+		Example: `  daybook console
+  daybook console --read-only --hide-payloads
+  daybook console --listen :8420 --password-file /run/secrets/console`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("password-file") && f.passwordFile == "" {
+				return errors.New("--password-file is empty: give a path, or leave the flag out")
+			}
+			password, err := consolePassword(f.passwordFile, os.LookupEnv)
+			if err != nil {
+				return err
+			}
+			if err := checkListen(f.listen, password != ""); err != nil {
+				return err
+			}
+			return s.withDatabase(cmd.Context(), false, func(pool *pgxpool.Pool) error { return f.serve(cmd.Context(), s, pool, password) })
+		},
+	}
+	cmd.Flags().StringVar(&f.listen, "listen", "127.0.0.1:8420", "`address` to listen on; port 0 picks a free one")
+	cmd.Flags().StringVar(&f.user, "user", "", "`name` to sign in and record actions with (default: admin with a password, else user@host)")
+	cmd.Flags().StringVar(&f.passwordFile, "password-file", "", "`file` that holds the password (default $"+passwordVariable+")")
+	cmd.Flags().BoolVar(&f.readOnly, "read-only", false, "allow no actions")
+	cmd.Flags().BoolVar(&f.hidePayloads, "hide-payloads", false, "hide payloads, custom metadata and saga state")
+	return cmd
+}
+
+// consolePassword returns "" if no password is configured. An empty variable or file is an error.
+func consolePassword(path string, lookupEnv func(string) (string, bool)) (string, error) {
+	source := passwordVariable
+	password, set := lookupEnv(passwordVariable)
+	if path != "" {
+		file, err := os.Open(path)
+		if err != nil {
+			return "", fmt.Errorf("--password-file: %w", err)
+		}
+		defer file.Close()
+		content, err := io.ReadAll(io.LimitReader(file, 2*maxPasswordBytes))
+		if err != nil {
+			return "", fmt.Errorf("--password-file: %w", err)
+		}
+		source, password = fmt.Sprintf("--password-file %q", path), string(content)
+	} else if !set {
+		return "", nil
+	}
+	password = strings.TrimSpace(strings.TrimPrefix(password, "\uFEFF"))
+	switch {
+	case !utf8.ValidString(password) || strings.ContainsFunc(password, unicode.IsControl):
+		return "", fmt.Errorf("%s: the password must be one line of UTF-8 text", source)
+	case len(password) < minPasswordBytes || len(password) > maxPasswordBytes:
+		return "", fmt.Errorf("%s: the password must have %d to %d bytes: create one with `openssl rand -hex 16`", source, minPasswordBytes, maxPasswordBytes)
+	}
+	return password, nil
+}
+
+// checkListen refuses to expose a console without authentication. It resolves no names.
+func checkListen(address string, authenticated bool) error {
+	host, port, _ := net.SplitHostPort(address) // the port is empty after an error
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+		return fmt.Errorf("--listen %q is not an address: use HOST:PORT, such as 127.0.0.1:8420", address)
+	}
+	if !authenticated && !strings.EqualFold(host, "localhost") && !net.ParseIP(host).IsLoopback() {
+		return fmt.Errorf("--listen %q is not a loopback address and needs authentication: set %s or --password-file, or use 127.0.0.1:%s",
+			address, passwordVariable, port)
+	}
+	return nil
+}
+
+// access returns the authorizer and its description.
+func (f consoleFlags) access(password string, namedDatabase bool) (console.Authorizer, string) {
+	user, rights := console.User{Role: console.Viewer, Payloads: !f.hidePayloads}, "read-only"
+	switch {
+	case f.readOnly:
+	case !namedDatabase:
+		rights += " (actions need --database or DAYBOOK_DATABASE_URL)"
+	default:
+		user.Role, rights = console.Operator, "actions allowed"
+	}
+	if password == "" {
+		user.Name = cmp.Or(f.user, whoami())
+		return console.Loopback(user), "this machine only, " + rights
+	}
+	user.Name = cmp.Or(f.user, "admin")
+	return console.BasicAuth(user, password), "sign in as " + user.Name + ", " + rights
+}
+
+func (f consoleFlags) serve(ctx context.Context, s *settings, pool *pgxpool.Pool, password string) error {
+	pool.Close() // the console needs only its settings, and pool_min_conns would hold connections
+	logs := slog.NewTextHandler(s.errOut, nil)
+	app := daybook.New(pool, daybook.Config{Schema: s.schema, Logger: slog.New(logs)})
+	defer app.Close()
+	authorize, access := f.access(password, s.named())
+	ui, err := console.New(app, console.Config{Authorize: authorize})
+	if err != nil {
+		return err
+	}
+	defer ui.Close()
+
+	listener, err := net.Listen("tcp", f.listen)
+	if err != nil {
+		return fmt.Errorf("%w: choose another address with --listen", err)
+	}
+	printf(s.out, "Console:  http://%s/\nDatabase: %s\nAccess:   %s\n", listener.Addr().String(), s.where(pool), access)
+	server := &http.Server{
+		Handler: ui, ErrorLog: slog.NewLogLogger(logs, slog.LevelWarn), MaxHeaderBytes: 64 << 10,
+		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 15 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute,
+	}
+	defer server.Close()
+	failed := make(chan error, 1)
+	go func() { failed <- server.Serve(listener) }()
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+	}
+	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), consoleDrainTime)
+	defer cancel()
+	_ = server.Shutdown(drain) // after a timeout, Close drops the remaining clients
+	return nil
+}
