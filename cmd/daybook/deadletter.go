@@ -51,18 +51,25 @@ func exitCode(err error) int {
 func deadletterCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "deadletter",
-		Short: "List, show, redrive and discard dead letters",
-		Long: "A message that fails becomes a letter. Its sequence, which is everything with its partition key, is set aside until the\n" +
-			"letter is applied or discarded; other keys go on.\n\n" +
-			"Nothing here applies a message: a redrive writes a plan, which the processes that own the partitions carry out, in\n" +
-			"order, and which goes on without this program.\n\n" +
-			"Exit codes: 0 done, 1 failed, 2 refused or nothing selected, 3 the plan waited for was stopped or cancelled or had\n" +
-			"failures, 130 the wait was interrupted and the plan goes on.",
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // without it any argument would do
+		Short: "Inspect, redrive and discard dead letters",
+		Long: `A dead letter is a message that a consumer failed to process. It blocks later
+messages with the same partition key until it succeeds or is discarded. Other
+keys are not affected.
+
+A redrive is stored as a plan: a bulk operation on a fixed selection. The
+application's workers run it, even after this command exits.
+
+Exit codes: 0 done, 1 failed, 2 refused or nothing selected, 3 the awaited plan
+was stopped, was cancelled or had failures, 130 the wait was interrupted.`,
+		Example: examples(`deadletter groups`, `deadletter redrive --consumer invoices --wait`),
+		Args:    unknownVerb,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // without it any argument would do
 	}
 	cmd.AddCommand(listCommand(s), groupsCommand(s), showCommand(s), redriveCommand(s), discardCommand(s), undoCommand(s),
 		redrivePlansCommand(s), cancelCommand(s), deadStatusCommand(s))
+	group(cmd, "Inspect", "status", "groups", "list", "show")
+	group(cmd, "Resolve", "redrive", "discard", "undo")
+	group(cmd, "Follow redrives", "plans", "cancel")
 	return cmd
 }
 
@@ -82,8 +89,12 @@ func listCommand(s *settings) *cobra.Command {
 	var pages paging
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List letters: those that are open, or as the flags say; payloads are never shown",
-		Args:  cobra.NoArgs,
+		Short: "List dead letters",
+		Long: `List dead letters without their payloads. By default only open ones are listed:
+those that are retrying automatically, and those that are parked until an
+operator acts.`,
+		Example: examples(`deadletter list --consumer invoices --since 2h`, `deadletter list --state discarded -o json`),
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			f, err := sel.filter(time.Now())
 			if err := cmp.Or(err, pages.validate()); err != nil {
@@ -100,8 +111,8 @@ func listCommand(s *settings) *cobra.Command {
 		},
 	}
 	sel.flags(cmd, true)
-	pages.flags(cmd, "how many letters at most")
-	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
+	pages.flags(cmd, "maximum number of dead letters")
+	s.outputFlag(cmd)
 	return cmd
 }
 
@@ -110,8 +121,11 @@ func groupsCommand(s *settings) *cobra.Command {
 	var limit int
 	cmd := &cobra.Command{
 		Use:   "groups",
-		Short: "Group the open letters by what caused them, those with the most letters first",
-		Args:  cobra.NoArgs,
+		Short: "Group open dead letters by cause",
+		Long: `Group open dead letters by cause, largest group first. Pass a value from the
+GROUP column to --group to list, redrive or discard that group.`,
+		Example: examples(`deadletter groups --consumer invoices`),
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			f, err := sel.filter(time.Now())
 			if err != nil {
@@ -125,8 +139,8 @@ func groupsCommand(s *settings) *cobra.Command {
 		},
 	}
 	sel.groupFlags(cmd)
-	cmd.Flags().IntVar(&limit, "limit", 100, "how many groups at most")
-	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
+	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of groups")
+	s.outputFlag(cmd)
 	return cmd
 }
 
@@ -134,10 +148,14 @@ func showCommand(s *settings) *cobra.Command {
 	var raw string
 	cmd := &cobra.Command{
 		Use:   "show LETTER",
-		Short: "Show all that is known of a letter, its message included, which may be secret",
-		Args:  cobra.ExactArgs(1),
+		Short: "Show a dead letter's error, history and payload",
+		Long: `Show a dead letter's error, history and payload. LETTER is an ID from "daybook
+deadletter list". The payload may contain sensitive data. JSON output encodes it
+in base64.`,
+		Example: examples(`deadletter show 0190f5fe-7c00-7a00-8000-000000000000`),
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			id, err := parseID("letter", args[0])
+			id, err := parseID("dead letter", args[0])
 			if err != nil {
 				return err
 			}
@@ -155,8 +173,8 @@ func showCommand(s *settings) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().StringVar(&raw, "raw", "", "write the bytes of the message to this `FILE`, which must not exist, or to - for the output, and nothing else")
-	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON; the payload in base64")
+	cmd.Flags().StringVar(&raw, "raw", "", "write only the payload to a new `FILE`, or to standard output with -")
+	s.outputFlag(cmd)
 	return cmd
 }
 
@@ -180,8 +198,12 @@ func (s *settings) writeRaw(name string, data []byte) error {
 func deadStatusCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Count what is set aside of each consumer",
-		Args:  cobra.NoArgs,
+		Short: "Count blocked partition keys per consumer",
+		Long: `Count blocked partition keys per consumer. RETRYING keys are retried
+automatically, PARKED keys wait for an operator, and DRAINING keys are
+processing their backlog. QUEUED counts the messages behind the failed ones.`,
+		Example: examples(`deadletter status -o json`),
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return s.withLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				status, err := letters.Status(cmd.Context())
@@ -189,14 +211,14 @@ func deadStatusCommand(s *settings) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
+	s.outputFlag(cmd)
 	return cmd
 }
 
 func parseID(what, text string) (uuid.UUID, error) {
 	id, err := uuid.Parse(text)
 	if err != nil {
-		return id, fmt.Errorf("%q is not the id of a %s, which looks like 0190f5fe-7c00-7a00-8000-000000000000", text, what)
+		return id, fmt.Errorf("%q is not a %s ID, which looks like 0190f5fe-7c00-7a00-8000-000000000000", text, what)
 	}
 	return id, nil
 }

@@ -20,8 +20,18 @@ func redriveCommand(s *settings) *cobra.Command {
 	var wait bool
 	cmd := &cobra.Command{
 		Use:   "redrive [LETTER]",
-		Short: "Try letters again: one, that of a sequence, a group, or what flags select, as a plan that is frozen now",
-		Args:  cobra.MaximumNArgs(1),
+		Short: "Retry dead letters",
+		Long: `Retry one dead letter, or all that the flags select. Fix the cause first. When a
+dead letter succeeds, the messages behind it are processed in order.
+
+The selection is fixed when the command runs, and more than one dead letter
+needs confirmation. The application's workers must be running.`,
+		Example: examples(
+			`deadletter redrive 0190f5fe-7c00-7a00-8000-000000000000 --wait`,
+			`deadletter redrive --consumer invoices --dry-run`,
+			`deadletter redrive --consumer invoices --canary 5 --rate 20 --yes`,
+		),
+		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			selection, err := sel.selection(args, time.Now())
 			if err != nil {
@@ -29,7 +39,7 @@ func redriveCommand(s *settings) *cobra.Command {
 			}
 			switch {
 			case maxFailures < 0:
-				return fmt.Errorf("--max-failures %d: must be at least 1, or 0 for any number", maxFailures)
+				return fmt.Errorf("--max-failures %d: must be at least 1, or 0 for no limit", maxFailures)
 			case maxFailures == 0:
 				maxFailures = -1 // any number
 			}
@@ -44,7 +54,7 @@ func redriveCommand(s *settings) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				printf(s.out, "plan %s: %s of %s v%d\n", plan.ID, counted(plan.Items, "letter"), clean(plan.Consumer, 200), plan.Version)
+				printf(s.out, "plan %s: %s of %s v%d\n", plan.ID, counted(plan.Items, "dead letter"), clean(plan.Consumer, 200), plan.Version)
 				if !wait {
 					return nil
 				}
@@ -55,9 +65,9 @@ func redriveCommand(s *settings) *cobra.Command {
 	sel.flags(cmd, false)
 	act.flags(cmd, false)
 	act.wideFlags(cmd)
-	cmd.Flags().Float64Var(&rate, "rate", 0, "how many sequences are tried in a second (default: as fast as it goes)")
-	cmd.Flags().IntVar(&canary, "canary", 0, "so many must succeed before the others begin; a failure among them stops the plan")
-	cmd.Flags().IntVar(&maxFailures, "max-failures", 1, "so many failures stop the plan; 0 for any number")
+	cmd.Flags().Float64Var(&rate, "rate", 0, "partition keys to retry per second (default unlimited)")
+	cmd.Flags().IntVar(&canary, "canary", 0, "retry `N` dead letters first, and continue only if all succeed")
+	cmd.Flags().IntVar(&maxFailures, "max-failures", 1, "stop after `N` failures; 0 for no limit")
 	cmd.Flags().BoolVar(&wait, "wait", false, waitForRedrive)
 	return cmd
 }
@@ -68,11 +78,11 @@ func (s *settings) preview(ctx context.Context, letters *deadletter.Letters, ver
 	if err != nil {
 		return 0, false, err
 	}
-	text := fmt.Sprintf("%s of %s v%d, with %s queued behind", counted(p.Letters, "letter"), clean(p.Consumer, 200), p.Version, counted(p.Queued, "message"))
+	text := fmt.Sprintf("%s of %s v%d, with %s queued behind", counted(p.Letters, "dead letter"), clean(p.Consumer, 200), p.Version, counted(p.Queued, "message"))
 	if act.dryRun {
 		printf(s.out, "%s", text)
 		if p.NotFirst+p.Planned > 0 {
-			printf(s.out, "; %d are behind others of their sequences, %d in plans that are running", p.NotFirst, p.Planned)
+			printf(s.out, "; %d are behind another dead letter, %d in running plans", p.NotFirst, p.Planned)
 		}
 		printLine(s.out)
 		if err := printLetters(s.out, deadletter.Page{Letters: p.Examples}, time.Now()); err != nil {
@@ -81,7 +91,7 @@ func (s *settings) preview(ctx context.Context, letters *deadletter.Letters, ver
 		printLine(s.out, "nothing was changed")
 		return 0, true, nil
 	}
-	expect, err = s.confirm(ctx, act, verb, p.Letters, "letter", text+" them")
+	expect, err = s.confirm(ctx, act, verb, p.Letters, "dead letter", text+" them")
 	return expect, false, err
 }
 
@@ -98,13 +108,13 @@ func progress(p deadletter.Plan) string {
 		text += fmt.Sprintf(", %d no longer open", p.Skipped)
 	}
 	if p.Trying > 0 {
-		text += fmt.Sprintf(", %d being tried again", p.Trying)
+		text += fmt.Sprintf(", %d retrying", p.Trying)
 	}
 	if p.Left() > 0 {
 		text += fmt.Sprintf(", %d left", p.Left())
 	}
 	if p.Running() && p.Canary > 0 && p.Succeeded+p.Skipped < min(p.Canary, p.Items) {
-		text += fmt.Sprintf(", %d of them before the others begin", min(p.Canary, p.Items)-p.Succeeded-p.Skipped)
+		text += fmt.Sprintf(", %d in the canary batch", min(p.Canary, p.Items)-p.Succeeded-p.Skipped)
 	}
 	if p.ETA != "" {
 		text += ", time left: " + p.ETA
@@ -121,9 +131,9 @@ func ending(out io.Writer, p deadletter.Plan) error {
 		if p.Left() == 1 {
 			was = "was"
 		}
-		return &exitError{exitPlan, fmt.Errorf("plan %s is %s, %s %s not tried", p.ID, p.State, counted(p.Left(), "letter"), was)}
+		return &exitError{exitPlan, fmt.Errorf("plan %s is %s, %s %s not tried", p.ID, p.State, counted(p.Left(), "dead letter"), was)}
 	case p.Failed > 0:
-		return &exitError{exitPlan, fmt.Errorf("plan %s: %d of %s failed again", p.ID, p.Failed, counted(p.Items, "letter"))}
+		return &exitError{exitPlan, fmt.Errorf("plan %s: %d of %s failed again", p.ID, p.Failed, counted(p.Items, "dead letter"))}
 	}
 	return nil
 }
@@ -133,15 +143,18 @@ func discardCommand(s *settings) *cobra.Command {
 	var act action
 	cmd := &cobra.Command{
 		Use:   "discard [LETTER] --reason WHY",
-		Short: "Decide that letters take no effect: what is queued behind them goes on without them",
-		Args:  cobra.MaximumNArgs(1),
+		Short: "Skip dead letters and unblock their keys",
+		Long: `Skip one dead letter, or all that the flags select. The consumer continues with
+the next message of each partition key. The events stay in the log.`,
+		Example: examples(`deadletter discard --consumer invoices --sequence order-807 --reason "test order"`),
+		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			selection, err := sel.selection(args, time.Now())
 			if err != nil {
 				return err
 			}
 			if act.reason == "" && !act.dryRun {
-				return errors.New("--reason is missing: say why, it is kept with the letters")
+				return errors.New("--reason is missing: give a reason for the audit record")
 			}
 			return s.withLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
 				expect, done, err := s.preview(cmd.Context(), letters, "discard", selection, act)
@@ -152,10 +165,10 @@ func discardCommand(s *settings) *cobra.Command {
 				o.Expect = expect
 				d, err := letters.Discard(cmd.Context(), selection, o)
 				if n := len(d.Letters); n > 0 {
-					printf(s.out, "discarded %s; daybook deadletter undo takes one back as long as nothing later of its sequence has taken effect\n", counted(n, "letter"))
+					printf(s.out, "discarded %s; daybook deadletter undo restores one until a later message with its key is processed\n", counted(n, "dead letter"))
 				}
 				if d.Left > 0 {
-					printf(s.out, "left %s, which others have changed meanwhile\n", counted(d.Left, "letter"))
+					printf(s.out, "skipped %s that changed in the meantime\n", counted(d.Left, "dead letter"))
 				}
 				return err
 			})
@@ -171,10 +184,13 @@ func undoCommand(s *settings) *cobra.Command {
 	var act action
 	cmd := &cobra.Command{
 		Use:   "undo LETTER",
-		Short: "Put a discarded letter back, as long as nothing later of its sequence has taken effect",
-		Args:  cobra.ExactArgs(1),
+		Short: "Restore a discarded dead letter",
+		Long: `Restore a discarded dead letter, which blocks its partition key again. This is
+refused once a later message with that key has been processed.`,
+		Example: examples(`deadletter undo 0190f5fe-7c00-7a00-8000-000000000000`),
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			id, err := parseID("letter", args[0])
+			id, err := parseID("dead letter", args[0])
 			if err != nil {
 				return err
 			}
@@ -182,7 +198,7 @@ func undoCommand(s *settings) *cobra.Command {
 				if err := letters.Undo(cmd.Context(), id, act.options()); err != nil {
 					return err
 				}
-				_, err := printf(s.out, "letter %s waits again: redrive it, or discard it\n", id)
+				_, err := printf(s.out, "dead letter %s is restored: redrive or discard it\n", id)
 				return err
 			})
 		},
@@ -191,10 +207,15 @@ func undoCommand(s *settings) *cobra.Command {
 	return cmd
 }
 
-const waitForRedrive = "follow the plan until it ends, and what it has begun too; Ctrl-C leaves it running"
+const waitForRedrive = "wait for the plan and its retries to finish; Ctrl-C leaves it running"
 
 func redrivePlansCommand(s *settings) *cobra.Command {
-	cmd := &cobra.Command{Short: "List the plans to try letters again, or say how far one is", Args: cobra.MaximumNArgs(1)}
+	cmd := &cobra.Command{
+		Short:   "List redrives, or show the progress of one",
+		Long:    "List redrives. With a plan ID, show its progress and failures.",
+		Example: examples(`deadletter plans --running`, `deadletter plans 0190f5fe-7c00-7a00-8000-000000000000 --wait`),
+		Args:    cobra.MaximumNArgs(1),
+	}
 	return plansCommand(s, cmd, "consumer", waitForRedrive, s.withLetters, redrivePlans)
 }
 
@@ -207,7 +228,7 @@ func printPlan(out io.Writer, p deadletter.Plan, _ time.Time) error {
 
 func printFailures(out io.Writer, p deadletter.Plan) {
 	for _, f := range p.Failures {
-		printf(out, "failed again: letter %s, sequence %s: %s\n", f.Letter, clean(f.Sequence, 200), clean(f.Error, 200))
+		printf(out, "failed again: dead letter %s, key %s: %s\n", f.Letter, clean(f.Sequence, 200), clean(f.Error, 200))
 	}
 }
 
@@ -216,7 +237,7 @@ func printPlans(out io.Writer, plans []deadletter.Plan, now time.Time) error {
 		_, err := printLine(out, "no plans")
 		return err
 	}
-	w := newTable(out, "PLAN", "CONSUMER", "STATE", "LETTERS", "SUCCEEDED", "FAILED", "TRYING", "LEFT", "TIME LEFT", "MADE", "BY", "SELECTION")
+	w := newTable(out, "PLAN", "CONSUMER", "STATE", "LETTERS", "SUCCEEDED", "FAILED", "TRYING", "LEFT", "TIME LEFT", "CREATED", "BY", "SELECTION")
 	for _, p := range plans {
 		printf(w, "%s\t%s v%d\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\n", p.ID, clean(p.Consumer, 60), p.Version, p.State, p.Items, p.Succeeded, p.Failed,
 			p.Trying, p.Left(), orNone(p.ETA), ago(p.CreatedAt, now), clean(p.Actor, 60), clean(p.Selection, 80))
@@ -228,8 +249,11 @@ func cancelCommand(s *settings) *cobra.Command {
 	var act action
 	cmd := &cobra.Command{
 		Use:   "cancel PLAN",
-		Short: "End a running plan: what has not begun is not tried, what has begun goes on",
-		Args:  cobra.ExactArgs(1),
+		Short: "Cancel a running redrive",
+		Long: `Cancel a running redrive. Retries that have started continue. The remaining dead
+letters are left unchanged.`,
+		Example: examples(`deadletter cancel 0190f5fe-7c00-7a00-8000-000000000000`),
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := parseID("plan", args[0])
 			if err != nil {

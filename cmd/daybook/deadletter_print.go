@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/browse"
+	"github.com/daybook-go/daybook/internal/overview"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -31,24 +32,14 @@ func ago(t, now time.Time) string {
 	}
 }
 
-func span(d time.Duration) string {
-	switch {
-	case d < time.Minute:
-		return fmt.Sprintf("%ds", int(d.Seconds()))
-	case d < time.Hour:
-		return fmt.Sprintf("%dm", int(d.Minutes()))
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%dh", int(d.Hours()))
-	}
-	return fmt.Sprintf("%dd", int(d.Hours()/24))
-}
+func span(d time.Duration) string { return overview.Span(d) }
 
 func printLetters(out io.Writer, page deadletter.Page, now time.Time) error {
 	if len(page.Letters) == 0 && page.Next == "" {
-		_, err := printLine(out, "no letters")
+		_, err := printLine(out, "no dead letters")
 		return err
 	}
-	w := newTable(out, "LETTER", "CONSUMER", "SEQUENCE", "POSITION", "STATE", "KIND", "TRIED", "FAILED", "TYPE", "GROUP", "ERROR")
+	w := newTable(out, "LETTER", "CONSUMER", "KEY", "POSITION", "STATE", "KIND", "ATTEMPTS", "FAILED", "TYPE", "GROUP", "ERROR")
 	for _, l := range page.Letters {
 		sequence := l.Sequence
 		if l.Topic != "" {
@@ -66,7 +57,7 @@ func printLetters(out io.Writer, page deadletter.Page, now time.Time) error {
 
 func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error {
 	if len(groups) == 0 {
-		_, err := printLine(out, "no letters")
+		_, err := printLine(out, "no dead letters")
 		return err
 	}
 	w := newTable(out, "GROUP", "CONSUMER", "LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR")
@@ -79,7 +70,7 @@ func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error 
 	if err := w.Flush(); err != nil || !more {
 		return err
 	}
-	_, err := printLine(out, "+: there are more letters, which were not counted")
+	_, err := printLine(out, "+: counting stopped at this number")
 	return err
 }
 
@@ -97,7 +88,7 @@ func count(n int64, more bool) string {
 
 func printDeadStatus(out io.Writer, status []deadletter.ConsumerStatus, now time.Time) error {
 	if len(status) == 0 {
-		_, err := printLine(out, "nothing is set aside")
+		_, err := printLine(out, "no keys are blocked")
 		return err
 	}
 	w := newTable(out, "CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS")
@@ -118,11 +109,11 @@ func printDetail(out io.Writer, d deadletter.Detail, now time.Time) error {
 	if d.Topic != "" {
 		line("topic", "%s", d.Topic)
 	}
-	line("sequence", "%s, partition %d", d.Sequence, d.Partition)
+	line("key", "%s, partition %d", d.Sequence, d.Partition)
 	line("state", "%s, %s", d.State, d.Kind)
-	line("attempts", "%d in all, %d in this round", d.Attempts, d.Round)
-	line("failed first", "%s", when(d.FirstFailedAt))
-	line("failed last", "%s", when(d.LastFailedAt))
+	line("attempts", "%d in total, %d in this round", d.Attempts, d.Round)
+	line("first failed", "%s", when(d.FirstFailedAt))
+	line("last failed", "%s", when(d.LastFailedAt))
 	line("handler", "%s", d.Handler)
 	line("program", "%s", d.Program)
 	line("group", "%s", d.Fingerprint)
@@ -132,7 +123,7 @@ func printDetail(out io.Writer, d deadletter.Detail, now time.Time) error {
 	}
 	switch q := d.Waiting; {
 	case q == nil:
-		line("waiting", "nothing: the sequence goes on")
+		line("waiting", "nothing: the key is not blocked")
 	default:
 		line("waiting", "%s, %d queued, positions %s to %s, since %s", q.State, q.Queued, q.First, q.Last, when(q.Since))
 		if !q.DueAt.IsZero() {
@@ -215,7 +206,7 @@ func printPayload(out io.Writer, data []byte) error {
 		printVerbatim(out, hex.Dump(shown))
 	}
 	if len(shown) < len(data) {
-		printf(out, "… %d bytes more: --raw FILE has them all\n", len(data)-len(shown))
+		printf(out, "… %d more bytes: save the whole payload with --raw FILE\n", len(data)-len(shown))
 	}
 	return nil
 }

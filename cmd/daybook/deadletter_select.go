@@ -25,11 +25,11 @@ type selector struct {
 func (s *selector) groupFlags(cmd *cobra.Command) {
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return noneEmpty(cmd) }
 	f := cmd.Flags()
-	f.StringVar(&s.consumer, "consumer", "", "of this consumer")
-	f.IntVar(&s.version, "version", 0, "of this version of the consumer")
-	f.StringVar(&s.group, "group", "", "of this group, by its fingerprint (see daybook deadletter groups)")
-	f.StringVar(&s.since, "since", "", "failed last at this time or later: 2006-01-02T15:04:05Z, or 2h for two hours ago")
-	f.StringVar(&s.until, "until", "", "failed last before this time")
+	f.StringVar(&s.consumer, "consumer", "", "filter by consumer `NAME`")
+	f.IntVar(&s.version, "version", 0, "filter by consumer version")
+	f.StringVar(&s.group, "group", "", "filter by a `GROUP` from daybook deadletter groups")
+	f.StringVar(&s.since, "since", "", "last failed at or after `TIME`: 2006-01-02T15:04:05Z, or an age such as 2h")
+	f.StringVar(&s.until, "until", "", "last failed before `TIME`")
 }
 
 // noneEmpty refuses a flag that is there without a value, as a script gives it whose variable is not set: it would select
@@ -46,13 +46,13 @@ func noneEmpty(cmd *cobra.Command) error {
 func (s *selector) flags(cmd *cobra.Command, closed bool) {
 	s.groupFlags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&s.topic, "topic", "", "of this topic; only relays and inboxes have topics")
-	f.StringVar(&s.sequence, "sequence", "", "of this sequence, which is a partition key; needs --consumer")
-	f.StringVar(&s.typ, "type", "", "messages of this type")
-	f.StringVar(&s.kind, "kind", "", "whose last failure was transient, or permanent")
-	usage := "parked (the default) or retrying, or open for both"
+	f.StringVar(&s.topic, "topic", "", "filter by topic (relays and inboxes only)")
+	f.StringVar(&s.sequence, "sequence", "", "filter by partition `KEY`; requires --consumer")
+	f.StringVar(&s.typ, "type", "", "filter by message type")
+	f.StringVar(&s.kind, "kind", "", "filter by last failure: transient or permanent")
+	usage := "filter by state: parked (default), retrying, or open for both"
 	if closed {
-		usage = "open (the default), parked, retrying, closed, applied, discarded, behind or \"taken over\""
+		usage = "filter by state: open (default), parked, retrying, closed, applied, discarded, behind or \"taken over\""
 	}
 	f.StringVar(&s.state, "state", "", usage)
 }
@@ -90,14 +90,14 @@ func (s *selector) selection(args []string, now time.Time) (deadletter.Selection
 	}
 	if len(args) == 1 {
 		if *s != (selector{}) {
-			return deadletter.Selection{}, errors.New("name a letter, or select with flags, not both")
+			return deadletter.Selection{}, errors.New("name a dead letter, or select with flags, not both")
 		}
-		id, err := parseID("letter", args[0])
+		id, err := parseID("dead letter", args[0])
 		return deadletter.One(id), err
 	}
 	switch {
 	case *s == (selector{}):
-		return deadletter.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: name a letter, or give --group, or --consumer with --sequence or others")}
+		return deadletter.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: name a dead letter, or give a filter such as --group or --consumer")}
 	case f == (deadletter.Filter{Consumer: f.Consumer, Version: f.Version, Topic: f.Topic, Sequence: f.Sequence}) && f.Sequence != "":
 		return deadletter.Sequence(f.Consumer, f.Version, f.Topic, f.Sequence), nil
 	}
@@ -111,17 +111,17 @@ type action struct {
 }
 
 func (a *action) flags(cmd *cobra.Command, needed bool) {
-	usage := "why; it is kept with the letters"
+	usage := "reason for the audit record"
 	if needed {
 		usage += " (required)"
 	}
 	cmd.Flags().StringVar(&a.reason, "reason", "", usage)
-	cmd.Flags().StringVar(&a.actor, "actor", "", "who does it (default user@host)")
+	cmd.Flags().StringVar(&a.actor, "actor", "", "name for the audit record (default user@host)")
 }
 
 func (a *action) wideFlags(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&a.yes, "yes", false, "do not ask when more than one letter is selected")
-	cmd.Flags().BoolVar(&a.dryRun, "dry-run", false, "say what is selected, and change nothing")
+	cmd.Flags().BoolVar(&a.yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&a.dryRun, "dry-run", false, "show the selection without changing anything")
 }
 
 func (a *action) options() deadletter.Options {

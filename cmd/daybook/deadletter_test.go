@@ -166,7 +166,7 @@ func TestDeadLettersAreListedWithoutTheirPayloads(t *testing.T) {
 		}
 	}
 	wantIn(t, f.run("list", "--since", "1h", "--until", "0s", "--type", "order.paid"), f.ids[0].String())
-	wantIn(t, f.run("list", "--until", "1h"), "no letters")
+	wantIn(t, f.run("list", "--until", "1h"), "no dead letters")
 	wantIn(t, f.run("groups", "--consumer", "orders"), "GROUP", "orders v1  3 ", "no such account 3")
 	wantIn(t, f.run("status"), "CONSUMER", "orders v1  0         4 ")
 	f.wantError(1, "--since", "list", "--since", "yesterday")
@@ -180,7 +180,7 @@ func TestShowIsSafeForATerminal(t *testing.T) {
 	wantIn(t, f.run("show", f.ids[0].String()), "orders v1", "permanent", "no such account 1", "order-1 version 1", "\n15 bytes:\nplain text, ä\n")
 	wantIn(t, f.run("show", f.ids[1].String()), "00000000  00 01 ff 62 69 6e 61 72  79 ")
 	wantIn(t, f.run("show", f.ids[2].String()), "00000000  65 76 69 6c 20 1b")
-	wantIn(t, f.run("show", f.ids[3].String()), "80000 bytes:\n", "äää\n… 14464 bytes more: --raw FILE has them all\n")
+	wantIn(t, f.run("show", f.ids[3].String()), "80000 bytes:\n", "äää\n… 14464 more bytes: save the whole payload with --raw FILE\n")
 
 	if out := f.run("show", f.ids[1].String(), "--raw", "-"); out != "\x00\x01\xffbinary" {
 		t.Errorf("raw: %q", out)
@@ -202,7 +202,7 @@ func TestShowIsSafeForATerminal(t *testing.T) {
 		t.Errorf("JSON: %+v, %v", got, err)
 	}
 	f.wantError(exitRefused, "not found", "show", uuid.NewString())
-	f.wantError(1, "is not the id of a letter", "show", "1")
+	f.wantError(1, "is not a dead letter ID", "show", "1")
 }
 
 // What changes letters never falls back to a server that nobody named.
@@ -230,15 +230,15 @@ func TestMoreThanOneLetterIsAskedFor(t *testing.T) {
 	f := letters(t, "x", "x", "x")
 	discard := []string{"discard", "--consumer", "orders", "--reason", "never mind"}
 	all := f.on(discard...)
-	f.wantError(exitRefused, "3 letters are selected, and there is no terminal to ask: give --yes to discard them all", discard...)
+	f.wantError(exitRefused, "3 dead letters are selected, and there is no terminal to ask: give --yes to discard them all", discard...)
 	for _, answer := range []string{"n\n", "\n", "", "yess\n"} {
 		_, asked, err := person(t.Context(), answer, all...)
 		if exitCode(err) != exitRefused || !errors.Is(err, errNotConfirmed) {
 			t.Errorf("%q: %v", answer, err)
 		}
-		wantIn(t, asked, "Discard 3 letters of orders v1, with 0 messages queued behind them? [y/N]")
+		wantIn(t, asked, "Discard 3 dead letters of orders v1, with 0 messages queued behind them? [y/N]")
 	}
-	wantIn(t, f.run(append(discard, "--dry-run")...), "3 letters of orders v1", f.ids[0].String(), "nothing was changed")
+	wantIn(t, f.run(append(discard, "--dry-run")...), "3 dead letters of orders v1", f.ids[0].String(), "nothing was changed")
 	if f.state(f.ids[0]) != "parked" {
 		t.Error("something was changed")
 	}
@@ -259,12 +259,12 @@ func TestMoreThanOneLetterIsAskedFor(t *testing.T) {
 	}
 
 	out, _, err := person(t.Context(), "Yes\n", all...)
-	if err != nil || !strings.Contains(out, "discarded 3 letters") || f.state(f.ids[2]) != "discarded" {
+	if err != nil || !strings.Contains(out, "discarded 3 dead letters") || f.state(f.ids[2]) != "discarded" {
 		t.Errorf("%v\n%s", err, out)
 	}
 	wantIn(t, f.run("list", "--state", "closed"), "discarded")
 	wantIn(t, f.run("show", f.ids[0].String()), "by "+whoami(), "never mind")
-	wantIn(t, f.run("undo", f.ids[0].String(), "--actor", "ann", "--reason", "a slip"), "waits again")
+	wantIn(t, f.run("undo", f.ids[0].String(), "--actor", "ann", "--reason", "a slip"), "is restored")
 	wantIn(t, f.run("show", f.ids[0].String()), "undo by ann: a slip", "parked, 0 queued")
 	f.wantError(exitRefused, "not discarded", "undo", f.ids[0].String())
 }
@@ -279,11 +279,11 @@ func TestRedriveAndItsPlans(t *testing.T) {
 	out := f.run("redrive", "--consumer", "orders", "--yes", "--rate", "10", "--canary", "1", "--max-failures", "0", "--reason", "fixed")
 	id, ok := strings.CutPrefix(strings.Fields(out)[1], "")
 	id = strings.TrimSuffix(id, ":")
-	if !ok || !strings.Contains(out, "3 letters of orders v1") {
+	if !ok || !strings.Contains(out, "3 dead letters of orders v1") {
 		t.Fatalf("redrive: %s", out)
 	}
 	wantIn(t, f.run("plans"), id, "running", "waits: no process works on orders v1", `consumer "orders", state "parked"`)
-	wantIn(t, f.run("plans", id), "by "+whoami(), "fixed", "0 of 3 succeeded, 0 failed, 3 left, 1 of them before the others begin")
+	wantIn(t, f.run("plans", id), "by "+whoami(), "fixed", "0 of 3 succeeded, 0 failed, 3 left, 1 in the canary batch")
 	var plan deadletter.Plan
 	if err := json.Unmarshal([]byte(f.run("plans", id, "--json")), &plan); err != nil || plan.Rate != 10 || plan.Canary != 1 || plan.MaxFailures != 0 {
 		t.Errorf("%v: %+v", err, plan)
@@ -292,7 +292,7 @@ func TestRedriveAndItsPlans(t *testing.T) {
 	f.wantError(exitRefused, "3 in plans that are running", "redrive", "--consumer", "orders", "--yes")
 	f.wantError(exitRefused, "not found", "redrive", "--group", "none")
 	f.wantError(1, "--max-failures", "redrive", f.ids[0].String(), "--max-failures", "-1")
-	f.wantError(1, "--wait needs the plan", "plans", "--wait")
+	f.wantError(1, "--wait needs a plan ID", "plans", "--wait")
 	for _, unknown := range []string{uuid.Nil.String(), uuid.NewString()} {
 		f.wantError(exitRefused, unknown, "plans", unknown, "--wait")
 		f.wantError(exitRefused, unknown, "plans", unknown)
@@ -304,12 +304,12 @@ func TestRedriveAndItsPlans(t *testing.T) {
 	var said bytes.Buffer
 	cmd := command(&settings{out: writerFunc(func(p []byte) (int, error) { cancel(); return said.Write(p) }), errOut: io.Discard, every: time.Millisecond})
 	cmd.SetArgs(f.on("plans", id, "--wait"))
-	if err := cmd.ExecuteContext(ctx); exitCode(err) != exitInterrupted || !strings.Contains(err.Error(), "goes on") {
+	if err := cmd.ExecuteContext(ctx); exitCode(err) != exitInterrupted || !strings.Contains(err.Error(), "continues") {
 		t.Errorf("interrupted: %v", err)
 	}
 	wantIn(t, f.run("cancel", id, "--reason", "too early"), "cancelled: 0 of 3 succeeded")
 	f.wantError(exitRefused, "cancelled already", "cancel", id)
-	f.wantError(exitPlan, "is cancelled, 3 letters were not tried", "plans", id, "--wait")
+	f.wantError(exitPlan, "is cancelled, 3 dead letters were not tried", "plans", id, "--wait")
 	wantIn(t, f.run("plans", "--running"), "no plans")
 }
 
@@ -336,7 +336,7 @@ func TestWaitEndsWithThePlan(t *testing.T) {
 	}
 	go tried(parking.ItemSucceeded, parking.ItemFailed)
 	out, _, err := person(t.Context(), "", f.on("redrive", "--consumer", "orders", "--yes", "--wait")...)
-	if exitCode(err) != exitPlan || !strings.Contains(out, "stopped: 1 of 2 succeeded, 1 failed\nfailed again: letter "+f.ids[1].String()+", sequence order-2: orders: book: no such account 2") {
+	if exitCode(err) != exitPlan || !strings.Contains(out, "stopped: 1 of 2 succeeded, 1 failed\nfailed again: dead letter "+f.ids[1].String()+", key order-2: orders: book: no such account 2") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	go tried(parking.ItemSucceeded)
@@ -366,7 +366,7 @@ func TestWaitEndsWithWhatHasBegun(t *testing.T) {
 	c.Begin(look.Items[1], time.Now())
 	c.End(look.Items[1], parking.ItemFailed, time.Now())
 	f.commit(c)
-	wantIn(t, f.run("plans", id), "stopped: 0 of 3 succeeded, 1 failed, 1 being tried again, 1 left, time left: waits: no process works on orders v1")
+	wantIn(t, f.run("plans", id), "stopped: 0 of 3 succeeded, 1 failed, 1 retrying, 1 left, time left: waits: no process works on orders v1")
 
 	var said bytes.Buffer
 	ended := false
@@ -383,19 +383,19 @@ func TestWaitEndsWithWhatHasBegun(t *testing.T) {
 	})})
 	cmd.SetArgs(f.on("plans", id, "--wait"))
 	err = cmd.ExecuteContext(t.Context())
-	if exitCode(err) != exitPlan || !strings.Contains(err.Error(), "is stopped, 1 letter was not tried") {
+	if exitCode(err) != exitPlan || !strings.Contains(err.Error(), "is stopped, 1 dead letter was not tried") {
 		t.Errorf("%v (exit %d)", err, exitCode(err))
 	}
-	wantIn(t, said.String(), "1 being tried again, 1 left", "stopped: 0 of 3 succeeded, 2 failed, 1 left\nfailed again: letter "+letter.ID.String())
+	wantIn(t, said.String(), "1 retrying, 1 left", "stopped: 0 of 3 succeeded, 2 failed, 1 left\nfailed again: dead letter "+letter.ID.String())
 }
 
 // One is not many.
 func TestOneLetterIsNotLetters(t *testing.T) {
 	t.Parallel()
 	f := letters(t, "x")
-	wantIn(t, f.run("discard", f.ids[0].String(), "--reason", "x", "--dry-run"), "1 letter of orders v1, with 0 messages queued")
-	wantIn(t, f.run("redrive", f.ids[0].String()), ": 1 letter of orders v1\n")
-	wantIn(t, f.run("discard", f.ids[0].String(), "--reason", "x"), "discarded 1 letter;")
+	wantIn(t, f.run("discard", f.ids[0].String(), "--reason", "x", "--dry-run"), "1 dead letter of orders v1, with 0 messages queued")
+	wantIn(t, f.run("redrive", f.ids[0].String()), ": 1 dead letter of orders v1\n")
+	wantIn(t, f.run("discard", f.ids[0].String(), "--reason", "x"), "discarded 1 dead letter;")
 }
 
 // The null device, which cron gives programs, is no terminal, though it is a character device.

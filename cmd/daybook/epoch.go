@@ -13,22 +13,38 @@ import (
 func epochCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "epoch",
-		Short: "Show the epoch of the store, or settle it after a move or a restore",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return s.epoch(cmd.Context(), 0) },
+		Short: "Show the store's epoch, or confirm it after a restore",
+		Long: `Show the store's epoch, which identifies one history of the log. After a move or
+a restore to another database, applications refuse to start until you run "epoch
+keep" or "epoch new".
+
+Exit codes: 0 the epoch matches this database, 1 it does not or the command
+failed.`,
+		Example: examples(`epoch -o json`),
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return s.epoch(cmd.Context(), 0) },
 	}
+	s.outputFlag(cmd)
 	cmd.AddCommand(
 		&cobra.Command{
 			Use:   "keep",
-			Short: "Everything came along and nothing was written meanwhile: tokens and checkpoints stay valid",
-			Args:  cobra.NoArgs,
-			RunE:  func(cmd *cobra.Command, _ []string) error { return s.epoch(cmd.Context(), postgres.EpochKeep) },
+			Short: "Keep the epoch after a complete move",
+			Long: `Keep the epoch, so that tokens and checkpoints stay valid. Use this only if all
+data was copied and nothing was written to the old database since. It cannot be
+undone.`,
+			Example: examples(`epoch keep --database postgres://localhost/shop`),
+			Args:    cobra.NoArgs,
+			RunE:    func(cmd *cobra.Command, _ []string) error { return s.epoch(cmd.Context(), postgres.EpochKeep) },
 		},
 		&cobra.Command{
 			Use:   "new",
-			Short: "Data may be missing: old tokens are refused, and what was ahead must be rebuilt",
-			Args:  cobra.NoArgs,
-			RunE:  func(cmd *cobra.Command, _ []string) error { return s.epoch(cmd.Context(), postgres.EpochNew) },
+			Short: "Start a new epoch after possible data loss",
+			Long: `Start a new epoch when events may be missing, such as after restoring a backup.
+Old tokens are rejected. Rebuild every read model that is ahead of the log. This
+cannot be undone.`,
+			Example: examples(`epoch new --database postgres://localhost/shop`),
+			Args:    cobra.NoArgs,
+			RunE:    func(cmd *cobra.Command, _ []string) error { return s.epoch(cmd.Context(), postgres.EpochNew) },
 		},
 	)
 	return cmd
@@ -45,10 +61,17 @@ func (s *settings) epoch(ctx context.Context, action postgres.EpochAction) error
 		if err != nil {
 			return err
 		}
-		printf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
-		if !info.Settled() {
-			return fmt.Errorf("the store was restored or copied: run `daybook epoch keep` if everything came along and nothing was written meanwhile, else `daybook epoch new`")
+		if s.json {
+			err = printJSON(s.out, map[string]any{
+				"epoch": info.Epoch, "created_at": info.CreatedAt.UTC(), "partitions": info.Partitions,
+				"made_for": info.MadeFor, "found": info.Found, "settled": info.Settled(),
+			})
+		} else {
+			_, err = printf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
 		}
-		return nil
+		if !info.Settled() {
+			return fmt.Errorf("the store was restored or copied: run `daybook epoch keep` if the copy is complete and current, otherwise `daybook epoch new`")
+		}
+		return err
 	})
 }

@@ -29,10 +29,14 @@ func forgetCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "forget SUBJECT",
 		Short: "Erase the personal data of a subject",
-		Long: "Destroy the subject's key and remove copies of its values. This cannot be undone. Repeat the command to resume it.\n" +
-			"The application's workers update the projections, so they must be running.\n\n" +
-			"Exit codes: 0 done, 1 failed, 2 not confirmed, 3 the key is destroyed but copies may remain.",
-		Args: sagaArgs("SUBJECT"),
+		Long: `Destroy the subject's key and remove copies of its values. This cannot be
+undone. Repeat the command to resume it. The application's workers update the
+projections, so they must be running.
+
+Exit codes: 0 done, 1 failed, 2 not confirmed, 3 the key is destroyed but copies
+may remain.`,
+		Example: examples(`forget customer-42 --reason "ticket 1093"`),
+		Args:    sagaArgs("SUBJECT"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, request := cmd.Context(), erasure.Request{Subject: args[0], Actor: act.options().Actor, Reason: act.reason}
@@ -61,8 +65,8 @@ func forgetCommand(s *settings) *cobra.Command {
 		})
 	}
 	f := cmd.Flags()
-	f.StringVar(&act.reason, "reason", "", "why, without personal data; kept permanently (required)")
-	f.StringVar(&act.actor, "actor", "", "who asks (default user@host)")
+	f.StringVar(&act.reason, "reason", "", "reason for the permanent audit record; omit personal data (required)")
+	f.StringVar(&act.actor, "actor", "", "name for the audit record (default user@host)")
 	f.BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
 	f.BoolVar(&noWait, "no-wait", false, "return once the key is destroyed")
 	return cmd
@@ -86,23 +90,44 @@ func printForgotten(w io.Writer, s erasure.Status, _ time.Time) error {
 
 func erasureCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "erasure", Short: "List erasures, and reapply them after a restore",
-		Args: unknownVerb, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Use:   "erasure",
+		Short: "List erasures, and reapply them after a restore",
+		Long: `An erasure is the record of one "daybook forget". Restoring an older backup
+brings destroyed keys back. Keep an export apart from your backups, and import
+it after a restore.`,
+		Example: examples(`erasure list`),
+		Args:    unknownVerb, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	list := &cobra.Command{
-		Use: "list", Short: "Show who was forgotten, by whom, why and when, and what is pending", Args: cobra.NoArgs,
+		Use:   "list",
+		Short: "List erasures and their progress",
+		Long: `List each erased subject with the actor, reason, time and pending work. JSON
+output is one object per erasure.`,
+		Example: examples(`erasure list -o json`),
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return s.withErasures(cmd.Context(), false, func(e *erasure.Erasures) error { return s.listErasures(cmd.Context(), e) })
 		},
 	}
-	list.Flags().BoolVar(&s.json, "json", false, "print one JSON object per erasure")
-	cmd.AddCommand(list, &cobra.Command{
-		Use: "export", Short: "Print all erasures as JSON lines", Args: cobra.NoArgs,
+	s.outputFlag(list)
+	export := &cobra.Command{
+		Use:   "export",
+		Short: "Print all erasures as JSON lines",
+		Long: `Print all erasures for "daybook erasure import". The output is JSON lines in
+either format.`,
+		Example: examples(`erasure export > erasures.jsonl`),
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { // the development server's list must not replace a real one
 			return s.withErasures(cmd.Context(), true, func(e *erasure.Erasures) error { return e.Export(cmd.Context(), s.out) })
 		},
-	}, &cobra.Command{
-		Use: "import FILE", Short: "Forget every subject of an export; - reads standard input", Args: sagaArgs("FILE"),
+	}
+	s.outputFlag(export)
+	cmd.AddCommand(list, export, &cobra.Command{
+		Use:     "import FILE",
+		Short:   "Forget every subject of an export",
+		Long:    `Forget every subject of an export. Use - as FILE to read standard input.`,
+		Example: examples(`erasure import erasures.jsonl`),
+		Args:    sagaArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return s.withErasures(cmd.Context(), true, func(e *erasure.Erasures) error { return s.importErasures(cmd.Context(), e, args[0]) })
 		},

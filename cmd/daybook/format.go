@@ -5,12 +5,15 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // outputFlag adds -o and its alias --json to a command. Both set s.json, which printResult reads.
-func (s *settings) outputFlag(cmd *cobra.Command) {
-	cmd.Flags().VarP((*outputFormat)(&s.json), "output", "o", "output format: text or json")
-	cmd.Flags().BoolVar(&s.json, "json", false, "same as -o json")
+func (s *settings) outputFlag(cmd *cobra.Command) { s.addOutput(cmd.Flags()) }
+
+func (s *settings) addOutput(flags *pflag.FlagSet) {
+	flags.VarP((*outputFormat)(&s.json), "output", "o", "output format: text or json")
+	flags.BoolVar(&s.json, "json", false, "same as -o json")
 }
 
 // outputFormat is the value of -o. It is true for JSON.

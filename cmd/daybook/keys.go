@@ -9,13 +9,22 @@ import (
 
 func keysCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "keys", Short: "Create and rotate the local keyset that protects personal data",
-		Long: "Create and rotate the local keyset that protects personal data.\n\n" +
-			"To rotate: run `keys add`, copy the file to every process, then run `keys rotate`.",
-		Args: unknownVerb, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Use:   "keys",
+		Short: "Create and rotate the keyset that protects personal data",
+		Long: `Create and rotate the local keyset that protects personal data.
+
+To rotate: run "keys add", copy the file to every process, then run "keys
+rotate".`,
+		Example: examples(`keys add keyset.json`, `keys rotate keyset.json`),
+		Args:    unknownVerb, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(&cobra.Command{
-		Use: "add FILE", Short: "Create a keyset file, or add a new primary key to it", Args: sagaArgs("FILE"),
+		Use:   "add FILE",
+		Short: "Create a keyset file, or add a new primary key to it",
+		Long: `Create a keyset file, or add a new primary key to it. Back the file up apart
+from the database: personal data cannot be read without it.`,
+		Example: examples(`keys add keyset.json`),
+		Args:    sagaArgs("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if err := privacy.AddLocalKey(args[0]); err != nil {
 				return err
@@ -24,7 +33,12 @@ func keysCommand(s *settings) *cobra.Command {
 			return err
 		},
 	}, &cobra.Command{
-		Use: "rotate FILE", Short: "Rewrap the store's keys with the primary key of a keyset file", Args: sagaArgs("FILE"),
+		Use:   "rotate FILE",
+		Short: "Rewrap the store's keys with a keyset's primary key",
+		Long: `Rewrap the store's keys with the primary key of a keyset file. Copy the file to
+every process first. Events are not rewritten.`,
+		Example: examples(`keys rotate keyset.json`),
+		Args:    sagaArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return s.withDatabase(cmd.Context(), true, func(pool *pgxpool.Pool) error {
 				keys, err := privacy.Open(cmd.Context(), pool, privacy.Config{Schema: s.schema, KMS: privacy.LocalKeyset(args[0])})

@@ -53,7 +53,6 @@ type settings struct {
 func command(s *settings) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "daybook",
-		Short:         "Install and inspect a Daybook store",
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
@@ -65,11 +64,12 @@ func command(s *settings) *cobra.Command {
 	}
 	root.SetOut(s.out)
 	root.SetErr(s.errOut)
-	root.PersistentFlags().StringVar(&s.url, "database", "", "connection URL (default $DAYBOOK_DATABASE_URL, else this machine's kept development server)")
+	root.PersistentFlags().StringVar(&s.url, "database", "", "PostgreSQL connection `URL` (default $DAYBOOK_DATABASE_URL)")
 	root.PersistentFlags().StringVar(&s.schema, "schema", pgsql.DefaultSchema, "PostgreSQL schema of the store")
 	root.AddCommand(streamCommand(s), tailCommand(s), traceCommand(s), versionCommand(s))
 	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadletterCommand(s), sagaCommand(s),
 		projectionCommand(s), forgetCommand(s), erasureCommand(s), keysCommand(s))
+	setUpHelp(root)
 	return root
 }
 
@@ -81,7 +81,7 @@ func (s *settings) where(pool *pgxpool.Pool) string {
 	cfg := pool.Config().ConnConfig
 	text := net.JoinHostPort(cfg.Host, strconv.Itoa(int(cfg.Port))) + "/" + cfg.Database
 	if !s.named() {
-		text += " (this machine's kept development server)"
+		text += " (the local development server)"
 	}
 	return text
 }

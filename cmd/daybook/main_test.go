@@ -59,7 +59,7 @@ func TestMigrateSaysWhereItDidWhat(t *testing.T) {
 	cfg := postgrestest.Empty(t).Config().ConnConfig
 	url := fmt.Sprintf("postgres://%s:%s@%s:%d/%s", cfg.User, cfg.Password, cfg.Host, cfg.Port, cfg.Database)
 	in := fmt.Sprintf(", in %s:%d/%s", cfg.Host, cfg.Port, cfg.Database)
-	kept := in + " (this machine's kept development server)"
+	kept := in + " (the local development server)"
 	newest := newestVersion(t)
 	for _, c := range []struct {
 		variable string

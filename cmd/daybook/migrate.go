@@ -15,9 +15,14 @@ func migrateCommand(s *settings) *cobra.Command {
 	var cfg postgres.MigrateConfig
 	cmd := &cobra.Command{
 		Use:   "migrate",
-		Short: "Bring the schema up to this release; safe from many processes, does nothing when nothing is to do",
-		Long: "Brings the schema up to this release. Migrations go forward only: to go back, restore a backup.\n" +
-			"It needs the right to create the schema, or to create tables in one that exists.",
+		Short: "Install or upgrade the database schema",
+		Long: `Install or upgrade the database schema. It is safe to run repeatedly and from
+several processes at once. Migrations only go forward; to go back, restore a
+backup.
+
+The database role must be allowed to create the schema, or tables in an existing
+one.`,
+		Example: examples(`migrate --database postgres://localhost/shop`, `migrate --print --from 8 > upgrade.sql`),
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return fmt.Errorf("migrate takes no %q: migrations go forward only; to go back, restore a backup", args[0])
@@ -70,12 +75,12 @@ func migrateCommand(s *settings) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&print, "print", false, "print the SQL instead of running it: of a new installation, or from a version on")
+	cmd.Flags().BoolVar(&print, "print", false, "print the SQL instead of running it")
 	cmd.Flags().BoolVar(&indexEvents, "index-events", false, "also index events by type and category, online: faster filtered reads, slower appends")
 	cmd.Flags().BoolVar(&indexCorrelations, "index-correlations", false, "also index correlation IDs: faster traces, slower appends")
-	cmd.Flags().IntVar(&cfg.From, "from", 0, "with --print: the version that the store has (see daybook status); 0 for none")
-	cmd.Flags().IntVar(&cfg.Partitions, "partitions", 0, "partitions of a new store, fixed for ever (default 64)")
-	cmd.Flags().Int64Var(&cfg.RangeSize, "range-size", 0, "positions in one range of the tables of a new store (default 10000000)")
+	cmd.Flags().IntVar(&cfg.From, "from", 0, "with --print: the current schema `VERSION`, or 0 for a new store")
+	cmd.Flags().IntVar(&cfg.Partitions, "partitions", 0, "number of log partitions in a new store; cannot be changed later (default 64)")
+	cmd.Flags().Int64Var(&cfg.RangeSize, "range-size", 0, "log positions per table partition in a new store (default 10000000)")
 	return cmd
 }
 
@@ -95,19 +100,26 @@ func grantsCommand(s *settings) *cobra.Command {
 	var role string
 	cmd := &cobra.Command{
 		Use:   "grants --role ROLE",
-		Short: "Print the SQL that gives a role what programs need, and no DDL rights",
-		Args:  cobra.NoArgs,
+		Short: "Print the SQL grants for an application's database role",
+		Long: `Print the SQL that grants a role the privileges an application needs, without
+DDL rights. Run it as the schema's owner. This command does not connect to the
+database.`,
+		Example: examples(`grants --role shop_app | psql shop`),
+		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if role == "" {
-				return errors.New("grants: --role is missing: name the role that programs connect as")
+				return errors.New("grants: --role is missing: name the application's database role")
 			}
 			script, err := postgres.GrantsScript(s.schema, role)
-			if err == nil {
+			if err == nil && s.json {
+				err = printJSON(s.out, map[string]string{"sql": script})
+			} else if err == nil {
 				_, err = printVerbatim(s.out, script)
 			}
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&role, "role", "", "role that programs connect as")
+	s.outputFlag(cmd)
+	cmd.Flags().StringVar(&role, "role", "", "database role of the application (required)")
 	return cmd
 }

@@ -16,7 +16,7 @@ type paging struct {
 
 func (p *paging) flags(cmd *cobra.Command, limitUsage string) {
 	cmd.Flags().IntVar(&p.limit, "limit", bulk.DefaultLimit, limitUsage)
-	cmd.Flags().StringVar(&p.after, "after", "", "go on where a list with the same flags has ended: what it said after \"more:\"")
+	cmd.Flags().StringVar(&p.after, "after", "", "continue from the `CURSOR` that the previous page printed; use the same filters")
 }
 
 func (p paging) validate() error {

@@ -27,36 +27,42 @@ type planKind[P any] struct {
 	printList     func(io.Writer, []P, time.Time) error
 }
 
-// wait prints the progress of a plan until it has ended.
+// wait prints the progress of a plan until it has ended. With -o json, standard output gets only the final plan.
 func (k planKind[P]) wait(ctx context.Context, s *settings, id uuid.UUID, plan P) error {
+	progress := s.out
+	if s.json {
+		progress = s.errOut
+	}
 	plan, err := bulk.Watch[P]{
 		Every: s.every, Ended: k.ended, Progress: k.progress,
 		Read:   func(ctx context.Context) (P, error) { return k.read(ctx, id) },
-		Report: func(p P) { printLine(s.out, k.progress(p)) },
+		Report: func(p P) { printLine(progress, k.progress(p)) },
 	}.Wait(ctx, plan)
 	switch {
+	case err == nil && s.json:
+		return errors.Join(printJSON(s.out, plan), k.outcome(progress, plan))
 	case err == nil:
 		return k.outcome(s.out, plan)
 	case ctx.Err() == nil:
-		return fmt.Errorf("%w\nthe plan goes on: daybook %s plans %s --wait", err, k.group, id)
+		return fmt.Errorf("%w\nthe plan continues: daybook %s plans %s --wait", err, k.group, id)
 	}
-	return &exitError{exitInterrupted, fmt.Errorf("no longer waiting: plan %[1]s goes on; see `daybook %[2]s plans %[1]s`, or `daybook %[2]s %[3]s %[1]s`", id, k.group, k.cancel)}
+	return &exitError{exitInterrupted, fmt.Errorf("no longer waiting: plan %[1]s continues; see `daybook %[2]s plans %[1]s`, or `daybook %[2]s %[3]s %[1]s`", id, k.group, k.cancel)}
 }
 
 // plansCommand completes cmd as "plans [PLAN]". The flag ownerFlag restricts the list. with connects to the API that kind adapts.
 func plansCommand[API, P any](s *settings, cmd *cobra.Command, ownerFlag, waitUsage string,
 	with func(context.Context, bool, func(API) error) error, kind func(API) planKind[P],
 ) *cobra.Command {
-	of := cmd.Flags().String(ownerFlag, "", "of this "+ownerFlag)
-	running := cmd.Flags().Bool("running", false, "only those that are running")
+	of := cmd.Flags().String(ownerFlag, "", "filter by "+ownerFlag)
+	running := cmd.Flags().Bool("running", false, "list only running plans")
 	wait := cmd.Flags().Bool("wait", false, waitUsage)
-	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
+	s.outputFlag(cmd)
 	cmd.Use = "plans [PLAN]"
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		if len(args) == 0 {
 			if *wait {
-				return errors.New("--wait needs the plan to wait for")
+				return errors.New("--wait needs a plan ID")
 			}
 			return with(ctx, false, func(api API) error {
 				plans, err := kind(api).list(ctx, *of, *running)

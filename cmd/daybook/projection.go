@@ -20,20 +20,16 @@ func projectionCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "projection",
 		Short: "Inspect, rebuild and verify projections",
-		Long: "Inspect, rebuild and verify projections. The application's workers do the work, so they must be running.\n\n" +
-			"Exit codes: 0 done, 1 failed, 2 refused, 3 verify found differences, 130 interrupted.",
-		Args:                       unknownVerb,
-		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-		SuggestionsMinimumDistance: 2,
+		Long: `Inspect, rebuild and verify projections. The application's workers do the work,
+so they must be running.
+
+Exit codes: 0 done, 1 failed, 2 refused, 3 verify found differences, 130
+interrupted.`,
+		Example: examples(`projection list`, `projection rebuild balances`),
+		Args:    unknownVerb,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.SetFlagErrorFunc(unknownFlag)
-	cmd.PersistentFlags().BoolVar(&s.json, "json", false, "the same as -o json")
-	cmd.PersistentFlags().FuncP("output", "o", "output `format`: text or json (default text)", func(format string) error {
-		if s.json = format == "json"; !s.json && format != "text" {
-			return errors.New("use text or json")
-		}
-		return nil
-	})
+	s.addOutput(cmd.PersistentFlags())
 	c := &projectionCLI{settings: s}
 	onVersion := func(f func(*admin.Projections, context.Context, string, int) error) projectionStep {
 		return func(ctx context.Context) error { return f(c.ops, ctx, c.name, c.version) }
@@ -46,9 +42,12 @@ func projectionCommand(s *settings) *cobra.Command {
 		c.verb("pause NAME [VERSION]", "Pause all versions of a projection, or one", onVersion((*admin.Projections).Pause), c.show),
 		c.verb("resume NAME [VERSION]", "Resume paused or stopped versions", onVersion((*admin.Projections).Resume), c.show),
 		c.verb("drop NAME VERSION", "Delete an inactive version and its tables", onVersion((*admin.Projections).Drop), c.show),
-		c.waitingVerb("switch NAME [VERSION]", "Activate a version once it has caught up; by default the new one", onVersion((*admin.Projections).Switch)),
+		c.waitingVerb("switch NAME [VERSION]", "Activate a version once it has caught up", onVersion((*admin.Projections).Switch)),
 		c.waitingVerb("rollback NAME", "Let the previous version catch up, then activate it", rollback),
 		c.rebuildCommand(), c.verifyCommand())
+	group(cmd, "Inspect", "list", "show", "history", "verify")
+	group(cmd, "Operate", "pause", "resume", "rebuild")
+	group(cmd, "Manage versions", "switch", "rollback", "drop")
 	return cmd
 }
 
@@ -67,14 +66,13 @@ type projectionStep = func(context.Context) error
 // verb returns a command that connects and runs steps in order.
 func (c *projectionCLI) verb(use, short string, steps ...projectionStep) *cobra.Command {
 	verb, operands, _ := strings.Cut(use, " ")
-	cmd := &cobra.Command{Use: use, Short: short, Args: cobra.NoArgs}
+	cmd := &cobra.Command{Use: use, Short: short, Args: cobra.NoArgs, Long: projectionHelp[verb].long, Example: projectionHelp[verb].example}
 	if operands != "" {
 		cmd.Args = sagaArgs(operands)
 	}
 	readOnly := verb == "list" || verb == "show" || verb == "history"
 	if !readOnly {
-		cmd.Flags().StringVar(&c.by.reason, "reason", "", "why; recorded with each change in the projection's history")
-		cmd.Flags().StringVar(&c.by.actor, "actor", "", "who makes the change (default user@host)")
+		c.by.flags(cmd, false)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if len(args) > 0 {
@@ -115,7 +113,7 @@ func (c *projectionCLI) waitingVerb(use, short string, start projectionStep) *co
 func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 	var rate int
 	var cancel bool
-	cmd = c.waitingVerb("rebuild NAME", "Rebuild a projection beside its live rows, or resume a pending build", func(ctx context.Context) error {
+	cmd = c.waitingVerb("rebuild NAME", "Rebuild a projection from the log", func(ctx context.Context) error {
 		if cancel {
 			c.noWait = true
 			return c.ops.Cancel(ctx, c.name)

@@ -16,20 +16,28 @@ import (
 func sagaCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "saga",
-		Short: "Say what sagas wait for and why, list them, and decide what people must decide",
-		Long: "A saga that does not go on by itself says where and why, and what to type.\n\n" +
-			"Nothing here carries anything out: what is decided becomes a plan, with who and why, which the managers of the saga carry\n" +
-			"out, and which goes on without this program.\n\n" +
-			"Exit codes: 0 done, 1 failed, 2 refused or nothing selected, 3 the saga asked about is stuck, or the plan waited for was\n" +
-			"cancelled or had refusals, 130 the wait was interrupted and the plan goes on.",
-		Args: unknownVerb,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // without it any argument would do
+		Short: "Inspect and manage sagas",
+		Long: `Inspect and manage sagas. An instance is one run of a saga for a key, such as an
+order ID. Start with "why": it explains an instance and prints the commands that
+fix it.
+
+A change to instances is stored as a plan: a bulk operation on a fixed
+selection, with its actor and reason. The application's workers run it, even
+after this command exits.
+
+Exit codes: 0 done, 1 failed, 2 refused or nothing selected, 3 the instance is
+stuck or the awaited plan did not succeed, 130 the wait was interrupted.`,
+		Example: examples(`saga list checkout --stuck`, `saga why checkout 812`),
+		Args:    unknownVerb,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // without it any argument would do
 	}
-	cmd.SetFlagErrorFunc(unknownFlag)
-	cmd.SuggestionsMinimumDistance = 2
 	cmd.AddCommand(whyCommand(s), historyCommand(s), sagaListCommand(s),
 		retryCommand(s), answerCommand(s), sagaCancelCommand(s), markCommand(s), skipCommand(s), pauseCommand(s), resumeCommand(s),
 		sagaPlansCommand(s), cancelPlanCommand(s), withdrawCommand(s), retireCommand(s))
+	group(cmd, "Inspect", "why", "list", "history")
+	group(cmd, "Change instances", "retry", "answer", "cancel", "mark", "skip", "pause", "resume")
+	group(cmd, "Follow plans", "plans", "cancel-plan")
+	group(cmd, "Manage definitions", "withdraw", "retire")
 	return cmd
 }
 
@@ -38,8 +46,14 @@ func whyCommand(s *settings) *cobra.Command {
 	var overdue time.Duration
 	cmd := &cobra.Command{
 		Use:   "why SAGA KEY",
-		Short: "Say what an instance waits for, since when and why, what happens next, and what to do; exit code 3 when it is stuck",
-		Args:  sagaArgs("SAGA KEY"),
+		Short: "Explain what an instance is waiting for",
+		Long: `Explain what an instance is waiting for, and how to fix it if it is stuck. The
+output includes its steps, commands and timers; JSON adds its history. No worker
+needs to be running.
+
+Exit codes: 0 progressing or finished, 1 failed, 2 not found, 3 stuck.`,
+		Example: examples(`saga why checkout 812`, `saga why checkout 812 -o json`),
+		Args:    sagaArgs("SAGA KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if overdue <= 0 {
 				return fmt.Errorf("--overdue %v: must be above 0", overdue)
@@ -54,22 +68,21 @@ func whyCommand(s *settings) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().IntVar(&run, "run", 0, "of this run, from 1 (default: the one that is under way, else the last)")
-	cmd.Flags().DurationVar(&overdue, "overdue", time.Hour, "how long a step without a deadline may wait for an answer")
-	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON: all that is known, the history included")
-	return sagaHelp(cmd, "Says in one sentence what an instance waits for and since when, what it sent and where that is, which timer fires next, and\n"+
-		"what keeps it; then what to type, and all that is known. It reads the database alone: no manager has to run.\n\n"+
-		"Exit codes: 0 it goes on or has ended, 1 failed, 2 there is no such saga, instance or run, 3 it is stuck: it does not go on\n"+
-		"by itself.",
-		"daybook saga why checkout 812\ndaybook saga why checkout 812 --json")
+	cmd.Flags().IntVar(&run, "run", 0, "run number, from 1 (default: the current or latest run)")
+	cmd.Flags().DurationVar(&overdue, "overdue", time.Hour, "when a reply counts as overdue, for steps without a deadline")
+	s.outputFlag(cmd)
+	return cmd
 }
 
 func historyCommand(s *settings) *cobra.Command {
 	var run int
 	cmd := &cobra.Command{
 		Use:   "history SAGA KEY",
-		Short: "Show what has happened to an instance, the last 500 lines",
-		Args:  sagaArgs("SAGA KEY"),
+		Short: "Show the timeline of an instance",
+		Long: `Show the last 500 entries in the timeline of an instance: events, commands,
+timers, retries and operator actions.` + sagaReads,
+		Example: examples(`saga history checkout 812`),
+		Args:    sagaArgs("SAGA KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
 				e, err := admin.Explain(cmd.Context(), db, args[0], args[1], admin.InSchema(s.schema), admin.OfRun(run))
@@ -83,10 +96,9 @@ func historyCommand(s *settings) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().IntVar(&run, "run", 0, "of this run, from 1 (default: the one that is under way, else the last)")
-	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
-	return sagaHelp(cmd, "Shows the timeline of an instance: events, commands, timers, retries, and what people decided, who and why."+sagaReads,
-		"daybook saga history checkout 812")
+	cmd.Flags().IntVar(&run, "run", 0, "run number, from 1 (default: the current or latest run)")
+	s.outputFlag(cmd)
+	return cmd
 }
 
 // sagaFilter are the flags that select instances.
@@ -110,7 +122,18 @@ func sagaListCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list SAGA",
 		Short: "List the instances of a saga",
-		Args:  sagaArgs("[SAGA]"),
+		Long: `List the instances of a saga, ordered by key. With --state, they are ordered by
+their last change.
+
+--stuck and --reason-is apply the rules of "daybook saga why". Instances that a
+worker recorded as stuck come first, then paused ones, then those delayed by a
+dead letter, timer, reply or consumer.` + sagaReads,
+		Example: examples(
+			`saga list checkout --stuck`,
+			`saga list checkout --reason-is retrying --older 10m`,
+			`saga list checkout --state compensating --limit 20`,
+		),
+		Args: sagaArgs("[SAGA]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
@@ -156,17 +179,14 @@ func sagaListCommand(s *settings) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&f.stuck, "stuck", false, "only those that do not go on by themselves, as daybook saga why says")
-	cmd.Flags().StringVar(&f.because, "reason-is", "", "only those with this reason: dead_letter, reply_overdue, timer_overdue, compensation_failed, handler_missing, paused, outbox_blocked, retrying")
-	cmd.Flags().DurationVar(&overdue, "overdue", time.Hour, "how long a step without a deadline may wait for an answer")
-	cmd.Flags().StringVar(&f.state, "state", "", "only those that are running, compensating, completed or compensated")
-	cmd.Flags().DurationVar(&f.older, "older", 0, "only those that have not changed, or are stuck, for so long")
-	pages.flags(cmd, "how many at most")
-	cmd.Flags().BoolVar(&s.json, "json", false, "print JSON")
-	return sagaHelp(cmd, "Lists the instances of a saga by their keys; those of a state by when they changed or ended. With --stuck or --reason-is it\n"+
-		"lists those that do not go on, by the rule of `daybook saga why`: those that managers have stored first, then those that are\n"+
-		"paused, then what is found besides: overdue timers, answers that do not come, commands that do not move, dead letters."+sagaReads,
-		"daybook saga list checkout --stuck\ndaybook saga list checkout --reason-is retrying --older 10m\ndaybook saga list checkout --state compensating --limit 20")
+	cmd.Flags().BoolVar(&f.stuck, "stuck", false, "list only stuck instances")
+	cmd.Flags().StringVar(&f.because, "reason-is", "", "filter by reason: dead_letter, reply_overdue, timer_overdue, compensation_failed, handler_missing, paused, outbox_blocked, retrying")
+	cmd.Flags().DurationVar(&overdue, "overdue", time.Hour, "when a reply counts as overdue, for steps without a deadline")
+	cmd.Flags().StringVar(&f.state, "state", "", "filter by state: running, compensating, completed or compensated")
+	cmd.Flags().DurationVar(&f.older, "older", 0, "only instances that have been unchanged or stuck for this long")
+	pages.flags(cmd, "maximum number of instances")
+	s.outputFlag(cmd)
+	return cmd
 }
 
 func thereAre(names []string) string {

@@ -198,7 +198,7 @@ func TestStuckSagasFromAFailureToTheirEnd(t *testing.T) {
 		return livetest.Ask[bool](t, d.pool, `SELECT NOT EXISTS (SELECT FROM daybook.segments WHERE consumer = 'saga-delivery' AND expires_at > clock_timestamp())`)
 	})
 	out = d.run("retry", "delivery", "--all-stuck", "--reason", "the carrier is open", "--yes")
-	wantIn(t, out, ": retry 2 instances of delivery\n", "it waits: no process runs the manager of delivery")
+	wantIn(t, out, ": retry 2 instances of delivery\n", "waiting: no process runs the manager of delivery")
 	d.manage()
 	d.until("2", "it completes", over)
 	d.until("3", "it is stuck again", func(e saga.Explanation) bool { return e.Stuck && len(e.Actions) == 1 && e.Actions[0].State == "done" })
@@ -209,7 +209,7 @@ func TestStuckSagasFromAFailureToTheirEnd(t *testing.T) {
 	if n := len(e.Done); n != 2 || !e.Done[1].Marked {
 		t.Errorf("%+v", e.Done)
 	}
-	wantIn(t, d.run("why", "delivery", "3"), `delivery "3" was completed at `, "ship (by hand)")
+	wantIn(t, d.run("why", "delivery", "3"), `delivery "3" was completed at `, "ship (manually)")
 	d.wantError(exitRefused, "has ended", "retry", "delivery", "3", "--reason", "x")
 }
 
@@ -221,7 +221,7 @@ func TestASagaIsPausedAndItsCommandWaits(t *testing.T) {
 	d.manage()
 	d.append("1", parcelOrdered{})
 	d.until("1", "it has sent its command", func(e saga.Explanation) bool { return len(e.Commands) == 1 && e.Commands[0].Where == saga.WhereOutbox })
-	wantIn(t, d.run("why", "delivery", "1"), `delivery "1" has been waiting for an answer to book`, "is in the outbox at position", "waiting for the dispatcher", "\nto come      ship\n")
+	wantIn(t, d.run("why", "delivery", "1"), `delivery "1" has been waiting for an answer to book`, "is in the outbox at position", "waiting for the dispatcher", "\nnext         ship\n")
 	d.run("pause", "delivery", "1", "--reason", "stocktaking", "--actor", "ann", "--wait")
 	wantIn(t, d.wantError(exitStuck, "paused", "why", "delivery", "1"), "was paused by ann: stocktaking", "daybook saga resume delivery 1 --reason WHY")
 	wantIn(t, d.run("list", "delivery", "--reason-is", "paused"), "\n1    1", "paused")

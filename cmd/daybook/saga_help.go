@@ -10,22 +10,18 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// The last lines of the help of each command.
+// The last paragraphs of the help of saga commands.
 const (
-	sagaReads   = "\n\nExit codes: 0 done, 1 failed, 2 there is no such saga or instance."
-	sagaDecides = "\n\nInstances are named by their keys, or selected by flags: --all-stuck, --reason-is, --state, --older. More than one is asked\n" +
-		"for first. The command writes a plan, with who and why, which the managers of the saga carry out, an instance at a time; one\n" +
-		"that cannot take it refuses, and nothing of it changes. With --wait it follows the plan.\n\n" +
-		"Exit codes: 0 the plan is written, or with --wait carried out; 1 failed; 2 refused or nothing selected, nothing was changed;\n" +
-		"3 with --wait: the plan was cancelled, or instances refused; 130 the wait was interrupted, and the plan goes on."
-)
+	sagaReads   = "\n\nExit codes: 0 done, 1 failed, 2 not found."
+	sagaDecides = `
 
-// sagaHelp sets what a command says of itself, and how it refuses what it does not know.
-func sagaHelp(cmd *cobra.Command, long, example string) *cobra.Command {
-	cmd.Long, cmd.Example = long, "  "+strings.ReplaceAll(example, "\n", "\n  ")
-	cmd.SetFlagErrorFunc(unknownFlag)
-	return cmd
-}
+Name instances by key, or select them with --all-stuck, --reason-is or --state.
+More than one needs confirmation. The command stores a plan, which the
+application's workers run. An instance that refuses the action stays unchanged.
+
+Exit codes: 0 done, 1 failed, 2 refused or nothing selected. With --wait: 3 the
+plan was cancelled or an instance refused, 130 the wait was interrupted.`
+)
 
 // seeHelp is the end of an error of who has typed something else than a command takes.
 func seeHelp(cmd *cobra.Command) string { return fmt.Sprintf("see `%s --help`", cmd.CommandPath()) }
@@ -54,7 +50,7 @@ func unknownFlag(cmd *cobra.Command, err error) error {
 		}
 	})
 	if len(near) > 0 {
-		return fmt.Errorf("%w; is it %s? %s", err, strings.Join(near, " or "), seeHelp(cmd))
+		return fmt.Errorf("%w; did you mean %s? %s", err, strings.Join(near, " or "), seeHelp(cmd))
 	}
 	return fmt.Errorf("%w; %s", err, seeHelp(cmd))
 }
@@ -94,7 +90,7 @@ func sagaArgs(names string) cobra.PositionalArgs {
 		case len(args) < least:
 			return fmt.Errorf("%s is missing: %s takes %s; %s", want[len(args)], cmd.CommandPath(), names, seeHelp(cmd))
 		case !many && len(args) > len(want):
-			return fmt.Errorf("%q is one too many: %s takes %s; %s", clean(args[len(want)], 100), cmd.CommandPath(), names, seeHelp(cmd))
+			return fmt.Errorf("unexpected argument %q: %s takes %s; %s", clean(args[len(want)], 100), cmd.CommandPath(), names, seeHelp(cmd))
 		}
 		for n, arg := range args {
 			if arg == "" {
@@ -112,7 +108,7 @@ func unknownVerb(cmd *cobra.Command, args []string) error {
 	}
 	text := fmt.Sprintf("unknown command %q for %q", clean(args[0], 100), cmd.CommandPath())
 	if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
-		return fmt.Errorf("%s; is it %s? %s", text, strings.Join(near, " or "), seeHelp(cmd))
+		return fmt.Errorf("%s; did you mean %s? %s", text, strings.Join(near, " or "), seeHelp(cmd))
 	}
 	return fmt.Errorf("%s; %s", text, seeHelp(cmd))
 }

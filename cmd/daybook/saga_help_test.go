@@ -97,20 +97,20 @@ func words(line string) (all []string) {
 func TestWhatSagaCommandsDoNotKnow(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"wyh checkout 812":                           "unknown command \"wyh\" for \"daybook saga\"; is it why? see `daybook saga --help`",
+		"wyh checkout 812":                           "unknown command \"wyh\" for \"daybook saga\"; did you mean why? see `daybook saga --help`",
 		"x\x1b":                                      "unknown command \"x�\" for \"daybook saga\"; see `daybook saga --help`",
 		"why":                                        "SAGA is missing: daybook saga why takes SAGA KEY; see `daybook saga why --help`",
 		"why checkout":                               "KEY is missing: daybook saga why takes SAGA KEY; see `daybook saga why --help`",
-		"why checkout 812 813":                       "\"813\" is one too many: daybook saga why takes SAGA KEY; see `daybook saga why --help`",
+		"why checkout 812 813":                       "unexpected argument \"813\": daybook saga why takes SAGA KEY; see `daybook saga why --help`",
 		"retry":                                      "SAGA is missing: daybook saga retry takes SAGA [KEY…]; see `daybook saga retry --help`",
-		"retry checkout 812 --stp pay":               "unknown flag: --stp; is it --step? see `daybook saga retry --help`",
+		"retry checkout 812 --stp pay":               "unknown flag: --stp; did you mean --step? see `daybook saga retry --help`",
 		"retry checkout 812 --nothing":               "unknown flag: --nothing; see `daybook saga retry --help`",
 		"retry checkout 812 -x":                      "unknown shorthand flag: 'x' in -x; see `daybook saga retry --help`",
 		"retry checkout 812 --rate fast":             "invalid argument \"fast\" for \"--rate\" flag: strconv.ParseFloat: parsing \"fast\": invalid syntax; see `daybook saga retry --help`",
 		"list checkout --older 5":                    "invalid argument \"5\" for \"--older\" flag: time: missing unit in duration \"5\"; see `daybook saga list --help`",
 		"list checkout --overdue 0s":                 "--overdue 0s: must be above 0",
 		"why checkout 812 --overdue -1h":             "--overdue -1h0m0s: must be above 0",
-		"plans a b":                                  "\"b\" is one too many: daybook saga plans takes [PLAN]; see `daybook saga plans --help`",
+		"plans a b":                                  "unexpected argument \"b\": daybook saga plans takes [PLAN]; see `daybook saga plans --help`",
 		"cancel-plan --reason x":                     "PLAN is missing: daybook saga cancel-plan takes PLAN; see `daybook saga cancel-plan --help`",
 		"pause checkout 812 --reason x --wait --bak": "unknown flag: --bak; see `daybook saga pause --help`",
 	} {

@@ -22,17 +22,15 @@ type sagaAction struct {
 }
 
 func (a *sagaAction) addFlags(cmd *cobra.Command, step string) {
+	a.flags(cmd, true)
+	a.wideFlags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&a.reason, "reason", "", "why; it is kept with the plan and in the history of each instance (required)")
-	f.StringVar(&a.actor, "actor", "", "who decides (default user@host)")
-	f.BoolVar(&a.yes, "yes", false, "do not ask when more than one instance is selected")
-	f.BoolVar(&a.dryRun, "dry-run", false, "say what is selected, and change nothing")
-	f.BoolVar(&a.stuck, "all-stuck", false, "in place of keys: all that managers have stored as stuck; not what daybook saga list --stuck finds besides")
-	f.StringVar(&a.because, "reason-is", "", "in place of keys: all that are stuck for it: dead_letter, reply_overdue, compensation_failed, handler_missing, paused")
-	f.StringVar(&a.state, "state", "", "in place of keys, or with --all-stuck: all that are running, or compensating")
-	f.DurationVar(&a.older, "older", 0, "of those, only what has not changed, or is stuck, for so long")
-	f.Float64Var(&a.rate, "rate", 0, "how many instances have their turn in a second (default: as fast as it goes)")
-	f.BoolVar(&a.wait, "wait", false, "follow the plan until it ends; Ctrl-C leaves it running")
+	f.BoolVar(&a.stuck, "all-stuck", false, "select all instances that a worker recorded as stuck; daybook saga list --stuck may show more")
+	f.StringVar(&a.because, "reason-is", "", "select by reason: dead_letter, reply_overdue, compensation_failed, handler_missing, paused")
+	f.StringVar(&a.state, "state", "", "select by state: running or compensating")
+	f.DurationVar(&a.older, "older", 0, "only instances that have been unchanged or stuck for this long")
+	f.Float64Var(&a.rate, "rate", 0, "instances to process per second (default unlimited)")
+	f.BoolVar(&a.wait, "wait", false, "wait for the plan to finish; Ctrl-C leaves it running")
 	if step != "" {
 		f.StringVar(&a.step, "step", "", step)
 	}
@@ -67,7 +65,7 @@ func (s *settings) decision(use, short, step string, stepNeeded bool, more func(
 			case err != nil:
 				return err
 			case a.reason == "" && !a.dryRun:
-				return errors.New("--reason is missing: say why, it is kept with the instances")
+				return errors.New("--reason is missing: give a reason for the audit record")
 			case stepNeeded && a.step == "":
 				return errors.New("--step is missing: name the step")
 			}
@@ -87,7 +85,7 @@ func (s *settings) decision(use, short, step string, stepNeeded bool, more func(
 					printf(s.out, "left out: %s\n", out)
 				}
 				if plan.Waits != "" && !a.wait {
-					printf(s.out, "it waits: %s\n", clean(plan.Waits, 200))
+					printf(s.out, "waiting: %s\n", clean(plan.Waits, 200))
 				}
 				if !a.wait {
 					return nil
@@ -125,68 +123,90 @@ func (s *settings) previewSagas(ctx context.Context, o admin.Operator, verb stri
 }
 
 func retryCommand(s *settings) *cobra.Command {
-	return sagaHelp(s.decision("retry SAGA [KEY…] --reason WHY", "Do a step now: what waits is sent again, which is the same command; what has failed is tried anew",
-		"the step (default: the one at which the instance is stuck, or that it waits for)", false, nil,
-		admin.Operator.Retry), "Does a step now. What waits is sent again, which is the same command under the same id; what has failed, or is stuck, is tried\nanew, without waiting for its pause. Timers that were given up come again, and so does what was kept and fails."+sagaDecides,
-		"daybook saga retry checkout 812 --step take-payment --reason \"the bank is back\"\ndaybook saga retry checkout --all-stuck --rate 5 --reason \"fixed in 1.4.2\" --wait")
+	return withHelp(s.decision("retry SAGA [KEY…] --reason WHY", "Retry a step now",
+		"step name (default: the stuck or pending step)", false, nil,
+		admin.Operator.Retry),
+		`Retry a step without waiting for its backoff. A pending command is resent with
+the same ID. A failed or stuck step starts a new attempt. Abandoned timers and
+failed buffered inputs are retried too.`+sagaDecides,
+		`saga retry checkout 812 --step take-payment --reason "the bank is back"`,
+		`saga retry checkout --all-stuck --rate 5 --reason "fixed in 1.4.2" --wait`)
 }
 
 func answerCommand(s *settings) *cobra.Command {
 	var a admin.HandAnswer
 	var payload string
-	return sagaHelp(s.decision("answer SAGA [KEY…] --step STEP --reason WHY", "Say by hand how a step ended: that it was done, or with --refused that it was not", "the step (required)", true,
+	return withHelp(s.decision("answer SAGA [KEY…] --step STEP --reason WHY", "Record the result of a step manually", "step name (required)", true,
 		func(cmd *cobra.Command) {
-			cmd.Flags().BoolVar(&a.Refused, "refused", false, "it was definitely not done, and is not tried again")
-			cmd.Flags().StringVar(&a.Type, "event", "", "fold the state as by an event of this type, whose payload is --payload")
-			cmd.Flags().StringVar(&payload, "payload", "", "the event as JSON")
+			cmd.Flags().BoolVar(&a.Refused, "refused", false, "record that the step had no effect; it is not retried")
+			cmd.Flags().StringVar(&a.Type, "event", "", "apply an event of this `TYPE` to the state")
+			cmd.Flags().StringVar(&payload, "payload", "", "payload of --event, as `JSON`")
 		},
 		func(o admin.Operator, ctx context.Context, sel admin.Selection, step string) (admin.Plan, error) {
 			if payload != "" {
 				a.Payload = json.RawMessage(payload)
 			}
 			return o.Answer(ctx, sel, step, a)
-		}), "Says by hand how a step ended, when somebody has found out: it counts as done, or with --refused as definitely not done. With\n--event and --payload the state is folded as by that event."+sagaDecides,
-		"daybook saga answer checkout 812 --step take-payment --reason \"the bank says so\"\ndaybook saga answer checkout 812 --step take-payment --event payment.taken --payload '{\"receipt\":\"r1\"}' --reason \"by telephone\"")
+		}),
+		`Record that a step succeeded, or with --refused that it definitely did not. Use
+it when you know the result but the reply never arrived. --event and --payload
+also apply an event to the instance's state.`+sagaDecides,
+		`saga answer checkout 812 --step pay --reason "confirmed by the bank"`,
+		`saga answer checkout 812 --step pay --event paid --payload '{"id":7}' --reason T-42`)
 }
 
 func sagaCancelCommand(s *settings) *cobra.Command {
-	return sagaHelp(s.decision("cancel SAGA [KEY…] --reason WHY", "Compensate: undo what was done, in reverse; refused behind the pivot", "", false, nil,
+	return withHelp(s.decision("cancel SAGA [KEY…] --reason WHY", "Cancel instances and compensate their steps", "", false, nil,
 		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Cancel(ctx, sel)
-		}), "Compensates: what was done is undone, in reverse. Behind the pivot an instance refuses. One that cannot take what was kept for\nit passes that by."+sagaDecides,
-		"daybook saga cancel checkout 812 --reason \"the customer has called\"")
+		}),
+		`Cancel instances and compensate their completed steps in reverse order. An
+instance that has passed its pivot step refuses. A buffered input that fails is
+skipped.`+sagaDecides,
+		`saga cancel checkout 812 --reason "requested by the customer"`)
 }
 
 func markCommand(s *settings) *cobra.Command {
-	return sagaHelp(s.decision("mark SAGA [KEY…] --step STEP --reason WHY", "Say that a step counts as undone: somebody has undone it by hand", "the step (required)", true, nil,
-		admin.Operator.MarkUndone), "Says that a step counts as undone, because somebody has undone it by hand: the compensation goes on with the next one."+sagaDecides,
-		"daybook saga mark checkout 812 --step take-payment --reason \"refunded at the counter\"")
+	return withHelp(s.decision("mark SAGA [KEY…] --step STEP --reason WHY", "Mark a step as compensated", "step name (required)", true, nil,
+		admin.Operator.MarkUndone),
+		`Record that you have undone a step manually. Compensation continues with the
+next step.`+sagaDecides,
+		`saga mark checkout 812 --step take-payment --reason "refunded at the counter"`)
 }
 
 func skipCommand(s *settings) *cobra.Command {
-	return sagaHelp(s.decision("skip SAGA [KEY…] --reason WHY", "Pass by what was kept for an instance and fails: it goes on with what was kept behind it", "", false, nil,
+	return withHelp(s.decision("skip SAGA [KEY…] --reason WHY", "Skip a buffered input that keeps failing", "", false, nil,
 		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Skip(ctx, sel)
-		}), "Passes by what was kept for an instance, while it was paused or its version was missing, and what its definition fails at: that\ncounts as seen and has no effect. The instance goes on with what was kept behind it. A timer is not\npassed by: nothing might wake the instance any more."+sagaDecides,
-		"daybook saga skip checkout 812 --reason \"a receipt without a number\"")
+		}),
+		`Skip a buffered input that keeps failing, and continue with the next one. Inputs
+are buffered while an instance is paused or its version is not deployed. A timer
+cannot be skipped, because the instance might never wake up again.`+sagaDecides,
+		`saga skip checkout 812 --reason "malformed receipt"`)
 }
 
 func pauseCommand(s *settings) *cobra.Command {
-	return sagaHelp(s.decision("pause SAGA [KEY…] --reason WHY", "Let instances stand still: what comes for them is kept", "", false, nil,
+	return withHelp(s.decision("pause SAGA [KEY…] --reason WHY", "Pause instances", "", false, nil,
 		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Pause(ctx, sel)
-		}), "Lets instances stand still: what comes for them is kept, and their timers do nothing until they are resumed."+sagaDecides,
-		"daybook saga pause checkout 812 --reason stocktaking\ndaybook saga pause checkout --state running --reason stocktaking --yes")
+		}),
+		`Pause instances. Their events and replies are buffered, and their timers have no
+effect until you resume them.`+sagaDecides,
+		`saga pause checkout 812 --reason stocktaking`,
+		`saga pause checkout --state running --reason stocktaking --yes`)
 }
 
 func resumeCommand(s *settings) *cobra.Command {
 	var shift bool
-	return sagaHelp(s.decision("resume SAGA [KEY…] --reason WHY", "Let paused instances go on: they first take what was kept, in order", "", false,
+	return withHelp(s.decision("resume SAGA [KEY…] --reason WHY", "Resume paused instances", "", false,
 		func(cmd *cobra.Command) {
-			cmd.Flags().BoolVar(&shift, "shift", false, "move their timers by as long as they were paused")
+			cmd.Flags().BoolVar(&shift, "shift", false, "postpone timers by the length of the pause")
 		},
 		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Resume(ctx, sel, shift)
-		}), "Lets paused instances go on: they first take what was kept, in order. Timers that were due meanwhile fire at once, unless\n--shift moves them by as long as the instance was paused."+sagaDecides,
-		"daybook saga resume checkout 812 --reason \"the stock is counted\"\ndaybook saga resume checkout --reason-is paused --shift --reason \"the stock is counted\" --yes")
+		}),
+		`Resume paused instances. Each first processes its buffered inputs in order.
+Timers that came due during the pause fire at once, unless you pass --shift.`+sagaDecides,
+		`saga resume checkout 812 --reason "stock counted"`,
+		`saga resume checkout --reason-is paused --shift --reason "stock counted" --yes`)
 }

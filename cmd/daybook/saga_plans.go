@@ -15,28 +15,41 @@ import (
 )
 
 func sagaPlansCommand(s *settings) *cobra.Command {
-	cmd := &cobra.Command{Short: "List what was decided for sagas, or say how far one plan is", Args: sagaArgs("[PLAN]")}
-	plansCommand(s, cmd, "saga", "follow the plan until it ends; Ctrl-C leaves it running", s.withDatabase, s.sagaPlans)
-	return sagaHelp(cmd, "Lists the last hundred plans, the newest first; with an id says how far that plan is, what it waits for, and which instances\n"+
-		"have refused and why.\n\n"+
-		"Exit codes: 0 done, 1 failed, 2 there is no such plan, 3 with --wait: the plan was cancelled, or instances refused, 130 the\n"+
-		"wait was interrupted, and the plan goes on.",
-		"daybook saga plans\ndaybook saga plans --saga checkout --running\ndaybook saga plans 0190f5fe-7c00-7a00-8000-000000000000 --wait")
+	cmd := &cobra.Command{
+		Short: "List plans, or show the progress of one",
+		Long: `List the last 100 plans, newest first. With a plan ID, show its progress and the
+instances that refused it.
+
+Exit codes: 0 done, 1 failed, 2 not found. With --wait: 3 the plan was cancelled
+or an instance refused, 130 the wait was interrupted.`,
+		Example: examples(
+			`saga plans --saga checkout --running`,
+			`saga plans 0190f5fe-7c00-7a00-8000-000000000000 --wait`,
+		),
+		Args: sagaArgs("[PLAN]"),
+	}
+	plansCommand(s, cmd, "saga", "wait for the plan to finish; Ctrl-C leaves it running", s.withDatabase, s.sagaPlans)
+	return cmd
 }
 
 func cancelPlanCommand(s *settings) *cobra.Command {
 	var act action
 	cmd := &cobra.Command{
 		Use:   "cancel-plan PLAN --reason WHY",
-		Short: "End a running plan: instances that have not had their turn are left as they are",
-		Args:  sagaArgs("PLAN"),
+		Short: "Cancel a running plan",
+		Long: `Cancel a running plan. Changes that it has made stay, and the remaining
+instances are left unchanged.
+
+Exit codes: 0 done, 1 failed, 2 the plan does not exist or has finished.`,
+		Example: examples(`saga cancel-plan 0190f5fe-7c00-7a00-8000-000000000000 --reason "too early"`),
+		Args:    sagaArgs("PLAN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := parseID("plan", args[0])
 			if err != nil {
 				return err
 			}
 			if act.reason == "" {
-				return errors.New("--reason is missing: say why, it is kept with the plan")
+				return errors.New("--reason is missing: give a reason for the audit record")
 			}
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				plan, err := act.operator(s, db).CancelPlan(cmd.Context(), id)
@@ -48,11 +61,8 @@ func cancelPlanCommand(s *settings) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().StringVar(&act.reason, "reason", "", "why; it is kept with the plan (required)")
-	cmd.Flags().StringVar(&act.actor, "actor", "", "who does it (default user@host)")
-	return sagaHelp(cmd, "Ends a plan that is running: what it has done stays done, and instances that have not had their turn are left as they are.\n\n"+
-		"Exit codes: 0 done, 1 failed, 2 there is no such plan, or it has ended already.",
-		"daybook saga cancel-plan 0190f5fe-7c00-7a00-8000-000000000000 --reason \"too early\"")
+	act.flags(cmd, true)
+	return cmd
 }
 
 func (s *settings) sagaPlans(db *pgxpool.Pool) planKind[admin.Plan] {
@@ -75,7 +85,7 @@ func sagaProgress(p admin.Plan) string {
 		text += fmt.Sprintf(", %d left", p.Left())
 	}
 	if p.Waits != "" {
-		text += "; it waits: " + clean(p.Waits, 200)
+		text += "; waiting: " + clean(p.Waits, 200)
 	}
 	return text
 }
@@ -85,9 +95,9 @@ func sagaEnding(out io.Writer, p admin.Plan) error {
 	printRefusals(out, p)
 	switch {
 	case p.State != "done":
-		return &exitError{exitPlan, fmt.Errorf("plan %s is %s, with %s left as they are", p.ID, p.State, counted(p.Left(), "instance"))}
+		return &exitError{exitPlan, fmt.Errorf("plan %s is %s, with %s left unchanged", p.ID, p.State, counted(p.Left(), "instance"))}
 	case p.Refused == 0 && p.Action == "retry":
-		printf(out, "its step was begun again; how that ends: daybook saga why %s KEY\n", clean(p.Saga, 100))
+		printf(out, "the step was restarted; see its result with daybook saga why %s KEY\n", clean(p.Saga, 100))
 	case p.Refused > 0:
 		return &exitError{exitPlan, fmt.Errorf("plan %s: %d of %s refused", p.ID, p.Refused, counted(p.Items, "instance"))}
 	}
@@ -119,7 +129,7 @@ func printSagaPlans(out io.Writer, plans []admin.Plan, now time.Time) error {
 		_, err := printLine(out, "no plans")
 		return err
 	}
-	w := newTable(out, "PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "MADE", "BY", "REASON", "SELECTION", "WAITS")
+	w := newTable(out, "PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "CREATED", "BY", "REASON", "SELECTION", "WAITS")
 	for _, p := range plans {
 		printf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", p.ID, clean(p.Saga, 60), p.Action, clean(orNone(p.Step), 60), p.State, p.Items,
 			p.Done, p.Refused, p.Left(), ago(p.CreatedAt, now), clean(p.Actor, 60), clean(p.Reason, 60), clean(p.Selection, 80), clean(orNone(p.Waits), 80))

@@ -26,20 +26,20 @@ func printWhy(out io.Writer, e admin.Explanation, _ time.Time) error {
 			line("", "  %s", c)
 		}
 	}
-	line("state", "%s, version %d, run %d of %d, began %s ago", e.State, e.Version, e.Run, e.Runs, ago(e.StartedAt, e.At))
+	line("state", "%s, version %d, run %d of %d, started %s ago", e.State, e.Version, e.Run, e.Runs, ago(e.StartedAt, e.At))
 	line("done", "%s", stepNames(e.Done))
 	line("now", "%s", stepNames(e.Now))
 	if e.ToCome != nil {
-		line("to come", "%s", orNone(strings.Join(e.ToCome, ", ")))
+		line("next", "%s", orNone(strings.Join(e.ToCome, ", ")))
 	} else {
-		line("to come", "not known: only its definition says")
+		line("next", "unknown without the saga's definition")
 	}
 	line("compensated", "%s", stepNames(e.Compensated))
 	if len(e.Other) > 0 {
 		line("other", "%s", stepNames(e.Other))
 	}
 	if e.Held > 0 {
-		line("kept", "%s until it can take them", counted(e.Held, "input"))
+		line("buffered", "%s", counted(e.Held, "input"))
 	}
 	for i, t := range e.Timers {
 		text := fmt.Sprintf("%s %s (%s)", t.Name, t.DueAt.Format(time.RFC3339), due(t.DueAt, e.At))
@@ -55,7 +55,7 @@ func printWhy(out io.Writer, e admin.Explanation, _ time.Time) error {
 		line(title(i, "commands"), "%s", commandLine(c, e.At))
 	}
 	for i, l := range e.Letters {
-		line(title(i, "letters"), "%s of %s v%d, %s: %s", l.ID, l.Consumer, l.Version, l.State, l.Error)
+		line(title(i, "dead letter"), "%s of %s v%d, %s: %s", l.ID, l.Consumer, l.Version, l.State, l.Error)
 	}
 	for i, a := range e.Actions {
 		text := fmt.Sprintf("%s %s %s by %s: %s; %s", a.At.Format(time.RFC3339), a.Action, a.Step, a.Actor, a.Reason, a.State)
@@ -83,7 +83,7 @@ func stepNames(steps []admin.StepInfo) string {
 			name += " (" + s.StateText() + ")"
 		}
 		if s.Marked {
-			name += " (by hand)"
+			name += " (manually)"
 		}
 		names = append(names, name)
 	}
@@ -108,7 +108,7 @@ func commandLine(c admin.CommandInfo, now time.Time) string {
 	case admin.WhereDone, admin.WhereRefused, admin.WhereExpired, admin.WhereFailed: // it says so itself
 	default:
 		if c.Closed {
-			text += "; its step is over, and it is never carried out any more"
+			text += "; its step has ended, so it will not run"
 		}
 	}
 	return text + " (" + c.ID.String() + ")"
@@ -116,7 +116,7 @@ func commandLine(c admin.CommandInfo, now time.Time) string {
 
 func printTimeline(out io.Writer, e admin.Explanation) error {
 	if e.Earlier > 0 {
-		printf(out, "%s before these are left out\n", counted(e.Earlier, "line"))
+		printf(out, "%s omitted\n", counted(e.Earlier, "earlier line"))
 	}
 	w := newTable(out, "AT", "WHAT", "STEP", "TEXT", "EVENT", "BY", "REASON")
 	for _, h := range e.Timeline {
@@ -137,7 +137,7 @@ func printSagas(out io.Writer, f admin.Filter, page admin.Page, now time.Time) e
 		case f.After != "":
 			text = "no more instances of " + clean(f.Saga, 100)
 		case f != admin.Filter{Saga: f.Saga}:
-			text += " that fit"
+			text += " match"
 		}
 		printLine(out, text)
 		return seeLetters(out, f)

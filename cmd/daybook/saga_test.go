@@ -74,11 +74,11 @@ func TestSagaWhy(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
 	out := d.run("why", "checkout", "1")
-	wantIn(t, out, `checkout "1" has been waiting for an answer to pay since `, "next, at ", "timer pay/deadline compensates", "\ndone         stock\n", "\nnow          pay (waiting)\n", "\nto come      ship\n",
+	wantIn(t, out, `checkout "1" has been waiting for an answer to pay since `, "next, at ", "timer pay/deadline compensates", "\ndone         stock\n", "\nnow          pay (waiting)\n", "\nnext         ship\n",
 		"\ntimers       pay/deadline ", "(in 9m): compensates", "\ncommands     pay: TakePayment to 42, sent ", "was executed", "0190f5fe-7c00-7a00-8000-000000000001", `daybook saga history checkout "1"`)
 	out = d.wantError(exitStuck, `checkout "2" is stuck: dead_letter`, "why", "checkout", "2")
 	wantIn(t, out, `checkout "2" is stuck at ship since `, "dead_letter: evil �[31mred�", "\nto do        remove the cause", "\n               daybook saga retry checkout 2 --step ship --reason WHY\n",
-		"\nto come      not known: only its definition says\n")
+		"\nnext         unknown without the saga's definition\n")
 	if strings.Contains(out, "\x1b") {
 		t.Errorf("a control character: %q", out)
 	}
@@ -116,7 +116,7 @@ func TestSagaList(t *testing.T) {
 	if err := json.Unmarshal([]byte(d.run("list", "checkout", "--stuck", "--older", "2h", "--json")), &page); err != nil || len(page.Sagas) != 1 || page.Sagas[0].Key != "2" {
 		t.Errorf("%v: %+v", err, page)
 	}
-	wantIn(t, d.run("list", "checkout", "--state", "compensated"), "no instances of checkout that fit\n")
+	wantIn(t, d.run("list", "checkout", "--state", "compensated"), "no instances of checkout match\n")
 	wantIn(t, d.run("list", "checkout", "--stuck"), "see also: daybook deadletter list\n")
 	d.wantError(exitRefused, `no saga "chekout"; there is checkout`, "list", "chekout")
 	d.wantError(1, "name the saga: daybook saga list SAGA; there is checkout", "list")
@@ -155,9 +155,9 @@ func TestSagaActionsBecomePlans(t *testing.T) {
 		"cancel": {"cancel", "checkout", "1"}, "mark": {"mark", "checkout", "1", "--step", "pay"}, "pause": {"pause", "checkout", "1"}, "resume": {"resume", "checkout", "1", "--shift"},
 	} {
 		out := d.run(append(args, "--reason", "it is "+verb, "--actor", "ann")...)
-		wantIn(t, out, ": "+verb+" 1 instance of checkout\n", "it waits: no process runs the manager of checkout\n")
+		wantIn(t, out, ": "+verb+" 1 instance of checkout\n", "waiting: no process runs the manager of checkout\n")
 		id := strings.TrimSuffix(strings.Fields(out)[1], ":")
-		wantIn(t, d.run("plans", id), "plan "+id+": "+verb, "by ann at ", "it is "+verb, "running: 0 of 1 done, 0 refused, 1 left; it waits: no process")
+		wantIn(t, d.run("plans", id), "plan "+id+": "+verb, "by ann at ", "it is "+verb, "running: 0 of 1 done, 0 refused, 1 left; waiting: no process")
 		wantIn(t, d.run("cancel-plan", id, "--reason", "too early"), "cancelled: 0 of 1 done, 0 refused, 1 left")
 		d.wantError(exitRefused, "cancelled already", "cancel-plan", id, "--reason", "x")
 		wantIn(t, d.run("plans", id), "cancelled by "+whoami(), "too early")
@@ -181,8 +181,8 @@ func TestSagaActionsBecomePlans(t *testing.T) {
 	d.wantError(exitRefused, "refused: 1 instance has ended", "retry", "checkout", "4", "--reason", "x")
 	d.wantError(exitRefused, `no instance "9"`, "retry", "checkout", "9", "--reason", "x")
 	d.wantError(exitRefused, "no such plan", "plans", uuid.NewString())
-	d.wantError(1, "is not the id of a plan", "plans", "x")
-	d.wantError(1, "--wait needs the plan", "plans", "--wait")
+	d.wantError(1, "is not a plan ID", "plans", "x")
+	d.wantError(1, "--wait needs a plan ID", "plans", "--wait")
 	if _, err := run(t, "saga", "wyh", "checkout"); err == nil || !strings.Contains(err.Error(), "wyh") {
 		t.Errorf("an unknown command: %v", err)
 	}
@@ -216,7 +216,7 @@ func TestManySagasAreAskedFor(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cmd := command(&settings{out: writerFunc(func(p []byte) (int, error) { cancel(); return len(p), nil }), errOut: io.Discard, every: time.Millisecond})
 	cmd.SetArgs(d.on("plans", id.String(), "--wait"))
-	if err := cmd.ExecuteContext(ctx); exitCode(err) != exitInterrupted || !strings.Contains(err.Error(), "goes on") {
+	if err := cmd.ExecuteContext(ctx); exitCode(err) != exitInterrupted || !strings.Contains(err.Error(), "continues") {
 		t.Errorf("interrupted: %v", err)
 	}
 	// Who waits sees the refusals, and how it ends.
@@ -224,7 +224,7 @@ func TestManySagasAreAskedFor(t *testing.T) {
 	d.exec(`UPDATE daybook.saga_plans SET state = 'done', done = 1, refused = 1, ended_at = now()`)
 	wantIn(t, d.wantError(exitPlan, "1 of 2 instances refused", "plans", id.String(), "--wait"), "done: 1 of 2 done, 1 refused\nrefused: 3 run 1: no�\n")
 	d.exec(`UPDATE daybook.saga_plans SET done = 2, refused = 0`)
-	wantIn(t, d.run("plans", id.String(), "--wait"), "how that ends: daybook saga why checkout KEY\n")
+	wantIn(t, d.run("plans", id.String(), "--wait"), "see its result with daybook saga why checkout KEY\n")
 }
 
 // What cannot be part of a plan is told of.
@@ -246,7 +246,7 @@ func TestSagaWhyOfWhatHasEnded(t *testing.T) {
 	d.exec(`INSERT INTO daybook.saga_commands (command, saga, key, run, step, direction, intent, type, target, content_type, data, closed)
 		VALUES (gen_random_uuid(), 'checkout', '4', 1, 'pay', 'do', 1, 'TakePayment', '42', '', '', true)`)
 	wantIn(t, d.run("why", "checkout", "4"), "because pay was given up (attempts_exhausted: the bank is away)", "\ndone         -\n", "\ncompensated  stock\n",
-		"\nother        pay (given up: attempts_exhausted: the bank is away)\n", "; its step is over, and it is never carried out any more (")
+		"\nother        pay (given up: attempts_exhausted: the bank is away)\n", "; its step has ended, so it will not run (")
 }
 
 // What decides for sagas never falls back to a server that nobody named.

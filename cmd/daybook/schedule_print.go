@@ -8,19 +8,16 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// troubled is how many schedules the status shows that are late or have failed.
-const troubled = 20
-
 // printSchedules is the part of the status that is about schedules.
 func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
 	if s.Schedules == 0 {
 		return nil
 	}
-	if _, err := printf(out, "\nschedules   %d, %s late, %s failed the last time\n", s.Schedules, ofThem(s.Late), ofThem(s.Failed)); err != nil || len(s.Troubled) == 0 {
+	if _, err := printf(out, "\nschedules   %d, %s late, %s failed on the last run\n", s.Schedules, ofThem(s.Late), ofThem(s.Failed)); err != nil || len(s.Troubled) == 0 {
 		return err
 	}
 	printLine(out)
-	w := newTable(out, "JOB", "TENANT", "LATE", "AS", "FAILED", "ERROR")
+	w := newTable(out, "JOB", "TENANT", "LATE", "CAUSE", "FAILED", "ERROR")
 	for _, t := range s.Troubled {
 		late, failed := "-", "-"
 		if t.Late > 0 {
@@ -51,10 +48,10 @@ func whyLate(t schedule.Trouble, now time.Time) string {
 	case t.Late == 0:
 		return ""
 	case t.Orphaned:
-		return "no process has known it for " + ago(t.Seen, now)
+		return "no process has defined it for " + ago(t.Seen, now)
 	case t.Open:
-		return "an earlier firing goes on"
+		return "an earlier run is active"
 	default:
-		return "no process begins it"
+		return "no worker has started it"
 	}
 }

@@ -33,19 +33,20 @@ func TestStatusShowsSchedules(t *testing.T) {
 	}
 	add("reports", "", "1 hour", "0")
 	add("invoices", "ann", "1 hour", "0")
-	if out := status(); !strings.HasSuffix(out, "\n\nschedules   2, none late, none failed the last time\n") {
+	if out := status(); !strings.HasSuffix(out, "\n\nschedules   2, none late, none failed on the last run\n") {
 		t.Errorf("with two that are well:\n%s", out)
 	}
 	d.exec(`INSERT INTO daybook.schedule_firings (job, tenant, slot, state, error, ended_at) VALUES ('invoices', 'ann', '2026-01-02T02:30:00Z', 'failed', E'the \x1bdisk', now())`)
 	add("cleanup", "", "-190 seconds", "0")
 	add("old", "", "-3 hours", "2 hours")
 	out := status()
-	wantIn(t, out, "\n\nschedules   4, 2 late, 1 failed the last time\n\nJOB ", "\nold       -       3h    no process has known it for 2h  -                     -\n",
-		"\ncleanup   -       3m    no process begins it            -                     -\n",
-		"\ninvoices  ann     -     -                               2026-01-02T02:30:00Z  the �disk\n")
+	wantIn(t, out, "\n\nschedules   4, 2 late, 1 failed on the last run\n\nJOB ", "\nold       -       3h    no process has defined it for 2h  -                     -\n",
+		"\ncleanup   -       3m    no worker has started it          -                     -\n",
+		"\ninvoices  ann     -     -                                 2026-01-02T02:30:00Z  the �disk\n")
 	if strings.Contains(out, "reports") {
 		t.Errorf("one that is well is shown:\n%s", out)
 	}
+	const troubled = 20
 	for i := range troubled {
 		add(fmt.Sprint("more-", i), "", "-10 minutes", "0")
 	}
@@ -61,5 +62,5 @@ func TestScheduleThatWaitsForAnother(t *testing.T) {
 	if err := printSchedules(&out, s, time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	wantIn(t, out.String(), "a    -       1m    an earlier firing goes on  -       -\n")
+	wantIn(t, out.String(), "a    -       1m    an earlier run is active  -       -\n")
 }

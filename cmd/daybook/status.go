@@ -1,185 +1,153 @@
 package main
 
 import (
-	"cmp"
+	"context"
+	"errors"
 	"fmt"
-	"io"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/retry"
-	"github.com/daybook-go/daybook/saga/admin"
-	"github.com/daybook-go/daybook/saga/schedule"
+	"github.com/daybook-go/daybook/internal/overview"
 )
 
-func statusCommand(s *settings) *cobra.Command {
-	var over time.Duration
-	command := &cobra.Command{
-		Use:   "status",
-		Short: "Show the schema version, the head of the log and who holds it, every consumer, what sagas have under way, and how schedules do",
-		Long: `Show the schema version, the head of the log and who holds it, every consumer,
-what sagas have under way, how many schedules there are, and which of them are
-late or have failed the last time.
+// exitProblem reports a problem that --fail-on selects.
+const exitProblem = 3
 
-With --over it looks twice and also says how long each consumer needs for what it
-is behind, if all goes on as it did in between: behind ÷ (rate − arrivals).`,
-		Args: cobra.NoArgs,
+const statusHelp = `Show whether anything needs attention, each problem with its remedy, and the
+state of all consumers, sagas and schedules.
+
+LAG counts the events that a consumer has yet to pass, and OLDEST is the age of
+the first. A ~ marks an estimate. CATCH-UP is the time until the lag is gone at
+the current rates. To measure them, the command takes a second reading after one
+second if a running consumer is behind. PARKED counts blocked partition keys.
+
+A problem is critical if processing has stopped or data may be inconsistent, and
+a warning if some work is late or waits for an operator. A missing worker is
+critical after 30s, even without lag. Lag is a warning after 1m and critical
+after 10m. Lines marked info need no attention and never trigger --fail-on.
+
+Exit codes: 0 done, 1 the status could not be read, 3 --fail-on matched.`
+
+// statusReport is the output of status.
+type statusReport struct {
+	Status        overview.Severity `json:"status"`
+	Summary       string            `json:"summary"`
+	SchemaVersion int               `json:"schema_version"`
+	Epoch         uuid.UUID         `json:"epoch"`
+	overview.Reading
+
+	epoch  postgres.EpochInfo
+	holder *postgres.Blocker // the oldest open append, even if it hides no event yet
+}
+
+// statusFlags are the flags of status.
+type statusFlags struct {
+	over     time.Duration
+	segments bool
+	failOn   []string
+}
+
+func statusCommand(s *settings) *cobra.Command {
+	var f statusFlags
+	cmd := &cobra.Command{
+		Use:     "status",
+		Short:   "Show what needs attention, and the lag of each consumer",
+		Long:    statusHelp,
+		Example: examples("status", "status --segments --over 10s", "status --fail-on warning", "status --fail-on critical,dead_letters -o json"),
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if over < 0 {
-				return fmt.Errorf("status: --over %v is below 0: say for how long to look, for example 10s", over)
+			if f.over < 0 {
+				return fmt.Errorf("--over %v is negative: give a duration such as 10s", f.over)
 			}
 			return s.withStore(cmd.Context(), func(pool *pgxpool.Pool, store *postgres.Store) error {
-				status, err := store.Status(cmd.Context())
+				read := func() (overview.Reading, error) { return overview.Read(cmd.Context(), pool, s.schema) }
+				r, err := measure(cmd.Context(), read, f.over, !cmd.Flags().Changed("over"))
 				if err != nil {
 					return err
 				}
-				if over == 0 {
-					if err := printStatus(s.out, status, nil, time.Now()); err != nil {
-						return err
-					}
-					counts, err := admin.Counts(cmd.Context(), pool, admin.InSchema(s.schema))
-					if err != nil {
-						return err
-					}
-					if err := printCounts(s.out, counts, time.Now()); err != nil {
-						return err
-					}
-					schedules, err := schedule.Summarize(cmd.Context(), pool, schedule.InSchema(s.schema), schedule.AtMost(troubled))
-					if err != nil {
-						return err
-					}
-					return printSchedules(s.out, schedules, time.Now())
-				}
-				began := time.Now()
-				if !backoff.Sleep(cmd.Context(), over) {
-					return cmd.Context().Err()
-				}
-				later, err := store.Status(cmd.Context())
-				if err != nil {
+				report, err := newStatusReport(cmd.Context(), pool, store, r)
+				if err := printResult(s, report, err, f.print); err != nil {
 					return err
 				}
-				return printStatus(s.out, later, timeLeft(status, later, time.Since(began)), time.Now())
+				return f.failure(r)
 			})
 		},
 	}
-	command.Flags().DurationVar(&over, "over", 0, "look twice, so long apart, and estimate how long each consumer needs for what it is behind")
-	return command
+	cmd.Flags().DurationVar(&f.over, "over", 0, "measure rates over this interval; 0 takes one reading (default 1s if a consumer is behind)")
+	cmd.Flags().BoolVar(&f.segments, "segments", false, "show one row per segment; JSON always includes segments")
+	cmd.Flags().Func("fail-on", "exit with code 3 on any problem in this comma-separated `LIST`; warning includes critical. Values: "+
+		strings.Join(failConditions(), ", "), f.addFailOn)
+	s.outputFlag(cmd)
+	return cmd
 }
 
-// place is a row of the status.
-type place struct {
-	consumer         string
-	version, segment int
+// measure takes a second reading after over, if that is positive. With auto, it takes one if an estimate is missing.
+func measure(ctx context.Context, read func() (overview.Reading, error), over time.Duration, auto bool) (overview.Reading, error) {
+	first, err := read()
+	if auto && slices.ContainsFunc(first.Consumers, func(c overview.Consumer) bool { return c.Working() && c.Lag.Count > 0 && c.CatchUp == nil }) {
+		over = time.Second
+	}
+	if err != nil || over == 0 {
+		return first, err
+	}
+	if !backoff.Sleep(ctx, over) {
+		return first, ctx.Err()
+	}
+	second, err := read()
+	second.Estimate(first)
+	return second, err
 }
 
-func placeOf(c postgres.ConsumerStatus) place { return place{c.Consumer, c.Version, c.Segment} }
-
-// timeLeft estimates for each consumer how long what it is behind takes. A segment is the work of one process.
-func timeLeft(before, after postgres.Status, took time.Duration) map[place]string {
-	arrivals := float64(after.SafeHead.Ordinal()-before.SafeHead.Ordinal()) / took.Seconds()
-	was := map[place]eventstore.Position{}
-	for _, c := range before.Consumers {
-		was[placeOf(c)] = c.Applied
+func newStatusReport(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, r overview.Reading) (report statusReport, err error) {
+	report.Reading, report.Epoch = r, store.Epoch()
+	report.Status, report.Summary = r.Headline()
+	if report.SchemaVersion, err = postgres.SchemaVersion(ctx, pool, r.Schema); err != nil {
+		return report, err
 	}
-	left := map[place]string{}
-	for _, c := range after.Consumers {
-		if at, known := was[placeOf(c)]; known && !c.Foreign() {
-			rate := float64(c.Applied.Ordinal()-at.Ordinal()) / took.Seconds()
-			left[placeOf(c)] = retry.Drain(c.Positions, 1, rate, arrivals).String()
-		}
+	if report.epoch, err = postgres.ReadEpoch(ctx, pool, r.Schema); err != nil {
+		return report, err
 	}
-	return left
+	holder, held, err := store.Blocker(ctx)
+	if held {
+		report.holder = &holder
+	}
+	return report, err
 }
 
-// printStatus prints how much time is left where that is known: left is nil when nobody asked.
-func printStatus(out io.Writer, st postgres.Status, left map[place]string, now time.Time) error {
-	printf(out, "schema      %q, version %d\n", st.Schema, st.SchemaVersion)
-	printf(out, "epoch       %s, %d partitions, since %s\n", st.Epoch.Epoch, st.Epoch.Partitions, st.Epoch.CreatedAt.UTC().Format(time.RFC3339))
-	printf(out, "safe head   %s of %s\n", st.SafeHead, st.Highest)
-	if st.Blocker != nil {
-		printf(out, "held by     %s\n", st.Blocker)
+func failConditions() []string {
+	all := []string{string(overview.Warning), string(overview.Critical)}
+	for _, kind := range overview.Kinds() {
+		all = append(all, string(kind))
 	}
-	for _, slot := range st.Slots {
-		read := "nobody reads it"
-		if slot.Active {
-			read = "who reads it is behind"
-		}
-		printf(out, "slot        %q keeps %.1f GB of write-ahead log, and %s: the disk fills until it moves or is dropped\n",
-			slot.Name, float64(slot.Kept)/(1<<30), read)
-	}
-	if len(st.Consumers) == 0 {
-		_, err := printLine(out, "consumers   none")
-		return err
-	}
-	printLine(out)
-	columns := []string{"CONSUMER", "VERSION", "SEGMENT", "KIND", "STATE", "APPLIED", "BEHIND", "OLDEST", "LEFT", "PARKED", "OWNER", "REASON"}
-	if left == nil {
-		columns = slices.Delete(columns, 8, 9)
-	}
-	w := newTable(out, columns...)
-	var parked int64
-	for _, c := range st.Consumers {
-		behind, oldest, owner := fmt.Sprintf("%d positions", c.Positions), "-", "-"
-		if c.Foreign() {
-			behind = "-"
-		}
-		if !c.Oldest.IsZero() {
-			oldest = now.Sub(c.Oldest).Round(time.Millisecond).String()
-		}
-		if c.Owner != "" {
-			owner = c.Owner
-		}
-		if c.State == "running" && !c.NoWorkerSince.IsZero() {
-			c.State = "no worker"
-			c.Reason = fmt.Sprintf("no worker is running since %s (%s)", c.NoWorkerSince.Format(time.RFC3339), span(max(now.Sub(c.NoWorkerSince), 0)))
-		}
-		printf(w, "%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t", c.Consumer, c.Version, c.Segment, c.Kind, c.State, c.Applied, behind, oldest)
-		if left != nil {
-			printf(w, "%s\t", cmp.Or(left[placeOf(c)], "-"))
-		}
-		printf(w, "%d\t%s\t%s\n", c.Parked, owner, c.Reason)
-		parked += c.Parked
-	}
-	if err := w.Flush(); err != nil || parked == 0 {
-		return err
-	}
-	are := "are"
-	if parked == 1 {
-		are = "is"
-	}
-	_, err := printf(out, "\n%s %s set aside: see daybook deadletter status\n", counted(parked, "sequence"), are)
-	return err
+	return all
 }
 
-func checkCommand(s *settings) *cobra.Command {
-	return &cobra.Command{
-		Use:   "check",
-		Short: "Read the whole log and compare it with the heads of the streams",
-		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return s.withStore(cmd.Context(), func(_ *pgxpool.Pool, store *postgres.Store) error {
-				const most = 100
-				defects, err := store.Check(cmd.Context(), most)
-				if err != nil {
-					return err
-				}
-				for _, d := range defects {
-					printLine(s.out, d)
-				}
-				if len(defects) > 0 {
-					return fmt.Errorf("check: %d defects (at most %d are shown): something wrote past the store; see docs/operations/runbooks.md", len(defects), most)
-				}
-				printLine(s.errOut, "Checked the order and completeness of the log only. Whether your code can read the payloads was not checked: "+
-					"App.Migrate, App.Run and daybook.CheckShapes do that.")
-				_, err = printLine(s.out, "no defects")
-				return err
-			})
-		},
+func (f *statusFlags) addFailOn(list string) error {
+	for name := range strings.SplitSeq(list, ",") {
+		name = strings.ReplaceAll(strings.ToLower(strings.TrimSpace(name)), "-", "_")
+		if !slices.Contains(failConditions(), name) {
+			return errors.New("use one or more of " + strings.Join(failConditions(), ", "))
+		}
+		f.failOn = append(f.failOn, name)
 	}
+	return nil
+}
+
+// failure returns the most urgent problem that --fail-on selects.
+func (f *statusFlags) failure(r overview.Reading) error {
+	for _, p := range r.Attention() {
+		for _, name := range f.failOn {
+			if name == string(overview.Warning) || name == string(p.Severity) || name == string(p.Kind) {
+				return &exitError{exitProblem, fmt.Errorf("--fail-on %s: %s", name, p.Summary)}
+			}
+		}
+	}
+	return nil
 }

@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/overview"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -30,9 +32,9 @@ func balances(name string, inline bool) projection.View[string, balance] {
 
 // consumerRow returns a consumer's row of the table that status prints, by the names of its columns. Columns end where
 // the next one's name begins.
-func consumerRow(t *testing.T, url, name string) map[string]string {
+func consumerRow(t *testing.T, url, name string, flags ...string) map[string]string {
 	t.Helper()
-	out, err := run(t, "status", "--database", url)
+	out, err := run(t, append([]string{"status", "--database", url}, flags...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +92,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 		tokens = append(tokens, result.Token)
 	}
 	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"VERSION": "3", "KIND": "projection", "STATE": "no worker",
-		"APPLIED": "0", "BEHIND": "10 positions", "OWNER": "-"})
+		"APPLIED": "0", "LAG": "10", "OWNER": "-"})
 
 	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, followed)
 	if err != nil {
@@ -100,17 +102,17 @@ func TestStatusShowsConsumers(t *testing.T) {
 		t.Fatal(err)
 	}
 	row := consumerRow(t, url, "balances")
-	wantRow(t, row, map[string]string{"STATE": "no worker", "APPLIED": "6", "BEHIND": "4 positions", "OWNER": "-"})
+	wantRow(t, row, map[string]string{"STATE": "no worker", "APPLIED": "6", "LAG": "4", "OWNER": "-"})
 	if !strings.HasSuffix(row["OLDEST"], "s") {
 		t.Errorf("OLDEST is %q, want the age of the event at position 7", row["OLDEST"])
 	}
 	// An inline projection is part of every append: there is nothing that it could be behind.
 	wantRow(t, consumerRow(t, url, "limits"), map[string]string{"VERSION": "3", "KIND": "inline", "STATE": "running",
-		"APPLIED": "10", "BEHIND": "0 positions", "OLDEST": "-", "OWNER": "-", "REASON": ""})
+		"APPLIED": "10", "LAG": "0", "OLDEST": "-", "OWNER": "-", "REASON": ""})
 
 	const pause = `UPDATE daybook.consumers SET state = 'paused', reason = $2, since = clock_timestamp() WHERE consumer = $1`
 	livetest.Exec(t, pool, pause, "balances", "the disk is being changed")
-	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"STATE": "paused", "APPLIED": "6", "BEHIND": "4 positions",
+	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"STATE": "paused", "APPLIED": "6", "LAG": "4",
 		"REASON": "the disk is being changed"})
 
 	// Who works on it now.
@@ -121,7 +123,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"OWNER": "host-1"})
 }
 
-// What is set aside shows with the segment that owns its partitions, and in a last line that says where to look.
+// Blocked keys are counted per consumer and per segment, and reported as a problem.
 func TestStatusShowsWhatIsSetAside(t *testing.T) {
 	t.Parallel()
 	f := letters(t, "x", "x", "x")
@@ -130,47 +132,37 @@ func TestStatusShowsWhatIsSetAside(t *testing.T) {
 	f.exec(`UPDATE daybook.segments SET last_partition = 31 WHERE consumer = 'orders' AND segment = 0`)
 	f.exec(`UPDATE daybook.parked SET partition = CASE sequence WHEN 'order-1' THEN 31 ELSE 32 END`)
 	out, err := run(t, "status", "--database", f.url)
-	if err != nil || !strings.HasSuffix(out, "\n\n3 sequences are set aside: see daybook deadletter status\n") {
+	if err != nil || !strings.Contains(out, "WARNING: Projection orders v1 has 3 dead letters.\n") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	wantRow(t, consumerRow(t, f.url, "quiet"), map[string]string{"PARKED": "0"})
-	wantRow(t, consumerRow(t, f.url, "orders"), map[string]string{"SEGMENT": "0", "PARKED": "1"})
+	wantRow(t, consumerRow(t, f.url, "orders"), map[string]string{"PARKED": "3"})
+	wantRow(t, consumerRow(t, f.url, "orders", "--segments"), map[string]string{"SEGMENT": "0", "PARKED": "1"})
 	f.exec(`DELETE FROM daybook.segments WHERE consumer = 'orders' AND segment = 0`)
-	wantRow(t, consumerRow(t, f.url, "orders"), map[string]string{"SEGMENT": "1", "PARKED": "2"})
+	wantRow(t, consumerRow(t, f.url, "orders", "--segments"), map[string]string{"SEGMENT": "1", "PARKED": "2"})
 	f.exec(`DELETE FROM daybook.parked`)
-	if out, err := run(t, "status", "--database", f.url); err != nil || strings.Contains(out, "set aside") {
+	if out, err := run(t, "status", "--database", f.url); err != nil || strings.Contains(out, "dead letter") {
 		t.Errorf("with nothing: %v\n%s", err, out)
 	}
 }
 
-// 36,000 behind with 1,000 arriving each second: what handles 1,200 a second needs 180 s, what handles 1,500 needs 72, and
-// what handles 1,000 never comes up. An inbox's positions are those of another store.
+// A consumer is 36,000 events behind. It handles 1,200 per second while 1,000 arrive, so it needs three minutes.
 func TestStatusEstimatesTheTimeLeft(t *testing.T) {
 	t.Parallel()
-	at := eventstore.PositionAt
-	row := func(name string, applied, behind int64) postgres.ConsumerStatus {
-		return postgres.ConsumerStatus{Consumer: name, Kind: "projection", Version: 1, Applied: at(applied), Positions: behind}
-	}
-	before := postgres.Status{SafeHead: at(90_000), Consumers: []postgres.ConsumerStatus{row("twelve", 52_000, 38_000), row("fifteen", 49_000, 41_000), row("ten", 54_000, 36_000), row("even", 90_000, 0)}}
-	after := postgres.Status{SafeHead: at(100_000), Consumers: []postgres.ConsumerStatus{
-		row("twelve", 64_000, 36_000), row("fifteen", 64_000, 36_000), row("ten", 64_000, 36_000), row("even", 100_000, 0), row("new", 0, 100_000),
-		{Consumer: "stock", Kind: "inbox", Version: 1, Applied: at(7)},
-	}, Slots: []postgres.SlotStatus{{Name: "search", Kept: 5 << 29}}}
-	left := timeLeft(before, after, 10*time.Second)
-	for name, want := range map[string]string{"twelve": "180 s", "fifteen": "72 s", "ten": "never, 1 worker short", "even": "0 s", "new": "", "stock": ""} {
-		if got := left[place{name, 1, 0}]; got != want {
-			t.Errorf("%s: %q, want %q", name, got, want)
-		}
-	}
-	var out strings.Builder
-	if err := printStatus(&out, after, left, time.Now()); err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{`slot        "search" keeps 2.5 GB of write-ahead log, and nobody reads it`, "LEFT", "180 s", "never, 1 worker short"} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("%q is not in\n%s", want, &out)
-		}
-	}
+	synctest.Test(t, func(t *testing.T) {
+		var seconds int64
+		lag := overview.Backlog{Count: 36_000, Age: time.Minute, Estimated: true}
+		r, err := measure(t.Context(), func() (overview.Reading, error) {
+			defer func() { seconds++ }()
+			return overview.Reading{At: time.Now(), Log: overview.Log{SafeHead: 36_200 + 1000*seconds}, Consumers: []overview.Consumer{
+				{Name: "orders", State: overview.Running, Lag: lag, Segments: []overview.Segment{{Checkpoint: 1200 * seconds, Lag: lag}}},
+			}}, nil
+		}, 0, true)
+		livetest.Check(t, err)
+		var out strings.Builder
+		livetest.Check(t, printConsumers(&out, r, false))
+		wantIn(t, out.String(), "LAG     OLDEST  CATCH-UP", "~36000  1m      3m")
+	})
 	pool := postgrestest.New(t)
 	url := pool.Config().ConnString()
 	if text, err := run(t, "status", "--database", url, "--over", "1ms"); err != nil || !strings.Contains(text, "consumers   none") {
@@ -179,4 +171,31 @@ func TestStatusEstimatesTheTimeLeft(t *testing.T) {
 	if _, err := run(t, "status", "--database", url, "--over=-1s"); err == nil || !strings.Contains(err.Error(), "--over") {
 		t.Errorf("%v", err)
 	}
+}
+
+func TestStatusFailOn(t *testing.T) {
+	t.Parallel()
+	f := letters(t, "x")
+	want := func(first string, codes map[string]int) {
+		t.Helper()
+		for flag, code := range codes {
+			out, err := run(t, "status", "--database", f.url, flag)
+			if exitCode(err) != code || code != 1 && !strings.HasPrefix(out, first) {
+				t.Errorf("%s: %v, want exit code %d and first %q:\n%s", flag, err, code, first, out)
+			}
+		}
+	}
+	f.exec(`UPDATE daybook.consumers SET since = now() - interval '1 hour'`)
+	want("CRITICAL: Projection orders v1 has had no worker for 1h.\n", map[string]int{"--over=0": 0, "--fail-on=warning": 3, "--fail-on=critical": 3})
+	f.exec(`UPDATE daybook.segments SET owner = 'a', expires_at = now() + interval '1 hour'`)
+	want("WARNING: Projection orders v1 has 1 dead letter.\n", map[string]int{"--fail-on=critical,lag": 0, "--fail-on=lag, Dead-Letters": 3})
+	f.exec(`UPDATE daybook.parked SET state = 'retrying'`)
+	want("OK: Nothing needs attention.\nINFO: ", map[string]int{"--fail-on=warning,dead_letters": 0, "--fail-on=": 1, "--fail-on=warn": 1})
+}
+
+func TestStatusNamesAShadowByItsVersion(t *testing.T) {
+	t.Parallel()
+	f := letters(t)
+	f.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('balances', -3, 'projection')`)
+	wantRow(t, consumerRow(t, f.url, "balances"), map[string]string{"VERSION": "3 (shadow)"})
 }

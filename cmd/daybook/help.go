@@ -1,0 +1,46 @@
+package main
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// setUpHelp completes the root command, after all commands have been added.
+func setUpHelp(root *cobra.Command) {
+	root.Short = "Inspect and operate a Daybook event store"
+	root.Long = root.Short + `.
+
+Select the database with --database or DAYBOOK_DATABASE_URL. Without either,
+migrate and most read commands use the local development server. Every read
+command takes -o json.`
+	root.Example = examples("status", "saga why checkout 812", "deadletter groups")
+	group(root, "Inspect", "status", "console", "stream", "tail", "trace", "check")
+	group(root, "Operate", "projection", "saga", "deadletter")
+	group(root, "Protect personal data", "forget", "erasure", "keys")
+	group(root, "Set up", "migrate", "grants", "epoch")
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))
+	root.SetFlagErrorFunc(unknownFlag)
+	for _, cmd := range root.Commands() {
+		cmd.SuggestionsMinimumDistance = 2
+	}
+}
+
+// group lists the named subcommands under a heading in their parent's help.
+func group(parent *cobra.Command, heading string, names ...string) {
+	parent.AddGroup(&cobra.Group{ID: heading, Title: heading + ":"})
+	for _, cmd := range parent.Commands() {
+		if slices.Contains(names, cmd.Name()) {
+			cmd.GroupID = heading
+		}
+	}
+}
+
+// examples formats command lines, given without the program's name.
+func examples(lines ...string) string { return "  daybook " + strings.Join(lines, "\n  daybook ") }
+
+func withHelp(cmd *cobra.Command, long string, lines ...string) *cobra.Command {
+	cmd.Long, cmd.Example = long, examples(lines...)
+	return cmd
+}

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {
+	printProblems(out, r)
+	printf(out, "\nschema      %q, version %d\n", r.Schema, r.SchemaVersion)
+	printf(out, "epoch       %s, %d partitions, since %s\n", r.Epoch, r.epoch.Partitions, r.epoch.CreatedAt.UTC().Format(time.RFC3339))
+	printf(out, "safe head   %d of %d\n", r.Log.SafeHead, r.Log.Head)
+	if r.holder != nil {
+		printf(out, "held by     %s\n", r.holder)
+	}
+	counts := make([]admin.Count, len(r.Sagas))
+	for i, s := range r.Sagas {
+		counts[i] = s.Count
+	}
+	return errors.Join(printConsumers(out, r.Reading, f.segments), printCounts(out, counts, r.At), printSchedules(out, r.Schedules.Summary, r.At))
+}
+
+// printProblems starts with the verdict: the most urgent problem, or OK.
+func printProblems(out io.Writer, r statusReport) {
+	if r.Status == overview.OK {
+		printf(out, "OK: %s\n", r.Summary)
+	}
+	for _, p := range r.Problems {
+		printf(out, "%s: %s\n", strings.ToUpper(string(p.Severity)), p.Summary)
+		if p.Detail != "" {
+			printf(out, "  Detail: %s\n", clean(p.Detail, 300))
+		}
+		printf(out, "  %s\n", p.Remedy)
+	}
+}
+
+func printConsumers(out io.Writer, r overview.Reading, segments bool) error {
+	if len(r.Consumers) == 0 {
+		_, err := printLine(out, "consumers   none")
+		return err
+	}
+	columns := []string{"CONSUMER", "VERSION", "KIND", "STATE", "APPLIED", "LAG", "OLDEST", "CATCH-UP", "PARKED", "OWNER", "REASON"}
+	if segments {
+		columns = slices.Insert(columns, 2, "SEGMENT")
+	}
+	printLine(out)
+	w := newTable(out, columns...)
+	for _, c := range r.Consumers {
+		version, rows := fmt.Sprint(c.Version), c.Segments
+		if c.Shadow {
+			version += " (shadow)"
+		}
+		if !segments {
+			rows = []overview.Segment{allSegments(c, r.At)}
+		}
+		for _, row := range rows {
+			printf(w, "%s\t%s\t", c.Name, version)
+			if segments {
+				printf(w, "%d\t", row.Number)
+			}
+			printSegment(w, c, row, r.At)
+		}
+	}
+	return w.Flush()
+}
+
+// allSegments describes a whole consumer as one segment.
+func allSegments(c overview.Consumer, now time.Time) overview.Segment {
+	all := overview.Segment{Checkpoint: c.Checkpoint, Lag: c.Lag, Owner: strings.Join(c.Owners, ""), NoWorkerSince: now.Add(-c.NoWorkerFor)}
+	if len(c.Owners) > 1 {
+		all.Owner = counted(len(c.Owners), "worker")
+	}
+	for _, s := range c.Segments {
+		all.BlockedKeys += s.BlockedKeys
+	}
+	return all
+}
+
+func printSegment(w io.Writer, c overview.Consumer, s overview.Segment, now time.Time) {
+	lag, oldest := fmt.Sprint(s.Lag.Count), "-"
+	if c.LagUnknown {
+		lag = "-"
+	} else if s.Lag.Estimated {
+		lag = "~" + lag
+	}
+	if s.Lag.Count > 0 {
+		oldest = span(s.Lag.Age)
+	}
+	switch {
+	case c.State != overview.NoWorker:
+	case !s.NoWorkerSince.IsZero():
+		c.Reason = fmt.Sprintf("no worker is running since %s (%s)", s.NoWorkerSince.Format(time.RFC3339), ago(s.NoWorkerSince, now))
+	case s.Owner != "": // another segment lacks its worker
+		c.State = overview.Running
+	}
+	printf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%d\t%s\t%s\n", c.Kind, c.State, s.Checkpoint, lag, oldest, c.CatchUp, s.BlockedKeys, orNone(s.Owner), c.Reason)
+}
