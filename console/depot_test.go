@@ -29,6 +29,7 @@ const (
 
 type (
 	parcelOrdered struct{ Content string }
+	parcelCleared struct{}
 	parcelStep    struct{ Name string }
 	parcelState   struct{ ID, Content string }
 )
@@ -51,9 +52,9 @@ func newDepot(t *testing.T) *depot {
 }
 
 // install returns a function that starts workers.
-func (d *depot) install(register func(*daybook.App), roles ...daybook.Role) (start func() (stop func())) {
+func (d *depot) install(register func(*daybook.App)) (start func() (stop func())) {
 	const poll = 20 * time.Millisecond
-	app := daybook.New(d.pool, daybook.Config{Roles: roles, Logger: slog.New(slog.DiscardHandler),
+	app := daybook.New(d.pool, daybook.Config{Logger: slog.New(slog.DiscardHandler),
 		Projections: projection.Config{Attempts: 1}, Sagas: saga.Config{Poll: poll}})
 	d.t.Cleanup(app.Close)
 	register(app)
@@ -72,10 +73,15 @@ func (d *depot) delivery(app *daybook.App) {
 		return saga.Send(func(p parcelState) (string, parcelStep) { return p.ID, parcelStep{name} })
 	}
 	app.Sagas(saga.Define(saga.Process[parcelState]{
-		Name: "delivery", Version: 1, Events: parcelType.Catalog(),
-		Start: saga.StartOn(func(e saga.Event[parcelOrdered]) parcelState { return parcelState{e.Stream.ID, e.Payload.Content} }),
+		Name: "delivery", Version: 1,
+		Events: eventstore.NewCatalog(eventstore.TypeOf[parcelOrdered]("parcel.ordered"), eventstore.TypeOf[parcelCleared]("parcel.cleared")),
+		Start:  saga.StartOn(func(e saga.Event[parcelOrdered]) parcelState { return parcelState{e.Stream.ID, e.Payload.Content} }),
 		Steps: []saga.Step[parcelState]{
-			{Name: "pack", Send: send("pack"), Undo: send("unpack"), Deadline: time.Hour},
+			{Name: "pack", Send: send("pack"), Undo: send("unpack")},
+			{ // never answered
+				Name: "customs", If: func(p parcelState) bool { return p.ID == "abroad" }, Send: send("declare"), Undo: send("withdraw"), Deadline: time.Hour,
+				Succeeded: []saga.Answer[parcelState]{saga.On(func(p parcelState, _ saga.Event[parcelCleared]) parcelState { return p })},
+			},
 			{Name: "pay", Send: send("pay"), Pivot: true},
 			{Name: "ship", Send: send("ship")},
 		},

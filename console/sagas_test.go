@@ -11,6 +11,7 @@ import (
 )
 
 func TestAStuckSagaIsExplainedAndRetried(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.broken.Store(true)
 	stop := d.install(d.delivery)()
@@ -19,7 +20,7 @@ func TestAStuckSagaIsExplainedAndRetried(t *testing.T) {
 	stop()
 	d.until("SELECT bool_and(expires_at < clock_timestamp()) FROM daybook.segments")
 
-	stuck := d.get(address).want(200, "Stuck at step ship", "pack done", "pay done", "ship stuck", parcelContent, "trace?id=").
+	stuck := d.get(address).want(200, "Stuck at step ship", "pack done", "customs skipped", "pay done", "ship stuck", parcelContent, "trace?id=").
 		lacks("<carrier>", "<i>").offers("pause retry")
 	d.get(stuck.linkTo("stream?")).want(200, "parcel.ordered")
 	vic := visit(t, d.app, viewer)
@@ -42,29 +43,29 @@ func TestAStuckSagaIsExplainedAndRetried(t *testing.T) {
 func TestASagaIsPausedResumedAndCancelled(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)
-	d.install(d.delivery, daybook.Sagas)() // without a dispatcher, it stays at its first step
-	d.order("7")
-	const instance = "?saga=delivery&key=7"
-	d.await("saga"+instance, "pack/deadline", "pay not started").offers("pause cancel")
+	d.install(d.delivery)()
+	d.order("abroad")
+	d.until("SELECT count(*) = 2 FROM daybook.saga_commands WHERE replied_at IS NOT NULL")
+	const instance = "?saga=delivery&key=abroad"
+	d.await("saga"+instance, "customs/deadline", "pay not started").offers("pause cancel")
 	d.get("saga-resume" + instance).want(409)
 	d.get("saga-pause" + instance + "&run=2").want(409)
 
 	d.act("saga-pause"+instance, "fraud check").want(200, "Pause requested")
 	d.await("saga"+instance, "Paused by an operator", "suspended", "fraud check done").offers("resume")
-	d.get("sagas?state=paused").want(200, "delivery 7")
+	d.get("sagas?state=paused").want(200, "delivery abroad")
 	d.act("saga-resume"+instance, "no fraud").want(200)
 	d.await("saga"+instance, "no fraud done").offers("pause cancel")
 
 	d.act("saga-cancel"+instance, "customer called").want(200)
-	d.await("saga"+instance, "pack compensating", "undo pack").offers("pause")
-	d.install(d.delivery)()
 	d.await("saga"+instance, "its steps were undone").want(200, "undo pack undone", "ship not started", "ada cancel customer called").offers("")
 }
 
 func TestSagasAndDeadLettersArePagedByKey(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.broken.Store(true)
-	start := d.install(func(app *daybook.App) { d.delivery(app); d.view(1)(app) }, daybook.Sagas, daybook.Projections)
+	start := d.install(func(app *daybook.App) { d.delivery(app); d.view(1)(app) })
 	for n := range 51 {
 		d.order(fmt.Sprintf("k.%02d%s", n, awkwardKey))
 	}

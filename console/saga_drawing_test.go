@@ -1,0 +1,29 @@
+package console
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+func TestTheDrawingMarksAFailedCompensation(t *testing.T) {
+	v := sagaView{Explanation: admin.Explanation{
+		Order:       []string{"seat", "room", "car", "pay", "mail"},
+		Done:        []admin.StepInfo{{Name: "seat", State: "done"}},
+		Compensated: []admin.StepInfo{{Name: "car", State: "undone"}},
+		Other:       []admin.StepInfo{{Name: "room", State: "undo failed", Undos: 3}, {Name: "pay", State: "refused"}},
+		Commands:    []admin.CommandInfo{{Step: "room", Direction: "do", Type: "reserve"}, {Step: "room", Direction: "undo", Type: "release"}},
+		Problems:    []admin.Problem{{Reason: admin.ReasonCompensationFailed, Step: "room"}},
+	}}
+	want := []drawnStep{
+		{Name: "seat", Do: stepBox{State: "done"}},
+		{Name: "room", Do: stepBox{"compensating", "reserve", 0}, Undo: stepBox{"stuck", "release", 3}},
+		{Name: "car", Do: stepBox{State: "compensated"}, Undo: stepBox{State: "undone"}},
+		{Name: "pay", Do: stepBox{State: "refused"}},
+		{Name: "mail", Do: stepBox{State: "not started"}},
+	}
+	if got := v.Drawing(); !slices.Equal(got, want) {
+		t.Errorf("got  %+v\nwant %+v", got, want)
+	}
+}
