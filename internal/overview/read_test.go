@@ -81,6 +81,12 @@ VALUES ('checkout', '%[1]s', 1, 1, 'flow', 'running', '{}', '', '', gen_random_u
 UPDATE sagas SET %s WHERE key = '%[1]s'`, key, set)
 }
 
+func job(name, dueIn, seenAgo string) string {
+	return fmt.Sprintf(`
+INSERT INTO schedules (job, tenant, expression, zone, missed, overlap, too_late, next_slot, seen_at)
+VALUES ('%s', '', '* * * * *', 'UTC', 'once', 'forbid', '0', now() + interval '%s', now() - interval '%s')`, name, dueIn, seenAgo)
+}
+
 func TestProblems(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
@@ -137,8 +143,9 @@ func TestProblems(t *testing.T) {
 		{"overdue timer", sql{manager, instance("1", "awaits = ''"),
 			`INSERT INTO timers (queue, name, due_at, visible_at) VALUES ('saga:checkout', 'x', now() - interval '1 hour', now() - interval '1 hour')`},
 			"critical timers_overdue", ""},
-		{"schedules", sql{`INSERT INTO schedules (job, tenant, expression, zone, missed, overlap, too_late, next_slot, seen_at)
-			VALUES ('report', '', '* * * * *', 'UTC', 'once', 'forbid', '0', now() - interval '1 hour', now())`,
+		{"removed job", sql{job("old", "-1 hour", "1 hour"), job("report", "1 hour", "0")}, "", ""},
+		{"dead scheduler", sql{job("old", "-1 hour", "1 hour"), job("report", "1 hour", "1 hour")}, "warning schedule_late", ""},
+		{"schedules", sql{job("report", "-1 hour", "0"),
 			`INSERT INTO schedule_firings (job, tenant, slot, state, error, ended_at) VALUES ('report', '', now(), 'failed', 'secret', now())`},
 			"warning schedule_late, warning schedule_failed", "Schedule report is 1h late."},
 	} {

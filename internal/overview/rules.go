@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/admin"
-	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // How long a condition may last before it needs attention.
@@ -83,7 +81,11 @@ func (r *Reading) checkConsumer(c Consumer) {
 	serving := c.Role == "" || c.Role == "active"
 	switch c.State {
 	case Stopped:
-		r.report(about, escalate(serving, Warning, Critical), ConsumerStopped, title+" has stopped after an error.", "Fix the cause, then restart its workers.")
+		remedy := "Fix the cause, then restart its workers."
+		if c.isProjection() {
+			remedy = "Fix the cause, then run " + c.command("resume") + "."
+		}
+		r.report(about, escalate(serving, Warning, Critical), ConsumerStopped, title+" has stopped after an error.", remedy)
 	case Paused:
 		remedy := "Resume it when the reason for the pause has passed."
 		if c.isProjection() {
@@ -196,23 +198,22 @@ var isShellWord = regexp.MustCompile(`^\w[\w.:@/-]*$`).MatchString
 func (r *Reading) checkSchedules() {
 	s := r.Schedules
 	if s.Late.Count > 0 {
-		t, remedy := s.Summary.Troubled[0], startWorkers
+		t, remedy := s.latest, startWorkers
 		if t.Orphaned {
-			remedy = "No running process has this job. Start one, or delete the schedule if the job was removed."
+			remedy = "No running process has this job. Start one. If you removed the job, delete its row from the table schedules."
 		} else if t.Open {
 			remedy = "An earlier run has not finished. Check the job's log."
 		}
 		r.report(Problem{Subject: Subject{Job: t.Job}, Age: t.Late}, Warning, ScheduleLate,
 			fmt.Sprintf("Schedule %s is %s late%s.", t.Job, Span(t.Late), among(int(s.Late.Count), "late")), remedy)
 	}
-	if s.Failed > 0 {
-		about, summary := Problem{}, fmt.Sprintf("The last run of %s failed.", count(s.Failed, "schedule"))
-		if i := slices.IndexFunc(s.Summary.Troubled, func(t schedule.Trouble) bool { return !t.Failed.IsZero() }); i >= 0 {
-			t := s.Summary.Troubled[i]
-			about = Problem{Subject: Subject{Job: t.Job}, Detail: t.Error, Age: r.age(t.Failed)}
-			summary = fmt.Sprintf("The last run of schedule %s failed%s.", t.Job, among(s.Failed, "failed"))
-		}
-		r.report(about, Warning, ScheduleFailed, summary, "Fix the job. Its next successful run clears this warning.")
+	if t := s.failed; s.Failed > 0 {
+		r.report(Problem{Subject: Subject{Job: t.Job}, Detail: t.Error, Age: r.age(t.Failed)}, Warning, ScheduleFailed,
+			fmt.Sprintf("The last run of schedule %s failed%s.", t.Job, among(s.Failed, "failed")), "Fix the job. Its next successful run clears this warning.")
+	}
+	if s.Removed > 0 {
+		r.report(Problem{}, Info, ScheduleLate, fmt.Sprintf("The store has %s that no running process defines.", count(s.Removed, "schedule")),
+			"This is expected after removing a job or tenant. Otherwise, start the process that has the job.")
 	}
 }
 

@@ -1,7 +1,9 @@
 package overview
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/saga/admin"
@@ -22,7 +24,7 @@ type Saga struct {
 	example admin.Summary // the first stuck instance
 }
 
-// maxListed bounds the stuck instances of a saga, and the troubled schedules, that a reading inspects.
+// maxListed bounds the stuck instances of a saga, and the troubled schedules, that a reading lists.
 const maxListed = 20
 
 func (r *reader) readSagas(ctx context.Context) error {
@@ -81,18 +83,45 @@ type Schedules struct {
 	Late  Backlog `json:"late"`
 	// Failed counts the schedules whose last run failed.
 	Failed int `json:"failed"`
-	// Summary names the first of the late and failed ones.
+	// Removed counts the late or failed schedules that no process defines, although a scheduler runs. Their rows outlive
+	// the job or tenant, so Late and Failed leave them out.
+	Removed int `json:"removed"`
+	// Summary names the first of the late and failed ones, including removed ones.
 	Summary schedule.Summary `json:"-"`
+
+	latest, failed schedule.Trouble
 }
 
 func (r *reader) readSchedules(ctx context.Context) error {
-	s, err := schedule.Summarize(ctx, r.tx, schedule.InSchema(r.Schema), schedule.AtMost(maxListed))
-	r.Schedules = Schedules{Total: s.Schedules, Late: Backlog{Count: int64(s.Late)}, Failed: s.Failed, Summary: s}
-	if len(s.Troubled) > 0 {
-		r.Schedules.Late.Age = s.Troubled[0].Late
+	all, err := schedule.Summarize(ctx, r.tx, schedule.InSchema(r.Schema), schedule.AtMost(maxCounted))
+	var running bool
+	if err == nil && len(all.Troubled) > 0 {
+		err = r.row(ctx, schedulerSQL, nil, &running)
 	}
+	s := Schedules{Total: all.Schedules, Summary: all}
+	for _, t := range all.Troubled { // the latest comes first
+		if t.Orphaned && running {
+			s.Removed++
+			continue
+		}
+		if t.Late > 0 {
+			s.Late.add(Backlog{1, t.Late, all.More > 0})
+			s.latest = cmp.Or(s.latest, t)
+		}
+		if !t.Failed.IsZero() {
+			s.Failed++
+			s.failed = cmp.Or(s.failed, t)
+		}
+	}
+	if extra := len(all.Troubled) - maxListed; extra > 0 {
+		s.Summary.Troubled, s.Summary.More = slices.Clone(all.Troubled[:maxListed]), all.More+extra
+	}
+	r.Schedules = s
 	return err
 }
+
+// schedulerSQL looks for a schedule that is not orphaned.
+const schedulerSQL = `SELECT EXISTS (SELECT FROM {schema}.schedules WHERE seen_at > clock_timestamp() - interval '5 minutes')`
 
 func (r *reader) readErasures(ctx context.Context) error {
 	var oldest time.Time
