@@ -117,14 +117,15 @@ func (r *Relay) installed(ctx context.Context, db *pgxpool.Pool) error {
 
 // lagSQL looks for the first message of each partition by itself, by the index on partitions and from the block of
 // positions on that the cursor is in: a row never crosses the border of one. It is planned each time, with its values.
+// BETWEEN keeps the planner off the primary key, which it would scan in full for each empty partition.
 const lagSQL = `
 SELECT coalesce(c.state, 'not started'), coalesce(c.reason, ''), s.segment, f.lo, f.hi,
        CASE WHEN s.expires_at > clock_timestamp() THEN s.owner ELSE '' END, f.floor,
        coalesce((SELECT max(greatest(extract(epoch FROM clock_timestamp() - m.recorded_at), 0))
                    FROM generate_series(f.lo, f.hi) AS p(n),
                         LATERAL (SELECT o.recorded_at FROM {schema}.outbox o
-                                  WHERE o.partition = p.n AND o.first_position >= (f.floor >> 12) << 12 AND o.last_position > f.floor
-                                  ORDER BY o.first_position LIMIT 1) m), 0)::double precision
+                                  WHERE o.partition BETWEEN p.n AND p.n AND o.first_position >= (f.floor >> 12) << 12 AND o.last_position > f.floor
+                                  ORDER BY o.partition, o.first_position LIMIT 1) m), 0)::double precision
   FROM (SELECT $1::text AS consumer, $2::int AS version) r
   LEFT JOIN {schema}.consumers c ON c.consumer = r.consumer AND c.version = r.version
   LEFT JOIN {schema}.segments s ON s.consumer = r.consumer AND s.version = r.version

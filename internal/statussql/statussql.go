@@ -63,11 +63,12 @@ SELECT slot_name::text, active, pg_wal_lsn_diff(pg_current_wal_lsn(), restart_ls
 
 // OldestUnsent is when the first message that a relay's segment g has not sent was recorded: of each partition the first,
 // by the index on partitions, from the block of positions on that the floor is in.
+// BETWEEN keeps the planner off the primary key, which it would scan in full for each empty partition.
 const OldestUnsent = `
          (SELECT min(m.recorded_at) FROM generate_series(g.first_partition, g.last_partition) AS p(n), LATERAL (
             SELECT o.recorded_at FROM {schema}.outbox o
-             WHERE o.partition = p.n AND o.first_position >= (g.floor >> 12) << 12 AND o.last_position > g.floor AND o.first_position <= $1::bigint
-             ORDER BY o.first_position LIMIT 1) m)`
+             WHERE o.partition BETWEEN p.n AND p.n AND o.first_position >= (g.floor >> 12) << 12 AND o.last_position > g.floor AND o.first_position <= $1::bigint
+             ORDER BY o.partition, o.first_position LIMIT 1) m)`
 
 // Consumers returns one row per segment. $1 is the safe head. For a consumer of a topic it scans at most 1,000 outbox
 // rows, and learns from the relay's last sent messages whether more follow.
