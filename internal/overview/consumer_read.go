@@ -73,6 +73,10 @@ func (r *reader) markDeployments() {
 		if c.State != NoWorker || c.deployed {
 			continue
 		}
+		replaces := func(o Consumer) bool { return o.Name == c.Name && (o.Version > c.Version || o.Working()) }
+		if c.Kind == "inbox" && slices.ContainsFunc(r.Consumers, replaces) { // its versions have no roles
+			r.Consumers[i].State = Retired
+		}
 		if next := slices.IndexFunc(r.Consumers, func(o Consumer) bool { return o.Name == c.Name && o.candidate }); next >= 0 {
 			r.Consumers[i].State, r.Consumers[next].State = Outgoing, Rebuilding
 		}

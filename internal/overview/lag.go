@@ -3,6 +3,7 @@ package overview
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 )
@@ -20,16 +21,16 @@ func (r *reader) readLag(ctx context.Context, s *segmentRow, limit int) error {
 		sql, args = outboxLagSQL, append(args, topic)
 	}
 	var (
-		scanned int
-		through int64
-		oldest  time.Time
+		scanned       int
+		from, through int64
+		oldest        time.Time
 	)
-	if err := r.row(ctx, sql, args, &scanned, &through, &s.Lag.Count, &oldest); err != nil {
+	if err := r.row(ctx, sql, args, &scanned, &from, &through, &s.Lag.Count, &oldest); err != nil {
 		return err
 	}
 	if scanned == limit && through < r.Log.SafeHead {
 		if oldest = cmp.Or(oldest, s.oldest); !oldest.IsZero() {
-			scale := float64(r.Log.distance(s.Checkpoint, r.Log.SafeHead)) / float64(max(r.Log.distance(s.Checkpoint, through), 1))
+			scale := float64(r.Log.distance(from, r.Log.SafeHead)) / float64(max(r.Log.distance(from, through), 1))
 			s.Lag.Count, s.Lag.Estimated = max(int64(float64(s.Lag.Count)*scale), 1), true
 		}
 	}
@@ -39,7 +40,8 @@ func (r *reader) readLag(ctx context.Context, s *segmentRow, limit int) error {
 
 const (
 	lagSQL = `
-SELECT count(*), coalesce(max(position), 0), coalesce(sum(n) FILTER (WHERE pending), 0)::bigint, min(recorded_at) FILTER (WHERE pending)
+SELECT count(*), coalesce(min(position) - 1, 0), coalesce(max(position), 0),
+       coalesce(sum(n) FILTER (WHERE pending), 0)::bigint, min(recorded_at) FILTER (WHERE pending)
   FROM (SELECT w.*, w.selected AND w.partition BETWEEN $6 AND $7 AND w.position > coalesce(k.applied, 0) AS pending
           FROM w LEFT JOIN {schema}.checkpoints k ON k.consumer = $4 AND k.version = $5 AND k.topic = '' AND k.partition = w.partition) x`
 
@@ -59,20 +61,35 @@ WITH w AS (
 	messages = `coalesce(to_version - from_version + 1, 1)`
 )
 
-// readUnrelayed looks at both ends of the outbox for messages that need a relay, if none has ever run.
-func (r *reader) readUnrelayed(ctx context.Context) error {
-	if !r.noRelay {
-		return nil
+// readUnconsumed looks for messages that wait for a relay or dispatcher that has never run, and so has no row.
+func (r *reader) readUnconsumed(ctx context.Context) (err error) {
+	if r.noRelay {
+		r.Outbox, err = r.sampleOutbox(ctx, false)
 	}
-	var oldest time.Time
-	var scanned int
-	err := r.row(ctx, unrelayedSQL, []any{minCounted}, &scanned, &r.Outbox.Count, &oldest)
-	r.Outbox.Age, r.Outbox.Estimated = r.age(oldest), r.Outbox.Count > 0 && scanned == 2*minCounted
+	if err != nil || slices.ContainsFunc(r.Consumers, func(c Consumer) bool { return c.Kind == "dispatcher" }) {
+		return err
+	}
+	lag, err := r.sampleOutbox(ctx, true)
+	if lag.Count > 0 {
+		r.Consumers = append(r.Consumers, Consumer{
+			Name: "commands", Version: 1, Kind: "dispatcher", State: NoWorker, NoWorkerFor: lag.Age, Lag: lag, Owners: []string{}, Segments: []Segment{{Lag: lag}},
+		})
+		slices.SortStableFunc(r.Consumers, func(a, b Consumer) int { return cmp.Compare(a.Name, b.Name) })
+	}
 	return err
 }
 
-const unrelayedSQL = `
+// sampleOutbox counts the commands, or the messages for a broker, at both ends of the outbox.
+func (r *reader) sampleOutbox(ctx context.Context, commands bool) (b Backlog, err error) {
+	var oldest time.Time
+	var scanned int
+	err = r.row(ctx, sampleSQL, []any{minCounted, commands}, &scanned, &b.Count, &oldest)
+	b.Age, b.Estimated = r.age(oldest), b.Count > 0 && scanned == 2*minCounted
+	return b, err
+}
+
+const sampleSQL = `
 WITH o AS NOT MATERIALIZED (
-  SELECT first_position, topic, recorded_at, ` + messages + ` AS n, topic <> 'commands' AND topic NOT LIKE 'saga-%-replies' AS external FROM {schema}.outbox)
-SELECT count(*), coalesce(sum(n) FILTER (WHERE external), 0)::bigint, min(recorded_at) FILTER (WHERE external)
+  SELECT first_position, topic, recorded_at, ` + messages + ` AS n, (topic = 'commands') = $2 AND topic NOT LIKE 'saga-%-replies' AS selected FROM {schema}.outbox)
+SELECT count(*), coalesce(sum(n) FILTER (WHERE selected), 0)::bigint, min(recorded_at) FILTER (WHERE selected)
   FROM ((SELECT * FROM o ORDER BY first_position LIMIT $1) UNION (SELECT * FROM o ORDER BY first_position DESC LIMIT $1)) x`

@@ -85,7 +85,7 @@ func (r *reader) read(ctx context.Context, pool *pgxpool.Pool) error {
 	}
 	return bulk.Tx{ReadOnly: true}.Run(ctx, pool, func(tx pgx.Tx) error {
 		r.tx = tx
-		for _, part := range []func(context.Context) error{r.readLog, r.readConsumers, r.readUnrelayed, r.readSagas, r.readSchedules, r.readErasures} {
+		for _, part := range []func(context.Context) error{r.readLog, r.readConsumers, r.readUnconsumed, r.readSagas, r.readSchedules, r.readErasures} {
 			if err := part(ctx); err != nil {
 				return err
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // system is a store whose workers are simulated by their rows. It is read on one connection with the runtime grants.
@@ -88,6 +89,7 @@ VALUES ('%s', '', '* * * * *', 'UTC', 'once', 'forbid', '0', now() + interval '%
 }
 
 func TestProblems(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s := newSystem(t)
 	s.exec(events(10))
@@ -131,8 +133,11 @@ func TestProblems(t *testing.T) {
 		{"retired saga", sql{manager, behind, died("true"), pause + `, reason = 'retired by ann: done'`}, "", ""},
 		{"ahead of the log", sql{active, `UPDATE segments SET floor = 999`}, "critical checkpoint_ahead", ""},
 		{"inbox", sql{consumer("stock", "inbox", 1), `UPDATE segments SET floor = segment * 999`}, "", ""},
-		{"quiet topic", sql{subscriber, behind, messages("commands", 3)}, "", ""},
-		{"busy topic", sql{subscriber, messages("mail", 3), messages("commands", 3)}, "critical lag, warning outbox_stale", "Projection mail v1 is 1h behind (3 events)."},
+		{"previous inbox version", sql{consumer("stock", "inbox", 1), died("true"), consumer("stock", "inbox", 2)}, "", ""},
+		{"dead inbox", sql{consumer("stock", "inbox", 1), consumer("stock", "inbox", 2), died("true")}, "critical no_worker", "Consumer stock has had no worker for 1h."},
+		{"no dispatcher", sql{messages("commands", 1)}, "critical no_worker", "The command dispatcher has had no worker for 1h."},
+		{"quiet topic", sql{subscriber, behind, messages("saga-x-replies", 3)}, "", ""},
+		{"busy topic", sql{subscriber, messages("mail", 3), messages("saga-x-replies", 3)}, "critical lag, warning outbox_stale", "Projection mail v1 is 1h behind (3 events)."},
 		{"broker outage", sql{relay, messages("mail", 3)}, "critical outbox_stale", "The outbox has 3 unpublished messages, the oldest from 1h ago."},
 		{"no relay", sql{messages("mail", 1), messages("saga-checkout-replies", 1)}, "warning outbox_stale", "The outbox holds 1 message, but no relay has ever run."},
 		{"stuck saga", sql{active, parked, erasure, manager, instance("812", stuck+"'dead_letter'")},
