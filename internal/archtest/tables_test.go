@@ -38,7 +38,7 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/handlertx": {reads: "consumers"},
 	"internal/keyring":   {owns: "keyring subject_keys"},
-	"internal/overview":  {reads: "checkpoints consumers erasures events outbox outbox_topics projection_versions sagas segments store timers"},
+	"internal/overview":  {reads: "checkpoints consumers erasures events outbox outbox_topics projection_versions sagas schedules segments store timers"},
 	"internal/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",
