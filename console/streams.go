@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/browse"
 )
 
@@ -24,19 +23,11 @@ func (r *request) reader() browse.Reader {
 	return browse.Reader{DB: r.pool, Schema: r.schema, HidePayloads: !r.user.Payloads}
 }
 
-// browseError explains invalid input and passes other errors on.
-func browseError(err error) error {
-	if e, ok := errors.AsType[*eventstore.InvalidError](err); ok {
-		return badRequest("The value %q for %s %s: %s.", e.Value, e.Field, e.Reason, e.Remedy)
-	}
-	return err
-}
-
 func streamsPage(ctx context.Context, r *request) (page, error) {
 	filter := browse.StreamFilter{Category: r.param("category"), Prefix: strings.TrimSpace(r.param("prefix"))}
 	streams, next, err := r.reader().Streams(ctx, filter, r.param("after"), streamsPerPage)
 	if err != nil {
-		return page{}, browseError(err)
+		return page{}, err
 	}
 	categories, err := r.reader().Categories(ctx)
 	return page{Template: "streams", Title: "Streams", Subtitle: "Each stream holds the events of one entity.", Data: struct {
@@ -69,7 +60,7 @@ func streamPage(ctx context.Context, r *request) (page, error) {
 	if errors.Is(err, browse.ErrNotFound) {
 		return page{}, notFound("Stream %q has no events. Search for its key, or look in the list of streams.", r.param("id"))
 	} else if err != nil {
-		return page{}, browseError(err)
+		return page{}, err
 	}
 	v := &streamView{Stream: stream}
 	if err := v.readEvents(ctx, r); err != nil {

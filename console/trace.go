@@ -23,6 +23,9 @@ type traceView struct {
 	EarlierURL, LaterURL, WiderURL string
 }
 
+// Elapsed is the time from the first node to n.
+func (v traceView) Elapsed(n *browse.Node) string { return duration(n.At.Sub(v.Nodes[0].At)) }
+
 func tracePage(ctx context.Context, r *request) (page, error) {
 	from, err := r.intParam("from")
 	if err != nil {
@@ -50,7 +53,7 @@ func tracePage(ctx context.Context, r *request) (page, error) {
 	}
 	return page{
 		Template: "trace", Title: "Trace " + t.ID, Subtitle: "Events and commands with this correlation ID, each below its cause.", Data: v, Static: costly,
-	}, browseError(err)
+	}, err
 }
 
 func searchPage(ctx context.Context, r *request) (page, error) {
@@ -60,7 +63,7 @@ func searchPage(ctx context.Context, r *request) (page, error) {
 	}
 	matches, err := r.reader().Search(ctx, r.param("q"))
 	if err != nil {
-		return page{}, browseError(err)
+		return page{}, err
 	}
 	t, err := r.reader().Trace(ctx, browse.TraceQuery{ID: text, Scan: previewScan, Limit: eventsPerPage})
 	if len(matches.Sagas) == 0 {

@@ -18,6 +18,7 @@ func traceCommand(s *settings) *cobra.Command {
 		Short: "Show the events and commands of one request as a tree",
 		Long: `Shows the sagas, events and asynchronous commands of a correlation ID, each below its cause.
 "daybook stream show" prints correlation IDs. For an event without one, give the event's ID.
+A saga is listed if it sent one of the commands or has the key of one of the streams.
 
 After "daybook migrate --index-correlations", a trace covers the whole log. Without that index it
 scans the newest --scan positions. An incomplete trace says so and prints the --from that continues

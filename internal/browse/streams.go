@@ -30,7 +30,7 @@ type Stream struct {
 	LastAt       time.Time `json:"last_recorded_at"`
 }
 
-// StreamFilter selects streams. With a Category, Prefix applies to the ID within it.
+// StreamFilter selects streams. With a Category, Prefix applies to the ID within it, or else to the whole ID.
 type StreamFilter struct{ Category, Prefix string }
 
 var likeEscapes = strings.NewReplacer(`\`, `\\`, `%`, `\%`, `_`, `\_`)
@@ -40,10 +40,14 @@ func (r Reader) Streams(ctx context.Context, f StreamFilter, after string, limit
 	if err := cmp.Or(checkCategory(f.Category), checkText("prefix", f.Prefix), checkText("after", after)); err != nil {
 		return nil, "", err
 	}
+	prefix := f.Prefix
 	if f.Category != "" {
-		f.Prefix = f.Category + "-" + f.Prefix
+		prefix = f.Category + "-" + f.Prefix
 	}
-	streams, err = r.streams(ctx, `s.stream_id LIKE $2 AND s.stream_id > $3`, limit+1, likeEscapes.Replace(f.Prefix)+"%", after)
+	streams, err = r.streams(ctx, `s.stream_id LIKE $2 AND s.stream_id > $3`, limit+1, likeEscapes.Replace(prefix)+"%", after)
+	if err == nil && len(streams) == 0 && f.Category != "" && strings.HasPrefix(f.Prefix, f.Category+"-") {
+		return r.Streams(ctx, StreamFilter{Prefix: f.Prefix}, after, limit)
+	}
 	if len(streams) > limit {
 		return streams[:limit], streams[limit-1].ID, nil
 	}

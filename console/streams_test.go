@@ -1,0 +1,181 @@
+package console_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"html"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/browse"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/saga"
+)
+
+type (
+	tabOpened struct {
+		Guest string `privacy:"subject"`
+		Name  string `privacy:"personal"`
+	}
+	tabCharged struct{ Cents int }
+	printTab   struct{}
+	tab        struct {
+		greeting string
+		totals   map[string]int
+	}
+)
+
+var (
+	tabEvents = eventstore.NewCatalog(
+		eventstore.TypeOf[tabOpened]("tab.opened"), eventstore.TypeOf[tabCharged]("tab.charged", eventstore.RenameField(1, "Amount", "Cents")))
+	tabType = aggregate.Define("tab", func(s tab, e any) tab {
+		switch e := e.(type) {
+		case tabOpened:
+			s = tab{"Dear " + e.Name, map[string]int{}}
+		case tabCharged:
+			s.totals["EUR"] += e.Cents // panics unless the tab was opened
+		}
+		return s
+	}, tabEvents)
+	oldCharge = eventstore.EventData{Type: "tab.charged", ContentType: "application/json", Data: []byte(`{"Amount":70}`)}
+)
+
+func appendToTab(t *testing.T, app *daybook.App, id string, events ...eventstore.EventData) {
+	t.Helper()
+	_, err := app.Store().Append(t.Context(), eventstore.To(tabType.Stream(id), eventstore.AnyVersion, events...))
+	livetest.Check(t, err)
+}
+
+func openTab(t *testing.T, app *daybook.App, id string) {
+	t.Helper()
+	e, err := tabEvents.Encode(tabOpened{"g1", "Secret Name"})
+	livetest.Check(t, err)
+	e.Metadata.Headers = map[string]string{"table": "by the window"}
+	appendToTab(t, app, id, e)
+}
+
+// firstLink returns the page's first link to a route.
+func (r response) firstLink(route string) string {
+	r.t.Helper()
+	found := regexp.MustCompile(`href="(` + route + `\?[^"]*)"`).FindStringSubmatch(r.body)
+	if found == nil {
+		r.t.Fatalf("%s has no link to %s:\n%s", r.url, route, r.text())
+	}
+	return html.UnescapeString(found[1])
+}
+
+func TestStreamPageShowsStateWithoutPersonalData(t *testing.T) {
+	t.Parallel()
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) { daybook.Aggregate(app, tabType) }).App
+	openTab(t, app, "1")
+	for range 4 {
+		appendToTab(t, app, "1", slices.Repeat([]eventstore.EventData{oldCharge}, 500)...)
+	}
+	b := visit(t, app, operator)
+	b.get("stream?id=tab-1&version=1").want(200, `"Name": "[encrypted]"`, "Dear [encrypted]", "without their personal data", "by the window").lacks("Secret")
+	b.get("stream?id=tab-1&version=3").want(200, `"Amount": 70`, `totals["EUR"]`, "<del>70</del> <ins>140</ins>", "version=26").lacks("Secret")
+	b.get("stream?id=tab-1").want(200, "Replay 2,001 events", "version=1976").lacks("greeting")
+	b.get("stream?id=tab-1&replay=1").want(200, "<ins>140000</ins>")
+	b.get("stream?id=tab-1&version=2002").want(404, "last version is 2001")
+
+	appendToTab(t, app, "unopened", oldCharge)
+	b.get("stream?id=tab-unopened").want(200, "panicked at version 1", `"Amount": 70`)
+	appendToTab(t, app, "unknown", eventstore.EventData{Type: "tab.lost", Data: []byte("x")})
+	b.get("stream?id=tab-unknown").want(200, "could not be computed")
+
+	b = visit(t, app, viewer)
+	stream := b.get("stream?id=tab-1&version=1").want(200, "permission").lacks("Guest", "Amount", "greeting", "by the window")
+	b.get(stream.firstLink("trace")).want(200, "tab.opened").lacks("Guest")
+}
+
+func TestStreamLinksWorkForAnyID(t *testing.T) {
+	t.Parallel()
+	app, _ := emptyApp(t)
+	b := visit(t, app, operator)
+	b.get("streams").want(200, "No streams yet")
+	b.get("search?q=812").want(200, "Nothing found")
+	b.get("trace?id=812").want(200, "No events have")
+	b.get("stream?id=tab-812").want(404)
+	for _, address := range []string{"trace", "trace?id=x&from=9", "stream?id=812", "streams?category=a-b"} {
+		b.get(address).want(400)
+	}
+	for _, id := range []string{"a/../b", "..", "two  words ", "100%2F+&x=#?;", "Zoë 注文", `<img src=x>"'\{,}`} {
+		e := oldCharge
+		e.Metadata.CorrelationID = "c" + id
+		appendToTab(t, app, id, e)
+		for _, address := range []string{"search?q=", "streams?category=tab&prefix="} {
+			list := b.get(address + url.QueryEscape(id)).lacks("<img src=x>")
+			stream := b.get(list.firstLink("stream")).want(200, "<h1>tab-"+id+"</h1>", "needs the application's code").lacks("<img src=x>")
+			b.get(stream.firstLink("trace")).want(200, ">tab-"+id+"<").lacks("<img src=x>")
+		}
+	}
+}
+
+func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
+	t.Parallel()
+	type state struct{ Tab string }
+	var cfg daybook.Config
+	cfg.Commands.Attempts = 1
+	app := daybooktest.Start(t, cfg, func(app *daybook.App) {
+		daybook.Command(app, "tab.charge", daybook.Aggregate(app, tabType), func(c tabCharged, _ tab) ([]any, error) { return []any{c}, nil })
+		daybook.Handle(app, "tab.print", func(context.Context, string, printTab) (bus.Reply, error) {
+			return bus.Reply{}, errors.New("out of paper")
+		}, bus.WithoutKey())
+		app.Sagas(saga.Define(saga.Process[state]{
+			Name: "billing", Version: 1, Events: tabEvents,
+			Start: saga.StartOn(func(e saga.Event[tabOpened]) state { return state{e.Stream.ID} }),
+			Steps: []saga.Step[state]{
+				{Name: "charge", Send: saga.Send(func(s state) (string, tabCharged) { return s.Tab, tabCharged{5} }), Pivot: true},
+				{Name: "print", Send: saga.Send(func(s state) (string, printTab) { return s.Tab, printTab{} }), Retry: saga.Retry{Attempts: 2, Base: time.Millisecond}},
+			},
+		}))
+	})
+	openTab(t, app.App, "812") // without a correlation ID
+	livetest.Until(t, app.Pool, "the saga is stuck", `SELECT EXISTS (SELECT FROM daybook.sagas WHERE stuck <> '')`)
+	id := livetest.Ask[string](t, app.Pool, `SELECT correlation_id FROM daybook.sagas`)
+	b := visit(t, app.App, viewer)
+	for _, address := range []string{"search?q=812", "search?q=Tab+812", "search?q=tab-812", "search?q=" + id, "stream?id=tab-812", "trace?id=" + id} {
+		b.get(address).want(200, "billing 812 stuck print", "out of paper", "saga?key=812&run=1&saga=billing", "stream?id=tab-812")
+	}
+	tx, err := app.Pool.Begin(t.Context()) // the workers must not see the deletion below
+	livetest.Check(t, err)
+	defer func() { _ = tx.Rollback(t.Context()) }()
+	for _, want := range []string{
+		"0 tab.opened, 1 tab.charge, 2 tab.charged, 2 tab.print, 1 tab.print", // the reply to tab.charge caused tab.print, and a timer its retry
+		"0 tab.opened, 1 tab.charge, 2 tab.charged, 1 tab.print, 1 tab.print", // without the outbox, only the saga is known
+	} {
+		trace, err := browse.Reader{DB: tx}.Trace(t.Context(), browse.TraceQuery{ID: id, Scan: 1000, Limit: 10})
+		var nodes []string
+		for _, n := range trace.Nodes {
+			nodes = append(nodes, fmt.Sprint(n.Depth, " ", n.Type))
+		}
+		if got := strings.Join(nodes, ", "); err != nil || got != want {
+			t.Errorf("%v\n got %s\nwant %s", err, got, want)
+		}
+		livetest.Exec(t, tx, `DELETE FROM daybook.outbox`)
+	}
+}
+
+func TestIncompleteTraceOffersToContinue(t *testing.T) {
+	t.Parallel()
+	app, pool := emptyApp(t)
+	e := oldCharge
+	e.Metadata.CorrelationID = "old"
+	appendToTab(t, app, "1", e)
+	livetest.Exec(t, pool, `SELECT setval('daybook.log_position', 150000)`)
+	appendToTab(t, app, "2", oldCharge)
+	b := visit(t, app, operator)
+	b.get("trace?id=old").want(200, "may be incomplete", "--index-correlations", "trace?from=1&id=old").lacks("tab-1")
+	b.get(b.get("stream?id=tab-1").firstLink("trace")).want(200, "tab-1", "Search later")
+	b.get(b.get("search?q=old").want(200, "covered positions").firstLink("trace")).want(200, "tab-1").lacks("incomplete")
+}
