@@ -36,9 +36,9 @@ type chart struct {
 type bar struct {
 	value float64
 	Tip   string
-	// Partial marks a value that may be too low.
-	Partial      bool
-	X, Y, Height float32
+	// Partial marks a value that may be too low, and Unknown an interval without one.
+	Partial, Unknown bool
+	X, Y, Height     float32
 }
 
 type axisLabel struct {

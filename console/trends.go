@@ -69,7 +69,7 @@ func (t *trends) lagChart(reading overview.Reading, w window) chart {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	current := slowest(reading)
-	c := chart{Title: "Consumer lag", Summary: current.String(), Note: "Age of the oldest unprocessed event. Sampled while this page is open; pale bars are lower bounds."}
+	c := chart{Title: "Consumer lag", Summary: current.String(), Note: "Age of the oldest unprocessed event, sampled while this page is open."}
 	for i := range chartSteps {
 		bound := lagSample{current.consumer, current.age - max(reading.At.Sub(w.start(reading.At, i+1)), 0)}
 		sample, sampled := t.lags[w][w.start(reading.At, i)]
@@ -79,7 +79,7 @@ func (t *trends) lagChart(reading overview.Reading, w window) chart {
 		case bound.age > 0:
 			c.Bars = append(c.Bars, bar{value: bound.age.Seconds(), Tip: "at least " + bound.String(), Partial: true})
 		default:
-			c.Bars = append(c.Bars, bar{Tip: "not sampled"})
+			c.Bars = append(c.Bars, bar{Tip: "not sampled", Unknown: true})
 		}
 	}
 	return c.plot(w, reading.At, roundUpSeconds, secondsLabel)
