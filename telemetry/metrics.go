@@ -101,13 +101,10 @@ func (m *workMetrics) measureCommands(next bus.Handler) bus.Handler {
 		}
 		reply, err := next(ctx, c)
 		m.commands.record(ctx, time.Since(start), labelValues{name, commandOutcome(reply, err), errorType(err)})
+		if reply.Attempts > 1 {
+			m.retries.add(reply.Attempts-1, name)
+		}
 		return reply, err
-	}
-}
-
-func (m *workMetrics) ObserveCommand(o eventstore.CommandObservation) {
-	if o.Attempts > 1 {
-		m.retries.add(o.Attempts-1, o.Name)
 	}
 }
 
