@@ -130,10 +130,10 @@ groups:
 
       - alert: DaybookCommandErrorBudgetBurn
         expr: |
-          sum by (job, daybook_schema) (rate(daybook_command_duration_seconds_count{daybook_command_outcome="failed", error_type!~"canceled|overloaded|invalid|forbidden|reused_key"}[5m]))
+          sum by (job, daybook_schema) (rate(daybook_command_duration_seconds_count{daybook_command_outcome="failed", error_type!~"canceled|overloaded"}[5m]))
             / sum by (job, daybook_schema) (rate(daybook_command_duration_seconds_count[5m])) > 14.4 * 0.001
           and
-          sum by (job, daybook_schema) (rate(daybook_command_duration_seconds_count{daybook_command_outcome="failed", error_type!~"canceled|overloaded|invalid|forbidden|reused_key"}[1h]))
+          sum by (job, daybook_schema) (rate(daybook_command_duration_seconds_count{daybook_command_outcome="failed", error_type!~"canceled|overloaded"}[1h]))
             / sum by (job, daybook_schema) (rate(daybook_command_duration_seconds_count[1h])) > 14.4 * 0.001
         for: 2m
         labels: {severity: page}
