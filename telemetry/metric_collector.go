@@ -28,7 +28,7 @@ type collector struct {
 }
 
 func newCollector(in *instruments, app attach.App) *collector {
-	up := in.gauge("daybook.collector.up", "{collector}", "1 if the other gauges were read from the database, 0 if they are absent.")
+	up := in.gauge("collector.up", "{collector}", "1 if the other gauges were read from the database, 0 if they are absent.")
 	return &collector{instruments: in, app: app, up: up, state: newStateGauges(in)}
 }
 

@@ -36,22 +36,22 @@ type stateGauges struct {
 func newStateGauges(in *instruments) stateGauges {
 	const lag = "Age of the oldest unprocessed event, or the time without a worker if that is longer."
 	return stateGauges{
-		stall:           in.gauge("daybook.eventstore.safe_head.stall", "s", "How long an open transaction has hidden events from consumers."),
-		ahead:           in.gauge("daybook.checkpoint.ahead", "{consumer}", "Consumers whose checkpoint is beyond the end of the log."),
-		projectionState: in.gauge("daybook.projection.state", "{projection}", "1 for the current state of a projection version."),
-		projectionLag:   in.gauge("daybook.projection.lag", "s", lag),
-		lagEvents:       in.gauge("daybook.projection.lag_events", "{event}", "Events that the active version has not passed; estimated above 10,000."),
-		progress:        in.gauge("daybook.projection.rebuild.progress", "1", "Share of the log that a projection version has passed."),
-		consumerState:   in.gauge("daybook.consumer.state", "{consumer}", "1 for the current state of a saga, relay, dispatcher or inbox."),
-		consumerLag:     in.gauge("daybook.consumer.lag", "s", lag),
-		outbox:          in.gauge("daybook.outbox.pending", "{message}", "Unpublished messages."),
-		outboxAge:       in.gauge("daybook.outbox.oldest.age", "s", "Age of the oldest unpublished message."),
-		deadLetters:     in.gauge("daybook.deadletter.count", "{message}", "Dead letters that wait for an operator."),
-		deadLetterAge:   in.gauge("daybook.deadletter.oldest.age", "s", "Age of the oldest dead letter."),
-		sagas:           in.gauge("daybook.saga.count", "{saga}", "Unfinished saga instances, up to 10,000."),
-		stuck:           in.gauge("daybook.saga.stuck", "{saga}", "Stuck saga instances; a lower bound above 20."),
-		timerAge:        in.gauge("daybook.timer.oldest.overdue", "s", "Delay of the most overdue saga timer; 0 below 30 s."),
-		scheduleAge:     in.gauge("daybook.schedule.oldest.overdue", "s", "Delay of the most overdue schedule."),
+		stall:           in.gauge("eventstore.safe_head.stall", "s", "How long an open transaction has hidden events from consumers."),
+		ahead:           in.gauge("checkpoint.ahead", "{consumer}", "Consumers whose checkpoint is beyond the end of the log."),
+		projectionState: in.gauge("projection.state", "{projection}", "1 for the current state of a projection version."),
+		projectionLag:   in.gauge("projection.lag", "s", lag),
+		lagEvents:       in.gauge("projection.lag_events", "{event}", "Events that the active version has not passed; estimated above 10,000."),
+		progress:        in.gauge("projection.rebuild.progress", "1", "Share of the log that a projection version has passed."),
+		consumerState:   in.gauge("consumer.state", "{consumer}", "1 for the current state of a saga, relay, dispatcher or inbox."),
+		consumerLag:     in.gauge("consumer.lag", "s", lag),
+		outbox:          in.gauge("outbox.pending", "{message}", "Unpublished messages."),
+		outboxAge:       in.gauge("outbox.oldest.age", "s", "Age of the oldest unpublished message."),
+		deadLetters:     in.gauge("deadletter.count", "{message}", "Dead letters that wait for an operator."),
+		deadLetterAge:   in.gauge("deadletter.oldest.age", "s", "Age of the oldest dead letter."),
+		sagas:           in.gauge("saga.count", "{saga}", "Unfinished saga instances, up to 10,000."),
+		stuck:           in.gauge("saga.stuck", "{saga}", "Stuck saga instances; a lower bound above 20."),
+		timerAge:        in.gauge("timer.oldest.overdue", "s", "Delay of the most overdue saga timer; 0 below 30 s."),
+		scheduleAge:     in.gauge("schedule.oldest.overdue", "s", "Delay of the most overdue schedule."),
 	}
 }
 

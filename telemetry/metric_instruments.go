@@ -9,6 +9,8 @@ import (
 	"go.opentelemetry.io/otel/metric"
 )
 
+const metricPrefix = "daybook."
+
 // durationBuckets are in seconds. The SDK's default buckets assume milliseconds.
 var durationBuckets = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}
 
@@ -26,20 +28,20 @@ func (in *instruments) labels(keys []attribute.Key) *labelCache {
 }
 
 func (in *instruments) counter(name, unit, help string, keys ...attribute.Key) counter {
-	c, err := in.meter.Int64Counter(name, metric.WithUnit(unit), metric.WithDescription(help))
+	c, err := in.meter.Int64Counter(metricPrefix+name, metric.WithUnit(unit), metric.WithDescription(help))
 	in.err = errors.Join(in.err, err)
 	return counter{c, in.labels(keys)}
 }
 
 func (in *instruments) histogram(name, help string, keys ...attribute.Key) histogram {
-	h, err := in.meter.Float64Histogram(name, metric.WithUnit("s"), metric.WithDescription(help),
+	h, err := in.meter.Float64Histogram(metricPrefix+name, metric.WithUnit("s"), metric.WithDescription(help),
 		metric.WithExplicitBucketBoundaries(durationBuckets...))
 	in.err = errors.Join(in.err, err)
 	return histogram{h, in.labels(keys)}
 }
 
 func (in *instruments) gauge(name, unit, help string) gauge {
-	g, err := in.meter.Float64ObservableGauge(name, metric.WithUnit(unit), metric.WithDescription(help))
+	g, err := in.meter.Float64ObservableGauge(metricPrefix+name, metric.WithUnit(unit), metric.WithDescription(help))
 	in.gauges, in.err = append(in.gauges, g), errors.Join(in.err, err)
 	return g
 }

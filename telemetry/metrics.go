@@ -64,17 +64,17 @@ func newWorkMetrics(in *instruments, app attach.App) *workMetrics {
 	return &workMetrics{
 		commandTypes: app.Commands, projections: sync.OnceValue(app.Projections),
 
-		commands: in.histogram("daybook.command.duration", "Duration of a command, including its retries.", commandLabel, "daybook.command.outcome", errorLabel),
-		appends:  in.histogram("daybook.eventstore.append.duration", "Duration of an append.", errorLabel),
-		loads:    in.histogram("daybook.eventstore.load.duration", "Time to load an aggregate.", "daybook.stream.category"),
-		batches:  in.histogram("daybook.projection.batch.duration", "Time to apply a batch of events.", projectionLabel, errorLabel),
-		waits:    in.histogram("daybook.projection.wait.duration", "Time that a read waited for its token.", projectionLabel, "daybook.wait.outcome"),
+		commands: in.histogram("command.duration", "Duration of a command, including its retries.", commandLabel, "daybook.command.outcome", errorLabel),
+		appends:  in.histogram("eventstore.append.duration", "Duration of an append.", errorLabel),
+		loads:    in.histogram("eventstore.load.duration", "Time to load an aggregate.", "daybook.stream.category"),
+		batches:  in.histogram("projection.batch.duration", "Time to apply a batch of events.", projectionLabel, errorLabel),
+		waits:    in.histogram("projection.wait.duration", "Time that a read waited for its token.", projectionLabel, "daybook.wait.outcome"),
 
-		retries:   in.counter("daybook.command.retries", "{retry}", "Decisions that ran again, usually after a conflict.", commandLabel),
-		shed:      in.counter("daybook.command.shed.commands", "{command}", "Requests rejected by load shedding.", "daybook.shed.reason"),
-		appended:  in.counter("daybook.eventstore.appended.events", "{event}", "Events appended."),
-		processed: in.counter("daybook.projection.processed.events", "{event}", "Events in committed batches, including rebuilds.", projectionLabel),
-		sent:      in.counter("daybook.outbox.published.messages", "{message}", "Messages that the broker accepted from the relay."),
+		retries:   in.counter("command.retries", "{retry}", "Decisions that ran again, usually after a conflict.", commandLabel),
+		shed:      in.counter("command.shed.commands", "{command}", "Requests rejected by load shedding.", "daybook.shed.reason"),
+		appended:  in.counter("eventstore.appended.events", "{event}", "Events appended."),
+		processed: in.counter("projection.processed.events", "{event}", "Events in committed batches, including rebuilds.", projectionLabel),
+		sent:      in.counter("outbox.published.messages", "{message}", "Messages that the broker accepted from the relay."),
 	}
 }
 
