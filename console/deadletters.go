@@ -69,7 +69,7 @@ func deadLettersPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	history, err := letterActivity(ctx, r, f.Consumer)
-	d.Filter, d.Letters, d.Pager, d.History = f, found.Letters, r.pager("after", found.Next), newest(history, 10)
+	d.Filter, d.Letters, d.Pager, d.History = f, found.Letters, r.pager("after", found.Next), newest(history, 5)
 	return page{Template: "deadletters", Title: "Dead letters", Data: d,
 		Subtitle: "Messages that could not be processed. Each blocks the later messages of its key until it succeeds or is discarded."}, err
 }

@@ -37,7 +37,8 @@ type (
 var parcelType = aggregate.Define("parcel", func(n int, _ parcelOrdered) int { return n + 1 },
 	eventstore.NewCatalog(eventstore.TypeOf[parcelOrdered]("parcel.ordered")))
 
-// depot is a store with an operator at a standalone console. Its workers run in separate Apps.
+// depot is a store with an operator at a standalone console, which has only the run-time grants.
+// Its workers run in separate Apps.
 type depot struct {
 	*browser
 	pool   *pgxpool.Pool
@@ -48,7 +49,9 @@ type depot struct {
 func newDepot(t *testing.T) *depot {
 	t.Parallel()
 	app, pool := emptyApp(t)
-	return &depot{browser: visit(t, app, operator), pool: pool, app: app}
+	livetest.Exec(t, pool, "CREATE SCHEMA IF NOT EXISTS readmodels")
+	limited := livetest.RuntimeRole(t, pool, "daybook", "GRANT USAGE ON SCHEMA readmodels")
+	return &depot{browser: visit(t, appOn(t, limited), operator), pool: pool, app: app}
 }
 
 // install returns a function that starts workers.

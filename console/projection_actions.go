@@ -76,7 +76,7 @@ func projectionAction(verb string) actionFunc {
 			a.State += history[0].At.String()
 		}
 		if verb == "rebuild" || verb == "verify" {
-			a.Facts = append(a.Facts, fact{"Reads", "up to " + plural(s.Head, "event")})
+			a.Facts = append(a.Facts, fact{"Reads", "the whole log, up to position " + number(s.Head)})
 		}
 		if !s.Deployed && v.result == "" {
 			a.Text += " " + waitsForWorker

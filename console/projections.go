@@ -29,6 +29,8 @@ func readBuilds(ctx context.Context, r *request, versions []admin.Status) (build
 	for _, c := range reading.Consumers {
 		for _, s := range versions {
 			if s.Name == c.Name && s.Version == c.Version && c.Shadow == (s.Role == "shadow") {
+				// A new rebuild has no heartbeat yet, but the workers of its version will run it.
+				s.Deployed = slices.ContainsFunc(versions, func(o admin.Status) bool { return o.Name == s.Name && o.Version == s.Version && o.Deployed })
 				builds = append(builds, projectionBuild{c, s, projectionButtons(s)})
 			}
 		}
@@ -51,6 +53,7 @@ type projectionView struct {
 	Active       int
 	Ended        *admin.Action // the latest action, if it started a build that is no longer pending
 	Verification *admin.Action
+	Outdated     bool // the rows may have been replaced since the verification
 	History      []activity
 }
 
@@ -64,6 +67,10 @@ func showProjection(ctx context.Context, r *request) (versions []admin.Status, h
 		err = notFound("No projection named %q is installed.", name)
 	}
 	return versions, history, err
+}
+
+func startsBuild(a admin.Action) bool {
+	return a.Action == "rebuild" || a.Action == "switch" || a.Action == "rollback"
 }
 
 func activeVersion(versions []admin.Status) int {
@@ -82,12 +89,14 @@ func projectionPage(ctx context.Context, r *request) (page, error) {
 	}
 	v := projectionView{Active: activeVersion(versions)}
 	pending := slices.ContainsFunc(versions, func(s admin.Status) bool { return slices.Contains(s.Allowed, "cancel") })
-	if len(history) > 0 && !pending && slices.Contains([]string{"rebuild", "switch", "rollback"}, history[0].Action) {
+	if len(history) > 0 && !pending && startsBuild(history[0]) {
 		v.Ended = &history[0]
 	}
 	for _, a := range history {
 		if v.History = append(v.History, projectionActivity(a)); a.State != "" {
 			v.Verification = &a
+		} else if v.Verification == nil && (startsBuild(a) || a.Action == "repair") {
+			v.Outdated = true
 		}
 		if a.Report != nil && !r.user.Payloads { // a view's keys come from payloads
 			a.Report.Differences = nil

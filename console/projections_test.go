@@ -12,7 +12,7 @@ const parcelsPage = "projection?name=parcels"
 
 func TestProjectionActionsWaitForAWorker(t *testing.T) {
 	d := newDepot(t)
-	start := d.install(d.view(1))
+	d.install(d.view(1))
 	d.order("1", "2")
 	d.await("projections", "no worker", "2 events")
 	d.get(parcelsPage).want(200).offers("pause rebuild verify")
@@ -23,11 +23,9 @@ func TestProjectionActionsWaitForAWorker(t *testing.T) {
 	const waits = "requested. No worker is running"
 	d.act("projection-pause?name=parcels", "audit").want(200, "Version 1 paused", "ada pause v1 audit").offers("resume rebuild verify")
 	d.act("projection-resume?name=parcels", "audited").want(200, waits).offers("pause rebuild verify")
-	d.act("projection-rebuild?name=parcels", "doubts").want(200, waits, "Rebuild of version 1", "0%").lacks("has ended").offers("pause verify cancel")
+	d.act("projection-rebuild?name=parcels", "doubts").want(200, waits, "Rebuild of version 1", "0%", "Start a process that runs version 1").lacks("has ended").offers("pause verify cancel")
 	d.act("projection-cancel?name=parcels", "verify first").want(200, "Build cancelled").lacks("Rebuild of version", "has ended")
 	d.act("projection-verify?name=parcels", "routine").want(200, waits, "Waiting for a worker").offers("pause rebuild")
-	start()
-	d.await(parcelsPage, "It found no differences")
 	d.get("activity").want(200, "ada rebuild projection parcels doubts", "audited", "verify first", "routine")
 }
 
@@ -45,9 +43,11 @@ func TestVerifyFindsADamagedRowAndRebuildCorrectsIt(t *testing.T) {
 	const rebuild = "projection-rebuild?name=parcels"
 	stale := d.get(rebuild).form("second tab")
 	d.act(rebuild, "damaged").want(200)
-	d.await(parcelsPage, "The rebuild that ada requested")
+	d.await(parcelsPage, "The rebuild that ada requested", "Verify again")
 	d.wantParcels(2)
 	d.send(http.MethodPost, rebuild, stale).want(409, "state has changed")
+	d.act("projection-verify?name=parcels", "confirm").want(200)
+	d.await(parcelsPage, "no differences in 2 rows").lacks("Verify again")
 }
 
 func TestAProjectionIsSwitchedAndRolledBack(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/internal/browse"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -102,6 +103,17 @@ var sagaProblems = map[string]string{
 
 // Meaning translates the reason code of a problem.
 func (sagaView) Meaning(reason string) string { return sagaProblems[reason] }
+
+// Detail is the text of a timeline entry without the codes that repeat its kind.
+func (sagaView) Detail(e admin.Entry) string {
+	if code, rest, found := strings.Cut(e.Text, ": "); found && sagaProblems[code] != "" {
+		e.Text = rest
+	}
+	for _, prefix := range []string{"failed (attempts_exhausted): ", e.Kind + ": ", e.Kind + " "} {
+		e.Text = strings.TrimPrefix(e.Text, prefix)
+	}
+	return e.Text
+}
 
 // ToneOf is the colour of a timeline entry.
 func (sagaView) ToneOf(kind string) string { return sagaTone(kind) }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -35,6 +36,11 @@ func (v sagaView) buttons() (remedies, others []button) {
 		}
 		offer(&remedies, "retry", step, label, "primary")
 	}
+	for _, l := range v.Letters { // one that only shares the trace is not named by a problem
+		if slices.ContainsFunc(v.Problems, func(p admin.Problem) bool { return strings.Contains(p.Text, l.ID.String()) }) {
+			remedies = append(remedies, button{Label: "Redrive " + l.Type, Style: "primary", URL: link("deadletter-redrive", "id", l.ID)})
+		}
+	}
 	offer(&remedies, "resume", "", "Resume", "primary")
 	offer(&others, "pause", "", "Pause", "")
 	offer(&others, "cancel", "", "Cancel saga", "danger")
@@ -61,7 +67,8 @@ func sagaAction(verb string) actionFunc {
 		var apply func(admin.Operator, context.Context, admin.Selection) (admin.Plan, error)
 		switch verb {
 		case "retry":
-			a.Button, a.Text = "Retry", "A worker repeats the failed or overdue work now. If it succeeds, the saga continues. Finished steps are not repeated."
+			a.Button, a.Text = "Retry", "A worker repeats the failed or overdue work now. If it succeeds, the saga continues. Finished steps are not repeated. "+
+				"A failed command is sent as a new one: if it calls another system, check that it did not take effect there."
 			if step != "" {
 				a.Facts = append(a.Facts, fact{"Step", stepLabel(step)})
 			}

@@ -21,6 +21,7 @@ var storedPhrases = []struct {
 	stored *regexp.Regexp
 	plain  string
 }{
+	{regexp.MustCompile(`^failed \(attempts_exhausted\):`), "every attempt failed:"},
 	{regexp.MustCompile(`^what was kept for it failed`), "a buffered input failed"},
 	{regexp.MustCompile(`^it is undone, and was tried as often as it may be:`), "the step was undone and has no attempts left:"},
 	{regexp.MustCompile(`^((?:undoing )?failed \d+ times), at last:`), "$1; last error:"},

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -25,5 +27,16 @@ func TestTheDrawingMarksAFailedCompensation(t *testing.T) {
 	}
 	if got := v.Drawing(); !slices.Equal(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
+	}
+}
+
+func TestOnlyABlockingDeadLetterIsOfferedAsARemedy(t *testing.T) {
+	blocking := uuid.New()
+	remedies, _ := sagaView{Explanation: admin.Explanation{
+		Letters:  []admin.LetterInfo{{ID: uuid.New()}, {ID: blocking}},
+		Problems: []admin.Problem{{Reason: admin.ReasonDeadLetter, Text: "payment.taken is dead letter " + blocking.String()}},
+	}}.buttons()
+	if len(remedies) != 1 || remedies[0].URL != "deadletter-redrive?id="+blocking.String() {
+		t.Errorf("remedies: %+v", remedies)
 	}
 }

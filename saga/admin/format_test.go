@@ -1,0 +1,17 @@
+package admin
+
+import "testing"
+
+func TestStoredCausesAreReworded(t *testing.T) {
+	for stored, want := range map[string]string{
+		"what was kept for it failed 3 times: a bug":              "a buffered input failed 3 times: a bug",
+		"failed (attempts_exhausted): 503":                        "every attempt failed: 503",
+		"undoing failed 5 times, at last: costs $1":               "undoing failed 5 times; last error: costs $1",
+		"it is undone, and was tried as often as it may be: busy": "the step was undone and has no attempts left: busy",
+		"refused: failed 2 times, at last: quoted":                "refused: failed 2 times, at last: quoted",
+	} {
+		if got := plainCause(stored); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
