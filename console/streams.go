@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -73,6 +74,11 @@ func streamPage(ctx context.Context, r *request) (page, error) {
 	query := browse.TraceQuery{ID: v.Selected.TraceID(), Near: v.Selected.Position.Ordinal(), Scan: previewScan, Limit: eventsPerPage}
 	if v.Tree.Trace, err = r.reader().Trace(ctx, query); err != nil {
 		return page{}, err
+	}
+	for _, s := range v.Tree.Sagas { // they may have another key than the stream
+		if !slices.ContainsFunc(v.Related.Sagas, func(o browse.Saga) bool { return o.Name == s.Name && o.Key == s.Key }) {
+			v.Related.Sagas = append(v.Related.Sagas, s)
+		}
 	}
 	p := page{Template: "stream", Title: stream.ID, Subtitle: plural(stream.Version, "event"), Data: v, Static: r.param("replay") != ""}
 	if stream.Closed {

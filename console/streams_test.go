@@ -164,6 +164,11 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 		}
 		livetest.Exec(t, tx, `DELETE FROM daybook.outbox`)
 	}
+	livetest.Check(t, tx.Rollback(t.Context()))
+	e := oldCharge
+	e.Metadata.CorrelationID = id
+	appendToTab(t, app.App, "other", e)
+	b.get("stream?id=tab-other").want(200, "billing 812 stuck")
 }
 
 func TestIncompleteTraceOffersToContinue(t *testing.T) {
