@@ -32,7 +32,7 @@ func TestReadScansABoundedNumberOfRows(t *testing.T) {
 	}
 	s.reader = livetest.Connect(t, cfg)
 	if err := s.reader.Ping(t.Context()); err != nil {
-		t.Skipf("the server does not let this role load auto_explain: %v", err)
+		t.Fatalf("this test needs a role that may load auto_explain: %v", err)
 	}
 	if r := s.read(); r.Outbox.Count != 15_000 || !strings.Contains(strings.Join(plans, ""), "outbox") {
 		t.Errorf("outbox %+v in %d plans, want 15000 messages", r.Outbox, len(plans))

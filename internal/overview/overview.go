@@ -58,7 +58,7 @@ type reader struct {
 	letters     []deadletter.ConsumerStatus
 }
 
-// Read uses one connection at a time and writes nothing. It fails if any part cannot be read, and ctx limits its time.
+// Read uses one connection at a time and needs no write access. It fails if any part cannot be read, and ctx limits its time.
 // Its cost depends on the number of segments, blocked keys and schedules, not on that of events or finished sagas.
 func Read(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading, error) {
 	if schema == "" {
