@@ -3,6 +3,7 @@ package console
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 )
@@ -68,6 +69,11 @@ func (c chart) plot(w window, now time.Time, scale func(v float64) float64, labe
 	}
 	c.XAxis = append(c.XAxis, axisLabel{100, "now"})
 	return c
+}
+
+// StartsUnknown reports whether the first half of the chart has no values.
+func (c chart) StartsUnknown() bool {
+	return !slices.ContainsFunc(c.Bars[:len(c.Bars)/2], func(b bar) bool { return !b.Unknown })
 }
 
 // roundUp returns the next value that has one significant digit, or 1 for 0.

@@ -61,7 +61,8 @@ func classify(err error) *failure {
 	case schema != nil, pgsql.IsMissing(err):
 		return unavailable("The schema needs a migration", "Run `daybook migrate` or call App.Migrate.", err)
 	case pgsql.Is(err, pgsql.InsufficientPrivilege):
-		return unavailable("The database role lacks a privilege", "Apply the output of `daybook grants` as the schema's owner. Repeat this after each migration.", err)
+		return unavailable("The database role lacks a privilege", "Apply the output of `daybook grants` as the schema's owner. Repeat this after each migration. "+
+			"Rebuilds also need USAGE on the schema of the read models.", err)
 	case errors.Is(err, postgres.ErrStandby), pgsql.Is(err, pgsql.ReadOnlyTransaction):
 		return unavailable("The database is read-only", "Connect to the primary server, or wait for the failover to finish.", err)
 	case wraps[*eventstore.HistoryError](err):

@@ -94,7 +94,7 @@ func (d overviewData) Stats() []stat {
 		d.consumerStat(),
 		{"Outbox age", duration(d.Outbox.Age), amount(d.Outbox, "message") + " pending", d.tone(overview.OutboxStale), "#consumers"},
 		{"Dead letters", number(d.DeadLetters.Count), oldest(d.DeadLetters), d.tone(overview.DeadLetters), link("deadletters")},
-		{"Stuck sagas", d.Capped(stuck, moreStuck), d.Capped(open, false) + " in progress", d.tone(overview.SagaStuck), link("sagas", "state", "stuck")},
+		{"Stuck sagas", d.Capped(stuck, moreStuck), "of " + d.Capped(open, false) + " unfinished", d.tone(overview.SagaStuck), link("sagas", "state", "stuck")},
 		{"Overdue timers", d.Capped(int(d.OverdueTimers.Count), false), oldest(d.OverdueTimers), d.tone(overview.TimersOverdue), link("schedules")},
 	}
 }

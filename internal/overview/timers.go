@@ -30,6 +30,10 @@ func ListOverdueTimers(ctx context.Context, pool *pgxpool.Pool, schema string, l
 		if err != nil {
 			return err
 		}
+		// With stale statistics, the planner would read and sort every overdue timer.
+		if _, err := tx.Exec(ctx, "SELECT set_config('enable_sort', 'off', true)"); err != nil {
+			return err
+		}
 		rows, _ := tx.Query(ctx, pgsql.Expand(overdueTimersSQL, schema), sagas, limit)
 		timers, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t Timer, err error) {
 			err = row.Scan(&t.Saga, &t.Name, &t.Due, &t.Error)
