@@ -28,6 +28,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/console"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/projection"
@@ -100,13 +101,18 @@ func runApp(ctx context.Context, pool *pgxpool.Pool, schema string, listener net
 		config.Roles = append(config.Roles, daybook.Role(strings.TrimSpace(role)))
 	}
 	app := daybook.New(pool, config)
-	registerShop(app)
+	registerShop(app, pool, schema)
 	app.Project(orderView(schema), salesView(schema), invoices(schema))
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 	defer broker.Close()
 	app.Publish("shop-events", broker)
-	if err := app.Migrate(ctx); err != nil {
-		return err
+	if *join == "" {
+		if err := app.Migrate(ctx); err != nil {
+			return err
+		}
+		if err := postgres.IndexCorrelations(ctx, pool, schema); err != nil {
+			return err
+		}
 	}
 	ui, err := console.New(app, console.Config{Authorize: localUser})
 	if err != nil {

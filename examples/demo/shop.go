@@ -3,7 +3,8 @@ package main
 import (
 	"context"
 	"errors"
-	"sync/atomic"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
@@ -14,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
+	"github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/schedule"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -23,7 +25,7 @@ const stuckOrder = "812"
 var errCarrier = errors.New("carrier API: 503 Service Unavailable")
 
 // registerShop registers the checkout's domain, with a simulated payment provider and carrier.
-func registerShop(app *daybook.App) {
+func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 	orders := daybook.Aggregate(app, order.Type)
 	daybook.Command(app, "order.place", orders, order.Place.Decide)
 	daybook.Command(app, "order.invoice", orders, order.Invoice.Decide)
@@ -42,10 +44,9 @@ func registerShop(app *daybook.App) {
 	daybook.Command(app, "payment.refund", payments, refund)
 
 	parcels := daybook.Aggregate(app, shipping.Type)
-	var failing atomic.Value // the ID of the stuck order's first hand-over; an operator's retry has a new ID
 	daybook.Handle(app, "shipping.hand-over", func(ctx context.Context, id string, c shipping.HandOver) (bus.Reply, error) {
-		if command, _ := bus.CommandFrom(ctx); id == stuckOrder {
-			if failing.CompareAndSwap(nil, command.ID); failing.Load() == command.ID {
+		if id == stuckOrder { // the carrier fails until an operator has acted on this order
+			if saga, err := admin.Explain(ctx, pool, "checkout", id, admin.InSchema(schema)); err != nil || len(saga.Actions) == 0 {
 				return bus.Reply{}, errCarrier
 			}
 		}
