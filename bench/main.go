@@ -132,6 +132,8 @@ var groups = []group{
 	{"timers", timerFigures},
 	{"sagas", sagaFigures},
 	{"evolution", evolutionFigures},
+	{"operations/metrics", singleFigure(metricsFigure)},
+	{"operations/pages", pageFigures},
 }
 
 // env is what a group works with.

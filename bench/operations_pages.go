@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/console"
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+// consolePages lists each page with a text that proves it found its data. {n} is a trip in the middle of the log.
+var consolePages = []struct{ name, path, want string }{
+	{"overview", "", "failing"},
+	{"overview of 24 hours", "?range=24h", "failing"},
+	{"search", "search?q=t{n}", "trip-t{n}"},
+	{"search without a match", "search?q=unknown", "unknown"},
+	{"streams", "streams", "booking-t"},
+	{"stream", "stream?id=trip-t{n}", "trip.moved"},
+	{"trace", "trace?id=request-{n}&near={position}", "trip-t{n}"},
+	{"projections", "projections", "failing"},
+	{"projection", "projection?name=failing", "failing"},
+	{"sagas", "sagas", "trip"},
+	{"instances of a saga", "sagas?saga=trip", "key=t"},
+	{"completed sagas", "sagas?saga=trip&state=completed", "key=t"},
+	{"sagas without a match", "sagas?saga=trip&state=compensated", "trip"},
+	{"saga", "saga?saga=trip&key=t{n}", "leg-4"},
+	{"dead letters", "deadletters", "no fare"},
+	{"dead letter", "deadletter?id={letter}", "no fare"},
+	{"schedules", "schedules", "report"},
+	{"schedule", "schedule?job=report", "report"},
+	{"activity", "activity", "Activity"},
+}
+
+// pageFigures compares the console's pages on stores of 100,000 and 1 million events, with three streams and one
+// finished saga per ten events, and without the optional indexes. The console caches no results.
+// -quick keeps these sizes, because limits and query plans depend on them.
+func pageFigures(ctx context.Context, e *env) ([]figure, error) {
+	sides := make([][]side, len(consolePages))
+	for _, events := range []int{100_000, 1_000_000} {
+		schema, start := fmt.Sprint("console_", events), time.Now()
+		if err := seedTrips(ctx, e, schema, events); err != nil {
+			return nil, err
+		}
+		fmt.Printf("  stored %d events in %s\n", events, time.Since(start).Round(time.Second))
+		var letter, position string
+		trip := fmt.Sprint(events / eventsPerTrip / 2)
+		const sql = `SELECT l.letter, e.position::text FROM {schema}.letters l, {schema}.events e WHERE e.stream_id = $1`
+		if err := e.pool.QueryRow(ctx, pgsql.Expand(sql, schema), "booking-t"+trip).Scan(&letter, &position); err != nil {
+			return nil, err
+		}
+		app := tripApp(e, schema)
+		defer app.Close()
+		ui, err := console.New(app, console.Config{Authorize: func(http.ResponseWriter, *http.Request) (console.User, error) {
+			return console.User{Name: "bench", Role: console.Operator, Payloads: true}, nil
+		}})
+		if err != nil {
+			return nil, err
+		}
+		defer ui.Close()
+		fill := strings.NewReplacer("{n}", trip, "{position}", position, "{letter}", letter).Replace
+		for i, page := range consolePages {
+			sides[i] = append(sides[i], warmedSide(ctx, fmt.Sprintf("(%d events)", events), 1, slot/10, func() error {
+				return get(ctx, ui, fill(page.path), fill(page.want))
+			}))
+		}
+	}
+	for _, sql := range []string{"VACUUM ANALYZE", "CHECKPOINT"} {
+		if _, err := e.pool.Exec(ctx, sql); err != nil {
+			return nil, err
+		}
+	}
+	var figures []figure
+	var failed error
+	for i, page := range consolePages {
+		rates, err := compare(page.name+", pages/s", sides[i]...)
+		if failed = errors.Join(failed, err); err == nil {
+			figures = append(figures, newFigure("operations", page.name+", 1 million events", "×", "the page's time at 100,000", 2, false, divide(rates[0], rates[1])))
+		}
+	}
+	return figures, failed
+}
