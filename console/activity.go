@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -23,14 +24,6 @@ type activity struct {
 }
 
 const waitsForWorker = "No worker is running, so it waits until one starts."
-
-// requested is the message after an action that a worker executes.
-func requested(label string, noWorker bool) string {
-	if noWorker {
-		return label + " requested. " + waitsForWorker
-	}
-	return label + " requested."
-}
 
 func newest(all []activity, limit int) []activity {
 	slices.SortStableFunc(all, func(a, b activity) int { return b.At.Compare(a.At) })
@@ -56,6 +49,10 @@ func activityPage(ctx context.Context, r *request) (page, error) {
 		entry := activity{
 			At: p.CreatedAt, Actor: p.Actor, Action: p.Action + " " + p.Step, Reason: p.Reason, Target: p.Selection, URL: link("sagas", "saga", p.Saga),
 			State: p.State, Result: fmt.Sprintf("Applied to %d of %s.", p.Done, plural(p.Items, "instance")),
+		}
+		// The selection of one instance quotes its key, cut to 100 characters.
+		if key, err := strconv.Unquote(strings.TrimPrefix(p.Selection, fmt.Sprintf("saga %q, ", p.Saga))); err == nil && len(key) < 100 {
+			entry.Target, entry.URL = p.Saga+" "+key, link("saga", "saga", p.Saga, "key", key)
 		}
 		if p.Waits != "" {
 			entry.State, entry.Result = "waiting", waitsForWorker

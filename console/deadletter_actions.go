@@ -69,7 +69,7 @@ func redriveLetters(ctx context.Context, r *request) (action, error) {
 		"The redrive stops at the first one that fails again.", s.Letters-s.NotFirst-s.Planned)
 	a.Run = func(ctx context.Context, reason string) (string, error) {
 		plan, err := r.letters().Redrive(ctx, s.selection, deadletter.Options{Actor: r.user.Name, Reason: reason, Expect: s.Letters})
-		return requested("Redrive of "+plural(plan.Items, "dead letter"), lacksWorker(plan)), err
+		return "Redrive of " + plural(plan.Items, "dead letter") + " requested.", err
 	}
 	return a, err
 }

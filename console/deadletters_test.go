@@ -26,7 +26,7 @@ func TestADeadLetterIsRedriven(t *testing.T) {
 	d.await(address, "1 failed again", "deadletter-redrive")
 	stop()
 	d.until("SELECT bool_and(expires_at < clock_timestamp()) FROM daybook.segments")
-	d.act(redrive, "scale repaired").want(200, "requested. No worker is running").offers("discard")
+	d.act(redrive, "scale repaired").want(200, "requested.", "No worker is running").offers("discard")
 	d.get(redrive).want(409, "already being redriven")
 
 	d.broken.Store(false)

@@ -87,6 +87,7 @@ func (d *depot) delivery(app *daybook.App) {
 			},
 			{Name: "pay", Send: send("pay"), Pivot: true},
 			{Name: "ship", Send: send("ship")},
+			{Name: "notify", Together: []saga.Step[parcelState]{{Name: "mail", Send: send("mail")}, {Name: "text", Send: send("text")}}},
 		},
 	}))
 }

@@ -83,7 +83,7 @@ func projectionAction(verb string) actionFunc {
 		}
 		a.Run = func(ctx context.Context, reason string) (string, error) {
 			err := v.run(admin.New(r.pool, r.schema).As(r.user.Name, reason), ctx, s.Name, s.Version)
-			return cmp.Or(v.result, requested(v.title+" "+target, !s.Deployed)), err
+			return cmp.Or(v.result, v.title+" "+target+" requested."), err
 		}
 		return a, nil
 	}

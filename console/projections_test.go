@@ -20,7 +20,7 @@ func TestProjectionActionsWaitForAWorker(t *testing.T) {
 	for _, verb := range []string{"resume", "switch", "rollback", "cancel"} {
 		d.get("projection-" + verb + "?name=parcels").want(409)
 	}
-	const waits = "requested. No worker is running"
+	const waits = "No worker is running"
 	d.act("projection-pause?name=parcels", "audit").want(200, "Version 1 paused", "ada pause v1 audit").offers("resume rebuild verify")
 	d.act("projection-resume?name=parcels", "audited").want(200, waits).offers("pause rebuild verify")
 	d.act("projection-rebuild?name=parcels", "doubts").want(200, waits, "Rebuild of version 1", "0%", "Start a process that runs version 1").lacks("has ended").offers("pause verify cancel")

@@ -106,6 +106,9 @@ func (sagaView) Meaning(reason string) string { return sagaProblems[reason] }
 
 // Detail is the text of a timeline entry without the codes that repeat its kind.
 func (sagaView) Detail(e admin.Entry) string {
+	if e.Text == "done" || e.Text == "carried out" {
+		return ""
+	}
 	if code, rest, found := strings.Cut(e.Text, ": "); found && sagaProblems[code] != "" {
 		e.Text = rest
 	}

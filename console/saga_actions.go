@@ -95,8 +95,8 @@ func sagaAction(verb string) actionFunc {
 		}
 		a.Title = a.Button + " " + v.name() + "?"
 		a.Run = func(ctx context.Context, reason string) (string, error) {
-			plan, err := apply(admin.Operator{DB: r.pool, Schema: r.schema, Actor: r.user.Name, Reason: reason}, ctx, admin.Of(v.Saga, v.Key))
-			return requested(a.Button, plan.Waits != ""), err
+			_, err := apply(admin.Operator{DB: r.pool, Schema: r.schema, Actor: r.user.Name, Reason: reason}, ctx, admin.Of(v.Saga, v.Key))
+			return a.Button + " requested.", err
 		}
 		return a, nil
 	}

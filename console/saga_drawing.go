@@ -11,6 +11,7 @@ import (
 type drawnStep struct {
 	Name     string
 	Do, Undo stepBox
+	Parallel bool // it started together with the previous step
 }
 
 type stepBox struct {
@@ -34,9 +35,12 @@ func (v sagaView) Drawing() (steps []drawnStep) {
 	for _, s := range slices.Concat(v.Done, v.Now, v.Compensated, v.Other) {
 		started[s.Name] = s
 	}
+	var previous admin.StepInfo
 	for _, name := range v.Order {
 		s := started[name]
 		d := drawnStep{Name: stepLabel(name), Do: stepBox{State: s.State, Failures: s.Attempts}, Undo: stepBox{Failures: s.Undos}}
+		d.Parallel = previous.Intent > 0 && !s.BeganAt.IsZero() && s.BeganAt.Equal(previous.BeganAt) && !s.BeganAt.Equal(previous.EndedAt)
+		previous = s
 		for _, c := range v.Commands {
 			if c.Step == name && c.Direction == string(flow.Undo) {
 				d.Undo.Command = c.Type

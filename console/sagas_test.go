@@ -21,7 +21,7 @@ func TestAStuckSagaIsExplainedAndRetried(t *testing.T) {
 	d.until("SELECT bool_and(expires_at < clock_timestamp()) FROM daybook.segments")
 
 	stuck := d.get(address).want(200, "Stuck at step ship", "pack done", "customs skipped", "pay done", "ship stuck", parcelContent, "trace?id=").
-		lacks("<carrier>", "<i>").offers("pause retry")
+		lacks("<carrier>", "<i>", `class="parallel"`).offers("pause retry")
 	d.get(stuck.linkTo("stream?")).want(200, "parcel.ordered")
 	vic := visit(t, d.app, viewer)
 	vic.get(address).want(200, "Stuck at step ship").lacks(parcelContent).offers("")
@@ -29,15 +29,16 @@ func TestAStuckSagaIsExplainedAndRetried(t *testing.T) {
 	form := d.get(retry).want(200, "1 instance", "Step ship").form("second tab")
 	vic.send(http.MethodPost, retry, form).want(403)
 
-	d.act(retry, "carrier reopened").want(200, "Retry requested. No worker is running").offers("")
+	d.act(retry, "carrier reopened").want(200, "Retry requested.", "No worker is running").offers("")
 	d.get(address).want(200, "ada asked to retry ship", "No worker is running")
 	d.send(http.MethodPost, retry, form).want(409)
 	d.broken.Store(false)
 	d.install(d.delivery)()
-	d.await(address, "It ended").want(200, "Completed", "ship done", "ada retry ship carrier reopened done").offers("")
+	d.await(address, "It ended").want(200, "Completed", "ship done", "text done", `class="parallel"`, "ada retry ship carrier reopened done").
+		lacks("<strong>notify<").offers("")
 	d.get("sagas").want(200, "No stuck instances")
 	d.get("sagas?state=completed").want(200, awkwardKey)
-	d.get("activity").want(200, "carrier reopened", "Applied to 1 of 1 instance")
+	d.get(d.get("activity").want(200, "carrier reopened", "Applied to 1 of 1 instance").linkTo("saga?")).want(200, "Completed")
 }
 
 func TestASagaIsPausedResumedAndCancelled(t *testing.T) {

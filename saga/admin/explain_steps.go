@@ -102,7 +102,7 @@ func (r *inspection) steps(e *Explanation) {
 	begun := map[string]bool{}
 	for _, s := range r.progress.Steps {
 		begun[s.Name] = true
-		if !slices.Contains(r.progress.Plan, s.Name) {
+		if r.progress.Plan == nil || isFinalCommand(s.Name) {
 			e.Order = append(e.Order, s.Name)
 		}
 		info := StepInfo{

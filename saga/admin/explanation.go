@@ -53,6 +53,7 @@ type Explanation struct {
 	Compensated []StepInfo `json:"compensated"`
 	Other       []StepInfo `json:"other,omitempty"`
 	// Order names all steps in the order of the definition, or of their start if that is unknown. The final command is last.
+	// A group of parallel steps is represented by its members.
 	Order []string `json:"order,omitempty"`
 
 	// Retryable names the steps with a problem that [Operator.Retry] addresses now. The empty name stands for a failed input
