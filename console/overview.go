@@ -110,7 +110,11 @@ func (d overviewData) consumerStat() stat {
 			working++
 		}
 	}
-	return stat{"Consumers running", number(working) + " of " + number(all), "highest lag " + duration(slowest(d.Reading).age),
+	hint := "highest lag " + duration(slowest(d.Reading).age)
+	if working < all {
+		hint = number(all-working) + " not running"
+	}
+	return stat{"Consumers running", number(working) + " of " + number(all), hint,
 		d.tone(overview.WorkerMissing, overview.ConsumerStopped, overview.Lagging), "#consumers"}
 }
 

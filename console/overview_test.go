@@ -69,7 +69,7 @@ func TestOverdueTimerLeadsToItsSaga(t *testing.T) {
 	b := visit(t, app, viewer)
 	b.get("schedules").want(200, "No overdue timers")
 	livetest.Exec(t, pool, "UPDATE daybook.timers SET due_at = now() - interval '150 min', visible_at = now() - interval '150 min'")
-	b.get("?range=24h").want(200, "Overdue timers 1 oldest 2h", "Consumers running 0 of", "View schedules", "1 event in 24h").lacks("Nothing needs attention", "<b>")
+	b.get("?range=24h").want(200, "Overdue timers 1 oldest 2h", "Consumers running 0 of", "View schedules", "1 event in 24h").lacks("Nothing needs attention", "highest lag", "<b>")
 	b.get("schedules").want(200, "reminder "+key+" close", "2h ago", "saga?key="+url.QueryEscape(key)+"&saga=reminder").lacks("<b>")
 }
 
@@ -77,10 +77,11 @@ func TestAppendRateCountsEventsNotPositions(t *testing.T) {
 	t.Parallel()
 	_, pool := emptyApp(t)
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	livetest.Exec(t, pool, "ALTER SEQUENCE daybook.log_position INCREMENT BY 3")
 	perMinute := []int64{7, 1, 0, 0, 199, 3000, 0, 2, 5}
 	for minute, n := range perMinute {
 		livetest.Exec(t, pool, `INSERT INTO daybook.events (position, version, recorded_at, id, partition, stream_id, type, data)
-			SELECT 3 * nextval('daybook.log_position'), v, $1, gen_random_uuid(), 0, 'ticket-' || $2::int, 'ticket.opened', '' FROM generate_series(1, $3::int) v`,
+			SELECT nextval('daybook.log_position'), v, $1, gen_random_uuid(), 0, 'ticket-' || $2::int, 'ticket.opened', '' FROM generate_series(1, $3::int) v`,
 			start.Add(time.Duration(minute-1)*time.Minute), minute, n)
 	}
 	reading, err := overview.Read(t.Context(), pool, "")

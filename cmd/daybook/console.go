@@ -13,14 +13,13 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/console"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 const (
@@ -98,8 +97,8 @@ func consolePassword(path string, lookupEnv func(string) (string, bool)) (string
 	}
 	password = strings.TrimSpace(strings.TrimPrefix(password, "\uFEFF"))
 	switch {
-	case !utf8.ValidString(password) || strings.ContainsFunc(password, unicode.IsControl):
-		return "", fmt.Errorf("%s: the password must be one line of UTF-8 text", source)
+	case safetext.Printable(password) != password:
+		return "", fmt.Errorf("%s: the password must be one line of UTF-8 text without invisible characters", source)
 	case len(password) < minPasswordBytes || len(password) > maxPasswordBytes:
 		return "", fmt.Errorf("%s: the password must have %d to %d bytes: create one with `openssl rand -hex 16`", source, minPasswordBytes, maxPasswordBytes)
 	}

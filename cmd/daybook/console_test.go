@@ -38,7 +38,7 @@ func TestConsolePassword(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "password")
 	for content, want := range map[string]string{
 		secret: secret, "\uFEFF" + secret + " \r\n": secret,
-		"": "", "short": "", secret + "\nmore": "", "\xff\xfe" + secret: "", strings.Repeat(secret, 500): "",
+		"": "", "short": "", "twelve\u00a0bytes": "", secret + "\nmore": "", "\xff\xfe" + secret: "", strings.Repeat(secret, 500): "",
 	} {
 		livetest.Check(t, os.WriteFile(path, []byte(content), 0o600))
 		for file, variable := range map[string]string{"": content, path: "the file takes precedence"} {
