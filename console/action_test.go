@@ -131,8 +131,11 @@ func TestLimitsAndClose(t *testing.T) {
 	release := make(chan struct{})
 	handler := console.Probe{Run: func(ctx context.Context, own *pgxpool.Pool, _, _ string) error {
 		var timeout string
-		if err := own.QueryRow(t.Context(), "SELECT current_setting('statement_timeout'), pg_sleep(0.002)").Scan(&timeout, nil); err != nil || timeout != "5s" {
+		if err := own.QueryRow(t.Context(), "SELECT current_setting('statement_timeout')").Scan(&timeout); err != nil || timeout != "5s" {
 			t.Errorf("statement_timeout is %q (error %v), want 5s", timeout, err)
+		}
+		if n := own.Stat().MaxConns(); n != 3 {
+			t.Errorf("the pool allows %d connections, want 3", n)
 		}
 		waiting.Add(1)
 		<-release
@@ -155,9 +158,7 @@ func TestLimitsAndClose(t *testing.T) {
 	livetest.Eventually(t, "all requests wait", func() bool { return waiting.Load() == console.MaxRequests })
 	b.get("").want(503, "The console is busy")
 	const connections = "(SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'daybook-console')"
-	if n := livetest.Ask[int](t, pool, connections); n < 1 || n > 3 {
-		t.Errorf("%d connections, want 1 to 3", n)
-	}
+	livetest.Until(t, pool, "at most three connections", "SELECT "+connections+" BETWEEN 1 AND 3")
 	ui.Close()
 	livetest.Until(t, pool, "the connections close", "SELECT 0 = "+connections)
 }

@@ -106,7 +106,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	view := c.app.AppView()
-	r := &request{console: c, http: req, name: name, query: req.URL.Query(), user: user, app: view, schema: view.Schema, now: time.Now()}
+	r := &request{console: c, http: req, name: name, query: req.URL.Query(), user: user, app: view, schema: view.Schema}
 	var p page
 	if err == nil {
 		p, err = c.dispatch(w, r)
@@ -169,7 +169,7 @@ func (c *Console) run(ctx context.Context, r *request, handle pageFunc) (_ page,
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	defer context.AfterFunc(c.lifetime, cancel)()
-	if r.pool, r.store, err = c.db.open(ctx); err != nil {
+	if r.pool, err = c.db.open(ctx); err != nil {
 		return page{}, err
 	}
 	return handle(ctx, r)

@@ -14,8 +14,7 @@ import (
 )
 
 const (
-	poolConns        = 2
-	storeConns       = 1
+	maxConns         = 3
 	statementTimeout = 5 * time.Second
 	connectTimeout   = 5 * time.Second
 	idleConnTime     = 30 * time.Second
@@ -28,7 +27,6 @@ type database struct {
 
 	lock   chan struct{} // guards the fields below; a context can give up on it
 	pool   *pgxpool.Pool
-	store  *postgres.Store
 	closed bool
 }
 
@@ -37,25 +35,25 @@ func newDatabase(app appview.App) *database {
 }
 
 // open connects on first use. After a failure, the next call tries again.
-func (d *database) open(ctx context.Context) (_ *pgxpool.Pool, _ *postgres.Store, err error) {
+func (d *database) open(ctx context.Context) (_ *pgxpool.Pool, err error) {
 	select {
 	case d.lock <- struct{}{}:
 		defer func() { <-d.lock }()
 	case <-ctx.Done():
-		return nil, nil, ctx.Err()
+		return nil, ctx.Err()
 	}
 	if d.closed {
-		return nil, nil, errors.New("console: closed")
+		return nil, errors.New("console: closed")
 	}
 	if d.pool == nil {
 		err = d.connect(ctx)
 	}
-	return d.pool, d.store, err
+	return d.pool, err
 }
 
 func (d *database) connect(ctx context.Context) (err error) {
 	cfg := d.app.Pool.Config()
-	cfg.MaxConns = poolConns
+	cfg.MaxConns = maxConns
 	if cfg.ConnConfig.ConnectTimeout == 0 {
 		cfg.ConnConfig.ConnectTimeout = connectTimeout
 	}
@@ -77,12 +75,14 @@ func (d *database) connect(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	store, err := postgres.New(ctx, pool, postgres.Config{Schema: d.app.Schema, MaxConns: storeConns, TransactionPooler: pooler, Logger: d.app.Logger})
+	// Opening the store checks the schema version, the epoch and that the server is a primary.
+	store, err := postgres.New(ctx, pool, postgres.Config{Schema: d.app.Schema, MaxConns: 1, TransactionPooler: pooler, Logger: d.app.Logger})
 	if err != nil {
 		pool.Close()
 		return err
 	}
-	d.pool, d.store = pool, store
+	store.Close()
+	d.pool = pool
 	return nil
 }
 
@@ -91,7 +91,6 @@ func (d *database) close() {
 	defer func() { <-d.lock }()
 	d.closed = true
 	if d.pool != nil {
-		d.store.Close()
 		d.pool.Close()
 	}
 }

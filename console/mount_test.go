@@ -84,7 +84,7 @@ func TestExplainsDatabaseFailuresAndRecovers(t *testing.T) {
 
 	livetest.Exec(t, owner, "ALTER ROLE "+role+" NOLOGIN")
 	livetest.Until(t, owner, "the sessions end", "SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity WHERE usename = $1", login.User)
-	for range 3 { // on each broken connection, then on a new one
+	for range 4 { // on each broken connection, then on a new one
 		b.get("").want(503, "The database is unavailable", "data-refresh").lacks(login.Password)
 	}
 	livetest.Exec(t, owner, "ALTER ROLE "+role+" LOGIN")

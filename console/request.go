@@ -8,11 +8,9 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -26,12 +24,10 @@ type request struct {
 	name    string // of the route
 	query   url.Values
 	user    User
-	now     time.Time
 
 	app    appview.App
 	schema string
 	pool   *pgxpool.Pool // hold one connection at a time
-	store  *postgres.Store
 }
 
 // checkQuery rejects parameters that PostgreSQL cannot take, and those that [url.URL.Query] would silently drop.
