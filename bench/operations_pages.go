@@ -63,9 +63,7 @@ func pageFigures(ctx context.Context, e *env) ([]figure, error) {
 		defer ui.Close()
 		fill := strings.NewReplacer("{n}", trip, "{position}", position, "{letter}", letter).Replace
 		for i, page := range consolePages {
-			sides[i] = append(sides[i], warmedSide(ctx, fmt.Sprintf("(%d events)", events), 1, slot/10, func() error {
-				return get(ctx, ui, fill(page.path), fill(page.want))
-			}))
+			sides[i] = append(sides[i], pageSide(ctx, events, ui, fill(page.path), fill(page.want)))
 		}
 	}
 	for _, sql := range []string{"VACUUM ANALYZE", "CHECKPOINT"} {
@@ -76,10 +74,26 @@ func pageFigures(ctx context.Context, e *env) ([]figure, error) {
 	var figures []figure
 	var failed error
 	for i, page := range consolePages {
-		rates, err := compare(page.name+", pages/s", sides[i]...)
+		times, err := compare(page.name+", ms", sides[i]...)
 		if failed = errors.Join(failed, err); err == nil {
-			figures = append(figures, newFigure("operations", page.name+", 1 million events", "×", "the page's time at 100,000", 2, false, divide(rates[0], rates[1])))
+			figures = append(figures, newFigure("operations", page.name+", 1 million events", "×", "the page's time at 100,000", 2, false, divide(times[1], times[0])))
 		}
 	}
 	return figures, failed
+}
+
+// pageSide measures the median time of a page in milliseconds. Both stores get the same number of requests, because
+// PostgreSQL may change a statement's plan after its fifth execution.
+func pageSide(ctx context.Context, events int, ui http.Handler, path, want string) side {
+	return side{fmt.Sprintf("(%d events)", events), func() (float64, error) {
+		times := make([]float64, 15)
+		for i := range times {
+			start := time.Now()
+			if err := get(ctx, ui, path, want); err != nil {
+				return 0, err
+			}
+			times[i] = time.Since(start).Seconds() * 1000
+		}
+		return median(times), nil
+	}}
 }
