@@ -60,6 +60,15 @@
 // Fields tagged privacy:"personal" are encrypted with a key per person. [App.Forget] destroys that key and rebuilds
 // the affected read models.
 //
+// # Operate it
+//
+// [github.com/daybook-go/daybook/telemetry] exports OpenTelemetry traces and metrics.
+// [github.com/daybook-go/daybook/console] serves a web console, where operators find and retry stuck work.
+//
+//	app := daybook.New(pool, daybook.Config{Telemetry: telemetry.New(telemetry.Config{})})
+//	ui, err := console.New(app, console.Config{Authorize: authorize})
+//	mux.Handle("/ops/", ui)
+//
 // # Test it
 //
 // [github.com/daybook-go/daybook/daybooktest] runs the same wiring on a throw-away database.
@@ -92,8 +101,8 @@
 //   - [github.com/daybook-go/daybook/saga]: processes with compensation, and delayed commands.
 //   - [github.com/daybook-go/daybook/saga/admin]: inspecting and repairing saga instances.
 //   - [github.com/daybook-go/daybook/saga/schedule]: cron jobs.
-//   - [github.com/daybook-go/daybook/cmd/daybook]: migrate, grants, status, check, epoch, projection, deadletter,
-//     saga, forget, erasure and keys commands.
+//   - [github.com/daybook-go/daybook/cmd/daybook]: the CLI, for migrations, status, streams, traces, projections,
+//     sagas, dead letters and erasure.
 //
 // Further test helpers are in aggregatetest, projectiontest, sagatest and postgrestest.
 //

@@ -1,0 +1,41 @@
+package docs
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/outbox"
+)
+
+// These snippets are only compiled. The packages aggregate and outbox test the calls.
+
+func _(ctx context.Context, app *daybook.App, resources *aggregate.Repository[string, HolderChanged], from, to, trip string) error {
+	// region transact
+	_, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
+		if err := resources.In(w, from).Decide(Release{trip}.Decide); err != nil {
+			return err
+		}
+		return resources.In(w, to).Decide(Reserve{trip}.Decide)
+	})
+	// endregion
+	return err
+}
+
+func _(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, address string) {
+	// region enqueue
+	err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, "INSERT INTO invitations (address) VALUES ($1)", address); err != nil {
+			return err
+		}
+		return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mail", Key: address, Type: "mail.invite", Data: []byte(address)})
+	})
+	if err == nil {
+		store.Wake() // publish before the next poll
+	}
+	// endregion
+}
