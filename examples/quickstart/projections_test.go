@@ -45,13 +45,11 @@ func TestHandlerTablesHoldEachEventOnce(t *testing.T) {
 }
 
 func rebuildBalances(ctx context.Context, pool *pgxpool.Pool) error {
-	// region admin
 	ops := admin.New(pool, "") // the default schema
 	if err := ops.Rebuild(ctx, "balance"); err != nil {
 		return err
 	}
 	return ops.Wait(ctx, "balance", nil)
-	// endregion
 }
 
 func waitForBalances(ctx context.Context, db *sql.DB, token eventstore.Token) error {

@@ -16,8 +16,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// region open
-
 // Open returns a channel for a relay and its followers in one process. Publish returns when every subscriber has
 // acknowledged, which keeps the order, and lets the slowest subscriber hold the relay.
 func Open() *gochannel.GoChannel {
@@ -26,8 +24,6 @@ func Open() *gochannel.GoChannel {
 		BlockPublishUntilSubscriberAck: true,
 	}, nil)
 }
-
-// endregion
 
 // Classify judges errors of the channel, for outbox.Config. All that it can say is that it is closed, which is true of
 // every message.
