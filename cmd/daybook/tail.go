@@ -22,7 +22,8 @@ Each line has the position, time, stream, version, type and the start of the pay
 With -o json, each line is one complete event. Personal fields print as "[encrypted]".
 
 Events appear in log order and none is skipped. An open transaction that has appended delays all
-later events; "daybook status" names it.
+later events; "daybook status" names it. If the connection is lost, the command fails and prints
+the position to resume after.
 
 --last searches the newest million events. To search the whole log, use --after 0.`,
 		Example: "  daybook tail --category order\n  daybook tail -n 50 --follow=false\n  daybook tail --after 0 --type order.placed -o json",
