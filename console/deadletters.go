@@ -93,6 +93,7 @@ type letterView struct {
 	CorrelationID string
 	Payload       json.RawMessage
 	Redrive       *activity // the latest
+	Redriving     bool
 	History       []activity
 }
 
@@ -118,7 +119,7 @@ func deadLetterPage(ctx context.Context, r *request) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	v := letterView{Letter: d.Letter, Errors: d.Errors, Waiting: d.Waiting, CorrelationID: d.Message.Metadata.CorrelationID}
+	v := letterView{Letter: d.Letter, Errors: d.Errors, Waiting: d.Waiting, Redriving: d.Plan != uuid.Nil, CorrelationID: d.Message.Metadata.CorrelationID}
 	if r.user.Payloads {
 		v.Payload = browse.PayloadJSON(d.Message.ContentType, d.Message.Data)
 	}

@@ -17,7 +17,7 @@ func TestADeadLetterIsRedriven(t *testing.T) {
 	d.order(awkwardKey, awkwardKey)
 	d.until(parkedLetters, 1)
 	address := d.get("deadletters").want(200, "the <scale> is broken", awkwardKey).offers("redrive discard").linkTo("deadletter?")
-	letter := d.await(address, "1 later message").want(200, parcelContent).lacks("<scale>", "<i>").offers("redrive discard")
+	letter := d.await(address, "1 later message").want(200, parcelContent, "What to do").lacks("<scale>", "<i>").offers("redrive discard")
 	d.get(letter.linkTo("stream?")).want(200, "parcel.ordered")
 	visit(t, d.app, viewer).get(address).want(200).lacks(parcelContent).offers("")
 
@@ -26,7 +26,7 @@ func TestADeadLetterIsRedriven(t *testing.T) {
 	d.await(address, "1 failed again", "deadletter-redrive")
 	stop()
 	d.until("SELECT bool_and(expires_at < clock_timestamp()) FROM daybook.segments")
-	d.act(redrive, "scale repaired").want(200, "requested.", "No worker is running").offers("discard")
+	d.act(redrive, "scale repaired").want(200, "requested.", "No worker is running").lacks("What to do").offers("discard")
 	d.get(redrive).want(409, "already being redriven")
 
 	d.broken.Store(false)

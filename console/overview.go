@@ -90,10 +90,18 @@ func (d overviewData) Stats() []stat {
 		}
 		return "oldest " + duration(b.Age)
 	}
+	var retrying int64
+	for _, c := range d.Consumers {
+		retrying += c.Retrying
+	}
+	letters := oldest(d.DeadLetters)
+	if d.DeadLetters.Count == 0 && retrying > 0 {
+		letters = plural(retrying, "message") + " being retried"
+	}
 	return []stat{
 		d.consumerStat(),
 		{"Outbox age", duration(d.Outbox.Age), amount(d.Outbox, "message") + " pending", d.tone(overview.OutboxStale), "#consumers"},
-		{"Dead letters", number(d.DeadLetters.Count), oldest(d.DeadLetters), d.tone(overview.DeadLetters), link("deadletters")},
+		{"Dead letters", number(d.DeadLetters.Count), letters, d.tone(overview.DeadLetters), link("deadletters")},
 		{"Stuck sagas", d.Capped(stuck, moreStuck), "of " + d.Capped(open, false) + " unfinished", d.tone(overview.SagaStuck), link("sagas", "state", "stuck")},
 		{"Overdue timers", d.Capped(int(d.OverdueTimers.Count), false), oldest(d.OverdueTimers), d.tone(overview.TimersOverdue), link("schedules")},
 	}

@@ -73,6 +73,15 @@ func startsBuild(a admin.Action) bool {
 	return a.Action == "rebuild" || a.Action == "switch" || a.Action == "rollback"
 }
 
+// superseded reports whether a deployment has activated another version since a switch or rollback.
+func superseded(a admin.Action, versions []admin.Status) bool {
+	active := activeVersion(versions)
+	if a.Action == "rollback" {
+		return !slices.ContainsFunc(versions, func(s admin.Status) bool { return s.Version > active })
+	}
+	return a.Version != 0 && a.Version != active
+}
+
 func activeVersion(versions []admin.Status) int {
 	for _, s := range versions {
 		if s.Role == "active" {
@@ -89,12 +98,12 @@ func projectionPage(ctx context.Context, r *request) (page, error) {
 	}
 	v := projectionView{Active: activeVersion(versions)}
 	pending := slices.ContainsFunc(versions, func(s admin.Status) bool { return slices.Contains(s.Allowed, "cancel") })
-	if len(history) > 0 && !pending && startsBuild(history[0]) {
+	if len(history) > 0 && !pending && startsBuild(history[0]) && !superseded(history[0], versions) {
 		v.Ended = &history[0]
 	}
 	for _, a := range history {
 		if v.History = append(v.History, projectionActivity(a)); a.State != "" {
-			v.Verification = &a
+			v.Verification, v.Outdated = &a, v.Outdated || a.Version != v.Active
 		} else if v.Verification == nil && (startsBuild(a) || a.Action == "repair") {
 			v.Outdated = true
 		}

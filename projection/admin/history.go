@@ -35,6 +35,7 @@ type Action struct {
 
 	// State is "waiting", "running", "done" or "failed" for the latest [Projections.StartVerify], and otherwise empty.
 	// Done and Total are its progress. Report or Error is its result, which is stored for at least 30 days.
+	// An erasure deletes the result earlier, and the state is then "erased".
 	State  string  `json:"state,omitempty"`
 	Done   int64   `json:"done,omitempty"`
 	Total  int64   `json:"total,omitempty"`
@@ -64,10 +65,15 @@ SELECT a.at, a.consumer, a.action, a.version, a.actor, a.reason, (SELECT c.id FR
 	return append([]Action{}, all...), nil
 }
 
+// erasedResult is the error that the SQL function erase_copies stores in every finished verification.
+const erasedResult = "a subject was forgotten meanwhile: try again"
+
 func (p *Projections) readVerification(ctx context.Context, a *Action) error {
 	s, err := viewcheck.Stored(p.schema, a.check).State(ctx, p.pool)
 	a.State, a.Done, a.Total, a.Error = "waiting", s.Done, s.Total, s.Error
 	switch {
+	case s.Error == erasedResult:
+		a.State, a.Error = "erased", ""
 	case s.Error != "":
 		a.State = "failed"
 	case s.Report != nil:
