@@ -17,7 +17,7 @@ migrate and most read commands use the local development server. Every read
 command takes -o json.`
 	root.Example = examples("status", "saga why checkout 812", "deadletter groups")
 	group(root, "Inspect", "status", "console", "stream", "tail", "trace", "check")
-	group(root, "Operate", "projection", "saga", "deadletter")
+	group(root, "Operate", "projection", "saga", "deadletter", "retire")
 	group(root, "Protect personal data", "forget", "erasure", "keys")
 	group(root, "Set up", "migrate", "grants", "epoch")
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))

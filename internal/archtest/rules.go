@@ -82,7 +82,7 @@ var rules = []rule{
 	{pkg: "internal/statussql"},
 	{
 		pkg: "internal/overview", foreign: [][]string{pgx},
-		may: []string{"internal/bulk", "internal/retry", "internal/statussql", "internal/versions", "outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule"},
+		may: []string{"internal/bulk", "internal/registry", "internal/retry", "internal/statussql", "internal/versions", "outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule"},
 	},
 	{pkg: "internal/browse", may: []string{"eventstore", "eventstore/postgres", "internal/appview", "internal/eventrows", "internal/panics", "outbox/commands"}, foreign: [][]string{ids, pgx, codecs, {protobuf}}},
 	{pkg: "internal/bulk", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},

@@ -22,7 +22,7 @@ const (
 	Paused     State = "paused"
 	Stopped    State = "stopped"  // by an error
 	Outgoing   State = "outgoing" // active but no longer deployed, while a deployed version catches up
-	Retired    State = "retired"  // a previous version, a cancelled build or a retired saga
+	Retired    State = "retired"  // a previous version, a cancelled build, or retired by an operator
 )
 
 // Consumer is one version of a consumer, or its shadow, with its segments folded together.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/statussql"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -19,6 +20,7 @@ type segmentRow struct {
 	state                                    State
 	version, first, last                     int
 	oldest, seen                             time.Time
+	retirement                               string
 	deployed                                 bool
 }
 
@@ -27,7 +29,8 @@ const segmentsSQL = `
 SELECT s.consumer, s.version, s.kind, s.state, s.reason, s.segment, s.owner, s.floor, s.oldest, s.parked,
        CASE WHEN g.expires_at = '-infinity' AND v.role IS NOT NULL THEN greatest(s.no_worker, least(v.seen_until, now())) ELSE s.no_worker END,
        c.source, coalesce(g.first_partition, 0), coalesce(g.last_partition, 2147483647),
-       coalesce(v.role, ''), coalesce(v.intent, ''), coalesce(v.seen_until > now(), false), greatest(v.seen_until, s.since)
+       coalesce(v.role, ''), coalesce(v.intent, ''), coalesce(v.seen_until > now(), false), greatest(v.seen_until, s.since),
+       CASE WHEN s.owner = '' AND g.owner LIKE '` + registry.RetiredBy + `%' THEN g.owner ELSE '' END
   FROM (` + statussql.Consumers + `) s(consumer, version, kind, segment, state, reason, since, owner, floor, oldest, parked, no_worker)
   JOIN {schema}.consumers c USING (consumer, version)
   LEFT JOIN {schema}.segments g USING (consumer, version, segment)
@@ -37,7 +40,7 @@ SELECT s.consumer, s.version, s.kind, s.state, s.reason, s.segment, s.owner, s.f
 func (r *reader) readConsumers(ctx context.Context) error {
 	rows, err := bulk.Collect(r.query(ctx, segmentsSQL, r.Log.SafeHead), func(s *segmentRow) []any {
 		return []any{&s.name, &s.version, &s.kind, &s.state, &s.reason, &s.Number, &s.Owner, &s.Checkpoint, &s.oldest, &s.BlockedKeys,
-			&s.NoWorkerSince, &s.source, &s.first, &s.last, &s.role, &s.intent, &s.deployed, &s.seen}
+			&s.NoWorkerSince, &s.source, &s.first, &s.last, &s.role, &s.intent, &s.deployed, &s.seen, &s.retirement}
 	})
 	if err != nil {
 		return err
@@ -121,8 +124,26 @@ func (r *reader) fold(ctx context.Context, rows []segmentRow) (Consumer, error) 
 			c.DeadLetters, c.Retrying = Backlog{Count: l.Parked, Age: r.age(l.OldestParked)}, l.Retrying
 		}
 	}
+	if !slices.ContainsFunc(rows, func(s segmentRow) bool { return s.retirement == "" }) {
+		if err := r.retire(ctx, &c, first.retirement); err != nil {
+			return c, err
+		}
+	}
 	r.settle(&c, first.intent)
 	return c, nil
+}
+
+// retire applies an operator's retirement, unless messages wait that only this relay or dispatcher can deliver.
+func (r *reader) retire(ctx context.Context, c *Consumer, note string) (err error) {
+	if c.Kind == "relay" { // commands and replies do not need one
+		c.Lag, err = r.sampleOutbox(ctx, false, c.Name)
+	}
+	if c.Lag.Count > 0 {
+		c.Reason = "retired, but still needed for " + c.Lag.of("undelivered message")
+	} else {
+		c.State, c.Reason = Retired, note
+	}
+	return err
 }
 
 // describeBuild adds what projection/admin knows of a projection. An inline one has its checkpoint only there.

@@ -64,12 +64,12 @@ WITH w AS (
 // readUnconsumed looks for messages that wait for a relay or dispatcher that has never run, and so has no row.
 func (r *reader) readUnconsumed(ctx context.Context) (err error) {
 	if r.noRelay {
-		r.Outbox, err = r.sampleOutbox(ctx, false)
+		r.Outbox, err = r.sampleOutbox(ctx, false, "")
 	}
 	if err != nil || slices.ContainsFunc(r.Consumers, func(c Consumer) bool { return c.Kind == "dispatcher" }) {
 		return err
 	}
-	lag, err := r.sampleOutbox(ctx, true)
+	lag, err := r.sampleOutbox(ctx, true, "")
 	if lag.Count > 0 {
 		r.Consumers = append(r.Consumers, Consumer{
 			Name: "commands", Version: 1, Kind: "dispatcher", State: NoWorker, NoWorkerFor: lag.Age, Lag: lag, Owners: []string{}, Segments: []Segment{{Lag: lag}},
@@ -79,17 +79,20 @@ func (r *reader) readUnconsumed(ctx context.Context) (err error) {
 	return err
 }
 
-// sampleOutbox counts the commands, or the messages for a broker, at both ends of the outbox.
-func (r *reader) sampleOutbox(ctx context.Context, commands bool) (b Backlog, err error) {
+// sampleOutbox counts the commands, or the messages for a broker, at both ends of the outbox. It leaves out those that
+// the named relay has passed.
+func (r *reader) sampleOutbox(ctx context.Context, commands bool, relay string) (b Backlog, err error) {
 	var oldest time.Time
 	var scanned int
-	err = r.row(ctx, sampleSQL, []any{minCounted, commands}, &scanned, &b.Count, &oldest)
+	err = r.row(ctx, sampleSQL, []any{minCounted, commands, relay}, &scanned, &b.Count, &oldest)
 	b.Age, b.Estimated = r.age(oldest), b.Count > 0 && scanned == 2*minCounted
 	return b, err
 }
 
 const sampleSQL = `
 WITH o AS NOT MATERIALIZED (
-  SELECT first_position, topic, recorded_at, ` + messages + ` AS n, (topic = 'commands') = $2 AND topic NOT LIKE 'saga-%-replies' AS selected FROM {schema}.outbox)
+  SELECT first_position, topic, recorded_at, ` + messages + ` AS n, (topic = 'commands') = $2 AND topic NOT LIKE 'saga-%-replies' AND NOT EXISTS (
+           SELECT FROM {schema}.segments g WHERE g.consumer = $3 AND m.partition BETWEEN g.first_partition AND g.last_partition AND g.floor >= m.last_position) AS selected
+    FROM {schema}.outbox m WHERE first_position >= (SELECT (coalesce(min(floor), 0) >> 12) << 12 FROM {schema}.segments WHERE consumer = $3))
 SELECT count(*), coalesce(sum(n) FILTER (WHERE selected), 0)::bigint, min(recorded_at) FILTER (WHERE selected)
   FROM ((SELECT * FROM o ORDER BY first_position LIMIT $1) UNION (SELECT * FROM o ORDER BY first_position DESC LIMIT $1)) x`

@@ -97,6 +97,7 @@ func TestProblems(t *testing.T) {
 		behind   = `UPDATE segments SET floor = 4`
 		deployed = `UPDATE projection_versions SET seen_until = now() + interval '1 hour'`
 		pause    = `UPDATE consumers SET state = 'paused'`
+		retire   = `UPDATE segments SET owner = 'retired by ann: removed'`
 		parked   = `INSERT INTO parked (consumer, version, sequence, partition, state, first_position, last_position) VALUES ('orders', 1, 'k', 0, 'parked', 1, 1)`
 		stuck    = `stuck_since = now() - interval '1 hour', stuck_step = 'pay', stuck_text = 'secret', stuck = `
 		erasure  = `INSERT INTO erasures (subject, number, actor, reason, requested_at) VALUES ('secret', 1, '', '', now() - interval '1 hour')`
@@ -136,6 +137,12 @@ func TestProblems(t *testing.T) {
 		{"previous inbox version", sql{consumer("stock", "inbox", 1), died("true"), consumer("stock", "inbox", 2)}, "", ""},
 		{"dead inbox", sql{consumer("stock", "inbox", 1), consumer("stock", "inbox", 2), died("true")}, "critical no_worker", "Consumer stock has had no worker for 1h."},
 		{"no dispatcher", sql{messages("commands", 1)}, "critical no_worker", "The command dispatcher has had no worker for 1h."},
+		{"retired inbox", sql{consumer("stock", "inbox", 1), died("true"), retire}, "", ""},
+		{"retired inbox that ran again", sql{consumer("stock", "inbox", 1), died("true"), retire + " WHERE segment = 0"}, "critical no_worker", ""},
+		{"retired relay", sql{relay, messages("mail", 2), `UPDATE segments SET floor = currval('log_position')`, died("true"), retire, messages("saga-x-replies", 1)}, "", ""},
+		{"retired relay with work", sql{relay, died("true"), retire, messages("mail", 1)}, "critical no_worker", ""},
+		{"retired dispatcher with work", sql{consumer("commands", "dispatcher", 1), `UPDATE consumers SET source = 'topic commands'`, died("true"), retire, messages("commands", 1)},
+			"critical no_worker", ""},
 		{"quiet topic", sql{subscriber, behind, messages("saga-x-replies", 3)}, "", ""},
 		{"busy topic", sql{subscriber, messages("mail", 3), messages("saga-x-replies", 3)}, "critical lag, warning outbox_stale", "Projection mail v1 is 1h behind (3 events)."},
 		{"broker outage", sql{relay, messages("mail", 3)}, "critical outbox_stale", "The outbox has 3 unpublished messages, the oldest from 1h ago."},

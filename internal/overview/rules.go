@@ -135,7 +135,8 @@ func (r *Reading) checkWorkers() {
 		switch age := latest.NoWorkerFor; {
 		case len(names) > 1:
 			r.report(Problem{Age: age}, severity, WorkerMissing,
-				fmt.Sprintf("%d consumers have had no worker for %s (%s).", len(names), Span(age), safetext.Shorten(strings.Join(names, ", "), 80)), startWorkers)
+				fmt.Sprintf("%d consumers have had no worker for %s (%s).", len(names), Span(age), safetext.Shorten(strings.Join(names, ", "), 80)),
+				startWorkers+" If you removed one from the application, see `daybook retire --help`.")
 		case len(names) == 1:
 			r.report(latest.problem(age), severity, WorkerMissing, fmt.Sprintf("%s has had no worker for %s.", latest.title(), Span(age)), startWorkers+latest.ifRemoved())
 		}
@@ -144,8 +145,14 @@ func (r *Reading) checkWorkers() {
 
 // ifRemoved says how to silence a consumer that the application no longer has.
 func (c Consumer) ifRemoved() string {
-	if c.Kind == "projection" {
-		return " If you removed it from the application, run " + c.command("pause") + "."
+	const run = " If you removed it from the application, run "
+	switch {
+	case c.Kind == "projection":
+		return run + c.command("pause") + "."
+	case c.Kind == "saga":
+		return run + "`daybook saga retire SAGA --reason WHY`."
+	case c.Kind == "inbox", c.Kind == "relay" && c.Reason == "", c.Kind == "dispatcher" && c.Lag.Count == 0:
+		return run + "`daybook retire " + c.Name + " --reason WHY`."
 	}
 	return ""
 }
@@ -178,7 +185,7 @@ func (r *Reading) checkSaga(s Saga) {
 	}
 	summary := fmt.Sprintf("Saga %s has %s, the oldest for %s.", s.Saga, instances, Span(about.Age))
 	remedy := fmt.Sprintf("See `daybook saga list %s --stuck`.", s.Saga)
-	if e := s.example; s.Stuck == 1 && e.Key != "" {
+	if e := s.example; s.Stuck == 1 && !s.MoreStuck && e.Key != "" {
 		var step string
 		if e.Step != "" {
 			step = " at step " + e.Step
