@@ -50,7 +50,7 @@ func newDepot(t *testing.T) *depot {
 	t.Parallel()
 	app, pool := emptyApp(t)
 	livetest.Exec(t, pool, "CREATE SCHEMA IF NOT EXISTS readmodels")
-	limited := livetest.RuntimeRole(t, pool, "daybook", "GRANT USAGE ON SCHEMA readmodels")
+	limited := livetest.RuntimeRole(t, pool, "daybook")
 	return &depot{browser: visit(t, appOn(t, limited), operator), pool: pool, app: app}
 }
 

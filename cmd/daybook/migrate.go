@@ -102,8 +102,9 @@ func grantsCommand(s *settings) *cobra.Command {
 		Use:   "grants --role ROLE",
 		Short: "Print the SQL grants for an application's database role",
 		Long: `Print the SQL that grants a role the privileges an application needs, without
-DDL rights. Run it as the schema's owner. This command does not connect to the
-database.`,
+DDL rights. Run it as the schema's owner. It includes USAGE on the schema
+readmodels, which rebuilds need, if that schema exists by then. This command
+does not connect to the database.`,
 		Example: examples(`grants --role shop_app | psql shop`),
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {

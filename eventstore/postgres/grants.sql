@@ -21,3 +21,11 @@ GRANT EXECUTE ON FUNCTION {schema}.ensure_ranges(int), {schema}.partition_of(tex
   {schema}.commit_batch(text, int, int, bigint, bigint, bigint, bigint, text[], int[], bigint[], bigint[], boolean),
   {schema}.declare_lost(interval, timestamptz), {schema}.raise_cleaned(interval, timestamptz), {schema}.drop_cleaned(int),
   {schema}.turn_outcomes(interval, timestamptz), {schema}.refuse_known_key(), {schema}.track_inline(), {schema}.erase_copies(text) TO {role};
+-- A rebuild calls a function in the schema of the read models. Grant the same on any other schema that a view names.
+DO $$ BEGIN
+  IF has_schema_privilege(to_regnamespace('readmodels')::oid, 'USAGE WITH GRANT OPTION') THEN
+    GRANT USAGE ON SCHEMA readmodels TO {role};
+  ELSE
+    RAISE NOTICE 'schema readmodels is missing or has another owner: once it exists, grant USAGE on it to this role';
+  END IF;
+END $$;

@@ -187,7 +187,11 @@ func GrantsScript(schema, role string) (string, error) {
 	if role == "" || strings.ContainsAny(role, "\"\x00") {
 		return "", fmt.Errorf("postgres: role: %q is not a usable role name", role)
 	}
-	return strings.ReplaceAll(expand(grantsSQL, schema), "{role}", pgsql.Quote(role)), nil
+	tag := "$$"
+	for strings.Contains(role, tag) { // the role's name must not end the DO block
+		tag = "$x" + tag[1:]
+	}
+	return strings.ReplaceAll(expand(strings.ReplaceAll(grantsSQL, "$$", tag), schema), "{role}", pgsql.Quote(role)), nil
 }
 
 // SchemaVersion returns the version of the store in schema ("" for "daybook"), which is the number of the last migration

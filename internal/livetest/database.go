@@ -56,7 +56,7 @@ func Server(t testing.TB) (*pgserver.Server, *pgxpool.Pool) {
 // and those in grants, such as "GRANT INSERT ON orders". Its name needs quoting.
 func RuntimeRole(t testing.TB, owner *pgxpool.Pool, schema string, grants ...string) *pgxpool.Pool {
 	t.Helper()
-	name, password := "Run-time "+rand.Text(), rand.Text()
+	name, password := "Run-time $$ "+rand.Text(), rand.Text()
 	role := pgsql.Quote(name)
 	script, err := postgres.GrantsScript(schema, name)
 	Check(t, err)
