@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/daybook-go/daybook/internal/browse"
+	"github.com/daybook-go/daybook/internal/overview"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -105,18 +105,7 @@ var sagaProblems = map[string]string{
 func (sagaView) Meaning(reason string) string { return sagaProblems[reason] }
 
 // Detail is the text of a timeline entry without the codes that repeat its kind.
-func (sagaView) Detail(e admin.Entry) string {
-	if e.Text == "done" || e.Text == "carried out" {
-		return ""
-	}
-	if code, rest, found := strings.Cut(e.Text, ": "); found && sagaProblems[code] != "" {
-		e.Text = rest
-	}
-	for _, prefix := range []string{"failed (attempts_exhausted): ", e.Kind + ": ", e.Kind + " "} {
-		e.Text = strings.TrimPrefix(e.Text, prefix)
-	}
-	return e.Text
-}
+func (sagaView) Detail(e admin.Entry) string { return overview.EntryText(e) }
 
 // ToneOf is the colour of a timeline entry.
 func (sagaView) ToneOf(kind string) string { return sagaTone(kind) }

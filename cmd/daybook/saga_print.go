@@ -7,6 +7,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/overview"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -124,7 +125,7 @@ func printTimeline(out io.Writer, e admin.Explanation) error {
 		if h.Position != "" {
 			event = h.Position
 		}
-		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.At.Format(time.RFC3339Nano), clean(h.Kind, 30), clean(orNone(h.Step), 60), clean(orNone(h.Text), 200), event,
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.At.Format(time.RFC3339Nano), clean(h.Kind, 30), clean(orNone(h.Step), 60), clean(orNone(overview.EntryText(h)), 200), event,
 			clean(orNone(h.Actor), 60), clean(orNone(h.Reason), 200))
 	}
 	return w.Flush()
@@ -168,7 +169,7 @@ func seeLetters(out io.Writer, f admin.Filter) error {
 }
 
 // printCounts is the part of the status that is about sagas.
-func printCounts(out io.Writer, counts []admin.Count, now time.Time) error {
+func printCounts(out io.Writer, counts []overview.Saga, now time.Time) error {
 	if len(counts) == 0 {
 		return nil
 	}
@@ -177,7 +178,11 @@ func printCounts(out io.Writer, counts []admin.Count, now time.Time) error {
 	stuck := false
 	for _, c := range counts {
 		stuck = stuck || c.Stuck > 0
-		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(c.Saga, 60), capped(c.Running), capped(c.Compensating), capped(c.Stuck), ago(c.StuckSince, now),
+		count := capped(c.Stuck)
+		if c.MoreStuck {
+			count = fmt.Sprintf("%d+", c.Stuck)
+		}
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(c.Saga, 60), capped(c.Running), capped(c.Compensating), count, ago(c.StuckSince, now),
 			capped(c.Paused), capped(c.Timers), ago(c.OverdueSince, now))
 	}
 	if err := w.Flush(); err != nil || !stuck {

@@ -5,13 +5,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/overview"
 	"github.com/daybook-go/daybook/saga"
 )
+
+func TestAnIncompleteStuckCountIsALowerBound(t *testing.T) {
+	var out strings.Builder
+	err := printCounts(&out, []overview.Saga{{Count: saga.Count{Saga: "checkout", Stuck: 20}, MoreStuck: true}}, time.Now())
+	if err != nil || !strings.Contains(out.String(), " 20+ ") {
+		t.Errorf("%v\n%s", err, &out)
+	}
+}
 
 func TestStuckHintFollowsABlankLine(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	err := printCounts(&out, []saga.Count{{Saga: "checkout", Stuck: 1}}, time.Now())
+	err := printCounts(&out, []overview.Saga{{Count: saga.Count{Saga: "checkout", Stuck: 1}}}, time.Now())
 	if err != nil || !strings.Contains(out.String(), "\n\nsome sagas are stuck") {
 		t.Errorf("got %q, %v", out.String(), err)
 	}

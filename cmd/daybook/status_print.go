@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/overview"
-	"github.com/daybook-go/daybook/saga/admin"
 )
 
 func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {
@@ -20,11 +19,7 @@ func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {
 	if r.holder != nil {
 		printf(out, "held by     %s\n", r.holder)
 	}
-	counts := make([]admin.Count, len(r.Sagas))
-	for i, s := range r.Sagas {
-		counts[i] = s.Count
-	}
-	return errors.Join(printConsumers(out, r.Reading, f.segments), printCounts(out, counts, r.At), printSchedules(out, r.Schedules.Summary, r.At))
+	return errors.Join(printConsumers(out, r.Reading, f.segments), printCounts(out, r.Sagas, r.At), printSchedules(out, r.Schedules.Summary, r.At))
 }
 
 // printProblems starts with the verdict: the most urgent problem, or OK.

@@ -53,7 +53,24 @@ func (r *reader) readStuck(ctx context.Context, s *Saga) error {
 			return err
 		}
 	}
-	page, err := admin.List(ctx, r.tx, admin.Filter{Saga: s.Saga, Stuck: true, Limit: maxListed}, admin.InSchema(r.Schema))
+	if err := r.listStuck(ctx, s, ""); err != nil || s.Stuck > 0 || !s.MoreStuck {
+		return err
+	}
+	// Paused instances have filled the page. A list by reason skips them.
+	s.MoreStuck = false
+	for _, reason := range []string{admin.ReasonDeadLetter, admin.ReasonTimerOverdue, admin.ReasonReplyOverdue, admin.ReasonHandlerMissing, admin.ReasonOutboxBlocked} {
+		if err := r.listStuck(ctx, s, reason); err != nil || s.Stuck > 0 {
+			s.MoreStuck = true
+			return err
+		}
+	}
+	return nil
+}
+
+// listStuck adds the instances of one page that are not stored as stuck.
+func (r *reader) listStuck(ctx context.Context, s *Saga, reason string) error {
+	stored := s.Stuck
+	page, err := admin.List(ctx, r.tx, admin.Filter{Saga: s.Saga, Stuck: true, Reason: reason, Limit: maxListed}, admin.InSchema(r.Schema))
 	for i, instance := range page.Sagas { // those stored as stuck come first
 		if instance.Reason == admin.ReasonPaused {
 			continue
@@ -69,7 +86,7 @@ func (r *reader) readStuck(ctx context.Context, s *Saga) error {
 			s.StuckSince = instance.StuckSince
 		}
 	}
-	s.MoreStuck = page.Next != ""
+	s.MoreStuck = s.MoreStuck || page.Next != ""
 	return err
 }
 

@@ -1,0 +1,40 @@
+package overview_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+func TestPausedInstancesHideNoStuckOne(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t)
+	s.exec(consumer("saga-checkout", "saga", 1), consumer("saga-checkout-replies", "saga", 1))
+	for n := range 21 {
+		s.exec(instance(fmt.Sprint(n), "paused_at = now()"))
+	}
+	if got := s.read().Sagas[0]; got.Stuck != 0 || got.MoreStuck {
+		t.Errorf("%+v, want exactly 0 stuck", got)
+	}
+	s.exec(instance("812", "awaits = ''"),
+		`INSERT INTO timers (queue, name, due_at, visible_at) VALUES ('saga:checkout', '3:812:1:x', now() - interval '1 hour', now() - interval '1 hour')`)
+	if got := fmt.Sprint(s.read().Problems); !strings.Contains(got, "at least 1 stuck instance") {
+		t.Errorf("problems %s, want a lower bound", got)
+	}
+}
+
+func TestEntryText(t *testing.T) {
+	for _, c := range [][3]string{
+		{"failed", "failed (attempts_exhausted): carrier: 503", "carrier: 503"},
+		{"stuck", "dead_letter: failed (attempts_exhausted): carrier: 503", "carrier: 503"},
+		{"stuck", "carrier: 503", "carrier: 503"},
+		{"ignored", "the instance is under way already: order.placed", "the instance is already running: order.placed"},
+	} {
+		if got := overview.EntryText(admin.Entry{Kind: c[0], Text: c[1]}); got != c[2] {
+			t.Errorf("%q: got %q", c, got)
+		}
+	}
+}
