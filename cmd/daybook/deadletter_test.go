@@ -282,7 +282,7 @@ func TestRedriveAndItsPlans(t *testing.T) {
 	if !ok || !strings.Contains(out, "3 dead letters of orders v1") {
 		t.Fatalf("redrive: %s", out)
 	}
-	wantIn(t, f.run("plans"), id, "running", "waits: no process works on orders v1", `consumer "orders", state "parked"`)
+	wantIn(t, f.run("plans"), id, "running", "waits: no worker is running orders v1", `consumer "orders", state "parked"`)
 	wantIn(t, f.run("plans", id), "by "+whoami(), "fixed", "0 of 3 succeeded, 0 failed, 3 left, 1 in the canary batch")
 	var plan deadletter.Plan
 	if err := json.Unmarshal([]byte(f.run("plans", id, "--json")), &plan); err != nil || plan.Rate != 10 || plan.Canary != 1 || plan.MaxFailures != 0 {
@@ -366,7 +366,7 @@ func TestWaitEndsWithWhatHasBegun(t *testing.T) {
 	c.Begin(look.Items[1], time.Now())
 	c.End(look.Items[1], parking.ItemFailed, time.Now())
 	f.commit(c)
-	wantIn(t, f.run("plans", id), "stopped: 0 of 3 succeeded, 1 failed, 1 retrying, 1 left, time left: waits: no process works on orders v1")
+	wantIn(t, f.run("plans", id), "stopped: 0 of 3 succeeded, 1 failed, 1 retrying, 1 left, time left: waits: no worker is running orders v1")
 
 	var said bytes.Buffer
 	ended := false

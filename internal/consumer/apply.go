@@ -283,7 +283,7 @@ func (a *application) away(e eventstore.RecordedEvent, failed *failedError) erro
 	if outdated(failed.err) {
 		return fmt.Errorf("consumer: %s at position %s: %w", a.w.spec.Ref, e.Position, failed.err)
 	}
-	return fmt.Errorf("consumer: %s waits for what %q at position %s found away: %w", a.w.spec.Ref, e.Type, e.Position, failed.err)
+	return fmt.Errorf("consumer: %s is waiting for an unavailable dependency to process %q at position %s: %w", a.w.spec.Ref, e.Type, e.Position, failed.err)
 }
 
 // swiftly applies the first n events at once, without those of sequences that are set aside.

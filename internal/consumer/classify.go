@@ -168,7 +168,7 @@ func (t *Tenure) judge(err error, conn connStatus, handler bool) error {
 		return f
 	}
 	if f.kind = t.w.kindOf(err); f.kind == eventstore.Environment && index < 0 {
-		return fmt.Errorf("consumer: %s waits for what was found away: %w", t.w.spec.Ref, err)
+		return fmt.Errorf("consumer: %s is waiting for an unavailable dependency: %w", t.w.spec.Ref, err)
 	}
 	return f
 }

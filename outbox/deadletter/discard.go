@@ -48,7 +48,7 @@ func (l *Letters) Discard(ctx context.Context, s Selection, o Options) (Discards
 	case err != nil:
 		return d, err
 	case m.NotFirst > 0 && s.filter == nil:
-		return d, refuse("discard", s.letter, "another open letter is before it in its sequence: redrive or discard that one first")
+		return d, refuse("discard", s.letter, "its key has an earlier dead letter: redrive or discard that one first")
 	}
 	d.Left = m.NotFirst
 	var rest time.Duration
@@ -96,13 +96,13 @@ func (l *Letters) discard(ctx context.Context, tx pgx.Tx, id uuid.UUID, o Option
 	case err != nil:
 		return err
 	case segment != nil && (waiting == nil || waiting.First != d.Position):
-		return refuse("discard", id, "its sequence does not stand at it: look again")
+		return refuse("discard", id, "it no longer blocks its key: check its state and try again")
 	}
 	switch ok, err := l.owner(d.Consumer, d.Version).Discard(ctx, tx, d.stored(), o.by()); {
 	case err != nil:
 		return err
 	case !ok:
-		return refuse("discard", id, "it has changed meanwhile: look again")
+		return refuse("discard", id, "it was changed concurrently: check its state and try again")
 	case segment == nil:
 		return nil
 	}

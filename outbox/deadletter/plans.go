@@ -131,9 +131,9 @@ func (p Plan) eta(now time.Time, segments, owned int) string {
 	case segments == 0:
 		return fmt.Sprintf("never: %s v%d is no longer installed", p.Consumer, p.Version)
 	case owned == 0:
-		return fmt.Sprintf("waits: no process works on %s v%d", p.Consumer, p.Version)
+		return fmt.Sprintf("waits: no worker is running %s v%d", p.Consumer, p.Version)
 	case left == p.Trying:
-		return "as long as what has begun is tried again"
+		return "until the current retries end"
 	}
 	done, spent := p.Succeeded+p.Failed+p.Skipped, now.Sub(p.CreatedAt).Seconds()
 	each := p.Rate

@@ -81,7 +81,7 @@ func (l *Letters) Redrive(ctx context.Context, s Selection, o Options) (Plan, er
 		case empty && s.filter == nil:
 			return l.inTheWay(ctx, tx, s.letter)
 		case empty:
-			return refuse("redrive", uuid.Nil, "of %d letters selected %d are behind others of their sequences and %d in plans that are running", m.Letters, m.NotFirst, m.Planned)
+			return refuse("redrive", uuid.Nil, "of %d letters selected %d are behind others of their keys and %d in plans that are running", m.Letters, m.NotFirst, m.Planned)
 		}
 		return nil
 	})
@@ -98,16 +98,16 @@ func (l *Letters) inTheWay(ctx context.Context, tx pgx.Tx, letter uuid.UUID) err
 		return err
 	}
 	if d.Plan != uuid.Nil {
-		return refuse("redrive", letter, "its sequence is in plan %s, which is running: wait for it, or cancel it", d.Plan)
+		return refuse("redrive", letter, "its key is in plan %s, which is running: wait for it, or cancel it", d.Plan)
 	}
 	first, err := parking.OpenLetter(ctx, tx, l.owner(d.Consumer, d.Version), parking.Key{Topic: d.Topic, Sequence: d.Sequence})
 	switch {
 	case errors.Is(err, parking.ErrNotOpen), err == nil && first.ID == letter: // the statement before saw something else
-		return refuse("redrive", letter, "it has changed meanwhile: look again")
+		return refuse("redrive", letter, "it was changed concurrently: check its state and try again")
 	case err != nil:
 		return err
 	}
-	return refuse("redrive", letter, "letter %s is before it in its sequence: redrive or discard that one first", first.ID)
+	return refuse("redrive", letter, "its key has the earlier dead letter %s: redrive or discard that one first", first.ID)
 }
 
 // Cancel ends a running plan: what has not begun is not tried. What has been done stays done. A plan that has ended is

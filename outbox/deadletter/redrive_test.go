@@ -324,7 +324,7 @@ func TestETA(t *testing.T) {
 		{plan(1000, 0, 10, time.Second), 1, 1, "100 s"},
 		{plan(1000, 0, 0, time.Second), 1, 1, "not known yet"},
 		{plan(10, 10, 0, time.Second), 1, 1, "0 s"},
-		{plan(1000, 1, 0, time.Second), 4, 0, "waits: no process works on orders v1"},
+		{plan(1000, 1, 0, time.Second), 4, 0, "waits: no worker is running orders v1"},
 		{plan(1000, 1, 0, time.Second), 0, 0, "never: orders v1 is no longer installed"},
 	} {
 		if got := c.plan.eta(now, c.segments, c.owned); got != c.want {

@@ -83,7 +83,7 @@ func (l *Letters) Health(ctx context.Context) eventstore.Health {
 		}
 		if s.Parked > 0 {
 			part.State, part.Since = "parked", s.OldestParked
-			part.Reason = fmt.Sprintf("%d sequences wait for people, the first since %s: see `daybook deadletter groups`",
+			part.Reason = fmt.Sprintf("keys waiting for an operator: %d, the oldest since %s: see `daybook deadletter groups`",
 				s.Parked, s.OldestParked.Format(time.RFC3339))
 			part.Ready = l.cfg.AlarmAfter < 0 || time.Since(s.OldestParked) < l.cfg.AlarmAfter
 		}

@@ -50,7 +50,7 @@ func TestStatusAndHealth(t *testing.T) {
 	if h.Ready || h.State != "parked" || !h.Parts[0].Ready || h.Parts[1].Ready || time.Since(h.Since) < 2*time.Hour {
 		t.Errorf("for too long: %+v", h)
 	}
-	wantText(t, h.Reason, "orders v1: 1 sequences wait for people", "deadletter groups")
+	wantText(t, h.Reason, "orders v1: keys waiting for an operator: 1", "deadletter groups")
 	never := must[*Letters](t)(New(w.pool, Config{AlarmAfter: -1}))
 	if h := never.Health(t.Context()); !h.Ready {
 		t.Errorf("an alarm that was turned off: %+v", h)

@@ -47,7 +47,7 @@ func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 		case segment == nil:
 			return refuse("undo", letter, "%s v%d is no longer installed", d.Consumer, d.Version)
 		case waiting != nil && waiting.First.Before(d.Position):
-			return refuse("undo", letter, "its sequence waits at position %s, which is before it: settle that first", waiting.First)
+			return refuse("undo", letter, "its key is blocked at the earlier position %s: redrive or discard that message first", waiting.First)
 		}
 		if err := l.nothingLater(ctx, tx, d, src, &seen); err != nil {
 			return err
@@ -56,9 +56,9 @@ func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 		case err != nil:
 			return err
 		case !ok:
-			return refuse("undo", letter, "it has changed meanwhile: look again")
+			return refuse("undo", letter, "it was changed concurrently: check its state and try again")
 		case requeued > 0 && src.held: // its payload would have to be inserted before the held messages
-			return refuse("undo", letter, "a later message of its sequence has failed since and is open: let that one be applied or discarded, and settle this one by hand")
+			return refuse("undo", letter, "a later message of its key is now a dead letter: redrive or discard that one, and apply this one manually")
 		}
 		// An idle owner without blocked keys would not notice a new revision, so it also loses its lease.
 		return registry.ParkedChanged(ctx, tx, l.ref(d), *segment, true)
@@ -81,7 +81,7 @@ func (l *Letters) source(ctx context.Context, tx pgx.Tx, d Letter) (source, erro
 	case err != nil:
 		return source{}, err
 	case kind == "relay":
-		return source{}, refuse("undo", d.ID, "consumers may have been told by now that the message never comes, and would drop it: enqueue it anew")
+		return source{}, refuse("undo", d.ID, "consumers may have been notified of the discard, and would drop the message: enqueue it again")
 	case kind == "inbox":
 		return source{alien: true, held: true}, nil
 	case carries != "":
@@ -107,7 +107,7 @@ func (l *Letters) nothingLater(ctx context.Context, tx pgx.Tx, d Letter, src sou
 	}
 	*seen = through
 	if src.alien {
-		return refuse("undo", d.ID, "its partition has gone on to position %s since, and nobody knows here whether with something of its sequence", through)
+		return refuse("undo", d.ID, "its partition has advanced to position %s, so a later message of its key may have been processed", through)
 	}
 	var at int64
 	if src.topic == "" {
@@ -117,7 +117,7 @@ func (l *Letters) nothingLater(ctx context.Context, tx pgx.Tx, d Letter, src sou
 		if err = tx.QueryRow(ctx, l.sql(cleanedSQL), d.Position.Ordinal()).Scan(&cleaned); err != nil {
 			return err
 		} else if cleaned {
-			return refuse("undo", d.ID, "the outbox has been cleaned beyond it, and nobody knows whether something later of its sequence was sent")
+			return refuse("undo", d.ID, "the outbox has been cleaned beyond it, so a later message of its key may have been sent")
 		}
 		err = tx.QueryRow(ctx, l.sql(laterMessageSQL), after.Ordinal(), through.Ordinal(), d.Partition, d.Sequence, src.topic).Scan(&at)
 	}
@@ -130,11 +130,11 @@ func (l *Letters) nothingLater(ctx context.Context, tx pgx.Tx, d Letter, src sou
 	var other uuid.UUID
 	err = tx.QueryRow(ctx, l.sql(letterAtSQL), d.Consumer, d.Version, d.Topic, at).Scan(&other)
 	if err == nil {
-		return refuse("undo", d.ID, "position %d, which is later in its sequence, was discarded since: undo letter %s first", at, other)
+		return refuse("undo", d.ID, "position %d, a later message of its key, was discarded since: undo letter %s first", at, other)
 	} else if !errors.Is(err, pgx.ErrNoRows) {
 		return err
 	}
-	return refuse("undo", d.ID, "position %d, which is later in its sequence, has taken effect since: this one would come after it", at)
+	return refuse("undo", d.ID, "position %d, a later message of its key, has taken effect since: this one would be out of order", at)
 }
 
 const laterEventSQL = `

@@ -170,7 +170,7 @@ func TestUndoOfMessagesFromElsewhere(t *testing.T) {
 	w.discard(id)
 	k.take()
 	k.through(w.append("b", "x"))
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "nobody knows")
+	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "may have been processed")
 }
 
 // A projection that follows a topic which is not the whole log: what was later is seen in the outbox.
@@ -208,5 +208,5 @@ func TestUndoOfATopicsMessage(t *testing.T) {
 	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "cleaned beyond it")
 
 	w.exec(`UPDATE daybook.consumers SET kind = 'relay', source = ''`)
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "never comes", "enqueue it anew")
+	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "notified of the discard", "enqueue it again")
 }
