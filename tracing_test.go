@@ -137,6 +137,7 @@ func TestTraceContinuesAnIncomingTraceparent(t *testing.T) {
 	tr := newTraces(t)
 	app := daybooktest.Start(t, tr.config(), registerShop)
 	api := orderAPI(t, app.App)
+	startMetered(t, app.Pool, registerShop, daybook.API) // a newer App without a tracer
 
 	postOrder(t, api, "unsampled", http.Header{"Traceparent": {callerParent + "00"}})
 	app.Settle(t)

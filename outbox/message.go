@@ -78,7 +78,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 			Field: "tx", Value: "nil", Reason: "is no transaction", Remedy: "pass the transaction that the messages belong to",
 		}}
 	}
-	cols, err := prepare(instrument.Nearest(ctx).Inject(ctx), messages)
+	cols, err := prepare(instrument.NearestTracing(ctx).Inject(ctx), messages)
 	if err != nil {
 		return inEnqueue(err)
 	}

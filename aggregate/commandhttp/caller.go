@@ -85,7 +85,7 @@ func (a *API) enter(r *http.Request, class admission.Class, public bool) (*visit
 
 // continueTrace returns the context of r. With telemetry but no HTTP instrumentation, it adds the caller's trace context.
 func continueTrace(r *http.Request) context.Context {
-	hooks := instrument.Nearest(r.Context())
+	hooks := instrument.NearestTracing(r.Context())
 	if !hooks.Tracing() {
 		return r.Context()
 	}

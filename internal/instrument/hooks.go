@@ -69,14 +69,21 @@ func (h *Hooks) Unregister() {
 }
 
 // Nearest returns the hooks of ctx, or else the ones registered last, or nil.
-func Nearest(ctx context.Context) *Hooks {
+func Nearest(ctx context.Context) *Hooks { return nearest(ctx, func(*Hooks) bool { return true }) }
+
+// NearestTracing is [Nearest] for passing on trace context, which the tracer of any App can do.
+func NearestTracing(ctx context.Context) *Hooks { return nearest(ctx, (*Hooks).Tracing) }
+
+func nearest(ctx context.Context, accept func(*Hooks) bool) *Hooks {
 	if h := From(ctx); h != nil {
 		return h
 	}
 	registered.RLock()
 	defer registered.RUnlock()
-	if n := len(registered.hooks); n > 0 {
-		return registered.hooks[n-1]
+	for _, h := range slices.Backward(registered.hooks) {
+		if accept(h) {
+			return h
+		}
 	}
 	return nil
 }
