@@ -158,10 +158,11 @@ func TestMetricsOfAnAPIProcessShowDeadWorkers(t *testing.T) {
 	}
 	states := func(state string, value float64) series {
 		return series{
-			"projection.state order_status active " + state + " 1": value,
-			"consumer.state saga saga-checkout " + state + " 1":    value,
-			"consumer.state relay outbox-relay " + state + " 2":    value,
-			"consumer.state dispatcher commands " + state + " 1":   value,
+			"projection.state order_status active " + state + " 1":      value,
+			"consumer.state saga saga-checkout " + state + " 1":         value,
+			"consumer.state saga saga-checkout-replies " + state + " 1": value,
+			"consumer.state relay outbox-relay " + state + " 2":         value,
+			"consumer.state dispatcher commands " + state + " 1":        value,
 		}
 	}
 	api, worker := startMetered(t, pool, register, daybook.API), startMetered(t, pool, register, daybook.Workers)
