@@ -20,9 +20,6 @@ const (
 
 func (s Severity) rank() int { return slices.Index([]Severity{OK, Info, Warning, Critical}, s) }
 
-// AtLeast reports whether s is as urgent as o, or more.
-func (s Severity) AtLeast(o Severity) bool { return s.rank() >= o.rank() }
-
 // Kind identifies the rule that found a problem.
 type Kind string
 
