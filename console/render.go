@@ -81,12 +81,9 @@ func (c *Console) frame(r *request, p page) frame {
 	p.Static = p.Static || current.page == nil
 	f := frame{
 		page: p, User: r.user, Operator: r.user.Role == Operator, Route: r.name, Search: safetext.Clean(r.param("q")),
-		Database: c.db.name, Schema: r.schema, AssetVersion: c.site.version,
+		Database: c.db.name, Schema: r.schema, AssetVersion: c.site.version, Sections: sections,
 	}
 	for _, s := range sections {
-		if _, ok := routes[s.Route]; ok {
-			f.Sections = append(f.Sections, s)
-		}
 		if s.Route == current.section {
 			f.Section = s
 		}
