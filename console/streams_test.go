@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"html"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -64,16 +62,6 @@ func openTab(t *testing.T, app *daybook.App, id string) {
 	appendToTab(t, app, id, e)
 }
 
-// firstLink returns the page's first link to a route.
-func (r response) firstLink(route string) string {
-	r.t.Helper()
-	found := regexp.MustCompile(`href="(` + route + `\?[^"]*)"`).FindStringSubmatch(r.body)
-	if found == nil {
-		r.t.Fatalf("%s has no link to %s:\n%s", r.url, route, r.text())
-	}
-	return html.UnescapeString(found[1])
-}
-
 func TestStreamPageShowsStateWithoutPersonalData(t *testing.T) {
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) { daybook.Aggregate(app, tabType) }).App
@@ -95,7 +83,7 @@ func TestStreamPageShowsStateWithoutPersonalData(t *testing.T) {
 
 	b = visit(t, app, viewer)
 	stream := b.get("stream?id=tab-1&version=1").want(200, "permission").lacks("Guest", "Amount", "greeting", "by the window")
-	b.get(stream.firstLink("trace")).want(200, "tab.opened").lacks("Guest")
+	b.get(stream.linkTo("trace?")).want(200, "tab.opened").lacks("Guest")
 }
 
 func TestStreamLinksWorkForAnyID(t *testing.T) {
@@ -115,8 +103,8 @@ func TestStreamLinksWorkForAnyID(t *testing.T) {
 		appendToTab(t, app, id, e)
 		for _, address := range []string{"search?q=", "streams?category=tab&prefix="} {
 			list := b.get(address + url.QueryEscape(id)).lacks("<img src=x>")
-			stream := b.get(list.firstLink("stream")).want(200, "<h1>tab-"+id+"</h1>", "needs the application's code").lacks("<img src=x>")
-			b.get(stream.firstLink("trace")).want(200, ">tab-"+id+"<").lacks("<img src=x>")
+			stream := b.get(list.linkTo("stream?")).want(200, "<h1>tab-"+id+"</h1>", "needs the application's code").lacks("<img src=x>")
+			b.get(stream.linkTo("trace?")).want(200, ">tab-"+id+"<").lacks("<img src=x>")
 		}
 	}
 }
@@ -181,6 +169,6 @@ func TestIncompleteTraceOffersToContinue(t *testing.T) {
 	appendToTab(t, app, "2", oldCharge)
 	b := visit(t, app, operator)
 	b.get("trace?id=old").want(200, "may be incomplete", "--index-correlations", "trace?from=1&id=old").lacks("tab-1")
-	b.get(b.get("stream?id=tab-1").firstLink("trace")).want(200, "tab-1", "Search later")
-	b.get(b.get("search?q=old").want(200, "covered positions").firstLink("trace")).want(200, "tab-1").lacks("incomplete")
+	b.get(b.get("stream?id=tab-1").linkTo("trace?")).want(200, "tab-1", "Search later")
+	b.get(b.get("search?q=old").want(200, "covered positions").linkTo("trace?")).want(200, "tab-1").lacks("incomplete")
 }
