@@ -50,7 +50,7 @@ func errorType(err error) (name string) {
 	}
 	defer func() {
 		if recover() != nil { // a handler may return a nil pointer whose Unwrap panics
-			name = "_OTHER"
+			name = otherLabel
 		}
 	}()
 	if _, ok := errors.AsType[*bus.PanicError](err); ok {
@@ -64,7 +64,7 @@ func errorType(err error) (name string) {
 	if _, ok := errors.AsType[sqlError](err); ok {
 		return "database"
 	}
-	return "_OTHER"
+	return otherLabel
 }
 
 type sqlError interface {
