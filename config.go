@@ -105,8 +105,16 @@ func (c *Config) keyConns() int32 {
 	return keyring.Conns
 }
 
-// sharedConns is the part of MaxConns for the store and the workers: all but those for LISTEN and for keys.
-func (c *Config) sharedConns() int32 { return c.MaxConns - 1 - c.keyConns() }
+// gaugeConns is 0 with workers, whose background connection reads the gauges.
+func (c *Config) gaugeConns() int32 {
+	if c.Telemetry == nil || c.hasWorkers() {
+		return 0
+	}
+	return 1
+}
+
+// sharedConns is the part of MaxConns for the store and the workers: all but those for LISTEN, keys and gauges.
+func (c *Config) sharedConns() int32 { return c.MaxConns - 1 - c.keyConns() - c.gaugeConns() }
 
 func (c *Config) workerConns() int32 { return c.sharedConns() - c.Store.MaxConns }
 

@@ -37,6 +37,8 @@ type runtime struct {
 	// pool and letters are nil in a process without workers.
 	pool    *service.Pool
 	letters *deadletter.Letters
+	// gauges is set in a process with telemetry and without workers.
+	gauges *pgxpool.Pool
 }
 
 // Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections and
@@ -167,6 +169,9 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	if err := a.shapes().admit(ctx, pool); err != nil {
 		return err
 	}
+	if r.gauges, err = a.openGaugePool(pool.Config()); err != nil {
+		return err
+	}
 	r.workers, err = a.newWorkers(sources{
 		log:    func() projection.Source { return r.store.Log() },
 		outbox: func() outbox.Rows { return r.store.Outbox() },
@@ -182,6 +187,9 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 }
 
 func (r *runtime) close() {
+	if r.gauges != nil {
+		r.gauges.Close()
+	}
 	if r.pool != nil {
 		r.pool.Close()
 	}

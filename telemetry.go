@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/instrument/attach"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Telemetry turns on OpenTelemetry traces and metrics. Create it with telemetry.New.
@@ -47,12 +50,20 @@ func (c *Config) observers() []*eventstore.Observer {
 	return []*eventstore.Observer{&c.Store.Observer, &c.Projections.Observer, &c.Sagas.Observer, &c.Commands.Observer, &c.Relay.Observer}
 }
 
+// openGaugePool keeps the gauges readable while the application's pool is exhausted. It returns nil if none is needed.
+func (a *App) openGaugePool(cfg *pgxpool.Config) (*pgxpool.Pool, error) {
+	if cfg.MaxConns = a.cfg.gaugeConns(); cfg.MaxConns == 0 {
+		return nil, nil
+	}
+	return pgsql.NewPool(context.Background(), cfg)
+}
+
 // startTelemetry starts the collection of gauges, if there is one.
 func (a *App) startTelemetry(ctx context.Context, s *supervisor, r *runtime) {
 	if a.collect == nil {
 		return
 	}
-	db := a.pool
+	db := r.gauges
 	if r.pool != nil {
 		db = r.pool.Background
 	}
