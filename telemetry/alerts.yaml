@@ -225,3 +225,39 @@ groups:
           summary: The rebuild of {{ $labels.daybook_projection_name }} is stalled
           description: It has no worker, is blocked, or is not gaining on the log.
           runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#a-rebuild-does-not-finish
+
+      - alert: DaybookQueuedCommandsFailed
+        expr: sum by (job, daybook_schema, daybook_command_type) (increase(daybook_command_queue_failures_total[1h])) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: An asynchronous {{ $labels.daybook_command_type }} command failed
+          description: The dispatcher gave up on it within the last hour.
+          runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#commands-are-failing
+
+      - alert: DaybookMessagesRetrying
+        expr: max by (job, daybook_schema, daybook_handler_name) (daybook_deadletter_retrying) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: Consumer {{ $labels.daybook_handler_name }} keeps retrying messages
+          description: Retries block {{ $value }} of its partition keys, which does not count as lag.
+          runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#dead-letters-are-waiting
+
+      - alert: DaybookScheduleFailed
+        expr: max by (job, daybook_schema) (daybook_schedule_failed) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: A scheduled job failed
+          description: The last firing failed in {{ $value }} of the schedules.
+          runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#timers-or-schedules-are-late
+
+      - alert: DaybookErasureOverdue
+        expr: max by (job, daybook_schema) (daybook_erasure_oldest_age_seconds) > 600
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: An erasure is unfinished
+          description: It was requested {{ $value | humanizeDuration }} ago.
+          runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#an-erasure-does-not-finish

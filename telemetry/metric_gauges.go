@@ -31,6 +31,7 @@ type stateGauges struct {
 	consumerState, consumerLag                          gauge
 	outbox, outboxAge, deadLetters, deadLetterAge       gauge
 	sagas, stuck, timerAge, scheduleAge                 gauge
+	retrying, failedSchedules, erasureAge               gauge
 }
 
 func newStateGauges(in *instruments) stateGauges {
@@ -44,7 +45,7 @@ func newStateGauges(in *instruments) stateGauges {
 		progress:        in.gauge("projection.rebuild.progress", "1", "Share of the log that a projection version has passed."),
 		consumerState:   in.gauge("consumer.state", "{consumer}", "1 for the current state of a saga, relay, dispatcher or inbox."),
 		consumerLag:     in.gauge("consumer.lag", "s", lag),
-		outbox:          in.gauge("outbox.pending", "{message}", "Unpublished messages."),
+		outbox:          in.gauge("outbox.pending", "{message}", "Messages that the relay has not passed, including commands and saga replies."),
 		outboxAge:       in.gauge("outbox.oldest.age", "s", "Age of the oldest unpublished message."),
 		deadLetters:     in.gauge("deadletter.count", "{message}", "Dead letters that wait for an operator."),
 		deadLetterAge:   in.gauge("deadletter.oldest.age", "s", "Age of the oldest dead letter."),
@@ -52,6 +53,9 @@ func newStateGauges(in *instruments) stateGauges {
 		stuck:           in.gauge("saga.stuck", "{saga}", "Stuck saga instances; a lower bound above 20."),
 		timerAge:        in.gauge("timer.oldest.overdue", "s", "Delay of the most overdue saga timer; 0 below 30 s."),
 		scheduleAge:     in.gauge("schedule.oldest.overdue", "s", "Delay of the most overdue schedule."),
+		failedSchedules: in.gauge("schedule.failed", "{schedule}", "Schedules whose last firing failed."),
+		retrying:        in.gauge("deadletter.retrying", "{message}", "Failed messages that block their keys and are still retried."),
+		erasureAge:      in.gauge("erasure.oldest.age", "s", "Age of the oldest unfinished erasure."),
 	}
 }
 
@@ -61,6 +65,8 @@ func (g *stateGauges) report(set setGauge, r overview.Reading) {
 	set(g.outboxAge, r.Outbox.Age.Seconds())
 	set(g.timerAge, r.OverdueTimers.Age.Seconds())
 	set(g.scheduleAge, r.Schedules.Late.Age.Seconds())
+	set(g.failedSchedules, float64(r.Schedules.Failed))
+	set(g.erasureAge, r.Erasures.Age.Seconds())
 	var ahead float64
 	for _, c := range r.Consumers {
 		ahead += oneIf(c.Ahead && c.InService())
@@ -113,16 +119,18 @@ func (g *stateGauges) reportConsumer(set setGauge, c overview.Consumer) {
 
 // reportDeadLetters adds up the versions of each consumer.
 func (g *stateGauges) reportDeadLetters(set setGauge, consumers []overview.Consumer) {
-	totals := map[string]overview.Backlog{}
+	totals, retrying := map[string]overview.Backlog{}, map[string]int64{}
 	for _, c := range consumers {
 		if sum := totals[c.Name]; c.InService() {
 			totals[c.Name] = overview.Backlog{Count: sum.Count + c.DeadLetters.Count, Age: max(sum.Age, c.DeadLetters.Age)}
+			retrying[c.Name] += c.Retrying
 		}
 	}
 	for name, total := range totals {
 		handler := attribute.String("daybook.handler.name", name)
 		set(g.deadLetters, float64(total.Count), handler)
 		set(g.deadLetterAge, total.Age.Seconds(), handler)
+		set(g.retrying, float64(retrying[name]), handler)
 	}
 }
 

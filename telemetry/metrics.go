@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/instrument/attach"
 )
 
@@ -58,6 +59,7 @@ type workMetrics struct {
 
 	commands, appends, loads, batches, waits histogram
 	retries, shed, appended, processed, sent counter
+	queueFailures                            counter
 }
 
 func newWorkMetrics(in *instruments, app attach.App) *workMetrics {
@@ -73,8 +75,10 @@ func newWorkMetrics(in *instruments, app attach.App) *workMetrics {
 		retries:   in.counter("command.retries", "{retry}", "Decisions that ran again, usually after a conflict.", commandLabel),
 		shed:      in.counter("command.shed.commands", "{command}", "Requests rejected by load shedding.", "daybook.shed.reason"),
 		appended:  in.counter("eventstore.appended.events", "{event}", "Events appended."),
-		processed: in.counter("projection.processed.events", "{event}", "Events in committed batches, including rebuilds.", projectionLabel),
+		processed: in.counter("projection.processed.events", "{event}", "Events in committed batches, including rebuilds and blocked events.", projectionLabel),
 		sent:      in.counter("outbox.published.messages", "{message}", "Messages that the broker accepted from the relay."),
+
+		queueFailures: in.counter("command.queue.failures", "{command}", "Asynchronous commands that failed and are not retried.", commandLabel),
 	}
 }
 
@@ -82,11 +86,13 @@ func newWorkMetrics(in *instruments, app attach.App) *workMetrics {
 func (m *workMetrics) startCounters() {
 	m.appended.add(0, "")
 	m.sent.add(0, "")
+	m.queueFailures.add(0, otherLabel)
 	for _, reason := range shedReasons {
 		m.shed.add(0, reason)
 	}
 	for _, name := range m.commandTypes() {
 		m.retries.add(0, name)
+		m.queueFailures.add(0, name)
 	}
 	for _, name := range m.projections() {
 		m.processed.add(0, name)
@@ -95,6 +101,9 @@ func (m *workMetrics) startCounters() {
 
 func (m *workMetrics) measureCommands(next bus.Handler) bus.Handler {
 	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
+		if c.Deadline.Equal(instrument.SettleDeadline()) {
+			return next(ctx, c)
+		}
 		name, start := c.Type, time.Now()
 		if c.Payload == nil && !slices.Contains(m.commandTypes(), name) { // Bus.End accepts any name
 			name = otherLabel
@@ -106,6 +115,13 @@ func (m *workMetrics) measureCommands(next bus.Handler) bus.Handler {
 		}
 		return reply, err
 	}
+}
+
+func (m *workMetrics) ObserveQueueFailure(name string) {
+	if !slices.Contains(m.commandTypes(), name) {
+		name = otherLabel
+	}
+	m.queueFailures.add(1, name)
 }
 
 func (m *workMetrics) ObserveAdmission(o eventstore.AdmissionObservation) {

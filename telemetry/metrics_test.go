@@ -44,10 +44,11 @@ func TestLabelSetsAreBounded(t *testing.T) {
 func TestGaugesOfAReading(t *testing.T) {
 	backlog := func(n int64) overview.Backlog { return overview.Backlog{Count: n, Age: time.Duration(n) * time.Minute} }
 	reading := overview.Reading{
-		Log: overview.Log{Stall: time.Second}, Outbox: backlog(4), OverdueTimers: backlog(5), Schedules: overview.Schedules{Late: backlog(6)},
+		Log: overview.Log{Stall: time.Second}, Outbox: backlog(4), OverdueTimers: backlog(5), Schedules: overview.Schedules{Late: backlog(6), Failed: 2},
+		Erasures: backlog(7),
 		Consumers: []overview.Consumer{
-			{Name: "orders", Version: 1, Kind: "projection", Role: "retired", State: overview.Retired, Lag: backlog(9), DeadLetters: backlog(9), Ahead: true},
-			{Name: "orders", Version: 2, Kind: "projection", Role: "active", State: overview.Running, Lag: backlog(1), DeadLetters: backlog(2), Ahead: true, Progress: .9},
+			{Name: "orders", Version: 1, Kind: "projection", Role: "retired", State: overview.Retired, Lag: backlog(9), DeadLetters: backlog(9), Retrying: 9, Ahead: true},
+			{Name: "orders", Version: 2, Kind: "projection", Role: "active", State: overview.Running, Lag: backlog(1), DeadLetters: backlog(2), Retrying: 4, Ahead: true, Progress: .9},
 			{Name: "orders", Version: 2, Kind: "projection", Role: "building", Shadow: true, State: overview.Rebuilding, Lag: backlog(8), DeadLetters: backlog(1), Progress: .2},
 			{Name: "billing", Version: 1, Kind: "inbox", State: overview.Running, LagUnknown: true},
 			{Name: "commands", Version: 1, Kind: "dispatcher", State: overview.NoWorker, NoWorkerFor: 7 * time.Second},
@@ -74,4 +75,7 @@ func TestGaugesOfAReading(t *testing.T) {
 	want(g.outboxAge, 240)
 	want(g.timerAge, 300)
 	want(g.scheduleAge, 360)
+	want(g.failedSchedules, 2)
+	want(g.erasureAge, 420)
+	want(g.retrying, 0, 0, 4)
 }

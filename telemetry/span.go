@@ -52,7 +52,7 @@ func (r recorder) Finish(err error) {
 // traceCommands is the middleware that records one span for a command and all its retries.
 func (t *tracer) traceCommands(next bus.Handler) bus.Handler {
 	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
-		if !t.Enabled() {
+		if !t.Enabled() || c.Deadline.Equal(instrument.SettleDeadline()) {
 			return next(ctx, c)
 		}
 		ctx, span := t.Start(ctx, instrument.Op{Name: "daybook.command " + c.Type})

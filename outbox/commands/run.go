@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
@@ -120,7 +121,7 @@ type settled struct {
 // settle sends a command with a deadline that has passed, until there is an answer, as often as Config.Attempts allows. The
 // error is that of ctx.
 func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settled, error) {
-	c.Deadline = time.Unix(0, 0)
+	c.Deadline = instrument.SettleDeadline()
 	s, err := d.retrySettle(ctx, func() (settled, bool) {
 		reply, err := d.call(ctx, c, sealPatience, d.dispatch)
 		hung := errors.Is(err, service.ErrAbandoned)

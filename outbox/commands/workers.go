@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pagesize"
 	"github.com/daybook-go/daybook/internal/personal"
 )
@@ -62,6 +63,7 @@ func (w *workers) start(ctx context.Context, e *entry, run func(context.Context,
 		}
 		if err == nil && v.state == bus.OperationFailed && !e.logged {
 			e.logged = true
+			instrument.From(ctx).QueueFailure(e.command.Type)
 			w.log.Warn("a command failed", "type", e.command.Type, "id", e.command.ID, "code", v.code, "reason", personal.Loggable(e.event.Data, v.reason))
 		}
 		w.mu.Lock()

@@ -328,3 +328,47 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{}', value: 1}
+
+  - name: DaybookQueuedCommandsFailed
+    interval: 1m
+    input_series:
+      - {series: 'daybook_command_queue_failures_total{job="failing"}', values: 0x10 1x29}
+      - {series: 'daybook_command_queue_failures_total{job="healthy"}', values: 3x10 0x29}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="DaybookQueuedCommandsFailed", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="failing"}', value: 1}
+
+  - name: DaybookMessagesRetrying
+    interval: 1m
+    input_series:
+      - {series: 'daybook_deadletter_retrying{job="failing"}', values: 1x40}
+      - {series: 'daybook_deadletter_retrying{job="healthy"}', values: 0x26 1x13}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="DaybookMessagesRetrying", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="failing"}', value: 1}
+
+  - name: DaybookScheduleFailed
+    interval: 1m
+    input_series:
+      - {series: 'daybook_schedule_failed{job="failing"}', values: 1x40}
+      - {series: 'daybook_schedule_failed{job="healthy"}', values: 1x20 0x19}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="DaybookScheduleFailed", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="failing"}', value: 1}
+
+  - name: DaybookErasureOverdue
+    interval: 1m
+    input_series:
+      - {series: 'daybook_erasure_oldest_age_seconds{job="failing"}', values: 0+60x40}
+      - {series: 'daybook_erasure_oldest_age_seconds{job="healthy"}', values: 5x40}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="DaybookErasureOverdue", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="failing"}', value: 1}
