@@ -39,7 +39,7 @@ func (a *application) refused(h HeldMessage) parking.Failure {
 func (a *application) crowded(f parking.Failure, why string) error {
 	e := f.Message
 	e.Data = nil
-	return &stopError{fmt.Errorf("consumer: %s has %d blocked keys, as many as Config.MaxParked allows; %s: %w",
+	return &stopError{fmt.Errorf("consumer: %s has set aside %d sequences, as many as Config.MaxParked allows; %s: %w",
 		a.w.spec.Ref, a.w.cfg.MaxParked, why, &HandlerError{Consumer: a.w.spec.Name, Version: a.w.spec.Version, Event: e, Attempts: 1, Err: f.Err})}
 }
 
