@@ -21,7 +21,7 @@ func TestTimersAreSpread(t *testing.T) {
 		for n := range herd {
 			tn.changed = append(tn.changed, &instance{
 				Row:    store.Row{Header: flow.Instance{Ref: flow.Ref{Saga: "herd", Key: fmt.Sprint(n), Run: 1}}},
-				timers: map[string]*flow.Timer{"due": {Name: "due", After: time.Minute, Spread: window}},
+				timers: map[string]*pendingTimer{"due": {Timer: flow.Timer{Name: "due", After: time.Minute, Spread: window}}},
 			})
 		}
 		var b pgx.Batch
