@@ -1,0 +1,8 @@
+// Package window aggregates events by key and event time, such as revenue per hour or failed payments per card in ten
+// minutes. [New] returns an ordinary projection, with tokens, rebuilds and a page in the console.
+//
+// The watermark is the highest event time minus [Config.MaxDelay]. A window fires when the watermark reaches its end.
+// A later event corrects it within [Config.Lateness], and is otherwise stored as a [LateEvent].
+//
+// Results depend only on the log, not on the worker's clock, batch sizes or restarts. See docs/guides/windows.md.
+package window

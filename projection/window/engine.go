@@ -1,0 +1,230 @@
+package window
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/consumer"
+)
+
+// changes is the result of a run. put and removed have no key and start in common.
+type changes[S any] struct {
+	put, removed []Row[S]
+	late         []LateEvent
+}
+
+type rowID struct {
+	key   string
+	start int64
+}
+
+func (a rowID) compare(b rowID) int {
+	return cmp.Or(cmp.Compare(a.key, b.key), cmp.Compare(a.start, b.start))
+}
+
+// entry is a row in memory.
+type entry[S any] struct {
+	Row[S]
+	settle          func(*S) error
+	stored, changed bool
+}
+
+func (e *entry[S]) id() rowID { return rowID{e.Key, e.Start.UnixMicro()} }
+
+// engine folds items into rows in memory.
+type engine[S any] struct {
+	*spec[S]
+	clock   *clock
+	fire    func(Row[S]) error // may be nil
+	wanted  func(rowID) bool   // restricts a recount; nil selects all
+	rows    map[rowID]*entry[S]
+	byKey   map[string][]*entry[S] // sessions, sorted by start
+	spans   []span                 // reused between items
+	changes changes[S]
+}
+
+func (s *spec[S]) newEngine(c *clock) *engine[S] {
+	return &engine[S]{spec: s, clock: c, rows: map[rowID]*entry[S]{}, byKey: map[string][]*entry[S]{}}
+}
+
+// probes returns distinct pairs that locate the stored rows that items can change. A time is a window's start, or for
+// sessions a limit: only the key's last two sessions that start before it can overlap the event.
+func (s *spec[S]) probes(items []item[S]) (keys []string, times []time.Time) {
+	seen := map[rowID]bool{}
+	var spans []span
+	for i := range items {
+		it := &items[i]
+		if it.fold == nil {
+			continue
+		}
+		spans = s.Windows.assign(spans[:0], it.at)
+		for _, w := range spans {
+			id := rowID{it.key, w.start}
+			if s.sessions {
+				id.start = w.end
+			}
+			if !seen[id] {
+				seen[id] = true
+				keys, times = append(keys, id.key), append(times, timeAt(id.start))
+			}
+		}
+	}
+	return keys, times
+}
+
+// run applies items to c and to the stored rows that probes located, which may include duplicates and unrelated rows.
+// The error is a [*consumer.EventError]; c is then invalid.
+//
+// A row that is due fires just before it changes. The caller fires the remaining ones and handles flush items. A row
+// has the same value either way, so its firings do not depend on batch borders.
+func (s *spec[S]) run(c *clock, stored []Row[S], items []item[S], fire func(Row[S]) error) (changes[S], error) {
+	g := s.newEngine(c)
+	g.fire = fire
+	for _, row := range stored {
+		if e := (&entry[S]{Row: row, stored: true}); g.rows[e.id()] == nil {
+			g.insert(e)
+		}
+	}
+	for i := range items {
+		if err := g.step(&items[i]); err != nil {
+			return changes[S]{}, &consumer.EventError{Index: items[i].index, Err: err}
+		}
+	}
+	g.changes.put = make([]Row[S], 0, len(g.rows))
+	for _, e := range g.sorted() {
+		if e.changed {
+			if fire == nil { // saves the caller a second write
+				g.markIfDue(e)
+			}
+			g.changes.put = append(g.changes.put, e.Row)
+		}
+	}
+	return g.changes, nil
+}
+
+func (g *engine[S]) step(it *item[S]) error {
+	switch {
+	case it.invalid != "":
+		g.reject(it, it.invalid, 0)
+	case it.advance:
+		g.observe(g.clock, it)
+	case it.fold != nil:
+		g.observe(g.clock, it)
+		return g.add(it)
+	}
+	return nil
+}
+
+// add folds an item into those of its windows that are not closed.
+func (g *engine[S]) add(it *item[S]) (err error) {
+	defer recoverAs("folding the event", &err)
+	missed := 0
+	g.spans = g.Windows.assign(g.spans[:0], it.at)
+	for _, w := range g.spans {
+		if g.wanted != nil && !g.wanted(rowID{it.key, w.start}) {
+			continue
+		}
+		e, err := g.open(it.key, w)
+		if err != nil {
+			return err
+		}
+		if e == nil {
+			missed++
+		} else if err := g.update(e, it); err != nil {
+			return err
+		}
+	}
+	if missed > 0 {
+		g.reject(it, reasonLate, missed)
+	}
+	return nil
+}
+
+// open returns the row for window w, ready to change, or nil if it is closed.
+func (g *engine[S]) open(key string, w span) (*entry[S], error) {
+	if g.sessions {
+		if overlapping := g.overlapping(key, w); len(overlapping) > 0 {
+			return g.merge(overlapping, w)
+		}
+	}
+	if g.closed(w.end) {
+		return nil, nil
+	}
+	if e := g.rows[rowID{key, w.start}]; e != nil {
+		return e, g.fireIfDue(e)
+	}
+	e := &entry[S]{Row: Row[S]{Key: key, Start: timeAt(w.start), End: timeAt(w.end)}}
+	g.insert(e)
+	return e, nil
+}
+
+func (g *engine[S]) closed(end int64) bool {
+	past := g.clock.Watermark - end
+	return past >= 0 && (g.Lateness == 0 || past > g.Lateness.Microseconds())
+}
+
+func (g *engine[S]) update(e *entry[S], it *item[S]) (err error) {
+	if e.Value, err = it.fold(e.Value, it.part); err != nil {
+		return err
+	}
+	if g.settler != nil {
+		if e.settle == nil {
+			e.settle = g.settler()
+		}
+		if err := e.settle(&e.Value); err != nil {
+			return err
+		}
+	}
+	e.Status, e.changed = Open, true
+	return g.fireIfDue(e)
+}
+
+func (g *engine[S]) fireIfDue(e *entry[S]) error {
+	if g.markIfDue(e) && g.fire != nil {
+		return g.fire(e.Row)
+	}
+	return nil
+}
+
+func (g *engine[S]) markIfDue(e *entry[S]) bool {
+	due := e.Status == Open && g.clock.Watermark >= e.End.UnixMicro()
+	if due {
+		e.markFired()
+	}
+	return due
+}
+
+func (r *Row[S]) markFired() {
+	r.Status = Final
+	if r.Firings++; r.Firings > 1 {
+		r.Status = Corrected
+	}
+}
+
+func (g *engine[S]) reject(it *item[S], reason string, missed int) {
+	late := LateEvent{
+		Position: it.event.Position.Ordinal(), ID: it.id, Stream: it.event.Stream.String(), Type: it.event.Type,
+		Key: it.key, At: timeAt(it.at), Missed: missed, Reason: reason,
+	}
+	if g.clock.Watermark > 0 {
+		late.Watermark = timeAt(g.clock.Watermark)
+	}
+	g.changes.late = append(g.changes.late, late)
+}
+
+func (g *engine[S]) insert(e *entry[S]) {
+	g.rows[e.id()] = e
+	if g.sessions {
+		g.byKey[e.Key] = slices.Insert(g.byKey[e.Key], g.sessionIndex(e.id()), e)
+	}
+}
+
+func (g *engine[S]) sorted() []*entry[S] {
+	all := make([]*entry[S], 0, len(g.rows))
+	for _, e := range g.rows {
+		all = append(all, e)
+	}
+	slices.SortFunc(all, func(a, b *entry[S]) int { return a.id().compare(b.id()) })
+	return all
+}
