@@ -75,6 +75,8 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 			faults[i] = d.differs("Tables", stored.Tables, want.Tables)
 		case slices.Contains(dropped, i):
 			faults[i] = &NotInstalledError{d.ref.Name, d.ref.Version, "table " + tables[i] + " is not there"}
+		case d.shape != nil && !slices.Equal(stored.Fields, d.shape):
+			faults[i] = d.differs("windows and columns", stored.Fields, d.shape)
 		case len(wire.LostFields(stored.Fields, want.Fields)) > 0:
 			faults[i] = d.differs("jsonb fields", wire.LostFields(stored.Fields, want.Fields), wire.LostFields(want.Fields, stored.Fields))
 		default:

@@ -33,7 +33,7 @@ type Named interface {
 	ConsumerRef() consumer.Ref
 }
 
-// Definition is what can be installed and run: a [View] or a [Projection].
+// Definition is what can be installed and run: a [View], a [Projection] or a View of package window.
 type Definition interface {
 	Named
 	// IsInline reports whether it belongs in the [Inline] hook instead of a [Runner].
@@ -63,13 +63,17 @@ type definition struct {
 	// bind and bulk apply events to the tables of one build. bulk is nil for handlers.
 	bind func(b versions.Build, background *pgxpool.Pool) consumer.Applier
 	bulk func(b versions.Build, background *pgxpool.Pool) consumer.Bulk
+
+	// shape, ordered and stops are set by an [extended] projection only; see extension.Spec.
+	shape          []string
+	ordered, stops bool
 }
 
 // declared returns the build that installing d creates.
 func (d *definition) declared() versions.Build {
 	b := versions.Build{
 		Ref: registry.Ref(d.ref), Kind: kindProjection, Fingerprint: d.fingerprint, Segments: max(d.segments, 1),
-		Intent: versions.Auto, Home: defaultSchema, Tables: slices.Sorted(slices.Values(d.tables)), Types: d.types,
+		Intent: versions.Auto, Home: defaultSchema, Tables: slices.Sorted(slices.Values(d.tables)), Types: d.types, Fields: d.shape,
 	}
 	if d.inline {
 		b.Kind, b.Segments = kindInline, 0

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
@@ -20,8 +21,9 @@ type resolution struct {
 	rebuilding   *RebuildingError // set if none is readable
 }
 
-// resolve applies [versions.Serving] to the program's own columns, t, which is nil for handlers.
-func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *table) (resolution, error) {
+// resolve applies [versions.Serving] to the program's own columns, t, which is nil for handlers. If a shape is given,
+// only a version with that shape can stand in.
+func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *table, shape ...string) (resolution, error) {
 	rows, err := db.Query(ctx, pgsql.Expand(versions.ServingSQL, ref.Store), ref.Name, ref.Version)
 	if err != nil {
 		return resolution{}, err
@@ -40,6 +42,9 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *table) (resol
 		own.Fingerprint, own.Fields = t.fingerprint, t.fields()
 	}
 	serving, ok := versions.Serving([]versions.Build{own, active}, ref.Version)
+	if shape != nil && serving.Version != own.Version && !slices.Equal(serving.Fields, shape) {
+		serving, ok = own, own.Role == versions.Retired && own.Complete && own.Live && own.State == "running"
+	}
 	if !installed && (!ok || active.Version < ref.Version) { // the read reports that it is not installed
 		serving, ok = own, true
 	}
@@ -137,15 +142,19 @@ func (r *reader) lookup(ctx context.Context, early func(*pgx.Batch)) (done bool,
 			return early != nil, nil
 		}
 	}
-	found, err := resolve(ctx, r.db, r.ref, r.own)
+	return false, r.choose(resolve(ctx, r.db, r.ref, r.own))
+}
+
+// choose sets r.from according to the result of resolve.
+func (r *reader) choose(found resolution, err error) error {
 	if err != nil {
-		return false, err
+		return err
 	}
 	if found.rebuilding != nil && (!r.lenient || found.own.Role != versions.Active) {
-		return false, found.rebuilding
+		return found.rebuilding
 	}
 	r.use(found.serving)
-	return false, nil
+	return nil
 }
 
 // undecodable explains an error in decoding a row. Equal column types do not rule it out for a row of another version.

@@ -190,6 +190,9 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 	if spec.Inactive && spec.Bulk != nil && cfg.BatchSize == 0 {
 		cfg.BatchSize = rebuildBatch
 	}
+	if s.definitionOf(b).stops {
+		cfg.OnFailure = Stop
+	}
 	g := &workerGroup{b, consumer.NewSegments(spec, s.source, cfg), stop, make(chan struct{})}
 	s.pollSoon()
 	s.running.Go(func() {
@@ -212,7 +215,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 		return now
 	}
 	spec := consumer.Spec{
-		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types},
+		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types}, Ordered: d.ordered,
 		Applier: d.bind(b, s.conns.Background), Inactive: b.Role != versions.Active, OwnerSuffix: b.OwnerSuffix(d.types),
 		AbstainsOnTake: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
 		Abstains: func(ctx context.Context, db *pgxpool.Pool) (string, error) {

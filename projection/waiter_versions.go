@@ -14,13 +14,18 @@ import (
 func (q *question) askInactive(ctx context.Context, db Querier, n Named) (*behindBy, error) {
 	ref := n.ConsumerRef()
 	var t *table
+	var shape []string
 	if view, ok := n.(interface{ table() (*table, error) }); ok {
 		var err error
 		if t, err = view.table(); err != nil {
 			return nil, fmt.Errorf("projection: define %s: %w", ref, err)
 		}
+	} else if p, ok := n.(Definition); ok {
+		if d, err := p.define(); err == nil { // a name and a version suffice to wait for handlers
+			shape = d.shape
+		}
 	}
-	found, err := resolve(ctx, db, ref, t)
+	found, err := resolve(ctx, db, ref, t, shape...)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", err)
 	}

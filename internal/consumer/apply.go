@@ -102,7 +102,7 @@ func (a *application) open() error {
 	switch stream, ok := a.w.source.(Stream); {
 	case a.w.spec.Ceiling != nil:
 		a.feed = &ceilingFeed{t: a.Tenure, reached: a.applied, refresh: time.Now(), delay: backoff.Exponential{Max: time.Second}}
-	case ok && !a.w.spec.partial():
+	case ok && !a.w.spec.partial() && !a.w.spec.Ordered:
 		feed, err := stream.Follow(a.held, a.follower(a.applied))
 		if err != nil {
 			return a.lookedAt(err)

@@ -52,6 +52,8 @@ type Spec struct {
 	AbstainsOnTake bool
 	// Inactive marks a build that readers do not use. It reads its source as a log.
 	Inactive bool
+	// Ordered makes the worker read its source as a log. A broker keeps the order only within a partition.
+	Ordered bool
 	// OwnerSuffix is appended to the owner's name in the lease.
 	OwnerSuffix string
 	// Throttle, if set, returns the limit for all segments together in events per second, or 0 for none.
