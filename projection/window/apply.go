@@ -1,0 +1,204 @@
+package window
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/handlertx"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/projection/internal/extension"
+)
+
+// These limits bound memory, however many windows are open or fire.
+const (
+	chunkRows = 20_000   // rows folded at once
+	duePage   = 1000     // rows read at once for OnFire
+	bulkBytes = 16 << 20 // payloads of one bulk transaction
+)
+
+// applier writes the tables of one build. It caches no state, so retries, crashes and takeovers need no special care.
+type applier[S any] struct {
+	*View[S]
+	callsBack       bool
+	rowSQL, lateSQL extension.Statements
+	clockTable      string
+	load, mark, due string
+}
+
+// bind returns the applier of one build. An inactive build never passes the active one, which has called OnFire already.
+func (v *View[S]) bind(schema string, active bool) *applier[S] {
+	rows, load := v.rows.In(schema), loadFixedSQL
+	if v.spec.sessions {
+		load = loadSessionsSQL
+	}
+	return &applier[S]{
+		View: v, callsBack: active && v.spec.OnFire != nil, rowSQL: rows, lateSQL: v.late.In(schema), clockTable: pgsql.Quote(schema, clockTable),
+		load: expand(load, rows), mark: expand(markSQL, rows), due: expand(dueSQL, rows),
+	}
+}
+
+// Relaxed implements [consumer.Applier].
+func (a *applier[S]) Relaxed() bool { return a.spec.OnFire == nil }
+
+// Plan implements [consumer.Applier].
+func (a *applier[S]) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
+	items, err := a.spec.decode(make([]item[S], 0, len(events)), events)
+	return &plan[S]{applier: a, items: items}, err
+}
+
+// plan applies items in chunks. A chunk ends after a flush, or when it could touch chunkRows rows.
+type plan[S any] struct {
+	*applier[S]
+	items  []item[S] // not yet applied
+	chunk  []item[S] // a prefix of items
+	clock  clock
+	stored []Row[S]
+}
+
+// Load queues the reads for the next chunk.
+func (p *plan[S]) Load(b *pgx.Batch) {
+	p.chunk = p.items[:min(len(p.items), chunkRows/p.spec.perEvent)]
+	if i := slices.IndexFunc(p.chunk, func(it item[S]) bool { return it.flush }); i >= 0 {
+		p.chunk = p.chunk[:i+1]
+	}
+	if !p.Relaxed() { // otherwise the worker has set these
+		b.Queue(useIndexesSQL)
+	}
+	b.Queue("SELECT state FROM " + p.clockTable + " WHERE one").QueryRow(func(row pgx.Row) error { return row.Scan(&p.clock) })
+	keys, times := p.spec.probes(p.chunk)
+	b.Queue(p.load, keys, times).Query(p.rows.into(&p.stored))
+}
+
+// Apply implements [consumer.Plan].
+func (p *plan[S]) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
+	for len(p.items) > 0 {
+		b := &pgx.Batch{}
+		if err := p.applyChunk(ctx, tx, b); err != nil {
+			return err
+		}
+		if p.items = p.items[len(p.chunk):]; len(p.items) == 0 {
+			last.QueuedQueries = append(last.QueuedQueries, b.QueuedQueries...)
+			break
+		}
+		p.Load(b)
+		if err := send(ctx, tx, b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// applyChunk folds the chunk and fires the windows that became due. It leaves its last statements on b.
+func (p *plan[S]) applyChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	var fire func(Row[S]) error
+	if p.callsBack {
+		fire = func(row Row[S]) error { return p.callBack(ctx, tx, row) }
+	}
+	from := time.UnixMicro(p.clock.Watermark)
+	changed, err := p.spec.run(&p.clock, p.stored, p.chunk, fire)
+	if err != nil {
+		return err
+	}
+	state, err := json.Marshal(p.clock)
+	if err := errors.Join(err, p.rows.write(b, p.rowSQL, changed.put, changed.removed), p.late.write(b, p.lateSQL, changed.late, nil)); err != nil {
+		return err
+	}
+	b.Queue("UPDATE "+p.clockTable+" SET state = $1 WHERE one", string(state))
+
+	to := time.UnixMicro(p.clock.Watermark)
+	if p.chunk[len(p.chunk)-1].flush {
+		to = endOfTime
+	}
+	if !to.After(from) {
+		return nil
+	}
+	if p.callsBack {
+		if err := p.callBackDue(ctx, tx, b, from, to); err != nil {
+			return err
+		}
+	}
+	b.Queue(p.mark, from, to)
+	return nil
+}
+
+// callBackDue sends b and calls OnFire for the open windows that end in (from, to].
+func (a *applier[S]) callBackDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from, to time.Time) error {
+	var page []Row[S]
+	for after := (Row[S]{End: from.Add(time.Microsecond)}); ; after = page[duePage-1] {
+		b.Queue(a.due, after.End, after.Key, after.Start, to, duePage).Query(a.rows.into(&page))
+		if err := send(ctx, tx, b); err != nil {
+			return err
+		}
+		for _, row := range page {
+			row.markFired()
+			if err := a.callBack(ctx, tx, row); err != nil {
+				return err
+			}
+		}
+		if len(page) < duePage {
+			return nil
+		}
+	}
+}
+
+// callBack calls OnFire with the context and transaction that a handler would get.
+func (a *applier[S]) callBack(ctx context.Context, tx pgx.Tx, row Row[S]) (err error) {
+	defer recoverAs("OnFire", &err)
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	session, ctx, guarded := handlertx.Open(ctx, tx, "")
+	if err = a.spec.OnFire(ctx, guarded, row); err == nil {
+		session.Flush()
+	}
+	if queued, ok := errors.AsType[*consumer.EventError](session.Err()); ok {
+		err = queued.Err // the session does not know the event
+	}
+	if err != nil {
+		return fmt.Errorf("window: OnFire: %w", err)
+	}
+	return consumer.CheckOpen(tx)
+}
+
+// send runs the statements of b and empties it.
+func send(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	err := tx.SendBatch(ctx, b).Close()
+	*b = pgx.Batch{}
+	return err
+}
+
+// bulk collects many batches for one transaction, so that a row is written less often.
+type bulk[S any] struct {
+	plan[S]
+	bytes int
+}
+
+// Add implements [consumer.Bulk].
+func (k *bulk[S]) Add(_ context.Context, _ pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error) {
+	for i := range events {
+		k.bytes += len(events[i].Data)
+	}
+	k.items, err = k.spec.decode(k.items, events)
+	return len(k.items)*k.spec.perEvent >= chunkRows || k.bytes >= bulkBytes, err
+}
+
+// Flush implements [consumer.Bulk].
+func (k *bulk[S]) Flush(ctx context.Context, tx pgx.Tx) error {
+	b := &pgx.Batch{}
+	k.Load(b)
+	if err := send(ctx, tx, b); err != nil {
+		return err
+	}
+	if err := k.Apply(ctx, tx, b); err != nil {
+		return err
+	}
+	return send(ctx, tx, b)
+}

@@ -1,0 +1,143 @@
+package window
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"reflect"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/internal/extension"
+)
+
+// recountRows bounds the rows that one pass of a recount holds.
+const recountRows = 100_000
+
+// View is a projection with one row per key and window. It implements [projection.Definition]: pass it to App.Project,
+// or to projection.Install and a Runner. Create it with [New]. Its methods are safe for concurrent use.
+//
+// SQL readers use the views readmodels.<Name> and readmodels.<Name>_late.
+type View[S any] struct {
+	definition
+	reader versionReader
+	spec   *spec[S]
+	rows   table[Row[S]]
+	late   table[LateEvent]
+	err    error
+}
+
+type definition = projection.Definition
+
+// versionReader is implemented by the result of [extension.Define].
+type versionReader interface {
+	Read(ctx context.Context, db projection.Querier, opts []projection.ReadOption, read func(schema string) error) error
+}
+
+// New defines a view. If cfg is invalid, installing, running and using the view return the error.
+func New[S any](cfg Config[S]) *View[S] {
+	v := &View[S]{}
+	var configErr, rowsErr, lateErr error
+	v.spec, configErr = compile(cfg)
+	v.rows, rowsErr = newTable[Row[S]](cfg.Name)
+	v.late, lateErr = newTable[LateEvent](cfg.Name + lateSuffix)
+	x := extension.Spec{
+		Name: cfg.Name, Version: cfg.Version, StoreSchema: cfg.StoreSchema, Events: cfg.Events, ManualSwitch: cfg.ManualSwitch,
+		Tables: []string{cfg.Name, cfg.Name + lateSuffix}, Setup: v.setup, Err: errors.Join(configErr, rowsErr, lateErr),
+		Stops: cfg.OnFire != nil,
+		Bind:  func(schema string, active bool) consumer.Applier { return v.bind(schema, active) },
+	}
+	if cfg.OnFire == nil {
+		x.Bulk = func(schema string) consumer.Bulk { return &bulk[S]{plan: plan[S]{applier: v.bind(schema, false)}} }
+	}
+	if x.Err == nil {
+		x.Types, x.Shape = v.spec.types, append([]string{v.spec.shape}, v.rows.Shape()...)
+		v.spec.settler = func() func(*S) error {
+			settle := v.rows.Settler()
+			return func(value *S) error { return settle(reflect.ValueOf(value).Elem()) }
+		}
+	}
+	defined := extension.Define(x)
+	v.definition, v.reader = defined.(definition), defined.(versionReader)
+	if err := defined.Err(); err != nil {
+		v.err = fmt.Errorf("window: define %s: %w", v.ConsumerRef(), err)
+	}
+	return v
+}
+
+// Range yields the windows of key that start at or after from and before to, in order. A zero time leaves that side
+// unbounded. It is one query, which holds a connection until the loop ends. An error ends the sequence. Versions are
+// chosen as in [View.Find].
+func (v *View[S]) Range(ctx context.Context, db projection.Querier, key string, from, to time.Time, opts ...projection.ReadOption) iter.Seq2[Row[S], error] {
+	if to.IsZero() {
+		to = endOfTime
+	}
+	const roundUp = time.Microsecond - 1 // pgx truncates to microseconds
+	return func(yield func(Row[S], error) bool) {
+		err := v.reader.Read(ctx, db, opts, func(schema string) error {
+			rows, err := db.Query(ctx, expand(rangeSQL, v.rows.In(schema)), key, from.Add(roundUp), to.Add(roundUp))
+			if err != nil {
+				return err
+			}
+			defer rows.Close()
+			return v.rows.scan(rows, func(row Row[S]) bool { return yield(row, nil) })
+		})
+		if err != nil {
+			yield(Row[S]{}, err)
+		}
+	}
+}
+
+// Find returns one page of windows, by default ordered by key and start. The columns for q are key, window_start,
+// window_end, window_status, window_firings and those of S. next is the cursor for q.After, or empty on the last page.
+//
+// While this version is being built, Find reads the active version if that has the same windows and columns. Otherwise
+// the error is a [*projection.RebuildingError]. db needs the store's runtime grants.
+func (v *View[S]) Find(ctx context.Context, db projection.Querier, q projection.Query, opts ...projection.ReadOption) (rows []Row[S], next string, err error) {
+	return v.rows.find(ctx, v.reader, db, q, opts)
+}
+
+// Late is [View.Find] for the events that missed a window, by default in log order. The columns for q are the fields of
+// [LateEvent] in lower case.
+func (v *View[S]) Late(ctx context.Context, db projection.Querier, q projection.Query, opts ...projection.ReadOption) (events []LateEvent, next string, err error) {
+	return v.late.find(ctx, v.reader, db, q, opts)
+}
+
+// Flush appends an event that fires all open windows. Wait for the token to read the result. The watermark does not
+// move, so a later event can reopen a window, which then fires again as [Corrected].
+func (v *View[S]) Flush(ctx context.Context, store eventstore.Appender) (eventstore.Token, error) {
+	return v.appendControl(ctx, store, true, time.Time{})
+}
+
+// Advance appends an event that raises the watermark to the time to minus MaxDelay, so that the windows of a quiet stream
+// fire. A time in the future counts as the time of the append. Do not call it during an import: older events become late.
+func (v *View[S]) Advance(ctx context.Context, store eventstore.Appender, to time.Time) (eventstore.Token, error) {
+	if to.Unix() < 0 || to.Year() >= 9999 {
+		return eventstore.Token{}, &eventstore.InvalidError{Field: "to", Value: to.String(), Reason: "is out of range", Remedy: "pass a time in the years 1970 to 9998"}
+	}
+	return v.appendControl(ctx, store, false, to)
+}
+
+func (v *View[S]) appendControl(ctx context.Context, store eventstore.Appender, flush bool, to time.Time) (eventstore.Token, error) {
+	if v.err != nil {
+		return eventstore.Token{}, v.err
+	}
+	result, err := store.Append(ctx, controlWrite(v.spec.Name, flush, to))
+	if err != nil {
+		return eventstore.Token{}, fmt.Errorf("window: append a control event for %q: %w", v.spec.Name, err)
+	}
+	return result.Token, nil
+}
+
+// Recount computes all windows from the log, including late events, and yields them as [Final] rows ordered by key and
+// start. It writes nothing and does not call OnFire. Above 100,000 rows it reads the log several times to bound its
+// memory. An error ends the sequence.
+func (v *View[S]) Recount(ctx context.Context, log eventstore.AllReader) iter.Seq2[Row[S], error] {
+	if v.err != nil {
+		return func(yield func(Row[S], error) bool) { yield(Row[S]{}, v.err) }
+	}
+	return v.spec.recount(ctx, log, recountRows)
+}
