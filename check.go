@@ -34,7 +34,8 @@ func (a *App) seal() error {
 	_, lettersErr := deadletter.New(a.pool, a.cfg.DeadLetters)
 	inlineErr := catch(func() error { projection.Inline(w.inline...); return nil })
 	return listMistakes(a.cfg.validate(), pgsql.CheckSchema(a.cfg.Schema), errors.Join(w.mistakes...),
-		eventstore.ValidateRoutes(w.routes), w.checkEventTopic(), w.checkEventNames(), a.checkPersonal(), inlineErr, workersErr, lettersErr)
+		eventstore.ValidateRoutes(w.routes), w.checkRoutes(), w.checkEventTopic(), w.checkEventNames(),
+		a.checkPersonal(), inlineErr, workersErr, lettersErr)
 }
 
 // unopenedLog and unopenedOutbox let constructors validate their arguments before there is a store. They are never read.
@@ -56,7 +57,8 @@ func (w *wiring) checkEventTopic() error {
 	}
 	topic := w.eventTopic.cfg.Topic
 	if slices.ContainsFunc(w.routes, func(r eventstore.Route) bool {
-		return r.Topic == topic && len(r.Categories) == 0 && len(r.Types) == 0 && r.Where == nil && r.Map == nil
+		allTypes := len(r.Types)+len(r.Patterns) == 0 || slices.Contains(r.Patterns, "#")
+		return r.Topic == topic && len(r.Categories) == 0 && allTypes && r.Where == nil && r.Map == nil
 	}) {
 		return nil
 	}

@@ -4,11 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// checkEventNames reports names in projections, sagas and routes that would silently miss the aggregates' events.
+// checkEventNames reports names in projections and sagas that would silently miss the aggregates' events.
 func (w *wiring) checkEventNames() error {
 	if len(w.aggregates) == 0 {
 		return nil
@@ -26,9 +27,6 @@ func (w *wiring) checkEventNames() error {
 		if parts, err := d.Parts(); err == nil {
 			errs = append(errs, w.checkCatalog("saga", d.Name(), parts.Events)...)
 		}
-	}
-	for _, route := range w.routes {
-		errs = append(errs, w.checkRoute(route)...)
 	}
 	return errors.Join(errs...)
 }
@@ -51,24 +49,54 @@ func (w *wiring) checkCatalog(kind, consumer string, events *eventstore.Catalog)
 	return errs
 }
 
-// checkRoute reports the categories and types of route that select no aggregate's events.
+func (w *wiring) checkRoutes() error {
+	var errs []error
+	for _, route := range w.routes {
+		errs = append(errs, w.checkRoute(route)...)
+	}
+	return errors.Join(errs...)
+}
+
+// checkRoute reports patterns outside Patterns, and the categories, types and patterns that select no aggregate's events.
 func (w *wiring) checkRoute(route eventstore.Route) (errs []error) {
-	var categories, types []string
+	var categories, types, storedTypes []string
 	for _, a := range w.aggregates {
 		categories = append(categories, a.category)
 		if len(route.Categories) == 0 || slices.Contains(route.Categories, a.category) {
 			types = append(types, a.events.Types()...)
+			storedTypes = append(storedTypes, a.events.StoredTypes(a.events.Types()...)...)
 		}
 	}
+	report := func(field, value, problem string) {
+		errs = append(errs, fmt.Errorf("App.PublishRoute: topic %q: %s: %q %s", route.Topic, field, value, problem))
+	}
+	const useWhere = "Route.Where for events without a registered aggregate"
 	check := func(field string, names, known []string) {
 		for _, name := range names {
-			if len(known) > 0 && !slices.Contains(known, name) {
-				errs = append(errs, fmt.Errorf("App.PublishRoute: topic %q: %s: %q is unknown: use one of %q, or Route.Where for events without a registered aggregate",
-					route.Topic, field, name, known))
+			switch {
+			case slices.Contains(known, name):
+			case hasWildcard(name):
+				report(field, name, "is compared literally: use Route.Patterns to match event types, or Route.Where for this exact name")
+			case len(known) > 0:
+				report(field, name, fmt.Sprintf("is unknown: use one of %q, or %s", known, useWhere))
 			}
 		}
 	}
 	check("Categories", route.Categories, categories)
 	check("Types", route.Types, types)
+	if hasWildcard(route.Topic) && len(route.Categories)+len(route.Types)+len(route.Patterns) == 0 && route.Where == nil {
+		report("Topic", route.Topic, `is only a name and would receive every event: select event types with Route.Patterns ("#" for all)`)
+	}
+	for _, pattern := range route.Patterns {
+		single := eventstore.Route{Topic: route.Topic, Patterns: []string{pattern}}
+		matches := func(name string) bool { return single.Accepts(eventstore.StreamID{}, eventstore.EventData{Type: name}) }
+		if len(types) > 0 && single.Validate() == nil && !slices.ContainsFunc(storedTypes, matches) {
+			report("Patterns", pattern, fmt.Sprintf("matches none of %q: use * for one word and # for any number, or %s", types, useWhere))
+		}
+	}
 	return errs
+}
+
+func hasWildcard(name string) bool {
+	return strings.Contains(name, "*") || slices.Contains(strings.Split(name, "."), "#")
 }

@@ -205,8 +205,8 @@ func (a *App) Publish(topic string, broker message.Publisher) {
 	a.PublishRoute(eventstore.Route{Topic: topic}, broker)
 }
 
-// PublishRoute is [App.Publish] for the events that route selects. If the App has aggregates, Categories and Types must
-// name theirs; select other events with Where.
+// PublishRoute is [App.Publish] for the events that route selects. If the App has aggregates, Categories, Types and Patterns
+// must match theirs; select other events with Where.
 func (a *App) PublishRoute(route eventstore.Route, broker message.Publisher) {
 	a.register(func(w *wiring) error {
 		w.routes = append(w.routes, route)

@@ -8,8 +8,6 @@ import (
 	"unicode"
 
 	"github.com/google/uuid"
-
-	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // maxTopic bounds a topic's name in bytes; brokers take less than PostgreSQL does.
@@ -28,6 +26,10 @@ type Route struct {
 	// splits as in [Filter].
 	Categories []string
 	Types      []string
+	// Patterns selects wire names as an AMQP topic exchange does. Dots separate words, "*" matches one word and "#" zero or
+	// more: "order.*.eu" and "order.#" both match "order.placed.eu". Patterns follows renames and splits like Types, whose
+	// names are always literal. If either field is set, an event must match an entry of one of them.
+	Patterns []string
 	// Where selects by content; nil selects all. It gets the event as it will be stored, with id and metadata.
 	Where func(StreamID, EventData) bool
 	// Map makes the message that is published in place of the event, and is stored with bytes and a position of its
@@ -61,13 +63,18 @@ func (r Route) Validate() error {
 			return err
 		}
 	}
+	for i, pattern := range r.Patterns {
+		if err := checkPattern("Route.Patterns["+strconv.Itoa(i)+"]", pattern); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
 // Accepts reports whether the route publishes the event.
 func (r Route) Accepts(stream StreamID, e EventData) bool {
 	return (len(r.Categories) == 0 || slices.Contains(r.Categories, stream.Category)) &&
-		upcast.Selects(r.Types, e.Type, e.Metadata.Headers) &&
+		r.selectsType(e.Type, e.Metadata.Headers) &&
 		(r.Where == nil || r.Where(stream, e))
 }
 

@@ -32,10 +32,15 @@ func (ts Types) Replaces() map[string]string {
 
 // replaced returns one of types that an event replaces, or "".
 func replaced(types []string, name string, headers map[string]string) string {
+	return FindReplaced(name, headers, func(earlier string) bool { return slices.Contains(types, earlier) })
+}
+
+// FindReplaced returns the first type that an event replaces and that satisfies match, or "".
+func FindReplaced(name string, headers map[string]string, match func(string) bool) string {
 	own, list, ok := strings.Cut(strings.Trim(headers[ReplacesHeader], "()"), "<")
 	if ok && own == name {
 		for earlier := range strings.SplitSeq(list, ",") {
-			if slices.Contains(types, earlier) {
+			if match(earlier) {
 				return earlier
 			}
 		}
