@@ -13,11 +13,12 @@ type clock struct {
 	Segments  []segment `json:"segments,omitempty"`
 }
 
-// reading is an event time with the RecordedAt and position of its event.
+// reading is an event time with the RecordedAt, position and segment of its event.
 type reading struct {
 	At       int64 `json:"at"`
 	Recorded int64 `json:"recorded"`
 	Position int64 `json:"position"`
+	Segment  int   `json:"segment,omitempty"`
 }
 
 type segment struct {
@@ -28,7 +29,7 @@ type segment struct {
 // observe moves the clock for a valid event or an Advance. Event time never passes RecordedAt.
 func (s *spec[S]) observe(c *clock, it *item[S]) {
 	recorded := it.event.RecordedAt.UnixMicro()
-	r := reading{At: min(it.at, recorded), Recorded: recorded, Position: it.event.Position.Ordinal()}
+	r := reading{At: min(it.at, recorded), Recorded: recorded, Position: it.event.Position.Ordinal(), Segment: it.event.Partition % s.Segments}
 	var reached int64
 	switch {
 	case it.advance:
@@ -37,10 +38,12 @@ func (s *spec[S]) observe(c *clock, it *item[S]) {
 	case it.at > recorded+maxSkew.Microseconds():
 		return
 	default:
+		previous := c.Candidate
 		c.consider(r, s.maxJump())
 		reached = c.High.At
 		if s.Segments > 1 {
-			c.updateSegment(r, it.event.Partition, s.Segments)
+			c.creditSegment(previous)
+			c.updateSegment(r, s.Segments)
 			reached = c.slowest(recorded - s.Idle.Microseconds())
 		}
 	}
@@ -83,13 +86,20 @@ func (c *clock) trust(r reading) {
 	}
 }
 
-func (c *clock) updateSegment(r reading, partition, segments int) {
+func (c *clock) updateSegment(r reading, segments int) {
 	for len(c.Segments) < segments {
 		c.Segments = append(c.Segments, segment{Heard: r.Recorded})
 	}
-	g := &c.Segments[partition%segments]
-	// The min discards an earlier jump that was never confirmed.
-	g.High, g.Heard = max(min(g.High, c.High.At), r.At), r.Recorded
+	c.Segments[r.Segment].Heard = r.Recorded
+	c.creditSegment(r)
+}
+
+// creditSegment raises the event time of r's segment, unless r is an unconfirmed jump.
+func (c *clock) creditSegment(r reading) {
+	if r.At > 0 && r.At <= c.High.At {
+		g := &c.Segments[r.Segment]
+		g.High = max(g.High, r.At)
+	}
 }
 
 // slowest returns the event time that all segments with an event recorded after since have reached.
