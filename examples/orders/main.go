@@ -4,9 +4,11 @@
 //	go run ./examples/orders import examples/orders/testdata/orders.csv
 //	go run ./examples/orders rebuild
 //	go run ./examples/orders report --before 2025-03-15T00:00:00Z -o json
+//	go run ./examples/orders revenue -o csv
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -56,7 +58,9 @@ func (p *program) command() *cobra.Command {
 	report := &cobra.Command{Use: "report", Short: "Print totals", Args: cobra.NoArgs, RunE: p.report}
 	report.Flags().StringVar(&p.before, "before", "", "count only events before this RFC 3339 time")
 	report.Flags().StringVarP(&p.output, "output", "o", "text", "text or json")
-	root.AddCommand(report,
+	revenue := &cobra.Command{Use: "revenue", Short: "Print the value of the orders placed per UTC day", Args: cobra.NoArgs, RunE: p.revenue}
+	revenue.Flags().StringVarP(&p.output, "output", "o", "text", "text, csv or json")
+	root.AddCommand(report, revenue,
 		&cobra.Command{Use: "import FILE", Short: "Replay a CSV order log", RunE: p.importFile},
 		&cobra.Command{Use: "rebuild", Short: "Rebuild the read models", Args: cobra.NoArgs, RunE: p.rebuild},
 		&cobra.Command{Use: "work", Short: "Run the projection workers until interrupted", Args: cobra.NoArgs, RunE: p.work})
@@ -137,6 +141,28 @@ func (p *program) report(cmd *cobra.Command, _ []string) error {
 			fmt.Fprintf(cmd.OutOrStdout(), "%-24s %12v\n", name, totals[name])
 		}
 		return nil
+	})
+}
+
+func (p *program) revenue(cmd *cobra.Command, _ []string) error {
+	format, ok := map[string]string{"text": "%-10s %14s\n", "csv": "%s,%s\n"}[p.output]
+	if !ok && p.output != "json" {
+		return fmt.Errorf("--output %q is unknown: use text, csv or json", p.output)
+	}
+	return p.run(cmd, func(ctx context.Context, s *shop) error {
+		days, err := s.revenueByDay(ctx)
+		if err != nil {
+			return err
+		}
+		if p.output == "json" {
+			return json.NewEncoder(cmd.OutOrStdout()).Encode(days)
+		}
+		out := bufio.NewWriter(cmd.OutOrStdout())
+		fmt.Fprintf(out, format, "day", "value")
+		for _, d := range days {
+			fmt.Fprintf(out, format, d.Day, d.Value)
+		}
+		return out.Flush()
 	})
 }
 

@@ -151,11 +151,15 @@ func TestReportsSurviveKillsAndRebuild(t *testing.T) {
 	c.killAt("append:2", "import "+log)
 	wantText(t, c.run("import", log), fmt.Sprintf(", %d already present", 2*batchSize))
 	c.checkReports(log)
+	revenue, _ := sumByDay(t, log)
+	c.checkRevenue(revenue)
 	c.killAt("replay:1", "rebuild")
 	c.checkReports(log)
 	livetest.Exec(t, c.pool, "UPDATE readmodels.sales_orders_v1 SET price = 0; DELETE FROM readmodels.sales_activity_v1")
+	livetest.Exec(t, c.pool, "UPDATE readmodels.sales_revenue SET value = 0")
 	c.run("rebuild")
 	c.checkReports(log)
+	c.checkRevenue(revenue)
 }
 
 func largestLog() string {

@@ -11,11 +11,7 @@ import (
 
 // report sums up the events whose time passes include. It first waits until the views have processed the whole log.
 func (s *shop) report(ctx context.Context, include func(time.Time) bool) (map[string]any, error) {
-	store, err := s.app.Open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	head, err := store.HeadToken(ctx)
+	head, err := s.head(ctx)
 	if err != nil {
 		return nil, err
 	}
