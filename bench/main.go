@@ -116,6 +116,7 @@ var groups = []group{
 	{"latency", latencyFigures},
 	{"views", viewFigures},
 	{"rebuild", rebuildFigures},
+	{"window", windowFigures},
 	{"fanout", fanoutFigures},
 	{"hot", hotFigures},
 	{"commands/queues", singleFigure(laneFigure)},

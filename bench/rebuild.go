@@ -108,20 +108,29 @@ func (r rebuilds) handler(name string, keys int) projection.Definition {
 	}
 }
 
-// rate installs p, replays the first events of the log and switches to it. It checks the rows and returns events per second.
-func (r rebuilds) rate(ctx context.Context, p projection.Definition, events, keys int) (float64, error) {
-	runner, err := projection.NewRunner(r.pool, r.store.Log(), projection.Config{}, p)
+// timeBuild installs p, replays the first events of the log and switches to it.
+func timeBuild(ctx context.Context, e *env, store *postgres.Store, p projection.Definition, events int) (time.Duration, error) {
+	runner, err := projection.NewRunner(e.pool, store.Log(), projection.Config{}, p)
 	if err != nil {
 		return 0, err
 	}
 	start := time.Now()
-	if err := projection.Install(ctx, r.pool, p); err != nil {
+	if err := projection.Install(ctx, e.pool, p); err != nil {
 		return 0, err
 	}
-	if err := runner.CatchUp(ctx, eventstore.MakeToken(r.store.Epoch(), eventstore.Mark{Position: eventstore.PositionAt(int64(events))})); err != nil {
+	if err := runner.CatchUp(ctx, eventstore.MakeToken(store.Epoch(), eventstore.Mark{Position: eventstore.PositionAt(int64(events))})); err != nil {
 		return 0, err
 	}
-	took, ref := time.Since(start), p.ConsumerRef()
+	return time.Since(start), nil
+}
+
+// rate builds p, checks the rows and returns events per second.
+func (r rebuilds) rate(ctx context.Context, p projection.Definition, events, keys int) (float64, error) {
+	took, err := timeBuild(ctx, r.env, r.store, p, events)
+	if err != nil {
+		return 0, err
+	}
+	ref := p.ConsumerRef()
 	var rows, cents, active int
 	err = r.pool.QueryRow(ctx, `SELECT count(*), sum(cents), (SELECT version FROM daybook.projection_versions WHERE consumer = $1 AND role = 'active')
 		FROM readmodels.`+ref.Name, ref.Name).Scan(&rows, &cents, &active)
