@@ -63,8 +63,11 @@ type plan[S any] struct {
 	stored []Row[S]
 }
 
-// Load queues the reads for the next chunk.
-func (p *plan[S]) Load(b *pgx.Batch) {
+// Load implements [consumer.Plan]. Apply does the reading, so that it can tell a missing grant from a failing event.
+func (p *plan[S]) Load(*pgx.Batch) {}
+
+// loadChunk selects the next chunk, and sends b together with the reads for it.
+func (p *plan[S]) loadChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	p.chunk = p.items[:min(len(p.items), chunkRows/p.spec.perEvent)]
 	if i := slices.IndexFunc(p.chunk, func(it item[S]) bool { return it.flush }); i >= 0 {
 		p.chunk = p.chunk[:i+1]
@@ -75,24 +78,26 @@ func (p *plan[S]) Load(b *pgx.Batch) {
 	b.Queue("SELECT state FROM " + p.clockTable + " WHERE one").QueryRow(func(row pgx.Row) error { return row.Scan(&p.clock) })
 	keys, times := p.spec.probes(p.chunk)
 	b.Queue(p.load, keys, times).Query(p.rows.into(&p.stored))
+	err := send(ctx, tx, b)
+	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) { // as dead letters, the events could become late
+		return consumer.Stop(fmt.Errorf("window: %s is missing or not granted to this role: grant USAGE on its schema and "+
+			"SELECT, INSERT, UPDATE, DELETE on all tables there; if it was dropped, raise Version: %w", p.rowSQL.Name, err))
+	}
+	return err
 }
 
 // Apply implements [consumer.Plan].
 func (p *plan[S]) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
-	for len(p.items) > 0 {
-		b := &pgx.Batch{}
+	b := &pgx.Batch{}
+	for ; len(p.items) > 0; p.items = p.items[len(p.chunk):] {
+		if err := p.loadChunk(ctx, tx, b); err != nil {
+			return err
+		}
 		if err := p.applyChunk(ctx, tx, b); err != nil {
 			return err
 		}
-		if p.items = p.items[len(p.chunk):]; len(p.items) == 0 {
-			last.QueuedQueries = append(last.QueuedQueries, b.QueuedQueries...)
-			break
-		}
-		p.Load(b)
-		if err := send(ctx, tx, b); err != nil {
-			return err
-		}
 	}
+	last.QueuedQueries = append(last.QueuedQueries, b.QueuedQueries...)
 	return nil
 }
 
@@ -193,10 +198,6 @@ func (k *bulk[S]) Add(_ context.Context, _ pgsql.DB, events []eventstore.Recorde
 // Flush implements [consumer.Bulk].
 func (k *bulk[S]) Flush(ctx context.Context, tx pgx.Tx) error {
 	b := &pgx.Batch{}
-	k.Load(b)
-	if err := send(ctx, tx, b); err != nil {
-		return err
-	}
 	if err := k.Apply(ctx, tx, b); err != nil {
 		return err
 	}
