@@ -1,0 +1,146 @@
+package window_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/admin"
+	"github.com/daybook-go/daybook/projection/window"
+)
+
+const correctedRows, correctedMessages = "0=6/corrected 10=5 20=3 30=1", "0=5 0=6/corrected 10=5 20=3 30=1"
+
+func correcting(after func(context.Context) error) *window.View[int] {
+	cfg := announcing("clicks", after)
+	cfg.Lateness = 10 * time.Second
+	return window.New(cfg)
+}
+
+func runUntilKilled(ctx context.Context, w livetest.Worker) error {
+	reach := livetest.Reaching(w.At)
+	v := correcting(func(context.Context) error {
+		reach("enqueued")
+		return nil
+	})
+	r, err := projection.NewRunner(w.Pool, w.Store.Log(), projection.Config{Lease: w.Lease, BatchSize: w.BatchSize}, v)
+	if err != nil {
+		return err
+	}
+	return r.Run(ctx)
+}
+
+func TestOnFireSurvivesKill(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	v := correcting(nil)
+	w := newWorld(t, v)
+	w.append("a", clicksAt(knownTimes...)...)
+	token := w.flush(v)
+	for _, at := range []string{"enqueued:2:kill", "enqueued:4:kill"} { // in the correction, then in the flush
+		child := livetest.Spawn(t, livetest.Child{DB: w.pool, At: at, Options: "500ms 2"})
+		child.Says("at enqueued")
+		child.Dies()
+	}
+	w.start(projection.Config{}, v)
+	expect(t, "rows", rowsOf(w, v, token), correctedRows)
+	expect(t, "messages", w.messages("clicks"), correctedMessages)
+}
+
+func TestOnFireIsRetried(t *testing.T) {
+	t.Parallel()
+	var calls atomic.Int64
+	v := correcting(func(ctx context.Context) error {
+		switch calls.Add(1) {
+		case 1:
+			return errors.New("try again")
+		case 4:
+			panic("try again")
+		case 7:
+			projection.Queue(ctx, "SELECT 1/0")
+		}
+		return nil
+	})
+	w := newWorld(t, v)
+	w.append("a", clicksAt(knownTimes...)...)
+	token := w.flush(v)
+	w.start(projection.Config{}, v)
+	expect(t, "rows", rowsOf(w, v, token), correctedRows)
+	expect(t, "messages", w.messages("clicks"), correctedMessages)
+	expect(t, "reached all failures", calls.Load() > 7, true)
+}
+
+func TestFailingOnFireStopsUntilFixed(t *testing.T) {
+	t.Parallel()
+	broken, fixed := correcting(func(context.Context) error { return errors.New("no recipient") }), correcting(nil)
+	w := newWorld(t, broken)
+	w.append("a", clicksAt(knownTimes...)...)
+	token := w.flush(broken)
+	err := w.runner(projection.Config{Attempts: 1}, broken).CatchUp(w.ctx, token)
+	if _, ok := errors.AsType[*projection.StoppedError](err); !ok || !strings.Contains(err.Error(), "no recipient") {
+		t.Fatalf("got %v, want a StoppedError with the cause", err)
+	}
+	expect(t, "messages while stopped", w.messages("clicks"), "")
+	w.start(projection.Config{}, fixed)
+	livetest.Eventually(t, "all windows fire", func() bool { return w.messages("clicks") == correctedMessages })
+}
+
+func TestOnFireForMoreWindowsThanOnePage(t *testing.T) {
+	t.Parallel()
+	v := correcting(nil)
+	w := newWorld(t, v)
+	var clicks []click
+	var want []string
+	for i := range 1005 {
+		key := fmt.Sprintf("%04d:", i)
+		clicks, want = append(clicks, click{Key: key, Second: 1}), append(want, key+"0=1")
+	}
+	w.append("a", clicks[:500]...)
+	w.append("a", clicks[500:]...)
+	livetest.Check(t, w.runner(projection.Config{Timeout: livetest.Patience}, v).CatchUp(w.ctx, w.flush(v)))
+	expect(t, "messages", w.messages("clicks"), strings.Join(want, " "))
+}
+
+func TestOnFireOnceAcrossVersions(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	cfg := announcing("clicks", nil)
+	v1 := window.New(cfg)
+	cfg.Version, cfg.ManualSwitch = 2, true
+	v2 := window.New(cfg)
+	w := newWorld(t, v1)
+	ops := admin.New(w.pool, "daybook").As("test", "test")
+	var want []string
+	// appendUntil fires windows all through a change of versions.
+	appendUntil := func(sql string) {
+		livetest.Eventually(t, sql, func() bool {
+			start := int64(10 * len(want))
+			w.append(fmt.Sprint(len(want)%5), clicksAt(start, start+6)...)
+			want = append(want, fmt.Sprintf("%d=2", start))
+			return len(want) > 3 && livetest.Ask[bool](t, w.pool, sql)
+		})
+	}
+	w.start(projection.Config{}, v1)
+	appendUntil("SELECT count(*) > 0 FROM daybook.outbox")
+	livetest.Check(t, ops.Rebuild(w.ctx, "clicks"))
+	appendUntil("SELECT count(*) = 1 FROM daybook.projection_versions")
+
+	livetest.Check(t, projection.Install(w.ctx, w.pool, v2))
+	w.start(projection.Config{}, v2)
+	appendUntil("SELECT count(*) > 0 FROM clicks_v2.clicks")
+	livetest.Check(t, ops.Switch(w.ctx, "clicks", 2))
+	appendUntil("SELECT role = 'active' FROM daybook.projection_versions WHERE version = 2")
+	appendUntil(fmt.Sprint("SELECT count(*) > ", len(want), " FROM daybook.outbox"))
+	livetest.Check(t, ops.Rollback(w.ctx, "clicks"))
+	appendUntil("SELECT role = 'active' FROM daybook.projection_versions WHERE version = 1")
+
+	expect(t, "rows", rowsOf(w, v1, w.flush(v1)), strings.Join(want, " "))
+	expect(t, "messages", w.messages("clicks"), strings.Join(want, " "))
+}

@@ -1,0 +1,157 @@
+package window_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/console"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/admin"
+	"github.com/daybook-go/daybook/projection/window"
+)
+
+func TestReadsUseOnlyVersionsWithTheSameWindows(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	cfg := counting("clicks")
+	v1 := window.New(cfg)
+	cfg.Version = 2
+	same := window.New(cfg)
+	cfg.Version, cfg.Windows = 3, window.Tumbling(time.Minute)
+	wider := window.New(cfg)
+	w := newWorld(t, v1)
+	w.start(projection.Config{}, v1)
+	token := w.append("a", clicksAt(1, 11)...)
+	livetest.Check(t, projection.Install(w.ctx, w.pool, same))
+	expect(t, "same windows", rowsOf(w, same, token), "0=1/open 10=1/open")
+	livetest.Check(t, projection.Install(w.ctx, w.pool, wider))
+	_, _, err := wider.Find(w.ctx, w.pool, projection.Query{})
+	if _, ok := errors.AsType[*projection.RebuildingError](err); !ok {
+		t.Fatalf("got %v, want a RebuildingError", err)
+	}
+	w.start(projection.Config{}, wider)
+	expect(t, "new version", rowsOf(w, wider, token), "0=2/open")
+	expect(t, "retired version", rowsOf(w, v1, w.append("a", click{Second: 12})), "0=1/open 10=2/open")
+}
+
+func TestFirstBuildInBulk(t *testing.T) {
+	t.Parallel()
+	v := window.New(counting("clicks"))
+	w := newWorld(t)
+	for _, second := range []int64{1, 11, 21, 2} {
+		w.append("a", slices.Repeat(clicksAt(second), 400)...)
+	}
+	w.flush(v)
+	token := w.append("a", clicksAt(22, 35)...)
+	livetest.Check(t, projection.Install(w.ctx, w.pool, v))
+	w.start(projection.Config{}, v)
+	expect(t, "rows", rowsOf(w, v, token), "0=400 10=400 20=401/corrected 30=1/open")
+	expect(t, "late events", livetest.Ask[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 400)
+}
+
+func TestRedriveCountsADeadLetterOnce(t *testing.T) {
+	checkDeadLetter(t, func(w *world) {
+		letters, err := deadletter.New(w.pool, deadletter.Config{})
+		livetest.Check(t, err)
+		_, err = letters.Redrive(w.ctx, deadletter.Matching(deadletter.Filter{Consumer: "clicks"}), deadletter.Options{Actor: "test", Reason: "fixed"})
+		livetest.Check(t, err)
+	})
+}
+
+func TestRebuildCountsADeadLetterOnce(t *testing.T) {
+	checkDeadLetter(t, func(w *world) {
+		ops := admin.New(w.pool, "daybook").As("test", "test")
+		livetest.Check(t, ops.Rebuild(w.ctx, "clicks"))
+		livetest.Check(t, ops.Wait(w.ctx, "clicks", nil))
+	})
+}
+
+// checkDeadLetter lets a fold fail, fixes it and calls retry.
+func checkDeadLetter(t *testing.T, retry func(*world)) {
+	testscale.Long(t)
+	t.Parallel()
+	var fixed atomic.Bool
+	v := window.New(folding("clicks", func(n int, c click) (int, error) {
+		if c.Second == 2 && !fixed.Load() {
+			return 0, errors.New("unknown page")
+		}
+		return n + 1, nil
+	}))
+	w := newWorld(t, v)
+	blocked := w.append("a", clicksAt(1, 2, 3)...)
+	token := w.append("b", clicksAt(4, 5, 6)...)
+	w.start(projection.Config{Attempts: 1, BatchSize: 2}, v) // small batches make the rebuild use Bulk
+	expect(t, "with a dead letter", rowsOf(w, v, token), "0=4/open")
+	if _, _, err := v.Find(w.ctx, w.pool, projection.Query{}, projection.AtLeast(blocked)); !errors.Is(err, projection.ErrParked) {
+		t.Fatalf("got %v, want ErrParked", err)
+	}
+	fixed.Store(true)
+	retry(w)
+	livetest.Until(t, w.pool, "the key is unblocked", "SELECT count(*) = 0 FROM daybook.parked")
+	expect(t, "after the retry", rowsOf(w, v, w.flush(v)), "0=6")
+}
+
+func TestForgetRebuildsWindows(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	type login struct {
+		Person string `privacy:"subject"`
+		Email  string `privacy:"personal"`
+		Second int64
+	}
+	events := eventstore.NewCatalog(eventstore.TypeOf[login]("login"))
+	v := window.New(window.Config[int]{
+		Name: "logins", Version: 1, Events: events, Windows: window.Tumbling(10 * time.Second),
+		Folds: []window.Fold[int]{window.On(
+			func(e projection.Event[login]) (string, time.Time) {
+				return e.Payload.Email, time.Unix(e.Payload.Second, 0)
+			},
+			func(n int, _ projection.Event[login]) (int, error) { return n + 1, nil })},
+	})
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) { app.Project(v) })
+	ctx, cancel := context.WithTimeout(t.Context(), 2*livetest.Patience)
+	defer cancel()
+	for _, e := range []login{{"ann", "ann@example.com", 1}, {"bob", "bob@example.com", 21}, {"ann", "ann@example.com", 2}} {
+		data, err := events.Encode(e)
+		livetest.Check(t, err)
+		_, err = app.Store().Append(ctx, eventstore.To(eventstore.NewStreamID("user", e.Person), eventstore.AnyVersion, data))
+		livetest.Check(t, err)
+	}
+	app.Settle(t)
+	const keys = `SELECT count(*) FILTER (WHERE key LIKE 'ann@%') || ' of ' || count(*)
+		FROM (SELECT key FROM readmodels.logins UNION ALL SELECT key FROM readmodels.logins_late) k`
+	expect(t, "rows with the address", livetest.Ask[string](t, app.Pool, keys), "2 of 3")
+	status, err := app.Forget(ctx, "ann", "test", "test")
+	livetest.Check(t, err)
+	expect(t, "complete", status.Complete(), true)
+	expect(t, "after Forget", livetest.Ask[string](t, app.Pool, keys), "0 of 3")
+}
+
+func TestConsoleShowsWindows(t *testing.T) {
+	t.Parallel()
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) { app.Project(window.New(counting("clicks"))) })
+	app.Settle(t)
+	c, err := console.New(app.App, console.Config{Authorize: console.Loopback(console.User{Name: "test", Role: console.Operator})})
+	livetest.Check(t, err)
+	defer c.Close()
+	request, response := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/projection?name=clicks", nil), httptest.NewRecorder()
+	request.RemoteAddr = "127.0.0.1:1234"
+	c.ServeHTTP(response, request)
+	expect(t, "status", response.Code, http.StatusOK)
+	for text, want := range map[string]bool{"clicks": true, "projection-rebuild": true, "projection-verify": false} {
+		expect(t, "page contains "+text, strings.Contains(response.Body.String(), text), want)
+	}
+}

@@ -1,0 +1,164 @@
+package window_test
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"log/slog"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/window"
+)
+
+func TestMain(m *testing.M) {
+	livetest.RunChild(runUntilKilled)
+	os.Exit(m.Run())
+}
+
+type click struct {
+	Key    string
+	Second int64
+	Tags   map[string]int
+}
+
+var (
+	clickEvents = eventstore.NewCatalog(eventstore.TypeOf[click]("click"))
+	knownTimes  = []int64{1, 3, 4, 7, 11, 12, 9, 16, 18, 14, 22, 8, 25, 27, 31}
+)
+
+// folding defines tumbling windows of 10 s with a delay of 5 s.
+func folding[S any](name string, fold func(S, click) (S, error)) window.Config[S] {
+	return window.Config[S]{
+		Name: name, Version: 1, Events: clickEvents, Windows: window.Tumbling(10 * time.Second), MaxDelay: 5 * time.Second,
+		Folds: []window.Fold[S]{window.On(
+			func(e projection.Event[click]) (string, time.Time) {
+				return e.Payload.Key, time.Unix(e.Payload.Second, 0)
+			},
+			func(s S, e projection.Event[click]) (S, error) { return fold(s, e.Payload) })},
+	}
+}
+
+func counting(name string) window.Config[int] {
+	cfg := folding(name, func(n int, _ click) (int, error) { return n + 1, nil })
+	cfg.Merge = func(a, b int) (int, error) { return a + b, nil }
+	return cfg
+}
+
+// announcing is counting with an OnFire that enqueues the row on the topic name and then calls after, if any.
+func announcing(name string, after func(context.Context) error) window.Config[int] {
+	cfg := counting(name)
+	cfg.OnFire = func(ctx context.Context, tx pgx.Tx, r window.Row[int]) error {
+		err := outbox.Enqueue(ctx, tx, outbox.Message{Topic: name, Key: describe(r), Type: "fired", Data: []byte("{}")})
+		if err != nil || after == nil {
+			return err
+		}
+		return after(ctx)
+	}
+	return cfg
+}
+
+// describe formats a row as key, start and value. Rows that are not final also show their status.
+func describe[S any](r window.Row[S]) string {
+	return strings.TrimSuffix(fmt.Sprintf("%s%d=%v/%s", r.Key, r.Start.Unix(), r.Value, r.Status), "/final")
+}
+
+func describeAll[S any](t *testing.T, rows iter.Seq2[window.Row[S], error]) string {
+	t.Helper()
+	var all []string
+	for row, err := range rows {
+		livetest.Check(t, err)
+		all = append(all, describe(row))
+	}
+	return strings.Join(all, " ")
+}
+
+func expect[T comparable](t *testing.T, subject string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s:\n got %v\nwant %v", subject, got, want)
+	}
+}
+
+// world is a store in its own database.
+type world struct {
+	t     *testing.T
+	ctx   context.Context
+	pool  *pgxpool.Pool
+	store *postgres.Store
+}
+
+func newWorld(t *testing.T, views ...projection.Definition) *world {
+	t.Helper()
+	w := openWorld(t, postgrestest.New(t))
+	livetest.Check(t, projection.Install(w.ctx, w.pool, views...))
+	return w
+}
+
+func openWorld(t *testing.T, pool *pgxpool.Pool) *world {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*livetest.Patience)
+	t.Cleanup(cancel)
+	return &world{t, ctx, pool, livetest.Store(t, pool, postgres.Config{})}
+}
+
+func (w *world) runner(cfg projection.Config, views ...projection.Definition) *projection.Runner {
+	w.t.Helper()
+	cfg.Logger = slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+	r, err := projection.NewRunner(w.pool, w.store.Log(), cfg, views...)
+	livetest.Check(w.t, err)
+	return r
+}
+
+func (w *world) start(cfg projection.Config, views ...projection.Definition) (stop func()) {
+	return livetest.Start(w.t, w.runner(cfg, views...).Run)
+}
+
+func (w *world) append(stream string, clicks ...click) eventstore.Token {
+	w.t.Helper()
+	var events []eventstore.EventData
+	for _, c := range clicks {
+		data, err := clickEvents.Encode(c)
+		livetest.Check(w.t, err)
+		events = append(events, data)
+	}
+	result, err := w.store.Append(w.ctx, eventstore.To(eventstore.NewStreamID("page", stream), eventstore.AnyVersion, events...))
+	livetest.Check(w.t, err)
+	return result.Token
+}
+
+// clicksAt returns clicks with the empty key.
+func clicksAt(seconds ...int64) (clicks []click) {
+	for _, s := range seconds {
+		clicks = append(clicks, click{Second: s})
+	}
+	return clicks
+}
+
+func (w *world) flush(v *window.View[int]) eventstore.Token {
+	w.t.Helper()
+	token, err := v.Flush(w.ctx, w.store)
+	livetest.Check(w.t, err)
+	return token
+}
+
+// rowsOf describes the windows of the empty key.
+func rowsOf[S any](w *world, v *window.View[S], token eventstore.Token) string {
+	w.t.Helper()
+	return describeAll(w.t, v.Range(w.ctx, w.pool, "", time.Time{}, time.Time{}, projection.AtLeast(token)))
+}
+
+func (w *world) messages(topic string) string {
+	w.t.Helper()
+	return strings.Join(livetest.Column[string](w.t, w.pool, "SELECT key FROM daybook.outbox WHERE topic = $1 ORDER BY first_position", topic), " ")
+}
