@@ -19,7 +19,7 @@ command takes -o json.`
 	group(root, "Inspect", "status", "console", "stream", "tail", "trace", "check")
 	group(root, "Operate", "projection", "saga", "deadletter", "retire")
 	group(root, "Protect personal data", "forget", "erasure", "keys")
-	group(root, "Set up", "migrate", "grants", "epoch")
+	group(root, "Set up", "migrate", "grants", "epoch", "plan")
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))
 	root.SetFlagErrorFunc(unknownFlag)
 	for _, cmd := range root.Commands() {
