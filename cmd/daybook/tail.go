@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
@@ -35,6 +36,9 @@ the position to resume after.
 			if cmd.Flags().Changed("after") {
 				query.After = &after
 			}
+			if len(query.Types)+len(query.Categories) > 0 {
+				query.NoMatch = func() { s.printNoMatch(query) }
+			}
 			ctx := cmd.Context()
 			return s.withStore(ctx, func(pool *pgxpool.Pool, store *postgres.Store) error {
 				reached, err := browse.Reader{DB: pool, Schema: s.schema}.Tail(ctx, store, query, s.printEventLine)
@@ -55,6 +59,23 @@ the position to resume after.
 	cmd.MarkFlagsMutuallyExclusive("last", "after")
 	s.outputFlag(cmd)
 	return cmd
+}
+
+func (s *settings) printNoMatch(q browse.TailQuery) {
+	filter, searched := "", "among the newest million"
+	if len(q.Types) > 0 {
+		filter += " --type " + strings.Join(q.Types, ",")
+	}
+	if len(q.Categories) > 0 {
+		filter += " --category " + strings.Join(q.Categories, ",")
+	}
+	if q.After != nil {
+		searched = fmt.Sprint("after position ", *q.After)
+	}
+	printf(s.errOut, "No event %s matches%s.\nCheck the spelling: `daybook tail` without a filter shows the names in use.\n", searched, filter)
+	if q.Follow {
+		printLine(s.errOut, "Waiting for new events.")
+	}
 }
 
 func (s *settings) printEventLine(e browse.Event) error {

@@ -27,6 +27,8 @@ type TailQuery struct {
 	Last  int
 	// Follow waits for new events until the context ends.
 	Follow bool
+	// NoMatch, if set, is called once when none of the searched events matches, before waiting for new ones.
+	NoMatch func()
 }
 
 // Tail emits events in log order. It reads only up to the safe head, so it cannot skip an event that commits late.
@@ -44,6 +46,22 @@ func (r Reader) Tail(ctx context.Context, store *postgres.Store, q TailQuery, em
 	if err != nil {
 		return -1, err
 	}
+	unmatched := q.NoMatch != nil
+	if unmatched && q.After == nil && q.Last == 0 { // no stored event is emitted, so look for one
+		q.Last = 1
+		start, err := r.tailStart(ctx, q, head.Ordinal())
+		if err != nil {
+			return -1, err
+		}
+		unmatched = start == head.Ordinal()
+	}
+	reached := func(position int64) {
+		if unmatched && position >= head.Ordinal() {
+			unmatched = false
+			q.NoMatch()
+		}
+	}
+	reached(after)
 	for log := store.Log(); q.Follow || after < head.Ordinal(); {
 		page, err := log.ReadPage(ctx, eventstore.PositionAt(after), filter, pageEvents)
 		if err != nil {
@@ -51,13 +69,15 @@ func (r Reader) Tail(ctx context.Context, store *postgres.Store, q TailQuery, em
 		}
 		for _, e := range page.Events {
 			if !q.Follow && e.Position.After(head) {
+				reached(head.Ordinal())
 				return after, nil
 			}
 			if err := emit(r.event(e)); err != nil {
 				return after, err
 			}
-			after = e.Position.Ordinal()
+			after, unmatched = e.Position.Ordinal(), false
 		}
+		reached(page.Through.Ordinal())
 		if after = page.Through.Ordinal(); q.Follow {
 			if err := log.Wait(ctx, page.Through); err != nil {
 				return after, err

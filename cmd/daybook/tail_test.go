@@ -1,0 +1,32 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/internal/livetest"
+)
+
+func TestTailHintsAtAFilterWithoutMatches(t *testing.T) {
+	database := storeWithEvents(t, "812", "hello")
+	for args, hints := range map[string]int{
+		"--type order.notd -o json":      1,
+		"--type order.notd --after 0":    1,
+		"--category orders -n 0":         1,
+		"--category orders -f=false":     1,
+		"--category order -f=false":      0,
+		"--category order -f=false -n 0": 0,
+		"--after 3 -f=false":             0,
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		var out strings.Builder
+		errOut := &interruptingWriter{cancel: cancel}
+		cmd := command(&settings{out: &out, errOut: errOut})
+		cmd.SetArgs(append(strings.Fields("tail "+args), database))
+		livetest.Check(t, cmd.ExecuteContext(ctx))
+		if strings.Count(errOut.text, "Check the spelling") != hints || hints > 0 && out.Len() > 0 {
+			t.Errorf("%s: stdout %q, stderr %q, want %d hints", args, out.String(), errOut.text, hints)
+		}
+	}
+}
