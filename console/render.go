@@ -6,6 +6,8 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"regexp"
+	"unicode"
 
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -73,7 +75,27 @@ func (c *Console) render(w http.ResponseWriter, r *request, p page) {
 	}
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(cmp.Or(p.status, http.StatusOK))
-	_, _ = body.WriteTo(w) // fails only if the client has left
+	_, _ = w.Write(replaceControls(body.Bytes())) // fails only if the client has left
+}
+
+var hiddenInput = regexp.MustCompile(`<input type="hidden"[^>]*>`)
+
+// replaceControls replaces the characters that can hide or reorder text, which HTML escaping leaves alone.
+// Hidden fields keep their values, and links are percent-encoded, so both still address the exact ID.
+func replaceControls(html []byte) (safe []byte) {
+	visible := func(r rune) rune {
+		if unicode.IsControl(r) && r != '\t' && r != '\n' && r != '\r' ||
+			r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {
+			return unicode.ReplacementChar
+		}
+		return r
+	}
+	done := 0
+	for _, field := range hiddenInput.FindAllIndex(html, -1) {
+		safe = append(safe, bytes.Map(visible, html[done:field[0]])...)
+		safe, done = append(safe, html[field[0]:field[1]]...), field[1]
+	}
+	return append(safe, bytes.Map(visible, html[done:])...)
 }
 
 func (c *Console) frame(r *request, p page) frame {
