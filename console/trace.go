@@ -65,12 +65,17 @@ func searchPage(ctx context.Context, r *request) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
+	names, err := searchNames(ctx, r, text)
+	if err != nil {
+		return page{}, err
+	}
 	t, err := r.reader().Trace(ctx, browse.TraceQuery{ID: text, Scan: previewScan, Limit: eventsPerPage})
 	if len(matches.Sagas) == 0 {
 		matches.Sagas = t.Sagas
 	}
 	return page{Template: "search", Title: "Results for “" + text + "”", Data: struct {
 		browse.Matches
-		Tree traceView
-	}{matches, traceView{Trace: t}}}, err
+		Names []nameMatch
+		Tree  traceView
+	}{matches, names, traceView{Trace: t}}}, err
 }
