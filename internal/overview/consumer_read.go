@@ -24,10 +24,14 @@ type segmentRow struct {
 	deployed                                 bool
 }
 
+// After a resume or switch, a process with a heartbeat has 15 seconds to take the leases before they count as missing.
 // A switch revokes leases without recording when. The heartbeat of the version dates those.
 const segmentsSQL = `
 SELECT s.consumer, s.version, s.kind, s.state, s.reason, s.segment, s.owner, s.floor, s.oldest, s.parked,
-       CASE WHEN g.expires_at = '-infinity' AND v.role IS NOT NULL THEN greatest(s.no_worker, least(v.seen_until, now())) ELSE s.no_worker END,
+       CASE WHEN g.expires_at = '-infinity' AND s.state = 'running' AND v.seen_until > now()
+             AND greatest(s.no_worker, (SELECT max(o.retired_at) FROM {schema}.projection_versions o WHERE o.consumer = s.consumer))
+               > now() - interval '15 seconds' THEN NULL
+            WHEN g.expires_at = '-infinity' AND v.role IS NOT NULL THEN greatest(s.no_worker, least(v.seen_until, now())) ELSE s.no_worker END,
        c.source, coalesce(g.first_partition, 0), coalesce(g.last_partition, 2147483647),
        coalesce(v.role, ''), coalesce(v.intent, ''), coalesce(v.seen_until > now(), false), greatest(v.seen_until, s.since),
        CASE WHEN s.owner = '' AND g.owner LIKE '` + registry.RetiredBy + `%' THEN g.owner ELSE '' END
