@@ -1,4 +1,4 @@
-# Every target calls `go run ./cmd/dev`, which works without make as well.
+# Every target calls cmd/dev. `go run ./cmd/dev` works without make as well.
 
 .DEFAULT_GOAL := help
 .PHONY: run demo run-checkout run-orders test torture race integration lint fuzz figures stop help
@@ -6,8 +6,10 @@
 run: ## import the example ledger and print its balances
 	go run ./cmd/dev run
 
+# `go run` fails after Ctrl-C even if its program succeeds, so this target builds first.
 demo: ## serve the console on a live checkout with one stuck order; ARGS="-port 9000"
-	go run ./cmd/dev demo $(ARGS)
+	go build -o bin/ ./cmd/dev
+	bin/dev demo $(ARGS)
 
 run-checkout: ## let sagas bring 2,000 orders to their ends; ARGS="-chaos -seed 7 -orders 500", or a file
 	go run ./cmd/dev checkout $(ARGS)

@@ -16,8 +16,8 @@
 //
 // run and test look for a PostgreSQL server and print which one they took; see
 // the package internal/pgserver for the order. The exit code is that of the
-// command that was run, 130 after Ctrl-C; go run itself ends with 1 whenever that
-// is not 0, and prints it.
+// command that was run, 130 after Ctrl-C (0 for demo); go run itself ends with 1
+// whenever that is not 0, and prints it.
 package main
 
 import (
@@ -64,9 +64,11 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	root.AddCommand(d.runCommand(), d.demoCommand(), d.checkoutCommand(), d.ordersCommand(),
 		d.testCommand(), d.tortureCommand(), d.integrationCommand(), d.stopCommand(), d.urlCommand(), d.lintCommand(), d.fuzzCommand(), d.figuresCommand())
 
-	err := root.ExecuteContext(ctx)
+	cmd, err := root.ExecuteContextC(ctx)
 	var exit *exitError
 	switch {
+	case ctx.Err() != nil && cmd.Name() == "demo": // Ctrl-C is its normal end
+		return 0
 	case ctx.Err() != nil:
 		return 130
 	case err == nil:
