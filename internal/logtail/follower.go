@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 const (
@@ -20,7 +21,7 @@ const (
 
 type follower struct {
 	tail      atomic.Pointer[Tail] // the first that it read from; it shares no other
-	selection *eventstore.Route    // the types and categories of its filter
+	selection *eventstore.Filter   // the types and categories of its filter
 	fetches   int                  // of the buffer, at its last read
 	skips     int
 	skipped   time.Time
@@ -49,12 +50,13 @@ func (r *follower) setFilter(f eventstore.Filter) bool {
 	if s := r.selection; s != nil && slices.Equal(s.Types, f.Types) && slices.Equal(s.Categories, f.Categories) {
 		return false
 	}
-	r.selection = &eventstore.Route{Types: slices.Clone(f.Types), Categories: slices.Clone(f.Categories)}
+	r.selection = &eventstore.Filter{Types: slices.Clone(f.Types), Categories: slices.Clone(f.Categories)}
 	return true
 }
 
 func (r *follower) matches(e eventstore.RecordedEvent) bool {
-	return r.selection.Accepts(e.Stream, e.EventData)
+	f := r.selection
+	return (len(f.Categories) == 0 || slices.Contains(f.Categories, e.Stream.Category)) && upcast.Selects(f.Types, e.Type, e.Metadata.Headers)
 }
 
 func (r *follower) countSkips(after int64, page eventstore.Page) {
