@@ -239,7 +239,11 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 	}
 	if active, _ := versions.ActiveOf(siblings); spec.Inactive && !b.IsView() && active.Segments > 0 {
 		spec.Ceiling = func(ctx context.Context) (registry.Cut, error) {
-			return versions.Ceiling(ctx, s.conns.Work, s.named(b.Name))
+			cut, err := versions.Ceiling(ctx, s.conns.Work, s.named(b.Name))
+			if d.ordered { // deferring the active version's dead letters would apply them out of order
+				cut.Parked = nil
+			}
+			return cut, err
 		}
 	}
 	return spec

@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -77,9 +75,6 @@ func (a *application) fill(bulk Bulk, batch Batch) (to Progress, n int, err erro
 	for to = a.reached; err == nil; batch, err = a.next(time.Now()) {
 		events, full := batch.Events, false
 		to, n = batch.target(to, a.lease.Partitions, len(events)), n+len(events)
-		if len(a.ceiling.Parked) > 0 && slices.ContainsFunc(events, a.deferred) {
-			return to, n, parking.ErrDeferred
-		}
 		if len(events) > 0 {
 			m, err := a.attempt(a.work, events, func(ctx context.Context, m *made) { full, m.err = bulk.Add(ctx, a.db, events) })
 			if err := cmp.Or(err, m.err); err != nil {

@@ -63,7 +63,7 @@ func TestFirstBuildInBulk(t *testing.T) {
 }
 
 func TestRedriveCountsADeadLetterOnce(t *testing.T) {
-	checkDeadLetter(t, func(w *world) {
+	checkDeadLetter(t, "0=6", func(w *world) {
 		letters, err := deadletter.New(w.pool, deadletter.Config{})
 		livetest.Check(t, err)
 		_, err = letters.Redrive(w.ctx, deadletter.Matching(deadletter.Filter{Consumer: "clicks"}), deadletter.Options{Actor: "test", Reason: "fixed"})
@@ -72,7 +72,9 @@ func TestRedriveCountsADeadLetterOnce(t *testing.T) {
 }
 
 func TestRebuildCountsADeadLetterOnce(t *testing.T) {
-	checkDeadLetter(t, func(w *world) {
+	checkDeadLetter(t, "0=6 30=2", func(w *world) {
+		w.append("b", clicksAt(30, 31)...) // closes the window of the dead letter
+		livetest.Until(t, w.pool, "the window fires", "SELECT bool_or(window_status = 'final') FROM readmodels.clicks")
 		ops := admin.New(w.pool, "daybook").As("test", "test")
 		livetest.Check(t, ops.Rebuild(w.ctx, "clicks"))
 		livetest.Check(t, ops.Wait(w.ctx, "clicks", nil))
@@ -80,7 +82,7 @@ func TestRebuildCountsADeadLetterOnce(t *testing.T) {
 }
 
 // checkDeadLetter lets a fold fail, fixes it and calls retry.
-func checkDeadLetter(t *testing.T, retry func(*world)) {
+func checkDeadLetter(t *testing.T, want string, retry func(*world)) {
 	testscale.Long(t)
 	t.Parallel()
 	var fixed atomic.Bool
@@ -101,7 +103,8 @@ func checkDeadLetter(t *testing.T, retry func(*world)) {
 	fixed.Store(true)
 	retry(w)
 	livetest.Until(t, w.pool, "the key is unblocked", "SELECT count(*) = 0 FROM daybook.parked")
-	expect(t, "after the retry", rowsOf(w, v, w.flush(v)), "0=6")
+	expect(t, "after the retry", rowsOf(w, v, w.flush(v)), want)
+	expect(t, "late events", livetest.Ask[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 0)
 }
 
 func TestForgetRebuildsWindows(t *testing.T) {
