@@ -8,6 +8,8 @@ import (
 	"unicode"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/control"
 )
 
 // maxTopic bounds a topic's name in bytes; brokers take less than PostgreSQL does.
@@ -71,8 +73,12 @@ func (r Route) Validate() error {
 	return nil
 }
 
-// Accepts reports whether the route publishes the event.
+// Accepts reports whether the route publishes the event. The control events of package window, which no application
+// catalog decodes, are published only if Types contains "daybook.window".
 func (r Route) Accepts(stream StreamID, e EventData) bool {
+	if control.Is(stream.Category, e.Type) && !slices.Contains(r.Types, control.Type) {
+		return false
+	}
 	return (len(r.Categories) == 0 || slices.Contains(r.Categories, stream.Category)) &&
 		r.selectsType(e.Type, e.Metadata.Headers) &&
 		(r.Where == nil || r.Where(stream, e))
