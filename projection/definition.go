@@ -64,9 +64,9 @@ type definition struct {
 	bind func(b versions.Build, background *pgxpool.Pool) consumer.Applier
 	bulk func(b versions.Build, background *pgxpool.Pool) consumer.Bulk
 
-	// shape, ordered and stops are set by an [extended] projection only; see extension.Spec.
-	shape          []string
-	ordered, stops bool
+	// shape and ordered are set by an [extended] projection only; see extension.Spec.
+	shape   []string
+	ordered bool
 }
 
 // declared returns the build that installing d creates.

@@ -45,7 +45,7 @@ func (x *extended) define() (*definition, error) {
 	s := x.spec
 	d := &definition{
 		ref: x.ConsumerRef(), types: s.Types, fingerprint: versions.Handlers, setup: s.Setup, segments: 1, manual: s.ManualSwitch,
-		tables: s.Tables, shape: s.Shape, ordered: true, stops: s.Stops,
+		tables: s.Tables, shape: s.Shape, ordered: true,
 		bind: func(b versions.Build, _ *pgxpool.Pool) consumer.Applier {
 			return s.Bind(b.Storage(), b.Role == versions.Active)
 		},

@@ -190,7 +190,7 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 	if spec.Inactive && spec.Bulk != nil && cfg.BatchSize == 0 {
 		cfg.BatchSize = rebuildBatch
 	}
-	if s.definitionOf(b).stops {
+	if spec.Ordered {
 		cfg.OnFailure = Stop
 	}
 	g := &workerGroup{b, consumer.NewSegments(spec, s.source, cfg), stop, make(chan struct{})}

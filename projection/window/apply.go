@@ -79,7 +79,7 @@ func (p *plan[S]) loadChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 	keys, times := p.spec.probes(p.chunk)
 	b.Queue(p.load, keys, times).Query(p.rows.into(&p.stored))
 	err := send(ctx, tx, b)
-	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) { // as dead letters, the events could become late
+	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) { // no event is at fault
 		return consumer.Stop(fmt.Errorf("window: %s is missing or not granted to this role: grant USAGE on its schema and "+
 			"SELECT, INSERT, UPDATE, DELETE on all tables there; if it was dropped, raise Version: %w", p.rowSQL.Name, err))
 	}

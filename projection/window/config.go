@@ -50,8 +50,7 @@ type Config[S any] struct {
 	Idle time.Duration
 
 	// OnFire runs in the checkpoint's transaction when a window fires or is corrected. Rebuilds do not call it. It must
-	// not modify or retain the row's Value, or read the projection's tables. If it is set, a failure stops the
-	// projection instead of creating a dead letter.
+	// not modify or retain the row's Value, or read the projection's tables.
 	OnFire func(context.Context, pgx.Tx, Row[S]) error
 
 	// ManualSwitch and StoreSchema are as in [projection.Projection].

@@ -4,5 +4,6 @@
 // The watermark is the highest event time minus [Config.MaxDelay]. A window fires when the watermark reaches its end.
 // A later event corrects it within [Config.Lateness], and is otherwise stored as a [LateEvent].
 //
-// Results depend only on the log, not on the worker's clock, batch sizes or restarts. See docs/guides/windows.md.
+// Results depend only on the log, not on the worker's clock, batch sizes or restarts. An event that keeps failing
+// therefore stops the projection instead of becoming a dead letter. See docs/guides/windows.md.
 package window

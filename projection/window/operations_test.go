@@ -7,7 +7,6 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,9 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
-	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
-	"github.com/daybook-go/daybook/projection/admin"
 	"github.com/daybook-go/daybook/projection/window"
 )
 
@@ -62,48 +59,28 @@ func TestFirstBuildInBulk(t *testing.T) {
 	expect(t, "late events", livetest.Ask[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 400)
 }
 
-func TestRedriveCountsADeadLetterOnce(t *testing.T) {
-	checkDeadLetter(t, "0=6", func(w *world) {
-		letters, err := deadletter.New(w.pool, deadletter.Config{})
-		livetest.Check(t, err)
-		_, err = letters.Redrive(w.ctx, deadletter.Matching(deadletter.Filter{Consumer: "clicks"}), deadletter.Options{Actor: "test", Reason: "fixed"})
-		livetest.Check(t, err)
-	})
-}
-
-func TestRebuildCountsADeadLetterOnce(t *testing.T) {
-	checkDeadLetter(t, "0=6 30=2", func(w *world) {
-		w.append("b", clicksAt(30, 31)...) // closes the window of the dead letter
-		livetest.Until(t, w.pool, "the window fires", "SELECT bool_or(window_status = 'final') FROM readmodels.clicks")
-		ops := admin.New(w.pool, "daybook").As("test", "test")
-		livetest.Check(t, ops.Rebuild(w.ctx, "clicks"))
-		livetest.Check(t, ops.Wait(w.ctx, "clicks", nil))
-	})
-}
-
-// checkDeadLetter lets a fold fail, fixes it and calls retry.
-func checkDeadLetter(t *testing.T, want string, retry func(*world)) {
-	testscale.Long(t)
+// If other streams went on, they would close the window of the failed event and of those behind it.
+func TestFailedEventStopsTheWatermarkUntilFixed(t *testing.T) {
 	t.Parallel()
-	var fixed atomic.Bool
-	v := window.New(folding("clicks", func(n int, c click) (int, error) {
-		if c.Second == 2 && !fixed.Load() {
+	broken := window.New(folding("clicks", func(n int, c click) (int, error) {
+		if c.Second == 2 {
 			return 0, errors.New("unknown page")
 		}
 		return n + 1, nil
 	}))
-	w := newWorld(t, v)
-	blocked := w.append("a", clicksAt(1, 2, 3)...)
-	token := w.append("b", clicksAt(4, 5, 6)...)
-	w.start(projection.Config{Attempts: 1, BatchSize: 2}, v) // small batches make the rebuild use Bulk
-	expect(t, "with a dead letter", rowsOf(w, v, token), "0=4/open")
-	if _, _, err := v.Find(w.ctx, w.pool, projection.Query{}, projection.AtLeast(blocked)); !errors.Is(err, projection.ErrParked) {
-		t.Fatalf("got %v, want ErrParked", err)
+	w := newWorld(t, broken)
+	w.append("a", clicksAt(1, 2, 3)...)
+	token := w.append("b", clicksAt(4, 30)...)
+	err := w.runner(projection.Config{Attempts: 1}, broken).CatchUp(w.ctx, token)
+	if _, ok := errors.AsType[*projection.StoppedError](err); !ok || !strings.Contains(err.Error(), "unknown page") {
+		t.Fatalf("got %v, want a StoppedError with the cause", err)
 	}
-	fixed.Store(true)
-	retry(w)
-	livetest.Until(t, w.pool, "the key is unblocked", "SELECT count(*) = 0 FROM daybook.parked")
-	expect(t, "after the retry", rowsOf(w, v, w.flush(v)), want)
+	expect(t, "while stopped", rowsOf(w, broken, eventstore.Token{}), "0=1/open")
+
+	fixed := window.New(counting("clicks"))
+	w.start(projection.Config{}, fixed)
+	livetest.Until(t, w.pool, "the window fires", "SELECT bool_or(window_status = 'final') FROM readmodels.clicks")
+	expect(t, "after the fix", rowsOf(w, fixed, token), "0=4 30=1/open")
 	expect(t, "late events", livetest.Ask[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 0)
 }
 

@@ -47,8 +47,7 @@ func New[S any](cfg Config[S]) *View[S] {
 	x := extension.Spec{
 		Name: cfg.Name, Version: cfg.Version, StoreSchema: cfg.StoreSchema, Events: cfg.Events, ManualSwitch: cfg.ManualSwitch,
 		Tables: []string{cfg.Name, cfg.Name + lateSuffix}, Setup: v.setup, Err: errors.Join(configErr, rowsErr, lateErr),
-		Stops: cfg.OnFire != nil,
-		Bind:  func(schema string, active bool) consumer.Applier { return v.bind(schema, active) },
+		Bind: func(schema string, active bool) consumer.Applier { return v.bind(schema, active) },
 	}
 	if cfg.OnFire == nil {
 		x.Bulk = func(schema string) consumer.Bulk { return &bulk[S]{plan: plan[S]{applier: v.bind(schema, false)}} }

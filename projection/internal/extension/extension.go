@@ -23,6 +23,7 @@ var (
 )
 
 // Spec describes a projection that has a schema per build and applies all events in log order, on one worker.
+// A failing event therefore stops it instead of becoming a dead letter.
 type Spec struct {
 	// These fields are those of a projection.Projection.
 	Name, StoreSchema string
@@ -38,8 +39,6 @@ type Spec struct {
 	Types []string
 	// Shape lists the properties that cannot change within a version.
 	Shape []string
-	// Stops makes a failing event stop the projection instead of becoming a dead letter.
-	Stops bool
 	// Bind and Bulk apply events to the tables of one build. Bulk may be nil.
 	Bind func(schema string, active bool) consumer.Applier
 	Bulk func(schema string) consumer.Bulk
