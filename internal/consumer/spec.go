@@ -98,6 +98,13 @@ var ErrEnding = errors.New("consumer: asked to end")
 // Committed is implemented by a [Plan] that wants to know when its transaction is committed. The method must not block.
 type Committed interface{ Committed() }
 
+// Partial is implemented by a [Plan] whose work may not fit one transaction. It needs [StopConsumer].
+type Partial interface {
+	// Unfinished reports that Apply has only prepared for the events. That work commits under the fence, the checkpoint
+	// stays, and the events are planned again.
+	Unfinished() bool
+}
+
 // EventError says at which event of the run an Applier failed.
 type EventError struct {
 	Index int

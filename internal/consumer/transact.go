@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,8 +23,18 @@ func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent
 	}
 	ctx, spans := t.w.startSpans(ctx, events)
 	defer spans.end(&err)
-	return t.transactWith(ctx, t.w.spec.Applier, events, to, c)
+	for {
+		if err := t.transactWith(ctx, t.w.spec.Applier, events, to, c); !errors.Is(err, errUnfinished) {
+			return err
+		}
+		if err := t.held.Err(); err != nil {
+			return err
+		}
+	}
 }
+
+// errUnfinished reports that a [Partial] plan has committed a part of its work.
+var errUnfinished = errors.New("consumer: the events need another transaction")
 
 func (t *Tenure) transactWith(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) error {
 	m, err := t.attempt(ctx, events, func(ctx context.Context, m *made) { t.prepare(ctx, applier, events, m) })
@@ -41,6 +52,9 @@ func (t *Tenure) transactWith(ctx context.Context, applier Applier, events []eve
 	case m.err != nil:
 		defer t.clear(m.s)
 		return t.judged(m, inspect(t.work, m.s.Conn, m.err), len(events))
+	}
+	if p, ok := m.plan.(Partial); ok && p.Unfinished() {
+		return cmp.Or(t.conclude(m.s, m.last, t.applied, nil), errUnfinished)
 	}
 	if err := t.conclude(m.s, m.last, to, c); err != nil {
 		return err

@@ -86,6 +86,9 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 		if _, err := tx.Exec(ctx, pgsql.Expand(endThrottleSQL, next.Store), next.Name); err != nil {
 			return err
 		}
+		if err := inheritFirings(ctx, tx, active, next); err != nil {
+			return err
+		}
 		if next.IsShadow() {
 			return replace(ctx, tx, active, next)
 		}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/handlertx"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/projection/internal/extension"
 )
@@ -20,7 +19,6 @@ import (
 // These limits bound memory, however many windows are open or fire.
 const (
 	chunkRows = 20_000   // rows folded at once
-	duePage   = 1000     // rows read at once for OnFire
 	bulkBytes = 16 << 20 // payloads of one bulk transaction
 )
 
@@ -61,6 +59,8 @@ type plan[S any] struct {
 	chunk  []item[S] // a prefix of items
 	clock  clock
 	stored []Row[S]
+
+	unfinished bool // see fireAhead
 }
 
 // Load implements [consumer.Plan]. Apply does the reading, so that it can tell a missing grant from a failing event.
@@ -89,9 +89,17 @@ func (p *plan[S]) loadChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 // Apply implements [consumer.Plan].
 func (p *plan[S]) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
 	b := &pgx.Batch{}
-	for ; len(p.items) > 0; p.items = p.items[len(p.chunk):] {
+	for first := true; len(p.items) > 0; p.items, first = p.items[len(p.chunk):], false {
 		if err := p.loadChunk(ctx, tx, b); err != nil {
 			return err
+		}
+		if first && p.callsBack {
+			if err := p.fireAhead(ctx, tx, b); err != nil {
+				return err
+			}
+			if p.unfinished {
+				break
+			}
 		}
 		if err := p.applyChunk(ctx, tx, b); err != nil {
 			return err
@@ -132,45 +140,6 @@ func (p *plan[S]) applyChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error
 	}
 	b.Queue(p.mark, from, to)
 	return nil
-}
-
-// callBackDue sends b and calls OnFire for the open windows that end in (from, to].
-func (a *applier[S]) callBackDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from, to time.Time) error {
-	var page []Row[S]
-	for after := (Row[S]{End: from.Add(time.Microsecond)}); ; after = page[duePage-1] {
-		b.Queue(a.due, after.End, after.Key, after.Start, to, duePage).Query(a.rows.into(&page))
-		if err := send(ctx, tx, b); err != nil {
-			return err
-		}
-		for _, row := range page {
-			row.markFired()
-			if err := a.callBack(ctx, tx, row); err != nil {
-				return err
-			}
-		}
-		if len(page) < duePage {
-			return nil
-		}
-	}
-}
-
-// callBack calls OnFire with the context and transaction that a handler would get.
-func (a *applier[S]) callBack(ctx context.Context, tx pgx.Tx, row Row[S]) (err error) {
-	defer recoverAs("OnFire", &err)
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	session, ctx, guarded := handlertx.Open(ctx, tx, "")
-	if err = a.spec.OnFire(ctx, guarded, row); err == nil {
-		session.Flush()
-	}
-	if queued, ok := errors.AsType[*consumer.EventError](session.Err()); ok {
-		err = queued.Err // the session does not know the event
-	}
-	if err != nil {
-		return fmt.Errorf("window: OnFire: %w", err)
-	}
-	return consumer.CheckOpen(tx)
 }
 
 // send runs the statements of b and empties it.

@@ -49,8 +49,9 @@ type Config[S any] struct {
 	// Idle is how long a segment without events holds the watermark back, measured in RecordedAt. The default is a minute.
 	Idle time.Duration
 
-	// OnFire runs in the checkpoint's transaction when a window fires or is corrected. Rebuilds do not call it. It must
-	// not modify or retain the row's Value, or read the projection's tables.
+	// OnFire runs in the transaction that marks a window as fired or corrected. Many windows that end together fire in
+	// several transactions. Rebuilds do not call it. It must not modify or retain the row's Value, or read the
+	// projection's tables.
 	OnFire func(context.Context, pgx.Tx, Row[S]) error
 
 	// ManualSwitch and StoreSchema are as in [projection.Projection].

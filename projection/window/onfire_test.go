@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -92,20 +94,73 @@ func TestFailingOnFireStopsUntilFixed(t *testing.T) {
 	livetest.Eventually(t, "all windows fire", func() bool { return w.messages("clicks") == correctedMessages })
 }
 
+// openWindows gives each of n keys one open window. It returns the messages of their firing.
+func (w *world) openWindows(n int) string {
+	var clicks []click
+	var want []string
+	for i := range n {
+		key := fmt.Sprintf("%04d:", i)
+		clicks, want = append(clicks, click{Key: key, Second: 1}), append(want, key+"0=1")
+	}
+	for part := range slices.Chunk(clicks, 500) {
+		w.append("a", part...)
+	}
+	return strings.Join(want, " ")
+}
+
 func TestOnFireForMoreWindowsThanOnePage(t *testing.T) {
 	t.Parallel()
 	v := correcting(nil)
 	w := newWorld(t, v)
-	var clicks []click
-	var want []string
-	for i := range 1005 {
-		key := fmt.Sprintf("%04d:", i)
-		clicks, want = append(clicks, click{Key: key, Second: 1}), append(want, key+"0=1")
+	want := w.openWindows(1005)
+	livetest.Check(t, w.runner(projection.Config{Timeout: livetest.Patience, BatchSize: 2000}, v).CatchUp(w.ctx, w.flush(v)))
+	expect(t, "messages", w.messages("clicks"), want)
+}
+
+// fireSome closes 1,005 windows with one event, and lets OnFire fail after 1,002 of them. It returns all their messages.
+func fireSome(t *testing.T) (w *world, token eventstore.Token, want string) {
+	var calls atomic.Int64
+	v := correcting(func(context.Context) error {
+		if calls.Add(1) > 1002 {
+			return errors.New("no recipient")
+		}
+		return nil
+	})
+	w = newWorld(t, v)
+	want = w.openWindows(1005)
+	runner := w.runner(projection.Config{Attempts: 1, Timeout: livetest.Patience}, v)
+	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Second: 12})))
+	token = w.append("b", click{Second: 15})
+	if _, ok := errors.AsType[*projection.StoppedError](runner.CatchUp(w.ctx, token)); !ok {
+		t.Fatal("the projection has not stopped")
 	}
-	w.append("a", clicks[:500]...)
-	w.append("a", clicks[500:]...)
-	livetest.Check(t, w.runner(projection.Config{Timeout: livetest.Patience}, v).CatchUp(w.ctx, w.flush(v)))
-	expect(t, "messages", w.messages("clicks"), strings.Join(want, " "))
+	sent := len(strings.Fields(w.messages("clicks")))
+	if sent == 0 || sent > 1002 {
+		t.Fatalf("%d messages are committed, want those of the transactions before the failure", sent)
+	}
+	expect(t, "final rows", livetest.Ask[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks WHERE window_status = 'final'"), sent)
+	return w, token, want
+}
+
+func TestManyWindowsFireInSeveralTransactions(t *testing.T) {
+	t.Parallel()
+	w, _, want := fireSome(t)
+	w.start(projection.Config{}, correcting(nil))
+	livetest.Until(t, w.pool, "the event is applied", "SELECT value = 2 FROM readmodels.clicks WHERE key = ''")
+	expect(t, "messages", w.messages("clicks"), want)
+}
+
+func TestSwitchDuringAFiringRepeatsNoCallback(t *testing.T) {
+	t.Parallel()
+	w, token, want := fireSome(t)
+	cfg := announcing("clicks", nil)
+	cfg.Version = 2
+	v2 := window.New(cfg)
+	livetest.Check(t, projection.Install(w.ctx, w.pool, v2))
+	w.start(projection.Config{}, v2)
+	livetest.Until(t, w.pool, "the switch", "SELECT role = 'active' FROM daybook.projection_versions WHERE version = 2")
+	expect(t, "rows", rowsOf(w, v2, token), "10=2/open")
+	expect(t, "messages", w.messages("clicks"), want)
 }
 
 func TestOnFireOnceAcrossVersions(t *testing.T) {

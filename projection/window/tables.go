@@ -42,6 +42,7 @@ UPDATE {table} SET window_firings = window_firings + 1, window_status = CASE win
 	dueSQL = `
 SELECT {columns} FROM {table} x
  WHERE x.window_status = 'open' AND (x.window_end, x.key, x.window_start) > ($1, $2, $3) AND x.window_end <= $4
+   AND x.key <> ALL ($6::text[])
  ORDER BY x.window_end, x.key, x.window_start LIMIT $5`
 )
 
