@@ -96,7 +96,7 @@ var rules = []rule{
 	{pkg: "internal/handlertx", may: runtimeAnd("internal/versions"), foreign: [][]string{pgx}},
 	{pkg: "internal/viewcheck", may: runtimeAnd("internal/eventrows", "internal/versions"), foreign: [][]string{ids, pgx, small}},
 	{pkg: "projection/admin", may: []string{"eventstore", "internal/bulk", "internal/registry", "internal/service", "internal/versions", "internal/viewcheck"}, foreign: [][]string{ids, pgx}},
-	{pkg: "projection/window", may: runtimeAnd("internal/handlertx", "projection", "projection/internal/extension"), foreign: [][]string{ids, pgx}},
+	{pkg: "projection/window", may: runtimeAnd("internal/handlertx", "internal/versions", "projection", "projection/internal/extension"), foreign: [][]string{ids, pgx}},
 	{pkg: "projection", may: runtimeAnd("internal/handlertx", "internal/versions", "internal/viewcheck", "internal/wire", "projection/internal/extension"), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "internal/flow", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids}},
 	{pkg: "internal/timers", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry", "internal/service"}, foreign: [][]string{ids, pgx, small}},

@@ -103,7 +103,7 @@ func (u *Unerased) plan(builds []Build) {
 	switching := b.Role == Building && b.Live && b.Automatic() && b.Blocked() == ""
 	inactive := b.Role != Active && !b.IsShadow() && !switching
 	switch {
-	case inactive && b.IsView():
+	case inactive && (b.IsView() || b.IsWindow()):
 		u.Waits, u.start = "is inactive and will be emptied", empty
 	case inactive && !(u.Callback && b.Live && b.State != "paused"):
 		ask("is inactive: run `daybook projection drop %s %d`, and delete any of its tables that remain", b.Name, b.Version)
@@ -146,14 +146,20 @@ func StartErasure(ctx context.Context, pool *pgxpool.Pool, store, subject string
 	return err == nil && len(marked) == 0, err
 }
 
-// empty deletes the rows of an inactive view. It replays the log if it runs again.
+// empty deletes the rows of an inactive view or window. It replays the log if it runs again.
 func empty(ctx context.Context, tx pgx.Tx, b Build) error {
-	missing, err := pgsql.MissingTable(ctx, tx, b.Home, b.Storage())
-	if err == nil && missing == "" { // the lock waits for writers that have loaded a row
-		_, err = tx.Exec(ctx, fmt.Sprintf("LOCK TABLE %[1]s; DELETE FROM %[1]s", pgsql.Quote(b.Home, b.Storage())))
+	schema, tables := b.Home, []string{b.Storage()}
+	if b.IsWindow() {
+		schema, tables = b.Storage(), append([]string{WindowClock}, b.Tables...)
 	}
-	if err != nil {
-		return err
+	for _, table := range tables {
+		missing, err := pgsql.MissingTable(ctx, tx, schema, table)
+		if err == nil && missing == "" { // the lock waits for writers that have loaded a row
+			_, err = tx.Exec(ctx, fmt.Sprintf("LOCK TABLE %[1]s; DELETE FROM %[1]s", pgsql.Quote(schema, table)))
+		}
+		if err != nil {
+			return err
+		}
 	}
 	if err := Restart(ctx, tx, b, b.Types); err != nil {
 		return err

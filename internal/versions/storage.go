@@ -18,6 +18,14 @@ func (b Build) delegate() string {
 	return pgsql.Quote(b.Home, fmt.Sprintf("%s_v%d$ddl", b.Name, b.Number()))
 }
 
+// ddlFunction names the SQL function that does the DDL of b.
+func (b Build) ddlFunction() string {
+	if b.IsWindow() {
+		return "window_ddl"
+	}
+	return "projection_ddl"
+}
+
 // Delegate creates the functions through which workers without DDL rights switch and rebuild these versions. It skips
 // tables that the current role does not own. Home and Tables must come from code, because workers can write stored values.
 func Delegate(ctx context.Context, tx pgx.Tx, builds []Build) error {
@@ -27,7 +35,7 @@ func Delegate(ctx context.Context, tx pgx.Tx, builds []Build) error {
 		if !b.hasStorage() || b.IsShadow() {
 			continue
 		}
-		batch.Queue(delegateSQL, b.delegate(), b.Store, b.Home, b.Name, b.Version, b.Tables, b.Storage()).QueryRow(func(row pgx.Row) error {
+		batch.Queue(delegateSQL, b.delegate(), b.Store, b.Home, b.Name, b.Version, b.Tables, b.Storage(), b.ddlFunction()).QueryRow(func(row pgx.Row) error {
 			var statements string
 			err := row.Scan(&statements)
 			script.WriteString(statements)
@@ -47,7 +55,7 @@ func Delegate(ctx context.Context, tx pgx.Tx, builds []Build) error {
 const delegateSQL = `
 SELECT coalesce(min(format('CREATE OR REPLACE FUNCTION %1$s(op text, other int) RETURNS void LANGUAGE sql SECURITY DEFINER
                             SET search_path = pg_catalog, pg_temp AS %2$L; GRANT EXECUTE ON FUNCTION %1$s(text, int) TO PUBLIC;', $1::text, body)), '')
-  FROM format('SELECT %I.projection_ddl(%L, %L, %s, %L, op, other)', $2::text, $3::text, $4::text, $5::int, $6::text[]) AS body, pg_class c
+  FROM format('SELECT %I.%I(%L, %L, %s, %L, op, other)', $2::text, $8::text, $3::text, $4::text, $5::int, $6::text[]) AS body, pg_class c
  WHERE c.relname = coalesce(($6::text[])[1], $7::text)::name
    AND c.relnamespace = to_regnamespace(quote_ident(CASE WHEN $6::text[] IS NULL THEN $3::text ELSE $7::text END))
    AND pg_has_role(c.relowner, 'USAGE') AND has_schema_privilege($3::text, 'CREATE')
@@ -67,7 +75,7 @@ func (b Build) ddl(ctx context.Context, tx pgx.Tx, other int, ops ...string) err
 		if delegated {
 			batch.Queue("SELECT "+b.delegate()+"($1, $2)", op, other)
 		} else {
-			batch.Queue(pgsql.Expand("SELECT {schema}.projection_ddl($1, $2, $3, $4, $5, $6)", b.Store), b.Home, b.Name, b.Number(), b.Tables, op, other)
+			batch.Queue(pgsql.Expand("SELECT {schema}."+b.ddlFunction()+"($1, $2, $3, $4, $5, $6)", b.Store), b.Home, b.Name, b.Number(), b.Tables, op, other)
 		}
 	}
 	err := tx.SendBatch(ctx, batch).Close()

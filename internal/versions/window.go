@@ -9,6 +9,9 @@ import (
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
+// WindowClock names the table that holds a window's watermark, beside its Tables. It is empty before the first event.
+const WindowClock = "_clock"
+
 // IsWindow reports whether b belongs to package window. It has a schema like a handler projection, and known columns
 // like a view.
 func (b Build) IsWindow() bool { return !b.IsView() && len(b.Fields) > 0 }

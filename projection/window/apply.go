@@ -75,7 +75,7 @@ func (p *plan[S]) loadChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 	if !p.Relaxed() { // otherwise the worker has set these
 		b.Queue(useIndexesSQL)
 	}
-	b.Queue("SELECT state FROM " + p.clockTable + " WHERE one").QueryRow(func(row pgx.Row) error { return row.Scan(&p.clock) })
+	b.Queue("SELECT coalesce((SELECT state FROM " + p.clockTable + " WHERE one), '{}')").QueryRow(func(row pgx.Row) error { return row.Scan(&p.clock) })
 	keys, times := p.spec.probes(p.chunk)
 	b.Queue(p.load, keys, times).Query(p.rows.into(&p.stored))
 	err := send(ctx, tx, b)
@@ -124,7 +124,7 @@ func (p *plan[S]) applyChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error
 	if err := errors.Join(err, p.rows.write(b, p.rowSQL, changed.put, changed.removed), p.late.write(b, p.lateSQL, changed.late, nil)); err != nil {
 		return err
 	}
-	b.Queue("UPDATE "+p.clockTable+" SET state = $1 WHERE one", string(state))
+	b.Queue("INSERT INTO "+p.clockTable+" (state) VALUES ($1) ON CONFLICT (one) DO UPDATE SET state = excluded.state", string(state))
 
 	to := time.UnixMicro(p.clock.Watermark)
 	if p.chunk[len(p.chunk)-1].flush {

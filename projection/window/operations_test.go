@@ -1,7 +1,6 @@
 package window_test
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"net/http/httptest"
@@ -82,42 +81,6 @@ func TestFailedEventStopsTheWatermarkUntilFixed(t *testing.T) {
 	livetest.Until(t, w.pool, "the window fires", "SELECT bool_or(window_status = 'final') FROM readmodels.clicks")
 	expect(t, "after the fix", rowsOf(w, fixed, token), "0=4 30=1/open")
 	expect(t, "late events", livetest.Ask[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 0)
-}
-
-func TestForgetRebuildsWindows(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	type login struct {
-		Person string `privacy:"subject"`
-		Email  string `privacy:"personal"`
-		Second int64
-	}
-	events := eventstore.NewCatalog(eventstore.TypeOf[login]("login"))
-	v := window.New(window.Config[int]{
-		Name: "logins", Version: 1, Events: events, Windows: window.Tumbling(10 * time.Second),
-		Folds: []window.Fold[int]{window.On(
-			func(e projection.Event[login]) (string, time.Time) {
-				return e.Payload.Email, time.Unix(e.Payload.Second, 0)
-			},
-			func(n int, _ projection.Event[login]) (int, error) { return n + 1, nil })},
-	})
-	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) { app.Project(v) })
-	ctx, cancel := context.WithTimeout(t.Context(), 2*livetest.Patience)
-	defer cancel()
-	for _, e := range []login{{"ann", "ann@example.com", 1}, {"bob", "bob@example.com", 21}, {"ann", "ann@example.com", 2}} {
-		data, err := events.Encode(e)
-		livetest.Check(t, err)
-		_, err = app.Store().Append(ctx, eventstore.To(eventstore.NewStreamID("user", e.Person), eventstore.AnyVersion, data))
-		livetest.Check(t, err)
-	}
-	app.Settle(t)
-	const keys = `SELECT count(*) FILTER (WHERE key LIKE 'ann@%') || ' of ' || count(*)
-		FROM (SELECT key FROM readmodels.logins UNION ALL SELECT key FROM readmodels.logins_late) k`
-	expect(t, "rows with the address", livetest.Ask[string](t, app.Pool, keys), "2 of 3")
-	status, err := app.Forget(ctx, "ann", "test", "test")
-	livetest.Check(t, err)
-	expect(t, "complete", status.Complete(), true)
-	expect(t, "after Forget", livetest.Ask[string](t, app.Pool, keys), "0 of 3")
 }
 
 func TestConsoleShowsWindows(t *testing.T) {

@@ -10,18 +10,19 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/internal/extension"
 )
 
-const lateSuffix, clockTable = "_late", "_clock"
+const lateSuffix, clockTable = "_late", versions.WindowClock
 
 // endOfTime is after the end of every window.
 var endOfTime = time.Date(20000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 const (
 	indexSQL = `CREATE INDEX ON {table} (window_end, key, window_start) WHERE window_status = 'open'`
-	clockSQL = `CREATE TABLE %[1]s (one boolean PRIMARY KEY DEFAULT true, state jsonb NOT NULL); INSERT INTO %[1]s VALUES (true, '{}')`
+	clockSQL = `CREATE TABLE %s (one boolean PRIMARY KEY DEFAULT true, state jsonb NOT NULL)`
 	rangeSQL = `SELECT {columns} FROM {table} x WHERE x.key = $1 AND x.window_start >= $2 AND x.window_start < $3 ORDER BY x.window_start`
 
 	// A plan that was cached while a table was small would keep scanning it.
