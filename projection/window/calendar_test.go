@@ -48,6 +48,7 @@ func TestCalendarBounds(t *testing.T) {
 func TestStoredWindowShapes(t *testing.T) {
 	for want, w := range map[string]Windows{
 		"sliding 1m0s 1s, 1 segments":       Sliding(time.Minute, time.Second),
+		"tumbling 1h0m0s, 1 segments":       Tumbling(time.Hour),
 		"sessions 1s, 1 segments":           Sessions(time.Second),
 		"days UTC +00:00:00, 1 segments":    Days(time.UTC),
 		"months shop +01:00:00, 1 segments": Months(time.FixedZone("shop", 3600)),

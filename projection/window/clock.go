@@ -26,6 +26,11 @@ type segment struct {
 	Heard int64 `json:"heard"` // RecordedAt of its latest event
 }
 
+// inFuture reports whether the event time is too far after RecordedAt to be trusted.
+func (it *item[S]) inFuture() bool {
+	return it.at > it.event.RecordedAt.Add(maxSkew).UnixMicro()
+}
+
 // observe moves the clock for a valid event or an Advance. Event time never passes RecordedAt.
 func (s *spec[S]) observe(c *clock, it *item[S]) {
 	recorded := it.event.RecordedAt.UnixMicro()
@@ -35,7 +40,7 @@ func (s *spec[S]) observe(c *clock, it *item[S]) {
 	case it.advance:
 		c.trust(r)
 		reached = r.At
-	case it.at > recorded+maxSkew.Microseconds():
+	case it.inFuture():
 		return
 	default:
 		previous := c.Candidate

@@ -68,6 +68,7 @@ type spec[S any] struct {
 	shape    string   // the settings that require a new version; stored
 	perEvent int      // the most windows that contain one event
 	sessions bool
+	warnings warnings
 	// settler, if set, returns a function that gives one row's value the form it has after storing and loading.
 	settler func() func(*S) error
 }

@@ -81,6 +81,7 @@ func (s *spec[S]) probes(items []item[S]) (keys []string, times []time.Time) {
 func (s *spec[S]) run(c *clock, stored []Row[S], items []item[S], fire func(Row[S]) error) (changes[S], error) {
 	g := s.newEngine(c)
 	g.fire = fire
+	s.warnAbout(items)
 	for _, row := range stored {
 		if e := (&entry[S]{Row: row, stored: true}); g.rows[e.id()] == nil {
 			g.insert(e)

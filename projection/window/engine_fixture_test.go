@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -107,6 +108,7 @@ func newEngineDriver(t *testing.T, cfg Config[string]) *engineDriver {
 	t.Helper()
 	s, err := compile(cfg)
 	livetest.Check(t, err)
+	s.warnings.logger = slog.New(slog.DiscardHandler)
 	return &engineDriver{spec: s, table: map[rowID]Row[string]{}, state: []byte("{}")}
 }
 

@@ -131,7 +131,7 @@ func (v *View[S]) appendControl(ctx context.Context, store eventstore.Appender, 
 	return result.Token, nil
 }
 
-// Recount computes all windows from the log, including late events, and yields them as [Final] rows ordered by key and
+// Recount computes all windows from the log, including late events but not invalid ones, and yields them as [Final] rows ordered by key and
 // start. It writes nothing and does not call OnFire. Above 100,000 rows it reads the log several times to bound its
 // memory. An error ends the sequence.
 func (v *View[S]) Recount(ctx context.Context, log eventstore.AllReader) iter.Seq2[Row[S], error] {

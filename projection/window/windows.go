@@ -98,6 +98,9 @@ func (w Windows) perEvent() int64 {
 func (w Windows) shape() string {
 	switch w.kind {
 	case kindSliding:
+		if w.size == w.step {
+			return fmt.Sprintf("tumbling %v", w.size)
+		}
 		return fmt.Sprintf("%s %v %v", w.kind, w.size, w.step)
 	case kindSessions:
 		return fmt.Sprintf("%s %v", w.kind, w.size)
