@@ -77,6 +77,12 @@ func classifyStatement(err error, conn connStatus) kind {
 	return classify(err, conn.dead)
 }
 
+// notGranted reports a missing privilege, which no event causes. Row-level security raises the same code in another routine.
+func notGranted(err error) bool {
+	server, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && server.Code == pgsql.InsufficientPrivilege && server.Routine == "aclcheck_error"
+}
+
 // classifyHandler judges what user code returned, by the state of the consumer's connection. The error's type proves no
 // outage: it may come from a parser, an HTTP client or another database. A handler whose own context ended has failed like
 // any other; the worker's context is checked before.
@@ -154,6 +160,8 @@ func (t *Tenure) judge(err error, conn connStatus, handler bool) error {
 		err = at.Err
 	case handler:
 		kind = classifyHandler(err, conn)
+	case notGranted(err):
+		kind, err = environment, fmt.Errorf("%w: give this role the privileges from `daybook grants`, and SELECT, INSERT, UPDATE, DELETE on its read models", err)
 	default:
 		kind = classifyStatement(err, conn)
 	}
