@@ -170,6 +170,23 @@ func TestShapesOfUnstoredTypesMayChange(t *testing.T) {
 	f.refuse(finePaid[paidSum](), renameLine) // it was accepted only because nothing was stored
 }
 
+// Both releases would run at once, and read the other's field as zero.
+func TestShapesRefuseAnUnstoredRenameBesideARunningProcess(t *testing.T) {
+	f := newFineLog(t)
+	old := finePaid[paidAmount]()
+	f.deploy(old)
+	total := fineTotal(old, func(p paidAmount) int64 { return p.Amount })
+	livetest.Check(t, projection.Install(t.Context(), f.pool, total))
+	runner, err := projection.NewRunner(f.pool, f.store.Log(), projection.Config{}, total)
+	livetest.Check(t, err)
+	stop := livetest.Start(t, runner.Run)
+	livetest.Until(t, f.pool, "the old release runs", "SELECT bool_or(owner <> '') FROM daybook.segments")
+	f.refuse(finePaid[paidSum](), "a running process", renameLine, "stop all processes")
+	f.deploy(finePaid[paidNoted]())
+	stop()
+	f.deploy(finePaid[paidSum]())
+}
+
 func TestShapesCatchChangedTypes(t *testing.T) {
 	f := newFineLog(t)
 	f.deploy(finePaid[paidAmount](), paidAmount{1})

@@ -157,7 +157,7 @@ var rules = []rule{
 	{pkg: "internal/instrument/attach", may: []string{"aggregate/bus"}, foreign: [][]string{pgx}},
 	{pkg: "internal/prefetch", may: []string{"eventstore", "snapshot"}},
 	{pkg: "internal/shape"},
-	{pkg: "internal/shapecheck", may: []string{"eventstore", "internal/stored/live"}, foreign: [][]string{pgx}},
+	{pkg: "internal/shapecheck", may: []string{"eventstore", "internal/registry", "internal/stored/live"}, foreign: [][]string{pgx}},
 	{pkg: "internal/roundtrip"},
 	{pkg: "internal/stored", may: []string{"eventstore"}, foreign: [][]string{codecs}},
 	{pkg: "internal/stored/live", may: []string{"eventstore"}, foreign: [][]string{pgx}},

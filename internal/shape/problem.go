@@ -38,6 +38,7 @@ type Problem struct {
 	Candidates []string // fields or types that may have replaced the stored one
 	Renamed    bool     // a candidate is very likely the replacement
 	Unsure     bool     // only the stored values can tell whether the new type reads them
+	Unstored   bool     // no payload has the field yet, but a running process can write or read it
 
 	kind, contentType string
 	version           int
@@ -96,6 +97,10 @@ func (p Problem) Explain() (cause, remedy string) {
 	subject := fmt.Sprintf("%s %q", p.kind, p.Name)
 	switch p.Change {
 	case Dropped:
+		if p.Unstored {
+			return fmt.Sprintf("%s: a running process may use field %q, which %s does not have", subject, joinPath(p.path...), p.goType),
+				p.fixDropped() + "; or stop all processes first, since no event has it yet"
+		}
 		return fmt.Sprintf("%s: stored field %q would be lost, because %s does not read it", subject, joinPath(p.path...), p.goType), p.fixDropped()
 	case Retyped:
 		if len(p.path) > 0 {

@@ -14,6 +14,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/shape"
 )
 
@@ -108,6 +109,9 @@ func (c Checker) check(ctx context.Context, s Scope) (*record, []shape.Problem, 
 		return nil, nil, err
 	}
 	problems := s.confirm(r, survey, suspected)
+	if problems, err = c.addLiveRenames(ctx, s, problems, suspected); err != nil {
+		return nil, nil, err
+	}
 	if !accepted {
 		r.Accepted = append(r.Accepted, release)
 	}
@@ -118,6 +122,22 @@ func (c Checker) check(ctx context.Context, s Scope) (*record, []shape.Problem, 
 		}
 	}
 	return r, c.refuse(problems, func(shape.Problem) bool { return true }), nil
+}
+
+// addLiveRenames adds the likely renames of event fields that were never stored, if an earlier release may still run.
+// Each release would read the other's field as zero. State and commands need no such rule: decoding holds them.
+func (c Checker) addLiveRenames(ctx context.Context, s Scope, problems, suspected []shape.Problem) ([]shape.Problem, error) {
+	for _, p := range suspected {
+		if s.category == "" || p.Change != shape.Dropped || !p.Renamed || slices.ContainsFunc(problems, p.Same) {
+			continue
+		}
+		if running, err := registry.AnyLeased(ctx, c.DB, c.Schema); err != nil || !running {
+			return problems, err
+		}
+		p.Unstored = true
+		problems = append(problems, p)
+	}
+	return problems, nil
 }
 
 // checkAccepted checks code that has started before. Fields, types and versions that it lacks come from a later
