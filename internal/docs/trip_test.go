@@ -115,6 +115,32 @@ func TestRoomIsTaken(t *testing.T) {
 
 // endregion
 
+type (
+	Charge struct{ Trip string }
+	Paid   struct{ Trip string }
+)
+
+func (t Trip) charge() (string, Charge) { return t.ID, Charge{t.ID} }
+
+func TestStepWaitsForAWebhook(t *testing.T) {
+	t.Parallel()
+	// region webhook
+	trip := saga.KeyOf(func(e saga.Event[Paid]) string { return e.Payload.Trip })
+	pay := saga.Step[Trip]{
+		Name: "pay", Send: saga.Send(Trip.charge), Pivot: true,
+		Succeeded: []saga.Answer[Trip]{saga.OnKey(trip, func(t Trip, _ saga.Event[Paid]) Trip { return t })},
+	}
+	// endregion
+	payment := saga.Define(saga.Process[Trip]{
+		Name: "payment", Version: 1, Steps: []saga.Step[Trip]{pay},
+		Events: eventstore.Join(TripType.Catalog(), eventstore.NewCatalog(eventstore.TypeOf[Paid]("trip.paid"))),
+		Start:  saga.StartOn(func(e saga.Event[TripPlanned]) Trip { return Trip{ID: e.Stream.ID} }),
+	})
+	sagatest.For(t, payment).In("trip-7").
+		When(TripPlanned{}).ThenSendsTo("7", Charge{Trip: "7"}).
+		When(Paid{Trip: "7"}).ThenCompleted()
+}
+
 func TestSagaGuide(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
