@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 )
 
 // A refusal says the same when it is new, when it is repeated, and when it is that of an operation.
@@ -122,6 +123,16 @@ func TestExplainRefusalKnowsNothing(t *testing.T) {
 			t.Errorf("%v: asked about %q", c.err, asked)
 		}
 	}
+}
+
+func TestErasedSubjectIsRefusedWithoutInternalDetails(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, nil)
+	w.handle = func(context.Context, anything) (bus.Reply, error) {
+		return bus.Reply{}, fmt.Errorf("postgres: append: %w", privacy.ErrForgotten)
+	}
+	w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: a").
+		says(t, http.StatusUnprocessableEntity, map[string]any{"detail": "the request has personal data of a person who was erased"})
 }
 
 // A first refusal has the code under which it is stored, also where the registry does not know the error itself.

@@ -159,7 +159,10 @@ func known(err error) *Problem {
 // undeclared is a refusal that the registry does not know.
 func undeclared(err error) *Problem {
 	var r refusal
-	if errors.As(err, &r) || errors.Is(err, aggregate.ErrRefused) || errors.Is(err, personal.ErrForgotten) {
+	if errors.Is(err, personal.ErrForgotten) { // its text names internal calls and the subject
+		return &Problem{Kind: kindRule, Detail: "the request has personal data of a person who was erased"}
+	}
+	if errors.As(err, &r) || errors.Is(err, aggregate.ErrRefused) {
 		return &Problem{Kind: kindRule, Detail: err.Error()}
 	}
 	return nil
