@@ -152,6 +152,23 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 		}
 		livetest.Exec(t, tx, `DELETE FROM daybook.outbox`)
 	}
+	appendToTab(t, app.App, "unrelated", oldCharge)
+	charged := livetest.Ask[int64](t, app.Pool, `SELECT position FROM daybook.events WHERE stream_id = 'tab-812' AND version = 2`)
+	for scan, want := range map[int64]string{
+		charged:     "tab.charge done, tab.print failed, tab.print failed",
+		charged - 1: "tab.charge done its events, if any, are outside this range, tab.print failed, tab.print failed",
+	} {
+		trace, err := browse.Reader{DB: tx}.Trace(t.Context(), browse.TraceQuery{ID: id, From: 1, Scan: scan, Limit: 10})
+		var commands []string
+		for _, n := range trace.Nodes {
+			if n.Step != nil {
+				commands = append(commands, strings.TrimSpace(n.Type+" "+n.Step.State+" "+n.Note))
+			}
+		}
+		if got := strings.Join(commands, ", "); err != nil || trace.Complete || got != want {
+			t.Errorf("%d positions: %v, complete %v\n got %s\nwant %s", scan, err, trace.Complete, got, want)
+		}
+	}
 	livetest.Check(t, tx.Rollback(t.Context()))
 	e := oldCharge
 	e.Metadata.CorrelationID = id
@@ -171,4 +188,18 @@ func TestIncompleteTraceOffersToContinue(t *testing.T) {
 	b.get("trace?id=old").want(200, "may be incomplete", "--index-correlations", "trace?from=1&id=old").lacks("tab-1")
 	b.get(b.get("stream?id=tab-1").linkTo("trace?")).want(200, "tab-1", "Search later")
 	b.get(b.get("search?q=old").want(200, "covered positions").linkTo("trace?")).want(200, "tab-1").lacks("incomplete")
+}
+
+func TestTheTreeOfALongLogListsSagaCommands(t *testing.T) {
+	d := newDepot(t)
+	d.broken.Store(true)
+	stop := d.install(d.delivery)()
+	d.order("812")
+	d.until(`SELECT EXISTS (SELECT FROM daybook.sagas WHERE stuck <> '')`)
+	stop()
+	livetest.Exec(t, d.pool, `DELETE FROM daybook.outbox`)
+	d.get("stream?id=parcel-812").want(200, "delivery 812 pay done").lacks("outside this range")
+	livetest.Exec(t, d.pool, `SELECT setval('daybook.log_position', 50000)`)
+	d.order("813")
+	d.get("stream?id=parcel-812").want(200, "may be incomplete", "delivery 812 ship refused the <carrier> is closed", "pay done its events, if any, are outside this range")
 }

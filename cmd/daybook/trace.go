@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -60,7 +61,7 @@ func printTrace(out io.Writer, t browse.Trace, _ time.Time) error {
 		if e := n.Event; e != nil {
 			source, detail = fmt.Sprintf("%s v%d", e.Stream, e.Version), clean(string(e.Payload), 60)
 		} else if s := n.Step; s != nil {
-			source, detail = withDetail(s.Saga, s.Label()), withDetail(s.State, s.Reason)
+			source, detail = withDetail(s.Saga, s.Label()), withDetail(s.State, cmp.Or(s.Reason, n.Note))
 		}
 		printf(w, "%s\t%s%s %s\t%s\t%s\n", n.At.Format(eventTime), strings.Repeat("  ", n.Level()), n.Kind, n.Type, source, detail)
 	}

@@ -157,6 +157,7 @@ SELECT first_position, id::text, causation_id, type, topic, key, recorded_at FRO
 // traceSagas adds the instances that sent a command of the trace or have the key of one of its streams, and their commands.
 func (r Reader) traceSagas(ctx context.Context, t *Trace, nodes *tree, limit int) error {
 	var ids, keys []string
+	hasEvents := map[string]bool{}
 	for _, n := range nodes.all {
 		ids = append(ids, n.ID)
 		if cause, err := uuid.Parse(n.CausationID); err == nil {
@@ -165,6 +166,7 @@ func (r Reader) traceSagas(ctx context.Context, t *Trace, nodes *tree, limit int
 		if n.Event != nil {
 			_, id, _ := strings.Cut(n.Event.Stream, "-")
 			keys = append(keys, n.Event.Stream, id)
+			hasEvents[n.CausationID] = true
 		}
 	}
 	sagas, err := collect[Saga]("sagas", r.query(ctx, traceSagasSQL, ids, distinct(keys), t.ID))
@@ -172,11 +174,11 @@ func (r Reader) traceSagas(ctx context.Context, t *Trace, nodes *tree, limit int
 		return err
 	}
 	t.Sagas = sagas
-	// A complete trace also gets the commands that left no event and are no longer in the outbox.
+	// Only the saga knows the commands that left no event and are no longer in the outbox.
 	var names, instances []string
 	var runs []int
 	for _, s := range sagas {
-		if t.Complete && s.CorrelationID == t.ID {
+		if s.CorrelationID == t.ID {
 			names, instances, runs = append(names, s.Name), append(instances, s.Key), append(runs, s.Run)
 		}
 	}
@@ -185,13 +187,17 @@ func (r Reader) traceSagas(ctx context.Context, t *Trace, nodes *tree, limit int
 		At                       time.Time
 		Step
 	}]("saga commands", r.query(ctx, traceCommandsSQL, ids, names, instances, runs, limit))
-	t.Complete = t.Complete && len(sent) < limit
+	wholeLog := t.Complete
+	t.Complete = wholeLog && len(sent) < limit
 	for _, c := range sent {
 		n := nodes.byID[c.ID]
 		if n == nil {
 			n = nodes.add(&Node{ID: c.ID, Type: c.Type, At: c.At.UTC()})
 		}
 		n.Kind, n.Target, n.Step, n.origin = "command", cmp.Or(c.Target, n.Target), &c.Step, c.Origin
+		if !wholeLog && c.State == "done" && !hasEvents[c.ID] {
+			n.Note = "its events, if any, are outside this range"
+		}
 	}
 	return err
 }

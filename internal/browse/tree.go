@@ -21,6 +21,8 @@ type Node struct {
 	Target      string    `json:"target,omitempty"` // a command's addressee, or a message's topic
 	Event       *Event    `json:"event,omitempty"`
 	Step        *Step     `json:"sent_by,omitempty"`
+	// Note marks a command that succeeded but has no events in an incomplete trace.
+	Note string `json:"note,omitempty"`
 
 	origin string // the event that started the command's saga
 }
