@@ -104,6 +104,9 @@ var sagaProblems = map[string]string{
 // Meaning translates the reason code of a problem.
 func (sagaView) Meaning(reason string) string { return sagaProblems[reason] }
 
+// KindOf is the label of a timeline entry.
+func (sagaView) KindOf(e admin.Entry) string { return overview.EntryKind(e) }
+
 // Detail is the text of a timeline entry without the codes that repeat its kind.
 func (sagaView) Detail(e admin.Entry) string { return overview.EntryText(e) }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/overview"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -54,6 +55,8 @@ func (v sagaView) Drawing() (steps []drawnStep) {
 			d.Do.State = "done"
 		case s.State == "":
 			d.Do.State = "not started"
+		case s.State == string(flow.Refused):
+			d.Do.State = overview.EntryKind(admin.Entry{Kind: s.State, Text: s.Text})
 		case d.Undo.State == "undone":
 			d.Do.State = "compensated"
 		case d.Undo.State != "":

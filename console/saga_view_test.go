@@ -30,6 +30,16 @@ func TestTheDrawingMarksAFailedCompensation(t *testing.T) {
 	}
 }
 
+func TestTheDrawingTellsAFailedStepFromARefusedOne(t *testing.T) {
+	steps := sagaView{Explanation: admin.Explanation{
+		Order: []string{"pay"},
+		Other: []admin.StepInfo{{Name: "pay", State: "refused", Text: "failed (attempts_exhausted): 503"}},
+	}}.Drawing()
+	if got := steps[0].Do.State; got != "failed" {
+		t.Errorf("the step is %s, want failed", got)
+	}
+}
+
 func TestOnlyABlockingDeadLetterIsOfferedAsARemedy(t *testing.T) {
 	blocking := uuid.New()
 	remedies, _ := sagaView{Explanation: admin.Explanation{

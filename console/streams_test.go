@@ -135,6 +135,7 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 	for _, address := range []string{"search?q=812", "search?q=Tab+812", "search?q=tab-812", "search?q=" + id, "stream?id=tab-812", "trace?id=" + id} {
 		b.get(address).want(200, "billing 812 stuck print", "out of paper", "saga?key=812&run=1&saga=billing", "stream?id=tab-812")
 	}
+	b.get("saga?saga=billing&key=812").want(200, "print: failed 2 times").lacks("refused")
 	tx, err := app.Pool.Begin(t.Context()) // the workers must not see the deletion below
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(t.Context()) }()

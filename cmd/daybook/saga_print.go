@@ -125,8 +125,8 @@ func printTimeline(out io.Writer, e admin.Explanation) error {
 		if h.Position != "" {
 			event = h.Position
 		}
-		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.At.Format(time.RFC3339Nano), clean(h.Kind, 30), clean(orNone(h.Step), 60), clean(orNone(overview.EntryText(h)), 200), event,
-			clean(orNone(h.Actor), 60), clean(orNone(h.Reason), 200))
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.At.Format(time.RFC3339Nano), clean(overview.EntryKind(h), 30), clean(orNone(h.Step), 60),
+			clean(orNone(overview.EntryText(h)), 200), event, clean(orNone(h.Actor), 60), clean(orNone(h.Reason), 200))
 	}
 	return w.Flush()
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/overview"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 func TestAnIncompleteStuckCountIsALowerBound(t *testing.T) {
@@ -22,6 +23,15 @@ func TestStuckHintFollowsABlankLine(t *testing.T) {
 	var out strings.Builder
 	err := printCounts(&out, []overview.Saga{{Count: saga.Count{Saga: "checkout", Stuck: 1}}}, time.Now())
 	if err != nil || !strings.Contains(out.String(), "\n\nsome sagas are stuck") {
+		t.Errorf("got %q, %v", out.String(), err)
+	}
+}
+
+func TestHistoryShowsExhaustedAttemptsAsFailed(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	err := printTimeline(&out, admin.Explanation{Timeline: []admin.Entry{{Kind: "refused", Step: "ship", Text: "failed (attempts_exhausted): 503"}}})
+	if err != nil || !strings.Contains(out.String(), "failed  ship  503") {
 		t.Errorf("got %q, %v", out.String(), err)
 	}
 }

@@ -1,14 +1,27 @@
 package overview
 
 import (
+	"regexp"
 	"strings"
 
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
+var notARefusal = regexp.MustCompile(`^(failed|expired)($|: | \(| \d+ times)`)
+
+// EntryKind returns the kind of a saga's history entry for display. A step that failed or expired is also stored as
+// "refused", and only its text tells the difference.
+func EntryKind(e admin.Entry) string {
+	if match := notARefusal.FindStringSubmatch(e.Text); e.Kind == "refused" && match != nil {
+		return match[1]
+	}
+	return e.Kind
+}
+
 // EntryText rewords the stored text of a saga's history entry for display beside its kind.
 func EntryText(e admin.Entry) string {
-	if e.Text == "done" || e.Text == "carried out" {
+	e.Kind = EntryKind(e)
+	if e.Text == e.Kind || e.Text == "done" || e.Text == "carried out" {
 		return ""
 	}
 	if event, ok := strings.CutPrefix(e.Text, "the instance is under way already: "); ok {
