@@ -129,6 +129,36 @@ func TestTraceStatesItsRange(t *testing.T) {
 	want(TraceQuery{Scan: 50, Limit: 2, From: 52}, "[101] false 1 0")
 }
 
+func TestALimitedTraceIncludesTheNearEvent(t *testing.T) {
+	r, store, pool := newStore(t)
+	add(t, store, "a-1", "c", 90)
+	for range 2 {
+		for near, want := range map[int64]string{2: "1 4 0 5", 4: "1 4 0 5", 5: "3 6 1 7", 60: "58 61 1 62", 90: "88 90 1 0", 500: "1 4 0 5"} {
+			trace, err := r.Trace(t.Context(), TraceQuery{ID: "c", Near: near, Scan: 100, Limit: 4})
+			livetest.Check(t, err)
+			wantText(t, fmt.Sprint(trace.Nodes[0].Event.Version, trace.Nodes[len(trace.Nodes)-1].Event.Version, trace.Earlier, trace.Later), want)
+			if strings.Contains(trace.Warning(), "--index-correlations") {
+				t.Errorf("near %d: the index would not help: %s", near, trace.Warning())
+			}
+		}
+		trace, err := r.Trace(t.Context(), TraceQuery{ID: "c", Near: 20, Scan: 40, Limit: 4})
+		wantText(t, fmt.Sprint(trace.Warning(), err), "This trace reached the limit of one page: it covers positions 18 to 21 of 90.<nil>")
+		livetest.Check(t, postgres.IndexCorrelations(t.Context(), pool, r.Schema))
+	}
+}
+
+func TestALimitedTraceIncludesTheNearEventAfterLargeOnes(t *testing.T) {
+	r, store, _ := newStore(t)
+	large := eventstore.EventData{Type: "noted", Data: make([]byte, 900<<10), Metadata: eventstore.Metadata{CorrelationID: "c"}}
+	for range 7 {
+		_, err := store.Append(t.Context(), eventstore.To(eventstore.NewStreamID("a", "1"), eventstore.AnyVersion, large))
+		livetest.Check(t, err)
+	}
+	r.HidePayloads = true
+	trace, err := r.Trace(t.Context(), TraceQuery{ID: "c", Near: 7, Scan: 100, Limit: 25})
+	wantText(t, fmt.Sprint(len(trace.Nodes), trace.From, trace.Through, trace.Earlier, err), "1 7 7 1 <nil>")
+}
+
 func TestTreeKeepsCyclesAndDuplicateIDs(t *testing.T) {
 	nodes := &tree{byID: map[string]*Node{}}
 	for _, edge := range []string{"ab", "ba", "cc", "d?", "ed", "ed"} {

@@ -21,6 +21,7 @@ type TraceQuery struct {
 	ID string
 	// From is the first position to search. If it is 0, the search covers the whole log with the correlation index.
 	// Without the index it covers Scan positions: those around Near, or else the newest.
+	// If a limit ends the trace before Near, the trace starts shortly before Near instead.
 	From, Near, Scan int64
 	// Limit bounds the events, and separately the messages. Limit and Scan must be positive.
 	Limit int
@@ -41,6 +42,9 @@ type Trace struct {
 	Sagas   []Saga `json:"sagas"`
 	// Nodes is the causation tree in depth-first order.
 	Nodes []*Node `json:"nodes"`
+
+	partialScan bool // the scan is shorter than the log, so the correlation index would help
+	limited     bool // a limit shortened the range
 }
 
 // Warning explains an incomplete trace. It is empty for a complete one.
@@ -50,8 +54,12 @@ func (t Trace) Warning() string {
 	} else if t.Earlier == 0 && t.Later == 0 {
 		return "This trace may be incomplete: its sagas sent more commands than the limit. See `daybook saga history`."
 	}
-	text := fmt.Sprintf("This trace may be incomplete: it covers positions %d to %d of %d.", t.From, t.Through, t.End)
-	if !t.Indexed {
+	covers := fmt.Sprintf("it covers positions %d to %d of %d.", t.From, t.Through, t.End)
+	if t.limited {
+		return "This trace reached the limit of one page: " + covers
+	}
+	text := "This trace may be incomplete: " + covers
+	if t.partialScan {
 		text += " To search a long log at once, run `daybook migrate --index-correlations`."
 	}
 	return text
@@ -69,7 +77,7 @@ func (r Reader) Trace(ctx context.Context, q TraceQuery) (Trace, error) {
 	if err != nil {
 		return t, err
 	}
-	nodes, err := r.traceLog(ctx, &t, q.Limit)
+	nodes, err := r.traceNear(ctx, &t, q)
 	if err != nil {
 		return t, err
 	}
@@ -107,16 +115,45 @@ func (r Reader) traceRange(ctx context.Context, q TraceQuery) (t Trace, err erro
 	if t.From > 1 {
 		t.Earlier = max(1, t.From-q.Scan)
 	}
-	t.Through = min(t.End, t.From+q.Scan-1)
+	t.Through, t.partialScan = min(t.End, t.From+q.Scan-1), q.Scan < t.End
 	return t, nil
+}
+
+// traceNear reads the range of t, and moves its start forward if a limit would leave out q.Near.
+func (r Reader) traceNear(ctx context.Context, t *Trace, q TraceQuery) (*tree, error) {
+	from, through := t.From, t.Through
+	nodes, err := r.traceLog(ctx, t, q.Limit)
+	t.limited = t.Through < through
+	if err != nil || q.From > 0 || q.Near <= t.Through || q.Near > through {
+		return nodes, err
+	}
+	before, err := pgx.CollectOneRow(r.query(ctx, `
+SELECT coalesce(min(position), $3) FROM (
+  SELECT position FROM {schema}.events WHERE `+t.match()+` AND position > $2 AND position < $3 ORDER BY position DESC LIMIT $4) e`,
+		t.ID, from, q.Near, q.Limit/2), pgx.RowTo[int64])
+	if err != nil {
+		return nil, wrap("events", err)
+	}
+	for _, start := range []int64{before, q.Near} { // messages or large payloads can also fill the page
+		t.Earlier, t.From, t.Through = from, start, through
+		if nodes, err = r.traceLog(ctx, t, q.Limit); err != nil || t.Through >= q.Near {
+			break
+		}
+	}
+	return nodes, err
+}
+
+// match is the SQL condition for rows with the correlation ID in $1.
+func (t Trace) match() string {
+	if t.Indexed {
+		return eventrows.TraceID + ` = $1 AND ` + eventrows.TraceHash + ` = hashtextextended($1, 0)`
+	}
+	return eventrows.TraceID + ` = $1`
 }
 
 // traceLog reads the events and messages in the range of t, and shortens the range if they reach a limit.
 func (r Reader) traceLog(ctx context.Context, t *Trace, limit int) (*tree, error) {
-	match := eventrows.TraceID + ` = $1`
-	if t.Indexed {
-		match += ` AND ` + eventrows.TraceHash + ` = hashtextextended($1, 0)`
-	}
+	match := t.match()
 	sql := `SELECT * FROM {schema}.events WHERE ` + match + ` AND position BETWEEN $2 AND $3 ORDER BY position LIMIT $4`
 	events, err := r.queryEvents(ctx, pagesize.SQL(eventrows.Columns, sql, "position", pagesize.EventSize, pagesize.Bytes), t.ID, t.From, t.Through, limit)
 	if err != nil {
