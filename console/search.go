@@ -8,11 +8,12 @@ import (
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 type nameMatch struct{ Kind, Name, URL string }
 
-// searchNames finds the projections and sagas whose name contains text, ignoring case.
+// searchNames finds the projections, sagas and schedules whose name contains text, ignoring case.
 func searchNames(ctx context.Context, r *request, text string) (found []nameMatch, err error) {
 	versions, err := admin.New(r.pool, r.schema).List(ctx)
 	if err != nil && !pgsql.IsMissing(err) {
@@ -28,6 +29,26 @@ func searchNames(ctx context.Context, r *request, text string) (found []nameMatc
 	for _, name := range sagas {
 		found = append(found, nameMatch{"saga", name, link("sagas", "saga", name)})
 	}
-	text = strings.ToLower(text)
+	jobs, err := scheduleNames(ctx, r)
+	if err != nil && !pgsql.IsMissing(err) {
+		return nil, err
+	}
+	found, text = append(found, jobs...), strings.ToLower(text)
 	return slices.DeleteFunc(slices.Compact(found), func(m nameMatch) bool { return !strings.Contains(strings.ToLower(m.Name), text) }), nil
+}
+
+// scheduleNames reads one schedule of each job, however many tenants it has.
+func scheduleNames(ctx context.Context, r *request) (found []nameMatch, err error) {
+	for from := ""; ; {
+		list, err := schedule.List(ctx, r.pool, schedule.InSchema(r.schema), schedule.From(from, ""), schedule.AtMost(1))
+		if len(list) == 0 {
+			return found, err
+		}
+		job := list[0].Job
+		url := link("schedule", "job", job)
+		if list[0].Tenant != "" {
+			url = link("schedules", "from", job)
+		}
+		found, from = append(found, nameMatch{"schedule", job, url}), job+"\x01" // the next name in byte order
+	}
 }

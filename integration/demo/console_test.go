@@ -116,6 +116,7 @@ func visitPages(b *browser) {
 		{"stream", "stream?id=order-807", "order.confirmed"},
 		{"trace", "trace?id=request-807", "order.confirmed"},
 		{"search-empty", "search?q=unknown", "Nothing found"},
+		{"search-partial", "search?q=81", "order-812"},
 		{"projections", "projections", "invoices"},
 		{"projection", "projection?name=orders", "Segment"},
 		{"sagas", "sagas", "812"},

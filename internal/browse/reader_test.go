@@ -71,6 +71,13 @@ func TestStreamsAreFilteredPagedAndFound(t *testing.T) {
 			wantText(t, fmt.Sprint(text, names(m.Streams)), text+want)
 		}
 	}
+	for text, want := range map[string]string{
+		someID[:8]: "[pay-" + someID + "]", "81": "[order-812 order-8120 order.line-812]", "order-81": "[order-812 order-8120 order.line-812]",
+		"order.l": "[order.line-812]", "812": "[]", "%": "[]", "#": "[]",
+	} {
+		m, err := r.Search(t.Context(), text)
+		wantText(t, fmt.Sprint(text, names(m.Prefixed), err), text+want+" <nil>")
+	}
 }
 
 func TestTailWaitsForALateCommit(t *testing.T) {
@@ -220,6 +227,10 @@ ANALYZE daybook.streams, daybook.events, daybook.sagas, daybook.letters`)
 	for range 2 {
 		m, err := r.Search(ctx, "order 812")
 		wantText(t, fmt.Sprint(len(m.Streams), len(m.Sagas), len(m.DeadLetters), err), "1 1 1 <nil>")
+		for text, want := range map[string]int{"ord": maxPrefixed, "0": 0} {
+			m, err = r.Search(ctx, text)
+			wantText(t, fmt.Sprint(len(m.Prefixed), err), fmt.Sprint(want, nil))
+		}
 		streams, _, err := r.Streams(ctx, StreamFilter{Category: "order"}, "order-5", 50)
 		livetest.Check(t, err)
 		events, _, err := r.Events(ctx, streams[49], 0, 50)

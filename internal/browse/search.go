@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	maxMatches = 100  // of each kind
-	maxSearch  = 2000 // bytes
+	maxMatches  = 100 // of each kind
+	maxPrefixed = 20
+	maxSearch   = 2000 // bytes
 )
 
 // Saga is one run of a saga instance.
@@ -48,12 +49,16 @@ type Matches struct {
 	Streams     []Stream
 	Sagas       []Saga // the latest run of each instance, and earlier ones that are open
 	DeadLetters []DeadLetter
+	// Prefixed holds up to 20 streams whose ID or key starts with the text. It is set only if nothing has the whole key.
+	Prefixed []Stream
 	// Partial means that a limit was reached: 100 matches of one kind, or 500 categories.
 	Partial bool
 }
 
 // Empty reports whether nothing was found.
-func (m Matches) Empty() bool { return len(m.Streams)+len(m.Sagas)+len(m.DeadLetters) == 0 }
+func (m Matches) Empty() bool {
+	return len(m.Streams)+len(m.Sagas)+len(m.DeadLetters)+len(m.Prefixed) == 0
+}
 
 // Search finds a key by index lookups. "812", "Order 812" and "order-812" all find key 812 in every category and saga.
 func (r Reader) Search(ctx context.Context, text string) (Matches, error) {
@@ -74,8 +79,19 @@ func (r Reader) Search(ctx context.Context, text string) (Matches, error) {
 	}
 	m, err := r.Related(ctx, streams, keys...)
 	m.Partial = m.Partial || len(categories) == maxCategories
+	if err == nil && m.Empty() {
+		m.Prefixed, err = r.streams(ctx, hasPrefixSQL, maxPrefixed, keys)
+	}
 	return m, err
 }
+
+// hasPrefixSQL reads a bounded run of the index for each prefix in $2, and only where its first entry matches.
+const hasPrefixSQL = `s.stream_id = ANY (ARRAY(
+  SELECT t.stream_id FROM unnest($2::text[]) p(prefix), LATERAL (
+    SELECT stream_id FROM {schema}.streams
+     WHERE stream_id >= p.prefix AND starts_with((SELECT min(stream_id) FROM {schema}.streams WHERE stream_id >= p.prefix), p.prefix)
+     ORDER BY stream_id LIMIT $1) t
+   WHERE starts_with(t.stream_id, p.prefix) LIMIT $1))`
 
 // searchKeys returns the stream IDs and keys that text can stand for.
 func searchKeys(text string, categories []string) []string {
