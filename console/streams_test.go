@@ -30,6 +30,7 @@ type (
 	tab        struct {
 		greeting string
 		totals   map[string]int
+		guest    tabOpened
 	}
 )
 
@@ -39,7 +40,7 @@ var (
 	tabType = aggregate.Define("tab", func(s tab, e any) tab {
 		switch e := e.(type) {
 		case tabOpened:
-			s = tab{"Dear " + e.Name, map[string]int{}}
+			s = tab{"Dear " + e.Name, map[string]int{}, e}
 		case tabCharged:
 			s.totals["EUR"] += e.Cents // panics unless the tab was opened
 		}
@@ -71,6 +72,7 @@ func TestStreamPageShowsStateWithoutPersonalData(t *testing.T) {
 	}
 	b := visit(t, app, operator)
 	b.get("stream?id=tab-1&version=1").want(200, `"Name": "[encrypted]"`, "Dear [encrypted]", "without their personal data", "by the window").lacks("Secret")
+	b.get("stream?id=tab-1&version=1").want(200, `guest.Name "[not set]" "[encrypted]"`)
 	b.get("stream?id=tab-1&version=3").want(200, `"Amount": 70`, `totals["EUR"]`, "<del>70</del> <ins>140</ins>", "version=26").lacks("Secret")
 	b.get("stream?id=tab-1").want(200, "Replay 2,001 events", "version=1976").lacks("greeting")
 	b.get("stream?id=tab-1&replay=1").want(200, "<ins>140000</ins>")

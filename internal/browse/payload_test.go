@@ -153,3 +153,29 @@ func TestStateIsBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestStateTellsUnsetPersonalFieldsFromEncryptedOnes(t *testing.T) {
+	type address struct{ Street string }
+	var s struct {
+		Email, Phone string   `privacy:"personal"`
+		Home, Work   address  `privacy:"personal"`
+		Nick         *string  `privacy:"personal"`
+		Age          int      `privacy:"personal"`
+		Tags         []string `privacy:"personal"`
+	}
+	s.Tags = []string{}
+	before := writeState(&s, false)
+	wantText(t, string(before.json), `{"Email":"[not set]","Phone":"[not set]","Home":"[not set]","Work":"[not set]","Nick":"[not set]","Age":"[not set]","Tags":"[not set]"}`)
+	s.Email, s.Home.Street = "stored before it was tagged", personal.Erased
+	wantText(t, diff(before, writeState(&s, true)), `[{Email "[not set]" "[encrypted]"} {Home "[not set]" "[encrypted]"} `+
+		`{Age "[not set]" "[encrypted or not set]"} {Tags "[not set]" "[encrypted or not set]"}]`)
+}
+
+func TestInvalidNullableValuesAreNull(t *testing.T) {
+	s := struct {
+		A, B uuid.NullUUID
+		C    decimal.NullDecimal
+		D    string
+	}{B: uuid.NullUUID{UUID: uuid.MustParse(someID), Valid: true}, D: "null"}
+	wantText(t, string(writeState(&s, false).json), `{"A":null,"B":"`+someID+`","C":null,"D":"null"}`)
+}

@@ -50,10 +50,10 @@ func (r Reader) State(ctx context.Context, typ appview.Aggregate, stream string,
 			if err := ctx.Err(); err != nil {
 				return s, err
 			}
-			s.Redacted, e.Data = s.Redacted || personal.IsEnvelope(e.Data), personal.Redacted(e.Data)
 			if at++; at == version {
 				before = writeState(state, s.Redacted) // now, because apply may change maps in place
 			}
+			s.Redacted, e.Data = s.Redacted || personal.IsEnvelope(e.Data), personal.Redacted(e.Data)
 			parts, err := typ.Events.DecodeAll(e)
 			if err != nil {
 				s.Failure = err.Error()

@@ -3,6 +3,7 @@ package browse
 import (
 	"cmp"
 	"encoding"
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"slices"
@@ -74,7 +75,7 @@ func (w *stateWriter) value(v reflect.Value, path string) []byte {
 				break
 			}
 			if tag, _ := personal.ParseTag(f); tag.Role == personal.RolePersonal {
-				field = reflect.ValueOf(encrypted)
+				field = reflect.ValueOf(w.placeholder(field))
 			}
 			out = fmt.Appendf(out, `"%s":%s,`, f.Name, w.value(field, path+"."+f.Name))
 		}
@@ -91,6 +92,35 @@ func (w *stateWriter) value(v reflect.Value, path string) []byte {
 	}
 	w.record(path, nil)
 	return closeList(out, bracket)
+}
+
+// placeholder replaces a personal field. It reveals only whether the field is empty.
+func (w *stateWriter) placeholder(field reflect.Value) string {
+	switch kind := field.Kind(); {
+	case !field.IsZero() && (kind != reflect.Map && kind != reflect.Slice || field.Len() > 0):
+		return encrypted
+	case w.redacted && erasesToZero(field.Type()):
+		return "[encrypted or not set]"
+	}
+	return "[not set]"
+}
+
+// erasesToZero reports whether an encrypted value of type t can decode as zero without its key.
+func erasesToZero(t reflect.Type) bool {
+	if reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
+		return true
+	}
+	switch t.Kind() {
+	case reflect.Pointer:
+		return t.Elem().Kind() != reflect.String && t.Elem().Kind() != reflect.Struct
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if f.IsExported() && !erasesToZero(f.Type) {
+				return false
+			}
+		}
+	}
+	return t.Kind() != reflect.String
 }
 
 func (w *stateWriter) entries(out []byte, v reflect.Value, path string) []byte {
@@ -123,6 +153,9 @@ func (w *stateWriter) scalar(v reflect.Value) []byte {
 		return w.text("[cycle]")
 	}
 	if text, ok := ownText(v); ok {
+		if isNull(v) {
+			return []byte("null")
+		}
 		return w.text(text)
 	}
 	switch kind := v.Kind(); {
@@ -174,4 +207,15 @@ func ownText(v reflect.Value) (text string, ok bool) {
 		}
 	}
 	return "", false
+}
+
+// isNull reports whether v encodes itself as JSON null, like an invalid uuid.NullUUID.
+func isNull(v reflect.Value) (null bool) {
+	defer func() { _ = recover() }() // the method need not support a zero value
+	own, ok := v.Addr().Interface().(json.Marshaler)
+	if !ok {
+		return false
+	}
+	data, err := own.MarshalJSON()
+	return err == nil && string(data) == "null"
 }
