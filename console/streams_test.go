@@ -78,6 +78,11 @@ func TestStreamPageShowsStateWithoutPersonalData(t *testing.T) {
 	b.get("stream?id=tab-1&replay=1").want(200, "<ins>140000</ins>")
 	b.get("stream?id=tab-1&version=2002").want(404, "last version is 2001")
 
+	current, err := tabEvents.Encode(tabCharged{5})
+	livetest.Check(t, err)
+	appendToTab(t, app, "1", current)
+	b.get("stream?id=tab-1").want(200, "2,001 tab.charged {", "2,002 tab.charged schema 2 {")
+
 	appendToTab(t, app, "unopened", oldCharge)
 	b.get("stream?id=tab-unopened").want(200, "panicked at version 1", `"Amount": 70`)
 	appendToTab(t, app, "unknown", eventstore.EventData{Type: "tab.lost", Data: []byte("x")})

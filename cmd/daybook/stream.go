@@ -107,8 +107,10 @@ func streamShowCommand(s *settings) *cobra.Command {
 		Use:   "show STREAM",
 		Short: "Show a stream's events, payloads and metadata",
 		Long: `Shows the events of a stream as they are stored, oldest first. Upcasters do not run.
+A schema version above 1 follows the type: order.paid (schema 2).
 
-Payloads print as JSON. Personal fields print as "[encrypted]", and binary values as {"$hex": ...}.
+Payloads print as JSON. Personal fields print as "[encrypted]". Bytes print as a string if they are
+readable text, as a UUID or {"$decimal": ...} if they look like one, and otherwise as {"$hex": ...}.
 Text output shortens a payload over 64 KiB; -o json prints all of it.
 
 A page ends at --limit events or 4 MiB. The exit code is 2 if the stream has no events.`,
@@ -139,7 +141,7 @@ A page ends at --limit events or 4 MiB. The exit code is 2 if the stream has no 
 func printStream(out io.Writer, s streamEvents, _ time.Time) error {
 	_, err := printf(out, "%s is at version %d\n", s.ID, s.Version)
 	for _, e := range s.Events {
-		printf(out, "\nv%d  %s  %s  position %s\n", e.Version, e.Type, e.RecordedAt.Format(eventTime), e.Position)
+		printf(out, "\nv%d  %s  %s  position %s\n", e.Version, typeLabel(e), e.RecordedAt.Format(eventTime), e.Position)
 		for _, f := range [][2]string{{"id", e.ID.String()}, {"correlation", e.CorrelationID}, {"causation", e.CausationID}, {"actor", e.Actor}, {"tenant", e.Tenant}} {
 			if f[1] != "" {
 				printf(out, "  %-11s  %s\n", f[0], f[1])
@@ -154,4 +156,12 @@ func printStream(out io.Writer, s streamEvents, _ time.Time) error {
 		_, err = printf(out, "\nmore: --after %d\n", s.Next)
 	}
 	return err
+}
+
+// typeLabel is the event's type, with its schema version if that is above 1.
+func typeLabel(e browse.Event) string {
+	if e.SchemaVersion > 1 {
+		return fmt.Sprintf("%s (schema %d)", e.Type, e.SchemaVersion)
+	}
+	return e.Type
 }

@@ -64,6 +64,22 @@ func TestBrowseCommands(t *testing.T) {
 	}
 }
 
+func TestTextOutputMarksSchemaVersionsAboveOne(t *testing.T) {
+	t.Parallel()
+	pool := postgrestest.New(t)
+	old := eventstore.EventData{Type: "order.paid", Data: []byte("{}"), Metadata: eventstore.Metadata{CorrelationID: "request"}}
+	current := old
+	current.SchemaVersion = 2
+	_, err := livetest.Store(t, pool, postgres.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("order", "1"), eventstore.NoStream, old, current))
+	livetest.Check(t, err)
+	for _, args := range []string{"stream show order-1", "tail --follow=false --after 0", "trace request"} {
+		out, err := run(t, append(strings.Fields(args), "--database="+postgrestest.URL(pool))...)
+		if err != nil || strings.Count(out, "order.paid") != 2 || strings.Count(out, "schema") != 1 || !strings.Contains(out, "order.paid (schema 2)") {
+			t.Errorf("%s: %v\n%s", args, err, out)
+		}
+	}
+}
+
 func TestEventsCannotControlTheTerminal(t *testing.T) {
 	database := storeWithEvents(t, controlText, controlText)
 	for _, args := range [][]string{{"stream", "list"}, {"stream", "show", "order-" + controlText}, {"tail", "--follow=false"}, {"trace", "request"}} {

@@ -86,6 +86,6 @@ func (s *settings) printEventLine(e browse.Event) error {
 		}
 		return err
 	}
-	_, err := printf(s.out, "%s  %s  %s v%d  %s  %s\n", e.Position, e.RecordedAt.Format(eventTime), e.Stream, e.Version, e.Type, clean(string(e.Payload), 200))
+	_, err := printf(s.out, "%s  %s  %s v%d  %s  %s\n", e.Position, e.RecordedAt.Format(eventTime), e.Stream, e.Version, typeLabel(e), clean(string(e.Payload), 200))
 	return err
 }

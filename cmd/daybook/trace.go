@@ -57,13 +57,13 @@ func printTrace(out io.Writer, t browse.Trace, _ time.Time) error {
 	}
 	w := newTable(out, "TIME", "EVENT OR COMMAND", "STREAM OR SENDER", "PAYLOAD OR RESULT")
 	for _, n := range t.Nodes {
-		source, detail := "to "+n.Target, "-"
+		name, source, detail := n.Type, "to "+n.Target, "-"
 		if e := n.Event; e != nil {
-			source, detail = fmt.Sprintf("%s v%d", e.Stream, e.Version), clean(string(e.Payload), 60)
+			name, source, detail = typeLabel(*e), fmt.Sprintf("%s v%d", e.Stream, e.Version), clean(string(e.Payload), 60)
 		} else if s := n.Step; s != nil {
 			source, detail = withDetail(s.Saga, s.Label()), withDetail(s.State, cmp.Or(s.Reason, n.Note))
 		}
-		printf(w, "%s\t%s%s %s\t%s\t%s\n", n.At.Format(eventTime), strings.Repeat("  ", n.Level()), n.Kind, n.Type, source, detail)
+		printf(w, "%s\t%s%s %s\t%s\t%s\n", n.At.Format(eventTime), strings.Repeat("  ", n.Level()), n.Kind, name, source, detail)
 	}
 	if !t.Complete {
 		printf(w, "\n%s\n", t.Warning())

@@ -48,6 +48,7 @@ var msgpackValues = []struct {
 	{decimal.New(12, 2), `{"$decimal":"1200","$hex":"00000002020c"}`},
 	{govalues.MustParse("1234567890123.50"), `"1234567890123.50"`},
 	{big.NewRat(1, 3), `"1/3"`},
+	{[]byte("readable"), `"readable"`},
 	{[]byte{0, 255}, `{"$hex":"00ff"}`},
 	{map[string]string{"\xff": "\xfe"}, `{"{\"$hex\":\"ff\"}":{"$hex":"fe"}}`},
 	{"é<\"\\\n\x1b\u009b\u202e\U000e0041", `"é<\"\\\n\u001b\u009b\u202e\udb40\udc41"`},
