@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -23,6 +25,15 @@ type failure struct {
 }
 
 func (f *failure) Error() string { return f.Text }
+
+// Detail is the cause without repeated lines. pgx reports each address twice: with TLS and without.
+func (f *failure) Detail() string {
+	if f.Cause == nil {
+		return ""
+	}
+	lines := strings.Split(strings.ReplaceAll(f.Cause.Error(), "\n\t", "\n"), "\n")
+	return strings.Join(slices.Compact(lines), "\n")
+}
 
 func notFound(format string, args ...any) error {
 	return &failure{status: http.StatusNotFound, Title: "Not found", Text: fmt.Sprintf(format, args...)}

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"errors"
 	"html"
 	"regexp"
 	"strings"
@@ -31,6 +32,13 @@ func TestJSONStaysText(t *testing.T) {
 		if strings.Contains(got, "<") || html.UnescapeString(got) != text {
 			t.Errorf("%s is shown as %s", text, got)
 		}
+	}
+}
+
+func TestAFailurePrintsARepeatedLineOnce(t *testing.T) {
+	f := failure{Cause: errors.New("failed to connect:\n\ta: refused\n\ta: refused\n\tb: refused")}
+	if got, want := f.Detail(), "failed to connect:\na: refused\nb: refused"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -70,6 +70,7 @@ document.addEventListener("DOMContentLoaded", () => {
 
   function showState() {
     let state = paused || selecting() ? "Paused" : "Live";
+    if (state === "Live" && main.matches(".page-failure")) state = "Retrying";
     if (failures > 0 && !paused) state = "Stale";
     if (live.dataset.state !== state) live.textContent = live.dataset.state = state;
     live.hidden = !main.hasAttribute("data-refresh");
@@ -106,7 +107,8 @@ document.addEventListener("DOMContentLoaded", () => {
       const problem = await load().catch(() => "The console is not responding");
       loading = false;
       failures = problem ? failures + 1 : 0;
-      const notice = problem && `${problem}. This page shows data from ${updated.toLocaleTimeString()}.`;
+      const time = updated.toISOString().slice(0, 19).replace("T", " ");
+      const notice = problem && `${problem}. This page shows data from ${time} UTC.`;
       if (stale.textContent !== notice) stale.textContent = notice;
       stale.hidden = !problem;
     }

@@ -155,6 +155,11 @@ func (b *browser) inspect(name string) {
 	if evaluate[bool](b, "document.documentElement.scrollWidth > innerWidth") {
 		b.t.Errorf("%s is wider than the window", name)
 	}
+	b.screenshot(name)
+}
+
+func (b *browser) screenshot(name string) {
+	b.t.Helper()
 	dir := os.Getenv("DAYBOOK_SCREENSHOTS")
 	if dir == "" {
 		return

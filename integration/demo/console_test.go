@@ -107,6 +107,7 @@ func TestConsole(t *testing.T) {
 	t.Log("the page says when it is out of date")
 	check(t, demo.stop(os.Interrupt))
 	b.see("#stale", "not responding")
+	b.screenshot("overview-stale")
 }
 
 // visitPages inspects the pages that the actions do not lead through.

@@ -13,16 +13,21 @@ import (
 // TestRefresh runs the console's script against a page that gains a row at the top with each request.
 func TestRefresh(t *testing.T) {
 	var rows atomic.Int32
-	var down atomic.Bool
+	var down, failing atomic.Bool
 	mux := http.NewServeMux()
-	mux.Handle("/refresh.js", http.FileServer(http.Dir("../../console/assets")))
+	mux.Handle("/", http.FileServer(http.Dir("../../console/assets")))
 	mux.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) {
 		if down.Load() {
 			http.Error(w, "no backend", http.StatusBadGateway)
 			return
 		}
-		fmt.Fprint(w, `<!DOCTYPE html><script src="refresh.js"></script><div class="workspace"><button id="live"></button>
-			<p id="stale" hidden></p><main id="main" data-refresh>`)
+		fmt.Fprint(w, `<!DOCTYPE html><script src="refresh.js"></script><link rel="stylesheet" href="1-layout.css">
+			<div class="workspace"><button id="live"></button><div class="messages"><p id="stale" hidden></p></div>`)
+		if failing.Load() {
+			fmt.Fprint(w, `<main id="main" class="page-failure" data-refresh>`)
+			return
+		}
+		fmt.Fprint(w, `<main id="main" data-refresh>`)
 		newest := rows.Add(1)
 		for n := newest; n > 0; n-- {
 			fmt.Fprintf(w, ` <details id="row%d"><summary>age %d</summary><input>
@@ -59,9 +64,17 @@ func TestRefresh(t *testing.T) {
 	}
 
 	down.Store(true)
-	b.see("#stale", "status 502.*data from")
+	b.see("#stale", `status 502.*data from \d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC`)
+	b.until("faded data", `getComputedStyle(main).filter != "none"`)
 	b.see("#live", "Stale")
 	b.see("#row1", "age")
 	down.Store(false)
 	b.until("the recovery", `stale.hidden && live.textContent == "Live"`)
+	b.until("data at full strength", `getComputedStyle(main).filter == "none"`)
+
+	failing.Store(true)
+	b.open("/")
+	b.see("#live", "Retrying")
+	failing.Store(false)
+	b.see("#live", "Live")
 }
