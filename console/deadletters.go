@@ -28,9 +28,21 @@ type letterList struct {
 	Pager        pager
 }
 
+// parkedPerPage limits the dead letters that the list reads to count the parked ones of its groups.
+const parkedPerPage = 5000
+
 type letterGroup struct {
 	deadletter.Group
-	HasParked bool
+	Parked     int64
+	MoreParked bool // the count stopped early
+}
+
+// Retrying is 0 unless both counts are exact.
+func (g letterGroup) Retrying() int64 {
+	if g.MoreParked || g.More {
+		return 0
+	}
+	return max(0, g.Letters-g.Parked)
 }
 
 // ActionURL selects the group as it is now. Later failures are left out.
@@ -76,12 +88,15 @@ func deadLettersPage(ctx context.Context, r *request) (page, error) {
 
 func letterGroups(ctx context.Context, r *request, f deadletter.Filter) (all []letterGroup, err error) {
 	groups, err := r.letters().Groups(ctx, f)
+	limit := min(maxDiscards, parkedPerPage/max(len(groups), 1))
 	for _, g := range groups {
-		parked, err := r.letters().List(ctx, deadletter.Filter{Consumer: g.Consumer, Version: g.Version, Fingerprint: g.Fingerprint, State: deadletter.Parked, Limit: 1})
+		parked, err := r.letters().List(ctx, deadletter.Filter{
+			Consumer: g.Consumer, Version: g.Version, Fingerprint: g.Fingerprint, Until: f.Until, State: deadletter.Parked, Limit: limit,
+		})
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, letterGroup{g, len(parked.Letters) > 0 || parked.Next != ""})
+		all = append(all, letterGroup{g, int64(len(parked.Letters)), parked.Next != ""})
 	}
 	return all, err
 }

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -58,4 +59,19 @@ func TestGroupActionsCoverOnlyWhatWasConfirmed(t *testing.T) {
 	d.await("deadletters", "2 of 2 succeeded", "No dead letters")
 	d.until("SELECT string_agg(key, ' ' ORDER BY key) = '4 5' FROM readmodels.parcels_v1")
 	d.get("activity").want(200, "ada discard 1 dead letter of parcels test orders", "ada redrive 2 dead letters of parcels scale repaired")
+}
+
+func TestAGroupCountsParkedAndRetryingApart(t *testing.T) {
+	d := newDepot(t)
+	d.broken.Store(true)
+	stop := d.install(d.view(1))()
+	d.order("1", "2", "3")
+	d.until(parkedLetters, 3)
+	stop()
+	d.get("deadletters").want(200, "3 parked Redrive").lacks("retrying")
+	livetest.Exec(t, d.pool, "UPDATE daybook.letters SET state = 'retrying' WHERE sequence = 'parcel-3'")
+	list := d.get("deadletters").want(200, "2 parked 1 retrying Redrive")
+	d.get(list.linkTo("deadletter-redrive")).want(200, "Redrive 2 dead letters?")
+	livetest.Exec(t, d.pool, "UPDATE daybook.letters SET state = 'retrying'")
+	d.get("deadletters").want(200, "3 retrying").lacks("parked").offers("")
 }

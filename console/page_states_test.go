@@ -24,7 +24,7 @@ func TestADiscardAboveTheCapIsLeftToTheCLI(t *testing.T) {
 	stop := start()
 	d.until(parkedLetters, 501)
 	stop()
-	list := d.get("deadletters")
+	list := d.get("deadletters").want(200, "500+ parked").lacks("retrying")
 	all, one := list.linkTo("deadletter-discard"), d.get(list.linkTo("deadletter?")).linkTo("deadletter-discard")
 	d.get(all).want(409, "at most 500", "has 501", "daybook deadletter discard --group")
 	d.send(http.MethodPost, all, d.get(one).form("all of them")).want(409, "at most 500")
