@@ -129,6 +129,12 @@ func proseHTML(text string) template.HTML {
 
 var jsonToken = regexp.MustCompile(`"(?:[^"\\]|\\.)*":?|[\w.+-]+|[^"\w.+-]+`)
 
+// storedDecimal matches an indented decimal of browse.PayloadJSON. Pages omit its bytes.
+var storedDecimal = regexp.MustCompile(`\{\s*("\$decimal": "[-.\d]+"),\s*"\$hex": "\w+"\s*\}`)
+
+// maxJSONDepth is the deepest level that has a class in the style sheet.
+const maxJSONDepth = 6
+
 // jsonHTML indents and highlights a string or bytes. Large or invalid JSON is shown as plain text.
 func jsonHTML(value any) template.HTML {
 	text := fmt.Sprintf("%s", value)
@@ -139,16 +145,24 @@ func jsonHTML(value any) template.HTML {
 	if json.Indent(&indented, []byte(text), "", "  ") != nil || indented.Len() > maxJSONBytes {
 		return markup(`<pre>%s</pre>`, safetext.Clean(text))
 	}
-	return `<pre class="json">` + template.HTML(jsonToken.ReplaceAllStringFunc(indented.String(), func(token string) string {
-		format := `<span class="literal">%s</span>`
-		switch {
-		case strings.HasSuffix(token, `":`):
-			format = `<span class="key">%s</span>`
-		case token[0] == '"':
-			format = `<span class="string">%s</span>`
-		case strings.ContainsAny(token, "{}[], \n"):
-			format = "%s"
-		}
-		return string(markup(format, token))
-	})) + `</pre>`
+	var lines strings.Builder
+	for line := range strings.Lines(storedDecimal.ReplaceAllString(indented.String(), "{$1}")) {
+		depth := (len(line) - len(strings.TrimLeft(line, " "))) / 2
+		fmt.Fprintf(&lines, `<span class="d%d">%s</span>`, min(depth, maxJSONDepth), jsonToken.ReplaceAllStringFunc(line, highlight))
+	}
+	return `<pre class="json">` + template.HTML(lines.String()) + `</pre>`
+}
+
+// highlight returns the HTML of a JSON token.
+func highlight(token string) string {
+	format := `<span class="literal">%s</span>`
+	switch {
+	case strings.HasSuffix(token, `":`):
+		format = `<span class="key">%s</span>`
+	case token[0] == '"':
+		format = `<span class="string">%s</span>`
+	case strings.ContainsAny(token, "{}[], \n"):
+		format = "%s"
+	}
+	return string(markup(format, token))
 }

@@ -35,6 +35,20 @@ func TestJSONStaysText(t *testing.T) {
 	}
 }
 
+func TestJSONLinesCarryTheirDepthAndDecimalsTakeOne(t *testing.T) {
+	got := regexp.MustCompile(`</?pre[^>]*>|</span>|<span class="(key|string)">`).ReplaceAllString(
+		string(jsonHTML(`{"Total":{"$decimal":"19.90","$hex":"fffffffe0207c6"},"Raw":{"$hex":"00"}}`)), "")
+	const want = `<span class="d0">{
+<span class="d1">  "Total": {"$decimal": "19.90"},
+<span class="d1">  "Raw": {
+<span class="d2">    "$hex": "00"
+<span class="d1">  }
+<span class="d0">}`
+	if got = html.UnescapeString(got); got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
 func TestAFailurePrintsARepeatedLineOnce(t *testing.T) {
 	f := failure{Cause: errors.New("failed to connect:\n\ta: refused\n\ta: refused\n\tb: refused")}
 	if got, want := f.Detail(), "failed to connect:\na: refused\nb: refused"; got != want {

@@ -47,6 +47,11 @@ func TestConsole(t *testing.T) {
 	b.click("#related-sagas a", "")
 	b.see("main", "carrier API: 503")
 	b.inspect("saga-stuck")
+	b.until("a wrapped JSON line that is indented further than its key", `(line => {
+		const value = line.querySelector(".key + span");
+		value.textContent = "x".repeat(200);
+		return [...value.getClientRects()].at(-1).left > line.querySelector(".key").getClientRects()[0].left;
+	})(document.querySelector(".json .key + span").parentNode)`)
 
 	t.Log("retry it")
 	withoutWorkers(func() {
