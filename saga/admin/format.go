@@ -84,8 +84,13 @@ func joinReason(code, reason string) string {
 	return code + ": " + reason
 }
 
+var repeatedFailure = regexp.MustCompile(`^failed \d+ times, `)
+
 // describeRefusal splits a refused step's text into a verb ("given up", "expired" or "refused") and the cause.
 func describeRefusal(text string) (verb, why string) {
+	if repeatedFailure.MatchString(text) {
+		return "given up", plainCause(text)
+	}
 	for begins, verb := range map[string]string{"failed": "given up", "expired": "expired", "refused": "refused"} {
 		rest, ok := strings.CutPrefix(text, begins)
 		switch {

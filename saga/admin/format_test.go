@@ -15,3 +15,14 @@ func TestStoredCausesAreReworded(t *testing.T) {
 		}
 	}
 }
+
+func TestStepThatFailedRepeatedlyIsNotCalledRefused(t *testing.T) {
+	for text, want := range map[string]string{
+		"failed 3 times, at last: 503":          "given up: failed 3 times; last error: 503",
+		"refused: failed 2 times, at last: 503": "refused: failed 2 times, at last: 503",
+	} {
+		if got := (StepInfo{State: "refused", Text: text}).StateText(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
