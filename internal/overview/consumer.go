@@ -59,6 +59,9 @@ type Consumer struct {
 
 	deployed  bool // a process defines this version of a projection
 	candidate bool // it runs, and can become active without an operator
+	replaying bool // it has not reached its target, so its lag is as old as the events that it replays
+
+	stalledFor time.Duration // the longest time that a segment with lag has not advanced
 }
 
 // Segment is a range of partitions with its own lease and checkpoint.

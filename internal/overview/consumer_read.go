@@ -19,9 +19,9 @@ type segmentRow struct {
 	name, kind, reason, source, role, intent string
 	state                                    State
 	version, first, last                     int
-	oldest, seen                             time.Time
+	oldest, seen, advanced                   time.Time
 	retirement                               string
-	deployed                                 bool
+	deployed, replaying                      bool
 }
 
 // After a resume or switch, a process with a heartbeat has 15 seconds to take the leases before they count as missing.
@@ -34,7 +34,8 @@ SELECT s.consumer, s.version, s.kind, s.state, s.reason, s.segment, s.owner, s.f
             WHEN g.expires_at = '-infinity' AND v.role IS NOT NULL THEN greatest(s.no_worker, least(v.seen_until, now())) ELSE s.no_worker END,
        c.source, coalesce(g.first_partition, 0), coalesce(g.last_partition, 2147483647),
        coalesce(v.role, ''), coalesce(v.intent, ''), coalesce(v.seen_until > now(), false), greatest(v.seen_until, s.since),
-       CASE WHEN s.owner = '' AND g.owner LIKE '` + registry.RetiredBy + `%' THEN g.owner ELSE '' END
+       CASE WHEN s.owner = '' AND g.owner LIKE '` + registry.RetiredBy + `%' THEN g.owner ELSE '' END,
+       coalesce(s.floor < v.target, false), greatest(g.committed_at, CASE WHEN g.segment IS NOT NULL THEN s.since END)
   FROM (` + statussql.Consumers + `) s(consumer, version, kind, segment, state, reason, since, owner, floor, oldest, parked, no_worker)
   JOIN {schema}.consumers c USING (consumer, version)
   LEFT JOIN {schema}.segments g USING (consumer, version, segment)
@@ -44,7 +45,7 @@ SELECT s.consumer, s.version, s.kind, s.state, s.reason, s.segment, s.owner, s.f
 func (r *reader) readConsumers(ctx context.Context) error {
 	rows, err := bulk.Collect(r.query(ctx, segmentsSQL, r.Log.SafeHead), func(s *segmentRow) []any {
 		return []any{&s.name, &s.version, &s.kind, &s.state, &s.reason, &s.Number, &s.Owner, &s.Checkpoint, &s.oldest, &s.BlockedKeys,
-			&s.NoWorkerSince, &s.source, &s.first, &s.last, &s.role, &s.intent, &s.deployed, &s.seen, &s.retirement}
+			&s.NoWorkerSince, &s.source, &s.first, &s.last, &s.role, &s.intent, &s.deployed, &s.seen, &s.retirement, &s.replaying, &s.advanced}
 	})
 	if err != nil {
 		return err
@@ -117,6 +118,7 @@ func (r *reader) fold(ctx context.Context, rows []segmentRow) (Consumer, error) 
 			c.State = NoWorker
 		}
 		c.Lag.add(s.Lag)
+		c.replaying, c.stalledFor = c.replaying || s.replaying, max(c.stalledFor, min(s.Lag.Age, r.age(s.advanced)))
 		c.Checkpoint, c.NoWorkerFor = min(c.Checkpoint, s.Checkpoint), max(c.NoWorkerFor, r.age(s.NoWorkerSince))
 		c.Segments = append(c.Segments, s.Segment)
 	}

@@ -96,6 +96,9 @@ func TestProblems(t *testing.T) {
 	const (
 		behind   = `UPDATE segments SET floor = 4`
 		deployed = `UPDATE projection_versions SET seen_until = now() + interval '1 hour'`
+		advanced = `UPDATE segments SET committed_at = now() WHERE expires_at > now()`
+		released = `UPDATE segments SET owner = '', expires_at = now()`
+		first    = `UPDATE projection_versions SET target = 10`
 		pause    = `UPDATE consumers SET state = 'paused'`
 		retire   = `UPDATE segments SET owner = 'retired by ann: removed'`
 		parked   = `INSERT INTO parked (consumer, version, sequence, partition, state, first_position, last_position) VALUES ('orders', 1, 'k', 0, 'parked', 1, 1)`
@@ -119,13 +122,22 @@ func TestProblems(t *testing.T) {
 		{"leases revoked by a switch", sql{active, deployed, `UPDATE segments SET expires_at = '-infinity'`}, "", ""},
 		{"previous version", sql{build(1, "retired", "auto"), behind, died("true"), parked, build(2, "active", "auto")}, "", ""},
 		{"cancelled build", sql{build(2, "building", "rejected"), behind, pause, active}, "", ""},
-		{"rebuild", sql{active, build(-1, "building", "auto"), behind + " WHERE version = -1"}, "", ""},
-		{"deployment", sql{active, died("true"), build(2, "building", "auto"), behind}, "", ""},
-		{"rolled-back deployment", sql{build(2, "active", "auto"), died("true"), build(1, "retired", "auto"), behind}, "", ""},
+		{"rebuild", sql{active, build(-1, "building", "auto"), behind + " WHERE version = -1", advanced}, "", ""},
+		{"hung rebuild", sql{active, build(-1, "building", "auto"), behind + " WHERE version = -1"},
+			"warning rebuild", "The rebuild of projection orders v1 has made no progress for 1h."},
+		{"crash loop of a build", sql{active, build(2, "building", "auto"), behind + " WHERE version = 2", released + " WHERE version = 2"}, "warning rebuild", ""},
+		{"crash loop of a first build", sql{active, first, behind, released}, "warning rebuild", ""},
+		{"restart during a first build", sql{active, first, behind, advanced, released}, "", ""},
+		{"deployment", sql{active, died("true"), build(2, "building", "auto"), behind, advanced}, "", ""},
+		{"rolled-back deployment", sql{build(2, "active", "auto"), died("true"), build(1, "retired", "auto"), behind, advanced}, "", ""},
 		{"forgotten manual switch", sql{active, died("true"), build(2, "building", "manual")}, "critical no_worker", ""},
 		{"dead during a deployment", sql{active, build(2, "building", "auto"), died("true")}, "critical no_worker, warning rebuild", ""},
 		{"blocked build", sql{build(2, "building", "auto"), `UPDATE projection_versions SET problem = 'secret'`, active}, "warning rebuild", ""},
 		{"lag", sql{active, behind}, "critical lag", "Projection orders v1 is 1h behind (6 events)."},
+		{"lag between two leases", sql{active, behind, released}, "critical lag", "Projection orders v1 is 1h behind (6 events)."},
+		{"lag of a dead worker", sql{active, behind, died("true")}, "critical no_worker, critical lag", ""},
+		{"lag before a manual switch", sql{active, build(2, "building", "manual"), behind + " WHERE version = 2"}, "critical lag", ""},
+		{"relay between two leases", sql{relay, messages("mail", 3), released}, "critical outbox_stale", ""},
 		{"partitions ahead of their segment", sql{active, behind,
 			`INSERT INTO checkpoints (consumer, version, partition, applied) VALUES ('orders', 1, 0, 10), ('orders', 1, 32, 9)`}, "", ""},
 		{"stopped", sql{active, behind, died("true"), `UPDATE consumers SET state = 'stopped', reason = 'secret'`}, "critical stopped", ""},
@@ -136,13 +148,13 @@ func TestProblems(t *testing.T) {
 		{"inbox", sql{consumer("stock", "inbox", 1), `UPDATE segments SET floor = segment * 999`}, "", ""},
 		{"previous inbox version", sql{consumer("stock", "inbox", 1), died("true"), consumer("stock", "inbox", 2)}, "", ""},
 		{"dead inbox", sql{consumer("stock", "inbox", 1), consumer("stock", "inbox", 2), died("true")}, "critical no_worker", "Consumer stock has had no worker for 1h."},
-		{"no dispatcher", sql{messages("commands", 1)}, "critical no_worker", "The command dispatcher has had no worker for 1h."},
+		{"no dispatcher", sql{messages("commands", 1)}, "critical no_worker, critical lag", "The command dispatcher has had no worker for 1h."},
 		{"retired inbox", sql{consumer("stock", "inbox", 1), died("true"), retire}, "", ""},
 		{"retired inbox that ran again", sql{consumer("stock", "inbox", 1), died("true"), retire + " WHERE segment = 0"}, "critical no_worker", ""},
 		{"retired relay", sql{relay, messages("mail", 2), `UPDATE segments SET floor = currval('log_position')`, died("true"), retire, messages("saga-x-replies", 1)}, "", ""},
-		{"retired relay with work", sql{relay, died("true"), retire, messages("mail", 1)}, "critical no_worker", ""},
+		{"retired relay with work", sql{relay, died("true"), retire, messages("mail", 1)}, "critical no_worker, critical outbox_stale", ""},
 		{"retired dispatcher with work", sql{consumer("commands", "dispatcher", 1), `UPDATE consumers SET source = 'topic commands'`, died("true"), retire, messages("commands", 1)},
-			"critical no_worker", ""},
+			"critical no_worker, critical lag", ""},
 		{"quiet topic", sql{subscriber, behind, messages("saga-x-replies", 3)}, "", ""},
 		{"busy topic", sql{subscriber, messages("mail", 3), messages("saga-x-replies", 3)}, "critical lag, warning outbox_stale", "Projection mail v1 is 1h behind (3 events)."},
 		{"broker outage", sql{relay, messages("mail", 3)}, "critical outbox_stale", "The outbox has 3 unpublished messages, the oldest from 1h ago."},

@@ -16,11 +16,14 @@ const (
 	workerGrace = 30 * time.Second // covers a restart
 	stallLimit  = 30 * time.Second
 	lagLimit    = time.Minute
-	// longLimit applies to a build that awaits its deployment and to an erasure. It also makes lag critical.
+	// longLimit applies to a build that awaits its deployment or does not advance, and to an erasure. It also makes lag critical.
 	longLimit = 10 * time.Minute
 )
 
-const startWorkers = "Start the application's workers, or check their logs if they are running."
+const (
+	startWorkers = "Start the application's workers, or check their logs if they are running."
+	findStall    = "See its worker's log. The worker may be waiting for newer code, crashing in a loop, or running a slow or failing handler."
+)
 
 // escalate returns the higher severity if serious holds.
 func escalate(serious bool, lower, higher Severity) Severity {
@@ -102,21 +105,38 @@ func (r *Reading) checkConsumer(c Consumer) {
 		r.report(Problem{Subject: about.Subject}, Info, Rebuild, title+" is built and waiting for a switch.", "Activate it with "+c.command("switch")+".")
 	case Rebuilding:
 		r.report(about, Info, Rebuild, fmt.Sprintf("%s has replayed %d%% of the log.", title, int(c.Progress*100)), "Follow it with "+c.command("show")+".")
-	case Running:
+	}
+	r.checkProgress(c)
+}
+
+// checkProgress covers every state in which a consumer should advance. A worker that keeps losing and retaking its lease
+// alternates between these states, and is never missing for long.
+func (r *Reading) checkProgress(c Consumer) {
+	switch {
+	case c.State == Waiting && c.NoWorkerFor >= longLimit: // already a warning
+	case c.State == Rebuilding, c.State == Waiting, c.State == NoWorker && c.replaying:
+		if c.stalledFor >= longLimit {
+			r.report(c.problem(c.stalledFor), Warning, Rebuild, fmt.Sprintf("%s has made no progress for %s.", c.title(), Span(c.stalledFor)), findStall)
+		}
+	case c.State == Running, c.State == Ready, c.State == NoWorker && c.Kind != "inline": // an inline view has a queue, not a checkpoint
 		r.checkLag(c)
 	}
 }
 
 func (r *Reading) checkLag(c Consumer) {
 	severity, about := escalate(c.Lag.Age >= longLimit, Warning, Critical), c.problem(c.Lag.Age)
+	remedy := findStall
+	if c.NoWorkerFor >= workerGrace {
+		remedy = startWorkers
+	} else if c.Kind == "relay" {
+		remedy = "Check the broker and the relay's log."
+	}
 	switch {
 	case c.Lag.Age < lagLimit:
 	case c.Kind == "relay":
-		r.report(about, severity, OutboxStale, fmt.Sprintf("The outbox has %s, the oldest from %s ago.", c.Lag.of("unpublished message"), Span(c.Lag.Age)),
-			"Check the broker and the relay's log.")
+		r.report(about, severity, OutboxStale, fmt.Sprintf("The outbox has %s, the oldest from %s ago.", c.Lag.of("unpublished message"), Span(c.Lag.Age)), remedy)
 	default:
-		r.report(about, severity, Lagging, fmt.Sprintf("%s is %s behind (%s).", c.title(), Span(c.Lag.Age), c.Lag.of("event")),
-			"If it is not catching up, check its worker's log for a slow or failing handler.")
+		r.report(about, severity, Lagging, fmt.Sprintf("%s is %s behind (%s).", c.title(), Span(c.Lag.Age), c.Lag.of("event")), remedy)
 	}
 }
 

@@ -21,6 +21,9 @@ func TestShortInterruptionsNeedNoAttention(t *testing.T) {
 		"burst": {time.Minute, func(d time.Duration) Reading {
 			return Reading{Consumers: []Consumer{{State: Running, Lag: Backlog{Age: d}}}}
 		}, Warning},
+		"crash loop": {time.Minute, func(d time.Duration) Reading {
+			return Reading{Consumers: []Consumer{{State: NoWorker, NoWorkerFor: time.Second, Lag: Backlog{Age: d}}}}
+		}, Warning},
 		"slow append": {30 * time.Second, func(d time.Duration) Reading { return Reading{Log: Log{Blocker: &Blocker{}, Stall: d}} }, Critical},
 		"erasure":     {10 * time.Minute, func(d time.Duration) Reading { return Reading{Erasures: Backlog{Count: 1, Age: d}} }, Warning},
 	} {
