@@ -100,10 +100,10 @@ func (r *reader) fold(ctx context.Context, rows []segmentRow) (Consumer, error) 
 		deployed: first.deployed,
 	}
 	r.describeBuild(&c, first)
-	c.Checkpoint = first.Checkpoint
+	c.Checkpoint = slices.MinFunc(rows, func(a, b segmentRow) int { return cmp.Compare(a.Checkpoint, b.Checkpoint) }).Checkpoint
 	for _, s := range rows {
 		if !c.LagUnknown {
-			if err := r.readLag(ctx, &s, max(maxCounted/len(rows), minCounted)); err != nil {
+			if err := r.readLag(ctx, &s, c.Checkpoint, max(maxCounted/len(rows), minCounted)); err != nil {
 				return c, err
 			}
 			c.Ahead = c.Ahead || s.Checkpoint > r.Log.end
@@ -119,8 +119,11 @@ func (r *reader) fold(ctx context.Context, rows []segmentRow) (Consumer, error) 
 		}
 		c.Lag.add(s.Lag)
 		c.replaying, c.stalledFor = c.replaying || s.replaying, max(c.stalledFor, min(s.Lag.Age, r.age(s.advanced)))
-		c.Checkpoint, c.NoWorkerFor = min(c.Checkpoint, s.Checkpoint), max(c.NoWorkerFor, r.age(s.NoWorkerSince))
+		c.NoWorkerFor = max(c.NoWorkerFor, r.age(s.NoWorkerSince))
 		c.Segments = append(c.Segments, s.Segment)
+	}
+	if c.Lag.Estimated { // the errors of the segments can add up
+		c.Lag.Count = min(c.Lag.Count, r.Log.distance(c.Checkpoint, r.Log.SafeHead))
 	}
 	if c.Kind == "inline" && c.State == NoWorker { // it has no lease to tell the time
 		c.NoWorkerFor = r.age(first.seen)

@@ -6,13 +6,38 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
-// A consumer's lag is counted over maxCounted rows, shared by its segments, and extrapolated beyond them.
+// A consumer's lag is counted over maxCounted rows, shared by its segments, and estimated beyond them.
 const maxCounted, minCounted = 10_000, 1_000
 
+// lagParts is the number of parts of the log that an estimate samples.
+const lagParts = 32
+
+// lagSample is a row of lagSQL: it has scanned the positions in (from, through].
+type lagSample struct {
+	scanned                int
+	from, through, pending int64
+	oldest                 time.Time
+}
+
+func (s *lagSample) targets() []any {
+	return []any{&s.scanned, &s.from, &s.through, &s.pending, &s.oldest}
+}
+
+// extrapolate returns the pending rows up to end, if the rest is like the sample.
+func (s lagSample) extrapolate(l Log, end int64) int64 {
+	return int64(float64(s.pending) * float64(l.distance(s.from, end)) / float64(max(l.distance(s.from, s.through), 1)))
+}
+
 // readLag counts rows because positions have gaps, and a consumer of a quiet topic has no reason to pass them.
-func (r *reader) readLag(ctx context.Context, s *segmentRow, limit int) error {
+// lowest is the lowest checkpoint of the consumer's segments.
+func (r *reader) readLag(ctx context.Context, s *segmentRow, lowest int64, limit int) error {
 	if s.Checkpoint >= r.Log.SafeHead {
 		return nil
 	}
@@ -20,22 +45,48 @@ func (r *reader) readLag(ctx context.Context, s *segmentRow, limit int) error {
 	if topic, ok := strings.CutPrefix(s.source, "topic "); ok || s.kind == "relay" {
 		sql, args = outboxLagSQL, append(args, topic)
 	}
-	var (
-		scanned       int
-		from, through int64
-		oldest        time.Time
-	)
-	if err := r.row(ctx, sql, args, &scanned, &from, &through, &s.Lag.Count, &oldest); err != nil {
+	var next lagSample
+	if err := r.row(ctx, sql, args, next.targets()...); err != nil {
 		return err
 	}
-	if scanned == limit && through < r.Log.SafeHead {
-		if oldest = cmp.Or(oldest, s.oldest); !oldest.IsZero() {
-			scale := float64(r.Log.distance(from, r.Log.SafeHead)) / float64(max(r.Log.distance(from, through), 1))
-			s.Lag.Count, s.Lag.Estimated = max(int64(float64(s.Lag.Count)*scale), 1), true
-		}
+	s.Lag = Backlog{Count: next.pending, Age: r.age(next.oldest)}
+	oldest := cmp.Or(next.oldest, s.oldest)
+	if next.scanned < limit || next.through >= r.Log.SafeHead || oldest.IsZero() {
+		return nil
 	}
-	s.Lag.Age = r.age(oldest)
+	n := next.extrapolate(r.Log, r.Log.SafeHead)
+	if sql == eventLagSQL { // each sample of the outbox would scan a whole block
+		rest, err := r.estimateEvents(ctx, s, lowest, next.through, limit/lagParts)
+		if err != nil {
+			return err
+		}
+		n = next.pending + rest
+	}
+	s.Lag = Backlog{Count: max(n, 1), Age: r.age(oldest), Estimated: true}
 	return nil
+}
+
+// estimateEvents estimates a segment's events after a position, from limit rows of each part of the log. A segment's share
+// can differ between parts. All segments use the same parts, so that they do not claim the same events.
+func (r *reader) estimateEvents(ctx context.Context, s *segmentRow, lowest, after int64, limit int) (n int64, err error) {
+	b, size := &pgx.Batch{}, (r.Log.SafeHead-lowest)/lagParts+1
+	for start := lowest; start < r.Log.SafeHead; start += size {
+		end := min(start+size, r.Log.SafeHead)
+		if end <= after {
+			continue
+		}
+		b.Queue(pgsql.Expand(eventLagSQL, r.Schema), max(start, after), end, limit, s.name, s.version, s.first, s.last).QueryRow(func(row pgx.Row) error {
+			var part lagSample
+			err := row.Scan(bulk.Into(part.targets()...)...)
+			if part.scanned == limit {
+				part.pending = part.extrapolate(r.Log, end)
+			}
+			n += part.pending
+			return err
+		})
+	}
+	err = r.tx.SendBatch(ctx, b).Close()
+	return n, err
 }
 
 const (

@@ -202,6 +202,22 @@ func TestLagIgnoresUnusedPositions(t *testing.T) {
 	}
 }
 
+// An import writes one stream after another, so the events after a checkpoint say little about the rest of the log.
+func TestLagOfSegmentsAddsUpToTheLog(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t)
+	s.exec(build(1, "active", "auto"), strings.Replace(events(24_000), "p % 2 * 32", "(p > 12000)::int * 32", 1))
+	for _, checkpoints := range [][2]int64{{0, 12_000}, {0, 0}, {2000, 15_000}} {
+		s.exec(fmt.Sprintf(`UPDATE segments SET floor = CASE segment WHEN 0 THEN %d ELSE %d END`, checkpoints[0], checkpoints[1]))
+		c := s.read().Consumers[0]
+		for i, want := range []int64{12_000 - checkpoints[0], 24_000 - max(checkpoints[1], 12_000)} {
+			if got := c.Segments[i].Lag.Count; got < want*9/10 || got > want*11/10 || c.Lag.Count > 24_000 {
+				t.Errorf("checkpoints %v: segment %d lags by %d of %d events, want about %d", checkpoints, i, got, c.Lag.Count, want)
+			}
+		}
+	}
+}
+
 // The reader's role cannot see the age of the owner's transaction, so the hidden events date the stall.
 func TestStalledSafeHead(t *testing.T) {
 	t.Parallel()
