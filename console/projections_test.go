@@ -71,3 +71,13 @@ func (d *depot) wantParcels(want int) {
 		d.t.Errorf("readers see a total of %d, want %d", got, want)
 	}
 }
+
+func TestADeadWorkerOnAnIdleLogShowsNoLag(t *testing.T) {
+	d := newDepot(t)
+	d.install(d.view(1))
+	d.get("projections").want(200, "no worker –").lacks("none")
+	d.get(parcelsPage).want(200, "Lag –", "no worker –").lacks("Lag none")
+	livetest.Exec(t, d.pool, "UPDATE daybook.segments SET owner = 'ann', expires_at = now() + interval '1 hour'")
+	d.get("projections").want(200, "running none")
+	d.get(parcelsPage).want(200, "Lag none", "ann none")
+}

@@ -79,21 +79,21 @@ func allSegments(c overview.Consumer, now time.Time) overview.Segment {
 }
 
 func printSegment(w io.Writer, c overview.Consumer, s overview.Segment, now time.Time) {
-	lag, oldest := fmt.Sprint(s.Lag.Count), "-"
-	if c.LagUnknown {
-		lag = "-"
-	} else if s.Lag.Estimated {
-		lag = "~" + lag
-	}
-	if s.Lag.Count > 0 {
-		oldest = span(s.Lag.Age)
-	}
 	switch {
 	case c.State != overview.NoWorker:
 	case !s.NoWorkerSince.IsZero():
 		c.Reason = fmt.Sprintf("no worker is running since %s (%s)", s.NoWorkerSince.Format(time.RFC3339), ago(s.NoWorkerSince, now))
 	case s.Owner != "": // another segment lacks its worker
 		c.State = overview.Running
+	}
+	lag, oldest := fmt.Sprint(s.Lag.Count), "-"
+	if !c.ShowsLag(s.Lag) {
+		lag = "-"
+	} else if s.Lag.Estimated {
+		lag = "~" + lag
+	}
+	if s.Lag.Count > 0 {
+		oldest = span(s.Lag.Age)
 	}
 	printf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%d\t%s\t%s\n", c.Kind, c.State, s.Checkpoint, lag, oldest, c.CatchUp, s.BlockedKeys, orNone(s.Owner), c.Reason)
 }

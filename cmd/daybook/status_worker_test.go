@@ -24,7 +24,7 @@ func TestStatusReportsMissingWorkers(t *testing.T) {
 		} {
 			f.exec(`UPDATE daybook.segments SET ` + c.segment)
 			row := consumerRow(t, f.url, "orders")
-			if reason, _, _ := strings.Cut(row["REASON"], " ("); row["STATE"] != c.state || reason != c.reason {
+			if reason, _, _ := strings.Cut(row["REASON"], " ("); row["STATE"] != c.state || reason != c.reason || (row["LAG"] == "-") != (c.state == "no worker" || kind == "inbox") {
 				t.Errorf("%s with %s: %q", kind, c.segment, row)
 			}
 		}

@@ -99,6 +99,10 @@ func (c Consumer) Working() bool {
 	return c.State == Running || c.State == Rebuilding || c.State == Ready
 }
 
+// ShowsLag reports whether to display lag, which is that of c or of one of its segments. Without a worker, zero lag would
+// look healthy.
+func (c Consumer) ShowsLag(lag Backlog) bool { return !c.LagUnknown && (c.Working() || lag.Count > 0) }
+
 func (c Consumer) isProjection() bool { return c.Kind == "projection" || c.Kind == "inline" }
 
 // title names the consumer at the start of a sentence.
