@@ -3,9 +3,13 @@ package console_test
 import (
 	"net/http"
 	"testing"
+	"time"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/window"
 )
 
 const parcelsPage = "projection?name=parcels"
@@ -80,4 +84,23 @@ func TestADeadWorkerOnAnIdleLogShowsNoLag(t *testing.T) {
 	livetest.Exec(t, d.pool, "UPDATE daybook.segments SET owner = 'ann', expires_at = now() + interval '1 hour'")
 	d.get("projections").want(200, "running none")
 	d.get(parcelsPage).want(200, "Lag none", "ann none")
+}
+
+func TestPagesOfAWindowProjection(t *testing.T) {
+	d := newDepot(t)
+	d.install(func(app *daybook.App) {
+		app.Project(window.New(window.Config[int]{
+			Name: "parcels", Version: 1, Events: parcelType.Catalog(), Windows: window.Sliding(time.Hour, time.Minute),
+			Folds: []window.Fold[int]{window.On(
+				func(e projection.Event[parcelOrdered]) (string, time.Time) { return e.Stream.ID, e.RecordedAt },
+				func(n int, _ projection.Event[parcelOrdered]) (int, error) { return n + 1, nil })},
+		}))
+	})
+	d.get("projections").want(200, "parcels window")
+	d.get(parcelsPage).want(200, "Kind window", "Windows sliding 1h0m0s 1m0s", "Watermark none yet", "Late events 0")
+	livetest.Exec(t, d.pool, `UPDATE parcels_v1._clock SET state = '{"watermark": 86400000000}'`)
+	d.get(parcelsPage).want(200, "Watermark 1970-01-02 00:00:00 UTC")
+	role := livetest.Ask[string](t, d.pool, "SELECT grantee::regrole::text FROM pg_namespace, aclexplode(nspacl) WHERE nspname = 'parcels_v1' AND grantee <> nspowner")
+	livetest.Exec(t, d.pool, "REVOKE ALL ON SCHEMA parcels_v1 FROM "+role)
+	d.get(parcelsPage).want(200, "Windows sliding", "cannot read").lacks("Late events 0").offers("pause rebuild")
 }

@@ -9,7 +9,8 @@ is a rebuild of that version.`,
 	},
 	"show": {
 		`Show the versions of a projection with their state, checkpoint and workers. A
-running build also shows its rate and ETA.`,
+running build also shows its rate and ETA. A window projection shows its
+watermark and late events if the database role can read its tables.`,
 		examples(`projection show balances`),
 	},
 	"history": {

@@ -2,9 +2,11 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,6 +28,31 @@ func printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
 		}
 		printf(w, "%s\t%d\t%s\t%s\t%s\t%d of %d\t%s\t%s\t%d\t%d\t%s\t%s\n", s.Name, s.Version, s.Kind, s.Role, s.State, s.Applied, s.Head,
 			rate, eta, s.Segments, s.Parked, cmp.Or(strings.Join(s.Owners, ","), "-"), s.Reason)
+	}
+	return errors.Join(w.Flush(), printWindows(out, all))
+}
+
+func printWindows(out io.Writer, all []admin.Status) error {
+	all = slices.DeleteFunc(slices.Clone(all), func(s admin.Status) bool { return s.Window == nil })
+	if len(all) == 0 {
+		return nil
+	}
+	printLine(out)
+	w := newTable(out, "VERSION", "WINDOWS", "WATERMARK", "LATE EVENTS")
+	for _, s := range all {
+		version, watermark, late := fmt.Sprint(s.Version), "none", fmt.Sprint(s.Window.Late)
+		if s.Role == "shadow" {
+			version += " (shadow)"
+		}
+		if s.Window.MoreLate {
+			late += "+"
+		}
+		if s.Window.Unreadable {
+			watermark, late = "unreadable", "unreadable"
+		} else if !s.Window.Watermark.IsZero() {
+			watermark = s.Window.Watermark.Format(time.RFC3339)
+		}
+		printf(w, "%s\t%s\t%s\t%s\n", version, s.Window.Definition, watermark, late)
 	}
 	return w.Flush()
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -61,8 +62,8 @@ func (w tills) deploy(version int) {
 func (w tills) run(line string, code int, want string) string {
 	w.t.Helper()
 	cfg := w.pool.Config().ConnConfig
-	url := fmt.Sprintf("postgres://%s:%s@%s:%d/%s", cfg.User, cfg.Password, cfg.Host, cfg.Port, cfg.Database)
-	out, err := run(w.t, append(strings.Fields(line), "--database", url)...)
+	address := fmt.Sprintf("postgres://%s@%s:%d/%s", url.UserPassword(cfg.User, cfg.Password), cfg.Host, cfg.Port, cfg.Database)
+	out, err := run(w.t, append(strings.Fields(line), "--database", address)...)
 	if exitCode(err) != code || !strings.Contains(fmt.Sprint(out, err), want) {
 		w.t.Fatalf("%s: exit code %d, want %d and %q:\n%s%v", line, exitCode(err), code, want, out, err)
 	}

@@ -14,7 +14,7 @@ import (
 type Status struct {
 	Name    string `json:"name"`
 	Version int    `json:"version"`
-	// Kind is "view", "handlers", "inline view" or "inline handlers".
+	// Kind is "view", "handlers", "window", "inline view" or "inline handlers".
 	Kind string `json:"kind"`
 	// Role is "active", "building", "retired", or "shadow" for a rebuild of the active version.
 	Role string `json:"role"`
@@ -41,6 +41,8 @@ type Status struct {
 	// Allowed lists the operations that apply to this version now: "pause", "resume", "rebuild", "verify", "switch",
 	// "rollback" (to it) and "cancel". Ignore it in progress reports.
 	Allowed []string `json:"allowed,omitempty"`
+	// Window is set by [Projections.Show] for the kind "window".
+	Window *Window `json:"window,omitempty"`
 }
 
 // List returns all versions of all projections, ordered by name and version. A shadow comes first.
@@ -55,10 +57,15 @@ func (p *Projections) List(ctx context.Context) (all []Status, err error) {
 	return all, nil
 }
 
-// Show is [Projections.List] for one projection.
+// Show is [Projections.List] for one projection. It also reads [Status.Window].
 func (p *Projections) Show(ctx context.Context, name string) (all []Status, err error) {
 	err = p.on(ctx, "show", name, func(builds []versions.Build) (err error) {
 		all, err = p.describe(ctx, builds...)
+		for i, b := range builds {
+			if err == nil && b.IsWindow() {
+				all[i].Window, err = p.readWindow(ctx, b)
+			}
+		}
 		return err
 	})
 	return all, err
@@ -84,6 +91,8 @@ func statusOf(b versions.Build, head int64) Status {
 	}
 	if b.IsView() {
 		s.Kind = "view"
+	} else if b.IsWindow() {
+		s.Kind = "window"
 	}
 	if b.IsInline() {
 		s.Kind = "inline " + s.Kind
