@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
@@ -41,7 +43,7 @@ interrupted.`,
 		c.verb("history NAME", "List who changed a projection, when and why", c.history),
 		c.verb("pause NAME [VERSION]", "Pause all versions of a projection, or one", onVersion((*admin.Projections).Pause), c.show),
 		c.verb("resume NAME [VERSION]", "Resume paused or stopped versions", onVersion((*admin.Projections).Resume), c.show),
-		c.verb("drop NAME VERSION", "Delete an inactive version and its tables", onVersion((*admin.Projections).Drop), c.show),
+		c.verb("drop NAME VERSION", "Delete an unused version and its tables", onVersion((*admin.Projections).Drop), c.showRemaining),
 		c.waitingVerb("switch NAME [VERSION]", "Activate a version once it has caught up", onVersion((*admin.Projections).Switch)),
 		c.waitingVerb("rollback NAME", "Let the previous version catch up, then activate it", rollback),
 		c.rebuildCommand(), c.verifyCommand())
@@ -162,11 +164,24 @@ func (c *projectionCLI) show(ctx context.Context) error {
 	return printResult(c.settings, all, err, printProjections)
 }
 
-func (c *projectionCLI) history(ctx context.Context) error {
-	if _, err := c.ops.Show(ctx, c.name); err != nil { // refuses an unknown name
+// showRemaining is show for a projection that may have lost its last version.
+func (c *projectionCLI) showRemaining(ctx context.Context) error {
+	if err := c.show(ctx); !errors.Is(err, admin.ErrRefused) {
 		return err
 	}
+	return printResult(c.settings, []admin.Status{}, nil, func(out io.Writer, _ []admin.Status, _ time.Time) error {
+		_, err := printf(out, "%s is deleted\n", c.name)
+		return err
+	})
+}
+
+func (c *projectionCLI) history(ctx context.Context) error {
 	all, err := c.ops.History(ctx, c.name)
+	if len(all) == 0 || c.name == "" { // a deleted projection keeps its history
+		if _, err := c.ops.Show(ctx, c.name); err != nil { // refuses an unknown name
+			return err
+		}
+	}
 	return printResult(c.settings, all, err, printProjectionHistory)
 }
 

@@ -28,9 +28,13 @@ resume all except cancelled and replaced ones.`,
 		examples(`projection resume balances`),
 	},
 	"drop": {
-		`Delete a version with its checkpoints and tables. This cannot be undone. It is
-refused while the version is active or deployed. The database role must own the
-tables.`,
+		`Delete a version with its checkpoints, dead letters and tables. This cannot be
+undone. It is refused while the version is deployed. The database role must own
+the tables. Those of a handler projection without Tables stay: drop them yourself.
+
+To delete a projection that you removed from the application, pause it and drop
+each version, the active one last. That also drops its SQL views. An active
+inline version cannot be dropped.`,
 		examples(`projection drop balances 1`),
 	},
 	"switch": {

@@ -22,7 +22,7 @@ checkpoints and dead letters stay, and a worker that returns clears the mark.
 A relay or dispatcher is still reported while messages wait for it, and its
 checkpoint still holds back the cleanup of the outbox.
 
-For other consumers, use "daybook projection pause" or "daybook saga retire".
+For other consumers, use "daybook projection drop" or "daybook saga retire".
 
 Exit codes: 0 done, 1 failed, 2 refused.`,
 		Example: examples(`retire stock --reason "renamed to inventory"`),
@@ -55,7 +55,7 @@ func whyNotRetired(kind string) string {
 	case "":
 		return "no such consumer: see `daybook status`"
 	case "projection", "inline":
-		return "it is a projection: use `daybook projection pause`"
+		return "it is a projection: use `daybook projection pause`, then `daybook projection drop`"
 	case "saga":
 		return "it belongs to a saga: use `daybook saga retire`"
 	}

@@ -94,6 +94,9 @@ func (r *Reading) checkConsumer(c Consumer) {
 		if c.isProjection() {
 			remedy = "Resume it with " + c.command("resume") + "."
 		}
+		if c.Kind == "projection" && !c.deployed && !c.Shadow {
+			remedy += c.ifRemoved()
+		}
 		missed := serving && c.Lag.Age >= lagLimit && (c.deployed || !c.isProjection())
 		r.report(about, escalate(missed, Info, Warning), WorkPaused, title+" is paused.", remedy)
 	case Blocked:
@@ -166,9 +169,12 @@ func (r *Reading) checkWorkers() {
 // ifRemoved says how to silence a consumer that the application no longer has.
 func (c Consumer) ifRemoved() string {
 	const run = " If you removed it from the application, run "
+	drop := fmt.Sprintf("`daybook projection drop %s %d` to delete it with its tables.", c.Name, c.Version)
 	switch {
+	case c.Kind == "projection" && c.State == Paused:
+		return run + drop
 	case c.Kind == "projection":
-		return run + c.command("pause") + "."
+		return run + c.command("pause") + ", then " + drop
 	case c.Kind == "saga":
 		return run + "`daybook saga retire SAGA --reason WHY`."
 	case c.Kind == "inbox", c.Kind == "relay" && c.Reason == "", c.Kind == "dispatcher" && c.Lag.Count == 0:

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 )
 
@@ -174,20 +177,65 @@ func Cancel(ctx context.Context, pool Beginner, store, name string) error {
 	})
 }
 
-// Drop deletes a version that is neither active nor deployed.
+// Drop deletes a version that is not deployed. An active one must be paused and the only version; its shadow and SQL
+// views go with it.
 func Drop(ctx context.Context, pool Beginner, ref registry.Ref) error {
-	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
+	err := Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Find(builds, ref.Version)
 		switch {
 		case !found || b.IsShadow():
 			return refuseUnknown(ref)
-		case b.Role == Active:
-			return refuse("version %d is active: switch to another version first", b.Version)
+		case b.Role == Active && slices.ContainsFunc(builds, func(o Build) bool { return o.Number() != b.Version }):
+			return refuse("version %d is active: switch to another version first, or drop the other versions to delete the projection", b.Version)
+		case b.Role == Active && b.IsInline(): // appenders send no heartbeat, and their appends would fail
+			return refuse("version %d is active and inline, so appends may still apply it: replace it with a version that is not inline first", b.Version)
+		case b.Role == Active && b.State != "paused":
+			return refuse("version %d is active: to delete the projection, remove it from the application and run `daybook projection pause %s` first", b.Version, b.Name)
 		case b.Live:
 			return refuse("version %d is still deployed: stop its processes, then wait for their lease to expire (10 s by default)", b.Version)
 		}
+		if shadow, found := Find(builds, -b.Version); found {
+			if err := Discard(ctx, tx, shadow); err != nil {
+				return err
+			}
+		}
+		if err := b.unpublish(ctx, tx); err != nil {
+			return err
+		}
 		return Discard(ctx, tx, b)
 	})
+	const dependentObjects = "2BP01"
+	switch pg, _ := errors.AsType[*pgconn.PgError](err); {
+	case pgsql.Is(err, pgsql.InsufficientPrivilege):
+		return fmt.Errorf("%w: connect as the role that owns its tables, usually the one that migrates", pg)
+	case pgsql.Is(err, dependentObjects):
+		return refuse("%s: remove that dependency", pg.Detail)
+	}
+	return err
+}
+
+// unpublish drops the SQL views of an active build. It leaves a view that now reads the tables of another projection.
+func (b Build) unpublish(ctx context.Context, tx pgx.Tx) error {
+	if b.Role != Active {
+		return nil
+	}
+	var views, tables []string
+	if b.IsView() {
+		views, tables = []string{pgsql.Quote(b.Home, b.Name)}, []string{pgsql.Quote(b.Home, b.Storage())}
+	}
+	for _, table := range b.Tables {
+		views, tables = append(views, pgsql.Quote(b.Home, table)), append(tables, pgsql.Quote(b.Storage(), table))
+	}
+	var list string
+	err := tx.QueryRow(ctx, `
+SELECT coalesce(string_agg(DISTINCT n.reader, ', '), '') FROM unnest($1::text[], $2::text[]) n(reader, source)
+  JOIN pg_rewrite r ON r.ev_class = to_regclass(n.reader)
+  JOIN pg_depend d ON d.classid = r.tableoid AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass AND d.refobjid = to_regclass(n.source)`,
+		views, tables).Scan(&list)
+	if err == nil && list != "" {
+		_, err = tx.Exec(ctx, "DROP VIEW "+list)
+	}
+	return err
 }
 
 // Throttle limits the events per second of a projection's inactive builds. 0 removes the limit.

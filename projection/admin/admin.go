@@ -58,8 +58,11 @@ func (p *Projections) Switch(ctx context.Context, name string, version int) erro
 	return p.onVersion(ctx, "switch", name, version, versions.Request)
 }
 
-// Drop deletes a version with its checkpoints and tables. It refuses one that is active or still deployed. The database
+// Drop deletes a version with its checkpoints, dead letters and tables. It refuses one that is still deployed. The database
 // role must own the tables. Those of a handler projection without Tables are left in place.
+//
+// The active version can be dropped only if it is the only one, paused and not inline. That deletes the projection with
+// its SQL views, and a later installation starts it afresh.
 func (p *Projections) Drop(ctx context.Context, name string, version int) error {
 	return p.onVersion(ctx, "drop", name, version, versions.Drop)
 }
