@@ -27,6 +27,9 @@ type Saga struct {
 // maxListed bounds the stuck instances of a saga, and the troubled schedules, that a reading lists.
 const maxListed = 20
 
+// maxSkipped bounds the instances stored as stuck that a reading inspects in order to list those after them.
+const maxSkipped = 200
+
 func (r *reader) readSagas(ctx context.Context) error {
 	counts, err := admin.Counts(ctx, r.tx, admin.InSchema(r.Schema))
 	if err != nil {
@@ -36,9 +39,11 @@ func (r *reader) readSagas(ctx context.Context) error {
 	for i, c := range counts {
 		r.Sagas[i] = Saga{Count: c, StuckBy: map[string]int{}}
 		r.OverdueTimers.add(Backlog{int64(c.Timers), r.age(c.OverdueSince), c.Timers == admin.CountsCap})
-		if err := r.readStuck(ctx, &r.Sagas[i]); err != nil {
+		s := &r.Sagas[i]
+		if err := r.readStuck(ctx, s); err != nil {
 			return err
 		}
+		s.MoreStuck = s.MoreStuck && (s.Stuck < s.Running+s.Compensating || s.Stuck >= admin.CountsCap)
 	}
 	return nil
 }
@@ -69,8 +74,11 @@ func (r *reader) readStuck(ctx context.Context, s *Saga) error {
 
 // listStuck adds the instances of one page that are not stored as stuck.
 func (r *reader) listStuck(ctx context.Context, s *Saga, reason string) error {
-	stored := s.Stuck
-	page, err := admin.List(ctx, r.tx, admin.Filter{Saga: s.Saga, Stuck: true, Reason: reason, Limit: maxListed}, admin.InSchema(r.Schema))
+	stored, limit := s.Stuck, maxListed
+	if stored <= maxSkipped && stored < s.Running+s.Compensating {
+		limit += stored
+	}
+	page, err := admin.List(ctx, r.tx, admin.Filter{Saga: s.Saga, Stuck: true, Reason: reason, Limit: limit}, admin.InSchema(r.Schema))
 	for i, instance := range page.Sagas { // those stored as stuck come first
 		if instance.Reason == admin.ReasonPaused {
 			continue
