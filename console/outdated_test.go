@@ -57,6 +57,9 @@ func TestABlockedKeyIsNotReportedAsHealthy(t *testing.T) {
 	d.await(parcelsPage, "no differences").want(200, "Blocked and discarded events were left out")
 
 	stop()
+	d.get("projections").want(200, "1 parked")
 	livetest.Exec(t, d.pool, "UPDATE daybook.parked SET state = 'retrying', due_at = now()")
 	d.get("").want(200, "Dead letters 0 1 message being retried", "1 retrying")
+	d.get("projections").want(200, "1 retrying").lacks("1 parked")
+	d.get(parcelsPage).want(200, "Dead letters 1 retrying")
 }

@@ -20,7 +20,7 @@ func printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
 		_, err := printLine(out, "no projections are installed")
 		return err
 	}
-	w := newTable(out, "NAME", "VERSION", "KIND", "ROLE", "STATE", "APPLIED", "RATE", "ETA", "SEGMENTS", "PARKED", "OWNERS", "REASON")
+	w := newTable(out, "NAME", "VERSION", "KIND", "ROLE", "STATE", "APPLIED", "RATE", "ETA", "SEGMENTS", "BLOCKED", "OWNERS", "REASON")
 	for _, s := range all {
 		rate, eta := pace(s)
 		if s.Throttle > 0 && s.Role != "active" {

@@ -41,7 +41,7 @@ func printConsumers(out io.Writer, r overview.Reading, segments bool) error {
 		_, err := printLine(out, "consumers   none")
 		return err
 	}
-	columns := []string{"CONSUMER", "VERSION", "KIND", "STATE", "APPLIED", "LAG", "OLDEST", "CATCH-UP", "PARKED", "OWNER", "REASON"}
+	columns := []string{"CONSUMER", "VERSION", "KIND", "STATE", "APPLIED", "LAG", "OLDEST", "CATCH-UP", "BLOCKED", "OWNER", "REASON"}
 	if segments {
 		columns = slices.Insert(columns, 2, "SEGMENT")
 	}

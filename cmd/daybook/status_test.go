@@ -135,11 +135,11 @@ func TestStatusShowsWhatIsSetAside(t *testing.T) {
 	if err != nil || !strings.Contains(out, "WARNING: Projection orders v1 has 3 dead letters.\n") {
 		t.Errorf("%v\n%s", err, out)
 	}
-	wantRow(t, consumerRow(t, f.url, "quiet"), map[string]string{"PARKED": "0"})
-	wantRow(t, consumerRow(t, f.url, "orders"), map[string]string{"PARKED": "3"})
-	wantRow(t, consumerRow(t, f.url, "orders", "--segments"), map[string]string{"SEGMENT": "0", "PARKED": "1"})
+	wantRow(t, consumerRow(t, f.url, "quiet"), map[string]string{"BLOCKED": "0"})
+	wantRow(t, consumerRow(t, f.url, "orders"), map[string]string{"BLOCKED": "3"})
+	wantRow(t, consumerRow(t, f.url, "orders", "--segments"), map[string]string{"SEGMENT": "0", "BLOCKED": "1"})
 	f.exec(`DELETE FROM daybook.segments WHERE consumer = 'orders' AND segment = 0`)
-	wantRow(t, consumerRow(t, f.url, "orders", "--segments"), map[string]string{"SEGMENT": "1", "PARKED": "2"})
+	wantRow(t, consumerRow(t, f.url, "orders", "--segments"), map[string]string{"SEGMENT": "1", "BLOCKED": "2"})
 	f.exec(`DELETE FROM daybook.parked`)
 	if out, err := run(t, "status", "--database", f.url); err != nil || strings.Contains(out, "dead letter") {
 		t.Errorf("with nothing: %v\n%s", err, out)
