@@ -6,8 +6,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -16,6 +18,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
@@ -46,7 +49,7 @@ type settings struct {
 	pooler bool
 	// every is how often a plan that is followed is looked at. Default 1 s.
 	every time.Duration
-	// find finds the database that no flag names: pgserver.ForRun.
+	// find finds the database that no flag or variable names: pgserver.ForRun.
 	find func(ctx context.Context, out io.Writer) (url string, release func(), err error)
 }
 
@@ -78,20 +81,30 @@ func (s *settings) named() bool { return s.url != "" || os.Getenv(pgserver.RunVa
 
 // where names the database of pool for people, without user and password.
 func (s *settings) where(pool *pgxpool.Pool) string {
-	cfg := pool.Config().ConnConfig
-	text := net.JoinHostPort(cfg.Host, strconv.Itoa(int(cfg.Port))) + "/" + cfg.Database
+	text := address(pool.Config())
 	if !s.named() {
 		text += " (the local development server)"
 	}
 	return text
 }
 
+func address(cfg *pgxpool.Config) string {
+	c := cfg.ConnConfig
+	return net.JoinHostPort(c.Host, strconv.Itoa(int(c.Port))) + "/" + c.Database
+}
+
+// connectTimeout applies unless the URL sets connect_timeout.
+const connectTimeout = 10 * time.Second
+
 // withDatabase runs f with a pool. With change it refuses to fall back to the development server.
 func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpool.Pool) error) error {
 	if change && !s.named() {
 		return errors.New("no database: give --database URL or set DAYBOOK_DATABASE_URL")
 	}
-	url := s.url
+	url, source := s.url, "--database"
+	if url == "" {
+		url, source = os.Getenv(pgserver.RunVariable), pgserver.RunVariable
+	}
 	if url == "" {
 		found, release, err := s.find(ctx, s.errOut)
 		if err != nil {
@@ -107,7 +120,11 @@ func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpoo
 	if cfg.ConnConfig.RuntimeParams["application_name"] == "" {
 		cfg.ConnConfig.RuntimeParams["application_name"] = "daybook"
 	}
-	if s.pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {
+	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, connectTimeout)
+	s.pooler, err = postgres.AdaptToPooler(ctx, cfg)
+	if failure, ok := errors.AsType[*pgconn.ConnectError](err); ok && s.named() {
+		return fmt.Errorf("cannot connect to %s: %w\ncheck that PostgreSQL is running and that %s is correct", address(cfg), failure.Unwrap(), source)
+	} else if err != nil {
 		return err
 	}
 	pool, err := pgxpool.NewWithConfig(ctx, cfg)

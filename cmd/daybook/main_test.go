@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -110,6 +111,27 @@ func TestEpochIsNeverSettledInADatabaseThatNobodyNamed(t *testing.T) {
 	t.Setenv(pgserver.RunVariable, url)
 	if out, err := runFinding(t, url, "epoch", "new"); err != nil || strings.Contains(out, before.Epoch.String()) {
 		t.Errorf("epoch new with the variable: %v\n%s", err, out)
+	}
+}
+
+func TestAnUnreachableDatabaseGetsAnOperatorsAdvice(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	livetest.Check(t, err)
+	defer l.Close()
+	go func() { // hangs up, like a proxy whose server is down
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			_ = conn.Close()
+		}
+	}()
+	url := "postgres://ann:secret@" + l.Addr().String() + "/shop"
+	t.Setenv(pgserver.RunVariable, url)
+	for source, args := range map[string][]string{pgserver.RunVariable: {"status"}, "--database": {"status", "--database", url}} {
+		_, err := run(t, args...)
+		text := fmt.Sprint(err)
+		wantIn(t, text, "cannot connect to "+l.Addr().String()+"/shop", "check that PostgreSQL is running and that "+source+" is correct")
+		if exitCode(err) != 1 || strings.Contains(text, "unset") || strings.Contains(text, "pgserver") || strings.Contains(text, "secret") {
+			t.Errorf("exit code %d: %s", exitCode(err), text)
+		}
 	}
 }
 
