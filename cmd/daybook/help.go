@@ -21,6 +21,8 @@ command takes -o json.`
 	group(root, "Protect personal data", "forget", "erasure", "keys")
 	group(root, "Set up", "migrate", "grants", "epoch", "plan")
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))
+	root.Version = readBuildVersion().String()
+	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetFlagErrorFunc(unknownFlag)
 	for _, cmd := range root.Commands() {
 		cmd.SuggestionsMinimumDistance = 2

@@ -97,3 +97,11 @@ func TestReadCommandsPrintOnlyJSON(t *testing.T) {
 		}
 	}
 }
+
+func TestVersionFlagPrintsTheVersion(t *testing.T) {
+	t.Parallel()
+	want, _ := run(t, "version")
+	if got, err := run(t, "--version"); err != nil || got != want || !strings.HasPrefix(got, "daybook ") {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}

@@ -16,6 +16,17 @@ type buildVersion struct {
 	Platform string `json:"platform"`
 }
 
+func readBuildVersion() buildVersion {
+	v := buildVersion{"(devel)", runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}
+	if info, ok := debug.ReadBuildInfo(); ok {
+		v.Version = cmp.Or(info.Main.Version, v.Version)
+	}
+	return v
+}
+
+// String is the output of version and --version.
+func (v buildVersion) String() string { return "daybook " + v.Version + " " + v.Go + " " + v.Platform }
+
 func versionCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "version",
@@ -24,12 +35,8 @@ func versionCommand(s *settings) *cobra.Command {
 		Example: "  daybook version -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			v := buildVersion{"(devel)", runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}
-			if info, ok := debug.ReadBuildInfo(); ok {
-				v.Version = cmp.Or(info.Main.Version, v.Version)
-			}
-			return printResult(s, v, nil, func(out io.Writer, v buildVersion, _ time.Time) error {
-				_, err := printf(out, "daybook %s %s %s\n", v.Version, v.Go, v.Platform)
+			return printResult(s, readBuildVersion(), nil, func(out io.Writer, v buildVersion, _ time.Time) error {
+				_, err := printLine(out, v)
 				return err
 			})
 		},
