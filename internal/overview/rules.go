@@ -228,12 +228,14 @@ func (r *Reading) checkSaga(s Saga) {
 // isShellWord matches the keys that are safe to paste into a shell as an argument.
 var isShellWord = regexp.MustCompile(`^\w[\w.:@/-]*$`).MatchString
 
+const ifJobRemoved = " If you removed the job, delete its row from the table schedules."
+
 func (r *Reading) checkSchedules() {
 	s := r.Schedules
 	if s.Late.Count > 0 {
 		t, remedy := s.latest, startWorkers
 		if t.Orphaned {
-			remedy = "No running process has this job. Start one. If you removed the job, delete its row from the table schedules."
+			remedy = "No running process has this job. Start one." + ifJobRemoved
 		} else if t.Open {
 			remedy = "An earlier run has not finished. Check the job's log."
 		}
@@ -242,7 +244,7 @@ func (r *Reading) checkSchedules() {
 	}
 	if t := s.failed; s.Failed > 0 {
 		r.report(Problem{Subject: Subject{Job: t.Job}, Detail: t.Error, Age: r.age(t.Failed)}, Warning, ScheduleFailed,
-			fmt.Sprintf("The last run of schedule %s failed%s.", t.Job, among(s.Failed, "failed")), "Fix the job. Its next successful run clears this warning.")
+			fmt.Sprintf("The last run of schedule %s failed%s.", t.Job, among(s.Failed, "failed")), "Fix the job. Its next successful run clears this warning."+ifJobRemoved)
 	}
 	if s.Removed > 0 {
 		r.report(Problem{}, Info, ScheduleLate, fmt.Sprintf("The store has %s that no running process defines.", count(s.Removed, "schedule")),

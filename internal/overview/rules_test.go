@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -42,6 +43,15 @@ func TestLaggingReplicationSlot(t *testing.T) {
 	r := Reading{Log: Log{Slots: []Slot{{Name: "search", Bytes: 5 << 29}}}}
 	r.diagnose()
 	if _, got := r.Headline(); got != `Replication slot "search" retains 2.5 GB of write-ahead log.` {
+		t.Error(got)
+	}
+}
+
+func TestAFailedScheduleMayHaveBeenRemoved(t *testing.T) {
+	t.Parallel()
+	r := Reading{Schedules: Schedules{Failed: 1}}
+	r.diagnose()
+	if got := r.Problems[0].Remedy; !strings.Contains(got, "Fix the job") || !strings.Contains(got, "If you removed the job") {
 		t.Error(got)
 	}
 }
