@@ -66,6 +66,9 @@ func activityPage(ctx context.Context, r *request) (page, error) {
 }
 
 func projectionActivity(a projections.Action) activity {
+	if startsBuild(a) { // the history does not record how a build ends
+		a.State = "requested"
+	}
 	if a.Version != 0 {
 		a.Action += fmt.Sprint(" v", a.Version)
 	}

@@ -44,6 +44,10 @@ func TestARebuildShowsItsProgressAndETA(t *testing.T) {
 	for _, address := range []string{parcelsPage, "projections"} {
 		d.get(address).want(200, `value="25"`, "25%, 1 positions/s, ETA 3")
 	}
+	livetest.Exec(t, d.pool, `UPDATE daybook.projection_versions SET throttle = 2;
+		INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition, owner, expires_at, floor)
+		SELECT consumer, version, 1, 0, 0, owner, expires_at, floor FROM daybook.segments`)
+	d.get(parcelsPage).want(200, "1 positions/s in the slowest segment", "(limited to 2 events/s, shared by 2 segments)")
 }
 
 func TestPagesOfAnInlineProjection(t *testing.T) {

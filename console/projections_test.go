@@ -30,7 +30,7 @@ func TestProjectionActionsWaitForAWorker(t *testing.T) {
 	d.act("projection-rebuild?name=parcels", "doubts").want(200, waits, "Rebuild of version 1", "0%", "Start a process that runs version 1").lacks("has ended").offers("pause verify cancel")
 	d.act("projection-cancel?name=parcels", "verify first").want(200, "Build cancelled").lacks("Rebuild of version", "has ended")
 	d.act("projection-verify?name=parcels", "routine").want(200, waits, "Waiting for a worker").offers("pause rebuild")
-	d.get("activity").want(200, "ada rebuild projection parcels doubts", "audited", "verify first", "routine")
+	d.get("activity").want(200, "ada rebuild projection parcels doubts requested", "audited", "verify first", "routine")
 }
 
 func TestVerifyFindsADamagedRowAndRebuildCorrectsIt(t *testing.T) {
@@ -83,7 +83,7 @@ func TestADeadWorkerOnAnIdleLogShowsNoLag(t *testing.T) {
 	d.get(parcelsPage).want(200, "Lag –", "no worker –").lacks("Lag none")
 	livetest.Exec(t, d.pool, "UPDATE daybook.segments SET owner = 'ann', expires_at = now() + interval '1 hour'")
 	d.get("projections").want(200, "running none")
-	d.get(parcelsPage).want(200, "Lag none", "ann none")
+	d.get(parcelsPage).want(200, "Lag none", "Blocked keys 1 ann none")
 }
 
 func TestPagesOfAWindowProjection(t *testing.T) {
