@@ -23,6 +23,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pgserver"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
@@ -121,7 +122,7 @@ func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpoo
 		cfg.ConnConfig.RuntimeParams["application_name"] = "daybook"
 	}
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, connectTimeout)
-	s.pooler, err = postgres.AdaptToPooler(ctx, cfg)
+	s.pooler, err = awaitServer(ctx, cfg)
 	if failure, ok := errors.AsType[*pgconn.ConnectError](err); ok && s.named() {
 		return fmt.Errorf("cannot connect to %s: %w\ncheck that PostgreSQL is running and that %s is correct", address(cfg), failure.Unwrap(), source)
 	} else if err != nil {
@@ -133,6 +134,17 @@ func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpoo
 	}
 	defer pool.Close()
 	return f(pool)
+}
+
+// awaitServer is [postgres.AdaptToPooler] for a server that may still be starting.
+func awaitServer(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err error) {
+	const cannotConnectNow = "57P03"
+	for end := time.Now().Add(cfg.ConnConfig.ConnectTimeout); ; {
+		pooler, err = postgres.AdaptToPooler(ctx, cfg)
+		if !pgsql.Is(err, cannotConnectNow) || time.Now().After(end) || !backoff.Sleep(ctx, 50*time.Millisecond) {
+			return pooler, err
+		}
+	}
 }
 
 // withStore runs f with an open store and its pool.

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgproto3"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
@@ -133,6 +135,28 @@ func TestAnUnreachableDatabaseGetsAnOperatorsAdvice(t *testing.T) {
 			t.Errorf("exit code %d: %s", exitCode(err), text)
 		}
 	}
+}
+
+func TestCommandsWaitForAServerThatIsStarting(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	livetest.Check(t, err)
+	defer l.Close()
+	go func() {
+		for _, code := range []string{"57P03", "57P03", "3D000"} { // starting up, then an unknown database
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
+			backend := pgproto3.NewBackend(conn, conn)
+			_, _ = backend.ReceiveStartupMessage()
+			backend.Send(&pgproto3.ErrorResponse{Severity: "FATAL", Code: code})
+			_ = backend.Flush()
+			_ = conn.Close()
+		}
+	}()
+	t.Setenv(pgserver.RunVariable, "postgres://ann@"+l.Addr().String()+"/shop?sslmode=disable")
+	_, err = run(t, "migrate")
+	wantIn(t, fmt.Sprint(err), "3D000")
 }
 
 func TestWithoutAStoreEveryCommandSaysSo(t *testing.T) {
