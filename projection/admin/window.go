@@ -29,7 +29,7 @@ func (p *Projections) readWindow(ctx context.Context, b versions.Build) (*Window
 	var micros int64
 	err := p.pool.QueryRow(ctx, fmt.Sprintf(`
 SELECT coalesce((SELECT (state->>'watermark')::bigint FROM %s), 0), (SELECT count(*) FROM (SELECT FROM %s LIMIT $1) l)`,
-		pgsql.Quote(b.Storage(), "_clock"), pgsql.Quote(b.Storage(), b.Name+"_late")), maxLate+1).Scan(&micros, &w.Late)
+		pgsql.Quote(b.Storage(), versions.WindowClock), pgsql.Quote(b.Storage(), b.Name+"_late")), maxLate+1).Scan(&micros, &w.Late)
 	switch {
 	case pgsql.IsMissing(err), pgsql.Is(err, pgsql.InsufficientPrivilege):
 		w.Unreadable = true
