@@ -11,14 +11,14 @@ import (
 // Who moves to another server by logical replication follows a list of tables. One that is missing there stays behind.
 func TestEveryTableMovesToAnotherServer(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../../docs/operations/upgrades.md")
+	text, err := os.ReadFile("../../docs/operations/postgresql.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, moving, found := strings.Cut(string(text), "## PostgreSQL by logical replication")
-	moving, _, ended := strings.Cut(moving, "\n## ")
-	if !found || !ended {
-		t.Fatal("docs/operations/upgrades.md has no part on logical replication")
+	_, moving, found := strings.Cut(string(text), "## By logical replication")
+	moving, _, _ = strings.Cut(moving, "\n## ")
+	if !found {
+		t.Fatal("docs/operations/postgresql.md has no part on logical replication")
 	}
 	files, err := filepath.Glob("../../eventstore/postgres/migrations/*.sql")
 	if err != nil || len(files) < 8 {
@@ -28,7 +28,7 @@ func TestEveryTableMovesToAnotherServer(t *testing.T) {
 	numbered := regexp.MustCompile(`(?m)^\s+([a-z_]+) +bigint GENERATED ALWAYS AS IDENTITY`)
 	missing := func(name string) {
 		if !strings.Contains(moving, "`"+name+"`") && !strings.Contains(moving, "'"+name+"'") {
-			t.Errorf("docs/operations/upgrades.md does not say what becomes of %s", name)
+			t.Errorf("docs/operations/postgresql.md does not say what becomes of %s", name)
 		}
 	}
 	tables := 0
