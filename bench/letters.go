@@ -43,19 +43,21 @@ func letterFigures(ctx context.Context, e *env) ([]figure, error) {
 	}
 	ratios := make([]float64, 0, rounds)
 	for round := range rounds + 1 {
-		var token eventstore.Token // of the last append
-		for part := range letterParts {
-			if token, err = seedCounters(ctx, store, round*letterParts+part); err != nil {
-				return nil, err
-			}
-		}
 		var took [2]time.Duration
-		for i := range runners {
-			i = (i + round) % 2 // no side always comes first
-			if err := runners[i].CatchUp(ctx, token); err != nil {
-				return nil, err
+		// The first reader fills the store's shared buffer, which is slower. Each side therefore leads for half a round.
+		for leader := range runners {
+			var token eventstore.Token // of the last append
+			for part := range letterParts / 2 {
+				if token, err = seedCounters(ctx, store, round*letterParts+leader*letterParts/2+part); err != nil {
+					return nil, err
+				}
 			}
-			took[i] = spans[i].took()
+			for _, i := range []int{leader, 1 - leader} {
+				if err := runners[i].CatchUp(ctx, token); err != nil {
+					return nil, err
+				}
+				took[i] += spans[i].took()
+			}
 		}
 		if round == 0 {
 			continue // warms connections and plans
