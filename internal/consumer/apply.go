@@ -235,6 +235,10 @@ type outcome struct {
 // failed decides what follows a failed attempt: how many events are tried next, or the end.
 func (a *application) failed(batch Batch, failed *failedError, o outcome) (n int, err error) {
 	at := failed.index
+	if at < 0 && notGranted(failed.err) {
+		return 0, fmt.Errorf("consumer: %s: %w: give this role the privileges from `daybook grants`, and SELECT, INSERT, UPDATE, DELETE on its read models",
+			a.w.spec.Ref, failed.err)
+	}
 	if at >= 0 && failed.kind == eventstore.Environment {
 		if at == 0 || a.careful > 0 {
 			return 0, a.away(batch.Events[at], failed)

@@ -160,8 +160,6 @@ func (t *Tenure) judge(err error, conn connStatus, handler bool) error {
 		err = at.Err
 	case handler:
 		kind = classifyHandler(err, conn)
-	case notGranted(err):
-		kind, err = environment, fmt.Errorf("%w: give this role the privileges from `daybook grants`, and SELECT, INSERT, UPDATE, DELETE on its read models", err)
 	default:
 		kind = classifyStatement(err, conn)
 	}
