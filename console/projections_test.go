@@ -98,7 +98,7 @@ func TestPagesOfAWindowProjection(t *testing.T) {
 	})
 	d.get("projections").want(200, "parcels window")
 	d.get(parcelsPage).want(200, "Kind window", "Windows sliding 1h0m0s 1m0s", "Watermark none yet", "Late events 0")
-	livetest.Exec(t, d.pool, `UPDATE parcels_v1._clock SET state = '{"watermark": 86400000000}'`)
+	livetest.Exec(t, d.pool, `INSERT INTO parcels_v1._clock (state) VALUES ('{"watermark": 86400000000}')`)
 	d.get(parcelsPage).want(200, "Watermark 1970-01-02 00:00:00 UTC")
 	role := livetest.Ask[string](t, d.pool, "SELECT grantee::regrole::text FROM pg_namespace, aclexplode(nspacl) WHERE nspname = 'parcels_v1' AND grantee <> nspowner")
 	livetest.Exec(t, d.pool, "REVOKE ALL ON SCHEMA parcels_v1 FROM "+role)
