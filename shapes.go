@@ -47,7 +47,8 @@ type Shapes struct {
 // CheckShapes is the start-up check of [App] for applications without one. Call it after [postgres.Migrate], and before
 // installing or serving anything. It fails with [ErrIncompatibleChange] if a stored event, the state of an unfinished
 // saga or a queued command has a field that was renamed, dropped or retyped without a declaration, or if an aggregate
-// lacks a stored event type or version. Otherwise it records the shapes of the types.
+// lacks a stored event type or version. While any worker runs, it also refuses to rename an event field that is not
+// stored yet. Otherwise it records the shapes of the types.
 //
 // The first call reads all stored payloads. Later ones read at most 1,000 events per aggregate, unless they find an
 // undeclared change. Types that have passed before can start again after a later release has added fields, types or

@@ -19,7 +19,8 @@ func init() {
 	extension.NewTable = newStructTable
 }
 
-// extended is a projection with its own applier. It is installed, rebuilt and switched like a [Projection] with Tables.
+// extended is a projection with its own applier. It is installed and switched like a [Projection] with Tables.
+// A rebuild copies its empty tables instead of running Setup.
 type extended struct{ spec extension.Spec }
 
 // ConsumerRef implements [Named].

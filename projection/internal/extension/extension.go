@@ -25,7 +25,7 @@ var (
 // Spec describes a projection that has a schema per build and applies all events in log order, on one worker.
 // A failing event therefore stops it instead of becoming a dead letter.
 type Spec struct {
-	// These fields are those of a projection.Projection.
+	// These fields are those of a projection.Projection. Setup must insert no rows.
 	Name, StoreSchema string
 	Version           int
 	Events            *eventstore.Catalog
