@@ -1,10 +1,18 @@
 package saga
 
 import (
+	"context"
+	"errors"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/outbox"
 )
 
 func (w *scriptWorld) pending(m *Manager) string {
@@ -47,4 +55,68 @@ func TestPending(t *testing.T) {
 	finish("buffered inputs")
 	mustEqual(t, w.log("x", 1), "opened; reply one done; timer late; poked")
 	mustEqual(t, w.column("x", 1, "stuck"), flow.DeadLetter) // an exhausted timer is not pending
+}
+
+// beforeRead is a source that calls hook before each read.
+type beforeRead struct {
+	Source
+	hook func()
+}
+
+func (s beforeRead) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+	s.hook()
+	return s.Source.ReadPage(ctx, after, f, limit)
+}
+
+func TestPendingAfterOutboxCleanup(t *testing.T) {
+	t.Parallel()
+	const unprocessed = "saga reactor has unprocessed events or replies"
+	d := greeters(1, undeclared)[0]
+	// setup returns a topic with one message, which the relay has published.
+	setup := func(t *testing.T, start outbox.Start) (*scriptWorld, *outbox.Direct) {
+		t.Parallel()
+		w := newScriptWorld(t, d)
+		w.store = livetest.Store(t, w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
+		w.open("one")
+		w.must(registry.Register(t.Context(), w.pool, registry.Ref{Name: "outbox-relay", Version: 1}, registry.Spec{Kind: "relay", Segments: 1, Start: w.position(1)}))
+		topic, err := outbox.NewDirect(w.store.Outbox(), outbox.SubscriptionConfig{Topic: "all", Group: "sagas", StartAt: start})
+		w.must(err)
+		return w, topic
+	}
+	clean := func(w *scriptWorld) {
+		report, err := w.store.Outbox().Clean(w.t.Context(), time.Microsecond)
+		w.must(err)
+		mustEqual(w.t, report.Cleaned.Ordinal(), 1)
+	}
+	manager := func(w *scriptWorld, source Source) *Manager {
+		m, err := NewManager(w.pool, source, w.post, quick(), d)
+		w.must(err)
+		return m
+	}
+
+	t.Run("the checkpoint moves during the call", func(t *testing.T) {
+		w, topic := setup(t, outbox.AtBeginning)
+		m := manager(w, beforeRead{topic, sync.OnceFunc(func() {
+			mustEqual(t, w.greeted(topic, d), "one")
+			clean(w)
+		})})
+		mustEqual(t, w.pending(m), unprocessed)
+		mustEqual(t, w.pending(m), "")
+	})
+	t.Run("the saga will start at the head", func(t *testing.T) {
+		w, topic := setup(t, outbox.AtHead)
+		clean(w)
+		mustEqual(t, w.pending(manager(w, topic)), unprocessed)
+		mustEqual(t, w.greeted(topic, d), "")
+	})
+	t.Run("the saga has lost messages", func(t *testing.T) {
+		w, topic := setup(t, outbox.AtBeginning)
+		clean(w)
+		m := manager(w, topic)
+		defer w.start(m)()
+		w.becomes("the saga stops", "stopped", "SELECT state FROM daybook.consumers WHERE consumer = 'saga-reactor'")
+		if _, err := m.Pending(t.Context()); !errors.Is(err, outbox.ErrLost) {
+			t.Errorf("got %v, want outbox.ErrLost", err)
+		}
+	})
 }

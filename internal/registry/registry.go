@@ -73,6 +73,8 @@ type Consumer struct {
 	Segments          int
 	// Since is the time of the last change of state.
 	Since time.Time
+	// Stopped is set while an error that needs an operator has ended the consumer.
+	Stopped bool
 }
 
 // LookupAll reads one or more consumers of one store with one statement, in the order of refs.
@@ -83,7 +85,8 @@ func LookupAll(ctx context.Context, db pgsql.DB, refs ...Ref) ([]Consumer, error
 	}
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT coalesce(c.kind, ''), coalesce(c.fingerprint, ''),
-       (SELECT count(*) FROM {schema}.segments s WHERE s.consumer = c.consumer AND s.version = c.version), coalesce(c.since, 'epoch')
+       (SELECT count(*) FROM {schema}.segments s WHERE s.consumer = c.consumer AND s.version = c.version), coalesce(c.since, 'epoch'),
+       coalesce(c.state = 'stopped', false)
   FROM unnest($1::text[], $2::int[]) WITH ORDINALITY AS r(consumer, version, nth)
   LEFT JOIN {schema}.consumers c ON c.consumer = r.consumer AND c.version = r.version ORDER BY r.nth`, refs[0].Store), names, versions)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Consumer])

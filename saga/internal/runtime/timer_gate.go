@@ -241,6 +241,13 @@ func (sg *Saga) readBacklog(ctx context.Context, db *pgxpool.Pool, earlier *logM
 			return o, fmt.Errorf("saga: read the checkpoint of %s: %w", ref.Name, cmp.Or(err, errors.New("it is not registered: call saga.Install or App.Migrate")))
 		}
 		at, err := firstUnprocessed(ctx, sg.gate.sources[n], filters[n], applied)
+		if consumer.EndsTenure(err) {
+			// The outbox is cleaned beyond the checkpoint, which may have moved since it was read, or is yet to be set to
+			// the head. Only the consumer's owner can tell that from a loss, and then it stops.
+			if c, lookupErr := registry.Lookup(ctx, db, ref); !c.Stopped {
+				at, err = &time.Time{}, lookupErr
+			}
+		}
 		if err != nil {
 			return o, fmt.Errorf("saga: read the backlog of %s: %w", ref.Name, err)
 		}
