@@ -129,6 +129,8 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 		return "", nil
 	case c.State == "paused":
 		return name + " is paused", nil
+	case c.Reason == registry.NeedsNewerCode:
+		return name + " is " + c.Reason, nil
 	case c.Owner == "" && c.Kind == "dispatcher":
 		if h := r.dispatcher.Health(ctx); h.State == "degraded" {
 			return h.Reason, nil

@@ -80,7 +80,7 @@ var rules = []rule{
 	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/eventrows", "internal/logtail", "internal/prefetch", "internal/registry", "internal/service", "internal/shapecheck", "internal/statussql"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "eventstore/postgres/internal/...", may: []string{"eventstore", "internal/eventrows"}, foreign: [][]string{ids, pgx}},
 	{pkg: "eventstore/privacy/erasure", may: []string{"internal/bulk", "internal/service", "internal/versions"}, foreign: [][]string{pgx, {"golang.org/x/text"}}},
-	{pkg: "internal/statussql"},
+	{pkg: "internal/statussql", may: []string{"internal/registry"}},
 	{
 		pkg: "internal/overview", foreign: [][]string{pgx},
 		may: []string{"internal/bulk", "internal/registry", "internal/retry", "internal/statussql", "internal/versions", "outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule"},

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 // outdated reports whether only newer code can get past err. The trigger fence_projection shares its SQLSTATE with
@@ -17,9 +18,28 @@ func outdated(err error) bool {
 	return errors.Is(err, eventstore.ErrNewerVersion) || pgsql.Is(err, "DB006") && strings.Contains(err.Error(), "would skip events")
 }
 
+// outdatedWait is since when a worker has been unable to get past a checkpoint.
+type outdatedWait struct {
+	floor eventstore.Position
+	since time.Time
+}
+
+// releaseOutdated releases the lease and tells operators why, and for how long the worker has waited. The error is
+// not stored, because a handler may have added personal data to it.
+func (w *Worker) releaseOutdated(ctx context.Context, l *lease) {
+	if floor := w.Status().Applied; w.outdated.since.IsZero() || w.outdated.floor != floor {
+		w.outdated = outdatedWait{floor, time.Now()}
+	}
+	bounded, cancel := w.uninterrupted(ctx)
+	defer cancel()
+	if l.ReleaseOutdated(bounded, l.pool.Work, time.Since(w.outdated.since)) != nil {
+		l.release(ctx)
+	}
+}
+
 // yield gives newer processes time to take the segment. The worker holds no lease.
 func (w *Worker) yield(ctx context.Context, cause error) {
-	why := "waiting for a process with newer code: " + cause.Error()
+	why := registry.NeedsNewerCode + ": " + cause.Error()
 	w.become(Waiting, why)
 	w.probing = true
 	if w.member != nil {

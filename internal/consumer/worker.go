@@ -48,6 +48,7 @@ type Worker struct {
 	nextAbstains time.Time
 	// bulkFailed is the end of the last [Bulk] that failed. Batches up to there are applied one by one. As probing.
 	bulkFailed Progress
+	outdated   outdatedWait // as probing
 
 	mu     sync.Mutex
 	status Status
@@ -169,7 +170,7 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 			l.release(ctx)
 			w.become(Paused, "")
 		case outdated(err):
-			l.release(ctx)
+			w.releaseOutdated(ctx, l)
 			w.yield(ctx, err)
 		default:
 			// The outcome of the last commit may be unknown: only the floor tells, and taking the lease again reads it.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/retry"
 )
 
@@ -102,6 +103,9 @@ func (c Consumer) Working() bool {
 // ShowsLag reports whether to display lag, which is that of c or of one of its segments. Without a worker, zero lag would
 // look healthy.
 func (c Consumer) ShowsLag(lag Backlog) bool { return !c.LagUnknown && (c.Working() || lag.Count > 0) }
+
+// needsNewerCode reports whether its workers have met an event that they cannot read.
+func (c Consumer) needsNewerCode() bool { return c.Reason == registry.NeedsNewerCode }
 
 func (c Consumer) isProjection() bool { return c.Kind == "projection" || c.Kind == "inline" }
 

@@ -117,6 +117,7 @@ func (r *reader) fold(ctx context.Context, rows []segmentRow) (Consumer, error) 
 		if !s.NoWorkerSince.IsZero() && c.Working() {
 			c.State = NoWorker
 		}
+		c.Reason = cmp.Or(c.Reason, s.reason)
 		c.Lag.add(s.Lag)
 		c.replaying, c.stalledFor = c.replaying || s.replaying, max(c.stalledFor, min(s.Lag.Age, r.age(s.advanced)))
 		c.NoWorkerFor = max(c.NoWorkerFor, r.age(s.NoWorkerSince))

@@ -22,6 +22,7 @@ const (
 
 const (
 	startWorkers = "Start the application's workers, or check their logs if they are running."
+	deployNewer  = "Deploy the code that wrote its next event. The worker's log names the event."
 	findStall    = "See its worker's log. The worker may be waiting for newer code, crashing in a loop, or running a slow or failing handler."
 )
 
@@ -99,6 +100,11 @@ func (r *Reading) checkConsumer(c Consumer) {
 		}
 		missed := serving && c.Lag.Age >= lagLimit && (c.deployed || !c.isProjection())
 		r.report(about, escalate(missed, Info, Warning), WorkPaused, title+" is paused.", remedy)
+	case NoWorker:
+		if c.needsNewerCode() { // checkWorkers reports the others
+			r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= workerGrace, Info, Critical), WorkerMissing,
+				fmt.Sprintf("%s has been waiting for newer code for %s.", title, Span(c.NoWorkerFor)), deployNewer)
+		}
 	case Blocked:
 		r.report(about, Warning, Rebuild, title+" cannot finish building.", "See the cause with "+c.command("show")+".")
 	case Waiting:
@@ -129,7 +135,9 @@ func (r *Reading) checkProgress(c Consumer) {
 func (r *Reading) checkLag(c Consumer) {
 	severity, about := escalate(c.Lag.Age >= longLimit, Warning, Critical), c.problem(c.Lag.Age)
 	remedy := findStall
-	if c.NoWorkerFor >= workerGrace {
+	if c.needsNewerCode() {
+		remedy = deployNewer
+	} else if c.NoWorkerFor >= workerGrace {
 		remedy = startWorkers
 	} else if c.Kind == "relay" {
 		remedy = "Check the broker and the relay's log."
@@ -149,7 +157,7 @@ func (r *Reading) checkWorkers() {
 		var names []string
 		var latest Consumer
 		for _, c := range r.Consumers {
-			if c.State == NoWorker && escalate(c.NoWorkerFor >= workerGrace, Info, Critical) == severity {
+			if c.State == NoWorker && !c.needsNewerCode() && escalate(c.NoWorkerFor >= workerGrace, Info, Critical) == severity {
 				if names = append(names, c.Name); len(names) == 1 || c.NoWorkerFor < latest.NoWorkerFor {
 					latest = c
 				}

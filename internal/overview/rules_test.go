@@ -16,6 +16,9 @@ func TestShortInterruptionsNeedNoAttention(t *testing.T) {
 		"restart": {30 * time.Second, func(d time.Duration) Reading {
 			return Reading{Consumers: []Consumer{{State: NoWorker, NoWorkerFor: d}}}
 		}, Critical},
+		"rolling deployment": {30 * time.Second, func(d time.Duration) Reading {
+			return Reading{Consumers: []Consumer{{State: NoWorker, NoWorkerFor: d, Reason: "waiting for a process with newer code"}}}
+		}, Critical},
 		"migration before its deployment": {10 * time.Minute, func(d time.Duration) Reading {
 			return Reading{Consumers: []Consumer{{State: Waiting, NoWorkerFor: d}}}
 		}, Warning},

@@ -1,6 +1,8 @@
 // Package statussql holds the queries on the head of the log and its consumers, which the store and the overview share.
 package statussql
 
+import "github.com/daybook-go/daybook/internal/registry"
+
 const (
 	// registeredX rebuilds the position above which a writer registered from the 31 bits that its lock carries, near H.
 	// An X above H (registered after H was read) comes out above H and does not matter.
@@ -74,7 +76,8 @@ const OldestUnsent = `
 // rows, and learns from the relay's last sent messages whether more follow.
 const Consumers = `
 WITH aside AS MATERIALIZED (SELECT consumer, version, partition, count(*) AS n FROM {schema}.parked GROUP BY consumer, version, partition)
-SELECT c.consumer, c.version, c.kind, coalesce(g.segment, 0), c.state, c.reason, c.since,
+SELECT c.consumer, c.version, c.kind, coalesce(g.segment, 0), c.state,
+       CASE WHEN c.state = 'running' AND g.owner = '` + registry.NeedsNewerCode + `' THEN g.owner ELSE c.reason END, c.since,
        CASE WHEN g.expires_at > statement_timestamp() THEN g.owner ELSE '' END, coalesce(g.floor, $1::bigint),
        CASE WHEN g.floor < $1::bigint AND c.kind = 'relay' THEN` + OldestUnsent + `
             WHEN g.floor < $1::bigint AND c.source LIKE 'topic %' THEN

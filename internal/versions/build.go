@@ -64,6 +64,7 @@ type Build struct {
 	Segments, Parked                 int
 	Floor                            int64    // the lowest checkpoint; Backfilled for an inline build
 	Owners                           []string // of unexpired leases, sorted
+	Outdated                         bool     // a segment waits for newer code
 	Live                             bool     // a process has sent a heartbeat or holds a lease
 	Complete                         bool     // Floor has reached Target
 	HasPending                       bool     // positions are queued for this inline build
@@ -156,7 +157,7 @@ func collect(rows pgx.Rows, store string) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
 		err = row.Scan(&b.Name, &b.Version, &b.Role, &b.Intent, &b.Target, &b.Backfilled, &b.Home, &b.Tables, &b.Claimed, &b.Types, &b.Added, &b.Fields,
 			&b.Prepared, &b.Adopted, &b.Overwritten, &b.Tracked, &b.KeyRule, &b.Problem, &b.Throttle, &b.Rate, &b.Generation, &b.RetiredAt,
-			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Floor, &b.Owners, &b.Live, &b.Parked, &b.HasPending, &b.HasCheck)
+			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Floor, &b.Owners, &b.Outdated, &b.Live, &b.Parked, &b.HasPending, &b.HasCheck)
 		b.Store, b.Complete = store, b.Floor >= b.Target
 		return b, err
 	})
@@ -175,14 +176,14 @@ renewed AS (
 const listSQL = `
 SELECT v.consumer, v.version, v.role, v.intent, v.target, v.backfilled, v.home, v.tables, v.claimed, v.types, v.added, v.fields,
        v.prepared, v.adopted, v.overwritten, v.tracked, v.key_rule, v.problem, v.throttle, v.rate, v.generation::text, coalesce(v.retired_at, 'epoch'),
-       c.kind, c.fingerprint, c.state, c.reason, s.n, coalesce(s.floor, v.backfilled), s.owners,
+       c.kind, c.fingerprint, c.state, c.reason, s.n, coalesce(s.floor, v.backfilled), s.owners, s.outdated IS TRUE,
        v.seen_until > clock_timestamp() OR s.owners IS NOT NULL,
        (SELECT count(*) FROM {schema}.parked p WHERE p.consumer = v.consumer AND p.version = v.version),
        c.kind = 'inline' AND (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = v.consumer AND p.version = v.version) IS NOT NULL,
        EXISTS (SELECT FROM {schema}.projection_checks k
                 WHERE k.consumer = v.consumer AND k.version = v.version AND k.ended_at IS NULL AND k.expires_at < clock_timestamp())
   FROM {schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version),
-       LATERAL (SELECT count(*) AS n, min(g.floor) AS floor,
+       LATERAL (SELECT count(*) AS n, min(g.floor) AS floor, bool_or(g.owner = '` + registry.NeedsNewerCode + `') AS outdated,
                        array_agg(DISTINCT g.owner) FILTER (WHERE g.owner NOT IN ('', 'hold', 'operator') AND g.expires_at > clock_timestamp()) AS owners
                   FROM {schema}.segments g WHERE g.consumer = v.consumer AND g.version = v.version) s
  WHERE v.consumer = ANY ($1::text[]) OR cardinality($1::text[]) = 0

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -108,6 +109,8 @@ func statusOf(b versions.Build, head int64) Status {
 	case b.State != "running":
 	case b.Problem != "":
 		s.State = "blocked"
+	case b.Outdated:
+		s.State, s.Reason = "no worker", registry.NeedsNewerCode
 	case awaitsSwitch(b):
 		s.State, s.Reason = "ready", fmt.Sprintf("run `daybook projection switch %s`", b.Name)
 	case !b.Live && !levelWithLog && (!b.IsInline() || b.Rate == 0 || b.Complete): // Install builds inline views without a worker
