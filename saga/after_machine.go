@@ -189,12 +189,14 @@ func (m *afterMachine) reply(r *recorder, s *flow.Step) {
 		r.timer(flow.Timer{Name: sendStep + flow.RetryTimer, After: wait, Does: "sends " + s.Sent + " again"})
 		r.note("failed", sendStep, text)
 		r.note("retry", sendStep, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
+		r.stickIfFailing(s)
 	}
 }
 
 func (m *afterMachine) end(r *recorder, text string) {
 	r.i.State = flow.Completed
 	r.cancelAll()
+	r.unstick(sendStep)
 	if s := r.i.Step(sendStep); s != nil {
 		r.closeDo(sendStep, s.Intent)
 	}
@@ -214,10 +216,12 @@ func (m *afterMachine) action(r *recorder, s *flow.Step) error {
 		m.end(r, "cancelled")
 	case a.Name == flow.ActionRetry && s != nil && s.State == flow.Waiting:
 		r.acted(sendStep, "what was sent is sent again")
+		r.unstick(sendStep)
 		r.again(sendStep, flow.Do, s.Intent, 0)
 		r.note("sent again", sendStep, s.Sent)
 	case a.Name == flow.ActionRetry:
 		r.acted(sendStep, "it is sent now")
+		r.unstick(sendStep)
 		m.send(r)
 	case a.Name == flow.ActionAnswer && s != nil && a.Event == nil:
 		s.State, s.Marked, s.EndedAt = flow.Done, true, r.now

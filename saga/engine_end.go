@@ -66,6 +66,7 @@ func (c *course) endReply(text string) error {
 		c.timer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Does: "sends the last command again"})
 		c.note("failed", s.Name, text)
 		c.note("retry", s.Name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
+		c.stickIfFailing(s)
 	}
 	return nil
 }

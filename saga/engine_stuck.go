@@ -2,6 +2,7 @@ package saga
 
 import (
 	"strings"
+	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
 )
@@ -10,6 +11,17 @@ import (
 func (r *recorder) stick(step, reason, text string) {
 	r.i.Extra[flow.StuckExtra+step] = reason + "\n" + text
 	r.note("stuck", step, reason+": "+text)
+}
+
+// failingLimit is how long a command without an attempt limit may fail before operators are told.
+const failingLimit = 10 * time.Minute
+
+// stickIfFailing marks such a command's step as stuck. Its retries continue.
+func (r *recorder) stickIfFailing(s *flow.Step) {
+	_, marked := r.i.Extra[flow.StuckExtra+s.Name]
+	if !marked && (Retry{}).policy().Spent(s.Attempts) && r.now.Sub(s.BeganAt) >= failingLimit {
+		r.stick(s.Name, flow.DeadLetter, "it keeps failing and is still being retried: "+s.Text)
+	}
 }
 
 func (r *recorder) unstick(step string) { delete(r.i.Extra, flow.StuckExtra+step) }

@@ -268,6 +268,32 @@ func unpaid(t *testing.T) *sagatest.Scenario {
 	return sagatest.For(t, cancelUnpaid).In("order-812").When(orderPlaced{}).ThenNothing()
 }
 
+func TestADelayedCommandThatEndsIsNoLongerStuck(t *testing.T) {
+	t.Parallel()
+	m, i, fx := started(t, cancelUnpaid)
+	timer := fx.Timers[0].Name
+	attempt := func(n int, state flow.ReplyState) {
+		t.Helper()
+		for _, in := range []flow.Input{
+			{Timer: timer},
+			{Reply: &flow.Reply{State: state}, Origin: flow.Origin{Step: "send", Direction: flow.Do, Intent: n}},
+		} {
+			in.Now = noon.Add(time.Duration(n) * time.Hour)
+			if _, err := m.React(t.Context(), plain{}, i, in); err != nil {
+				t.Fatal(err)
+			}
+		}
+		timer = "send" + flow.RetryTimer
+	}
+	for n := 1; n <= 5; n++ {
+		attempt(n, flow.ReplyFailed)
+	}
+	stuck := i.Stuck.Reason
+	if attempt(6, flow.ReplyDone); stuck != flow.DeadLetter || i.State != flow.Completed || i.Stuck.Reason != "" {
+		t.Errorf("stuck with %q, then %s and stuck with %q", stuck, i.State, i.Stuck.Reason)
+	}
+}
+
 func TestDelayedCommands(t *testing.T) {
 	t.Parallel()
 	unpaid(t).ThenAwaits("the time to send cancelOrder to 812").

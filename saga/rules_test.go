@@ -217,6 +217,42 @@ func TestRunsOfAKey(t *testing.T) {
 		When(orderAgain{"812"}).ThenSends(reserveStock{}).ThenState(shop{Order: "812"})
 }
 
+func TestACommandThatKeepsFailingIsReportedAsStuck(t *testing.T) {
+	t.Parallel()
+	for step, c := range map[string]struct {
+		sent    func(*testing.T) *sagatest.Scenario
+		command any
+	}{
+		"completed": {func(t *testing.T) *sagatest.Scenario {
+			return delivering(t, checkoutDefinition).Given(shipped{}, told{}, invoiced{})
+		}, confirm{}},
+		"send": {func(t *testing.T) *sagatest.Scenario {
+			return unpaid(t).After(15 * time.Minute).ThenSends(cancelOrder{"not paid"})
+		}, cancelOrder{"not paid"}},
+	} {
+		t.Run(step, func(t *testing.T) {
+			t.Parallel()
+			s := c.sent(t)
+			failAndResend := func(after time.Duration) *sagatest.Scenario {
+				return s.WhenReply(step, saga.ReplyFailed).After(after).ThenSends(c.command)
+			}
+			for range 4 {
+				failAndResend(time.Hour).ThenRunning()
+			}
+			failAndResend(time.Hour).ThenStuck("dead_letter")
+			failAndResend(time.Hour).ThenStuck("dead_letter")
+			s.WhenOperator(sagatest.Retry, "").ThenSends(c.command).ThenRunning()
+			failAndResend(time.Hour).ThenStuck("dead_letter")
+			s.WhenReply(step, saga.ReplyDone).ThenCompleted()
+
+			s = c.sent(t) // a short outage
+			for range 9 {
+				failAndResend(time.Minute).ThenRunning()
+			}
+		})
+	}
+}
+
 func TestLastCommand(t *testing.T) {
 	t.Parallel()
 	toEnd := func() *sagatest.Scenario {

@@ -129,7 +129,7 @@ func (s *Scenario) ThenRunning() *Scenario {
 	return s
 }
 
-// ThenStuck demands that the saga does not go on by itself, for that reason: "dead_letter", "reply_overdue" or
+// ThenStuck demands that the saga is reported as stuck, for that reason: "dead_letter", "reply_overdue" or
 // "compensation_failed".
 func (s *Scenario) ThenStuck(reason string) *Scenario {
 	s.t.Helper()
