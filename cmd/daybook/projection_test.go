@@ -147,6 +147,16 @@ func TestProjectionSwitchAndRollback(t *testing.T) {
 	w.run("projection rollback tills", exitRefused, "no retired predecessor")
 }
 
+func TestVersionsShowTheSameEndOfTheLog(t *testing.T) {
+	t.Parallel()
+	w := newTills(t)
+	w.install(1)
+	w.install(2)
+	livetest.Exec(t, w.pool, "UPDATE daybook.segments SET floor = 21 WHERE version = 1") // past an enqueued message
+	w.run("projection show tills", 0, " 21 of 21")
+	w.run("projection show tills", 0, " 0 of 21")
+}
+
 func TestProjectionVerifyRepairAndRebuild(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)

@@ -79,8 +79,12 @@ func (p *Projections) describe(ctx context.Context, builds ...versions.Build) ([
 	}
 	all := make([]Status, len(builds))
 	for i, b := range builds {
-		all[i] = statusOf(b, head)
-		all[i].Allowed = versions.Allowed(versions.Named(builds, b.Name), b)
+		named, end := versions.Named(builds, b.Name), head
+		for _, other := range named { // a checkpoint also passes outbox messages, which may follow the last event
+			end = max(end, other.Floor)
+		}
+		all[i] = statusOf(b, end)
+		all[i].Allowed = versions.Allowed(named, b)
 	}
 	return all, nil
 }
