@@ -20,7 +20,7 @@ func TestStuckInstancesAreToldOf(t *testing.T) {
 	w.start(m)
 	healthy := func() bool { h := m.Health(t.Context()); return h.Ready && h.State == "running" }
 	livetest.Eventually(t, "it is ready", healthy)
-	const line = "level=ERROR msg=\"an instance is stuck until somebody acts: Explain says why\" saga=script "
+	const line = "level=ERROR msg=\"a saga instance is stuck: run `daybook saga why`\" saga=script "
 	w.open("x", "stick")
 	livetest.Eventually(t, "x is counted", func() bool { return m.Stats()[0].Stuck == 1 })
 	livetest.Eventually(t, "Health says so", func() bool {

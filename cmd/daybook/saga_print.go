@@ -164,7 +164,7 @@ func seeLetters(out io.Writer, f admin.Filter) error {
 	if !f.Stuck {
 		return nil
 	}
-	_, err := printLine(out, "see also: daybook deadletter list")
+	_, err := printLine(out, "for events that failed to start an instance, see: daybook deadletter list")
 	return err
 }
 

@@ -117,7 +117,7 @@ func TestSagaList(t *testing.T) {
 		t.Errorf("%v: %+v", err, page)
 	}
 	wantIn(t, d.run("list", "checkout", "--state", "compensated"), "no instances of checkout match\n")
-	wantIn(t, d.run("list", "checkout", "--stuck"), "see also: daybook deadletter list\n")
+	wantIn(t, d.run("list", "checkout", "--stuck"), "failed to start an instance, see: daybook deadletter list\n")
 	d.wantError(exitRefused, `no saga "chekout"; there is checkout`, "list", "chekout")
 	d.wantError(1, "name the saga: daybook saga list SAGA; there is checkout", "list")
 	d.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('saga-other', 1, 'saga'), ('saga-other-replies', 1, 'saga')`)

@@ -80,7 +80,7 @@ func (r *inspection) stalledConsumer(consumer string, since time.Time) (Problem,
 	switch {
 	case !c.lacksWorker():
 		p.Text += ", but has made no progress since " + formatSince(since, r.now)
-		p.Remedy = "check the logs and health report of the " + role + " for a hanging handler"
+		p.Remedy = "check the logs and health report of the " + role + ": a handler may hang, or wait for newer code"
 	case c.name != "" && c.state != "running":
 		p.Remedy = "fix the cause and restart the " + role
 	default:

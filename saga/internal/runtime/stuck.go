@@ -40,7 +40,7 @@ func (sg *Saga) logStuck(stuck []stuckChange) {
 		if leftOut > 0 {
 			attrs = append(attrs, "left_out", leftOut)
 		}
-		sg.log.Error("an instance is stuck until somebody acts: Explain says why", attrs...)
+		sg.log.Error("a saga instance is stuck: run `daybook saga why`", attrs...)
 	}
 }
 
