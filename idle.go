@@ -65,7 +65,9 @@ func (a *App) pendingWork(ctx context.Context) (string, error) {
 			if err != nil {
 				return "", err
 			}
-			pending = cmp.Or(pending, work)
+			if work != "" && (pending == "" || c.Reason == registry.NeedsNewerCode) { // that also holds up other segments
+				pending = work
+			}
 		}
 	}
 	for kind, expected := range unseen {

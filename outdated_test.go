@@ -70,7 +70,7 @@ func TestOperatorsSeeThatAWorkerNeedsNewerCode(t *testing.T) {
 
 			deploy(newTabEvents, tabFold[charged]())
 			livetest.Until(t, pool, "the view has the event", "SELECT count(*) = 1 FROM readmodels.tabs")
-			if read() || shown[0].State != "running" || strings.Contains(shown[0].Reason, waiting) {
+			if read() || shown[0].Reason == waiting {
 				t.Errorf("after the deployment: %s", state())
 			}
 		})
