@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/registry"
 )
 
 func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {
@@ -82,7 +83,10 @@ func printSegment(w io.Writer, c overview.Consumer, s overview.Segment, now time
 	switch {
 	case c.State != overview.NoWorker:
 	case !s.NoWorkerSince.IsZero():
-		c.Reason = fmt.Sprintf("no worker is running since %s (%s)", s.NoWorkerSince.Format(time.RFC3339), ago(s.NoWorkerSince, now))
+		if c.Reason != registry.NeedsNewerCode {
+			c.Reason = "no worker is running"
+		}
+		c.Reason += fmt.Sprintf(" since %s (%s)", s.NoWorkerSince.Format(time.RFC3339), ago(s.NoWorkerSince, now))
 	case s.Owner != "": // another segment lacks its worker
 		c.State = overview.Running
 	}

@@ -20,6 +20,7 @@ func TestStatusReportsMissingWorkers(t *testing.T) {
 		for _, c := range []struct{ segment, state, reason string }{
 			{`owner = '', expires_at = '-infinity'`, "no worker", "no worker is running since 2020-01-01T00:00:00Z"},
 			{`owner = 'crashed', expires_at = '2020-02-03T04:05:06Z'`, "no worker", "no worker is running since 2020-02-03T04:05:06Z"},
+			{`owner = 'waiting for a process with newer code'`, "no worker", "waiting for a process with newer code since 2020-02-03T04:05:06Z"},
 			{`owner = 'alive', expires_at = now() + interval '1 hour'`, "running", ""},
 		} {
 			f.exec(`UPDATE daybook.segments SET ` + c.segment)

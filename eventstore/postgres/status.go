@@ -42,6 +42,7 @@ type ConsumerStatus struct {
 	// Segment is the number of a range of partitions, from 0. A relay has four, anything else has one.
 	Segment int
 	// State is running, paused or stopped; Reason says why. Running means enabled, with or without a worker.
+	// A running segment has a Reason only while it waits for newer code.
 	State, Reason string
 	Since         time.Time
 	// Owner is who works on it now; empty when nobody does.
