@@ -91,7 +91,7 @@ func (v sagaView) Headline() string {
 func (v sagaView) Tone() string { return sagaTone(sagaStatus(v.State, v.Reason, v.Stuck)) }
 
 var sagaProblems = map[string]string{
-	admin.ReasonDeadLetter:         "It failed and will not be retried automatically.",
+	admin.ReasonDeadLetter:         "It failed and needs an operator.",
 	admin.ReasonReplyOverdue:       "A command was sent, but its answer is overdue.",
 	admin.ReasonTimerOverdue:       "A timer is overdue.",
 	admin.ReasonCompensationFailed: "A step could not be undone.",
