@@ -89,14 +89,12 @@ func TestInstallPrintsRunsAndOpens(t *testing.T) {
 // is installed, forbids the cluster, and is gone afterwards.
 func TestInstallOnDebianForbidsTheClusterAndCleansUp(t *testing.T) {
 	t.Parallel()
-	root, bin := t.TempDir(), t.TempDir()
-	fake := "#!/bin/sh\n[ \"$1\" = update ] || cat " + root + "/createcluster.d/*.conf\n"
-	if err := os.WriteFile(bin+"/apt-get", []byte(fake), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	script := strings.ReplaceAll(packageManagers[0].script, "/etc/postgresql-common", root)
-	cmd := exec.CommandContext(t.Context(), "sh", "-c", script)
-	cmd.Env = []string{"PATH=" + bin + ":" + os.Getenv("PATH")}
+	root := t.TempDir()
+	// The fake is a shell function. A new file can be busy (ETXTBSY) while another test forks, and the shell would
+	// then run the real apt-get.
+	fake := `fake_apt() { [ "$1" = update ] || cat ` + root + "/createcluster.d/*.conf; }\n"
+	script := strings.NewReplacer("/etc/postgresql-common", root, "apt-get", "fake_apt").Replace(packageManagers[0].script)
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", fake+script)
 	out, err := cmd.CombinedOutput()
 	if err != nil || string(out) != "create_main_cluster = false\n" {
 		t.Fatalf("got %q, %v", out, err)
