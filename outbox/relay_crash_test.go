@@ -163,7 +163,8 @@ func TestRelayOvertakenIsFenced(t *testing.T) {
 	cursor, tail := w.cursor(), relayAsk[int64](w, "SELECT position FROM daybook.outbox_tails")
 	frozen.Resume()
 	frozen.Says("awake")
-	if line := frozen.Says("another owner has taken over"); !strings.Contains(line, "DB002") {
+	// Segment 0 has the page. The other segments are fenced too, and may report it while the page is still being published.
+	if line := frozen.Says("segment=0 from=running"); !strings.Contains(line, "another owner has taken over") || !strings.Contains(line, "DB002") {
 		t.Errorf("%s: want it refused by the fence", line)
 	}
 	if n := len(late.messages()); n != 30 {
