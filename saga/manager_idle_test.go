@@ -54,8 +54,8 @@ func (a *asked) count(sql string) {
 }
 
 // counted runs f with a manager on connections of its own, and returns which tables of sagas these have read whole, how many
-// entries of the indexes of timers, and in how many statements. A session tells what it did when it ends.
-func (w *scriptWorld) counted(name string, run func(*pgxpool.Pool)) (scans string, visited, statements int) {
+// live timers they fetched through indexes, and in how many statements. A session tells what it did when it ends.
+func (w *scriptWorld) counted(name string, run func(*pgxpool.Pool)) (scans string, fetched, statements int) {
 	w.t.Helper()
 	victim := w.victim(name)
 	cfg := victim.Config()
@@ -73,7 +73,7 @@ func (w *scriptWorld) counted(name string, run func(*pgxpool.Pool)) (scans strin
 	w.becomes("its sessions have ended", "0", "SELECT count(*)::text FROM pg_stat_activity WHERE application_name = $1 AND datname = current_database()", name)
 	scans = w.value(`SELECT coalesce(string_agg(relname || ' ' || seq_scan, ', '), '') FROM pg_stat_user_tables
 WHERE schemaname = 'daybook' AND (relname LIKE 'saga%' OR relname = 'timers') AND seq_scan > 0`)
-	return scans, w.number("SELECT sum(idx_tup_read) FROM pg_stat_user_indexes WHERE relname = 'timers'"), int(a.timers.Load())
+	return scans, w.number("SELECT idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'timers'"), int(a.timers.Load())
 }
 
 // Among very many instances that wait everything is found by an index, also when the planner was told of the tables while
@@ -100,13 +100,23 @@ func TestAMillionIdleSagas(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(w.pool.Close)
+	// An open transaction in any database of the server keeps the index entries of deleted timers. Other tests open some by
+	// chance, so this test always has one.
+	open, err := w.pool.Begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer open.Rollback(context.Background())
+	if _, err := open.Exec(t.Context(), "SELECT pg_current_xact_id()"); err != nil {
+		t.Fatal(err)
+	}
 	const due = 10
 	for _, statistics := range []string{"empty", "filled"} {
 		if statistics == "filled" {
 			w.exec("ANALYZE daybook.sagas, daybook.saga_commands, daybook.saga_history, daybook.timers")
 		}
 		cfg := quick()
-		scans, visited, statements := w.counted("idle "+statistics, func(pool *pgxpool.Pool) {
+		scans, fetched, statements := w.counted("idle "+statistics, func(pool *pgxpool.Pool) {
 			m, err := NewManager(pool, w.store.Log(), w.post, cfg, script(1), again{})
 			if err != nil {
 				t.Fatal(err)
@@ -118,10 +128,10 @@ func TestAMillionIdleSagas(t *testing.T) {
 		if scans != "" {
 			t.Errorf("with statistics of %s tables these were read whole: %s", statistics, scans)
 		}
-		// R-ST13: a look reads what is due and one more at most; what was removed is seen until nobody needs it.
-		t.Logf("%d entries were visited in %d statements", visited, statements)
-		if statements == 0 || visited > statements*(due+1) {
-			t.Errorf("%d entries were visited in %d statements, with %d timers due", visited, statements, due)
+		// R-ST13: a poll reads the due timers and one more at most. TestRemovedTimersCostNothing covers deleted timers.
+		t.Logf("%d timers were read in %d statements", fetched, statements)
+		if fetched < due || fetched > statements*(due+1) {
+			t.Errorf("%d timers were read in %d statements, with %d timers due", fetched, statements, due)
 		}
 	}
 }
