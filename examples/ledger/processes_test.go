@@ -95,12 +95,13 @@ func TestServeAndWork(t *testing.T) {
 	}
 	serving.stop(t)
 	again.stop(t)
+	password := pool.Config().ConnConfig.Password // empty under trust authentication
 	for name, d := range map[string]*daemon{"work": working, "work again": again, "serve": serving} {
 		out, _ := d.out.now()
 		if strings.Count(out, "\n") != 1 {
 			t.Errorf("%s printed more than that it is ready:\n%s", name, out)
 		}
-		if text := out + d.notes.String(); strings.Contains(text, "Lunch") || strings.Contains(text, "expenses") || strings.Contains(text, pool.Config().ConnConfig.Password) {
+		if text := out + d.notes.String(); strings.Contains(text, "Lunch") || strings.Contains(text, "expenses") || password != "" && strings.Contains(text, password) {
 			t.Errorf("%s says too much:\n%s", name, text)
 		}
 	}
