@@ -19,6 +19,10 @@ import (
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
+// hangTimeout is the Config.Timeout of tests that count hung handlers. A batch must apply its healthy events within it to
+// reach the one that hangs.
+const hangTimeout = time.Second
+
 // hangs makes the handler of some values hang until they are let go, whatever their contexts say.
 type hangs struct {
 	let   chan struct{}
@@ -87,10 +91,9 @@ func TestAHandlerThatHangsHoldsNobody(t *testing.T) {
 		}
 		at = w.append(fmt.Sprint("k", i), fmt.Sprint(i))
 	}
-	const limit = 500 * time.Millisecond
 	var said livetest.Lines
 	calls := bounded(10)
-	worker := w.worker(Config{Timeout: limit, RetryBase: 10 * time.Millisecond, calls: calls, Logger: said.Logger()})
+	worker := w.worker(Config{Timeout: hangTimeout, RetryBase: 10 * time.Millisecond, calls: calls, Logger: said.Logger()})
 	stop := w.run(worker)
 	w.reaches(at)
 	if n := len(w.seen()); n != 101 {
@@ -142,7 +145,7 @@ func TestAHandlerThatHangsForLongIsParked(t *testing.T) {
 	h := w.hanging("hung")
 	w.append("hung", "hung")
 	calls := bounded(5)
-	w.run(w.worker(Config{Timeout: 100 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 20 * time.Millisecond, Attempts: 3, calls: calls}))
+	w.run(w.worker(Config{Timeout: hangTimeout, RetryBase: 10 * time.Millisecond, RetryCap: 20 * time.Millisecond, Attempts: 3, calls: calls}))
 	w.becomes("hung", "parked")
 	if l := w.letter("hung"); l.Attempts != 3 || !strings.Contains(strings.Join(l.Errors, " "), "handler still runs") {
 		t.Errorf("the letter is %+v", l)
@@ -263,7 +266,7 @@ func TestAHandlerThatHangsStopsTheConsumer(t *testing.T) {
 	w.append("hung", "hung")
 	w.append("k0", "never")
 	calls := bounded(10)
-	worker := w.worker(Config{Timeout: 200 * time.Millisecond, OnFailure: StopConsumer, Attempts: 2, calls: calls})
+	worker := w.worker(Config{Timeout: hangTimeout, OnFailure: StopConsumer, Attempts: 2, calls: calls})
 	w.run(worker)
 	w.eventually("it stops", func() bool { return worker.Status().State == Stopped })
 	if s := worker.Status(); !strings.Contains(s.Reason, "failed 2 times") || !strings.Contains(s.Reason, "handler still runs") {
@@ -289,7 +292,7 @@ func TestTooManyHandlersHang(t *testing.T) {
 		w.append(fmt.Sprint("k", i), "hung")
 	}
 	calls := bounded(3)
-	worker := w.worker(Config{Timeout: 50 * time.Millisecond, calls: calls})
+	worker := w.worker(Config{Timeout: hangTimeout, calls: calls})
 	w.run(worker)
 	w.eventually("it stops", func() bool { return worker.Status().State == Stopped })
 	if s := worker.Status(); !strings.Contains(s.Reason, `4 handlers ignore the end of their context and still run: 4 of "tested" version 1 for "test.happened"`) {
@@ -319,7 +322,7 @@ func TestAHandlerThatHangsInAQueue(t *testing.T) {
 	}
 	at := w.append("a", "first", "1", "2", "3", "hung", "4")
 	calls := bounded(5)
-	w.run(w.worker(Config{Timeout: 200 * time.Millisecond, Classify: permanent, RetryBase: 10 * time.Millisecond, calls: calls}))
+	w.run(w.worker(Config{Timeout: hangTimeout, Classify: permanent, RetryBase: 10 * time.Millisecond, calls: calls}))
 	w.reaches(at)
 	w.becomes("a", "parked")
 	fails.off("first")
