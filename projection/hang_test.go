@@ -17,7 +17,8 @@ import (
 func TestHangs(t *testing.T) {
 	t.Parallel()
 	let := make(chan struct{})
-	defer sync.OnceFunc(func() { close(let) })()
+	release := sync.OnceFunc(func() { close(let) })
+	defer release()
 	p := logged("hangs", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
 		if e.Payload.N == 666 {
 			<-let
@@ -39,7 +40,7 @@ func TestHangs(t *testing.T) {
 		}
 		last = w.append("s", added{int64(i)})
 	}
-	r := w.runner(Config{Timeout: 200 * time.Millisecond}, p, v)
+	r := w.runner(Config{Timeout: time.Second}, p, v)
 	w.start(r)
 	w.wait(last, p, v)
 	if got := len(values(w, "hangs")); got != 20 {
@@ -50,4 +51,6 @@ func TestHangs(t *testing.T) {
 		return h.Ready && strings.Contains(h.Reason, "handlers ignore the end of their context and still run") &&
 			strings.Contains(h.Parts[0].Reason, `"test.added" at position`) && strings.Contains(h.Parts[1].Reason, `"test.added" at position`)
 	})
+	release()
+	livetest.Eventually(t, "both handlers return", func() bool { return r.Health(t.Context()).Reason == "" })
 }
