@@ -214,7 +214,7 @@ func TestRelayHoldsNoTransaction(t *testing.T) {
 		<-release
 		return nil
 	}}
-	const lease = 300 * time.Millisecond
+	const lease = time.Second // one slow renewal must not lose it
 	w.start(w.relay(b, Config{Lease: lease, Lanes: 2}))
 	w.start(w.relay(b, Config{Lease: lease, Lanes: 2}))
 	w.balanced(2)
