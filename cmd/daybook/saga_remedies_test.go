@@ -183,7 +183,14 @@ func TestRemediesAreAccepted(t *testing.T) {
 		{"errand", "failed:pay", func(key string) { tell(key, errandTold{key}) }, saga.ReasonDeadLetter, "retry answer"},
 		{"errand", "failed:ship", func(key string) { tell(key, errandTold{key}) }, saga.ReasonRetrying, "retry"},
 		{"errand", "refused:completed", func(key string) { tell(key, errandTold{key}) }, saga.ReasonDeadLetter, "retry answer"},
-		{"errand", "failed:completed", func(key string) { tell(key, errandTold{key}) }, saga.ReasonRetrying, "retry"},
+		{"errand", "failed:completed", func(key string) {
+			tell(key, errandTold{key})
+			// The pause of a final command cannot be configured. Extend it, so that no automatic retry overtakes the operator's.
+			livetest.Eventually(t, "its retry is postponed", func() bool {
+				return livetest.Exec(t, pool, `UPDATE daybook.timers SET due_at = now() + '1 hour', visible_at = now() + '1 hour', token = token + 1, owner = ''
+					WHERE name LIKE '%:' || $1 || ':%completed/retry'`, key) == 1
+			})
+		}, saga.ReasonRetrying, "retry"},
 		{"errand", "refused:compensated", func(key string) { decide("cancel", "errand", key) }, saga.ReasonDeadLetter, "retry answer"},
 		{"errand", "refused:undo", func(key string) { decide("cancel", "errand", key) }, saga.ReasonCompensationFailed, "retry mark"},
 		{"errand", "failed:undo", func(key string) { decide("cancel", "errand", key) }, saga.ReasonRetrying, "retry"},
