@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
@@ -76,7 +77,7 @@ func (c *town) in(w sagatest.World) *open {
 	counter := httptest.NewServer(o.provider.Handler())
 	client := provider.NewClient(counter.URL, 10*time.Second)
 	o.Shop = shop.New(w.Store, w.Store.Snapshots(), client)
-	hooks.Config.Handler = o.Webhooks(secret)
+	hooks.Config.Handler = o.afterRequest(o.Webhooks(secret))
 	var running sync.WaitGroup
 	running.Go(func() {
 		if err := o.provider.Run(ctx); err != nil {
@@ -92,6 +93,18 @@ func (c *town) in(w sagatest.World) *open {
 	})
 	c.shops[w.Pool] = o
 	return o
+}
+
+// afterRequest refuses webhooks until the payment's request is stored; the provider sends them again. A webhook that overtakes
+// the request lets the saga refund first, and a repeated take then stores no request: correct, but not the same in every run.
+func (o *open) afterRequest(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if p, err := o.Payments.Load(r.Context(), number); err != nil || !p.Exists() {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 func (c *town) bus(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
