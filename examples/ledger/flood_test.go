@@ -14,12 +14,17 @@ import (
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
+// patientQueue is the environment variable that keeps requests in the admission queue. With the default wait of one second,
+// only a machine that sends queueLength requests a second fills it.
+const patientQueue = "LEDGER_TEST_PATIENT_QUEUE"
+
 // More comes than can be done. What is sent away is told when to come back and was not carried out; whoever asks after the
 // health is answered all the while; and a caller who asks for little gets in although another one asks for everything.
 func TestClientUnderAFlood(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
+	s.env = []string{patientQueue + "=1"}
 	seen := newTally(t)
 	serving, c := s.caller(t, seen)
 	const flood = queueLength + 40 // all places that there are, and more

@@ -57,6 +57,7 @@ type program struct {
 	store    postgres.Config
 	observer eventstore.Observer
 	broker   func(broker) broker
+	maxWait  time.Duration // of a request in the admission queue
 }
 
 // oneArgument says what is missing in words of the command, where cobra would count.

@@ -28,6 +28,9 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	p := program{out: os.Stdout, notes: os.Stderr, now: time.Now}
+	if os.Getenv(patientQueue) != "" {
+		p.maxWait = patience
+	}
 	p.crashAt(os.Getenv(crashPoint))
 	report := p.behindHostileBroker(os.Getenv(hostileSeed))
 	code := p.run(context.Background(), os.Args[1:])

@@ -73,6 +73,7 @@ func (p *program) api(l *ledger, door eventstore.Observer) (*api.API, error) {
 	gate, err := admission.New(admission.Config{
 		// More than there are connections would only wait for one.
 		Queue: queueLength, MinConcurrency: 2, MaxConcurrency: max(2, int(l.pool.Config().MaxConns)), Observer: door,
+		MaxWaitNormal: p.maxWait,
 	})
 	if err != nil {
 		return nil, err
