@@ -110,14 +110,17 @@ func TestRelayFrozen(t *testing.T) {
 	w := newRelayWorld(t)
 	w.keep()
 	b, late := &tape{}, &tape{}
-	w.send(30, "t", 1)
 	w.append("routed", "s", 20)
+	// One segment has all messages, so it is the one that freezes.
+	partition := relayAsk[int](w, "SELECT partition::int FROM daybook.outbox")
+	segment := partition * segments / w.store.Outbox().Partitions()
+	w.send(30, "t", partition)
 	frozen := w.spawnRelay(t, late, atBroker+":15:stop", lease.String()+" 100")
 	frozen.Says("at " + atBroker)
 	asleep := time.Now()
 	stop := w.start(w.relay(b, Config{Lease: lease}))
 	w.sent()
-	w.send(10, "t", 1)
+	w.send(10, "t", partition)
 	w.sent()
 	if took := time.Since(asleep); took > 2*lease+time.Second {
 		t.Errorf("the takeover took %v with a lease of %v", took, lease)
@@ -127,10 +130,10 @@ func TestRelayFrozen(t *testing.T) {
 	before := len(late.messages())
 	frozen.Resume()
 	frozen.Says("awake")
-	frozen.Says("segment=0 from=running") // by the fence or by rebalancing
-	w.balanced(2)                         // it is there again, and has its part
+	frozen.Says(fmt.Sprintf("segment=%d from=running", segment)) // by the fence or by rebalancing
+	w.balanced(2)                                                // it is there again, and has its part
 	livetest.Eventually(t, "its message in hand arrives late", func() bool { return len(late.messages()) > before })
-	w.send(10, "t", 1)
+	w.send(10, "t", partition)
 	w.sent()
 	if slices.Compact(slices.Sorted(slices.Values(owners)))[0] == "" || len(slices.Compact(owners)) != 1 {
 		t.Errorf("the owners were %q while one was frozen", owners)
