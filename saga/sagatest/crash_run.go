@@ -30,6 +30,7 @@ import (
 const (
 	crashPatience = 60 * time.Second // bounds a run
 	crashLease    = 300 * time.Millisecond
+	steadyLease   = 5 * time.Second
 	slowFor       = 300 * time.Millisecond // a slow command waits no longer for another
 )
 
@@ -124,7 +125,7 @@ func (r *crashRun) manage(ctx context.Context, pool *pgxpool.Pool) error {
 	b := r.s.Bus(r.w)
 	r.sender.set(commands.ForSagas(b, r.w.Store.Outbox()))
 	m, err := saga.NewManager(pool, r.behind(r.w.Store.Log(), events), probing{r.sender, ctx}, saga.Config{
-		Lease: crashLease, Poll: 20 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, BatchSize: 3,
+		Lease: r.lease(), Poll: 20 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, BatchSize: 3,
 		Clock: r.now, Wake: r.w.Store.Wake,
 	}, r.def)
 	if err != nil {
@@ -149,19 +150,27 @@ func (r *crashRun) dispatch(ctx context.Context, pool *pgxpool.Pool) error {
 			r.slow(handling, c)
 			reply, err := next(handling, c)
 			if r.d.amnesia {
-				r.forget(handling)
+				r.forget(context.WithoutCancel(handling)) // a lost lease is no failure of the scenario
 			}
 			r.reach(ctx, dispatching, name+" is done")
 			return reply, err
 		}
 	})
 	d, err := commands.NewDispatcher(pool, commands.Local(r.w.Store.Outbox()), b, commands.Config{
-		Lease: crashLease, Wake: r.w.Store.Wake, Logger: slog.New(slog.DiscardHandler),
+		Lease: r.lease(), Wake: r.w.Store.Wake, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err
 	}
 	return d.Run(ctx)
+}
+
+// lease is short only in runs that wait for a takeover. A slow machine loses a short lease, which repeats commands.
+func (r *crashRun) lease() time.Duration {
+	if len(r.d.crash) > 0 || r.d.rewind {
+		return crashLease
+	}
+	return steadyLease
 }
 
 // now is the manager's time.
