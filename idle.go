@@ -133,11 +133,13 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 		return name + " is paused", nil
 	case c.Reason == registry.NeedsNewerCode:
 		return name + " is " + c.Reason, nil
-	case c.Owner == "" && c.Kind == "dispatcher":
-		if h := r.dispatcher.Health(ctx); h.State == "degraded" {
+	case c.Kind == "dispatcher":
+		if h := r.dispatcher.Health(ctx); h.State == "degraded" { // with or without the lease
 			return h.Reason, nil
 		}
-		return name + " has no worker: check Config.Roles, that App.Run is active, and the workers' logs for a command without a handler", nil
+		if c.Owner == "" {
+			return name + " has no worker: check Config.Roles, that App.Run is active, and the workers' logs for a command without a handler", nil
+		}
 	case c.Owner == "":
 		return name + " has no worker: check Config.Roles, and that App.Run is active", nil
 	}

@@ -3,12 +3,14 @@ package daybook_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -143,6 +145,20 @@ func waitIdle(t *testing.T, app *daybook.App) error {
 	ctx, cancel := context.WithTimeout(t.Context(), livetest.Patience)
 	defer cancel()
 	return app.WaitIdle(ctx)
+}
+
+// wantPending waits until WaitIdle times out with an error that contains text. The timeout grows until it covers one poll.
+func wantPending(t *testing.T, app *daybook.App, text string) {
+	t.Helper()
+	var err error
+	timeout := 200 * time.Millisecond
+	livetest.Eventually(t, "WaitIdle names "+text, func() bool {
+		timeout += 100 * time.Millisecond
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		err = app.WaitIdle(ctx)
+		return err != nil && strings.Contains(err.Error(), text)
+	}, func() string { return fmt.Sprint(err) })
 }
 
 func wantStatus(t *testing.T, pool *pgxpool.Pool, view projection.View[string, Order], id, want string) {

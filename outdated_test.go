@@ -1,7 +1,6 @@
 package daybook_test
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -62,11 +61,7 @@ func TestOperatorsSeeThatAWorkerNeedsNewerCode(t *testing.T) {
 			if problem.Age < waited/2 || shown[0].Reason != waiting {
 				t.Errorf("after %v: %s", waited, state())
 			}
-			livetest.Eventually(t, "WaitIdle names the cause", func() bool {
-				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-				defer cancel()
-				return strings.Contains(fmt.Sprint(old.WaitIdle(ctx)), waiting)
-			})
+			wantPending(t, old, waiting)
 
 			deploy(newTabEvents, tabFold[charged]())
 			livetest.Until(t, pool, "the view has the event", "SELECT count(*) = 1 FROM readmodels.tabs")

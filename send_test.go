@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
@@ -70,12 +69,10 @@ func TestCommandWithoutAHandlerIsNamed(t *testing.T) {
 		h := old.Health(t.Context())
 		return h.Ready && h.State == "degraded" && strings.Contains(h.Reason, "order.pay")
 	})
-	livetest.Eventually(t, "WaitIdle names the command", func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-		defer cancel()
-		err := old.WaitIdle(ctx)
-		return err != nil && strings.Contains(err.Error(), "order.pay")
-	})
+	wantPending(t, old, "order.pay")
+	// The dispatcher yields its lease once. If nobody takes it, it takes it back and the command still waits.
+	livetest.Until(t, pool, "the dispatcher has its lease again", "SELECT owner <> '' AND epoch > 1 FROM daybook.segments WHERE consumer = 'commands'")
+	wantPending(t, old, "order.pay")
 	if log := warnings(); !strings.Contains(log, "order.pay") {
 		t.Errorf("the log does not name the command: %s", log)
 	}
