@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -50,6 +51,15 @@ func TestALostMessageHoldsItsPartitionAlone(t *testing.T) {
 	w.broker.lanes = 200
 	cfg := w.config()
 	cfg.HoldAtMost, cfg.GapAfter, cfg.HoldFor = 20, 100*time.Millisecond, time.Hour
+	// Time stands still during the delivery: the lanes reorder messages, and a slow one would be a gap of its own.
+	var delivered atomic.Bool
+	began := time.Now()
+	cfg.Clock = func() time.Time {
+		if delivered.Load() {
+			return time.Now()
+		}
+		return began
+	}
 	var seen failures
 	var log strings.Builder
 	cfg.Observer, cfg.Logger = &seen, slog.New(slog.NewTextHandler(&log, nil))
@@ -65,6 +75,7 @@ func TestALostMessageHoldsItsPartitionAlone(t *testing.T) {
 	if n := ask[int](w, "SELECT count(*)::int FROM daybook.held WHERE topic = 'gap'"); n != len(behind) {
 		t.Errorf("%d messages are stored, want %d", n, len(behind))
 	}
+	delivered.Store(true)
 	w.eventually("the alarm is raised", func() bool { return len(seen.gaps()) == 1 })
 	gap := seen.gaps()[0]
 	if gap.Partition != 1 || !gap.Applied.IsZero() || gap.Missing.Ordinal() != lost.position {
@@ -104,7 +115,9 @@ func TestAGapIsAccepted(t *testing.T) {
 	lost := w.pub.several(2, func(int) int { return 3 })
 	behind := w.pub.several(5, func(int) int { return 3 })
 	w.broker.send(events(first)...)
+	w.applied(len(first))
 	w.broker.send(events(behind)...)
+	w.drained()
 	w.eventually("the gap is seen", func() bool { return in.Health(context.Background()).State == "gap" })
 	ctx, ref := t.Context(), Ref{Name: "stock"}
 	if _, _, err := AcceptGap(ctx, w.pool, ref, 3, By{Actor: "ann"}); err == nil {
