@@ -142,6 +142,7 @@ func TestOneRefusedMessageHoldsNobody(t *testing.T) {
 	livetest.Eventually(t, "the projection has everything", func() bool { return count(applied) >= streams*each })
 	livetest.Eventually(t, "the listener has the other keys", func() bool { return count(heard) >= streams*each-4 })
 	t.Logf("after %v", time.Since(began))
+	w.sent() // the parking commits with the cursor, after the page is published
 	if n := w.aside("parked"); n != 1 {
 		t.Errorf("%d sequences are parked", n)
 	}
