@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
@@ -91,9 +93,11 @@ func TestRelayDies(t *testing.T) {
 	dying.Kill()
 	dying.Dies()
 	began := time.Now()
+	var sends pgx.Batch // one round trip, because it counts towards the takeover
 	for p := range 64 {
-		w.send(5, "t", p)
+		sends.Queue(relaySendSQL, 5, "t", p)
 	}
+	livetest.Check(t, w.pool.SendBatch(t.Context(), &sends).Close())
 	w.balanced(1)
 	if took := time.Since(began); took > lease+time.Second {
 		t.Errorf("the takeover took %v with a lease of %v", took, lease)
