@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"testing"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -269,7 +269,7 @@ func TestCancelledCommands(t *testing.T) { //nolint:paralleltest
 			usual[name] = min(usual[name], time.Since(start))
 		}
 	}
-	before := runtime.NumGoroutine()
+	goroutinesEnd := livetest.Goroutines(t)
 	cancelled := 0
 	for range max(testscale.N(200), 60) {
 		for name, deed := range deeds {
@@ -298,7 +298,7 @@ func TestCancelledCommands(t *testing.T) { //nolint:paralleltest
 	await(t, "locks gone", func() bool {
 		return value[int](t, pool, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database() WHERE locktype = 'advisory'`) == 0
 	})
-	await(t, fmt.Sprintf("no more than the %d goroutines of before", before), func() bool { return runtime.NumGoroutine() <= before })
+	goroutinesEnd()
 }
 
 // What the store sets for its own statements is not there for hooks, whatever was read before in the transaction.

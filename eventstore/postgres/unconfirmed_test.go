@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
-	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -20,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -148,7 +147,7 @@ func TestCancelledAppends(t *testing.T) { //nolint:paralleltest
 		usual = min(usual, time.Since(start))
 		mustAppend(t, hooked, eventstore.To(newStream("warm"), eventstore.NoStream, manyEvents(3)...))
 	}
-	before := runtime.NumGoroutine()
+	goroutinesEnd := livetest.Goroutines(t)
 	// Half of the time is spent before the shortest append would be done.
 	certain, doubtful := 0, 0
 	var ids []eventstore.StreamID
@@ -203,5 +202,5 @@ func TestCancelledAppends(t *testing.T) { //nolint:paralleltest
 		t.Errorf("%d events of appends of 3", whole)
 	}
 	// The warm connections have none of their own.
-	await(t, fmt.Sprintf("no more than the %d goroutines of before", before), func() bool { return runtime.NumGoroutine() <= before })
+	goroutinesEnd()
 }

@@ -3,12 +3,12 @@ package schedule
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 )
 
@@ -119,7 +119,7 @@ func TestRunAgain(t *testing.T) { // not beside others, whose goroutines would c
 	w := newWorld(t)
 	var seen calls
 	r := w.runner(w.config(), Job{Name: "secondly", Cron: "* * * * * *", Run: seen.run})
-	goroutines := 0
+	goroutinesEnd := livetest.Goroutines(t)
 	for range 6 {
 		stop := w.start(r)
 		w.registered(1)
@@ -127,14 +127,8 @@ func TestRunAgain(t *testing.T) { // not beside others, whose goroutines would c
 			w.clock.step(time.Second)
 			w.settled()
 		}
-		w.eventually("as many goroutines as in the first life", func() bool { // calls may be about to end
-			n := runtime.NumGoroutine()
-			if goroutines == 0 {
-				goroutines = n
-			}
-			return n <= goroutines
-		})
 		stop()
+		goroutinesEnd()
 	}
 	for n, got := range seen.all() {
 		if want := fmt.Sprintf("secondly@%d#1", n+1); got != want {
