@@ -45,12 +45,12 @@ func TestRelayKilledAtEveryPlace(t *testing.T) {
 			}
 			w.append("routed", "last", 1)
 			began := time.Now()
-			last := w.spawnRelay(t, tapes.add(), "", "300ms 100")
+			last := w.spawnRelay(t, tapes.add(), "", "5s 100") // losing a short lease would repeat a page
 			w.sent()
 			last.Kill()
 			last.Dies()
 			if took := time.Since(began); took > 10*time.Second {
-				t.Errorf("the last relay took %v with a lease of 300 ms", took)
+				t.Errorf("the last relay took %v to take over leases of 300 ms", took)
 			}
 			if got, want := checkRepeats(t, tapes.all()...), w.stored(); got != want {
 				t.Errorf("%d messages arrived, want %d", got, want)

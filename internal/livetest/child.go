@@ -93,7 +93,12 @@ func Reaching(at string, then ...func()) func(place string) {
 	}
 	var visits atomic.Int64
 	return func(place string) {
-		if place != parts[0] || visits.Add(1) != int64(visit) {
+		if place != parts[0] {
+			return
+		}
+		if n := visits.Add(1); n > int64(visit) && signal == os.Kill {
+			select {} // the signal is on its way, and no other goroutine may pass the place before it arrives
+		} else if n != int64(visit) {
 			return
 		}
 		woken := make(chan os.Signal, 1)
