@@ -96,7 +96,7 @@ func TestHandlerSlowerThanTheLease(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	cfg := w.config()
-	cfg.Lease = 300 * time.Millisecond
+	cfg.Lease = time.Second // one slow renewal must not lose it
 	var running, calls atomic.Int32
 	slow := func(ctx context.Context, tx pgx.Tx, m Message) error {
 		if running.Add(1) > 1 {
@@ -104,7 +104,7 @@ func TestHandlerSlowerThanTheLease(t *testing.T) {
 		}
 		defer running.Add(-1)
 		calls.Add(1)
-		for range 9 { // three times the lease, and never at rest for as long as one
+		for range 30 { // three times the lease, and never at rest for as long as one
 			if _, err := tx.Exec(ctx, "SELECT pg_sleep(0.1)"); err != nil {
 				return err
 			}
