@@ -130,9 +130,9 @@ func (d *feed) due() (due time.Time) {
 			due = backoff.Earliest(due, h.oldest().Add(d.in.cfg.HoldFor))
 		}
 	}
-	now := d.in.now()
 	for _, g := range d.gaps {
-		if at := g.since.Add(d.in.cfg.GapAfter); at.After(now) {
+		// Not the current time: an alarm that fell due since the last report has yet to be raised.
+		if at := g.since.Add(d.in.cfg.GapAfter); at.After(d.reported) {
 			due = backoff.Earliest(due, at)
 		}
 	}
@@ -143,6 +143,7 @@ func (d *feed) due() (due time.Time) {
 func (d *feed) report() {
 	var gaps []Gap
 	now := d.in.now()
+	d.reported = now
 	for p := range d.early {
 		g := Gap{Partition: p, Applied: d.read[p]}
 		if stored := d.gaps[p]; stored != nil {

@@ -35,6 +35,8 @@ type feed struct {
 	pending []*item    // to be judged
 	handed  []delivery // acknowledged when what was handed out is committed
 	newest  time.Time  // when the newest message that was handed out was recorded
+
+	reported time.Time // when gaps were last reported
 }
 
 // step is what one call of Next hands out.

@@ -103,6 +103,26 @@ func TestALostMessageHoldsItsPartitionAlone(t *testing.T) {
 	w.eventually("all is well", func() bool { return in.Health(context.Background()).Ready })
 }
 
+// The alarm is raised between whichever two readings of the clock it falls due. This clock advances by one tick per reading,
+// and lies in the past, so the inbox never sleeps.
+func TestGapAlarmDueBetweenTwoClockReadings(t *testing.T) {
+	t.Parallel()
+	for offset := range 6 {
+		w := newWorld(t)
+		cfg := w.config()
+		var ticks atomic.Int64
+		past := time.Now().Add(-time.Hour)
+		cfg.Clock = func() time.Time { return past.Add(time.Duration(ticks.Add(1)) * time.Millisecond) }
+		cfg.HoldFor, cfg.GapAfter = time.Millisecond, time.Duration(300+offset)*time.Millisecond
+		w.pub.next(1) // lost
+		w.broker.send(w.pub.next(1).event())
+		in := w.inbox(cfg, write)
+		stop := w.start(in)
+		w.eventually("the alarm is raised", func() bool { return len(in.Lag().Gaps) == 1 })
+		stop()
+	}
+}
+
 // What never comes is given up by somebody who says so.
 func TestAGapIsAccepted(t *testing.T) {
 	t.Parallel()
