@@ -1,4 +1,4 @@
-// Package safetext checks and repairs text for storage. PostgreSQL rejects NUL bytes and invalid UTF-8.
+// Package safetext makes users' text safe for storage, terminals and shells. PostgreSQL rejects NUL bytes and invalid UTF-8.
 package safetext
 
 import (
