@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -80,8 +81,8 @@ func discardLetters(ctx context.Context, r *request) (action, error) {
 		return action{}, err
 	}
 	if s.Letters > maxDiscards {
-		return action{}, conflict("The console discards at most %d dead letters at once, and this cause has %s. Run `daybook deadletter discard --group %s --reason WHY`.",
-			maxDiscards, number(s.Letters), r.param("cause"))
+		return action{}, conflict("The console discards at most %d dead letters at once, and this cause has %s. Run `%s`.",
+			maxDiscards, number(s.Letters), safetext.Command("daybook deadletter discard --group %s --reason WHY", r.param("cause")))
 	}
 	a, err := s.confirmation("Discard", "The consumer skips each message and continues with those waiting behind it. "+
 		"Once a later message of the key is processed, this cannot be reversed.", s.Letters-s.NotFirst)

@@ -18,7 +18,7 @@ const maxJSONBytes = 256 << 10
 var templateFuncs = template.FuncMap{
 	"link": link, "number": number, "plural": plural, "duration": duration, "shorten": safetext.Shorten,
 	"ago": agoHTML, "timestamp": timestampHTML, "badge": badgeHTML, "icon": iconHTML, "json": jsonHTML, "empty": emptyHTML,
-	"prose": proseHTML,
+	"prose": proseHTML, "command": safetext.Command,
 }
 
 // number formats an integer of any type with thousands separators, and a float64 rounded to one.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 var (
@@ -76,8 +77,8 @@ type RebuildingError struct {
 
 // Error names the version, the reason and where to see the progress.
 func (e *RebuildingError) Error() string {
-	return fmt.Sprintf("projection: %q version %d is rebuilding (%s), and no complete version has its columns: try again later, or see `daybook projection show %s`",
-		e.Projection, e.Version, e.Reason, e.Projection)
+	return fmt.Sprintf("projection: %q version %d is rebuilding (%s), and no complete version has its columns: try again later, or see `%s`",
+		e.Projection, e.Version, e.Reason, safetext.Command("daybook projection show %s", e.Projection))
 }
 
 // Is matches [eventstore.ErrBusy].

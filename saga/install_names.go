@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -24,8 +25,8 @@ func checkRename(ctx context.Context, db pgsql.DB, st store.Store, all map[strin
 			return &DefinitionError{
 				Saga: st.Saga, Version: newest.Version(),
 				Reason: fmt.Sprintf("it is new while the installed %q is not registered, and a renamed saga would send its commands twice", old.Name),
-				Remedy: fmt.Sprintf("keep the name %q, or run `daybook saga retire %[1]s` if that saga was removed; "+
-					"if it belongs to another application, install the new one with saga.Install", old.Name),
+				Remedy: fmt.Sprintf("keep the name %q, or run `%s` if that saga was removed; "+
+					"if it belongs to another application, install the new one with saga.Install", old.Name, safetext.Command("daybook saga retire %s", old.Name)),
 			}
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/browse"
 	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -51,7 +52,7 @@ func printLetters(out io.Writer, page deadletter.Page, now time.Time) error {
 	if err := w.Flush(); err != nil || page.Next == "" {
 		return err
 	}
-	_, err := printf(out, "more: --after %s\n", page.Next)
+	_, err := printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
 	return err
 }
 

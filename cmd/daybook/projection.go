@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
@@ -148,7 +149,8 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 		if err := printResult(c.settings, report, err, printVerification); err != nil || report.Different == 0 {
 			return err
 		}
-		return &exitError{exitDifferent, fmt.Errorf("%[1]s differs from its events: run `daybook projection verify %[1]s --repair KEY`, or rebuild it", c.name)}
+		return &exitError{exitDifferent, fmt.Errorf("%s differs from its events: run `%s`, or rebuild it", c.name,
+			safetext.Command("daybook projection verify %s --repair KEY", c.name))}
 	})
 	cmd.Flags().StringArrayVar(&keys, "repair", nil, "first recompute and store the row of this `key`; can be repeated")
 	return cmd
@@ -192,7 +194,8 @@ func (c *projectionCLI) wait(ctx context.Context) error {
 	bar := newProgressBar(c.errOut)
 	defer bar.finish()
 	if err := c.ops.Wait(ctx, c.name, bar.update); err != nil {
-		return fmt.Errorf("%w\na pending request stays stored: see `daybook projection show %[2]s`, or run `daybook projection rebuild %[2]s --cancel`", err, c.name)
+		return fmt.Errorf("%w\na pending request stays stored: see `%s`, or run `%s`", err,
+			safetext.Command("daybook projection show %s", c.name), safetext.Command("daybook projection rebuild %s --cancel", c.name))
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -97,7 +98,7 @@ func sagaEnding(out io.Writer, p admin.Plan) error {
 	case p.State != "done":
 		return &exitError{exitPlan, fmt.Errorf("plan %s is %s, with %s left unchanged", p.ID, p.State, counted(p.Left(), "instance"))}
 	case p.Refused == 0 && p.Action == "retry":
-		printf(out, "the step was restarted; see its result with daybook saga why %s KEY\n", clean(p.Saga, 100))
+		printf(out, "the step was restarted; see its result with %s\n", safetext.Command("daybook saga why %s KEY", p.Saga))
 	case p.Refused > 0:
 		return &exitError{exitPlan, fmt.Errorf("plan %s: %d of %s refused", p.ID, p.Refused, counted(p.Items, "instance"))}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -65,7 +66,7 @@ func printWhy(out io.Writer, e admin.Explanation, _ time.Time) error {
 		}
 		line(title(i, "actions"), "%s", strings.ReplaceAll(text, "  ", " "))
 	}
-	line("history", "%d lines: daybook saga history %s", e.Earlier+int64(len(e.Timeline)), clean(e.Saga, 100)+" "+fmt.Sprintf("%q", e.Key))
+	line("history", "%d lines: %s", e.Earlier+int64(len(e.Timeline)), safetext.Command("daybook saga history %s %s", e.Saga, e.Key))
 	return w.Flush()
 }
 
@@ -155,7 +156,7 @@ func printSagas(out io.Writer, f admin.Filter, page admin.Page, now time.Time) e
 	if err := seeLetters(out, f); err != nil || page.Next == "" {
 		return err
 	}
-	_, err := printf(out, "more: --after %s\n", page.Next)
+	_, err := printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
 	return err
 }
 

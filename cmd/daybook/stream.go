@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/browse"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 const (
@@ -89,7 +90,7 @@ func printStreams(out io.Writer, list streamList, _ time.Time) error {
 		printf(w, "%s\t%d\t%s\t%s\n", s.ID, s.Version, s.LastType, s.LastAt.Format(eventTime))
 	}
 	if list.Next != "" {
-		printf(w, "more: --after '%s'\n", strings.ReplaceAll(list.Next, "'", `'\''`))
+		printf(w, "more: %s\n", safetext.Command("--after %s", list.Next))
 	}
 	return w.Flush()
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/browse"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 func tailCommand(s *settings) *cobra.Command {
@@ -64,10 +65,10 @@ the position to resume after.
 func (s *settings) printNoMatch(q browse.TailQuery) {
 	filter, searched := "", "among the newest million"
 	if len(q.Types) > 0 {
-		filter += " --type " + strings.Join(q.Types, ",")
+		filter += " " + safetext.Command("--type %s", strings.Join(q.Types, ","))
 	}
 	if len(q.Categories) > 0 {
-		filter += " --category " + strings.Join(q.Categories, ",")
+		filter += " " + safetext.Command("--category %s", strings.Join(q.Categories, ","))
 	}
 	if q.After != nil {
 		searched = fmt.Sprint("after position ", *q.After)

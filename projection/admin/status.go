@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -116,7 +117,7 @@ func statusOf(b versions.Build, head int64) Status {
 	case b.Outdated:
 		s.State, s.Reason = "no worker", registry.NeedsNewerCode
 	case awaitsSwitch(b):
-		s.State, s.Reason = "ready", fmt.Sprintf("run `daybook projection switch %s`", b.Name)
+		s.State, s.Reason = "ready", "run `"+safetext.Command("daybook projection switch %s", b.Name)+"`"
 	case !b.Live && !levelWithLog && (!b.IsInline() || b.Rate == 0 || b.Complete): // Install builds inline views without a worker
 		s.State = "no worker"
 	case !b.Complete || b.Role == versions.Building || b.Intent == versions.Requested:

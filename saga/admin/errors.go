@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 var (
@@ -38,9 +39,9 @@ func (e *NoInstanceError) Error() string {
 	}
 	switch {
 	case len(e.Letters) > 0:
-		return text + ": its start event may be a dead letter; see `daybook deadletter show " + e.Letters[0].String() + "`"
+		return text + ": its start event may be a dead letter; see `" + safetext.Command("daybook deadletter show %s", e.Letters[0]) + "`"
 	case len(e.Keys) > 0:
-		return text + ": near it are " + quoteList(e.Keys) + "; `daybook saga list " + shellWord(e.Saga) + "` lists them"
+		return text + ": near it are " + quoteList(e.Keys) + "; `" + safetext.Command("daybook saga list %s", e.Saga) + "` lists them"
 	case len(e.Sagas) > 0:
 		return text + ": that saga has none; there are some of " + quoteList(e.Sagas)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -279,7 +280,7 @@ func TestExplainIsSafeForATerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.says(e, ReasonDeadLetter, `checkout "a'b\x1b" is stuck at pay�[31m since 2026-01-02T12:00:00Z (1m), dead_letter: evil���[2Jtext�.`)
-	if got := e.Problems[0].Commands[0]; got != `daybook saga retry checkout $'a\'b\x1b' --step $'pay\x1b[31m' --reason WHY` {
+	if got := e.Problems[0].Commands[0]; got != `daybook saga retry checkout "$(printf 'a\047b\033')" --step "$(printf 'pay\033\13331m')" --reason WHY` {
 		t.Errorf("%s", got)
 	}
 	w.exec(`UPDATE daybook.sagas SET key = '-x'`)
@@ -287,7 +288,7 @@ func TestExplainIsSafeForATerminal(t *testing.T) {
 		t.Errorf("%v, %+v", err, e.Problems)
 	}
 	for text, want := range map[string]string{"": "''", "a b": "'a b'", "it's": `'it'\''s'`, "plain-1_x/y.z": "plain-1_x/y.z", "-x": "'-x'", "$(rm)": "'$(rm)'"} {
-		if got := shellWord(text); got != want {
+		if got := strings.TrimPrefix(safetext.Command("%s", text), "-- "); got != want {
 			t.Errorf("%q: %s, want %s", text, got, want)
 		}
 	}

@@ -3,10 +3,8 @@ package admin
 import (
 	"fmt"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -105,22 +103,4 @@ func describeRefusal(text string) (verb, why string) {
 		}
 	}
 	return "refused", text
-}
-
-// shellWord quotes text as one shell argument.
-func shellWord(text string) string {
-	plain := text != "" && text[0] != '-'
-	printable := true
-	for _, r := range text {
-		plain = plain && (r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_./:@%+=,", r))
-		printable = printable && unicode.IsPrint(r)
-	}
-	switch {
-	case plain:
-		return text
-	case printable:
-		return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-	}
-	quoted := strconv.QuoteToASCII(text)
-	return "$'" + strings.ReplaceAll(strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`), "'", `\'`) + "'"
 }

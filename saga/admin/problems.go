@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -42,26 +43,18 @@ func mainProblem(all []Problem) int {
 
 // cliCommand returns the command line that applies an action to the instance.
 func (r *inspection) cliCommand(verb, step string) string {
-	text := "daybook saga " + verb
-	names := " " + shellWord(r.row.saga) + " " + shellWord(r.row.key)
-	flags := " --reason WHY" + r.schemaFlag()
-	if step != "" {
-		flags = " --step=" + shellWord(step) + flags
-		if !strings.HasPrefix(step, "-") {
-			flags = strings.Replace(flags, "--step=", "--step ", 1)
-		}
+	if step == "" {
+		return r.storeCommand("daybook saga "+verb+" %s %s --reason WHY", r.row.saga, r.row.key)
 	}
-	if strings.HasPrefix(r.row.saga, "-") || strings.HasPrefix(r.row.key, "-") {
-		return text + flags + " --" + names
-	}
-	return text + names + flags
+	return r.storeCommand("daybook saga "+verb+" %s %s --step %s --reason WHY", r.row.saga, r.row.key, step)
 }
 
-func (r *inspection) schemaFlag() string {
+// storeCommand is [safetext.Command] for the schema of the instance.
+func (r *inspection) storeCommand(format string, args ...any) string {
 	if r.schema == pgsql.DefaultSchema {
-		return ""
+		return safetext.Command(format, args...)
 	}
-	return " --schema " + shellWord(r.schema)
+	return safetext.Command(format+" --schema %s", append(args, r.schema)...)
 }
 
 func (r *inspection) ended() bool { return !r.row.endedAt.IsZero() }
@@ -164,7 +157,7 @@ func (r *inspection) restrictRemedy(p *Problem) {
 	case n >= 0:
 		a := r.actions[n]
 		first = fmt.Sprintf("%s asked to %s it, and no worker has done that yet: wait, or cancel that plan", sanitize(a.Actor, 100), a.Action)
-		instead = []string{"daybook saga plans " + a.Plan.String() + r.schemaFlag(), "daybook saga cancel-plan " + a.Plan.String() + " --reason WHY" + r.schemaFlag()}
+		instead = []string{r.storeCommand("daybook saga plans %s", a.Plan), r.storeCommand("daybook saga cancel-plan %s --reason WHY", a.Plan)}
 	case p.Reason == ReasonPaused:
 		return
 	case !i.pausedAt.IsZero():
@@ -198,7 +191,7 @@ func (r *inspection) step(name string) *flow.Step {
 func (r *inspection) deadLetters() []Problem {
 	var all []Problem
 	show := func(id fmt.Stringer) []string {
-		return []string{"daybook deadletter show " + id.String() + r.schemaFlag(), "daybook deadletter redrive " + id.String() + r.schemaFlag()}
+		return []string{r.storeCommand("daybook deadletter show %s", id), r.storeCommand("daybook deadletter redrive %s", id)}
 	}
 	for _, l := range r.letters {
 		if !l.blocks {

@@ -50,7 +50,7 @@ func (r *inspection) stalledManager() []Problem {
 	}
 	p := Problem{
 		Reason: ReasonOutboxBlocked, Since: since, Text: "its manager " + c.describe() + ", so new events are not processed",
-		Remedy: "start a process that runs the manager of " + sanitize(r.row.saga, 100), Commands: []string{"daybook status" + r.schemaFlag()},
+		Remedy: "start a process that runs the manager of " + sanitize(r.row.saga, 100), Commands: []string{r.storeCommand("daybook status")},
 	}
 	if c.state != "running" {
 		p.Remedy = "fix the cause and restart the manager"
@@ -75,7 +75,7 @@ func (r *inspection) stalledConsumer(consumer string, since time.Time) (Problem,
 	if r.now.Sub(since) <= stallThreshold {
 		return Problem{}, false
 	}
-	p := Problem{Reason: ReasonOutboxBlocked, Since: since, Text: c.describe(), Commands: []string{"daybook status" + r.schemaFlag()}}
+	p := Problem{Reason: ReasonOutboxBlocked, Since: since, Text: c.describe(), Commands: []string{r.storeCommand("daybook status")}}
 	role := consumerRole(consumer)
 	switch {
 	case !c.lacksWorker():
@@ -109,7 +109,7 @@ func (r *inspection) overdueTimers() []Problem {
 			p := Problem{
 				Reason: ReasonTimerOverdue, Step: timerStep(t.Name), Since: t.DueAt,
 				Text:   fmt.Sprintf("timer %s was due at %s and has not fired; its manager %s", sanitize(t.Name, 100), formatSince(t.DueAt, r.now), r.describeManager()),
-				Remedy: "start a process that runs the manager of " + sanitize(r.row.saga, 100), Commands: []string{"daybook status" + r.schemaFlag()},
+				Remedy: "start a process that runs the manager of " + sanitize(r.row.saga, 100), Commands: []string{r.storeCommand("daybook status")},
 			}
 			if t.Error != "" {
 				p.Text += "; the last attempt failed: " + sanitize(t.Error, 300)
