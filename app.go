@@ -35,6 +35,8 @@ type App struct {
 	phase  phase
 	stop   func() // ends Run and waits for it; nil unless Run was called
 
+	loggedFindings sync.Map // by ID
+
 	checkWiring func() error
 	opening     chan struct{} // a lock that a context can give up on
 	opened      atomic.Pointer[runtime]

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -78,23 +79,31 @@ func (a *App) checkInstalled(ctx context.Context, pool *pgxpool.Pool, store *pos
 			errs = append(errs, fmt.Errorf("saga %q is not installed: call App.Migrate first", d.Name()))
 		}
 	}
-	a.warnUnregistered(status.Consumers)
 	return listMistakes(errs...)
 }
 
-// warnUnregistered logs the consumers that are fed during an append, and so can never catch up on this App's events.
+// appendFindings reports the consumers that are fed during an append, and so can never catch up on this App's events.
 // They may be retired, newer or another application's, so they do not prevent the start.
-func (a *App) warnUnregistered(consumers []postgres.ConsumerStatus) {
+func (a *App) appendFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
+	consumers, err := registry.FedByAppends(ctx, pool, a.cfg.Schema)
 	for _, c := range consumers {
-		sameName := func(p projection.Definition) bool { return p.ConsumerRef().Name == c.Consumer }
+		sameName := func(p projection.Definition) bool { return p.ConsumerRef().Name == c.Name }
 		switch {
-		case c.Kind == "relay" && c.Segment == 0 && !a.wiring.publishes:
-			a.cfg.Logger.Warn("daybook: the store has a relay, but this App's events will never be published: call App.Publish, unless all topics are retired")
+		case c.Kind == "relay" && !a.wiring.publishes:
+			found = append(found, Finding{
+				Code: "events-not-published", AfterRollback: true,
+				Cause:  "the store has a relay, but this App's events will never be published",
+				Remedy: "call App.Publish, or run `daybook retire outbox-relay` if no topic is needed any more",
+			})
 		case c.Kind == "inline" && !slices.ContainsFunc(a.wiring.projections(), sameName):
-			a.cfg.Logger.Warn("daybook: an installed inline projection will miss this App's events: pass it to App.Project, or remove it from the store",
-				"projection", c.Consumer, "version", c.Version)
+			found = append(found, Finding{
+				Code: "inline-projection-unregistered", Subject: c.Name, AfterRollback: true,
+				Cause:  fmt.Sprintf("the installed inline projection %q will miss this App's events", c.Name),
+				Remedy: "pass it to App.Project in every process that appends",
+			})
 		}
 	}
+	return found, err
 }
 
 // explainDenied adds the remedy to an error about missing database privileges.

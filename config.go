@@ -68,6 +68,11 @@ type Config struct {
 	Lease time.Duration
 	// Clock replaces the time of events, timers and schedules in tests. Default: real time.
 	Clock func() time.Time
+	// Strict makes every [Finding] of the start checks an error of Migrate and Run. Use it in new applications.
+	Strict bool
+	// Accept lists the findings whose risk you accept, each as "code" or "code:subject". They are not logged, and do not
+	// stop a Strict start.
+	Accept []string
 	// AllowDataLoss names the events, commands and saga states, as the error of [CheckShapes] quotes them, whose
 	// incompatible changes are logged and do not prevent the start. It is for stored data that no upcaster can read.
 	AllowDataLoss []string

@@ -79,6 +79,9 @@ func (a *App) migrate(ctx context.Context) error {
 	if err := listMistakes(errs...); err != nil {
 		return err
 	}
+	if err := a.admitFindings(ctx, pool); err != nil {
+		return err
+	}
 	if err := projection.Install(ctx, pool, a.wiring.projections()...); err != nil {
 		return err
 	}
@@ -163,10 +166,14 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	if err := a.checkInstalled(ctx, pool, r.store); err != nil {
 		return err
 	}
-	if err := a.warnOfInactiveSagas(ctx, pool); err != nil {
+	recordShapes, err := a.shapes().check(ctx, pool)
+	if err != nil {
+		return listMistakes(err)
+	}
+	if err := a.admitFindings(ctx, pool); err != nil {
 		return err
 	}
-	if err := a.shapes().admit(ctx, pool); err != nil {
+	if err := listMistakes(recordShapes()); err != nil {
 		return err
 	}
 	if r.gauges, err = a.openGaugePool(pool.Config()); err != nil {

@@ -56,6 +56,7 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 	s := supervisor{shutDown: stop}
 	s.start(ctx, r.store.Run)
 	a.startTelemetry(ctx, &s, r)
+	s.start(ctx, a.watchFindings)
 	if r.pool != nil {
 		workerCtx := service.WithPool(a.hooks.WorkerContext(ctx), r.pool)
 		s.start(workerCtx, r.letters.Run)

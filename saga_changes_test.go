@@ -93,7 +93,7 @@ func TestInstanceSurvivesARemovedSagaAndARenamedStep(t *testing.T) {
 	app.Close()
 
 	app, log := deploySagas(t, pool)
-	wantError(t, errors.New(log.String()), "unfinished work is not registered", "saga=checkout")
+	wantError(t, errors.New(log.String()), "unfinished work is not registered", "code=saga-unregistered subject=checkout")
 	wantError(t, admin.Operator{DB: pool, Actor: "ann", Reason: "removed"}.Retire(t.Context(), "checkout"), "unfinished instances")
 	app.Close()
 

@@ -2,6 +2,7 @@ package daybook
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -10,19 +11,26 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// warnOfInactiveSagas logs the sagas that this App will not advance. They are no error, because a rollback must start.
-func (a *App) warnOfInactiveSagas(ctx context.Context, pool *pgxpool.Pool) error {
-	if !a.cfg.has(Sagas) {
-		return nil
+// sagaFindings reports the sagas that this App will not advance. They are no error, because a rollback must start.
+func (a *App) sagaFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
+	if !a.cfg.has(Sagas) && len(a.wiring.sagas) == 0 {
+		return nil, nil
 	}
 	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
 	for _, s := range installed {
 		switch registered := slices.ContainsFunc(a.wiring.sagas, func(d saga.Definition) bool { return d.Name() == s.Name }); {
 		case registered && s.Retired:
-			a.cfg.Logger.Warn("a registered saga is retired and processes nothing: remove it", "saga", s.Name)
+			found = append(found, Finding{
+				Code: "saga-retired", Subject: s.Name, AfterRollback: true,
+				Cause: fmt.Sprintf("the registered saga %q is retired and processes nothing", s.Name), Remedy: "remove it from App.Sagas",
+			})
 		case !registered && s.Unfinished:
-			a.cfg.Logger.Warn("a saga with unfinished work is not registered: the work waits for a process that registers it", "saga", s.Name)
+			found = append(found, Finding{
+				Code: "saga-unregistered", Subject: s.Name, AfterRollback: true,
+				Cause:  fmt.Sprintf("a saga with unfinished work is not registered: the work of %q waits", s.Name),
+				Remedy: "pass it to App.Sagas until its instances have finished",
+			})
 		}
 	}
-	return err
+	return found, err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/finding"
 	"github.com/daybook-go/daybook/internal/shape"
 	"github.com/daybook-go/daybook/internal/shapecheck"
 	"github.com/daybook-go/daybook/internal/stored"
@@ -61,7 +62,13 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 		return errors.New("daybook: check shapes: nothing to check: set Aggregates, Projections, Sagas or Bus")
 	}
 	shapes.Logger = cmp.Or(shapes.Logger, slog.Default())
-	return explainDenied(shapes.admit(ctx, pool))
+	if err := shapes.admit(ctx, pool); err != nil {
+		return explainDenied(err)
+	}
+	for _, f := range shapes.jsonTagFindings() {
+		finding.Log(shapes.Logger, f)
+	}
+	return nil
 }
 
 func init() {
@@ -105,7 +112,6 @@ func (s Shapes) admit(ctx context.Context, pool *pgxpool.Pool) error {
 	if err != nil {
 		return listMistakes(err)
 	}
-	s.reportJSONTags()
 	return listMistakes(accept())
 }
 
@@ -174,8 +180,12 @@ func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
 	return scopes, nil
 }
 
-// reportJSONTags logs the json tags that have no effect on the aggregates' events. No data is lost, so the start goes on.
-func (s Shapes) reportJSONTags() {
+func (a *App) shapeFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
+	return a.shapes().jsonTagFindings(), nil
+}
+
+// jsonTagFindings reports the event fields that are stored although a json tag hides them. It logs ignored json names.
+func (s Shapes) jsonTagFindings() (found []Finding) {
 	type detector interface {
 		IgnoredJSONTags(reflect.Type) (hidden, renamed []string)
 	}
@@ -189,8 +199,11 @@ func (s Shapes) reportJSONTags() {
 			}
 			hidden, renamed := codec.IgnoredJSONTags(chain.GoType())
 			if len(hidden) > 0 {
-				s.Logger.Warn(`daybook: fields tagged json:"-" are written to the log: add eventstore.EncodedAs(eventstore.MsgpackJSONTags) `+
-					`to the TypeOf, or name them in a msgpack tag to keep storing them`, "event", name, "fields", hidden)
+				found = append(found, Finding{
+					Code: "json-hidden-field", Subject: name,
+					Cause:  fmt.Sprintf(`the fields %v of event %q are tagged json:"-", but are written to the log`, hidden, name),
+					Remedy: "add eventstore.EncodedAs(eventstore.MsgpackJSONTags) to the TypeOf, or name them in a msgpack tag to keep storing them",
+				})
 			}
 			if len(renamed) > 0 {
 				ignoringNames = append(ignoringNames, name)
@@ -201,4 +214,5 @@ func (s Shapes) reportJSONTags() {
 		s.Logger.Info("daybook: these events are stored under their Go field names: to use their json tags, "+
 			"add eventstore.EncodedAs(eventstore.MsgpackJSONTags) to the TypeOf", "events", ignoringNames)
 	}
+	return found
 }

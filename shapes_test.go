@@ -347,7 +347,7 @@ func TestShapesCheckReportsIgnoredJSONTags(t *testing.T) {
 	f := newFineLog(t)
 	f.deploy(finePaid[tagged](), tagged{1, "4111"})
 	before := f.log.String()
-	wantError(t, errors.New(before), "WARN", "fields=[Card]", "events=[fine.paid]", "MsgpackJSONTags")
+	wantError(t, errors.New(before), "WARN", "[Card]", "code=json-hidden-field subject=fine.paid", "events=[fine.paid]", "MsgpackJSONTags")
 	if f.deploy(finePaid[tagged](eventstore.EncodedAs(eventstore.MsgpackJSONTags))); f.log.String() != before {
 		t.Errorf("the remedy is reported too:\n%s", f.log)
 	}

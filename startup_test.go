@@ -70,7 +70,7 @@ func TestUnregisteredRelayAndInlineViewAreLogged(t *testing.T) {
 		register(app)
 		_, err := app.Open(t.Context())
 		livetest.Check(t, err)
-		if log := warnings(); strings.Count(log, "App.Publish") != want || strings.Count(log, "projection=instant") != want {
+		if log := warnings(); strings.Count(log, "App.Publish") != want || strings.Count(log, "subject=instant") != want {
 			t.Errorf("want each warning %d times: %s", want, log)
 		}
 	}

@@ -41,6 +41,7 @@ var routes = map[string]route{
 	"deadletter-redrive": {section: "deadletters", action: redriveLetters},
 	"deadletter-discard": {section: "deadletters", action: discardLetters},
 
+	"findings": {section: "findings", page: findingsPage},
 	"activity": {section: "activity", page: activityPage},
 }
 
@@ -54,5 +55,6 @@ var sections = []section{
 	{"sagas", "Sagas", "sagas"},
 	{"deadletters", "Dead letters", "deadletters"},
 	{"schedules", "Schedules", "schedules"},
+	{"findings", "Findings", "alert"},
 	{"activity", "Activity", "activity"},
 }

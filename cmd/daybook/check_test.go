@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/finding/findingstore"
 )
 
 func TestCheckSaysThatPayloadsWereNotChecked(t *testing.T) {
@@ -14,5 +16,36 @@ func TestCheckSaysThatPayloadsWereNotChecked(t *testing.T) {
 	cmd.SetArgs([]string{"check", "--database", postgrestest.New(t).Config().ConnString()})
 	if err := cmd.ExecuteContext(t.Context()); err != nil || !strings.Contains(notes.String(), "payloads was not checked") {
 		t.Errorf("printed %q, error %v", notes.String(), err)
+	}
+}
+
+func TestCheckListsFindings(t *testing.T) {
+	t.Parallel()
+	pool := postgrestest.New(t)
+	check := func(args ...string) (string, string, error) {
+		var out, notes strings.Builder
+		cmd := command(&settings{out: &out, errOut: &notes})
+		cmd.SetArgs(append([]string{"check", "--database", pool.Config().ConnString()}, args...))
+		err := cmd.ExecuteContext(t.Context())
+		return out.String(), notes.String(), err
+	}
+	if out, _, err := check("--findings", "-o", "json"); err != nil || out != "[]\n" {
+		t.Errorf("without findings: printed %q, error %v", out, err)
+	}
+	for _, accepted := range []bool{false, true} {
+		risk := finding.Finding{Code: "some-risk", Subject: "order", Cause: "a cause\x1b[2J", Remedy: "a remedy", Accepted: accepted}
+		if err := (findingstore.Store{DB: pool, Program: "shop"}).Replace(t.Context(), findingstore.Start, []finding.Finding{risk}); err != nil {
+			t.Fatal(err)
+		}
+		out, _, err := check()
+		if err != nil || !strings.Contains(out, "finding some-risk:order") || !strings.Contains(out, "a remedy") || strings.Contains(out, "\x1b") {
+			t.Errorf("printed %q, error %v", out, err)
+		}
+		if out, notes, err := check("-o", "json"); err != nil || out != "[]\n" || !strings.Contains(notes, "some-risk") {
+			t.Errorf("as JSON: printed %q and %q, error %v", out, notes, err)
+		}
+		if out, _, err := check("--findings", "-o", "json"); (err == nil) != accepted || !strings.Contains(out, `"code": "some-risk"`) {
+			t.Errorf("accepted %t: printed %q, error %v", accepted, out, err)
+		}
 	}
 }

@@ -43,7 +43,7 @@ type rule struct {
 }
 
 // basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/backoff", "internal/control", "internal/instrument", "internal/keydetail", "internal/pagesize", "internal/personal", "internal/keyring", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/stored", "internal/upcast"}
+var basics = []string{"internal/backoff", "internal/control", "internal/finding", "internal/instrument", "internal/keydetail", "internal/pagesize", "internal/personal", "internal/keyring", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/stored", "internal/upcast"}
 
 // library is every package except the commands and examples.
 var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
@@ -66,6 +66,8 @@ var rules = []rule{
 	{pkg: "console", may: append([]string{""}, library...), foreign: [][]string{ids, pgx, caches}},
 	{pkg: "internal/appview", may: []string{"eventstore"}, foreign: [][]string{pgx}},
 	{pkg: "internal/control"},
+	{pkg: "internal/finding"},
+	{pkg: "internal/finding/findingstore", foreign: [][]string{pgx}},
 
 	// The core, which a user's domain compiles with.
 	{pkg: "eventstore", may: []string{"eventstore/internal/codec"}, foreign: [][]string{ids, codecs}},

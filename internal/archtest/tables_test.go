@@ -36,9 +36,10 @@ var tableRules = map[string]tableRule{
 		reads: "checkpoints consumers segments",
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
-	"internal/handlertx": {reads: "consumers"},
-	"internal/keyring":   {owns: "keyring subject_keys"},
-	"internal/overview":  {reads: "checkpoints consumers erasures events outbox outbox_topics projection_versions sagas schedules segments store timers"},
+	"internal/finding/findingstore": {owns: "findings"},
+	"internal/handlertx":            {reads: "consumers"},
+	"internal/keyring":              {owns: "keyring subject_keys"},
+	"internal/overview":             {reads: "checkpoints consumers erasures events outbox outbox_topics projection_versions sagas schedules segments store timers"},
 	"internal/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",

@@ -1,0 +1,16 @@
+-- The findings of each application, for `daybook check` and the console.
+--
+-- Serves programs from version 4 on.
+--
+-- The newest row of a program and kind is current. Older rows show which releases have started before.
+CREATE TABLE {schema}.findings (
+  program    text COLLATE "C",      -- the import path of the main package
+  wiring     text COLLATE "C",      -- a hash of the registered names
+  audit      boolean,               -- found in the background, and not at start
+  checked_at timestamptz NOT NULL,
+  list       jsonb       NOT NULL,  -- holds names, and no stored value
+  PRIMARY KEY (program, wiring, audit)
+);
+
+-- Existing roles need no new grants.
+SELECT {schema}.copy_grants('{schema}.consumers', '{schema}.findings');

@@ -1,0 +1,176 @@
+package daybook
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/finding/findingstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
+)
+
+// reviewInterval is the longest time between two searches for findings in a running App.
+const reviewInterval = time.Hour
+
+// Finding is a risk of wrong or lost data, with a Code, a Subject, a Cause and a Remedy. An App logs its findings at
+// start, and `daybook check` and the console list them. Config.Strict turns them into start-up errors.
+type Finding = finding.Finding
+
+// ErrFinding matches the error of [App.Migrate] and [App.Run] if Config.Strict refuses a [Finding].
+var ErrFinding = errors.New("Config.Strict refuses a finding")
+
+// check returns all current findings of its kind. The pool may have one connection, which health checks share: hold
+// one at a time, and briefly.
+type check func(context.Context, *pgxpool.Pool) ([]Finding, error)
+
+// startChecks are cheap, and also run before the projections and sagas are installed.
+func (a *App) startChecks() []check {
+	return []check{a.shapeFindings, a.sagaFindings, a.appendFindings}
+}
+
+// audits compare stored results with the code. They never stop a start, because their remedies need running workers.
+func (a *App) audits() []check {
+	return []check{}
+}
+
+// Findings checks the App against its database now, and returns all findings, including the accepted ones. It also
+// updates the list of `daybook check` and the console, as a running App does every hour. It uses the pool passed to [New].
+func (a *App) Findings(ctx context.Context) ([]Finding, error) {
+	if _, err := a.open(ctx); err != nil {
+		return nil, err
+	}
+	atStart, startErr := a.review(ctx, a.pool, findingstore.Start)
+	audited, auditErr := a.review(ctx, a.pool, findingstore.Audit)
+	return append(atStart, audited...), errors.Join(startErr, auditErr)
+}
+
+// admitFindings reports the findings of the start checks, or refuses them in strict mode.
+func (a *App) admitFindings(ctx context.Context, pool *pgxpool.Pool) error {
+	if !a.cfg.Strict {
+		if _, err := a.review(ctx, pool, findingstore.Start); err != nil && ctx.Err() == nil {
+			a.cfg.Logger.Warn("daybook: the search for findings failed", "error", explainDenied(err).Error())
+		}
+		return ctx.Err()
+	}
+	found, err := a.find(ctx, pool, a.startChecks())
+	if err != nil {
+		return err
+	}
+	startedBefore, err := a.findingStore(pool).HasStarted(ctx)
+	if err != nil {
+		return err
+	}
+	var refused []error
+	for _, f := range found {
+		if !f.Accepted && !(f.AfterRollback && startedBefore) {
+			refused = append(refused, fmt.Errorf("%w: %s: %s; to accept the risk, add %q to Config.Accept", ErrFinding, f.Cause, f.Remedy, f.ID()))
+		}
+	}
+	if len(refused) > 0 {
+		return listMistakes(refused...)
+	}
+	a.logFindings(found)
+	return a.storeFindings(ctx, pool, findingstore.Start, found)
+}
+
+// watchFindings keeps the stored findings current until ctx ends. Only a process with workers audits.
+func (a *App) watchFindings(ctx context.Context) error {
+	pool, starting := a.pool, true
+	if r := a.opened.Load(); r.pool != nil {
+		pool = r.pool.Background
+	}
+	service.Periodic{
+		Every: reviewInterval, Logger: a.cfg.Logger,
+		Failed: "daybook: the search for findings failed", Recovered: "daybook: the search for findings works again",
+		Do: func(ctx context.Context) (err error) {
+			if !starting {
+				_, err = a.review(ctx, pool, findingstore.Start)
+			}
+			if starting = false; a.cfg.hasWorkers() {
+				_, auditErr := a.review(ctx, pool, findingstore.Audit)
+				err = errors.Join(err, auditErr)
+			}
+			return err
+		},
+	}.Run(ctx)
+	return nil
+}
+
+// review runs the checks of one kind, and logs and stores their findings. After an error, the stored ones remain.
+func (a *App) review(ctx context.Context, pool *pgxpool.Pool, kind findingstore.Kind) ([]Finding, error) {
+	checks := a.startChecks()
+	if kind == findingstore.Audit {
+		checks = a.audits()
+	}
+	found, err := a.find(ctx, pool, checks)
+	if a.logFindings(found); err != nil {
+		return found, err
+	}
+	return found, a.storeFindings(ctx, pool, kind, found)
+}
+
+// find runs every check, even if one fails.
+func (a *App) find(ctx context.Context, pool *pgxpool.Pool, checks []check) (all []Finding, err error) {
+	for _, c := range checks {
+		found, checkErr := c(ctx, pool)
+		all, err = append(all, found...), errors.Join(err, checkErr)
+	}
+	finding.Accept(all, a.cfg.Accept)
+	return all, err
+}
+
+// logFindings logs each finding once in the life of the App.
+func (a *App) logFindings(found []Finding) {
+	for _, f := range found {
+		if _, logged := a.loggedFindings.LoadOrStore(f.ID(), true); !logged {
+			finding.Log(a.cfg.Logger, f)
+		}
+	}
+}
+
+// storeFindings does nothing for a role that may only read. Its findings are still logged.
+func (a *App) storeFindings(ctx context.Context, pool *pgxpool.Pool, kind findingstore.Kind, found []Finding) error {
+	err := a.findingStore(pool).Replace(ctx, kind, found)
+	if pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction) {
+		return nil
+	}
+	return err
+}
+
+func (a *App) findingStore(pool *pgxpool.Pool) findingstore.Store {
+	s := findingstore.Store{DB: pool, Schema: a.cfg.Schema, Wiring: a.wiringHash()}
+	if build, ok := debug.ReadBuildInfo(); ok {
+		s.Program = build.Path
+	}
+	return s
+}
+
+// wiringHash identifies a release by the stored names that it registers. All roles of a release have the same hash.
+func (a *App) wiringHash() string {
+	names := slices.Clone(a.bus.Types())
+	for _, r := range a.wiring.aggregates {
+		names = append(names, "aggregate "+r.category)
+	}
+	for _, p := range a.wiring.projections() {
+		names = append(names, "projection "+p.ConsumerRef().String())
+	}
+	for _, d := range a.wiring.sagas {
+		names = append(names, "saga "+d.Name())
+	}
+	for _, j := range a.wiring.jobs {
+		names = append(names, "job "+j.Name)
+	}
+	for _, r := range a.wiring.routes {
+		names = append(names, "topic "+r.Topic)
+	}
+	slices.Sort(names)
+	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%q", names)))
+}

@@ -1,0 +1,49 @@
+// Package finding defines the risks that an App reports about itself, and stores them for the CLI and the console.
+package finding
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+)
+
+// Finding is a risk of wrong or lost data that does not stop the application. It holds names, and never a stored value.
+type Finding struct {
+	// Code names the kind of risk, and does not change between releases.
+	Code string `json:"code"`
+	// Subject is the stored name of the event, projection or other part that is at risk. It may be empty.
+	Subject string `json:"subject"`
+	// Cause says what is wrong, and Remedy how to correct it.
+	Cause  string `json:"cause"`
+	Remedy string `json:"remedy"`
+	// Accepted is set if Config.Accept lists the finding.
+	Accepted bool `json:"accepted"`
+	// AfterRollback is set if a rollback or a rolling deployment can cause the finding, because the subject may belong
+	// to a newer release. It does not stop a release that has started before.
+	AfterRollback bool `json:"afterRollback"`
+}
+
+// ID returns "code:subject", which accepts this finding alone.
+func (f Finding) ID() string {
+	if f.Subject == "" {
+		return f.Code
+	}
+	return f.Code + ":" + f.Subject
+}
+
+// String returns the finding as one line.
+func (f Finding) String() string { return fmt.Sprintf("[%s] %s: %s", f.ID(), f.Cause, f.Remedy) }
+
+// Accept sets Accepted on the findings whose code or ID is listed.
+func Accept(findings []Finding, accepted []string) {
+	for i, f := range findings {
+		findings[i].Accepted = slices.Contains(accepted, f.Code) || slices.Contains(accepted, f.ID())
+	}
+}
+
+// Log writes a warning, unless the finding is accepted.
+func Log(logger *slog.Logger, f Finding) {
+	if !f.Accepted {
+		logger.Warn("daybook: finding: "+f.Cause, "code", f.Code, "subject", f.Subject, "remedy", f.Remedy)
+	}
+}
