@@ -28,7 +28,7 @@ type User struct {
 	Name string
 	Role Role
 	// Payloads permits seeing application data: payloads, custom metadata, aggregate and saga state, and command arguments.
-	// Every user sees IDs, keys, type names and error texts.
+	// It also permits seeing error texts that can quote personal data. Every user sees IDs, keys and type names.
 	Payloads bool
 }
 

@@ -38,6 +38,9 @@ func selectLetters(ctx context.Context, r *request) (s selectedLetters, err erro
 	if errors.Is(err, deadletter.ErrNotFound) || errors.Is(err, deadletter.ErrRefused) {
 		err = conflict("These dead letters have been resolved or retried meanwhile. Open the list again.")
 	}
+	if len(s.Examples) > 0 {
+		r.hideLetterErrors(ctx, letterError{s.Examples[0].ID.String(), &s.Examples[0].Error})
+	}
 	return s, err
 }
 

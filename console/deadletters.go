@@ -98,6 +98,11 @@ func letterGroups(ctx context.Context, r *request, f deadletter.Filter) (all []l
 		}
 		all = append(all, letterGroup{g, int64(len(parked.Letters)), parked.Next != ""})
 	}
+	var texts []letterError
+	for i, g := range all {
+		texts = append(texts, letterError{g.Example.String(), &all[i].Error})
+	}
+	r.hideLetterErrors(ctx, texts...)
 	return all, err
 }
 
@@ -135,6 +140,9 @@ func deadLetterPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	v := letterView{Letter: d.Letter, Errors: d.Errors, Waiting: d.Waiting, Redriving: d.Plan != uuid.Nil, CorrelationID: d.Message.Metadata.CorrelationID}
+	if r.hideLetterErrors(ctx, letterError{d.ID.String(), &v.Error}); v.Error == hiddenError {
+		v.Errors = []string{hiddenError}
+	}
 	if r.user.Payloads {
 		v.Payload = browse.PayloadJSON(d.Message.ContentType, d.Message.Data)
 	}

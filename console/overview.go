@@ -29,6 +29,7 @@ func overviewPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	r.console.trends.observe(&reading)
+	r.hideOverviewErrors(ctx, &reading)
 	d := overviewData{Reading: reading, Others: reading.Problems, Window: windows[i], Windows: windows}
 	if len(reading.Attention()) > 0 {
 		d.Urgent, d.Others = &reading.Problems[0], reading.Problems[1:]

@@ -26,6 +26,7 @@ func (b projectionBuild) Percent() int { return int(100 * b.Progress) }
 // readBuilds adds the overview's states and lags to versions.
 func readBuilds(ctx context.Context, r *request, versions []admin.Status) (builds []projectionBuild, err error) {
 	reading, err := overview.Read(ctx, r.pool, r.schema)
+	r.hideOverviewErrors(ctx, &reading)
 	for _, c := range reading.Consumers {
 		for _, s := range versions {
 			if s.Name == c.Name && s.Version == c.Version && c.Shadow == (s.Role == "shadow") {
@@ -102,6 +103,7 @@ func projectionPage(ctx context.Context, r *request) (page, error) {
 		v.Ended = &history[0]
 	}
 	for _, a := range history {
+		r.hideErrors(ctx, &a.Error)
 		if v.History = append(v.History, projectionActivity(a)); a.State != "" {
 			v.Verification, v.Outdated = &a, v.Outdated || a.Version != v.Active
 		} else if v.Verification == nil && (startsBuild(a) || a.Action == "repair") {

@@ -28,6 +28,8 @@ type request struct {
 	app    appview.App
 	schema string
 	pool   *pgxpool.Pool // hold one connection at a time
+
+	personalStore *bool // nil until hidesErrors has asked
 }
 
 // checkQuery rejects parameters that PostgreSQL cannot take, and those that [url.URL.Query] would silently drop.

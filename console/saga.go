@@ -58,6 +58,7 @@ func sagaPage(ctx context.Context, r *request) (page, error) {
 	}
 	p := page{Template: "saga", Title: v.name(), Badge: sagaStatus(v.State, v.Reason, v.Stuck)}
 	v.Remedies, p.Actions = v.buttons()
+	r.hideSagaErrors(ctx, &v)
 	p.Data = v
 	return p, nil
 }

@@ -52,6 +52,12 @@ func schedulesPage(ctx context.Context, r *request) (page, error) {
 	if d.MoreTimers = len(d.Timers) > scheduleRows; d.MoreTimers {
 		d.Timers = d.Timers[:scheduleRows]
 	}
+	for i := range d.Summary.Troubled {
+		r.hideErrors(ctx, &d.Summary.Troubled[i].Error)
+	}
+	for i := range d.Timers {
+		r.hideErrors(ctx, &d.Timers[i].Error)
+	}
 	return page{Template: "schedules", Title: "Schedules", Subtitle: "Cron jobs, and saga timers that should have fired.", Data: d}, err
 }
 
@@ -76,6 +82,9 @@ func schedulePage(ctx context.Context, r *request) (page, error) {
 	var next string
 	if len(runs) > scheduleRows {
 		runs, next = runs[:scheduleRows], runs[scheduleRows-1].Slot.Format(time.RFC3339Nano)
+	}
+	for i := range runs {
+		r.hideErrors(ctx, &runs[i].Error)
 	}
 	return page{Template: "schedule", Title: job, Data: scheduleData{list[0], runs, r.pager("before", next)}}, err
 }

@@ -75,6 +75,8 @@ func streamPage(ctx context.Context, r *request) (page, error) {
 	if v.Tree.Trace, err = r.reader().Trace(ctx, query); err != nil {
 		return page{}, err
 	}
+	r.hideMatchErrors(ctx, v.Related)
+	r.hideTraceErrors(ctx, v.Tree.Trace)
 	for _, s := range v.Tree.Sagas { // they may have another key than the stream
 		if !slices.ContainsFunc(v.Related.Sagas, func(o browse.Saga) bool { return o.Name == s.Name && o.Key == s.Key }) {
 			v.Related.Sagas = append(v.Related.Sagas, s)

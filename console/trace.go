@@ -40,6 +40,7 @@ func tracePage(ctx context.Context, r *request) (page, error) {
 		query.Scan = wideScan
 	}
 	t, err := r.reader().Trace(ctx, query)
+	r.hideTraceErrors(ctx, t)
 	v := traceView{Trace: t}
 	if t.Earlier > 0 {
 		v.EarlierURL = r.with("from", t.Earlier)
@@ -70,6 +71,8 @@ func searchPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	t, err := r.reader().Trace(ctx, browse.TraceQuery{ID: text, Scan: previewScan, Limit: eventsPerPage})
+	r.hideMatchErrors(ctx, matches)
+	r.hideTraceErrors(ctx, t)
 	if len(matches.Sagas) == 0 {
 		matches.Sagas = t.Sagas
 	}

@@ -1,0 +1,135 @@
+package console
+
+import (
+	"context"
+	"regexp"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/browse"
+	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+// An error text can quote the value that caused it, so it needs User.Payloads wherever that value can be personal. A dead
+// letter is judged by its own payload. No payload is stored with any other error, so those are hidden in every store that
+// has personal data. Pages call the functions of this file after reading, and a check that fails hides the text.
+
+const hiddenError = "Error text hidden: it can quote personal data, which needs the payload permission."
+
+// hidesErrors reports whether the user may not read errors that have no stored payload.
+func (r *request) hidesErrors(ctx context.Context) bool {
+	if r.user.Payloads {
+		return false
+	}
+	if r.personalStore == nil {
+		found, err := r.reader().HasPersonalData(ctx)
+		r.personalStore = new(found || err != nil)
+	}
+	return *r.personalStore
+}
+
+// hideErrors replaces error texts that have no stored payload.
+func (r *request) hideErrors(ctx context.Context, texts ...*string) {
+	for _, text := range texts {
+		if *text != "" && r.hidesErrors(ctx) {
+			*text = hiddenError
+		}
+	}
+}
+
+// letterError is an error text of the dead letter with an ID.
+type letterError struct {
+	id   string
+	text *string
+}
+
+func (r *request) hideLetterErrors(ctx context.Context, all ...letterError) {
+	if r.user.Payloads || len(all) == 0 {
+		return
+	}
+	var ids []string
+	for _, e := range all {
+		ids = append(ids, e.id)
+	}
+	public, err := r.reader().PublicLetters(ctx, ids, r.hidesErrors(ctx))
+	for _, e := range all {
+		if *e.text != "" && (err != nil || !public[e.id]) {
+			*e.text = hiddenError
+		}
+	}
+}
+
+// buildFailure matches the stored problems of a build, which a paused consumer can also show.
+var buildFailure = regexp.MustCompile(`^(blocked|inline|the switch failed): `)
+
+func (r *request) hideOverviewErrors(ctx context.Context, reading *overview.Reading) {
+	var failures []string
+	for i := range reading.Consumers {
+		if c := &reading.Consumers[i]; c.State == overview.Stopped || c.State == overview.Blocked || buildFailure.MatchString(c.Reason) {
+			failures = append(failures, c.Reason)
+			r.hideErrors(ctx, &c.Reason)
+		}
+	}
+	for i := range reading.Problems {
+		if p := &reading.Problems[i]; p.Subject.Consumer == "" && p.Kind != overview.SafeHeadStalled || slices.Contains(failures, p.Detail) {
+			r.hideErrors(ctx, &p.Detail)
+		}
+	}
+}
+
+func (r *request) hideMatchErrors(ctx context.Context, m browse.Matches) {
+	var letters []letterError
+	for i, l := range m.DeadLetters {
+		letters = append(letters, letterError{l.ID, &m.DeadLetters[i].Error})
+	}
+	r.hideLetterErrors(ctx, letters...)
+	for i, s := range m.Sagas {
+		if s.State == "stuck" {
+			r.hideErrors(ctx, &m.Sagas[i].Detail)
+		}
+	}
+}
+
+func (r *request) hideTraceErrors(ctx context.Context, t browse.Trace) {
+	r.hideMatchErrors(ctx, browse.Matches{Sagas: t.Sagas})
+	for _, n := range t.Nodes {
+		if n.Step != nil {
+			r.hideErrors(ctx, &n.Step.Reason)
+		}
+	}
+}
+
+// errorFreeEntries are the kinds of timeline entries whose text only names a type or a delay.
+var errorFreeEntries = []string{"started", "sent", "sent again", "undo", "skipped", "retry"}
+
+func (r *request) hideSagaErrors(ctx context.Context, v *sagaView) {
+	if !r.hidesErrors(ctx) {
+		return
+	}
+	for i, p := range v.Problems {
+		if p.Reason != admin.ReasonPaused {
+			r.hideErrors(ctx, &v.Problems[i].Text)
+		}
+	}
+	for i, e := range v.Timeline {
+		if !slices.Contains(errorFreeEntries, e.Kind) && overview.EntryText(e) != "" {
+			v.Timeline[i].Kind, v.Timeline[i].Text = overview.EntryKind(e), hiddenError
+		}
+	}
+	for i, s := range v.Other {
+		if s.Text != "" { // the prefix tells a failure from a refusal
+			v.Other[i].Text = overview.EntryKind(admin.Entry{Kind: "refused", Text: s.Text}) + ": " + hiddenError
+		}
+	}
+	for i := range v.Timers {
+		r.hideErrors(ctx, &v.Timers[i].Error)
+	}
+	for i := range v.Commands {
+		r.hideErrors(ctx, &v.Commands[i].Reason)
+	}
+	for i, a := range v.History {
+		if a.Result != waitsForWorker {
+			r.hideErrors(ctx, &v.History[i].Result)
+		}
+	}
+}
