@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/outage"
 	"github.com/daybook-go/daybook/internal/personal"
 )
 
@@ -114,11 +115,12 @@ func Transient(err error) error {
 }
 
 // IsTransient reports whether err is marked by [Transient] or matches [eventstore.ErrNewerVersion],
-// [eventstore.ErrUnknownType] or privacy.ErrUnavailable.
+// [eventstore.ErrUnknownType], [eventstore.ErrUnavailable] or privacy.ErrUnavailable. A network failure and the outage of
+// any PostgreSQL server are transient too.
 func IsTransient(err error) bool {
 	var transient *transientError
 	return errors.As(err, &transient) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, eventstore.ErrUnknownType) ||
-		errors.Is(err, personal.ErrUnavailable)
+		errors.Is(err, personal.ErrUnavailable) || outage.Suspected(err)
 }
 
 // retryableError marks an error of the store after which the work is run again. An error of the domain never carries

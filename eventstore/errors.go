@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/daybook-go/daybook/internal/outage"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/upcast"
 )
@@ -30,6 +31,10 @@ var (
 	// ErrBusy: the database gave up waiting for a lock, or broke a deadlock or a serialization failure. Nothing was
 	// written; run the whole transaction again.
 	ErrBusy = errors.New("eventstore: busy")
+	// ErrUnavailable means that the store's database is unreachable or cannot work: it is starting, stopping or read-only,
+	// or it has run out of disk space, memory or connections. Retry later. An append wrote nothing unless the error also
+	// matches [ErrUnconfirmed]. Workers wait for the database without counting an attempt.
+	ErrUnavailable = outage.ErrUnavailable
 	// ErrHistory: the log is not the one that a position or token came from, or it has lost commits. Stop and read
 	// the instructions in [*HistoryError]; going on would skip or repeat events.
 	ErrHistory = errors.New("eventstore: history changed")

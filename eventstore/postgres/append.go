@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/replay"
 )
 
@@ -84,7 +85,7 @@ func (s *Store) appendOwn(ctx context.Context, p *plan) error {
 	p.reset()
 	conn, err := s.pool.Acquire(ctx)
 	if err != nil {
-		return fmt.Errorf("postgres: append: %w", err)
+		return fmt.Errorf("postgres: append: %w", markOutage(err))
 	}
 	defer conn.Release()
 	if len(s.cfg.Hooks) == 0 || p.events == 0 {
@@ -145,6 +146,9 @@ func (s *Store) runIn(ctx context.Context, tx pgx.Tx, p *plan) error {
 	}
 	for _, hook := range s.cfg.Hooks {
 		if err := hook(ctx, tx, events); err != nil {
+			if pgsql.IsTransient(err) || tx.Conn().IsClosed() { // other network errors are the hook's own
+				return markOutage(err)
+			}
 			return err
 		}
 	}
@@ -162,10 +166,10 @@ func (s *Store) readAppended(ctx context.Context, tx pgx.Tx, p *plan) ([]eventst
 	}
 	rows, err := tx.Query(ctx, s.sql.appended, streams, from, p.first)
 	if err != nil {
-		return nil, fmt.Errorf("postgres: read back the append: %w", err)
+		return nil, fmt.Errorf("postgres: read back the append: %w", markOutage(err))
 	}
 	page, err := collectPage(rows, p.events)
-	return page.events, err
+	return page.events, markOutage(err)
 }
 
 // observe reports an append. A repeated one wrote no events.

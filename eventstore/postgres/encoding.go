@@ -16,7 +16,7 @@ func checkPool(ctx context.Context, pool *pgxpool.Pool) error {
 	}
 	conn, err := pool.Acquire(ctx)
 	if err != nil {
-		return fmt.Errorf("postgres: connect: %w", err)
+		return fmt.Errorf("postgres: connect: %w", markOutage(err))
 	}
 	defer conn.Release()
 	for parameter, remedy := range map[string]string{

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/outage"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -55,7 +56,15 @@ func mapError(err error) error {
 	case pgErr.Code == "23514" && pgErr.ConstraintName == "" && (pgErr.TableName == "events" || pgErr.TableName == "outbox"):
 		return fmt.Errorf("%w: %w", ErrNoRange, err) // check_violation: no partition takes the row
 	}
-	return err
+	return markOutage(err)
+}
+
+// markOutage makes an error of the store's own statements match [eventstore.ErrUnavailable] if it is an outage.
+func markOutage(err error) error {
+	if errors.Is(err, ErrStandby) { // a failover is in progress
+		return outage.Mark(err)
+	}
+	return pgsql.MarkOutage(err)
 }
 
 // stalePlan reports whether a statement that was prepared earlier no longer fits, because a migration has changed the
@@ -96,7 +105,7 @@ func rolledBack(err error) bool {
 // appendError wraps the failure of an append that ran in a transaction of its own.
 func appendError(err error) error {
 	if unconfirmed(err) {
-		return fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, err)
+		return fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, markOutage(err))
 	}
 	return wrapAppend(err)
 }

@@ -99,7 +99,7 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 	if err := conn.SendBatch(ctx, b).Close(); rolledBack(err) {
 		return nil, nil
 	} else if err != nil {
-		return nil, fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, err)
+		return nil, fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, markOutage(err))
 	}
 	committed, results := make([]bool, len(plans)), g.Results
 	var last int64

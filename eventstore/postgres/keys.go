@@ -64,12 +64,12 @@ func (s *Store) HoldKey(ctx context.Context, claim eventstore.Claim) (func(), er
 func (s *Store) holdElsewhere(ctx context.Context, lock int64, claim eventstore.Claim) (pgx.Tx, error) {
 	tx, err := s.pool.Pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
 	if err != nil {
-		return nil, fmt.Errorf("postgres: hold key: %w", err)
+		return nil, fmt.Errorf("postgres: hold key: %w", markOutage(err))
 	}
 	var free bool
 	if err := tx.QueryRow(ctx, s.sql.holdKey, lock).Scan(&free); err != nil {
 		end(ctx, tx)
-		return nil, fmt.Errorf("postgres: hold key: %w", err)
+		return nil, fmt.Errorf("postgres: hold key: %w", markOutage(err))
 	}
 	if !free {
 		end(ctx, tx)

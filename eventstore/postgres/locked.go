@@ -85,7 +85,7 @@ func (s *Store) lockOrder(streams []eventstore.StreamID) (names []string, partit
 func (s *Store) lockStreams(ctx context.Context, claim *eventstore.Claim, names []string, partitions []int32) (pgx.Tx, error) {
 	tx, err := s.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
 	if err != nil {
-		return nil, err
+		return nil, markOutage(err)
 	}
 	b := &pgx.Batch{}
 	if s.cfg.TransactionPooler {

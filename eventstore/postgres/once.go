@@ -162,7 +162,7 @@ func (s *Store) FirstOutcome(ctx context.Context, claim eventstore.Claim) (event
 		o, found, err = s.firstOutcome(ctx, s.pool, claim)
 	}
 	if err != nil && !errors.Is(err, eventstore.ErrReusedKey) {
-		err = fmt.Errorf("postgres: read outcome: %w", err)
+		err = fmt.Errorf("postgres: read outcome: %w", markOutage(err))
 	}
 	return o, found, err
 }

@@ -81,7 +81,7 @@ func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (event
 	}
 	r.queue(p, s)
 	if err := s.run(ctx, p); err != nil {
-		return eventstore.OutboxPage{}, fmt.Errorf("postgres: read the outbox: %w", err)
+		return eventstore.OutboxPage{}, fmt.Errorf("postgres: read the outbox: %w", markOutage(err))
 	}
 	if withHead {
 		if _, ok := s.take(got, known); !ok {
@@ -189,7 +189,7 @@ func (o *Outbox) Epochs(ctx context.Context) (current uuid.UUID, earlier []uuid.
 	rows, _ := o.log.store.pool.Query(ctx, o.log.store.sql.epochs) // CollectRows returns the error
 	list, err := pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
 	if err != nil {
-		return uuid.UUID{}, nil, fmt.Errorf("postgres: read epochs: %w", err)
+		return uuid.UUID{}, nil, fmt.Errorf("postgres: read epochs: %w", markOutage(err))
 	}
 	return list[len(list)-1], list[:len(list)-1], nil
 }

@@ -31,7 +31,7 @@ func (s *Store) requestOf(claim eventstore.Claim) personal.Request {
 
 func (s *Store) seal(ctx context.Context, q pgsql.DB, payloads ...personal.Payload) error {
 	if err := s.keyring.Seal(ctx, q, s.cfg.Schema, payloads...); err != nil {
-		return fmt.Errorf("postgres: append: %w", err)
+		return fmt.Errorf("postgres: append: %w", markOutage(err))
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (s *Store) run(ctx context.Context, p *pipeline) error {
 	if s.renewed(err) {
 		err = s.runOnce(ctx, p)
 	}
-	return err
+	return markOutage(err)
 }
 
 func (s *Store) runOnce(ctx context.Context, p *pipeline) error {

@@ -31,7 +31,7 @@ func AdaptToPooler(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err e
 		return err
 	})
 	if err != nil {
-		return false, fmt.Errorf("postgres: connect: %w", err)
+		return false, fmt.Errorf("postgres: connect: %w", markOutage(err))
 	}
 	if pooler {
 		avoidPreparedStatements(cfg.ConnConfig)

@@ -40,7 +40,7 @@ func (s *Store) ensureRanges(ctx context.Context, ahead int64) error {
 	}
 	var added int
 	if err := s.pool.QueryRow(ctx, s.sql.ensureRanges, ahead).Scan(&added); err != nil {
-		return fmt.Errorf("postgres: add ranges: %w", err)
+		return fmt.Errorf("postgres: add ranges: %w", markOutage(err))
 	}
 	if fault != "" {
 		s.cfg.Logger.Warn("daybook: advanced the position sequence", "reason", fault)
@@ -55,7 +55,7 @@ func (s *Store) readRanges(ctx context.Context) error {
 	var starts []int64
 	var top, size int64
 	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(&starts, &top, &size); err != nil {
-		return fmt.Errorf("postgres: read ranges: %w", err)
+		return fmt.Errorf("postgres: read ranges: %w", markOutage(err))
 	}
 	s.ranges.layout.Store(streamread.NewLayout(s.cfg.Schema, s.sql.streams, starts))
 	s.ranges.count.Store(int64(len(starts)))

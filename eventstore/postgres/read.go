@@ -71,7 +71,7 @@ func (s *Store) readOn(ctx context.Context, q pgsql.DB, stream eventstore.Stream
 			err = c.Next(ctx, q)
 		}
 		if err != nil {
-			yield(eventstore.RecordedEvent{}, fmt.Errorf("postgres: read stream %q: %w", stream, err))
+			yield(eventstore.RecordedEvent{}, fmt.Errorf("postgres: read stream %q: %w", stream, markOutage(err)))
 			return
 		}
 	}

@@ -33,7 +33,7 @@ func (s *Store) readMany(ctx context.Context, reads []prefetch.Read) ([]prefetch
 	if err := s.pool.SendBatch(ctx, b).Close(); s.renewed(err) {
 		return nil, nil
 	} else if err != nil {
-		return nil, fmt.Errorf("postgres: read %d streams: %w", len(reads), err)
+		return nil, fmt.Errorf("postgres: read %d streams: %w", len(reads), markOutage(err))
 	}
 	return results, nil
 }

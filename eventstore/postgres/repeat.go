@@ -105,7 +105,7 @@ func (p *plan) lookAgain(ctx context.Context, q pgsql.DB) error {
 		o := &p.outcomes[i]
 		err := q.QueryRow(ctx, p.sql.streamHead, o.stream.String()).Scan(&o.actual, &o.closed)
 		if err != nil && !errors.Is(err, pgx.ErrNoRows) {
-			return fmt.Errorf("postgres: append: read head of stream %q: %w", o.stream, err)
+			return fmt.Errorf("postgres: append: read head of stream %q: %w", o.stream, markOutage(err))
 		}
 	}
 	return nil

@@ -28,7 +28,7 @@ func (s *Store) sequenceFault(ctx context.Context) (string, error) {
 	var target *int64
 	var drawn, recorded, timeline int64
 	if err := s.pool.QueryRow(ctx, expand(sequenceFaultSQL, s.cfg.Schema)).Scan(&target, &drawn, &recorded, &timeline); err != nil {
-		return "", fmt.Errorf("postgres: check the position sequence: %w", err)
+		return "", fmt.Errorf("postgres: check the position sequence: %w", markOutage(err))
 	}
 	switch {
 	case target != nil:

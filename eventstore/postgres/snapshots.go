@@ -51,7 +51,7 @@ func (s *Snapshots) Load(
 		err = fetch()
 	}
 	if err != nil {
-		return snapshot.Snapshot{}, nil, fmt.Errorf("postgres: load snapshot of %q: %w", stream, err)
+		return snapshot.Snapshot{}, nil, fmt.Errorf("postgres: load snapshot of %q: %w", stream, markOutage(err))
 	}
 	return snap, events, nil
 }
@@ -102,7 +102,7 @@ func (s *Snapshots) Save(ctx context.Context, snap snapshot.Snapshot, keep int) 
 		snap.Position.Ordinal(), snap.ContentType, pgsql.NotNull(snap.Data), snap.TakenAt)
 	b.Queue(s.store.sql.snapshotTrim, stream, snap.Fingerprint, max(keep, 1)-1)
 	if err := s.store.pool.SendBatch(ctx, b).Close(); err != nil {
-		return fmt.Errorf("postgres: save snapshot of %q: %w", snap.Stream, err)
+		return fmt.Errorf("postgres: save snapshot of %q: %w", snap.Stream, markOutage(err))
 	}
 	return nil
 }
@@ -113,7 +113,7 @@ func (s *Snapshots) Delete(ctx context.Context, stream eventstore.StreamID) erro
 	b.Queue(s.store.sql.snapshotDelete, stream.String())
 	b.Queue(s.store.sql.snapshotDeleteOld, stream.String())
 	if err := s.store.pool.SendBatch(ctx, b).Close(); err != nil {
-		return fmt.Errorf("postgres: delete snapshots of %q: %w", stream, err)
+		return fmt.Errorf("postgres: delete snapshots of %q: %w", stream, markOutage(err))
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func (s *Snapshots) DeleteCategory(ctx context.Context, category string) (remove
 			b := s.batch()
 			b.Queue(sql, from, category+".", snapshotStep).QueryRow(func(row pgx.Row) error { return row.Scan(&n, &last) })
 			if err := s.store.pool.SendBatch(ctx, b).Close(); err != nil {
-				return removed, fmt.Errorf("postgres: delete snapshots of category %q: %w", category, err)
+				return removed, fmt.Errorf("postgres: delete snapshots of category %q: %w", category, markOutage(err))
 			}
 			if sql == s.store.sql.snapshotDeleteMany {
 				removed += n

@@ -31,10 +31,10 @@ func IsMissing(err error) bool { return Is(err, "42P01", "3F000") }
 // IsContention reports a serialization failure, a deadlock or a lock timeout. A new transaction may succeed.
 func IsContention(err error) bool { return Is(err, "40001", Deadlock, LockNotAvailable) }
 
-// IsTransient reports a server error that the statement did not cause: contention, a read-only server, a connection
-// failure (08), exhausted resources (53), a shutdown or start (57P0) or an I/O error (58).
+// IsTransient reports a server error that the statement did not cause: contention or an outage.
 func IsTransient(err error) bool {
-	return IsContention(err) || Is(err, ReadOnlyTransaction, "08", "53", "57P0", "58")
+	server, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && (IsContention(server) || IsOutage(server))
 }
 
 // Code returns the SQLSTATE by which to classify err. It differs from err.Code where the server's code hides the cause.
@@ -46,6 +46,9 @@ func Code(err *pgconn.PgError) string {
 	case err.Code == "0A000" && err.Routine == "call_bool_check_hook":
 		// A standby rejects BEGIN READ WRITE.
 		return ReadOnlyTransaction
+	case err.Code == "54000" && (err.Routine == "GetNewTransactionId" || err.Routine == "GetNewMultiXactId"):
+		// The server rejects all writes until a vacuum has prevented a wraparound.
+		return "53000" // insufficient_resources
 	}
 	return err.Code
 }

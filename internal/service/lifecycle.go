@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"sync/atomic"
 
@@ -60,13 +59,13 @@ func (l *Lifecycle) DB(user *pgxpool.Pool) *pgxpool.Pool {
 // Unavailable reports whether err means that the database is unreachable or busy, or that its schema is newer than this
 // program (DB006). Such an error is retried without counting an attempt.
 func Unavailable(err error) bool {
-	if _, ok := errors.AsType[*pgconn.ConnectError](err); ok {
+	if pgsql.IsOutage(err) {
 		return true
 	}
 	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return pgsql.IsTransient(err) || pgsql.Is(err, "DB006")
+		return pgsql.IsContention(err) || pgsql.Is(err, "DB006")
 	}
-	_, network := errors.AsType[net.Error](err)
-	return network || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || pgconn.SafeToRetry(err) ||
+	_, network := errors.AsType[net.Error](err) // includes an expired context
+	return network || pgconn.SafeToRetry(err) ||
 		errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) || errors.Is(err, personal.ErrUnavailable)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/replay"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -62,7 +63,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command)
 		err = keyed.record(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("commands: enqueue: %w", err)
+		return fmt.Errorf("commands: enqueue: %w", pgsql.MarkOutage(err))
 	}
 	return nil
 }

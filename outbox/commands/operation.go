@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // Operation returns the operation as it is now. One that is not there, was removed after its end, or belongs to another
@@ -26,7 +27,7 @@ func (q *Queue) Operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 		return bus.Operation{}, err // which names it
 	}
 	if err != nil {
-		return bus.Operation{}, fmt.Errorf("commands: operation %s: %w", id, err)
+		return bus.Operation{}, fmt.Errorf("commands: operation %s: %w", id, pgsql.MarkOutage(err))
 	}
 	return o, nil
 }
