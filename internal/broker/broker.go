@@ -11,10 +11,11 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/finding"
 )
 
 const (
-	// Timeout limits one publish, including the creation of its topic.
+	// Timeout limits one call of Publish or Subscribe, including connecting and the creation of its topic.
 	Timeout = 30 * time.Second
 	// Retention is how long a created topic keeps messages. It equals the outbox's default.
 	Retention = 7 * 24 * time.Hour
@@ -22,7 +23,8 @@ const (
 	UUIDHeader = "_watermill_message_uuid"
 )
 
-// Driver is the connection to one kind of broker. It reconnects by itself and is safe for concurrent use.
+// Driver is the connection to one kind of broker. It reconnects by itself and is safe for concurrent use. Its calls
+// and Receivers return soon after their context ends, even if the server has stopped answering.
 type Driver interface {
 	// Publish returns when the broker has confirmed the messages.
 	Publish(ctx context.Context, topic string, messages []*message.Message) error
@@ -33,6 +35,15 @@ type Driver interface {
 	Close() error
 }
 
+// Auditor is a Driver that can read the settings of a topic.
+type Auditor interface {
+	// Audit reports the settings under which the durable subscriber can lose messages. It changes nothing.
+	Audit(ctx context.Context, topic, durable string) ([]finding.Finding, error)
+}
+
+// Lossy is the code of the findings of an [Auditor]. Their subject is the topic.
+const Lossy = "broker-drops-messages"
+
 // Client implements outbox.Broker.
 type Client struct {
 	*subscriber
@@ -41,8 +52,14 @@ type Client struct {
 	driver   Lazy[Driver]
 }
 
-// New returns a client that calls open on first use. kind prefixes its errors.
+// New is [Dial] for a driver that does not wait for the server when it opens.
 func New(kind string, classify eventstore.Classifier, open func() (Driver, error)) *Client {
+	return Dial(kind, classify, func(context.Context) (Driver, error) { return open() })
+}
+
+// Dial returns a client that calls open on first use. open must return when its context ends, and the driver must
+// outlive that context. kind prefixes the client's errors.
+func Dial(kind string, classify eventstore.Classifier, open func(context.Context) (Driver, error)) *Client {
 	c := &Client{kind: kind, classify: classify, driver: Lazy[Driver]{Open: open}}
 	c.subscriber = &subscriber{client: c}
 	return c

@@ -4,9 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/daybook-go/daybook/internal/finding"
 )
+
+var errNoAnswer = fmt.Errorf("the server did not answer within %v", Timeout)
 
 // Receiver sends messages to out until the subscription's context ends or the subscription fails.
 type Receiver func(out chan<- *message.Message)
@@ -20,12 +25,18 @@ type subscriber struct {
 func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	ctx, leaveClient := s.client.calls.start(ctx)
 	ctx, leave := s.calls.start(ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
+	timeout := time.AfterFunc(Timeout, func() { cancel(errNoAnswer) })
 	var receive Receiver
 	driver, err := s.client.connected(ctx)
 	if err == nil {
 		receive, err = driver.Subscribe(ctx, topic, s.durable)
 	}
+	timeout.Stop()
 	if err != nil {
+		if cause := context.Cause(ctx); cause != nil && !errors.Is(err, cause) {
+			err = fmt.Errorf("%w: %w", cause, err)
+		}
 		leave()
 		leaveClient()
 		return nil, fmt.Errorf("%s: subscribe to %q: %w", s.client.kind, topic, err)
@@ -38,6 +49,22 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		receive(out)
 	}()
 	return out, nil
+}
+
+// Audit returns the findings of the driver, if it is an [Auditor] and the subscriber is durable.
+func (s *subscriber) Audit(ctx context.Context, topic string) (findings []finding.Finding, err error) {
+	ctx, done := s.client.calls.start(ctx)
+	defer done()
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	driver, err := s.client.connected(ctx)
+	if auditor, ok := driver.(Auditor); ok && err == nil && s.durable != nil {
+		findings, err = auditor.Audit(ctx, topic, *s.durable)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: read the settings of %q: %w", s.client.kind, topic, err)
+	}
+	return findings, nil
 }
 
 func (s *subscriber) Close() error {
