@@ -20,7 +20,7 @@ type feed struct {
 	in       *Inbox
 	db       *pgxpool.Pool
 	f        consumer.Follower
-	receiver *receiver
+	receiver receiver // zero until everything at hand is committed
 
 	read    []eventstore.Position // of each partition: everything up to here was handed out
 	begun   []bool                // partitions that have a beginning; see AtHead
@@ -77,7 +77,9 @@ func (in *Inbox) open(ctx context.Context, f consumer.Follower) (*feed, error) {
 		return nil, err
 	}
 	d.report()
-	d.receiver = in.receive()
+	for _, one := range in.retained.replace(nil) {
+		d.enqueue(one, in.now().Add(-in.cfg.HoldFor)) // without a subscription, its predecessor cannot arrive
+	}
 	return d, nil
 }
 
@@ -92,17 +94,21 @@ func (d *feed) readAwaited(ctx context.Context) error {
 
 // Close implements [consumer.Feed]. What is not acknowledged comes again, to the next owner.
 func (d *feed) Close() {
-	d.receiver.stop()
-	for _, it := range d.pending {
-		refuse(it.deliveries)
+	if d.receiver.out != nil {
+		d.receiver.stop()
+		defer d.receiver.wait()
 	}
 	for _, h := range d.early {
 		for _, it := range h {
 			refuse(it.deliveries)
 		}
 	}
-	refuse(d.handed)
-	d.receiver.wait()
+	uncommitted := d.handed
+	for _, it := range d.pending {
+		uncommitted = append(uncommitted, it.deliveries...)
+	}
+	refuse(uncommitted)
+	d.in.retained.replace(uncommitted)
 }
 
 func refuse(all []delivery) {
@@ -215,7 +221,11 @@ func (d *feed) poll() bool {
 
 func (d *feed) accept(one delivery) {
 	d.in.state.received.Add(1)
-	it := &item{Received: one.got, deliveries: []delivery{one}, since: d.in.now()}
+	d.enqueue(one, d.in.now())
+}
+
+func (d *feed) enqueue(one delivery, since time.Time) {
+	it := &item{Received: one.got, deliveries: []delivery{one}, since: since}
 	if it.PartitionKey == "" && it.IsEvent() {
 		it.PartitionKey = it.Stream.String()
 	}
@@ -224,6 +234,9 @@ func (d *feed) accept(one delivery) {
 
 // wait blocks until something comes or is due. It reports false when until has passed.
 func (d *feed) wait(ctx context.Context, until time.Time) (bool, error) {
+	if d.receiver.out == nil {
+		d.receiver = d.in.receive()
+	}
 	var timer <-chan time.Time
 	if due := backoff.Earliest(d.due(), until); !due.IsZero() {
 		timer = time.After(time.Until(due))

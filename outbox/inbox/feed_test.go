@@ -24,9 +24,7 @@ func feedOf(w *world, in *Inbox, messages ...*message.Message) *feed {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(d.Close)
-	d.receiver.stop()
-	d.receiver.wait() // nothing but the messages of the test
-	d.receiver.out = make(chan delivery, len(messages))
+	d.receiver = receiver{make(chan delivery, len(messages)), func() {}, func() {}} // only the messages of the test
 	for _, m := range messages {
 		got, err := outbox.Decode(m)
 		d.receiver.out <- delivery{m, got, err}

@@ -47,6 +47,7 @@ type Inbox struct {
 	worker     *consumer.Worker
 	state      state
 	epochs     epochs // of the tenure in hand
+	retained   retained
 	life       service.Lifecycle
 	db         atomic.Pointer[pgxpool.Pool]
 }
@@ -101,6 +102,7 @@ func (c Config) inner(home *pgxpool.Pool) consumer.Config {
 // context. A database or broker that is away is waited for.
 func (in *Inbox) Run(ctx context.Context) error {
 	return in.life.Run(ctx, "inbox: run: the inbox", in.pool, in.install, func(pool *service.Pool) error {
+		defer in.retained.replace(nil)
 		return consumer.Run(ctx, pool, in.worker)
 	})
 }

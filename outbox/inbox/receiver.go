@@ -23,18 +23,18 @@ type receiver struct {
 	stop, wait func()
 }
 
-func (in *Inbox) receive() *receiver {
-	r := &receiver{out: make(chan delivery)}
+func (in *Inbox) receive() receiver {
+	out := make(chan delivery)
 	run := func(ctx context.Context) {
 		subscribe.Run(ctx, in.subscriber, in.cfg.Topic, func(msg *message.Message) {
 			got, err := outbox.Decode(msg)
 			select {
-			case r.out <- delivery{msg, got, err}:
+			case out <- delivery{msg, got, err}:
 			case <-ctx.Done():
 				msg.Nack() // the broker gives it to the next owner
 			}
 		}, in.state.subscribed)
 	}
-	r.stop, r.wait = subscribe.Start(slices.Repeat([]func(context.Context){run}, in.cfg.Subscriptions)...)
-	return r
+	stop, wait := subscribe.Start(slices.Repeat([]func(context.Context){run}, in.cfg.Subscriptions)...)
+	return receiver{out, stop, wait}
 }
