@@ -5,7 +5,7 @@
 //	app.Publish("orders", broker) // or pass it to outbox.NewRelay, outbox.NewSubscription or inbox.New
 //
 // A topic is one subject. If no stream covers it, one is created that keeps messages on disk for seven days. Existing
-// streams are never changed.
+// streams are never changed. A durable subscriber refuses a stream that keeps fewer than 1,000 messages.
 package jetstream
 
 import (
@@ -52,13 +52,15 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 		nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort(), // by default the client gives up permanently
 		nats.ReconnectWait(250 * time.Millisecond),
 		nats.ReconnectBufSize(-1), // a buffered message could arrive after the relay's retry
+		// A blocked write holds the connection's lock, so no call can honour its context until the write ends.
+		nats.FlusherTimeout(requestTimeout),
 	}
 	if cfg.TLS != nil {
 		options = append(options, nats.Secure(cfg.TLS))
 	}
-	options = append(options, cfg.Options...)
-	return broker.New("jetstream", Classify, func() (broker.Driver, error) {
-		conn, err := nats.Connect(url, options...)
+	options = append(append(options, cfg.Options...), disconnectOnWriteError)
+	return broker.Dial("jetstream", Classify, func(ctx context.Context) (broker.Driver, error) {
+		conn, err := connect(ctx, url, options)
 		if err != nil {
 			return nil, err
 		}

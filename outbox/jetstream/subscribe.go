@@ -3,8 +3,8 @@ package jetstream
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -14,112 +14,132 @@ import (
 	"github.com/daybook-go/daybook/internal/broker"
 )
 
-// stallCheck is how long a subscriber waits for a message before it checks whether it has missed one.
-const stallCheck = 5 * time.Second
-
 // Subscribe does not use watermill-nats v2.1.3, which panics if a subscription ends while a message arrives.
 func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
-	var cfg jetstream.ConsumerConfig
-	stream, err := d.js.Stream(ctx, broker.NATSName(topic))
+	stream, err := d.findStream(ctx, topic)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		var name string
-		if name, err = d.ensureStream(ctx, topic); err == nil {
-			stream, err = d.js.Stream(ctx, name)
+		if _, err = d.ensureStream(ctx, topic); err == nil {
+			stream, err = d.findStream(ctx, topic)
 		}
 	}
-	if err != nil {
+	// A user who may not read the settings can still consume the stream that is named after the topic.
+	info := &jetstream.StreamInfo{Config: jetstream.StreamConfig{Name: broker.NATSName(topic)}}
+	if err == nil {
+		info = stream.CachedInfo()
+	} else if !errors.Is(err, nats.ErrPermissionViolation) {
 		return nil, err
 	}
-	info, prefetch := stream.CachedInfo(), jetstream.DefaultMaxMessages
+	var cfg jetstream.ConsumerConfig
 	if subject := broker.NATSSubject(topic); info.Config.Name != broker.NATSName(topic) ||
 		len(info.Config.Subjects) > 1 && slices.Contains(info.Config.Subjects, subject) {
 		cfg.FilterSubject = subject // the stream holds other topics too
 	}
-	if durable == nil {
-		cfg.DeliverPolicy, cfg.AckPolicy = jetstream.DeliverNewPolicy, jetstream.AckNonePolicy
-		cfg.MemoryStorage, cfg.InactiveThreshold = true, time.Minute
-		cfg.Replicas = info.Config.Replicas // a single replica could be placed on a lost node
-	} else {
-		cfg.Durable, cfg.AckWait = broker.NATSName(*durable), 10*time.Second
-		if info.Config.Name != broker.NATSName(topic) {
-			cfg.Durable = broker.DeriveName(*durable + "\x00" + topic)
+	if durable != nil {
+		if err := broker.Refusal(losses(info.Config)); err != nil {
+			return nil, err
 		}
-		prefetch = 32 // AckWait also runs for prefetched messages
+		return d.subscribeDurable(ctx, topic, *durable, info.Config.Name, cfg)
 	}
-	consumer, err := stream.CreateOrUpdateConsumer(ctx, cfg)
+	cfg.DeliverPolicy, cfg.AckPolicy = jetstream.DeliverNewPolicy, jetstream.AckNonePolicy
+	cfg.MemoryStorage, cfg.InactiveThreshold = true, time.Minute
+	cfg.Replicas = info.Config.Replicas // a single replica could be placed on a lost node
+	consumer, err := d.putConsumer(ctx, info.Config.Name, cfg)
 	if err != nil {
 		return nil, err
 	}
-	// Only missing heartbeats reveal that a restarted server has lost the consumer.
-	messages, err := consumer.Messages(jetstream.PullExpiry(5*time.Second), jetstream.PullHeartbeat(time.Second), jetstream.PullMaxMessages(prefetch))
+	p, err := newPuller(d.js.Conn(), consumer, jetstream.DefaultMaxMessages)
 	if err != nil {
 		return nil, err
 	}
+	p.seen = info.State.LastSeq
 	return func(out chan<- *message.Message) {
-		defer messages.Stop()
-		if durable != nil {
-			receiveDurable(ctx, messages, out)
-			return
+		if stream != nil {
+			defer d.watchStream(ctx, stream, topic, p)()
 		}
-		receiveNew(ctx, messages, out, info.State.LastSeq, func() (*jetstream.RawStreamMsg, error) {
-			return stream.GetLastMsgForSubject(ctx, broker.NATSSubject(topic))
-		})
-		cleanup, cancel := context.WithTimeout(context.Background(), time.Second)
+		p.run(ctx, out)
+		cleanup, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 		defer cancel()
-		_ = stream.DeleteConsumer(cleanup, consumer.CachedInfo().Name) // otherwise it expires
+		_ = d.js.DeleteConsumer(cleanup, consumer.Stream, consumer.Name) // otherwise it expires
 	}, nil
 }
 
-// receiveDurable ignores errors of Ack and Nak: the server then redelivers after AckWait.
-func receiveDurable(ctx context.Context, messages jetstream.MessagesContext, out chan<- *message.Message) {
-	// Draining returns the prefetched messages, so that the next subscriber does not wait for AckWait.
-	drain := sync.OnceFunc(messages.Drain)
-	defer context.AfterFunc(ctx, drain)()
-	for {
-		switch got, err := messages.Next(jetstream.NextMaxWait(stallCheck)); {
-		case errors.Is(err, nats.ErrTimeout) && ctx.Err() == nil:
-		case err != nil:
-			return
-		case ctx.Err() == nil && broker.Deliver(ctx, out, decode(got)):
-			_ = got.Ack()
-		default:
-			if ctx.Err() != nil {
-				drain() // first, or the message could come back to this subscriber
-			}
-			_ = got.Nak()
-		}
+// findStream returns the stream that is named after a topic, or else the one that covers its subject.
+func (d *driver) findStream(ctx context.Context, topic string) (jetstream.Stream, error) {
+	open := func(name string) (jetstream.Stream, error) {
+		return request(ctx, d, "STREAM.INFO."+name, func(ctx context.Context) (jetstream.Stream, error) { return d.js.Stream(ctx, name) })
 	}
+	stream, err := open(broker.NATSName(topic))
+	if !errors.Is(err, jetstream.ErrStreamNotFound) && !errors.Is(err, nats.ErrPermissionViolation) {
+		return stream, err
+	}
+	name, err := request(ctx, d, "STREAM.NAMES", func(ctx context.Context) (string, error) {
+		return d.js.StreamNameBySubject(ctx, broker.NATSSubject(topic))
+	})
+	if err != nil {
+		return nil, err
+	}
+	return open(name)
 }
 
-// receiveNew also ends when the stream advances without a delivery. After the loss of a node, a consumer can send
-// heartbeats but no messages.
-func receiveNew(ctx context.Context, messages jetstream.MessagesContext, out chan<- *message.Message,
-	seen uint64, newest func() (*jetstream.RawStreamMsg, error),
-) {
-	defer context.AfterFunc(ctx, messages.Stop)()
-	for {
-		switch got, err := messages.Next(jetstream.NextMaxWait(stallCheck)); {
-		case errors.Is(err, nats.ErrTimeout):
-			if last, err := newest(); err == nil && last.Sequence > seen {
+// subscribeDurable writes the consumer only if it is missing or unfit, so an existing one needs no right to do so.
+func (d *driver) subscribeDurable(ctx context.Context, topic, durable, stream string, cfg jetstream.ConsumerConfig) (broker.Receiver, error) {
+	cfg.Durable, cfg.AckWait = broker.NATSName(durable), 10*time.Second
+	if stream != broker.NATSName(topic) {
+		cfg.Durable = broker.DeriveName(durable + "\x00" + topic)
+	}
+	var consumer *jetstream.ConsumerInfo
+	existing, err := request(ctx, d, "CONSUMER.INFO."+stream+"."+cfg.Durable, func(ctx context.Context) (jetstream.Consumer, error) {
+		return d.js.Consumer(ctx, stream, cfg.Durable)
+	})
+	if err != nil {
+		consumer, err = d.putConsumer(ctx, stream, cfg)
+	} else if setting := unfit(existing.CachedInfo().Config, cfg.FilterSubject, broker.NATSSubject(topic)); setting == "" {
+		consumer = existing.CachedInfo()
+	} else if consumer, err = d.putConsumer(ctx, stream, cfg); err != nil {
+		err = fmt.Errorf("consumer %q has %s and cannot be updated: reset that setting or delete the consumer: %w", cfg.Durable, setting, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	p, err := newPuller(d.js.Conn(), consumer, 32)
+	if err != nil {
+		return nil, err
+	}
+	return func(out chan<- *message.Message) { p.run(ctx, out) }, nil
+}
+
+func (d *driver) putConsumer(ctx context.Context, stream string, cfg jetstream.ConsumerConfig) (*jetstream.ConsumerInfo, error) {
+	consumer, err := request(ctx, d, "CONSUMER.CREATE."+stream, func(ctx context.Context) (jetstream.Consumer, error) {
+		return d.js.CreateOrUpdateConsumer(ctx, stream, cfg)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return consumer.CachedInfo(), nil
+}
+
+// watchStream tells an idle puller about the stream's newest message until stop is called. After the loss of a node, a
+// consumer can send heartbeats but no messages.
+func (d *driver) watchStream(ctx context.Context, stream jetstream.Stream, topic string, p *puller) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-p.idle:
+			}
+			last, err := request(ctx, d, ".GET."+p.consumer.Stream, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
+				return stream.GetLastMsgForSubject(ctx, broker.NATSSubject(topic))
+			})
+			if err == nil {
+				p.newest.Store(last.Sequence)
+			} else if errors.Is(err, nats.ErrPermissionViolation) {
 				return
 			}
-		case err != nil:
-			return
-		default:
-			if meta, err := got.Metadata(); err == nil {
-				seen = meta.Sequence.Stream
-			}
-			broker.Deliver(ctx, out, decode(got))
 		}
-	}
-}
-
-func decode(got jetstream.Msg) *message.Message {
-	msg := message.NewMessage(got.Headers().Get(broker.UUIDHeader), got.Data())
-	for name, values := range got.Headers() {
-		if name != broker.UUIDHeader && name != nats.MsgIdHdr {
-			msg.Metadata[name] = values[0]
-		}
-	}
-	return msg
+	}()
+	return func() { cancel(); <-done }
 }

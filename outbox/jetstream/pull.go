@@ -1,0 +1,190 @@
+package jetstream
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/daybook-go/daybook/internal/broker"
+)
+
+const (
+	pullExpiry     = 5 * time.Second
+	heartbeat      = time.Second
+	cleanupTimeout = time.Second
+
+	// A puller measures time in ticks, so that a pause of this process is not taken for the server's silence.
+	tick        = 250 * time.Millisecond
+	silentTicks = int(3 * heartbeat / tick)
+	idleTicks   = int(pullExpiry / tick)
+)
+
+// puller reads a pull consumer and delivers one message at a time. The client's iterator is not used for three reasons:
+// it hides prefetched messages, whose AckWait then expires; it drops messages when heartbeats have filled its buffer;
+// and it takes an empty message with a Status header for a status of the server.
+type puller struct {
+	conn     *nats.Conn
+	consumer *jetstream.ConsumerInfo
+	prefetch int
+	replies  *nats.Subscription
+	incoming chan *nats.Msg
+
+	held       []*nats.Msg // received and not acknowledged; the first is being delivered
+	requested  int         // messages that the open pull request may still bring
+	reconnects uint64      // of conn, at the last tick
+	failed     bool        // the subscription ends after the held messages
+
+	sincePull, sinceReply, sinceMessage, sinceExtension int // in ticks
+
+	idle   chan struct{} // signals that no message has arrived for idleTicks
+	newest atomic.Uint64 // a stream sequence that must arrive; see watchStream
+	seen   uint64        // the stream sequence of the last message
+}
+
+func newPuller(conn *nats.Conn, consumer *jetstream.ConsumerInfo, prefetch int) (_ *puller, err error) {
+	p := &puller{
+		conn: conn, consumer: consumer, prefetch: prefetch, reconnects: conn.Stats().Reconnects,
+		incoming: make(chan *nats.Msg, 2*prefetch+16), // two requests can overlap, and the server adds statuses
+		idle:     make(chan struct{}, 1),
+	}
+	p.replies, err = conn.ChanSubscribe(conn.NewInbox(), p.incoming)
+	return p, err
+}
+
+// run delivers messages until ctx ends or the consumer is lost.
+func (p *puller) run(ctx context.Context, out chan<- *message.Message) {
+	defer p.release()
+	ticker := time.NewTicker(tick)
+	defer ticker.Stop()
+	var current *message.Message
+	var unsent chan<- *message.Message
+	var acked, nacked <-chan struct{}
+	settle := func(answer string) {
+		p.answer(p.held[0], answer)
+		p.held[0] = nil
+		p.held, current, acked, nacked = p.held[1:], nil, nil, nil
+	}
+	for ctx.Err() == nil && (!p.failed || len(p.held) > 0) {
+		p.pull()
+		if current == nil && len(p.held) > 0 {
+			current, unsent = decode(p.held[0]), out
+			current.SetContext(ctx)
+		}
+		select {
+		case unsent <- current:
+			unsent, acked, nacked = nil, current.Acked(), current.Nacked()
+		case <-acked:
+			settle("+ACK")
+		case <-nacked:
+			if ctx.Err() == nil { // otherwise release returns it
+				settle("-NAK")
+			}
+		case reply := <-p.incoming:
+			p.receive(reply)
+		case <-ticker.C:
+			p.check()
+		case <-ctx.Done():
+		}
+	}
+	if current != nil && !current.Nack() { // Nack fails only after Ack
+		settle("+ACK")
+	}
+}
+
+// pull requests messages when half of the prefetch is free. For a slow subscriber it asks earlier, because the server
+// deletes a consumer that is not durable after a minute without a request.
+func (p *puller) pull() {
+	free := p.prefetch - len(p.held)
+	if p.failed || p.requested > 0 || free <= 0 || free < p.prefetch/2 && p.sincePull < idleTicks {
+		return
+	}
+	subject := jetstream.DefaultAPIPrefix + "CONSUMER.MSG.NEXT." + p.consumer.Stream + "." + p.consumer.Name
+	body := fmt.Appendf(nil, `{"batch":%d,"expires":%d,"idle_heartbeat":%d}`, free, pullExpiry, heartbeat)
+	if p.conn.PublishRequest(subject, p.replies.Subject, body) == nil { // it fails while the client reconnects
+		p.requested, p.sincePull, p.sinceReply = free, 0, 0
+	}
+}
+
+func isMessage(reply *nats.Msg) bool { return strings.HasPrefix(reply.Reply, "$JS.ACK.") }
+
+func (p *puller) receive(reply *nats.Msg) {
+	p.sinceReply = 0
+	status, description := reply.Header.Get("Status"), strings.ToLower(reply.Header.Get("Description"))
+	switch {
+	case isMessage(reply):
+		p.held, p.requested, p.sinceMessage = append(p.held, reply), max(p.requested-1, 0), 0
+		if meta, err := reply.Metadata(); err == nil {
+			p.seen = meta.Sequence.Stream
+		}
+	case status == "408", status == "409" && strings.Contains(description, "leadership change"):
+		p.requested = 0
+	case status == "400", status == "409" && strings.Contains(description, "consumer deleted"):
+		p.failed = true
+	}
+}
+
+// check runs at each tick.
+func (p *puller) check() {
+	if p.sinceExtension++; time.Duration(p.sinceExtension)*tick >= p.consumer.Config.AckWait/4 {
+		p.sinceExtension = 0
+		for _, msg := range p.held {
+			p.answer(msg, "+WPI") // restarts AckWait
+		}
+	}
+	if reconnects := p.conn.Stats().Reconnects; reconnects != p.reconnects || p.conn.IsReconnecting() {
+		p.reconnects, p.requested = reconnects, 0 // the request is lost with the connection
+		return
+	}
+	if p.sincePull++; p.requested > 0 {
+		p.sinceReply++
+		p.sinceMessage++
+	}
+	if p.sinceMessage%idleTicks == idleTicks-1 {
+		select {
+		case p.idle <- struct{}{}:
+		default:
+		}
+	}
+	// Only missing heartbeats reveal that a restarted server has lost the consumer.
+	missed := p.sinceMessage%idleTicks == idleTicks/2 && p.sinceMessage > idleTicks && p.newest.Load() > p.seen
+	p.failed = p.failed || missed || p.sinceReply > silentTicks || p.conn.IsClosed()
+}
+
+// answer ignores errors: the server then redelivers after AckWait.
+func (p *puller) answer(msg *nats.Msg, text string) {
+	if p.consumer.Config.AckPolicy != jetstream.AckNonePolicy {
+		_ = p.conn.Publish(msg.Reply, []byte(text))
+	}
+}
+
+// release returns the prefetched messages, so that the next subscriber does not wait for AckWait.
+func (p *puller) release() {
+	if p.consumer.Config.AckPolicy == jetstream.AckNonePolicy {
+		_ = p.replies.Unsubscribe()
+		return
+	}
+	_ = p.replies.Drain() // first, or the messages could come back to this subscriber
+	_ = p.conn.FlushTimeout(cleanupTimeout)
+	for len(p.incoming) > 0 {
+		p.receive(<-p.incoming)
+	}
+	for _, msg := range p.held {
+		p.answer(msg, "-NAK")
+	}
+}
+
+func decode(got *nats.Msg) *message.Message {
+	msg := message.NewMessage(got.Header.Get(broker.UUIDHeader), got.Data)
+	for name := range got.Header {
+		if name != broker.UUIDHeader && name != nats.MsgIdHdr {
+			msg.Metadata[name] = got.Header.Get(name)
+		}
+	}
+	return msg
+}
