@@ -1,0 +1,105 @@
+package adaptertest
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/inbox"
+)
+
+// pipeline is a relay and the inbox "stock", each with its own database.
+type pipeline struct {
+	t         *testing.T
+	topic     string
+	publisher *pgxpool.Pool
+	store     *postgres.Store
+	consumer  *pgxpool.Pool
+	inbox     *inbox.Inbox
+	sent      int
+}
+
+func startPipeline(t *testing.T, b outbox.Broker, topic string) *pipeline {
+	p := &pipeline{t: t, topic: topic, publisher: postgrestest.New(t), consumer: postgrestest.New(t)}
+	p.store = livetest.Store(t, p.publisher, postgres.Config{})
+	relay, err := outbox.NewRelay(p.publisher, p.store.Outbox(), b, outbox.Config{})
+	check(t, err)
+	livetest.Start(t, relay.Run)
+	livetest.Exec(t, p.consumer, "CREATE TABLE seen (data text PRIMARY KEY)")
+	p.inbox, err = inbox.New(p.consumer, b, inbox.Config{Name: "stock", Topic: topic, RetryBase: time.Millisecond, RetryCap: time.Millisecond},
+		func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+			_, err := tx.Exec(ctx, "INSERT INTO seen VALUES ($1)", string(m.Data))
+			return err
+		})
+	check(t, err)
+	livetest.Start(t, p.inbox.Run)
+	return p
+}
+
+func (p *pipeline) publish(n int) {
+	check(p.t, pgx.BeginFunc(p.t.Context(), p.publisher, func(tx pgx.Tx) (err error) {
+		for end := p.sent + n; p.sent < end && err == nil; p.sent++ {
+			err = outbox.Enqueue(p.t.Context(), tx, outbox.Message{Topic: p.topic, Key: fmt.Sprint(p.sent % 5), Type: "noted", Data: fmt.Append(nil, p.sent)})
+		}
+		return err
+	}))
+	p.store.Wake()
+}
+
+// expect waits until the inbox has applied all messages and has stored that many dead letters.
+func (p *pipeline) expect(deadLetters int) {
+	p.t.Helper()
+	const format = "%d applied, %d dead letters"
+	got := func() string {
+		return fmt.Sprintf(format,
+			livetest.Ask[int](p.t, p.consumer, "SELECT count(*) FROM seen"), livetest.Ask[int](p.t, p.consumer, "SELECT count(*) FROM daybook.letters"))
+	}
+	want := fmt.Sprintf(format, p.sent, deadLetters)
+	livetest.Eventually(p.t, want, func() bool { return got() == want }, got, func() string { return p.inbox.Health(p.t.Context()).Reason })
+}
+
+// InboxOutage fails the transactions of the inbox "stock" while messages are published. It checks that the broker does
+// not redeliver for each failure, and that all messages take effect afterwards.
+func InboxOutage(t *testing.T, b outbox.Broker, topic string) {
+	p := startPipeline(t, b, topic)
+	p.publish(5)
+	p.expect(0)
+	livetest.Exec(t, p.consumer, `
+CREATE SEQUENCE failures;
+CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM nextval('failures'); RAISE cannot_connect_now; END $$;
+CREATE TRIGGER outage BEFORE INSERT ON seen EXECUTE FUNCTION fail()`)
+	p.publish(25)
+	failures := func(n int) (received int64) {
+		livetest.Until(t, p.consumer, "the inbox tries again", "SELECT is_called AND last_value >= $1 FROM failures", n)
+		return p.inbox.Stats().Received
+	}
+	if before, after := failures(2), failures(5); after != before {
+		t.Errorf("the broker delivered %d more messages during the outage", after-before)
+	}
+	livetest.Exec(t, p.consumer, "DROP TRIGGER outage ON seen")
+	p.expect(0)
+}
+
+func (s Server) foreignMessages(t *testing.T) {
+	const topic = "faultforeign"
+	b := s.Open.Broker(t, s.URL)
+	p := startPipeline(t, b, topic)
+	p.publish(5)
+	p.expect(0)
+	plain := Subscribe(t, b, topic)
+	foreign := s.Foreign(t, topic)
+	p.publish(20)
+	last := message.NewMessage("last", []byte("?")) // foreign to the inbox too
+	check(t, b.Publish(topic, last))
+	ExpectAll(t, plain, last)
+	p.expect(foreign + 1)
+}

@@ -1,0 +1,127 @@
+package adaptertest
+
+import (
+	"net"
+	"sync"
+	"testing"
+)
+
+// Proxy forwards TCP connections on 127.0.0.1. While it is frozen, it accepts connections and forwards nothing, not even
+// the end of a connection.
+type Proxy struct {
+	t       *testing.T
+	ended   chan struct{}
+	running sync.WaitGroup
+
+	mu        sync.Mutex
+	addresses map[string]string // by target
+	thawed    chan struct{}     // nil unless frozen
+	stalled   int
+}
+
+// NewProxy returns a proxy that ends with the test.
+func NewProxy(t *testing.T) *Proxy {
+	p := &Proxy{t: t, ended: make(chan struct{}), addresses: map[string]string{}}
+	t.Cleanup(func() {
+		p.mu.Lock()
+		close(p.ended)
+		p.mu.Unlock()
+		p.running.Wait()
+	})
+	return p
+}
+
+// Address returns the host:port that leads to target.
+func (p *Proxy) Address(target string) string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	select {
+	case <-p.ended:
+		return ""
+	default:
+	}
+	if p.addresses[target] == "" {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			p.t.Error(err)
+			return ""
+		}
+		p.addresses[target] = l.Addr().String()
+		p.running.Go(func() { <-p.ended; _ = l.Close() })
+		p.running.Go(func() {
+			for client, err := l.Accept(); err == nil; client, err = l.Accept() {
+				p.running.Go(func() { p.serve(client, target) })
+			}
+		})
+	}
+	return p.addresses[target]
+}
+
+// Dial connects to target through the proxy, for clients that learn addresses from the server.
+func (p *Proxy) Dial(network, target string) (net.Conn, error) {
+	return net.Dial(network, p.Address(target))
+}
+
+// Freeze stops forwarding.
+func (p *Proxy) Freeze() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.thawed = make(chan struct{})
+}
+
+// Thaw resumes forwarding after Freeze.
+func (p *Proxy) Thaw() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	close(p.thawed)
+	p.thawed = nil
+}
+
+// Stalled counts the reads that have had to wait for Thaw.
+func (p *Proxy) Stalled() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.stalled
+}
+
+func (p *Proxy) serve(client net.Conn, target string) {
+	defer client.Close()
+	server, err := net.Dial("tcp", target)
+	if err != nil {
+		return
+	}
+	defer server.Close()
+	done := make(chan struct{}, 2)
+	p.running.Go(func() { p.forward(server, client); done <- struct{}{} })
+	p.running.Go(func() { p.forward(client, server); done <- struct{}{} })
+	select {
+	case <-done:
+	case <-p.ended:
+	}
+}
+
+func (p *Proxy) forward(to, from net.Conn) {
+	buffer := make([]byte, 32<<10)
+	for {
+		n, readErr := from.Read(buffer)
+		p.waitWhileFrozen()
+		if _, err := to.Write(buffer[:n]); err != nil || readErr != nil {
+			return
+		}
+	}
+}
+
+func (p *Proxy) waitWhileFrozen() {
+	p.mu.Lock()
+	thawed := p.thawed
+	if thawed == nil {
+		p.mu.Unlock()
+		return
+	}
+	p.stalled++
+	p.mu.Unlock()
+	select {
+	case <-thawed:
+	case <-p.ended:
+	}
+}
