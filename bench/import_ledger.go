@@ -28,12 +28,12 @@ func ledgerFigures(ctx context.Context, e *env) ([]figure, error) {
 		return nil, err
 	}
 	released := filepath.Join(dir, "source")
-	if err := release.Extract(ctx, "..", released); err != nil {
+	if err := release.Extract(ctx, "..", release.First, released); err != nil {
 		return nil, err
 	}
 	var sides []side
 	var balances string
-	for _, version := range []struct{ name, source string }{{"current", ".."}, {release.Commit, released}} {
+	for _, version := range []struct{ name, source string }{{"current", ".."}, {release.First, released}} {
 		binary := filepath.Join(dir, version.name)
 		build := exec.CommandContext(ctx, "go", "build", "-C", version.source, "-trimpath", "-o", binary, "./examples/ledger")
 		if out, err := build.CombinedOutput(); err != nil {
@@ -53,7 +53,7 @@ func ledgerFigures(ctx context.Context, e *env) ([]figure, error) {
 		return nil, err
 	}
 	return []figure{newFigure("import", "ledger import of "+filepath.Base(journal), "×",
-		"the same command at "+release.Commit, 5, true, divide(rates[0], rates[1]))}, nil
+		"the same command at "+release.First, 5, true, divide(rates[0], rates[1]))}, nil
 }
 
 // importLedger imports into a new database. It measures from the first entry until all are published and in the read

@@ -24,7 +24,7 @@ func (d *dev) checkAPI(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(released)
-	if err := release.Extract(ctx, d.root, released); err != nil {
+	if err := release.Extract(ctx, d.root, release.Commit, released); err != nil {
 		return err
 	}
 	return errors.Join(
@@ -127,6 +127,6 @@ var (
 	internalChange = regexp.MustCompile(`^- (package )?\S*/internal/`)
 	// exposedType matches the internal types that the release exposes through aliases and signatures. apidiff reports
 	// changes to their members only under the internal name.
-	exposedType = regexp.MustCompile(`^- \./internal/(consumer|flow)\.(\(\*)?` +
-		`(HandlerError|ShutdownError|OnFailure|Source|Ref|Command|Reply|ReplyState|State)\b`)
+	exposedType = regexp.MustCompile(`^- \./(internal/(consumer|flow|upcast)|saga/internal/store)\.(\(\*)?` +
+		`(HandlerError|ShutdownError|OnFailure|Source|Ref|Command|Reply|ReplyState|State|Reason|NewerVersionError|Installed)\b`)
 )

@@ -43,7 +43,7 @@ type rule struct {
 }
 
 // basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/backoff", "internal/control", "internal/finding", "internal/instrument", "internal/keydetail", "internal/pagesize", "internal/personal", "internal/keyring", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/stored", "internal/upcast"}
+var basics = []string{"internal/backoff", "internal/control", "internal/finding", "internal/instrument", "internal/keydetail", "internal/pagesize", "internal/personal", "internal/keyring", "internal/outage", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/stored", "internal/upcast"}
 
 // library is every package except the commands and examples.
 var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
@@ -166,12 +166,13 @@ var rules = []rule{
 	{pkg: "internal/upcast"},
 	{pkg: "internal/wire", foreign: [][]string{ids}},
 	{pkg: "internal/valuetest"},
+	{pkg: "internal/outage"},
 	{pkg: "internal/owner"},
 	{pkg: "internal/panics"},
 	{pkg: "internal/archtest"},
 	{pkg: "internal/docs"},
 	{pkg: "internal/release"},
-	{pkg: "internal/release/bank", may: []string{"..."}, foreign: [][]string{pgx, small, watermill}},
+	{pkg: "internal/release/...", may: []string{"..."}, foreign: [][]string{pgx, small, watermill}},
 	{pkg: "cmd/...", may: []string{"..."}, foreign: [][]string{{anything}}},
 	{pkg: "examples/...", may: []string{"..."}, foreign: [][]string{{anything}}},
 

@@ -49,6 +49,7 @@ var tableRules = map[string]tableRule{
 		reads: "parked redrives store",
 	},
 	"internal/release/bank": {reads: "command_offers letters operations sagas timers"},
+	"internal/release/shop": {reads: "consumers projection_versions sagas segments"},
 	"internal/stored/live":  {reads: "letters operations outbox saga_commands sagas segments"},
 	"internal/timers":       {owns: "timers"},
 	"internal/shapecheck": {

@@ -2,6 +2,7 @@ package release_test
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,7 +16,8 @@ import (
 
 const (
 	root = "../.."
-	bank = "./internal/release/bank"
+	// unoptimised halves the time to compile a release.
+	unoptimised = "-gcflags=github.com/daybook-go/daybook/...=-N -l -dwarf=false"
 )
 
 const finished = `loaded: {560 4 [100 200 300 -40]} from a snapshot: true
@@ -31,11 +33,16 @@ audited: 2624 received: 13
 func TestUpgrade(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	source := extract(t)
-	if err := os.CopyFS(filepath.Join(source, bank), os.DirFS("bank")); err != nil {
-		t.Fatal(err)
+	for _, commit := range []string{release.First, release.Commit} {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			upgradeBank(t, commit)
+		})
 	}
-	released, current := build(t, source), build(t, root)
+}
+
+func upgradeBank(t *testing.T, commit string) {
+	released, current := buildBoth(t, commit, "bank")
 	t.Run("version raise beside the release", func(t *testing.T) { raiseVersion(t, released, current) })
 	t.Run("rollback with open offers", func(t *testing.T) {
 		t.Parallel()
@@ -77,9 +84,9 @@ func TestReleasedMigrationsAreUnchanged(t *testing.T) {
 	testscale.Long(t) // needs the git history, which make test does not
 	t.Parallel()
 	const dir = "eventstore/postgres/migrations"
-	files, err := filepath.Glob(filepath.Join(extract(t), dir, "*.sql"))
-	if err != nil || len(files) != 8 {
-		t.Fatalf("the release has the migrations %v, %v, want 8", files, err)
+	files, err := filepath.Glob(filepath.Join(extract(t, release.Commit), dir, "*.sql"))
+	if err != nil || len(files) != 15 {
+		t.Fatalf("the release has the migrations %v, %v, want 15", files, err)
 	}
 	for _, file := range files {
 		want, err := os.ReadFile(file)
@@ -94,26 +101,34 @@ func TestReleasedMigrationsAreUnchanged(t *testing.T) {
 
 func TestExtractWithoutHistoryNamesTheRemedy(t *testing.T) {
 	t.Parallel()
-	err := release.Extract(t.Context(), t.TempDir(), t.TempDir())
+	err := release.Extract(t.Context(), t.TempDir(), release.Commit, t.TempDir())
 	if err == nil || !strings.Contains(err.Error(), "git fetch --unshallow") {
 		t.Errorf("got %v", err)
 	}
 }
 
-func extract(t *testing.T) string {
+func extract(t *testing.T, commit string) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := release.Extract(t.Context(), root, dir); err != nil {
+	if err := release.Extract(t.Context(), root, commit, dir); err != nil {
 		t.Fatal(err)
 	}
 	return dir
 }
 
-func build(t *testing.T, module string) string {
+// buildBoth builds the working tree's source of a program against a release, and against the working tree.
+func buildBoth(t *testing.T, commit, name string) (released, current string) {
 	t.Helper()
-	program := filepath.Join(t.TempDir(), "bank.exe") // Windows requires the suffix
-	output(t, exec.CommandContext(t.Context(), "go", "build", "-C", module, "-ldflags=-w", "-o", program, bank))
-	return program
+	pkg, source := "./internal/release/"+name, extract(t, commit)
+	if err := errors.Join(os.RemoveAll(filepath.Join(source, pkg)), os.CopyFS(filepath.Join(source, pkg), os.DirFS(name))); err != nil {
+		t.Fatal(err)
+	}
+	build := func(module string) string {
+		program := filepath.Join(t.TempDir(), name+".exe") // Windows requires the suffix
+		output(t, exec.CommandContext(t.Context(), "go", "build", "-C", module, unoptimised, "-ldflags=-w", "-o", program, pkg))
+		return program
+	}
+	return build(source), build(root)
 }
 
 func command(t *testing.T, url, program string, args ...string) *exec.Cmd {
