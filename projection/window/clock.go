@@ -11,6 +11,8 @@ type clock struct {
 	High      reading   `json:"high,omitzero"`      // the highest trusted event time
 	Candidate reading   `json:"candidate,omitzero"` // a jump that the next event must confirm
 	Segments  []segment `json:"segments,omitempty"`
+	// ImportUntil is the RecordedAt before which no event is late.
+	ImportUntil int64 `json:"import_until,omitempty"`
 }
 
 // reading is an event time with the RecordedAt, position and segment of its event.

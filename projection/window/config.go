@@ -39,6 +39,10 @@ type Config[S any] struct {
 	MaxDelay time.Duration
 	// Lateness allows corrections while the watermark is at most this far past a window's end. 0 allows none.
 	Lateness time.Duration
+	// HistoryAge tells imported history from late traffic. An event that was recorded more than this long after its event
+	// time is history. It is never late: it counts in its windows, and corrects those that have fired. The default is
+	// MaxDelay plus Lateness plus an hour. With math.MaxInt64 a closed window never changes.
+	HistoryAge time.Duration
 	// MaxJump limits the effect of a wrong date. An event that would advance event time by this much more than the
 	// store's clock has advanced moves the watermark only if the next event confirms it. The default is MaxDelay plus
 	// the longer of an hour and two windows.
@@ -84,6 +88,7 @@ func compile[S any](cfg Config[S]) (*spec[S], error) {
 	f.Require(cfg.MaxDelay >= 0, "MaxDelay: %v: must not be negative", cfg.MaxDelay)
 	f.Require(cfg.Lateness >= 0, "Lateness: %v: must not be negative", cfg.Lateness)
 	f.Require(cfg.MaxJump >= 0, "MaxJump: %v: must be positive, or 0 for the default", cfg.MaxJump)
+	f.Require(cfg.HistoryAge >= 0, "HistoryAge: %v: must be positive, or 0 for the default", cfg.HistoryAge)
 	service.NonNegative(&f, "Idle", cfg.Idle, time.Minute)
 	service.InRange(&f, "Segments", cfg.Segments, 1, maxSegments, 1)
 	if t := reflect.TypeFor[S](); t.Kind() == reflect.Pointer {

@@ -3,6 +3,7 @@
 //
 // The watermark is the highest event time minus [Config.MaxDelay]. A window fires when the watermark reaches its end.
 // A later event corrects it within [Config.Lateness], and is otherwise stored as a [LateEvent].
+// Imported history is not late; see [Config.HistoryAge].
 //
 // Results depend only on the log, not on the worker's clock, batch sizes or restarts. An event that keeps failing
 // therefore stops the projection instead of becoming a dead letter. See docs/guides/windows.md.

@@ -42,6 +42,8 @@ type engine[S any] struct {
 	byKey   map[string][]*entry[S] // sessions, sorted by start
 	spans   []span                 // reused between items
 	changes changes[S]
+	// importing is set while the current item may change closed windows.
+	importing bool
 }
 
 func (s *spec[S]) newEngine(c *clock) *engine[S] {
@@ -112,6 +114,7 @@ func (g *engine[S]) step(it *item[S]) error {
 		g.observe(g.clock, it)
 	case it.fold != nil:
 		g.observe(g.clock, it)
+		g.importing = g.imported(g.clock, it)
 		return g.add(it)
 	}
 	return nil
@@ -162,7 +165,7 @@ func (g *engine[S]) open(key string, w span) (*entry[S], error) {
 
 func (g *engine[S]) closed(end int64) bool {
 	past := g.clock.Watermark - end
-	return past >= 0 && (g.Lateness == 0 || past > g.Lateness.Microseconds())
+	return !g.importing && past >= 0 && (g.Lateness == 0 || past > g.Lateness.Microseconds())
 }
 
 func (g *engine[S]) update(e *entry[S], it *item[S]) (err error) {

@@ -12,7 +12,7 @@ type Status string
 // The states of a window.
 const (
 	Open      Status = "open"      // has not fired with this value
-	Final     Status = "final"     // fired once; Lateness may still allow a correction
+	Final     Status = "final"     // fired once; Lateness or imported history may still correct it
 	Corrected Status = "corrected" // fired again
 )
 

@@ -112,7 +112,7 @@ func (v *View[S]) Flush(ctx context.Context, store eventstore.Appender) (eventst
 }
 
 // Advance appends an event that raises the watermark to the time to minus MaxDelay, so that the windows of a quiet stream
-// fire. A time in the future counts as the time of the append. Do not call it during an import: older events become late.
+// fire. A time in the future counts as the time of the append.
 func (v *View[S]) Advance(ctx context.Context, store eventstore.Appender, to time.Time) (eventstore.Token, error) {
 	if to.Unix() < 0 || to.Year() >= 9999 {
 		return eventstore.Token{}, &eventstore.InvalidError{Field: "to", Value: to.String(), Reason: "is out of range", Remedy: "pass a time in the years 1970 to 9998"}

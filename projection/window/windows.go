@@ -3,11 +3,13 @@ package window
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
 const (
 	oneDay      = 24 * time.Hour
+	oneWeek     = 7 * oneDay
 	maxSize     = 36525 * oneDay
 	maxPerEvent = 1000
 )
@@ -18,6 +20,7 @@ const (
 	kindSliding  kind = "sliding"
 	kindSessions kind = "sessions"
 	kindDays     kind = "days"
+	kindWeeks    kind = "weeks"
 	kindMonths   kind = "months"
 )
 
@@ -27,10 +30,15 @@ type Windows struct {
 	kind kind
 	size time.Duration // the gap for sessions; nominal for calendars
 	step time.Duration
-	zone *time.Location
+
+	zone   *time.Location
+	offset time.Duration
+	// zoned and shifted record that a zone or an offset was given, even if it is nil or 0.
+	zoned, shifted bool
 }
 
-// Tumbling returns adjacent windows of one size, aligned to the Unix epoch.
+// Tumbling returns adjacent windows of one size, aligned to the Unix epoch, which is midnight UTC on a Thursday.
+// For calendar weeks use [Weeks]. [Windows.In] and [Windows.Offset] change the alignment.
 func Tumbling(size time.Duration) Windows { return Sliding(size, size) }
 
 // Sliding returns overlapping windows that start at every multiple of step. An event may be in at most 1,000.
@@ -42,26 +50,56 @@ func Sliding(size, step time.Duration) Windows {
 func Sessions(gap time.Duration) Windows { return Windows{kind: kindSessions, size: gap} }
 
 // Days returns the calendar days of zone, which must not be [time.Local].
-func Days(zone *time.Location) Windows { return Windows{kind: kindDays, size: oneDay, zone: zone} }
+func Days(zone *time.Location) Windows {
+	return Windows{kind: kindDays, size: oneDay, step: oneDay}.In(zone)
+}
+
+// Weeks returns the calendar weeks of zone, which must not be [time.Local]. They start on Monday, as in ISO 8601.
+// Weeks(zone).Offset(-24 * time.Hour) starts them on Sunday.
+func Weeks(zone *time.Location) Windows {
+	return Windows{kind: kindWeeks, size: oneWeek, step: oneWeek}.In(zone)
+}
 
 // Months returns the calendar months of zone, which must not be [time.Local].
 func Months(zone *time.Location) Windows {
-	return Windows{kind: kindMonths, size: 31 * oneDay, zone: zone}
+	return Windows{kind: kindMonths, size: 31 * oneDay, step: 31 * oneDay}.In(zone)
+}
+
+// In aligns the windows to the clocks of zone, which must not be [time.Local]. Tumbling(6 * time.Hour).In(zone) starts at
+// 00:00, 06:00, 12:00 and 18:00 local time, so a window is shorter or longer when the clocks change. A boundary that
+// occurs twice counts the first time, and a skipped one moves to the change. With a step of an hour or less, a repeated
+// hour has its own windows instead. Sessions cannot be aligned.
+func (w Windows) In(zone *time.Location) Windows {
+	w.zone, w.zoned = zone, true
+	return w
+}
+
+// Offset moves all boundaries by d, which may be negative. In a zone, d is clock time: Days(zone).Offset(6 * time.Hour)
+// starts at 06:00 all year. A second call replaces the offset. Sessions cannot be aligned.
+func (w Windows) Offset(d time.Duration) Windows {
+	w.offset, w.shifted = d, true
+	return w
 }
 
 func (w Windows) validate() error {
-	switch w.kind {
-	case kindSliding:
-		return w.validateSliding()
-	case kindSessions:
+	switch {
+	case w.kind == "":
+		return errors.New("is not set: use Tumbling, Sliding, Sessions, Days, Weeks or Months")
+	case w.kind == kindSessions && (w.zoned || w.shifted):
+		return errors.New("a session starts at its first event and cannot be aligned: remove In and Offset")
+	case w.kind == kindSessions:
 		return validateDuration("gap", w.size)
-	case kindDays, kindMonths:
-		if w.zone == nil || w.zone == time.Local {
-			return errors.New("the zone is nil or time.Local, which differs between machines: use time.UTC or time.LoadLocation")
-		}
-		return nil
+	case w.zoned && (w.zone == nil || w.zone == time.Local):
+		return errors.New("the zone is nil or time.Local, which differs between machines: use time.UTC or time.LoadLocation")
+	case w.offset.Abs() > maxSize || w.offset%time.Microsecond != 0:
+		return fmt.Errorf("offset %v: use whole microseconds, up to 100 years", w.offset)
 	}
-	return errors.New("is not set: use Tumbling, Sliding, Sessions, Days or Months")
+	return w.validateSliding()
+}
+
+// startsOnThursday reports whether weekly windows have the epoch's weekday by default.
+func (w Windows) startsOnThursday() bool {
+	return w.kind == kindSliding && w.step%oneWeek == 0 && !w.shifted
 }
 
 func (w Windows) validateSliding() error {
@@ -96,17 +134,22 @@ func (w Windows) perEvent() int64 {
 
 // shape is stored to detect a changed definition, so its format must not change.
 func (w Windows) shape() string {
-	switch w.kind {
-	case kindSliding:
-		if w.size == w.step {
-			return fmt.Sprintf("tumbling %v", w.size)
-		}
-		return fmt.Sprintf("%s %v %v", w.kind, w.size, w.step)
-	case kindSessions:
-		return fmt.Sprintf("%s %v", w.kind, w.size)
+	text := string(w.kind)
+	switch {
+	case w.kind == kindSliding && w.size == w.step:
+		text = fmt.Sprintf("tumbling %v", w.size)
+	case w.kind == kindSliding:
+		text += fmt.Sprintf(" %v %v", w.size, w.step)
+	case w.kind == kindSessions:
+		text += fmt.Sprintf(" %v", w.size)
 	}
-	// The offset distinguishes fixed zones with the same name.
-	return fmt.Sprintf("%s %s %s", w.kind, w.zone, time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).In(w.zone).Format("-07:00:00"))
+	if w.zoned { // the zone's offset distinguishes fixed zones with the same name
+		text += fmt.Sprintf(" %s %s", w.zone, time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).In(w.zone).Format("-07:00:00"))
+	}
+	if w.offset != 0 {
+		text += fmt.Sprintf(" offset %v", w.offset)
+	}
+	return text
 }
 
 // span is [start, end) in Unix microseconds, the unit of all int64 times in this package.
@@ -115,50 +158,18 @@ type span struct{ start, end int64 }
 func timeAt(micros int64) time.Time { return time.UnixMicro(micros).UTC() }
 
 // assign appends the windows that contain t, earliest first. For sessions, that is the window before any merge.
+// Of the windows that would start before 1970, the last starts then and the others are left out.
 func (w Windows) assign(dst []span, t int64) []span {
-	size, step := w.size.Microseconds(), w.step.Microseconds()
-	switch w.kind {
-	case kindSliding:
-		for start := max(0, t-size+step) / step * step; start <= t; start += step {
-			dst = append(dst, span{start, start + size})
-		}
-		return dst
-	case kindSessions:
-		return append(dst, span{t, t + size})
+	if w.kind == kindSessions {
+		return append(dst, span{t, t + w.size.Microseconds()})
 	}
-	return append(dst, w.calendarSpan(t))
-}
-
-func (w Windows) calendarSpan(t int64) span {
-	year, month, day := timeAt(t).In(w.zone).Date()
-	boundary := func(n int) int64 {
-		if w.kind == kindMonths {
-			return startOfDay(year, month+time.Month(n), 1, w.zone)
+	first := len(dst)
+	for s := w.latest(t); s.end > t; s = w.latest(s.start - 1) {
+		dst = append(dst, span{max(0, s.start), s.end})
+		if s.start <= 0 || w.size == w.step {
+			break
 		}
-		return startOfDay(year, month, day+n, w.zone)
 	}
-	s := span{max(0, boundary(0)), boundary(1)}
-	if t >= s.end { // clocks were set back across midnight
-		s = span{max(0, s.end), boundary(2)}
-	}
-	return s
-}
-
-// startOfDay returns the first instant at which zone has reached the date. time.Date does not guarantee that where
-// midnight is skipped or repeated.
-func startOfDay(year int, month time.Month, day int, zone *time.Location) int64 {
-	midnight := time.Date(year, month, day, 0, 0, 0, 0, time.UTC)
-	from := midnight.Add(-26 * time.Hour).In(zone) // before the date in every zone
-	for {
-		_, offset := from.Zone()
-		_, end := from.ZoneBounds()
-		if !end.IsZero() && !end.After(from) { // on the last day of a leap year, for zones extended by a rule
-			end = from.Add(time.Hour)
-		}
-		first := max(from.UnixMicro(), midnight.Add(-time.Duration(offset)*time.Second).UnixMicro())
-		if end.IsZero() || first < end.UnixMicro() {
-			return first
-		}
-		from = end
-	}
+	slices.Reverse(dst[first:])
+	return dst
 }

@@ -1,0 +1,85 @@
+package window
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+const hourSeconds, daySeconds = 3600, 86400
+
+// liveThen returns two live events, followed by events of the given ages in seconds.
+func liveThen(ages ...int64) *tickLog {
+	l := importedTicks(importedAt-1, importedAt)
+	for _, age := range ages {
+		l.tick("", importedAt-age, importedAt, 0)
+	}
+	return l
+}
+
+func valuesOf(rows []Row[string]) []Row[string] {
+	rows = slices.Clone(rows)
+	for i := range rows {
+		rows[i].Status, rows[i].Firings = "", 0
+	}
+	return rows
+}
+
+func TestImportedHistoryGetsTheBatchAnswer(t *testing.T) {
+	var days, upToNow []int64
+	for n := range int64(10) {
+		days = append(days, (n+1)*daySeconds)
+	}
+	for age := int64(2 * hourSeconds); age >= 0; age -= 170 {
+		upToNow = append(upToNow, age)
+	}
+	oldestFirst := slices.Clone(days)
+	slices.Reverse(oldestFirst)
+	shuffled, advanced, lagging := &tickLog{}, importedTicks().advance(importedAt, importedAt), liveThen()
+	for _, n := range rand.New(rand.NewPCG(1, 1)).Perm(60) {
+		at := importedAt - daySeconds - int64(n)*700
+		shuffled.tick("ab"[:n%3], at, importedAt, 0)
+		advanced.tick("", at, importedAt, 0)
+		lagging.tick("", at, at, 0)
+	}
+	for name, log := range map[string]*tickLog{
+		"newest first": liveThen(days...), "oldest first": liveThen(oldestFirst...), "up to now": liveThen(upToNow...),
+		"shuffled": shuffled, "after Advance": advanced, "delivered after newer events": lagging,
+	} {
+		for _, w := range []Windows{Days(time.UTC), Weeks(time.UTC), Tumbling(10 * time.Second), Sliding(time.Hour, 20*time.Minute), Sessions(15 * time.Minute)} {
+			t.Run(name+"/"+w.shape(), func(t *testing.T) {
+				cfg := tickConfig(w)
+				got := playTicks(t, cfg, log)
+				wantSameForSeed(t, 1, nil, got.Late)
+				wantSameForSeed(t, 1, valuesOf(recountTicks(t, cfg, log, 1000)), valuesOf(got.Rows))
+				rebuild := newEngineDriver(t, cfg)
+				rebuild.silent = true
+				wantSameForSeed(t, 1, got.Rows, rebuild.play(t, log, func() bool { return false }).Rows)
+			})
+		}
+	}
+}
+
+func TestOnlyHistoryChangesClosedWindows(t *testing.T) {
+	for name, c := range map[string]struct {
+		historyAge time.Duration
+		log        *tickLog
+		late       int
+	}{
+		"late traffic":             {log: liveThen(600, hourSeconds+5), late: 2},
+		"history":                  {log: liveThen(hourSeconds + 6)},
+		"seconds out of order":     {log: importedTicks(590, 595, 610, 599)},
+		"during an import":         {log: liveThen(daySeconds).tick("", importedAt-600, importedAt+59, 0)},
+		"after an import":          {log: liveThen(daySeconds).tick("", importedAt-600, importedAt+60, 0), late: 1},
+		"shorter HistoryAge":       {historyAge: 5 * time.Minute, log: liveThen(600)},
+		"closed windows are final": {historyAge: math.MaxInt64, log: liveThen(daySeconds), late: 1},
+	} {
+		cfg := tickConfig(Tumbling(time.Minute))
+		cfg.HistoryAge = c.historyAge
+		if got := playTicks(t, cfg, c.log).Late; len(got) != c.late {
+			t.Errorf("%s: %d late events, want %d", name, len(got), c.late)
+		}
+	}
+}
