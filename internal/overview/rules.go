@@ -3,7 +3,6 @@ package overview
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -63,8 +62,11 @@ func (c Consumer) problem(age time.Duration) Problem {
 
 // command returns a `daybook projection` command for c.
 func (c Consumer) command(verb string) string {
-	return fmt.Sprintf("`daybook projection %s %s`", verb, c.Name)
+	return suggest("daybook projection "+verb+" %s", c.Name)
 }
+
+// suggest returns a shell command in backquotes.
+func suggest(format string, args ...any) string { return "`" + safetext.Command(format, args...) + "`" }
 
 func (r *Reading) checkConsumer(c Consumer) {
 	if !c.InService() {
@@ -109,7 +111,7 @@ func (r *Reading) checkConsumer(c Consumer) {
 		r.report(about, Warning, Rebuild, title+" cannot finish building.", "See the cause with "+c.command("show")+".")
 	case Waiting:
 		r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" is waiting for a worker to build it.",
-			"Deploy this version, or abandon the build with `daybook projection rebuild "+c.Name+" --cancel`.")
+			"Deploy this version, or abandon the build with "+suggest("daybook projection rebuild %s --cancel", c.Name)+".")
 	case Ready:
 		r.report(Problem{Subject: about.Subject}, Info, Rebuild, title+" is built and waiting for a switch.", "Activate it with "+c.command("switch")+".")
 	case Rebuilding:
@@ -177,7 +179,7 @@ func (r *Reading) checkWorkers() {
 // ifRemoved says how to silence a consumer that the application no longer has.
 func (c Consumer) ifRemoved() string {
 	const run = " If you removed it from the application, run "
-	drop := fmt.Sprintf("`daybook projection drop %s %d` to delete it with its tables.", c.Name, c.Version)
+	drop := suggest("daybook projection drop %s %d", c.Name, c.Version) + " to delete it with its tables."
 	switch {
 	case c.Kind == "projection" && c.State == Paused:
 		return run + drop
@@ -186,7 +188,7 @@ func (c Consumer) ifRemoved() string {
 	case c.Kind == "saga":
 		return run + "`daybook saga retire SAGA --reason WHY`."
 	case c.Kind == "inbox", c.Kind == "relay" && c.Reason == "", c.Kind == "dispatcher" && c.Lag.Count == 0:
-		return run + "`daybook retire " + c.Name + " --reason WHY`."
+		return run + suggest("daybook retire %s --reason WHY", c.Name) + "."
 	}
 	return ""
 }
@@ -208,7 +210,7 @@ func (r *Reading) checkSaga(s Saga) {
 	}
 	if s.Paused > 0 {
 		r.report(Problem{Subject: subject}, Info, WorkPaused, fmt.Sprintf("Saga %s has %s.", s.Saga, count(s.Paused, "paused instance")),
-			fmt.Sprintf("See `daybook saga list %s --reason-is paused`.", s.Saga))
+			"See "+suggest("daybook saga list %s --reason-is paused", s.Saga)+".")
 	}
 	if s.Stuck == 0 {
 		return
@@ -218,7 +220,7 @@ func (r *Reading) checkSaga(s Saga) {
 		instances = "at least " + instances
 	}
 	summary := fmt.Sprintf("Saga %s has %s, the oldest for %s.", s.Saga, instances, Span(about.Age))
-	remedy := fmt.Sprintf("See `daybook saga list %s --stuck`.", s.Saga)
+	remedy := "See " + suggest("daybook saga list %s --stuck", s.Saga) + "."
 	if e := s.example; s.Stuck == 1 && !s.MoreStuck && e.Key != "" {
 		var step string
 		if e.Step != "" {
@@ -226,15 +228,10 @@ func (r *Reading) checkSaga(s Saga) {
 		}
 		about.Subject.Key, about.Detail = e.Key, e.Text
 		summary = fmt.Sprintf("Saga %s %s is stuck%s because %s.", s.Saga, safetext.Shorten(e.Key, 80), step, cmp.Or(stuckCauses[e.Reason], e.Reason))
-		if isShellWord(e.Key) {
-			remedy = fmt.Sprintf("See the cause and the fix with `daybook saga why %s %s`.", s.Saga, e.Key)
-		}
+		remedy = "See the cause and the fix with " + suggest("daybook saga why %s %s", s.Saga, e.Key) + "."
 	}
 	r.report(about, escalate(s.StuckBy[admin.ReasonCompensationFailed] > 0, Warning, Critical), SagaStuck, summary, remedy)
 }
-
-// isShellWord matches the keys that are safe to paste into a shell as an argument.
-var isShellWord = regexp.MustCompile(`^\w[\w.:@/-]*$`).MatchString
 
 const ifJobRemoved = " If you removed the job, delete its row from the table schedules."
 
