@@ -36,6 +36,7 @@ type Reading struct {
 	Erasures      Backlog   `json:"pending_erasures"`
 
 	noRelay bool
+	windows []lateEvents
 }
 
 // Backlog is a number of waiting items and the age of the oldest.
@@ -81,6 +82,9 @@ func (r *reader) read(ctx context.Context, pool *pgxpool.Pool) error {
 		return err
 	}
 	if r.projections, err = admin.New(pool, r.Schema).List(ctx); err != nil {
+		return err
+	}
+	if err := r.readWindows(ctx, pool); err != nil {
 		return err
 	}
 	return bulk.Tx{ReadOnly: true}.Run(ctx, pool, func(tx pgx.Tx) error {

@@ -33,6 +33,7 @@ const (
 	TimersOverdue   Kind = "timers_overdue"
 	SagaStuck       Kind = "saga_stuck"
 	DeadLetters     Kind = "dead_letters"
+	LateEvents      Kind = "late_events"
 	Lagging         Kind = "lag"
 	Rebuild         Kind = "rebuild"
 	ScheduleLate    Kind = "schedule_late"
@@ -45,7 +46,7 @@ const (
 // Kinds lists all kinds. Problems of equal severity are ranked in this order, which puts causes before their effects.
 func Kinds() []Kind {
 	return []Kind{CheckpointAhead, SafeHeadStalled, ConsumerStopped, WorkerMissing, OutboxStale, TimersOverdue, SagaStuck, DeadLetters,
-		Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
+		LateEvents, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
 }
 
 // Problem is one finding. Its texts contain stored names and keys, which the caller must escape.
@@ -94,6 +95,7 @@ func (r *Reading) diagnose() {
 		r.checkConsumer(c)
 	}
 	r.checkWorkers()
+	r.checkWindows()
 	for _, s := range r.Sagas {
 		r.checkSaga(s)
 	}
