@@ -122,10 +122,10 @@ func (t structTable) Find(ctx context.Context, db Querier, schema string, q Quer
 			if dst.Len() == s.limit {
 				next = cursor
 			} else if dst.Set(reflect.Append(dst, row)); dst.Len() == s.limit {
-				cursor = s.cursor(cells)
+				cursor = s.Cursor(cells)
 			}
 			return true
 		})
-	}, t.at(schema, t.name).scan+s.clauses, s.args...)
+	}, t.at(schema, t.name).scan+s.clauses, s.Args...)
 	return next, err
 }

@@ -133,7 +133,7 @@ func TestDeclaredIndexServesPaging(t *testing.T) {
 	q.After = page.Next
 	s, err := newSearch(table, q)
 	livetest.Check(t, err)
-	plan := strings.Join(livetest.Column[string](t, w.pool, "EXPLAIN "+table.scan+s.clauses, s.args...), "\n")
+	plan := strings.Join(livetest.Column[string](t, w.pool, "EXPLAIN "+table.scan+s.clauses, s.Args...), "\n")
 	if !strings.Contains(plan, "Index Cond") || strings.Contains(plan, "Sort") || strings.Contains(plan, "Filter") {
 		t.Error(plan)
 	}

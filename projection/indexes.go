@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/wire"
 )
 
 // columns returns the key's columns, then the state's.
@@ -27,41 +28,65 @@ func (t *table) column(field, name string) (int, error) {
 	return 0, &eventstore.InvalidError{Field: field, Value: name, Reason: "is not a column of the view", Remedy: "use one of " + strings.Join(names, ", ")}
 }
 
-// ordering finds the named columns and appends the rest of the key, which makes the order total.
-func (t *table) ordering(field string, names []string) (order []int, err error) {
+func (p *part) term(index int, order wire.Order) wire.Term {
+	return wire.Term{Order: order, Index: index, Name: p.name, Quoted: p.quoted(), SQL: p.SQL, Null: p.null || p.Nullable}
+}
+
+// ordering finds the named columns and appends the rest of the key, which makes the order total. With exact, the named
+// columns must sort by value. Other columns sort as stored, unless an index can hold the order of their values.
+func (t *table) ordering(field string, names []string, exact bool) (terms []wire.Term, err error) {
+	columns, named := t.columns(), len(names)
 	names = slices.Clone(names)
 	for _, p := range t.keys {
 		names = append(names, p.name)
 	}
-	for _, name := range names {
+	for n, name := range names {
 		i, err := t.column(field, name)
 		if err != nil {
 			return nil, err
 		}
-		if !slices.Contains(order, i) {
-			order = append(order, i)
+		if slices.ContainsFunc(terms, func(o wire.Term) bool { return o.Index == i && !o.Loose }) {
+			continue
 		}
+		order, err := columns[i].Order(columns[i].typ)
+		if required := exact && n < named; required && err != nil {
+			return nil, &eventstore.InvalidError{Field: field, Value: name, Reason: "does not sort by its values", Remedy: err.Error()}
+		} else if !required && !order.Safe || order.Collates && i < len(t.keys) {
+			order = wire.Order{}
+		}
+		terms = append(terms, columns[i].term(i, order))
 	}
-	return order, nil
+	return terms, nil
 }
 
-// indexColumns returns the column list of each declared index as SQL.
+// keyOrder returns the ORDER BY clause of a query without Query.OrderBy.
+func (t *table) keyOrder() string {
+	terms, _ := t.ordering("", nil, false) // only a named column can fail
+	return (&wire.Paging{Terms: terms}).OrderBy()
+}
+
+// indexColumns returns the column lists of the view's indexes as SQL. Where columns sort by an expression, a declared
+// index and the primary key each get a second one.
 func (t *table) indexColumns(indexes [][]string) (lists []string, err error) {
-	columns := t.columns()
-	for n, names := range indexes {
-		field := fmt.Sprintf("Indexes[%d]", n)
-		if len(names) == 0 {
+	for n, names := range append(slices.Clip(indexes), nil) {
+		field, declared := fmt.Sprintf("Indexes[%d]", n), n < len(indexes)
+		if declared && len(names) == 0 {
 			return nil, fmt.Errorf("field %s: is empty: name at least one column", field)
 		}
-		order, err := t.ordering(field, names)
+		terms, err := t.ordering(field, names, false)
 		if err != nil {
 			return nil, err
 		}
-		var quoted []string
-		for _, i := range order {
-			quoted = append(quoted, columns[i].quoted())
+		var stored, sorted []string
+		for _, term := range terms {
+			stored, sorted = append(stored, term.Quoted), append(sorted, term.Of(term.Quoted))
 		}
-		lists = append(lists, strings.Join(quoted, ", "))
+		if declared {
+			lists = append(lists, strings.Join(stored, ", "))
+		}
+		if !slices.Equal(stored, sorted) {
+			lists = append(lists, strings.Join(sorted, ", "))
+		}
 	}
 	return lists, nil
 }

@@ -100,7 +100,7 @@ func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) ite
 		}
 		more := true
 		if err == nil {
-			err = scanRows(ctx, r, r.own.byKey, nil, func(row Row[K, S], _ []wire.Cell) bool {
+			err = scanRows(ctx, r, r.own.keyOrder(), nil, func(row Row[K, S], _ []wire.Cell) bool {
 				more = yield(row, nil)
 				return more
 			})

@@ -26,7 +26,6 @@ type table struct {
 	upsert      string
 	remove      string
 	get         string
-	byKey       string // ORDER BY for scan
 	scan        string // all columns, before WHERE and ORDER BY
 	copy        string
 }
@@ -126,7 +125,6 @@ func (t *table) build() {
 			return "x." + p.quoted() + " = " + p.keyCast(fmt.Sprintf("$%d::%s", i+1, p.Transport), t.quoted)
 		})
 	t.scan = "SELECT " + list(both, ", ", func(_ int, p *part) string { return p.selected("x") }) + " FROM " + t.quoted + " x"
-	t.byKey = " ORDER BY " + list(t.keys, ", ", func(_ int, p *part) string { return "x." + p.quoted() })
 	t.copy = "COPY " + t.quoted + " (" + list(both, ", ", quoted) + ") FROM STDIN"
 }
 

@@ -36,7 +36,8 @@ import (
 //	other structs, slices, maps       jsonb
 //	a pointer                         the same, NULL for nil
 //
-// The options `db:"balance,numeric"` and `db:"lines,jsonb"` choose by hand. After each event a fold's result becomes
+// The options `db:"balance,numeric"` and `db:"lines,jsonb"` choose by hand, and `db:"state,text"` lets
+// [View.Find] sort by the stored text. After each event a fold's result becomes
 // what the table would give back, so rows do not depend on how the log was cut into batches. A row is encoded
 // once per batch; after an event only the changed elements of its lists and maps are.
 //

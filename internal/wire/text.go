@@ -68,6 +68,9 @@ func (w *Codec) Literal(t reflect.Type, value any) (*string, error) {
 	if err := w.convert(from, to); err != nil {
 		return nil, fmt.Errorf("pass a valid %s: %w", t, err)
 	}
+	if w.IsDocument() && isPlainWrapper(t) && !to.Field(1).Bool() {
+		return nil, nil
+	}
 	data := w.NewColumn(1)
 	if err := data.Add(to); err != nil {
 		return nil, err

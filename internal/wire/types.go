@@ -45,8 +45,14 @@ func For(t reflect.Type, option, path string) (Codec, error) {
 		return textWire(t, path, true), nil
 	case "jsonb":
 		return jsonWire(t, path)
+	case "text":
+		w, err := For(t, "", path)
+		if w.sortsAsText = true; err == nil && w.SQL != "text" {
+			err = fmt.Errorf("%s: the option text needs a text column, but %s is stored as %s: remove the option", path, t, w.SQL)
+		}
+		return w, err
 	default:
-		return Codec{}, fmt.Errorf("%s: option %q is unknown: want numeric or jsonb", path, option)
+		return Codec{}, fmt.Errorf("%s: option %q is unknown: want numeric or jsonb, or text to sort by the stored text", path, option)
 	}
 	switch {
 	case t == timeType:

@@ -30,6 +30,8 @@ type Codec struct {
 	// Lossy says why some values of the type would lose data. Install creates no table for such a type. An existing table
 	// stays in use, and settling refuses the affected values; only fields tagged json:"-" are still cleared.
 	Lossy error
+	// sortsAsText is set by the option text of the db tag.
+	sortsAsText bool
 	// document replaces Settle for jsonb.
 	document func() *docPlan
 }
