@@ -136,6 +136,9 @@ func (d *feed) due() (due time.Time) {
 			due = backoff.Earliest(due, at)
 		}
 	}
+	if len(d.missed) > 0 {
+		due = backoff.Earliest(due, d.missed[0].since.Add(d.in.cfg.GapAfter))
+	}
 	return due
 }
 
@@ -144,6 +147,7 @@ func (d *feed) report() {
 	var gaps []Gap
 	now := d.in.now()
 	d.reported = now
+	d.reportMissed(now)
 	for p := range d.early {
 		g := Gap{Partition: p, Applied: d.read[p]}
 		if stored := d.gaps[p]; stored != nil {

@@ -84,6 +84,9 @@ func (d *feed) ours(ctx context.Context, s *step, it *item) (bool, error) {
 	case it.Topic != in.cfg.Topic:
 		d.foreign(s, one, fmt.Errorf("inbox: it says that it is of topic %q, and came on %q", it.Topic, in.cfg.Topic))
 		return false, nil
+	case len(it.PartitionKey) > maxKey:
+		d.foreign(s, one, fmt.Errorf("inbox: its partition key has %d bytes, more than a relay sends", len(it.PartitionKey)))
+		return false, nil
 	case it.Epoch == in.epochs.current:
 	case slices.Contains(in.epochs.earlier, it.Epoch):
 		in.state.refused.Add(1)

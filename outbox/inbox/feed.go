@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -31,6 +32,9 @@ type feed struct {
 	gaps    map[int]*storedGap
 	stale   map[int]bool    // partitions whose rows are applied, and go with the next batch
 	awaited map[string]bool // partition keys that have, or had, a row without bytes
+
+	reached []eventstore.Position // of each partition, in mode Latest: the highest position that has arrived
+	missed  []span
 
 	pending []*item    // to be judged
 	handed  []delivery // acknowledged when what was handed out is committed
@@ -66,6 +70,7 @@ func (in *Inbox) open(ctx context.Context, f consumer.Follower) (*feed, error) {
 		d.read[p] = f.Applied.At(p)
 		d.begun[p] = in.cfg.StartAt == AtBeginning || !d.read[p].IsZero()
 	}
+	d.reached = slices.Clone(d.read)
 	var err error
 	if d.gaps, d.stale, err = in.readGaps(ctx, db, f.Applied.At); err != nil {
 		return nil, err

@@ -17,6 +17,8 @@ const (
 	foreignTopic = "unreadable"
 	// typeForeign is what they are called. Trying one again finds it as unreadable as before.
 	typeForeign = "daybook.unreadable"
+	// maxKey is the longest partition key in bytes. A longer one may not fit into an index, and could never be parked.
+	maxKey = 2048
 )
 
 // foreign makes a letter of a message that cannot be read, with its bytes and its headers. The same message again is the

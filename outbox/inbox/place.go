@@ -117,6 +117,7 @@ func (d *feed) move(s *step, it *item) {
 
 // takeLatest hands out what comes as it comes: versions decide.
 func (d *feed) takeLatest(s *step, it *item) {
+	d.noteMissed(it)
 	if it.Kind.IsMessage() {
 		s.batch.Events = append(s.batch.Events, it.RecordedEvent)
 		s.bytes += it.size()

@@ -1,0 +1,100 @@
+package inbox
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/outbox"
+)
+
+func TestOutageCostsOneRedelivery(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	all := w.pub.several(10, func(i int) int { return i })
+	w.broker.send(events(all)...)
+	var failures atomic.Int64
+	w.start(w.inbox(w.config(), func(ctx context.Context, tx pgx.Tx, m Message) error {
+		if failures.Add(1) <= 4 {
+			_, err := tx.Exec(ctx, "SELECT pg_terminate_backend(pg_backend_pid())")
+			return err
+		}
+		return write(ctx, tx, m)
+	}))
+	w.exact(all)
+	w.drained()
+	w.broker.mu.Lock()
+	defer w.broker.mu.Unlock()
+	if w.broker.subs != 2 {
+		t.Errorf("the inbox subscribed %d times, want once before and once after the outage", w.broker.subs)
+	}
+}
+
+func TestForeignMessagesNeverBlock(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	var long strings.Builder // does not compress, and exceeds an index entry
+	for range 400 {
+		long.WriteString(rand.Text())
+	}
+	raw := func(id string, payload []byte, headers message.Metadata) *message.Message {
+		msg := message.NewMessage(id, payload)
+		msg.Metadata = headers
+		return msg
+	}
+	altered := func(header, value string) *message.Message {
+		msg := (&sent{partition: 7, position: 1, key: "order-7", epoch: w.pub.epoch}).event()
+		msg.Metadata[header] = value
+		return msg
+	}
+	foreign := []*message.Message{
+		raw("", nil, nil),
+		raw("\x00\xff", []byte{0}, message.Metadata{"\x00\xff": "\x00\xff", "": ""}),
+		raw(long.String(), nil, message.Metadata{long.String(): long.String()}),
+		altered(outbox.HeaderPartition, "2147483647"),
+		altered(outbox.HeaderPartitionKey, long.String()),
+		altered(outbox.HeaderType, "%00"),
+	}
+	all := w.pub.several(3, func(i int) int { return i })
+	w.broker.send(append(foreign, events(all)...)...)
+	w.start(w.inbox(w.config(), func(ctx context.Context, tx pgx.Tx, m Message) error {
+		if m.Partition == 7 {
+			return errors.New("unknown order")
+		}
+		return write(ctx, tx, m)
+	}))
+	w.applied(len(all))
+	w.drained()
+	if n := ask[int](w, "SELECT count(*) FROM daybook.letters"); n != len(foreign) {
+		t.Errorf("%d dead letters, want %d", n, len(foreign))
+	}
+}
+
+func TestLatestReportsMissedMessages(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	var lines livetest.Lines
+	var elapsed atomic.Int64
+	start, cfg := time.Now(), w.config()
+	cfg.Mode, cfg.Logger = Latest, lines.Logger()
+	cfg.Clock = func() time.Time { return start.Add(time.Duration(elapsed.Load())) }
+	shuffled, lossy := w.pub.several(5, func(int) int { return 0 }), w.pub.several(4, func(int) int { return 1 })
+	w.broker.send(shuffled[4].event(), shuffled[2].skip(), shuffled[0].event(), shuffled[3].event(), shuffled[1].event())
+	w.broker.send(lossy[0].event(), lossy[3].event(), lossy[1].event())
+	w.start(w.inbox(cfg, write))
+	w.drained()
+	elapsed.Store(int64(defaultGapAfter))
+	w.broker.send(w.pub.head(2))
+	w.eventually("the loss is logged", func() bool { return strings.Contains(lines.String(), "missed messages") })
+	if want := "gaps=1 partition=1 after=14 up_to=16"; !strings.Contains(lines.String(), want) {
+		t.Errorf("the log lacks %q:\n%s", want, &lines)
+	}
+}
