@@ -7,6 +7,9 @@
 // A topic is a fanout exchange, and a durable subscriber is the quorum queue topic.name. RabbitMQ discards messages that
 // reach no queue, so each topic also has a stream with seven days of history, which a new durable subscriber reads
 // first. Publishing uses up to eight connections, and each subscription uses one.
+//
+// A created queue has no delivery limit. On an existing queue with a limit, a message that has used half of it moves to
+// the end of the queue. A durable subscriber refuses a queue that keeps fewer than 1,000 messages.
 package rabbitmq
 
 import (
@@ -29,7 +32,7 @@ type Config struct {
 	// TLS enables TLS with these settings, such as a private CA or a client certificate.
 	TLS *tls.Config
 	// NoHistory omits the history stream, for servers without streams. A durable subscriber then misses the messages
-	// published before it first subscribed.
+	// published before it first subscribed; an inbox in mode Chain reports them as a gap.
 	NoHistory bool
 }
 
@@ -42,9 +45,9 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 	if cfg.TLS != nil {
 		u.Scheme = "amqps"
 	}
-	return broker.New("rabbitmq", Classify, func() (broker.Driver, error) {
-		d := &driver{url: u.String(), cfg: cfg, pool: make(chan *connection, poolSize)}
-		c, err := d.dial()
+	return broker.Dial("rabbitmq", Classify, func(ctx context.Context) (broker.Driver, error) {
+		d := &driver{url: u.String(), cfg: cfg, pool: make(chan *connection, poolSize), declaring: make(chan struct{}, 1)}
+		c, err := d.dial(ctx)
 		d.pool <- c
 		for range poolSize - 1 {
 			d.pool <- nil
@@ -69,7 +72,7 @@ type driver struct {
 	cfg  Config
 	pool chan *connection // for publishing; nil stands for one that is not open
 
-	declaring sync.Mutex
+	declaring chan struct{} // a lock
 }
 
 func (d *driver) Publish(ctx context.Context, topic string, messages []*message.Message) (err error) {
@@ -82,7 +85,7 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 	}
 	if c == nil || c.IsClosed() {
 		c.close()
-		if c, err = d.dial(); err != nil {
+		if c, err = d.dial(ctx); err != nil {
 			return err
 		}
 	}
@@ -96,15 +99,18 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 			}
 		}
 	}()
-	if err := d.declareTopic(c, topic); err != nil {
-		return err
+	if !c.declared[topic] {
+		if _, err := d.declareTopic(ctx, c.Channel, topic); err != nil {
+			return err
+		}
+		c.declared[topic] = true
 	}
 	for _, msg := range messages {
 		headers, err := encodeHeaders(msg)
 		if err != nil {
 			return err
 		}
-		if err := c.publish(broker.AMQPExchange(topic), "", headers, msg.Payload); err != nil {
+		if err := publish(c.Channel, c.closed, broker.AMQPExchange(topic), "", headers, msg.Payload); err != nil {
 			return err
 		}
 	}
@@ -112,9 +118,11 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 }
 
 func (d *driver) Close() error {
+	var closing sync.WaitGroup
 	for range poolSize {
-		(<-d.pool).close()
+		closing.Go((<-d.pool).close)
 	}
+	closing.Wait()
 	return nil
 }
 

@@ -1,10 +1,9 @@
 package rabbitmq
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
-	"fmt"
+	"errors"
 	"strings"
 	"time"
 
@@ -17,111 +16,206 @@ import (
 
 const prefetch = 100
 
-// endHeader marks a message in the history stream as the end of one subscriber's replay.
-const endHeader = "daybook_replay_end"
-
-func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (_ broker.Receiver, err error) {
-	c, err := d.dial()
+func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
+	c, err := d.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 	context.AfterFunc(ctx, c.close) // the caller also cancels ctx after an error
-	defer time.AfterFunc(broker.Timeout, c.close).Stop()
-	if err := cmp.Or(d.declareTopic(c, topic), c.Qos(prefetch, 0, false)); err != nil {
-		return nil, err
-	}
-	queue, replay := topicQueue(topic, durable), false
-	if durable != nil {
-		replay, err = c.declareDurable(queue, !d.cfg.NoHistory)
-	} else { // deleted on disconnect; a slow subscriber loses the oldest messages
-		_, err = c.QueueDeclare(queue, false, true, true, false, amqp091.Table{"x-queue-type": "classic", "x-max-length": 100_000})
-	}
+	err = c.try(func(channel *amqp091.Channel) error {
+		if denied, err := d.declareTopic(ctx, channel, topic); !denied { // a consumer may leave this to the publisher
+			return err
+		}
+		return nil
+	})
 	if err == nil {
-		err = c.QueueBind(queue, "", broker.AMQPExchange(topic), false, nil)
+		err = c.Qos(prefetch, 0, false)
 	}
 	if err != nil {
 		return nil, err
 	}
-	end := rand.Text()
-	if replay { // the queue is bound, so it receives everything after the end marker
-		if err := c.publish("", historyName(topic), amqp091.Table{endHeader: end}, []byte(end)); err != nil {
-			return nil, fmt.Errorf("mark the end of the history: %w", err)
+	if durable != nil {
+		return c.subscribeDurable(ctx, topic, durableQueue(topic, *durable), !d.cfg.NoHistory)
+	}
+	// The queue is deleted on disconnect. A slow subscriber loses the oldest messages.
+	queue := broker.AMQPQueue(topic, rand.Text())
+	if _, err := c.QueueDeclare(queue, false, true, true, false, amqp091.Table{"x-queue-type": "classic", "x-max-length": 100_000}); err != nil {
+		return nil, err
+	}
+	if err := c.QueueBind(queue, "", broker.AMQPExchange(topic), false, nil); err != nil {
+		return nil, err
+	}
+	deliveries, err := c.Consume(queue, "", false, false, false, false, nil)
+	if err != nil {
+		return nil, err
+	}
+	return func(out chan<- *message.Message) {
+		defer c.close()
+		deliverAll(ctx, deliveries, out)
+	}, nil
+}
+
+func durableQueue(topic, durable string) string {
+	// With a dot in the name, two topics could share a queue.
+	return broker.AMQPQueue(topic, broker.Name(durable, !strings.Contains(durable, ".")))
+}
+
+func (c *connection) subscribeDurable(ctx context.Context, topic, queue string, history bool) (broker.Receiver, error) {
+	unread, err := c.declareDurable(topic, queue, history)
+	if err != nil {
+		return nil, err
+	}
+	settings, err := c.readSettings(queue)
+	if err == nil {
+		err = broker.Refusal(settings.losses())
+	}
+	if err != nil {
+		return nil, err
+	}
+	var earlier *replay
+	if unread { // the queue is bound, so it receives everything after the replay's end
+		if earlier, err = c.openReplay(ctx, topic); err != nil {
+			return nil, err
+		}
+	}
+	r := &queueReader{c: c, queue: queue, limit: settings.deliveryLimit()}
+	if earlier == nil {
+		if err := r.fetch(); err != nil {
+			return nil, err
 		}
 	}
 	return func(out chan<- *message.Message) {
 		defer c.close()
-		if replay && !c.replay(ctx, topic, queue, end, out) {
-			return
+		if earlier != nil {
+			if !earlier.deliver(ctx, out) {
+				return
+			}
+			if err := c.deleteQueue(replayFlag(queue)); err != nil && !forbidden(err) || r.fetch() != nil {
+				return
+			}
 		}
-		if deliveries, err := c.Consume(queue, "", false, false, false, false, nil); err == nil {
-			receive(ctx, deliveries, out, end)
-		}
+		r.deliver(ctx, out)
 	}, nil
 }
 
-func topicQueue(topic string, durable *string) string {
-	if durable == nil {
-		return broker.AMQPQueue(topic, rand.Text())
+// declareDurable creates and binds a queue if it is missing, and reports whether its subscriber must read the history
+// first. An existing queue needs only the right to read it.
+func (c *connection) declareDurable(topic, queue string, history bool) (unread bool, err error) {
+	bind := func(channel *amqp091.Channel) error {
+		return channel.QueueBind(queue, "", broker.AMQPExchange(topic), false, nil)
 	}
-	// With a dot in the name, two topics could share a queue.
-	return broker.AMQPQueue(topic, broker.Name(*durable, !strings.Contains(*durable, ".")))
-}
-
-// replayFlag names an empty queue that exists until a subscriber of queue has read the history. It makes an interrupted
-// replay start again.
-func replayFlag(queue string) string { return "replay." + broker.DeriveName(queue) }
-
-// declareDurable creates a queue if it is missing, and reports whether its subscriber must read the history first.
-func (c *connection) declareDurable(queue string, history bool) (replay bool, err error) {
-	exists, err := c.queueExists(queue)
-	if err != nil || exists && !history {
+	if exists, err := c.queueExists(queue); exists || forbidden(err) {
+		if err := c.try(bind); !history || err != nil && !forbidden(err) {
+			return false, unlessForbidden(err)
+		}
+		unread, err = c.queueExists(replayFlag(queue))
+		return unread, unlessForbidden(err)
+	} else if err != nil {
 		return false, err
 	}
-	if exists {
-		return c.queueExists(replayFlag(queue))
-	}
-	quorum := amqp091.Table{"x-queue-type": "quorum"}
 	if history {
-		if _, err := c.QueueDeclare(replayFlag(queue), true, false, false, false, quorum); err != nil {
+		if err := unlessForbidden(c.declareQueue(replayFlag(queue), amqp091.Table{"x-queue-type": "quorum"})); err != nil {
 			return false, err
 		}
 	}
-	_, err = c.QueueDeclare(queue, true, false, false, false, quorum)
+	if err := c.declareQueue(queue, durableArguments()); err != nil {
+		return false, err
+	}
+	if err = c.try(bind); forbidden(err) { // the next subscriber would wait on a queue that receives nothing
+		err = errors.Join(err, c.deleteQueue(queue))
+	}
 	return history, err
 }
 
-// replay delivers the history up to the end marker, and reports whether it succeeded.
-func (c *connection) replay(ctx context.Context, topic, queue, end string, out chan<- *message.Message) bool {
-	channel, err := c.conn.Channel() // closing it discards the messages prefetched beyond the marker
-	if err != nil || channel.Qos(prefetch, 0, false) != nil {
-		return false
+func unlessForbidden(err error) error {
+	if forbidden(err) {
+		return nil
 	}
-	defer channel.Close()
-	history, err := channel.Consume(historyName(topic), "", false, false, false, false, amqp091.Table{"x-stream-offset": "first"})
-	if err != nil || !receive(ctx, history, out, end) {
-		return false
-	}
-	_, err = c.QueueDelete(replayFlag(queue), false, false, false)
-	return err == nil
+	return err
 }
 
-// receive delivers messages in order, and reports whether it reached the end marker.
-func receive(ctx context.Context, deliveries <-chan amqp091.Delivery, out chan<- *message.Message, end string) bool {
-	for got := range deliveries {
-		marker, isMarker := got.Headers[endHeader].(string)
-		if marker == end {
-			return true
-		}
-		for !isMarker && !broker.Deliver(ctx, out, decode(got)) {
-			if !backoff.Sleep(ctx, 100*time.Millisecond) {
-				return false
-			}
-		}
-		if got.Ack(false) != nil {
-			break
+// queueReader reads a durable queue. When a subscription ends, the server counts a redelivery for every prefetched
+// message, and a quorum queue drops a message that exceeds its delivery limit. The reader therefore fetches one message at
+// a time until the subscriber has acknowledged one that was never delivered before.
+type queueReader struct {
+	c     *connection
+	queue string
+	limit int64
+
+	single     *amqp091.Channel // fetches single messages
+	next       amqp091.Delivery
+	deliveries <-chan amqp091.Delivery // set once prefetching has begun
+}
+
+// fetch gets the next message, or begins to prefetch if there is none.
+func (r *queueReader) fetch() (err error) {
+	if r.single == nil {
+		if r.single, err = r.c.conn.Channel(); err != nil {
+			return err
 		}
 	}
-	return false
+	var found bool
+	if r.next, found, err = r.single.Get(r.queue, false); err == nil && found {
+		return nil
+	}
+	return r.consume() // a queue with a single active consumer refuses Get; other errors recur
+}
+
+func (r *queueReader) consume() (err error) {
+	r.deliveries, err = r.c.Consume(r.queue, "", false, false, false, false, nil)
+	return err
+}
+
+func (r *queueReader) deliver(ctx context.Context, out chan<- *message.Message) {
+	for r.deliveries == nil {
+		proceed := r.consume
+		if r.next.Redelivered {
+			proceed = r.fetch
+		}
+		if !r.settle(ctx, r.next, out) || proceed() != nil {
+			return
+		}
+	}
+	for got := range r.deliveries {
+		if !r.settle(ctx, got, out) {
+			return
+		}
+	}
+}
+
+// settle delivers a message. One that has used half of the delivery limit is replaced by a copy at the end of the queue
+// instead, if the user may write it: the limit of an existing queue cannot be changed.
+func (r *queueReader) settle(ctx context.Context, got amqp091.Delivery, out chan<- *message.Message) bool {
+	if count, _ := got.Headers["x-delivery-count"].(int64); count > 0 && count >= (r.limit+1)/2 {
+		headers := amqp091.Table{}
+		for name, value := range got.Headers {
+			if text, ok := value.(string); ok {
+				headers[name] = text
+			}
+		}
+		if r.c.enqueue(r.queue, headers, got.Body) == nil {
+			return got.Ack(false) == nil
+		}
+	}
+	return deliver(ctx, got, out)
+}
+
+func deliverAll(ctx context.Context, deliveries <-chan amqp091.Delivery, out chan<- *message.Message) {
+	for got := range deliveries {
+		if !deliver(ctx, got, out) {
+			return
+		}
+	}
+}
+
+// deliver repeats a message until it is acknowledged. Returning it to the server would count as a redelivery.
+func deliver(ctx context.Context, got amqp091.Delivery, out chan<- *message.Message) bool {
+	for !broker.Deliver(ctx, out, decode(got)) {
+		if !backoff.Sleep(ctx, 100*time.Millisecond) {
+			return false
+		}
+	}
+	return got.Ack(false) == nil
 }
 
 func decode(got amqp091.Delivery) *message.Message {
