@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"testing"
 	"time"
 
@@ -19,10 +20,27 @@ import (
 )
 
 func TestContract(t *testing.T) {
+	t.Run("system", func(t *testing.T) { t.Parallel(); contract(t, system) })
+	t.Run("version 4", func(t *testing.T) { t.Parallel(); contract(t, version4) })
+}
+
+// contract runs all its tests on one server, because a start takes seconds.
+func contract(t *testing.T, installed installation) {
 	cert, key, clientTLS := adaptertest.TLSFiles(t)
 	address := brokertest.FreeAddress(t)
-	s := serve(t, fmt.Sprintf("max_message_size = 100000\nlisteners.ssl.1 = %s\nssl_options.certfile = %s\nssl_options.keyfile = %s\n", address, cert, key))
+	s := installed.serve(t, users(t)+fmt.Sprintf("max_message_size = 100000\nlisteners.ssl.1 = %s\nssl_options.certfile = %s\nssl_options.keyfile = %s\n", address, cert, key))
+	livetest.Eventually(t, "the TLS listener opens", func() bool { // after the plain one
+		conn, err := net.Dial("tcp", address)
+		return err == nil && conn.Close() == nil
+	})
 	adaptertest.Run(t, adaptertest.With(rabbitmq.New, rabbitmq.Config{TLS: clientTLS}), "amqp://guest:guest@"+address)
+	adaptertest.Faults(t, adaptertest.Server{
+		Open: defaults, URL: s.Address(), Foreign: s.publishForeign,
+		Consumer: func(*testing.T, string, string) string { return s.as("consumer") },
+	})
+	t.Run("delivery limits", s.deliveryLimits)
+	t.Run("queue settings", s.queueSettings)
+	t.Run("rights", s.rights)
 
 	t.Run("the queue of a deprecated subscriber is adopted", func(t *testing.T) {
 		old, err := NewSubscriber(s.Address(), "stock")

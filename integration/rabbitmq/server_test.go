@@ -3,6 +3,7 @@
 package rabbitmq
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 const remedy = "apt-get install --no-install-recommends rabbitmq-server (its service is not needed, and need not run)"
@@ -25,13 +27,35 @@ const remedy = "apt-get install --no-install-recommends rabbitmq-server (its ser
 // folders are where Debian puts what is not in PATH.
 var folders = []string{"/usr/lib/rabbitmq/bin", "/usr/sbin", "/usr/local/sbin", "/opt/homebrew/sbin"}
 
-// serve starts a node with all its files in a folder of the test. It listens on 127.0.0.1 only: the broker itself, the
-// port between nodes, and the name server of Erlang, which is one of its own too.
+// installation locates the programs of one version.
+type installation func(*testing.T) (server, epmd string)
+
+func system(t *testing.T) (server, epmd string) {
+	// The script of the distribution insists on the user rabbitmq; the one below it does not.
+	return brokertest.Installed(t, "/usr/lib/rabbitmq/bin/rabbitmq-server", remedy, folders...), brokertest.Installed(t, "epmd", remedy)
+}
+
+// version4 is in the conda environment that DAYBOOK_RABBITMQ4 names.
+func version4(t *testing.T) (server, epmd string) {
+	prefix := cmp.Or(os.Getenv("DAYBOOK_RABBITMQ4"), "/opt/daybook-test/rabbitmq-4")
+	server = filepath.Join(prefix, "lib", "rabbitmq", "sbin", "rabbitmq-server")
+	if _, err := os.Stat(server); err != nil {
+		t.Fatalf("RabbitMQ 4 is not installed (%v): set DAYBOOK_RABBITMQ4 to its conda environment, or run: %s", err,
+			safetext.Command("micromamba create -y -p %s -c conda-forge rabbitmq-server=4", prefix))
+	}
+	return server, filepath.Join(prefix, "bin", "epmd")
+}
+
 func serve(t *testing.T, settings string) node {
 	t.Helper()
-	// The script of the distribution insists on the user rabbitmq; the one below it does not.
-	program := brokertest.Installed(t, "/usr/lib/rabbitmq/bin/rabbitmq-server", remedy, folders...)
-	names := brokertest.Installed(t, "epmd", remedy)
+	return installation(system).serve(t, settings)
+}
+
+// serve starts a node with all its files in a folder of the test. It listens on 127.0.0.1 only: the broker itself, the
+// port between nodes, and the name server of Erlang, which is one of its own too.
+func (locate installation) serve(t *testing.T, settings string) node {
+	t.Helper()
+	program, names := locate(t)
 	folder := t.TempDir()
 	port := func() string {
 		_, p, err := net.SplitHostPort(brokertest.FreeAddress(t))
@@ -49,6 +73,7 @@ func serve(t *testing.T, settings string) node {
 		return path
 	}
 	env := append(os.Environ(),
+		"PATH="+filepath.Dir(names)+string(os.PathListSeparator)+os.Getenv("PATH"), // for the matching erl
 		"HOME="+folder, // for the cookie
 		"ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT="+namesPort,
 		"RABBITMQ_NODENAME=daybook"+nodePort+"@localhost",
