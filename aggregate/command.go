@@ -1,12 +1,15 @@
 package aggregate
 
 import (
+	"strings"
+	"slices"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // command is one call of Handle or Transact, over all its attempts. attempt.go has the retry loop. This file turns the
@@ -124,7 +127,29 @@ func (c *command) failed(ctx context.Context, err error) (Receipt, error) {
 		}
 		c.conflicting = m
 	}
+	if refusal := c.declared(err); refusal != nil {
+		return c.refuse(ctx, refusal)
+	}
 	return Receipt{}, classify(c.operation, err)
+}
+
+// declared returns the refusal in the error of an append, or nil. An inline projection can enforce a rule across streams.
+func (c *command) declared(err error) error {
+	// A failed append has broken the caller's transaction, so no refusal could be stored there.
+	if _, inTx := c.store.(interface{ BoundToTransaction() }); inTx || !lasting(err) {
+		return nil
+	}
+	for _, r := range slices.Concat(c.config.refusals, c.work.refusals()) {
+		if !errors.Is(err, r.err) {
+			continue
+		}
+		text := r.err.Error()
+		if at := strings.LastIndex(err.Error(), text); at >= 0 { // keeps the details that follow
+			text = err.Error()[at:]
+		}
+		return &sentinel.InlineRefusal{Code: r.code, Text: text, Err: err}
+	}
+	return nil
 }
 
 // learn takes from a run which streams and lanes the command needs. Those of Handle are known before.

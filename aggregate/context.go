@@ -38,6 +38,7 @@ func ContextWithVersion(ctx context.Context, v eventstore.ExpectedVersion) conte
 type contextUse struct {
 	inHandler    bool // the handler of a bus command set the key
 	taken, ended atomic.Bool
+	repeated     atomic.Bool
 	refusal      atomic.Pointer[string] // the code
 }
 
@@ -46,6 +47,13 @@ type contextUse struct {
 func KeyUsed(ctx context.Context) bool {
 	option := keyOfContext(ctx)
 	return option != nil && option.inContext.taken.Load()
+}
+
+// KeyRepeated reports whether the command under the key that [ContextWithIdempotencyKey] put into ctx was a duplicate,
+// and received the outcome of an earlier call.
+func KeyRepeated(ctx context.Context) bool {
+	option := keyOfContext(ctx)
+	return option != nil && option.inContext.repeated.Load()
 }
 
 // KeyRefusal reports whether the command under the key that [ContextWithIdempotencyKey] put into ctx was refused, for

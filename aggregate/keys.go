@@ -189,6 +189,7 @@ func (k *keyed) ended(outcome eventstore.Outcome) {
 		if outcome.Kind == eventstore.OutcomeRefused {
 			use.refusal.Store(&outcome.Code)
 		}
+		use.repeated.Store(outcome.Repeated)
 		use.ended.Store(true)
 	}
 }

@@ -21,6 +21,8 @@ type Refusal struct {
 // declared counts. Transact knows the declarations of the types that took part when it refuses, but those of its own
 // options only when it repeats.
 //
+// An inline projection can refuse with a declared error too: the append is rolled back, and the refusal is stored.
+//
 // It panics when code or err is empty, as what it declares could never be found again.
 func Refuses(code string, err error) Refusal {
 	if code == "" || err == nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/replay"
 	"github.com/daybook-go/daybook/internal/stored"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // dispatch is what the bus and its middleware know about one command under way. It is for one goroutine at a time.
@@ -199,6 +200,10 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 	defer func() {
 		run.attempts += max(1, reply.Attempts)
 		reply.Stored, reply.Settled = false, false
+		reply.Repeated = reply.Repeated || run.keyed && aggregate.KeyRepeated(within)
+		if inline, ok := errors.AsType[*sentinel.InlineRefusal](err); ok {
+			reply.Refused, reply.Code = true, inline.Code
+		}
 		if errors.Is(err, aggregate.ErrRefused) {
 			reply.Refused, reply.Repeated = true, true
 		}

@@ -1,0 +1,40 @@
+// Package sentinel defines errors for packages that need pgx, so that package commandhttp can give them a status without
+// importing it. Each is documented where it is exported.
+package sentinel
+
+import "errors"
+
+// Errors of lookups.
+var (
+	ErrNoRow        = errors.New("projection: no row for this key")
+	ErrNoDeadLetter = errors.New("deadletter: not found")
+	ErrNoInstance   = errors.New("saga: no such instance")
+	ErrNoSagaPlan   = errors.New("saga: no such plan")
+)
+
+// Errors of operator actions that do not apply in the current state.
+var (
+	ErrProjectionRefused = errors.New("refused")
+	ErrDeadLetterRefused = errors.New("deadletter: refused")
+	ErrSagaRefused       = errors.New("saga: refused")
+	ErrNoGap             = errors.New("inbox: no gap to accept")
+)
+
+// Errors after which the same call can succeed.
+var (
+	ErrParked         = errors.New("projection: a sequence is set aside")
+	ErrNoRange        = errors.New("postgres: no range for the next position: run ensure_ranges")
+	ErrStandby        = errors.New("postgres: the server is a standby: connect to the primary")
+	ErrErasurePending = errors.New("the key is destroyed, but the erasure is not complete")
+)
+
+// InlineRefusal is a declared refusal that came from an append, through an inline projection or another hook.
+type InlineRefusal struct {
+	Code string
+	// Text omits the calls that led to the hook, because clients read it.
+	Text string
+	Err  error
+}
+
+func (e *InlineRefusal) Error() string { return e.Text }
+func (e *InlineRefusal) Unwrap() error { return e.Err }
