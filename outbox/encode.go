@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // encoder makes the published form of one store's messages. It is safe for concurrent use. Encoding the same message
@@ -66,6 +67,9 @@ func (e *encoder) encode(m eventstore.OutboxMessage, previous eventstore.Positio
 		} else {
 			h[HeaderPrefix+escapeName(name)] = escape(value) // also when it is empty: it was given
 		}
+	}
+	if baggage := m.Metadata.Headers[instrument.HeaderBaggage]; plain(baggage) { // a copy for W3C propagators
+		h[instrument.HeaderBaggage] = baggage
 	}
 	msg := message.NewMessage(id, m.Data)
 	msg.Metadata = h

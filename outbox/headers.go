@@ -39,7 +39,8 @@ const (
 	HeaderContentType = "content-type"
 	// HeaderPrefix precedes the name of every other header of the event's metadata. In the name what is no token
 	// character of RFC 9110 (§5.6.2) is percent-encoded too. The headers traceparent and tracestate stand without prefix
-	// and as they are, where W3C Trace Context looks for them, unless their value is not printable ASCII.
+	// and as they are, where W3C Trace Context looks for them, unless their value is not printable ASCII. The header
+	// baggage is sent both with and without the prefix.
 	HeaderPrefix = "header_"
 )
 

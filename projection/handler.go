@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/handlertx"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/replay"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -204,8 +205,10 @@ func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err e
 
 func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	session, ctx, guarded := handlertx.Open(ctx, tx, p.h.schema)
+	hooks := instrument.NearestTracing(ctx)
 	for _, part := range p.parts {
 		session.Event = part.index
+		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // rebuilds and inline projections have no span to carry it
 		for _, one := range p.h.byType[reflect.TypeOf(part.payload)] {
 			err := ctx.Err()
 			if err == nil {

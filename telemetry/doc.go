@@ -8,7 +8,7 @@
 //
 // One request is one trace. An append stores its W3C trace context in the headers of its events. The relay, projections,
 // inboxes, sagas and their commands continue that trace in any process, and follow its sampling decision. Handlers find
-// their span in the context. No propagator has to be set, and baggage is not stored.
+// their span in the context. No propagator has to be set. The baggage keys in [Config].Baggage travel the same way.
 //
 // These rules keep traces small:
 //

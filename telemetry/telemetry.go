@@ -17,6 +17,10 @@ type Config struct {
 	TracerProvider trace.TracerProvider
 	// MeterProvider records metrics. The provider of package metric/noop turns them off.
 	MeterProvider metric.MeterProvider
+	// Baggage lists up to eight keys of OpenTelemetry baggage, separated by commas, such as "tenant.id,origin". Their values
+	// are stored with events and commands, and reach the context of every handler, also when spans are off. They are not
+	// encrypted or erased. Give every process the same list. Default: none.
+	Baggage string
 }
 
 // New returns the value for [daybook.Config].Telemetry.
@@ -30,8 +34,12 @@ type Config struct {
 func New(cfg Config) daybook.Telemetry {
 	return func(app attach.App) (attach.Parts, error) {
 		var parts attach.Parts
-		addTracing(&parts, cfg.TracerProvider)
-		err := addMetrics(&parts, cfg.MeterProvider, app)
+		keys, err := parseBaggageKeys(cfg.Baggage, app.Logger)
+		if err != nil {
+			return parts, err
+		}
+		addTracing(&parts, cfg.TracerProvider, keys)
+		err = addMetrics(&parts, cfg.MeterProvider, app)
 		return parts, err
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/baggage"
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 	"go.opentelemetry.io/otel/trace/noop"
@@ -33,6 +34,7 @@ type tracer struct {
 	otel trace.Tracer
 	// placeholder is the global provider, if the application had not set one when the App was created.
 	placeholder trace.TracerProvider
+	baggage     baggageKeys
 
 	mu       sync.Mutex
 	siblings map[family]int
@@ -43,8 +45,8 @@ type family struct {
 	name   string
 }
 
-func addTracing(parts *attach.Parts, provider trace.TracerProvider) {
-	t := &tracer{siblings: map[family]int{}}
+func addTracing(parts *attach.Parts, provider trace.TracerProvider, keys baggageKeys) {
+	t := &tracer{baggage: keys, siblings: map[family]int{}}
 	if provider == nil {
 		provider = otel.GetTracerProvider()
 		// The API cannot tell whether a provider is set. If this type is renamed, only the shortcut in Enabled is lost.
@@ -52,7 +54,7 @@ func addTracing(parts *attach.Parts, provider trace.TracerProvider) {
 			t.placeholder = provider
 		}
 	}
-	if _, off := provider.(noop.TracerProvider); off {
+	if _, off := provider.(noop.TracerProvider); off && len(keys.keys) == 0 {
 		return
 	}
 	t.otel = provider.Tracer(scope)
@@ -60,7 +62,7 @@ func addTracing(parts *attach.Parts, provider trace.TracerProvider) {
 }
 
 func (t *tracer) Enabled() bool {
-	return t.placeholder == nil || t.placeholder != otel.GetTracerProvider()
+	return t.placeholder == nil || len(t.baggage.keys) > 0 || t.placeholder != otel.GetTracerProvider()
 }
 
 func (t *tracer) Start(ctx context.Context, op instrument.Op) (context.Context, instrument.Span) {
@@ -68,7 +70,8 @@ func (t *tracer) Start(ctx context.Context, op instrument.Op) (context.Context, 
 	if op.Cause == nil {
 		ctx = t.Continue(ctx, eventstore.MetadataFrom(ctx).Headers)
 	} else {
-		parent := trace.SpanContextFromContext(t.Continue(context.Background(), op.Cause.Headers))
+		ctx = t.WithBaggage(ctx, op.Cause.Headers)
+		parent := trace.SpanContextFromContext(continueTrace(context.Background(), op.Cause.Headers))
 		if parent.IsValid() && op.Cause.Stale() {
 			options = append(options, trace.WithLinks(trace.Link{SpanContext: parent}))
 			parent = trace.SpanContext{}
@@ -100,8 +103,9 @@ func (t *tracer) admit(f family) bool {
 	return t.siblings[f] <= maxSiblings
 }
 
-func (*tracer) Headers(ctx context.Context) map[string]string {
-	if !trace.SpanContextFromContext(ctx).IsValid() {
+func (t *tracer) Headers(ctx context.Context) map[string]string {
+	members := t.baggage.encode(ctx)
+	if members == "" && !trace.SpanContextFromContext(ctx).IsValid() {
 		return nil
 	}
 	headers := propagation.MapCarrier{}
@@ -109,16 +113,27 @@ func (*tracer) Headers(ctx context.Context) map[string]string {
 	if len(headers[eventstore.HeaderTracestate]) > maxTracestate {
 		delete(headers, eventstore.HeaderTracestate)
 	}
+	if members != "" {
+		headers[instrument.HeaderBaggage] = members
+	}
 	return headers
 }
 
-func (*tracer) Continue(ctx context.Context, headers map[string]string) context.Context {
+func (t *tracer) Continue(ctx context.Context, headers map[string]string) context.Context {
+	return continueTrace(t.baggage.complete(ctx, headers), headers)
+}
+
+func continueTrace(ctx context.Context, headers map[string]string) context.Context {
 	if trace.SpanContextFromContext(ctx).IsValid() {
 		return ctx
 	}
 	return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier(headers))
 }
 
-func (*tracer) WithSpanOf(ctx, other context.Context) context.Context {
-	return trace.ContextWithSpan(ctx, trace.SpanFromContext(other))
+func (t *tracer) WithSpanOf(ctx, other context.Context) context.Context {
+	return trace.ContextWithSpan(t.baggage.replace(ctx, baggage.FromContext(other)), trace.SpanFromContext(other))
+}
+
+func (t *tracer) WithBaggage(ctx context.Context, headers map[string]string) context.Context {
+	return t.baggage.replace(ctx, t.baggage.parse(headers))
 }

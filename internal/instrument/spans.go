@@ -77,7 +77,7 @@ func (h *Hooks) StartProcess(ctx context.Context, to Destination, e *eventstore.
 	}
 	cause := h.CauseOf(e)
 	if to.ChildOnly && (cause.Stale() || len(cause.Headers) == 0) { // keeps catching up fast
-		return ctx, Span{}
+		return h.WithBaggageOf(ctx, e), Span{}
 	}
 	ctx, span := h.Tracer.Start(ctx, Op{Name: "process " + to.Name, Kind: Consumer, Cause: cause, ChildOnly: to.ChildOnly})
 	span.setMessage("process", to.Name, e)

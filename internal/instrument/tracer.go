@@ -9,17 +9,23 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Tracer creates spans and converts trace context to and from headers.
+// HeaderBaggage holds W3C baggage in the metadata of an event.
+const HeaderBaggage = "baggage"
+
+// Tracer creates spans, and converts trace context and the configured baggage keys to and from headers.
 type Tracer interface {
 	// Enabled reports whether there is anything to record spans. It must not allocate.
 	Enabled() bool
 	Start(context.Context, Op) (context.Context, Span)
 	// Headers returns the trace context of ctx, or nil.
 	Headers(ctx context.Context) map[string]string
-	// Continue adds the trace context in headers to ctx, unless it is malformed or ctx has a span.
+	// Continue adds the trace context in headers to ctx, unless it is malformed or ctx has a span. It also adds the
+	// baggage that ctx lacks.
 	Continue(ctx context.Context, headers map[string]string) context.Context
-	// WithSpanOf replaces the span of ctx with that of other.
+	// WithSpanOf replaces the span and baggage of ctx with those of other.
 	WithSpanOf(ctx, other context.Context) context.Context
+	// WithBaggage replaces the baggage of ctx with that in headers.
+	WithBaggage(ctx context.Context, headers map[string]string) context.Context
 }
 
 // Kind is the role of a span.
@@ -90,6 +96,14 @@ func (h *Hooks) Headers(ctx context.Context) map[string]string {
 	return h.Tracer.Headers(ctx)
 }
 
+// WithBaggageOf gives ctx the baggage of an event, for a handler that gets no span.
+func (h *Hooks) WithBaggageOf(ctx context.Context, e *eventstore.RecordedEvent) context.Context {
+	if !h.Tracing() {
+		return ctx
+	}
+	return h.Tracer.WithBaggage(ctx, e.Metadata.Headers)
+}
+
 // Inject adds the trace context of ctx to its metadata, so that events and messages store it.
 func (h *Hooks) Inject(ctx context.Context) context.Context {
 	headers := h.Headers(ctx)
@@ -97,7 +111,7 @@ func (h *Hooks) Inject(ctx context.Context) context.Context {
 		return ctx
 	}
 	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{Headers: headers})
-	if headers[eventstore.HeaderTracestate] == "" { // an inherited one belongs to the replaced traceparent
+	if headers[eventstore.HeaderTraceparent] != "" && headers[eventstore.HeaderTracestate] == "" { // an inherited one belongs to the replaced traceparent
 		delete(eventstore.MetadataFrom(ctx).Headers, eventstore.HeaderTracestate)
 	}
 	return ctx
