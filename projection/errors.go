@@ -8,11 +8,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 var (
 	// ErrNotFound: the view has no row for the key.
-	ErrNotFound = errors.New("projection: no row for this key")
+	ErrNotFound = sentinel.ErrNoRow
 	// ErrInsideHandler: a handler waited for its own projection, which waits for the handler. Read your own writes
 	// through the handler's transaction instead.
 	ErrInsideHandler = errors.New("projection: a handler cannot wait for its own projection: read through its transaction")
@@ -105,6 +106,9 @@ func (e *StoppedError) Error() string {
 	return text
 }
 
+// RetryAfter suggests a delay for an HTTP 503 response.
+func (e *StoppedError) RetryAfter(time.Time) time.Duration { return 10 * time.Second }
+
 // StaleError says that a projection had not reached a token when the context ended. It unwraps the context's error. The
 // command that gave the token has succeeded nevertheless: read without waiting, or wait again, but do not repeat it.
 type StaleError struct {
@@ -135,3 +139,6 @@ func (e *StaleError) Error() string {
 
 // Unwrap returns the context's error.
 func (e *StaleError) Unwrap() error { return e.Err }
+
+// RetryAfter suggests a delay for an HTTP 503 response.
+func (e *StaleError) RetryAfter(time.Time) time.Duration { return time.Second }

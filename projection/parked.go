@@ -2,7 +2,6 @@ package projection
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -15,10 +14,11 @@ import (
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // ErrParked is matched by [*ParkedError].
-var ErrParked = errors.New("projection: a sequence is set aside")
+var ErrParked = sentinel.ErrParked
 
 // The states of a sequence that is set aside, as [ParkedError].State has them. A third, draining, is no error: what was
 // queued behind a letter is being applied, and a wait goes on until it is.

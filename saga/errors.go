@@ -39,3 +39,6 @@ func (e *ActionError) Error() string {
 	}
 	return fmt.Sprintf("saga: %s%s %s %q run %d: %s: %s", e.Action, at, e.Saga, e.Key, e.Run, e.Reason, e.Remedy)
 }
+
+// Is matches [ErrOperatorRefused].
+func (e *ActionError) Is(target error) bool { return target == ErrOperatorRefused }

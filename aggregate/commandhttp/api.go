@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/panics"
 )
 
@@ -90,6 +91,9 @@ func (a *API) answer(h handler) http.HandlerFunc {
 		gone := errors.Is(p.Err, context.Canceled) && r.Context().Err() != nil
 		if p.Err != nil && p.Status >= http.StatusInternalServerError && !gone {
 			a.cfg.Logger.Error("request failed", "route", r.Pattern, "status", p.Status, "problem", p.Kind, "error", p.Err.Error())
+		}
+		if e, ok := errors.AsType[*eventstore.InvalidError](err); ok && p.Kind == kindSyntax { // the program may be the cause
+			a.cfg.Logger.Info("request has invalid input", "route", r.Pattern, "field", Shorten(e.Field), "reason", e.Reason)
 		}
 		if t, ok := w.(*tracked); ok && t.wrote {
 			panic(http.ErrAbortHandler)

@@ -83,7 +83,8 @@ func (a *API) enter(r *http.Request, class admission.Class, public bool) (*visit
 	return v, v.admit()
 }
 
-// continueTrace returns the context of r. With telemetry but no HTTP instrumentation, it adds the caller's trace context.
+// continueTrace returns the context of r. With telemetry but no HTTP instrumentation, it adds the caller's trace context
+// and the configured baggage keys.
 func continueTrace(r *http.Request) context.Context {
 	hooks := instrument.NearestTracing(r.Context())
 	if !hooks.Tracing() {
@@ -92,6 +93,7 @@ func continueTrace(r *http.Request) context.Context {
 	return hooks.Tracer.Continue(r.Context(), map[string]string{
 		eventstore.HeaderTraceparent: r.Header.Get(eventstore.HeaderTraceparent),
 		eventstore.HeaderTracestate:  strings.Join(r.Header.Values(eventstore.HeaderTracestate), ","),
+		instrument.HeaderBaggage:     strings.Join(r.Header.Values(instrument.HeaderBaggage), ","),
 	})
 }
 
@@ -101,9 +103,13 @@ func refusedCaller(err error) error {
 	case errors.As(err, &p):
 		return p
 	case errors.Is(err, ErrUnauthenticated):
-		return &Problem{Kind: kindCaller, Header: http.Header{"Www-Authenticate": {"Bearer"}}}
+		return unauthenticated()
 	}
 	return err
+}
+
+func unauthenticated() *Problem {
+	return &Problem{Kind: kindCaller, Header: http.Header{"Www-Authenticate": {"Bearer"}}}
 }
 
 // admit waits to be let in.

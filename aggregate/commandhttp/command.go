@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"reflect"
 	"slices"
 	"time"
 
@@ -165,18 +166,24 @@ func (e Endpoint[C]) serve(v *visit, w http.ResponseWriter) error {
 
 // command reads the command. The body is the last of the request that is looked at.
 func (e Endpoint[C]) command(v *visit, w http.ResponseWriter) (c C, err error) {
+	var body []byte
 	if e.NoBody {
 		err = v.noBody(w)
-	} else {
-		var body []byte
-		if body, err = v.readBody(w); err == nil {
-			c, err = e.Decode(body)
-		}
+	} else if body, err = v.readBody(w); err == nil {
+		c, err = e.Decode(body)
 	}
 	if err == nil && e.Fill != nil {
 		err = e.Fill(v.r, &c)
 	}
-	return c, err
+	if err != nil {
+		return c, err
+	}
+	if e.Fill != nil { // only Fill can copy the query or a header
+		if p := cmp.Or(invalidField(v.r.URL.Query()), invalidField(v.r.Header)); p != nil && hasInvalidText(reflect.ValueOf(c), 0) {
+			return c, p
+		}
+	}
+	return c, checkEscapes(body)
 }
 
 // send has a command carried out, under the claim that is true if there are several.
@@ -211,6 +218,9 @@ func (e Endpoint[C]) refused(w http.ResponseWriter, reply bus.Reply, err error, 
 	}
 	if reply.Stored || bus.StateOf(reply, err) == bus.OperationRefused && !errors.Is(err, eventstore.ErrInvalid) {
 		return refusal{err, reply.Code}
+	}
+	if isInvalidWrite(err) {
+		return invalidWrite{err}
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package commandhttp
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strconv"
 
@@ -15,7 +16,7 @@ type Read[T any] struct {
 	// Class is how much the requests matter when not all can be served.
 	Class admission.Class
 	// Load loads what is asked for. Its context goes on for a moment when the caller has gone, and has a bound of its own.
-	// An [eventstore.ErrStreamNotFound] is answered with 404.
+	// [eventstore.ErrStreamNotFound] and projection.ErrNotFound are answered with 404, and a bad cursor with 400.
 	Load func(ctx context.Context, r *http.Request) (T, error)
 	// Version is the version of the stream that was loaded, which makes the ETag that writes take as If-Match. A version
 	// of 0 is answered with 404. Default: the ETag is made of the answer's bytes, and is good for If-None-Match only.
@@ -78,7 +79,13 @@ func (q Read[T]) serve(v *visit, w http.ResponseWriter) error {
 	ctx, cancel := a.working(r.Context())
 	defer cancel()
 	found, err := q.Load(ctx, r)
+	if !f.token.IsZero() && errors.Is(err, eventstore.ErrHistory) { // Load has waited for the token itself
+		return unwaited(err, f.token, a.cfg.Tokens)
+	}
 	if err != nil {
+		if p := invalidField(r.URL.Query()); p != nil && a.problemOf(err).Kind == kindFault { // no view has such a key
+			return p
+		}
 		return err
 	}
 	tag := ""

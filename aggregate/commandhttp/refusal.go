@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -12,7 +13,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/outage"
 	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 const second = time.Second
@@ -32,7 +35,7 @@ func (a *API) problemOf(err error) *Problem {
 		return p
 	}
 	for _, find := range []func(error) *Problem{
-		protocol, a.explained, a.cfg.Problems.declared, a.cfg.Explain, known, undeclared,
+		protocol, a.explained, a.cfg.Problems.declared, a.cfg.Explain, known, undeclared, rejected,
 	} {
 		if find == nil {
 			continue
@@ -63,12 +66,16 @@ func protocol(err error) *Problem {
 			p.Field, p.Title, p.Remedy = "If-None-Match", "It exists already", "read it, and send its ETag as If-Match to change it"
 		}
 		return p
+	case errors.Is(err, aggregate.ErrVersion):
+		return &Problem{Kind: kindPrecondition, Field: "If-Match"}
 	case errors.As(err, &over):
 		// Over its share, the caller has to slow down; otherwise there is nothing that it could do better.
 		if over.Reason == admission.OverShare {
 			return &Problem{Kind: kindShare, Detail: string(over.Reason), RetryAfter: max(over.RetryAfter, 1)}
 		}
 		return &Problem{Kind: kindOverloaded, Detail: string(over.Reason), RetryAfter: max(over.RetryAfter, 1)}
+	case errors.Is(err, admission.ErrOverloaded):
+		return &Problem{Kind: kindOverloaded, RetryAfter: second}
 	case errors.Is(err, eventstore.ErrReusedKey):
 		return &Problem{Kind: kindKeyUsed, Field: KeyHeader}
 	case errors.Is(err, eventstore.ErrInProgress):
@@ -168,26 +175,92 @@ func undeclared(err error) *Problem {
 	return nil
 }
 
+// invalidWrite marks an [*eventstore.InvalidError] about something that a handler built, such as an event that is in no
+// catalog. That is a fault of the program.
+type invalidWrite struct{ error }
+
+func (e invalidWrite) Unwrap() error { return e.error }
+
+// isInvalidWrite reports whether the error of a command names a field that requests do not supply.
+func isInvalidWrite(err error) bool {
+	e, ok := errors.AsType[*eventstore.InvalidError](err)
+	return ok && !slices.Contains([]string{"stream id", "PartitionKey", "token", "position", "AtVersion", "AsOf", "After"}, e.Field)
+}
+
+// rejected covers the remaining errors that the request caused. A decision that returns one of them has refused, and its
+// repeat has only a code and a text, so these come after the refusals.
+func rejected(err error) *Problem {
+	if errors.As(err, new(invalidWrite)) {
+		return nil
+	}
+	if e, ok := errors.AsType[*eventstore.InvalidError](err); ok {
+		return &Problem{Kind: kindSyntax, Field: Shorten(e.Field), Value: Shorten(e.Value), Detail: "it " + e.Reason, Remedy: e.Remedy}
+	}
+	switch {
+	case errors.Is(err, eventstore.ErrInvalid):
+		return &Problem{Kind: kindSyntax}
+	case rejectsText(err):
+		return notText("")
+	case errors.Is(err, bus.ErrInvalidCommand):
+		return notValid("")
+	case errors.Is(err, ErrUnauthenticated):
+		return unauthenticated()
+	case errors.Is(err, eventstore.ErrReusedID):
+		return &Problem{Kind: kindKeyUsed, Detail: "its event IDs are those of another request"}
+	case isAny(err, sentinel.ErrNoRow, sentinel.ErrNoDeadLetter, sentinel.ErrNoInstance, sentinel.ErrNoSagaPlan):
+		return &Problem{Kind: kindNotFound}
+	case isAny(err, sentinel.ErrProjectionRefused, sentinel.ErrDeadLetterRefused, sentinel.ErrSagaRefused, sentinel.ErrNoGap):
+		return &Problem{Kind: kindRule, Detail: err.Error()}
+	}
+	return nil
+}
+
+// rejectsText reports that PostgreSQL refused a NUL or invalid UTF-8, in a text or a jsonb value.
+func rejectsText(err error) bool {
+	var server interface{ SQLState() string }
+	return errors.As(err, &server) && (server.SQLState() == "22021" || server.SQLState() == "22P05")
+}
+
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
+
 // fault is an error that the caller cannot help. Its text stays in the log.
 func fault(err error) *Problem {
+	if p := behind(err); p != nil {
+		return p
+	}
 	var network net.Error
-	var readModel interface{ RetryAfter(time.Time) time.Duration } // as in package projection, which needs pgx
 	switch {
 	case errors.Is(err, eventstore.ErrUnconfirmed):
 		return &Problem{Kind: kindUnconfirmed, RetryAfter: second, Err: err}
-	case errors.As(err, &readModel):
-		return &Problem{
-			Kind: kindUnavailable, Title: "The data is not available yet", Remedy: "send the same request again after Retry-After",
-			RetryAfter: readModel.RetryAfter(time.Now()), Err: err,
-		}
-	case errors.Is(err, eventstore.ErrNewerVersion):
+	case isAny(err, eventstore.ErrNewerVersion, eventstore.ErrUnknownType):
 		return &Problem{Kind: kindUnavailable, Title: "The server is being upgraded", RetryAfter: second, Err: err}
 	case eventstore.IsRetryable(err):
 		return &Problem{Kind: kindBusy, RetryAfter: second, Err: err}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return &Problem{Kind: kindTimeout, RetryAfter: second, Err: err}
-	case errors.As(err, &network), errors.Is(err, personal.ErrUnavailable):
+	case errors.As(err, &network), outage.Suspected(err), aggregate.IsTransient(err),
+		isAny(err, sentinel.ErrNoRange, sentinel.ErrStandby, sentinel.ErrParked, sentinel.ErrErasurePending, eventstore.ErrHistory):
 		return &Problem{Kind: kindUnavailable, RetryAfter: 2 * second, Err: err}
 	}
 	return &Problem{Kind: kindFault, Err: err}
+}
+
+// behind covers the errors of a read model that cannot show a write yet.
+func behind(err error) *Problem {
+	var readModel interface{ RetryAfter(time.Time) time.Duration } // as in package projection, which needs pgx
+	if stale, ok := errors.AsType[*StaleError](err); ok {
+		return tooLong(&stale.Lag, false)
+	} else if stopped, ok := errors.AsType[*StoppedError](err); ok {
+		return stopped.problem()
+	} else if blocked, ok := errors.AsType[*SetAsideError](err); ok {
+		return blocked.problem()
+	} else if !errors.As(err, &readModel) || errors.Is(err, eventstore.ErrUnconfirmed) {
+		return nil
+	}
+	return &Problem{
+		Kind: kindUnavailable, Title: "The data is not available yet", Remedy: "send the same request again after Retry-After",
+		RetryAfter: readModel.RetryAfter(time.Now()), Err: err,
+	}
 }

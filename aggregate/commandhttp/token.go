@@ -63,6 +63,14 @@ type StoppedError struct {
 // Error names what stands still.
 func (e *StoppedError) Error() string { return "commandhttp: " + e.What + " is " + e.State }
 
+func (e *StoppedError) problem() *Problem {
+	members := map[string]any{"state": e.State}
+	if !e.Since.IsZero() {
+		members["since"] = e.Since.UTC()
+	}
+	return &Problem{Kind: kindStopped, Detail: e.What + " is " + e.State, Extensions: members, RetryAfter: 10 * time.Second}
+}
+
 // SetAsideError is what a Wait returns when something that the token may stand for could not be applied and is set aside, so
 // that the rest goes on. A lenient reader is answered all the same.
 type SetAsideError struct {
@@ -214,13 +222,7 @@ func unwaited(err error, token eventstore.Token, ours Tokens) error {
 	var history *eventstore.HistoryError
 	switch {
 	case errors.As(err, &stopped):
-		members := map[string]any{"state": stopped.State}
-		if !stopped.Since.IsZero() {
-			members["since"] = stopped.Since.UTC()
-		}
-		return &Problem{
-			Kind: kindStopped, Detail: stopped.What + " is " + stopped.State, Extensions: members, RetryAfter: 10 * time.Second,
-		}
+		return stopped.problem()
 	case errors.As(err, &history):
 		if ours.Epoch != uuid.Nil && token.Epoch() == ours.Epoch {
 			return &Problem{Kind: kindBeyondLog, Field: TokenHeader, Detail: history.Reason, Remedy: history.Remedy}

@@ -10,15 +10,16 @@ import (
 	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 var (
 	// ErrNoInstance reports an unknown instance or run. See [*NoInstanceError].
-	ErrNoInstance = errors.New("saga: no such instance")
+	ErrNoInstance = sentinel.ErrNoInstance
 	// ErrNoPlan reports an unknown plan.
-	ErrNoPlan = errors.New("saga: no such plan")
+	ErrNoPlan = sentinel.ErrNoSagaPlan
 	// ErrOperatorRefused reports an action that the current state does not allow. Nothing was changed. See [*OperatorError].
-	ErrOperatorRefused = errors.New("saga: refused")
+	ErrOperatorRefused = sentinel.ErrSagaRefused
 )
 
 // NoInstanceError names a missing instance and suggests alternatives. It matches [ErrNoInstance].
