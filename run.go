@@ -4,17 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/internal/service"
 )
-
-// requestDrainTime is how long Serve lets requests finish at shutdown.
-const requestDrainTime = 10 * time.Second
 
 // Task is the application's own work, such as a server or an import. It must return when ctx ends.
 type Task = func(ctx context.Context) error
@@ -23,9 +18,9 @@ type Task = func(ctx context.Context) error
 // of one or more tasks have returned. It fails at once on a wiring mistake, a missing migration or an unreachable
 // database; later outages are waited out.
 //
-// Shutdown is ordered. Readiness fails and the tasks stop first, so requests in flight can still send commands and wait
-// for views. Inboxes, scheduled jobs, sagas, asynchronous commands, projections and the relay follow, each within two
-// seconds. Unprocessed events wait for the next process; call [App.WaitIdle] in a task to finish them.
+// Shutdown is ordered. Readiness fails and the tasks stop first, so the requests that [Serve] drains can still send
+// commands and wait for views. Inboxes, scheduled jobs, sagas, asynchronous commands, projections and the relay follow,
+// each within two seconds. Unprocessed events wait for the next process; call [App.WaitIdle] in a task to finish them.
 //
 // Run closes the App, and returns nil after a clean shutdown. A task's error is always returned, even if it only reports
 // the end of ctx, so an interrupted import does not look complete.
@@ -33,6 +28,7 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 	if i := slices.IndexFunc(tasks, func(t Task) bool { return t == nil }); i >= 0 {
 		return fmt.Errorf("daybook: run: task %d is nil: pass a function", i+1)
 	}
+	caller := ctx
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	done := make(chan struct{})
@@ -68,11 +64,13 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 		}
 	}
 	a.enter(running)
+	taskCtx, stopTasks := context.WithCancelCause(context.WithoutCancel(ctx))
 	if len(tasks) > 0 {
-		s.start(ctx, func(ctx context.Context) error { return runTasks(ctx, tasks) })
+		s.start(ctx, func(context.Context) error { return runTasks(taskCtx, tasks) })
 	}
 	<-ctx.Done()
 	a.enter(stopping)
+	stopTasks(a.stopCause(caller))
 	return s.stop()
 }
 
@@ -117,35 +115,4 @@ func (s *supervisor) stop() error {
 		errs = append(errs, stop())
 	}
 	return errors.Join(errs...)
-}
-
-// Serve returns a task that runs server on its Addr, with TLS if it has a TLSConfig. At shutdown, requests in flight
-// have ten seconds to finish before their connections are closed.
-func Serve(server *http.Server) Task {
-	return func(ctx context.Context) error {
-		served := make(chan error, 1)
-		go func() {
-			if server.TLSConfig != nil {
-				served <- server.ListenAndServeTLS("", "")
-			} else {
-				served <- server.ListenAndServe()
-			}
-		}()
-		select {
-		case err := <-served:
-			if errors.Is(err, http.ErrServerClosed) {
-				return nil
-			}
-			return fmt.Errorf("daybook: serve %q: %w", server.Addr, err)
-		case <-ctx.Done():
-		}
-		drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestDrainTime)
-		defer cancel()
-		err := server.Shutdown(drain)
-		if err != nil {
-			err = server.Close()
-		}
-		<-served
-		return err
-	}
 }
