@@ -125,7 +125,14 @@ func parseID(row table.Row, column string) (string, error) {
 
 // parseIDs reads a single ID or a list such as ['a','b']. The result is sorted and not empty.
 func parseIDs(row table.Row, column string, limit int) ([]string, error) {
-	field := strings.TrimSpace(row.Get(column))
+	field := row.Get(column)
+	// A spreadsheet may write the ID 880001 as 8.80001E+05. A shorter mantissa may be rounded, and would merge IDs.
+	if mantissa, _, ok := strings.Cut(field, "E+"); ok {
+		n, _ := table.ParseNumber(field)
+		if id, whole := n.Integer(); whole && len(id) <= max(1, len(mantissa)-1) {
+			field = id
+		}
+	}
 	ids := []string{wholeNumber.ReplaceAllString(field, "$1")}
 	if strings.HasPrefix(field, "[") && strings.HasSuffix(field, "]") {
 		ids = strings.Split(field[1:len(field)-1], ",")
@@ -148,7 +155,7 @@ func parseIDs(row table.Row, column string, limit int) ([]string, error) {
 
 // parseTime reads ISO 8601. A time without a zone is UTC.
 func parseTime(row table.Row) (time.Time, error) {
-	field := strings.ToUpper(strings.TrimSpace(row.Get(timeColumn)))
+	field := strings.ToUpper(row.Get(timeColumn))
 	for _, layout := range []string{time.DateTime, "2006-01-02T15:04:05"} {
 		for _, zone := range []string{"Z07:00", "Z0700", "Z07", " Z07:00", " Z0700", " UTC", ""} {
 			if t, err := time.Parse(layout+zone, field); err == nil {
@@ -167,7 +174,7 @@ func parsePrice(row table.Row) (decimal.Decimal, error) {
 	case number.Ambiguous:
 		return price, row.Invalid(priceColumn, "the separator could mark decimals or thousands", "write two decimals, as in 1250.00")
 	case !ok || err != nil || price.IsNeg() || price.Scale() != 2 || price.Prec() > 11:
-		return price, row.Invalid(priceColumn, "not a price", "write a number from 0 to 999999999.99 with at most two decimals, and no exponent or currency")
+		return price, row.Invalid(priceColumn, "not a price", "write a number from 0 to 999999999.99 with at most two decimals, and no currency")
 	}
 	return price, nil
 }

@@ -17,6 +17,8 @@ func TestSpellingsOfOneRow(t *testing.T) {
 		placed,
 		`1, Place  Order ,2025-03-01T10:00:00+01:00,"[""b"", ""a""]",7,,"1,250.50"`,
 		`"1,0",place order,2025-03-01 09:00:00,"[a,b]",7.0,[],"1250,5"`,
+		` 1 , place order , 2025-03-01 09:00:00 , "[a,b]" , 7 , , 1.2505E+03 `,
+		`1.0E+00,place order,2025-03-01 09:00:00,"[a,b]",7E+00,,"1,2505E+03"`,
 		"2,pay order,2025-03-02 09:00:00Z,,7,,\n" + placed, // newest first
 	} {
 		commands, err := readLog(strings.NewReader(header + row))
@@ -34,6 +36,7 @@ func TestBadRowsNameFileLineAndRemedy(t *testing.T) {
 		{"['7']", "NaN", "missing or invalid ID: write"},
 		{"place order", "cancel order", "unknown activity: use one of"},
 		{"2025-03-01", "01/03/2025", "not an ISO 8601 timestamp: write"},
+		{"['7']", "8.8E+05", "missing or invalid ID: write"},
 		{"['7']", "[]", "missing or invalid ID: write"},
 		{"['7']", "['7'", "missing or invalid ID: write"},
 		{"['7']", `"['7','8']"`, "the limit is 1: split"},

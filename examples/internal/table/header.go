@@ -38,7 +38,7 @@ func findHeader(start []byte, columns []string) (offset int, separator byte) {
 }
 
 func firstRecord(text []byte, separator byte) []string {
-	r := csv.NewReader(bytes.NewReader(text))
+	r := csv.NewReader(&unpad{src: bytes.NewReader(text), separator: separator})
 	r.Comma = rune(separator)
 	fields, _ := r.Read() // a title need not be valid CSV
 	return fields

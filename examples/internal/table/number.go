@@ -1,7 +1,9 @@
 package table
 
 import (
+	"cmp"
 	"regexp"
+	"strconv"
 	"strings"
 )
 
@@ -16,25 +18,29 @@ type Number struct {
 }
 
 var (
-	ungrouped = regexp.MustCompile(`^(\d+)(?:([.,])(\d+))?$`)
+	ungrouped = regexp.MustCompile(`^(\d*)(?:([.,])(\d+))?$`)
 	// grouped has the submatches of ungrouped. Commas may also form Indian groups, as in 12,34,567.
-	grouped   = regexp.MustCompile(`^([1-9]\d{0,2}(?:(?:\.\d{3})+|(?:,\d{3})+|(?:,\d\d)+,\d{3}|(?:[\p{Zs}'’]\d{3})+))(?:([.,])(\d+))?$`)
-	ambiguous = regexp.MustCompile(`^[1-9]\d{0,2}[.,]\d{3}$`)
-	nonDigit  = regexp.MustCompile(`\D`)
+	grouped    = regexp.MustCompile(`^([1-9]\d{0,2}(?:(?:\.\d{3})+|(?:,\d{3})+|(?:,\d\d)+,\d{3}|(?:[\p{Zs}'’]\d{3})+))(?:([.,])(\d+))?$`)
+	scientific = regexp.MustCompile(`^(\d+)(?:([.,])(\d+))?[eE]([-+]?\d{1,2}|[-+]0\d\d)$`)
+	ambiguous  = regexp.MustCompile(`^[1-9]\d{0,2}[.,]\d{3}$`)
+	nonDigit   = regexp.MustCompile(`\D`)
 )
 
 // ParseNumber reads a number with either decimal mark and optional digit groups. A negative number is written -5, 5-
-// or (5). Exponents are refused, because spreadsheets drop digits when they write one.
+// or (5). It may have an exponent, as in 9.7881E+02, unless a spreadsheet has probably dropped some of its digits.
 func ParseNumber(field string) (Number, bool) {
 	sign, s := cutSign(strings.ReplaceAll(strings.TrimSpace(field), "\u2212", "-"))
+	if m := scientific.FindStringSubmatch(s); m != nil {
+		return expand(sign, m[1], m[2], m[3], m[4])
+	}
 	m := ungrouped.FindStringSubmatch(s)
 	if m == nil {
 		m = grouped.FindStringSubmatch(s)
 	}
-	if m == nil {
+	if m == nil || s == "" {
 		return Number{}, false
 	}
-	whole, mark, fraction := m[1], m[2], m[3]
+	whole, mark, fraction := cmp.Or(m[1], "0"), m[2], m[3]
 	n := Number{Plain: sign + nonDigit.ReplaceAllString(whole, ""), Ambiguous: ambiguous.MatchString(s)}
 	switch {
 	case mark != "" && strings.Contains(whole, mark):
@@ -45,6 +51,29 @@ func ParseNumber(field string) (Number, bool) {
 		n.Mark = '.'
 	case strings.Contains(whole, "."):
 		n.Mark = ','
+	}
+	return n, true
+}
+
+// generalDigits is the longest whole number that a spreadsheet saves in full by default. It rounds a longer one to a few
+// digits and an exponent.
+const generalDigits = 11
+
+// expand moves the decimal mark of a mantissa by its exponent.
+func expand(sign, whole, mark, fraction, exponent string) (Number, bool) {
+	shift, _ := strconv.Atoi(exponent) // at most three digits
+	digits, point := whole+fraction, len(whole)+shift
+	if point > len(digits) && point > generalDigits {
+		return Number{}, false
+	}
+	digits = strings.Repeat("0", max(0, -point)) + digits + strings.Repeat("0", max(0, point-len(digits)))
+	point = max(0, point)
+	n := Number{Plain: sign + cmp.Or(strings.TrimLeft(digits[:point], "0"), "0")}
+	if fraction = strings.TrimRight(digits[point:], "0"); fraction != "" {
+		n.Plain += "." + fraction
+	}
+	if mark != "" {
+		n.Mark = mark[0]
 	}
 	return n, true
 }

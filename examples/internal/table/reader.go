@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 )
 
 // Format describes the expected table.
@@ -41,7 +42,8 @@ func Open(src io.Reader, f Format) (*Reader, error) {
 	// Empty lines replace the title, so line numbers stay those of the file.
 	blank := bytes.Repeat([]byte("\n"), bytes.Count(title, []byte("\n")))
 	r := &Reader{text: text, columns: make(map[string]int)}
-	r.guard = newGuard(io.MultiReader(bytes.NewReader(blank), bytes.NewReader(start[offset:]), text), separator)
+	rows := io.MultiReader(bytes.NewReader(blank), bytes.NewReader(start[offset:]), text)
+	r.guard = newGuard(&unpad{src: rows, separator: separator}, separator)
 	r.csv = csv.NewReader(r.guard)
 	r.csv.Comma, r.csv.FieldsPerRecord = rune(separator), -1
 	if err := r.readHeader(f); err != nil {
@@ -97,8 +99,11 @@ type cell struct {
 // Has reports whether the table has an optional column.
 func (r Row) Has(column string) bool { return r.cells[column].line > 0 }
 
-// Get returns the field of a column, untrimmed.
-func (r Row) Get(column string) string { return r.cells[column].value }
+// Get returns the field of a column, without the white space around it.
+func (r Row) Get(column string) string { return strings.TrimSpace(r.Raw(column)) }
+
+// Raw returns the field of a column with its white space.
+func (r Row) Raw(column string) string { return r.cells[column].value }
 
 // Invalid returns an [*Error] about the field of a column.
 func (r Row) Invalid(column, reason, remedy string) error {

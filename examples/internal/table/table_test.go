@@ -54,6 +54,8 @@ func TestSavedFormsReadTheSame(t *testing.T) {
 		"CR":               {strings.ReplaceAll(plain, "\n", "\r"), 3},
 		"semicolons":       {"sep=;\n" + strings.ReplaceAll(plain, ",", ";"), 4},
 		"tabs":             {strings.ReplaceAll(plain, ",", "\t"), 3},
+		"padded":           {" name , unit-price\n thé 🍵\u00a0,\t2 \n jam , 3 ", 3},
+		"padded quotes":    {` "name" ; "unit-price" ` + "\n" + `  "thé 🍵"  ; " 2" ` + "\n" + `"jam" ;"3" `, 3},
 		"header case":      {" NAME,Unit Price \n" + body, 3},
 		"exact name wins":  {"Name,name,unit-price\nx,thé 🍵,2\nx,jam,3", 3},
 		"blank rows":       {"name,unit-price\n,\n  \n" + body + ",,,\n", 5},
@@ -94,12 +96,26 @@ func TestParseNumber(t *testing.T) {
 		{Plain: "1234567", Mark: '.'}:                {"1,234,567", "12,34,567"},
 		{Plain: "0.125", Mark: ','}:                  {"0,125"},
 		{Plain: "1.250", Mark: ',', Ambiguous: true}: {"1,250"},
-		{}: {"", "-", "(-1)", "1e5", "1,2,3", "1.234.5", "12,34.5", "1 2", "5 EUR"},
+		{Plain: "978.81", Mark: '.'}:                 {"9.7881E+02", "9.788100e2", "+9.7881E+002"},
+		{Plain: "-0.05", Mark: ','}:                  {"-5,00E-02", "(5,0E-2)", "-,05"},
+		{Plain: "1250", Mark: '.'}:                   {"1.250E+03"},
+		{Plain: "100000"}:                            {"1e5"},
+		{Plain: "123456789012", Mark: '.'}:           {"1.23456789012E+11"},
+		{}:                                           {"", "-", "(-1)", "1.23457E+11", "1E", "1E+999", "1,000.5E+02", "1,2,3", "1.234.5", "12,34.5", "1 2", "5 EUR"},
 	} {
 		for _, text := range spellings {
 			if got, ok := table.ParseNumber(text); got != want || ok != (want.Plain != "") {
 				t.Errorf("%q: got %+v, %v; want %+v", text, got, ok, want)
 			}
+		}
+	}
+}
+
+func TestTextBesideQuotesIsNoPadding(t *testing.T) {
+	t.Parallel()
+	for _, field := range []string{`"a" "b"`, `"a" b`, `a "b"`} {
+		if got, _, err := read("name,unit-price\n" + field + ",2\n"); len(got) > 0 || !strings.Contains(err.Error(), "quote") {
+			t.Errorf("%s: read as %q: %v", field, got, err)
 		}
 	}
 }

@@ -38,10 +38,10 @@
 //
 // Columns are found by name in the header: txnidx, date, description, account,
 // amount and commodity, in any order and among any others. Text is UTF-8 or
-// UTF-16, separated by commas, semicolons or tabs. Header case, title lines and
-// blank rows are ignored. A header without rows is an empty journal; a file
-// without a header is an error. An empty commodity is accepted: hledger prints
-// one for a bare number.
+// UTF-16, separated by commas, semicolons or tabs. Header case, title lines,
+// blank rows and spaces around a field are ignored. A header without rows is an
+// empty journal; a file without a header is an error. An empty commodity is
+// accepted: hledger prints one for a bare number.
 //
 // An account in brackets or parentheses marks a virtual posting; see [Kind]. In
 // the optional column posting-comment, "date:DATE" or "[DATE]" dates a posting.
@@ -49,10 +49,11 @@
 // A date has a four-digit year: 2025-01-31, 2025/1/31, 31.01.2025, 31 Jan 2025.
 // 01/02/2025 is accepted only if other dates of the file show the order.
 //
-// An amount has a decimal point or comma and may group its digits. In 1,250 and
-// 1.250 the mark is a decimal mark if the file's other amounts show that, or if
-// the file is as hledger wrote it. In a comma-separated file without decimal
-// commas, a point always is one. Otherwise the amount is refused as ambiguous.
+// An amount has a decimal point or comma and may group its digits or have an
+// exponent. In 1,250 and 1.250 the mark is a decimal mark if the file's other
+// amounts show that, or if the file is as hledger wrote it. In a comma-separated
+// file without decimal commas, a point always is one. Otherwise the amount is
+// refused as ambiguous.
 //
 // # Caveats
 //

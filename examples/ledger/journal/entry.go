@@ -14,6 +14,8 @@ type Entry struct {
 	Date Date
 	// Description is free text and may be empty.
 	Description string
+	// Padded is the description as a file has it, if that has spaces around it. Otherwise it is empty.
+	Padded string
 	// Postings keep the order of the file.
 	Postings []Posting
 	// AsIs exempts the entry from RuleZeroSum, RuleBothSides and RuleCommodity.

@@ -31,7 +31,8 @@ func TestReadFormsEntries(t *testing.T) {
 		"\"\",,0.00,a,3,,2024-02-29\n"
 	for name, variant := range map[string]string{
 		"LF": input, "CRLF": strings.ReplaceAll(input, "\n", "\r\n"),
-		"BOM": "\ufeff" + input, "no newline at the end": strings.TrimSuffix(input, "\n"),
+		"padded": strings.NewReplacer(",EUR,5,expenses:tea,7,", ", EUR , 5E+00 , expenses:tea , 7.0E+00 , ", `""",`, `"" " , `).Replace(input),
+		"BOM":    "\ufeff" + input, "no newline at the end": strings.TrimSuffix(input, "\n"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -88,7 +89,7 @@ var badInputs = []badInput{
 	{"missing column", "txnidx,date,description,account,commodity\n", 0, 1, "amount", "", "no such column", "hledger print -O csv"},
 	{"doubled column", "date," + header, 0, 1, "date", "", "twice", "rename"},
 	{"NUL in the header", "a\x00," + header, 0, 1, "", `a\x00`, "NUL", "damaged"},
-	{"exponent", row("2025-01-02", "1e5"), 1, 4, "amount", "1e5", "not a plain number", "digits"},
+	{"rounded by a spreadsheet", row("2025-01-02", "1.23457E+11"), 1, 4, "amount", "1.23457E+11", "not a plain number", "digits"},
 	{"not a number", row("2025-01-02", "NaN"), 1, 4, "amount", "NaN", "not a plain number", "digits"},
 	{"infinite", row("2025-01-02", "-Inf"), 1, 4, "amount", "-Inf", "not a plain number", "digits"},
 	{"thousands or decimals", row("2025-01-02", `"1,000"`), 1, 4, "amount", "1,000", "ambiguous", "1000 or 1.0000"},

@@ -13,8 +13,10 @@ import (
 // txnidx is a number in every export. That it must be one keeps the record of
 // those already seen small.
 func txnidx(row table.Row) (uint64, error) {
-	number, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimSpace(row.Get("txnidx")), ".0"), 10, 64)
-	if err != nil {
+	n, _ := table.ParseNumber(row.Get("txnidx"))
+	digits, whole := n.Integer()
+	number, err := strconv.ParseUint(digits, 10, 64)
+	if err != nil || !whole || strings.HasPrefix(row.Get("txnidx"), "+") {
 		return 0, row.Invalid("txnidx", "not a whole number", "number the entries, the same number in each row of an entry")
 	}
 	return number, nil
@@ -31,6 +33,9 @@ func (s *source) addRow(e *Entry, row table.Row) error {
 	switch {
 	case len(e.Postings) == 0:
 		e.Date, e.Description = date, strings.Clone(description)
+		if padded := strings.ReplaceAll(row.Raw("description"), "\t", " "); padded != description {
+			e.Padded = strings.Clone(padded)
+		}
 	case len(e.Postings) >= MaxPostings:
 		return &table.Error{
 			Line:   row.Line,
@@ -61,10 +66,10 @@ func (s *source) amount(row table.Row) (decimal.Decimal, error) {
 	}
 	n, ok := table.ParseNumber(row.Get("amount"))
 	switch {
-	case strings.TrimSpace(row.Get("amount")) == "":
+	case row.Get("amount") == "":
 		return invalid("the amount is empty", "write it, or let hledger fill it in: hledger print -x -O csv")
 	case !ok:
-		return invalid("not a plain number", "write digits without a unit or an exponent, such as -1000.00")
+		return invalid("not a plain number", "write all its digits and no unit, such as -1000.00")
 	case n.Ambiguous && !s.isDecimalMark(n.Mark, row):
 		return invalid(fmt.Sprintf("ambiguous: %q may be a decimal mark or separate thousands", n.Mark),
 			fmt.Sprintf("write %s or %s0", strings.Replace(n.Plain, ".", "", 1), n.Plain))
