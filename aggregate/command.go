@@ -1,11 +1,11 @@
 package aggregate
 
 import (
-	"strings"
-	"slices"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
