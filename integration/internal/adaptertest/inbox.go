@@ -6,12 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -98,7 +98,7 @@ func (s Server) foreignMessages(t *testing.T) {
 	plain := Subscribe(t, b, topic)
 	foreign := s.Foreign(t, topic)
 	p.publish(20)
-	last := message.NewMessage("last", []byte("?")) // foreign to the inbox too
+	last := brokertest.Message(1) // foreign to the inbox too
 	check(t, b.Publish(topic, last))
 	ExpectAll(t, plain, last)
 	p.expect(foreign + 1)
