@@ -1,0 +1,39 @@
+package brokerkit
+
+import (
+	"context"
+	"sync"
+)
+
+// Calls runs functions that a context cannot interrupt, so that their callers can stop waiting. It is safe for
+// concurrent use.
+type Calls struct {
+	slots   chan struct{}
+	running sync.WaitGroup
+}
+
+// NewCalls returns Calls that run at most limit functions at once, including those whose callers have left.
+func NewCalls(limit int) *Calls { return &Calls{slots: make(chan struct{}, limit)} }
+
+// Do returns the result of f, or the cause of ctx if that ends first. f may then still be running.
+func (c *Calls) Do(ctx context.Context, f func() error) error {
+	select {
+	case c.slots <- struct{}{}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	result := make(chan error, 1)
+	c.running.Go(func() {
+		defer func() { <-c.slots }()
+		result <- f()
+	})
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// Wait waits for all functions. The caller first makes them fail, by closing their connections.
+func (c *Calls) Wait() { c.running.Wait() }

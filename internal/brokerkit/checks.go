@@ -1,0 +1,67 @@
+package brokerkit
+
+import (
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/finding"
+)
+
+// Checks limits how often publishers check a topic. The zero value works, and it is safe for concurrent use.
+type Checks struct {
+	passed sync.Map // topic to the time of its last check
+}
+
+// Run calls check unless the topic has passed within interval. While a check is repeated, other callers do not wait.
+func (c *Checks) Run(topic string, interval time.Duration, check func() error) error {
+	if at, ok := c.passed.Load(topic); ok && (time.Since(at.(time.Time)) < interval || !c.passed.CompareAndSwap(topic, at, time.Now())) {
+		return nil
+	}
+	if err := check(); err != nil {
+		c.Forget(topic)
+		return err
+	}
+	c.passed.Store(topic, time.Now())
+	return nil
+}
+
+// Forget makes the next Run check the topic.
+func (c *Checks) Forget(topic string) { c.passed.Delete(topic) }
+
+// Unverified is the finding for a user who may not read the settings that decide whether a topic keeps its messages.
+func Unverified(topic, cause, remedy string) finding.Finding {
+	return finding.Finding{Code: "broker-settings-unknown", Subject: topic, Cause: cause, Remedy: remedy}
+}
+
+// Refusal is [broker.Refusal] for a driver that has the option AllowDataLoss.
+func Refusal(losses []broker.Loss) error {
+	if err := broker.Refusal(losses); err != nil {
+		return fmt.Errorf("%w, or set Config.AllowDataLoss if no inbox or durable subscriber reads the topic", err)
+	}
+	return nil
+}
+
+// Losses remembers that a broker deleted messages before a durable subscriber had read them. The evidence on the server
+// disappears when the subscriber continues. The zero value works, and it is safe for concurrent use.
+type Losses struct {
+	last sync.Map // topic and durable name to broker.Loss
+}
+
+// Report logs a loss and retains it for [Losses.Last].
+func (l *Losses) Report(topic, durable, cause, remedy string) {
+	loss := broker.Loss{Cause: cause, Remedy: remedy}
+	if previous, _ := l.last.Swap([2]string{topic, durable}, loss); previous != loss {
+		slog.Error("the broker deleted unread messages", "topic", topic, "subscriber", durable, "cause", cause, "remedy", remedy)
+	}
+}
+
+// Last returns the subscriber's last loss in this process, if it had one.
+func (l *Losses) Last(topic, durable string) []broker.Loss {
+	if loss, ok := l.last.Load([2]string{topic, durable}); ok {
+		return []broker.Loss{loss.(broker.Loss)}
+	}
+	return nil
+}
