@@ -6,7 +6,10 @@
 //
 // Messages are keyed by [outbox.PartitionKey], use the [outbox.KafkaBinding] and are confirmed by all in-sync replicas.
 // A missing topic is created with the cluster's default partition count, replication factor and retention. A durable
-// subscriber is the consumer group topic.name.
+// subscriber is the consumer group topic.name. A consumer needs only Read on the topic and on its group.
+//
+// Publishers and durable subscribers refuse a compacted topic: many entities share a key, so compaction would delete
+// nearly all messages.
 package kafka
 
 import (
@@ -28,6 +31,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -41,6 +45,9 @@ type Config struct {
 	NoCreate bool
 	// NoBinding publishes without [outbox.KafkaBinding], for consumers that run a release without it.
 	NoBinding bool
+	// AllowDataLoss permits compaction, and a retention below one minute. Set it only if all consumers are subscriptions,
+	// which recover lost messages from the outbox.
+	AllowDataLoss bool
 }
 
 // New returns a broker that connects on first use. url is kafka://user:password@host:port, or kafkas://… for TLS.
@@ -76,82 +83,82 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
-	return broker.New("kafka", Classify, func() (broker.Driver, error) {
-		p, err := kafka.NewPublisher(kafka.PublisherConfig{
-			Brokers: servers, OverwriteSaramaConfig: s, Marshaler: kafka.NewWithPartitioningMarshaler(outbox.PartitionKey),
-		}, nil)
-		if err != nil {
-			return nil, err
-		}
-		d := &driver{publisher: p, servers: servers, settings: s, create: !cfg.NoCreate}
-		if !cfg.NoBinding {
-			d.publisher = outbox.KafkaBinding(p)
-		}
-		return d, nil
-	}), nil
+	return broker.Dial("kafka", Classify, func(ctx context.Context) (broker.Driver, error) { return open(ctx, servers, s, cfg) }), nil
 }
 
 type driver struct {
-	publisher message.Publisher
-	servers   []string
-	settings  *sarama.Config
-	create    bool
-	existing  sync.Map // topics that need not be created
+	servers  []string
+	settings *sarama.Config
+	cfg      Config
+
+	// Publishers share these. Subscriptions and audits have their own connections.
+	publishing cluster
+	disconnect context.CancelFunc
+	publisher  broker.Lazy[message.Publisher]
+	calls      *brokerkit.Calls
+	checks     brokerkit.Checks
+
+	losses    brokerkit.Losses
+	compacted sync.Map // consumer group to the error with which it stopped at removed records
 }
 
-func (d *driver) Publish(_ context.Context, topic string, messages []*message.Message) error {
-	name := TopicName(topic)
-	if _, ok := d.existing.Load(name); !ok {
-		if err := d.ensureTopic(name); err != nil {
-			return err
-		}
+// open checks that the cluster accepts the client. The producer starts with the first publish, because it needs the right
+// to write.
+func open(ctx context.Context, servers []string, settings *sarama.Config, cfg Config) (broker.Driver, error) {
+	client, err := sarama.NewClient(servers, connect(ctx, servers, settings).settings)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
 	}
-	err := d.publisher.Publish(name, messages...)
-	if d.create && errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
-		d.existing.Delete(name)
+	defer client.Close()
+	lifetime, disconnect := context.WithCancel(context.Background())
+	d := &driver{servers: servers, settings: settings, cfg: cfg, disconnect: disconnect, calls: brokerkit.NewCalls(1024)}
+	d.publishing = connect(lifetime, servers, settings)
+	d.publisher.Open = func(context.Context) (message.Publisher, error) {
+		p, err := kafka.NewPublisher(kafka.PublisherConfig{
+			Brokers: servers, OverwriteSaramaConfig: d.publishing.settings, Marshaler: kafka.NewWithPartitioningMarshaler(outbox.PartitionKey),
+		}, nil)
+		if err != nil || cfg.NoBinding {
+			return p, err
+		}
+		return outbox.KafkaBinding(p), nil
+	}
+	return d, nil
+}
+
+func (d *driver) Publish(ctx context.Context, topic string, messages []*message.Message) error {
+	copies := make([]*message.Message, len(messages)) // the call can outlive Publish
+	for i, msg := range messages {
+		copies[i] = msg.Copy()
+	}
+	return d.calls.Do(ctx, func() error { return d.publish(ctx, TopicName(topic), copies) })
+}
+
+func (d *driver) publish(ctx context.Context, name string, messages []*message.Message) error {
+	p, err := d.publisher.Get(ctx)
+	if err != nil {
+		return err
+	}
+	err = d.checks.Run(name, min(cmp.Or(d.settings.Metadata.RefreshFrequency, time.Minute), time.Minute), func() error {
+		return d.publishing.withTopic(name, func(t topic) error {
+			_, err := t.prepare(!d.cfg.NoCreate, d.cfg.AllowDataLoss)
+			return err
+		})
+	})
+	if err = cmp.Or(err, context.Cause(ctx)); err == nil {
+		err = p.Publish(name, messages...)
+	}
+	if !d.cfg.NoCreate && errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
+		d.checks.Forget(name)
 		return fmt.Errorf("the topic is not ready: %v", err) // not wrapped: the message is not at fault
 	}
 	return err
 }
 
-// ensureTopic needs the permission to create topics only if the topic is missing.
-func (d *driver) ensureTopic(name string) error {
-	if !d.create {
-		return nil
-	}
-	admin, err := sarama.NewClusterAdmin(d.servers, d.settings)
-	if err != nil {
-		return err
-	}
-	defer admin.Close()
-	found, err := admin.DescribeTopics([]string{name})
-	if err == nil && len(found) == 1 && found[0].Err == sarama.ErrUnknownTopicOrPartition {
-		err = admin.CreateTopic(name, &sarama.TopicDetail{NumPartitions: -1, ReplicationFactor: -1}, false)
-	}
-	if err != nil && !errors.Is(err, sarama.ErrTopicAlreadyExists) {
-		return fmt.Errorf("create topic %q: %w", name, err)
-	}
-	d.existing.Store(name, true)
-	return nil
+func (d *driver) Close() error {
+	d.disconnect()
+	d.calls.Wait()
+	return d.publisher.Close()
 }
-
-func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
-	name, settings := TopicName(topic), *d.settings
-	if err := d.ensureTopic(name); err != nil {
-		return nil, err
-	}
-	cfg := kafka.SubscriberConfig{Brokers: d.servers, OverwriteSaramaConfig: &settings, Unmarshaler: kafka.DefaultMarshaler{}}
-	if durable != nil {
-		cfg.ConsumerGroup, settings.Consumer.Offsets.Initial = name+"."+*durable, sarama.OffsetOldest
-	}
-	s, err := kafka.NewSubscriber(cfg, nil)
-	if err != nil {
-		return nil, err
-	}
-	return broker.Forward(ctx, s, name)
-}
-
-func (d *driver) Close() error { return d.publisher.Close() }
 
 var legalTopic = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
 

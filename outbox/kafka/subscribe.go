@@ -1,0 +1,228 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/IBM/sarama"
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/broker"
+)
+
+// leaveTimeout is how long a subscription that ends may take to commit its offsets and leave its group.
+const leaveTimeout = 3 * time.Second
+
+// subscription adds to Watermill's subscriber through its hooks: it is the logger, the tracer and the unmarshaler.
+type subscription struct {
+	watermill.NopLogger
+	driver         *driver
+	cluster        cluster
+	topic, durable string
+	name, group    string // in Kafka; group is empty unless the subscription is durable
+	stop           context.CancelFunc
+
+	mu   sync.Mutex
+	next map[int32]int64 // the expected offset of each claimed partition
+	// trustedUntil spares topics with transaction markers a check for each one.
+	trustedUntil time.Time
+}
+
+func (d *driver) Subscribe(ctx context.Context, name string, durable *string) (_ broker.Receiver, err error) {
+	lifetime, disconnect := context.WithCancel(context.Background())
+	defer context.AfterFunc(ctx, disconnect)() // until Subscribe returns
+	ctx, stop := context.WithCancel(ctx)
+	defer func() {
+		if err != nil {
+			stop()
+			disconnect()
+		}
+	}()
+	s := &subscription{driver: d, cluster: connect(lifetime, d.servers, d.settings), topic: name, name: TopicName(name), stop: stop}
+	settings := *s.cluster.settings
+	settings.Consumer.Return.Errors = durable != nil // Watermill reads only the errors of a group
+	cfg := kafka.SubscriberConfig{Brokers: d.servers, OverwriteSaramaConfig: &settings, Unmarshaler: s, Tracer: s}
+	if durable != nil {
+		s.durable, s.group = *durable, s.name+"."+*durable
+		cfg.ConsumerGroup, settings.Consumer.Offsets.Initial = s.group, sarama.OffsetOldest
+	}
+	if err := s.cluster.withTopic(s.name, s.prepare); err != nil {
+		return nil, err
+	}
+	subscriber, err := kafka.NewSubscriber(cfg, s)
+	if err != nil {
+		return nil, err
+	}
+	receive, err := broker.Forward(ctx, subscriber, s.name)
+	if err != nil {
+		return nil, err
+	}
+	return func(out chan<- *message.Message) {
+		defer stop()
+		defer disconnect()
+		context.AfterFunc(ctx, func() {
+			backoff.Sleep(lifetime, leaveTimeout)
+			disconnect()
+		})
+		receive(out)
+	}, nil
+}
+
+func (s *subscription) prepare(t topic) error {
+	d := s.driver
+	verified, err := t.prepare(!d.cfg.NoCreate, d.cfg.AllowDataLoss || s.group == "") // new messages are not compacted yet
+	if err != nil {
+		return err
+	}
+	if verified {
+		d.compacted.Delete(s.group)
+	} else if err, ok := d.compacted.Load(s.group); ok {
+		return err.(error)
+	}
+	return t.checkRights(s.group)
+}
+
+// With implements [watermill.LoggerAdapter].
+func (s *subscription) With(watermill.LogFields) watermill.LoggerAdapter { return s }
+
+// Error ends a subscription that has lost its rights, so that the next Subscribe reports it.
+func (s *subscription) Error(_ string, err error, _ watermill.LogFields) {
+	if errors.Is(err, sarama.ErrTopicAuthorizationFailed) || errors.Is(err, sarama.ErrGroupAuthorizationFailed) ||
+		errors.Is(err, sarama.ErrSASLAuthenticationFailed) {
+		s.stop()
+	}
+}
+
+// Unmarshal implements [kafka.Unmarshaler]. It accepts any record, but does not let a group pass compacted ones.
+func (s *subscription) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, error) {
+	if s.group != "" && !s.driver.cfg.AllowDataLoss {
+		if err := s.advance(record.Partition, record.Offset); err != nil {
+			return nil, err
+		}
+	}
+	return kafka.DefaultMarshaler{}.Unmarshal(record)
+}
+
+func (s *subscription) advance(partition int32, offset int64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if next, known := s.next[partition]; known && offset > next && time.Now().After(s.trustedUntil) {
+		if err := s.cluster.withTopic(s.name, func(t topic) error { return s.checkGap(t, partition, next, offset) }); err != nil {
+			return err
+		}
+		s.trustedUntil = time.Now().Add(time.Minute)
+	}
+	s.next[partition] = offset + 1
+	return nil
+}
+
+// checkGap tells compaction from transaction markers, which also use up offsets. This finds compaction that was turned
+// on later, and works for users who may not read the topic's settings.
+func (s *subscription) checkGap(t topic, partition int32, from, to int64) error {
+	if err := t.find(); err != nil {
+		return err
+	}
+	verified, err := t.checkSettings()
+	if verified {
+		return nil
+	}
+	if err == nil {
+		batches, fetchErr := t.fetch(partition, from)
+		if fetchErr != nil {
+			return fetchErr
+		}
+		for _, records := range batches {
+			if b := records.RecordBatch; b != nil && (b.Control || b.IsTransactional) && b.FirstOffset <= from && from <= b.LastOffset() {
+				return nil
+			}
+		}
+		err = fmt.Errorf("topic %q is compacted: partition %d lacks the offsets %d to %d: "+
+			"set cleanup.policy=delete, and grant this user DescribeConfigs on the topic to continue after the gap", t.name, partition, from, to-1)
+	}
+	s.driver.compacted.Store(s.group, err)
+	s.stop()
+	return err
+}
+
+// begin finds the first offset of each claimed partition. sarama skips to the oldest message, without an error, when
+// retention has passed the committed offset.
+func (s *subscription) begin(t topic, partitions []int32) error {
+	if err := t.find(); err != nil {
+		return err
+	}
+	admin, err := sarama.NewClusterAdminFromClient(t.client)
+	if err != nil {
+		return err
+	}
+	offsets, err := admin.ListConsumerGroupOffsets(s.group, map[string][]int32{t.name: partitions})
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.next = map[int32]int64{}
+	for _, partition := range partitions {
+		committed := offsets.GetBlock(t.name, partition)
+		if committed == nil || committed.Err != sarama.ErrNoError {
+			return fmt.Errorf("the offset of group %q in partition %d is not available", s.group, partition)
+		}
+		oldest, err := t.client.GetOffset(t.name, partition, sarama.OffsetOldest)
+		if err != nil {
+			continue // a partition without a leader must not hold up the others
+		}
+		if s.next[partition] = max(committed.Offset, oldest); committed.Offset >= 0 && committed.Offset < oldest {
+			s.driver.losses.Report(s.topic, s.durable,
+				fmt.Sprintf("Kafka deleted the offsets %d to %d of partition %d before group %q had read them", committed.Offset, oldest-1, partition, s.group),
+				"publish the lost messages again, and raise retention.ms or retention.bytes")
+		}
+	}
+	return nil
+}
+
+type groupHandler struct {
+	sarama.ConsumerGroupHandler
+	s *subscription
+}
+
+func (h groupHandler) Setup(session sarama.ConsumerGroupSession) error {
+	if partitions := session.Claims()[h.s.name]; len(partitions) > 0 {
+		if err := h.s.cluster.withTopic(h.s.name, func(t topic) error { return h.s.begin(t, partitions) }); err != nil {
+			return err
+		}
+	}
+	return h.ConsumerGroupHandler.Setup(session)
+}
+
+// partitionConsumer ends a subscription without a group when one of its partitions ends, as after retention has passed
+// it. Watermill would continue with the other partitions only.
+type partitionConsumer struct {
+	sarama.PartitionConsumer
+	stop context.CancelFunc
+}
+
+func (p partitionConsumer) Close() error {
+	p.stop()
+	return p.PartitionConsumer.Close()
+}
+
+// The following methods implement [kafka.SaramaTracer].
+
+func (s *subscription) WrapConsumerGroupHandler(h sarama.ConsumerGroupHandler) sarama.ConsumerGroupHandler {
+	return groupHandler{h, s}
+}
+
+func (s *subscription) WrapPartitionConsumer(p sarama.PartitionConsumer) sarama.PartitionConsumer {
+	return partitionConsumer{p, s.stop}
+}
+
+func (*subscription) WrapConsumer(c sarama.Consumer) sarama.Consumer { return c }
+
+func (*subscription) WrapSyncProducer(_ *sarama.Config, p sarama.SyncProducer) sarama.SyncProducer {
+	return p
+}
