@@ -5,7 +5,8 @@
 //	app.Publish("orders", broker) // or pass it to outbox.NewRelay, outbox.NewSubscription or inbox.New
 //
 // A topic is a stream, and a durable subscriber is a consumer group. Confirmed messages survive a crash only if the
-// server runs with appendonly yes, appendfsync always and maxmemory-policy noeviction. Redis Cluster is not supported.
+// server runs with appendonly yes and appendfsync always. Publishers and durable subscribers refuse a stream that the
+// server may evict or that expires. Redis Cluster is not supported.
 package redisstream
 
 import (
@@ -14,6 +15,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
+	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
@@ -22,6 +25,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -31,11 +35,15 @@ type Config struct {
 	TLS *tls.Config
 	// Configure changes the client's settings last, for example to add a credentials provider.
 	Configure func(*redis.Options)
-	// MaxLen is roughly how many messages a stream keeps, read or not. Default 1,000,000.
+	// MaxLen is roughly how many messages a stream keeps. Beyond that, it keeps those that a durable subscriber has not
+	// acknowledged, for up to seven days. Default 1,000,000.
 	MaxLen int64
 	// MaxMessageBytes limits payload plus headers. Keep it below the server's proto-max-bulk-len: Redis answers a larger
 	// message by disconnecting, which looks like an outage. Default 16 MiB.
 	MaxMessageBytes int
+	// AllowDataLoss permits eviction and expiry, and applies MaxLen to unread messages too. Set it only if all consumers
+	// are subscriptions, which recover lost messages from the outbox.
+	AllowDataLoss bool
 }
 
 // New returns a broker that connects on first use. url is redis://user:password@host:port/db, or rediss://… for TLS.
@@ -55,59 +63,71 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 	if cfg.Configure != nil {
 		cfg.Configure(options)
 	}
+	cfg.MaxLen, cfg.MaxMessageBytes = cmp.Or(cfg.MaxLen, 1_000_000), cmp.Or(cfg.MaxMessageBytes, 16<<20)
 	return broker.New("redisstream", Classify, func() (broker.Driver, error) {
-		return &driver{redis.NewClient(new(*options)), *options, cmp.Or(cfg.MaxLen, 1_000_000), cmp.Or(cfg.MaxMessageBytes, 16<<20)}, nil
+		lifetime, disconnect := context.WithCancel(context.Background())
+		return &driver{cfg: cfg, options: *options, client: connect(lifetime, *options), disconnect: disconnect, calls: brokerkit.NewCalls(1024)}, nil
 	}), nil
 }
 
+// connect returns a client whose commands fail at once when lifetime ends. go-redis honours only the deadline of a
+// context, and its TLS dialer not even that.
+func connect(lifetime context.Context, options redis.Options) *redis.Client {
+	dial := options.Dialer
+	if tcp := (&net.Dialer{Timeout: cmp.Or(options.DialTimeout, 5*time.Second)}); dial == nil && options.TLSConfig == nil {
+		dial = tcp.DialContext
+	} else if dial == nil {
+		dial = (&tls.Dialer{NetDialer: tcp, Config: options.TLSConfig}).DialContext
+	}
+	options.Dialer = brokerkit.DialUntil(lifetime, dial)
+	return redis.NewClient(&options)
+}
+
 type driver struct {
-	client   *redis.Client
-	options  redis.Options
-	maxLen   int64
-	maxBytes int
+	cfg        Config
+	options    redis.Options
+	client     *redis.Client // subscriptions have their own, because their reads block
+	disconnect context.CancelFunc
+	calls      *brokerkit.Calls
+	checks     brokerkit.Checks
+	losses     brokerkit.Losses
+	published  sync.Map // topic to *atomic.Uint64
 }
 
 var errTooLarge = errors.New("message too large")
 
 func (d *driver) Publish(ctx context.Context, topic string, messages []*message.Message) error {
 	for _, msg := range messages {
-		if size := broker.Size(msg); size > d.maxBytes {
-			return fmt.Errorf("%w: %d bytes, and Config.MaxMessageBytes is %d", errTooLarge, size, d.maxBytes)
+		if size := broker.Size(msg); size > d.cfg.MaxMessageBytes {
+			return fmt.Errorf("%w: %d bytes, and Config.MaxMessageBytes is %d", errTooLarge, size, d.cfg.MaxMessageBytes)
 		}
 		values, err := redisstream.DefaultMarshallerUnmarshaller{}.Marshal(topic, msg)
 		if err != nil {
 			return err
 		}
-		if err := d.client.XAdd(ctx, &redis.XAddArgs{Stream: topic, Values: values, MaxLen: d.maxLen, Approx: true}).Err(); err != nil {
+		if err := d.calls.Do(ctx, func() error { return d.add(ctx, &redis.XAddArgs{Stream: topic, Values: values}) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
-	cfg := redisstream.SubscriberConfig{
-		FanOutOldestId: "0", ClaimInterval: time.Second, MaxIdleTime: 5 * time.Second,
-		DisableIndefiniteInitialBlock: true, // otherwise a subscription to an idle topic cannot end
-		// The server has lost the group. Subscribing again creates it.
-		ShouldStopOnReadErrors: func(err error) bool { return redis.HasErrorPrefix(err, "NOGROUP") },
+func (d *driver) add(ctx context.Context, entry *redis.XAddArgs) error {
+	if err := d.checks.Run(entry.Stream, time.Minute, func() error { return d.checkSettings(ctx, d.client, entry.Stream) }); err != nil {
+		return err
 	}
-	if durable != nil {
-		cfg.ConsumerGroup = *durable
-	} else if last, err := d.client.XRevRangeN(ctx, topic, "+", "-", 1).Result(); err != nil {
-		return nil, err
-	} else if len(last) > 0 {
-		cfg.FanOutOldestId = last[0].ID // "$" would miss messages between two reads
+	if err := d.planTrim(ctx, entry); err != nil {
+		return err
 	}
-	cfg.Client = redis.NewClient(new(d.options)) // blocking reads must not exhaust the publisher's pool
-	s, err := redisstream.NewSubscriber(cfg, nil)
-	if err != nil {
-		return nil, errors.Join(err, cfg.Client.Close())
-	}
-	return broker.Forward(ctx, s, topic)
+	return d.client.XAdd(ctx, entry).Err()
 }
 
-func (d *driver) Close() error { return d.client.Close() }
+func (d *driver) Close() error {
+	err := d.client.Close()
+	d.disconnect()
+	d.calls.Wait()
+	return err
+}
 
 // Classify classifies a publish error.
 func Classify(err error) eventstore.FailureKind {

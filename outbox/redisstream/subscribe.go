@@ -1,0 +1,247 @@
+package redisstream
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/broker"
+)
+
+const (
+	// abandonedAfter is the idle time after which a group member takes over the message of another.
+	abandonedAfter = 5 * time.Second
+	// claimInterval is how often a member looks for abandoned messages, and renews the claim on its own.
+	claimInterval = time.Second
+	// block is how long a read waits for an entry.
+	block = 100 * time.Millisecond
+	// leaveTimeout is how long a subscription that ends may take to acknowledge or return its last message.
+	leaveTimeout = time.Second
+	// noEntry is an ID that no entry can have.
+	noEntry = "0-0"
+)
+
+// subscription does not use the subscriber of watermill-redisstream v1.4.5, which ends at an entry in another format and
+// claims its own message again if the handler is slow.
+type subscription struct {
+	driver *driver
+	client *redis.Client
+	// lifetime ends shortly after the subscription's context, so that the last message can be settled.
+	lifetime context.Context
+	stream   string
+
+	last string // without a group: the ID of the last entry read
+
+	group, consumer string
+	nextClaim       time.Time
+}
+
+func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
+	lifetime, disconnect := context.WithCancel(context.Background())
+	defer context.AfterFunc(ctx, disconnect)() // until Subscribe returns
+	s := &subscription{driver: d, client: connect(lifetime, d.options), lifetime: lifetime, stream: topic}
+	start, step := s.findEnd, s.receiveNew
+	if durable != nil && *durable != "" {
+		s.group, s.consumer = *durable, uuid.NewString()
+		start, step = s.join, s.receiveInGroup
+	}
+	if err := start(ctx); err != nil {
+		defer disconnect()
+		return nil, errors.Join(err, s.client.Close())
+	}
+	return func(out chan<- *message.Message) {
+		defer disconnect()
+		defer s.client.Close()
+		defer context.AfterFunc(ctx, func() {
+			backoff.Sleep(lifetime, leaveTimeout)
+			disconnect()
+		})()
+		for retry := (backoff.Exponential{Max: time.Second}); ctx.Err() == nil; {
+			switch err := step(ctx, out); {
+			case err == nil, errors.Is(err, redis.Nil):
+				retry.Reset()
+			case needsSubscribe(err):
+				return
+			default:
+				retry.Sleep(ctx)
+			}
+		}
+	}, nil
+}
+
+// needsSubscribe reports an error that waiting does not cure. The next Subscribe creates the group or returns the error.
+func needsSubscribe(err error) bool {
+	return slices.ContainsFunc([]string{"NOGROUP", "NOPERM", "NOAUTH", "WRONGPASS", "WRONGTYPE"},
+		func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
+}
+
+// findEnd starts after the newest entry. "$" would miss messages between two reads.
+func (s *subscription) findEnd(ctx context.Context) error {
+	newest, err := s.client.XRevRangeN(ctx, s.stream, "+", "-", 1).Result()
+	if err != nil {
+		return err
+	}
+	if s.last = noEntry; len(newest) > 0 {
+		s.last = newest[0].ID
+	}
+	// This read only checks the user's rights.
+	if err := s.client.XRead(ctx, &redis.XReadArgs{Streams: []string{s.stream, "$"}, Block: -1}).Err(); !errors.Is(err, redis.Nil) {
+		return err
+	}
+	return nil
+}
+
+func (s *subscription) receiveNew(ctx context.Context, out chan<- *message.Message) error {
+	streams, err := s.client.XRead(ctx, &redis.XReadArgs{Streams: []string{s.stream, s.last}, Count: 16, Block: block}).Result()
+	for _, stream := range streams {
+		for _, entry := range stream.Messages {
+			if !deliver(ctx, out, entry) {
+				return nil
+			}
+			s.last = entry.ID
+		}
+	}
+	return err
+}
+
+// join creates the group only if it is missing: that needs a further right, and a full server refuses it.
+func (s *subscription) join(ctx context.Context) error {
+	if err := s.driver.checkSettings(ctx, s.client, s.stream); err != nil {
+		return err
+	}
+	err := s.checkRights(ctx)
+	if redis.HasErrorPrefix(err, "NOGROUP") {
+		if err := s.client.XGroupCreateMkStream(ctx, s.stream, s.group, "0").Err(); err != nil && !redis.HasErrorPrefix(err, "BUSYGROUP") {
+			return fmt.Errorf("create group %q: %w", s.group, err)
+		}
+		err = s.checkRights(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	s.driver.reportTrimmed(ctx, s.client, s.stream, s.group)
+	// Every subscription adds a consumer. Removing old ones is optional.
+	consumers, _ := s.client.XInfoConsumers(ctx, s.stream, s.group).Result()
+	for _, c := range consumers {
+		if c.Pending == 0 && c.Idle > 10*time.Minute && s.client.XGroupDelConsumer(ctx, s.stream, s.group, c.Name).Err() != nil {
+			break
+		}
+	}
+	return nil
+}
+
+// checkRights runs the commands of a group member so that they have no effect.
+func (s *subscription) checkRights(ctx context.Context) error {
+	_, err := s.client.Pipelined(ctx, func(p redis.Pipeliner) error {
+		p.XPending(ctx, s.stream, s.group)
+		p.XReadGroup(ctx, &redis.XReadGroupArgs{Group: s.group, Consumer: s.consumer, Streams: []string{s.stream, noEntry}, Block: -1})
+		p.XClaimJustID(ctx, &redis.XClaimArgs{Stream: s.stream, Group: s.group, Consumer: s.consumer, Messages: []string{noEntry}})
+		p.XAck(ctx, s.stream, s.group, noEntry)
+		return nil
+	})
+	if redis.HasErrorPrefix(err, "NOPERM") {
+		return fmt.Errorf("allow XREADGROUP, XACK, XPENDING and XCLAIM on the stream: %w", err)
+	}
+	return err
+}
+
+// receiveInGroup delivers one entry. It reads none ahead, because a prefetched entry would look abandoned.
+func (s *subscription) receiveInGroup(ctx context.Context, out chan<- *message.Message) error {
+	entries, err := s.claimAbandoned(ctx)
+	if err == nil && len(entries) == 0 {
+		var streams []redis.XStream
+		streams, err = s.client.XReadGroup(s.lifetime,
+			&redis.XReadGroupArgs{Group: s.group, Consumer: s.consumer, Streams: []string{s.stream, ">"}, Count: 1, Block: block}).Result()
+		if len(streams) > 0 {
+			entries = streams[0].Messages
+		}
+	}
+	if err != nil || len(entries) == 0 {
+		return err
+	}
+	entry, began := entries[0], time.Now()
+	release := s.hold(entry.ID)
+	acked := deliver(ctx, out, entry)
+	release()
+	if !acked {
+		return s.setIdle(entry.ID, abandonedAfter) // the next member need not wait
+	}
+	if time.Since(began) > claimInterval {
+		s.driver.reportTrimmed(ctx, s.client, s.stream, s.group)
+	}
+	return s.client.XAck(s.lifetime, s.stream, s.group, entry.ID).Err() // after an error, the entry is claimed again
+}
+
+// claimAbandoned takes over at most one entry.
+func (s *subscription) claimAbandoned(ctx context.Context) ([]redis.XMessage, error) {
+	for time.Now().After(s.nextClaim) {
+		pending, err := s.client.XPendingExt(ctx,
+			&redis.XPendingExtArgs{Stream: s.stream, Group: s.group, Idle: abandonedAfter, Start: "-", End: "+", Count: 1}).Result()
+		if err != nil || len(pending) == 0 {
+			s.nextClaim = time.Now().Add(claimInterval)
+			return nil, err
+		}
+		entries, err := s.client.XClaim(ctx,
+			&redis.XClaimArgs{Stream: s.stream, Group: s.group, Consumer: s.consumer, MinIdle: abandonedAfter, Messages: []string{pending[0].ID}}).Result()
+		if errors.Is(err, redis.Nil) { // Redis 6 keeps a trimmed entry pending
+			err = s.client.XAck(ctx, s.stream, s.group, pending[0].ID).Err()
+		}
+		if err != nil || len(entries) > 0 {
+			return entries, err
+		}
+	}
+	return nil, nil
+}
+
+// hold renews the claim on an entry until release is called.
+func (s *subscription) hold(id string) (release func()) {
+	ctx, cancel := context.WithCancel(s.lifetime)
+	var renewing sync.WaitGroup
+	renewing.Go(func() {
+		for backoff.Sleep(ctx, claimInterval) {
+			_ = s.setIdle(id, 0) // at worst, another member receives the entry too
+		}
+	})
+	return func() {
+		cancel()
+		renewing.Wait()
+	}
+}
+
+func (s *subscription) setIdle(id string, idle time.Duration) error {
+	return s.client.Do(s.lifetime, "XCLAIM", s.stream, s.group, s.consumer, 0, id, "IDLE", idle.Milliseconds(), "JUSTID").Err()
+}
+
+// deliver repeats an entry until it is acknowledged, and reports false if ctx ends first.
+func deliver(ctx context.Context, out chan<- *message.Message, entry redis.XMessage) bool {
+	for ctx.Err() == nil {
+		if broker.Deliver(ctx, out, decode(entry)) {
+			return true
+		}
+		backoff.Sleep(ctx, 100*time.Millisecond)
+	}
+	return false
+}
+
+// decode turns an entry in another format into a message with the entry's ID, and its fields as a JSON object.
+func decode(entry redis.XMessage) *message.Message {
+	msg, err := redisstream.DefaultMarshallerUnmarshaller{}.Unmarshal(entry.Values)
+	if err != nil {
+		fields, _ := json.Marshal(entry.Values) // strings only
+		return message.NewMessage(entry.ID, fields)
+	}
+	if msg.Metadata == nil {
+		msg.Metadata = message.Metadata{}
+	}
+	return msg
+}
