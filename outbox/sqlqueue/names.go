@@ -28,11 +28,16 @@ var legalTopic = regexp.MustCompile(`^[A-Za-z0-9$:._-]+$`)
 // watermill-sql refuses it, or one of its tables would be a relation of another topic. It is safe for concurrent use.
 type tableNames struct {
 	pool     *pgxpool.Pool
-	known    sync.Map   // topic to name, once its table exists
-	creating sync.Mutex // at most one connection waits for the advisory lock
+	known    sync.Map      // topic to name, once its table exists
+	creating chan struct{} // at most one connection waits for the advisory lock
 }
 
 func messagesTable(name string) string { return pgx.Identifier{"watermill_" + name}.Sanitize() }
+
+// expand fills in the tables of a topic.
+func expand(sql, name string) string {
+	return strings.NewReplacer("{messages}", messagesTable(name), "{offsets}", messagesTable("offsets_"+name)).Replace(sql)
+}
 
 // lookUp returns the name of a topic.
 func (n *tableNames) lookUp(ctx context.Context, topic string) (string, error) {
@@ -64,8 +69,12 @@ func (n *tableNames) lookUp(ctx context.Context, topic string) (string, error) {
 
 // create calls initialize with the name of a topic to create its tables, and returns that name.
 func (n *tableNames) create(ctx context.Context, topic string, initialize func(name string) error) (string, error) {
-	n.creating.Lock()
-	defer n.creating.Unlock()
+	select {
+	case n.creating <- struct{}{}:
+		defer func() { <-n.creating }()
+	case <-ctx.Done():
+		return "", context.Cause(ctx)
+	}
 	lock, err := pgx.ConnectConfig(ctx, n.pool.Config().ConnConfig) // the pool may have only one connection
 	if err != nil {
 		return "", err

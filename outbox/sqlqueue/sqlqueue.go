@@ -4,8 +4,11 @@
 //	defer broker.Close()
 //	app.Publish("orders", broker) // or pass it to outbox.NewRelay, outbox.NewSubscription or inbox.New
 //
-// A topic is the table watermill_<topic>. Rows are never deleted. Prefer a server other than the event store's: durable
-// subscribers hold a transaction open until their batch is acknowledged.
+// A topic is the table watermill_<topic>. Rows are never deleted. A message is delivered once all earlier transactions
+// of its server have ended.
+//
+// The format orders messages by transaction ID. After a dump into another cluster, the first publisher or subscriber with
+// SELECT and UPDATE on a topic's two tables renumbers them. Other users get an error until then.
 package sqlqueue
 
 import (
@@ -18,11 +21,13 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -33,6 +38,9 @@ type Config struct {
 	Configure func(*pgxpool.Config)
 	// NoCreate makes a missing table an error.
 	NoCreate bool
+	// AllowDataLoss permits unlogged tables and synchronous_commit=off. Set it only if all consumers are subscriptions,
+	// which recover lost messages from the outbox.
+	AllowDataLoss bool
 }
 
 // New returns a broker that connects on first use. url is a connection string for [pgxpool.ParseConfig], which also
@@ -50,114 +58,117 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 	if cfg.Configure != nil {
 		cfg.Configure(settings)
 	}
-	return broker.New("sqlqueue", Classify, func() (broker.Driver, error) {
-		writers, err := pgxpool.NewWithConfig(context.Background(), settings.Copy())
-		if err != nil {
-			return nil, err
-		}
-		readers, err := pgxpool.NewWithConfig(context.Background(), settings.Copy())
-		if err != nil {
-			writers.Close()
-			return nil, err
-		}
-		return &driver{tableNames{pool: writers}, readers, cfg.NoCreate}, nil
-	}), nil
+	return broker.New("sqlqueue", Classify, func() (broker.Driver, error) { return open(settings.Copy(), cfg) }), nil
 }
 
 // schema allows payloads that are not JSON.
 var schema = sql.DefaultPostgreSQLSchema{GeneratePayloadType: func(string) string { return "BYTEA" }}
 
+// leaveTimeout is how long a subscription that ends, or a pool that closes, may wait for the server.
+const leaveTimeout = time.Second
+
 type driver struct {
 	tableNames
-	readers  *pgxpool.Pool // separate, because a subscriber holds a connection while it waits for an acknowledgement
-	noCreate bool
+	cfg     Config
+	readers *pgxpool.Pool // separate, because a subscriber holds a connection while it waits for an acknowledgement
+	checks  brokerkit.Checks
+
+	lifetime   context.Context // of all connections
+	disconnect context.CancelFunc
+	repairs    *brokerkit.Calls
+}
+
+func open(settings *pgxpool.Config, cfg Config) (broker.Driver, error) {
+	d := &driver{tableNames: tableNames{creating: make(chan struct{}, 1)}, cfg: cfg, repairs: brokerkit.NewCalls(1)}
+	d.lifetime, d.disconnect = context.WithCancel(context.Background())
+	settings.ConnConfig.DialFunc = brokerkit.DialUntil(d.lifetime, settings.ConnConfig.DialFunc)
+	var err error
+	if d.pool, err = pgsql.NewPool(context.Background(), settings); err != nil {
+		return nil, err
+	}
+	if d.readers, err = pgsql.NewPool(context.Background(), settings); err != nil {
+		d.pool.Close()
+		return nil, err
+	}
+	return d, nil
 }
 
 func (d *driver) Publish(ctx context.Context, topic string, messages []*message.Message) error {
 	name, err := d.ensureTables(ctx, topic)
-	if err != nil {
-		return err
+	if err == nil {
+		err = d.insert(ctx, name, messages)
 	}
-	insert, err := schema.InsertQuery(sql.InsertQueryParams{Topic: name, Msgs: messages})
-	if err != nil {
-		return err
-	}
-	if _, err = d.pool.Exec(ctx, insert.Query, insert.Args...); pgsql.IsMissing(err) && !d.noCreate {
+	if pgsql.IsMissing(err) && !d.cfg.NoCreate {
 		d.known.Delete(topic)
 		return fmt.Errorf("the table was dropped: %v", err) // not wrapped: the next attempt creates it
 	}
 	return err
 }
 
+func (d *driver) insert(ctx context.Context, name string, messages []*message.Message) error {
+	// A running publisher can be switched to another cluster.
+	if err := d.checks.Run(name, 5*time.Second, func() error { return d.checkTables(ctx, name, d.cfg.AllowDataLoss) }); err != nil {
+		return err
+	}
+	insert, err := schema.InsertQuery(sql.InsertQueryParams{Topic: name, Msgs: messages})
+	if err != nil {
+		return err
+	}
+	if !d.cfg.AllowDataLoss {
+		insert.Query = durableSQL + insert.Query + " RETURNING (SELECT count(*) FROM durable)"
+	}
+	_, err = d.pool.Exec(ctx, insert.Query, insert.Args...)
+	return err
+}
+
+// durableSQL makes the commit wait for the disk, whatever the default of the server or role is.
+const durableSQL = `WITH durable AS MATERIALIZED (SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off') `
+
 // ensureTables returns the name of a topic. It needs the permission to create tables only if they are missing.
 func (d *driver) ensureTables(ctx context.Context, topic string) (string, error) {
 	name, err := d.lookUp(ctx, topic)
-	if _, exists := d.known.Load(topic); exists || err != nil || d.noCreate {
+	if _, exists := d.known.Load(topic); exists || err != nil || d.cfg.NoCreate {
 		return name, err
 	}
-	s, err := newSubscriber(d.pool, "", sql.DefaultPostgreSQLOffsetsAdapter{})
-	if err != nil {
-		return "", err
-	}
-	if name, err = d.create(ctx, topic, s.SubscribeInitialize); err != nil {
+	if name, err = d.create(ctx, topic, func(name string) error { return d.createTables(ctx, name) }); err != nil {
 		return "", fmt.Errorf("create tables: %w", err)
 	}
 	d.known.Store(topic, name)
 	return name, nil
 }
 
-func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
-	d.known.Delete(topic) // the tables may have been dropped
-	name, err := d.ensureTables(ctx, topic)
+// createTables creates the tables that are missing. A user who may not create the offsets table can do without it, unless
+// it subscribes durably.
+func (d *driver) createTables(ctx context.Context, name string) error {
+	messages, err := schema.SchemaInitializingQueries(sql.SchemaInitializingQueriesParams{Topic: name})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var s *sql.Subscriber
-	if durable != nil {
-		s, err = newSubscriber(d.readers, *durable, sql.DefaultPostgreSQLOffsetsAdapter{})
-	} else {
-		var from memoryOffsets
-		if err = d.pool.QueryRow(ctx, `SELECT pg_snapshot_xmax(pg_current_snapshot())::text`).Scan(&from.transaction); err == nil {
-			s, err = newSubscriber(d.readers, "", &from)
+	offsets, err := sql.DefaultPostgreSQLOffsetsAdapter{}.SchemaInitializingQueries(sql.OffsetsSchemaInitializingQueriesParams{Topic: name})
+	if err != nil {
+		return err
+	}
+	b := &pgx.Batch{}
+	for _, q := range append(messages, offsets...) {
+		b.Queue(q.Query, q.Args...)
+	}
+	if err = d.pool.SendBatch(ctx, b).Close(); pgsql.Is(err, insufficientPrivilege) {
+		var exists bool
+		if d.pool.QueryRow(ctx, "SELECT to_regclass($1) IS NOT NULL", messagesTable(name)).Scan(&exists) == nil && exists {
+			return nil
 		}
 	}
-	if err != nil {
-		return nil, err
-	}
-	return broker.Forward(ctx, s, name)
+	return err
 }
 
-func newSubscriber(pool *pgxpool.Pool, group string, offsets sql.OffsetsAdapter) (*sql.Subscriber, error) {
-	return sql.NewSubscriber(sql.BeginnerFromPgx(pool), sql.SubscriberConfig{
-		ConsumerGroup: group, SchemaAdapter: schema, OffsetsAdapter: offsets,
-		PollInterval: 50 * time.Millisecond, ResendInterval: 100 * time.Millisecond, RetryInterval: 250 * time.Millisecond,
-	}, nil)
-}
-
-// memoryOffsets holds the position of one subscriber that is not durable, so that it leaves no row behind.
-type memoryOffsets struct {
-	sql.DefaultPostgreSQLOffsetsAdapter
-	offset      int64
-	transaction string
-}
-
-func (*memoryOffsets) BeforeSubscribingQueries(sql.BeforeSubscribingQueriesParams) ([]sql.Query, error) {
-	return nil, nil
-}
-
-func (m *memoryOffsets) NextOffsetQuery(sql.NextOffsetQueryParams) (sql.Query, error) {
-	const query = `SELECT $1::bigint AS offset_acked, $2::text::xid8 AS last_processed_transaction_id`
-	return sql.Query{Query: query, Args: []any{m.offset, m.transaction}}, nil
-}
-
-func (m *memoryOffsets) AckMessageQuery(p sql.AckMessageQueryParams) (sql.Query, error) {
-	m.offset, m.transaction = p.LastRow.Offset, fmt.Sprint(p.LastRow.ExtraData["transaction_id"])
-	return sql.Query{Query: "SELECT"}, nil
-}
+const insufficientPrivilege = "42501"
 
 func (d *driver) Close() error {
+	defer time.AfterFunc(leaveTimeout, d.disconnect).Stop() // pgx waits 15 s for each interrupted connection
 	d.readers.Close()
 	d.pool.Close()
+	d.disconnect()
+	d.repairs.Wait()
 	return nil
 }
 
