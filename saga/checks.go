@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/internal/stored"
 	"github.com/daybook-go/daybook/internal/upcast"
 )
@@ -109,8 +110,11 @@ func checkState[S any](c *checks) {
 	if err := personal.Check(eventstore.Msgpack, t); err != nil {
 		c.fault("", "correct its privacy tags", "the state %s: %v", t, err)
 	}
-	if path := unstored(t, t.Name(), map[reflect.Type]bool{}); path != "" {
-		c.fault("", "give it a name in the tag, or take it out of the state", "the state would lose field %s, whose tag is `msgpack:\"-\"`", path)
+	// App reports an embedded struct as a finding, because earlier releases accepted it.
+	for _, field := range roundtrip.Excluded(t, "msgpack", roundtrip.WriteMsgpack) {
+		if !field.Embedded {
+			c.fault("", "give it a name in the tag, or take it out of the state", "the state would lose field %s, whose tag is `msgpack:\"-\"`", field.Path)
+		}
 	}
 }
 
@@ -121,43 +125,6 @@ func stateChain[S any](c *checks, steps []eventstore.TypeOption) *upcast.Chain {
 		c.fault("", "correct the upcasters", "field StateUpcasters: %v", err)
 	}
 	return chain
-}
-
-// unstored finds an exported field that its tag keeps from being stored. Types that marshal themselves are believed.
-func unstored(t reflect.Type, path string, seen map[reflect.Type]bool) string {
-	if seen[t] {
-		return ""
-	}
-	seen[t] = true
-	for _, own := range [...]string{"EncodeMsgpack", "MarshalMsgpack", "MarshalBinary", "MarshalText"} {
-		if _, found := reflect.PointerTo(t).MethodByName(own); found && t.Kind() != reflect.Pointer {
-			return ""
-		}
-	}
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return unstored(t.Elem(), path, seen)
-	case reflect.Map:
-		if found := unstored(t.Key(), path, seen); found != "" {
-			return found
-		}
-		return unstored(t.Elem(), path, seen)
-	case reflect.Struct:
-		for i := range t.NumField() {
-			f := t.Field(i)
-			here := path + "." + f.Name
-			if f.Tag.Get("msgpack") == "-" {
-				if f.IsExported() {
-					return here
-				}
-				continue
-			}
-			if found := unstored(f.Type, here, seen); found != "" {
-				return found
-			}
-		}
-	}
-	return ""
 }
 
 func checkCommand[S any](c *checks, step, field string, command Command[S]) {
