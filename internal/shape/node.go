@@ -35,7 +35,9 @@ type Node struct {
 
 	// The rest describes the running code, and is not stored.
 	IgnoreCase bool
+	OwnDecoder bool                   // the application's code decodes the value
 	Reads      func(data []byte) bool // reports whether an encoded value decodes intact; may be nil
+	Zeroes     func(data []byte) bool // reports whether an encoded word is read as the zero value; may be nil
 }
 
 // Field is a field of a struct. Only its Node is stored.

@@ -22,6 +22,7 @@ const (
 	Newer                        // the stored version is beyond the last upcaster
 	NoCodec                      // no codec reads the stored content type
 	Renumbered                   // a numbered field has another number, or its number another meaning
+	Zeroed                       // the application's decoder reads a stored value as zero, which may be intended
 )
 
 const (
@@ -39,11 +40,13 @@ type Problem struct {
 	Renamed    bool     // a candidate is very likely the replacement
 	Unsure     bool     // only the stored values can tell whether the new type reads them
 	Unstored   bool     // no payload has the field yet, but a running process can write or read it
+	Position   int64    // of an event that has the problem, or 0
 
 	kind, contentType string
 	version           int
 	from              int  // the version that a new step starts from
 	upcast            bool // goType is the input of an Upcast
+	ownDecoder        bool // the application's decoder rejects a value
 	goType            reflect.Type
 	path              []string
 	stored, now       string // kinds, if Retyped
@@ -107,9 +110,19 @@ func (p Problem) Explain() (cause, remedy string) {
 			subject += fmt.Sprintf(": field %q", joinPath(p.path...))
 		}
 		if p.stored == "" {
-			return fmt.Sprintf("%s has stored values that do not fit %s", subject, p.now), p.fixRetyped()
+			cause, remedy = fmt.Sprintf("%s has stored values that do not fit %s", subject, p.now), p.fixRetyped()
+			if p.Position > 0 {
+				cause += fmt.Sprintf(", as at position %d", p.Position)
+			}
+			if p.ownDecoder {
+				remedy = "let its unmarshal method accept every value that was ever stored, or " + remedy
+			}
+			return cause, remedy
 		}
 		return fmt.Sprintf("%s changed from %s to %s", subject, p.stored, p.now), p.fixRetyped()
+	case Zeroed:
+		return fmt.Sprintf("%s: field %q has stored values that %s reads as its zero value, as at position %d", subject, joinPath(p.path...), p.now, p.Position),
+			"let its unmarshal method keep every value that was ever stored"
 	case Renumbered:
 		return fmt.Sprintf("%s: the number of field %q was changed or reused", subject, joinPath(p.path...)), "restore it, or " + p.fixRetyped()
 	case Removed:

@@ -40,6 +40,7 @@ type Survey struct {
 	byKey      map[sampleKey]*sample
 	samples    []*sample
 	unreadable int
+	sampler    *Sampler // may be nil
 }
 
 type sampleKey struct {
@@ -51,6 +52,7 @@ type sampleKey struct {
 type sample struct {
 	*reader
 	splitter Splitter
+	sampler  *Sampler
 	opaque   bool
 	derived  map[*Node]*Node        // by the node that reads it
 	filled   map[string]bool        // names of the fields that received a value
@@ -75,6 +77,7 @@ func (s *Survey) Add(e Entry, data []byte, redacted bool) {
 			return
 		}
 		m.splitter, _ = m.codec.(Splitter)
+		m.sampler = s.sampler
 		s.byKey[key], s.samples = m, append(s.samples, m)
 	}
 	m.opaque = m.opaque || redacted || m.splitter == nil
@@ -136,10 +139,13 @@ func (m *sample) walk(data []byte, n *Node, path []string) *Node {
 	if form == Absent {
 		return nil
 	}
+	m.noteForms(data, n, members, path)
 	if !n.accepts(data, form, members) {
 		p := m.problem(Retyped, path)
-		p.now = n.describe()
-		m.report(p)
+		p.now, p.ownDecoder = n.describe(), n.OwnDecoder || n.Key != nil && n.Key.OwnDecoder
+		if m.report(p); p.ownDecoder && m.sampler != nil {
+			m.sampler.reject(p)
+		}
 		return nil
 	}
 	derived := m.derived[n]
@@ -159,6 +165,23 @@ func (m *sample) walk(data []byte, n *Node, path []string) *Node {
 		}
 	}
 	return derived
+}
+
+// noteForms shows the sampler a value, or the keys of a map, that the application decodes.
+func (m *sample) noteForms(data []byte, n *Node, members []Member, path []string) {
+	switch {
+	case m.sampler == nil:
+	case n.OwnDecoder:
+		if m.sampler.note(decoder{n.Kind, m.base.contentType}, data) && n.Zeroes != nil && n.Zeroes(data) {
+			p := m.problem(Zeroed, path)
+			p.now = n.describe()
+			m.sampler.reject(p)
+		}
+	case n.Key != nil && n.Key.OwnDecoder:
+		for _, member := range members {
+			m.sampler.note(decoder{n.Key.Kind, m.base.contentType}, member.Key)
+		}
+	}
 }
 
 func (m *sample) walkFields(members []Member, n, derived *Node, path []string) {

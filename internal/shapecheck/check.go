@@ -4,6 +4,8 @@
 // The first check of a scope reads all its payloads and records their shapes. Later checks compare the record with the
 // code and read a fixed number of payloads. Only an incompatible change reads the payloads that no check has seen, to
 // learn whether the affected fields were ever stored. So does the first check after a bulk import.
+//
+// Values with the application's own decoder are checked at every start, against a sample that has each of their forms.
 package shapecheck
 
 import (
@@ -32,7 +34,7 @@ type Checker struct {
 func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() error, err error) {
 	var refusals []error
 	var problems []shape.Problem
-	changed := make([]*record, len(scopes))
+	changed := make([][]*Row, len(scopes))
 	for i, s := range scopes {
 		if changed[i], problems, err = c.check(ctx, s); err != nil {
 			return nil, fmt.Errorf("check the shapes of %s: %w", s.Name, err)
@@ -46,17 +48,17 @@ func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() erro
 	return func() error { return c.accept(ctx, scopes, changed) }, errors.Join(refusals...)
 }
 
-// accept saves the changed records, and checks a scope again if another process has saved it first.
-func (c Checker) accept(ctx context.Context, scopes []Scope, changed []*record) error {
+// accept saves the changed rows, and checks a scope again if another process has saved it first.
+func (c Checker) accept(ctx context.Context, scopes []Scope, changed [][]*Row) error {
 	var again []Scope
-	for i, r := range changed {
-		if r == nil {
-			continue
-		}
-		if saved, err := c.save(ctx, scopes[i], r); err != nil {
-			return fmt.Errorf("record the shapes of %s: %w", scopes[i].Name, err)
-		} else if !saved {
-			again = append(again, scopes[i])
+	for i, rows := range changed {
+		for _, row := range rows {
+			if saved, err := c.Save(ctx, row); err != nil {
+				return fmt.Errorf("record the shapes of %s: %w", scopes[i].Name, err)
+			} else if !saved {
+				again = append(again, scopes[i])
+				break
+			}
 		}
 	}
 	if len(again) == 0 {
@@ -69,12 +71,68 @@ func (c Checker) accept(ctx context.Context, scopes []Scope, changed []*record) 
 	return accept()
 }
 
-// check returns the record to save, if any, and the reasons to refuse the code.
-func (c Checker) check(ctx context.Context, s Scope) (*record, []shape.Problem, error) {
+// check returns the rows to save, and the reasons to refuse the code.
+func (c Checker) check(ctx context.Context, s Scope) (changed []*Row, refused []shape.Problem, err error) {
 	r, err := c.load(ctx, s)
 	if err != nil {
 		return nil, nil, err
 	}
+	retyped := !slices.Contains(r.Accepted, s.fingerprint(s.Entries(), c.Ignore)) &&
+		slices.ContainsFunc(s.Compare(slices.Concat(r.Declared, r.Stored)...), func(p shape.Problem) bool { return p.Unsure })
+	values, err := c.checkValues(ctx, s, r, retyped)
+	if err != nil {
+		return nil, nil, err
+	}
+	row, refused, err := c.checkShapes(ctx, s, r)
+	for _, p := range c.refuse(values.problems, func(p shape.Problem) bool { return !values.lenient && p.Change != shape.Zeroed }) {
+		if i := slices.IndexFunc(refused, p.Same); i < 0 {
+			refused = append(refused, p)
+		} else {
+			refused[i].Position = p.Position
+		}
+	}
+	return slices.DeleteFunc([]*Row{values.row, row}, func(row *Row) bool { return row == nil }), refused, err
+}
+
+// Audit returns the problems of code that is running, other than the ignored ones. It also advances the samples of values,
+// so that the next start has few events to read.
+func (c Checker) Audit(ctx context.Context, scopes ...Scope) (problems []shape.Problem, _ error) {
+	for _, s := range scopes {
+		if s.Kind != shape.Event { // unreadable state and commands are held, and reported by their workers
+			continue
+		}
+		found, err := c.audit(ctx, s)
+		if err != nil {
+			return nil, fmt.Errorf("audit the shapes of %s: %w", s.Name, err)
+		}
+		problems = shape.Merge(problems, found...)
+	}
+	return slices.DeleteFunc(problems, func(p shape.Problem) bool { return p.Unsure || slices.Contains(c.Ignore, p.Name) }), nil
+}
+
+func (c Checker) audit(ctx context.Context, s Scope) ([]shape.Problem, error) {
+	r, err := c.load(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	values, err := c.checkValues(ctx, s, r, false)
+	if err == nil && values.row != nil && values.row.Optional {
+		_, err = c.Save(ctx, values.row)
+	}
+	if err != nil || s.Partial {
+		return values.problems, err
+	}
+	// A later release has written the newest events, if any.
+	head, err := c.SafeHead()
+	if err != nil {
+		return nil, err
+	}
+	survey, _, err := c.survey(ctx, s, max(head-window, 0), nil, false)
+	return shape.Merge(values.problems, slices.Concat(s.Compare(r.Stored...), survey.Problems())...), err
+}
+
+// checkShapes returns the row to save, if any, and the reasons to refuse the code.
+func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _ []shape.Problem, err error) {
 	if r.imported, err = c.importedAfter(ctx, s, r.Position); err != nil {
 		return nil, nil, err
 	}
@@ -121,7 +179,7 @@ func (c Checker) check(ctx context.Context, s Scope) (*record, []shape.Problem, 
 			r.Ignored = append(r.Ignored, p.Name)
 		}
 	}
-	return r, c.refuse(problems, func(shape.Problem) bool { return true }), nil
+	return r.row, c.refuse(problems, func(shape.Problem) bool { return true }), nil
 }
 
 // addLiveRenames adds the likely renames of event fields that were never stored, if an earlier release may still run.

@@ -3,9 +3,7 @@ package shapecheck
 import (
 	"bytes"
 	"context"
-	"maps"
 	"math"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -25,12 +23,11 @@ const (
 // survey reads one window of the scope's payloads, or all of them. Events are read from after to the returned end.
 func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []shape.Problem, all bool) (_ *shape.Survey, end int64, err error) {
 	survey := s.Survey()
-	add := func(e shape.Entry, data []byte) error {
+	add := func(e shape.Entry, data []byte, _ int64) {
 		plain := personal.Redacted(data)
 		survey.Add(e, plain, !bytes.Equal(plain, data))
-		return nil
 	}
-	names := slices.Sorted(maps.Keys(s.Types))
+	names := s.typeNames()
 	for _, p := range suspected {
 		if p.Change == shape.Removed {
 			names = append(names, p.Name)
@@ -40,13 +37,22 @@ func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []s
 		end, err = c.readEvents(ctx, s, names, after, all, add)
 		return survey, end, err
 	}
+	return survey, 0, c.readLive(ctx, s, names, all, add)
+}
+
+// visitor receives a payload, and its position if it is an event.
+type visitor func(e shape.Entry, data []byte, position int64)
+
+// readLive streams the saga states or commands that may still be decoded.
+func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool, add visitor) (err error) {
 	limit := window / 2 // applies to the oldest and to the newest rows
 	if all {
 		limit = math.MaxInt32
 	}
 	for _, name := range names {
 		each := func(p live.Payload) error {
-			return add(shape.Entry{Name: name, Version: p.Version, ContentType: p.ContentType}, p.Data)
+			add(shape.Entry{Name: name, Version: p.Version, ContentType: p.ContentType}, p.Data, 0)
+			return nil
 		}
 		if s.Kind == shape.State {
 			err = live.States(ctx, c.DB, c.Schema, s.saga, s.sagaVersion, limit, each)
@@ -54,23 +60,21 @@ func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []s
 			err = live.Commands(ctx, c.DB, c.Schema, name, limit, each)
 		}
 		if err != nil {
-			return nil, 0, err
+			return err
 		}
 	}
-	return survey, 0, nil
+	return nil
 }
 
 // readEvents streams the scope's events, and returns the position that it has reached.
-func (c Checker) readEvents(ctx context.Context, s Scope, names []string, after int64, all bool, add func(shape.Entry, []byte) error) (int64, error) {
+func (c Checker) readEvents(ctx context.Context, s Scope, names []string, after int64, all bool, add visitor) (int64, error) {
 	for page := 1; ; page++ {
 		var end, count int64
 		if err := c.DB.QueryRow(ctx, pgsql.Expand(windowSQL, c.Schema), pgx.QueryExecModeExec, after, window).Scan(&end, &count); err != nil || count == 0 {
 			return after, err
 		}
-		var e shape.Entry
-		var data []byte
-		rows, _ := c.DB.Query(ctx, pgsql.Expand(eventsSQL, c.Schema), pgx.QueryExecModeExec, after, end, s.category, names) // ForEachRow returns the error
-		_, err := pgx.ForEachRow(rows, []any{&e.Name, &e.Version, &e.ContentType, &data}, func() error { return add(e, data) })
+		rows, _ := c.DB.Query(ctx, pgsql.Expand(eventsSQL, c.Schema), pgx.QueryExecModeExec, after, end, s.category, names) // eachEvent returns the error
+		err := eachEvent(rows, add)
 		if after = end; err != nil || !all || count < window {
 			return after, err
 		}
@@ -80,6 +84,17 @@ func (c Checker) readEvents(ctx context.Context, s Scope, names []string, after 
 	}
 }
 
+func eachEvent(rows pgx.Rows, add visitor) error {
+	var e shape.Entry
+	var data []byte
+	var position int64
+	_, err := pgx.ForEachRow(rows, []any{&position, &e.Name, &e.Version, &e.ContentType, &data}, func() error {
+		add(e, data, position)
+		return nil
+	})
+	return err
+}
+
 // These statements are not prepared, so that their plans lock only the table partitions in range.
 const (
 	windowSQL = `
@@ -87,7 +102,7 @@ SELECT coalesce(max(w.position), 0), count(*)
   FROM (SELECT e.position FROM {schema}.events e WHERE e.position > $1::bigint ORDER BY e.position LIMIT $2) w`
 
 	eventsSQL = `
-SELECT e.type, e.schema_version, e.content_type, e.data FROM {schema}.events e
+SELECT e.position, e.type, e.schema_version, e.content_type, e.data FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint
    AND CASE WHEN $3::text = '' THEN e.type = ANY ($4::text[]) ELSE split_part(e.stream_id, '-', 1) = $3 END`
 )

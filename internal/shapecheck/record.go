@@ -3,13 +3,8 @@ package shapecheck
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"slices"
 
-	"github.com/jackc/pgx/v5"
-
-	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/shape"
 )
 
@@ -23,7 +18,7 @@ type record struct {
 
 	Personal map[string][]string `json:"personal,omitempty"` // fields that were ever tagged, by type; erasures read the names
 
-	revision int64
+	row      *Row
 	imported bool // an import has added events above Position
 }
 
@@ -59,35 +54,13 @@ func hasName(entries []shape.Entry, name string) bool {
 	return slices.ContainsFunc(entries, func(e shape.Entry) bool { return e.Name == name })
 }
 
-func encode[T shape.Entry | []shape.Entry | *record](v T) string {
+func encode[T shape.Entry | []shape.Entry](v T) string {
 	data, _ := json.Marshal(v) // these types always encode
 	return string(data)
 }
 
-func (c Checker) load(ctx context.Context, s Scope) (*record, error) {
-	r := new(record)
-	err := c.DB.QueryRow(ctx, pgsql.Expand(`SELECT record, revision FROM {schema}.shapes WHERE scope = $1`, c.Schema), s.Name).Scan(r, &r.revision)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return r, nil
-	}
-	if pgsql.IsMissing(err) {
-		return nil, fmt.Errorf("%w: migrate the store first", err)
-	}
+func (c Checker) load(ctx context.Context, s Scope) (r *record, err error) {
+	r = new(record)
+	r.row, err = c.Load(ctx, s.Name, r)
 	return r, err
-}
-
-// save reports false if the row has changed since load.
-func (c Checker) save(ctx context.Context, s Scope, r *record) (bool, error) {
-	tag, err := c.DB.Exec(ctx, pgsql.Expand(`
-INSERT INTO {schema}.shapes AS s (scope, revision, record) VALUES ($1, $2::bigint + 1, $3::text::jsonb)
-    ON CONFLICT (scope) DO UPDATE SET revision = excluded.revision, record = excluded.record WHERE s.revision = $2`, c.Schema),
-		s.Name, r.revision, encode(r))
-	switch {
-	case pgsql.IsContention(err):
-		return false, nil
-	case pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction):
-		c.Logger.Warn("daybook: this role cannot record shapes, so every start repeats the check: run it once with a role that can", "scope", s.Name)
-		return true, nil
-	}
-	return tag.RowsAffected() == 1, err
 }

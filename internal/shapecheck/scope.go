@@ -10,6 +10,12 @@ import (
 	"github.com/daybook-go/daybook/internal/upcast"
 )
 
+// Stored names of scopes. A category follows aggregateScope.
+const (
+	aggregateScope = "aggregate "
+	commandScope   = "commands"
+)
+
 // Scope is a part of the store with the types that read it. Each has its own record, which keeps the applications that
 // share a store apart.
 type Scope struct {
@@ -22,7 +28,7 @@ type Scope struct {
 
 // Aggregate is the scope of the events in a stream category. The types must read all of them in full.
 func Aggregate(category string, types upcast.Types) Scope {
-	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Event, Types: types}, Name: "aggregate " + category}, category: category}
+	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Event, Types: types}, Name: aggregateScope + category}, category: category}
 }
 
 // Consumer is the scope of a reader of events in any category. It omits the types that one of aggregates checks.
@@ -50,8 +56,10 @@ func Commands(chains map[string]*upcast.Chain) Scope {
 	for name, chain := range chains {
 		types[name] = &upcast.Type{Name: name, Chain: chain}
 	}
-	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Command, Types: types}, Name: "commands"}}
+	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Command, Types: types}, Name: commandScope}}
 }
+
+func (s Scope) typeNames() []string { return slices.Sorted(maps.Keys(s.Types)) }
 
 // fingerprint identifies everything that decides how the code reads the scope, and what it encrypts.
 func (s Scope) fingerprint(entries []shape.Entry, ignore []string) string {

@@ -10,26 +10,28 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/daybook-go/daybook/internal/roundtrip"
 	shapes "github.com/daybook-go/daybook/internal/shape"
 )
 
 // Shape implements [shapes.Describer].
-func (c *Msgpack) Shape(t reflect.Type) *shapes.Node { return c.describe(t, c.Unmarshal) }
+func (c *Msgpack) Shape(t reflect.Type) *shapes.Node { return c.describe(t, c.Marshal, c.Unmarshal) }
 
 // Shape implements [shapes.Describer].
-func (c *JSON) Shape(t reflect.Type) *shapes.Node { return c.describe(t, c.Unmarshal) }
+func (c *JSON) Shape(t reflect.Type) *shapes.Node { return c.describe(t, c.Marshal, c.Unmarshal) }
 
-func (p *planner) describe(t reflect.Type, unmarshal func([]byte, any) error) *shapes.Node {
+func (p *planner) describe(t reflect.Type, marshal func(any) ([]byte, error), unmarshal func([]byte, any) error) *shapes.Node {
 	root, err := p.planOf(t)
 	if err != nil {
 		return &shapes.Node{Kind: "a type that this codec refuses", Reads: func([]byte) bool { return false }}
 	}
-	return describer{p.dialect == dialectJSON, unmarshal, map[*plan]*shapes.Node{}}.node(root)
+	return describer{p.dialect == dialectJSON, marshal, unmarshal, map[*plan]*shapes.Node{}}.node(root)
 }
 
 // describer converts plans to shapes.
 type describer struct {
 	json      bool
+	marshal   func(any) ([]byte, error)
 	unmarshal func([]byte, any) error
 	made      map[*plan]*shapes.Node
 }
@@ -62,18 +64,24 @@ func (d describer) node(p *plan) *shapes.Node {
 		n.Kind, n.Key, n.Elem = shapes.Map, d.node(p.key), d.node(p.elem)
 		if d.json { // keys are quoted, whatever their type
 			keys := reflect.MapOf(p.key.typ, reflect.TypeFor[int]())
-			n.Key = &shapes.Node{Kind: n.Key.Kind, Reads: func(key []byte) bool {
+			n.Key = &shapes.Node{Kind: n.Key.Kind, OwnDecoder: n.Key.OwnDecoder, Reads: func(key []byte) bool {
 				object, err := json.Marshal(map[string]int{string(key): 0})
 				return err == nil && d.decodes(object, keys)
 			}}
 		}
 	default:
-		n.Kind = d.scalar(p)
+		n.Kind, n.OwnDecoder = d.scalar(p), p.shape == shapeOwn && !isLibraryType(p.typ)
+		n.Zeroes = func(data []byte) bool { return d.zeroes(data, p.typ) }
 		n.Reads = func(data []byte) bool {
 			return d.decodes(data, p.typ) && (d.json || p.shape != shapeString || !holdsBinary(data))
 		}
 	}
 	return n
+}
+
+// isLibraryType reports whether t is a common type whose decoder keeps reading its earlier output.
+func isLibraryType(t reflect.Type) bool {
+	return roundtrip.Immutable(t) || slices.Contains([]string{"encoding/json", "math/big", "net", "net/url"}, t.PkgPath())
 }
 
 // field accounts for the tag option "string", with which encoding/json quotes a scalar.
@@ -119,6 +127,20 @@ func (d describer) scalar(p *plan) string {
 func (d describer) decodes(data []byte, t reflect.Type) (ok bool) {
 	defer func() { _ = recover() }() // an application's unmarshal method may panic on another type's bytes
 	return d.unmarshal(data, reflect.New(t).Interface()) == nil
+}
+
+// zeroes reports whether a word decodes to the zero value of t, which is not written as that word.
+func (d describer) zeroes(data []byte, t reflect.Type) (lost bool) {
+	defer func() { _ = recover() }() // as in decodes
+	value := reflect.New(t)
+	if d.unmarshal(data, value.Interface()) != nil || !value.Elem().IsZero() {
+		return false
+	}
+	letters := func(data []byte) []byte {
+		return slices.DeleteFunc(slices.Clone(data), func(b byte) bool { return b|0x20 < 'a' || b|0x20 > 'z' })
+	}
+	zero, _ := d.marshal(value.Interface()) // a zero value that cannot be written has no letters
+	return len(letters(data)) > 0 && !bytes.EqualFold(letters(data), letters(zero))
 }
 
 // holdsBinary reports whether a MessagePack value is a byte string that is not text, such as a UUID.

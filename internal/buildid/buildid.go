@@ -1,0 +1,39 @@
+// Package buildid identifies the running executable. Types show how data is stored, but only a new build shows that a
+// function, such as Evolve or a decoder, may have changed.
+package buildid
+
+import (
+	"crypto/rand"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"sync"
+)
+
+// Current returns a short text that all processes of one executable share. The first call reads the executable. If that
+// fails, the process counts as a build of its own.
+func Current() string { return current() }
+
+var current = sync.OnceValue(func() string {
+	id, err := checksum()
+	if err != nil {
+		return rand.Text()
+	}
+	return id
+})
+
+func checksum() (string, error) {
+	path, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli)) // fast enough for every start
+	size, err := io.Copy(sum, file)
+	return fmt.Sprintf("%x%08x", size, sum.Sum32()), err
+}
