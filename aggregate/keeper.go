@@ -18,12 +18,13 @@ var errNoSnapshots = errors.New("the repository has no snapshots: make it with a
 type SnapshotKeeper struct {
 	rebuild, drop  func(ctx context.Context, id string) error
 	dropAll, drain func(ctx context.Context) error
+	audit          func(ctx context.Context, ids []string) (bool, error)
 }
 
 // Snapshots returns the keeper of the repository's snapshots. Without [WithSnapshots] its methods return an error, but
-// for Drain.
+// for Drain and Audit.
 func (r *Repository[S, E]) Snapshots() *SnapshotKeeper {
-	return &SnapshotKeeper{rebuild: r.rebuildSnapshot, drop: r.dropSnapshots, dropAll: r.dropAllSnapshots, drain: r.drainSnapshots}
+	return &SnapshotKeeper{rebuild: r.rebuildSnapshot, drop: r.dropSnapshots, dropAll: r.dropAllSnapshots, drain: r.drainSnapshots, audit: r.auditSnapshots}
 }
 
 // Rebuild folds all events of the aggregate id and puts the result in the place of its snapshots, as when they may have

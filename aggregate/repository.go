@@ -99,7 +99,7 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 		r.cache = newCache[S](config.cacheBytes)
 	}
 	if config.store != nil {
-		kept, err := newSnapshots[S](config.store, config.policy, typ.catalog, r.storeSnapshot)
+		kept, err := newSnapshots[S](config.store, config.policy, typ.catalog, typ.evolve, r.storeSnapshot)
 		if err != nil {
 			panic(fmt.Sprintf("aggregate: new repository %q: snapshots: %v", typ.category, err))
 		}

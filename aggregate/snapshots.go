@@ -32,9 +32,10 @@ type snapshots[S any] struct {
 	vault       *vault[S]                                            // encodes with the policy's codec
 	exact       bool                                                 // see exactFormat
 	audited     *lru.Cache[eventstore.StreamID, eventstore.Position] // unverified snapshots that matched a replay
+	builds      *builds
 }
 
-func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, events *eventstore.Catalog, save func(snapshotJob) bool) (*snapshots[S], error) {
+func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, events *eventstore.Catalog, evolve any, save func(snapshotJob) bool) (*snapshots[S], error) {
 	policy = policy.WithDefaults()
 	if err := checkState[S](policy.Codec); err != nil {
 		return nil, err
@@ -60,6 +61,7 @@ func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, events *e
 		trouble: troubleLog{logger: policy.Logger, clock: policy.Clock},
 		queue:   newSnapshotQueue(policy.Queue, save),
 		vault:   encodingVault[S](policy.Codec), exact: exactFormat[S](policy.Codec.ContentType()), audited: audited,
+		builds: newBuilds(store, evolve),
 	}, nil
 }
 
@@ -93,8 +95,12 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 			break
 		}
 		s.trouble.worked(ctx, cannotRead, stream)
-		if !kept.IsZero() && !s.verified(stream, kept) {
-			state, err := r.audit(ctx, stream, kept)
+		if s.builds.isStale(kept) {
+			unusable = true
+			break
+		}
+		if !kept.IsZero() && s.needsAudit(stream, kept) {
+			state, err := r.audit(ctx, stream, fingerprint, kept)
 			state.unusable = state.unusable || unusable
 			return state, err
 		}
@@ -253,7 +259,7 @@ func (r *Repository[S, E]) saveSnapshot(ctx context.Context, j snapshotJob) (err
 	}
 	return s.store.Save(ctx, snapshot.Snapshot{
 		Stream: j.stream, Fingerprint: r.fingerprint(j.erasures), Version: j.version, Position: last.Position,
-		ContentType: s.contentType(), Data: j.data, TakenAt: j.takenAt.UTC(),
+		ContentType: s.contentType() + s.builds.parameter(), Data: j.data, TakenAt: j.takenAt.UTC(),
 	}, s.policy.Keep)
 }
 

@@ -44,29 +44,35 @@ func (s *snapshots[S]) contentType() string {
 	return s.policy.Codec.ContentType() + "; verified=" + s.vault.verifier.Shape()
 }
 
-// verified reports whether a stored snapshot is known to be an exact copy of its state.
-func (s *snapshots[S]) verified(stream eventstore.StreamID, stored snapshot.Snapshot) bool {
-	if s.exact || stored.ContentType == s.contentType() {
-		return true
+// isExactCopy reports whether a stored snapshot is known to be an exact copy of its state.
+func (s *snapshots[S]) isExactCopy(stored snapshot.Snapshot) bool {
+	format, _ := splitContentType(stored)
+	return s.exact || format == s.contentType()
+}
+
+// needsAudit reports whether a load compares a stored snapshot with a replay, instead of using it.
+func (s *snapshots[S]) needsAudit(stream eventstore.StreamID, stored snapshot.Snapshot) bool {
+	exact := s.isExactCopy(stored)
+	if exact && !s.builds.isForeign(stored) {
+		return false
 	}
-	position, ok := s.audited.Get(stream)
-	return ok && position == stored.Position
+	if position, ok := s.audited.Get(stream); ok && position == stored.Position {
+		return false
+	}
+	return !exact || s.builds.affordsAudit(stored)
 }
 
 // audit loads a stream from its events and compares an unverified snapshot with the state at its version. Later loads
 // use a snapshot that matches. The result counts as having no snapshot, so that a verified one becomes due.
-func (r *Repository[S, E]) audit(ctx context.Context, stream eventstore.StreamID, stored snapshot.Snapshot) (loaded[S], error) {
+func (r *Repository[S, E]) audit(ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot) (loaded[S], error) {
 	s := r.snapshots
 	state, err := r.replay(ctx, stream, eventstore.Range{To: stored.Version})
 	if err != nil {
 		return loaded[S]{}, err
 	}
-	back, why := s.decode(stored.Data)
-	if why == nil && state.version != stored.Version {
-		why = errNewerSnapshot
-	}
-	if why == nil {
-		why = s.vault.verifier.Compare(&state.state, &back)
+	stale, why := r.compareSnapshot(ctx, stream, fingerprint, stored, &state)
+	if stale {
+		r.discardStale(ctx, stored)
 	}
 	if state.unusable = why != nil; state.unusable {
 		s.trouble.failed(ctx, cannotUse, stream, stored.Version, fmt.Errorf("it differs from a replay: %w", why))

@@ -23,9 +23,9 @@
 //
 // # Caveats
 //
-//   - Nothing can notice that Evolve means something else than before. Whoever changes what it does without changing
-//     the state's fields raises [Policy].Revision; the old snapshots are then ignored. When it was a mistake that is
-//     mended, aggregate.SnapshotKeeper rebuilds or drops what was taken.
+//   - Raise [Policy].Revision when Evolve changes and the state's fields do not. An App also compares samples of snapshots
+//     with a replay and discards all if one differs, which can miss a change that affects few streams. Without an App,
+//     call aggregate.SnapshotKeeper.Audit.
 //   - A state that encoding would change gets no snapshot and is replayed from its events. Examples are two pointers to
 //     one value, a non-zero field tagged "-" and a time that is not in UTC.
 //   - A snapshot store must read the same events as the repository's store. A repository on a store that is bound to

@@ -1,0 +1,213 @@
+package aggregate
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"reflect"
+	"runtime"
+	"strings"
+	"sync"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+// Audits are budgeted in replayed events.
+const (
+	// auditBudget is the budget of one call of [SnapshotKeeper.Audit].
+	auditBudget = 50_000
+	// initialCredit is the budget of a repository's loads for the snapshots of each other build. Every load that trusts
+	// such a snapshot adds creditPerLoad, so about one in a hundred is still checked later.
+	initialCredit = 10_000
+	creditPerLoad = 2
+	// leastCost also charges the round trips for a short stream.
+	leastCost = 200
+	// maxBuilds bounds the builds that a repository remembers.
+	maxBuilds = 256
+)
+
+// buildParameter precedes the build in the content type of a snapshot.
+const buildParameter = "; build="
+
+// builds decides which snapshots of other builds are checked against a replay, because their Evolve may differ. Each
+// process decides alone. During a rolling deployment and after a rollback, each build therefore loads its own states.
+// It is safe for concurrent use.
+type builds struct {
+	own string // empty if the store names no build, which turns the checks on load off
+
+	mu         sync.Mutex
+	credit     map[string]int
+	stale      map[string]bool
+	unreported bool // a load has found a stale snapshot since the last audit
+}
+
+// newBuilds includes the name of evolve in the build, so that tests can run two releases in one executable.
+func newBuilds(store snapshot.Store, evolve any) *builds {
+	b := &builds{credit: map[string]int{}, stale: map[string]bool{}}
+	if named, ok := store.(interface{ Build() string }); ok {
+		function := runtime.FuncForPC(reflect.ValueOf(evolve).Pointer()).Name()
+		b.own = fmt.Sprintf("%.6x", sha256.Sum256([]byte(named.Build()+function)))
+	}
+	return b
+}
+
+// splitContentType returns the format of a snapshot, and the build that took it, if any.
+func splitContentType(stored snapshot.Snapshot) (format, build string) {
+	format, build, _ = strings.Cut(stored.ContentType, buildParameter)
+	return format, build
+}
+
+func (b *builds) parameter() string {
+	if b.own == "" {
+		return ""
+	}
+	return buildParameter + b.own
+}
+
+func (b *builds) isForeign(stored snapshot.Snapshot) bool {
+	_, build := splitContentType(stored)
+	return b.own != "" && build != b.own
+}
+
+// isStale reports whether the build of a snapshot is known to produce other states.
+func (b *builds) isStale(stored snapshot.Snapshot) bool {
+	if stored.IsZero() || !b.isForeign(stored) {
+		return false
+	}
+	_, build := splitContentType(stored)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.stale[build]
+}
+
+// affordsAudit reports whether a load checks the snapshot of another build, and charges its cost.
+func (b *builds) affordsAudit(stored snapshot.Snapshot) bool {
+	_, build := splitContentType(stored)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	credit, known := b.credit[build]
+	if !known {
+		if credit = initialCredit; len(b.credit) == maxBuilds {
+			clear(b.credit)
+		}
+	}
+	cost := max(int(stored.Version), leastCost)
+	if cost > credit {
+		b.credit[build] = credit + creditPerLoad
+		return false
+	}
+	b.credit[build] = credit - cost
+	return true
+}
+
+// condemn notes that a snapshot differs from a replay. It reports whether that is news about its build.
+func (b *builds) condemn(stored snapshot.Snapshot) bool {
+	_, build := splitContentType(stored)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.stale[build] {
+		return false
+	}
+	if len(b.stale) == maxBuilds {
+		clear(b.stale)
+	}
+	b.stale[build], b.unreported = true, true
+	return true
+}
+
+func (b *builds) takeUnreported() (found bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	found, b.unreported = b.unreported, false
+	return found
+}
+
+// Audit compares the newest snapshots of the given aggregates with a replay of their events. If one differs, Audit calls
+// [SnapshotKeeper.DropAll] and reports true. It also does so if a load has found such a snapshot since the last call.
+//
+// After the first snapshot, it skips those that would take it beyond 50,000 events. An App calls it with random IDs at
+// start and every hour. Without [WithSnapshots] it does nothing.
+func (k *SnapshotKeeper) Audit(ctx context.Context, ids ...string) (stale bool, err error) {
+	return k.audit(ctx, ids)
+}
+
+func (r *Repository[S, E]) auditSnapshots(ctx context.Context, ids []string) (stale bool, err error) {
+	if r.snapshots == nil {
+		return false, nil
+	}
+	var errs []error
+	for spent := 0; len(ids) > 0 && spent < auditBudget && !stale && ctx.Err() == nil; ids = ids[1:] {
+		stream := r.typ.Stream(ids[0])
+		if stale, err = r.auditStream(ctx, stream, &spent); err != nil && len(errs) == 0 {
+			errs = append(errs, fmt.Errorf("aggregate: audit the snapshot of %s: %w", stream, err))
+		}
+	}
+	if stale = r.snapshots.builds.takeUnreported() || stale; stale {
+		errs = append(errs, r.dropAllSnapshots(ctx))
+	}
+	return stale, errors.Join(append(errs, ctx.Err())...)
+}
+
+func (r *Repository[S, E]) auditStream(ctx context.Context, stream eventstore.StreamID, spent *int) (stale bool, err error) {
+	defer recoverAs(&err, "replay")
+	erasures, err := r.countErasures(ctx)
+	if err != nil {
+		return false, err
+	}
+	fingerprint := r.fingerprint(erasures)
+	stored, _, err := r.snapshots.store.Load(ctx, stream, fingerprint, 0)
+	cost := max(int(stored.Version), leastCost)
+	if err != nil || stored.IsZero() || *spent > 0 && *spent+cost > auditBudget {
+		return false, err
+	}
+	*spent += cost
+	state, err := r.replay(ctx, stream, eventstore.Range{To: stored.Version})
+	if err != nil {
+		return false, err
+	}
+	if stale, _ = r.compareSnapshot(ctx, stream, fingerprint, stored, &state); stale {
+		r.snapshots.builds.condemn(stored)
+	}
+	return stale, nil
+}
+
+// compareSnapshot returns how a snapshot differs from a replay up to its version. It is stale if only other code explains
+// the difference, and neither damage, a lossy encoding, a restore nor an erasure.
+func (r *Repository[S, E]) compareSnapshot(
+	ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot, replayed *loaded[S],
+) (stale bool, difference error) {
+	s := r.snapshots
+	back, err := s.decode(stored.Data)
+	switch {
+	case err != nil:
+		return false, err
+	case replayed.version != stored.Version:
+		return false, errNewerSnapshot
+	}
+	if difference = s.vault.verifier.Compare(&replayed.state, &back); difference == nil || !s.isExactCopy(stored) {
+		return false, difference
+	}
+	for last, err := range r.store.ReadStream(ctx, stream, eventstore.Range{From: stored.Version, To: stored.Version}) {
+		stale = err == nil && last.Position == stored.Position
+	}
+	erasures, err := r.countErasures(ctx)
+	if !stale || err != nil || r.fingerprint(erasures) != fingerprint {
+		return false, difference
+	}
+	return true, errors.New("it was taken with another Evolve or upcaster")
+}
+
+// discardStale drops all snapshots when a load first finds a stale one of a build, for the sake of the other processes.
+// This process ignores that build from now on, and the next audit removes any that remain.
+func (r *Repository[S, E]) discardStale(ctx context.Context, stored snapshot.Snapshot) {
+	if !r.snapshots.builds.isForeign(stored) || !r.snapshots.builds.condemn(stored) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
+	defer cancel()
+	r.snapshots.policy.Logger.WarnContext(ctx, "aggregate: snapshots of another build differ from a replay; discarding all snapshots",
+		"category", r.typ.category)
+	_ = r.dropAllSnapshots(ctx)
+}
