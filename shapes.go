@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"reflect"
 	"slices"
 	"sync"
 
@@ -17,6 +16,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/names"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/shape"
 	"github.com/daybook-go/daybook/internal/shapecheck"
 	"github.com/daybook-go/daybook/internal/stored"
@@ -39,21 +40,24 @@ type Shapes struct {
 	// Bus has the handlers of queued commands.
 	Bus *bus.Bus
 
-	// Schema, Logger and AllowDataLoss are as in [Config].
+	// Schema, Logger, Accept and AllowDataLoss are as in [Config].
 	Schema        string
 	Logger        *slog.Logger
 	AllowDataLoss []string
+	Accept        []string
 }
 
 // CheckShapes is the start-up check of [App] for applications without one. Call it after [postgres.Migrate], and before
 // installing or serving anything. It fails with [ErrIncompatibleChange] if a stored event, the state of an unfinished
 // saga or a queued command has a field that was renamed, dropped or retyped without a declaration, or if an aggregate
-// lacks a stored event type or version. While any worker runs, it also refuses to rename an event field that is not
-// stored yet. Otherwise it records the shapes of the types.
+// lacks a stored event type or version. It also refuses a new category with the events of a stored one that is missing,
+// and an unmarshal method that rejects a stored value. While any worker runs, it refuses to rename an event field that is
+// not stored yet. Otherwise it records the shapes of the types.
 //
 // The first call reads all stored payloads. Later ones read at most 1,000 events per aggregate, unless they find an
-// undeclared change. Types that have passed before can start again after a later release has added fields, types or
-// versions. The check cannot see a change of meaning, or into types and codecs that do their own marshalling.
+// undeclared change. If events have fields with your own unmarshal method, it also reads a sample and the events since the
+// last call. Code that has passed before can start again after a later release has added fields, types, versions or values.
+// The check cannot see a change of meaning, or into your own codecs.
 func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 	if pool == nil {
 		return errors.New("daybook: check shapes: the pool is nil: pass the pool of the store's database")
@@ -62,10 +66,20 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 		return errors.New("daybook: check shapes: nothing to check: set Aggregates, Projections, Sagas or Bus")
 	}
 	shapes.Logger = cmp.Or(shapes.Logger, slog.Default())
-	if err := shapes.admit(ctx, pool); err != nil {
-		return explainDenied(err)
+	record, err := shapes.check(ctx, pool)
+	if err == nil {
+		// Without an App, the other names are unknown, so none are recorded.
+		_, err = names.Checker{Shapes: shapes.checker(pool, nil), Claims: shapes.aggregateClaims(), Accept: shapes.Accept}.Check(ctx)
 	}
-	for _, f := range shapes.jsonTagFindings() {
+	if err == nil {
+		err = record()
+	}
+	if err != nil {
+		return explainDenied(listMistakes(err))
+	}
+	found := shapes.tagFindings()
+	finding.Accept(found, shapes.Accept)
+	for _, f := range found {
 		finding.Log(shapes.Logger, f)
 	}
 	return nil
@@ -133,11 +147,15 @@ func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool) (accept func() er
 		head, err := store.SafeHead(ctx)
 		return head.Ordinal(), err
 	})
-	checker := shapecheck.Checker{DB: pool, Schema: s.Schema, Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}
+	checker := s.checker(pool, safeHead)
 	if err := checker.CheckTags(ctx, scopes...); err != nil {
 		return nil, err
 	}
 	return checker.Check(ctx, scopes...)
+}
+
+func (s Shapes) checker(pool *pgxpool.Pool, safeHead func() (int64, error)) shapecheck.Checker {
+	return shapecheck.Checker{DB: pool, Schema: cmp.Or(s.Schema, pgsql.DefaultSchema), Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}
 }
 
 func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
@@ -178,41 +196,4 @@ func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
 		scopes = append(scopes, shapecheck.Commands(stored.Commands(s.Bus)))
 	}
 	return scopes, nil
-}
-
-func (a *App) shapeFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
-	return a.shapes().jsonTagFindings(), nil
-}
-
-// jsonTagFindings reports the event fields that are stored although a json tag hides them. It logs ignored json names.
-func (s Shapes) jsonTagFindings() (found []Finding) {
-	type detector interface {
-		IgnoredJSONTags(reflect.Type) (hidden, renamed []string)
-	}
-	var ignoringNames []string
-	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
-		for _, name := range s.Aggregates[category].Types() {
-			chain := upcast.Of(s.Aggregates[category])[name].Chain
-			codec, ok := chain.Codec().(detector)
-			if !ok {
-				continue
-			}
-			hidden, renamed := codec.IgnoredJSONTags(chain.GoType())
-			if len(hidden) > 0 {
-				found = append(found, Finding{
-					Code: "json-hidden-field", Subject: name,
-					Cause:  fmt.Sprintf(`the fields %v of event %q are tagged json:"-", but are written to the log`, hidden, name),
-					Remedy: "add eventstore.EncodedAs(eventstore.MsgpackJSONTags) to the TypeOf, or name them in a msgpack tag to keep storing them",
-				})
-			}
-			if len(renamed) > 0 {
-				ignoringNames = append(ignoringNames, name)
-			}
-		}
-	}
-	if len(ignoringNames) > 0 {
-		s.Logger.Info("daybook: these events are stored under their Go field names: to use their json tags, "+
-			"add eventstore.EncodedAs(eventstore.MsgpackJSONTags) to the TypeOf", "events", ignoringNames)
-	}
-	return found
 }

@@ -1,4 +1,4 @@
-// Package live samples the saga states and commands that may still be decoded. It only reads.
+// Package live samples the saga states, commands and snapshots that may still be decoded. It only reads.
 package live
 
 import (
@@ -68,21 +68,24 @@ const statesSQL = `
 SELECT content_type, data FROM {schema}.sagas
  WHERE saga = $2 AND version = $3 AND (ended_at IS NULL OR held > 0 AND paused_at IS NULL) ORDER BY changed_at`
 
-const queuedSQL = `
-SELECT coalesce(m.content_type, ''), m.data FROM {schema}.outbox m
- WHERE m.topic = 'commands' AND m.type = $2
+const (
+	queuedSQL = `SELECT coalesce(m.content_type, ''), m.data ` + queuedFrom + ` AND m.type = $2 ORDER BY m.first_position`
+	sentSQL   = `SELECT c.content_type, c.data ` + sentFrom + ` AND c.type = $2 ORDER BY c.sent_at`
+)
+
+const queuedFrom = `
+  FROM {schema}.outbox m
+ WHERE m.topic = 'commands' AND m.type IS NOT NULL
    AND m.first_position > (SELECT coalesce(min(floor), 0) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
-   AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)
- ORDER BY m.first_position`
+   AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)`
 
 // A command with a result is not run again, except a reactor's failed one while its reply is a dead letter.
-const sentSQL = `
-SELECT c.content_type, c.data FROM {schema}.saga_commands c
- WHERE c.type = $2 AND NOT c.closed
+const sentFrom = `
+  FROM {schema}.saga_commands c
+ WHERE NOT c.closed
    AND (c.state = 'sent' OR c.run = 0 AND c.state = 'failed' AND EXISTS (
          SELECT FROM {schema}.letters l
-          WHERE l.consumer = 'saga-' || c.saga || '-replies' AND l.state = 'parked' AND l.causation_id = c.command::text))
- ORDER BY c.sent_at`
+          WHERE l.consumer = 'saga-' || c.saga || '-replies' AND l.state = 'parked' AND l.causation_id = c.command::text))`
 
 const delayedSQL = `
 SELECT content_type, data FROM {schema}.sagas

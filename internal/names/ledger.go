@@ -1,0 +1,183 @@
+package names
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// heartbeat is how often an application confirms its names. An App checks its findings at least that often.
+	heartbeat = time.Hour
+	// silence is how long another application's names count as claimed after its last confirmation.
+	silence = 24 * time.Hour
+)
+
+// ledger holds the entries by the keys of their names.
+type ledger map[string]*entry
+
+// entry is the history of a name. Its JSON is stored.
+type entry struct {
+	// Application numbers the applications from 1. It is 0 if no release that keeps a ledger has claimed the name.
+	Application int       `json:"application,omitempty"`
+	Seen        time.Time `json:"seen,omitzero"`
+	// Dropped is set if its application has started without the name.
+	Dropped bool `json:"dropped,omitempty"`
+	// Successor is a name that may have replaced it, and Turn the turn of the idempotency keys at that time.
+	Successor string `json:"successor,omitempty"`
+	Turn      int64  `json:"turn,omitempty"`
+}
+
+// of returns a copy of the entry of n, which is zero if there is none.
+func (l ledger) of(n Name) entry {
+	if e := l[n.key()]; e != nil {
+		return *e
+	}
+	return entry{}
+}
+
+// comparison relates the claims of one release to the store.
+type comparison struct {
+	inventory
+	ledger  ledger
+	claimed map[Name]bool
+	fresh   []Claim       // that neither the store nor the ledger knows
+	missing []*storedName // that the release does not claim
+	own     map[int]bool  // the applications that the release continues
+	// certain holds the missing names that a fresh one clearly replaces.
+	certain map[Name]bool
+	changed bool // the ledger has more news than heartbeats
+	stale   bool // a heartbeat is due
+}
+
+func newComparison(v inventory, l ledger, claims []Claim) *comparison {
+	c := &comparison{inventory: v, ledger: l, claimed: map[Name]bool{}, own: map[int]bool{}, certain: map[Name]bool{}}
+	for _, claim := range claims {
+		c.claimed[claim.Name] = true
+		if application := l.of(claim.Name).Application; application == 0 && v.names[claim.Name] == nil {
+			c.fresh = append(c.fresh, claim)
+		} else if claim.identifiesApplication() {
+			c.own[application] = true
+		}
+	}
+	for _, old := range v.sorted() {
+		if !c.claimed[old.Name] && old.state != retired {
+			c.missing = append(c.missing, old)
+		}
+	}
+	return c
+}
+
+// successor returns the fresh claim that most resembles old.
+func (c *comparison) successor(old *storedName) (name string, best likeness) {
+	for _, claim := range c.fresh {
+		if claim.Kind != old.Kind {
+			continue
+		}
+		if l := claim.resembles(old); name == "" || l > best {
+			name, best = claim.Name.Name, l
+		}
+	}
+	return name, best
+}
+
+// findOwn adds the applications that have no name in common with the release, because it has renamed their aggregate or
+// all their names.
+func (c *comparison) findOwn() {
+	unexplained := map[int]bool{}
+	for _, old := range c.missing {
+		e := c.ledger.of(old.Name)
+		_, l := c.successor(old)
+		if old.Kind == Aggregate && l == same {
+			c.own[e.Application] = true
+		}
+		if old.identifiesApplication() && !old.undeclared {
+			unexplained[e.Application] = unexplained[e.Application] || l == unlike && !e.Dropped
+		}
+	}
+	for application, other := range unexplained {
+		c.own[application] = c.own[application] || !other
+	}
+}
+
+// advance updates the ledger as if the release had started.
+func (c *comparison) advance() {
+	c.findOwn()
+	for _, old := range c.missing {
+		e := c.ledger.of(old.Name)
+		own := c.own[e.Application]
+		if name, suspected, certain := c.suspect(old, e); suspected {
+			e.Successor, e.Turn, c.certain[old.Name] = name, c.turn, certain
+		}
+		e.Dropped = e.Dropped || own
+		c.set(old.Name, e)
+	}
+	application := c.application()
+	for n := range c.claimed {
+		e := c.ledger.of(n)
+		c.stale = c.stale || c.now.Sub(e.Seen) > heartbeat
+		if e.Application == 0 || n.identifiesApplication() {
+			e.Application = application
+		}
+		e.Dropped = false
+		c.set(n, e)
+		c.ledger[n.key()].Seen = c.now
+	}
+}
+
+// suspect decides whether a fresh name replaces old.
+func (c *comparison) suspect(old *storedName, e entry) (successor string, suspected, certain bool) {
+	successor, l := c.successor(old)
+	own := c.own[e.Application]
+	// The application has lost one name and gained another in the same release.
+	swapped := successor != "" && own && !e.Dropped && (!old.undeclared || e.Application > 0)
+	switch old.Kind {
+	case Aggregate:
+		return successor, l > unlike || swapped, l == same
+	case Topic:
+		return successor, swapped, false
+	case Command:
+		return successor, own && l == same || swapped && old.state != empty, l == same
+	}
+	// A name without a recorded application may still be this one's.
+	return successor, l > unlike && old.state != expired && (own || e.Application == 0), own && l == same
+}
+
+// application returns the number of the release's application.
+func (c *comparison) application() int {
+	var own []int
+	var highest int
+	for _, e := range c.ledger {
+		if highest = max(highest, e.Application); e.Application > 0 && c.own[e.Application] {
+			own = append(own, e.Application)
+		}
+	}
+	if len(own) == 0 {
+		return highest + 1
+	}
+	return slices.Min(own)
+}
+
+func (c *comparison) set(n Name, e entry) {
+	if c.ledger.of(n) != e {
+		c.ledger[n.key()], c.changed = &e, true
+	}
+}
+
+// renamed returns the missing names that have a successor among the claims.
+func (c *comparison) renamed() []*storedName {
+	return slices.DeleteFunc(slices.Clone(c.missing), func(old *storedName) bool {
+		return !c.claimed[Name{old.Kind, c.ledger.of(old.Name).Successor}]
+	})
+}
+
+// claimedElsewhere reports whether another application seems to use old.
+func (c *comparison) claimedElsewhere(old *storedName) bool {
+	e := c.ledger.of(old.Name)
+	switch {
+	case e.Application == 0:
+		return old.state == running || old.undeclared
+	case c.own[e.Application]:
+		return old.state == running && old.Kind != Job // a job looks alive for minutes after its last process
+	}
+	return old.state == running || e.Dropped || c.now.Sub(e.Seen) < silence // its own audit reports a dropped name
+}

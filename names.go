@@ -1,0 +1,104 @@
+package daybook
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/names"
+	"github.com/daybook-go/daybook/internal/shape"
+	"github.com/daybook-go/daybook/internal/stored"
+	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+// checkStored compares the names and types of the code with the store, and writes nothing. Calling record stores both.
+func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool) (record func() error, err error) {
+	recordShapes, shapesErr := a.shapes().check(ctx, pool)
+	if shapesErr != nil && !errors.Is(shapesErr, ErrIncompatibleChange) {
+		return nil, shapesErr
+	}
+	checker, err := a.nameChecker(ctx, pool)
+	if err != nil {
+		return nil, err
+	}
+	recordNames, namesErr := checker.Check(ctx)
+	return func() error {
+		// Recorded shapes make a name look established, which would hide its rename from a concurrent start.
+		if err := recordNames(); err != nil {
+			return err
+		}
+		return recordShapes()
+	}, errors.Join(namesErr, shapesErr)
+}
+
+// renameFindings reports the renames that checkStored is not sure of, or that were accepted.
+func (a *App) renameFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+	checker, err := a.nameChecker(ctx, pool)
+	if err != nil {
+		return nil, err
+	}
+	return checker.Renames(ctx)
+}
+
+// auditNames reports the stored names that no code claims. Every removal has some for a while, so this is no start check.
+func (a *App) auditNames(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+	checker, err := a.nameChecker(ctx, pool)
+	if err != nil {
+		return nil, err
+	}
+	return checker.Unclaimed(ctx)
+}
+
+func (a *App) nameChecker(ctx context.Context, pool *pgxpool.Pool) (names.Checker, error) {
+	checker := names.Checker{Shapes: a.shapes().checker(pool, nil), Claims: a.claims(), Accept: a.cfg.Accept}
+	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
+	for _, s := range installed {
+		checker.Sagas = append(checker.Sagas, names.InstalledSaga{Name: s.Name, Retired: s.Retired, Unfinished: s.Unfinished})
+	}
+	return checker, err
+}
+
+// claims returns the stored names that the App registers. They are the same in all roles.
+func (a *App) claims() []names.Claim {
+	w, claims := &a.wiring, a.shapes().aggregateClaims()
+	add := func(kind names.Kind, name string, triggers ...string) {
+		claims = append(claims, names.Claim{Name: names.Name{Kind: kind, Name: name}, Triggers: triggers})
+	}
+	commands := stored.Commands(a.bus)
+	for _, name := range slices.Sorted(maps.Keys(commands)) {
+		add(names.Command, name)
+		claims[len(claims)-1].Types = shape.Set{Kind: shape.Command, Types: upcast.Types{name: {Name: name, Chain: commands[name]}}}
+	}
+	for _, p := range w.projections() {
+		add(names.Projection, p.ConsumerRef().Name, projection.HandlerTypes(p)...)
+	}
+	for _, d := range w.sagas {
+		add(names.Saga, d.Name())
+	}
+	for _, j := range w.jobs {
+		add(names.Job, j.Name, names.Schedule(j.Cron, cmp.Or(j.Zone, "UTC")))
+	}
+	for _, r := range w.routes {
+		add(names.Topic, r.Topic)
+	}
+	if w.eventTopic != nil {
+		add(names.Group, w.eventTopic.cfg.Group)
+	}
+	return claims
+}
+
+func (s Shapes) aggregateClaims() (claims []names.Claim) {
+	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
+		claims = append(claims, names.Claim{
+			Name:  names.Name{Kind: names.Aggregate, Name: category},
+			Types: shape.Set{Kind: shape.Event, Types: upcast.Of(s.Aggregates[category])},
+		})
+	}
+	return claims
+}

@@ -1,0 +1,99 @@
+package daybook
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"sync"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/upcast"
+)
+
+// auditShapes reports the stored events that this release cannot read in full. The start tolerates them after a rollback.
+func (a *App) auditShapes(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
+	store, err := a.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	scopes, err := a.shapes().scopes()
+	if err != nil {
+		return nil, err
+	}
+	safeHead := sync.OnceValues(func() (int64, error) {
+		head, err := store.SafeHead(ctx)
+		return head.Ordinal(), err
+	})
+	problems, err := a.shapes().checker(pool, safeHead).Audit(ctx, scopes...)
+	for _, p := range problems {
+		if !slices.ContainsFunc(found, func(f Finding) bool { return f.Subject == p.Name }) {
+			cause, _ := p.Explain() // the remedy would discard a later release's data
+			found = append(found, Finding{
+				Code: "unreadable-events", Subject: p.Name, Cause: cause, AfterRollback: true,
+				Remedy: "deploy a release that reads them, then rebuild the projections that have processed them",
+			})
+		}
+	}
+	return found, err
+}
+
+func (a *App) shapeFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
+	return a.shapes().tagFindings(), nil
+}
+
+func (s Shapes) tagFindings() []Finding { return append(s.jsonTagFindings(), s.stateTagFindings()...) }
+
+// stateTagFindings reports the fields that a saga's state loses. Package saga refuses all but embedded, unexported structs.
+func (s Shapes) stateTagFindings() (found []Finding) {
+	for _, d := range s.Sagas {
+		parts, err := d.Parts()
+		if err != nil || parts.State == nil {
+			continue
+		}
+		if lost := roundtrip.Excluded(parts.State.GoType(), "msgpack", roundtrip.WriteMsgpack); len(lost) > 0 {
+			found = append(found, Finding{
+				Code: "saga-state-excluded-field", Subject: d.Name(),
+				Cause:  fmt.Sprintf(`saga %q loses the fields of %s after each step, because it is tagged msgpack:"-"`, d.Name(), lost[0].Path),
+				Remedy: "remove the tag, or take the struct out of the state",
+			})
+		}
+	}
+	return found
+}
+
+// jsonTagFindings reports the event fields that are stored although a json tag hides them. It logs ignored json names.
+func (s Shapes) jsonTagFindings() (found []Finding) {
+	type detector interface {
+		IgnoredJSONTags(reflect.Type) (hidden, renamed []string)
+	}
+	var ignoringNames []string
+	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
+		for _, name := range s.Aggregates[category].Types() {
+			chain := upcast.Of(s.Aggregates[category])[name].Chain
+			codec, ok := chain.Codec().(detector)
+			if !ok {
+				continue
+			}
+			hidden, renamed := codec.IgnoredJSONTags(chain.GoType())
+			if len(hidden) > 0 {
+				found = append(found, Finding{
+					Code: "json-hidden-field", Subject: name,
+					Cause:  fmt.Sprintf(`the fields %v of event %q are tagged json:"-", but are written to the log`, hidden, name),
+					Remedy: "add eventstore.EncodedAs(eventstore.MsgpackJSONTags) to the TypeOf, or name them in a msgpack tag to keep storing them",
+				})
+			}
+			if len(renamed) > 0 {
+				ignoringNames = append(ignoringNames, name)
+			}
+		}
+	}
+	if len(ignoringNames) > 0 {
+		s.Logger.Info("daybook: these events are stored under their Go field names: to use their json tags, "+
+			"add eventstore.EncodedAs(eventstore.MsgpackJSONTags) to the TypeOf", "events", ignoringNames)
+	}
+	return found
+}
