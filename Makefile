@@ -1,7 +1,7 @@
 # Every target calls cmd/dev. `go run ./cmd/dev` works without make as well.
 
 .DEFAULT_GOAL := help
-.PHONY: run demo run-checkout run-orders test torture race integration lint fuzz figures stop help
+.PHONY: run demo run-checkout run-orders test torture race integration postgres18 lint fuzz figures stop help
 
 run: ## import the example ledger and print its balances
 	go run ./cmd/dev run
@@ -18,7 +18,7 @@ run-orders: ## import a small order log, rebuild its read models and print the r
 	go run ./cmd/dev orders
 
 test: ## the quick tests of every package, on real PostgreSQL; ARGS="-run X ./eventstore/..."
-	go run ./cmd/dev test -- $(ARGS)
+	GOGC=400 go run ./cmd/dev test -- $(ARGS)
 
 torture: ## all tests, crash suites included, with the race detector, at a tenth of their size
 	go run ./cmd/dev torture -- $(ARGS)
@@ -26,8 +26,11 @@ torture: ## all tests, crash suites included, with the race detector, at a tenth
 race: ## torture at full size (up to an hour)
 	FULL=1 go run ./cmd/dev torture -- $(ARGS)
 
-integration: ## the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
+integration: ## the tests with real brokers, PostgreSQL 18, PgBouncer, a standby, Chromium and Prometheus, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
 	go run ./cmd/dev integration -- $(ARGS)
+
+postgres18: ## the part of integration that runs the store and the CLI on PostgreSQL 18; ARGS as for test
+	go run ./cmd/dev postgres18 -- $(ARGS)
 
 lint: ## gofmt, build, vet, staticcheck, go.mod, file sizes and API compatibility
 	go run ./cmd/dev lint

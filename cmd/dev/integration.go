@@ -20,7 +20,8 @@ ARGS go to go test, packages included, named from the folder integration:
 
 RabbitMQ, Redis, PgBouncer, Chromium and Prometheus must be installed (on Debian,
 apt-get install rabbitmq-server redis-server pgbouncer chromium prometheus). The tests
-start their own, on 127.0.0.1, and need no running service.
+start their own, on 127.0.0.1, and need no running service. RabbitMQ 4 and PostgreSQL 18
+come from conda-forge; see CONTRIBUTING.md. Without ARGS, "dev postgres18" runs afterwards.
 
 The database is found as for dev test. The race detector is off,
 -race among ARGS turns it on. The size is a tenth; FULL=1 runs all of it.`,
@@ -31,9 +32,16 @@ The database is found as for dev test. The race detector is off,
 }
 
 func (d *dev) integration(ctx context.Context, args []string) error {
-	return d.withTestServer(ctx, func(env []string) error {
+	err := d.withTestServer(ctx, func(env []string) error {
 		return d.command(ctx, "integration", env, integrationArgs(args)...)
 	})
+	if len(args) > 0 || ctx.Err() != nil {
+		return err
+	}
+	if err18 := d.postgres18(ctx, nil); err18 != nil {
+		return err18
+	}
+	return err
 }
 
 // integrationArgs is the whole command. Two packages at once: their processes are many, and they measure lag.

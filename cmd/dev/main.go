@@ -62,7 +62,8 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	root.SetOut(out)
 	root.SetErr(errOut)
 	root.AddCommand(d.runCommand(), d.demoCommand(), d.checkoutCommand(), d.ordersCommand(),
-		d.testCommand(), d.tortureCommand(), d.integrationCommand(), d.stopCommand(), d.urlCommand(), d.lintCommand(), d.fuzzCommand(), d.figuresCommand())
+		d.testCommand(), d.tortureCommand(), d.integrationCommand(), d.postgres18Command(),
+		d.stopCommand(), d.urlCommand(), d.lintCommand(), d.fuzzCommand(), d.figuresCommand())
 
 	cmd, err := root.ExecuteContextC(ctx)
 	var exit *exitError

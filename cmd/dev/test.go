@@ -50,13 +50,15 @@ full size and allows each package an hour.`,
 }
 
 func (d *dev) test(ctx context.Context, args []string) error {
-	return d.withTestServer(ctx, func(env []string) error {
-		if os.Getenv("FULL") != "1" {
-			env = append(env, "DAYBOOK_TEST_SCALE="+cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01"))
-			args = quickArgs(args)
-		}
-		return d.runTests(ctx, env, testArgs(false, timeLimit(), args))
-	})
+	return d.withTestServer(ctx, func(env []string) error { return d.quickTests(ctx, env, args) })
+}
+
+func (d *dev) quickTests(ctx context.Context, env, args []string) error {
+	if os.Getenv("FULL") != "1" {
+		env = append(env, "DAYBOOK_TEST_SCALE="+cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01"))
+		args = quickArgs(args)
+	}
+	return d.runTests(ctx, env, testArgs(false, timeLimit(), args))
 }
 
 // runTests narrows ./... to the packages that have tests. go test would compile the others too, and with them the
@@ -69,14 +71,16 @@ func (d *dev) runTests(ctx context.Context, env, argv []string) error {
 		}
 		argv = slices.Replace(argv, i, i+1, strings.Fields(tested)...)
 	}
-	return d.command(ctx, ".", env, argv...)
+	// The compiler and the linker are a quarter faster if they rarely collect garbage. The tests keep the defaults.
+	env = append(env, "GOGC=off", "GOMEMLIMIT=1GiB")
+	return d.command(ctx, ".", env, slices.Insert(argv, 2, "-exec=env -u GOGC -u GOMEMLIMIT")...)
 }
 
 // quickArgs leaves vet to lint, and skips long tests unless the caller selects tests by name. Tests often wait, so the
 // parallelism exceeds two cores; it is fixed so that many cores do not exhaust the server's connections.
-// Daybook's own packages are compiled without optimisation, which saves more time than it costs.
+// Inlining costs more time to compile than it saves, except in the standard library and in pgx.
 func quickArgs(args []string) []string {
-	flags := []string{"-vet=off", "-gcflags=-N -l -dwarf=false", "-p=3", "-parallel=3"}
+	flags := []string{"-vet=off", "-gcflags=all=-l -dwarf=false", "-gcflags=std=", "-gcflags=github.com/jackc/...=", "-p=3", "-parallel=3"}
 	if !slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(strings.TrimLeft(a, "-"), "run") }) {
 		flags = append(flags, "-short")
 	}
@@ -104,9 +108,12 @@ func (d *dev) withTestServer(ctx context.Context, run func(env []string) error) 
 	}
 	defer func() { err = errors.Join(err, found.Close()) }()
 	fmt.Fprintln(d.out, found)
-	// The variable for running is emptied: no test may reach a database that
-	// somebody needs.
-	return run([]string{pgserver.TestVariable + "=" + found.URL(), pgserver.RunVariable + "="})
+	return run(testEnv(found))
+}
+
+// testEnv points tests at server. It empties the variable for programs, so that no test reaches a developer's database.
+func testEnv(server *pgserver.Found) []string {
+	return []string{pgserver.TestVariable + "=" + server.URL(), pgserver.RunVariable + "="}
 }
 
 // timeLimit is how long the tests of a package may take.

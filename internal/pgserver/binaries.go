@@ -37,6 +37,15 @@ func FindBinaries(ctx context.Context) ([]Binaries, error) {
 	return pickBinaries(ctx, binaryDirs(ctx), readVersion)
 }
 
+// BinariesIn returns the installation whose programs are in dir.
+func BinariesIn(ctx context.Context, dir string) (Binaries, error) {
+	found, err := pickBinaries(ctx, []string{dir}, readVersion)
+	if err != nil {
+		return Binaries{}, err
+	}
+	return found[0], nil
+}
+
 func pickBinaries(ctx context.Context, dirs []string, version func(context.Context, string) (string, error)) ([]Binaries, error) {
 	var found []Binaries
 	var refused []string
