@@ -66,6 +66,9 @@ type Config struct {
 	Telemetry Telemetry
 	// Lease is how long the work of a crashed process waits for another one. Default 10 s, and 30 s for scheduled jobs.
 	Lease time.Duration
+	// DrainPeriod is how long [Serve] accepts requests after the context of Run has ended, while readiness answers 503.
+	// Default 5 s if [os/signal.NotifyContext] ended it on SIGTERM, otherwise 1 s. A negative value turns it off.
+	DrainPeriod time.Duration
 	// Clock replaces the time of events, timers and schedules in tests. Default: real time.
 	Clock func() time.Time
 	// Strict makes every [Finding] of the start checks an error of Migrate and Run. Use it in new applications.
