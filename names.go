@@ -81,6 +81,9 @@ func (a *App) claims() []names.Claim {
 	for _, d := range w.sagas {
 		add(names.Saga, d.Name())
 	}
+	for _, in := range w.inboxConfigs {
+		add(names.Inbox, in.Name, in.Topic)
+	}
 	for _, j := range w.jobs {
 		add(names.Job, j.Name, names.Schedule(j.Cron, cmp.Or(j.Zone, "UTC")))
 	}

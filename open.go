@@ -66,7 +66,7 @@ func (a *App) migrate(ctx context.Context) error {
 		return saga.Schema(a.cfg.Schema).Install(ctx, pool, a.wiring.sagas...)
 	}
 	// Check everything before installing anything: a new saga version stops the old one from taking events.
-	recordShapes, shapesErr := a.shapes().check(ctx, pool)
+	recordShapes, shapesErr := a.checkStored(ctx, pool)
 	errs := []error{shapesErr, installSagas(true)}
 	for _, p := range a.wiring.projections() {
 		if errors.Is(shapesErr, ErrIncompatibleChange) {
@@ -166,7 +166,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	if err := a.checkInstalled(ctx, pool, r.store); err != nil {
 		return err
 	}
-	recordShapes, err := a.shapes().check(ctx, pool)
+	recordShapes, err := a.checkStored(ctx, pool)
 	if err != nil {
 		return listMistakes(err)
 	}

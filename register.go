@@ -34,6 +34,7 @@ type wiring struct {
 	needsKeys     bool // a registered type has personal fields
 	broker        message.Publisher
 	inboxes       map[string]*inbox.Inbox
+	inboxConfigs  []inbox.Config // also without the Messaging role
 	// eventTopic and commandTopic are nil when consumers read PostgreSQL directly.
 	eventTopic, commandTopic *subscription
 	mistakes                 []error
@@ -270,7 +271,7 @@ func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.H
 	inherit(a.cfg.Lease, &cfg.Lease)
 	name := fmt.Sprintf("inbox %q version %d", cfg.Name, max(cfg.Version, 1))
 	a.register(func(w *wiring) (err error) {
-		if !a.cfg.has(Messaging) {
+		if w.inboxConfigs = append(w.inboxConfigs, cfg); !a.cfg.has(Messaging) {
 			return nil
 		}
 		if _, taken := w.inboxes[name]; taken {
