@@ -18,7 +18,7 @@
 // Register everything first. [App.Migrate] reports all wiring mistakes together, then creates the tables. Error
 // handling is omitted here; examples/quickstart is a complete program.
 //
-//	app := daybook.New(pool, daybook.Config{})
+//	app := daybook.New(pool, daybook.Config{Strict: true})
 //	accounts := daybook.Aggregate(app, AccountType)
 //	daybook.Command(app, "account.deposit", accounts, Deposit.Decide)
 //	app.Project(Balances)

@@ -20,7 +20,7 @@ func Example() {
 		defer broker.Close()
 
 		// region wiring
-		app := daybook.New(pool, daybook.Config{})
+		app := daybook.New(pool, daybook.Config{Strict: true})
 		orders := daybook.Aggregate(app, OrderType, app.Snapshots(snapshot.Every(100)))
 		daybook.Command(app, "order.place", orders, Place.Decide)
 		daybook.Command(app, "order.pay", orders, Pay.Decide)

@@ -208,7 +208,7 @@ func TestSchemaError(t *testing.T) {
 	if n, err := postgres.SchemaVersion(t.Context(), pool, ""); n != postgres.Latest() || err != nil {
 		t.Errorf("version %d, %v, want %d", n, err, postgres.Latest())
 	}
-	if serves := value[string](t, pool, `SELECT string_agg(serves::text, ',' ORDER BY version) FROM daybook.migrations`); serves != "1,1,1,4,4,4,4,4,4,4,4,4,4,4,4" {
+	if serves := value[string](t, pool, `SELECT string_agg(serves::text, ',' ORDER BY version) FROM daybook.migrations`); serves != "1,1,1"+strings.Repeat(",4", postgres.Latest()-3) {
 		t.Errorf("the steps serve programs from versions %s on", serves)
 	}
 	// A newer schema says whom it serves: programs may be started again while a new release is rolled out.

@@ -50,7 +50,7 @@ func start(ctx context.Context) error {
 }
 
 func run(ctx context.Context, pool *pgxpool.Pool, ada string, out io.Writer) error {
-	app := daybook.New(pool, daybook.Config{})
+	app := daybook.New(pool, daybook.Config{Strict: true})
 	defer app.Close()
 	accounts := daybook.Aggregate(app, Type)
 	if err := app.Migrate(ctx); err != nil {

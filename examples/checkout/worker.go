@@ -54,7 +54,7 @@ type service struct {
 
 func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, commandsOverBroker bool, logger *slog.Logger) *service {
 	app := daybook.New(pool, daybook.Config{
-		Roles: []daybook.Role{role}, Lease: lease, Logger: logger,
+		Strict: true, Roles: []daybook.Role{role}, Lease: lease, Logger: logger,
 		Commands: commands.Config{Workers: atOnce, BatchSize: batch, Attempts: attempts},
 	})
 	s := &service{app: app, client: provider.NewClient(providerURL, clientTimeout)}

@@ -98,7 +98,7 @@ func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger 
 	l.level.Set(slog.LevelWarn)
 	l.logger = slog.New(slog.NewTextHandler(p.notes, &slog.HandlerOptions{Level: l.level}))
 	config := daybook.Config{
-		Roles: m.roles(), Lease: lease, Logger: l.logger, Observer: p.observer, Store: p.store,
+		Strict: true, Roles: m.roles(), Lease: lease, Logger: l.logger, Observer: p.observer, Store: p.store,
 		MaxConns:   max(16, pool.Config().MaxConns+1), // pool_max_conns in the URL raises it
 		Middleware: []bus.Middleware{bus.Log(l.logger)},
 	}

@@ -40,7 +40,7 @@ func register(app *daybook.App) {
 }
 
 func run(ctx context.Context, pool *pgxpool.Pool) error {
-	app := daybook.New(pool, daybook.Config{})
+	app := daybook.New(pool, daybook.Config{Strict: true})
 	register(app)
 	if err := app.Migrate(ctx); err != nil { // in production, a deployment step
 		return err
