@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // Rebuilding is the health state of a projection whose build is under way.
@@ -65,13 +66,14 @@ func Health(builds []Build, version int) eventstore.Health {
 	case !unfinished && readable:
 		h.State = "running"
 	case !readable && !(unfinished && b.Automatic()):
-		h.Reason = fmt.Sprintf("reads fail because this version is not active: run `daybook projection switch %s %d`, or deploy the active version", own.Name, version)
+		h.Reason = fmt.Sprintf("reads fail because this version is not active: run `%s`, or deploy the active version",
+			safetext.Command("daybook projection switch %s %d", own.Name, version))
 	case !b.Live:
 		h.Reason = "the build has no worker: start a process that runs this version"
 	case !readable:
-		h.Ready, h.State, h.Reason = false, Rebuilding, "reads fail until the build has caught up: see `daybook projection show "+own.Name+"`"
+		h.Ready, h.State, h.Reason = false, Rebuilding, "reads fail until the build has caught up: see `"+safetext.Command("daybook projection show %s", own.Name)+"`"
 	default:
-		h.State, h.Reason = Rebuilding, "see `daybook projection show "+own.Name+"`"
+		h.State, h.Reason = Rebuilding, "see `"+safetext.Command("daybook projection show %s", own.Name)+"`"
 	}
 	return h
 }

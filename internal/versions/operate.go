@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // ErrRefused matches the error of an operation that does not fit the projection's state. Nothing was changed.
@@ -71,7 +72,7 @@ func forEach(ctx context.Context, pool Beginner, ref registry.Ref, f func(pgx.Tx
 }
 
 func refuseUnknown(ref registry.Ref) error {
-	return refuse("version %d is not installed: see `daybook projection show %s`", ref.Version, ref.Name)
+	return refuse("version %d is not installed: see `%s`", ref.Version, safetext.Command("daybook projection show %s", ref.Name))
 }
 
 func refuseOverwritten(b Build) error {
@@ -162,7 +163,7 @@ func Cancel(ctx context.Context, pool Beginner, store, name string) error {
 		active, _ := ActiveOf(builds)
 		switch {
 		case !found:
-			return refuse("no rebuild or switch is pending: see `daybook projection show %s`", name)
+			return refuse("no rebuild or switch is pending: see `%s`", safetext.Command("daybook projection show %s", name))
 		case b.IsShadow():
 			return Discard(ctx, tx, b)
 		case b.Role == Retired:
@@ -190,7 +191,8 @@ func Drop(ctx context.Context, pool Beginner, ref registry.Ref) error {
 		case b.Role == Active && b.IsInline(): // appenders send no heartbeat, and their appends would fail
 			return refuse("version %d is active and inline, so appends may still apply it: replace it with a version that is not inline first", b.Version)
 		case b.Role == Active && b.State != "paused":
-			return refuse("version %d is active: to delete the projection, remove it from the application and run `daybook projection pause %s` first", b.Version, b.Name)
+			return refuse("version %d is active: to delete the projection, remove it from the application and run `%s` first",
+				b.Version, safetext.Command("daybook projection pause %s", b.Name))
 		case b.Live:
 			return refuse("version %d is still deployed: stop its processes, then wait for their lease to expire (10 s by default)", b.Version)
 		}
