@@ -16,7 +16,10 @@ func (l lazyStore) AppView() appview.App {
 	for _, r := range a.wiring.aggregates {
 		aggregates[r.category] = r.view
 	}
-	return appview.App{Pool: a.pool, Schema: a.cfg.Schema, Pooler: a.cfg.Store.TransactionPooler, Logger: a.cfg.Logger, Aggregates: aggregates}
+	return appview.App{
+		Pool: a.pool, Schema: a.cfg.Schema, Logger: a.cfg.Logger, Aggregates: aggregates,
+		Pooler: a.cfg.Store.TransactionPooler, SessionPooler: a.cfg.Store.SessionPooler,
+	}
 }
 
 func aggregateView[S, E any](typ *aggregate.Type[S, E]) appview.Aggregate {

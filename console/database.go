@@ -59,24 +59,32 @@ func (d *database) connect(ctx context.Context) (err error) {
 	}
 	pgsql.CloseIdle(cfg, idleConnTime)
 	pooler := d.app.Pooler
-	if !pooler {
+	if !pooler && !d.app.SessionPooler {
 		if pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {
 			return err
 		}
 	}
 	pgsql.Configure(cfg, func(c *pgx.ConnConfig) {
 		c.RuntimeParams["application_name"] = "daybook-console"
-		if !pooler { // a pooler rejects these; there, pgx cancels the statement when the request times out
+		if !pooler && !d.app.SessionPooler { // a pooler rejects these; there, pgx cancels the statement when the request times out
 			c.RuntimeParams["statement_timeout"] = statementTimeout.String()
 			c.RuntimeParams["jit"] = "off" // compiling takes longer than any page
 		}
 	})
+	if d.app.SessionPooler {
+		pgsql.AfterConnect(cfg, func(ctx context.Context, conn *pgx.Conn) error {
+			_, err := conn.Exec(ctx, "SELECT set_config('statement_timeout', $1, false), set_config('jit', 'off', false)", statementTimeout.String())
+			return err
+		})
+	}
 	pool, err := pgsql.NewPool(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	// Opening the store checks the schema version, the epoch and that the server is a primary.
-	store, err := postgres.New(ctx, pool, postgres.Config{Schema: d.app.Schema, MaxConns: 1, TransactionPooler: pooler, Logger: d.app.Logger})
+	store, err := postgres.New(ctx, pool, postgres.Config{
+		Schema: d.app.Schema, MaxConns: 1, TransactionPooler: pooler, SessionPooler: d.app.SessionPooler, Logger: d.app.Logger,
+	})
 	if err != nil {
 		pool.Close()
 		return err

@@ -19,6 +19,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/console"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -139,7 +140,7 @@ func (f consoleFlags) access(password string, namedDatabase bool) (console.Autho
 func (f consoleFlags) serve(ctx context.Context, s *settings, pool *pgxpool.Pool, password string) error {
 	pool.Close() // the console needs only its settings, and pool_min_conns would hold connections
 	logs := slog.NewTextHandler(s.errOut, nil)
-	app := daybook.New(pool, daybook.Config{Schema: s.schema, Logger: slog.New(logs)})
+	app := daybook.New(pool, daybook.Config{Schema: s.schema, Logger: slog.New(logs), Store: postgres.Config{SessionPooler: s.sessionPooler}})
 	defer app.Close()
 	authorize, access := f.access(password, s.named())
 	ui, err := console.New(app, console.Config{Authorize: authorize})

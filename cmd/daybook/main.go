@@ -48,6 +48,8 @@ type settings struct {
 	terminal func() bool
 	// pooler is set by withDatabase when the URL leads through a connection pooler.
 	pooler bool
+	// sessionPooler is the flag --session-pooler.
+	sessionPooler bool
 	// every is how often a plan that is followed is looked at. Default 1 s.
 	every time.Duration
 	// find finds the database that no flag or variable names: pgserver.ForRun.
@@ -70,6 +72,7 @@ func command(s *settings) *cobra.Command {
 	root.SetErr(s.errOut)
 	root.PersistentFlags().StringVar(&s.url, "database", "", "PostgreSQL connection `URL` (default $DAYBOOK_DATABASE_URL)")
 	root.PersistentFlags().StringVar(&s.schema, "schema", pgsql.DefaultSchema, "PostgreSQL schema of the store")
+	root.PersistentFlags().BoolVar(&s.sessionPooler, "session-pooler", false, "the URL leads through a pooler in session mode")
 	root.AddCommand(streamCommand(s), tailCommand(s), traceCommand(s), versionCommand(s), capacityCommand(s))
 	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadletterCommand(s), sagaCommand(s),
 		projectionCommand(s), forgetCommand(s), erasureCommand(s), keysCommand(s), consoleCommand(s), retireConsumerCommand(s))
@@ -122,7 +125,9 @@ func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpoo
 		cfg.ConnConfig.RuntimeParams["application_name"] = "daybook"
 	}
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, connectTimeout)
-	s.pooler, err = awaitServer(ctx, cfg)
+	if s.pooler, err = awaitServer(ctx, cfg); s.sessionPooler {
+		s.pooler = false
+	}
 	if failure, ok := errors.AsType[*pgconn.ConnectError](err); ok && s.named() {
 		return fmt.Errorf("cannot connect to %s: %w\ncheck that PostgreSQL is running and that %s is correct", address(cfg), failure.Unwrap(), source)
 	} else if err != nil {
@@ -150,7 +155,7 @@ func awaitServer(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err err
 // withStore runs f with an open store and its pool.
 func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *postgres.Store) error) error {
 	return s.withDatabase(ctx, false, func(pool *pgxpool.Pool) error {
-		store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler})
+		store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler, SessionPooler: s.sessionPooler})
 		if err != nil {
 			return err
 		}

@@ -29,7 +29,7 @@ func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
 			return ErrStandby
 		case cfg.TransactionPooler:
 			return nil
-		case pooler:
+		case pooler && !cfg.SessionPooler:
 			return ErrPooler
 		}
 		return setSession(ctx, conn)

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
+	"github.com/daybook-go/daybook/internal/eventrows"
 	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/logtail"
 	"github.com/daybook-go/daybook/internal/pgsql"
@@ -47,6 +48,11 @@ type Config struct {
 	// new events by polling. Prepared statements follow the query mode of the pool passed to [New], which must be one
 	// that the pooler supports; see [AdaptToPooler]. Default false.
 	TransactionPooler bool
+	// SessionPooler says that each connection keeps one server session, although it goes through a proxy: PgBouncer in
+	// session mode, or a direct endpoint of Neon. The store then works as on a direct connection, with notifications and
+	// prepared statements. A client cannot tell this from transaction mode, which App assumes otherwise. Never set it
+	// behind a pooler in transaction mode. Default false.
+	SessionPooler bool
 	// Observer is told of appends. Default none.
 	Observer eventstore.Observer
 	// Logger gets a line for each change of state, never for an event, and never a payload. Default slog.Default().
@@ -74,6 +80,7 @@ func (c Config) withDefaults(pool *pgxpool.Pool) (_ Config, err error) {
 	f := service.Faults{Prefix: "postgres: Config."}
 	f.Add(err)
 	f.Require(c.MaxConns >= 0, "MaxConns: %d is negative", c.MaxConns)
+	f.Require(!c.SessionPooler || !c.TransactionPooler, "SessionPooler: is set together with TransactionPooler: set the one that matches the pooler's mode")
 	for i, h := range c.Hooks {
 		f.Require(h != nil, "Hooks[%d]: is nil", i)
 	}
@@ -205,6 +212,7 @@ type statements struct {
 	safeHead, page, pageFiltered, lastDrawn                                           string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
 	blocker, ensureRanges, rangesTop, notify, consumers, check, relayHealth           string
+	requireHistory, requireMessages                                                   string
 	snapshotLoad, snapshotSave, snapshotTrim                                          string
 	snapshotDelete, snapshotDeleteOld, snapshotDeleteMany, snapshotDeleteManyOld      string
 	outbox, outboxPartition, outboxTopic, outboxPartitionTopic                        string
@@ -226,6 +234,7 @@ func newStatements(schema string) statements {
 		sequence: x(sequenceSQL), sequenceScan: x(sequenceScanSQL), sequenceSettings: x(sequenceSettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
 		blocker: x(blockerSQL), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
 		consumers: x(consumersSQL), relayHealth: x(relayHealthSQL), check: x(checkSQL), checkOutbox: x(checkOutboxSQL),
+		requireHistory: x(eventrows.RequireHistorySQL), requireMessages: x(requireMessagesSQL),
 		snapshotLoad: x(snapshotLoadSQL),
 		snapshotSave: x(snapshotSaveSQL), snapshotTrim: x(snapshotTrimSQL),
 		snapshotDelete: x(snapshotDeleteSQL), snapshotDeleteOld: x(snapshotDeleteOldSQL),

@@ -12,9 +12,9 @@ type App struct {
 	// Pool is the application's pool. Use its settings, not its connections.
 	Pool   *pgxpool.Pool
 	Schema string
-	// Pooler is set if the configuration declares a transaction pooler.
-	Pooler bool
-	Logger *slog.Logger
+	// Pooler is set if the configuration declares a transaction pooler, and SessionPooler for one in session mode.
+	Pooler, SessionPooler bool
+	Logger                *slog.Logger
 	// Aggregates are keyed by category.
 	Aggregates map[string]Aggregate
 }
