@@ -2,14 +2,18 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/eventrows"
 )
 
 // Defect is something in the stored data that no program of ours can have written.
 type Defect struct {
-	Stream string // empty for a defect of a sequence
+	Stream string // empty for a defect of a sequence or a table partition
 	Detail string
 }
 
@@ -25,7 +29,14 @@ func (d Defect) String() string {
 // the head at the last version, every event in its partition; and rows of the outbox with the events that they name. It
 // finds what was inserted by hand past the heads, and returns at most limit defects. It takes as long as reading the log;
 // nothing is locked. It also reports every sequence that is behind its rows and that the role may read.
+// While a table partition is missing, that is the only defect reported.
 func (s *Store) Check(ctx context.Context, limit int) ([]Defect, error) {
+	err := eventrows.RequireAll(ctx, s.pool, s.cfg.Schema)
+	if missing, ok := errors.AsType[*eventstore.HistoryError](err); ok {
+		return []Defect{{Detail: missing.Reason + ": " + missing.Remedy}}, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("postgres: check: %w", err)
+	}
 	defects, err := s.defects(ctx, s.sql.check, s.partitions, limit)
 	if err != nil || len(defects) >= limit {
 		return defects, err
@@ -71,6 +82,7 @@ SELECT d.stream_id, d.detail
                CASE WHEN h.stream_id IS NULL THEN 'has events but no head'
                     WHEN coalesce(e.top, 0) <> h.version THEN format('head is at version %s, last event at %s', h.version, coalesce(e.top, 0))
                     WHEN e.n <> e.top - e.bottom + 1 THEN format('%s events between versions %s and %s', e.n, e.bottom, e.top)
+                    WHEN e.bottom > 1 THEN format('the first event has version %s', e.bottom)
                     WHEN NOT e.ordered THEN 'versions do not rise with positions'
                     WHEN NOT e.placed OR e.partition <> h.partition THEN 'events are not in the partition of their key'
                END AS detail

@@ -78,13 +78,13 @@ func checkSequence(sequence string, partition, partitions, limit int) error {
 	return nil
 }
 
-func (s *Store) readSequence(ctx context.Context, sequence, sql string, read func(pgx.Rows) error, args ...any) error {
+func (s *Store) readSequence(ctx context.Context, sequence, sql string, read func(pgx.Rows) error, after, upTo int64, args ...any) error {
 	p := newPipeline()
 	if s.cfg.TransactionPooler {
 		p.add(s.sql.guard, nil)
 	}
 	p.add(s.sql.sequenceSettings, nil)
-	p.add(sql, read, args...)
+	p.addRead(s.sql.requireHistory, after, upTo, sql, read, append([]any{after, upTo}, args...)...)
 	if err := s.run(ctx, p); err != nil {
 		return fmt.Errorf("postgres: read sequence %q: %w", sequence, err)
 	}

@@ -103,8 +103,14 @@ SELECT name FROM c WHERE name IS NOT NULL LIMIT $1`, maxCategories), pgx.RowTo[s
 // the following page, or 0 at the end.
 func (r Reader) Events(ctx context.Context, s Stream, after int64, limit int) (events []Event, next int64, err error) {
 	page, err := r.versions(ctx, s.ID, after, after+min(int64(limit), s.Version-after))
+	if err == nil && len(page) == 0 && limit > 0 && after < s.Version {
+		return nil, 0, eventrows.MissingVersion(after + 1)
+	}
 	events = make([]Event, len(page))
 	for i, e := range page {
+		if want := after + int64(i) + 1; int64(e.Version) != want {
+			return nil, 0, eventrows.MissingVersion(want)
+		}
 		events[i], next = r.event(e), int64(e.Version)
 	}
 	if next == s.Version {

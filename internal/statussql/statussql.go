@@ -14,7 +14,7 @@ const (
 	// SafeHead reads the highest committed position H at or above $1, and the safe head.
 	// The reference to h.h inside the lateral query makes PostgreSQL read H before the locks; the other order loses
 	// events. The head also stays at or below the sequence, which is read after the statement's snapshot was taken.
-	// The whole log is searched only if a failover lost position $1.
+	// The whole log is searched only if a failover lost position $1. It fails if a table partition beyond H is missing.
 	SafeHead = `
 WITH t AS MATERIALIZED (
   SELECT CASE WHEN x.timeline <> nullif({schema}.wal_timeline(), 0) THEN ` + unrecorded + ` ELSE x.timeline_start END AS start,
@@ -31,13 +31,13 @@ s AS MATERIALIZED (
 SELECT s.h, s.safe, s.start, s.drawn < greatest(s.h, s.start),
        CASE WHEN $1::bigint BETWEEN 1 AND s.start AND s.h > $1::bigint THEN {schema}.position_lost($1::bigint) ELSE false END,
        set_config('daybook.safe', coalesce(s.safe, 0)::text, true)
-  FROM s`
+  FROM s WHERE CASE WHEN s.drawn <= s.h THEN true ELSE {schema}.require_history(coalesce(s.h, $1::bigint - 1)) END`
 
 	// unrecorded stands for the start of a timeline that ensure_timeline has not recorded yet.
 	unrecorded = `9223372036854775807`
 
-	// LastDrawn reads the last position that the sequence has handed out.
-	LastDrawn = `SELECT coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)`
+	// LastDrawn reads the last position that the sequence has handed out. It names the grant that a role lacks for that.
+	LastDrawn = `SELECT {schema}.last_drawn()`
 
 	// Blocker finds the open append with the lowest position. $1 is H.
 	Blocker = `

@@ -3,8 +3,10 @@ package streamread
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"math"
+	"strconv"
 
 	"github.com/jackc/pgx/v5"
 
@@ -33,6 +35,8 @@ type Cursor struct {
 	triedRecent bool
 	verify      bool // the first event may precede the bounds of queries
 	large       bool // an event exceeded the limits of Queries.Capped
+	found       bool // a query has returned an event
+	missing     bool // version from should exist and does not
 }
 
 // Open starts a read of a valid stream and range.
@@ -53,6 +57,9 @@ func (c *Cursor) Done() bool { return c.left == 0 || c.from > c.to }
 // Next fetches the next Page, which may be empty although more follows. It can be repeated after an error.
 func (c *Cursor) Next(ctx context.Context, db pgsql.DB) error {
 	c.clearPage()
+	if c.missing {
+		return c.explainMissing(ctx, db)
+	}
 	if c.queries.Capped == "" {
 		if err := c.locate(ctx, db); err != nil || c.Done() {
 			return err
@@ -113,20 +120,50 @@ func (c *Cursor) locate(ctx context.Context, db pgsql.DB) error {
 	return nil
 }
 
+// explainMissing returns the error for a missing version. A stream that row-level security hides entirely just ends.
+func (c *Cursor) explainMissing(ctx context.Context, db pgsql.DB) error {
+	var filtered bool
+	if err := db.QueryRow(ctx, c.layout.sql.Missing, c.stream).Scan(&filtered); err != nil && !errors.Is(err, pgx.ErrNoRows) {
+		return eventrows.ExplainMissing(err)
+	}
+	if filtered && !c.found {
+		c.left = 0
+		return nil
+	}
+	return eventrows.MissingVersion(c.from)
+}
+
+// headVersion reads the row that [withHead] adds.
+func headVersion(rows pgx.Rows) (int64, error) {
+	raw := rows.RawValues()[1]
+	if rows.FieldDescriptions()[1].Format == pgx.BinaryFormatCode {
+		return int64(binary.BigEndian.Uint64(raw)), nil
+	}
+	return strconv.ParseInt(string(raw), 10, 64)
+}
+
 // collect reads a result into Page and advances the cursor.
-func (c *Cursor) collect(rows pgx.Rows) error {
+func (c *Cursor) collect(rows pgx.Rows) (err error) {
 	defer rows.Close()
 	var d eventrows.Decoder
 	var first eventstore.Version
-	capped := false
-	for !capped && rows.Next() {
+	var head int64
+	capped, gap := false, false
+	for !capped && !gap && rows.Next() {
 		raw := rows.RawValues()
+		if raw[0] == nil {
+			if head, err = headVersion(rows); err != nil {
+				return err
+			}
+			continue
+		}
 		capped = raw[len(raw)-2] == nil || raw[len(raw)-1] == nil // headers, payload
 		e, err := d.Event(rows)
 		if err != nil {
 			return err
 		}
-		if first = cmp.Or(first, e.Version); !capped {
+		c.found, gap = true, int64(e.Version) != c.from+int64(len(c.Page))
+		if first = cmp.Or(first, e.Version); !capped && !gap {
 			c.Page = append(c.Page, e)
 		}
 	}
@@ -145,9 +182,13 @@ func (c *Cursor) collect(rows pgx.Rows) error {
 		c.from, c.left = int64(c.Page[n-1].Version)+1, c.left-n
 	}
 	switch {
+	case gap:
+		c.missing = true
 	case more || c.Done():
 	case len(c.later) > 0:
 		c.queries, c.later = c.later[0](), c.later[1:]
+	case c.from <= head:
+		c.missing = true
 	default:
 		c.left = 0
 	}

@@ -18,6 +18,7 @@ const (
 )
 
 // Queries read one page of a stream. Their arguments are the stream, the first and last version, and the row limit.
+// One more row, without a position, has the version of the stream's head.
 type Queries struct {
 	// Capped returns NULL for a large payload or large headers.
 	Capped string
@@ -28,7 +29,7 @@ type Queries struct {
 // Statements are the statements for the whole events table.
 type Statements struct {
 	Queries
-	Head, FromSnapshot string
+	Head, FromSnapshot, Missing string
 }
 
 // NewStatements returns the statements for a schema.
@@ -37,18 +38,28 @@ func NewStatements(schema string) Statements {
 	return Statements{
 		Queries: newQueries(schema, ""),
 		Head:    pgsql.Expand(`SELECT version, floor_position FROM {schema}.streams WHERE stream_id = $1`, schema),
+		Missing: pgsql.Expand(`
+SELECT row_security_active('{schema}.events'::regclass) FROM {schema}.streams WHERE stream_id = $1 AND {schema}.require_history(floor_position)`, schema),
 		FromSnapshot: pgsql.Expand(`
 WITH start AS MATERIALIZED (
   SELECT coalesce((SELECT s.version FROM {schema}.stream_snapshots s
                     WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version < $3 ORDER BY s.version DESC LIMIT 1), 1) AS version)`+
-			pageSQL(cappedColumns(from), "e.version >= "+from), schema),
+			withHead(pageSQL(cappedColumns(from), "e.version >= "+from)), schema),
 	}
 }
 
 func newQueries(schema, bounds string) Queries {
 	where := "e.version BETWEEN $2::bigint AND $3::bigint" + bounds
 	summed := pagesize.SQL(eventrows.Columns, pageSQL(eventrows.Columns, where), "version", pagesize.EventSize, pagesize.Bytes)
-	return Queries{Capped: pgsql.Expand(pageSQL(cappedColumns("$2::bigint"), where), schema), Summed: pgsql.Expand(summed, schema)}
+	capped := pageSQL(cappedColumns("$2::bigint"), where)
+	return Queries{Capped: pgsql.Expand(withHead(capped), schema), Summed: pgsql.Expand(withHead(summed), schema)}
+}
+
+// withHead reads the head in the snapshot of the page, which tells the end of a stream from missing events.
+func withHead(page string) string {
+	return "(" + page + `)
+UNION ALL
+SELECT NULL, h.version` + strings.Repeat(", NULL", strings.Count(eventrows.Columns, ",")-1) + ` FROM {schema}.streams h WHERE h.stream_id = $1`
 }
 
 func pageSQL(columns, where string) string {
