@@ -25,6 +25,9 @@ import (
 // it when it has caught up, and older versions stay until they are dropped. Reading the SQL view of a first version fails
 // with SQLSTATE DB008 until it has applied the events that existed at installation.
 //
+// The SQL view of a table with row-level security reads with its reader's rights. Call Install again after enabling
+// row-level security by hand: until then, the SQL view refuses the roles that the policies apply to.
+//
 // The error is a [*ShapeError] when a version is installed with other columns or Tables, in another Schema, or with
 // event types whose change would affect its rows. It is a
 // [*NotInstalledError] when the store itself is missing. A table that is there without being registered in the store,
@@ -46,6 +49,9 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 	}
 	switch err.(type) {
 	case nil:
+		if err := versions.SecureViews(ctx, pool, defined[0].ref.Store); err != nil {
+			return fmt.Errorf("projection: install: secure the SQL views: %w", err)
+		}
 		return buildInline(ctx, pool, defined)
 	case *ShapeError, *NotInstalledError:
 	default:

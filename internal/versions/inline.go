@@ -77,6 +77,9 @@ func Track(ctx context.Context, tx pgx.Tx, builds []Build, b Build) (started boo
 	if err != nil || !own {
 		return true, err
 	}
+	if err := RequireHistory(ctx, tx, b.Store); err != nil {
+		return true, err
+	}
 	if err := clearQueue(ctx, tx, b.Ref); err != nil {
 		return true, err
 	}

@@ -2,6 +2,7 @@ package versions
 
 import (
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -60,9 +61,20 @@ func clearQueue(ctx context.Context, tx pgx.Tx, ref registry.Ref) error {
 	return err
 }
 
-// ReadQueued returns the events at the first of the positions, up to the size of a page.
+// ReadQueued returns the events at the first of the positions, up to the size of a page. It stops before a missing
+// event, so that no later one overtakes it.
 func ReadQueued(ctx context.Context, tx pgx.Tx, store string, positions []int64) ([]eventstore.RecordedEvent, error) {
-	return readEvents(ctx, tx, store, "e.position = ANY ($1) ORDER BY e.position", positions)
+	events, err := readEvents(ctx, tx, store, "e.position = ANY ($1) ORDER BY e.position", positions)
+	n := 0
+	for n < len(events) && events[n].Position.Ordinal() == positions[n] {
+		n++
+	}
+	if err == nil && n == 0 && len(positions) > 0 {
+		err = &eventstore.HistoryError{
+			Reason: fmt.Sprintf("the queued event at position %d is missing from the events table", positions[0]), Remedy: "run `daybook check`",
+		}
+	}
+	return events[:n], err
 }
 
 // TakeHistory returns the next events of an inline view's history and records them as folded.
@@ -78,6 +90,9 @@ func TakeHistory(ctx context.Context, tx pgx.Tx, b Build, limit int) ([]eventsto
 	events, err := readEvents(ctx, tx, b.Store, "e.position > $1 AND e.position <= $2 AND "+upcast.SelectsSQL("$3::text[]")+" ORDER BY e.position LIMIT $4",
 		b.Backfilled, through, b.Types, limit)
 	if err != nil {
+		return nil, err
+	}
+	if err := eventrows.RequireHistory(ctx, tx, b.Store, b.Backfilled, b.Target); err != nil {
 		return nil, err
 	}
 	if pagesize.Full(events, limit) {

@@ -67,7 +67,7 @@ func addShadow(ctx context.Context, tx pgx.Tx, active Build) error {
 
 // Prepare records that Setup has created the tables of a handler projection's shadow.
 func Prepare(ctx context.Context, tx pgx.Tx, shadow Build) error {
-	if err := shadow.ddl(ctx, tx, shadow.Number(), "grants"); err != nil {
+	if err := shadow.ddl(ctx, tx, shadow.Number(), "declare", "grants"); err != nil {
 		return err
 	}
 	return update(ctx, tx, shadow.Ref, "prepared = true, problem = '', "+restartWorkers)

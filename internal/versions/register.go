@@ -2,11 +2,13 @@ package versions
 
 import (
 	"context"
+	"math"
 	"math/rand/v2"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/eventrows"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
@@ -47,6 +49,9 @@ func Add(ctx context.Context, tx pgx.Tx, b Build, others []Build) error {
 	if err := insert(ctx, tx, b); err != nil {
 		return err
 	}
+	if err := b.ddl(ctx, tx, 0, "declare"); err != nil {
+		return err
+	}
 	switch {
 	case !later:
 		return b.ddl(ctx, tx, 0, "publish")
@@ -72,7 +77,16 @@ func insert(ctx context.Context, tx pgx.Tx, b Build) error {
 INSERT INTO {schema}.projection_versions (consumer, version, types, target, role, intent, home, tables, claimed, added, prepared, key_rule, throttle, fields)
 VALUES ($1, $2, $3, `+target+`, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`, b.Store),
 		b.Name, b.Version, b.Types, b.Role, b.Intent, b.Home, b.Tables, b.Claimed, pgsql.NotNull(b.Added), b.Prepared, b.KeyRule, b.Throttle, b.Fields)
-	return err
+	if err != nil {
+		return err
+	}
+	return RequireHistory(ctx, tx, b.Store)
+}
+
+// RequireHistory fails if a table partition of the log is missing. A query for the events of some types must be followed
+// by it: a build would count as complete without the events that the query did not find.
+func RequireHistory(ctx context.Context, db pgsql.DB, store string) error {
+	return eventrows.RequireHistory(ctx, db, store, 0, math.MaxInt64)
 }
 
 const lastEventSQL = `(SELECT coalesce(max(e.position), 0) FROM {schema}.events e WHERE e.type = ANY ($3::text[]))`
@@ -87,6 +101,9 @@ func Restart(ctx context.Context, tx pgx.Tx, b Build, types []string) error {
 	}
 	const setTypes = "types = $3, added = ARRAY(SELECT t FROM unnest($3::text[]) t WHERE t <> ALL (types) OR t = ANY (added))"
 	if err := update(ctx, tx, b.Ref, setTypes+", target = "+lastEventSQL+", fields = NULL, problem = '', "+restartWorkers, types); err != nil {
+		return err
+	}
+	if err := RequireHistory(ctx, tx, b.Store); err != nil {
 		return err
 	}
 	if b.IsInline() {

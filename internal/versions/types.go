@@ -44,7 +44,10 @@ SELECT NOT EXISTS (
    WHERE e.type = ANY ($3::text[]) AND (e.type = ANY ($4::text[]) OR e.position <= coalesce(($5::bigint[])[e.partition + 1], e.position)
      AND NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)))`, b.Store),
 		b.Name, b.Version, changed, b.Types, applied).Scan(&ok)
-	return ok, err
+	if ok {
+		err = RequireHistory(ctx, db, b.Store)
+	}
+	return ok && err == nil, err
 }
 
 // SetTypes stores the event types of a definition if b accepts them. The caller holds [Lock].

@@ -1,0 +1,170 @@
+package projection
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+const attachSQL = `
+CREATE TABLE keys (key text COLLATE "C" PRIMARY KEY); INSERT INTO keys VALUES ('a'), ('b'), ('c');
+CREATE TABLE fired (key text);
+CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.fired VALUES (NEW.key); RETURN NULL; END';
+CREATE TRIGGER note AFTER INSERT ON {table} FOR EACH ROW EXECUTE FUNCTION note();
+CREATE TRIGGER off AFTER INSERT ON {table} FOR EACH ROW EXECUTE FUNCTION note(); ALTER TABLE {table} DISABLE TRIGGER off;
+CREATE PUBLICATION tally_v1 FOR TABLE {table} WHERE (sum > 0);
+ALTER TABLE {table} REPLICA IDENTITY FULL, ADD CONSTRAINT small CHECK (sum < 1000), ADD CONSTRAINT known FOREIGN KEY (key) REFERENCES keys;
+COMMENT ON TABLE {table} IS 'it''s tally_v1'; COMMENT ON COLUMN {table}.sum IS 'cents';
+CREATE VIEW direct AS SELECT sum(sum)::int FROM {table}`
+
+func (d deployment) hasAttachments(table string, sum int) {
+	d.t.Helper()
+	got := ask[string](d.owner, `
+SELECT concat_ws('|', relreplident, obj_description(c.oid), (SELECT string_agg(description, '') FROM pg_description WHERE objoid = c.oid AND objsubid > 0),
+         (SELECT string_agg(conname, ' ' ORDER BY conname) FROM pg_constraint WHERE conrelid = c.oid AND conname IN ('small', 'known')),
+         (SELECT string_agg(concat(tgname, tgenabled), ' ' ORDER BY tgname) FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal),
+         (SELECT pg_get_expr(prqual, c.oid) FROM pg_publication_rel WHERE prrelid = c.oid))
+  FROM pg_class c WHERE oid = $1::text::regclass`, table)
+	if want := "f|it's tally_v1|cents|known small|noteO offD|(sum > 0)"; got != want {
+		d.t.Errorf("%s has %q, want %q", table, got, want)
+	}
+	if got := ask[int](d.owner, "TABLE direct"); got != sum {
+		d.t.Errorf("the view on the table shows %d, want %d", got, sum)
+	}
+}
+
+func TestAttachmentsFollowANewVersionAndItsRollback(t *testing.T) {
+	testscale.Long(t)
+	d := ownTally(t)
+	d.activate(tallyView(1))
+	d.exec(strings.ReplaceAll(attachSQL, "{table}", "readmodels.tally_v1"))
+	d.activate(tallyView(2))
+	d.hasAttachments("readmodels.tally_v2", 20)
+	token := d.append("c", added{5})
+	d.wait(token, tallyView(1), tallyView(2))
+	if got := ask[string](d.owner, "SELECT string_agg(key, ' ') FROM fired"); got != "c" {
+		t.Errorf("the trigger fired for %q, want c once", got)
+	}
+	livetest.Check(t, versions.Rollback(t.Context(), d.pool, "daybook", "tally"))
+	d.awaitActive(1)
+	d.hasAttachments("readmodels.tally_v1", 15)
+}
+
+func TestAttachmentsFollowARebuildOfHandlers(t *testing.T) {
+	d := ownTally(t)
+	d.activate(tallyHandlers(1))
+	d.exec(strings.ReplaceAll(attachSQL, "{table}", "tally_v1.tally") + "; DELETE FROM tally_v1.tally WHERE key = 'b'")
+	d.rebuild()
+	d.awaitActive(1)
+	d.hasAttachments("tally_v1.tally", 10)
+}
+
+func TestSchemaPublicationAndIdentityIndexFollow(t *testing.T) {
+	testscale.Long(t)
+	d := ownTally(t)
+	d.activate(tallyHandlers(1))
+	d.exec(`CREATE PUBLICATION whole FOR TABLES IN SCHEMA tally_v1;
+		CREATE UNIQUE INDEX identity ON tally_v1.tally (id DESC); ALTER TABLE tally_v1.tally REPLICA IDENTITY USING INDEX identity`)
+	d.rebuild()
+	d.awaitActive(1)
+	d.activate(tallyHandlers(2))
+	got := ask[string](d.owner, `
+SELECT string_agg(schemaname, ' ' ORDER BY schemaname) FROM pg_publication_tables
+  JOIN pg_index ON indrelid = format('%I.%I', schemaname, tablename)::regclass AND indisreplident AND NOT indisprimary`)
+	if got != "tally_v1 tally_v2" {
+		t.Errorf("published with their identity: %q", got)
+	}
+}
+
+func TestNewSetupDropsItsOwnConstraintsAndTriggers(t *testing.T) {
+	testscale.Long(t)
+	for name, forget := range map[string]string{"current": "SELECT", "installed by an earlier release": "COMMENT ON SCHEMA tally_v1 IS NULL"} {
+		t.Run(name, func(t *testing.T) {
+			d := ownTally(t)
+			d.activate(tallyWith(1, `ALTER TABLE tally ADD CHECK (sum < 10), ADD UNIQUE (sum);
+				CREATE TRIGGER quiet BEFORE UPDATE ON tally FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()`))
+			d.exec(forget + "; ALTER TABLE tally_v1.tally ADD CONSTRAINT mine CHECK (sum < 100)")
+			d.activate(tallyHandlers(2))
+			got := ask[string](d.owner, `
+SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT conname, conrelid FROM pg_constraint WHERE contype <> 'n' UNION SELECT tgname, tgrelid FROM pg_trigger) o(name, rel)
+ WHERE rel = 'tally_v2.tally'::regclass`)
+			if got != "mine tally_pkey tally_sum_check" {
+				t.Errorf("version 2 has %q", got)
+			}
+		})
+	}
+}
+
+func TestDependentsThatCannotFollowBlockTheSwitchByName(t *testing.T) {
+	testscale.Long(t)
+	type blocker struct{ create, name, drop string }
+	for name, c := range map[string]struct {
+		first, next Definition // without next, first is rebuilt
+		blockers    []blocker  // in the order in which they are reported
+	}{
+		"the table of a view": {counts("tally"), tallyView(2), []blocker{
+			{"ALTER TABLE readmodels.tally_v1 ADD CONSTRAINT some_events CHECK (events > 0)", "constraint some_events", "ALTER TABLE readmodels.tally_v1 DROP CONSTRAINT some_events"},
+			{`CREATE TABLE notes (key text COLLATE "C" REFERENCES readmodels.tally_v1)`, "notes_key_fkey", "DROP TABLE notes"},
+		}},
+		"its SQL view": {counts("tally"), tallyView(2), []blocker{
+			{"CREATE FUNCTION top() RETURNS SETOF readmodels.tally LANGUAGE sql AS 'TABLE readmodels.tally'", "function public.top()", "DROP FUNCTION top"},
+			{"CREATE MATERIALIZED VIEW cached AS SELECT sum FROM readmodels.tally", "materialized view public.cached", "DROP MATERIALIZED VIEW cached"},
+		}},
+		"a rebuilt schema": {tallyHandlers(1), nil, []blocker{
+			{"CREATE VIEW tally_v1.report AS TABLE tally_v1.tally", "view tally_v1.report", "DROP VIEW tally_v1.report"},
+			{"CREATE TABLE notes (id int REFERENCES tally_v1.tally)", "notes_id_fkey", "DROP TABLE notes"},
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := ownTally(t)
+			d.activate(c.first)
+			for _, b := range c.blockers {
+				d.exec(b.create)
+			}
+			version := 1
+			if c.next == nil {
+				d.rebuild()
+			} else {
+				version = 2
+				d.deploy(c.next)
+			}
+			for _, b := range c.blockers {
+				d.reports(b.name)
+				d.sees(10, 10)
+				d.exec(b.drop)
+			}
+			d.awaitActive(version)
+		})
+	}
+}
+
+func TestNewColumnsAreAppendedToTheSQLView(t *testing.T) {
+	type wider struct{ Currency, Sum int64 }
+	d := ownTally(t)
+	d.activate(tallyView(1))
+	d.exec(`CREATE MATERIALIZED VIEW cached AS TABLE readmodels.tally;
+		CREATE FUNCTION total() RETURNS int BEGIN ATOMIC SELECT sum(sum) FROM readmodels.tally; END`)
+	d.activate(View[string, wider]{Name: "tally", Version: 2, Events: testEvents, Folds: []Fold[string, wider]{
+		On(ByStream, func(s wider, e Event[added]) wider { return wider{978, s.Sum + 2*e.Payload.N} }),
+	}})
+	if got := ask[string](d.owner, "SELECT concat(t, total()) FROM readmodels.tally t WHERE key = 'b'"); got != "(b,14,978)20" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestSQLViewKeepsItsAttachmentsWhenColumnsGo(t *testing.T) {
+	testscale.Long(t)
+	d := ownTally(t)
+	d.activate(counts("tally"))
+	a := newAnalyst(d.owner)
+	a.exec(`COMMENT ON VIEW readmodels.tally IS 'sums'; ALTER VIEW readmodels.tally OWNER TO {role}; GRANT SELECT ON readmodels.tally_v1 TO {role}`)
+	d.activate(tallyView(2))
+	got := ask[string](d.owner, "SELECT obj_description(oid) || relowner::regrole FROM pg_class WHERE oid = 'readmodels.tally'::regclass")
+	if got != "sums"+a.name {
+		t.Errorf("comment and owner: %s", got)
+	}
+	a.reads("readmodels.tally", 20)
+}
