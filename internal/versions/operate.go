@@ -12,10 +12,11 @@ import (
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // ErrRefused matches the error of an operation that does not fit the projection's state. Nothing was changed.
-var ErrRefused = errors.New("refused")
+var ErrRefused = sentinel.ErrProjectionRefused
 
 func refuse(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrRefused, fmt.Sprintf(format, args...))
