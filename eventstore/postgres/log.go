@@ -205,10 +205,10 @@ func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, l
 		return err
 	}
 	if len(f.Categories) == 0 && len(f.Types) == 0 {
-		p.add(s.sql.page, collect, after, upTo, limit, byteLimit(f.PageBytes))
+		p.addRead(s.sql.requireHistory, after, upTo, s.sql.page, collect, after, upTo, limit, byteLimit(f.PageBytes))
 		return
 	}
-	p.add(s.sql.pageFiltered, collect, after, upTo, limit, notNilText(f.Types), notNilText(f.Categories), byteLimit(f.PageBytes))
+	p.addRead(s.sql.requireHistory, after, upTo, s.sql.pageFiltered, collect, after, upTo, limit, notNilText(f.Types), notNilText(f.Categories), byteLimit(f.PageBytes))
 }
 
 func notNilText(list []string) []string {

@@ -118,7 +118,7 @@ func (r *outboxReading) queue(p *pipeline, s *Store) {
 	case topic != "":
 		sql, args = s.sql.outboxTopic, append(args, topic)
 	}
-	p.add(sql, r.collect, args...)
+	p.addRead(s.sql.requireMessages, r.after, r.end, sql, r.collect, args...)
 	cleaned := func(rows pgx.Rows) (err error) {
 		r.cleaned, err = pgx.CollectOneRow(rows, pgx.RowTo[int64])
 		return err

@@ -9,6 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/daybook-go/daybook/internal/eventrows"
 )
 
 // pipeline sends statements in one round trip, in one implicit transaction.
@@ -52,7 +54,7 @@ func (s *Store) run(ctx context.Context, p *pipeline) error {
 	if s.renewed(err) {
 		err = s.runOnce(ctx, p)
 	}
-	return markOutage(err)
+	return markOutage(eventrows.ExplainMissing(err))
 }
 
 func (s *Store) runOnce(ctx context.Context, p *pipeline) error {

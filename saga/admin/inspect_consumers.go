@@ -81,7 +81,7 @@ const relayedSQL = `SELECT EXISTS (SELECT FROM {schema}.outbox_tails t WHERE t.c
 const consumersSQL = `
 SELECT c.consumer, c.version, c.state, c.reason, c.since, count(g.segment)::int, (count(*) FILTER (WHERE g.expires_at > $2))::int,
        max(g.committed_at), max(g.expires_at) FILTER (WHERE g.expires_at > '-infinity'),
-       coalesce(min(g.floor) < pg_sequence_last_value('{schema}.log_position'::regclass), false)
+       coalesce(min(g.floor) < {schema}.last_drawn(), false)
   FROM {schema}.consumers c LEFT JOIN {schema}.segments g ON g.consumer = c.consumer AND g.version = c.version
  WHERE c.consumer = ANY($1) GROUP BY c.consumer, c.version ORDER BY c.consumer, c.version`
 
