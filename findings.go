@@ -33,12 +33,12 @@ type check func(context.Context, *pgxpool.Pool) ([]Finding, error)
 
 // startChecks are cheap, and also run before the projections and sagas are installed.
 func (a *App) startChecks() []check {
-	return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings}
+	return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings}
 }
 
 // audits compare stored results with the code. They never stop a start, because their remedies need running workers.
 func (a *App) audits() []check {
-	return []check{a.auditSnapshots, a.auditNames, a.auditShapes}
+	return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings}
 }
 
 // Findings checks the App against its database now, and returns all findings, including the accepted ones. It also

@@ -98,7 +98,7 @@ func (a *App) connect(ctx context.Context) (pool *pgxpool.Pool, pooler bool, err
 	}
 	cfg := a.pool.Config()
 	pgsql.CloseIdle(cfg, idleConnTime)
-	if pooler = a.cfg.Store.TransactionPooler; !pooler {
+	if pooler = a.cfg.Store.TransactionPooler; !pooler && !a.cfg.Store.SessionPooler {
 		if pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {
 			return nil, false, err
 		}
