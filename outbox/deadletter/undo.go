@@ -9,16 +9,18 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // Undo puts a discarded letter back: it waits for people again, and everything later of its sequence waits behind it. A
 // letter of the sequence that has failed meanwhile is closed as [Behind].
 //
 // It is refused, with a [*RefusedError] that names the position, when something later of the sequence has taken effect or
-// has been discarded since: the message would come after it. Where the message came from the log, an event of the sequence
-// that the consumer does not read counts as well, as nobody knows here that it does not. A relay's letter is never put
-// back: the relay tells consumers that a discarded message never comes.
+// has been discarded since: the message would come after it. Messages of types that the consumer does not handle do not
+// count. For an inbox, any later message of the partition does. A relay's letter is never put back:
+// the relay tells consumers that a discarded message never comes.
 func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 	if err := o.validate(false); err != nil {
 		return err
@@ -70,11 +72,14 @@ type source struct {
 	topic string // of its outbox rows; empty for the whole log
 	alien bool   // nowhere in this store
 	held  bool   // what is queued is held, not read again
+	// types are those that the consumer handles; empty if it handles all, or has not stored them.
+	types []string
 }
 
 func (l *Letters) source(ctx context.Context, tx pgx.Tx, d Letter) (source, error) {
 	var kind, carries string
-	err := tx.QueryRow(ctx, l.sql(`SELECT kind, source FROM {schema}.consumers WHERE consumer = $1 AND version = $2`), d.Consumer, d.Version).Scan(&kind, &carries)
+	var types []string
+	err := tx.QueryRow(ctx, l.sql(sourceSQL), d.Consumer, d.Version).Scan(&kind, &carries, &types)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return source{}, nil // refused when its segment is not there either
@@ -86,10 +91,16 @@ func (l *Letters) source(ctx context.Context, tx pgx.Tx, d Letter) (source, erro
 		return source{alien: true, held: true}, nil
 	case carries != "":
 		const prefix = "topic "
-		return source{topic: carries[min(len(prefix), len(carries)):], held: true}, nil
+		return source{topic: carries[min(len(prefix), len(carries)):], held: true, types: types}, nil
 	}
-	return source{}, nil
+	return source{types: types}, nil
 }
+
+const sourceSQL = `
+SELECT c.kind, c.source, coalesce(
+         (SELECT v.types FROM {schema}.projection_versions v WHERE v.consumer = c.consumer AND v.version = c.version),
+         (SELECT n.types FROM {schema}.saga_names n WHERE c.kind = 'saga' AND c.consumer = 'saga-' || n.saga), '{}')
+  FROM {schema}.consumers c WHERE c.consumer = $1 AND c.version = $2`
 
 // reachedSQL finds the position up to which all messages of a key were applied or discarded.
 const reachedSQL = `
@@ -97,7 +108,7 @@ SELECT coalesce((SELECT p.first_position - 1 FROM {schema}.parked p WHERE p.cons
   greatest((SELECT max(s.floor) FROM {schema}.segments s WHERE s.consumer = $1 AND s.version = $2 AND s.first_partition <= $5 AND s.last_partition >= $5),
            (SELECT max(c.applied) FROM {schema}.checkpoints c WHERE c.consumer = $1 AND c.version = $2 AND c.partition = $5)), 0)`
 
-// nothingLater refuses if a message of the key after seen was applied or discarded. It advances seen.
+// nothingLater refuses if a handled message of the key after seen was applied or discarded. It advances seen.
 func (l *Letters) nothingLater(ctx context.Context, tx pgx.Tx, d Letter, src source, seen *eventstore.Position) error {
 	var through eventstore.Position
 	err := tx.QueryRow(ctx, l.sql(reachedSQL), d.Consumer, d.Version, d.Topic, d.Sequence, d.Partition).Scan(bulk.Into(&through)...)
@@ -110,8 +121,9 @@ func (l *Letters) nothingLater(ctx context.Context, tx pgx.Tx, d Letter, src sou
 		return refuse("undo", d.ID, "its partition has advanced to position %s, so a later message of its key may have been processed", through)
 	}
 	var at int64
+	types, firstHandled := pgsql.NotNull(src.types), " AND "+upcast.SelectsSQL("$5::text[]")+" ORDER BY e.position LIMIT 1"
 	if src.topic == "" {
-		err = tx.QueryRow(ctx, l.sql(laterEventSQL), after.Ordinal(), through.Ordinal(), d.Partition, d.Sequence).Scan(&at)
+		err = tx.QueryRow(ctx, l.sql(laterEventSQL+firstHandled), after.Ordinal(), through.Ordinal(), d.Partition, d.Sequence, types).Scan(&at)
 	} else {
 		var cleaned bool
 		if err = tx.QueryRow(ctx, l.sql(cleanedSQL), d.Position.Ordinal()).Scan(&cleaned); err != nil {
@@ -119,7 +131,7 @@ func (l *Letters) nothingLater(ctx context.Context, tx pgx.Tx, d Letter, src sou
 		} else if cleaned {
 			return refuse("undo", d.ID, "the outbox has been cleaned beyond it, so a later message of its key may have been sent")
 		}
-		err = tx.QueryRow(ctx, l.sql(laterMessageSQL), after.Ordinal(), through.Ordinal(), d.Partition, d.Sequence, src.topic).Scan(&at)
+		err = tx.QueryRow(ctx, l.sql(laterMessageSQL+firstHandled), after.Ordinal(), through.Ordinal(), d.Partition, d.Sequence, types, src.topic).Scan(&at)
 	}
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
@@ -139,15 +151,17 @@ func (l *Letters) nothingLater(ctx context.Context, tx pgx.Tx, d Letter, src sou
 
 const laterEventSQL = `
 SELECT e.position FROM {schema}.events e
- WHERE e.position > $1 AND e.position <= $2 AND e.partition = $3 AND (e.partition_key = $4 OR e.partition_key = '' AND e.stream_id = $4)
- ORDER BY e.position LIMIT 1`
+ WHERE e.position > $1 AND e.position <= $2 AND e.partition = $3 AND (e.partition_key = $4 OR e.partition_key = '' AND e.stream_id = $4)`
 
-// laterMessageSQL finds rows, each of which may be a run of messages: their last one counts. A row never crosses a block.
+// laterMessageSQL reads rows of the outbox, each of which is one message or a run of events. A row never crosses a block.
 const laterMessageSQL = `
-SELECT o.last_position FROM {schema}.outbox o
+SELECT e.position FROM {schema}.outbox o, LATERAL (
+  SELECT o.first_position AS position, o.type, o.headers WHERE o.data IS NOT NULL
+  UNION ALL
+  SELECT v.position, v.type, v.headers FROM {schema}.events v
+   WHERE v.stream_id = o.stream_id AND v.version BETWEEN o.from_version AND o.to_version AND v.position BETWEEN o.first_position AND o.last_position) e
  WHERE o.partition = $3 AND o.first_position >= ($1::bigint >> 12) << 12 AND o.first_position <= $2 AND o.last_position > $1
-   AND o.topic = $5 AND o.key = $4
- ORDER BY o.first_position LIMIT 1`
+   AND o.topic = $6 AND o.key = $4 AND e.position > $1 AND e.position <= $2`
 
 const cleanedSQL = `SELECT outbox_cleaned > $1 FROM {schema}.store`
 

@@ -210,3 +210,25 @@ func TestUndoOfATopicsMessage(t *testing.T) {
 	w.exec(`UPDATE daybook.consumers SET kind = 'relay', source = ''`)
 	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "notified of the discard", "enqueue it again")
 }
+
+func TestUndoIgnoresUnhandledEventsOfATopic(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, Config{})
+	k := w.worker("sales")
+	w.exec(`UPDATE daybook.consumers SET source = 'topic sales'`)
+	w.exec(`INSERT INTO daybook.projection_versions (consumer, version, role, types) VALUES ('sales', 1, 'active', '{order.placed}')`)
+	id := k.fail(w.append("a", "x"), "odd")
+	w.discard(id)
+	k.take()
+	paid := w.append("a", "y")
+	w.exec(`INSERT INTO daybook.outbox (first_position, last_position, from_version, to_version, partition, topic, key, stream_id)
+		SELECT position, position, version, version, partition, 'sales', stream_id, stream_id FROM daybook.events WHERE position = $1`, paid.Position.Ordinal())
+	k.through(paid)
+	if d := w.undo(id); d.State != Parked {
+		t.Errorf("put back: %+v", d)
+	}
+
+	w.discard(id)
+	w.exec(`UPDATE daybook.projection_versions SET types = '{order.placed, order.paid}'`)
+	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "position "+paid.Position.String(), "has taken effect since")
+}

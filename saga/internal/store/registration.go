@@ -81,8 +81,9 @@ func (s Store) FindEvent(ctx context.Context, tx pgx.Tx, types []string) (found 
 // which would otherwise skip events that only this version reads.
 func (s Store) Announce(ctx context.Context, tx pgx.Tx, versions []flow.Parts) error {
 	newest := versions[len(versions)-1]
-	if newest.Reactor != nil { // it has no versions
-		return nil
+	if newest.Reactor != nil { // it has no versions; undoing a discard needs its types
+		_, err := tx.Exec(ctx, s.sql(announceSQL), s.Saga, flow.TypesOf(versions), 0)
+		return s.wrap("record the event types", err)
 	}
 	tag, err := tx.Exec(ctx, s.sql(announceSQL), s.Saga, flow.TypesOf(versions), newest.Version())
 	if err == nil && tag.RowsAffected() > 0 {

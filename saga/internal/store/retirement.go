@@ -24,7 +24,7 @@ func (s Store) Retire(ctx context.Context, tx pgx.Tx, actor, reason string) erro
 // Installed describes a saga or reactor in the store.
 type Installed struct {
 	Name       string
-	Types      []string // read by any version; not stored for a reactor
+	Types      []string // read by any version; empty for a reactor, because older releases do not store them
 	Retired    bool
 	Unfinished bool // it has instances that have not ended, or dead letters
 }
@@ -32,7 +32,7 @@ type Installed struct {
 // ListInstalled returns all sagas and reactors by name.
 func ListInstalled(ctx context.Context, db pgsql.DB, schema string) ([]Installed, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT n.saga, n.types, c.state = 'paused' AND starts_with(c.reason, $2),
+SELECT n.saga, CASE WHEN n.newest > 0 THEN n.types END, c.state = 'paused' AND starts_with(c.reason, $2),
        EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = n.saga AND s.ended_at IS NULL)
        OR EXISTS (SELECT FROM {schema}.parked p WHERE p.consumer IN (c.consumer, c.consumer || '-replies') AND p.version = $1)
   FROM {schema}.saga_names n JOIN {schema}.consumers c ON c.consumer = 'saga-' || n.saga AND c.version = $1
