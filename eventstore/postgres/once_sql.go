@@ -46,5 +46,14 @@ RETURNING stored_at`
    WHERE coalesce(s.version <> u.version OR u.n > 0 AND s.xmin <> pg_current_xact_id()::xid, true))
 RETURNING stored_at`
 
-	turnOutcomesSQL = `SELECT {schema}.turn_outcomes($1::interval, coalesce($2::timestamptz, clock_timestamp()))`
+	// A turn removes the keys stored before the last turn. An unfinished command from that time may have taken effect just
+	// before its dispatcher died, and only its key prevents a second effect. The result is then NULL.
+	turnOutcomesSQL = `
+SELECT CASE WHEN c.now >= t.since + $1::interval * 1.25 AND t.since > (
+              SELECT o.recorded_at FROM {schema}.outbox o
+               WHERE o.topic = 'commands' AND o.first_position > (
+                       SELECT g.floor FROM {schema}.segments g WHERE g.consumer = 'commands' AND g.version = 1 AND g.segment = 0)
+               ORDER BY o.first_position LIMIT 1)
+            THEN NULL ELSE {schema}.turn_outcomes($1::interval, c.now) END
+  FROM {schema}.outcome_turn t, (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now) c WHERE t.singleton`
 )

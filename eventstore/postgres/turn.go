@@ -31,11 +31,13 @@ func (s *Store) turnEvery() time.Duration {
 // turnOutcomes lets the outcomes' parts move on when it is time: the older one is emptied, and written from then on. Any number of processes may call it at once.
 func (s *Store) turnOutcomes(ctx context.Context) error {
 	s.turns.looked.Store(int64(time.Since(started)))
-	var turned bool
+	var turned *bool
 	if err := s.pool.QueryRow(ctx, s.sql.turnOutcomes, s.cfg.KeepKeys, s.now()).Scan(&turned); err != nil {
 		return fmt.Errorf("postgres: remove old keys: %w", err)
 	}
-	if turned {
+	if turned == nil {
+		s.cfg.Logger.Warn("daybook: old keys of commands are retained while older asynchronous commands are unfinished: run a dispatcher")
+	} else if *turned {
 		s.cfg.Logger.Info("daybook: keys of commands that are older than Config.KeepKeys were removed", "keep", s.cfg.KeepKeys)
 	}
 	return nil
