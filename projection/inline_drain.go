@@ -95,7 +95,7 @@ func (b *inlineBatch) fold(ctx context.Context, tx pgx.Tx, locks []int64) error 
 // It reports whether all claimed events were folded.
 func (b *inlineBatch) tryFold(ctx context.Context, tx pgx.Tx, locks []int64) (done bool, err error) {
 	err = pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error { return b.fold(ctx, savepoint, locks) })
-	if err == nil || pgsql.IsContention(err) {
+	if err == nil || pgsql.IsTransient(err) {
 		return !b.partial, err
 	}
 	if mustWait(err) {

@@ -178,7 +178,7 @@ func (r *reader) failed(err error) error {
 	case pgsql.IsMissing(err):
 		return &NotInstalledError{r.ref.Name, r.ref.Version, "its table is not there"}
 	}
-	return fmt.Errorf("projection: read %q version %d: %w", r.ref.Name, r.ref.Version, err)
+	return fmt.Errorf("projection: read %q version %d: %w", r.ref.Name, r.ref.Version, pgsql.MarkOutage(err))
 }
 
 // readySQL is the cheap test for the usual case, a version that is active and complete.

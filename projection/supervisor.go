@@ -7,12 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -85,13 +84,16 @@ func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []ve
 		case <-time.After(delay - fastPoll):
 			delay = min(2*delay, idlePoll)
 		}
-		bounded, cancel := context.WithTimeout(ctx, 2*idlePoll)
-		builds, err := r.poll(bounded, conns.Leases) // that connection is open anyway, so a standby needs no other
-		if cancel(); !s.tasks.Failed(ctx, "projection: polling", err) {
+		// The lease connection is open anyway, so a standby needs no other.
+		err := conns.Latency.WithConn(ctx, conns.Leases, 2*idlePoll, func(ctx context.Context, db pgsql.Conn) (err error) {
+			builds, err = versions.Poll(ctx, db, r.inner.LeaseOrDefault(), r.refs())
+			return err
+		})
+		if !s.tasks.Failed(ctx, "projection: polling", err) {
 			s.update(ctx, builds)
 		}
 	}
-	s.tasks.Wait(time.Second) // a check may be stuck in a fold
+	s.tasks.Wait(conns.Latency.Extend(time.Second)) // a check may be stuck in a fold
 	if s.running.Wait(); len(s.hung) > 0 {
 		slices.Sort(s.hung)
 		return &ShutdownError{Consumers: slices.Compact(s.hung)}
@@ -218,7 +220,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types}, Ordered: d.ordered,
 		Applier: d.bind(b, s.conns.Background), Inactive: b.Role != versions.Active, OwnerSuffix: b.OwnerSuffix(d.types),
 		AbstainsOnTake: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
-		Abstains: func(ctx context.Context, db *pgxpool.Pool) (string, error) {
+		Abstains: func(ctx context.Context, db pgsql.Conn) (string, error) {
 			if current, err := versions.IsCurrent(ctx, db, b); current || err != nil {
 				return "", err
 			}

@@ -59,9 +59,9 @@
 //
 // The store may forget keys (postgres.Config.KeepKeys) before a saga ends, and deadlines and delays may be longer: dispatchers ask
 // the saga's rows, which hold the ends of its commands until Config.KeepEnded after its own, and carry out nothing that has an
-// end there, is closed, or has no row. What is left is a command that took effect and whose end was not told yet, because the
-// dispatcher died in between or no manager took the end: should it come again when its key is forgotten, it takes effect twice.
-// Let KeepKeys be longer than all dispatchers, or all managers, may be away; a manager cannot see it, and does not check it.
+// end there, is closed, or has no row. The store retains the key of a command until a dispatcher has recorded its result.
+// A command can take effect twice only if it is sent again by hand, after its key has expired and before any manager has
+// processed that result.
 // Receivers elsewhere keep outcomes by the command's id for as long as a step may send again.
 //
 // # Caveats

@@ -6,9 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // answers are what a process that is asked whether it abstains says, one after the other, the last one for good.
@@ -18,7 +17,7 @@ type answers struct {
 	n    int
 }
 
-func (a *answers) next(context.Context, *pgxpool.Pool) (string, error) {
+func (a *answers) next(context.Context, pgsql.Conn) (string, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.n++

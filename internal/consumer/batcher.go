@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/service"
 )
@@ -13,11 +14,11 @@ import (
 // gatherFor is how long a batch waits for the other workers that woke at the same [backoff.NextTick].
 const gatherFor = 2 * time.Millisecond
 
-// batcher joins concurrent lease requests of one kind into one statement. The first caller sends it.
+// batcher joins concurrent lease requests of one kind into one statement. The first caller sends it, and later
+// ones join until it has a connection.
 type batcher struct {
 	mu   sync.Mutex
 	open *leaseBatch // still accepts requests
-	sent *leaseBatch // the one before it
 }
 
 type batcherKey struct {
@@ -41,27 +42,29 @@ func shared[T any](pool *service.Pool, key any) *T {
 
 // batched runs op on the lease reserve, together with the requests of other workers. It never waits for a row lock.
 func batched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r registry.LeaseRequest) (registry.LeaseResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, takePatience)
-	defer cancel()
 	q := shared[batcher](pool, batcherKey{op, r.Store, r.Duration})
 	q.mu.Lock()
 	if q.open == nil {
 		q.open = &leaseBatch{done: make(chan struct{})}
 	}
-	b, previous, i := q.open, q.sent, len(q.open.requests)
+	b, i := q.open, len(q.open.requests)
 	b.requests = append(b.requests, r)
 	q.mu.Unlock()
 	if i == 0 {
 		if op != registry.Advance { // a reader may be waiting for an advance
 			backoff.Sleep(ctx, gatherFor)
 		}
-		if previous != nil {
-			backoff.SleepOrWake(ctx, takePatience, previous.done)
-		}
-		q.mu.Lock()
-		q.open, q.sent = nil, b
-		q.mu.Unlock()
-		b.results, b.err = op.Run(ctx, pool.Leases, b.requests...)
+		seal := sync.OnceFunc(func() {
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			q.open, b.results = nil, make([]registry.LeaseResult, len(b.requests))
+		})
+		b.err = pool.Latency.WithConn(ctx, pool.Leases, takePatience, func(ctx context.Context, db pgsql.Conn) (err error) {
+			seal()
+			b.results, err = op.Run(ctx, db, b.requests...)
+			return err
+		})
+		seal()
 		close(b.done)
 		return b.results[0], b.err
 	}
@@ -75,7 +78,9 @@ func batched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r reg
 
 // update runs op in a batch. If that fails or skips the row, it runs op alone and outside the reserve, where waiting for
 // a row lock delays no other lease. NoRow then means that the lease is lost.
-func (l *lease) update(ctx context.Context, op registry.LeaseOp) (registry.LeaseResult, error) {
+func (l *lease) update(ctx context.Context, op registry.LeaseOp, timeout time.Duration) (registry.LeaseResult, error) {
+	ctx, cancel := l.pool.Latency.WithTimeout(ctx, l.pool.Latency.Extend(timeout)) // once for each way
+	defer cancel()
 	r := registry.LeaseRequest{Lease: l.Lease}
 	if result, err := batched(ctx, l.pool, op, r); err == nil && result != registry.NoRow {
 		return result, nil

@@ -198,7 +198,7 @@ func (t *Tenure) undo(s *service.Conn) bool {
 	if s.Gone() {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.work), time.Second)
+	ctx, cancel := service.CleanupContext(t.work, s.PgConn())
 	defer cancel()
 	if dead, state := connState(s.Conn); dead || state == 'I' {
 		return false

@@ -136,10 +136,12 @@ func (e *failedError) Unwrap() error { return e.err }
 
 // planStatus stands in for the connection's state when Plan fails, which has no transaction. Errors of user code are an
 // [*EventError]; any other comes from the Applier's own queries.
-func planStatus(err error) connStatus {
+func (t *Tenure) planStatus(err error) connStatus {
 	err = spoken(err)
-	_, user := errors.AsType[*EventError](err)
-	return connStatus{dead: !user && classify(err, false) == environment}
+	if _, user := errors.AsType[*EventError](err); user {
+		return connStatus{dead: t.pool.ConfirmOutage(t.work, err)}
+	}
+	return connStatus{dead: classify(err, false) == environment}
 }
 
 // judge turns what went wrong into a *failedError, errLost, a *stopError, or an error that is waited out.
@@ -162,6 +164,10 @@ func (t *Tenure) judge(err error, conn connStatus, handler bool) error {
 		kind = classifyHandler(err, conn)
 	default:
 		kind = classifyStatement(err, conn)
+	}
+	// A handler may reach the database on another connection, for example to send a command.
+	if kind == failure && !conn.interrupted && conn.rejected == nil && t.pool.OwnOutage(err) {
+		kind = environment
 	}
 	switch kind {
 	case fenced:

@@ -3,7 +3,6 @@ package consumer
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -31,7 +30,7 @@ func inspect(ctx context.Context, conn *pgx.Conn, err error) connStatus {
 		status.rejected = last
 	}
 	if !pg.IsClosed() && !pg.IsBusy() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		ctx, cancel := service.CleanupContext(ctx, pg)
 		defer cancel()
 		_ = pg.Ping(ctx) // closes the connection if it fails
 	}

@@ -20,7 +20,7 @@ func (s Spec) lockKey() int64 {
 // only a frozen process stops renewing it. A transaction that evict misses causes a lock timeout, after which the worker
 // takes the lease and calls evict again. Without the right to see and signal the session, the server's timeouts apply.
 func (w *Worker) evict(ctx context.Context, db *pgxpool.Pool, l *lease) {
-	bounded, cancel := context.WithTimeout(ctx, w.cfg.Lease)
+	bounded, cancel := l.pool.Latency.WithTimeout(ctx, w.cfg.Lease)
 	defer cancel()
 	tag, err := db.Exec(bounded, pgsql.Expand(evictSQL, l.Store), w.spec.Name, w.spec.Version, w.spec.Segment, l.Epoch, w.spec.lockKey(), w.cfg.Lease.Seconds()/2)
 	switch {

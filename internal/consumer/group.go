@@ -23,8 +23,9 @@ func (e *ShutdownError) Error() string {
 		strings.Join(e.Consumers, ", "))
 }
 
-// Run runs workers on db until ctx ends, and then ends within two seconds. Workers that have stopped do not end it. The
-// error is nil or a [*ShutdownError], also for handlers that were left before. It also sends the heartbeats of the workers' members.
+// Run runs workers on db until ctx ends, and then ends within two seconds, extended by the latency of the database.
+// Workers that have stopped do not end it. The error is nil or a [*ShutdownError], also for handlers that were left before.
+// It also sends the heartbeats of the workers' members.
 func Run(ctx context.Context, db *service.Pool, workers ...*Worker) error {
 	var all sync.WaitGroup
 	members := map[*Member]bool{}
@@ -33,7 +34,7 @@ func Run(ctx context.Context, db *service.Pool, workers ...*Worker) error {
 		if m := w.member; m != nil && !members[m] {
 			members[m] = true
 			m.reset()
-			all.Go(func() { m.beat(ctx, db.Leases) })
+			all.Go(func() { m.beat(ctx, db) })
 		}
 		running[i] = make(chan struct{})
 		all.Go(func() {
@@ -47,7 +48,8 @@ func Run(ctx context.Context, db *service.Pool, workers ...*Worker) error {
 		close(done)
 	}()
 	<-ctx.Done()
-	backoff.SleepOrWake(context.Background(), patience, done)
+	backoff.SleepOrWake(context.Background(), db.Latency.Extend(grace), done)          // for batches in progress
+	backoff.SleepOrWake(context.Background(), db.Latency.Extend(patience-grace), done) // for releasing the leases
 	late := &ShutdownError{}
 	for i, w := range workers {
 		select {

@@ -34,7 +34,8 @@ type lease struct {
 	until atomic.Pointer[time.Time] // as far as this process knows
 }
 
-// takePatience bounds the wait for a statement about a lease, so that a worker that is asked to end meanwhile does so in time.
+// takePatience limits a statement about a lease, so that a shutdown ends in time. Like all timeouts of a worker, it is
+// extended by the latency of the database.
 const takePatience = time.Second
 
 // errNotInstalled: the consumer's rows are not there (any more).
@@ -81,10 +82,12 @@ func (w *Worker) abstains(ctx context.Context, pool *service.Pool) (why string, 
 	if w.spec.Abstains == nil {
 		return "", nil
 	}
-	ctx, cancel := w.uninterrupted(ctx)
-	defer cancel()
 	w.nextAbstains = time.Time{}
-	if why, err = w.spec.Abstains(ctx, pool.Leases); why == "" && err == nil {
+	err = pool.Latency.WithConn(context.WithoutCancel(ctx), pool.Leases, w.leaseTimeout(), func(ctx context.Context, db pgsql.Conn) (err error) {
+		why, err = w.spec.Abstains(ctx, db)
+		return err
+	})
+	if why == "" && err == nil {
 		w.nextAbstains = time.Now().Add(w.cfg.Lease)
 	}
 	return why, err
@@ -97,7 +100,7 @@ func (w *Worker) takeOver(ctx context.Context, l *lease) error {
 		return err
 	}
 	defer db.Release()
-	ctx, cancel := w.uninterrupted(ctx)
+	ctx, cancel := l.pool.Latency.WithTimeout(context.WithoutCancel(ctx), w.leaseTimeout())
 	defer cancel()
 	l.renewed(time.Now(), w.cfg.Lease)
 	if l.Takeover, err = l.Take(ctx, db); err != nil {
@@ -117,10 +120,8 @@ func (w *Worker) takeOver(ctx context.Context, l *lease) error {
 	return err
 }
 
-// uninterrupted bounds a statement that must not be cancelled with ctx: a lease in an unknown state cannot be released.
-func (w *Worker) uninterrupted(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), min(w.cfg.Lease, takePatience))
-}
+// leaseTimeout limits a statement that must not be cancelled at shutdown: a lease in an unknown state cannot be released.
+func (w *Worker) leaseTimeout() time.Duration { return min(w.cfg.Lease, takePatience) }
 
 // current returns the lease as commits must present it.
 func (l *lease) current() registry.Lease {
@@ -224,10 +225,8 @@ func sleepToTick(ctx context.Context, period time.Duration) bool {
 
 // renewOnce returns nil when the lease is renewed, and errLost or errPaused when it must be given up.
 func (l *lease) renewOnce(ctx context.Context, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
 	asked := time.Now()
-	switch result, err := l.update(ctx, registry.Renew); {
+	switch result, err := l.update(ctx, registry.Renew, patience); {
 	case err != nil:
 		return fmt.Errorf("consumer: renew the lease of %s: %w", l.Ref, err)
 	case result == registry.NoRow:
@@ -241,9 +240,7 @@ func (l *lease) renewOnce(ctx context.Context, patience time.Duration) error {
 
 // release lets the next owner in at once. When it fails the lease runs out by itself.
 func (l *lease) release(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	_, _ = l.update(ctx, registry.Release)
+	_, _ = l.update(context.WithoutCancel(ctx), registry.Release, takePatience)
 }
 
 // timelineSQL records a failover that nobody has recorded yet.

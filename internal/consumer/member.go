@@ -7,11 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/owner"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
 )
 
 // Member is one process's part in a consumer of several segments: who is there has a row with a name and a time, renewed
@@ -175,13 +174,13 @@ func (m *Member) change() {
 
 // beat keeps the member's row until ctx ends or a worker has stopped, and removes it then, while the workers still end.
 // Between two heartbeats it looks who is there, so that a process that leaves is followed soon.
-func (m *Member) beat(ctx context.Context, db *pgxpool.Pool) {
+func (m *Member) beat(ctx context.Context, pool *service.Pool) {
 	every := m.cfg.Lease / 3
 	var next time.Time // of the heartbeat
 	for ctx.Err() == nil {
 		began := time.Now()
 		rest := backoff.Jitter(min(m.cfg.Lease/4, time.Second))
-		switch beats, err := m.once(ctx, db, !began.Before(next), every); {
+		switch beats, err := m.once(ctx, pool, !began.Before(next), every); {
 		case err != nil:
 			rest = min(every/4, time.Second)
 		case beats:
@@ -191,9 +190,9 @@ func (m *Member) beat(ctx context.Context, db *pgxpool.Pool) {
 			break
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	ctx, cancel := pool.Latency.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_, _ = db.Exec(ctx, pgsql.Expand(leaveSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name) // when it fails the row runs out
+	_, _ = pool.Leases.Exec(ctx, pgsql.Expand(leaveSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name) // when it fails the row runs out
 }
 
 // rest returns true when a worker has stopped.
@@ -218,23 +217,24 @@ func (m *Member) rest(ctx context.Context, d time.Duration) bool {
 }
 
 // once renews the row, if that is due, and looks who is there.
-func (m *Member) once(ctx context.Context, db *pgxpool.Pool, beats bool, patience time.Duration) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
+func (m *Member) once(ctx context.Context, pool *service.Pool, beats bool, patience time.Duration) (bool, error) {
 	var (
 		names  []string
 		orphan []int
-		err    error
+		asked  time.Time
 	)
-	asked := time.Now()
-	if absent, returning := m.presence(); absent {
-		_, err = db.Exec(ctx, pgsql.Expand(leaveSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name)
-	} else if beats || returning {
-		_, err = db.Exec(ctx, pgsql.Expand(beatSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name, m.cfg.Lease.Seconds())
-	}
-	if err == nil {
-		err = db.QueryRow(ctx, pgsql.Expand(lookSQL, m.ref.Store), m.ref.Name, m.ref.Version).Scan(&names, &orphan)
-	}
+	err := pool.Latency.WithConn(ctx, pool.Leases, patience, func(ctx context.Context, db pgsql.Conn) (err error) {
+		asked = time.Now()
+		if absent, returning := m.presence(); absent {
+			_, err = db.Exec(ctx, pgsql.Expand(leaveSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name)
+		} else if beats || returning {
+			_, err = db.Exec(ctx, pgsql.Expand(beatSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name, m.cfg.Lease.Seconds())
+		}
+		if err != nil {
+			return err
+		}
+		return db.QueryRow(ctx, pgsql.Expand(lookSQL, m.ref.Store), m.ref.Name, m.ref.Version).Scan(&names, &orphan)
+	})
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	was := m.err

@@ -30,7 +30,7 @@ func (w *Worker) releaseOutdated(ctx context.Context, l *lease) {
 	if floor := w.Status().Applied; w.outdated.since.IsZero() || w.outdated.floor != floor {
 		w.outdated = outdatedWait{floor, time.Now()}
 	}
-	bounded, cancel := w.uninterrupted(ctx)
+	bounded, cancel := l.pool.Latency.WithTimeout(context.WithoutCancel(ctx), w.leaseTimeout())
 	defer cancel()
 	if l.ReleaseOutdated(bounded, l.pool.Work, time.Since(w.outdated.since)) != nil {
 		l.release(ctx)

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 )
 
@@ -47,7 +47,7 @@ type Spec struct {
 	// as long, with that for a reason, and asks again about once a second. Whoever changes the answer to a reason must raise
 	// the epoch of the segment in the same transaction: then a process that owns it commits nothing any more, and asks. Nil:
 	// never.
-	Abstains func(ctx context.Context, db *pgxpool.Pool) (why string, err error)
+	Abstains func(ctx context.Context, db pgsql.Conn) (why string, err error)
 	// AbstainsOnTake saves the periodic calls of Abstains while another process owns the segment.
 	AbstainsOnTake bool
 	// Inactive marks a build that readers do not use. It reads its source as a log.

@@ -59,7 +59,7 @@ func (w *Worker) tenure(ctx context.Context, pool *service.Pool, l *lease, settl
 				return
 			}
 		}
-		backoff.Sleep(work, grace)
+		backoff.Sleep(work, pool.Latency.Extend(grace))
 	})
 
 	t := &Tenure{

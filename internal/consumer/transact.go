@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -48,7 +47,7 @@ func (t *Tenure) transactWith(ctx context.Context, applier Applier, events []eve
 	case m.err != nil && m.s == nil && !m.user: // no connection
 		return m.err
 	case m.err != nil && m.s == nil:
-		return t.judged(m, planStatus(m.err), len(events))
+		return t.judged(m, t.planStatus(m.err), len(events))
 	case m.err != nil:
 		defer t.clear(m.s)
 		return t.judged(m, inspect(t.work, m.s.Conn, m.err), len(events))
@@ -160,7 +159,7 @@ func (t *Tenure) clear(s *service.Conn) {
 	}
 	dead, state := connState(s.Conn)
 	if !dead && state != 'I' {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.work), time.Second)
+		ctx, cancel := service.CleanupContext(t.work, s.PgConn())
 		_, _ = s.Exec(ctx, "rollback") // when it fails the pool closes the connection, which ends the transaction too
 		cancel()
 	}

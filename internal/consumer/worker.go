@@ -195,7 +195,7 @@ func (w *Worker) stop(ctx context.Context, l *lease, reason string) bool {
 	w.become(Stopped, reason)
 	var pauses backoff.Exponential
 	for {
-		bounded, cancel := w.uninterrupted(ctx)
+		bounded, cancel := l.pool.Latency.WithTimeout(context.WithoutCancel(ctx), w.leaseTimeout())
 		err := l.Stop(bounded, l.pool.Work, reason)
 		cancel()
 		switch {

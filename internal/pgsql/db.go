@@ -15,6 +15,12 @@ type DB interface {
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 }
 
+// Conn is a pool or a connection.
+type Conn interface {
+	DB
+	BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error)
+}
+
 // NotNull returns s, or an empty slice in place of nil, which pgx would send as NULL.
 func NotNull[T any](s []T) []T {
 	if s == nil {

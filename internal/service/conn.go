@@ -105,7 +105,7 @@ func (c *Conn) cut() (dispose func()) {
 	}
 	_ = socket.Close()
 	// A running statement would hold its locks until it next writes to the socket.
-	ctx, cancel := context.WithTimeout(context.Background(), cancelTimeout)
+	ctx, cancel := c.pool.Latency.WithTimeout(context.Background(), cancelTimeout)
 	defer cancel()
 	_ = c.PgConn().CancelRequest(ctx) // reads only immutable state
 	c.pooled.Hijack()

@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -17,19 +18,25 @@ func ConnFailures(conn *pgconn.PgConn) (last *pgconn.PgError, interrupted bool) 
 	return w.last, w.interrupted.Load()
 }
 
+// CleanupContext returns the context of a rollback or ping on a connection of a [Pool]. It outlasts ctx.
+func CleanupContext(ctx context.Context, conn *pgconn.PgConn) (context.Context, context.CancelFunc) {
+	return watchOf(conn).latency.WithTimeout(context.WithoutCancel(ctx), time.Second)
+}
+
 // connWatch records the failures of one connection.
 type connWatch struct {
 	ctxwatch.Handler
 	interrupted atomic.Bool
 	last        *pgconn.PgError
+	latency     *pgsql.Latency
 }
 
 // watchConn makes the connections of cfg record their failures. The hooks of cfg stay in effect.
-func watchConn(cfg *pgx.ConnConfig) {
+func watchConn(cfg *pgx.ConnConfig, latency *pgsql.Latency) {
 	build, onError := cfg.BuildContextWatcherHandler, cfg.OnPgError
 	cfg.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
 		w := watchOf(conn)
-		w.Handler = build(conn)
+		w.Handler, w.latency = build(conn), latency
 		return w
 	}
 	cfg.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {

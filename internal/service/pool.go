@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
@@ -33,6 +34,8 @@ type Pool struct {
 	Leases *pgxpool.Pool
 	// Background serves setup, polling, cleanup and health checks.
 	Background *pgxpool.Pool
+	// Latency extends the timeouts of statements on these connections.
+	Latency *pgsql.Latency
 	// Shared holds the state of packages that batch statements across components, under keys of their own.
 	Shared sync.Map
 
@@ -59,7 +62,9 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 	if cfg.ShouldPing == nil { // a broken idle connection costs one retry; a ping would cost a round trip per batch
 		cfg.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
 	}
-	pgsql.Configure(cfg, watchConn)
+	latency := new(pgsql.Latency)
+	latency.Watch(cfg)
+	pgsql.Configure(cfg, func(c *pgx.ConnConfig) { watchConn(c, latency) })
 	var err error
 	sized := func(n int) (db *pgxpool.Pool) {
 		if cfg.MaxConns = int32(n); n > 0 && err == nil {
@@ -70,7 +75,7 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 	slots := max(work-1, 1) // handlers leave one connection for short statements
 	p := &Pool{
 		Work: sized(work), Leases: sized(reserve), Background: sized(reserve), overflow: sized(overflow),
-		user: user, slots: make(chan struct{}, slots), capacity: int32(slots + overflow),
+		Latency: latency, user: user, slots: make(chan struct{}, slots), capacity: int32(slots + overflow),
 	}
 	if p.handlers = p.Work; work == 1 { // none to leave
 		p.Work = p.Background
@@ -93,7 +98,7 @@ func (p *Pool) Close() {
 			}
 		}
 	}()
-	backoff.Sleep(ctx, closeTimeout)
+	backoff.Sleep(ctx, p.Latency.Extend(closeTimeout))
 }
 
 type poolKey struct{ user *pgxpool.Pool }

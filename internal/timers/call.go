@@ -52,7 +52,7 @@ func (r *Runner) call(group []*entry) {
 	r.calls[c] = struct{}{}
 	go func() {
 		result := make(chan error, 1)
-		err := r.guard.Call(c.in.work, c, r.cfg.Timeout, func(ctx context.Context) (err error) {
+		err := r.guard.Call(c.in.work, c, c.in.latency.Extend(r.cfg.Timeout), func(ctx context.Context) (err error) {
 			err = service.ErrAbandoned // the result of an abandoned call that panics
 			defer func() { result <- err }()
 			return r.handle(ctx, timersOf(c.entries))
@@ -156,7 +156,7 @@ func (r *Runner) giveUp(c *call, cause error, after time.Duration) {
 	for i, e := range c.entries {
 		failures[i] = Failure{Timer: e.Timer, After: after, Err: cause}
 	}
-	ctx, cancel := context.WithTimeout(c.in.work, r.cfg.Lease/3)
+	ctx, cancel := c.in.latency.WithTimeout(c.in.work, r.cfg.Lease/3)
 	defer cancel()
 	b := &pgx.Batch{}
 	b.Queue(indexesSQL)
@@ -186,5 +186,5 @@ func away(err error) bool {
 	if errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) { // so says a handler that knows better
 		return true
 	}
-	return pgsql.IsTransient(err) || !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && service.Unavailable(err)
+	return pgsql.IsOutage(err) || pgsql.IsContention(err) || !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && service.Unavailable(err)
 }

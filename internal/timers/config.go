@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/internal/owner"
 	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/service"
@@ -52,6 +54,9 @@ type Config struct {
 	// Retry has the pauses between attempts at a timer that fails. Attempts are not counted here: a handler that wants to give
 	// up looks at [Timer].Attempts, and finishes the timer.
 	Retry retry.Policy
+	// OnShutdown queues the first statements of the transaction that releases timers when Run ends. It gets those for
+	// which no call is running. Default: none.
+	OnShutdown func(b *pgx.Batch, released []Timer)
 	// Clock is asked for the time in place of the database: for tests. Default: none.
 	Clock func() time.Time
 	// Logger gets a line per change of state, for what hangs, and for timers that fail, at most one a second. Default: none.

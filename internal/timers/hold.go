@@ -145,7 +145,7 @@ func (r *Runner) renew(in *run) {
 	if len(asked) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(in.work, r.cfg.Lease/3)
+	ctx, cancel := in.latency.WithTimeout(in.work, r.cfg.Lease/3)
 	defer cancel()
 	select {
 	case r.leaseWrite <- struct{}{}:

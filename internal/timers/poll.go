@@ -74,7 +74,7 @@ func (r *Runner) free() int {
 }
 
 func (r *Runner) claim(in *run, limit int, begin from) ([]Timer, error) {
-	ctx, cancel := context.WithTimeout(in.work, r.cfg.Lease)
+	ctx, cancel := in.latency.WithTimeout(in.work, r.cfg.Lease)
 	defer cancel()
 	sent := r.now()
 	list, err := claim(ctx, in.claims, ClaimRequest{

@@ -5,20 +5,26 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
 )
 
 const (
 	// grace is how long calls may go on after the runner was asked to end; then their contexts end. With lastWrite and
-	// lastWait it stays below two seconds.
+	// lastWait it stays below two seconds. All three are extended by the latency of the database.
 	grace     = time.Second
 	lastWait  = 400 * time.Millisecond
 	lastWrite = 400 * time.Millisecond
+
+	lastWriteWithClock = 10 * time.Second
 )
 
 // Handler handles timers that are due. It finishes them, all in one transaction with their effects; see [Held] and
@@ -48,11 +54,14 @@ type Runner struct {
 	total  int // in the hands of this process: held, and in calls that have not been given up
 	status Status
 	lines  lines
+
+	failedAt time.Time // of the runner's last statement that failed
 }
 
 // run is what Run was called with. A call of the handler that outlives it keeps it.
 type run struct {
 	claims, leases DB
+	latency        *pgsql.Latency  // extends all timeouts; may be nil
 	ctx            context.Context // of Run
 	work           context.Context // of calls and of statements; ends after that of Run
 }
@@ -89,21 +98,21 @@ func (r *Runner) NeedsWake(d time.Duration) bool {
 // Run claims and handles timers until ctx ends, and then returns within two seconds: calls have one second to end, then
 // their contexts end; timers that are held are given back. A database that is away is waited for. The error is nil or a
 // [*ShutdownError]. db is a pool.
-func (r *Runner) Run(ctx context.Context, db DB) error { return r.runOn(ctx, db, db) }
+func (r *Runner) Run(ctx context.Context, db DB) error { return r.runOn(ctx, db, db, nil) }
 
 // RunShared is [Runner.Run] on the reserved connections of pool.
 func (r *Runner) RunShared(ctx context.Context, pool *service.Pool) error {
-	return r.runOn(ctx, pool.Background, pool.Leases)
+	return r.runOn(ctx, pool.Background, pool.Leases, pool.Latency)
 }
 
-func (r *Runner) runOn(ctx context.Context, claims, leases DB) error {
+func (r *Runner) runOn(ctx context.Context, claims, leases DB, latency *pgsql.Latency) error {
 	if !r.running.CompareAndSwap(false, true) {
 		return errors.New("timers: run: the runner runs already: make another, or call Run once")
 	}
 	defer r.running.Store(false)
 	work, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
-	in := &run{claims, leases, ctx, work}
+	in := &run{claims, leases, latency, ctx, work}
 	r.mu.Lock()
 	r.run = in
 	r.status.become(Running, "")
@@ -113,12 +122,14 @@ func (r *Runner) runOn(ctx context.Context, claims, leases DB) error {
 	all.Go(func() { r.handsOut(ctx) })
 	all.Go(func() { r.renews(ctx, in) })
 	<-ctx.Done()
-	cut := time.AfterFunc(grace, end)
+	graceEnd := time.Now().Add(latency.Extend(grace))
+	cut := time.AfterFunc(time.Until(graceEnd), end)
 	defer cut.Stop()
 	all.Wait() // a claim that is under way ends with work at the latest
-	r.release(in, r.takeHeld())
-	r.await(grace + lastWait)
+	r.release(in, r.takeHeld(), nil)
+	r.await(time.Until(graceEnd))
 	end()
+	r.await(latency.Extend(lastWait))
 	return r.close(in)
 }
 
@@ -134,15 +145,16 @@ func (r *Runner) close(in *run) error {
 	left := r.takeHeld()
 	r.mu.Lock()
 	var hanging []string
+	var hung []Timer
 	for c := range r.calls {
 		hanging = append(hanging, c.names()...)
-		left = append(left, timersOf(c.entries)...)
+		hung = append(hung, timersOf(c.entries)...)
 		c.abandoned = true
 	}
 	r.total = 0
 	r.status.become(Stopped, "call Run")
 	r.mu.Unlock()
-	r.release(in, left)
+	r.release(in, left, hung)
 	if len(hanging) > 0 {
 		return &ShutdownError{Timers: hanging}
 	}
@@ -164,15 +176,35 @@ func (r *Runner) takeHeld() []Timer {
 	return list
 }
 
-func (r *Runner) release(in *run, list []Timer) {
-	if len(list) == 0 {
+// release returns timers to the queue at shutdown: those without a call, and those whose calls still run.
+func (r *Runner) release(in *run, idle, hung []Timer) {
+	all := slices.Concat(idle, hung)
+	if len(all) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(in.work), lastWrite)
-	defer cancel()
-	if err := r.Release(ctx, in.leases, list); err != nil {
-		r.log.Warn("timers could not be given back: others have them when the leases pass", "timers", len(list), "error", err.Error())
+	timeout := lastWrite
+	if r.cfg.Clock != nil { // it may stand still, and then the leases never expire
+		timeout = lastWriteWithClock
 	}
+	ctx, cancel := in.latency.WithTimeout(context.WithoutCancel(in.work), timeout)
+	defer cancel()
+	b := &pgx.Batch{}
+	b.Queue(indexesSQL)
+	if r.cfg.OnShutdown != nil {
+		r.cfg.OnShutdown(b, idle)
+	}
+	Release(b, r.cfg.Schema, all)
+	if err := r.sendBetweenRenewals(ctx, in.leases, b); err != nil {
+		r.log.Warn("releasing timers failed; their leases will expire", "timers", len(all), "error", err.Error())
+	}
+}
+
+// ExpiredInOutage reports whether this runner could not use the database during the lease that ended before it claimed t.
+// The previous owner may then have been alive, and unable to renew it.
+func (r *Runner) ExpiredInOutage(t Timer) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.failedAt.IsZero() && time.Since(r.failedAt) <= t.ClaimedAt.Sub(t.Visible)+r.cfg.Lease
 }
 
 // now is the clock that is asked. The process's own is used for differences only.
@@ -198,6 +230,7 @@ func (r *Runner) away(in *run, err error) {
 		return
 	}
 	r.mu.Lock()
+	r.failedAt = time.Now()
 	changed := r.status.become(Waiting, err.Error())
 	r.mu.Unlock()
 	if changed {

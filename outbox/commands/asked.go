@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // CodeSagaOver: the step of a saga that sent the command is over, so it is not carried out, also when it is delivered late or
@@ -132,7 +134,7 @@ func (d *Dispatcher) carryOutForSaga(ctx context.Context, e *entry, left allowan
 		return v, err
 	}
 	// Somebody has ended it under its key: its undo, or who gave it up.
-	for {
+	for outages := (backoff.Exponential{}); ; {
 		found, err := d.standings(ctx, []string{e.command.ID.String()}, nil)
 		if err == nil {
 			if late, over := found[e.command.ID].over(); over {
@@ -140,7 +142,7 @@ func (d *Dispatcher) carryOutForSaga(ctx context.Context, e *entry, left allowan
 			}
 			return v, nil
 		}
-		if !d.waitOut(ctx, err) || ctx.Err() != nil {
+		if !d.waitOut(ctx, pgsql.MarkOutage(err), &outages) || ctx.Err() != nil {
 			return v, context.Cause(ctx)
 		}
 	}

@@ -31,7 +31,7 @@ SELECT set_config('plan_cache_mode', 'force_generic_plan', true), set_config('en
 
 // send runs the statements that queue adds in a transaction of one round trip.
 func (d *Dispatcher) send(ctx context.Context, db *pgxpool.Pool, queue func(*pgx.Batch)) error {
-	ctx, cancel := context.WithTimeout(ctx, max(d.cfg.Lease, restLimit))
+	ctx, cancel := d.latency.WithTimeout(ctx, max(d.cfg.Lease, restLimit))
 	defer cancel()
 	b := &pgx.Batch{}
 	b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE")

@@ -25,9 +25,8 @@ const (
 // claimant runs commands that the [leader] offers. Its claims outlast a change of leader.
 type claimant struct {
 	*workers
-	conns *service.Pool
-	name  string
-	work  context.Context
+	name string
+	work context.Context
 
 	claims map[int64]*claim // by position; only the loop changes it, with mu held
 
@@ -45,13 +44,13 @@ type claim struct {
 }
 
 // claimOffers runs offered commands until ctx ends.
-func (d *Dispatcher) claimOffers(ctx context.Context, pool *service.Pool) {
+func (d *Dispatcher) claimOffers(ctx context.Context) {
 	work, abandon := context.WithCancel(context.WithoutCancel(ctx))
-	c := &claimant{workers: newWorkers(d), conns: pool, name: owner.Name(), work: work, claims: map[int64]*claim{}}
+	c := &claimant{workers: newWorkers(d), name: owner.Name(), work: work, claims: map[int64]*claim{}}
 	c.group.Go(func() {
 		<-ctx.Done()
 		signal(c.wake)
-		backoff.Sleep(work, shutdownGrace)
+		backoff.Sleep(work, d.latency.Extend(shutdownGrace))
 		abandon()
 	})
 	c.group.Go(func() {
@@ -86,7 +85,7 @@ func (d *Dispatcher) claimOffers(ctx context.Context, pool *service.Pool) {
 	for _, held := range c.claims {
 		held.err = ctx.Err()
 	}
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	last, cancel := d.latency.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	_ = c.release(last) // otherwise the claims expire
 }
@@ -214,7 +213,7 @@ func (c *claimant) finish() error {
 	for _, e := range ended {
 		positions, tokens = append(positions, e.position()), append(tokens, c.claims[e.position()].token)
 	}
-	ctx, cancel := context.WithTimeout(c.work, max(c.cfg.Lease, restLimit))
+	ctx, cancel := c.latency.WithTimeout(c.work, max(c.cfg.Lease, restLimit))
 	defer cancel()
 	var plan *batch
 	if err := pgx.BeginTxFunc(ctx, c.db, brief(c.cfg.Lease), func(tx pgx.Tx) error {

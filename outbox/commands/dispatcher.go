@@ -62,7 +62,9 @@ type Dispatcher struct {
 	unreadableSince sync.Map                 // registered command type -> time.Time
 
 	// Set by Run.
-	db *pgxpool.Pool
+	conns   *service.Pool
+	db      *pgxpool.Pool  // conns.Work
+	latency *pgsql.Latency // conns.Latency
 
 	mu      sync.Mutex
 	away    string // why the database cannot be reached, as commands have found; empty when it can
@@ -113,7 +115,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 // second to end, then their contexts end; what has not ended by then is run again by the next dispatcher. No command
 // begins after ctx has ended. The error is nil, a [*NotInstalledError] when the store lacks the tables, or a
 // [*ShutdownError] that names the commands whose handlers have not returned: should they commit later, the next
-// dispatcher finds that, and repeats nothing.
+// dispatcher finds that, and repeats nothing. A slow database extends these times.
 //
 // A database that is away is waited for. When the log is not the one that was read before, or commands were lost because
 // no dispatcher ran for longer than the outbox keeps them, the dispatcher stops, and Health says what to do.
@@ -122,10 +124,10 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 }
 
 func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
-	d.db = pool.Work
+	d.conns, d.db, d.latency = pool, pool.Work, pool.Latency
 	var background sync.WaitGroup
 	background.Go(func() { d.clean(ctx) })
-	background.Go(func() { d.claimOffers(ctx, pool) })
+	background.Go(func() { d.claimOffers(ctx) })
 	err := consumer.Run(ctx, pool, d.worker)
 	background.Wait()
 	var late []string

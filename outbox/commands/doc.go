@@ -37,7 +37,8 @@
 //   - A command that is given up, after Config.Attempts, Config.Timeout or a panic, is first ended under its key: should its handler
 //     still be at work, its commit is refused. Had it taken effect before, that is its end. So it is for one that this program
 //     cannot carry out, because it has no handler for it, cannot read it, or forbids it: another program may have done it.
-//   - A database that is away is waited for without end, and uses up neither attempts nor time of a command.
+//   - An outage of the store's database ([eventstore.ErrUnavailable]) uses neither the attempts nor the time of a command.
+//     An outage that a handler meets on its own connections counts as one if the store's database fails too.
 //   - One source can be exchanged for the other: nothing is lost, nothing done twice, and the order is kept.
 //   - A slow command delays only its own target, as long as a worker is free in some process.
 //   - No transaction of the dispatcher waits for a handler.
@@ -48,8 +49,7 @@
 //     still take effect once, and Health says what is missing. What a handler does beside its one
 //     Repository.Handle or aggregate.Transact is covered by no key, and a crash may do it again; so it is for types that
 //     are declared [bus.WithoutKey].
-//   - Keys are kept for as long as the store keeps outcomes, by default 24 h. If no dispatcher runs for longer than that
-//     after one died with uncommitted results, those commands may take effect again.
+//   - The store retains keys beyond postgres.Config.KeepKeys while an older command is unfinished, so keep a dispatcher running.
 //   - What a command of a saga does under the declaration [bus.WithoutKey] cannot be ended so: a handler of it that stands still
 //     may go on after the undo.
 //   - A saga's command whose row is gone, because the saga is over and was removed, is refused like one whose step is over.

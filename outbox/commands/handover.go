@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
@@ -150,7 +148,7 @@ func (d *Dispatcher) leave(ctx context.Context, h *handover) error {
 }
 
 // abstains says why this process leaves the lease to others.
-func (d *Dispatcher) abstains(ctx context.Context, db *pgxpool.Pool) (why string, err error) {
+func (d *Dispatcher) abstains(ctx context.Context, db pgsql.Conn) (why string, err error) {
 	if h := d.unhandled.Load(); h != nil {
 		if why, err = d.waitReason(ctx, db, h); why == "" && err == nil {
 			d.unhandled.Store(nil)
@@ -161,7 +159,7 @@ func (d *Dispatcher) abstains(ctx context.Context, db *pgxpool.Pool) (why string
 
 // waitReason is empty once the command has finished, has waited long enough or until its deadline, or has gained a
 // handler here.
-func (d *Dispatcher) waitReason(ctx context.Context, db *pgxpool.Pool, h *handover) (string, error) {
+func (d *Dispatcher) waitReason(ctx context.Context, db pgsql.DB, h *handover) (string, error) {
 	c := h.command
 	var waits bool
 	if err := db.QueryRow(ctx, pgsql.Expand(waitsSQL, d.schema), c.ID.String(), h.until, deadlineOf(c)).Scan(&waits); err != nil {

@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
@@ -17,7 +16,6 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/personal"
-	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
 )
 
@@ -37,7 +35,7 @@ func (d *Dispatcher) carryOut(ctx context.Context, e *entry, limit time.Duration
 			state: bus.OperationFailed, code: CodeTargetHung, reason: "a command before it for the same target hung; it was not carried out, and may be sent again under a new key",
 		})
 	}
-	var delay backoff.Exponential
+	var delay, outages backoff.Exponential
 	end := time.Now().Add(limit)
 	for attempt := 1; ctx.Err() == nil; {
 		reply, err := d.call(ctx, c, time.Until(end), d.dispatch)
@@ -58,7 +56,7 @@ func (d *Dispatcher) carryOut(ctx context.Context, e *entry, limit time.Duration
 				return verdict{}, err
 			}
 		}
-		if d.waitOut(ctx, err) { // the attempt does not count, and the timeout starts again
+		if d.waitOut(ctx, err, &outages) { // the attempt does not count, and the timeout starts again
 			end = time.Now().Add(limit)
 			continue
 		}
@@ -123,7 +121,7 @@ type settled struct {
 func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settled, error) {
 	c.Deadline = instrument.SettleDeadline()
 	s, err := d.retrySettle(ctx, func() (settled, bool) {
-		reply, err := d.call(ctx, c, sealPatience, d.dispatch)
+		reply, err := d.call(ctx, c, d.latency.Extend(sealPatience), d.dispatch)
 		hung := errors.Is(err, service.ErrAbandoned)
 		s := settled{err: err, stored: reply.Settled || hung}
 		s.verdict, s.ok = final(reply, err)
@@ -140,9 +138,10 @@ func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settled, error)
 
 // retrySettle repeats try until it is done or has failed Config.Attempts times. Outages do not count.
 func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settled, done bool)) (settled, error) {
+	var outages backoff.Exponential
 	for attempt := 1; ctx.Err() == nil; {
 		s, done := try()
-		if ctx.Err() != nil || !done && d.waitOut(ctx, s.err) {
+		if ctx.Err() != nil || !done && d.waitOut(ctx, s.err, &outages) {
 			continue
 		}
 		if attempt++; done || attempt > d.cfg.Attempts {
@@ -155,7 +154,9 @@ func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settled, don
 
 // waitOut waits and returns true if err is due to load shedding, unavailable keys or a database outage. It also returns
 // true if ctx ends. A handler that cannot reach another service is not waited for.
-func (d *Dispatcher) waitOut(ctx context.Context, err error) bool {
+//
+// The caller keeps delay between calls, because the ping may succeed while the command cannot: a full disk takes some writes.
+func (d *Dispatcher) waitOut(ctx context.Context, err error, delay *backoff.Exponential) bool {
 	if overloaded, ok := errors.AsType[*admission.OverloadedError](err); ok {
 		backoff.Sleep(ctx, max(overloaded.RetryAfter, backoff.DefaultMin))
 		return true
@@ -166,26 +167,34 @@ func (d *Dispatcher) waitOut(ctx context.Context, err error) bool {
 		backoff.Sleep(ctx, time.Second)
 		return true
 	}
-	if errors.Is(err, service.ErrAbandoned) || d.ping(ctx) == nil {
+	if errors.Is(err, service.ErrAbandoned) || !d.conns.ConfirmOutage(ctx, err) && d.ping(ctx) == nil {
 		return false
 	}
 	d.waits(err)
 	defer d.waits(nil)
-	var delay backoff.Exponential
 	for delay.Sleep(ctx) && d.ping(ctx) != nil {
 	}
 	return true
 }
 
-// ping checks that the database accepts writes. It changes no row.
+// ping checks that the database accepts writes. It rolls its own write back.
 func (d *Dispatcher) ping(ctx context.Context) error {
 	return d.db.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { // a busy pool is not an outage
-		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		ctx, cancel := d.latency.WithTimeout(ctx, time.Second)
 		defer cancel()
-		_, err := conn.Exec(ctx, pgsql.Expand("UPDATE {schema}.operations SET revision = revision WHERE false", d.schema))
+		_, err := conn.Exec(ctx, d.expand(pingSQL))
+		if err != nil {
+			_, _ = conn.Exec(ctx, "ROLLBACK") // if this fails too, the pool closes the connection
+		}
 		return err
 	})
 }
+
+const pingSQL = `
+BEGIN;
+UPDATE {schema}.operations SET revision = revision WHERE false;
+INSERT INTO {schema}.operations (id, scope, type) VALUES (gen_random_uuid(), '', 'ping');
+ROLLBACK`
 
 // call passes a command to dispatch, which may take timeout. The number of calls, abandoned ones included, is bounded.
 func (d *Dispatcher) call(ctx context.Context, c bus.Command, timeout time.Duration, dispatch func(context.Context, bus.Command) (bus.Reply, error)) (bus.Reply, error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // settleUnheard is one attempt of settle for a command whose handler cannot be asked, because there is none here, or because the command
@@ -16,16 +17,16 @@ import (
 // to before is read from the store, unless a different command succeeded under its key. The verdict is v, unless it had
 // succeeded or been refused before.
 func (d *Dispatcher) settleUnheard(ctx context.Context, c bus.Command, v verdict) settled {
-	ctx, cancel := context.WithTimeout(ctx, sealPatience)
+	ctx, cancel := d.latency.WithTimeout(ctx, sealPatience)
 	defer cancel()
-	reply, err := d.call(ctx, c, sealPatience, d.bus.End)
+	reply, err := d.call(ctx, c, d.latency.Extend(sealPatience), d.bus.End)
 	expired := errors.Is(err, bus.ErrExpired)
 	if expired && reply.Settled {
 		return settled{verdict: v, ok: true, stored: true}
 	}
 	switch found, known, lookErr := d.outcome(ctx, c); {
 	case lookErr != nil:
-		return settled{err: lookErr}
+		return settled{err: pgsql.MarkOutage(lookErr)}
 	case known:
 		return settled{verdict: found, ok: true, stored: true}
 	case err == nil: // it expired before, or its outcome is no longer stored

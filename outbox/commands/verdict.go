@@ -86,7 +86,7 @@ func final(reply bus.Reply, err error) (verdict, bool) {
 	switch {
 	case err == nil:
 		return succeeded(reply), true
-	case errors.Is(err, personal.ErrUnavailable):
+	case errors.Is(err, personal.ErrUnavailable), errors.Is(err, eventstore.ErrUnavailable):
 		return verdict{}, false
 	case errors.As(err, &refused):
 		return verdict{

@@ -30,6 +30,7 @@
 //     before can neither save nor finish any more.
 //   - With [Forbid], no two firings of one job and tenant are at work at once, unless one is in a process that fell silent
 //     for the lease.
+//   - An outage of the store's database uses no attempts: the job runs again when the database works.
 //   - A job that fails, hangs or panics holds up no other job, and no other tenant before Job.Workers of them hang.
 //   - A process decides about the slots of all jobs, and carries out those that it knows. While a new program is rolled out
 //     beside an old one, its jobs run on time.

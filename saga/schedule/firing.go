@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/timers"
 )
 
@@ -94,7 +95,7 @@ func (f Firing) fault(what string, err error) error {
 	case errors.Is(err, ErrLost) || timers.Lost(err):
 		return fmt.Errorf("schedule: %s of %s for %s: %w", what, title(f.Job, f.Tenant), f.Slot.Format(slotForm), ErrLost)
 	}
-	return fmt.Errorf("schedule: %s of %s for %s: %w", what, title(f.Job, f.Tenant), f.Slot.Format(slotForm), err)
+	return fmt.Errorf("schedule: %s of %s for %s: %w", what, title(f.Job, f.Tenant), f.Slot.Format(slotForm), pgsql.MarkOutage(err))
 }
 
 func (a *run) save(ctx context.Context, tx pgx.Tx, progress []byte) error {

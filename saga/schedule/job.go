@@ -67,7 +67,8 @@ type Job struct {
 	// Tenants, when set, returns the tenants; the job fires for each of them. It is asked every Config.Refresh. A tenant that
 	// is no longer returned, to any process, ends to fire a little later; what it has stays.
 	Tenants func(ctx context.Context) ([]string, error)
-	// Attempts is how often a firing is tried before it has failed for good. An attempt whose process died counts. Default 5.
+	// Attempts is how often a firing is tried before it has failed for good. An attempt whose process died counts; one that
+	// met an outage of the store's database does not. Default 5.
 	Attempts int
 	// RetryBase and RetryCap bound the pauses between attempts: each is random between nothing and a bound, which is RetryBase
 	// at first and doubles up to RetryCap. Default 1 s and 60 s.

@@ -10,8 +10,11 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/outage"
 	"github.com/daybook-go/daybook/internal/panics"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/timers"
 )
 
@@ -32,11 +35,12 @@ func (r *Runner) carryOut(ctx context.Context, w *worker, t timers.Timer) error 
 		return err
 	}
 	a := &run{r: r, job: w, timer: t, key: key{w.Name, tenant}, slot: slot}
-	early, began := context.WithTimeout(ctx, r.cfg.margin)
+	conns := r.conns.Load()
+	early, began := conns.Latency.WithTimeout(ctx, r.cfg.margin)
 	attempt, err := a.begin(early)
 	began()
 	if err != nil || attempt == 0 {
-		return err
+		return waitFor(err)
 	}
 	r.cfg.probe(probeBegun)
 	timed, expire := context.WithTimeout(ctx, w.Timeout)
@@ -54,7 +58,7 @@ func (r *Runner) carryOut(ctx context.Context, w *worker, t timers.Timer) error 
 	<-watched
 	r.cfg.probe(probeRan)
 	// What became of it is written down also when the call's own time is over.
-	late, end := context.WithTimeout(context.WithoutCancel(ctx), r.cfg.Lease/2)
+	late, end := conns.Latency.WithTimeout(context.WithoutCancel(ctx), r.cfg.Lease/2)
 	defer end()
 	switch {
 	case errors.Is(lost, ErrLost):
@@ -64,12 +68,12 @@ func (r *Runner) carryOut(ctx context.Context, w *worker, t timers.Timer) error 
 			return r.inTx(late, func(tx pgx.Tx) error { return a.end(late, tx, done, "", a.failures) })
 		})
 	case (*r.stop.Load()).Err() != nil:
-		return a.giveBack(late, fault)
+		return fault // the timer runner releases the firing; see queueInterrupted
 	default:
 		if expired && errors.Is(fault, context.DeadlineExceeded) {
 			fault = fmt.Errorf("it took longer than Timeout, %v: %w", w.Timeout, fault)
 		}
-		err = a.patiently(late, func() error { return a.fail(late, fault) })
+		err = a.failed(late, conns, fault)
 	}
 	if errors.Is(err, ErrLost) || timers.Lost(err) { // also when the job itself has finished it
 		err = nil
@@ -78,7 +82,28 @@ func (r *Runner) carryOut(ctx context.Context, w *worker, t timers.Timer) error 
 		r.cfg.probe(probeEnded)
 		r.ticks.Wake()
 	}
+	return waitFor(err)
+}
+
+// waitFor makes the timer runner wait for a database that did not answer in time. If it released the timer instead, the
+// next attempt would count the running firing as a crash.
+func waitFor(err error) error {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return outage.Mark(err)
+	}
 	return err
+}
+
+// failed records a failed attempt, unless an outage of the store's database has caused it. It returns that as an error,
+// for which the timer runner calls the job again without counting a failure.
+func (a *run) failed(ctx context.Context, conns *service.Pool, fault error) error {
+	if conns.ConfirmOutage(ctx, fault) {
+		return outage.Mark(fault)
+	}
+	if pgsql.IsOutage(fault) { // if this write fails too, the job's error was of the same database
+		return a.fail(ctx, fault)
+	}
+	return a.patiently(ctx, func() error { return a.fail(ctx, fault) })
 }
 
 // begin writes down that an attempt begins, and returns its number; 0 when there is nothing to do.
@@ -107,7 +132,7 @@ func (a *run) begin(ctx context.Context) (attempt int, err error) {
 		if len(a.progress) == 0 {
 			a.progress = nil
 		}
-		if state == running && (token != a.timer.Token || owner != a.r.owner) {
+		if state == running && (token != a.timer.Token || owner != a.r.owner) && !a.job.runs.ExpiredInOutage(a.timer) {
 			a.failures++ // its process died with it, or was silent
 		}
 		attempt++
@@ -209,20 +234,14 @@ func (a *run) fail(ctx context.Context, fault error) error {
 	return err
 }
 
-// giveBack leaves the firing as it was, for another process or the next Run: that this process ends is nobody's fault.
-func (a *run) giveBack(ctx context.Context, fault error) error {
-	brief, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
-	defer cancel()
-	err := a.r.inTx(brief, func(tx pgx.Tx) error {
-		if err := a.hold(brief, tx); err != nil {
-			return err
+// queueInterrupted resets the firings whose jobs a shutdown has interrupted, so that their next attempt counts no failure.
+// It waits for a job's transaction that is still rolling back, because the release would skip the locked timer.
+func (r *Runner) queueInterrupted(b *pgx.Batch, job string, released []timers.Timer) {
+	for _, t := range released {
+		if tenant, slot, err := slotOf(t.Name); err == nil {
+			b.Queue(r.sql(backSQL), job, tenant, slot, t.Token)
 		}
-		return a.update(brief, tx, backSQL)
-	})
-	if err != nil && !errors.Is(err, ErrLost) {
-		a.r.cfg.Logger.Warn("a firing could not be given back: others have it when the lease passes", "job", a.key.job, "tenant", a.key.tenant, "slot", a.slot, "error", err.Error())
 	}
-	return fault // the timer is given back by who runs it
 }
 
 // hasten lets the firing that has replaced this one begin: this one has returned.

@@ -33,6 +33,7 @@ type Runner struct {
 	ticks  *timers.Runner
 	life   service.Lifecycle
 	work   atomic.Pointer[pgxpool.Pool]    // for firings
+	conns  atomic.Pointer[service.Pool]    // of the latest Run
 	stop   atomic.Pointer[context.Context] // of the Run that is under way
 
 	mu        sync.Mutex
@@ -93,6 +94,7 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 		runs := shared
 		runs.Queue, runs.Group, runs.Batch, runs.Workers, runs.Timeout = queueOf(w.Name), 1, w.Workers, w.Workers, w.Timeout+cfg.margin
 		runs.Retry = retry.Policy{Base: cfg.Poll} // of faults of the database; what the job fails of has its own
+		runs.OnShutdown = func(b *pgx.Batch, released []timers.Timer) { r.queueInterrupted(b, w.Name, released) }
 		fire := func(ctx context.Context, due []timers.Timer) error { return r.carryOut(ctx, w, due[0]) }
 		if w.runs, err = timers.NewRunner(runs, fire); err != nil {
 			return nil, fmt.Errorf("schedule: %w", err)
@@ -103,8 +105,8 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 
 // Run registers the jobs and carries out their firings until ctx ends; then it returns within two seconds. The contexts
 // of jobs that are at work end a second after ctx: a firing that does not come to its end is given back with its progress, and
-// goes on elsewhere at once. A database that is away is waited for. The error is nil, one of the store that is not there, or
-// names firings whose jobs have not returned.
+// goes on elsewhere at once. A slow database extends these times, and an unavailable one is waited for. The error is nil,
+// one of the store that is not there, or names firings whose jobs have not returned.
 //
 // A job that the store knows with another Cron or Zone has its next slot by the new ones, from now on; of several programs
 // that differ, the one that began to run last counts.
@@ -112,6 +114,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	return r.life.Run(ctx, "schedule: run: the runner", r.pool, r.register, func(pool *service.Pool) error {
 		r.stop.Store(&ctx)
 		r.work.Store(pool.Work)
+		r.conns.Store(pool)
 		defer r.work.Store(r.pool) // for jobs that outlive Run
 		var all sync.WaitGroup
 		errs := make([]error, len(r.jobs)+1)

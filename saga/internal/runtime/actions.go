@@ -13,7 +13,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -155,7 +154,7 @@ func (a *action) passToMachine(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (re
 	switch {
 	case ctx.Err() != nil: // a timeout is retried, not refused
 		return nil, ctx.Err()
-	case errors.Is(refusal, personal.ErrUnavailable):
+	case unavailable(refusal):
 		return nil, refusal
 	case refusal != nil && revived == 0:
 		return refusal, nil

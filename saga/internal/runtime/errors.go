@@ -22,12 +22,17 @@ func inputError(index int, err error) error { return &consumer.EventError{Index:
 
 // causedByInput reports a failure of a definition or its commands, or values that the database rejects (classes 22 and 23).
 func causedByInput(err error) bool {
-	if errors.Is(err, personal.ErrUnavailable) {
+	if unavailable(err) {
 		return false
 	}
 	_, reaction := errors.AsType[reactionError](err)
 	_, input := errors.AsType[*consumer.EventError](err)
 	return reaction || input || errors.Is(err, eventstore.ErrInvalid) || pgsql.Is(err, "22", "23")
+}
+
+// unavailable reports an outage of the store or its keys, even if a definition has returned it.
+func unavailable(err error) bool {
+	return errors.Is(err, eventstore.ErrUnavailable) || errors.Is(err, personal.ErrUnavailable)
 }
 
 // databaseBusy reports a transient server error, a rollback by the server (40) or a timeout (57).

@@ -11,7 +11,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -110,7 +109,7 @@ func (sg *Saga) classifyTimerError(err error, alone bool) error {
 		return timers.Failed(err)
 	case err == nil, timers.Lost(err):
 		return err
-	case databaseBusy(err), errors.Is(err, personal.ErrUnavailable), alone && errors.Is(err, context.DeadlineExceeded):
+	case databaseBusy(err), unavailable(err), alone && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 	}
 	return err
@@ -120,7 +119,7 @@ func (sg *Saga) classifyTimerError(err error, alone bool) error {
 func (sg *Saga) exhaustTimer(ctx context.Context, timer timers.Timer, cause error) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // the reaction used up the time
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		ctx, cancel = sg.pool.Load().Latency.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
 	}
 	id, name := sg.parseTimer(timer)

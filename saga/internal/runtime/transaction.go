@@ -96,7 +96,7 @@ func (t *txn) run(ctx context.Context, first *pgx.Batch, f txFunc) error {
 func release(ctx context.Context, conn *service.Conn) {
 	defer conn.Release()
 	if !conn.Gone() && !conn.IsClosed() && conn.PgConn().TxStatus() != 'I' {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		ctx, cancel := service.CleanupContext(ctx, conn.PgConn())
 		defer cancel()
 		_, _ = conn.Exec(ctx, "rollback") // on failure the pool closes the connection
 	}

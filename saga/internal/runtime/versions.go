@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // versionWatch tracks whether a newer version is installed. A process that lacks it leaves the events to others, because
@@ -59,7 +59,7 @@ func (sg *Saga) filter() eventstore.Filter {
 }
 
 // Announce records the newest version of this process in the store.
-func (sg *Saga) Announce(ctx context.Context, db *pgxpool.Pool) error {
+func (sg *Saga) Announce(ctx context.Context, db pgsql.Conn) error {
 	return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		return sg.Store.Announce(ctx, tx, sg.versions)
 	})
@@ -67,7 +67,7 @@ func (sg *Saga) Announce(ctx context.Context, db *pgxpool.Pool) error {
 
 // Outdated returns the reason to leave the events to other processes, if any. A process whose version was withdrawn
 // announces it again, and older processes wait one lease for that.
-func (sg *Saga) Outdated(ctx context.Context, db *pgxpool.Pool) (string, error) {
+func (sg *Saga) Outdated(ctx context.Context, db pgsql.Conn) (string, error) {
 	own := sg.newest.Version()
 	stored, err := sg.Store.ReadNewest(ctx, db, sg.cfg.Lease)
 	if err == nil && stored.Version < own {

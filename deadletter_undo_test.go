@@ -1,0 +1,57 @@
+package daybook_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// Each consumer fails at Placed, has no handler for Paid, and handles Shipped.
+func TestUndoIgnoresEventsWithoutAHandler(t *testing.T) {
+	t.Parallel()
+	app := daybooktest.Start(t, oneAttempt(), func(app *daybook.App) {
+		registerOrders(app)
+		app.Project(projection.Projection{Name: "handler", Version: 1, Events: Events, Handlers: []projection.Handler{
+			projection.Handle(func(context.Context, pgx.Tx, projection.Event[Placed]) error { return errors.New("broken") }),
+			projection.Handle(func(context.Context, pgx.Tx, projection.Event[Shipped]) error { return nil }),
+		}})
+		broken := saga.When(func(saga.Event[Placed]) (string, Pay) { panic("broken") })
+		app.Sagas(saga.NewReactor("reactor", Events, broken, saga.When(func(saga.Event[Shipped]) (string, Pay) { return "other", Pay{} })))
+	})
+	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	livetest.Check(t, err)
+	ctx, by := t.Context(), deadletter.Options{Actor: "ann", Reason: "test"}
+	place(t, app.App, "1")
+	livetest.Until(t, app.Pool, "both fail", "SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked'")
+	page, err := letters.List(ctx, deadletter.Filter{})
+	livetest.Check(t, err)
+	discardAndSend := func(command any) {
+		for _, l := range page.Letters {
+			_, err := letters.Discard(ctx, deadletter.One(l.ID), by)
+			livetest.Check(t, err)
+		}
+		_, err := app.Send(ctx, "1", command)
+		livetest.Check(t, err)
+		app.Settle(t)
+	}
+
+	discardAndSend(Pay{})
+	for _, l := range page.Letters {
+		if err := letters.Undo(ctx, l.ID, by); err != nil {
+			t.Fatalf("%s: %v", l.Consumer, err)
+		}
+	}
+	discardAndSend(Ship{})
+	for _, l := range page.Letters {
+		wantError(t, letters.Undo(ctx, l.ID, by), "has taken effect since")
+	}
+}

@@ -1,0 +1,4 @@
+package service
+
+// ProbeSQL is the statement of [Pool.ConfirmOutage].
+const ProbeSQL = probeSQL

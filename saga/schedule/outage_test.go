@@ -1,0 +1,50 @@
+package schedule
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func TestOutageBeyondTheLeaseUsesNoAttempt(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exec(`CREATE TABLE full_disk ();
+CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+  IF EXISTS (SELECT FROM public.full_disk) THEN RAISE 'no space' USING ERRCODE = '53100'; END IF;
+  RETURN NEW;
+END $$;
+CREATE TRIGGER no_space BEFORE UPDATE ON daybook.timers FOR EACH ROW EXECUTE FUNCTION no_space();
+CREATE TRIGGER no_space BEFORE UPDATE ON daybook.schedule_firings FOR EACH ROW EXECUTE FUNCTION no_space()`)
+	var filled atomic.Bool
+	saved := make(chan error, 1)
+	r := w.runner(w.config(), Job{Name: "job", Cron: "* * * * *", Attempts: 1, Run: func(ctx context.Context, f Firing) error {
+		if filled.Swap(true) {
+			return nil
+		}
+		w.exec(`INSERT INTO full_disk DEFAULT VALUES`)
+		err := f.Save(ctx, []byte("half"))
+		saved <- err
+		return err
+	}})
+	w.start(r)
+	w.registered(1)
+	w.clock.step(time.Minute)
+	if receive(t, "it saves", saved) == nil {
+		t.Fatal("the disk is not full")
+	}
+	w.eventually("the firing waits", func() bool { return r.jobs[0].runs.Status().Held == 1 })
+	w.clock.step(w.config().Lease + time.Minute)
+	w.eventually("the lease is lost", func() bool {
+		s := r.jobs[0].runs.Status()
+		return s.Lost == 1 && s.State == "waiting"
+	})
+	w.exec(`DELETE FROM full_disk`)
+	w.eventually("the firing ends", func() bool {
+		return ask[bool](w, `SELECT ended_at IS NOT NULL FROM daybook.schedule_firings ORDER BY slot LIMIT 1`)
+	})
+	if got := ask[string](w, `SELECT state || ' ' || failures FROM daybook.schedule_firings ORDER BY slot LIMIT 1`); got != "done 0" {
+		t.Errorf("state and failures: %s", got)
+	}
+}
