@@ -11,11 +11,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/outage"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // ErrStandby: the server is a standby. It has no locks of writers, so the head of the log cannot be known there and a
 // reader would lose events. Connect to the primary.
-var ErrStandby = errors.New("postgres: the server is a standby: connect to the primary")
+var ErrStandby = sentinel.ErrStandby
 
 // ErrPooler: the connection goes through a pooler. Set [Config.TransactionPooler], or connect directly.
 var ErrPooler = errors.New("postgres: the connection goes through a pooler: set Config.TransactionPooler, or connect directly")
@@ -24,7 +25,7 @@ var ErrPooler = errors.New("postgres: the connection goes through a pooler: set 
 // was written. Call the function ensure_ranges of the store's schema, and keep [Store.Run] running, which does so in
 // time. In a transaction of the caller's ([Store.WithTx]) it only means: run the transaction again. The first
 // such transaction after a failover can get it too, until the position sequence has been advanced.
-var ErrNoRange = errors.New("postgres: no range for the next position: run ensure_ranges")
+var ErrNoRange = sentinel.ErrNoRange
 
 // SchemaError: the schema is older than this release needs (or newer than it knows). Run `daybook migrate`. Have is 0 when
 // there is no store at all, which may also mean the wrong database.

@@ -28,16 +28,21 @@ func (d *Dispatcher) execute(ctx context.Context, e *entry) (verdict, error) {
 	return v, err
 }
 
-// replyHeaders returns the trace context that a reply inherits from its command. A stale one is dropped, because the
-// reply's own time would make it look recent.
-func replyHeaders(e *entry) map[string]string {
-	sent := e.command.Metadata.Headers
-	if sent[eventstore.HeaderTraceparent] == "" || (instrument.Cause{Age: time.Since(e.event.RecordedAt)}).Stale() {
-		return nil
+// replyHeaders returns the trace context and baggage that a reply inherits from its command. A stale trace context is
+// dropped, because the reply's own time would make it look recent.
+func replyHeaders(e *entry) (headers map[string]string) {
+	sent, names := e.command.Metadata.Headers, []string{instrument.HeaderBaggage}
+	if sent[eventstore.HeaderTraceparent] != "" && !(instrument.Cause{Age: time.Since(e.event.RecordedAt)}).Stale() {
+		names = append(names, eventstore.HeaderTraceparent, eventstore.HeaderTracestate)
 	}
-	headers := map[string]string{eventstore.HeaderTraceparent: sent[eventstore.HeaderTraceparent]}
-	if state := sent[eventstore.HeaderTracestate]; state != "" {
-		headers[eventstore.HeaderTracestate] = state
+	for _, name := range names {
+		if sent[name] == "" {
+			continue
+		}
+		if headers == nil {
+			headers = map[string]string{}
+		}
+		headers[name] = sent[name]
 	}
 	return headers
 }

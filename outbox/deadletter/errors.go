@@ -1,20 +1,20 @@
 package deadletter
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 var (
 	// ErrNotFound: there is no such letter or plan, or it was older than the retention.
-	ErrNotFound = errors.New("deadletter: not found")
+	ErrNotFound = sentinel.ErrNoDeadLetter
 	// ErrRefused: what is asked for is against the order of a sequence or the state that something has by now. Nothing was
 	// changed. Details are in [*RefusedError].
-	ErrRefused = errors.New("deadletter: refused")
+	ErrRefused = sentinel.ErrDeadLetterRefused
 )
 
 // RefusedError says what was not done and why. It matches [ErrRefused].
