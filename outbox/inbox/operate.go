@@ -16,11 +16,12 @@ import (
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // ErrNoGap: there is no gap to accept. What is missing may have come meanwhile, or what lies behind it is not stored yet,
 // which it is after Config.HoldFor.
-var ErrNoGap = errors.New("inbox: no gap to accept")
+var ErrNoGap = sentinel.ErrNoGap
 
 // AllPartitions names every partition of an inbox; see [Base].
 const AllPartitions = -1
