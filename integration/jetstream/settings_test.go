@@ -78,6 +78,7 @@ func TestExistingDurables(t *testing.T) {
 			s.provision(t, user, nats.ConsumerConfig{})
 			msg := adaptertest.Send(t, defaults.Broker(t, s.url("app")), user)
 			adaptertest.Expect(t, adaptertest.Subscribe(t, defaults.Broker(t, s.url(user)).Durable("stock"), user), msg).Ack()
+			adaptertest.ExpectFinding(t, defaults.Broker(t, s.url(user)), user, map[string]string{"blind": "broker-settings-unknown"}[user])
 		})
 	}
 }

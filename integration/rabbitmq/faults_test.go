@@ -161,7 +161,7 @@ func (n node) rights(t *testing.T) {
 			adaptertest.ExpectFinding(t, b, topic, "")
 		}
 	})
-	for user, finding := range map[string]string{"ownqueue": "before it first subscribed", "reader": "cannot be checked", "consumer": "after 5 redeliveries"} {
+	for user, finding := range map[string]string{"ownqueue": "before it first subscribed", "reader": "broker-settings-unknown", "consumer": "after 5 redeliveries"} {
 		t.Run(user, func(t *testing.T) {
 			topic, b := "rights"+user, defaults.Broker(t, n.as(user))
 			if user != "ownqueue" {

@@ -41,8 +41,11 @@ type Auditor interface {
 	Audit(ctx context.Context, topic, durable string) ([]finding.Finding, error)
 }
 
-// Lossy is the code of the findings of an [Auditor]. Their subject is the topic.
-const Lossy = "broker-drops-messages"
+// The codes of the findings of an [Auditor]. Their subject is the topic.
+const (
+	Lossy   = "broker-drops-messages"
+	Unknown = "broker-settings-unknown"
+)
 
 // Client implements outbox.Broker.
 type Client struct {

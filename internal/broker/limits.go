@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/finding"
@@ -20,6 +21,8 @@ type Loss struct {
 	Cause, Remedy string
 	// Refuse is set if messages are lost in normal use, and not only while the subscriber lags.
 	Refuse bool
+	// Unknown is set if the user may not read the settings.
+	Unknown bool
 }
 
 // Refusal returns the error of Subscribe for the first loss that is refused, or nil.
@@ -32,14 +35,26 @@ func Refusal(losses []Loss) error {
 	return nil
 }
 
-// Findings joins the losses of a topic into one finding, if there are any.
-func Findings(topic string, losses []Loss) []finding.Finding {
-	if len(losses) == 0 {
-		return nil
+// Findings joins the losses of a topic into at most one finding for each code.
+func Findings(topic string, losses []Loss) (all []finding.Finding) {
+	for _, l := range losses {
+		code := Lossy
+		if l.Unknown {
+			code = Unknown
+		}
+		all = Merge(all, finding.Finding{Code: code, Subject: topic, Cause: l.Cause, Remedy: l.Remedy})
 	}
-	f := finding.Finding{Code: Lossy, Subject: topic, Cause: losses[0].Cause, Remedy: losses[0].Remedy}
-	for _, l := range losses[1:] {
-		f.Cause, f.Remedy = f.Cause+"; "+l.Cause, f.Remedy+"; "+l.Remedy
+	return all
+}
+
+// Merge adds f to all. Findings with the same code and subject become one.
+func Merge(all []finding.Finding, f finding.Finding) []finding.Finding {
+	i := slices.IndexFunc(all, func(other finding.Finding) bool { return other.ID() == f.ID() })
+	if i < 0 {
+		return append(all, f)
 	}
-	return []finding.Finding{f}
+	if all[i] != f {
+		all[i].Cause, all[i].Remedy = all[i].Cause+"; "+f.Cause, all[i].Remedy+"; "+f.Remedy
+	}
+	return all
 }

@@ -30,6 +30,7 @@ const (
 	Chain Mode = iota
 	// Latest: messages carry the whole state of what they are about, and a version. One that is older than what took effect
 	// last, or as old, is ignored; nothing is waited for, and nothing is missed for longer than until the next.
+	// A message that is still missing after Config.GapAfter is logged.
 	Latest
 )
 

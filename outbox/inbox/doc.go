@@ -36,6 +36,9 @@
 //     much comes early. One process subscribes at a time, and only while it works.
 //   - A message of an epoch that was known before is dropped; one of an unknown epoch stops the inbox, with instructions.
 //   - A broker or a database that is away is waited for, and uses up nobody's attempts.
+//   - After a failed transaction, the inbox subscribes again only when the messages in hand are committed. An outage of
+//     the database therefore costs one redelivery at the broker.
+//   - [Inbox.Findings] reports the broker's settings that can lose messages.
 //
 // # Caveats
 //

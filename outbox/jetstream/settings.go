@@ -20,7 +20,7 @@ func (d *driver) Audit(ctx context.Context, topic, _ string) ([]finding.Finding,
 	case errors.Is(err, nats.ErrPermissionViolation):
 		return broker.Findings(topic, []broker.Loss{{
 			Cause:  fmt.Sprintf("the limits of the stream of topic %q cannot be checked", topic),
-			Remedy: "allow the user to publish to $JS.API.STREAM.INFO.<stream> and $JS.API.STREAM.NAMES",
+			Remedy: "allow the user to publish to $JS.API.STREAM.INFO.<stream> and $JS.API.STREAM.NAMES", Unknown: true,
 		}}), nil
 	case err != nil:
 		return nil, err

@@ -156,7 +156,7 @@ func (c *connection) queueLosses(queue string) ([]broker.Loss, error) {
 	if s.arguments == nil {
 		return append(losses, broker.Loss{
 			Cause:  fmt.Sprintf("the limits of queue %q cannot be checked", queue),
-			Remedy: "grant the right to configure the queue, or check that it is bound and has no limit of length, age or deliveries",
+			Remedy: "grant the right to configure the queue, or check that it is bound and has no limit of length, age or deliveries", Unknown: true,
 		}), nil
 	}
 	if limit := s.deliveryLimit(); limit < unlimited {

@@ -2,28 +2,27 @@ package adaptertest
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/finding"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 
-// ExpectFinding checks that the inbox "stock" has a finding whose cause contains text, or none if text is empty.
+// ExpectFinding checks that the inbox "stock" has a finding that contains text, or none if text is empty.
 func ExpectFinding(t *testing.T, b outbox.Broker, topic, text string) {
 	t.Helper()
 	in, err := inbox.New(new(pgxpool.Pool), b, inbox.Config{Name: "stock", Topic: topic}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
 	check(t, err)
 	found, err := in.Findings(t.Context())
 	check(t, err)
-	if text == "" && len(found) == 0 {
-		return
-	}
-	if text == "" || len(found) != 1 || found[0].ID() != broker.Lossy+":"+topic || !strings.Contains(found[0].Cause, text) {
+	matches := func(f finding.Finding) bool { return f.Subject == topic && strings.Contains(f.String(), text) }
+	if slices.ContainsFunc(found, matches) != (text != "") {
 		t.Errorf("findings %v, want %q", found, text)
 	}
 }
