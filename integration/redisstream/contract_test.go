@@ -35,6 +35,9 @@ func TestSubscriptionEndsWhenTheServerLosesItsData(t *testing.T) {
 	case <-time.After(livetest.Patience):
 		t.Fatal("the subscription outlived its consumer group")
 	}
+	if got := audit(t, b, "orders"); !strings.Contains(got, `has lost group "stock"`) || !strings.Contains(got, "appendonly no") {
+		t.Errorf("findings: %q", got)
+	}
 	msg := adaptertest.Send(t, b, "orders")
 	adaptertest.Expect(t, adaptertest.Subscribe(t, b.Durable("stock"), "orders"), msg).Ack()
 }

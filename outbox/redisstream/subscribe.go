@@ -70,6 +70,10 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 			switch err := step(ctx, out); {
 			case err == nil, errors.Is(err, redis.Nil):
 				retry.Reset()
+			case redis.HasErrorPrefix(err, "NOGROUP"):
+				d.losses.Report(topic, s.group, fmt.Sprintf("Redis has lost group %q, and possibly its unread messages", s.group),
+					"publish the lost messages again, and check the server's persistence")
+				return
 			case needsSubscribe(err):
 				return
 			default:
@@ -79,9 +83,9 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	}, nil
 }
 
-// needsSubscribe reports an error that waiting does not cure. The next Subscribe creates the group or returns the error.
+// needsSubscribe reports an error that waiting does not cure. The next Subscribe returns it.
 func needsSubscribe(err error) bool {
-	return slices.ContainsFunc([]string{"NOGROUP", "NOPERM", "NOAUTH", "WRONGPASS", "WRONGTYPE"},
+	return slices.ContainsFunc([]string{"NOPERM", "NOAUTH", "WRONGPASS", "WRONGTYPE"},
 		func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
 }
 
