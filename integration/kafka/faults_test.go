@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -90,6 +91,33 @@ func TestFaults(t *testing.T) {
 			}}).Broker(t, c.url("admin"))
 		},
 	})
+}
+
+func TestCloseLeavesNothingBehindOnAFrozenCluster(t *testing.T) {
+	c, p := startSecured(t), adaptertest.NewProxy(t)
+	b := adaptertest.With(kafka.New, kafka.Config{Configure: func(s *sarama.Config) {
+		s.Net.Proxy.Enable, s.Net.Proxy.Dialer = true, p
+	}}).Broker(t, c.url("admin"))
+	adaptertest.RoundTrip(t, b, "orders")
+	adaptertest.Next(t, adaptertest.Subscribe(t, b.Durable("stock"), "orders"))
+	p.Freeze()
+	for range 1100 { // more than the driver keeps in flight
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		msg := brokertest.Message(1)
+		msg.SetContext(ctx)
+		brokertest.Refused(t, b, "orders", msg, "deadline", b.Classify, eventstore.Environment)
+		cancel()
+	}
+	began := time.Now()
+	livetest.Check(t, b.Close())
+	if took := time.Since(began); took > 20*time.Second {
+		t.Errorf("Close took %v", took)
+	}
+	stacks := func() string {
+		buffer := make([]byte, 8<<20)
+		return string(buffer[:runtime.Stack(buffer, true)])
+	}
+	livetest.Eventually(t, "the clients end", func() bool { return !strings.Contains(stacks(), "IBM/sarama") }, stacks)
 }
 
 func refusesSubscribe(t *testing.T, s message.Subscriber, topic, text string) {
