@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/service"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/viewcheck"
 )
 
 const defaultSchema = "readmodels"
@@ -63,6 +64,9 @@ type definition struct {
 	// bind and bulk apply events to the tables of one build. bulk is nil for handlers.
 	bind func(b versions.Build, background *pgxpool.Pool) consumer.Applier
 	bulk func(b versions.Build, background *pgxpool.Pool) consumer.Bulk
+
+	subject func() viewcheck.Subject // nil for handlers
+	merges  *viewcheck.MergeWatch    // nil except for a View
 
 	// shape and ordered are set by an [extended] projection only; see extension.Spec.
 	shape   []string

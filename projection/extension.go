@@ -46,7 +46,7 @@ func (x *extended) define() (*definition, error) {
 	s := x.spec
 	d := &definition{
 		ref: x.ConsumerRef(), types: s.Types, fingerprint: versions.Handlers, setup: s.Setup, segments: 1, manual: s.ManualSwitch,
-		tables: s.Tables, shape: s.Shape, ordered: true,
+		tables: s.Tables, shape: s.Shape, ordered: true, subject: s.Subject,
 		bind: func(b versions.Build, _ *pgxpool.Pool) consumer.Applier {
 			return s.Bind(b.Storage(), b.Role == versions.Active)
 		},

@@ -96,6 +96,9 @@ func (t structTable) scanCells(rows pgx.Rows, dst reflect.Value, each func([]wir
 	return rows.Err()
 }
 
+// Same implements [extension.Table].
+func (t structTable) Same(a, b reflect.Value) bool { return sameValues(t.value, a, b) }
+
 // Settler implements [extension.Table].
 func (t structTable) Settler() func(reflect.Value) error {
 	var r row[struct{}] // holds the state of the documents

@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/viewcheck"
 )
 
 // Event is a decoded event, as folds and handlers get it. It is [eventstore.Event], with the fields
@@ -29,12 +30,15 @@ const maxKeys = 1000
 type Fold[K comparable, S any] struct {
 	event reflect.Type
 	visit func(payload any, r *eventstore.RecordedEvent, each func(K, func(S) S)) error
+	key   viewcheck.KeyKind
+	keyOf func(eventstore.StreamID) string // of an event without a payload; nil for OnEach
 }
 
 // On folds each event of type E into the row that key names. The fold gets the zero S when there is no such row.
 func On[K comparable, S, E any](key func(Event[E]) K, fold func(S, Event[E]) S) Fold[K, S] {
 	return Fold[K, S]{
-		event: reflect.TypeFor[E](),
+		event: reflect.TypeFor[E](), key: viewcheck.KindOf(key, reflect.TypeFor[Fold[K, S]]().PkgPath()),
+		keyOf: func(stream eventstore.StreamID) string { return fmt.Sprint(key(Event[E]{Stream: stream})) },
 		visit: func(payload any, r *eventstore.RecordedEvent, each func(K, func(S) S)) error {
 			e, err := typed[E](payload, r)
 			if err == nil {
@@ -74,8 +78,12 @@ func OnEach[K comparable, S, E any](keys func(Event[E]) []K, fold func(K, S, Eve
 	}
 }
 
-// ByStream is the key of a view with a row per stream: the ID of the event's stream.
+// ByStream is the key of a view with a row per aggregate of one type: the ID of the event's stream, such as "1".
+// The streams order-1 and invoice-1 would share a row, so a view that reads several categories is reported.
 func ByStream[E any](e Event[E]) string { return e.Stream.ID }
+
+// ByStreamName is the key of a view with a row per aggregate of several types: the category and ID, such as "order-1".
+func ByStreamName[E any](e Event[E]) string { return e.Stream.String() }
 
 func typed[E any](payload any, r *eventstore.RecordedEvent) (Event[E], error) {
 	p, ok := payload.(E)

@@ -42,14 +42,14 @@ func (v View[K, S]) Replay(events iter.Seq2[eventstore.RecordedEvent, error]) (m
 }
 
 // replay folds events into rows. If selected is not nil, it skips the other keys.
-func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[K]S, selected func(K) bool) error {
+func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[K]S, selected func(K, *eventstore.RecordedEvent) bool) error {
 	p, err := c.plan(events)
 	if err == nil {
 		for i, k := range p.keys {
 			p.rows[i].state, p.rows[i].stored = rows[k]
 		}
 		if selected != nil {
-			p.steps = slices.DeleteFunc(p.steps, func(s step[S]) bool { return !selected(p.keys[s.key]) })
+			p.steps = slices.DeleteFunc(p.steps, func(s step[S]) bool { return !selected(p.keys[s.key], &events[s.event]) })
 		}
 		err = p.fold()
 	}

@@ -130,6 +130,9 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	f.Add(err)
 	var defined, inline []*definition
 	for _, d := range all {
+		if d.merges != nil {
+			d.merges.Logger = cmp.Or(cfg.Logger, slog.Default())
+		}
 		listed := slices.ContainsFunc(cfg.Inline, func(p Definition) bool { return p != nil && p.ConsumerRef() == d.ref })
 		switch {
 		case d.inline && listed:

@@ -72,7 +72,7 @@ func (r *refolded[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
 	if err := row.Scan(targets...); err != nil {
 		return nil, err
 	}
-	key, err := r.restoreKey(cells)
+	key, err := r.c.restoreKey(cells)
 	r.selected = func(k K) bool {
 		r.keySeen = r.keySeen || k == key
 		return k == key
@@ -80,17 +80,17 @@ func (r *refolded[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
 	return (&viewPlan[K, S]{c: r.c, keys: []K{key}}).lockKeys(), err
 }
 
-func (r *refolded[K, S]) restoreKey(cells []wire.Cell) (key K, err error) {
+func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key K, err error) {
 	v := reflect.ValueOf(&key).Elem()
-	if err = restoreAll(r.c.table.keys, cells, v); err == nil {
-		err = settleAll(r.c.table.keys, v)
+	if err = restoreAll(c.table.keys, cells, v); err == nil {
+		err = settleAll(c.table.keys, v)
 	}
 	return key, err
 }
 
 // Fold implements [viewcheck.Rows].
 func (r *refolded[K, S]) Fold(events []eventstore.RecordedEvent) error {
-	return r.c.replay(events, r.rows, r.selected)
+	return r.c.replay(events, r.rows, func(k K, _ *eventstore.RecordedEvent) bool { return r.selected(k) })
 }
 
 // KeySeen implements [viewcheck.Rows].
@@ -126,7 +126,7 @@ func (r *refolded[K, S]) Extra(keys pgx.Rows, report func(string)) error {
 	var text string
 	cells, targets := cellsFor(r.c.table.keys)
 	_, err := pgx.ForEachRow(keys, append(targets, &text), func() error {
-		key, err := r.restoreKey(cells)
+		key, err := r.c.restoreKey(cells)
 		if _, expected := r.rows[key]; r.selected(key) && (err != nil || !expected) {
 			report(text)
 		}

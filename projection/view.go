@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/viewcheck"
 )
 
 // View is a read model with a row per key, made by pure folds: the rows of a batch are loaded, folded in memory and
@@ -95,7 +96,7 @@ func (v View[K, S]) define() (*definition, error) {
 	}
 	return &definition{
 		ref: v.ConsumerRef(), inline: v.Inline, types: c.names, handled: c.handled, fingerprint: c.table.fingerprint, applier: c, table: c.table,
-		segments: v.Segments, manual: v.ManualSwitch, indexes: v.Indexes,
+		segments: v.Segments, manual: v.ManualSwitch, indexes: v.Indexes, subject: c.subject, merges: c.merges,
 		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
 		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
 			return c.bound(b, background).newBulk()
@@ -108,7 +109,8 @@ type compiled[K comparable, S any] struct {
 	view  View[K, S]
 	table *table
 	decoder
-	folds map[reflect.Type][]Fold[K, S]
+	folds  map[reflect.Type][]Fold[K, S]
+	merges *viewcheck.MergeWatch
 
 	build      versions.Build // zero unless bound
 	background *pgxpool.Pool
@@ -122,7 +124,7 @@ func (c *compiled[K, S]) bound(b versions.Build, background *pgxpool.Pool) *comp
 }
 
 func (v View[K, S]) compile() (*compiled[K, S], error) {
-	c := &compiled[K, S]{view: v, folds: map[reflect.Type][]Fold[K, S]{}}
+	c := &compiled[K, S]{view: v, folds: map[reflect.Type][]Fold[K, S]{}, merges: &viewcheck.MergeWatch{View: v.Name}}
 	faults := []error{checkName(v.Name, v.Version)}
 	for i, f := range v.Folds {
 		if f.visit == nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/viewcheck"
 	"github.com/daybook-go/daybook/internal/wire"
 )
 
@@ -121,6 +122,9 @@ func (p *viewPlan[K, S]) keyAt(i int) reflect.Value { return reflect.ValueOf(&p.
 func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
 	defer recovered("a key function of view "+p.c.view.Name, &err)
 	for _, f := range p.c.folds[reflect.TypeOf(d.payload)] {
+		if f.key == viewcheck.StreamID {
+			p.c.merges.See(d.event.Stream.Category)
+		}
 		var fault error
 		err := f.visit(d.payload, d.event, func(k K, fold func(S) S) {
 			if err := settleAll(p.c.table.keys, reflect.ValueOf(&k).Elem()); err != nil && fault == nil {

@@ -1,4 +1,4 @@
-// Package viewcheck verifies and repairs views. It is the only writer of the table projection_checks.
+// Package viewcheck verifies, repairs and audits views. It is the only writer of the table projection_checks.
 //
 // Only the application has a view's folds, so an operator stores a request and a worker leases it. The worker folds the
 // events that the view has applied, and compares the result with the view's rows.

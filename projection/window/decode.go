@@ -27,6 +27,7 @@ type Fold[S any] struct {
 	event  reflect.Type
 	locate func(part) (string, time.Time)
 	apply  func(S, part) (S, error)
+	keyOf  func(eventstore.StreamID) string // of an event without a payload
 }
 
 // On returns the fold for events of type E. at returns the event's key and event time. fold adds the event to a
@@ -41,7 +42,11 @@ func On[S, E any](at func(projection.Event[E]) (key string, t time.Time), fold f
 	return Fold[S]{
 		event:  reflect.TypeFor[E](),
 		locate: func(p part) (string, time.Time) { return at(typed[E](p)) },
-		apply:  func(value S, p part) (S, error) { return fold(value, typed[E](p)) },
+		keyOf: func(stream eventstore.StreamID) string {
+			key, _ := at(projection.Event[E]{Stream: stream})
+			return key
+		},
+		apply: func(value S, p part) (S, error) { return fold(value, typed[E](p)) },
 	}
 }
 

@@ -46,7 +46,7 @@ func New[S any](cfg Config[S]) *View[S] {
 	v.late, lateErr = newTable[LateEvent](cfg.Name + lateSuffix)
 	x := extension.Spec{
 		Name: cfg.Name, Version: cfg.Version, StoreSchema: cfg.StoreSchema, Events: cfg.Events, ManualSwitch: cfg.ManualSwitch,
-		Tables: []string{cfg.Name, cfg.Name + lateSuffix}, Setup: v.setup, Err: errors.Join(configErr, rowsErr, lateErr),
+		Tables: []string{cfg.Name, cfg.Name + lateSuffix}, Setup: v.setup, Subject: v.subject, Err: errors.Join(configErr, rowsErr, lateErr),
 		Bind: func(schema string, active bool) consumer.Applier { return v.bind(schema, active) },
 	}
 	if cfg.OnFire == nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/viewcheck"
 )
 
 // Package projection sets these functions when it is initialized. Their results have further methods whose signatures
@@ -42,6 +43,8 @@ type Spec struct {
 	// Bind and Bulk apply events to the tables of one build. Bulk may be nil.
 	Bind func(schema string, active bool) consumer.Applier
 	Bulk func(schema string) consumer.Bulk
+	// Subject leaves Ref, Types and Personal to projection.Inspect.
+	Subject func() viewcheck.Subject
 }
 
 // Definition is the result of [Define].
@@ -60,6 +63,8 @@ type Table interface {
 	Args(slice reflect.Value, keysOnly bool) ([]any, error)
 	// Scan decodes each row into the struct dst and calls each, until that returns false.
 	Scan(rows pgx.Rows, dst reflect.Value, each func() bool) error
+	// Same reports whether two addressable values of the field Value are equal, or would be stored alike.
+	Same(a, b reflect.Value) bool
 	// Settler returns a function for one row that changes its Value to the one that the table would return.
 	Settler() func(value reflect.Value) error
 }
