@@ -34,8 +34,8 @@ func (c *compiled[K, S]) subject() viewcheck.Subject {
 	}}
 	for _, f := range c.view.Folds {
 		kind := f.key
-		if kind == viewcheck.OtherKey && viewcheck.ReturnsID(f.keyOf) {
-			kind = viewcheck.SeemsID
+		if kind != viewcheck.StreamName && !viewcheck.ReturnsID(f.keyOf) {
+			kind = viewcheck.OtherKey
 		}
 		name, _ := c.catalog.TypeName(f.event)
 		s.Keys.Add(kind, c.catalog.StoredTypes(name)...)

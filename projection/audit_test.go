@@ -151,3 +151,35 @@ func TestRunnerWarnsWhenByStreamMergesCategories(t *testing.T) {
 		t.Errorf("log:\n%s", text)
 	}
 }
+
+func countByStream[E any]() Fold[string, int64] {
+	return On(ByStream, func(n int64, _ Event[E]) int64 { return n + 1 })
+}
+
+func TestKeysThatMergeAggregates(t *testing.T) {
+	first := func(key func(Event[added]) string) Fold[string, int64] { return scaledSums("", key, 1).Folds[0] }
+	ownID := func(e Event[added]) string { return e.Stream.ID }
+	oneType := viewcheck.Sources{"test.added": {"order", "invoice"}}
+	twoTypes := viewcheck.Sources{"test.added": {"order"}, "test.removed": {"invoice"}}
+	for name, c := range map[string]struct {
+		fold    Fold[string, int64]
+		sources viewcheck.Sources
+		merges  bool
+	}{
+		"one category":                {first(ByStream), viewcheck.Sources{"test.added": {"order"}, "test.removed": {"order"}, "test.other": {"invoice"}}, false},
+		"one type":                    {first(ByStream), oneType, true},
+		"two types":                   {first(ByStream), twoTypes, true},
+		"two types in generic code":   {countByStream[added](), twoTypes, true},
+		"own key on one type":         {first(ownID), oneType, true},
+		"own key that joins two":      {first(ownID), twoTypes, false},
+		"stream names":                {first(ByStreamName), oneType, false},
+		"key from the payload":        {first(byParity), oneType, false},
+		"key that needs a real event": {first(func(e Event[added]) string { return fmt.Sprint(1 / e.Payload.N) }), oneType, false},
+	} {
+		s, err := Inspect(View[string, int64]{Name: "v", Version: 1, Events: testEvents, Folds: []Fold[string, int64]{c.fold, countByStream[removed]()}})
+		livetest.Check(t, err)
+		if got := s.Keys.Merged(c.sources); len(got) > 0 != c.merges {
+			t.Errorf("%s: merged categories %q", name, got)
+		}
+	}
+}

@@ -38,7 +38,8 @@
 //   - Folds and handlers run again when a batch is repeated. They must touch nothing but their state or transaction.
 //   - A batch of views commits with synchronous_commit off. A crash of the server may take back the last rows together
 //     with the place in the log, and they are made again; the log itself is never affected. Handlers commit as usual.
-//   - Changing a fold without raising Version leaves the rows of old events as they are.
+//   - Changing a fold without raising Version leaves the rows of old events as they are. An App compares a sample of
+//     the rows with a replay, and reports a difference as a finding.
 //   - A token must be waited for on the primary.
 //   - A handler that runs longer than Config.Timeout loses its transaction.
 //

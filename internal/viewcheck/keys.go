@@ -23,21 +23,25 @@ type KeyKind int
 // The kinds of keys.
 const (
 	OtherKey   KeyKind = iota
-	SeemsID            // the user's function returned the stream's ID for a sample event
+	OwnID              // the user's own function, which returns the stream's ID for a sample event
+	LikelyID           // like OwnID, but the function may be or call the built-in one
 	StreamID           // a built-in key: the ID without the category
 	StreamName         // a built-in key: the category and the ID
 )
 
 // KindOf recognizes the built-in key functions of package projection, whose import path is pkg. Instances of a generic
-// function cannot be compared, so it reads the name. One that generic code has instantiated is an OtherKey.
+// function cannot be compared, so it reads the name. Generic code wraps them in a function of its own.
+// OwnID and LikelyID hold only if [ReturnsID] confirms them.
 func KindOf(key any, pkg string) KeyKind {
-	switch name, _, _ := strings.Cut(runtime.FuncForPC(reflect.ValueOf(key).Pointer()).Name(), "["); name {
-	case pkg + ".ByStream":
+	switch name, _, generic := strings.Cut(runtime.FuncForPC(reflect.ValueOf(key).Pointer()).Name(), "["); {
+	case name == pkg+".ByStream":
 		return StreamID
-	case pkg + ".ByStreamName":
+	case name == pkg+".ByStreamName":
 		return StreamName
+	case generic:
+		return LikelyID
 	}
-	return OtherKey
+	return OwnID
 }
 
 // Keys lists the kinds of keys of each stored event type.
@@ -66,17 +70,17 @@ func ReturnsID(key func(eventstore.StreamID) string) bool {
 // Sources lists the categories whose streams have each event type.
 type Sources map[string][]string
 
-// Merged returns the categories whose streams share a key when they have the same ID, or nil. A function of the user's
+// Merged returns the categories whose streams share a key when they have the same ID, or nil. An [OwnID]
 // may join aggregates on purpose, so it counts only if one event type has several categories.
 func (k Keys) Merged(sources Sources) []string {
 	var builtIn, merged []string
 	distinct := func(categories []string) []string { return slices.Compact(slices.Sorted(slices.Values(categories))) }
 	for eventType, kinds := range k {
 		categories := distinct(sources[eventType])
-		if slices.Contains(kinds, StreamID) {
+		if slices.Contains(kinds, StreamID) || slices.Contains(kinds, LikelyID) {
 			builtIn = append(builtIn, categories...)
 		}
-		if slices.Contains(kinds, SeemsID) && len(categories) > 1 {
+		if slices.Contains(kinds, OwnID) && len(categories) > 1 {
 			merged = append(merged, categories...)
 		}
 	}

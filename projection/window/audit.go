@@ -24,7 +24,7 @@ func (v *View[S]) subject() viewcheck.Subject {
 	}
 	for event, fold := range v.spec.folds {
 		if name, _ := v.spec.Events.TypeName(event); viewcheck.ReturnsID(fold.keyOf) {
-			s.Keys.Add(viewcheck.SeemsID, v.spec.Events.StoredTypes(name)...)
+			s.Keys.Add(viewcheck.LikelyID, v.spec.Events.StoredTypes(name)...)
 		}
 	}
 	if v.spec.Windows.startsOnThursday() {
