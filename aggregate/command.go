@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keydetail"
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
@@ -91,6 +92,9 @@ func (c *command) receipt(outcome eventstore.Outcome) (Receipt, error) {
 	}
 	if c.key == nil {
 		return receipt, nil
+	}
+	if reporter, ok := c.store.(keydetail.Reporter); ok && outcome.Repeated && c.key.unchecked {
+		reporter.ReportUncheckedDuplicate(c.name)
 	}
 	return receipt, c.key.answer(outcome)
 }

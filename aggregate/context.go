@@ -29,7 +29,8 @@ func ContextWithIdempotencyKey(ctx context.Context, key string, opts ...KeyOptio
 }
 
 // ContextWithVersion gives the Handle that is executed under the context a claim about the aggregate's version, as
-// [IfVersion] does. An option of the call wins. Transact does not look at it: it does not know which aggregate is meant.
+// [IfVersion] does. An option of the call wins. Transact knows which aggregate is meant only in the handler of a
+// command with a key: it checks the one that the command is addressed to, if exactly one member has that ID.
 func ContextWithVersion(ctx context.Context, v eventstore.ExpectedVersion) context.Context {
 	return context.WithValue(ctx, contextVersion{}, v)
 }

@@ -113,8 +113,9 @@ type keyed struct {
 	// aliases are other requests under which the same command may be stored.
 	aliases [][]byte
 	// doubtful: there is reason to think that an outcome is stored, so it is looked for before anything is decided.
-	doubtful bool
-	stored   bool // an outcome is known to be stored
+	doubtful  bool
+	stored    bool // an outcome is known to be stored
+	unchecked bool // there is no request to compare, and no handler has derived the key
 }
 
 func newKeyed(ctx context.Context, store any, option *IdempotencyOption, operation string, refusals []Refusal) (*keyed, error) {
@@ -133,7 +134,7 @@ func newKeyed(ctx context.Context, store any, option *IdempotencyOption, operati
 		}
 		use.taken.Store(true)
 	}
-	k := &keyed{store: once, claim: claim, option: option, refusals: refusals}
+	k := &keyed{store: once, claim: claim, option: option, refusals: refusals, unchecked: option.request == nil && keydetail.From(ctx) == nil}
 	k.aliases = [][]byte{requestOf(expiring, option.request)} // Expire does not know the operation
 	if detail := option.detail(ctx); detail != nil && operation != expiring {
 		k.aliases = append(k.aliases, claim.Request) // as stored by earlier releases

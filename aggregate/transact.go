@@ -1,10 +1,13 @@
 package aggregate
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/keydetail"
 )
 
 // Store is what an aggregate needs of an event store; every engine has it.
@@ -89,7 +92,27 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 	if c.config.want != nil {
 		return Receipt{}, misuse("IfVersion was given to Transact, which does not know the aggregate that is meant: compare Member.Version in the work")
 	}
+	// Only under the command's key is this call known to be the handler's one append.
+	if want := versionOfContext(ctx); want != nil && c.config.key == nil && keyOfContext(ctx) != nil {
+		c.run = func(w *Work) error {
+			err := run(w)
+			return cmp.Or(w.checkVersion(keydetail.TargetFrom(ctx), *want), err)
+		}
+	}
 	receipt, err := c.execute(ctx)
 	c.observe(receipt, err)
 	return receipt, err
+}
+
+// checkVersion compares want with the aggregate that target names, if the work has read exactly one such aggregate.
+func (w *Work) checkVersion(target string, want eventstore.ExpectedVersion) error {
+	_, streams, _ := w.writes()
+	streams = slices.DeleteFunc(streams, func(s eventstore.OutcomeStream) bool { return s.Stream.ID != target && s.Stream.String() != target })
+	if len(streams) != 1 {
+		return nil
+	}
+	if have := streams[0].Version - eventstore.Version(streams[0].Events); !want.Holds(have) {
+		return &VersionError{Stream: streams[0].Stream, Want: want, Have: have}
+	}
+	return nil
 }

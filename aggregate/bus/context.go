@@ -36,7 +36,7 @@ func handlerContext(ctx context.Context, c *Command) context.Context {
 	if !c.run.keyed && (nested || c.run.route.withoutKey) {
 		ctx = aggregate.ContextWithIdempotencyKey(ctx, "")
 	}
-	ctx = keydetail.With(ctx, c.keyDetail)
+	ctx = keydetail.With(ctx, c.keyDetail, c.Target)
 	return context.WithValue(c.describe(ctx), commandKey{}, c)
 }
 

@@ -71,8 +71,8 @@
 //   - Repositories retry as well: Retry multiplies their attempts.
 //   - What a command within a command appends is stored apart from it, under a key of its own. Derive that key from the
 //     outer command's id ([CommandFrom]).
-//   - Repeated, Refused and Code of a [Reply] are as complete as the handler tells, but for refusals that are stored under
-//     a key, whose Code is that of aggregate.Refuses; Repeated and Refused of HandleAggregate are complete.
+//   - Under the command's key, the bus sets Repeated, Refused and Code of a [Reply]. A handler that is declared
+//     [WithoutKey], or uses a key of its own, must set them itself.
 //
 // # Errors
 //

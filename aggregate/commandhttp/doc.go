@@ -96,10 +96,10 @@
 //	202  stored, and carried out later
 //	204  carried out, and nothing to show; an event stream that has ended before
 //	304  the reader has it
-//	400  syntax: a header, a path or a body that cannot be read; key-missing
+//	400  syntax: a header, path, body or cursor that cannot be read, or text with NUL; key-missing
 //	401  caller: not known
 //	403  forbidden
-//	404  not-found: no endpoint, no stream, no operation of the caller's
+//	404  not-found: no endpoint, no stream, no row of a view, no operation of the caller's
 //	405  method: Allow has the others
 //	406  not-acceptable: an operation is JSON or an event stream
 //	409  in-progress: the key's first request is being carried out; exists; closed; beyond-log: the log never had the token

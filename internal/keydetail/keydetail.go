@@ -22,16 +22,30 @@ type Func func(Key) []byte
 
 type contextKey struct{}
 
-// With returns the context for a command's handler.
-func With(ctx context.Context, f Func) context.Context {
-	return context.WithValue(ctx, contextKey{}, f)
+type command struct {
+	detail Func
+	target string
+}
+
+// With returns the context for the handler of a command that is addressed to target.
+func With(ctx context.Context, f Func, target string) context.Context {
+	return context.WithValue(ctx, contextKey{}, command{f, target})
 }
 
 // From returns nil outside a handler.
 func From(ctx context.Context) Func {
-	f, _ := ctx.Value(contextKey{}).(Func)
-	return f
+	c, _ := ctx.Value(contextKey{}).(command)
+	return c.detail
 }
+
+// TargetFrom returns the target of the handler's command, or "".
+func TargetFrom(ctx context.Context) string {
+	c, _ := ctx.Value(contextKey{}).(command)
+	return c.target
+}
+
+// Reporter is a store that wants to know of a duplicate whose request could not be compared.
+type Reporter interface{ ReportUncheckedDuplicate(operation string) }
 
 // Target is the detail of a command whose target is not part of its payload. Its hash is stored: do not change the form.
 func Target(target string) []byte { return []byte("\x00to\x00" + target) }
