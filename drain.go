@@ -31,6 +31,8 @@ func (a *App) stopCause(ctx context.Context) error {
 	switch {
 	case ctx.Err() == nil:
 		return nil
+	case a.cfg.DrainPeriod != 0:
+		return drainCause{a.cfg.DrainPeriod}
 	case strings.HasPrefix(context.Cause(ctx).Error(), syscall.SIGTERM.String()): // signal.NotifyContext exports no type
 		return drainCause{terminationDrain}
 	}

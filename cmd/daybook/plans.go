@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // planKind adapts one kind of plan to the commands that list, show and wait for plans.
@@ -46,7 +47,8 @@ func (k planKind[P]) wait(ctx context.Context, s *settings, id uuid.UUID, plan P
 	case ctx.Err() == nil:
 		return fmt.Errorf("%w\nthe plan continues: daybook %s plans %s --wait", err, k.group, id)
 	}
-	return &exitError{exitInterrupted, fmt.Errorf("no longer waiting: plan %[1]s continues; see `daybook %[2]s plans %[1]s`, or `daybook %[2]s %[3]s %[1]s`", id, k.group, k.cancel)}
+	return &exitError{exitInterrupted, fmt.Errorf("no longer waiting: plan %s continues; see `%s`, or `%s`", id,
+		safetext.Command("daybook "+k.group+" plans %s", id), safetext.Command("daybook "+k.group+" "+k.cancel+" %s", id))}
 }
 
 // plansCommand completes cmd as "plans [PLAN]". The flag ownerFlag restricts the list. with connects to the API that kind adapts.
