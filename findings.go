@@ -31,14 +31,23 @@ var ErrFinding = errors.New("Config.Strict refuses a finding")
 // one at a time, and briefly.
 type check func(context.Context, *pgxpool.Pool) ([]Finding, error)
 
-// startChecks are cheap, and also run before the projections and sagas are installed.
-func (a *App) startChecks() []check {
-	return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings}
+func (a *App) checks(kind findingstore.Kind) []check {
+	switch kind {
+	case findingstore.Start: // cheap, and also run before the projections and sagas are installed
+		return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings}
+	case findingstore.Audit: // never stop a start, because their remedies need running workers
+		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings}
+	default:
+		return []check{a.brokerFindings}
+	}
 }
 
-// audits compare stored results with the code. They never stop a start, because their remedies need running workers.
-func (a *App) audits() []check {
-	return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings}
+// auditKinds lists the audits that the roles of this process allow.
+func (a *App) auditKinds() []findingstore.Kind {
+	if a.cfg.has(Messaging) {
+		return []findingstore.Kind{findingstore.Audit, findingstore.Broker}
+	}
+	return []findingstore.Kind{findingstore.Audit}
 }
 
 // Findings checks the App against its database now, and returns all findings, including the accepted ones. It also
@@ -47,9 +56,7 @@ func (a *App) Findings(ctx context.Context) ([]Finding, error) {
 	if _, err := a.open(ctx); err != nil {
 		return nil, err
 	}
-	atStart, startErr := a.review(ctx, a.pool, findingstore.Start)
-	audited, auditErr := a.review(ctx, a.pool, findingstore.Audit)
-	return append(atStart, audited...), errors.Join(startErr, auditErr)
+	return a.review(ctx, a.pool, append([]findingstore.Kind{findingstore.Start}, a.auditKinds()...)...)
 }
 
 // admitFindings reports the findings of the start checks, or refuses them in strict mode.
@@ -60,7 +67,7 @@ func (a *App) admitFindings(ctx context.Context, pool *pgxpool.Pool) error {
 		}
 		return ctx.Err()
 	}
-	found, err := a.find(ctx, pool, a.startChecks())
+	found, err := a.find(ctx, pool, a.checks(findingstore.Start))
 	if err != nil {
 		return err
 	}
@@ -83,38 +90,34 @@ func (a *App) admitFindings(ctx context.Context, pool *pgxpool.Pool) error {
 
 // watchFindings keeps the stored findings current until ctx ends. Only a process with workers audits.
 func (a *App) watchFindings(ctx context.Context) error {
-	pool, starting := a.pool, true
-	if r := a.opened.Load(); r.pool != nil {
-		pool = r.pool.Background
+	pool := a.pool
+	var audits []findingstore.Kind
+	if workers := a.opened.Load().pool; workers != nil {
+		pool, audits = workers.Background, a.auditKinds()
 	}
+	next := audits // the start checks have just run
 	service.Periodic{
 		Every: reviewInterval, Logger: a.cfg.Logger,
 		Failed: "daybook: the search for findings failed", Recovered: "daybook: the search for findings works again",
-		Do: func(ctx context.Context) (err error) {
-			if !starting {
-				_, err = a.review(ctx, pool, findingstore.Start)
-			}
-			if starting = false; a.cfg.hasWorkers() {
-				_, auditErr := a.review(ctx, pool, findingstore.Audit)
-				err = errors.Join(err, auditErr)
-			}
+		Do: func(ctx context.Context) error {
+			_, err := a.review(ctx, pool, next...)
+			next = append([]findingstore.Kind{findingstore.Start}, audits...)
 			return err
 		},
 	}.Run(ctx)
 	return nil
 }
 
-// review runs the checks of one kind, and logs and stores their findings. After an error, the stored ones remain.
-func (a *App) review(ctx context.Context, pool *pgxpool.Pool, kind findingstore.Kind) ([]Finding, error) {
-	checks := a.startChecks()
-	if kind == findingstore.Audit {
-		checks = a.audits()
+// review runs checks, and logs and stores their findings. If a check fails, the stored findings of its kind remain.
+func (a *App) review(ctx context.Context, pool *pgxpool.Pool, kinds ...findingstore.Kind) (all []Finding, errs error) {
+	for _, kind := range kinds {
+		found, err := a.find(ctx, pool, a.checks(kind))
+		if a.logFindings(found); err == nil {
+			err = a.storeFindings(ctx, pool, kind, found)
+		}
+		all, errs = append(all, found...), errors.Join(errs, err)
 	}
-	found, err := a.find(ctx, pool, checks)
-	if a.logFindings(found); err != nil {
-		return found, err
-	}
-	return found, a.storeFindings(ctx, pool, kind, found)
+	return all, errs
 }
 
 // find runs every check, even if one fails.

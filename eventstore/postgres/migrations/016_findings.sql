@@ -6,10 +6,10 @@
 CREATE TABLE {schema}.findings (
   program    text COLLATE "C",      -- the import path of the main package
   wiring     text COLLATE "C",      -- a hash of the registered names
-  audit      boolean,               -- found in the background, and not at start
+  kind       text COLLATE "C",      -- the group of checks: start, audit or broker
   checked_at timestamptz NOT NULL,
   list       jsonb       NOT NULL,  -- holds names, and no stored value
-  PRIMARY KEY (program, wiring, audit)
+  PRIMARY KEY (program, wiring, kind)
 );
 
 -- Existing roles need no new grants.

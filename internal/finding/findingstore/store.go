@@ -14,13 +14,14 @@ import (
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
-// Kind says whether findings come from the start checks or from the audits. Each kind is replaced on its own.
-type Kind bool
+// Kind is a group of checks. Processes with different roles run different kinds, so each is replaced on its own.
+type Kind string
 
 // The kinds of findings.
 const (
-	Start Kind = false
-	Audit Kind = true
+	Start  Kind = "start"
+	Audit  Kind = "audit"
+	Broker Kind = "broker"
 )
 
 // Store holds the findings of one release of a program.
@@ -40,16 +41,16 @@ func (s Store) Replace(ctx context.Context, kind Kind, findings []finding.Findin
 	// Replicas write the same row, which a stricter default isolation level would refuse.
 	return pgx.BeginTxFunc(ctx, s.DB, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, pgsql.Expand(`
-INSERT INTO {schema}.findings (program, wiring, audit, checked_at, list) VALUES ($1, $2, $3, clock_timestamp(), $4::text::jsonb)
-    ON CONFLICT (program, wiring, audit) DO UPDATE SET checked_at = excluded.checked_at, list = excluded.list`, s.Schema),
-			s.Program, s.Wiring, bool(kind), string(list))
+INSERT INTO {schema}.findings (program, wiring, kind, checked_at, list) VALUES ($1, $2, $3, clock_timestamp(), $4::text::jsonb)
+    ON CONFLICT (program, wiring, kind) DO UPDATE SET checked_at = excluded.checked_at, list = excluded.list`, s.Schema),
+			s.Program, s.Wiring, string(kind), string(list))
 		return err
 	})
 }
 
 // HasStarted reports whether this release has passed its start checks before.
 func (s Store) HasStarted(ctx context.Context) (started bool, err error) {
-	err = s.DB.QueryRow(ctx, pgsql.Expand(`SELECT EXISTS (SELECT FROM {schema}.findings WHERE wiring = $1 AND NOT audit)`, s.Schema),
+	err = s.DB.QueryRow(ctx, pgsql.Expand(`SELECT EXISTS (SELECT FROM {schema}.findings WHERE wiring = $1 AND kind = 'start')`, s.Schema),
 		s.Wiring).Scan(&started)
 	return started, err
 }
@@ -58,7 +59,7 @@ func (s Store) HasStarted(ctx context.Context) (started bool, err error) {
 type Stored struct {
 	finding.Finding
 	Program   string    `json:"program"`
-	Audit     bool      `json:"audit"`
+	Kind      Kind      `json:"kind"`
 	CheckedAt time.Time `json:"checkedAt"`
 }
 
@@ -66,13 +67,13 @@ type Stored struct {
 // for a week.
 func List(ctx context.Context, db pgsql.DB, schema string) ([]Stored, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT f.finding, latest.program, latest.audit, latest.checked_at
-  FROM (SELECT DISTINCT ON (program, audit) * FROM {schema}.findings
-         WHERE checked_at > now() - interval '7 days' ORDER BY program, audit, checked_at DESC) latest,
+SELECT f.finding, latest.program, latest.kind, latest.checked_at
+  FROM (SELECT DISTINCT ON (program, kind) * FROM {schema}.findings
+         WHERE checked_at > now() - interval '7 days' ORDER BY program, kind, checked_at DESC) latest,
        jsonb_array_elements(latest.list) f (finding)
  ORDER BY f.finding->'accepted', f.finding->>'code', f.finding->>'subject', latest.program`, schema))
 	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Stored, err error) {
-		err = row.Scan(&s.Finding, &s.Program, &s.Audit, &s.CheckedAt)
+		err = row.Scan(&s.Finding, &s.Program, &s.Kind, &s.CheckedAt)
 		return s, err
 	})
 	if err != nil {

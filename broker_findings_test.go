@@ -1,0 +1,40 @@
+package daybook_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/outbox/inbox"
+)
+
+// lossyBroker reports one setting on every topic.
+type lossyBroker struct {
+	message.Subscriber
+	setting string
+}
+
+func (b lossyBroker) Audit(_ context.Context, topic string) ([]daybook.Finding, error) {
+	return []daybook.Finding{{Code: "broker-drops-messages", Subject: topic, Cause: b.setting, Remedy: "remove " + b.setting}}, nil
+}
+
+func TestInboxesOnOneTopicShareAFinding(t *testing.T) {
+	t.Parallel()
+	app := daybook.New(postgrestest.New(t), daybook.Config{})
+	for name, setting := range map[string]string{"audit": "a TTL", "billing": "a TTL", "stock": "a limit"} {
+		app.Inbox(lossyBroker{setting: setting}, inbox.Config{Name: name, Topic: "orders"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
+	}
+	t.Cleanup(app.Close)
+	found, err := app.Findings(t.Context())
+	livetest.Check(t, err)
+	want := daybook.Finding{Code: "broker-drops-messages", Subject: "orders", Cause: "a TTL; a limit", Remedy: "remove a TTL; remove a limit"}
+	if !slices.Equal(found, []daybook.Finding{want}) {
+		t.Errorf("findings %v, want %v", found, want)
+	}
+}
