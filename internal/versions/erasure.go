@@ -106,9 +106,9 @@ func (u *Unerased) plan(builds []Build) {
 	case inactive && (b.IsView() || b.IsWindow()):
 		u.Waits, u.start = "is inactive and will be emptied", empty
 	case inactive && !(u.Callback && b.Live && b.State != "paused"):
-		ask("is inactive: run `daybook projection drop %s %d`, and delete any of its tables that remain", b.Name, b.Version)
+		ask("is inactive: run `%s`, and delete any of its tables that remain", safetext.Command("daybook projection drop %s %d", b.Name, b.Version))
 	case b.State == "paused":
-		ask("is paused: run `daybook projection resume %s`", b.Name)
+		ask("is paused: run `%s`", safetext.Command("daybook projection resume %s", b.Name))
 	case u.Callback && u.failure != "":
 		u.Waits = "retries OnForget, which failed: " + u.failure
 	case u.Callback:
@@ -116,7 +116,7 @@ func (u *Unerased) plan(builds []Build) {
 	case !b.hasStorage() || b.IsInline() && !b.IsView():
 		ask("cannot be rebuilt: deploy it with Projection.OnForget, which may do nothing if it stores no personal values")
 	case rebuilding && shadow.Blocked() != "":
-		ask("cannot finish its rebuild: %s: see `daybook projection show %s`", shadow.Blocked(), b.Name)
+		ask("cannot finish its rebuild: %s: see `%s`", shadow.Blocked(), safetext.Command("daybook projection show %s", b.Name))
 	case rebuilding || switching:
 		u.Waits = "is rebuilding"
 	default:
