@@ -129,6 +129,9 @@ func TestMistypedTagsAreRefused(t *testing.T) {
 		{subject, `privacy:personal`, "", "invalid tag"},
 		{subject, `json:"v",privacy:"personal"`, "", "invalid tag"},
 		{subject, `privacy:"personal,subject="`, "", "invalid tag"},
+		{subject, `privacy:"personal,uniquely"`, "", "invalid tag"},
+		{subject, `privacy:"erased,unique"`, false, "invalid tag"},
+		{subject, `privacy:"personal,unique"`, false, "no distinct erased values"},
 		{subject, `privacy:"personal,subject=Id"`, "", "not a stored field"},
 		{subject, `privacy:"personal,subject=Value"`, "", "both personal and a subject"},
 		{subject, `privacy:"personal"`, Guest{}, "tags inside"},
@@ -223,5 +226,33 @@ func BenchmarkDecode(b *testing.B) {
 				must(events.Decode(e))
 			}
 		})
+	}
+}
+
+func TestUniqueFieldsDifferForEachForgottenSubject(t *testing.T) {
+	type account struct {
+		Owner  string
+		Email  string    `privacy:"personal,unique,subject=Owner"`
+		Number *int32    `privacy:"personal,subject=Owner,unique" json:",string"`
+		ID     uuid.UUID `privacy:"personal,unique,subject=Owner"`
+		Born   time.Time `privacy:"personal,unique,subject=Owner"`
+		Key    []byte    `privacy:"personal,unique,subject=Owner"`
+	}
+	f, seen := newFixture(t), map[string]string{}
+	for owner, codec := range map[string]eventstore.Codec{"ann": eventstore.Msgpack, "bob": eventstore.JSON} {
+		c := catalogOf[account](eventstore.EncodedAs(codec))
+		e := f.add(c, account{owner, "PII", new(int32(7)), uuid.Max, time.Unix(7, 0), []byte("PII")})
+		f.forget(owner)
+		erased := must(c.Decode(e)).(account)
+		for _, value := range []any{erased.Email, *erased.Number, erased.ID, erased.Born, erased.Key} {
+			if other, taken := seen[fmt.Sprint(value)]; taken {
+				t.Errorf("%s and %s have the value %v", other, owner, value)
+			}
+			seen[fmt.Sprint(value)] = owner
+		}
+		if !privacy.IsErased(erased.Email) {
+			t.Errorf("the address is %q", erased.Email)
+		}
+		f.want(c, f.add(c, erased), erased)
 	}
 }

@@ -18,6 +18,7 @@
 //	subject                 identifies the person for this struct and the structs inside it that have no subject
 //	personal                is encrypted as a whole; any type that the codec stores
 //	personal,subject=Field  belongs to the person in another field of the same struct
+//	personal,unique         has another erased value for each subject, for use as a key; also takes subject=Field
 //	erased                  an optional bool that decoding sets once the subject is forgotten; also takes subject=Field
 //	public                  is not personal, although it looks like a copy of a personal field
 //
@@ -28,7 +29,8 @@
 // so use an opaque ID that is unique in the whole store. Stream IDs, keys and metadata are not encrypted either.
 //
 // After an erasure, personal strings decode as [Erased] and other values as zero. Structs and pointers hold erased
-// values, and slices and maps are nil.
+// values, and slices and maps are nil. A unique string is [Erased] followed by up to 13 letters and digits; a unique
+// number, time, UUID or byte string is derived from the subject too.
 package privacy
 
 import "github.com/daybook-go/daybook/internal/personal"
@@ -36,6 +38,9 @@ import "github.com/daybook-go/daybook/internal/personal"
 // Erased is the value of a personal string whose subject was forgotten. A user can type the same text; a field tagged
 // privacy:"erased" is unambiguous.
 const Erased = personal.Erased
+
+// IsErased reports whether text is [Erased], or the erased value of a unique field or column.
+func IsErased(text string) bool { return personal.IsErased(text) }
 
 var (
 	// ErrUnavailable means that the key table or the KMS failed. Workers wait until the keys are back.

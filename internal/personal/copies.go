@@ -71,7 +71,7 @@ func CheckCopies(input any, outputs ...any) (err error) {
 	for _, v := range append([]any{input}, outputs...) {
 		if Has(reflect.TypeOf(v)) {
 			walkStrings(v, func(text, field string, role Role) {
-				if role == RolePersonal && len(text) >= minCopy && text != Erased && len(sources) < maxSources {
+				if role == RolePersonal && len(text) >= minCopy && !IsErased(text) && len(sources) < maxSources {
 					sources[text] = field
 				}
 			})

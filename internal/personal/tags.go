@@ -29,6 +29,8 @@ type Tag struct {
 	Role Role
 	// Subject is the Go name of the field that holds the subject, if the tag names one.
 	Subject string
+	// Unique means that the erased value differs for each subject.
+	Unique bool
 }
 
 // mistyped matches an attempt at a privacy tag with a misspelled key or broken syntax.
@@ -40,13 +42,23 @@ func ParseTag(f reflect.StructField) (Tag, error) {
 	if !tagged && !mistyped.MatchString(string(f.Tag)) {
 		return Tag{}, nil
 	}
-	role, subject, named := strings.Cut(text, ",subject=")
-	switch tag := (Tag{Role(role), subject}); {
+	before, after, unique := strings.Cut(text, ",unique")
+	role, subject, named := strings.Cut(before+after, ",subject=")
+	switch tag := (Tag{Role(role), subject, unique}); {
+	case unique && (tag.Role != RolePersonal || after != "" && after[0] != ','):
 	case (tag.Role == RolePersonal || tag.Role == RoleErased) && named == (subject != ""),
 		(tag.Role == RoleSubject || tag.Role == RolePublic) && !named:
 		return tag, nil
 	}
-	return Tag{}, fmt.Errorf(`field %s has the invalid tag %#q: write privacy:"personal", "personal,subject=Field", "subject", "erased" or "public"`, f.Name, f.Tag)
+	return Tag{}, fmt.Errorf(`field %s has the invalid tag %#q: write privacy:"personal", "personal,subject=Field", "personal,unique", "subject", "erased" or "public"`, f.Name, f.Tag)
+}
+
+// TagAt returns the tag of a field of t, or else that of the embedded struct it belongs to.
+func TagAt(t reflect.Type, index []int) (tag Tag) {
+	for ; len(index) > 0 && tag.Role == ""; index = index[:len(index)-1] {
+		tag, _ = ParseTag(t.FieldByIndex(index)) // Check reports the error
+	}
+	return tag
 }
 
 // walkFields visits the struct fields that t reaches. visit reports whether to enter the field's type.

@@ -23,37 +23,42 @@ func (p *planner) unmarshalEnvelope(c coder, data []byte, v any, renames upcast.
 	}
 	value, root, err := p.source(v)
 	if err == nil {
-		p.personalPlanOf(c, root).flagErased(root, value, reflect.Value{}, forgotten)
+		p.personalPlanOf(c, root).applyErasure(root, value, reflect.Value{}, forgotten)
 	}
 	return dropped, err
 }
 
-// flagErased sets the fields tagged "erased" whose subject is among forgotten.
-func (pp *personalPlan) flagErased(p *plan, v, inherited reflect.Value, forgotten []string) {
+// applyErasure sets the fields tagged "erased" whose subject is among forgotten. It also erases the subject's values that
+// were stored before their field was tagged, and gives unique fields their value.
+func (pp *personalPlan) applyErasure(p *plan, v, inherited reflect.Value, forgotten []string) {
 	switch p.shape {
 	case shapePointer:
 		if !v.IsNil() {
-			pp.flagErased(p.elem, v.Elem(), inherited, forgotten)
+			pp.applyErasure(p.elem, v.Elem(), inherited, forgotten)
 		}
 	case shapeSlice, shapeArray:
 		for i := range v.Len() {
-			pp.flagErased(p.elem, v.Index(i), inherited, forgotten)
+			pp.applyErasure(p.elem, v.Index(i), inherited, forgotten)
 		}
 	case shapeMap:
 		elem := reflect.New(p.elem.typ).Elem()
 		for key, value := range v.Seq2() {
 			elem.Set(value)
-			pp.flagErased(p.elem, elem, inherited, forgotten)
+			pp.applyErasure(p.elem, elem, inherited, forgotten)
 			v.SetMapIndex(key, elem)
 		}
 	case shapeStruct:
 		s := pp.structs[p]
 		for i := 0; s != nil && i < len(p.fields); i++ {
 			field, subject := v.FieldByIndex(p.fields[i].index), s.subjectOf(i, v, inherited)
-			if s.fields[i].Role != personal.RoleErased {
-				pp.flagErased(p.fields[i].plan, field, subject, forgotten)
-			} else if field.Kind() == reflect.Bool && slices.Contains(forgotten, subjectText(subject)) {
+			switch f, tag := p.fields[i], s.fields[i]; {
+			case tag.Role != personal.RoleErased && tag.Role != personal.RolePersonal:
+				pp.applyErasure(f.plan, field, subject, forgotten)
+			case !slices.Contains(forgotten, subjectText(subject)):
+			case tag.Role == personal.RoleErased && field.Kind() == reflect.Bool:
 				field.SetBool(true)
+			case tag.Role == personal.RolePersonal && field.CanSet() && (tag.Unique || !isBlank(f.plan, field)):
+				field.Set(pp.erasedValue(f.plan, tag, subjectText(subject)))
 			}
 		}
 	}

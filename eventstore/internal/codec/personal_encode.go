@@ -82,7 +82,8 @@ func (l *locator) field(p *plan, owner reflect.Value, m member, inherited reflec
 		return nil
 	}
 	value := personal.Value{Start: m.start, End: m.end, Subject: subjectText(subject), Erased: s.fields[i].erased}
-	value.Blank = isBlank(f.plan, v) || bytes.Equal(l.data[m.start:m.end], value.Erased)
+	value.Blank = isBlank(f.plan, v) || bytes.Equal(l.data[m.start:m.end], value.Erased) ||
+		s.fields[i].Unique && reflect.DeepEqual(v.Interface(), l.erasedValue(f.plan, s.fields[i], value.Subject).Interface())
 	if value.Subject == "" && value.Blank {
 		return nil
 	}
@@ -126,7 +127,7 @@ func subjectText(v reflect.Value) string {
 func isBlank(p *plan, v reflect.Value) bool {
 	switch p.shape {
 	case shapeString:
-		return v.Len() == 0 || v.String() == personal.Erased
+		return v.Len() == 0 || personal.IsErased(v.String())
 	case shapePointer:
 		return v.IsNil() || isBlank(p.elem, v.Elem())
 	case shapeMap, shapeBytes:

@@ -37,6 +37,7 @@ type personalField struct {
 	personal.Tag
 	subject []int  // index of the field that the tag names, or nil
 	erased  []byte // stored form of the erased value
+	bare    []byte // the same without the quotes of the json option "string"
 }
 
 // CheckPersonal implements personal.Locator.
@@ -92,7 +93,7 @@ func (pp *personalPlan) addStruct(s scope, path string, seen map[scope]bool) {
 	made := &personalStruct{fields: make([]personalField, len(s.fields))}
 	pp.structs[s.plan] = made
 	for i, f := range s.fields {
-		if made.fields[i].Tag = privacyTag(s.typ, f.index); made.fields[i].Role != personal.RoleSubject {
+		if made.fields[i].Tag = personal.TagAt(s.typ, f.index); made.fields[i].Role != personal.RoleSubject {
 			continue
 		}
 		if made.subject != nil {
@@ -117,21 +118,18 @@ func (pp *personalPlan) addStruct(s scope, path string, seen map[scope]bool) {
 		case f.plan.reaches(hasPrivacyTags, map[*plan]bool{}):
 			pp.refuse(here, "is personal and has privacy tags inside", "tag either the whole field or its parts")
 		default:
-			field.erased = pp.erasedField(s.plan, f, here, nil)
+			field.bare = pp.erased(f.plan, here, nil)
+			field.erased = pp.quoted(s.plan, f, field.bare)
+			if field.Unique && !pp.canBeUnique(f.plan, *field) {
+				pp.refuse(here, fmt.Sprintf(`is tagged "unique", but %s has no distinct erased values`, f.plan.typ),
+					"use a string, a number of at least 32 bits, a time, a UUID or bytes")
+			}
 		}
 	}
 }
 
 func hasPrivacyTags(p *plan) bool {
-	return slices.ContainsFunc(p.fields, func(f fieldPlan) bool { return privacyTag(p.typ, f.index).Role != "" })
-}
-
-// privacyTag returns the tag of a field, or else that of the embedded struct it belongs to.
-func privacyTag(t reflect.Type, index []int) (tag personal.Tag) {
-	for ; len(index) > 0 && tag.Role == ""; index = index[:len(index)-1] {
-		tag, _ = personal.ParseTag(t.FieldByIndex(index)) // personal.Check reports the error
-	}
-	return tag
+	return slices.ContainsFunc(p.fields, func(f fieldPlan) bool { return personal.TagAt(p.typ, f.index).Role != "" })
 }
 
 // subjectField returns the index of the named field of p.
@@ -150,7 +148,7 @@ func (pp *personalPlan) subjectField(p *plan, name, path string) []int {
 	if zero := reflect.Zero(t); t.Kind() != reflect.String && !zero.CanInt() && !zero.CanUint() && !t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
 		pp.refuse(path, fmt.Sprintf("has type %s, which cannot be a subject", t), "use a string, an integer or a type with MarshalText")
 	}
-	if privacyTag(p.typ, f.index).Role == personal.RolePersonal {
+	if personal.TagAt(p.typ, f.index).Role == personal.RolePersonal {
 		pp.refuse(path, "is both personal and a subject", "subjects are never erased, so identify the person by an opaque ID")
 	}
 	return f.index
@@ -171,8 +169,22 @@ func (pp *personalPlan) text(s string) []byte {
 	return appendText(nil, s)
 }
 
-func (pp *personalPlan) erasedField(owner *plan, f fieldPlan, path string, outer []*plan) []byte {
-	data := pp.erased(f.plan, path, outer)
+// erasedValue returns what a field decodes to once subject is forgotten.
+func (pp *personalPlan) erasedValue(p *plan, f personalField, subject string) reflect.Value {
+	v := reflect.New(p.typ)
+	_ = pp.codec.Unmarshal(f.bare, v.Interface()) // a type that cannot read it is refused
+	if f.Unique {
+		personal.Distinguish(v.Elem(), personal.Number(subject))
+	}
+	return v.Elem()
+}
+
+func (pp *personalPlan) canBeUnique(p *plan, f personalField) bool {
+	return !reflect.DeepEqual(pp.erasedValue(p, f, "1").Interface(), pp.erasedValue(p, f, "2").Interface())
+}
+
+// quoted applies the json option "string" to the stored form of a field.
+func (pp *personalPlan) quoted(owner *plan, f fieldPlan, data []byte) []byte {
 	scalar := f.plan.shape <= shapeString || f.plan.shape == shapePointer && f.plan.elem.shape <= shapeString
 	if pp.json && scalar && strings.Contains(owner.typ.FieldByIndex(f.index).Tag.Get("json"), ",string") {
 		return pp.text(string(data))
@@ -223,7 +235,7 @@ func (pp *personalPlan) erasedStruct(p *plan, path string, outer []*plan) []byte
 	}
 	members := make([][]byte, len(p.fields))
 	for i, f := range p.fields {
-		members[i] = slices.Concat(pp.text(f.name), []byte(colon), pp.erasedField(p, f, path+"."+f.goName, outer))
+		members[i] = slices.Concat(pp.text(f.name), []byte(colon), pp.quoted(p, f, pp.erased(f.plan, path+"."+f.goName, outer)))
 	}
 	return slices.Concat(open, bytes.Join(members, []byte(comma)), []byte(end))
 }
