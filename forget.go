@@ -2,15 +2,35 @@ package daybook
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/handlertx"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // Forget erases the personal fields of a data subject, and records who asked and why. It cannot be undone.
 // It waits for the workers, in whichever process they run. They also finish an erasure that was interrupted.
 // See [erasure.Erasures.Forget].
+//
+// Values that remain, and places that could not be checked, are named in the status and logged as findings. With
+// Config.Strict, the error then matches [ErrFinding], unless Config.Accept lists them.
 func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasure.Status, error) {
-	return a.Erasures().Forget(ctx, erasure.Request{Subject: subject, Actor: actor, Reason: reason})
+	status, err := a.Erasures().Forget(ctx, erasure.Request{Subject: subject, Actor: actor, Reason: reason})
+	if err != nil {
+		return status, err
+	}
+	found := status.Findings()
+	finding.Accept(found, a.cfg.Accept)
+	a.logFindings(found)
+	for _, f := range found {
+		if a.cfg.Strict && !f.Accepted {
+			err = errors.Join(err, fmt.Errorf("daybook: subject %q is forgotten, but %w: %s", subject, ErrFinding, f))
+		}
+	}
+	return status, err
 }
 
 // Erasures starts, lists, exports and imports erasures. It uses the pool passed to [New].
@@ -30,7 +50,9 @@ func (a *App) finishErasures(ctx context.Context) (work string, _ error) {
 	return work, nil
 }
 
+// Erasures is called whenever an aggregate with personal fields is loaded.
 func (l lazyStore) Erasures(ctx context.Context) (uint64, error) {
+	handlertx.NoteRead(ctx, versions.Aggregates)
 	s, err := l.app.Open(ctx)
 	if err != nil {
 		return 0, err

@@ -63,9 +63,49 @@ func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, su
 			return err
 		}
 	}
-	session, ctx, guarded := handlertx.Open(ctx, tx, schema)
-	if err = d.onForget(ctx, guarded, subject); err == nil {
-		session.Flush()
+	tap := handlertx.NewTap(tx)
+	return tap.Distinguish(ctx, subject, func() (err error) {
+		session, ctx, guarded := handlertx.Open(ctx, tap, schema)
+		if err = d.onForget(ctx, guarded, subject); err == nil {
+			session.Flush()
+		}
+		return cmp.Or(session.Err(), err)
+	})
+}
+
+// runTapped is runAll for the sake of erasures: it keeps erased values from colliding, and records the handlers' reads.
+func (p *handlerPlan) runTapped(ctx context.Context, tx pgx.Tx, reads *handlertx.Reads) error {
+	tap := handlertx.NewTap(tx)
+	if err := p.runDistinct(ctx, tap); err != nil {
+		return err
 	}
-	return cmp.Or(session.Err(), err)
+	if p.h.guard == nil || p.h.inline {
+		return reads.Record(ctx, tap, tx)
+	}
+	return reads.Record(ctx, tap, p.h.guard.Pool)
+}
+
+func (p *handlerPlan) runDistinct(ctx context.Context, tap *handlertx.Tap) error {
+	erased := func(part decoded) bool { return personal.HasErased(part.event.Data) }
+	if !slices.ContainsFunc(p.parts, erased) {
+		return p.runAll(ctx, tap)
+	}
+	if constraint, err := tap.Try(ctx, func() error { return p.runAll(ctx, tap) }); constraint == "" {
+		return err
+	}
+	run := func(parts ...decoded) error { return (&handlerPlan{p.h, p.events, parts}).runAll(ctx, tap) }
+	from := 0
+	for i, part := range p.parts {
+		if !erased(part) {
+			continue
+		}
+		if err := run(p.parts[from:i]...); err != nil {
+			return err
+		}
+		from = i + 1
+		if err := tap.Distinguish(ctx, part.event.ID.String(), func() error { return run(decoded{part.index, part.event, tap.Payload(part.payload)}) }); err != nil {
+			return err
+		}
+	}
+	return run(p.parts[from:]...)
 }

@@ -1,10 +1,13 @@
 package versions
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -35,29 +38,83 @@ func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, how stri
 	return err
 }
 
+// Aggregates is the source of a projection whose handlers load aggregates with personal fields.
+const Aggregates = "(aggregates)"
+
+// RecordSources adds to the projections that the handlers of a version read. It reports whether anything was new.
+// A role that may not record them changes nothing.
+func RecordSources(ctx context.Context, db pgsql.DB, ref registry.Ref, sources []string, writesOutside bool) (recorded bool, err error) {
+	var allowed bool // an error would abort the transaction of an append
+	if err := db.QueryRow(ctx, "SELECT has_table_privilege($1, 'UPDATE')", pgsql.Quote(ref.Store, "projection_versions")).Scan(&allowed); err != nil || !allowed {
+		return false, err
+	}
+	tag, err := db.Exec(ctx, pgsql.Expand(`
+UPDATE {schema}.projection_versions SET sources = ARRAY(SELECT DISTINCT unnest(sources || $3::text[]) ORDER BY 1), writes_outside = writes_outside OR $4
+ WHERE consumer = $1 AND version = $2 AND (NOT sources @> $3::text[] OR writes_outside < $4)`, ref.Store),
+		ref.Name, ref.Version, pgsql.NotNull(sources), writesOutside)
+	return tag.RowsAffected() > 0, err
+}
+
 // MarkErasure marks the builds that have a callback or read one of the event types in which a subject occurs.
 // The messages of a topic may have been cleaned, so for its readers any personal field counts if the subject had a key.
-func MarkErasure(ctx context.Context, tx pgx.Tx, store, subject string, types []string) error {
-	if err := Adopt(ctx, tx, store); err != nil {
-		return err
-	}
-	all, err := List(ctx, tx, store)
+func MarkErasure(ctx context.Context, tx pgx.Tx, store string, typesBySubject map[string][]string) error {
+	types, err := json.Marshal(typesBySubject)
 	if err != nil {
 		return err
 	}
-	for _, b := range slices.CompactFunc(all, func(a, b Build) bool { return a.Name == b.Name }) {
-		if _, err := Lock(ctx, tx, store, b.Name); err != nil {
+	return mark(ctx, tx, store, `
+SELECT v.consumer, v.version, s.key FROM jsonb_each($1::text::jsonb) s JOIN {schema}.subject_keys k ON k.subject = s.key, `+definedSQL+`
+ WHERE v.prepared AND (s.value ?| v.types OR v.types IS NULL AND s.value ->> 0 IS NOT NULL OR d.on_erasure = 'callback'
+    OR d.on_erasure <> '' AND c.source <> '' AND k.had_key)`, string(types))
+}
+
+// MarkReaders marks the builds of the named projections that read other projections.
+func MarkReaders(ctx context.Context, tx pgx.Tx, store string, subjects, names []string) error {
+	return mark(ctx, tx, store, `
+SELECT v.consumer, v.version, s FROM unnest($1::text[]) s, `+definedSQL+` WHERE v.prepared AND d.sources <> '{}' AND v.consumer = ANY ($2::text[])`, subjects, names)
+}
+
+// MarkUnchecked marks the consumers that completing erasures cannot vouch for: inboxes, a relay of messages
+// without tags, and the handler projections that they have neither cleaned nor entirely rebuilt. No erasure waits for
+// these marks. An OnForget that is deployed later is called for them.
+func MarkUnchecked(ctx context.Context, tx pgx.Tx, store string, subjects []string) error {
+	return mark(ctx, tx, store, `
+SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject), LATERAL (
+    SELECT c.consumer, c.version FROM {schema}.consumers c WHERE c.kind = 'inbox' OR c.kind = 'relay' AND EXISTS (
+      SELECT FROM {schema}.outbox o WHERE o.data IS NOT NULL AND o.topic <> 'commands' AND o.type <> 'daybook.command.reply'
+         AND substr(o.data, 1, 7) <> decode('c1', 'hex') || 'DBPRIV'::bytea)
+     UNION ALL
+    SELECT v.consumer, v.version FROM `+definedSQL+`
+     WHERE v.prepared AND c.fingerprint = '`+Handlers+`' AND coalesce(v.fields, '{}') = '{}' AND d.on_erasure <> 'callback'
+       AND (d.writes_outside OR v.consumer <> ALL (e.projections || e.readers))) u
+ WHERE e.subject = ANY ($1::text[]) AND k.had_key`, subjects)
+}
+
+// definedSQL joins each build v with its consumer c, and with the version d whose definition it runs.
+const definedSQL = `{schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version)
+  JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = abs(v.version)`
+
+// mark inserts the marks that a query selects, while no build can start or end. It waits for a running switch without
+// giving up the work that tx has done.
+func mark(ctx context.Context, tx pgx.Tx, store, query string, args ...any) error {
+	return Retry(ctx, func() error {
+		return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
+			if err := Adopt(ctx, tx, store); err != nil {
+				return err
+			}
+			all, err := List(ctx, tx, store)
+			if err != nil {
+				return err
+			}
+			for _, b := range slices.CompactFunc(all, func(a, b Build) bool { return a.Name == b.Name }) {
+				if _, err := Lock(ctx, tx, store, b.Name); err != nil {
+					return err
+				}
+			}
+			_, err = tx.Exec(ctx, pgsql.Expand("INSERT INTO {schema}.projection_erasures (consumer, version, subject)"+query+" ON CONFLICT DO NOTHING", store), args...)
 			return err
-		}
-	}
-	_, err = tx.Exec(ctx, pgsql.Expand(`
-INSERT INTO {schema}.projection_erasures (consumer, version, subject)
-SELECT v.consumer, v.version, $1 FROM {schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version)
-  JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = abs(v.version)
- WHERE v.prepared AND (coalesce(v.types, $2) && $2::text[] OR d.on_erasure = 'callback'
-    OR d.on_erasure <> '' AND c.source <> '' AND (SELECT k.had_key FROM {schema}.subject_keys k WHERE k.subject = $1))
-    ON CONFLICT DO NOTHING`, store), subject, pgsql.NotNull(types))
-	return err
+		})
+	})
 }
 
 // Unerased is a marked build.
@@ -69,16 +126,18 @@ type Unerased struct {
 	Callback      bool // the definition has OnForget
 
 	failure string
+	sources []string
 	start   func(context.Context, pgx.Tx, Build) error // nil if there is nothing to start
 }
 
-// ListUnerased returns the builds that are marked for a subject.
-func ListUnerased(ctx context.Context, db pgsql.DB, store, subject string) ([]Unerased, error) {
+// ListUnerased returns the builds that are marked for any of the subjects.
+func ListUnerased(ctx context.Context, db pgsql.DB, store string, subjects ...string) ([]Unerased, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT e.consumer, e.version, e.error, d.on_erasure = 'callback' FROM {schema}.projection_erasures e
-  JOIN {schema}.projection_versions d ON d.consumer = e.consumer AND d.version = abs(e.version) WHERE e.subject = $1 ORDER BY 1, 2`, store), subject)
+SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback'), max(d.sources) FROM {schema}.projection_erasures e
+  JOIN {schema}.projection_versions d ON d.consumer = e.consumer AND d.version = abs(e.version)
+ WHERE e.subject = ANY ($1::text[]) GROUP BY 1, 2 ORDER BY 1, 2`, store), subjects)
 	marked, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (u Unerased, err error) {
-		err = row.Scan(&u.Name, &u.Version, &u.failure, &u.Callback)
+		err = row.Scan(&u.Name, &u.Version, &u.failure, &u.Callback, &u.sources)
 		return u, err
 	})
 	if err != nil || len(marked) == 0 {
@@ -115,6 +174,11 @@ func (u *Unerased) plan(builds []Build) {
 		u.Waits = "waits for a worker to call OnForget"
 	case !b.hasStorage() || b.IsInline() && !b.IsView():
 		ask("cannot be rebuilt: deploy it with Projection.OnForget, which may do nothing if it stores no personal values")
+		if len(u.sources) > 0 {
+			u.Waits = fmt.Sprintf("reads %s and %s", strings.Join(u.sources, ", "), u.Waits)
+		}
+	case rebuilding && strings.Contains(shadow.Blocked(), "(SQLSTATE 23505)"):
+		ask(`cannot finish its rebuild: %s: if erased values collide, tag their field privacy:"personal,unique" and raise Version`, shadow.Blocked())
 	case rebuilding && shadow.Blocked() != "":
 		ask("cannot finish its rebuild: %s: see `%s`", shadow.Blocked(), safetext.Command("daybook projection show %s", b.Name))
 	case rebuilding || switching:
@@ -124,15 +188,15 @@ func (u *Unerased) plan(builds []Build) {
 	}
 }
 
-// StartErasure rebuilds or empties the builds that are marked for a subject. It reports whether none was marked.
-func StartErasure(ctx context.Context, pool *pgxpool.Pool, store, subject string) (done bool, err error) {
-	marked, err := ListUnerased(ctx, pool, store, subject)
+// StartErasure rebuilds or empties the builds that are marked for any of the subjects.
+func StartErasure(ctx context.Context, pool *pgxpool.Pool, store string, subjects []string) error {
+	marked, err := ListUnerased(ctx, pool, store, subjects...)
 	for _, u := range marked {
 		if u.start == nil {
 			continue
 		}
 		failed := transactOnce(ctx, pool, store, u.Name, func(tx pgx.Tx, _ []Build) error {
-			locked, err := ListUnerased(ctx, tx, store, subject)
+			locked, err := ListUnerased(ctx, tx, store, subjects...)
 			i := slices.IndexFunc(locked, func(l Unerased) bool { return l.Ref == u.Ref && l.start != nil })
 			if err != nil || i < 0 {
 				return err
@@ -143,7 +207,7 @@ func StartErasure(ctx context.Context, pool *pgxpool.Pool, store, subject string
 			err = errors.Join(err, fmt.Errorf("projection %s: %w", u.Ref, failed))
 		}
 	}
-	return err == nil && len(marked) == 0, err
+	return err
 }
 
 // empty deletes the rows of an inactive view or window. It replays the log if it runs again.
@@ -194,15 +258,18 @@ func EraseWith(ctx context.Context, pool *pgxpool.Pool, b Build, erase func(tx p
 	rows, _ := pool.Query(ctx, pgsql.Expand(`
 SELECT subject FROM {schema}.projection_erasures WHERE consumer = $1 AND version = $2 ORDER BY error <> '', random() LIMIT 100`, b.Store), b.Name, b.Version)
 	subjects, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	const mark = " WHERE consumer = $1 AND version = $2 AND subject = $3"
+	const oneMark = " WHERE consumer = $1 AND version = $2 AND subject = $3"
 	for _, subject := range subjects {
 		failed := transactOnce(ctx, pool, b.Store, b.Name, func(tx pgx.Tx, builds []Build) error {
 			b, found := Find(builds, b.Version)
 			if !found || b.State == "paused" {
 				return nil
 			}
-			tag, err := tx.Exec(ctx, pgsql.Expand("DELETE FROM {schema}.projection_erasures"+mark, b.Store), b.Name, b.Version, subject)
+			tag, err := tx.Exec(ctx, pgsql.Expand("DELETE FROM {schema}.projection_erasures"+oneMark, b.Store), b.Name, b.Version, subject)
 			if err != nil || tag.RowsAffected() == 0 {
+				return err
+			}
+			if err := awaitAppends(ctx, tx, b); err != nil {
 				return err
 			}
 			if err := registry.Fence(ctx, tx, b.Ref); err != nil { // rejects a batch that has read the old values
@@ -212,8 +279,23 @@ SELECT subject FROM {schema}.projection_erasures WHERE consumer = $1 AND version
 		})
 		if failed != nil && !pgsql.IsContention(failed) { // the text can quote personal values, so it is not logged
 			err = errors.Join(fmt.Errorf("OnForget of %s failed: see `daybook erasure list`", b.Ref),
-				b.exec(ctx, pool, "UPDATE {schema}.projection_erasures SET error = $4"+mark, subject, safetext.Truncate(failed.Error(), 2000)))
+				b.exec(ctx, pool, "UPDATE {schema}.projection_erasures SET error = $4"+oneMark, subject, safetext.Truncate(failed.Error(), 2000)))
 		}
 	}
 	return err
+}
+
+// awaitAppends waits for the appends in which an inline build may have read the old rows of another projection.
+func awaitAppends(ctx context.Context, tx pgx.Tx, b Build) error {
+	var reads bool
+	if err := tx.QueryRow(ctx, pgsql.Expand("SELECT sources <> '{}' FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2", b.Store),
+		b.Name, b.Version).Scan(&reads); err != nil || !reads || !b.IsInline() {
+		return err
+	}
+	savepoint, err := tx.Begin(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = BlockAppends(ctx, savepoint, b.Store)
+	return cmp.Or(err, savepoint.Rollback(ctx)) // which lets appends continue
 }

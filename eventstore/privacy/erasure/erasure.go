@@ -4,11 +4,13 @@
 //
 // An erasure destroys the subject's key, which makes its tagged fields unreadable in events, commands, saga state, dead
 // letters and the outbox. It then waits for cached keys to expire and for open transactions to end, deletes snapshots,
-// redacts stored error texts, and has the affected projections rebuilt or their OnForget called. It scans the log once.
+// redacts stored error texts, and has the affected projections rebuilt or their OnForget called. Erasures that are
+// pending together share one scan of the log and one rebuild.
 //
 // Every step is stored, so any process can continue after a crash: see [Erasures.Run].
 //
-// Backups, brokers, logs, untagged fields, the tables of inbox handlers and the subject's ID are not erased.
+// The [Status] of a completed erasure names the values that remain and the places that it could not check. Backups, logs,
+// untagged fields and the subject's ID are never erased.
 package erasure
 
 import (
@@ -26,10 +28,11 @@ import (
 	"github.com/daybook-go/daybook/internal/bulk"
 	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // ErrPending matches the error of an erasure whose key is destroyed, but whose values may still have copies.
-var ErrPending = errors.New("the key is destroyed, but the erasure is not complete")
+var ErrPending = sentinel.ErrErasurePending
 
 // Request is the audit record of an erasure. It is kept for ever, so it must not contain personal data.
 type Request struct {
@@ -91,6 +94,8 @@ const stallTimeout = 30 * time.Second
 // Forget starts or resumes an erasure and returns nil once it is complete. That takes a few seconds, plus the time that
 // the application's workers need to rebuild the affected views. Do not call it from a handler or inside a transaction.
 //
+// Check Status.NotErased and Status.Unchecked even then: they name the copies that no waiting removes.
+//
 // The error matches [ErrPending] if ctx ends, if the rest needs an operator, or if nothing could work on it for 30 seconds.
 // Status.Pending then says what is left.
 func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
@@ -99,7 +104,7 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 	}
 	status, attendedAt := Status{Request: r}, time.Now()
 	for poll := (backoff.Exponential{Min: 20 * time.Millisecond, Max: 250 * time.Millisecond}); ; poll.Sleep(ctx) {
-		err := e.advance(ctx, r.Subject)
+		err := e.advance(ctx)
 		now, readErr := e.status(ctx, r.Subject)
 		if readErr == nil {
 			status = now
@@ -136,7 +141,7 @@ func (e *Erasures) explain(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case pgsql.IsMissing(err):
+	case pgsql.IsMissing(err), pgsql.Is(err, "42703"): // undefined column
 		return fmt.Errorf("erasure: schema %q has no store, or an outdated one: run `daybook migrate`: %w", e.schema, err)
 	}
 	return fmt.Errorf("erasure: %w", err)

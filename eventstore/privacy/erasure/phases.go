@@ -3,17 +3,15 @@ package erasure
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/keyring"
-	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
-	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // The stored phases of an unfinished erasure, in order.
@@ -24,6 +22,15 @@ const (
 	phaseProjections  = "projections"
 )
 
+const (
+	// maxBatch is the number of erasures that take a step together.
+	maxBatch = 10_000
+	// gatherTime is how long a scan waits at most for later erasures that could share it.
+	gatherTime = 10 * time.Second
+	// lockClass is the first key of the advisory lock that a step holds.
+	lockClass = "1701994867"
+)
+
 // Run continues unfinished erasures until ctx ends. Failures are logged to logger, by default [slog.Default], and retried.
 // Any number of processes may run it. An App with workers and personal fields does.
 func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
@@ -31,107 +38,108 @@ func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 		return e.explain(err)
 	}
 	service.Periodic{
-		Every: 2 * time.Second, Logger: cmp.Or(logger, slog.Default()), Do: e.advanceAll,
+		Every: 2 * time.Second, Logger: cmp.Or(logger, slog.Default()), Do: func(ctx context.Context) error { return e.explain(e.advance(ctx)) },
 		Failed: "erasure: an erasure cannot continue", Recovered: "erasure: erasures continue",
 	}.Run(ctx)
 	return nil
 }
 
-func (e *Erasures) advanceAll(ctx context.Context) (failed error) {
-	for number, subject := int64(-1), ""; ; {
-		err := e.pool.QueryRow(ctx, e.sql(`
-SELECT number, subject FROM {schema}.erasures WHERE completed_at IS NULL AND (number, subject) > ($1, $2) ORDER BY 1, 2 LIMIT 1`),
-			number, subject).Scan(&number, &subject)
-		if errors.Is(err, pgx.ErrNoRows) {
-			return failed
-		} else if err != nil {
-			return e.explain(err)
-		}
-		failed = cmp.Or(failed, e.advance(ctx, subject))
-	}
+// step takes erasures out of one phase.
+type step struct {
+	phase string
+	ready string // a condition on the erasure e
+	do    func(ctx context.Context, tx pgx.Tx, subjects []string) error
 }
 
-// advance takes the steps of an erasure that need no waiting.
-func (e *Erasures) advance(ctx context.Context, subject string) error {
-	for previous := ""; ; {
-		var phase string
-		err := e.pool.QueryRow(ctx, e.sql("SELECT phase FROM {schema}.erasures WHERE subject = $1"), subject).Scan(&phase)
-		if err != nil || phase == previous {
-			return err
+// advance takes the steps that need no waiting, for all unfinished erasures together.
+func (e *Erasures) advance(ctx context.Context) (failed error) {
+	for _, s := range []step{
+		{phaseKeys, "true", e.awaitKeys},
+		{phaseTransactions, "NOT EXISTS (" + awaitedSQL + ")", e.scan},
+		{phaseCopies, "true", e.eraseCopies},
+		{phaseProjections, "NOT EXISTS (SELECT FROM {schema}.projection_erasures m WHERE m.subject = e.subject)", e.finish},
+	} {
+		var phases []string
+		err := e.pool.QueryRow(ctx, e.sql("SELECT ARRAY(SELECT DISTINCT phase FROM {schema}.erasures WHERE completed_at IS NULL)")).Scan(&phases)
+		if err != nil || len(phases) == 0 {
+			return cmp.Or(failed, err)
 		}
-		if previous = phase; phase == phaseProjections {
-			if done, err := versions.StartErasure(ctx, e.pool, e.schema, subject); !done {
-				return err
-			}
+		if !slices.Contains(phases, s.phase) {
+			continue
 		}
-		err = e.transact(ctx, func(tx pgx.Tx) error { return e.step(ctx, tx, subject, phase) })
-		if err != nil && !pgsql.IsContention(err) {
-			return err
+		if err := e.transact(ctx, func(tx pgx.Tx) error { return e.take(ctx, tx, s) }); !pgsql.IsContention(err) {
+			failed = cmp.Or(failed, err)
 		}
 	}
+	return cmp.Or(failed, e.startRebuilds(ctx))
 }
 
-// step leaves a phase if it can, unless another process is doing so.
-func (e *Erasures) step(ctx context.Context, tx pgx.Tx, subject, phase string) error {
+// take does a step for the erasures that are ready, unless another process is doing so.
+func (e *Erasures) take(ctx context.Context, tx pgx.Tx, s step) error {
 	// The lock timeout is below the default deadlock timeout, so that the erasure gives way to workers.
-	tag, err := tx.Exec(ctx, e.sql(`
-SELECT set_config('lock_timeout', '500ms', true), set_config('statement_timeout', '0', true) FROM {schema}.erasures e
- WHERE subject = $1 AND phase = $2 AND (phase <> 'transactions' OR NOT EXISTS (`+awaitedSQL+`)) FOR UPDATE SKIP LOCKED`), subject, phase)
-	if err != nil || tag.RowsAffected() == 0 {
+	var locked bool
+	err := tx.QueryRow(ctx, `
+SELECT pg_try_advisory_xact_lock(`+lockClass+`, $1), set_config('lock_timeout', '500ms', true), set_config('statement_timeout', '0', true)`,
+		int32(pgsql.LockKey(e.schema+"\x00"+s.phase))).Scan(&locked, nil, nil)
+	if err != nil || !locked {
 		return err
 	}
-	b := &pgx.Batch{}
-	switch phase {
-	case phaseKeys: // the lease is counted from now, because the time at which Start committed is unknown
-		b.Queue(e.sql(`UPDATE {schema}.erasures SET leases_end = clock_timestamp() + make_interval(secs => $2) WHERE subject = $1 AND leases_end IS NULL`),
-			subject, keyring.Lease.Seconds())
-		b.Queue(e.sql(`
-UPDATE {schema}.erasures SET phase = 'transactions', transactions = ARRAY(SELECT id FROM (`+openSQL+`) t)
- WHERE subject = $1 AND leases_end < statement_timestamp()`), subject)
-	case phaseTransactions:
-		var types []string
-		if err := tx.QueryRow(ctx, e.sql(scanSQL), subject, personal.Needle(subject)).Scan(&types); err != nil {
-			return err
-		}
-		if _, err := tx.Exec(ctx, e.sql(unencryptedSQL), subject, types); err != nil {
-			return err
-		}
-		return versions.MarkErasure(ctx, tx, e.schema, subject, types)
-	case phaseCopies:
-		b.Queue(e.sql("SELECT {schema}.erase_copies($1)"), subject)
-		b.Queue(e.sql("UPDATE {schema}.erasures SET phase = 'projections' WHERE subject = $1"), subject)
-	case phaseProjections: // until now, new errors could quote the rows of a projection
-		b.Queue(e.sql("SELECT {schema}.erase_copies($1)"), subject)
-		b.Queue(e.sql("UPDATE {schema}.erasures SET phase = 'done', streams = '{}', completed_at = clock_timestamp() WHERE subject = $1"), subject)
+	rows, _ := tx.Query(ctx, e.sql(openSQL+`
+SELECT subject FROM {schema}.erasures e WHERE completed_at IS NULL AND phase = $1 AND `+s.ready+`
+ ORDER BY number LIMIT $2 FOR UPDATE SKIP LOCKED`), s.phase, maxBatch)
+	subjects, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil || len(subjects) == 0 {
+		return err
 	}
+	return s.do(ctx, tx, subjects)
+}
+
+// awaitKeys counts the lease of cached keys from now, because the time at which Start committed is unknown.
+func (e *Erasures) awaitKeys(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	b := &pgx.Batch{}
+	b.Queue(e.sql(`
+UPDATE {schema}.erasures SET leases_end = statement_timestamp() + make_interval(secs => $2) WHERE subject = ANY ($1) AND leases_end IS NULL`),
+		subjects, keyring.Lease.Seconds())
+	b.Queue(e.sql(openSQL+`
+UPDATE {schema}.erasures SET phase = 'transactions', transactions = ARRAY(SELECT id FROM open_transactions)
+ WHERE subject = ANY ($1) AND leases_end < statement_timestamp()`), subjects)
 	return tx.SendBatch(ctx, b).Close()
 }
 
 // openSQL lists the other transactions of this database, including those that have not written yet. It uses only
-// columns that every role can see. Autovacuum has no user.
+// columns that every role can see. Autovacuum has no user, and the steps of erasures decrypt nothing.
 const openSQL = `
-SELECT l.pid, l.pid || ' ' || l.virtualxid AS id FROM pg_locks l JOIN pg_stat_activity a USING (pid)
- WHERE l.locktype = 'virtualxid' AND l.granted AND a.datname = current_database() AND a.usesysid IS NOT NULL AND l.pid <> pg_backend_pid()`
+WITH open_transactions AS MATERIALIZED (
+  SELECT l.pid, l.pid || ' ' || l.virtualxid AS id FROM pg_locks l JOIN pg_stat_activity a USING (pid)
+   WHERE l.locktype = 'virtualxid' AND l.granted AND a.datname = current_database() AND a.usesysid IS NOT NULL AND l.pid <> pg_backend_pid()
+     AND l.pid NOT IN (SELECT k.pid FROM pg_locks k WHERE k.locktype = 'advisory' AND k.classid = ` + lockClass + ` AND k.objsubid = 2 AND k.pid IS NOT NULL))`
 
-// awaitedSQL lists the backends that erasure e waits for.
-const awaitedSQL = `SELECT t.pid FROM (` + openSQL + `) t WHERE t.id = ANY (e.transactions)`
+// awaitedSQL lists the backends that erasure e waits for. It follows openSQL.
+const awaitedSQL = `SELECT t.pid FROM open_transactions t WHERE t.id = ANY (e.transactions)`
 
-// scanSQL stores the streams in which a subject occurs, and returns the types of its events and messages.
-const scanSQL = `
-WITH found AS MATERIALIZED (SELECT stream_id, type, count(*) AS n FROM {schema}.events WHERE position($2::bytea IN data) > 0 GROUP BY 1, 2)
-UPDATE {schema}.erasures
-   SET phase = 'copies', transactions = '{}', streams = ARRAY(SELECT DISTINCT stream_id FROM found), events = (SELECT coalesce(sum(n), 0) FROM found)
- WHERE subject = $1
-RETURNING ARRAY(SELECT type FROM found UNION SELECT type FROM {schema}.outbox WHERE position($2::bytea IN data) > 0)`
+func (e *Erasures) eraseCopies(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	return e.eraseAndSet(ctx, tx, subjects, "phase = 'projections'")
+}
 
-// unencryptedSQL counts the events of tagged types that are not envelopes. It looks in the streams that scanSQL found,
-// and in those whose ID is the subject.
-const unencryptedSQL = `
-WITH tagged AS (
-  SELECT substr(scope, length('aggregate ') + 1) AS category, jsonb_object_keys(record -> 'personal') AS type
-    FROM {schema}.shapes WHERE scope LIKE 'aggregate %')
-UPDATE {schema}.erasures r SET unencrypted = (
-  SELECT count(*) FROM {schema}.events e
-   WHERE e.stream_id = ANY (r.streams || ARRAY(SELECT category || '-' || r.subject FROM tagged))
-     AND e.type = ANY ($2::text[] || ARRAY(SELECT type FROM tagged)) AND substr(e.data, 1, 7) <> decode('c1', 'hex') || 'DBPRIV'::bytea)
- WHERE subject = $1`
+// eraseAndSet removes snapshots and error texts, and then assigns columns of the erasures.
+func (e *Erasures) eraseAndSet(ctx context.Context, tx pgx.Tx, subjects []string, assignments string) error {
+	granted, err := e.hasCurrentGrants(ctx, tx)
+	if err != nil {
+		return err
+	}
+	b := &pgx.Batch{}
+	if granted {
+		b.Queue(e.sql("SELECT {schema}.erase_all_copies($1)"), subjects)
+	} else {
+		b.Queue(e.sql("SELECT {schema}.erase_copies(s) FROM unnest($1::text[]) s"), subjects)
+	}
+	b.Queue(e.sql("UPDATE {schema}.erasures SET "+assignments+" WHERE subject = ANY ($1)"), subjects)
+	return tx.SendBatch(ctx, b).Close()
+}
+
+// hasCurrentGrants is false for a role that got the grants of an earlier release after the last migration.
+func (e *Erasures) hasCurrentGrants(ctx context.Context, tx pgx.Tx) (granted bool, err error) {
+	err = tx.QueryRow(ctx, "SELECT has_column_privilege($1::text, 'readers', 'UPDATE') AND has_function_privilege($2::text, 'EXECUTE')",
+		pgsql.Quote(e.schema, "erasures"), pgsql.Quote(e.schema, "erase_all_copies")+"(text[])").Scan(&granted)
+	return granted, err
+}

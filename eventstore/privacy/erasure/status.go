@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/daybook-go/daybook/internal/finding"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -17,21 +20,34 @@ type Status struct {
 	Request
 	// Events is the number of events with values of the subject. If it is 0 on completion, check the subject's spelling.
 	Events int64 `json:"events"`
-	// Unencrypted counts the events in the subject's streams that have a type with personal fields but no encrypted
-	// value, usually because they were written before the tags. They are not erased.
+	// Unencrypted counts the events with personal values of the subject that were stored before their field was tagged.
 	Unencrypted int64 `json:"unencrypted,omitempty"`
+	// NotErased names the fields of those events, and of such commands and saga states. Their values remain in the store.
+	NotErased []string `json:"not_erased,omitempty"`
+	// Unchecked names the places that may hold copies, and that the completed erasure could not inspect. Each has a remedy.
+	Unchecked []string `json:"unchecked,omitempty"`
 	// CompletedAt is zero while anything is pending.
 	CompletedAt time.Time `json:"completed_at,omitzero"`
 	// Pending describes what the erasure waits for, with a remedy where it needs one.
 	Pending []string `json:"pending,omitempty"`
 
-	phase    string
-	backends []int
-	outlook  outlook
+	phase     string
+	backends  []int
+	outlook   outlook
+	unchecked []finding.Finding
 }
 
 // Complete reports whether nothing is pending.
 func (s Status) Complete() bool { return !s.CompletedAt.IsZero() }
+
+// Findings returns NotErased and Unchecked as the findings "erasure-incomplete" and "erasure-unchecked".
+func (s Status) Findings() []finding.Finding {
+	found := slices.Clone(s.unchecked)
+	if len(s.NotErased) > 0 {
+		found = append(found, incomplete(strings.Join(s.NotErased, "; ")))
+	}
+	return found
+}
 
 // outlook says whether waiting helps, from best to worst.
 type outlook int
@@ -75,19 +91,26 @@ func (e *Erasures) read(ctx context.Context, where, subject string) ([]Status, e
 	if err := e.check(); err != nil {
 		return nil, err
 	}
-	rows, _ := e.pool.Query(ctx, e.sql(`
-SELECT subject, actor, reason, requested_at, events, unencrypted, completed_at, phase, CASE phase WHEN 'transactions' THEN ARRAY(`+awaitedSQL+`) END
+	rows, _ := e.pool.Query(ctx, e.sql(openSQL+`
+SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_erased, '{}'), completed_at, phase,
+       CASE phase WHEN 'transactions' THEN ARRAY(`+awaitedSQL+`) END
   FROM {schema}.erasures e WHERE `+where), subject)
 	page, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Status, err error) {
 		var completed pgtype.Timestamptz
-		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &completed, &s.phase, &s.backends)
+		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &s.NotErased, &completed, &s.phase, &s.backends)
 		s.RequestedAt, s.CompletedAt = s.RequestedAt.UTC(), completed.Time.UTC()
+		if s.Unencrypted > 0 && s.NotErased == nil { // an earlier release has only counted them
+			s.NotErased = []string{fmt.Sprintf("events were stored without encryption (rows: %d)", s.Unencrypted)}
+		}
 		return s, err
 	})
 	for i := 0; i < len(page) && err == nil; i++ {
 		err = e.describe(ctx, &page[i])
 	}
-	return page, err
+	if err != nil {
+		return nil, err
+	}
+	return page, e.addUnchecked(ctx, page)
 }
 
 // describe fills in what an erasure waits for.

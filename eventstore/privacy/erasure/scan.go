@@ -1,0 +1,229 @@
+package erasure
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/eventrows"
+	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/shape"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// maxFiltered is the number of subjects up to which the database filters payloads. Its cost grows with each subject,
+// while reading all personal payloads costs the same for any number.
+const maxFiltered = 8
+
+// scan reads the log once for all subjects, and marks the projections of their events.
+func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	var gathering bool
+	if err := tx.QueryRow(ctx, e.sql(gatheringSQL), subjects, gatherTime.Seconds()).Scan(&gathering); err != nil || gathering && len(subjects) < maxBatch {
+		return err
+	}
+	s := search{found: map[string]*occurrences{}}
+	var traces [][]byte
+	for _, subject := range subjects {
+		s.found[subject] = &occurrences{streams: map[string]bool{}, types: map[string]bool{}, cleartext: map[place]int64{}}
+		if len(subjects) <= maxFiltered {
+			traces = append(traces, personal.Traces(subject)...)
+		}
+	}
+	var err error
+	if s.tags, err = e.readTags(ctx, tx); err != nil {
+		return err
+	}
+	if err := e.eachPayload(ctx, tx, s.add, payloadsSQL, s.tags.names(), traces); err != nil {
+		return err
+	}
+	if streams := s.ownStreams(); len(streams) > 0 {
+		add := func(p payload) { s.addUnnamed(p, streams[p.stream]) }
+		if err := e.eachPayload(ctx, tx, add, streamsSQL, s.tags.names(), slices.Collect(maps.Keys(streams))); err != nil {
+			return err
+		}
+	}
+	if err := eventrows.RequireAll(ctx, tx, e.schema); err != nil { // a detached table partition may hide the subjects
+		return err
+	}
+	return e.store(ctx, tx, s.found)
+}
+
+const gatheringSQL = `
+SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL AND phase IN ('keys', 'transactions') AND subject <> ALL ($1))
+   AND (SELECT min(leases_end) FROM {schema}.erasures WHERE subject = ANY ($1)) > clock_timestamp() - make_interval(secs => $2)`
+
+// payload is a stored event, message, command or saga state.
+type payload struct {
+	typeName
+	stream  string // of an event in the log
+	version int
+	data    []byte
+}
+
+func (e *Erasures) eachPayload(ctx context.Context, tx pgx.Tx, each func(payload), sql string, args ...any) error {
+	var p payload
+	rows, _ := tx.Query(ctx, e.sql(sql), append([]any{pgx.QueryExecModeDescribeExec}, args...)...) // planned for these arguments
+	_, err := pgx.ForEachRow(rows, []any{&p.kind, &p.name, &p.stream, &p.version, &p.data}, func() error {
+		each(p)
+		return nil
+	})
+	return err
+}
+
+// payloadsSQL selects the envelopes, and the payloads of tagged types, that contain one of the traces, if there are any.
+const payloadsSQL = `
+SELECT * FROM (
+  SELECT '` + shape.Event + `' AS kind, type, stream_id, schema_version, data FROM {schema}.events
+  UNION ALL SELECT CASE topic WHEN 'commands' THEN '` + shape.Command + `' ELSE '` + shape.Event + `' END, type, '', schema_version, data
+              FROM {schema}.outbox WHERE data IS NOT NULL
+  UNION ALL SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.letters WHERE topic = 'commands'
+  UNION ALL SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.held WHERE topic = 'commands'
+  UNION ALL SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.saga_commands
+  UNION ALL SELECT '` + shape.State + `', saga || ' v' || version, '', 1, data FROM {schema}.sagas) p
+ WHERE (substr(data, 1, 7) = decode('c1', 'hex') || 'DBPRIV'::bytea OR type = ANY ($1::text[]))
+   AND ($2::bytea[] IS NULL OR EXISTS (SELECT FROM unnest($2::bytea[]) t WHERE position(t IN data) > 0))`
+
+const streamsSQL = `
+SELECT '` + shape.Event + `', type, stream_id, schema_version, data FROM {schema}.events WHERE type = ANY ($1::text[]) AND stream_id = ANY ($2::text[])`
+
+// search collects the occurrences of each subject.
+type search struct {
+	tags  tags
+	found map[string]*occurrences
+}
+
+// occurrences says where a subject occurs.
+type occurrences struct {
+	events, unencrypted int64
+	streams, types      map[string]bool // with its encrypted values
+	cleartext           map[place]int64
+}
+
+// place is a field that was stored unencrypted. The path is empty if the fields of the payload are unknown.
+type place struct {
+	typeName
+	path string
+}
+
+// add records a payload for the subjects that it names.
+func (s search) add(p payload) {
+	subjects, concerned := personal.Subjects(p.data), false
+	for _, subject := range subjects {
+		f := s.found[subject]
+		if concerned = concerned || f != nil; f == nil || p.kind != shape.Event {
+			continue
+		}
+		if f.types[p.name] = true; p.stream != "" {
+			f.events++
+			f.streams[p.stream] = true
+			s.tags.addType(p.typeName)
+		}
+	}
+	t := s.tags.types[p.typeName]
+	if len(t.fields) == 0 || len(subjects) > 0 && !concerned && !t.severalSubjects {
+		return
+	}
+	values, _ := personal.FindCleartext(p.data, t.fields)
+	paths := map[string][]string{}
+	for _, v := range values {
+		paths[v.Subject()] = append(paths[v.Subject()], v.Path)
+	}
+	for subject, paths := range paths {
+		if f := s.found[subject]; f != nil {
+			f.addCleartext(p, paths)
+		}
+	}
+}
+
+// ownStreams maps streams to their subjects. A stream belongs to a subject if it has its encrypted values or its ID.
+func (s search) ownStreams() map[string][]string {
+	subjects := map[string][]string{}
+	for subject, f := range s.found {
+		streams := maps.Clone(f.streams)
+		for _, category := range s.tags.categories {
+			streams[category+"-"+subject] = true
+		}
+		for stream := range streams {
+			subjects[stream] = append(subjects[stream], subject)
+		}
+	}
+	return subjects
+}
+
+// addUnnamed records an event in a stream of subjects, if it may have unencrypted values without naming their subject.
+func (s search) addUnnamed(p payload, subjects []string) {
+	t := s.tags.types[p.typeName]
+	values, readable := personal.FindCleartext(p.data, t.fields)
+	known := readable && slices.ContainsFunc(t.fields, func(f personal.Field) bool { return f.Version == max(p.version, 1) })
+	for _, subject := range subjects {
+		if slices.ContainsFunc(values, func(v personal.Cleartext) bool { return v.Subject() == subject }) { // add has counted it
+			continue
+		}
+		var paths []string
+		for _, v := range values {
+			if v.MayBelongTo(subject) {
+				paths = append(paths, v.Path)
+			}
+		}
+		if len(values) == 0 && !known && !personal.IsEnvelope(p.data) {
+			paths = []string{""}
+		}
+		s.found[subject].addCleartext(p, paths)
+	}
+}
+
+func (f *occurrences) addCleartext(p payload, paths []string) {
+	if len(paths) > 0 && p.stream != "" {
+		f.unencrypted++
+	}
+	slices.Sort(paths)
+	for _, path := range slices.Compact(paths) {
+		f.cleartext[place{p.typeName, path}]++
+	}
+}
+
+func (f *occurrences) notErased() (texts []string) {
+	for at, n := range f.cleartext {
+		what := "field " + at.path + " of "
+		if at.path == "" {
+			what = ""
+		}
+		texts = append(texts, fmt.Sprintf("%s%s %q was stored without encryption (rows: %d)", what, at.kind, at.name, n))
+	}
+	slices.Sort(texts)
+	return pgsql.NotNull(texts)
+}
+
+// store marks the projections first. While it waits for them, a repeated Start must not wait for the updated rows.
+func (e *Erasures) store(ctx context.Context, tx pgx.Tx, found map[string]*occurrences) error {
+	types := map[string][]string{}
+	for subject, f := range found {
+		types[subject] = slices.Collect(maps.Keys(f.types))
+	}
+	if err := versions.MarkErasure(ctx, tx, e.schema, types); err != nil {
+		return err
+	}
+	granted, err := e.hasCurrentGrants(ctx, tx)
+	if err != nil {
+		return err
+	}
+	b := &pgx.Batch{}
+	for subject, f := range found {
+		b.Queue(e.sql("UPDATE {schema}.erasures SET phase = 'copies', transactions = '{}', streams = $2, events = $3, unencrypted = $4 WHERE subject = $1"),
+			subject, pgsql.NotNull(slices.Collect(maps.Keys(f.streams))), f.events, f.unencrypted)
+		if granted && len(f.cleartext) > 0 {
+			b.Queue(e.sql("UPDATE {schema}.erasures SET not_erased = $2 WHERE subject = $1"), subject, f.notErased())
+		}
+	}
+	if granted {
+		b.Queue(e.sql(`
+UPDATE {schema}.erasures e SET projections = m.names
+  FROM (SELECT subject, array_agg(DISTINCT consumer) AS names FROM {schema}.projection_erasures WHERE subject = ANY ($1) GROUP BY 1) m
+ WHERE e.subject = m.subject`), slices.Collect(maps.Keys(found)))
+	}
+	return tx.SendBatch(ctx, b).Close()
+}

@@ -1,0 +1,65 @@
+package erasure
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/shape"
+)
+
+// tags holds the personal fields that the releases of the store's applications have recorded.
+type tags struct {
+	types      map[typeName]taggedType
+	categories []string // of the aggregates that have any
+}
+
+type typeName struct{ kind, name string }
+
+type taggedType struct {
+	fields []personal.Field // empty if only an earlier release of Daybook has recorded the type
+	// severalSubjects means that the subject of an unencrypted value may be missing from the payload's envelope.
+	severalSubjects bool
+}
+
+func (e *Erasures) readTags(ctx context.Context, tx pgx.Tx) (tags, error) {
+	t := tags{types: map[typeName]taggedType{}}
+	rows, _ := tx.Query(ctx, e.sql("SELECT record FROM {schema}.shapes WHERE scope LIKE 'personal %'"))
+	fields, err := pgx.CollectRows(rows, pgx.RowTo[personal.Field])
+	if err != nil {
+		return t, err
+	}
+	for _, f := range fields {
+		key := typeName{f.Kind, f.Type}
+		tagged := t.types[key]
+		tagged.fields = append(tagged.fields, f)
+		tagged.severalSubjects = tagged.severalSubjects || f.SubjectDepth > 0 || !slices.Equal(f.SubjectNames, tagged.fields[0].SubjectNames)
+		t.types[key] = tagged
+	}
+	var category, name string
+	rows, _ = tx.Query(ctx, e.sql(`
+SELECT substr(scope, length('aggregate ') + 1), jsonb_object_keys(record -> 'personal') FROM {schema}.shapes WHERE scope LIKE 'aggregate %'`))
+	_, err = pgx.ForEachRow(rows, []any{&category, &name}, func() error {
+		if t.addType(typeName{shape.Event, name}); !slices.Contains(t.categories, category) {
+			t.categories = append(t.categories, category)
+		}
+		return nil
+	})
+	return t, err
+}
+
+// addType records that a type has personal fields, without saying which.
+func (t tags) addType(name typeName) {
+	if _, known := t.types[name]; !known {
+		t.types[name] = taggedType{}
+	}
+}
+
+func (t tags) names() (names []string) {
+	for key := range t.types {
+		names = append(names, key.name)
+	}
+	return names
+}

@@ -1,0 +1,126 @@
+package erasure
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/registry"
+)
+
+// uncheckedSQL lists the consumers that completed erasures could not vouch for.
+const uncheckedSQL = `
+  FROM {schema}.projection_erasures m JOIN {schema}.erasures e USING (subject) JOIN {schema}.consumers c USING (consumer, version)
+ WHERE e.completed_at IS NOT NULL`
+
+// unchecked describes a consumer that may hold copies of personal values.
+func unchecked(kind string, ref registry.Ref) finding.Finding {
+	f := finding.Finding{Code: "erasure-unchecked", Subject: ref.Name}
+	switch kind {
+	case "inbox":
+		f.Cause = fmt.Sprintf("erasures do not reach the tables that the handler of inbox %q writes", ref.Name)
+		f.Remedy = "delete the subject's values there"
+	case "relay":
+		f.Cause = "erasures do not reach untagged values in published messages"
+		f.Remedy = "have the subscribers delete them; the outbox and the broker keep them until their retention ends"
+	default:
+		f.Cause = fmt.Sprintf("the handlers of projection %s may have stored personal values that an erasure cannot trace", ref)
+		f.Remedy = "deploy it with Projection.OnForget, which may do nothing and is also called for earlier erasures"
+	}
+	return f
+}
+
+func incomplete(detail string) finding.Finding {
+	return finding.Finding{
+		Code: "erasure-incomplete", Cause: "personal values remain after an erasure: " + detail,
+		Remedy: "see `daybook erasure list`; events cannot be changed, so only a new store without those values removes them",
+	}
+}
+
+// addUnchecked fills in Status.Unchecked.
+func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
+	bySubject, subjects := map[string]*Status{}, []string{}
+	for i, s := range page {
+		if s.Complete() {
+			bySubject[s.Subject], subjects = &page[i], append(subjects, s.Subject)
+		}
+	}
+	if len(subjects) == 0 {
+		return nil
+	}
+	var subject, kind string
+	var ref registry.Ref
+	rows, _ := e.pool.Query(ctx, e.sql("SELECT DISTINCT subject, c.kind, consumer, abs(version)"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
+	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version}, func() error {
+		bySubject[subject].unchecked = append(bySubject[subject].unchecked, unchecked(kind, ref))
+		return nil
+	}); err != nil {
+		return err
+	}
+	views, err := e.materializedViews(ctx)
+	for _, s := range bySubject {
+		if s.Events > 0 {
+			s.unchecked = append(s.unchecked, views...)
+		}
+		for _, f := range s.unchecked {
+			s.Unchecked = append(s.Unchecked, f.Cause+": "+f.Remedy)
+		}
+	}
+	return err
+}
+
+// materializedViews describes those that select from a read model, also through other views.
+func (e *Erasures) materializedViews(ctx context.Context) ([]finding.Finding, error) {
+	rows, _ := e.pool.Query(ctx, e.sql(`
+WITH RECURSIVE selected(view, relation) AS (
+    SELECT oid, oid FROM pg_class WHERE relkind = 'm'
+  UNION
+    SELECT s.view, d.refobjid FROM selected s JOIN pg_rewrite r ON r.ev_class = s.relation
+      JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass)
+SELECT DISTINCT s.view::regclass::text FROM selected s JOIN pg_class c ON c.oid = s.relation JOIN pg_namespace n ON n.oid = c.relnamespace
+  JOIN {schema}.projection_versions v ON v.consumer || '_v' || v.version IN (c.relname::text COLLATE "C", n.nspname::text COLLATE "C")
+    OR ('"' || n.nspname || '"."' || c.relname || '"') COLLATE "C" = ANY (v.claimed) ORDER BY 1`))
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (finding.Finding, error) {
+		f := finding.Finding{Code: "erasure-unchecked", Remedy: "refresh it after each erasure"}
+		err := row.Scan(&f.Subject)
+		f.Cause = fmt.Sprintf("materialized view %s holds a copy of a read model", f.Subject)
+		return f, err
+	})
+}
+
+// Findings sums up Status.NotErased and Status.Unchecked over all completed erasures. It names no subject.
+// An App includes them in its findings.
+func (e *Erasures) Findings(ctx context.Context) ([]finding.Finding, error) {
+	if err := e.check(); err != nil {
+		return nil, e.explain(err)
+	}
+	found, err := e.findings(ctx)
+	return found, e.explain(err)
+}
+
+func (e *Erasures) findings(ctx context.Context) (found []finding.Finding, err error) {
+	var withEvents, withCleartext int
+	if err := e.pool.QueryRow(ctx, e.sql(`
+SELECT count(*) FILTER (WHERE events > 0), count(*) FILTER (WHERE unencrypted > 0 OR not_erased <> '{}')
+  FROM {schema}.erasures WHERE completed_at IS NOT NULL`)).Scan(&withEvents, &withCleartext); err != nil {
+		return nil, err
+	}
+	if withEvents > 0 {
+		if found, err = e.materializedViews(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if withCleartext > 0 {
+		found = append(found, incomplete(fmt.Sprintf("they were stored without encryption (subjects: %d)", withCleartext)))
+	}
+	var kind string
+	var ref registry.Ref
+	rows, _ := e.pool.Query(ctx, e.sql("SELECT c.kind, consumer, max(abs(version))"+uncheckedSQL+" GROUP BY 1, 2 ORDER BY 1, 2"))
+	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version}, func() error {
+		found = append(found, unchecked(kind, ref))
+		return nil
+	})
+	return found, err
+}

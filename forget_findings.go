@@ -1,0 +1,61 @@
+package daybook
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+// lostTagFindings reports the fields that another release encrypts and this one does not.
+func (a *App) lostTagFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+	scopes, err := a.shapes().scopes()
+	if err != nil {
+		return nil, err
+	}
+	return a.shapes().checker(pool, nil).LostTags(ctx, scopes...)
+}
+
+// erasureFindings reports the copies that erasures have left, and the keys that forgotten subjects share.
+func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+	if !a.wiring.needsKeys {
+		return nil, nil
+	}
+	found, err := erasure.New(pool, a.cfg.Schema).Findings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	type key struct{ Projection, Table, Column string }
+	rows, _ := pool.Query(ctx, pgsql.Expand(textKeysSQL, a.cfg.Schema))
+	keys, err := pgx.CollectRows(rows, pgx.RowToStructByPos[key])
+	for i, reported := 0, ""; i < len(keys) && err == nil; i++ {
+		k, shared := keys[i], false
+		if k.Projection != reported {
+			err = pool.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+k.Table+" WHERE "+pgsql.Quote(k.Column)+" = $1)", privacy.Erased).Scan(&shared)
+		}
+		if shared {
+			reported, found = k.Projection, append(found, Finding{
+				Code: "erased-key-shared", Subject: k.Projection,
+				Cause:  fmt.Sprintf("the key %s of %s is personal, so the events of all forgotten subjects address the row %q", k.Column, k.Table, privacy.Erased),
+				Remedy: `tag the field privacy:"personal,unique", and rebuild the projection`,
+			})
+		}
+	}
+	return found, err
+}
+
+// textKeysSQL lists the unique indexes of active read models that have exactly one text column, once a subject is forgotten.
+const textKeysSQL = `
+SELECT v.consumer, c.oid::regclass::text, min(a.attname::text)
+  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+  JOIN {schema}.projection_versions v ON v.role = 'active' AND (v.consumer || '_v' || v.version IN (c.relname::text COLLATE "C", n.nspname::text COLLATE "C")
+    OR ('"' || n.nspname || '"."' || c.relname || '"') COLLATE "C" = ANY (v.claimed))
+  JOIN pg_index i ON i.indrelid = c.oid AND i.indisunique AND i.indpred IS NULL
+  JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = ANY (i.indkey) JOIN pg_type t ON t.oid = a.atttypid AND t.typcategory = 'S'
+ WHERE has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND EXISTS (SELECT FROM {schema}.erasures WHERE events > 0)
+ GROUP BY v.consumer, c.oid, i.indexrelid HAVING count(*) = 1 ORDER BY 1, 2, 3`
