@@ -16,8 +16,12 @@ import (
 	"github.com/daybook-go/daybook/internal/keyring"
 )
 
-// exitPending reports that a key is destroyed, but copies may remain.
-const exitPending = 3
+const (
+	// exitPending reports that a key is destroyed, but copies may remain.
+	exitPending = 3
+	// exitNotErased reports a completed erasure that has found values which it cannot remove.
+	exitNotErased = 4
+)
 
 func (s *settings) withErasures(ctx context.Context, named bool, f func(*erasure.Erasures) error) error {
 	return s.withDatabase(ctx, named, func(pool *pgxpool.Pool) error { return f(erasure.New(pool, s.schema)) })
@@ -33,8 +37,10 @@ func forgetCommand(s *settings) *cobra.Command {
 undone. Repeat the command to resume it. The application's workers update the
 projections, so they must be running.
 
+Places that cannot be checked are listed as "Not checked".
+
 Exit codes: 0 done, 1 failed, 2 not confirmed, 3 the key is destroyed but copies
-may remain.`,
+may remain, 4 done except for values that were stored without encryption.`,
 		Example: examples(`forget customer-42 --reason "ticket 1093"`),
 		Args:    sagaArgs("SUBJECT"),
 	}
@@ -59,9 +65,15 @@ may remain.`,
 			}
 			status, err := e.Forget(ctx, request)
 			if errors.Is(err, erasure.ErrPending) {
+				if s.json {
+					err = errors.Join(err, printJSON(s.out, status))
+				}
 				return &exitError{exitPending, err}
 			}
-			return printResult(s, status, err, printForgotten)
+			if err = printResult(s, status, err, printForgotten); err == nil && len(status.NotErased) > 0 {
+				return &exitError{exitNotErased, fmt.Errorf("personal values of subject %q remain: %s", status.Subject, clean(strings.Join(status.NotErased, "; "), 2000))}
+			}
+			return err
 		})
 	}
 	f := cmd.Flags()
@@ -69,6 +81,7 @@ may remain.`,
 	f.StringVar(&act.actor, "actor", "", "name for the audit record (default user@host)")
 	f.BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
 	f.BoolVar(&noWait, "no-wait", false, "return once the key is destroyed")
+	s.outputFlag(cmd)
 	return cmd
 }
 
@@ -79,12 +92,20 @@ func printStarted(w io.Writer, subject string, _ time.Time) error {
 
 func printForgotten(w io.Writer, s erasure.Status, _ time.Time) error {
 	if s.Unencrypted > 0 {
-		printf(w, "Not erased: %s in the subject's streams, stored without encryption. Personal values there remain in the log and in read models.\n",
+		printf(w, "Not erased: %s, stored without encryption. Their personal values remain in the log, and may remain in read models.\n",
 			counted(int(s.Unencrypted), "event"))
 	} else if s.Events == 0 {
 		printLine(w, "No event has personal fields of this subject: check its spelling.")
 	}
-	_, err := printf(w, "Subject %q is forgotten (%s). Keep a new `daybook erasure export` apart from your backups.\n", s.Subject, counted(int(s.Events), "event"))
+	for _, place := range s.Unchecked {
+		printf(w, "Not checked: %s.\n", clean(place, 500))
+	}
+	var exceptions string
+	if len(s.NotErased)+len(s.Unchecked) > 0 {
+		exceptions = ", with the exceptions listed"
+	}
+	_, err := printf(w, "Subject %q is forgotten (%s)%s. Keep a new `daybook erasure export` apart from your backups.\n",
+		s.Subject, counted(int(s.Events), "event"), exceptions)
 	return err
 }
 
@@ -101,8 +122,9 @@ it after a restore.`,
 	list := &cobra.Command{
 		Use:   "list",
 		Short: "List erasures and their progress",
-		Long: `List each erased subject with the actor, reason, time and pending work. JSON
-output is one object per erasure.`,
+		Long: `List each erased subject with the actor, reason, time, pending work, and the
+places that were not erased or not checked. JSON output is one object per
+erasure.`,
 		Example: examples(`erasure list -o json`),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -144,6 +166,20 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error 
 		}
 		if status.Unencrypted > 0 {
 			state += "; not erased: " + counted(int(status.Unencrypted), "unencrypted event")
+		} else if len(status.NotErased) > 0 {
+			state += "; not erased"
+		}
+		if len(status.NotErased) > 0 {
+			state += ": " + clean(strings.Join(status.NotErased, ", "), 500)
+		}
+		var unchecked []string
+		for _, f := range status.Findings() {
+			if f.Subject != "" {
+				unchecked = append(unchecked, f.Subject)
+			}
+		}
+		if len(unchecked) > 0 {
+			state += "; not checked: " + clean(strings.Join(unchecked, ", "), 500)
 		}
 		if err == nil && s.json {
 			err = printJSON(s.out, status)

@@ -47,8 +47,32 @@ func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
 	expect(0, "check its spelling", "forget", "7", "--reason=again", "--yes")
 	wantIn(t, expect(0, `"completed_at"`, "erasure", "list", "--json"), `"actor": "support"`, `"reason": "ticket`)
 	livetest.Exec(t, pool, "UPDATE daybook.erasures SET unencrypted = 2")
-	expect(0, "Not erased: 2 events", "forget", "7", "--reason=again", "--yes")
+	expect(exitNotErased, "without encryption (rows: 2)", "forget", "7", "--reason=again", "--yes")
 	expect(0, "not erased: 2 unencrypted events", "erasure", "list")
+}
+
+func TestForgetNamesWhatItCannotVouchFor(t *testing.T) {
+	t.Parallel()
+	pool := postgrestest.New(t)
+	forget := func(code int, flags ...string) string {
+		t.Helper()
+		var out strings.Builder
+		cmd := command(&settings{out: &out, errOut: &out})
+		cmd.SetArgs(append([]string{"forget", "ann", "--reason=r", "--yes", "--database", postgrestest.URL(pool)}, flags...))
+		if err := cmd.ExecuteContext(t.Context()); (err == nil) != (code == 0) || err != nil && exitCode(err) != code {
+			t.Errorf("%v: %v, want exit code %d", flags, err, code)
+		}
+		return out.String()
+	}
+	livetest.Exec(t, pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('ann', 'key')")
+	livetest.Exec(t, pool, "INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('crm', 1, 'inbox')")
+	forget(0, "--no-wait")
+	livetest.Exec(t, pool, "UPDATE daybook.erasures SET leases_end = now()")
+	wantIn(t, forget(0), `Not checked: erasures do not reach the tables that the handler of inbox "crm" writes`, "with the exceptions listed")
+	livetest.Exec(t, pool, "UPDATE daybook.erasures SET unencrypted = 2, not_erased = '{field Phone}'")
+	wantIn(t, forget(exitNotErased), "Not erased: 2 events")
+	wantIn(t, forget(exitNotErased, "--json"), `"not_erased": [`, `"field Phone"`, `"unchecked": [`)
+	expecting(t, postgrestest.URL(pool))(0, "field Phone; not checked: crm", "erasure", "list")
 }
 
 func TestForgetWarnsOfAnUnknownSubjectBeforeConfirmation(t *testing.T) {
