@@ -34,9 +34,9 @@ type check func(context.Context, *pgxpool.Pool) ([]Finding, error)
 func (a *App) checks(kind findingstore.Kind) []check {
 	switch kind {
 	case findingstore.Start: // cheap, and also run before the projections and sagas are installed
-		return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings}
+		return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings, a.lostTagFindings}
 	case findingstore.Audit: // never stop a start, because their remedies need running workers
-		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings}
+		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings, a.erasureFindings}
 	default:
 		return []check{a.brokerFindings}
 	}

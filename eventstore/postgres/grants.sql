@@ -15,12 +15,14 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.consumers, {schema}.segments, {
   {schema}.schedules, {schema}.schedule_firings, {schema}.projection_versions, {schema}.projection_pending, {schema}.projection_checks,
   {schema}.projection_erasures, {schema}.saga_plan_items, {schema}.shapes, {schema}.command_offers, {schema}.findings TO {role};
 GRANT SELECT, INSERT ON {schema}.letter_actions, {schema}.projection_actions TO {role};
-GRANT SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, unencrypted, completed_at) ON {schema}.erasures TO {role};
+GRANT SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, unencrypted, completed_at, projections, readers, not_erased)
+  ON {schema}.erasures TO {role};
 REVOKE EXECUTE ON PROCEDURE {schema}.add_range(bigint, bigint) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION {schema}.ensure_ranges(int), {schema}.partition_of(text, int),
   {schema}.commit_batch(text, int, int, bigint, bigint, bigint, bigint, text[], int[], bigint[], bigint[], boolean),
   {schema}.declare_lost(interval, timestamptz), {schema}.raise_cleaned(interval, timestamptz), {schema}.drop_cleaned(int),
-  {schema}.turn_outcomes(interval, timestamptz), {schema}.refuse_known_key(), {schema}.track_inline(), {schema}.erase_copies(text) TO {role};
+  {schema}.turn_outcomes(interval, timestamptz), {schema}.refuse_known_key(), {schema}.track_inline(), {schema}.erase_copies(text),
+  {schema}.erase_all_copies(text[]) TO {role};
 -- A rebuild calls a function in the schema of the read models. Grant the same on any other schema that a view names.
 DO $$ BEGIN
   IF has_schema_privilege(to_regnamespace('readmodels')::oid, 'USAGE WITH GRANT OPTION') THEN
