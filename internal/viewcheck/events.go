@@ -34,8 +34,8 @@ func (w Worker) readApplied(ctx context.Context, tx pgx.Tx) (a applied, err erro
 	if b.IsInline() {
 		err = tx.QueryRow(ctx, w.sql(`
 SELECT head, least(head, (SELECT min(position) - 1 FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2))
-  FROM (SELECT coalesce(max(position), 0) AS head FROM {schema}.events) e`), b.Name, b.Version).Scan(&a.end, &a.settled)
-		return a, err
+  FROM (SELECT coalesce(max(position), 0) AS head FROM {schema}.events) e WHERE {schema}.require_history(head)`), b.Name, b.Version).Scan(&a.end, &a.settled)
+		return a, eventrows.ExplainMissing(err)
 	}
 	if a.Cut, err = registry.ReadCut(ctx, tx, b.Ref); err != nil {
 		return a, err
@@ -129,7 +129,10 @@ SELECT e.* FROM {schema}.events e WHERE e.position > $3 AND e.position <= $4 AND
  ORDER BY e.position LIMIT $6`, "position", pagesize.EventSize, pagesize.Bytes)
 	rows, _ := db.Query(ctx, w.sql(sql), w.Build.Name, w.Build.Version, after, end, w.readTypes(), pageEvents)
 	events, _, err := eventrows.Collect(rows, 0)
-	if len(events) == 0 {
+	if err == nil {
+		err = eventrows.RequireHistory(ctx, db, w.Build.Store, after, end)
+	}
+	if err != nil || len(events) == 0 {
 		return eventstore.Page{Through: eventstore.PositionAt(end)}, err
 	}
 	return eventstore.Page{Events: events, Through: events[len(events)-1].Position}, nil
