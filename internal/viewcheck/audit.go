@@ -84,7 +84,8 @@ func (a *Audits) Run(ctx context.Context, log Log, subjects []Subject) (found []
 // a foldError may also quote a payload.
 func inconclusive(err error) bool {
 	_, inFold := errors.AsType[foldError](err)
-	return inFold || errors.Is(err, errMoved) || pgsql.IsMissing(err) || pgsql.IsContention(err) || pgsql.Is(err, pgsql.InsufficientPrivilege)
+	return inFold || errors.Is(err, errMoved) || errors.Is(err, eventstore.ErrHistory) ||
+		pgsql.IsMissing(err) || pgsql.IsContention(err) || pgsql.Is(err, pgsql.InsufficientPrivilege)
 }
 
 func (a *audit) run(ctx context.Context, log Log, s Subject) (err error) {

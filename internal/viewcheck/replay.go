@@ -149,7 +149,7 @@ SELECT ARRAY(SELECT key FROM found WHERE NOT fits),
 		return false, err
 	}
 	r.scanEnd, r.listed, r.omitted = r.after, listed, omitted
-	return true, nil
+	return true, eventrows.RequireHistory(ctx, tx, r.Build.Store, r.after, r.applied.end)
 }
 
 // proceed folds about budget events, and reports whether none is left.
@@ -180,6 +180,9 @@ func (r *replay) nextPage(ctx context.Context, db pgsql.DB, size int) (events []
 		positions := r.listed[:min(size, len(r.listed))]
 		through = positions[len(positions)-1]
 		events, err = r.readEvents(ctx, db, size, "e.position = ANY ($3::bigint[])", positions)
+	}
+	if err == nil {
+		err = eventrows.RequireHistory(ctx, db, r.Build.Store, r.after, through)
 	}
 	if err != nil {
 		return nil, err
