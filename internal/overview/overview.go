@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/finding/findingstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -35,8 +36,9 @@ type Reading struct {
 	Schedules     Schedules `json:"schedules"`
 	Erasures      Backlog   `json:"pending_erasures"`
 
-	noRelay bool
-	windows []lateEvents
+	noRelay  bool
+	windows  []lateEvents
+	findings []findingstore.Stored // not accepted
 }
 
 // Backlog is a number of waiting items and the age of the oldest.
@@ -85,6 +87,9 @@ func (r *reader) read(ctx context.Context, pool *pgxpool.Pool) error {
 		return err
 	}
 	if err := r.readWindows(ctx, pool); err != nil {
+		return err
+	}
+	if err := r.readFindings(ctx, pool); err != nil {
 		return err
 	}
 	return bulk.Tx{ReadOnly: true}.Run(ctx, pool, func(tx pgx.Tx) error {

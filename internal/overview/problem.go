@@ -34,6 +34,7 @@ const (
 	SagaStuck       Kind = "saga_stuck"
 	DeadLetters     Kind = "dead_letters"
 	LateEvents      Kind = "late_events"
+	Findings        Kind = "findings"
 	Lagging         Kind = "lag"
 	Rebuild         Kind = "rebuild"
 	ScheduleLate    Kind = "schedule_late"
@@ -46,7 +47,7 @@ const (
 // Kinds lists all kinds. Problems of equal severity are ranked in this order, which puts causes before their effects.
 func Kinds() []Kind {
 	return []Kind{CheckpointAhead, SafeHeadStalled, ConsumerStopped, WorkerMissing, OutboxStale, TimersOverdue, SagaStuck, DeadLetters,
-		LateEvents, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
+		LateEvents, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
 }
 
 // Problem is one finding. Its texts contain stored names and keys, which the caller must escape.
@@ -96,6 +97,7 @@ func (r *Reading) diagnose() {
 	}
 	r.checkWorkers()
 	r.checkWindows()
+	r.checkFindings()
 	for _, s := range r.Sagas {
 		r.checkSaga(s)
 	}

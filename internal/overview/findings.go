@@ -1,0 +1,39 @@
+package overview
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/finding/findingstore"
+	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+// readFindings finds none on an older schema, or for a role that may not read them.
+func (r *reader) readFindings(ctx context.Context, db pgsql.DB) error {
+	all, err := findingstore.List(ctx, db, r.Schema)
+	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		return nil
+	}
+	r.findings = slices.DeleteFunc(all, func(f findingstore.Stored) bool { return f.Accepted })
+	return err
+}
+
+// isHarmful reports whether readers get wrong results now. Other findings are risks.
+func isHarmful(f findingstore.Stored) bool {
+	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed"
+}
+
+func (r *Reading) checkFindings() {
+	if len(r.findings) == 0 {
+		return
+	}
+	first := r.findings[max(slices.IndexFunc(r.findings, isHarmful), 0)]
+	lead := "The application has 1 finding"
+	if n := len(r.findings); n > 1 {
+		lead = fmt.Sprintf("The application has %d findings, among them", n)
+	}
+	r.report(Problem{}, escalate(isHarmful(first), Info, Warning), Findings,
+		fmt.Sprintf("%s: %s.", lead, safetext.Shorten(first.Cause, 200)), "See the remedies with `daybook check --findings`.")
+}
