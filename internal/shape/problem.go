@@ -41,12 +41,12 @@ type Problem struct {
 	Unsure     bool     // only the stored values can tell whether the new type reads them
 	Unstored   bool     // no payload has the field yet, but a running process can write or read it
 	Position   int64    // of an event that has the problem, or 0
+	OwnDecoder bool     // the application's decoder rejects a value
 
 	kind, contentType string
 	version           int
 	from              int  // the version that a new step starts from
 	upcast            bool // goType is the input of an Upcast
-	ownDecoder        bool // the application's decoder rejects a value
 	goType            reflect.Type
 	path              []string
 	stored, now       string // kinds, if Retyped
@@ -114,7 +114,7 @@ func (p Problem) Explain() (cause, remedy string) {
 			if p.Position > 0 {
 				cause += fmt.Sprintf(", as at position %d", p.Position)
 			}
-			if p.ownDecoder {
+			if p.OwnDecoder {
 				remedy = "let its unmarshal method accept every value that was ever stored, or " + remedy
 			}
 			return cause, remedy

@@ -142,8 +142,8 @@ func (m *sample) walk(data []byte, n *Node, path []string) *Node {
 	m.noteForms(data, n, members, path)
 	if !n.accepts(data, form, members) {
 		p := m.problem(Retyped, path)
-		p.now, p.ownDecoder = n.describe(), n.OwnDecoder || n.Key != nil && n.Key.OwnDecoder
-		if m.report(p); p.ownDecoder && m.sampler != nil {
+		p.now, p.OwnDecoder = n.describe(), n.OwnDecoder || n.Key != nil && n.Key.OwnDecoder
+		if m.report(p); p.OwnDecoder && m.sampler != nil {
 			m.sampler.reject(p)
 		}
 		return nil

@@ -210,6 +210,7 @@ func (c Checker) checkAccepted(ctx context.Context, s Scope, r *record) ([]shape
 		return nil, err
 	}
 	problems := shape.Merge(s.Compare(r.Stored...), survey.Problems()...)
+	problems = slices.DeleteFunc(problems, func(p shape.Problem) bool { return p.OwnDecoder }) // checkValues decides
 	return c.refuse(problems, func(p shape.Problem) bool { return p.Change == shape.Dropped && p.Renamed }), nil
 }
 
