@@ -228,6 +228,18 @@ func TestRenamedCommandIsNoticed(t *testing.T) {
 	f.wantFindings("", orders, command[settle]("fine.settle"))
 }
 
+func TestAuditsNeedOnlyTheRuntimeGrants(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	f.wantFindings("", registerShop, mailer("mail"))
+	f.pool = livetest.RuntimeRole(t, f.pool, "daybook")
+	app := f.release(daybook.Config{Strict: true}, registerShop)
+	place(t, app, "1")
+	if found, err := app.Findings(t.Context()); err != nil || len(found) != 1 || found[0].ID() != "unclaimed-projection:mail" {
+		t.Errorf("findings %v, error %v", found, err)
+	}
+}
+
 func TestRenamedTopicAndGroupAreFindings(t *testing.T) {
 	testscale.Long(t)
 	f := newFineLog(t)

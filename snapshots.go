@@ -46,8 +46,9 @@ func (a *App) auditSnapshotsOf(ctx context.Context, pool *pgxpool.Pool, r regist
 	keeper := r.repository.(interface {
 		Snapshots() *aggregate.SnapshotKeeper
 	}).Snapshots()
-	if stale, err = keeper.Audit(limited, ids...); limited.Err() != nil {
-		err = ctx.Err() // a stream that is too long to audit is no failure
+	// A stream that is too long, or that a later release has written, must not keep the other findings from being stored.
+	if stale, err = keeper.Audit(limited, ids...); err != nil && limited.Err() == nil {
+		a.cfg.Logger.Warn("daybook: a snapshot could not be audited", "category", r.category, "error", err.Error())
 	}
-	return stale, err
+	return stale, ctx.Err()
 }

@@ -1,6 +1,7 @@
 package daybook_test
 
 import (
+	"errors"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -84,6 +85,17 @@ func TestRunningAppDiscardsStaleSnapshots(t *testing.T) {
 	for id := range 3 {
 		next.want(id, 5)
 	}
+}
+
+func TestStreamThatCannotBeReplayedDoesNotEndTheAudits(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	f.evolving(func(int64, paidAmount) int64 { return 1 }).pay(1, paidAmount{})
+	broken := f.evolving(func(int64, paidAmount) int64 { panic("bug") })
+	if found, err := broken.app.Findings(t.Context()); err != nil || len(found) > 0 || f.snapshots() != 1 {
+		t.Errorf("%d snapshots remain, findings %v, error %v", f.snapshots(), found, err)
+	}
+	wantError(t, errors.New(f.log.String()), "could not be audited", "fine-1")
 }
 
 func TestSnapshotAuditsOfANewBuildAreBounded(t *testing.T) {
