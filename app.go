@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -36,6 +37,8 @@ type App struct {
 	stop   func() // ends Run and waits for it; nil unless Run was called
 
 	loggedFindings sync.Map // by ID
+
+	latency pgsql.Latency // of all its connections
 
 	checkWiring func() error
 	opening     chan struct{} // a lock that a context can give up on

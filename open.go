@@ -98,6 +98,7 @@ func (a *App) connect(ctx context.Context) (pool *pgxpool.Pool, pooler bool, err
 	}
 	cfg := a.pool.Config()
 	pgsql.CloseIdle(cfg, idleConnTime)
+	a.latency.Watch(cfg)
 	if pooler = a.cfg.Store.TransactionPooler; !pooler && !a.cfg.Store.SessionPooler {
 		if pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {
 			return nil, false, err
@@ -229,7 +230,7 @@ func (a *App) release() {
 	if a.opened.Load() == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), snapshotDrainTime)
+	ctx, cancel := a.latency.WithTimeout(context.Background(), snapshotDrainTime)
 	defer cancel()
 	for _, r := range a.wiring.aggregates {
 		_ = r.drainSnapshots(ctx) // snapshots are only a cache
