@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/handlertx"
 	"github.com/daybook-go/daybook/internal/wire"
 )
 
@@ -150,6 +151,7 @@ func (v View[K, S]) reader(db Querier) (*reader, error) {
 
 // wait applies the options. The version that meets a token is the one to read, even if another becomes active meanwhile.
 func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error {
+	handlertx.NoteRead(ctx, r.ref.Name)
 	var o readOptions
 	for _, opt := range opts {
 		opt(&o)
