@@ -77,7 +77,12 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 	if err != nil {
 		return explainDenied(listMistakes(err))
 	}
-	found := shapes.tagFindings()
+	scopes, _ := shapes.scopes() // check has reported its error
+	found, err := shapes.checker(pool, nil).LostTags(ctx, scopes...)
+	if err != nil {
+		return explainDenied(err)
+	}
+	found = append(found, shapes.tagFindings()...)
 	finding.Accept(found, shapes.Accept)
 	for _, f := range found {
 		finding.Log(shapes.Logger, f)

@@ -45,7 +45,7 @@ func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() erro
 			}
 		}
 	}
-	return func() error { return c.accept(ctx, scopes, changed) }, errors.Join(refusals...)
+	return func() error { return errors.Join(c.accept(ctx, scopes, changed), c.RecordTags(ctx, scopes...)) }, errors.Join(refusals...)
 }
 
 // accept saves the changed rows, and checks a scope again if another process has saved it first.
