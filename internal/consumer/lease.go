@@ -48,7 +48,9 @@ var errNotInstalled = errors.New("consumer: not installed in the store")
 func (w *Worker) take(ctx context.Context, pool *service.Pool) (l *lease, state State, why string, err error) {
 	l = &lease{pool: pool, Lease: registry.Lease{Ref: registry.Ref(w.spec.Ref), Segment: w.spec.Segment, Owner: w.owner, Duration: w.cfg.Lease}}
 	result, err := batched(context.WithoutCancel(ctx), pool, registry.Poll, registry.LeaseRequest{Lease: l.Lease})
-	if err == nil && (result == registry.OK || !w.spec.AbstainsOnTake && !time.Now().Before(w.nextAbstains)) {
+	// A finished rebuild deletes the rows of its shadow, whose workers then abstain.
+	gone := result == registry.NoRow && w.spec.AbstainsOnTake
+	if err == nil && (result == registry.OK || gone || !w.spec.AbstainsOnTake && !time.Now().Before(w.nextAbstains)) {
 		why, err = w.abstains(ctx, pool)
 	}
 	if err == nil && why == "" && result == registry.OK {

@@ -134,8 +134,9 @@ func (l *Letters) nothingLater(ctx context.Context, tx pgx.Tx, d Letter, src sou
 		err = tx.QueryRow(ctx, l.sql(laterMessageSQL+firstHandled), after.Ordinal(), through.Ordinal(), d.Partition, d.Sequence, types, src.topic).Scan(&at)
 	}
 	switch {
-	case errors.Is(err, pgx.ErrNoRows):
-		return nil
+	case errors.Is(err, pgx.ErrNoRows): // unless a detached table partition hides it
+		_, err = tx.Exec(ctx, l.sql(`SELECT {schema}.require_history($1::bigint, $2::bigint)`), after.Ordinal(), through.Ordinal())
+		return err
 	case err != nil:
 		return err
 	}

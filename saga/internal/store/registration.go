@@ -59,7 +59,7 @@ func (s Store) AwaitHead(ctx context.Context, tx pgx.Tx) (eventstore.Position, e
 	defer cancel()
 	var head int64
 	var open bool
-	err := tx.QueryRow(ctx, s.sql(`SELECT {schema}.log_end(0)`)).Scan(&head)
+	err := tx.QueryRow(ctx, s.sql(`SELECT head FROM {schema}.log_end(0) head WHERE {schema}.require_history(head)`)).Scan(&head)
 	for pause := (backoff.Exponential{Min: time.Millisecond, Max: 100 * time.Millisecond}); err == nil; pause.Sleep(ctx) {
 		if err = tx.QueryRow(ctx, s.sql(`SELECT {schema}.writing_since($1)`), head-1).Scan(&open); !open {
 			break
@@ -74,6 +74,9 @@ func (s Store) AwaitHead(ctx context.Context, tx pgx.Tx) (eventstore.Position, e
 // FindEvent returns one of types that the log contains, or "". It may scan the whole log.
 func (s Store) FindEvent(ctx context.Context, tx pgx.Tx, types []string) (found string, err error) {
 	err = tx.QueryRow(ctx, s.sql(`SELECT type FROM {schema}.events WHERE type = ANY ($1::text[]) LIMIT 1`), types).Scan(&found)
+	if found == "" && optional(err) == nil { // a missing table partition may hold one
+		_, err = tx.Exec(ctx, s.sql(`SELECT {schema}.require_history()`))
+	}
 	return found, s.wrap("look for start events", optional(err))
 }
 

@@ -61,7 +61,7 @@ func (s Store) ReadLog(ctx context.Context, db pgsql.DB, earlier *int64) (l LogS
 const positionsSQL = `
 SELECT d.at, d.drawn, {schema}.writing_since(d.drawn), coalesce({schema}.writing_since($2), false),
        (SELECT n.types FROM {schema}.saga_names n WHERE n.saga = $1)
-  FROM (SELECT n.at, coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) AS drawn
+  FROM (SELECT n.at, {schema}.last_drawn() AS drawn
           FROM (SELECT clock_timestamp() AS at OFFSET 0) n OFFSET 0) d`
 
 // Pending names stored work that is due now, or returns "".
