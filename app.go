@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/viewcheck"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -37,6 +38,7 @@ type App struct {
 	stop   func() // ends Run and waits for it; nil unless Run was called
 
 	loggedFindings sync.Map // by ID
+	viewAudits     viewcheck.Audits
 
 	latency pgsql.Latency // of all its connections
 

@@ -34,9 +34,9 @@ type check func(context.Context, *pgxpool.Pool) ([]Finding, error)
 func (a *App) checks(kind findingstore.Kind) []check {
 	switch kind {
 	case findingstore.Start: // cheap, and also run before the projections and sagas are installed
-		return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings, a.lostTagFindings}
+		return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings, a.lostTagFindings, a.viewFindings}
 	case findingstore.Audit: // never stop a start, because their remedies need running workers
-		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings, a.erasureFindings}
+		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings, a.erasureFindings, a.auditKeys, a.auditViews}
 	default:
 		return []check{a.brokerFindings}
 	}

@@ -1,0 +1,123 @@
+package daybook
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/viewcheck"
+	"github.com/daybook-go/daybook/projection"
+)
+
+// viewFindings reports the risks in the definitions of views, windows and saga keys.
+func (a *App) viewFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
+	subjects, err := inspect(a.wiring.projections())
+	found := a.mergedAggregates(subjects, a.declaredSources())
+	for _, s := range subjects {
+		found = append(found, s.Findings...)
+	}
+	return found, err
+}
+
+// auditKeys finds the merged aggregates that only the log shows.
+func (a *App) auditKeys(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+	subjects, err := inspect(a.wiring.projections())
+	if err != nil || len(subjects)+len(a.wiring.sagas) == 0 {
+		return nil, err
+	}
+	sources := a.declaredSources()
+	atStart := a.mergedAggregates(subjects, sources)
+	if err := sources.Read(ctx, pool, a.cfg.Schema); err != nil {
+		return nil, fmt.Errorf("audit the keys of projections and sagas: %w", err)
+	}
+	return slices.DeleteFunc(a.mergedAggregates(subjects, sources), func(f Finding) bool {
+		return slices.ContainsFunc(atStart, func(known Finding) bool { return known.ID() == f.ID() })
+	}), nil
+}
+
+// auditViews compares a few rows of each view and window with a replay.
+func (a *App) auditViews(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+	projections := a.wiring.inline
+	if a.consumesWholeLog() {
+		projections = a.wiring.projections()
+	}
+	subjects, err := inspect(projections)
+	r := a.opened.Load()
+	if err != nil || r == nil {
+		return nil, err
+	}
+	return a.viewAudits.Run(ctx, viewcheck.Log{Pool: pool, SafeHead: r.store.SafeHead}, subjects)
+}
+
+// consumesWholeLog reports whether asynchronous projections get the events of the log, all and unchanged.
+func (a *App) consumesWholeLog() bool {
+	s := a.wiring.eventTopic
+	return s == nil || slices.ContainsFunc(a.wiring.routes, func(r eventstore.Route) bool {
+		return r.Topic == s.cfg.Topic && len(r.Categories)+len(r.Types)+len(r.Patterns) == 0 && r.Where == nil && r.Map == nil
+	})
+}
+
+func inspect(projections []projection.Definition) (subjects []viewcheck.Subject, err error) {
+	for _, p := range projections {
+		s, err := projection.Inspect(p)
+		if err != nil {
+			return nil, err
+		}
+		subjects = append(subjects, s)
+	}
+	return subjects, nil
+}
+
+// declaredSources lists the event types of the aggregates. A shared catalog of several types does not tell which
+// aggregate has which.
+func (a *App) declaredSources() viewcheck.Sources {
+	sources := viewcheck.Sources{}
+	for _, r := range a.wiring.aggregates {
+		types := r.events.Types()
+		shares := func(o registeredAggregate) bool {
+			return o.category != r.category && slices.Equal(o.events.Types(), types)
+		}
+		if len(types) > 1 && slices.ContainsFunc(a.wiring.aggregates, shares) {
+			continue
+		}
+		for _, t := range types {
+			sources[t] = append(sources[t], r.category)
+		}
+	}
+	return sources
+}
+
+func (a *App) mergedAggregates(subjects []viewcheck.Subject, sources viewcheck.Sources) (found []Finding) {
+	report := func(kind, name string, keys viewcheck.Keys, remedy string) {
+		if categories := keys.Merged(sources); len(categories) > 0 {
+			found = append(found, Finding{
+				Code: "key-merges-aggregates", Subject: name, Remedy: remedy,
+				Cause: fmt.Sprintf("%s %q is keyed by stream ID and reads the categories %q, so aggregates with the same ID are merged", kind, name, categories),
+			})
+		}
+	}
+	for _, s := range subjects {
+		report("projection", s.Ref.Name, s.Keys, "key it by projection.ByStreamName or e.Stream.String() in a new Version")
+	}
+	for _, d := range a.wiring.sagas {
+		parts, err := d.Parts()
+		if err != nil || parts.Machine == nil {
+			continue
+		}
+		keys := viewcheck.Keys{}
+		for _, t := range parts.StartTypes {
+			if viewcheck.ReturnsID(func(stream eventstore.StreamID) string {
+				// Without a payload, only the default key succeeds.
+				key, _, _ := parts.Machine.Starts(&eventstore.RecordedEvent{Stream: stream, EventData: eventstore.EventData{Type: t}}, nil)
+				return key
+			}) {
+				keys.Add(viewcheck.StreamID, t)
+			}
+		}
+		report("saga", d.Name(), keys, "give its start events a key function, such as one that returns e.Stream.String()")
+	}
+	return found
+}
