@@ -10,24 +10,16 @@ import (
 
 // accentKeys recognizes the entries of a file that was saved again with its accents composed or decomposed. Stored keys
 // hash the text as written, so each Unicode form has a key of its own.
-// Earlier releases also hashed the spaces around a description.
-type accentKeys struct {
-	forms  map[norm.Form]*journal.Keyer
-	padded *journal.Keyer
-}
+type accentKeys map[norm.Form]*journal.Keyer
 
 func newAccentKeys() accentKeys {
-	return accentKeys{map[norm.Form]*journal.Keyer{norm.NFC: journal.NewKeyer(), norm.NFD: journal.NewKeyer()}, journal.NewKeyer()}
+	return accentKeys{norm.NFC: journal.NewKeyer(), norm.NFD: journal.NewKeyer()}
 }
 
 // aliases returns the keys other than its own under which e may be stored. Call it once per entry, in file order.
 func (k accentKeys) aliases(own string, e journal.Entry) (others []string) {
-	if padded := e; e.Padded != "" {
-		padded.Description = e.Padded
-		others = append(others, k.padded.Key(padded))
-	}
 	e.Postings = slices.Clone(e.Postings)
-	for form, keys := range k.forms {
+	for form, keys := range k {
 		e.Description = form.String(e.Description)
 		for i, p := range e.Postings {
 			e.Postings[i].Account, e.Postings[i].Commodity = form.String(p.Account), form.String(p.Commodity)

@@ -46,6 +46,9 @@ func (b *batcher) add(ctx context.Context, e journal.Entry, key string, aliases 
 	if b.overlapping {
 		aliases = append(aliases, key)
 	}
+	if e.PaddedKey != "" {
+		aliases = append(aliases, e.PaddedKey)
+	}
 	duplicate, err := b.has(ctx, aliases)
 	if err != nil {
 		return err

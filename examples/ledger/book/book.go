@@ -108,6 +108,11 @@ func (b *Book) Post(ctx context.Context, key string, e journal.Entry, opts ...Po
 	for _, opt := range opts {
 		opt(&p)
 	}
+	if e.PaddedKey != "" {
+		if stored, err := b.entries.Load(ctx, e.PaddedKey); err != nil || stored.Exists() {
+			return Posted{Key: e.PaddedKey, Already: err == nil}, err
+		}
+	}
 	receipt, err := b.transact(ctx, func(w *aggregate.Work) error { return b.post(w, p) })
 	if errors.Is(err, journal.ErrRule) && !p.compares {
 		// An entry that was recorded as is, or under earlier rules, is still a duplicate.

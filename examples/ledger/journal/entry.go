@@ -14,8 +14,9 @@ type Entry struct {
 	Date Date
 	// Description is free text and may be empty.
 	Description string
-	// Padded is the description as a file has it, if that has spaces around it. Otherwise it is empty.
-	Padded string
+	// PaddedKey is the key that earlier releases gave an entry with spaces around its description or a commodity. Read
+	// sets it for such an entry only.
+	PaddedKey string
 	// Postings keep the order of the file.
 	Postings []Posting
 	// AsIs exempts the entry from RuleZeroSum, RuleBothSides and RuleCommodity.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/daybook-go/daybook/examples/internal/table"
@@ -51,11 +52,12 @@ func readEntries(r io.Reader, yield func(Entry) bool) error {
 	src := newSource(rows)
 	firstLines := make(map[uint64]int) // by txnidx
 	var e Entry
+	padded := padding{keys: NewKeyer()}
 	for {
 		row, err := src.next()
 		if err == io.EOF { // exactly: a failed read may wrap it
 			if len(e.Postings) > 0 {
-				yield(e)
+				yield(padded.finish(e))
 			}
 			return nil
 		}
@@ -67,7 +69,7 @@ func readEntries(r io.Reader, yield func(Entry) bool) error {
 			return err
 		}
 		if first, seen := firstLines[number]; !seen || first != e.Line {
-			if len(e.Postings) > 0 && !yield(e) {
+			if len(e.Postings) > 0 && !yield(padded.finish(e)) {
 				return nil
 			}
 			if seen {
@@ -80,5 +82,32 @@ func readEntries(r io.Reader, yield func(Entry) bool) error {
 		if err := src.addRow(&e, row); err != nil {
 			return err
 		}
+		padded.add(row)
 	}
+}
+
+// padding collects the untrimmed texts of an entry, for its PaddedKey.
+type padding struct {
+	keys        *Keyer
+	description string
+	commodities []string
+}
+
+func (p *padding) add(row table.Row) {
+	if len(p.commodities) == 0 {
+		p.description = strings.ReplaceAll(row.Raw("description"), "\t", " ")
+	}
+	p.commodities = append(p.commodities, strings.Clone(row.Raw("commodity")))
+}
+
+func (p *padding) finish(e Entry) Entry {
+	written, differs := e, p.description != e.Description
+	written.Description, written.Postings = p.description, slices.Clone(e.Postings)
+	for i, commodity := range p.commodities {
+		written.Postings[i].Commodity, differs = commodity, differs || commodity != e.Postings[i].Commodity
+	}
+	if p.commodities = nil; differs {
+		e.PaddedKey = p.keys.Key(written)
+	}
+	return e
 }

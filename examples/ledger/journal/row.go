@@ -33,9 +33,6 @@ func (s *source) addRow(e *Entry, row table.Row) error {
 	switch {
 	case len(e.Postings) == 0:
 		e.Date, e.Description = date, strings.Clone(description)
-		if padded := strings.ReplaceAll(row.Raw("description"), "\t", " "); padded != description {
-			e.Padded = strings.Clone(padded)
-		}
 	case len(e.Postings) >= MaxPostings:
 		return &table.Error{
 			Line:   row.Line,
