@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook"
@@ -17,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -79,7 +81,8 @@ func TestStatusesOfARunningApp(t *testing.T) {
 			return nil
 		}})
 	commandhttp.Query(f.API, "GET /order", commandhttp.Read[Order]{Load: func(ctx context.Context, r *http.Request) (Order, error) {
-		return OrderStatus.Get(ctx, app.Pool, r.URL.Query().Get("id"))
+		token, _ := eventstore.ParseToken(r.Header.Get(commandhttp.TokenHeader)) // the API has checked it
+		return OrderStatus.Get(ctx, app.Pool, r.URL.Query().Get("id"), projection.AtLeast(token))
 	}})
 	commandhttp.Query(f.API, "GET /orders", commandhttp.Read[any]{Load: func(ctx context.Context, r *http.Request) (any, error) {
 		query := projection.Query{After: r.URL.Query().Get("after"), Where: map[string]any{"status": r.URL.Query().Get("status")}}
@@ -90,6 +93,8 @@ func TestStatusesOfARunningApp(t *testing.T) {
 	t.Run("reads", func(t *testing.T) {
 		f := front{f.API, t}
 		f.want(404, "not-found", "GET /order?id=missing", "")
+		foreign := eventstore.MakeToken(uuid.New(), eventstore.Mark{Position: eventstore.PositionAt(9)})
+		f.want(410, "other-history", "GET /order?id=1", "", commandhttp.TokenHeader, foreign.String())
 		f.want(400, "is not a cursor", "GET /orders?after=nonsense", "")
 		for _, target := range []string{"/order?id=a%00", "/order?id=%ff", "/orders?status=a%00", "/orders?status=%ff"} {
 			f.want(400, "syntax", "GET "+target, "")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
@@ -79,7 +80,8 @@ func (q Read[T]) serve(v *visit, w http.ResponseWriter) error {
 	ctx, cancel := a.working(r.Context())
 	defer cancel()
 	found, err := q.Load(ctx, r)
-	if !f.token.IsZero() && errors.Is(err, eventstore.ErrHistory) { // Load has waited for the token itself
+	// Load may wait for a token itself. Any other HistoryError is about the store, which the caller cannot help.
+	if history, ok := errors.AsType[*eventstore.HistoryError](err); ok && strings.HasPrefix(history.Reason, "the token") {
 		return unwaited(err, f.token, a.cfg.Tokens)
 	}
 	if err != nil {

@@ -234,13 +234,13 @@ func fault(err error) *Problem {
 	switch {
 	case errors.Is(err, eventstore.ErrUnconfirmed):
 		return &Problem{Kind: kindUnconfirmed, RetryAfter: second, Err: err}
-	case isAny(err, eventstore.ErrNewerVersion, eventstore.ErrUnknownType):
+	case errors.Is(err, eventstore.ErrNewerVersion):
 		return &Problem{Kind: kindUnavailable, Title: "The server is being upgraded", RetryAfter: second, Err: err}
 	case eventstore.IsRetryable(err):
 		return &Problem{Kind: kindBusy, RetryAfter: second, Err: err}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return &Problem{Kind: kindTimeout, RetryAfter: second, Err: err}
-	case errors.As(err, &network), outage.Suspected(err), aggregate.IsTransient(err),
+	case errors.As(err, &network), outage.Suspected(err), aggregate.IsTransient(err) && !errors.Is(err, eventstore.ErrUnknownType),
 		isAny(err, sentinel.ErrNoRange, sentinel.ErrStandby, sentinel.ErrParked, sentinel.ErrErasurePending, eventstore.ErrHistory):
 		return &Problem{Kind: kindUnavailable, RetryAfter: 2 * second, Err: err}
 	}
