@@ -2,6 +2,7 @@ package daybook_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 
@@ -37,4 +38,36 @@ func TestInboxesOnOneTopicShareAFinding(t *testing.T) {
 	if !slices.Equal(found, []daybook.Finding{want}) {
 		t.Errorf("findings %v, want %v", found, want)
 	}
+}
+
+// unreachableBroker fails its audit while it is down.
+type unreachableBroker struct {
+	lossyBroker
+	down *bool
+}
+
+func (b unreachableBroker) Audit(ctx context.Context, topic string) ([]daybook.Finding, error) {
+	if *b.down {
+		return nil, errors.New("connection refused")
+	}
+	return b.lossyBroker.Audit(ctx, topic)
+}
+
+func TestFailedAuditErasesAndHidesNoFinding(t *testing.T) {
+	t.Parallel()
+	pool, down := postgrestest.New(t), map[string]*bool{"orders": new(false), "parcels": new(true)}
+	app := newApp(t, pool, func(app *daybook.App) {
+		for topic := range down {
+			app.Inbox(unreachableBroker{lossyBroker{setting: "a TTL"}, down[topic]}, inbox.Config{Name: topic, Topic: topic},
+				func(context.Context, pgx.Tx, inbox.Message) error { return nil })
+		}
+	})
+	_, err := app.Findings(t.Context())
+	wantError(t, err, "connection refused")
+	wantStoredFindings(t, pool, "broker-drops-messages:orders")
+
+	*down["orders"], *down["parcels"] = true, false
+	_, err = app.Findings(t.Context())
+	wantError(t, err, "connection refused")
+	wantStoredFindings(t, pool, "broker-drops-messages:orders", "broker-drops-messages:parcels")
 }

@@ -108,12 +108,14 @@ func (a *App) watchFindings(ctx context.Context) error {
 	return nil
 }
 
-// review runs checks, and logs and stores their findings. If a check fails, the stored findings of its kind remain.
+// review runs checks, and logs and stores their findings.
 func (a *App) review(ctx context.Context, pool *pgxpool.Pool, kinds ...findingstore.Kind) (all []Finding, errs error) {
 	for _, kind := range kinds {
 		found, err := a.find(ctx, pool, a.checks(kind))
 		if a.logFindings(found); err == nil {
 			err = a.storeFindings(ctx, pool, kind, found)
+		} else if len(found) > 0 {
+			err = errors.Join(err, a.addFindings(ctx, pool, kind, found))
 		}
 		all, errs = append(all, found...), errors.Join(errs, err)
 	}
@@ -146,6 +148,18 @@ func (a *App) storeFindings(ctx context.Context, pool *pgxpool.Pool, kind findin
 		return nil
 	}
 	return err
+}
+
+// addFindings keeps the stored findings too, because a check that has failed cannot tell that a risk is gone.
+func (a *App) addFindings(ctx context.Context, pool *pgxpool.Pool, kind findingstore.Kind, found []Finding) error {
+	stored, err := a.findingStore(pool).Current(ctx, kind)
+	if err != nil {
+		return err
+	}
+	stored = slices.DeleteFunc(stored, func(old Finding) bool {
+		return slices.ContainsFunc(found, func(f Finding) bool { return f.ID() == old.ID() })
+	})
+	return a.storeFindings(ctx, pool, kind, slices.Concat(found, stored))
 }
 
 func (a *App) findingStore(pool *pgxpool.Pool) findingstore.Store {

@@ -48,6 +48,17 @@ INSERT INTO {schema}.findings (program, wiring, kind, checked_at, list) VALUES (
 	})
 }
 
+// Current returns the program's current findings of that kind.
+func (s Store) Current(ctx context.Context, kind Kind) (found []finding.Finding, _ error) {
+	all, err := List(ctx, s.DB, s.Schema)
+	for _, f := range all {
+		if f.Program == s.Program && f.Kind == kind {
+			found = append(found, f.Finding)
+		}
+	}
+	return found, err
+}
+
 // HasStarted reports whether this release has passed its start checks before.
 func (s Store) HasStarted(ctx context.Context) (started bool, err error) {
 	err = s.DB.QueryRow(ctx, pgsql.Expand(`SELECT EXISTS (SELECT FROM {schema}.findings WHERE wiring = $1 AND kind = 'start')`, s.Schema),
