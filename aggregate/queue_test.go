@@ -200,7 +200,7 @@ func TestSnapshotsOutliveTheirCommand(t *testing.T) {
 		t.Error("no snapshot was stored")
 	}
 	deadline, limited := q.gate.ctx.Deadline()
-	if !limited || deadline.After(time.Now().Add(2*time.Second)) || q.gate.ctx.Value(traceKey{}) != "trace" {
+	if !limited || deadline.After(time.Now().Add(15*time.Second)) || q.gate.ctx.Value(traceKey{}) != "trace" {
 		t.Errorf("context with deadline %v, %v, value %v", deadline, limited, q.gate.ctx.Value(traceKey{}))
 	}
 }

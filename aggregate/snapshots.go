@@ -16,8 +16,8 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// snapshotTimeout bounds how long one snapshot may keep others waiting.
-const snapshotTimeout = 2 * time.Second
+// saveTimeout limits storing one snapshot in the background. It allows for several round trips to a slow database.
+const saveTimeout = 15 * time.Second
 
 var errNewerSnapshot = errors.New("it is newer than the stream")
 
@@ -218,7 +218,7 @@ func (r *Repository[S, E]) facts(stream eventstore.StreamID, before loaded[S], p
 // storeSnapshot is what the queue does with a job. It returns whether it is stored.
 func (r *Repository[S, E]) storeSnapshot(j snapshotJob) (ok bool) {
 	seen := eventstore.SnapshotObservation{Category: j.stream.Category, Bytes: len(j.data)}
-	ctx, cancel := context.WithTimeout(j.ctx, snapshotTimeout)
+	ctx, cancel := context.WithTimeout(j.ctx, saveTimeout)
 	defer cancel()
 	defer func() { _ = recover() }() // of a logger or an observer: nobody is there to be told
 	if seen.Err = r.saveSnapshot(ctx, j); seen.Err != nil {

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/snapshot"
@@ -27,6 +28,9 @@ const (
 	// maxBuilds bounds the builds that a repository remembers.
 	maxBuilds = 256
 )
+
+// discardTimeout limits how long a load waits for stale snapshots to be deleted.
+const discardTimeout = 2 * time.Second
 
 // buildParameter precedes the build in the content type of a snapshot.
 const buildParameter = "; build="
@@ -205,7 +209,7 @@ func (r *Repository[S, E]) discardStale(ctx context.Context, stored snapshot.Sna
 	if !r.snapshots.builds.isForeign(stored) || !r.snapshots.builds.condemn(stored) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
+	ctx, cancel := context.WithTimeout(ctx, discardTimeout)
 	defer cancel()
 	r.snapshots.policy.Logger.WarnContext(ctx, "aggregate: snapshots of another build differ from a replay; discarding all snapshots",
 		"category", r.typ.category)
