@@ -141,8 +141,8 @@ func TestFanoutOutboxReadersShareThePoll(t *testing.T) {
 	}
 	pollAll(eventstore.Position{})
 	pollAll(eventstore.Position{})
-	if n := pollAll(eventstore.Position{}); n != 2 {
-		t.Errorf("a round of polls took %d statements, want 2", n)
+	if n := pollAll(eventstore.Position{}); n != 4 { // one read of the log: the head, and a page between two checks of its table partitions
+		t.Errorf("a round of polls took %d statements, want 4", n)
 	}
 	silent := &world{t: t, store: livetest.Store(t, f.pool, postgres.Config{})} // sends no notification
 	pollAll(silent.append("a", "v"))

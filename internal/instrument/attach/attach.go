@@ -9,12 +9,15 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
 // App describes the App to instrument.
 type App struct {
 	Schema string
 	Logger *slog.Logger
+	// Latency extends the timeout of reading the gauges. It may be nil.
+	Latency *pgsql.Latency
 	// Commands and Projections return the registered names. Call them only after registration.
 	Commands, Projections func() []string
 }
