@@ -21,7 +21,11 @@ func erasureOf(d *definition, catalog *eventstore.Catalog) string {
 		return versions.EraseByCallback
 	}
 	for _, name := range d.types {
-		if t, ok := catalog.GoType(name); ok && personal.Has(t) {
+		switch t, ok := catalog.GoType(name); {
+		case !ok || !personal.Has(t):
+		case d.ordered && d.bulk == nil: // a window with OnFire
+			return versions.EraseExceptEffects
+		default:
 			return versions.EraseByRebuild
 		}
 	}

@@ -39,8 +39,6 @@ func (c Checker) CheckTags(ctx context.Context, scopes ...Scope) error {
 	err := c.eachLostTag(ctx, scopes, func(f finding.Finding, startedBefore bool) {
 		if !startedBefore {
 			refusals = append(refusals, errors.New(f.Cause+": "+f.Remedy))
-		} else {
-			finding.Log(c.Logger, f)
 		}
 	})
 	return cmp.Or(err, errors.Join(refusals...))
@@ -120,4 +118,10 @@ INSERT INTO {schema}.shapes (scope, revision, record) SELECT key, 1, value FROM 
 		return nil
 	}
 	return fmt.Errorf("record the personal fields: %w", err)
+}
+
+// MarkCopies records that a consumer has stored a personal value in an untagged field, so that erasures name it.
+func MarkCopies(ctx context.Context, db pgsql.DB, schema, consumer string) error {
+	_, err := db.Exec(ctx, pgsql.Expand(`INSERT INTO {schema}.shapes (scope, revision, record) VALUES ('copies ' || $1, 1, '{}') ON CONFLICT DO NOTHING`, schema), consumer)
+	return err
 }

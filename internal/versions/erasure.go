@@ -24,6 +24,8 @@ import (
 const (
 	EraseByRebuild  = "rebuild"
 	EraseByCallback = "callback"
+	// EraseExceptEffects is a rebuild that does not reach the writes of a window's OnFire.
+	EraseExceptEffects = "rebuild except effects"
 )
 
 // DeclareErasure records how a version takes part in erasures. The empty text changes nothing.
@@ -74,19 +76,23 @@ func MarkReaders(ctx context.Context, tx pgx.Tx, store string, subjects, names [
 SELECT v.consumer, v.version, s FROM unnest($1::text[]) s, `+definedSQL+` WHERE v.prepared AND d.sources <> '{}' AND v.consumer = ANY ($2::text[])`, subjects, names)
 }
 
-// MarkUnchecked marks the consumers that completing erasures cannot vouch for: inboxes, a relay of messages
-// without tags, and the handler projections that they have neither cleaned nor entirely rebuilt. No erasure waits for
-// these marks. An OnForget that is deployed later is called for them.
+// MarkUnchecked marks the consumers that completing erasures cannot vouch for. No erasure waits for these marks. An
+// OnForget that is deployed later is called for them.
 func MarkUnchecked(ctx context.Context, tx pgx.Tx, store string, subjects []string) error {
 	return mark(ctx, tx, store, `
 SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject), LATERAL (
-    SELECT c.consumer, c.version FROM {schema}.consumers c WHERE c.kind = 'inbox' OR c.kind = 'relay' AND EXISTS (
-      SELECT FROM {schema}.outbox o WHERE o.data IS NOT NULL AND o.topic <> 'commands' AND o.type <> 'daybook.command.reply'
-         AND substr(o.data, 1, 7) <> decode('c1', 'hex') || 'DBPRIV'::bytea)
+    -- Inboxes, sagas that copy values to untagged fields, and a relay of messages without tags.
+    SELECT c.consumer, c.version FROM {schema}.consumers c
+     WHERE c.kind = 'inbox' OR EXISTS (SELECT FROM {schema}.shapes s WHERE s.scope = 'copies ' || c.consumer)
+        OR c.kind = 'relay' AND EXISTS (
+           SELECT FROM {schema}.outbox o WHERE o.data IS NOT NULL AND o.topic <> 'commands' AND o.type <> 'daybook.command.reply'
+              AND substr(o.data, 1, 7) <> decode('c1', 'hex') || 'DBPRIV'::bytea)
      UNION ALL
+    -- Handlers that were not cleaned or write outside their tables, and the callbacks of a window that was rebuilt.
     SELECT v.consumer, v.version FROM `+definedSQL+`
-     WHERE v.prepared AND c.fingerprint = '`+Handlers+`' AND coalesce(v.fields, '{}') = '{}' AND d.on_erasure <> 'callback'
-       AND (d.writes_outside OR v.consumer <> ALL (e.projections || e.readers))) u
+     WHERE v.prepared AND c.fingerprint = '`+Handlers+`' AND CASE
+           WHEN v.fields <> '{}' THEN d.on_erasure = '`+EraseExceptEffects+`' AND v.consumer = ANY (e.projections)
+           ELSE d.on_erasure <> 'callback' AND (d.writes_outside OR v.consumer <> ALL (e.projections || e.readers)) END) u
  WHERE e.subject = ANY ($1::text[]) AND k.had_key`, subjects)
 }
 
@@ -231,8 +237,15 @@ func empty(ctx context.Context, tx pgx.Tx, b Build) error {
 	if err := update(ctx, tx, b.Ref, "fields = $3", b.Fields); err != nil {
 		return err
 	}
-	return b.exec(ctx, tx, "DELETE FROM {schema}.projection_erasures WHERE consumer = $1 AND version = $2")
+	return b.exec(ctx, tx, unmarkSQL)
 }
+
+// unmarkSQL removes the marks of a build whose rows were replaced. Those of [MarkUnchecked] stay if it writes other tables too.
+const unmarkSQL = `
+DELETE FROM {schema}.projection_erasures m USING {schema}.projection_versions v
+ WHERE m.consumer = $1 AND m.version = $2 AND v.consumer = $1 AND v.version = $2
+   AND NOT ((v.writes_outside OR v.on_erasure = '` + EraseExceptEffects + `')
+            AND EXISTS (SELECT FROM {schema}.erasures e WHERE e.subject = m.subject AND e.completed_at IS NOT NULL))`
 
 // inheritMarks gives the active version the marks of the shadow that replaces its rows.
 func inheritMarks(ctx context.Context, tx pgx.Tx, active Build) error {
@@ -241,10 +254,12 @@ func inheritMarks(ctx context.Context, tx pgx.Tx, active Build) error {
 	if err != nil || !usable {
 		return err
 	}
-	if err := active.exec(ctx, tx, "DELETE FROM {schema}.projection_erasures WHERE consumer = $1 AND version = $2"); err != nil {
+	if err := active.exec(ctx, tx, unmarkSQL); err != nil {
 		return err
 	}
-	return active.exec(ctx, tx, "UPDATE {schema}.projection_erasures SET version = $2 WHERE consumer = $1 AND version = -$2::int")
+	return active.exec(ctx, tx, `
+INSERT INTO {schema}.projection_erasures (consumer, version, subject, error)
+SELECT consumer, $2::int, subject, error FROM {schema}.projection_erasures WHERE consumer = $1 AND version = -$2::int ON CONFLICT DO NOTHING`)
 }
 
 // exec runs a statement whose first parameters are the name and version of b.

@@ -25,6 +25,9 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	if err := tx.QueryRow(ctx, e.sql(gatheringSQL), subjects, gatherTime.Seconds()).Scan(&gathering); err != nil || gathering && len(subjects) < maxBatch {
 		return err
 	}
+	if err := eventrows.RequireAll(ctx, tx, e.schema); err != nil { // a detached table partition may hide the subjects
+		return err
+	}
 	s := search{found: map[string]*occurrences{}}
 	var traces [][]byte
 	for _, subject := range subjects {
@@ -46,7 +49,7 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 			return err
 		}
 	}
-	if err := eventrows.RequireAll(ctx, tx, e.schema); err != nil { // a detached table partition may hide the subjects
+	if err := eventrows.RequireAll(ctx, tx, e.schema); err != nil { // one may have been detached since
 		return err
 	}
 	return e.store(ctx, tx, s.found)

@@ -13,6 +13,8 @@ import (
 // uncheckedSQL lists the consumers that completed erasures could not vouch for.
 const uncheckedSQL = `
   FROM {schema}.projection_erasures m JOIN {schema}.erasures e USING (subject) JOIN {schema}.consumers c USING (consumer, version)
+  LEFT JOIN {schema}.projection_versions v USING (consumer, version),
+       LATERAL (SELECT CASE WHEN v.fields <> '{}' THEN 'window' WHEN v.consumer IS NOT NULL THEN 'projection' ELSE c.kind END AS kind) k
  WHERE e.completed_at IS NOT NULL`
 
 // unchecked describes a consumer that may hold copies of personal values.
@@ -25,9 +27,15 @@ func unchecked(kind string, ref registry.Ref) finding.Finding {
 	case "relay":
 		f.Cause = "erasures do not reach untagged values in published messages"
 		f.Remedy = "have the subscribers delete them; the outbox and the broker keep them until their retention ends"
-	default:
+	case "window":
+		f.Cause = fmt.Sprintf("erasures do not reach the data that OnFire of window %s has written", ref)
+		f.Remedy = "delete the subject's values there"
+	case "projection":
 		f.Cause = fmt.Sprintf("the handlers of projection %s may have stored personal values that an erasure cannot trace", ref)
 		f.Remedy = "deploy it with Projection.OnForget, which may do nothing and is also called for earlier erasures"
+	default:
+		f.Cause = fmt.Sprintf("consumer %q has copied a personal value to an untagged field of a saga state or command", ref.Name)
+		f.Remedy = "tag the field that its worker's log names; the copies remain until their instances and commands are deleted"
 	}
 	return f
 }
@@ -52,7 +60,7 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	}
 	var subject, kind string
 	var ref registry.Ref
-	rows, _ := e.pool.Query(ctx, e.sql("SELECT DISTINCT subject, c.kind, consumer, abs(version)"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
+	rows, _ := e.pool.Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, abs(version)"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
 	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version}, func() error {
 		bySubject[subject].unchecked = append(bySubject[subject].unchecked, unchecked(kind, ref))
 		return nil
@@ -117,7 +125,7 @@ SELECT count(*) FILTER (WHERE events > 0), count(*) FILTER (WHERE unencrypted > 
 	}
 	var kind string
 	var ref registry.Ref
-	rows, _ := e.pool.Query(ctx, e.sql("SELECT c.kind, consumer, max(abs(version))"+uncheckedSQL+" GROUP BY 1, 2 ORDER BY 1, 2"))
+	rows, _ := e.pool.Query(ctx, e.sql("SELECT k.kind, consumer, max(abs(version))"+uncheckedSQL+" GROUP BY 1, 2 ORDER BY 1, 2"))
 	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version}, func() error {
 		found = append(found, unchecked(kind, ref))
 		return nil
