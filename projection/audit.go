@@ -30,7 +30,8 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 
 func (c *compiled[K, S]) subject() viewcheck.Subject {
 	s := viewcheck.Subject{Table: c.table.quoted, Keys: viewcheck.Keys{}, NewSample: func() viewcheck.Sample {
-		return &sample[K, S]{viewPlan: viewPlan[K, S]{c: c, index: map[K]int{}}, replayed: map[K]S{}}
+		same := func(a, b reflect.Value) bool { return sameValues(c.table.values, a, b) }
+		return &viewcheck.ViewSample[K, S]{Choose: c.sampleKeys, Read: c.readRows, Replay: c.replay, Same: same}
 	}}
 	for _, f := range c.view.Folds {
 		kind := f.key
@@ -43,72 +44,40 @@ func (c *compiled[K, S]) subject() viewcheck.Subject {
 	return s
 }
 
-// sample implements [viewcheck.Sample]. Its plan holds the stored rows.
-type sample[K comparable, S any] struct {
-	viewPlan[K, S]
-	replayed map[K]S
-	origins  []viewcheck.Origin // by key
-}
-
-// Load implements [viewcheck.Sample].
-func (s *sample[K, S]) Load(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) error {
-	early, err := s.c.plan(first)
+func (c *compiled[K, S]) sampleKeys(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]K, error) {
+	early, err := c.plan(first)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	t, keys := s.c.table, early.keys[:min(len(early.keys), viewcheck.SampleRows)]
+	t, keys := c.table, early.keys[:min(len(early.keys), viewcheck.SampleRows)]
 	terms, _ := t.ordering("", nil, false)
 	for _, descending := range []bool{false, true} {
 		cells, targets := cellsFor(t.keys)
 		rows, _ := tx.Query(ctx, t.scan+(&wire.Paging{Terms: terms, Descending: descending}).OrderBy()+" LIMIT $1", viewcheck.SampleRows)
 		if _, err := pgx.ForEachRow(rows, append(targets, make([]any, len(t.values))...), func() error {
-			key, err := s.c.restoreKey(cells)
+			key, err := c.restoreKey(cells)
 			keys = append(keys, key)
 			return err
 		}); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	for _, key := range keys {
-		if _, ok := s.index[key]; !ok {
-			s.index[key], s.keys = len(s.keys), append(s.keys, key)
-		}
-	}
-	s.rows, s.origins = make([]row[S], len(s.keys)), make([]viewcheck.Origin, len(s.keys))
-	if s.args, _, err = collectAll(t.keys, len(s.keys), s.keyAt); err != nil {
+	return keys, nil
+}
+
+func (c *compiled[K, S]) readRows(ctx context.Context, tx pgx.Tx, keys []K, into map[K]S) (err error) {
+	p, b := &viewPlan[K, S]{c: c, keys: keys, rows: make([]row[S], len(keys))}, &pgx.Batch{}
+	if p.args, _, err = collectAll(c.table.keys, len(keys), p.keyAt); err != nil {
 		return err
 	}
-	b := &pgx.Batch{}
-	s.viewPlan.Load(b)
-	return tx.SendBatch(ctx, b).Close()
-}
-
-// Keys implements [viewcheck.Sample].
-func (s *sample[K, S]) Keys() []string {
-	keys, _ := any(s.keys).([]string)
-	return keys
-}
-
-// Fold implements [viewcheck.Sample].
-func (s *sample[K, S]) Fold(events []eventstore.RecordedEvent) error {
-	return s.c.replay(events, s.replayed, func(key K, e *eventstore.RecordedEvent) bool {
-		i, chosen := s.index[key]
-		if chosen {
-			s.origins[i].Add(e.PartitionKey)
+	p.Load(b)
+	err = tx.SendBatch(ctx, b).Close()
+	for i, r := range p.rows {
+		if r.stored {
+			into[keys[i]] = r.state
 		}
-		return chosen
-	})
-}
-
-// Compare implements [viewcheck.Sample].
-func (s *sample[K, S]) Compare() (all []viewcheck.Comparison) {
-	for i, key := range s.keys {
-		text, _ := any(key).(string)
-		state, exists := s.replayed[key]
-		same := exists == s.rows[i].stored && (!exists || sameValues(s.c.table.values, reflect.ValueOf(&state).Elem(), s.stateAt(i)))
-		all = append(all, viewcheck.Comparison{Key: text, Different: !same, Shared: s.origins[i].Shared})
 	}
-	return all
+	return err
 }
 
 // sameValues reports whether two values are equal, or would be stored alike.

@@ -24,7 +24,7 @@ func newStructTable(name string, row reflect.Type, keys int) (_ extension.Table,
 	var all, value []part
 	for f := range row.Fields() {
 		if f.Name != "Value" {
-			p, err := partFor(f.Type, cmp.Or(f.Tag.Get("db"), snake(f.Name)), "", f.Name, f.Index, len(all) < keys)
+			p, err := partFor(f.Type, cmp.Or(f.Tag.Get("db"), wire.ColumnName(f.Name)), "", f.Name, f.Index, len(all) < keys)
 			if err != nil {
 				return nil, err
 			}

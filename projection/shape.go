@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
-	"unicode"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/wire"
@@ -75,7 +74,7 @@ func structParts(t reflect.Type, path string, at []int, key bool) ([]part, error
 			faults = append(faults, fmt.Errorf("%s: db:\"-\" would lose the field between batches: remove the field, or store it", here))
 			continue
 		case name == "":
-			name = snake(f.Name)
+			name = wire.ColumnName(f.Name)
 		}
 		p, err := partFor(f.Type, name, option, here, index, key)
 		parts, faults = append(parts, p), append(faults, err)
@@ -205,21 +204,4 @@ func (p *part) named(err error) error {
 		return nil
 	}
 	return fmt.Errorf("projection: column %q: %w", p.name, err)
-}
-
-// snake turns a Go name into a column name: AccountID is account_id, HTTPStatus http_status.
-func snake(name string) string {
-	runes := []rune(name)
-	var b strings.Builder
-	for i, r := range runes {
-		if unicode.IsUpper(r) && i > 0 {
-			before := runes[i-1]
-			follows := i+1 < len(runes) && unicode.IsLower(runes[i+1])
-			if before != '_' && (!unicode.IsUpper(before) || follows) {
-				b.WriteByte('_')
-			}
-		}
-		b.WriteRune(unicode.ToLower(r))
-	}
-	return b.String()
 }

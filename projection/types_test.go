@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/wire"
 )
 
 type (
@@ -198,8 +199,8 @@ func TestSnake(t *testing.T) {
 	for in, want := range map[string]string{
 		"A": "a", "AccountID": "account_id", "HTTPStatus": "http_status", "ID": "id", "Some_Thing": "some_thing", "V2Count": "v2_count", "Äpfel": "äpfel",
 	} {
-		if got := snake(in); got != want {
-			t.Errorf("snake(%q) = %q, want %q", in, got, want)
+		if got := wire.ColumnName(in); got != want {
+			t.Errorf("ColumnName(%q) = %q, want %q", in, got, want)
 		}
 	}
 }

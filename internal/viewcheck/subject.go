@@ -46,17 +46,3 @@ type Comparison struct {
 	// Shared is set if the row may have events of several partition keys, so that its value can depend on their order.
 	Shared bool
 }
-
-// Origin finds out whether a row has events of several partition keys.
-type Origin struct {
-	Shared bool
-	first  string
-}
-
-// Add records the partition key of an event.
-func (o *Origin) Add(partitionKey string) {
-	if o.first == "" {
-		o.first = partitionKey
-	}
-	o.Shared = o.Shared || partitionKey != o.first
-}

@@ -1,0 +1,79 @@
+package viewcheck
+
+import (
+	"context"
+	"reflect"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// ViewSample implements [Sample] for a view with keys of type K and rows of type S.
+type ViewSample[K comparable, S any] struct {
+	// Choose may return a key several times.
+	Choose func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]K, error)
+	Read   func(ctx context.Context, tx pgx.Tx, keys []K, into map[K]S) error
+	Replay func(events []eventstore.RecordedEvent, rows map[K]S, selected func(K, *eventstore.RecordedEvent) bool) error
+	// Same compares two addressable rows.
+	Same func(a, b reflect.Value) bool
+
+	keys             []K
+	origins          map[K]*origin
+	stored, replayed map[K]S
+}
+
+// origin tells whether a row has events of several partition keys.
+type origin struct {
+	first  string
+	shared bool
+}
+
+// Load implements [Sample].
+func (s *ViewSample[K, S]) Load(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) error {
+	chosen, err := s.Choose(ctx, tx, first)
+	if err != nil {
+		return err
+	}
+	s.origins, s.stored, s.replayed = map[K]*origin{}, map[K]S{}, map[K]S{}
+	for _, key := range chosen {
+		if s.origins[key] == nil {
+			s.keys, s.origins[key] = append(s.keys, key), &origin{}
+		}
+	}
+	return s.Read(ctx, tx, s.keys, s.stored)
+}
+
+// Keys implements [Sample].
+func (s *ViewSample[K, S]) Keys() []string {
+	keys, _ := any(s.keys).([]string)
+	return keys
+}
+
+// Fold implements [Sample].
+func (s *ViewSample[K, S]) Fold(events []eventstore.RecordedEvent) error {
+	return s.Replay(events, s.replayed, func(key K, e *eventstore.RecordedEvent) bool {
+		o := s.origins[key]
+		switch {
+		case o == nil:
+			return false
+		case o.first == "":
+			o.first = e.PartitionKey
+		case o.first != e.PartitionKey:
+			o.shared = true
+		}
+		return true
+	})
+}
+
+// Compare implements [Sample].
+func (s *ViewSample[K, S]) Compare() (all []Comparison) {
+	for _, key := range s.keys {
+		text, _ := any(key).(string)
+		got, stored := s.stored[key]
+		want, expected := s.replayed[key]
+		same := stored == expected && (!stored || s.Same(reflect.ValueOf(&got).Elem(), reflect.ValueOf(&want).Elem()))
+		all = append(all, Comparison{Key: text, Different: !same, Shared: s.origins[key].shared})
+	}
+	return all
+}
