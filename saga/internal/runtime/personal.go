@@ -3,10 +3,13 @@ package runtime
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/personal"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/shapecheck"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -47,12 +50,27 @@ func (in *instance) checkOwner(data []byte) error {
 }
 
 // warnOfCopies logs the first personal value that the saga stores in an untagged field. The match may be a coincidence,
-// so the saga continues.
+// so the saga continues. Erasures name the saga from then on.
 func (sg *Saga) warnOfCopies(event, state any, commands []flow.Command) {
 	if !personal.AnyOpen() || sg.warnedOfCopy.Load() {
 		return
 	}
 	if err := flow.CheckCopies(event, state, commands); err != nil && !sg.warnedOfCopy.Swap(true) {
 		sg.log.Warn("saga: a personal value is stored where it cannot be erased", "error", err.Error())
+		sg.recordCopy()
+	}
+}
+
+// recordCopy stores the mark for erasures. After an outage, the next reaction with a copy tries again.
+func (sg *Saga) recordCopy() {
+	pool := sg.pool.Load()
+	if pool == nil {
+		return
+	}
+	ctx, cancel := pool.Latency.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	if err := shapecheck.MarkCopies(ctx, pool.Background, sg.Store.Schema, store.EventsConsumer(sg.name)); err != nil {
+		sg.log.Warn("saga: recording the copy for erasures failed", "error", err.Error())
+		sg.warnedOfCopy.Store(!service.Unavailable(err))
 	}
 }
