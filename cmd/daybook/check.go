@@ -66,7 +66,7 @@ func (s *settings) checkLog(ctx context.Context, pool *pgxpool.Pool, store *post
 	if s.json {
 		out = s.errOut // the JSON output is a list of defects
 	}
-	if findings, err := findingstore.List(ctx, pool, s.schema); err != nil {
+	if findings, err := findingstore.ListWithErasures(ctx, pool, s.schema); err != nil {
 		printError(s.errOut, err) // a role may be allowed to read the log alone
 	} else if len(findings) > 0 {
 		if err := printFindings(out, findings, time.Now()); err != nil {
@@ -82,7 +82,7 @@ func (s *settings) checkLog(ctx context.Context, pool *pgxpool.Pool, store *post
 }
 
 func (s *settings) checkFindings(ctx context.Context, pool *pgxpool.Pool) error {
-	findings, err := findingstore.List(ctx, pool, s.schema)
+	findings, err := findingstore.ListWithErasures(ctx, pool, s.schema)
 	if err := printResult(s, findings, err, printFindings); err != nil {
 		return err
 	}

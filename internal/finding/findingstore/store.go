@@ -5,11 +5,13 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/finding"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
@@ -89,6 +91,24 @@ SELECT f.finding, latest.program, latest.kind, latest.checked_at
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list findings: %w", err)
+	}
+	return list, nil
+}
+
+// ListWithErasures is [List], after the findings of completed erasures that no program has recorded yet.
+func ListWithErasures(ctx context.Context, pool *pgxpool.Pool, schema string) ([]Stored, error) {
+	list, err := List(ctx, pool, schema)
+	if err != nil {
+		return nil, err
+	}
+	ofErasures, err := erasure.New(pool, schema).Findings(ctx)
+	if err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		return nil, fmt.Errorf("list findings: %w", err)
+	}
+	for _, f := range slices.Backward(ofErasures) {
+		if !slices.ContainsFunc(list, func(s Stored) bool { return s.ID() == f.ID() }) {
+			list = slices.Insert(list, 0, Stored{f, "completed erasures", Audit, time.Now()})
+		}
 	}
 	return list, nil
 }
