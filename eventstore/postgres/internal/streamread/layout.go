@@ -41,7 +41,7 @@ func NewLayout(schema string, sql Statements, starts []int64) *Layout {
 			if next := first + count; next < len(starts) {
 				bounds += fmt.Sprint(" AND e.position < ", starts[next])
 			}
-			return newQueries(schema, bounds)
+			return newQueries(schema, bounds, first+count >= len(starts))
 		})
 	}
 	l := &Layout{sql: sql, starts: starts, recent: span(len(starts)-recentPartitions, recentPartitions)}

@@ -18,7 +18,7 @@ const (
 )
 
 // Queries read one page of a stream. Their arguments are the stream, the first and last version, and the row limit.
-// One more row, without a position, has the version of the stream's head.
+// Those that reach the end of the log return one more row, without a position: the version of the stream's head.
 type Queries struct {
 	// Capped returns NULL for a large payload or large headers.
 	Capped string
@@ -36,7 +36,7 @@ type Statements struct {
 func NewStatements(schema string) Statements {
 	const from = "(SELECT version FROM start)"
 	return Statements{
-		Queries: newQueries(schema, ""),
+		Queries: newQueries(schema, "", true),
 		Head:    pgsql.Expand(`SELECT version, floor_position FROM {schema}.streams WHERE stream_id = $1`, schema),
 		Missing: pgsql.Expand(`
 SELECT row_security_active('{schema}.events'::regclass) FROM {schema}.streams WHERE stream_id = $1 AND {schema}.require_history(floor_position)`, schema),
@@ -48,11 +48,14 @@ WITH start AS MATERIALIZED (
 	}
 }
 
-func newQueries(schema, bounds string) Queries {
+func newQueries(schema, bounds string, last bool) Queries {
 	where := "e.version BETWEEN $2::bigint AND $3::bigint" + bounds
 	summed := pagesize.SQL(eventrows.Columns, pageSQL(eventrows.Columns, where), "version", pagesize.EventSize, pagesize.Bytes)
 	capped := pageSQL(cappedColumns("$2::bigint"), where)
-	return Queries{Capped: pgsql.Expand(withHead(capped), schema), Summed: pgsql.Expand(withHead(summed), schema)}
+	if last {
+		capped, summed = withHead(capped), withHead(summed)
+	}
+	return Queries{Capped: pgsql.Expand(capped, schema), Summed: pgsql.Expand(summed, schema)}
 }
 
 // withHead reads the head in the snapshot of the page, which tells the end of a stream from missing events.
