@@ -32,7 +32,7 @@ type ImportResult struct {
 // It commits every 5,000 events or 4 MiB, and can run beside appends and readers. To resume after any error, run it again
 // with the same IDs, from the start or from any event up to the first that is missing.
 //
-// Hooks, projections and installed sagas process the events like new ones, so install sagas afterwards. The
+// Hooks, projections and installed sagas process the events like new ones, so install sagas afterwards; Import warns of them. The
 // application's next start checks all imported payloads against its event types. Personal fields are encrypted only in
 // payloads from [eventstore.Catalog.Encode] or from another Daybook store, whose keys must be open in this process.
 func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.RecordedEvent, error], cfg ImportConfig) (result ImportResult, _ error) {
@@ -47,6 +47,9 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	w := importer.Writer{SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring}
 	if cfg.Publish {
 		w.Routes = s.cfg.Routes
+	}
+	if err := s.warnOfImport(ctx, cfg); err != nil {
+		return result, fmt.Errorf("postgres: import: list the consumers: %w", err)
 	}
 	for chunk, err := range importer.Chunks(ctx, events) {
 		var written []eventstore.RecordedEvent
@@ -68,6 +71,23 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	}
 	return result, nil
 }
+
+// warnOfImport logs the consumers that will react to the history, or will miss it.
+func (s *Store) warnOfImport(ctx context.Context, cfg ImportConfig) error {
+	var sagas, subscribed []string
+	err := s.pool.QueryRow(ctx, expand(importConsumersSQL, s.cfg.Schema)).Scan(&sagas, &subscribed)
+	if len(sagas) > 0 {
+		s.cfg.Logger.Warn("daybook: installed sagas will react to imported events like new ones: install sagas after an import", "consumers", sagas)
+	}
+	if len(subscribed) > 0 && !cfg.Publish {
+		s.cfg.Logger.Warn("daybook: projections that a subscription feeds will miss imported events: rebuild them, or set ImportConfig.Publish", "consumers", subscribed)
+	}
+	return err
+}
+
+const importConsumersSQL = `
+SELECT array_agg(DISTINCT consumer) FILTER (WHERE kind = 'saga'), array_agg(DISTINCT consumer) FILTER (WHERE kind = 'projection' AND source NOT IN ('', 'any'))
+  FROM {schema}.consumers`
 
 // importChunk stores one chunk in a transaction, and returns the events that were new.
 func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch importer.Batch) ([]eventstore.RecordedEvent, error) {

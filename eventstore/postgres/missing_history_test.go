@@ -179,3 +179,19 @@ func TestStreamHiddenByRowSecurityIsAbsent(t *testing.T) {
 	}
 	wantMissing(t, "a partly hidden stream", drain(store.ReadStream(t.Context(), l.long, eventstore.Range{})), "version 1")
 }
+
+func TestImportDoesNotCountMissingEventsAsStored(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	ctx, l := t.Context(), newSpreadLog(t)
+	history := logEvents(t, l.store, eventstore.Position{})
+	mustExec(t, l.pool, "DROP TABLE daybook.events_101")
+	_, err := l.store.Import(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
+		for _, e := range history {
+			if !yield(e, nil) {
+				return
+			}
+		}
+	}, postgres.ImportConfig{})
+	wantMissing(t, "Import", err, "missing")
+}

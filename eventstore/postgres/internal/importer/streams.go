@@ -86,6 +86,7 @@ func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	var resumed []*stream
 	var names []string
 	var from, to, floors []int64
+	var expected int64
 	for _, s := range list {
 		switch {
 		case s.first > s.version+1:
@@ -95,6 +96,7 @@ func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
 		case s.first <= s.version:
 			resumed, names, floors = append(resumed, s), append(names, s.name), append(floors, s.floor)
 			from, to = append(from, int64(s.first)), append(to, int64(min(s.last(), s.version)))
+			expected += int64(min(s.last(), s.version)-s.first) + 1
 		}
 	}
 	if len(resumed) == 0 {
@@ -104,13 +106,16 @@ func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	var version eventstore.Version
 	var stored uuid.UUID
 	rows, _ := tx.Query(ctx, w.SQL.storedIDs, names, from, to, floors) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&ord, &version, (*[16]byte)(&stored)}, func() error {
+	found, err := pgx.ForEachRow(rows, []any{&ord, &version, (*[16]byte)(&stored)}, func() error {
 		if s := resumed[ord-1]; s.ids[version-s.first] != stored {
 			return fmt.Errorf("%w: stream %q version %d is stored with ID %s, not %s: use the same IDs in every run, and append to a stream only after its import",
 				eventstore.ErrConflict, s.name, version, stored, s.ids[version-s.first])
 		}
 		return nil
 	})
+	if err == nil && found.RowsAffected() < expected {
+		return &eventstore.HistoryError{Reason: "events that were stored before are missing from the events table", Remedy: "run `daybook check`"}
+	}
 	return err
 }
 
