@@ -4,7 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -167,4 +169,27 @@ func TestSQLViewKeepsItsAttachmentsWhenColumnsGo(t *testing.T) {
 		t.Errorf("comment and owner: %s", got)
 	}
 	a.reads("readmodels.tally", 20)
+}
+
+func TestObjectsOfOtherRolesBlockAnOrdinaryOwnerByName(t *testing.T) {
+	testscale.Long(t)
+	admin := ownTally(t).world
+	database := pgsql.Quote(ask[string](admin, "SELECT current_database()"))
+	pool := livetest.RuntimeRole(t, admin.pool, "", "GRANT CREATE ON DATABASE "+database)
+	w := &world{t, pool, livetest.Store(t, pool, postgres.Config{})}
+	d := deployment{world: w, owner: w}
+	d.activate(counts("tally"))
+	a := newAnalyst(admin)
+	a.exec(`GRANT SELECT ON readmodels.tally TO {role}; CREATE VIEW report AS SELECT sum FROM readmodels.tally; ALTER VIEW report OWNER TO {role};
+		CREATE PUBLICATION feed FOR TABLE readmodels.tally_v1`)
+	d.exec(`ALTER TABLE readmodels.tally_v1 ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+		CREATE POLICY work ON readmodels.tally_v1 TO CURRENT_USER USING (true); CREATE POLICY only_b ON readmodels.tally_v1 USING (key = 'b')`)
+	d.deploy(tallyView(2))
+	a.reads("report", 7)
+	d.reports("publication feed")
+	admin.exec("ALTER PUBLICATION feed ADD TABLE readmodels.tally_v2")
+	d.reports("public.report depends on readmodels.tally")
+	admin.exec("DROP VIEW report")
+	d.sees(10, 20)
+	a.reads("readmodels.tally", 14)
 }

@@ -227,11 +227,12 @@ func TestHandlerRebuildUnderTheRuntimeRole(t *testing.T) {
 	worker := openWorld(t, livetest.RuntimeRole(t, w.pool, "daybook"))
 	p := revenueBy(1, createRevenue, addRevenue, "revenue")
 	w.install(p)
-	w.exec("ALTER TABLE revenue_v1.revenue ADD CHECK (cents < 100)")
+	w.exec("ALTER TABLE revenue_v1.revenue ADD CONSTRAINT small CHECK (cents < 100)")
 	w.append("parked", added{100})
 	worker.start(worker.runner(Config{Attempts: 1}, p))
 	w.wait(w.append("a", added{7}), p)
 	w.wantRevenue("readmodels.revenue", 7)
+	w.exec("ALTER TABLE revenue_v1.revenue DROP CONSTRAINT small") // it would follow the rebuild
 	livetest.Check(t, versions.Rebuild(t.Context(), worker.pool, "daybook", "revenue"))
 	w.install(p) // the worker may not run Setup
 	livetest.Until(t, w.pool, "the parked event is applied", "SELECT bool_and(version = 1 AND state = 'applied') FROM daybook.letters")

@@ -202,9 +202,10 @@ func TestEventsParkedByThePredecessorRunLiveUnderStop(t *testing.T) {
 	v1, v2 := replayLog(1), replayLog(2)
 	v2.Segments = 2
 	w := newWorld(t, v1)
-	w.exec("ALTER TABLE replay_log_v1.replay_log ADD CHECK (n <> 2)")
+	w.exec("ALTER TABLE replay_log_v1.replay_log ADD CONSTRAINT fails CHECK (n <> 2)")
 	w.append("a", added{1}, added{2}, added{3})
 	livetest.Check(t, w.runner(Config{Attempts: 1}, v1).CatchUp(t.Context(), w.append("b", added{4})))
+	w.exec("ALTER TABLE replay_log_v1.replay_log DROP CONSTRAINT fails") // it would follow to version 2
 	w.install(v2)
 	w.start(w.runner(Config{OnFailure: Stop, Attempts: 1}, v2))
 	livetest.Until(t, w.pool, "all events are applied", "SELECT count(*) = 4 FROM readmodels.replay_log")

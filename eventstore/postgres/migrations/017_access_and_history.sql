@@ -388,14 +388,14 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
          t.relrowsecurity AND NOT EXISTS (SELECT FROM pg_options_to_table(v.reloptions) o WHERE CASE o.option_name WHEN 'security_invoker' THEN o.option_value::boolean END),
          EXISTS (SELECT FROM pg_depend d WHERE d.classid = r.tableoid AND d.objid = r.oid AND d.refclassid = 'pg_proc'::regclass
                     AND d.refobjid = '{schema}.require_row_security'::regproc)
-    FROM {schema}.consumers k CROSS JOIN concat(k.consumer, '_v', k.version) storage
-    JOIN pg_namespace home ON home.nspname = coalesce(substring(k.fingerprint FROM ' in schema (.*)$'), 'readmodels')
-    JOIN pg_class t ON CASE k.fingerprint WHEN 'handlers' THEN t.relnamespace = to_regnamespace(quote_ident(storage))
-                                          ELSE t.relnamespace = home.oid AND t.relname = storage END
-    JOIN pg_class v ON v.relnamespace = home.oid AND v.relkind = 'v' AND v.relname = CASE k.fingerprint WHEN 'handlers' THEN t.relname ELSE k.consumer::name END
+    FROM pg_class v JOIN pg_namespace home ON home.oid = v.relnamespace
     JOIN pg_rewrite r ON r.ev_class = v.oid AND r.rulename = '_RETURN'
-   WHERE k.kind IN ('projection', 'inline')
-     AND EXISTS (SELECT FROM pg_depend d WHERE d.classid = r.tableoid AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid)
+    CROSS JOIN LATERAL (SELECT DISTINCT d.refobjid FROM pg_depend d WHERE d.classid = r.tableoid AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass) used
+    JOIN pg_class t ON t.oid = used.refobjid AND t.oid <> v.oid JOIN pg_namespace ns ON ns.oid = t.relnamespace
+    JOIN {schema}.consumers k ON concat(k.consumer, '_v', k.version) = CASE t.relname WHEN v.relname THEN ns.nspname ELSE t.relname END
+   WHERE v.relkind = 'v' AND home.nspname NOT IN ('pg_catalog', 'information_schema') AND k.kind IN ('projection', 'inline')
+     AND home.nspname = coalesce(substring(k.fingerprint FROM ' in schema (.*)$'), 'readmodels')
+     AND CASE k.fingerprint WHEN 'handlers' THEN t.relname = v.relname ELSE v.relname = k.consumer AND ns.oid = home.oid END
 $$;
 
 -- Makes an SQL view obey the row-level security of its table, if that has any. Its readers could read all rows, so their
@@ -520,7 +520,7 @@ BEGIN
      ORDER BY p.rank LIMIT 1;
     CONTINUE WHEN src IS NULL OR dst IS NULL;
     PERFORM {schema}.inherit(src, storage, dst, dst_storage, stage);
-    IF stage = 2 AND storage IS NOT NULL THEN
+    IF stage = 2 AND storage IS NOT NULL AND NOT (SELECT relispartition FROM pg_class WHERE oid = src) THEN
       PERFORM {schema}.copy_indexes(src, dst);
     ELSIF stage = 3 AND storage IS NOT NULL THEN
       -- Views of other schemas that name the old table follow, unless they compare both versions.
