@@ -5,23 +5,57 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/eventrows"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// historyFindings reports a missing table partition before a reader fails on it.
-func (a *App) historyFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+// historyFindings reports a missing table partition, and the settings under which readers skip events.
+func (a *App) historyFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	err := eventrows.RequireAll(ctx, pool, a.cfg.Schema)
 	if missing, ok := errors.AsType[*eventstore.HistoryError](err); ok {
-		return []Finding{{Code: "history-missing", Cause: missing.Reason, Remedy: missing.Remedy}}, nil
+		found = append(found, Finding{Code: "history-missing", Cause: missing.Reason, Remedy: missing.Remedy})
+	} else if err != nil {
+		return nil, err
 	}
-	return nil, err
+	var subject, cause, remedy string
+	rows, _ := pool.Query(ctx, pgsql.Expand(unsafeLogSQL, a.cfg.Schema))
+	_, err = pgx.ForEachRow(rows, []any{&subject, &cause, &remedy}, func() error {
+		found = append(found, Finding{Code: "log-unsafe", Subject: subject, Cause: cause + ", so readers can skip events", Remedy: remedy})
+		return nil
+	})
+	return found, err
 }
 
-// accessFindings reports the relations that give SQL readers other rows than a projection's active version does.
+// unsafeLogSQL checks the conditions of the safe head: positions are drawn in order, and every writer registers first.
+const unsafeLogSQL = `
+SELECT 'log_position', format('the sequence log_position caches %s values', seqcache), 'run ALTER SEQUENCE {schema}.log_position CACHE 1'
+  FROM pg_sequence WHERE seqrelid = '{schema}.log_position'::regclass AND seqcache <> 1
+UNION ALL
+SELECT log, format('the trigger register on %s does not fire', log),
+       format('run ALTER TABLE {schema}.%s ENABLE TRIGGER register, and leave session_replication_role at its default', log)
+  FROM unnest(ARRAY['events', 'outbox']) log
+ WHERE NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass('{schema}.' || log) AND tgname = 'register'
+                      AND tgenabled::text IN ('A', CASE current_setting('session_replication_role') WHEN 'replica' THEN 'R' ELSE 'O' END))`
+
+// restoreFindings reports a service whose restores start no PostgreSQL timeline that the store could see.
+func (a *App) restoreFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+	const sql = `SELECT {schema}.wal_timeline() = 0 OR coalesce(current_setting('neon.timeline_id', true), '') <> ''`
+	var hidden bool
+	if err := pool.QueryRow(ctx, pgsql.Expand(sql, a.cfg.Schema)).Scan(&hidden); err != nil || !hidden {
+		return nil, err
+	}
+	return []Finding{{
+		Code: "restore-undetected", Cause: "this server hides its timeline, so a restore or failover that loses commits is not detected",
+		Remedy: "add `daybook epoch new` to your restore procedure, then accept this finding",
+	}}, nil
+}
+
+// accessFindings reports the relations of projections that show SQL readers more rows, or older rows, than intended.
 func (a *App) accessFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	var names []string
 	for _, p := range a.wiring.projections() {
@@ -39,7 +73,7 @@ func (a *App) accessFindings(ctx context.Context, pool *pgxpool.Pool) (found []F
 			f.Cause = fmt.Sprintf("the SQL view %s does not apply the row-level security of %s", e.Relation, e.Table)
 		case versions.Unprotected:
 			f.Code, f.Remedy = "row-security-missing", "enable it there with the same policies, or drop the inactive version"
-			f.Cause = fmt.Sprintf("%s has row-level security, and its inactive version %s has none", e.Table, e.Relation)
+			f.Cause = fmt.Sprintf("%s has row-level security, and its other version %s has none", e.Table, e.Relation)
 		case versions.Stale:
 			f.Code, f.Remedy = "sql-view-stale", "move its readers to the active version, and drop the SQL view"
 			f.Cause = fmt.Sprintf("the SQL view %s still reads the retired table %s", e.Relation, e.Table)

@@ -16,18 +16,18 @@ func SecureViews(ctx context.Context, db pgsql.DB, store string) error {
 	})
 }
 
-// Exposure is a relation through which readers get other rows than the active version would give them.
+// Exposure is a relation that shows readers more rows, or older rows, than intended.
 type Exposure struct {
 	// Kind is one of the constants below.
 	Kind string
-	// Relation is the relation at fault. Table is the table that an SQL view reads, or the active version's table.
+	// Relation is the relation at fault. Table is the table that an SQL view reads, or that of another version.
 	Relation, Table string
 }
 
 // The kinds of an [Exposure].
 const (
 	Bypassed    = "bypassed"    // an SQL view ignores the row-level security of its table
-	Unprotected = "unprotected" // an inactive version's table lacks the row-level security of the active one
+	Unprotected = "unprotected" // a table lacks the row-level security that it has in another version
 	Stale       = "stale"       // an SQL view reads a retired version
 )
 
@@ -40,7 +40,7 @@ func ListExposures(ctx context.Context, db pgsql.DB, store string, names []strin
 const exposuresSQL = `
 WITH views AS (SELECT * FROM {schema}.sql_views() s WHERE s.consumer = ANY ($1::text[])),
 tables AS (
-  SELECT v.consumer, v.role, name, c.oid::regclass AS relation, c.relrowsecurity
+  SELECT v.consumer, name, c.oid::regclass AS relation, c.relrowsecurity
     FROM {schema}.projection_versions v CROSS JOIN unnest(coalesce(v.tables, ARRAY[v.consumer])) name
     JOIN pg_class c ON c.relnamespace = to_regnamespace(quote_ident(CASE WHEN v.tables IS NULL THEN v.home ELSE v.consumer || '_v' || v.version END))
                    AND c.relname = (CASE WHEN v.tables IS NULL THEN v.consumer || '_v' || v.version ELSE name END)::name
@@ -49,6 +49,6 @@ SELECT '` + Bypassed + `', reader::text, source::text FROM views WHERE bypasses
 UNION ALL
 SELECT '` + Stale + `', s.reader::text, s.source::text FROM views s JOIN {schema}.projection_versions v USING (consumer, version) WHERE v.role = 'retired'
 UNION ALL
-SELECT '` + Unprotected + `', t.relation::text, a.relation::text FROM tables t JOIN tables a USING (consumer, name)
- WHERE a.role = 'active' AND a.relrowsecurity AND NOT t.relrowsecurity
+SELECT '` + Unprotected + `', t.relation::text, min(a.relation::text) FROM tables t JOIN tables a USING (consumer, name)
+ WHERE a.relrowsecurity AND NOT t.relrowsecurity GROUP BY t.relation
  ORDER BY 1, 2`
