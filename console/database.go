@@ -25,6 +25,8 @@ type database struct {
 	app  appview.App
 	name string // of the database
 
+	latency pgsql.Latency
+
 	lock   chan struct{} // guards the fields below; a context can give up on it
 	pool   *pgxpool.Pool
 	closed bool
@@ -58,6 +60,7 @@ func (d *database) connect(ctx context.Context) (err error) {
 		cfg.ConnConfig.ConnectTimeout = connectTimeout
 	}
 	pgsql.CloseIdle(cfg, idleConnTime)
+	d.latency.Watch(cfg)
 	pooler := d.app.Pooler
 	if !pooler && !d.app.SessionPooler {
 		if pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {

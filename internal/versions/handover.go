@@ -15,7 +15,8 @@ import (
 	"github.com/daybook-go/daybook/internal/registry"
 )
 
-// HoldTime is how long a held version stands still at most, for example when the process that held it dies.
+// HoldTime is how long a held version is frozen at most, for example when the process that held it dies. A slow database
+// extends it.
 const HoldTime = 5 * time.Second
 
 // errNotReady abandons one attempt to switch.
@@ -28,7 +29,7 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 	hold := func(b Build) error {
 		return unchanged(ctx, pool, active, next, func(tx pgx.Tx, _ []Build) error {
 			held = append(held, b)
-			return registry.Hold(ctx, tx, b.Ref, HoldTime)
+			return registry.Hold(ctx, tx, b.Ref, s.Latency.Extend(HoldTime))
 		})
 	}
 	defer func() {
@@ -48,7 +49,7 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 	if err := hold(active); err != nil {
 		return err
 	}
-	for end := time.Now().Add(HoldTime); ; {
+	for end := time.Now().Add(s.Latency.Extend(HoldTime)); ; {
 		ok, err := caughtUp(pool)
 		if ok {
 			break
@@ -105,7 +106,7 @@ const endThrottleSQL = `UPDATE {schema}.projection_versions SET throttle = 0 WHE
 
 // Release ends the holds of a change that has failed, even if ctx has ended.
 func Release(ctx context.Context, pool *pgxpool.Pool, held []Build) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 500*time.Millisecond)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), HoldTime)
 	defer cancel()
 	for _, b := range held {
 		_ = registry.Fence(ctx, pool, b.Ref) // a hold also expires by itself

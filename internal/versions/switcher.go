@@ -31,6 +31,8 @@ type Switcher struct {
 	Lease time.Duration
 	// Drain applies one batch of an inline build's backlog. Without it, an inline shadow cannot be merged.
 	Drain func(context.Context, pgx.Tx, Build) (more bool, err error)
+	// Latency extends the time limits of a switch. It may be nil.
+	Latency *pgsql.Latency
 
 	steppedAt, absentSince time.Time
 	watched                watch
@@ -127,7 +129,7 @@ func RetrySwitches(ctx context.Context, db pgsql.DB, builds []Build, mine ...reg
 // abandoned reports whether no process has run the active version for a whole Lease. After an outage of the database
 // all heartbeats have expired, so only time during which this process could poll counts.
 func (s *Switcher) abandoned(active Build, now time.Time) bool {
-	if active.Live || active.State == "paused" || now.Sub(s.steppedAt) > maxPollGap {
+	if active.Live || active.State == "paused" || now.Sub(s.steppedAt) > s.Latency.Extend(maxPollGap) {
 		s.absentSince = now
 	}
 	s.steppedAt = now
@@ -182,7 +184,7 @@ func (s *Switcher) approach(ctx context.Context, pool *pgxpool.Pool, active, nex
 			return false, err
 		}
 	}
-	recent := fresh || time.Since(w.goalAt) < maxLag
+	recent := fresh || time.Since(w.goalAt) < s.Latency.Extend(maxLag)
 	w.goalAt = time.Time{}
 	if !recent {
 		return true, nil
