@@ -83,7 +83,7 @@ SELECT string_agg(schemaname, ' ' ORDER BY schemaname) FROM pg_publication_table
 
 func TestNewSetupDropsItsOwnConstraintsAndTriggers(t *testing.T) {
 	testscale.Long(t)
-	for name, forget := range map[string]string{"current": "SELECT", "installed by an earlier release": "COMMENT ON SCHEMA tally_v1 IS NULL"} {
+	for name, forget := range map[string]string{"current": "SELECT", "installed by an earlier release": "COMMENT ON SCHEMA tally_v1 IS 'mine'"} {
 		t.Run(name, func(t *testing.T) {
 			d := ownTally(t)
 			d.activate(tallyWith(1, `ALTER TABLE tally ADD CHECK (sum < 10), ADD UNIQUE (sum);
@@ -95,6 +95,10 @@ SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT conname, conrelid FROM p
  WHERE rel = 'tally_v2.tally'::regclass`)
 			if got != "mine tally_pkey tally_sum_check" {
 				t.Errorf("version 2 has %q", got)
+			}
+			comment := ask[string](d.owner, "SELECT obj_description('tally_v1'::regnamespace)")
+			if strings.HasPrefix(comment, "mine\n") != (name != "current") || strings.Count(comment, "daybook {") != 1 {
+				t.Errorf("the schema's comment is %q", comment)
 			}
 		})
 	}

@@ -196,7 +196,7 @@ END $$;
 --   declared  the objects that the table had after Setup. The others were made by hand.
 --   shared    the objects that it had in common with another version when they were last compared
 --
--- The lists are a comment on the version's schema, or on the index of a view's primary key. They are therefore renamed,
+-- The lists end the comment on the version's schema, or on the index of a view's primary key. They are therefore renamed,
 -- dumped and dropped with the table, and workers cannot change them.
 CREATE FUNCTION {schema}.remembered(rel regclass, storage text, list text, new_digests text[] DEFAULT NULL) RETURNS text[]
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -209,9 +209,10 @@ BEGIN
   UNION ALL
   SELECT 'INDEX ' || i.indexrelid::regclass, obj_description(i.indexrelid, 'pg_class'), c.relowner, list
     FROM pg_class c JOIN pg_index i ON i.indrelid = c.oid AND i.indisprimary WHERE c.oid = rel AND c.relname = storage;
-  lists := coalesce(substring(h.comment FROM '^daybook (\{.*\})$'), '{}');
+  lists := coalesce(substring(h.comment FROM '(?:^|\n)daybook (\{.*\})$'), '{}');
   IF new_digests IS NOT NULL AND pg_has_role(h.owner, 'USAGE') AND lists -> h.key IS DISTINCT FROM to_jsonb(new_digests) THEN
-    EXECUTE format('COMMENT ON %s IS %L', h.object, 'daybook ' || (lists || jsonb_build_object(h.key, new_digests))::text);
+    EXECUTE format('COMMENT ON %s IS %L', h.object, concat_ws(chr(10),
+      nullif(regexp_replace(h.comment, '(^|\n)daybook \{.*\}$', ''), ''), 'daybook ' || (lists || jsonb_build_object(h.key, new_digests))::text));
   END IF;
   RETURN coalesce(new_digests, CASE WHEN lists -> h.key IS NOT NULL THEN ARRAY(SELECT jsonb_array_elements_text(lists -> h.key)) END);
 END $$;
