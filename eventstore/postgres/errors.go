@@ -18,7 +18,7 @@ import (
 // reader would lose events. Connect to the primary.
 var ErrStandby = sentinel.ErrStandby
 
-// ErrPooler: the connection goes through a pooler. Set [Config.TransactionPooler], or connect directly.
+// ErrPooler: the connection goes through a pooler. Set [Config.TransactionPooler] or [Config.SessionPooler], or connect directly.
 var ErrPooler = errors.New("postgres: the connection goes through a pooler: set Config.TransactionPooler, or connect directly")
 
 // ErrNoRange: the log has come to a position that no range of the tables holds, and Append could not add one. Nothing

@@ -37,7 +37,7 @@ listen_port = %s
 unix_socket_dir =
 auth_type = md5
 auth_file = users.txt
-pool_mode = transaction
+pool_mode = %s
 default_pool_size = %d
 max_client_conn = 300
 server_round_robin = 1
@@ -55,6 +55,11 @@ func check(t *testing.T, err error) {
 
 // serve starts PgBouncer in front of an empty database whose default isolation is serializable, and returns its plain URL.
 func serve(t *testing.T) string {
+	t.Helper()
+	return serveInMode(t, "transaction")
+}
+
+func serveInMode(t *testing.T, mode string) string {
 	t.Helper()
 	program := brokertest.Installed(t, "pgbouncer", "on Debian and Ubuntu, apt-get install pgbouncer", "/usr/sbin")
 	direct := postgrestest.Empty(t)
@@ -80,7 +85,7 @@ func serve(t *testing.T) string {
 	folder := t.TempDir()
 	check(t, os.Chown(folder, owner, -1))
 	for name, text := range map[string]string{
-		"pgbouncer.ini": fmt.Sprintf(configuration, quote(db.Host), db.Port, quote(db.Database), quote(db.User), serverPassword, port, poolSize),
+		"pgbouncer.ini": fmt.Sprintf(configuration, quote(db.Host), db.Port, quote(db.Database), quote(db.User), serverPassword, port, mode, poolSize),
 		"users.txt":     fmt.Sprintf("%q %q\n", "app", password),
 	} {
 		check(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600))
