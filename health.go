@@ -79,7 +79,7 @@ func (a *App) Liveness() http.Handler {
 // reasons, because they can quote keys and database addresses.
 func (a *App) Readiness() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), readinessTimeout)
+		ctx, cancel := a.latency.WithTimeout(r.Context(), readinessTimeout)
 		defer cancel()
 		writeProbe(w, a.Health(ctx))
 	})

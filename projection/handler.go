@@ -53,8 +53,8 @@ type Projection struct {
 	// OnForget removes the personal values of a forgotten subject from the tables. A [Runner] calls it for every erasure,
 	// under the rules of a handler, and retries it until it succeeds. Events handled afterwards carry erased values.
 	//
-	// Without it, a projection that reads the subject's event types is rebuilt. If it is inline or has no Tables, the
-	// erasure stays pending instead.
+	// Without it, a projection is rebuilt if it reads the subject's event types, or a read model that does. If it is inline
+	// or has no Tables, the erasure stays pending instead. The erasure lists other handler projections as unchecked.
 	OnForget func(ctx context.Context, tx pgx.Tx, subject string) error
 }
 
@@ -118,6 +118,7 @@ func (p Projection) Catalog() *eventstore.Catalog { return p.Events }
 func (p Projection) define() (*definition, error) {
 	faults := []error{checkName(p.Name, p.Version), p.checkTables()}
 	h := &handlers{name: p.Name, inline: p.Inline, byType: map[reflect.Type][]Handler{}}
+	h.reads = &handlertx.Reads{Ref: registry.Ref(p.ConsumerRef()), Inline: p.Inline, Tables: len(p.Tables) > 0}
 	for i, one := range p.Handlers {
 		if one.run == nil {
 			faults = append(faults, fmt.Errorf("field Handlers[%d]: is zero: make it with Handle", i))
@@ -147,6 +148,7 @@ type handlers struct {
 	schema    string // empty without Tables
 	replaying bool
 	guard     *handlertx.Guard // nil until bound
+	reads     *handlertx.Reads
 }
 
 // bind returns the applier of one build. An inactive build never passes the active one, so all its events are replays.
@@ -197,7 +199,7 @@ func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err e
 			defer func() { err = cmp.Or(err, restore()) }()
 		}
 	}
-	if err = p.runAll(ctx, tx); p.h.guard != nil {
+	if err = p.runTapped(ctx, tx, p.h.reads); p.h.guard != nil {
 		err = p.h.guard.Check(ctx, tx, err)
 	}
 	return err

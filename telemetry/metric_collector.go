@@ -35,7 +35,7 @@ func newCollector(in *instruments, app attach.App) *collector {
 // run reports the gauges until ctx ends.
 func (c *collector) run(ctx context.Context, db *pgxpool.Pool) error {
 	registration, err := c.meter.RegisterCallback(func(collection context.Context, o metric.Observer) error {
-		collection, cancel := context.WithTimeout(collection, collectTimeout)
+		collection, cancel := c.app.Latency.WithTimeout(collection, collectTimeout)
 		defer cancel()
 		defer context.AfterFunc(ctx, cancel)()
 		err := c.collect(collection, db, func(g gauge, value float64, attrs ...attribute.KeyValue) {
