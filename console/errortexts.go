@@ -10,9 +10,9 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// An error text can quote the value that caused it, so it needs User.Payloads wherever that value can be personal. A dead
-// letter is judged by its own payload. No payload is stored with any other error, so those are hidden in every store that
-// has personal data. Pages call the functions of this file after reading, and a check that fails hides the text.
+// An error text can quote the value that caused it, so it needs User.Payloads wherever that value can be personal. Dead
+// letters and saga instances are judged by their payloads. No payload is stored with any other error, so those are hidden
+// in every store that has personal data. Pages call these functions after reading, and a check that fails hides the text.
 
 const hiddenError = "Error text hidden: it can quote personal data, which needs the payload permission."
 
@@ -34,6 +34,27 @@ func (r *request) hideErrors(ctx context.Context, texts ...*string) {
 		if *text != "" && r.hidesErrors(ctx) {
 			*text = hiddenError
 		}
+	}
+}
+
+// hidesSagaErrors reports whether the user may not read the errors of a saga instance.
+func (r *request) hidesSagaErrors(ctx context.Context, saga, key string) bool {
+	if !r.hidesErrors(ctx) {
+		return false
+	}
+	found, err := r.reader().IsPersonalSaga(ctx, saga, key)
+	return found || err != nil
+}
+
+// quotesLetter matches the description of a saga's problem that repeats the error of a dead letter.
+var quotesLetter = regexp.MustCompile(`dead letter [0-9a-f]{8}-`)
+
+// hideSagaText replaces an error of an instance. reason is the code of its problem, or "".
+func (r *request) hideSagaText(ctx context.Context, saga, key, reason string, text *string) {
+	switch {
+	case *text == "" || reason == admin.ReasonPaused:
+	case reason == admin.ReasonOutboxBlocked || quotesLetter.MatchString(*text), r.hidesSagaErrors(ctx, saga, key):
+		r.hideErrors(ctx, text)
 	}
 }
 
@@ -72,7 +93,7 @@ func (r *request) hideOverviewErrors(ctx context.Context, reading *overview.Read
 	}
 	for i := range reading.Problems {
 		if p := &reading.Problems[i]; p.Subject.Consumer == "" && p.Kind != overview.SafeHeadStalled || slices.Contains(failures, p.Detail) {
-			r.hideErrors(ctx, &p.Detail)
+			r.hideErrors(ctx, &p.Detail) // a stuck saga's detail can be the error of a consumer
 		}
 	}
 }
@@ -85,7 +106,7 @@ func (r *request) hideMatchErrors(ctx context.Context, m browse.Matches) {
 	r.hideLetterErrors(ctx, letters...)
 	for i, s := range m.Sagas {
 		if s.State == "stuck" {
-			r.hideErrors(ctx, &m.Sagas[i].Detail)
+			r.hideSagaText(ctx, s.Name, s.Key, "", &m.Sagas[i].Detail)
 		}
 	}
 }
@@ -94,7 +115,7 @@ func (r *request) hideTraceErrors(ctx context.Context, t browse.Trace) {
 	r.hideMatchErrors(ctx, browse.Matches{Sagas: t.Sagas})
 	for _, n := range t.Nodes {
 		if n.Step != nil {
-			r.hideErrors(ctx, &n.Step.Reason)
+			r.hideSagaText(ctx, n.Step.Saga, n.Step.Key, "", &n.Step.Reason)
 		}
 	}
 }
@@ -103,13 +124,11 @@ func (r *request) hideTraceErrors(ctx context.Context, t browse.Trace) {
 var errorFreeEntries = []string{"started", "sent", "sent again", "undo", "skipped", "retry"}
 
 func (r *request) hideSagaErrors(ctx context.Context, v *sagaView) {
-	if !r.hidesErrors(ctx) {
-		return
-	}
 	for i, p := range v.Problems {
-		if p.Reason != admin.ReasonPaused {
-			r.hideErrors(ctx, &v.Problems[i].Text)
-		}
+		r.hideSagaText(ctx, v.Saga, v.Key, p.Reason, &v.Problems[i].Text)
+	}
+	if !r.hidesSagaErrors(ctx, v.Saga, v.Key) {
+		return
 	}
 	for i, e := range v.Timeline {
 		if !slices.Contains(errorFreeEntries, e.Kind) && overview.EntryText(e) != "" {

@@ -33,7 +33,7 @@ INSERT INTO saga_history (saga, key, run, entry, at, kind, step, text)
   VALUES ('delivery', '1', 1, 1, now(), 'sent', 'ship', 'parcel.step'), ('delivery', '1', 1, 2, now(), 'refused', 'ship', 'failed: ann@example'),
     ('delivery', '1', 1, 3, now(), 'stuck', 'ship', 'dead_letter: ann@example');
 INSERT INTO saga_commands (command, saga, key, run, step, direction, intent, type, target, content_type, data, state, reason, replied_at)
-  VALUES (gen_random_uuid(), 'delivery', '1', 1, 'ship', 'do', 1, 'parcel.step', '1', '', '', 'failed', 'ann@example', now());
+  VALUES (gen_random_uuid(), 'delivery', '1', 1, 'ship', 'do', 1, 'parcel.step', '1', '', '\301DBPRIVs', 'failed', 'ann@example', now());
 INSERT INTO timers (queue, name, due_at, visible_at, error) VALUES ('saga:delivery', '1:1:1:ship/deadline', now() - interval '1 h', now() - interval '1 h', 'ann@example');
 INSERT INTO schedules (job, tenant, expression, zone, missed, overlap, too_late, next_slot, seen_at)
   VALUES ('mail', '', '@daily', 'UTC', 'skip', 'skip', '1 h', now() + interval '1 h', now());
@@ -44,6 +44,7 @@ func TestErrorTextsOfPersonalDataNeedThePayloadPermission(t *testing.T) {
 	d.install(d.view(1))
 	d.order("1")
 	livetest.Exec(t, d.pool, failuresSQL)
+	eventID := livetest.Ask[string](t, d.pool, "SELECT id::text FROM daybook.events")
 	restricted := visit(t, d.app, console.User{Name: "otto", Role: console.Operator})
 	restricted.get("deadletter?id="+personalLetter).want(200, "payload permission").lacks("ann@example")
 	restricted.get("saga?saga=delivery&key=1").want(200, "ann@example") // the store has no personal data yet
@@ -52,12 +53,24 @@ func TestErrorTextsOfPersonalDataNeedThePayloadPermission(t *testing.T) {
 	for _, address := range []string{
 		"", "deadletters", "deadletter?id=" + personalLetter, "deadletter?id=" + sagaLetter, "deadletter-redrive?id=" + personalLetter,
 		"deadletter-discard?id=" + personalLetter, "projection?name=parcels", "sagas", "saga?saga=delivery&key=1", "search?q=1", "stream?id=parcel-1",
-		"trace?id=" + livetest.Ask[string](t, d.pool, "SELECT id::text FROM daybook.events"), "schedules", "schedule?job=mail",
+		"trace?id=" + eventID, "schedules", "schedule?job=mail",
 	} {
 		d.get(address).want(200, "ann@example")
 		restricted.get(address).want(200, "payload permission").lacks("ann@example")
 	}
 	restricted.get("saga?saga=delivery&key=1").want(200, "ship: sent parcel.step", "ship: failed")
 	restricted.get("deadletters").want(200, "no scale")
+	livetest.Exec(t, d.pool, "UPDATE daybook.saga_commands SET data = ''")
+	restricted.get("trace?id="+eventID).want(200, "ann@example") // the instance has no personal payload now
+	for _, change := range []string{
+		`UPDATE sagas SET data = '\301DBPRIVs'`,
+		`UPDATE sagas SET data = ''; INSERT INTO saga_inputs (saga, key, run, kind, body) VALUES ('delivery', '1', 1, 'event', 'x\301DBPRIVs')`,
+		`DELETE FROM saga_inputs;
+		 INSERT INTO events (version, id, partition, stream_id, type, data) VALUES (1, gen_random_uuid(), 0, 'parcel-9', 'parcel.cleared', '\301DBPRIVs');
+		 UPDATE saga_history h SET event = e.id, position = e.position FROM events e WHERE e.stream_id = 'parcel-9'`,
+	} {
+		livetest.Exec(t, d.pool, "SET LOCAL search_path = daybook; "+change)
+		restricted.get("trace?id="+eventID).want(200, "payload permission").lacks("ann@example")
+	}
 	restricted.get("deadletter?id="+plainLetter).want(200, "no scale")
 }

@@ -70,9 +70,7 @@ func sagasPage(ctx context.Context, r *request) (page, error) {
 			return page{}, err
 		}
 		for _, s := range found.Sagas {
-			if s.Reason != admin.ReasonPaused {
-				r.hideErrors(ctx, &s.Text)
-			}
+			r.hideSagaText(ctx, s.Saga, s.Key, s.Reason, &s.Text)
 			d.Instances = append(d.Instances, sagaRow{s})
 		}
 		if d.Saga != "" {

@@ -55,8 +55,8 @@ func schedulesPage(ctx context.Context, r *request) (page, error) {
 	for i := range d.Summary.Troubled {
 		r.hideErrors(ctx, &d.Summary.Troubled[i].Error)
 	}
-	for i := range d.Timers {
-		r.hideErrors(ctx, &d.Timers[i].Error)
+	for i, t := range d.Timers {
+		r.hideSagaText(ctx, t.Saga, t.Key, "", &d.Timers[i].Error)
 	}
 	return page{Template: "schedules", Title: "Schedules", Subtitle: "Cron jobs, and saga timers that should have fired.", Data: d}, err
 }

@@ -34,3 +34,18 @@ func (r Reader) PublicLetters(ctx context.Context, ids []string, hasPersonalData
 	})
 	return public, wrap("dead letters", err)
 }
+
+// IsPersonalSaga reports whether a run of an instance has personal data in its state, its commands or an input. The
+// start event does not count, because an error about it is a dead letter.
+func (r Reader) IsPersonalSaga(ctx context.Context, saga, key string) (bool, error) {
+	found, err := pgx.CollectOneRow(r.query(ctx, `
+SELECT EXISTS (SELECT FROM (
+  SELECT data FROM {schema}.sagas WHERE saga = $1 AND key = $2
+  UNION ALL SELECT data FROM {schema}.saga_commands WHERE saga = $1 AND key = $2
+  UNION ALL SELECT body FROM {schema}.saga_inputs WHERE saga = $1 AND key = $2
+  UNION ALL SELECT (SELECT e.data FROM {schema}.events e WHERE e.position = h.position LIMIT 1)
+    FROM {schema}.saga_history h JOIN {schema}.sagas s USING (saga, key, run)
+   WHERE h.saga = $1 AND h.key = $2 AND h.event <> s.started_by
+) payloads WHERE position('\301DBPRIV'::bytea IN data) > 0)`, saga, key), pgx.RowTo[bool])
+	return found, wrap("the saga's payloads", err)
+}
