@@ -36,7 +36,7 @@ func (a *App) checks(kind findingstore.Kind) []check {
 	case findingstore.Start: // cheap, and also run before the projections and sagas are installed
 		return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings, a.lostTagFindings, a.viewFindings}
 	case findingstore.Audit: // never stop a start, because their remedies need running workers
-		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings, a.erasureFindings, a.auditKeys, a.auditViews}
+		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings, a.restoreFindings, a.erasureFindings, a.auditKeys, a.auditViews}
 	default:
 		return []check{a.brokerFindings}
 	}
