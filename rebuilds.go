@@ -29,7 +29,7 @@ func (a *App) builds(ctx context.Context, r *runtime) ([]versions.Build, error) 
 
 // rebuildHealth has one entry per projection that is being rebuilt or cannot be read, in whichever process it runs.
 func (a *App) rebuildHealth(ctx context.Context, r *runtime) (parts []eventstore.Health) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second) // a busy pool must not use up the probe's time
+	ctx, cancel := a.latency.WithTimeout(ctx, time.Second) // a busy pool must not use up the probe's time
 	defer cancel()
 	builds, err := a.builds(ctx, r)
 	if err != nil {
