@@ -72,7 +72,9 @@ func TestForgetNamesWhatItCannotVouchFor(t *testing.T) {
 	livetest.Exec(t, pool, "UPDATE daybook.erasures SET unencrypted = 2, not_erased = '{field Phone}'")
 	wantIn(t, forget(exitNotErased), "Not erased: 2 events")
 	wantIn(t, forget(exitNotErased, "--json"), `"not_erased": [`, `"field Phone"`, `"unchecked": [`)
-	expecting(t, postgrestest.URL(pool))(0, "field Phone; not checked: crm", "erasure", "list")
+	expect := expecting(t, postgrestest.URL(pool))
+	expect(0, "field Phone; not checked: crm", "erasure", "list")
+	wantIn(t, expect(0, "no defects", "check"), "finding erasure-incomplete", "finding erasure-unchecked:crm")
 }
 
 func TestForgetWarnsOfAnUnknownSubjectBeforeConfirmation(t *testing.T) {
