@@ -166,7 +166,7 @@ func (c *Console) run(ctx context.Context, r *request, handle pageFunc) (_ page,
 	default:
 		return page{}, unavailable("The console is busy", "Too many requests are waiting for the database. Try again in a few seconds.", nil)
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := c.db.latency.WithTimeout(ctx, c.db.latency.Extend(requestTimeout)) // a page takes dozens of round trips
 	defer cancel()
 	defer context.AfterFunc(c.lifetime, cancel)()
 	if r.pool, err = c.db.open(ctx); err != nil {
