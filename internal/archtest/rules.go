@@ -43,7 +43,7 @@ type rule struct {
 }
 
 // basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/backoff", "internal/control", "internal/finding", "internal/instrument", "internal/keydetail", "internal/pagesize", "internal/personal", "internal/keyring", "internal/outage", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/shape", "internal/stored", "internal/upcast"}
+var basics = []string{"internal/backoff", "internal/buildid", "internal/control", "internal/finding", "internal/instrument", "internal/keydetail", "internal/pagesize", "internal/personal", "internal/keyring", "internal/outage", "internal/pgsql", "internal/replay", "internal/roundtrip", "internal/safetext", "internal/sentinel", "internal/shape", "internal/stored", "internal/upcast"}
 
 // library is every package except the commands and examples.
 var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
@@ -55,7 +55,7 @@ func runtimeAnd(more ...string) []string {
 
 // broker is the rule of a broker adapter with the given client modules.
 func broker(name string, clients ...string) rule {
-	return rule{pkg: "outbox/" + name, may: []string{"eventstore", "outbox", "internal/broker"}, foreign: [][]string{ids, small, watermill, clients}}
+	return rule{pkg: "outbox/" + name, may: []string{"eventstore", "outbox", "internal/broker", "internal/brokerkit"}, foreign: [][]string{ids, small, watermill, clients}}
 }
 
 // rules are tried in order, the first that fits counts.
@@ -67,7 +67,7 @@ var rules = []rule{
 	{pkg: "internal/appview", may: []string{"eventstore"}, foreign: [][]string{pgx}},
 	{pkg: "internal/control"},
 	{pkg: "internal/finding"},
-	{pkg: "internal/finding/findingstore", foreign: [][]string{pgx}},
+	{pkg: "internal/finding/findingstore", may: []string{"eventstore/privacy/erasure"}, foreign: [][]string{pgx}},
 
 	// The core, which a user's domain compiles with.
 	{pkg: "eventstore", may: []string{"eventstore/internal/codec"}, foreign: [][]string{ids, codecs}},
@@ -81,11 +81,11 @@ var rules = []rule{
 	// PostgreSQL.
 	{pkg: "eventstore/postgres", may: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/eventrows", "internal/logtail", "internal/prefetch", "internal/registry", "internal/service", "internal/shapecheck", "internal/statussql"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "eventstore/postgres/internal/...", may: []string{"eventstore", "internal/eventrows"}, foreign: [][]string{ids, pgx}},
-	{pkg: "eventstore/privacy/erasure", may: []string{"internal/bulk", "internal/service", "internal/versions"}, foreign: [][]string{pgx, {"golang.org/x/text"}}},
+	{pkg: "eventstore/privacy/erasure", may: []string{"internal/bulk", "internal/eventrows", "internal/registry", "internal/service", "internal/versions"}, foreign: [][]string{pgx, {"golang.org/x/text"}}},
 	{pkg: "internal/statussql", may: []string{"internal/registry"}},
 	{
 		pkg: "internal/overview", foreign: [][]string{pgx},
-		may: []string{"internal/bulk", "internal/registry", "internal/retry", "internal/statussql", "internal/versions", "outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule"},
+		may: []string{"internal/bulk", "internal/finding/findingstore", "internal/registry", "internal/retry", "internal/statussql", "internal/versions", "outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule"},
 	},
 	{pkg: "internal/browse", may: []string{"eventstore", "eventstore/postgres", "internal/appview", "internal/eventrows", "internal/panics", "outbox/commands"}, foreign: [][]string{ids, pgx, codecs, {protobuf}}},
 	{pkg: "internal/bulk", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids, pgx}},
@@ -98,13 +98,13 @@ var rules = []rule{
 	{pkg: "internal/handlertx", may: runtimeAnd("internal/versions"), foreign: [][]string{pgx}},
 	{pkg: "internal/viewcheck", may: runtimeAnd("internal/eventrows", "internal/versions"), foreign: [][]string{ids, pgx, small}},
 	{pkg: "projection/admin", may: []string{"eventstore", "internal/bulk", "internal/registry", "internal/service", "internal/versions", "internal/viewcheck"}, foreign: [][]string{ids, pgx}},
-	{pkg: "projection/window", may: runtimeAnd("internal/handlertx", "internal/versions", "projection", "projection/internal/extension"), foreign: [][]string{ids, pgx}},
+	{pkg: "projection/window", may: runtimeAnd("internal/handlertx", "internal/versions", "internal/viewcheck", "projection", "projection/internal/extension"), foreign: [][]string{ids, pgx}},
 	{pkg: "projection", may: runtimeAnd("internal/handlertx", "internal/versions", "internal/viewcheck", "internal/wire", "projection/internal/extension"), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "internal/flow", may: []string{"eventstore", "internal/retry"}, foreign: [][]string{ids}},
 	{pkg: "internal/timers", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/retry", "internal/service"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "saga", may: runtimeAnd("internal/flow", "internal/timers", "saga/admin", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "saga/admin", may: runtimeAnd("internal/bulk", "internal/flow", "internal/timers", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
-	{pkg: "saga/internal/...", may: runtimeAnd("internal/flow", "internal/timers"), foreign: [][]string{ids, pgx, small, codecs}},
+	{pkg: "saga/internal/...", may: runtimeAnd("internal/flow", "internal/shapecheck", "internal/timers"), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "outbox/internal/subscribe", may: []string{"internal/panics", "internal/service"}, foreign: [][]string{watermill}},
 	{pkg: "outbox", may: runtimeAnd("outbox/internal/subscribe"), foreign: [][]string{ids, pgx, small, watermill}},
 	{pkg: "outbox/inbox", may: runtimeAnd("outbox", "outbox/internal/subscribe"), foreign: [][]string{ids, pgx, small, watermill}},
@@ -116,6 +116,7 @@ var rules = []rule{
 
 	// Broker adapters import their own client and no server.
 	{pkg: "internal/broker", may: []string{"eventstore"}, foreign: [][]string{watermill}},
+	{pkg: "internal/brokerkit", may: []string{"internal/broker"}},
 	broker("jetstream", watermill[0]+"-nats", "github.com/nats-io/nats.go"),
 	broker("kafka", watermill[0]+"-kafka", "github.com/IBM/sarama"),
 	broker("rabbitmq", watermill[0]+"-amqp", "github.com/rabbitmq/amqp091-go"),
@@ -147,6 +148,8 @@ var rules = []rule{
 	{pkg: "internal/retry", may: []string{"eventstore"}},
 	{pkg: "internal/retry/retrytest", may: []string{"eventstore", "internal/retry"}},
 	{pkg: "internal/backoff"},
+	{pkg: "internal/buildid"},
+	{pkg: "internal/sentinel"},
 	{pkg: "internal/logtail", may: []string{"eventstore"}, foreign: [][]string{small}},
 	{pkg: "internal/safetext"},
 	{pkg: "internal/keydetail"},
@@ -160,6 +163,7 @@ var rules = []rule{
 	{pkg: "internal/prefetch", may: []string{"eventstore", "snapshot"}},
 	{pkg: "internal/shape"},
 	{pkg: "internal/shapecheck", may: []string{"eventstore", "internal/registry", "internal/stored/live"}, foreign: [][]string{pgx}},
+	{pkg: "internal/names", may: []string{"internal/registry", "internal/shapecheck", "internal/stored/live"}, foreign: [][]string{pgx}},
 	{pkg: "internal/roundtrip"},
 	{pkg: "internal/stored", may: []string{"eventstore"}, foreign: [][]string{codecs}},
 	{pkg: "internal/stored/live", may: []string{"eventstore"}, foreign: [][]string{pgx}},
@@ -179,7 +183,7 @@ var rules = []rule{
 	// Parts that grow below the ones above, each with the rights of its parent.
 	{pkg: "eventstore/privacy/...", may: []string{"eventstore"}, foreign: [][]string{ids, pgx, caches, {"github.com/tink-crypto/tink-go/v2"}}},
 	{pkg: "aggregate/...", may: []string{"aggregate", "eventstore", "snapshot", "internal/panics"}, foreign: [][]string{ids, small}},
-	{pkg: "projection/...", may: []string{"projection", "eventstore", "internal/consumer"}, foreign: [][]string{ids, pgx, small, codecs}},
+	{pkg: "projection/...", may: []string{"projection", "eventstore", "internal/consumer", "internal/viewcheck"}, foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "saga/...", may: runtimeAnd("internal/owner", "internal/timers"), foreign: [][]string{ids, pgx, small, codecs, {"github.com/adhocore/gronx"}}},
 	{pkg: "telemetry/...", may: []string{"..."}, foreign: [][]string{pgx, telemetry}},
 }

@@ -20,6 +20,7 @@ type tableRule struct {
 }
 
 var tableRules = map[string]tableRule{
+	".": {reads: "erasures projection_versions"},
 	"eventstore/postgres": {
 		owns:  "epochs events migrations outbox outbox_topics outcome_turn outcomes outcomes_0 outcomes_1 ranges snapshots store stream_snapshots streams",
 		reads: "consumers outbox_tails parked projection_versions segments subscribers",
@@ -27,18 +28,20 @@ var tableRules = map[string]tableRule{
 	},
 	"eventstore/privacy/erasure": {
 		owns:  "erasures",
-		reads: "events outbox shapes",
-		calls: "erase_copies", // error texts are linked to a subject across all tables, some of which workers cannot update
+		reads: "consumers events held letters outbox projection_erasures projection_versions saga_commands sagas shapes subject_keys",
+		calls: "erase_all_copies erase_copies", // error texts are linked to a subject across all tables, some of which workers cannot update
 	},
-	"internal/browse": {reads: "events letters outbox saga_commands sagas streams"},
+	"internal/browse": {reads: "events letters outbox saga_commands saga_history saga_inputs sagas streams subject_keys"},
 	"internal/consumer": {
 		owns:  "members",
 		reads: "checkpoints consumers segments",
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
+	"internal/eventrows":            {reads: "store"},
 	"internal/finding/findingstore": {owns: "findings"},
 	"internal/handlertx":            {reads: "consumers"},
 	"internal/keyring":              {owns: "keyring subject_keys"},
+	"internal/names":                {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
 	"internal/overview":             {reads: "checkpoints consumers erasures events outbox outbox_topics projection_versions sagas schedules segments store timers"},
 	"internal/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
@@ -50,7 +53,7 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/release/bank": {reads: "command_offers letters operations sagas timers"},
 	"internal/release/shop": {reads: "consumers projection_versions sagas segments"},
-	"internal/stored/live":  {reads: "letters operations outbox saga_commands sagas segments"},
+	"internal/stored/live":  {reads: "letters operations outbox saga_commands sagas segments stream_snapshots"},
 	"internal/timers":       {owns: "timers"},
 	"internal/shapecheck": {
 		owns:  "shapes",
@@ -58,11 +61,11 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/versions": {
 		owns:  "projection_erasures projection_pending projection_versions",
-		reads: "consumers events letters outbox parked projection_checks segments store subject_keys subscribers",
+		reads: "consumers erasures events letters outbox parked projection_checks segments shapes store subject_keys subscribers",
 	},
 	"internal/viewcheck": {
 		owns:  "projection_checks",
-		reads: "events letters projection_pending subscribers",
+		reads: "consumers erasures events letters projection_pending streams subscribers",
 	},
 	"outbox": {
 		owns:    "outbox_tails subscribers",
@@ -73,7 +76,7 @@ var tableRules = map[string]tableRule{
 		owns:  "command_offers operations",
 		reads: "consumers outbox outbox_topics outcomes saga_commands segments store",
 	},
-	"outbox/deadletter": {reads: "checkpoints consumers events letter_actions letters outbox parked redrive_items redrives segments store"},
+	"outbox/deadletter": {reads: "checkpoints consumers events letter_actions letters outbox parked projection_versions redrive_items redrives saga_names segments store"},
 	"outbox/inbox": {
 		owns:  "inbox_versions",
 		reads: "held",
