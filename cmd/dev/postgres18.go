@@ -19,15 +19,19 @@ const (
 	postgres18Default  = "/opt/daybook-test/postgresql-18"
 )
 
-// postgres18Packages have the store's SQL, the SQL of read models, the CLI and the import of the example ledger.
-var postgres18Packages = []string{".", "./eventstore/postgres/...", "./eventstore/privacy/...", "./projection/...", "./cmd/daybook", "./examples/ledger"}
+// postgres18Runs are all tests of the store and the CLI, and the quick tests of App, read models and the example ledger.
+var postgres18Runs = [][]string{
+	{"-run=.", "./eventstore/postgres/...", "./cmd/daybook"},
+	{".", "./eventstore/privacy/...", "./projection/...", "./examples/ledger"},
+}
 
 func (d *dev) postgres18Command() *cobra.Command {
 	return &cobra.Command{
 		Use:   "postgres18 [-- ARGS]",
 		Short: "Run the tests of the store, projections and the CLI on PostgreSQL 18; ARGS go to go test",
-		Long: `Run the quick tests of App, the store, projections, the CLI and the example ledger on a
-throw-away PostgreSQL 18 server on 127.0.0.1. ARGS replace that selection, as for "dev test".
+		Long: `Run all tests of the store and the CLI, and the quick tests of App, projections and the
+example ledger, on a throw-away PostgreSQL 18 server on 127.0.0.1. ARGS replace that
+selection, as for "dev test".
 
 ` + postgres18Variable + ` names the installation. Default: ` + postgres18Default + `.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -50,12 +54,16 @@ func (d *dev) postgres18(ctx context.Context, args []string) (err error) {
 	}
 	defer func() { err = errors.Join(err, found.Close()) }()
 	fmt.Fprintln(d.out, found)
-	if len(args) == 0 {
-		args = postgres18Packages
+	runs := postgres18Runs
+	if len(args) > 0 {
+		runs = [][]string{args}
 	}
 	// Tests that start a server of their own, or run pg_dump, find the same version through PATH.
 	path := "PATH=" + dir + string(os.PathListSeparator) + os.Getenv("PATH")
-	return d.quickTests(ctx, append(testEnv(found), path), args)
+	for _, run := range runs {
+		err = cmp.Or(d.quickTests(ctx, append(testEnv(found), path), run), err)
+	}
+	return err
 }
 
 const micromambaHelp = "get micromamba from https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html"

@@ -61,6 +61,9 @@ func (d *dev) quickTests(ctx context.Context, env, args []string) error {
 	return d.runTests(ctx, env, testArgs(false, timeLimit(), args))
 }
 
+// longPackages take far longer to compile than to test, so they count as long tests.
+var longPackages = []string{"github.com/daybook-go/daybook/internal/valuetest"}
+
 // runTests narrows ./... to the packages that have tests. go test would compile the others too, and with them the
 // broker clients.
 func (d *dev) runTests(ctx context.Context, env, argv []string) error {
@@ -69,7 +72,10 @@ func (d *dev) runTests(ctx context.Context, env, argv []string) error {
 		if err != nil {
 			return err
 		}
-		argv = slices.Replace(argv, i, i+1, strings.Fields(tested)...)
+		packages := slices.DeleteFunc(strings.Fields(tested), func(pkg string) bool {
+			return slices.Contains(argv, "-short") && slices.Contains(longPackages, pkg)
+		})
+		argv = slices.Replace(argv, i, i+1, packages...)
 	}
 	// The compiler and the linker are a quarter faster if they rarely collect garbage. The tests keep the defaults.
 	env = append(env, "GOGC=off", "GOMEMLIMIT=1GiB")
