@@ -56,7 +56,9 @@ func (d *dev) test(ctx context.Context, args []string) error {
 func (d *dev) quickTests(ctx context.Context, env, args []string) error {
 	if os.Getenv("FULL") != "1" {
 		env = append(env, "DAYBOOK_TEST_SCALE="+cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01"))
-		args = quickArgs(args)
+		// The compiler and the linker are a quarter faster if they rarely collect garbage. The tests keep the defaults.
+		env = append(env, "GOGC=off", "GOMEMLIMIT=1GiB")
+		args = append([]string{"-exec=env -u GOGC -u GOMEMLIMIT"}, quickArgs(args)...)
 	}
 	return d.runTests(ctx, env, testArgs(false, timeLimit(), args))
 }
@@ -77,9 +79,7 @@ func (d *dev) runTests(ctx context.Context, env, argv []string) error {
 		})
 		argv = slices.Replace(argv, i, i+1, packages...)
 	}
-	// The compiler and the linker are a quarter faster if they rarely collect garbage. The tests keep the defaults.
-	env = append(env, "GOGC=off", "GOMEMLIMIT=1GiB")
-	return d.command(ctx, ".", env, slices.Insert(argv, 2, "-exec=env -u GOGC -u GOMEMLIMIT")...)
+	return d.command(ctx, ".", env, argv...)
 }
 
 // quickArgs leaves vet to lint, and skips long tests unless the caller selects tests by name. Tests often wait, so the
