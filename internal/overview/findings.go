@@ -10,13 +10,19 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// readFindings finds none on an older schema, or for a role that may not read them.
+// readFindings finds no recorded findings on an older schema, or for a role that may not read them.
 func (r *reader) readFindings(ctx context.Context, db pgsql.DB) error {
 	all, err := findingstore.List(ctx, db, r.Schema)
 	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		return nil
+		all, err = findingstore.WithCurrentHistory(ctx, db, r.Schema, nil)
 	}
-	r.findings = slices.DeleteFunc(all, func(f findingstore.Stored) bool { return f.Accepted })
+	for _, f := range all {
+		if f.Code == findingstore.HistoryMissing {
+			r.missing = f.Finding
+		} else if !f.Accepted {
+			r.findings = append(r.findings, f)
+		}
+	}
 	return err
 }
 
@@ -26,6 +32,9 @@ func isHarmful(f findingstore.Stored) bool {
 }
 
 func (r *Reading) checkFindings() {
+	if f := r.missing; f.Code != "" {
+		r.report(Problem{}, Critical, HistoryMissing, "History is missing: "+f.Cause+".", "To repair the log, "+f.Remedy+".")
+	}
 	if len(r.findings) == 0 {
 		return
 	}

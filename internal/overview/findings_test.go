@@ -2,11 +2,15 @@ package overview_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/finding"
 	"github.com/daybook-go/daybook/internal/finding/findingstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/overview"
 )
 
 func TestFindingsAreOneProblem(t *testing.T) {
@@ -28,5 +32,29 @@ func TestFindingsAreOneProblem(t *testing.T) {
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestMissingHistoryIsCheckedLive(t *testing.T) {
+	t.Parallel()
+	owner := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
+	s := system{t, owner, livetest.RuntimeRole(t, owner, "daybook")}
+	s.exec(events(101), "SELECT setval('log_position', 101)")
+	s.exec("ALTER TABLE events DETACH PARTITION events_1")
+	p := s.read().Attention()
+	if len(p) != 1 || p[0].Severity != overview.Critical || p[0].Kind != overview.HistoryMissing {
+		t.Fatalf("problems: %+v", p)
+	}
+	listed, err := findingstore.List(t.Context(), s.reader, "daybook")
+	if err != nil || len(listed) != 1 || listed[0].Code != "history-missing" {
+		t.Fatalf("findings: %+v, %v", listed, err)
+	}
+	livetest.Check(t, findingstore.Store{DB: s.owner, Schema: "daybook"}.Replace(t.Context(), findingstore.Start, []finding.Finding{listed[0].Finding}))
+
+	_, attach, _ := strings.Cut(p[0].Remedy, "run ")
+	s.exec(strings.TrimSuffix(attach, "."))
+	listed, err = findingstore.List(t.Context(), s.reader, "daybook")
+	if p := s.read().Problems; len(p) > 0 || len(listed) > 0 || err != nil {
+		t.Errorf("after the remedy: problems %+v, findings %+v, %v", p, listed, err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/finding"
 	"github.com/daybook-go/daybook/internal/finding/findingstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -39,6 +40,7 @@ type Reading struct {
 	noRelay  bool
 	windows  []lateEvents
 	findings []findingstore.Stored // not accepted
+	missing  finding.Finding       // history, accepted or not
 }
 
 // Backlog is a number of waiting items and the age of the oldest.

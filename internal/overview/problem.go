@@ -25,6 +25,7 @@ type Kind string
 
 // The kinds of problems.
 const (
+	HistoryMissing  Kind = "history_missing"
 	CheckpointAhead Kind = "checkpoint_ahead"
 	SafeHeadStalled Kind = "safe_head_stalled"
 	ConsumerStopped Kind = "stopped"
@@ -46,8 +47,8 @@ const (
 
 // Kinds lists all kinds. Problems of equal severity are ranked in this order, which puts causes before their effects.
 func Kinds() []Kind {
-	return []Kind{CheckpointAhead, SafeHeadStalled, ConsumerStopped, WorkerMissing, OutboxStale, TimersOverdue, SagaStuck, DeadLetters,
-		LateEvents, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
+	return []Kind{HistoryMissing, CheckpointAhead, SafeHeadStalled, ConsumerStopped, WorkerMissing, OutboxStale, TimersOverdue, SagaStuck,
+		DeadLetters, LateEvents, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
 }
 
 // Problem is one finding. Its texts contain stored names and keys, which the caller must escape.

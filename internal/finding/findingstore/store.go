@@ -77,7 +77,7 @@ type Stored struct {
 }
 
 // List returns the current findings of all programs, the accepted ones last. It leaves out programs that have not run
-// for a week.
+// for a week. Missing history is checked now, whatever they have recorded.
 func List(ctx context.Context, db pgsql.DB, schema string) ([]Stored, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT f.finding, latest.program, latest.kind, latest.checked_at
@@ -89,6 +89,9 @@ SELECT f.finding, latest.program, latest.kind, latest.checked_at
 		err = row.Scan(&s.Finding, &s.Program, &s.Kind, &s.CheckedAt)
 		return s, err
 	})
+	if err == nil {
+		list, err = WithCurrentHistory(ctx, db, schema, list)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("list findings: %w", err)
 	}
