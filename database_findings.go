@@ -2,24 +2,20 @@ package daybook
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/eventrows"
+	"github.com/daybook-go/daybook/internal/finding/findingstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // historyFindings reports a missing table partition, and the settings under which readers skip events.
-func (a *App) historyFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	err := eventrows.RequireAll(ctx, pool, a.cfg.Schema)
-	if missing, ok := errors.AsType[*eventstore.HistoryError](err); ok {
-		found = append(found, Finding{Code: "history-missing", Cause: missing.Reason, Remedy: missing.Remedy})
-	} else if err != nil {
+func (a *App) historyFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+	found, err := findingstore.CheckHistory(ctx, pool, a.cfg.Schema)
+	if err != nil {
 		return nil, err
 	}
 	var subject, cause, remedy string
@@ -55,7 +51,7 @@ func (a *App) restoreFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 	}}, nil
 }
 
-// accessFindings reports the relations of projections that show SQL readers more rows, or older rows, than intended.
+// accessFindings reports the relations of projections that show SQL readers other rows than intended.
 func (a *App) accessFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	var names []string
 	for _, p := range a.wiring.projections() {
@@ -71,6 +67,16 @@ func (a *App) accessFindings(ctx context.Context, pool *pgxpool.Pool) (found []F
 		case versions.Bypassed:
 			f.Code, f.Remedy = "row-security-bypassed", "call App.Migrate with the role that owns the SQL view"
 			f.Cause = fmt.Sprintf("the SQL view %s does not apply the row-level security of %s", e.Relation, e.Table)
+		case versions.Rewritten:
+			f.Code = "row-security-bypassed"
+			f.Cause = fmt.Sprintf("the SQL view %s was changed by hand or lacks a column, and does not apply the row-level security of %s", e.Relation, e.Table)
+			f.Remedy = fmt.Sprintf("run ALTER VIEW %s SET (security_invoker = true), and grant its readers SELECT on the columns of %s that it reads; "+
+				"move its conditions into a policy, because the readers can then query the table", e.Relation, e.Table)
+		case versions.Denied:
+			f.Code, f.Subject = "sql-view-denied", e.Relation+":"+e.Role
+			f.Cause = fmt.Sprintf("%s may read only some columns of the SQL view %s, which refuses it because %s has row-level security", e.Role, e.Relation, e.Table)
+			f.Remedy = fmt.Sprintf("run GRANT SELECT (%[1]s) ON %[2]s TO %[3]s, give the role a view WITH (security_invoker) AS SELECT %[1]s FROM %[2]s, "+
+				"and run REVOKE SELECT ON %[4]s FROM %[3]s", e.Columns, e.Table, e.Role, e.Relation)
 		case versions.Unprotected:
 			f.Code, f.Remedy = "row-security-missing", "enable it there with the same policies, or drop the inactive version"
 			f.Cause = fmt.Sprintf("%s has row-level security, and its other version %s has none", e.Table, e.Relation)

@@ -63,6 +63,22 @@ func TestExposedTablesAreReported(t *testing.T) {
 	wantFindingIDs(t, app)
 }
 
+func TestSQLViewsThatCannotObeyRowSecurityAreReported(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := postgrestest.New(t)
+	app := newApp(t, pool, func(app *daybook.App) { app.Project(statusView("limited")); app.Project(statusView("rewritten")) })
+	livetest.Check(t, app.Migrate(t.Context()))
+	livetest.Exec(t, pool, `DROP VIEW readmodels.rewritten; CREATE VIEW readmodels.rewritten AS SELECT key FROM readmodels.rewritten_v1;
+		GRANT SELECT (key) ON readmodels.limited TO PUBLIC;
+		ALTER TABLE readmodels.limited_v1 ENABLE ROW LEVEL SECURITY; ALTER TABLE readmodels.rewritten_v1 ENABLE ROW LEVEL SECURITY`)
+	livetest.Check(t, app.Migrate(t.Context()))
+	wantFindingIDs(t, app, "sql-view-denied:readmodels.limited:PUBLIC", "row-security-bypassed:readmodels.rewritten")
+
+	livetest.Exec(t, pool, "REVOKE SELECT ON readmodels.limited FROM PUBLIC; ALTER VIEW readmodels.rewritten SET (security_invoker = true)")
+	wantFindingIDs(t, app)
+}
+
 func TestRebuiltWindowKeepsItsPoliciesAndPublication(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

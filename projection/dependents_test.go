@@ -89,7 +89,12 @@ func TestNewSetupDropsItsOwnConstraintsAndTriggers(t *testing.T) {
 			d.activate(tallyWith(1, `ALTER TABLE tally ADD CHECK (sum < 10), ADD UNIQUE (sum);
 				CREATE TRIGGER quiet BEFORE UPDATE ON tally FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()`))
 			d.exec(forget + "; ALTER TABLE tally_v1.tally ADD CONSTRAINT mine CHECK (sum < 100)")
-			d.activate(tallyHandlers(2))
+			d.deploy(tallyHandlers(2))
+			if name != "current" {
+				d.reports("tally_v2.tally lacks constraint mine, constraint tally_sum_check1, constraint tally_sum_key, trigger quiet of tally_v1.tally")
+				d.exec(`SELECT daybook.made_by_hand('tally_v1.tally', '{"constraint mine"}')`)
+			}
+			d.awaitActive(2)
 			got := ask[string](d.owner, `
 SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT conname, conrelid FROM pg_constraint WHERE contype <> 'n' UNION SELECT tgname, tgrelid FROM pg_trigger) o(name, rel)
  WHERE rel = 'tally_v2.tally'::regclass`)
@@ -102,6 +107,55 @@ SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT conname, conrelid FROM p
 			}
 		})
 	}
+}
+
+func TestObjectsOfUnknownOriginBlockOnlyWhereTheyAreMissing(t *testing.T) {
+	testscale.Long(t)
+	const forget, trigger = "COMMENT ON SCHEMA tally_v1 IS NULL;", " BEFORE UPDATE ON tally FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();"
+	const setup = "CREATE TRIGGER quiet" + trigger + onlyB
+	for name, c := range map[string]struct {
+		next           Definition // without next, version 1 is rebuilt
+		byHand, blocks string
+		follow, want   string
+	}{
+		"all present": {next: tallyWith(2, setup), want: "only_b quiet"},
+		"renamed":     {next: tallyWith(2, "CREATE TRIGGER silent"+trigger), blocks: "lacks trigger quiet of", follow: "{}", want: "only_b silent"},
+		"made by hand": {next: tallyWith(2, setup), byHand: "CREATE POLICY small ON tally_v1.tally AS RESTRICTIVE USING (sum < 5)",
+			blocks: "lacks policy small of", follow: `{"policy small"}`, want: "only_b quiet small"},
+		"same Setup": {byHand: "SET LOCAL search_path = tally_v1; CREATE TRIGGER mine" + trigger, want: "mine only_b quiet"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d, version := ownTally(t), 2
+			d.activate(tallyWith(1, setup))
+			if d.exec(forget + c.byHand); c.next != nil {
+				d.deploy(c.next)
+			} else {
+				version = 1
+				d.rebuild()
+			}
+			if c.blocks != "" {
+				d.reports(c.blocks)
+				d.reports(`made_by_hand('tally_v1.tally', '{"`)
+				d.exec("SELECT daybook.made_by_hand('tally_v1.tally', '" + c.follow + "')")
+			}
+			d.awaitActive(version)
+			got := ask[string](d.owner, `
+SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT polname, polrelid FROM pg_policy UNION SELECT tgname, tgrelid FROM pg_trigger) o(name, rel)
+ WHERE rel = format('tally_v%s.tally', $1::int)::regclass`, version)
+			if got != c.want {
+				t.Errorf("the active table has %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestAttachmentsOfAnEarlierReleasesViewFollow(t *testing.T) {
+	testscale.Long(t)
+	d := ownTally(t)
+	d.activate(tallyView(1))
+	d.exec(strings.ReplaceAll(attachSQL, "{table}", "readmodels.tally_v1") + "; COMMENT ON INDEX readmodels.tally_v1_pkey IS NULL")
+	d.activate(tallyView(2))
+	d.hasAttachments("readmodels.tally_v2", 20)
 }
 
 func TestDependentsThatCannotFollowBlockTheSwitchByName(t *testing.T) {

@@ -226,6 +226,32 @@ func TestPoliciesFollowATableThatBecomesAnSQLView(t *testing.T) {
 	a.reads("readmodels.tally", 14)
 }
 
+func TestRewrittenSQLViewGivesNoMoreAccess(t *testing.T) {
+	testscale.Long(t)
+	for name, query := range map[string]string{
+		"without a column": "SELECT sum FROM readmodels.tally_v1",
+		"masked":           "SELECT left(key, 0) AS key, sum FROM readmodels.tally_v1",
+		"without rows":     "SELECT * FROM readmodels.tally_v1 WHERE daybook.require_complete('tally', 1, true) AND sum > 0",
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := ownTally(t)
+			d.activate(tallyView(1))
+			a := newAnalyst(d.owner)
+			a.exec("DROP VIEW readmodels.tally; CREATE VIEW readmodels.tally AS " + query + `; GRANT SELECT ON readmodels.tally TO {role};
+				ALTER TABLE readmodels.tally_v1 ENABLE ROW LEVEL SECURITY`)
+			d.deploy(tallyView(2))
+			d.reports("readmodels.tally differs from readmodels.tally_v1")
+			a.reads("readmodels.tally", 10)
+			a.isDenied("readmodels.tally_v1")
+			a.exec("ALTER VIEW readmodels.tally RENAME TO mine")
+			d.awaitActive(2)
+			a.reads("readmodels.mine", 20)
+			a.isDenied("readmodels.tally")
+			a.isDenied("readmodels.tally_v2")
+		})
+	}
+}
+
 func TestMigrationSecuresExistingSQLViews(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

@@ -16,17 +16,21 @@ func SecureViews(ctx context.Context, db pgsql.DB, store string) error {
 	})
 }
 
-// Exposure is a relation that shows readers more rows, or older rows, than intended.
+// Exposure is a relation that shows readers more rows, older rows or fewer rows than intended.
 type Exposure struct {
 	// Kind is one of the constants below.
 	Kind string
 	// Relation is the relation at fault. Table is the table that an SQL view reads, or that of another version.
 	Relation, Table string
+	// Role and Columns are set for Denied, as SQL.
+	Role, Columns string
 }
 
 // The kinds of an [Exposure].
 const (
 	Bypassed    = "bypassed"    // an SQL view ignores the row-level security of its table
+	Rewritten   = "rewritten"   // the same, for an SQL view that Migrate leaves alone because it was changed by hand
+	Denied      = "denied"      // an SQL view refuses a role that may read only some of its columns
 	Unprotected = "unprotected" // a table lacks the row-level security that it has in another version
 	Stale       = "stale"       // an SQL view reads a retired version
 )
@@ -45,10 +49,18 @@ tables AS (
     JOIN pg_class c ON c.relnamespace = to_regnamespace(quote_ident(CASE WHEN v.tables IS NULL THEN v.home ELSE v.consumer || '_v' || v.version END))
                    AND c.relname = (CASE WHEN v.tables IS NULL THEN v.consumer || '_v' || v.version ELSE name END)::name
    WHERE v.consumer = ANY ($1::text[]))
-SELECT '` + Bypassed + `', reader::text, source::text FROM views WHERE bypasses
+SELECT CASE WHEN {schema}.is_generated(reader, source, source) THEN '` + Bypassed + `' ELSE '` + Rewritten + `' END, reader::text, source::text, '', ''
+  FROM views WHERE bypasses
 UNION ALL
-SELECT '` + Stale + `', s.reader::text, s.source::text FROM views s JOIN {schema}.projection_versions v USING (consumer, version) WHERE v.role = 'retired'
+SELECT '` + Denied + `', s.reader::text, s.source::text, {schema}.role_name(x.grantee), string_agg(DISTINCT quote_ident(a.attname), ', ')
+  FROM views s JOIN pg_class t ON t.oid = s.source JOIN pg_attribute a ON a.attrelid = s.reader, aclexplode(a.attacl) x
+ WHERE t.relrowsecurity AND NOT s.bypasses AND x.privilege_type = 'SELECT' AND EXISTS (
+         SELECT FROM pg_attribute v JOIN pg_attribute c ON c.attrelid = t.oid AND c.attname = v.attname
+          WHERE v.attrelid = s.reader AND NOT has_column_privilege(x.grantee, t.oid, c.attnum, 'SELECT'))
+ GROUP BY s.reader, s.source, x.grantee
 UNION ALL
-SELECT '` + Unprotected + `', t.relation::text, min(a.relation::text) FROM tables t JOIN tables a USING (consumer, name)
+SELECT '` + Stale + `', s.reader::text, s.source::text, '', '' FROM views s JOIN {schema}.projection_versions v USING (consumer, version) WHERE v.role = 'retired'
+UNION ALL
+SELECT '` + Unprotected + `', t.relation::text, min(a.relation::text), '', '' FROM tables t JOIN tables a USING (consumer, name)
  WHERE a.relrowsecurity AND NOT t.relrowsecurity GROUP BY t.relation
- ORDER BY 1, 2`
+ ORDER BY 1, 2, 4`

@@ -102,7 +102,7 @@ END $$;
 --
 --   stage     when it follows: 1 as soon as target exists, 2 when target has caught up, 3 at the switch
 --   digest    of its definition; equal objects of two versions have the same
---   original  it seems to have been created with the table
+--   original  it is a primary key or a default privilege, which Daybook's own tables have from the start
 --   needed    it is a privilege of the table's owner, or of a role that runs projections
 CREATE FUNCTION {schema}.attachments(rel regclass, storage text, target regclass, target_storage text)
 RETURNS TABLE (stage int, kind text, name text, digest text, make text, undo text, original boolean, needed boolean)
@@ -110,7 +110,6 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET 
 DECLARE
   t       pg_class := (SELECT c FROM pg_class c WHERE c.oid = rel);
   ns      pg_namespace := (SELECT n FROM pg_namespace n WHERE n.oid = t.relnamespace);
-  created xid := (SELECT d.xmin FROM pg_depend d WHERE d.classid = 'pg_type'::regclass AND d.objid = t.reltype AND d.deptype = 'i');
   it      text := chr(1);  -- the table, as in retarget
   change  text := 'ALTER TABLE ' || it;
 BEGIN
@@ -142,7 +141,7 @@ BEGIN
              CASE p.polcmd WHEN 'r' THEN 'SELECT' WHEN 'a' THEN 'INSERT' WHEN 'w' THEN 'UPDATE' WHEN 'd' THEN 'DELETE' ELSE 'ALL' END,
              (SELECT string_agg(who, ', ' ORDER BY who) FROM unnest(p.polroles) r, {schema}.role_name(r) who)),
            concat(' USING (' || pg_get_expr(p.polqual, rel) || ')', ' WITH CHECK (' || pg_get_expr(p.polwithcheck, rel) || ')'),
-           format('DROP POLICY %I ON %s', p.polname, it), p.xmin = created, false
+           format('DROP POLICY %I ON %s', p.polname, it), false, false
       FROM pg_policy p WHERE p.polrelid = rel
     UNION ALL
     SELECT 1, 'replica identity', 'setting', change || ' REPLICA IDENTITY ',
@@ -155,16 +154,16 @@ BEGIN
     SELECT 2, 'constraint', CASE WHEN k.contype = 'p' THEN 'PRIMARY KEY' WHEN named THEN quote_ident(k.conname) ELSE def END,
            change || ' ADD ' || CASE WHEN named THEN format('CONSTRAINT %I ', k.conname) ELSE '' END, def,
            format('%s DROP CONSTRAINT %I', change, k.conname),
-           k.xmin = created OR k.contype <> 'f' AND obj_description(k.conindid, 'pg_class') = 'daybook', false
+           k.contype = 'p', false
       FROM pg_constraint k, pg_get_constraintdef(k.oid) def, coalesce(k.contype IN ('c', 'f') OR ns.nspname = storage, false) named
      WHERE k.conrelid = rel AND k.contype IN ('c', 'f', 'p', 'u', 'x') AND k.conislocal AND k.conparentid = 0
     UNION ALL
     SELECT 3, 'trigger', quote_ident(g.tgname), '', concat(pg_get_triggerdef(g.oid), '; ' || change ||
              CASE g.tgenabled WHEN 'D' THEN ' DISABLE' WHEN 'R' THEN ' ENABLE REPLICA' WHEN 'A' THEN ' ENABLE ALWAYS' END || ' TRIGGER ' || quote_ident(g.tgname)),
-           format('DROP TRIGGER %I ON %s', g.tgname, it), g.xmin = created, false
+           format('DROP TRIGGER %I ON %s', g.tgname, it), false, false
       FROM pg_trigger g WHERE g.tgrelid = rel AND NOT g.tgisinternal AND g.tgparentid = 0 AND g.tgname <> 'guard_inline'
     UNION ALL
-    SELECT 3, 'rule', quote_ident(r.rulename), '', pg_get_ruledef(r.oid), format('DROP RULE %I ON %s', r.rulename, it), r.xmin = created, false
+    SELECT 3, 'rule', quote_ident(r.rulename), '', pg_get_ruledef(r.oid), format('DROP RULE %I ON %s', r.rulename, it), false, false
       FROM pg_rewrite r WHERE r.ev_class = rel AND r.rulename <> '_RETURN'
     UNION ALL
     SELECT 3, 'publication', quote_ident(p.pubname), format('ALTER PUBLICATION %I ADD TABLE %s', p.pubname, it),
@@ -178,7 +177,7 @@ BEGIN
       FROM pg_publication_namespace n JOIN pg_publication p ON p.oid = n.pnpubid WHERE n.pnnspid = ns.oid AND t.relkind <> 'v'
     UNION ALL
     SELECT 3, 'comment', coalesce('of column ' || quote_ident(a.attname), 'text'), format('COMMENT ON %s IS %L', object, d.description), '',
-           format('COMMENT ON %s IS NULL', object), d.xmin = created, false
+           format('COMMENT ON %s IS NULL', object), false, false
       FROM pg_description d LEFT JOIN shared_columns a ON a.attnum = d.objsubid,
            coalesce('COLUMN ' || it || '.' || quote_ident(a.attname), CASE t.relkind WHEN 'v' THEN 'VIEW ' ELSE 'TABLE ' END || it) object
      WHERE d.classoid = 'pg_class'::regclass AND d.objoid = rel AND (d.objsubid = 0 OR a.attnum IS NOT NULL))
@@ -217,6 +216,36 @@ BEGIN
   RETURN coalesce(new_digests, CASE WHEN lists -> h.key IS NOT NULL THEN ARRAY(SELECT jsonb_array_elements_text(lists -> h.key)) END);
 END $$;
 
+-- The objects of a table that Setup may have made, if no list is remembered for it. Nothing in the catalog tells them
+-- from those made by hand: a restore creates them all anew. Views and windows have no Setup of the user's.
+CREATE FUNCTION {schema}.undeclared(rel regclass, storage text) RETURNS TABLE (kind text, object text, digest text, make text)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF {schema}.remembered(rel, storage, 'declared') IS NULL AND NOT EXISTS (
+       SELECT FROM pg_class t JOIN pg_class c ON c.relnamespace = t.relnamespace WHERE t.oid = rel AND (c.oid = rel AND c.relname = storage OR c.relname = '_clock')) THEN
+    RETURN QUERY SELECT a.kind, a.kind || ' ' || a.name, a.digest, a.make FROM {schema}.attachments(rel, storage, rel, storage) a
+                  WHERE a.kind IN ('constraint', 'trigger', 'rule', 'policy');
+  END IF;
+END $$;
+
+-- Records which of these objects were made by hand, such as 'trigger audit'. The others count as those of Setup.
+CREATE FUNCTION {schema}.made_by_hand(rel regclass, objects text[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  ns      pg_namespace := (SELECT n FROM pg_namespace n JOIN pg_class c ON c.relnamespace = n.oid WHERE c.oid = rel);
+  missing text;
+BEGIN
+  IF NOT pg_has_role(ns.nspowner, 'USAGE') THEN
+    RAISE EXCEPTION 'daybook: call made_by_hand as %, which owns the schema of %', ns.nspowner::regrole, rel USING ERRCODE = 'insufficient_privilege';
+  END IF;
+  SELECT string_agg(o, ', ') INTO missing FROM unnest(objects) o
+   WHERE o NOT IN (SELECT kind || ' ' || name FROM {schema}.attachments(rel, ns.nspname, rel, ns.nspname));
+  IF missing IS NOT NULL THEN
+    RAISE EXCEPTION 'daybook: % has no %: write the kind and the name, such as ''trigger audit''', rel, missing;
+  END IF;
+  PERFORM {schema}.remembered(rel, ns.nspname, 'declared', ARRAY(SELECT digest FROM {schema}.attachments(rel, ns.nspname, rel, ns.nspname)
+    WHERE (original OR kind IN ('constraint', 'trigger', 'rule', 'policy')) AND kind || ' ' || name <> ALL (objects)));
+END $$;
+
 -- Runs a statement that makes object follow a switch. If the database refuses it, the error names the object.
 CREATE FUNCTION {schema}.follow(statement text, object text, remedy text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -234,16 +263,39 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
   access       text[] := ARRAY['grant', 'schema grant', 'row security', 'policy'];
   shadow       boolean := (dst_storage = src_storage || '$next') IS TRUE;
-  -- An earlier release remembered nothing.
+  -- An earlier release remembered nothing. The origin of these objects is then unknown.
+  src_unknown  text[] := ARRAY(SELECT digest FROM {schema}.undeclared(src, src_storage));
+  dst_unknown  text[] := ARRAY(SELECT digest FROM {schema}.undeclared(dst, dst_storage));
   src_declared text[] := coalesce({schema}.remembered(src, src_storage, 'declared'),
-                                  ARRAY(SELECT digest FROM {schema}.attachments(src, src_storage, src, src_storage) WHERE original));
-  dst_declared text[] := coalesce({schema}.remembered(dst, dst_storage, 'declared'), CASE WHEN shadow THEN src_declared END,
-                                  ARRAY(SELECT digest FROM {schema}.attachments(dst, dst_storage, dst, dst_storage) WHERE original));
+                                  ARRAY(SELECT digest FROM {schema}.attachments(src, src_storage, src, src_storage) WHERE original) || src_unknown);
+  dst_declared text[] := coalesce({schema}.remembered(dst, dst_storage, 'declared'), CASE WHEN shadow AND src_unknown = '{}' THEN src_declared END,
+                                  ARRAY(SELECT digest FROM {schema}.attachments(dst, dst_storage, dst, dst_storage) WHERE original) || dst_unknown);
   shared       text[] := coalesce({schema}.remembered(dst, dst_storage, 'shared'), '{}');
   closed       boolean := false;  -- a restrictive policy is missing on dst, so readers get no grants yet
+  lacking      text[];
   a            record;
 BEGIN
-  PERFORM {schema}.remembered(dst, dst_storage, 'declared', dst_declared);
+  IF src_unknown <> '{}' THEN
+    WITH s AS MATERIALIZED (SELECT * FROM {schema}.undeclared(src, src_storage)),
+         d AS MATERIALIZED (SELECT kind, kind || ' ' || name AS object, digest = ANY (dst_declared) AS declared
+                              FROM {schema}.attachments(dst, dst_storage, dst, dst_storage) WHERE kind IN ('constraint', 'trigger', 'rule', 'policy')),
+         -- A shadow shows what the version's own Setup makes, unless that has been edited since.
+         known AS (SELECT * FROM s WHERE object IN (SELECT object FROM d WHERE NOT declared)
+                       OR shadow AND object NOT IN (SELECT object FROM d) AND NOT EXISTS (SELECT object FROM d WHERE declared EXCEPT SELECT object FROM s))
+    SELECT ARRAY(SELECT unnest(src_declared) EXCEPT SELECT digest FROM known), array_agg(object ORDER BY object),
+           bool_or(kind = 'policy' AND make LIKE '% AS RESTRICTIVE FOR %') IS TRUE
+      INTO src_declared, lacking, closed FROM s
+     WHERE object NOT IN (SELECT object FROM d UNION SELECT object FROM known)
+       AND (kind <> 'policy' OR EXISTS (SELECT FROM d WHERE kind = 'policy' AND declared));  -- otherwise it follows, whoever made it
+    IF lacking IS NOT NULL AND upto > 1 THEN
+      RAISE EXCEPTION 'daybook: % lacks % of %, and an earlier release did not record whether Setup made them: %', dst, array_to_string(lacking, ', '), src,
+        CASE WHEN src_storage IS NULL THEN 'create each on the new table, or drop it from the old one'
+             ELSE format('run SELECT {schema}.made_by_hand(%L, %L) without those of the old Setup; the listed ones will follow', src, lacking) END;
+    END IF;
+  END IF;
+  IF dst_unknown = '{}' THEN
+    PERFORM {schema}.remembered(dst, dst_storage, 'declared', dst_declared);
+  END IF;
   FOR a IN WITH s AS MATERIALIZED (SELECT * FROM {schema}.attachments(src, src_storage, dst, dst_storage))
            SELECT d.* FROM {schema}.attachments(dst, dst_storage, dst, dst_storage) d
             WHERE d.stage <= upto AND NOT d.needed AND d.digest NOT IN (SELECT digest FROM s)
@@ -283,7 +335,8 @@ BEGIN
                   UNION SELECT digest FROM {schema}.attachments(dst, dst_storage, dst, dst_storage) WHERE stage > upto AND digest = ANY (shared) ORDER BY 1);
   PERFORM {schema}.remembered(dst, dst_storage, 'shared', shared);
   IF upto = 3 THEN  -- for a rollback
-    PERFORM {schema}.remembered(src, src_storage, 'declared', src_declared), {schema}.remembered(src, src_storage, 'shared', shared);
+    PERFORM {schema}.remembered(src, src_storage, 'declared', CASE WHEN src_unknown = '{}' THEN src_declared END),
+            {schema}.remembered(src, src_storage, 'shared', shared);
   END IF;
 END $$;
 
@@ -378,7 +431,8 @@ BEGIN
                 AND CASE o.option_name WHEN 'security_invoker' THEN o.option_value::boolean END) THEN
     RETURN true;
   END IF;
-  RAISE EXCEPTION 'daybook: %.% would bypass the row-level security of %: call App.Migrate or projection.Install', quote_ident(home), quote_ident(plain), source
+  RAISE EXCEPTION 'daybook: %.% would bypass the row-level security of %: call App.Migrate or projection.Install, or set security_invoker if it was rewritten by hand',
+    quote_ident(home), quote_ident(plain), source
     USING ERRCODE = 'insufficient_privilege';
 END $$;
 
@@ -399,15 +453,32 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
      AND CASE k.fingerprint WHEN 'handlers' THEN t.relname = v.relname ELSE v.relname = k.consumer AND ns.oid = home.oid END
 $$;
 
--- Makes an SQL view obey the row-level security of its table, if that has any. Its readers could read all rows, so their
--- grant on the table gives them nothing new.
+-- Reports whether an SQL view has the form that Daybook generates: all rows of source, and all the columns that source
+-- has in common with other, unchanged.
+CREATE FUNCTION {schema}.is_generated(reader regclass, source regclass, other regclass) RETURNS boolean LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp AS $$
+  SELECT NOT EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute b ON b.attrelid = other AND b.attname = a.attname
+                      WHERE a.attrelid = source AND a.attnum > 0 AND NOT a.attisdropped
+                        AND a.attname NOT IN (SELECT attname FROM pg_attribute WHERE attrelid = reader))
+     AND EXISTS (
+       SELECT FROM pg_class t, pg_get_viewdef(reader) query, unnest(ARRAY['', quote_ident(t.relname) || '.']) qualifier,  -- before PostgreSQL 16
+              LATERAL (SELECT format(E' SELECT %s\n   FROM %s', string_agg(qualifier || quote_ident(attname), E',\n    ' ORDER BY attnum), source)
+                         FROM pg_attribute WHERE attrelid = reader AND attnum > 0) h(head)
+        WHERE t.oid = source AND starts_with(query, head)
+          -- The rest, without literals and punctuation, has nothing but the guards.
+          AND regexp_replace(replace(substr(query, length(head) + 1), '{schema}'::regnamespace || '.', ''), '''[^'']*''|::\w+|[\s\d(),;]', '', 'g')
+              ~ '^(WHERE(require_completeEXISTSSELECTFROMprojection_completecWHEREc\.consumer=ANDc\.version=)?(AND)?(require_row_security)?)?$')
+$$;
+
+-- Makes a generated SQL view obey the row-level security of its table, if that has any. Its readers could read all rows
+-- and columns, so their grant on the table gives them nothing new.
 CREATE FUNCTION {schema}.obey_row_security(reader regclass, source regclass) RETURNS void LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   v    pg_class := (SELECT c FROM pg_class c WHERE c.oid = reader);
   role oid;
 BEGIN
-  IF NOT (SELECT relrowsecurity FROM pg_class WHERE oid = source)
+  IF NOT (SELECT relrowsecurity FROM pg_class WHERE oid = source) OR NOT {schema}.is_generated(reader, source, source)
      OR EXISTS (SELECT FROM pg_options_to_table(v.reloptions) o WHERE CASE o.option_name WHEN 'security_invoker' THEN o.option_value::boolean END) THEN
     RETURN;
   END IF;
@@ -427,6 +498,7 @@ BEGIN
   FOR v IN SELECT s.*, c.relname, c.relowner, n.nspname FROM {schema}.sql_views() s
              JOIN pg_class c ON c.oid = s.reader JOIN pg_namespace n ON n.oid = c.relnamespace
             WHERE (s.bypasses OR NOT s.guarded) AND pg_has_role(c.relowner, 'USAGE') AND has_schema_privilege(n.oid, 'USAGE')
+              AND {schema}.is_generated(s.reader, s.source, s.source)  -- a view that was rewritten by hand stays as it is
             ORDER BY s.bypasses DESC LOOP
     FOR attempt IN 1 .. 100 LOOP
       BEGIN
@@ -434,8 +506,7 @@ BEGIN
         EXECUTE format('ALTER VIEW %s OWNER TO %s', v.reader, v.relowner::regrole);
         SELECT w.replace || rtrim(pg_get_viewdef(w.reader), ';') INTO query FROM {schema}.views_on(v.source) w WHERE w.reader = v.reader;
         EXIT WHEN NOT FOUND;
-        -- A view that was rewritten by hand keeps its definition.
-        IF query !~ 'require_row_security' AND query ~ '\n   FROM [^ ]+(\n  WHERE [^(]*require_complete\(.*)?$' AND has_schema_privilege(v.nspname, 'CREATE') THEN
+        IF query !~ 'require_row_security' AND has_schema_privilege(v.nspname, 'CREATE') THEN
           EXECUTE format('%s %s {schema}.require_row_security(%L, %L, %L)', query, CASE WHEN query ~ 'require_complete' THEN 'AND' ELSE 'WHERE' END, v.source, v.nspname, v.relname);
         END IF;
         PERFORM {schema}.obey_row_security(v.reader, v.source);
@@ -460,6 +531,20 @@ DECLARE
   former regclass := to_regclass(target);
   g      record;
 BEGIN
+  -- The generated view must not show a reader the rows or columns that were left out by hand.
+  SELECT t.oid::regclass AS rel, {schema}.role_name(x.grantee) AS role INTO g
+    FROM pg_rewrite r JOIN pg_depend d ON d.classid = r.tableoid AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass
+    JOIN pg_class t ON t.oid = d.refobjid AND t.relkind IN ('r', 'p') JOIN pg_namespace n ON n.oid = t.relnamespace,
+         LATERAL (SELECT relacl FROM pg_class WHERE oid = former UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = former) l(acl), aclexplode(l.acl) x
+   WHERE r.ev_class = former AND r.rulename = '_RETURN' AND (starts_with(t.relname, base || '_v') OR starts_with(n.nspname, base || '_v'))
+     AND x.privilege_type = 'SELECT' AND NOT has_table_privilege(x.grantee, t.oid, 'SELECT')
+     AND NOT {schema}.is_generated(former, t.oid, publish_table.source) LIMIT 1;
+  IF g.rel = source THEN
+    RETURN;
+  ELSIF FOUND THEN
+    RAISE EXCEPTION 'daybook: % differs from %, and replacing it could show % more: rename it with ALTER VIEW % RENAME TO, so that it follows as a view of your own, or drop it',
+      target, g.rel, g.role, target;
+  END IF;
   PERFORM {schema}.point_view(home, plain, format(
     'SELECT %1$s FROM %2$s WHERE {schema}.require_complete(%3$L, %4$s,
        EXISTS (SELECT FROM {schema}.projection_complete c WHERE c.consumer = %3$L AND c.version = %4$s))
@@ -564,6 +649,7 @@ END $$;
 -- Stated for databases whose default privileges withhold it.
 GRANT EXECUTE ON FUNCTION {schema}.last_drawn, {schema}.require_history, {schema}.role_name, {schema}.retarget, {schema}.attachments,
   {schema}.remembered, {schema}.follow, {schema}.inherit, {schema}.views_on, {schema}.refuse_dependents, {schema}.require_row_security,
-  {schema}.sql_views, {schema}.obey_row_security, {schema}.secure_views, {schema}.publish_table TO PUBLIC;
+  {schema}.undeclared, {schema}.made_by_hand, {schema}.is_generated, {schema}.sql_views, {schema}.obey_row_security,
+  {schema}.secure_views, {schema}.publish_table TO PUBLIC;
 
 SELECT {schema}.secure_views();
