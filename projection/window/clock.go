@@ -7,12 +7,11 @@ const maxSkew = time.Minute
 
 // clock tracks event time. It is stored as JSON. Its zero value precedes the end of every window.
 type clock struct {
-	Watermark int64     `json:"watermark"`
-	High      reading   `json:"high,omitzero"`      // the highest trusted event time
-	Candidate reading   `json:"candidate,omitzero"` // a jump that the next event must confirm
-	Segments  []segment `json:"segments,omitempty"`
-	// ImportUntil is the RecordedAt before which no event is late.
-	ImportUntil int64 `json:"import_until,omitempty"`
+	Watermark int64       `json:"watermark"`
+	High      reading     `json:"high,omitzero"`      // the highest trusted event time
+	Candidate reading     `json:"candidate,omitzero"` // a jump that the next event must confirm
+	Segments  []segment   `json:"segments,omitempty"`
+	Imports   []keyImport `json:"imports,omitempty"` // at most importKeys, the latest last
 }
 
 // reading is an event time with the RecordedAt, position and segment of its event.

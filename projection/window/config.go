@@ -40,8 +40,9 @@ type Config[S any] struct {
 	// Lateness allows corrections while the watermark is at most this far past a window's end. 0 allows none.
 	Lateness time.Duration
 	// HistoryAge tells imported history from late traffic. An event that was recorded more than this long after its event
-	// time is history. It is never late: it counts in its windows, and corrects those that have fired. The default is
-	// MaxDelay plus Lateness plus an hour. With math.MaxInt64 a closed window never changes.
+	// time is history. It counts in its windows even if they are closed. The default is MaxDelay plus Lateness plus an
+	// hour, and closed windows then change without firing: a warning is logged instead of calling OnFire. If HistoryAge
+	// is set, they fire again. With math.MaxInt64 a closed window never changes.
 	HistoryAge time.Duration
 	// MaxJump limits the effect of a wrong date. An event that would advance event time by this much more than the
 	// store's clock has advanced moves the watermark only if the next event confirms it. The default is MaxDelay plus

@@ -44,6 +44,9 @@ type engine[S any] struct {
 	changes changes[S]
 	// importing is set while the current item may change closed windows.
 	importing bool
+	// unfired counts the changes of closed windows that OnFire was not called for.
+	unfired      int
+	firstUnfired *item[S]
 }
 
 func (s *spec[S]) newEngine(c *clock) *engine[S] {
@@ -93,6 +96,9 @@ func (s *spec[S]) run(c *clock, stored []Row[S], items []item[S], fire func(Row[
 		if err := g.step(&items[i]); err != nil {
 			return changes[S]{}, &consumer.EventError{Index: items[i].index, Err: err}
 		}
+	}
+	if fire != nil && g.unfired > 0 {
+		s.warnUnfired(g.firstUnfired, g.unfired)
 	}
 	g.changes.put = make([]Row[S], 0, len(g.rows))
 	for _, e := range g.sorted() {
@@ -148,7 +154,11 @@ func (g *engine[S]) add(it *item[S]) (err error) {
 // open returns the row for window w, ready to change, or nil if it is closed.
 func (g *engine[S]) open(key string, w span) (*entry[S], error) {
 	if g.sessions {
-		if overlapping := g.overlapping(key, w); len(overlapping) > 0 {
+		overlapping := g.overlapping(key, w)
+		if g.revives(overlapping, w) {
+			return nil, nil
+		}
+		if len(overlapping) > 0 {
 			return g.merge(overlapping, w)
 		}
 	}
@@ -163,9 +173,13 @@ func (g *engine[S]) open(key string, w span) (*entry[S], error) {
 	return e, nil
 }
 
-func (g *engine[S]) closed(end int64) bool {
+// closed reports whether the current item is too late for a window.
+func (g *engine[S]) closed(end int64) bool { return !g.importing && g.expired(end) }
+
+// expired reports whether a window is closed to live events.
+func (g *engine[S]) expired(end int64) bool {
 	past := g.clock.Watermark - end
-	return !g.importing && past >= 0 && (g.Lateness == 0 || past > g.Lateness.Microseconds())
+	return past >= 0 && (g.Lateness == 0 || past > g.Lateness.Microseconds())
 }
 
 func (g *engine[S]) update(e *entry[S], it *item[S]) (err error) {
@@ -181,6 +195,9 @@ func (g *engine[S]) update(e *entry[S], it *item[S]) (err error) {
 		}
 	}
 	e.Status, e.changed = Open, true
+	if g.importing && g.firesOnce() && g.expired(e.End.UnixMicro()) {
+		g.correctWithoutFiring(e, it)
+	}
 	return g.fireIfDue(e)
 }
 

@@ -1,11 +1,16 @@
 package window
 
 import (
+	"context"
+	"log/slog"
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 )
 
 const hourSeconds, daySeconds = 3600, 86400
@@ -63,6 +68,10 @@ func TestImportedHistoryGetsTheBatchAnswer(t *testing.T) {
 }
 
 func TestOnlyHistoryChangesClosedWindows(t *testing.T) {
+	manyKeys := liveThen()
+	for n := range importKeys {
+		manyKeys.tick(strings.Repeat("k", n), importedAt-daySeconds, importedAt, 0)
+	}
 	for name, c := range map[string]struct {
 		historyAge time.Duration
 		log        *tickLog
@@ -73,6 +82,8 @@ func TestOnlyHistoryChangesClosedWindows(t *testing.T) {
 		"seconds out of order":     {log: importedTicks(590, 595, 610, 599)},
 		"during an import":         {log: liveThen(daySeconds).tick("", importedAt-600, importedAt+59, 0)},
 		"after an import":          {log: liveThen(daySeconds).tick("", importedAt-600, importedAt+60, 0), late: 1},
+		"another key":              {log: liveThen(daySeconds, daySeconds).tick("other", importedAt-600, importedAt, 0), late: 1},
+		"an import of many keys":   {log: manyKeys.tick("other", importedAt-600, importedAt, 0)},
 		"shorter HistoryAge":       {historyAge: 5 * time.Minute, log: liveThen(600)},
 		"closed windows are final": {historyAge: math.MaxInt64, log: liveThen(daySeconds), late: 1},
 	} {
@@ -80,6 +91,36 @@ func TestOnlyHistoryChangesClosedWindows(t *testing.T) {
 		cfg.HistoryAge = c.historyAge
 		if got := playTicks(t, cfg, c.log).Late; len(got) != c.late {
 			t.Errorf("%s: %d late events, want %d", name, len(got), c.late)
+		}
+	}
+}
+
+func TestHistoryCallsOnFireOnlyWithHistoryAge(t *testing.T) {
+	for seed := range uint64(30) {
+		r, log := rand.New(rand.NewPCG(seed, 3)), &tickLog{}
+		for n := range int64(80) {
+			now := importedAt + n*170
+			log.tick("ab"[:r.IntN(3)], now-r.Int64N(2)*r.Int64N(3*hourSeconds), now, 0)
+		}
+		cfg := tickConfig([]Windows{Tumbling(time.Hour), Sliding(2*time.Hour, 20*time.Minute), Sessions(10 * time.Minute)}[seed%3])
+		cfg.Lateness = time.Duration(seed%2) * 5 * time.Minute
+		cfg.OnFire = func(context.Context, pgx.Tx, Row[string]) error { return nil }
+		play := func(historyAge time.Duration) (engineResult, bool) {
+			var logged strings.Builder
+			cfg.HistoryAge = historyAge
+			d := newEngineDriver(t, cfg)
+			d.spec.warnings.logger = slog.New(slog.NewTextHandler(&logged, nil))
+			result := d.play(t, log, func() bool { return r.IntN(5) == 0 })
+			return result, strings.Contains(logged.String(), "without calling OnFire")
+		}
+		final, _ := play(math.MaxInt64)
+		got, warned := play(0)
+		wantSameForSeed(t, seed, final.Fired, got.Fired)
+		if !warned || len(got.Late) >= len(final.Late) {
+			t.Errorf("seed %d: warned %t, with %d of %d late events", seed, warned, len(got.Late), len(final.Late))
+		}
+		if explicit, warned := play(time.Hour); warned || len(explicit.Fired) <= len(final.Fired) {
+			t.Errorf("seed %d with HistoryAge: warned %t, fired %d times", seed, warned, len(explicit.Fired))
 		}
 	}
 }

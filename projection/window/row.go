@@ -12,8 +12,8 @@ type Status string
 // The states of a window.
 const (
 	Open      Status = "open"      // has not fired with this value
-	Final     Status = "final"     // fired once; Lateness or imported history may still correct it
-	Corrected Status = "corrected" // fired again
+	Final     Status = "final"     // fired once, or made of history alone; Lateness or history may still correct it
+	Corrected Status = "corrected" // fired again, or changed by history
 )
 
 // Row is the result for one key in the window [Start, End). Times are in UTC. A corrected session replaces all

@@ -24,6 +24,12 @@ func (s *spec[S]) warnAbout(items []item[S]) {
 	}
 }
 
+// warnUnfired logs once per batch, because each change may need an operator.
+func (s *spec[S]) warnUnfired(first *item[S], changes int) {
+	cmp.Or(s.warnings.logger, slog.Default()).Warn("window: history changed closed windows without calling OnFire: set HistoryAge if OnFire can handle corrections",
+		"consumer", s.Name, "changes", changes, "type", first.event.Type, "position", first.event.Position.String())
+}
+
 func (s *spec[S]) warnOnce(it *item[S], message string) {
 	if _, logged := s.warnings.logged.LoadOrStore(message, true); !logged {
 		cmp.Or(s.warnings.logger, slog.Default()).Warn(message, "consumer", s.Name, "type", it.event.Type, "position", it.event.Position.String())
