@@ -168,6 +168,49 @@ func TestFindFollowsValues(t *testing.T) {
 	}
 }
 
+// quantity has texts that no sample shows.
+type quantity int64
+
+func (q quantity) MarshalText() ([]byte, error) {
+	if q >= 777 && q < 780 {
+		return []byte(strings.Repeat("?", int(q-776))), nil
+	}
+	return fmt.Appendf(nil, "%d pcs", q), nil
+}
+
+func (q *quantity) UnmarshalText(text []byte) error {
+	if text[0] == '?' {
+		*q = quantity(776 + len(text))
+		return nil
+	}
+	_, err := fmt.Sscanf(string(text), "%d pcs", q)
+	return err
+}
+
+func TestOrderIndexesNeverBlockWritesOrInstall(t *testing.T) {
+	t.Parallel()
+	v := View[quantity, quantity]{Name: "stock", Version: 1, Events: testEvents, Indexes: [][]string{{"value"}}, Folds: []Fold[quantity, quantity]{On(
+		func(e Event[added]) quantity { return quantity(e.Payload.N) }, func(_ quantity, e Event[added]) quantity { return quantity(e.Payload.N) })}}
+	w := newWorld(t, v)
+	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{779}, added{10}, added{777}, added{9}, added{778})))
+	var keys []quantity
+	for q := (Query{Limit: 1}); len(keys) == 0 || q.After != ""; {
+		page, err := v.Find(t.Context(), w.pool, q)
+		livetest.Check(t, err)
+		keys, q.After = append(keys, page.Rows[0].Key), page.Next
+	}
+	if want := []quantity{9, 10, 777, 778, 779}; !slices.Equal(keys, want) {
+		t.Errorf("got %v, want %v", keys, want)
+	}
+
+	const extra = " FROM pg_index WHERE indrelid = 'readmodels.stock_v1'::regclass AND indexprs IS NOT NULL"
+	w.exec(ask[string](w, "SELECT 'DROP INDEX ' || string_agg(indexrelid::regclass::text, ', ')"+extra))
+	w.install(v)
+	if n := ask[int](w, "SELECT count(*)::int"+extra); n != 0 {
+		t.Errorf("Install built %d expression indexes on a table with rows", n)
+	}
+}
+
 func TestFindRefusesAnOrderThatSQLCannotFollow(t *testing.T) {
 	type row struct {
 		Level   slog.Level

@@ -56,6 +56,11 @@ func (t *table) ordering(field string, names []string, exact bool) (terms []wire
 		}
 		terms = append(terms, columns[i].term(i, order))
 	}
+	for _, o := range terms {
+		if o.Ties && o.Index < len(t.keys) {
+			terms = append(terms, columns[o.Index].term(o.Index, wire.Order{}))
+		}
+	}
 	return terms, nil
 }
 
@@ -66,45 +71,49 @@ func (t *table) keyOrder() string {
 }
 
 // indexColumns returns the column lists of the view's indexes as SQL. Where columns sort by an expression, a declared
-// index and the primary key each get a second one.
-func (t *table) indexColumns(indexes [][]string) (lists []string, err error) {
+// index and the primary key each get an extra one.
+func (t *table) indexColumns(indexes [][]string) (lists, extra []string, err error) {
 	for n, names := range append(slices.Clip(indexes), nil) {
 		field, declared := fmt.Sprintf("Indexes[%d]", n), n < len(indexes)
 		if declared && len(names) == 0 {
-			return nil, fmt.Errorf("field %s: is empty: name at least one column", field)
+			return nil, nil, fmt.Errorf("field %s: is empty: name at least one column", field)
 		}
 		terms, err := t.ordering(field, names, false)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		var stored, sorted []string
 		for _, term := range terms {
-			stored, sorted = append(stored, term.Quoted), append(sorted, term.Of(term.Quoted))
+			if sorted = append(sorted, term.Of(term.Quoted)); !slices.Contains(stored, term.Quoted) {
+				stored = append(stored, term.Quoted)
+			}
 		}
 		if declared {
 			lists = append(lists, strings.Join(stored, ", "))
 		}
 		if !slices.Equal(stored, sorted) {
-			lists = append(lists, strings.Join(sorted, ", "))
+			extra = append(extra, strings.Join(sorted, ", "))
 		}
 	}
-	return lists, nil
+	return lists, extra, nil
 }
 
 // ensureIndexes creates a view's missing indexes. Their comment tells them from hand-made ones, which a switch copies.
+// Only an empty table gets the extra ones, because the program has not asked to stop writes for them.
 func (d *definition) ensureIndexes(ctx context.Context, tx pgx.Tx) error {
 	if d.table == nil {
 		return nil
 	}
-	lists, err := d.table.indexColumns(d.indexes)
+	lists, extra, err := d.table.indexColumns(d.indexes)
 	if err != nil {
 		return err
 	}
-	for _, list := range lists {
+	for i, list := range slices.Concat(lists, extra) {
 		name := fmt.Sprintf("%.46s_%016x", d.table.name, uint64(pgsql.LockKey(d.table.name+list)))
 		qualified := pgsql.Quote(d.table.schema, name)
 		var missing bool // IF NOT EXISTS would lock the table first
-		err := tx.QueryRow(ctx, "SELECT to_regclass($1) IS NULL", qualified).Scan(&missing)
+		err := tx.QueryRow(ctx, `SELECT to_regclass($1) IS NULL AND ($2 OR (
+			SELECT pg_has_role(relowner, 'USAGE') AND pg_relation_size(oid) = 0 FROM pg_class WHERE oid = $3::text::regclass))`, qualified, i < len(lists), d.table.quoted).Scan(&missing)
 		if err == nil && missing {
 			_, err = tx.Exec(ctx, fmt.Sprintf("CREATE INDEX %s ON %s (%s); COMMENT ON INDEX %s IS 'daybook'", pgsql.Quote(name), d.table.quoted, list, qualified))
 		}

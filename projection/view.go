@@ -137,7 +137,7 @@ func (v View[K, S]) compile() (*compiled[K, S], error) {
 	c.decoder, err = newDecoder(v.Events, c.folds, "Folds")
 	faults = append(faults, err)
 	if c.table, err = v.table(); err == nil {
-		_, err = c.table.indexColumns(v.Indexes)
+		_, _, err = c.table.indexColumns(v.Indexes)
 	}
 	return c, errors.Join(append(faults, err)...)
 }

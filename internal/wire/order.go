@@ -12,6 +12,8 @@ type Order struct {
 	Safe bool
 	// Loose: equal values can be stored differently, so equality needs the expression too.
 	Loose bool
+	// Ties: different values can be equal in the expression, so a total order needs the column too.
+	Ties bool
 	// Collates: the expression only selects byte order, which a key column has already.
 	Collates bool
 }
@@ -86,6 +88,7 @@ func documentOrder(t reflect.Type) (Order, error) {
 		},
 		Safe:  o.expression == nil && inner.SQL != "timestamptz" && !writesJSON(t) && !writesJSON(value),
 		Loose: o.Loose || inner.SQL == "timestamptz" || inner.SQL == "numeric",
+		Ties:  o.Ties,
 	}, nil
 }
 

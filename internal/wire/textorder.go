@@ -57,19 +57,20 @@ func (w *Codec) numberOrder(t reflect.Type) (Order, bool) {
 	last := texts[len(texts)-1]
 	prefix := len([]rune(last)) - len([]rune(strings.TrimLeftFunc(last, notDigit)))
 	suffix := len([]rune(last)) - len([]rune(strings.TrimRightFunc(last, notDigit)))
-	o := Order{Safe: true, expression: castTo("numeric")}
-	if prefix+suffix > 0 {
-		o.expression = func(column string) string {
-			return fmt.Sprintf("substr(%[1]s, %[2]d, length(%[1]s) - %[3]d)::numeric", column, prefix+1, prefix+suffix)
+	digits := func(column string) string {
+		if prefix+suffix == 0 {
+			return column
 		}
+		return fmt.Sprintf("substr(%[1]s, %[2]d, greatest(length(%[1]s) - %[3]d, 0))", column, prefix+1, prefix+suffix)
 	}
+	o := Order{Safe: true, Ties: true, expression: func(column string) string { return numberOrNaN(digits(column)) }}
 	var previous *big.Rat
 	for i, text := range slices.Concat(below, texts) {
 		runes := []rune(text)
 		n := parseNumber(string(runes[min(prefix, len(runes)):max(len(runes)-suffix, min(prefix, len(runes)))]))
 		switch {
 		case n == nil && i < len(below): // many types are never negative; otherwise the query fails
-			o.Safe = false
+			o = Order{expression: func(column string) string { return digits(column) + "::numeric" }}
 		case n == nil || previous != nil && previous.Cmp(n) >= 0:
 			return byteOrder(slices.Concat(below, texts))
 		default:
@@ -77,6 +78,12 @@ func (w *Codec) numberOrder(t reflect.Type) (Order, bool) {
 		}
 	}
 	return o, true
+}
+
+// numberOrNaN fails for no text, because samples cannot show every text of a type. Others, such as "n/a", sort last.
+func numberOrNaN(text string) string {
+	return fmt.Sprintf("CASE WHEN length(%[1]s) > 400 OR %[1]s !~ '%[2]s' THEN 'NaN' ELSE %[1]s::numeric END", text,
+		"^[-+]?(([0-9]+[.]?[0-9]*|[.][0-9]+)([eE][-+]?[0-9]{1,3})?|[iI]nf(inity)?)$")
 }
 
 // byteOrder sorts by the text if the texts of ascending values ascend.
