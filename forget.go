@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/finding"
 	"github.com/daybook-go/daybook/internal/handlertx"
@@ -13,7 +14,7 @@ import (
 
 // Forget erases the personal fields of a data subject, and records who asked and why. It cannot be undone.
 // It waits for the workers, in whichever process they run. They also finish an erasure that was interrupted.
-// See [erasure.Erasures.Forget].
+// Calling it again repeats an erasure that is outdated. See [erasure.Erasures.Forget].
 //
 // Values that remain, and places that could not be checked, are named in the status and logged as findings. With
 // Config.Strict, the error then matches [ErrFinding], unless Config.Accept lists them.
@@ -50,9 +51,15 @@ func (a *App) finishErasures(ctx context.Context) (work string, _ error) {
 	return work, nil
 }
 
-// Erasures is called whenever an aggregate with personal fields is loaded.
+// NotePersonalLoad is called by Load for an aggregate with personal fields. The loads of a command do not count, because
+// a rebuild executes no commands.
+func (lazyStore) NotePersonalLoad(ctx context.Context) {
+	if _, inCommand := bus.CommandFrom(ctx); !inCommand {
+		handlertx.NoteRead(ctx, versions.Aggregates)
+	}
+}
+
 func (l lazyStore) Erasures(ctx context.Context) (uint64, error) {
-	handlertx.NoteRead(ctx, versions.Aggregates)
 	s, err := l.app.Open(ctx)
 	if err != nil {
 		return 0, err

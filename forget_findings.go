@@ -30,13 +30,21 @@ func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 	if err != nil {
 		return nil, err
 	}
-	type key struct{ Projection, Table, Column string }
+	type key struct {
+		Projection, Table, Column string
+		ByHandlers                bool
+		Forgotten                 int // the erasures that have cleaned the projection
+	}
 	rows, _ := pool.Query(ctx, pgsql.Expand(textKeysSQL, a.cfg.Schema))
 	keys, err := pgx.CollectRows(rows, pgx.RowToStructByPos[key])
 	for i, reported := 0, ""; i < len(keys) && err == nil; i++ {
 		k, shared := keys[i], false
 		if k.Projection != reported {
 			err = pool.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+k.Table+" WHERE "+pgsql.Quote(k.Column)+" = $1)", privacy.Erased).Scan(&shared)
+		}
+		if shared && k.ByHandlers { // one that inserts has a row per subject, with a suffix where they have collided
+			err = pool.QueryRow(ctx, fmt.Sprintf("SELECT count(*) < $2 AND bool_and(%[2]s::text = $1) IS TRUE FROM %[1]s WHERE starts_with(%[2]s::text, $1)",
+				k.Table, pgsql.Quote(k.Column)), privacy.Erased, k.Forgotten).Scan(&shared)
 		}
 		if shared {
 			reported, found = k.Projection, append(found, Finding{
@@ -51,7 +59,9 @@ func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 
 // textKeysSQL lists the unique indexes of active read models that have exactly one text column, once a subject is forgotten.
 const textKeysSQL = `
-SELECT v.consumer, c.oid::regclass::text, min(a.attname::text)
+SELECT v.consumer, c.oid::regclass::text, min(a.attname::text),
+       bool_and(coalesce(v.fields, '{}') = '{}' AND c.relname::text COLLATE "C" <> v.consumer || '_v' || v.version),
+       (SELECT count(*) FROM {schema}.erasures e WHERE e.events > 0 AND e.completed_at IS NOT NULL AND v.consumer = ANY (e.projections || e.readers))
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
   JOIN {schema}.projection_versions v ON v.role = 'active' AND (v.consumer || '_v' || v.version IN (c.relname::text COLLATE "C", n.nspname::text COLLATE "C")
     OR ('"' || n.nspname || '"."' || c.relname || '"') COLLATE "C" = ANY (v.claimed))

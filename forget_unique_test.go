@@ -82,7 +82,11 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 				func(c Card, _ projection.Event[identified]) Card { return Card{Visits: c.Visits + 1} }),
 		}}
 	}
-	app := c.start(c.app(contacts, papers, hashes, called, inline,
+	upserted := register("upserted", "email text UNIQUE", func(ctx context.Context, _ pgx.Tx, e identified) error {
+		projection.Queue(ctx, "INSERT INTO upserted VALUES ($1, $2) ON CONFLICT (email) DO UPDATE SET person = $1", e.Person, e.Email)
+		return nil
+	})
+	app := c.start(c.app(contacts, papers, hashes, called, inline, upserted,
 		keyedBy("by_login", func(e identified) string { return e.Login }), keyedBy("by_name", func(e identified) string { return e.Name })))
 	people := []string{"ann", "bob", "cat", "dan"}
 	add := func(e identified) {
@@ -122,7 +126,7 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 			}
 		}
 	}
-	want := "[erased-key-shared:by_name erased-key-shared:called erased-key-shared:contacts erased-key-shared:papers]"
+	want := "[erased-key-shared:by_name erased-key-shared:upserted]"
 	if got := fmt.Sprint(c.findingIDs(app.App)); got != want {
 		t.Errorf("findings %s, want %s", got, want)
 	}

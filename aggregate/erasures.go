@@ -15,11 +15,17 @@ type erasureCounter interface {
 	Erasures(ctx context.Context) (uint64, error)
 }
 
+// loadObserver is a store that follows where loaded personal values go.
+type loadObserver interface {
+	NotePersonalLoad(ctx context.Context)
+}
+
 // erasures keeps a state that was folded from personal fields from outliving an erasure. Cached states and snapshots
 // carry the store's count from before they were loaded, and are used only while it is current.
 type erasures struct {
 	personal bool
 	counter  erasureCounter // nil if the store has none
+	observer loadObserver   // nil if the store is none
 	last     atomic.Uint64
 }
 
@@ -30,6 +36,7 @@ func newErasures(store Store, catalog *eventstore.Catalog) *erasures {
 	})}
 	if e.personal {
 		e.counter, _ = store.(erasureCounter)
+		e.observer, _ = store.(loadObserver)
 	}
 	return e
 }

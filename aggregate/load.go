@@ -65,6 +65,9 @@ func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOpti
 	for _, opt := range opts {
 		opt(&config)
 	}
+	if r.erasures.observer != nil {
+		r.erasures.observer.NotePersonalLoad(ctx)
+	}
 	stream := r.typ.Stream(id)
 	state, err := r.observeLoad(ctx, stream, config == loadConfig{}, func(ctx context.Context) (loaded[S], error) {
 		switch {

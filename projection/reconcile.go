@@ -42,7 +42,7 @@ func (d *definition) update(ctx context.Context, tx pgx.Tx, builds []versions.Bu
 			return err
 		}
 		if !b.Prepared {
-			if err := d.prepare(ctx, tx, b); err != nil {
+			if err := d.prepare(ctx, tx, b, true); err != nil {
 				return err
 			}
 		}
@@ -106,25 +106,39 @@ func (d *definition) maintain(ctx context.Context, pool *pgxpool.Pool, b version
 		if !ok || shadow.Prepared {
 			return nil
 		}
-		return d.prepare(ctx, tx, shadow)
+		return d.prepare(ctx, tx, shadow, false)
 	})
 }
 
 // prepare runs Setup for the shadow of a handler projection. A failure becomes the shadow's problem, so that a failed
 // rebuild keeps no process from starting.
-func (d *definition) prepare(ctx context.Context, tx pgx.Tx, shadow versions.Build) error {
-	err := pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
+//
+// A shadow stays unprepared while an erasure cleans its sources. With early, its tables are created meanwhile, because
+// the workers may be unable to.
+func (d *definition) prepare(ctx context.Context, tx pgx.Tx, shadow versions.Build, early bool) error {
+	waits, err := versions.AwaitsSources(ctx, tx, shadow.Store, shadow.Name)
+	if err != nil || waits && !early {
+		return err
+	}
+	err = pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
 		var owner string
-		var mine bool // the switch renames both schemas with that owner's rights
-		if err := tx.QueryRow(ctx, "SELECT r, r = current_user FROM pg_namespace, pg_get_userbyid(nspowner) r WHERE oid = $1::text::regnamespace",
-			d.declared().Storage()).Scan(&owner, &mine); err != nil {
+		var mine, created bool // the switch renames both schemas with that owner's rights
+		if err := tx.QueryRow(ctx, `
+SELECT r, r = current_user, EXISTS (SELECT FROM pg_namespace s WHERE s.nspname = $2 AND s.nspowner = n.nspowner)
+  FROM pg_namespace n, pg_get_userbyid(n.nspowner) r WHERE n.oid = $1::text::regnamespace`,
+			d.declared().Storage(), shadow.Storage()).Scan(&owner, &mine, &created); err != nil {
 			return err
 		}
-		if !mine {
-			return fmt.Errorf("call projection.Install or App.Migrate with the role %q", owner)
+		if !created {
+			if !mine {
+				return fmt.Errorf("call projection.Install or App.Migrate with the role %q", owner)
+			}
+			if _, _, err := d.runSetup(ctx, tx, shadow); err != nil {
+				return err
+			}
 		}
-		if _, _, err := d.runSetup(ctx, tx, shadow); err != nil {
-			return err
+		if waits {
+			return versions.SetProblem(ctx, tx, shadow, "")
 		}
 		return versions.Prepare(ctx, tx, shadow)
 	})

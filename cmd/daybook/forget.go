@@ -34,8 +34,8 @@ func forgetCommand(s *settings) *cobra.Command {
 		Use:   "forget SUBJECT",
 		Short: "Erase the personal data of a subject",
 		Long: `Destroy the subject's key and remove copies of its values. This cannot be
-undone. Repeat the command to resume it. The application's workers update the
-projections, so they must be running.
+undone. Repeat the command to resume it, or to redo an outdated erasure. The
+application's workers update the projections, so they must be running.
 
 Places that cannot be checked are listed as "Not checked".
 
@@ -145,9 +145,10 @@ either format.`,
 	}
 	s.outputFlag(export)
 	cmd.AddCommand(list, export, &cobra.Command{
-		Use:     "import FILE",
-		Short:   "Forget every subject of an export",
-		Long:    `Forget every subject of an export. Use - as FILE to read standard input.`,
+		Use:   "import FILE",
+		Short: "Forget every subject of an export",
+		Long: `Forget every subject of an export, and redo the outdated erasures among them.
+Use - as FILE to read standard input.`,
 		Example: examples(`erasure import erasures.jsonl`),
 		Args:    sagaArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -176,6 +177,8 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error 
 		for _, f := range status.Findings() {
 			if f.Subject != "" {
 				unchecked = append(unchecked, f.Subject)
+			} else if f.Code == "erasure-outdated" {
+				state += "; outdated: forget it again"
 			}
 		}
 		if len(unchecked) > 0 {

@@ -63,7 +63,7 @@ func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 	if len(unknown) == 0 {
 		return nil
 	}
-	// A command that a handler sends loads its aggregate too. That must not leave an erasure waiting for an operator.
+	// Most loads copy no personal value, so they must not leave an erasure waiting for an operator.
 	sources = slices.DeleteFunc(sources, func(s string) bool { return s == r.Ref.Name || s == versions.Aggregates && (r.Inline || !r.Tables) })
 	locked, writesOutside, err := r.inspect(ctx, t)
 	var recorded bool

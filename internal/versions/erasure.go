@@ -70,10 +70,19 @@ SELECT v.consumer, v.version, s.key FROM jsonb_each($1::text::jsonb) s JOIN {sch
     OR d.on_erasure <> '' AND c.source <> '' AND k.had_key)`, string(types))
 }
 
-// MarkReaders marks the builds of the named projections that read other projections.
+// MarkReaders marks the builds of the named projections that read other projections. It leaves those that write outside
+// their tables to [MarkUnchecked], unless the erasure cleans them anyway: their rebuild could never finish.
 func MarkReaders(ctx context.Context, tx pgx.Tx, store string, subjects, names []string) error {
 	return mark(ctx, tx, store, `
-SELECT v.consumer, v.version, s FROM unnest($1::text[]) s, `+definedSQL+` WHERE v.prepared AND d.sources <> '{}' AND v.consumer = ANY ($2::text[])`, subjects, names)
+SELECT v.consumer, v.version, e.subject FROM {schema}.erasures e, `+definedSQL+`
+ WHERE e.subject = ANY ($1::text[]) AND v.prepared AND d.sources <> '{}' AND v.consumer = ANY ($2::text[])
+   AND (NOT d.writes_outside OR d.on_erasure = 'callback' OR v.consumer = ANY (e.projections))`, subjects, names)
+}
+
+// Unmark removes the marks of [MarkUnchecked] for an erasure that starts again.
+func Unmark(ctx context.Context, tx pgx.Tx, store, subject string) error {
+	_, err := tx.Exec(ctx, pgsql.Expand("DELETE FROM {schema}.projection_erasures WHERE subject = $1", store), subject)
+	return err
 }
 
 // MarkUnchecked marks the consumers that completing erasures cannot vouch for. No erasure waits for these marks. An
@@ -92,7 +101,13 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
     SELECT v.consumer, v.version FROM `+definedSQL+`
      WHERE v.prepared AND c.fingerprint = '`+Handlers+`' AND CASE
            WHEN v.fields <> '{}' THEN d.on_erasure = '`+EraseExceptEffects+`' AND v.consumer = ANY (e.projections)
-           ELSE d.on_erasure <> 'callback' AND (d.writes_outside OR v.consumer <> ALL (e.projections || e.readers)) END) u
+           ELSE d.on_erasure <> 'callback' AND (d.writes_outside OR v.consumer <> ALL (e.projections || e.readers) OR v.consumer IN (
+             -- It has read from a reader that was left out.
+             WITH RECURSIVE unclean AS (
+                 SELECT r.consumer FROM {schema}.projection_versions r
+                  WHERE r.writes_outside AND r.on_erasure <> 'callback' AND r.consumer = ANY (e.readers) AND r.consumer <> ALL (e.projections)
+               UNION SELECT r.consumer FROM {schema}.projection_versions r JOIN unclean n ON n.consumer = ANY (r.sources))
+             TABLE unclean)) END) u
  WHERE e.subject = ANY ($1::text[]) AND k.had_key`, subjects)
 }
 

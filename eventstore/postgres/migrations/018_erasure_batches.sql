@@ -2,6 +2,25 @@
 --
 -- Serves programs from version 4 on.
 
+-- Running programs lock these two tables in either order, and a scan holds erasures for long. Waiting for one while
+-- holding the other would stop the workers, or deadlock.
+DO $$
+DECLARE
+  timeout text := current_setting('lock_timeout');
+BEGIN
+  PERFORM set_config('lock_timeout', '200ms', true);
+  FOR attempt IN 1 .. 100 LOOP
+    BEGIN
+      LOCK TABLE {schema}.erasures, {schema}.projection_versions IN ACCESS EXCLUSIVE MODE;
+      EXIT;
+    EXCEPTION WHEN lock_not_available THEN
+      IF attempt = 100 THEN RAISE; END IF;
+      PERFORM pg_sleep(0.2);
+    END;
+  END LOOP;
+  PERFORM set_config('lock_timeout', timeout, true);
+END $$;
+
 ALTER TABLE {schema}.projection_versions
   ADD COLUMN sources        text[]  NOT NULL DEFAULT '{}',  -- the projections that its handlers were seen to read
   ADD COLUMN writes_outside boolean NOT NULL DEFAULT false; -- they wrote a table that a rebuild does not replace
@@ -9,7 +28,11 @@ ALTER TABLE {schema}.projection_versions
 ALTER TABLE {schema}.erasures
   ADD COLUMN projections text[] NOT NULL DEFAULT '{}', -- marked because of their events or their OnForget
   ADD COLUMN readers     text[] NOT NULL DEFAULT '{}', -- marked after their sources were clean
-  ADD COLUMN not_erased  text[] NOT NULL DEFAULT '{}'; -- descriptions of the fields that were stored unencrypted
+  ADD COLUMN not_erased  text[] NOT NULL DEFAULT '{}', -- descriptions of the fields that were stored unencrypted
+  ADD COLUMN outside      text[],                      -- the materialized views and published tables with copies; NULL: unknown
+  ADD COLUMN scanned_tags text,                        -- a digest of the personal fields at the scan; NULL if an earlier release scanned
+  ADD COLUMN checked_tags text,                        -- scanned_tags, unless an earlier release completed the erasure
+  ADD COLUMN first_completed_at timestamptz;           -- set when an outdated erasure is repeated
 
 -- A needle occurs in every payload of its subject: 0xc1, the length of the ID as a varint, and the ID.
 CREATE FUNCTION {schema}.subject_needle(id bytea) RETURNS bytea LANGUAGE sql IMMUTABLE AS $$
@@ -65,11 +88,11 @@ BEGIN
   own_keys := own_streams || subjects || ARRAY(SELECT substr(s, strpos(s, '-') + 1) FROM unnest(own_streams) s);
 
   -- A snapshot of personal data is valid for the erasure count in its fingerprint. Those of other streams are carried
-  -- over, if this call covers every erasure since.
+  -- over, if this call covers every erasure since. Later ones of the subjects' streams may hold a field that had no tag yet.
   valid_from := (SELECT max(x - 1) FROM unnest(numbers) x WHERE x - 1 <> ALL (numbers));
   WITH stale AS (
     DELETE FROM {schema}.stream_snapshots s
-     WHERE coalesce(substring(s.fingerprint FROM '\+e(\d+)$')::bigint < n, s.stream_id = ANY (own_streams)) RETURNING s.*)
+     WHERE substring(s.fingerprint FROM '\+e(\d+)$')::bigint < n OR s.stream_id = ANY (own_streams) RETURNING s.*)
   INSERT INTO {schema}.stream_snapshots (stream_id, fingerprint, version, position, content_type, data, taken_at)
   SELECT s.stream_id, regexp_replace(s.fingerprint, '\d+$', n::text), s.version, s.position, s.content_type, s.data, s.taken_at
     FROM stale s WHERE substring(s.fingerprint FROM '\+e(\d+)$')::bigint >= valid_from AND s.stream_id <> ALL (own_streams) ON CONFLICT DO NOTHING;
@@ -195,7 +218,7 @@ DECLARE
 BEGIN
   FOR g IN SELECT CASE x.grantee WHEN 0 THEN 'PUBLIC' ELSE x.grantee::regrole::text END AS role
              FROM pg_proc p, aclexplode(p.proacl) x WHERE p.oid = '{schema}.erase_copies(text)'::regprocedure LOOP
-    EXECUTE format('GRANT UPDATE (projections, readers, not_erased) ON {schema}.erasures TO %1$s;
+    EXECUTE format('GRANT UPDATE (projections, readers, not_erased, outside, scanned_tags, checked_tags, first_completed_at) ON {schema}.erasures TO %1$s;
                     GRANT EXECUTE ON FUNCTION {schema}.erase_all_copies(text[]) TO %1$s', g.role);
   END LOOP;
 END $$;

@@ -65,7 +65,10 @@ func New(pool *pgxpool.Pool, schema string) *Erasures {
 }
 
 // Start destroys the subject's key and records the request. This cannot be undone: the subject never gets another key,
-// even if it had none. A repeated request changes nothing. [Erasures.Forget] or [Erasures.Run] does the remaining work.
+// even if it had none. [Erasures.Forget] or [Erasures.Run] does the remaining work.
+//
+// A repeated request keeps the first audit record. It starts the work again if the erasure is outdated: an earlier release
+// has completed it, or the personal tags have changed since.
 func (e *Erasures) Start(ctx context.Context, r Request) error {
 	return e.explain(e.transact(ctx, func(tx pgx.Tx) error {
 		_, err := e.record(ctx, tx, r)
@@ -85,7 +88,10 @@ func (e *Erasures) record(ctx context.Context, tx pgx.Tx, r Request) (added bool
 INSERT INTO {schema}.erasures (subject, number, actor, reason, requested_at)
 VALUES ($1, $2, $3, $4, CASE WHEN $5 THEN clock_timestamp() ELSE $6 END) ON CONFLICT DO NOTHING`),
 		r.Subject, number, r.Actor, r.Reason, r.RequestedAt.IsZero(), r.RequestedAt)
-	return tag.RowsAffected() > 0, err
+	if err != nil || tag.RowsAffected() > 0 {
+		return err == nil, err
+	}
+	return false, e.reopen(ctx, tx, r.Subject)
 }
 
 // stallTimeout is how long Forget waits for an open transaction, a missing worker or a failing callback.
@@ -104,7 +110,7 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 	}
 	status, attendedAt := Status{Request: r}, time.Now()
 	for poll := (backoff.Exponential{Min: 20 * time.Millisecond, Max: 250 * time.Millisecond}); ; poll.Sleep(ctx) {
-		err := e.advance(ctx)
+		err := e.advance(ctx, r.Subject)
 		now, readErr := e.status(ctx, r.Subject)
 		if readErr == nil {
 			status = now

@@ -32,7 +32,7 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 
 // Import calls [Erasures.Start] for each line of an export, and returns how many erasures the store lacked.
 // An invalid line or an empty list is an error, and nothing changes.
-// Call it after a restore, before the application starts.
+// Call it after a restore, before the application starts, or to repeat all outdated erasures.
 func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err error) {
 	err = e.transact(ctx, func(tx pgx.Tx) error {
 		return readRequests(r, func(request Request) error {

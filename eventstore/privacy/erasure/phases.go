@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -25,6 +26,8 @@ const (
 const (
 	// maxBatch is the number of erasures that take a step together.
 	maxBatch = 10_000
+	// maxSplits finds one broken erasure in a full batch, and bounds the work if all of them fail.
+	maxSplits = 16
 	// gatherTime is how long a scan waits at most for later erasures that could share it.
 	gatherTime = 10 * time.Second
 	// lockClass is the first key of the advisory lock that a step holds.
@@ -38,7 +41,7 @@ func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 		return e.explain(err)
 	}
 	service.Periodic{
-		Every: 2 * time.Second, Logger: cmp.Or(logger, slog.Default()), Do: func(ctx context.Context) error { return e.explain(e.advance(ctx)) },
+		Every: 2 * time.Second, Logger: cmp.Or(logger, slog.Default()), Do: func(ctx context.Context) error { return e.explain(e.advance(ctx, "")) },
 		Failed: "erasure: an erasure cannot continue", Recovered: "erasure: erasures continue",
 	}.Run(ctx)
 	return nil
@@ -51,13 +54,14 @@ type step struct {
 	do    func(ctx context.Context, tx pgx.Tx, subjects []string) error
 }
 
-// advance takes the steps that need no waiting, for all unfinished erasures together.
-func (e *Erasures) advance(ctx context.Context) (failed error) {
+// advance takes the steps that need no waiting, for all unfinished erasures together. If own is a subject, it does not
+// return the failures of other subjects.
+func (e *Erasures) advance(ctx context.Context, own string) (failed error) {
 	for _, s := range []step{
 		{phaseKeys, "true", e.awaitKeys},
 		{phaseTransactions, "NOT EXISTS (" + awaitedSQL + ")", e.scan},
 		{phaseCopies, "true", e.eraseCopies},
-		{phaseProjections, "NOT EXISTS (SELECT FROM {schema}.projection_erasures m WHERE m.subject = e.subject)", e.finish},
+		{phaseProjections, finishableSQL, e.finish},
 	} {
 		var phases []string
 		err := e.pool.QueryRow(ctx, e.sql("SELECT ARRAY(SELECT DISTINCT phase FROM {schema}.erasures WHERE completed_at IS NULL)")).Scan(&phases)
@@ -67,31 +71,64 @@ func (e *Erasures) advance(ctx context.Context) (failed error) {
 		if !slices.Contains(phases, s.phase) {
 			continue
 		}
-		if err := e.transact(ctx, func(tx pgx.Tx) error { return e.take(ctx, tx, s) }); !pgsql.IsContention(err) {
-			failed = cmp.Or(failed, err)
+		a := attempt{step: s, own: own}
+		if err := e.transact(ctx, func(tx pgx.Tx) error { return e.take(ctx, tx, &a) }); !pgsql.IsContention(err) {
+			failed = cmp.Or(failed, err, a.failed)
 		}
 	}
-	return cmp.Or(failed, e.startRebuilds(ctx))
+	return cmp.Or(failed, e.startRebuilds(ctx, own))
 }
 
 // take does a step for the erasures that are ready, unless another process is doing so.
-func (e *Erasures) take(ctx context.Context, tx pgx.Tx, s step) error {
+func (e *Erasures) take(ctx context.Context, tx pgx.Tx, a *attempt) error {
 	// The lock timeout is below the default deadlock timeout, so that the erasure gives way to workers.
 	var locked bool
 	err := tx.QueryRow(ctx, `
 SELECT pg_try_advisory_xact_lock(`+lockClass+`, $1), set_config('lock_timeout', '500ms', true), set_config('statement_timeout', '0', true)`,
-		int32(pgsql.LockKey(e.schema+"\x00"+s.phase))).Scan(&locked, nil, nil)
+		int32(pgsql.LockKey(e.schema+"\x00"+a.phase))).Scan(&locked, nil, nil)
 	if err != nil || !locked {
 		return err
 	}
 	rows, _ := tx.Query(ctx, e.sql(openSQL+`
-SELECT subject FROM {schema}.erasures e WHERE completed_at IS NULL AND phase = $1 AND `+s.ready+`
- ORDER BY number LIMIT $2 FOR UPDATE SKIP LOCKED`), s.phase, maxBatch)
+SELECT subject FROM {schema}.erasures e WHERE completed_at IS NULL AND phase = $1 AND `+a.ready+`
+ ORDER BY number LIMIT $2 FOR UPDATE SKIP LOCKED`), a.phase, maxBatch)
 	subjects, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil || len(subjects) == 0 {
 		return err
 	}
-	return s.do(ctx, tx, subjects)
+	return a.run(ctx, tx, subjects)
+}
+
+// attempt is one execution of a step.
+type attempt struct {
+	step
+	own    string // the subject that the caller waits for, or "" for all
+	splits int
+	failed error // of own
+}
+
+// run does the step in a savepoint. It splits a batch that fails, so that one broken erasure holds up no other.
+func (a *attempt) run(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	err := pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return a.do(ctx, tx, subjects) })
+	if err == nil || pgsql.IsTransient(err) || ctx.Err() != nil {
+		return err
+	}
+	if len(subjects) == 1 || a.splits == maxSplits {
+		if a.own == "" || slices.Contains(subjects, a.own) {
+			a.failed = cmp.Or(a.failed, err)
+		}
+		return nil
+	}
+	a.splits++
+	rand.Shuffle(len(subjects), func(i, j int) { subjects[i], subjects[j] = subjects[j], subjects[i] }) // the next attempt reaches others
+	first := len(subjects) / 2
+	if i := slices.Index(subjects, a.own); i >= 0 {
+		subjects[0], subjects[i], first = a.own, subjects[0], 1
+	}
+	if err := a.run(ctx, tx, subjects[:first]); err != nil {
+		return err
+	}
+	return a.run(ctx, tx, subjects[first:])
 }
 
 // awaitKeys counts the lease of cached keys from now, because the time at which Start committed is unknown.
@@ -118,6 +155,9 @@ WITH open_transactions AS MATERIALIZED (
 const awaitedSQL = `SELECT t.pid FROM open_transactions t WHERE t.id = ANY (e.transactions)`
 
 func (e *Erasures) eraseCopies(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	if err := e.markDue(ctx, tx, subjects); err != nil {
+		return err
+	}
 	return e.eraseAndSet(ctx, tx, subjects, "phase = 'projections'")
 }
 

@@ -2,8 +2,6 @@ package erasure
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -11,56 +9,74 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// startRebuilds rebuilds or empties the marked projections.
-func (e *Erasures) startRebuilds(ctx context.Context) error {
+// startRebuilds rebuilds or empties the marked projections. With own, it returns only the errors of that subject's.
+func (e *Erasures) startRebuilds(ctx context.Context, own string) error {
 	rows, _ := e.pool.Query(ctx, e.sql(`
-SELECT subject FROM {schema}.erasures WHERE completed_at IS NULL AND phase = 'projections' ORDER BY number LIMIT $1`), maxBatch)
+SELECT subject FROM {schema}.erasures WHERE completed_at IS NULL AND phase = 'projections' ORDER BY subject <> $2, number LIMIT $1`), maxBatch, own)
 	subjects, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil || len(subjects) == 0 {
 		return err
 	}
-	return versions.StartErasure(ctx, e.pool, e.schema, subjects)
+	switch err := versions.StartErasure(ctx, e.pool, e.schema, subjects); {
+	case err == nil || own == "":
+		return err
+	case subjects[0] == own:
+		return versions.StartErasure(ctx, e.pool, e.schema, subjects[:1])
+	}
+	return nil
 }
 
-// finish continues the erasures whose marked projections are clean. It marks the projections that read those, or
-// completes the erasure if there are none. A reader that was cleaned before its source could copy the values again.
-func (e *Erasures) finish(ctx context.Context, tx pgx.Tx, subjects []string) error {
-	granted, err := e.hasCurrentGrants(ctx, tx)
+// markDue marks all readers ahead of their turn. Their rebuilds wait for their sources, but one Migrate can already
+// create the tables for all of them.
+func (e *Erasures) markDue(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	progress, err := versions.ListReaders(ctx, tx, e.schema, subjects)
 	if err != nil {
 		return err
 	}
-	sources, err := e.readSources(ctx, tx)
-	if err != nil {
-		return err
-	}
-	byReaders := map[string][]string{} // subjects, by the names of their next readers
-	var subject string
-	var marked, readers []string
-	var hadKey bool
-	rows, _ := tx.Query(ctx, e.sql(`
-SELECT subject, e.projections, e.readers, k.had_key FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject)
- WHERE subject = ANY ($1) ORDER BY e.number`), subjects)
-	if _, err := pgx.ForEachRow(rows, []any{&subject, &marked, &readers, &hadKey}, func() error {
-		var next string
-		if hadKey && granted {
-			next = strings.Join(sources.nextReaders(append(marked, versions.Aggregates), readers), " ")
-		}
-		byReaders[next] = append(byReaders[next], subject)
-		return nil
-	}); err != nil {
-		return err
-	}
-	for next, subjects := range byReaders {
-		if next == "" {
-			err = e.complete(ctx, tx, subjects)
-		} else {
-			err = e.markReaders(ctx, tx, subjects, strings.Fields(next))
-		}
-		if err != nil {
+	for due, subjects := range groupBy(progress, func(r versions.Readers) []string { return r.Due }) {
+		if err := versions.MarkReaders(ctx, tx, e.schema, subjects, strings.Fields(due)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// groupBy groups subjects by a list of projections, joined with spaces. It leaves out those with an empty list.
+func groupBy(progress []versions.Readers, names func(versions.Readers) []string) map[string][]string {
+	subjects := map[string][]string{}
+	for _, r := range progress {
+		if key := strings.Join(names(r), " "); key != "" {
+			subjects[key] = append(subjects[key], r.Subject)
+		}
+	}
+	return subjects
+}
+
+// finishableSQL is false for an erasure e that can only wait for its marked projections.
+const finishableSQL = `(NOT EXISTS (SELECT FROM {schema}.projection_erasures m WHERE m.subject = e.subject)
+    OR EXISTS (SELECT FROM {schema}.projection_versions v WHERE v.sources <> '{}' AND v.consumer <> ALL (e.readers)))`
+
+// finish marks the readers whose sources are clean, and completes the erasures that have nothing left to clean.
+func (e *Erasures) finish(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	progress, err := versions.ListReaders(ctx, tx, e.schema, subjects)
+	if err != nil {
+		return err
+	}
+	for next, subjects := range groupBy(progress, func(r versions.Readers) []string { return r.Next }) {
+		if err := e.markReaders(ctx, tx, subjects, strings.Fields(next)); err != nil {
+			return err
+		}
+	}
+	var clean []string
+	for _, r := range progress {
+		if len(r.Marked)+len(r.Due) == 0 {
+			clean = append(clean, r.Subject)
+		}
+	}
+	if len(clean) == 0 {
+		return nil
+	}
+	return e.complete(ctx, tx, clean)
 }
 
 func (e *Erasures) markReaders(ctx context.Context, tx pgx.Tx, subjects, names []string) error {
@@ -73,49 +89,20 @@ func (e *Erasures) markReaders(ctx context.Context, tx pgx.Tx, subjects, names [
 
 // complete erases the error texts again: until now, new ones could quote the rows of a projection.
 func (e *Erasures) complete(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	if refreshing, err := e.refreshing(ctx, tx); err != nil || len(refreshing) > 0 {
+		return err
+	}
 	if err := versions.MarkUnchecked(ctx, tx, e.schema, subjects); err != nil {
 		return err
 	}
+	granted, err := e.hasCurrentGrants(ctx, tx)
+	if err == nil && granted {
+		_, err = tx.Exec(ctx, e.sql(outsideSQL+`
+UPDATE {schema}.erasures e SET checked_tags = scanned_tags, outside = ARRAY(SELECT o.id FROM outside o WHERE `+holdsCopiesSQL+`)
+ WHERE subject = ANY ($1)`), subjects)
+	}
+	if err != nil {
+		return err
+	}
 	return e.eraseAndSet(ctx, tx, subjects, "phase = 'done', streams = '{}', completed_at = clock_timestamp()")
-}
-
-// sourceGraph maps each handler projection to the projections that it reads.
-type sourceGraph map[string][]string
-
-func (e *Erasures) readSources(ctx context.Context, tx pgx.Tx) (sourceGraph, error) {
-	g := sourceGraph{}
-	var reader, source string
-	rows, _ := tx.Query(ctx, e.sql("SELECT DISTINCT consumer, unnest(sources) FROM {schema}.projection_versions"))
-	_, err := pgx.ForEachRow(rows, []any{&reader, &source}, func() error {
-		g[reader] = append(g[reader], source)
-		return nil
-	})
-	return g, err
-}
-
-// nextReaders returns the projections to clean next: those that read a marked one, directly or not, are not done, and
-// read no other such projection. Projections that read each other are cleaned together.
-func (g sourceGraph) nextReaders(marked, done []string) (next []string) {
-	var due []string
-	for _, name := range slices.Sorted(maps.Keys(g)) {
-		if !slices.Contains(done, name) && slices.ContainsFunc(marked, func(source string) bool { return g.reads(name, source, map[string]bool{}) }) {
-			due = append(due, name)
-		}
-	}
-	for _, name := range due {
-		if !slices.ContainsFunc(due, func(other string) bool {
-			return g.reads(name, other, map[string]bool{}) && !g.reads(other, name, map[string]bool{})
-		}) {
-			next = append(next, name)
-		}
-	}
-	return next
-}
-
-func (g sourceGraph) reads(reader, source string, seen map[string]bool) bool {
-	if seen[reader] {
-		return false
-	}
-	seen[reader] = true
-	return slices.ContainsFunc(g[reader], func(direct string) bool { return direct == source || g.reads(direct, source, seen) })
 }

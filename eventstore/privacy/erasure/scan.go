@@ -36,7 +36,11 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 			traces = append(traces, personal.Traces(subject)...)
 		}
 	}
-	var err error
+	var digest string // read first, so that a tag that is added meanwhile outdates the erasure
+	err := tx.QueryRow(ctx, e.sql("SELECT "+tagsDigestSQL)).Scan(&digest)
+	if err != nil {
+		return err
+	}
 	if s.tags, err = e.readTags(ctx, tx); err != nil {
 		return err
 	}
@@ -52,7 +56,7 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	if err := eventrows.RequireAll(ctx, tx, e.schema); err != nil { // one may have been detached since
 		return err
 	}
-	return e.store(ctx, tx, s.found)
+	return e.store(ctx, tx, s.found, digest)
 }
 
 const gatheringSQL = `
@@ -202,7 +206,7 @@ func (f *occurrences) notErased() (texts []string) {
 }
 
 // store marks the projections first. While it waits for them, a repeated Start must not wait for the updated rows.
-func (e *Erasures) store(ctx context.Context, tx pgx.Tx, found map[string]*occurrences) error {
+func (e *Erasures) store(ctx context.Context, tx pgx.Tx, found map[string]*occurrences, tagsDigest string) error {
 	types := map[string][]string{}
 	for subject, f := range found {
 		types[subject] = slices.Collect(maps.Keys(f.types))
@@ -223,6 +227,7 @@ func (e *Erasures) store(ctx context.Context, tx pgx.Tx, found map[string]*occur
 		}
 	}
 	if granted {
+		b.Queue(e.sql("UPDATE {schema}.erasures SET scanned_tags = $2 WHERE subject = ANY ($1)"), slices.Collect(maps.Keys(found)), tagsDigest)
 		b.Queue(e.sql(`
 UPDATE {schema}.erasures e SET projections = m.names
   FROM (SELECT subject, array_agg(DISTINCT consumer) AS names FROM {schema}.projection_erasures WHERE subject = ANY ($1) GROUP BY 1) m

@@ -28,6 +28,8 @@ type Status struct {
 	Unchecked []string `json:"unchecked,omitempty"`
 	// CompletedAt is zero while anything is pending.
 	CompletedAt time.Time `json:"completed_at,omitzero"`
+	// FirstCompletedAt is the original CompletedAt of an erasure that was outdated and has been repeated.
+	FirstCompletedAt time.Time `json:"first_completed_at,omitzero"`
 	// Pending describes what the erasure waits for, with a remedy where it needs one.
 	Pending []string `json:"pending,omitempty"`
 
@@ -40,7 +42,7 @@ type Status struct {
 // Complete reports whether nothing is pending.
 func (s Status) Complete() bool { return !s.CompletedAt.IsZero() }
 
-// Findings returns NotErased and Unchecked as the findings "erasure-incomplete" and "erasure-unchecked".
+// Findings returns NotErased and Unchecked as the findings "erasure-incomplete", "erasure-unchecked" and "erasure-outdated".
 func (s Status) Findings() []finding.Finding {
 	found := slices.Clone(s.unchecked)
 	if len(s.NotErased) > 0 {
@@ -92,13 +94,17 @@ func (e *Erasures) read(ctx context.Context, where, subject string) ([]Status, e
 		return nil, err
 	}
 	rows, _ := e.pool.Query(ctx, e.sql(openSQL+`
-SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_erased, '{}'), completed_at, phase,
+SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_erased, '{}'), completed_at, first_completed_at, `+outdatedSQL+`, phase,
        CASE phase WHEN 'transactions' THEN ARRAY(`+awaitedSQL+`) END
   FROM {schema}.erasures e WHERE `+where), subject)
 	page, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Status, err error) {
-		var completed pgtype.Timestamptz
-		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &s.NotErased, &completed, &s.phase, &s.backends)
-		s.RequestedAt, s.CompletedAt = s.RequestedAt.UTC(), completed.Time.UTC()
+		var completed, first pgtype.Timestamptz
+		var isOutdated bool
+		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &s.NotErased, &completed, &first, &isOutdated, &s.phase, &s.backends)
+		s.RequestedAt, s.CompletedAt, s.FirstCompletedAt = s.RequestedAt.UTC(), completed.Time.UTC(), first.Time.UTC()
+		if isOutdated {
+			s.unchecked = []finding.Finding{outdated("the erasure")}
+		}
 		if s.Unencrypted > 0 && s.NotErased == nil { // an earlier release has only counted them
 			s.NotErased = []string{fmt.Sprintf("events were stored without encryption (rows: %d)", s.Unencrypted)}
 		}
@@ -125,13 +131,33 @@ func (e *Erasures) describe(ctx context.Context, s *Status) error {
 		s.outlook, s.Pending = stalled, []string{fmt.Sprintf("transactions that may have read the values are still open, in the backends %d", s.backends)}
 		return nil
 	}
+	progress, err := versions.ListReaders(ctx, e.pool, e.schema, []string{s.Subject})
+	if err != nil {
+		return err
+	}
+	var readers versions.Readers
+	if len(progress) > 0 { // else it has just completed
+		readers = progress[0]
+	}
 	marked, err := versions.ListUnerased(ctx, e.pool, e.schema, s.Subject)
+	if err != nil {
+		return err
+	}
+	if len(marked) == 0 && s.phase == phaseProjections {
+		if views, err := e.refreshing(ctx, e.pool); err != nil || len(views) > 0 {
+			s.outlook, s.Pending = stalled, []string{"materialized views are being refreshed: " + strings.Join(views, ", ")}
+			return err
+		}
+	}
 	if s.outlook = blocked; len(marked) == 0 || s.phase != phaseProjections {
 		s.outlook, s.Pending = working, []string{"copies have yet to be found and removed"}
 	}
+	var names []string
 	for _, u := range marked {
-		switch {
+		switch names = append(names, u.Name); {
 		case u.NeedsOperator:
+		case !u.Callback && slices.Contains(readers.Due, u.Name):
+			u.Waits = "waits for the projections that it reads"
 		case !u.Live:
 			u.Waits += ", but has no worker: start the application (without App, list inline projections in projection.Config.Inline)"
 			fallthrough
@@ -142,5 +168,8 @@ func (e *Erasures) describe(ctx context.Context, s *Status) error {
 		}
 		s.Pending = append(s.Pending, fmt.Sprintf("projection %s %s", u.Ref, u.Waits))
 	}
-	return err
+	if len(readers.Next) > 0 || !slices.Equal(slices.Compact(names), readers.Marked) { // a step is due, or has just been taken
+		s.outlook = working
+	}
+	return nil
 }

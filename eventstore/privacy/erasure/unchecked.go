@@ -67,35 +67,19 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	}); err != nil {
 		return err
 	}
-	views, err := e.materializedViews(ctx)
+	var c outsideCopy
+	rows, _ = e.pool.Query(ctx, e.sql(outsideSQL+`
+SELECT subject, o.name, o.consumer IS NULL FROM {schema}.erasures e, outside o WHERE subject = ANY ($1) AND `+stillHoldsCopiesSQL+` ORDER BY 2`), subjects)
+	_, err := pgx.ForEachRow(rows, []any{&subject, &c.Name, &c.IsView}, func() error {
+		bySubject[subject].unchecked = append(bySubject[subject].unchecked, c.finding())
+		return nil
+	})
 	for _, s := range bySubject {
-		if s.Events > 0 {
-			s.unchecked = append(s.unchecked, views...)
-		}
 		for _, f := range s.unchecked {
 			s.Unchecked = append(s.Unchecked, f.Cause+": "+f.Remedy)
 		}
 	}
 	return err
-}
-
-// materializedViews describes those that select from a read model, also through other views.
-func (e *Erasures) materializedViews(ctx context.Context) ([]finding.Finding, error) {
-	rows, _ := e.pool.Query(ctx, e.sql(`
-WITH RECURSIVE selected(view, relation) AS (
-    SELECT oid, oid FROM pg_class WHERE relkind = 'm'
-  UNION
-    SELECT s.view, d.refobjid FROM selected s JOIN pg_rewrite r ON r.ev_class = s.relation
-      JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass)
-SELECT DISTINCT s.view::regclass::text FROM selected s JOIN pg_class c ON c.oid = s.relation JOIN pg_namespace n ON n.oid = c.relnamespace
-  JOIN {schema}.projection_versions v ON v.consumer || '_v' || v.version IN (c.relname::text COLLATE "C", n.nspname::text COLLATE "C")
-    OR ('"' || n.nspname || '"."' || c.relname || '"') COLLATE "C" = ANY (v.claimed) ORDER BY 1`))
-	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (finding.Finding, error) {
-		f := finding.Finding{Code: "erasure-unchecked", Remedy: "refresh it after each erasure"}
-		err := row.Scan(&f.Subject)
-		f.Cause = fmt.Sprintf("materialized view %s holds a copy of a read model", f.Subject)
-		return f, err
-	})
 }
 
 // Findings sums up Status.NotErased and Status.Unchecked over all completed erasures. It names no subject.
@@ -109,23 +93,31 @@ func (e *Erasures) Findings(ctx context.Context) ([]finding.Finding, error) {
 }
 
 func (e *Erasures) findings(ctx context.Context) (found []finding.Finding, err error) {
-	var withEvents, withCleartext int
+	var completed, stale, withCleartext int
 	if err := e.pool.QueryRow(ctx, e.sql(`
-SELECT count(*) FILTER (WHERE events > 0), count(*) FILTER (WHERE unencrypted > 0 OR not_erased <> '{}')
-  FROM {schema}.erasures WHERE completed_at IS NOT NULL`)).Scan(&withEvents, &withCleartext); err != nil {
+SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE unencrypted > 0 OR not_erased <> '{}')
+  FROM {schema}.erasures WHERE completed_at IS NOT NULL`)).Scan(&completed, &stale, &withCleartext); err != nil || completed == 0 {
 		return nil, err
 	}
-	if withEvents > 0 {
-		if found, err = e.materializedViews(ctx); err != nil {
-			return nil, err
-		}
+	var c outsideCopy
+	rows, _ := e.pool.Query(ctx, e.sql(outsideSQL+`
+SELECT o.name, o.consumer IS NULL FROM outside o
+ WHERE EXISTS (SELECT FROM {schema}.erasures e WHERE e.completed_at IS NOT NULL AND `+stillHoldsCopiesSQL+`) ORDER BY 1`))
+	if _, err := pgx.ForEachRow(rows, []any{&c.Name, &c.IsView}, func() error {
+		found = append(found, c.finding())
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	if stale > 0 {
+		found = append(found, outdated(fmt.Sprintf("%d of %d erasures", stale, completed)))
 	}
 	if withCleartext > 0 {
 		found = append(found, incomplete(fmt.Sprintf("they were stored without encryption (subjects: %d)", withCleartext)))
 	}
 	var kind string
 	var ref registry.Ref
-	rows, _ := e.pool.Query(ctx, e.sql("SELECT k.kind, consumer, max(abs(version))"+uncheckedSQL+" GROUP BY 1, 2 ORDER BY 1, 2"))
+	rows, _ = e.pool.Query(ctx, e.sql("SELECT k.kind, consumer, max(abs(version))"+uncheckedSQL+" GROUP BY 1, 2 ORDER BY 1, 2"))
 	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version}, func() error {
 		found = append(found, unchecked(kind, ref))
 		return nil

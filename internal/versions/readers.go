@@ -1,0 +1,102 @@
+package versions
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pgsql"
+)
+
+// A reader is a projection whose handlers read other projections. If it were cleaned before its sources, it could copy
+// the erased values again.
+
+// Readers is the progress of a pending erasure through the projections.
+type Readers struct {
+	Subject string
+	Marked  []string // the projections that have marks, sorted
+	Due     []string // the readers that have yet to be cleaned after their sources
+	Next    []string // those of Due whose sources are clean
+}
+
+// ListReaders returns the progress of the subjects' erasures. For nil, it lists all that are cleaning projections.
+// Nothing is due for a role with the grants of an earlier release, which cannot store that progress.
+func ListReaders(ctx context.Context, db pgsql.DB, store string, subjects []string) ([]Readers, error) {
+	sources, err := readSources(ctx, db, store)
+	if err != nil {
+		return nil, err
+	}
+	rows, _ := db.Query(ctx, pgsql.Expand(`
+SELECT subject, ARRAY(SELECT DISTINCT m.consumer FROM {schema}.projection_erasures m WHERE m.subject = e.subject ORDER BY 1),
+       CASE WHEN k.had_key AND has_column_privilege(e.tableoid, 'readers', 'UPDATE')
+            THEN e.projections || ARRAY(SELECT $2::text WHERE e.events > 0) END, e.readers
+  FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject)
+ WHERE e.completed_at IS NULL AND coalesce(subject = ANY ($1::text[]), e.phase = 'projections') ORDER BY e.number`, store), subjects, Aggregates)
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (r Readers, err error) {
+		var affected, done []string
+		err = row.Scan(&r.Subject, &r.Marked, &affected, &done)
+		r.Due = sources.due(affected, done)
+		r.Next = sources.next(r.Due, slices.Concat(r.Due, r.Marked))
+		return r, err
+	})
+}
+
+// AwaitsSources reports whether a rebuild of the projection should not begin yet, because an erasure would have to
+// repeat it and no erasure needs it now.
+func AwaitsSources(ctx context.Context, db pgsql.DB, store, name string) (waits bool, err error) {
+	var usable bool // not on an older schema, or with grants that were written for one
+	if err := db.QueryRow(ctx, `
+SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = 'readers' AND has_column_privilege(attrelid, attnum, 'UPDATE'))`,
+		pgsql.Quote(store, "erasures")).Scan(&usable); err != nil || !usable {
+		return false, err
+	}
+	pending, err := ListReaders(ctx, db, store, nil)
+	for _, r := range pending {
+		due := slices.Contains(r.Due, name)
+		if !due && slices.Contains(r.Marked, name) {
+			return false, nil
+		}
+		waits = waits || due
+	}
+	return waits, err
+}
+
+// sourceGraph maps each reader to the projections that it reads.
+type sourceGraph map[string][]string
+
+func readSources(ctx context.Context, db pgsql.DB, store string) (sourceGraph, error) {
+	g := sourceGraph{}
+	var reader, source string
+	rows, _ := db.Query(ctx, pgsql.Expand("SELECT DISTINCT consumer, unnest(sources) FROM {schema}.projection_versions", store))
+	_, err := pgx.ForEachRow(rows, []any{&reader, &source}, func() error {
+		g[reader] = append(g[reader], source)
+		return nil
+	})
+	return g, err
+}
+
+// due returns the readers of an affected projection, direct or not, that are not done.
+func (g sourceGraph) due(affected, done []string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(g)), func(name string) bool {
+		return slices.Contains(done, name) || !slices.ContainsFunc(affected, func(source string) bool { return g.reads(name, source, map[string]bool{}) })
+	})
+}
+
+// next returns the due readers that read no unclean projection. Projections that read each other are cleaned together.
+func (g sourceGraph) next(due, unclean []string) []string {
+	return slices.DeleteFunc(slices.Clone(due), func(name string) bool {
+		return slices.ContainsFunc(unclean, func(other string) bool {
+			return g.reads(name, other, map[string]bool{}) && !g.reads(other, name, map[string]bool{})
+		})
+	})
+}
+
+func (g sourceGraph) reads(reader, source string, seen map[string]bool) bool {
+	if seen[reader] {
+		return false
+	}
+	seen[reader] = true
+	return slices.ContainsFunc(g[reader], func(direct string) bool { return direct == source || g.reads(direct, source, seen) })
+}
