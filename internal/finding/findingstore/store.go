@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -98,7 +99,7 @@ SELECT f.finding, latest.program, latest.kind, latest.checked_at
 	return list, nil
 }
 
-// ListWithErasures is [List], after the findings of completed erasures that no program has recorded yet.
+// ListWithErasures is [List] with the current findings of completed erasures, which programs record only every hour.
 func ListWithErasures(ctx context.Context, pool *pgxpool.Pool, schema string) ([]Stored, error) {
 	list, err := List(ctx, pool, schema)
 	if err != nil {
@@ -107,6 +108,11 @@ func ListWithErasures(ctx context.Context, pool *pgxpool.Pool, schema string) ([
 	ofErasures, err := erasure.New(pool, schema).Findings(ctx)
 	if err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
 		return nil, fmt.Errorf("list findings: %w", err)
+	}
+	if err == nil {
+		list = slices.DeleteFunc(list, func(s Stored) bool {
+			return strings.HasPrefix(s.Code, "erasure-") && !slices.ContainsFunc(ofErasures, func(f finding.Finding) bool { return f.ID() == s.ID() })
+		})
 	}
 	for _, f := range slices.Backward(ofErasures) {
 		if !slices.ContainsFunc(list, func(s Stored) bool { return s.ID() == f.ID() }) {
