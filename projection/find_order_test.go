@@ -168,10 +168,13 @@ func TestFindFollowsValues(t *testing.T) {
 	}
 }
 
-// quantity has texts that no sample shows.
+// quantity has a word for -1, and texts that no sample shows.
 type quantity int64
 
 func (q quantity) MarshalText() ([]byte, error) {
+	if q == -1 {
+		return []byte("it's unlimited"), nil
+	}
 	if q >= 777 && q < 780 {
 		return []byte(strings.Repeat("?", int(q-776))), nil
 	}
@@ -179,8 +182,12 @@ func (q quantity) MarshalText() ([]byte, error) {
 }
 
 func (q *quantity) UnmarshalText(text []byte) error {
-	if text[0] == '?' {
+	switch text[0] {
+	case '?':
 		*q = quantity(776 + len(text))
+		return nil
+	case 'i':
+		*q = -1
 		return nil
 	}
 	_, err := fmt.Sscanf(string(text), "%d pcs", q)
@@ -192,14 +199,14 @@ func TestOrderIndexesNeverBlockWritesOrInstall(t *testing.T) {
 	v := View[quantity, quantity]{Name: "stock", Version: 1, Events: testEvents, Indexes: [][]string{{"value"}}, Folds: []Fold[quantity, quantity]{On(
 		func(e Event[added]) quantity { return quantity(e.Payload.N) }, func(_ quantity, e Event[added]) quantity { return quantity(e.Payload.N) })}}
 	w := newWorld(t, v)
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{779}, added{10}, added{777}, added{9}, added{778})))
+	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{779}, added{10}, added{777}, added{9}, added{778}, added{-1}, added{0}, added{-2})))
 	var keys []quantity
 	for q := (Query{Limit: 1}); len(keys) == 0 || q.After != ""; {
 		page, err := v.Find(t.Context(), w.pool, q)
 		livetest.Check(t, err)
 		keys, q.After = append(keys, page.Rows[0].Key), page.Next
 	}
-	if want := []quantity{9, 10, 777, 778, 779}; !slices.Equal(keys, want) {
+	if want := []quantity{-2, -1, 0, 9, 10, 777, 778, 779}; !slices.Equal(keys, want) {
 		t.Errorf("got %v, want %v", keys, want)
 	}
 

@@ -65,9 +65,20 @@ func (w *Codec) numberOrder(t reflect.Type) (Order, bool) {
 	}
 	o := Order{Safe: true, Ties: true, expression: func(column string) string { return numberOrNaN(digits(column)) }}
 	var previous *big.Rat
+	var minusOne []string
+	if reflect.Zero(t).CanInt() {
+		minusOne = w.storable(reflect.ValueOf(-1).Convert(t))
+	}
 	for i, text := range slices.Concat(below, texts) {
 		runes := []rune(text)
 		n := parseNumber(string(runes[min(prefix, len(runes)):max(len(runes)-suffix, min(prefix, len(runes)))]))
+		if n == nil && o.Safe && slices.Contains(minusOne, text) { // such as "unlimited"
+			const belowZero = "-1e-99"
+			others, literal := o.expression, strings.NewReplacer(`\`, `\\`, "'", "''").Replace(text)
+			n, o.expression = parseNumber(belowZero), func(column string) string {
+				return fmt.Sprintf("CASE WHEN %s = E'%s' THEN %s ELSE %s END", column, literal, belowZero, others(column))
+			}
+		}
 		switch {
 		case n == nil && i < len(below): // many types are never negative; otherwise the query fails
 			o = Order{expression: func(column string) string { return digits(column) + "::numeric" }}
