@@ -149,6 +149,6 @@ func (w *MergeWatch) See(category string) {
 	}
 	if first := *w.first.Load(); first != category && w.Logger != nil && !w.warned.Swap(true) {
 		w.Logger.Warn("projection: ByStream merges aggregates of different categories that have the same ID: "+
-			"use ByStreamName in a new Version, or your own key function to join them", "consumer", w.View, "categories", []string{first, category})
+			"use ByStreamName in a new Version, or add key-merges-aggregates to Config.Accept if they are joined on purpose", "consumer", w.View, "categories", []string{first, category})
 	}
 }
