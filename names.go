@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"runtime/debug"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -17,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// checkStored compares the names and types of the code with the store, and writes nothing. Calling record stores both.
+// checkStored compares the names and types of the code with the store, and records neither. Calling record stores both.
 func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool) (record func() error, err error) {
 	recordShapes, shapesErr := a.shapes().check(ctx, pool)
 	if shapesErr != nil && !errors.Is(shapesErr, ErrIncompatibleChange) {
@@ -56,12 +57,20 @@ func (a *App) auditNames(ctx context.Context, pool *pgxpool.Pool) ([]Finding, er
 }
 
 func (a *App) nameChecker(ctx context.Context, pool *pgxpool.Pool) (names.Checker, error) {
-	checker := names.Checker{Shapes: a.shapes().checker(pool, nil), Claims: a.claims(), Accept: a.cfg.Accept}
+	checker := names.Checker{Shapes: a.shapes().checker(pool, nil), Claims: a.claims(), Program: mainPackage(), Accept: a.cfg.Accept}
 	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
 	for _, s := range installed {
 		checker.Sagas = append(checker.Sagas, names.InstalledSaga{Name: s.Name, Retired: s.Retired, Unfinished: s.Unfinished})
 	}
 	return checker, err
+}
+
+// mainPackage returns "" for a program that was built from a list of files, because all of those have the same path.
+func mainPackage() string {
+	if build, ok := debug.ReadBuildInfo(); ok && build.Path != "command-line-arguments" {
+		return build.Path
+	}
+	return ""
 }
 
 // claims returns the stored names that the App registers. They are the same in all roles.

@@ -165,6 +165,7 @@ func TestRenamedWorkersAreRefused(t *testing.T) {
 		f.refuseRelease("`Name: \"stock\"`", orders, mailer("mail"), nightly("report"), stock("inventory"))
 		old.Close()
 		f.forgetNames()
+		livetest.Exec(t, f.pool, "UPDATE daybook.schedules SET seen_at = seen_at - interval '10 minutes'")
 	}
 	wantError(t, f.release(daybook.Config{Roles: []daybook.Role{daybook.API}}, orders, stock("inventory")).Migrate(t.Context()), "renamed-inbox:stock")
 
@@ -199,6 +200,41 @@ func TestApplicationsThatShareAStoreKeepTheirNames(t *testing.T) {
 
 	livetest.Exec(t, f.pool, `UPDATE daybook.shapes SET record = jsonb_set(record, '{aggregate order,seen}', '"2000-01-01T00:00:00Z"') WHERE scope = 'names'`)
 	f.wantFindings("unclaimed-aggregate:order", fines, mailer("letters"), nightly("summary"))
+}
+
+func TestProgramsThatShareAnAggregateKeepTheirWorkers(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	broker := channelBroker(t)
+	program := func(name string) part {
+		return func(app *daybook.App) {
+			orders(app)
+			mailer(name)(app)
+			nightly(name + "-report")(app)
+			app.Inbox(broker, inbox.Config{Name: name + "-inbox", Topic: "orders"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
+		}
+	}
+	recordAsAnotherProgram := func() {
+		livetest.Exec(t, f.pool, `UPDATE daybook.shapes SET record = (SELECT jsonb_object_agg(key,
+			CASE WHEN key LIKE '% mail%' THEN value || '{"application": 1, "programs": ["example.com/mail"]}' || jsonb_build_object('seen', now()) ELSE value END)
+			FROM jsonb_each(record)) WHERE scope = 'names'`)
+	}
+	place(t, start(t, f.release(daybook.Config{}, program("mail"))), "1")
+	livetest.Until(t, f.pool, "all run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
+		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND
+		(SELECT count(DISTINCT consumer) = 2 FROM daybook.segments WHERE consumer LIKE 'mail%' AND owner <> '')`)
+	recordAsAnotherProgram()
+	f.wantFindings("", program("billing"))
+	f.refuseRelease("`Name: \"billing\"`", program("invoices"))
+
+	f.forgetNames() // the running program is not known
+	if err := f.release(daybook.Config{Strict: true}, program("audit"), mailer("billing")).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
+		t.Errorf("a strict release: %v", err)
+	}
+	both := []part{program("audit"), mailer("billing")}
+	f.wantFindings("renamed-inbox:mail-inbox renamed-job:mail-report renamed-projection:mail", both...)
+	recordAsAnotherProgram()
+	f.wantFindings("", both...)
 }
 
 func command[C any](name string) part {

@@ -18,6 +18,8 @@ const ledgerScope = "names"
 type Checker struct {
 	Shapes shapecheck.Checker
 	Claims []Claim
+	// Program is the path of the main package, or empty if that is not known.
+	Program string
 	// Sagas are those of the store.
 	Sagas []InstalledSaga
 	// Accept lists the accepted findings, which also lifts their refusals.
@@ -104,7 +106,7 @@ func (c Checker) compare(ctx context.Context) (_ *comparison, _ *shapecheck.Row,
 	if err != nil {
 		return nil, nil, err
 	}
-	state := newComparison(v, l, c.Claims)
+	state := newComparison(v, l, c.Program, c.Claims)
 	isFresh := func(kind Kind) bool {
 		return slices.ContainsFunc(state.fresh, func(claim Claim) bool { return claim.Kind == kind })
 	}

@@ -1,6 +1,7 @@
 package names
 
 import (
+	"reflect"
 	"slices"
 	"time"
 )
@@ -20,6 +21,8 @@ type entry struct {
 	// Application numbers the applications from 1. It is 0 if no release that keeps a ledger has claimed the name.
 	Application int       `json:"application,omitempty"`
 	Seen        time.Time `json:"seen,omitzero"`
+	// Programs lists the main packages that have claimed the name.
+	Programs []string `json:"programs,omitempty"`
 	// Dropped is set if its application has started without the name.
 	Dropped bool `json:"dropped,omitempty"`
 	// Successor is a name that may have replaced it, and Turn the turn of the idempotency keys at that time.
@@ -39,6 +42,7 @@ func (l ledger) of(n Name) entry {
 type comparison struct {
 	inventory
 	ledger  ledger
+	program string
 	claimed map[Name]bool
 	fresh   []Claim       // that neither the store nor the ledger knows
 	missing []*storedName // that the release does not claim
@@ -49,8 +53,8 @@ type comparison struct {
 	stale   bool // a heartbeat is due
 }
 
-func newComparison(v inventory, l ledger, claims []Claim) *comparison {
-	c := &comparison{inventory: v, ledger: l, claimed: map[Name]bool{}, own: map[int]bool{}, certain: map[Name]bool{}}
+func newComparison(v inventory, l ledger, program string, claims []Claim) *comparison {
+	c := &comparison{inventory: v, ledger: l, program: program, claimed: map[Name]bool{}, own: map[int]bool{}, certain: map[Name]bool{}}
 	for _, claim := range claims {
 		c.claimed[claim.Name] = true
 		if application := l.of(claim.Name).Application; application == 0 && v.names[claim.Name] == nil {
@@ -66,6 +70,14 @@ func newComparison(v inventory, l ledger, claims []Claim) *comparison {
 	}
 	return c
 }
+
+// isForeign reports whether only other programs have claimed a name.
+func (c *comparison) isForeign(e entry) bool {
+	return c.program != "" && len(e.Programs) > 0 && !slices.Contains(e.Programs, c.program)
+}
+
+// owns reports whether an earlier release of this program may have claimed a name.
+func (c *comparison) owns(e entry) bool { return c.own[e.Application] && !c.isForeign(e) }
 
 // successor returns the fresh claim that most resembles old.
 func (c *comparison) successor(old *storedName) (name string, best likeness) {
@@ -104,11 +116,10 @@ func (c *comparison) advance() {
 	c.findOwn()
 	for _, old := range c.missing {
 		e := c.ledger.of(old.Name)
-		own := c.own[e.Application]
 		if name, suspected, certain := c.suspect(old, e); suspected {
 			e.Successor, e.Turn, c.certain[old.Name] = name, c.turn, certain
 		}
-		e.Dropped = e.Dropped || own
+		e.Dropped = e.Dropped || c.owns(e)
 		c.set(old.Name, e)
 	}
 	application := c.application()
@@ -117,6 +128,9 @@ func (c *comparison) advance() {
 		c.stale = c.stale || c.now.Sub(e.Seen) > heartbeat
 		if e.Application == 0 || n.identifiesApplication() {
 			e.Application = application
+		}
+		if c.program != "" && !slices.Contains(e.Programs, c.program) {
+			e.Programs = append(e.Programs, c.program)
 		}
 		e.Dropped = false
 		c.set(n, e)
@@ -127,7 +141,7 @@ func (c *comparison) advance() {
 // suspect decides whether a fresh name replaces old.
 func (c *comparison) suspect(old *storedName, e entry) (successor string, suspected, certain bool) {
 	successor, l := c.successor(old)
-	own := c.own[e.Application]
+	own := c.owns(e)
 	// The application has lost one name and gained another in the same release.
 	swapped := successor != "" && own && !e.Dropped && (!old.undeclared || e.Application > 0)
 	switch old.Kind {
@@ -138,8 +152,9 @@ func (c *comparison) suspect(old *storedName, e entry) (successor string, suspec
 	case Command:
 		return successor, own && l == same || swapped && old.state != empty, l == same
 	}
-	// A name without a recorded application may still be this one's.
-	return successor, l > unlike && old.state != expired && (own || e.Application == 0), own && l == same
+	// A name without a recorded application may still be this one's. One that runs in an unknown program may be another's.
+	certain = own && l == same && (old.state != running || slices.Contains(e.Programs, c.program))
+	return successor, l > unlike && old.state != expired && (own || e.Application == 0), certain
 }
 
 // application returns the number of the release's application.
@@ -158,15 +173,17 @@ func (c *comparison) application() int {
 }
 
 func (c *comparison) set(n Name, e entry) {
-	if c.ledger.of(n) != e {
+	if !reflect.DeepEqual(c.ledger.of(n), e) {
 		c.ledger[n.key()], c.changed = &e, true
 	}
 }
 
-// renamed returns the missing names that have a successor among the claims.
+// renamed returns the missing names that have a successor among the claims, unless another program has claimed them since.
+// The events of an aggregate are evidence in any program.
 func (c *comparison) renamed() []*storedName {
 	return slices.DeleteFunc(slices.Clone(c.missing), func(old *storedName) bool {
-		return !c.claimed[Name{old.Kind, c.ledger.of(old.Name).Successor}]
+		e := c.ledger.of(old.Name)
+		return !c.claimed[Name{old.Kind, e.Successor}] || old.Kind != Aggregate && c.isForeign(e)
 	})
 }
 
@@ -176,7 +193,7 @@ func (c *comparison) claimedElsewhere(old *storedName) bool {
 	switch {
 	case e.Application == 0:
 		return old.state == running || old.undeclared
-	case c.own[e.Application]:
+	case c.owns(e):
 		return old.state == running && old.Kind != Job // a job looks alive for minutes after its last process
 	}
 	return old.state == running || e.Dropped || c.now.Sub(e.Seen) < silence // its own audit reports a dropped name

@@ -2,6 +2,7 @@
 //
 // Several applications can share a store, so a name that one of them lacks is not yet a fault. A ledger, which is a row of
 // the table shapes, records the application of each name. Releases that have a name in common are one application.
+// It may consist of several programs, which are told apart by their main packages.
 package names
 
 import (
