@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/names"
 	"github.com/daybook-go/daybook/internal/shape"
+	"github.com/daybook-go/daybook/internal/shapecheck"
 	"github.com/daybook-go/daybook/internal/stored"
 	"github.com/daybook-go/daybook/internal/upcast"
 	"github.com/daybook-go/daybook/projection"
@@ -19,8 +20,8 @@ import (
 )
 
 // checkStored compares the names and types of the code with the store, and records neither. Calling record stores both.
-func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool) (record func() error, err error) {
-	recordShapes, shapesErr := a.shapes().check(ctx, pool)
+func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool, budget shapecheck.Budget) (record func() error, err error) {
+	recordShapes, shapesErr := a.shapes().check(ctx, pool, budget)
 	if shapesErr != nil && !errors.Is(shapesErr, ErrIncompatibleChange) {
 		return nil, shapesErr
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/shapecheck"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -66,7 +67,7 @@ func (a *App) migrate(ctx context.Context) error {
 		return saga.Schema(a.cfg.Schema).Install(ctx, pool, a.wiring.sagas...)
 	}
 	// Check everything before installing anything: a new saga version stops the old one from taking events.
-	recordShapes, shapesErr := a.checkStored(ctx, pool)
+	recordShapes, shapesErr := a.checkStored(ctx, pool, shapecheck.Budget{})
 	errs := []error{shapesErr, installSagas(true)}
 	for _, p := range a.wiring.projections() {
 		if errors.Is(shapesErr, ErrIncompatibleChange) {
@@ -167,7 +168,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	if err := a.checkInstalled(ctx, pool, r.store); err != nil {
 		return err
 	}
-	recordShapes, err := a.checkStored(ctx, pool)
+	recordShapes, err := a.checkStored(ctx, pool, shapecheck.StartBudget())
 	if err != nil {
 		return listMistakes(err)
 	}

@@ -66,7 +66,7 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 		return errors.New("daybook: check shapes: nothing to check: set Aggregates, Projections, Sagas or Bus")
 	}
 	shapes.Logger = cmp.Or(shapes.Logger, slog.Default())
-	record, err := shapes.check(ctx, pool)
+	record, err := shapes.check(ctx, pool, shapecheck.Budget{})
 	if err == nil {
 		// Without an App, the other names are unknown, so none are recorded.
 		_, err = names.Checker{Shapes: shapes.checker(pool, nil), Claims: shapes.aggregateClaims(), Accept: shapes.Accept}.Check(ctx)
@@ -127,15 +127,15 @@ func (a *App) checkImports(ctx context.Context) error {
 
 // admit checks and records the shapes of a process that is about to serve.
 func (s Shapes) admit(ctx context.Context, pool *pgxpool.Pool) error {
-	accept, err := s.check(ctx, pool)
+	accept, err := s.check(ctx, pool, shapecheck.StartBudget())
 	if err != nil {
 		return listMistakes(err)
 	}
 	return listMistakes(accept())
 }
 
-// check writes nothing. Calling accept records the shapes.
-func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool) (accept func() error, err error) {
+// check writes only the progress of a long read. Calling accept records the shapes.
+func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, budget shapecheck.Budget) (accept func() error, err error) {
 	scopes, err := s.scopes()
 	if err != nil {
 		return nil, err
@@ -153,6 +153,7 @@ func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool) (accept func() er
 		return head.Ordinal(), err
 	})
 	checker := s.checker(pool, safeHead)
+	checker.Budget = budget
 	if err := checker.CheckTags(ctx, scopes...); err != nil {
 		return nil, err
 	}

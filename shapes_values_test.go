@@ -30,19 +30,21 @@ func (m *method[M]) UnmarshalText(text []byte) error {
 	return nil
 }
 
-var methodLists [4][]string
+var methodLists [5][]string
 
 type (
 	removedMembers  struct{}
 	nestedMembers   struct{}
 	rollbackMembers struct{}
 	queuedMembers   struct{}
+	distantMembers  struct{}
 )
 
 func (removedMembers) list() *[]string  { return &methodLists[0] }
 func (nestedMembers) list() *[]string   { return &methodLists[1] }
 func (rollbackMembers) list() *[]string { return &methodLists[2] }
 func (queuedMembers) list() *[]string   { return &methodLists[3] }
+func (distantMembers) list() *[]string  { return &methodLists[4] }
 
 func TestShapesCatchARemovedEnumMember(t *testing.T) {
 	type paid = paidAs[method[removedMembers]]
@@ -66,6 +68,47 @@ func TestShapesCatchARemovedEnumMember(t *testing.T) {
 		t.Error("a stored value was recorded or printed")
 	}
 	livetest.Check(t, f.check(catalog, "fine.paid"))
+}
+
+func TestStartReadsABoundedPartOfALargeLog(t *testing.T) {
+	testscale.Long(t)
+	type paid = paidAs[method[distantMembers]]
+	f, known, catalog := newFineLog(t), distantMembers{}.list(), finePaid[paid]()
+	fines := category[paid]("fine", "fine.paid")
+	*known = []string{"card", "cash", "cheque"}
+	livetest.Check(t, f.migrate(fines))
+	f.write(catalog, paid{"card"})
+	f.repeat(110_000)
+	f.write(catalog, paid{"cash"})
+	upgrade := func() { livetest.Exec(t, f.pool, "DELETE FROM daybook.shapes WHERE scope ~ '^(values|builds) '") }
+	open := func() (*daybook.App, error) {
+		app := f.release(daybook.Config{}, fines)
+		_, err := app.Open(t.Context())
+		return app, err
+	}
+
+	upgrade()
+	*known = []string{"card", "cheque"}
+	_, err := open()
+	wantError(t, err, "position 110002")
+	if !livetest.Ask[bool](t, f.pool, "SELECT EXISTS (SELECT FROM daybook.shapes WHERE scope = 'values aggregate fine')") {
+		t.Error("a start that failed saved no progress")
+	}
+
+	f.repeat(100_000)
+	f.write(catalog, paid{"cheque"})
+	upgrade()
+	*known = []string{"card", "cash"}
+	app, err := open()
+	livetest.Check(t, err)
+	wantError(t, errors.New(f.log.String()), "not checked against later events")
+	if found, err := app.Findings(t.Context()); err != nil || len(found) != 1 || found[0].ID() != "unreadable-events:fine.paid" {
+		t.Errorf("findings %v, error %v", found, err)
+	}
+	if _, err := open(); err != nil {
+		t.Errorf("a build that serves cannot restart: %v", err)
+	}
+	wantError(t, f.migrate(fines), "position 210003")
 }
 
 type feeKey struct{ Name method[nestedMembers] }

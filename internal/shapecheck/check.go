@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
@@ -28,9 +29,11 @@ type Checker struct {
 	Ignore []string // names of types whose problems are only logged
 	// SafeHead returns a position at or below which no event can appear any more.
 	SafeHead func() (int64, error)
+	Budget   Budget
 }
 
-// Check returns all problems in one error, and writes nothing. Call accept once the application is certain to start.
+// Check returns all problems in one error, and writes only the progress of a long search for values. Call accept once the
+// application is certain to start.
 func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() error, err error) {
 	var refusals []error
 	var problems []shape.Problem
@@ -79,11 +82,16 @@ func (c Checker) check(ctx context.Context, s Scope) (changed []*Row, refused []
 	}
 	retyped := !slices.Contains(r.Accepted, s.fingerprint(s.Entries(), c.Ignore)) &&
 		slices.ContainsFunc(s.Compare(slices.Concat(r.Declared, r.Stored)...), func(p shape.Problem) bool { return p.Unsure })
-	values, err := c.checkValues(ctx, s, r, retyped)
+	search := valueSearch{decoders: s.decoders(r), fromStart: retyped}
+	row, refused, err := c.checkShapes(ctx, s, r)
 	if err != nil {
 		return nil, nil, err
 	}
-	row, refused, err := c.checkShapes(ctx, s, r)
+	search.savesProgress = len(refused) == 0 // code that lacks a field or type would skip its values
+	values, err := c.checkValues(ctx, s, search)
+	if err != nil {
+		return nil, nil, err
+	}
 	for _, p := range c.refuse(values.problems, func(p shape.Problem) bool { return !values.lenient && p.Change != shape.Zeroed }) {
 		if i := slices.IndexFunc(refused, p.Same); i < 0 {
 			refused = append(refused, p)
@@ -91,12 +99,13 @@ func (c Checker) check(ctx context.Context, s Scope) (changed []*Row, refused []
 			refused[i].Position = p.Position
 		}
 	}
-	return slices.DeleteFunc([]*Row{values.row, row}, func(row *Row) bool { return row == nil }), refused, err
+	return slices.DeleteFunc([]*Row{values.sample, values.builds, row}, func(row *Row) bool { return row == nil }), refused, err
 }
 
 // Audit returns the problems of code that is running, other than the ignored ones. It also advances the samples of values,
 // so that the next start has few events to read.
 func (c Checker) Audit(ctx context.Context, scopes ...Scope) (problems []shape.Problem, _ error) {
+	c.Budget = Budget{deadline: time.Now().Add(auditTime)}
 	for _, s := range scopes {
 		if s.Kind != shape.Event { // unreadable state and commands are held, and reported by their workers
 			continue
@@ -115,9 +124,9 @@ func (c Checker) audit(ctx context.Context, s Scope) ([]shape.Problem, error) {
 	if err != nil {
 		return nil, err
 	}
-	values, err := c.checkValues(ctx, s, r, false)
-	if err == nil && values.row != nil && values.row.Optional {
-		_, err = c.Save(ctx, values.row)
+	values, err := c.checkValues(ctx, s, valueSearch{decoders: s.decoders(r), savesProgress: true})
+	if err == nil && values.sample != nil {
+		_, err = c.Save(ctx, values.sample)
 	}
 	if err != nil || s.Partial {
 		return values.problems, err

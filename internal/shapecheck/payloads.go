@@ -34,7 +34,7 @@ func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []s
 		}
 	}
 	if s.Kind == shape.Event {
-		end, err = c.readEvents(ctx, s, names, after, all, add)
+		end, _, err = c.readEvents(ctx, s, names, after, add, func(int, int64) (bool, error) { return all, nil })
 		return survey, end, err
 	}
 	return survey, 0, c.readLive(ctx, s, names, all, add)
@@ -66,17 +66,23 @@ func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool
 	return nil
 }
 
-// readEvents streams the scope's events, and returns the position that it has reached.
-func (c Checker) readEvents(ctx context.Context, s Scope, names []string, after int64, all bool, add visitor) (int64, error) {
+// readEvents streams the scope's events, and returns the position that it has reached. After each full window, more
+// decides whether it continues.
+func (c Checker) readEvents(
+	ctx context.Context, s Scope, names []string, after int64, add visitor, more func(windows int, end int64) (bool, error),
+) (_ int64, complete bool, _ error) {
 	for page := 1; ; page++ {
 		var end, count int64
 		if err := c.DB.QueryRow(ctx, pgsql.Expand(windowSQL, c.Schema), pgx.QueryExecModeExec, after, window).Scan(&end, &count); err != nil || count == 0 {
-			return after, err
+			return after, true, err
 		}
 		rows, _ := c.DB.Query(ctx, pgsql.Expand(eventsSQL, c.Schema), pgx.QueryExecModeExec, after, end, s.category, names) // eachEvent returns the error
 		err := eachEvent(rows, add)
-		if after = end; err != nil || !all || count < window {
-			return after, err
+		if after = end; err != nil || count < window {
+			return after, true, err
+		}
+		if again, err := more(page, after); err != nil || !again {
+			return after, false, err
 		}
 		if page%reportEvery == 0 {
 			c.Logger.Info("daybook: checking stored events against the code", "scope", s.Name, "position", after)

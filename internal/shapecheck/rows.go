@@ -54,6 +54,7 @@ INSERT INTO {schema}.shapes AS s (scope, revision, record) VALUES ($1, $2::bigin
 		}
 		return true, nil
 	}
+	row.revision += tag.RowsAffected()
 	return row.Optional || tag.RowsAffected() == 1, err
 }
 

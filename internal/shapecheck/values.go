@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -15,68 +16,109 @@ import (
 	"github.com/daybook-go/daybook/internal/shape"
 )
 
-// maxBuilds is the number of builds to which a scope can be rolled back.
-const maxBuilds = 200
+const (
+	// maxBuilds is the number of builds to which a scope can be rolled back.
+	maxBuilds = 200
+	// saveEvery is the number of windows after which a search for values saves its progress.
+	saveEvery = 20
 
-// valueSample is the row "values <scope>". It exists if the scope has values with the application's own decoder. Such a
-// decoder can change while all shapes stay the same, so every start runs it on the sample.
+	startWindows = 200
+	startTime    = 5 * time.Second
+	auditTime    = 5 * time.Minute
+)
+
+// Budget limits the search for new values in the log. The zero value has no limit.
+type Budget struct {
+	windows  int // for each scope
+	deadline time.Time
+}
+
+// StartBudget returns the budget of a process that is about to serve.
+func StartBudget() Budget { return Budget{startWindows, time.Now().Add(startTime)} }
+
+// isSpent ignores the deadline for a backlog that one start can finish, so that the result does not depend on load.
+func (b Budget) isSpent(windows int, backlog int64) bool {
+	return windows == b.windows || backlog > startWindows*window && !b.deadline.IsZero() && time.Now().After(b.deadline)
+}
+
+// valueBuilds is the row "builds <scope>". It exists if the scope has values with the application's own decoder. Such a
+// decoder can change while all shapes stay the same, so every start runs it on stored values.
+type valueBuilds struct {
+	Builds []string `json:"builds"` // that passed the check, oldest first
+	// Unfinished is set if the last build ran out of budget. It serves already, so later discoveries must not stop it.
+	Unfinished bool `json:"unfinished,omitempty"`
+}
+
+// valueSample is the row "values <scope>". It is separate, so that a long search does not conflict with every start.
 type valueSample struct {
-	Builds    []string         `json:"builds"`    // that passed the check, oldest first
 	Positions []int64          `json:"positions"` // of events that together have each form of a value, ascending
 	Through   map[string]int64 `json:"through"`   // the position up to which each decoder was sampled
 }
 
+// valueSearch describes a search for new values.
+type valueSearch struct {
+	decoders      []string
+	fromStart     bool // a field may have got a decoder
+	savesProgress bool
+}
+
 // valueCheck is the result of running the decoders of a scope.
 type valueCheck struct {
-	row      *Row // nil if there is nothing to record
-	problems []shape.Problem
+	sample, builds *Row // nil if there is nothing to record
+	problems       []shape.Problem
 	// lenient is set if the rejected values may come from a later release or another application.
 	lenient bool
 }
 
-// checkValues runs the decoders on the sample and on the events since. retyped means that a field may have got a decoder.
-func (c Checker) checkValues(ctx context.Context, s Scope, r *record, retyped bool) (v valueCheck, err error) {
-	entries := s.Entries()
-	decoders := s.Decoders(slices.Concat(entries, r.Declared, r.Stored)...)
-	if len(decoders) == 0 {
+func (s Scope) decoders(r *record) []string {
+	return s.Decoders(slices.Concat(s.Entries(), r.Declared, r.Stored)...)
+}
+
+// checkValues runs the decoders on the sample and on the events since.
+func (c Checker) checkValues(ctx context.Context, s Scope, search valueSearch) (v valueCheck, err error) {
+	if len(search.decoders) == 0 {
 		return v, nil
 	}
-	sample := &valueSample{Through: map[string]int64{}}
-	row, err := c.Load(ctx, "values "+s.Name, sample)
+	passed := new(valueBuilds)
+	row, err := c.Load(ctx, "builds "+s.Name, passed)
 	if err != nil {
 		return v, err
 	}
-	build := fmt.Sprintf("%.12x", sha256.Sum256([]byte(buildid.Current()+s.fingerprint(entries, c.Ignore))))
-	i := slices.Index(sample.Builds, build)
+	build := fmt.Sprintf("%.12x", sha256.Sum256([]byte(buildid.Current()+s.fingerprint(s.Entries(), c.Ignore))))
+	i := slices.Index(passed.Builds, build)
 	// As with shapes, a build that a later one has followed is a rollback.
-	v.lenient = i >= 0 && (i < len(sample.Builds)-1 || s.Partial || s.Kind == shape.Command)
-	if row.Optional = i >= 0; i < 0 {
-		sample.Builds = append(sample.Builds[max(len(sample.Builds)+1-maxBuilds, 0):], build)
-	}
-	sampler := s.Sampler()
+	v.lenient = i >= 0 && (i < len(passed.Builds)-1 || s.Partial || s.Kind == shape.Command || passed.Unfinished && c.Budget != Budget{})
+	sampler, complete := s.Sampler(), true
 	switch {
 	case s.Kind == shape.Event:
-		err = c.sampleEvents(ctx, s, sampler, sample, decoders, retyped)
+		v.sample, complete, err = c.sampleEvents(ctx, s, sampler, search)
 	case !v.lenient:
 		err = c.readLive(ctx, s, s.typeNames(), i < 0, func(e shape.Entry, data []byte, _ int64) {
 			sampler.Add(e, personal.Redacted(data), 0)
 		})
 	}
-	if s.Kind == shape.Event || i < 0 {
-		v.row = row
+	if i < 0 {
+		passed.Builds, passed.Unfinished = append(passed.Builds[max(len(passed.Builds)+1-maxBuilds, 0):], build), !complete
+		v.builds = row
 	}
 	v.problems = sampler.Problems()
 	return v, err
 }
 
-// sampleEvents feeds the sampler, and advances sample.
-func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampler, sample *valueSample, decoders []string, fromStart bool) error {
+// sampleEvents feeds the sampler, and returns the advanced sample. complete is false if the budget has run out.
+func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampler, search valueSearch) (_ *Row, complete bool, _ error) {
+	sample := &valueSample{Through: map[string]int64{}}
+	row, err := c.Load(ctx, "values "+s.Name, sample)
+	if err != nil {
+		return nil, false, err
+	}
+	row.Optional = true
 	safe, err := c.SafeHead()
 	if err != nil {
-		return err
+		return nil, false, err
 	}
-	after := sample.resumeAt(decoders)
-	if fromStart {
+	after := sample.resumeAt(search.decoders)
+	if search.fromStart {
 		after = 0
 	}
 	var positions []int64
@@ -88,16 +130,30 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 	if len(sample.Positions) > 0 {
 		rows, _ := c.DB.Query(ctx, pgsql.Expand(sampleSQL, c.Schema), pgx.QueryExecModeExec, sample.Positions) // eachEvent returns the error
 		if err := eachEvent(rows, add); err != nil {
-			return err
+			return nil, false, err
 		}
 	}
-	end, err := c.readEvents(ctx, s, s.typeNames(), after, true, add)
-	// Earlier positions stay, because another release may have selected them for a field that this one lacks.
-	sample.Positions = slices.Compact(slices.Sorted(slices.Values(append(positions, sample.Positions...))))
-	for _, d := range decoders {
-		sample.Through[d] = max(after, min(safe, end))
+	advance := func(end int64) {
+		// Earlier positions stay, because another release may have selected them for a field that this one lacks.
+		sample.Positions = slices.Compact(slices.Sorted(slices.Values(slices.Concat(positions, sample.Positions))))
+		for _, d := range search.decoders {
+			sample.Through[d] = max(after, min(safe, end))
+		}
 	}
-	return err
+	end, complete, err := c.readEvents(ctx, s, s.typeNames(), after, add, func(windows int, end int64) (_ bool, err error) {
+		if search.savesProgress && windows%saveEvery == 0 {
+			advance(end)
+			_, err = c.Save(ctx, row)
+		}
+		return !c.Budget.isSpent(windows, safe-after), err
+	})
+	if err == nil && !complete {
+		c.Logger.Warn("daybook: the application's own decoders are not checked against later events yet: "+
+			"call App.Migrate, or let a process with workers continue in the background", "scope", s.Name, "position", end)
+	}
+	advance(end)
+	row.Optional = !search.fromStart // another process would not know that the new decoder is behind
+	return row, complete, err
 }
 
 // resumeAt returns the position up to which all decoders were sampled. An added field has no earlier values, and those of
