@@ -3,6 +3,7 @@ package redisstream
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -10,8 +11,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
 	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/finding"
@@ -148,12 +147,17 @@ func TestTrimmedUnreadMessagesAreReported(t *testing.T) {
 }
 
 func TestSettingsThatDeleteStreamsAreRefused(t *testing.T) {
-	t.Parallel()
+	var log livetest.Lines
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(log.Logger())
 	a := start(t, "--maxmemory-policy", "allkeys-lru", "--appendfsync", "everysec")
 	refused := func(text string) {
 		t.Helper()
 		b := a.broker(redisstream.Config{})
-		brokertest.Refused(t, b, "orders", brokertest.Message(1), text, b.Classify, eventstore.Environment)
+		adaptertest.RoundTrip(t, b, "orders")
+		if !strings.Contains(log.String(), text) {
+			t.Errorf("the publisher logged %q", log.String())
+		}
 		refusesSubscribe(t, b.Durable("stock"), "orders", text)
 		if got := audit(t, b, "orders"); !strings.Contains(got, text) || !strings.Contains(got, "appendfsync everysec") {
 			t.Errorf("findings: %q", got)

@@ -13,6 +13,7 @@ import (
 // Checks limits how often publishers check a topic. The zero value works, and it is safe for concurrent use.
 type Checks struct {
 	passed sync.Map // topic to the time of its last check
+	warned sync.Map // topic and cause
 }
 
 // Run calls check unless the topic has passed within interval. While a check is repeated, other callers do not wait.
@@ -30,6 +31,16 @@ func (c *Checks) Run(topic string, interval time.Duration, check func() error) e
 
 // Forget makes the next Run check the topic.
 func (c *Checks) Forget(topic string) { c.passed.Delete(topic) }
+
+// Warn logs each loss of a topic once. A publisher continues, because the topic's readers may all be subscriptions.
+func (c *Checks) Warn(topic string, losses ...broker.Loss) {
+	for _, f := range broker.Findings(topic, losses) {
+		if _, warned := c.warned.LoadOrStore([2]string{topic, f.Cause}, true); !warned {
+			f.Remedy += ", or set the broker's Config.AllowDataLoss if only subscriptions read the topic"
+			finding.Log(slog.Default(), f)
+		}
+	}
+}
 
 // Unverified is the finding for a user who may not read the settings that decide whether a topic keeps its messages.
 func Unverified(topic, cause, remedy string) finding.Finding {

@@ -5,8 +5,8 @@
 //	app.Publish("orders", broker) // or pass it to outbox.NewRelay, outbox.NewSubscription or inbox.New
 //
 // A topic is a stream, and a durable subscriber is a consumer group. Confirmed messages survive a crash only if the
-// server runs with appendonly yes and appendfsync always. Publishers and durable subscribers refuse a stream that the
-// server may evict or that expires. Redis Cluster is not supported.
+// server runs with appendonly yes and appendfsync always. Durable subscribers refuse a stream that the server may evict
+// or that expires, and publishers log a warning. Redis Cluster is not supported.
 package redisstream
 
 import (
@@ -113,7 +113,7 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 }
 
 func (d *driver) add(ctx context.Context, entry *redis.XAddArgs) error {
-	if err := d.checks.Run(entry.Stream, time.Minute, func() error { return d.checkSettings(ctx, d.client, entry.Stream) }); err != nil {
+	if err := d.checks.Run(entry.Stream, time.Minute, func() error { return d.warnOfSettings(ctx, entry.Stream) }); err != nil {
 		return err
 	}
 	if err := d.planTrim(ctx, entry); err != nil {

@@ -118,6 +118,16 @@ func (d *driver) checkSettings(ctx context.Context, client *redis.Client, stream
 	return cmp.Or(err, brokerkit.Refusal(losses))
 }
 
+// warnOfSettings is checkSettings for a publisher.
+func (d *driver) warnOfSettings(ctx context.Context, stream string) error {
+	if d.cfg.AllowDataLoss {
+		return nil
+	}
+	losses, err := deletions(ctx, d.client, stream)
+	d.checks.Warn(stream, losses...)
+	return err
+}
+
 // deletions lists the settings under which the server deletes a whole stream, as far as the user may read them. It uses
 // INFO, because managed servers disable CONFIG.
 func deletions(ctx context.Context, client *redis.Client, stream string) (losses []broker.Loss, _ error) {

@@ -7,20 +7,19 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/internal/finding"
 )
 
-// checkTables refuses unlogged tables, and renumbers tables that came from another cluster. It skips a table that the
-// user may not read.
-func (d *driver) checkTables(ctx context.Context, name string, allowUnlogged bool) error {
+// checkTables renumbers tables that came from another cluster. It skips a table that the user may not read. losses has
+// the settings that only AllowDataLoss permits.
+func (d *driver) checkTables(ctx context.Context, name string) (losses []broker.Loss, err error) {
 	var unlogged, readsMessages, readsOffsets bool
-	err := d.pool.QueryRow(ctx, tablesSQL, messagesTable(name), messagesTable("offsets_"+name)).Scan(&unlogged, &readsMessages, &readsOffsets)
+	err = d.pool.QueryRow(ctx, tablesSQL, messagesTable(name), messagesTable("offsets_"+name)).Scan(&unlogged, &readsMessages, &readsOffsets)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if unlogged && !allowUnlogged {
-		return brokerkit.Refusal([]broker.Loss{unloggedLoss(name)})
+	if unlogged && !d.cfg.AllowDataLoss {
+		losses = append(losses, unloggedLoss(name))
 	}
 	query, moved := "SELECT false", false
 	if readsMessages {
@@ -30,15 +29,15 @@ func (d *driver) checkTables(ctx context.Context, name string, allowUnlogged boo
 		query += " OR " + movedOffsetsSQL
 	}
 	if err := d.pool.QueryRow(ctx, expand(query, name)).Scan(&moved); err != nil || !moved {
-		return err
+		return losses, err
 	}
 	// A large table can take longer than the caller waits.
 	if err := d.repairs.Do(ctx, func() error { return d.renumber(d.lifetime, name) }); err != nil {
 		// Not wrapped: no message is at fault.
-		return fmt.Errorf("table %s has transaction IDs of another cluster, and is not renumbered yet: %v; "+
+		return nil, fmt.Errorf("table %s has transaction IDs of another cluster, and is not renumbered yet: %v; "+
 			"publish or subscribe once as a user with SELECT and UPDATE on it and on its offsets table", messagesTable(name), err)
 	}
-	return nil
+	return losses, nil
 }
 
 // renumber gives all messages one old transaction ID, which orders them by offset and before all later messages.

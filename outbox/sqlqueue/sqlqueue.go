@@ -7,6 +7,9 @@
 // A topic is the table watermill_<topic>. Rows are never deleted. A message is delivered once all earlier transactions
 // of its server have ended.
 //
+// A handler that passes a message's context to watermill-sql's TxFromContext gets a transaction on the queue's database.
+// It commits with the acknowledgement.
+//
 // The format orders messages by transaction ID. After a dump into another cluster, the first publisher or subscriber with
 // SELECT and UPDATE on a topic's two tables renumbers them. Other users get an error until then.
 package sqlqueue
@@ -96,7 +99,7 @@ func open(settings *pgxpool.Config, cfg Config) (broker.Driver, error) {
 func (d *driver) Publish(ctx context.Context, topic string, messages []*message.Message) error {
 	name, err := d.ensureTables(ctx, topic)
 	if err == nil {
-		err = d.insert(ctx, name, messages)
+		err = d.insert(ctx, topic, name, messages)
 	}
 	if pgsql.IsMissing(err) && !d.cfg.NoCreate {
 		d.known.Delete(topic)
@@ -105,9 +108,13 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 	return err
 }
 
-func (d *driver) insert(ctx context.Context, name string, messages []*message.Message) error {
+func (d *driver) insert(ctx context.Context, topic, name string, messages []*message.Message) error {
 	// A running publisher can be switched to another cluster.
-	if err := d.checks.Run(name, 5*time.Second, func() error { return d.checkTables(ctx, name, d.cfg.AllowDataLoss) }); err != nil {
+	if err := d.checks.Run(name, 5*time.Second, func() error {
+		losses, err := d.checkTables(ctx, name)
+		d.checks.Warn(topic, losses...)
+		return err
+	}); err != nil {
 		return err
 	}
 	insert, err := schema.InsertQuery(sql.InsertQueryParams{Topic: name, Msgs: messages})

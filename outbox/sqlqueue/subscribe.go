@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/internal/pgsql"
 )
 
@@ -55,7 +56,11 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	if err != nil {
 		return nil, err
 	}
-	if err := d.checkTables(ctx, name, d.cfg.AllowDataLoss || durable == nil); err != nil {
+	losses, err := d.checkTables(ctx, name)
+	if err == nil && durable != nil {
+		err = brokerkit.Refusal(losses)
+	}
+	if err != nil {
 		return nil, err
 	}
 	s := &subscription{driver: d, name: name}
@@ -96,7 +101,7 @@ func (s *subscription) pollNew(ctx context.Context, out chan<- *message.Message)
 		return false, errMoved
 	}
 	rows, err := s.read(ctx, s.driver.readers, s.at)
-	s.at = deliver(ctx, out, s.at, rows)
+	s.at = deliver(ctx, out, s.at, rows, s.driver.readers.Begin)
 	return len(rows) > 0, err
 }
 
@@ -165,7 +170,20 @@ func (s *subscription) pollInGroup(ctx context.Context, out chan<- *message.Mess
 		defer close(unlocked)
 		_ = tx.Rollback(finishing) // closes the connection if it fails
 	})
-	to := deliver(ctx, out, from, rows)
+	var shared bool // with a handler, whose writes commit with the position or not at all
+	to := deliver(ctx, out, from, rows, func(ctx context.Context) (pgx.Tx, error) {
+		if shared = shared || unlock.Stop(); !shared {
+			return nil, errUnlocked
+		}
+		return tx.Begin(ctx)
+	})
+	if shared {
+		stored, err := tx.Exec(finishing, s.sql(storeSQL), s.group, from.transaction, from.offset, to.transaction, to.offset)
+		if err != nil || stored.RowsAffected() == 0 {
+			return false, err
+		}
+		return to != from, tx.Commit(finishing)
+	}
 	store := func(db pgsql.DB) error {
 		_, err := db.Exec(finishing, s.sql(storeSQL), s.group, from.transaction, from.offset, to.transaction, to.offset)
 		return err
@@ -187,12 +205,18 @@ func (s *subscription) read(ctx context.Context, db pgsql.DB, after position) ([
 	})
 }
 
-// deliver repeats each row until it is acknowledged, and returns the position of the last one that was.
-func deliver(ctx context.Context, out chan<- *message.Message, at position, rows []row) position {
-	began := time.Now()
+// deliver repeats each row until it is acknowledged, and returns the position of the last one that was. Once a handler has
+// asked for a transaction, a failure ends the batch instead, which commits the earlier work.
+func deliver(ctx context.Context, out chan<- *message.Message, at position, rows []row, begin beginFunc) position {
+	began, transactional := time.Now(), false
 	for _, r := range rows {
-		for !broker.Deliver(ctx, out, r.message()) {
-			if !backoff.Sleep(ctx, 100*time.Millisecond) {
+		for {
+			d := &delivery{Context: ctx, begin: begin}
+			done, asked := d.finish(broker.Deliver(d, out, r.message()))
+			if transactional = transactional || asked; done {
+				break
+			}
+			if !backoff.Sleep(ctx, 100*time.Millisecond) || transactional {
 				return at
 			}
 		}
