@@ -37,6 +37,8 @@ func (a *App) checks(kind findingstore.Kind) []check {
 		return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings, a.lostTagFindings, a.viewFindings}
 	case findingstore.Audit: // never stop a start, because their remedies need running workers
 		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings, a.restoreFindings, a.erasureFindings, a.auditKeys, a.auditViews}
+	case snapshotKind:
+		return []check{a.staleFindings}
 	default:
 		return []check{a.brokerFindings}
 	}
@@ -45,9 +47,9 @@ func (a *App) checks(kind findingstore.Kind) []check {
 // auditKinds lists the audits that the roles of this process allow.
 func (a *App) auditKinds() []findingstore.Kind {
 	if a.cfg.has(Messaging) {
-		return []findingstore.Kind{findingstore.Audit, findingstore.Broker}
+		return []findingstore.Kind{findingstore.Audit, snapshotKind, findingstore.Broker}
 	}
-	return []findingstore.Kind{findingstore.Audit}
+	return []findingstore.Kind{findingstore.Audit, snapshotKind}
 }
 
 // Findings checks the App against its database now, and returns all findings, including the accepted ones. It also

@@ -4,36 +4,94 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/internal/buildid"
+	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/finding/findingstore"
 	"github.com/daybook-go/daybook/internal/stored/live"
 )
 
-// snapshotAuditTime limits the audit of one aggregate type.
-const snapshotAuditTime = time.Minute
+const (
+	// snapshotAuditTime limits the audit of one aggregate type.
+	snapshotAuditTime = time.Minute
+	// staleReportTime limits how long a load waits for its finding to be stored.
+	staleReportTime = 2 * time.Second
+	// maxStaleBuilds bounds the builds that are recorded for one category.
+	maxStaleBuilds = 10
+	// snapshotKind is stored apart from the audits, so that one in progress cannot overwrite the finding of a load.
+	snapshotKind findingstore.Kind = "snapshots"
+)
 
 // Build makes repositories mark their snapshots, and check those of other builds against a replay.
 func (lazyStore) Build() string { return buildid.Current() }
 
-// auditSnapshots compares a few snapshots of each aggregate type with a replay, and discards all of a type if one differs.
-func (a *App) auditSnapshots(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	var errs []error
+// ReportStale stores the finding of a load, which may be in a process that never audits.
+func (l lazyStore) ReportStale(ctx context.Context, category string) {
+	a := l.app
+	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), staleReportTime)
+	defer cancel()
+	if err := a.reportStale(ctx, a.pool, category); err != nil {
+		a.cfg.Logger.Warn("daybook: the finding stale-snapshots could not be stored", "category", category, "error", err.Error())
+	}
+}
+
+func (a *App) reportStale(ctx context.Context, pool *pgxpool.Pool, category string) error {
+	a.logFindings(a.staleFinding(category))
+	_, err := a.review(ctx, pool, snapshotKind)
+	return err
+}
+
+// staleFindings reports the categories in which any process of this build has discarded snapshots. The evidence is gone
+// with them, so it also records the discoveries of this process.
+func (a *App) staleFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
+	shapes := a.shapes().checker(pool, nil)
+	builds := map[string][]string{} // by category
+	row, err := shapes.Load(ctx, "stale snapshots", &builds)
+	var changed bool
 	for _, r := range a.wiring.aggregates {
-		stale, err := a.auditSnapshotsOf(ctx, pool, r)
-		if errs = append(errs, err); stale {
-			found = append(found, Finding{
-				Code: "stale-snapshots", Subject: r.category,
-				Cause: fmt.Sprintf("snapshots of aggregate %q differed from a replay of their events, and were discarded", r.category),
-				Remedy: "after a change to Evolve or an upcaster, raise Policy.Revision, so that no process keeps a cached state; " +
-					"otherwise make Evolve deterministic",
-			})
+		f, known := a.staleFinding(r.category), builds[r.category]
+		if slices.Contains(known, buildid.Current()) {
+			found = append(found, f...)
+		} else if _, discovered := a.loggedFindings.Load(f[0].ID()); discovered {
+			found, changed = append(found, f...), true
+			builds[r.category] = append(known[max(len(known)+1-maxStaleBuilds, 0):], buildid.Current())
 		}
 	}
-	return found, errors.Join(errs...)
+	if err != nil || !changed {
+		return found, err
+	}
+	if saved, err := shapes.Save(ctx, row); saved || err != nil {
+		return found, err
+	}
+	return a.staleFindings(ctx, pool)
+}
+
+func (a *App) staleFinding(category string) []Finding {
+	found := []Finding{{
+		Code: "stale-snapshots", Subject: category,
+		Cause: fmt.Sprintf("snapshots of aggregate %q differed from a replay of their events, and were discarded", category),
+		Remedy: "after a change to Evolve or an upcaster, raise Policy.Revision, so that no process keeps a cached state; " +
+			"otherwise make Evolve deterministic",
+	}}
+	finding.Accept(found, a.cfg.Accept)
+	return found
+}
+
+// auditSnapshots compares a few snapshots of each aggregate type with a replay, and discards all of a type if one differs.
+// staleFindings returns the result.
+func (a *App) auditSnapshots(ctx context.Context, pool *pgxpool.Pool) (_ []Finding, errs error) {
+	for _, r := range a.wiring.aggregates {
+		stale, err := a.auditSnapshotsOf(ctx, pool, r)
+		if errs = errors.Join(errs, err); stale {
+			errs = errors.Join(errs, a.reportStale(ctx, pool, r.category))
+		}
+	}
+	return nil, errs
 }
 
 func (a *App) auditSnapshotsOf(ctx context.Context, pool *pgxpool.Pool, r registeredAggregate) (stale bool, err error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/internal/finding/findingstore"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/snapshot"
@@ -57,6 +58,17 @@ func TestEachBuildLoadsTheStateOfItsOwnEvolve(t *testing.T) {
 	if next.want(0, 5); f.snapshots() > 0 {
 		t.Error("snapshots that were not sampled remain")
 	}
+	wantStored := func() {
+		t.Helper()
+		if stored, err := findingstore.List(t.Context(), f.pool, "daybook"); err != nil || len(stored) != 1 || stored[0].ID() != "stale-snapshots:fine" {
+			t.Errorf("stored findings %v, error %v", stored, err)
+		}
+	}
+	wantStored()
+	if found, err := old.app.Findings(t.Context()); err != nil || len(found) != 1 { // another process of this executable
+		t.Errorf("findings %v, error %v", found, err)
+	}
+	wantStored()
 	for total := int64(6); total < 10; total += 2 { // a rolling deployment, or a rollback
 		old.pay(1, paidAmount{1})
 		next.want(1, total)

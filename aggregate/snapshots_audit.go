@@ -40,6 +40,8 @@ const buildParameter = "; build="
 // It is safe for concurrent use.
 type builds struct {
 	own string // empty if the store names no build, which turns the checks on load off
+	// report, if set, tells the store's App of stale snapshots, which a process without audits could not do later.
+	report func(ctx context.Context, category string)
 
 	mu         sync.Mutex
 	credit     map[string]int
@@ -53,6 +55,9 @@ func newBuilds(store snapshot.Store, evolve any) *builds {
 	if named, ok := store.(interface{ Build() string }); ok {
 		function := runtime.FuncForPC(reflect.ValueOf(evolve).Pointer()).Name()
 		b.own = fmt.Sprintf("%.6x", sha256.Sum256([]byte(named.Build()+function)))
+	}
+	if app, ok := store.(interface{ ReportStale(context.Context, string) }); ok {
+		b.report = app.ReportStale
 	}
 	return b
 }
@@ -208,6 +213,9 @@ func (r *Repository[S, E]) compareSnapshot(
 func (r *Repository[S, E]) discardStale(ctx context.Context, stored snapshot.Snapshot) {
 	if !r.snapshots.builds.isForeign(stored) || !r.snapshots.builds.condemn(stored) {
 		return
+	}
+	if report := r.snapshots.builds.report; report != nil {
+		defer report(ctx, r.typ.category)
 	}
 	ctx, cancel := context.WithTimeout(ctx, discardTimeout)
 	defer cancel()
