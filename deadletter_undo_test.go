@@ -3,6 +3,8 @@ package daybook_test
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -34,6 +36,11 @@ func TestUndoIgnoresEventsWithoutAHandler(t *testing.T) {
 	livetest.Until(t, app.Pool, "both fail", "SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked'")
 	page, err := letters.List(ctx, deadletter.Filter{})
 	livetest.Check(t, err)
+	if err := app.WaitIdle(ctx); err == nil || !slices.ContainsFunc(page.Letters, func(l deadletter.Letter) bool {
+		return strings.Contains(err.Error(), "`daybook deadletter redrive "+l.ID.String()+"`")
+	}) {
+		t.Errorf("WaitIdle names no dead letter to redrive: %v", err)
+	}
 	discardAndSend := func(command any) {
 		for _, l := range page.Letters {
 			_, err := letters.Discard(ctx, deadletter.One(l.ID), by)

@@ -10,7 +10,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -162,7 +164,11 @@ func (a *App) blockedWork(ctx context.Context, name string, c postgres.ConsumerS
 		if needs, err := versions.NeedsOperator(ctx, a.pool, ref, l.Sequence); !needs {
 			return failure, err
 		}
-		return "", errors.New("daybook: " + failure + ": fix the cause, then run `daybook deadletter redrive`")
+		redrive := safetext.Command("daybook deadletter redrive %s", l.ID)
+		if ref.Store != pgsql.DefaultSchema {
+			redrive = safetext.Command("daybook deadletter redrive %s --schema %s", l.ID, ref.Store)
+		}
+		return "", errors.New("daybook: " + failure + ": fix the cause, then run `" + redrive + "`")
 	}
 	return failure, nil
 }
