@@ -18,6 +18,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate/commandhttp"
+	"github.com/daybook-go/daybook/console"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
@@ -77,6 +80,28 @@ func copyLate(to io.Writer, from io.Reader, delay time.Duration) {
 	}
 }
 
+func TestRequestThatDoesNotWaitSeesACurrentViewOnASlowDatabase(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	direct := postgrestest.New(t)
+	app := start(t, newApp(t, direct, func(app *daybook.App) { registerOrders(app); app.Project(OrderStatus) }))
+	current := place(t, app, "1").Token
+	livetest.Check(t, waitIdle(t, app))
+	app.Close()
+	missing := place(t, newApp(t, direct, orders), "2").Token
+
+	waiter := projection.NewWaiter(delayed(t, direct, 100*time.Millisecond), projection.WaiterConfig{})
+	api := newFront(t, app)
+	commandhttp.Query(api.API, "GET /view", commandhttp.Read[string]{
+		Load: func(context.Context, *http.Request) (string, error) { return "current", nil },
+		Wait: func(ctx context.Context, token eventstore.Token) error {
+			return waiter.WaitFor(ctx, token, OrderStatus)
+		},
+	})
+	api.want(http.StatusOK, "current", "GET /view", "", "Prefer", "wait=0", commandhttp.TokenHeader, current.String())
+	api.want(http.StatusServiceUnavailable, "is behind", "GET /view", "", "Prefer", "wait=0", commandhttp.TokenHeader, missing.String())
+}
+
 func TestAppWorksOnASlowDatabase(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -115,7 +140,21 @@ func TestAppWorksOnASlowDatabase(t *testing.T) {
 	go func() { result <- app.Run(ctx) }()
 	t.Cleanup(app.Close)
 
-	_, err := app.Enqueue(ctx, "2", Place{500})
+	var pages sync.WaitGroup
+	defer pages.Wait()
+	web, err := console.New(app, console.Config{Authorize: func(http.ResponseWriter, *http.Request) (console.User, error) {
+		return console.User{Name: "ann", Role: console.Viewer}, nil
+	}})
+	livetest.Check(t, err)
+	t.Cleanup(web.Close)
+	pages.Go(func() {
+		w := httptest.NewRecorder()
+		if web.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil)); w.Code != http.StatusOK {
+			t.Errorf("the console's first page has status %d:\n%s", w.Code, log.String())
+		}
+	})
+
+	_, err = app.Enqueue(ctx, "2", Place{500})
 	livetest.Check(t, err)
 	reply := place(t, app, "3")
 	if got, err := views[1].Get(ctx, pool, "3", projection.AtLeast(reply.Token)); err != nil || got.Cents != 500 {
@@ -138,6 +177,7 @@ func TestAppWorksOnASlowDatabase(t *testing.T) {
 	}
 	broker.want(t, map[string]int{"orders": 9})
 
+	pages.Wait()
 	stop()
 	livetest.Check(t, <-result)
 	if owned := livetest.Column[string](t, direct, "SELECT consumer FROM daybook.segments WHERE owner <> ''"); len(owned) > 0 {

@@ -18,7 +18,9 @@ import (
 
 const (
 	requestTimeout = 10 * time.Second
-	maxRequests    = 64
+	// openTimeout allows for a slow database, because its latency is not known before the first connection.
+	openTimeout = 40 * time.Second
+	maxRequests = 64
 
 	contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
@@ -166,11 +168,15 @@ func (c *Console) run(ctx context.Context, r *request, handle pageFunc) (_ page,
 	default:
 		return page{}, unavailable("The console is busy", "Too many requests are waiting for the database. Try again in a few seconds.", nil)
 	}
-	ctx, cancel := c.db.latency.WithTimeout(ctx, c.db.latency.Extend(requestTimeout)) // a page takes dozens of round trips
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.lifetime, cancel)()
-	if r.pool, err = c.db.open(ctx); err != nil {
+	opening, opened := context.WithTimeout(ctx, openTimeout)
+	defer opened()
+	if r.pool, err = c.db.open(opening); err != nil {
 		return page{}, err
 	}
+	ctx, done := c.db.latency.WithTimeout(ctx, c.db.latency.Extend(requestTimeout)) // a page takes dozens of round trips
+	defer done()
 	return handle(ctx, r)
 }

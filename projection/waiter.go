@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pgsql"
@@ -120,7 +121,12 @@ func (w *Waiter) waitFor(ctx context.Context, q *question, in []Named) error {
 		if known == onTheWay && next.IsZero() {
 			next = time.Now().Add(delay)
 		} else if known == unknown || !time.Now().Before(next) {
-			now, err := q.ask(ctx, w.db)
+			asking, cancel := ctx, func() {}
+			if asked == 0 {
+				asking, cancel = backoff.Outlast(ctx)
+			}
+			now, err := q.ask(asking, w.db)
+			cancel()
 			if err != nil {
 				if ctx.Err() != nil {
 					return q.stale(behind, ctx.Err())

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 const (
@@ -136,6 +137,8 @@ func otherHistory() *Problem {
 
 // WaitFunc returns nil when what is read shows the token, a [*StaleError] or the error of ctx when ctx has ended before, and
 // a [*StoppedError] or a [*SetAsideError] when waiting is in vain. A [*eventstore.HistoryError] says that the log never had the token.
+//
+// For a request that does not want to wait, ctx ends after 50 ms, but projection.Waiter has Config.Time for its first query.
 type WaitFunc func(ctx context.Context, token eventstore.Token) error
 
 // fresh is how fresh a caller wants an answer, and what the caller would rather have than none.
@@ -189,7 +192,13 @@ func (a *API) until(ctx context.Context, f fresh, wait WaitFunc, done *applied) 
 	if f.prefers {
 		done.wait(f.wait)
 	}
-	patient, cancel := context.WithTimeout(ctx, max(f.wait, onceOver))
+	limit, withTimeout := f.wait, context.WithTimeout
+	if f.wait <= onceOver { // the first answer of a slow database takes longer, and may be that nothing is missing
+		limit, withTimeout = a.cfg.Time, backoff.WithSoftTimeout
+	}
+	limited, release := context.WithTimeout(ctx, max(limit, onceOver))
+	defer release()
+	patient, cancel := withTimeout(limited, max(f.wait, onceOver))
 	defer cancel()
 	err := wait(patient, f.token)
 	var stale *StaleError

@@ -1,0 +1,39 @@
+package backoff
+
+import (
+	"context"
+	"time"
+)
+
+// softExpiry is the cause of a context of [WithSoftTimeout].
+type softExpiry struct{ hard <-chan struct{} }
+
+func (softExpiry) Error() string { return context.DeadlineExceeded.Error() }
+func (softExpiry) Unwrap() error { return context.DeadlineExceeded }
+
+// WithSoftTimeout is [context.WithTimeout] for a wait that should check its condition at least once; see [Outlast].
+func WithSoftTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, timeout, softExpiry{ctx.Done()})
+}
+
+// Outlast returns a context that ends with ctx. If a soft timeout ends ctx, it lasts as long as that timeout's parent.
+func Outlast(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, limited := ctx.Deadline(); !limited {
+		return ctx, func() {}
+	}
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	end := func() {
+		if soft, ok := context.Cause(ctx).(softExpiry); ok {
+			select {
+			case <-soft.hard:
+			case <-longer.Done():
+			}
+		}
+		cancel()
+	}
+	if _, soft := context.Cause(ctx).(softExpiry); ctx.Err() != nil && !soft {
+		cancel()
+	}
+	stop := context.AfterFunc(ctx, end)
+	return longer, func() { stop(); cancel() }
+}
