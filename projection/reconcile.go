@@ -3,7 +3,6 @@ package projection
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 
@@ -121,21 +120,12 @@ func (d *definition) prepare(ctx context.Context, tx pgx.Tx, shadow versions.Bui
 		return err
 	}
 	err = pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
-		var owner string
-		var mine, created bool // the switch renames both schemas with that owner's rights
-		if err := tx.QueryRow(ctx, `
-SELECT r, r = current_user, EXISTS (SELECT FROM pg_namespace s WHERE s.nspname = $2 AND s.nspowner = n.nspowner)
-  FROM pg_namespace n, pg_get_userbyid(n.nspowner) r WHERE n.oid = $1::text::regnamespace`,
-			d.declared().Storage(), shadow.Storage()).Scan(&owner, &mine, &created); err != nil {
-			return err
+		created, err := versions.HasShadowSchema(ctx, tx, shadow)
+		if err == nil && !created {
+			_, _, err = d.runSetup(ctx, tx, shadow)
 		}
-		if !created {
-			if !mine {
-				return fmt.Errorf("call projection.Install or App.Migrate with the role %q", owner)
-			}
-			if _, _, err := d.runSetup(ctx, tx, shadow); err != nil {
-				return err
-			}
+		if err != nil {
+			return err
 		}
 		if waits {
 			return versions.SetProblem(ctx, tx, shadow, "")

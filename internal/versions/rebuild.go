@@ -2,6 +2,7 @@ package versions
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -63,6 +64,22 @@ func addShadow(ctx context.Context, tx pgx.Tx, active Build) error {
 		return err
 	}
 	return shadow.ddl(ctx, tx, active.Version, "shadow", "grants")
+}
+
+// HasShadowSchema reports whether the schema of a handler projection's shadow exists. If not, it fails unless the current
+// role owns the active version's schema: the switch renames both with that owner's rights.
+func HasShadowSchema(ctx context.Context, tx pgx.Tx, shadow Build) (exists bool, err error) {
+	active := shadow
+	active.Version = shadow.Number()
+	var owner string
+	var mine bool
+	err = tx.QueryRow(ctx, `
+SELECT r, r = current_user, EXISTS (SELECT FROM pg_namespace s WHERE s.nspname = $2 AND s.nspowner = n.nspowner)
+  FROM pg_namespace n, pg_get_userbyid(n.nspowner) r WHERE n.oid = $1::text::regnamespace`, active.Storage(), shadow.Storage()).Scan(&owner, &mine, &exists)
+	if err == nil && !exists && !mine {
+		err = fmt.Errorf("call projection.Install or App.Migrate with the role %q", owner)
+	}
+	return exists, err
 }
 
 // Prepare records that Setup has created the tables of a handler projection's shadow.
