@@ -67,7 +67,7 @@ var rules = []rule{
 	{pkg: "internal/appview", may: []string{"eventstore"}, foreign: [][]string{pgx}},
 	{pkg: "internal/control"},
 	{pkg: "internal/finding"},
-	{pkg: "internal/finding/findingstore", may: []string{"eventstore/privacy/erasure"}, foreign: [][]string{pgx}},
+	{pkg: "internal/finding/findingstore", may: []string{"eventstore", "eventstore/privacy/erasure", "internal/eventrows"}, foreign: [][]string{pgx}},
 
 	// The core, which a user's domain compiles with.
 	{pkg: "eventstore", may: []string{"eventstore/internal/codec"}, foreign: [][]string{ids, codecs}},

@@ -28,7 +28,7 @@ var tableRules = map[string]tableRule{
 	},
 	"eventstore/privacy/erasure": {
 		owns:  "erasures",
-		reads: "consumers events held letters outbox projection_erasures projection_versions saga_commands sagas shapes subject_keys",
+		reads: "consumers events held letters outbox projection_erasures projection_versions saga_commands sagas shapes",
 		calls: "erase_all_copies erase_copies", // error texts are linked to a subject across all tables, some of which workers cannot update
 	},
 	"internal/browse": {reads: "events letters outbox saga_commands saga_history saga_inputs sagas streams subject_keys"},
