@@ -6,7 +6,7 @@
 CREATE TABLE {schema}.findings (
   program    text COLLATE "C",      -- the import path of the main package
   wiring     text COLLATE "C",      -- a hash of the registered names
-  kind       text COLLATE "C",      -- the group of checks: start, audit or broker
+  kind       text COLLATE "C",      -- the group of checks, such as start or audit
   checked_at timestamptz NOT NULL,
   list       jsonb       NOT NULL,  -- holds names, and no stored value
   PRIMARY KEY (program, wiring, kind)
