@@ -84,9 +84,13 @@ func outageUsesNoAttempts(t *testing.T, code string) {
 	fail := func(name, condition string) func() {
 		return failWrites(t, app.Pool, name, "daybook.events", condition, code)
 	}
+	instanceCode := code
+	if code == "57014" { // a consumer's transaction sets a lock_timeout below its statement_timeout, so a lock ends as 55P03
+		instanceCode = "55P03"
+	}
 	mends := []func(){
 		fail("command", "NEW.type = 'order.placed'"),
-		failWrites(t, app.Pool, "instance", "daybook.sagas", "true", code),
+		failWrites(t, app.Pool, "instance", "daybook.sagas", "true", instanceCode),
 		fail("step", "NEW.stream_id = 'order-1' AND NEW.type = 'order.shipped'"),
 		fail("handler", "NEW.stream_id = 'order-of-handler'"),
 		fail("job", "NEW.stream_id = 'order-of-job'"),

@@ -32,8 +32,9 @@ var (
 	// written; run the whole transaction again.
 	ErrBusy = errors.New("eventstore: busy")
 	// ErrUnavailable means that the store's database is unreachable or cannot work: it is starting, stopping or read-only,
-	// or it has run out of disk space, memory or connections. Retry later. An append wrote nothing unless the error also
-	// matches [ErrUnconfirmed]. Workers wait for the database without counting an attempt.
+	// it has run out of disk space, memory or connections, or it ended a statement of the store with statement_timeout
+	// or lock_timeout. Retry later. An append wrote nothing unless the error also matches [ErrUnconfirmed].
+	// Workers wait for the database without counting an attempt.
 	ErrUnavailable = outage.ErrUnavailable
 	// ErrHistory: the log is not the one that a position or token came from, or it has lost commits. Stop and read
 	// the instructions in [*HistoryError]; going on would skip or repeat events.

@@ -146,10 +146,13 @@ func (s *Store) runIn(ctx context.Context, tx pgx.Tx, p *plan) error {
 	}
 	for _, hook := range s.cfg.Hooks {
 		if err := hook(ctx, tx, events); err != nil {
-			if pgsql.IsTransient(err) || tx.Conn().IsClosed() { // other network errors are the hook's own
+			switch {
+			case pgsql.IsTransient(err):
 				return markOutage(err)
+			case tx.Conn().IsClosed():
+				return pgsql.MarkOutage(err)
 			}
-			return err
+			return err // other network errors and statement timeouts are the hook's own
 		}
 	}
 	return nil

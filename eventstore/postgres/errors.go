@@ -51,7 +51,7 @@ func mapError(err error) error {
 	switch {
 	case !ok:
 	case pgsql.IsContention(err), pgErr.Code == pgsql.IdleInTransaction, stalePlan(err): // a retry prepares the statement again
-		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
+		return fmt.Errorf("%w: %w", eventstore.ErrBusy, markOutage(err))
 	case pgErr.Code == "DB005": // refuse_known_key
 		return fmt.Errorf("%w: %w", errKnownKey, err)
 	case pgErr.Code == "23514" && pgErr.ConstraintName == "" && (pgErr.TableName == "events" || pgErr.TableName == "outbox"):
@@ -60,12 +60,13 @@ func mapError(err error) error {
 	return markOutage(err)
 }
 
-// markOutage makes an error of the store's own statements match [eventstore.ErrUnavailable] if it is an outage.
+// markOutage makes an error of the store's own statements match [eventstore.ErrUnavailable] if it is an outage,
+// a statement timeout or a lock timeout.
 func markOutage(err error) error {
 	if errors.Is(err, ErrStandby) { // a failover is in progress
 		return outage.Mark(err)
 	}
-	return pgsql.MarkOutage(err)
+	return pgsql.MarkOwn(err)
 }
 
 // stalePlan reports whether a statement that was prepared earlier no longer fits, because a migration has changed the

@@ -135,13 +135,13 @@ func (e *failedError) Error() string { return e.err.Error() }
 func (e *failedError) Unwrap() error { return e.err }
 
 // planStatus stands in for the connection's state when Plan fails, which has no transaction. Errors of user code are an
-// [*EventError]; any other comes from the Applier's own queries.
+// [*EventError]; any other comes from the Applier's own queries, which run with the role's statement_timeout.
 func (t *Tenure) planStatus(err error) connStatus {
 	err = spoken(err)
 	if _, user := errors.AsType[*EventError](err); user {
 		return connStatus{dead: t.pool.ConfirmOutage(t.work, err)}
 	}
-	return connStatus{dead: classify(err, false) == environment}
+	return connStatus{dead: classify(pgsql.MarkOwn(err), false) == environment}
 }
 
 // judge turns what went wrong into a *failedError, errLost, a *stopError, or an error that is waited out.

@@ -26,6 +26,20 @@ type markedError struct{ error }
 func (e markedError) Unwrap() error      { return e.error }
 func (markedError) Is(target error) bool { return target == ErrUnavailable }
 
+// MarkInterrupted returns an error with the text of err for which [Interrupted] is true.
+func MarkInterrupted(err error) error { return interruptedError{err} }
+
+// Interrupted reports whether a deadline passed during one of the store's own statements. That alone is no outage: the
+// caller may have used up the time before.
+func Interrupted(err error) bool {
+	_, ok := errors.AsType[interruptedError](err)
+	return ok
+}
+
+type interruptedError struct{ error }
+
+func (e interruptedError) Unwrap() error { return e.error }
+
 // DiskFull is the SQLSTATE of a write that found no space.
 const DiskFull = "53100"
 

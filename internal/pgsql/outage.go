@@ -32,3 +32,15 @@ func MarkOutage(err error) error {
 	}
 	return outage.Mark(err)
 }
+
+// MarkOwn is [MarkOutage] for an error of Daybook's own SQL. Those statements are short, so a statement or lock timeout
+// means that the database is blocked, and counts as an outage.
+func MarkOwn(err error) error {
+	switch {
+	case Is(err, QueryCanceled, LockNotAvailable):
+		return outage.Mark(err)
+	case errors.Is(err, context.DeadlineExceeded):
+		err = outage.MarkInterrupted(err)
+	}
+	return MarkOutage(err)
+}

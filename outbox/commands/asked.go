@@ -142,7 +142,7 @@ func (d *Dispatcher) carryOutForSaga(ctx context.Context, e *entry, left allowan
 			}
 			return v, nil
 		}
-		if !d.waitOut(ctx, pgsql.MarkOutage(err), &outages) || ctx.Err() != nil {
+		if !d.waitOut(ctx, pgsql.MarkOwn(err), &outages) || ctx.Err() != nil {
 			return v, context.Cause(ctx)
 		}
 	}

@@ -29,7 +29,7 @@ type Config struct {
 	// are uncommitted, so at most BatchSize + Workers commands of a process run again after its crash. Default 100.
 	BatchSize int
 	// Timeout is how long one command may take, with all its attempts; its own deadline may be sooner. Time during which
-	// the database is unavailable or a gate ([bus.Admit]) sends commands away does not count. Default 30 s.
+	// the database is unavailable or locked, or a gate ([bus.Admit]) sends commands away does not count. Default 30 s.
 	Timeout time.Duration
 	// Attempts is how often a command is tried that fails for another reason than that of its domain: conflicts, a service
 	// that does not answer. Default 5.

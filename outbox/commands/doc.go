@@ -39,6 +39,7 @@
 //     cannot carry out, because it has no handler for it, cannot read it, or forbids it: another program may have done it.
 //   - An outage of the store's database ([eventstore.ErrUnavailable]) uses neither the attempts nor the time of a command.
 //     An outage that a handler meets on its own connections counts as one if the store's database fails too.
+//     So does a lock that blocks the store's own statements, such as that of CREATE INDEX.
 //   - One source can be exchanged for the other: nothing is lost, nothing done twice, and the order is kept.
 //   - A slow command delays only its own target, as long as a worker is free in some process.
 //   - No transaction of the dispatcher waits for a handler.

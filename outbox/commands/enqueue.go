@@ -63,7 +63,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command)
 		err = keyed.record(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("commands: enqueue: %w", pgsql.MarkOutage(err))
+		return fmt.Errorf("commands: enqueue: %w", pgsql.MarkOwn(err))
 	}
 	return nil
 }

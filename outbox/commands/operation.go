@@ -27,7 +27,7 @@ func (q *Queue) Operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 		return bus.Operation{}, err // which names it
 	}
 	if err != nil {
-		return bus.Operation{}, fmt.Errorf("commands: operation %s: %w", id, pgsql.MarkOutage(err))
+		return bus.Operation{}, fmt.Errorf("commands: operation %s: %w", id, pgsql.MarkOwn(err))
 	}
 	return o, nil
 }

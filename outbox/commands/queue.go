@@ -82,7 +82,7 @@ func OperationID(scope, key string) uuid.UUID {
 func (q *Queue) Enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	id, err := q.enqueue(ctx, c)
 	if err != nil {
-		return uuid.Nil, fmt.Errorf("commands: enqueue %q: %w", c.Type, pgsql.MarkOutage(err))
+		return uuid.Nil, fmt.Errorf("commands: enqueue %q: %w", c.Type, pgsql.MarkOwn(err))
 	}
 	return id, nil
 }

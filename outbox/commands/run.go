@@ -197,9 +197,10 @@ INSERT INTO {schema}.operations (id, scope, type) VALUES (gen_random_uuid(), '',
 ROLLBACK`
 
 // call passes a command to dispatch, which may take timeout. The number of calls, abandoned ones included, is bounded.
+// A timeout that a lock on the store has caused is returned as an outage.
 func (d *Dispatcher) call(ctx context.Context, c bus.Command, timeout time.Duration, dispatch func(context.Context, bus.Command) (bus.Reply, error)) (bus.Reply, error) {
 	var reply bus.Reply
-	began := time.Now()
+	began, locks := time.Now(), d.watchLocks(ctx, timeout)
 	err := d.calls.Call(ctx, callLabel{c.Type, c.ID}, timeout, func(ctx context.Context) (err error) {
 		select {
 		case d.slots <- struct{}{}:
@@ -210,6 +211,7 @@ func (d *Dispatcher) call(ctx context.Context, c bus.Command, timeout time.Durat
 		reply, err = dispatch(ctx, c)
 		return err
 	})
+	err = locks.end(ctx, err)
 	if errors.Is(err, service.ErrAbandoned) {
 		d.log.Warn("a handler ignores the end of its context and still runs; what it does takes no effect any more", "type", c.Type, "id", c.ID, "since", began)
 		return bus.Reply{}, err

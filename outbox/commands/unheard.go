@@ -26,7 +26,7 @@ func (d *Dispatcher) settleUnheard(ctx context.Context, c bus.Command, v verdict
 	}
 	switch found, known, lookErr := d.outcome(ctx, c); {
 	case lookErr != nil:
-		return settled{err: pgsql.MarkOutage(lookErr)}
+		return settled{err: pgsql.MarkOwn(lookErr)}
 	case known:
 		return settled{verdict: found, ok: true, stored: true}
 	case err == nil: // it expired before, or its outcome is no longer stored

@@ -95,7 +95,7 @@ func (f Firing) fault(what string, err error) error {
 	case errors.Is(err, ErrLost) || timers.Lost(err):
 		return fmt.Errorf("schedule: %s of %s for %s: %w", what, title(f.Job, f.Tenant), f.Slot.Format(slotForm), ErrLost)
 	}
-	return fmt.Errorf("schedule: %s of %s for %s: %w", what, title(f.Job, f.Tenant), f.Slot.Format(slotForm), pgsql.MarkOutage(err))
+	return fmt.Errorf("schedule: %s of %s for %s: %w", what, title(f.Job, f.Tenant), f.Slot.Format(slotForm), pgsql.MarkOwn(err))
 }
 
 func (a *run) save(ctx context.Context, tx pgx.Tx, progress []byte) error {

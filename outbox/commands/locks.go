@@ -1,0 +1,77 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/outage"
+)
+
+// lockWatch finds out whether a call ran out of time because of another session's lock. It samples while the call runs,
+// because a wait leaves no trace once it is cancelled. A call that ends within a quarter of its time costs no query.
+type lockWatch struct {
+	d        *Dispatcher
+	deadline time.Time
+	timer    *time.Timer
+	cancel   context.CancelFunc
+	done     chan struct{} // closed when sampling has ended, if it began
+
+	tableLocked bool // a table of the store was locked against writes
+	waited      bool // a session waited for a lock of any kind
+}
+
+// watchLocks starts to watch a call that may take timeout. The caller must call end.
+func (d *Dispatcher) watchLocks(ctx context.Context, timeout time.Duration) *lockWatch {
+	w := &lockWatch{d: d, deadline: time.Now().Add(timeout), done: make(chan struct{})}
+	ctx, w.cancel = context.WithCancel(ctx)
+	w.timer = time.AfterFunc(timeout/4, func() {
+		defer close(w.done)
+		for w.sample(ctx); backoff.Sleep(ctx, max(timeout/8, backoff.DefaultMin)); {
+			w.sample(ctx)
+		}
+	})
+	return w
+}
+
+// end stops the watch and returns err, marked as an outage if a lock explains the timeout.
+//
+// A locked table explains any timeout, since the call may have queued in the process behind one that was blocked. Other
+// waits count only if the call was in a statement of the store; otherwise a slow handler would be excused by those that
+// wait for it.
+func (w *lockWatch) end(ctx context.Context, err error) error {
+	w.cancel()
+	if !w.timer.Stop() {
+		<-w.done
+	}
+	if !errors.Is(err, context.DeadlineExceeded) || time.Now().Before(w.deadline) {
+		return err
+	}
+	w.sample(ctx)
+	if w.tableLocked || w.waited && outage.Interrupted(err) {
+		return outage.Mark(fmt.Errorf("another session's lock blocks the store (see pg_locks): %w", err))
+	}
+	return err
+}
+
+// sample ignores a failed query, which is no evidence of a lock.
+func (w *lockWatch) sample(ctx context.Context) {
+	ctx, cancel := w.d.latency.WithTimeout(ctx, sealPatience)
+	defer cancel()
+	var tableLocked, waited bool
+	if w.d.conns.Background.QueryRow(ctx, locksSQL, w.d.schema).Scan(&tableLocked, &waited) == nil {
+		w.tableLocked, w.waited = w.tableLocked || tableLocked, w.waited || waited
+	}
+}
+
+// locksSQL includes table locks that are only requested, because writers queue behind them. A wait for a row names no
+// database, so the session's other locks identify it.
+const locksSQL = `
+WITH l AS MATERIALIZED (SELECT * FROM pg_locks),
+     here AS (SELECT * FROM l WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database()))
+SELECT EXISTS (SELECT FROM here JOIN pg_class c ON c.oid = here.relation JOIN pg_namespace n ON n.oid = c.relnamespace
+                WHERE n.nspname = $1 AND here.locktype = 'relation'
+                  AND here.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')),
+       EXISTS (SELECT FROM l WHERE NOT granted AND pid IN (SELECT pid FROM here))`
