@@ -49,13 +49,13 @@ func Add(ctx context.Context, tx pgx.Tx, b Build, others []Build) error {
 	if err := insert(ctx, tx, b); err != nil {
 		return err
 	}
+	if !later {
+		return b.ddl(ctx, tx, 0, "declare", "publish")
+	}
 	if err := b.ddl(ctx, tx, 0, "declare"); err != nil {
 		return err
 	}
-	switch {
-	case !later:
-		return b.ddl(ctx, tx, 0, "publish")
-	case b.IsInline() && !b.IsView(): // it is installed before its first event, so it has nothing to catch up with
+	if b.IsInline() && !b.IsView() { // it is installed before its first event, so it has nothing to catch up with
 		return activate(ctx, tx, others, active, b)
 	}
 	return b.ddl(ctx, tx, active.Version, "grants")
