@@ -87,6 +87,7 @@ func (d *dev) runTests(ctx context.Context, env, argv []string) error {
 // Inlining costs more time to compile than it saves, except in the standard library and in pgx.
 func quickArgs(args []string) []string {
 	flags := []string{"-vet=off", "-gcflags=all=-l -dwarf=false", "-gcflags=std=", "-gcflags=github.com/jackc/...=", "-p=3", "-parallel=3"}
+	flags = append(flags, "-gcflags=github.com/daybook-go/daybook/internal/upcast=") // a test counts the allocations of its iterators
 	if !slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(strings.TrimLeft(a, "-"), "run") }) {
 		flags = append(flags, "-short")
 	}
