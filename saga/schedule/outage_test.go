@@ -17,6 +17,10 @@ CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
 END $$;
 CREATE TRIGGER no_space BEFORE UPDATE ON daybook.timers FOR EACH ROW EXECUTE FUNCTION no_space();
 CREATE TRIGGER no_space BEFORE UPDATE ON daybook.schedule_firings FOR EACH ROW EXECUTE FUNCTION no_space()`)
+	// A renewal that is still on its way when the outage ends would extend the lost lease, on a clock that stands still.
+	w.exec(`CREATE FUNCTION too_late() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'no space' USING ERRCODE = '53100'; END $$;
+CREATE TRIGGER too_late BEFORE UPDATE ON daybook.timers FOR EACH ROW
+  WHEN (OLD.queue = 'schedule:job' AND NEW.token = OLD.token AND NEW.visible_at > OLD.visible_at) EXECUTE FUNCTION too_late()`)
 	var filled atomic.Bool
 	saved := make(chan error, 1)
 	r := w.runner(w.config(), Job{Name: "job", Cron: "* * * * *", Attempts: 1, Run: func(ctx context.Context, f Firing) error {
