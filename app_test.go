@@ -32,6 +32,7 @@ import (
 )
 
 func TestPipelineOnFewestConnectionsInAnotherSchema(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	broker, async, inline := newRecorder(), statusView("async"), statusView("inline")
 	async.StoreSchema, inline.StoreSchema, inline.Inline = "My Shop", "My Shop", true
@@ -97,6 +98,7 @@ func TestHandleChangesSeveralAggregates(t *testing.T) {
 }
 
 func TestSubscriptionsAndInboxUseTheBroker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	channel := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 	t.Cleanup(func() { livetest.Check(t, channel.Close()) })
@@ -152,6 +154,7 @@ func TestClockDrivesTimersAndSchedules(t *testing.T) {
 }
 
 func TestWaitIdleNamesAFailedHandler(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, onFailure := range []projection.OnFailure{projection.Park, projection.Stop} {
 		app := daybooktest.Start(t, daybook.Config{Projections: projection.Config{OnFailure: onFailure, Attempts: 2}}, func(app *daybook.App) {
@@ -170,6 +173,7 @@ func TestWaitIdleNamesAFailedHandler(t *testing.T) {
 }
 
 func TestCommandsOverHTTP(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{}, withSagas())
 	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
@@ -94,6 +95,7 @@ func withSagas(definitions ...saga.Definition) func(*daybook.App) {
 }
 
 func TestNewReactorOnOldLogNeedsAStartPosition(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	reactor := saga.NewReactor("charge", Events, saga.When(func(e saga.Event[Placed]) (string, Pay) { return e.Stream.ID, Pay{} }))
 	for oldOrder, chosen := range map[string]saga.Definition{"placed": saga.FromNow(reactor), "paid": saga.FromBeginning(reactor)} {
@@ -111,6 +113,7 @@ func TestNewReactorOnOldLogNeedsAStartPosition(t *testing.T) {
 }
 
 func TestRefusedMigrateLeavesTheOldVersionRunning(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	old := start(t, newApp(t, pool, registerShop))

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
@@ -19,6 +20,7 @@ import (
 
 // Each consumer fails at Placed, has no handler for Paid, and handles Shipped.
 func TestUndoIgnoresEventsWithoutAHandler(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	app := daybooktest.Start(t, oneAttempt(), func(app *daybook.App) {
 		registerOrders(app)

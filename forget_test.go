@@ -60,6 +60,7 @@ func TestForgetLeavesNothingInADump(t *testing.T) {
 
 // This variant needs no PostgreSQL client programs.
 func TestForgetLeavesNothingInAnyTable(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	testForgetEverywhere(t, club.copyTables)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/keyring"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -63,6 +64,7 @@ func TestImportedPayloadsAreCheckedForConsumers(t *testing.T) {
 }
 
 func TestImportEncryptsWithTheTargetsKeys(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	contacts := clubContacts
 	contacts.Inline = true

@@ -19,6 +19,7 @@ import (
 )
 
 func TestStoreTimeoutsUseNoAttempts(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	t.Run("statement_timeout", func(t *testing.T) {
 		t.Parallel()
@@ -32,6 +33,7 @@ func TestStoreTimeoutsUseNoAttempts(t *testing.T) {
 }
 
 func TestCommandOutlastsALock(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, lock := range map[string]string{
 		"table": "LOCK TABLE daybook.events IN SHARE MODE",

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestGaugesAreReadWhileTheApplicationsPoolIsExhausted(t *testing.T) {
@@ -28,6 +29,7 @@ func TestGaugesAreReadWhileTheApplicationsPoolIsExhausted(t *testing.T) {
 }
 
 func TestMetricsCountAFailedQueuedCommandOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type charge struct{}
 	app := startMetered(t, postgrestest.New(t), func(app *daybook.App) {

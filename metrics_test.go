@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 	projectionadmin "github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
@@ -95,6 +96,7 @@ func (a meteredApp) await(want series) (got series) {
 }
 
 func TestMetricsCountCommands(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type contended struct{}
 	app := startMetered(t, postgrestest.New(t), func(app *daybook.App) {
@@ -150,6 +152,7 @@ func TestMetricsCountShedRequestsAndWaits(t *testing.T) {
 }
 
 func TestMetricsOfAnAPIProcessShowDeadWorkers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	register := func(app *daybook.App) {

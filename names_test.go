@@ -86,6 +86,7 @@ func category[E any](name, event string) part {
 func orders(app *daybook.App) { registerOrders(app) }
 
 func TestRenamedCategoryIsRefused(t *testing.T) {
+	testscale.Long(t)
 	f := newFineLog(t)
 	const remedy = "`aggregate.Define(\"fine\", ...)`"
 	fines, penalties := category[paidAmount]("fine", "fine.paid"), category[paidAmount]("penalty", "fine.paid")

@@ -51,6 +51,7 @@ CREATE TRIGGER %[1]s BEFORE INSERT ON %[2]s FOR EACH ROW WHEN (%[3]s) EXECUTE FU
 }
 
 func TestFullDiskUsesNoAttempts(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	outageUsesNoAttempts(t, "53100")
 }
@@ -117,6 +118,7 @@ SELECT 'job ' || job FROM daybook.schedule_firings WHERE failures > 0`)
 }
 
 func TestOnlyTheStoresOutagesAreWaitedFor(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type Charge struct{}
 	var app *daybooktest.App

@@ -54,6 +54,7 @@ func TestRemovedPersonalTagIsRefused(t *testing.T) {
 }
 
 func TestRollbackPastPersonalTagsWarns(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	c := newClub(t)
 	before := mustAppendAs(c, "ann", untaggedJoin(annJoins)) + mustAppendAs(c, "ann", memberJoined(annJoins))

@@ -76,6 +76,7 @@ func TestKeysCountTowardsMaxConns(t *testing.T) {
 }
 
 func TestPrivacyErrorsOverHTTP(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	c := newClub(t)
 	writer, app := c.app(), c.app()

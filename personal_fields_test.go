@@ -100,6 +100,7 @@ func finishQueued(t *testing.T, app *daybooktest.App, command any, key string) b
 }
 
 func TestPersonalFieldsAreEncryptedInEveryTable(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var c greeter
 	app := daybooktest.Start(t, daybook.Config{MaxConns: 6}, c.register)
@@ -122,6 +123,7 @@ func TestPersonalFieldsAreEncryptedInEveryTable(t *testing.T) {
 }
 
 func TestSagaContinuesAfterItsSubjectIsForgotten(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var c greeter
 	destroyed := make(chan struct{})
@@ -238,6 +240,7 @@ type fatalRecorder struct {
 func (r *fatalRecorder) Fatalf(format string, args ...any) { r.err = fmt.Errorf(format, args...) }
 
 func TestCopyUnderAnotherNameIsReported(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type letter struct{ Text string }
 	leaky := greetingSaga(func(e memberJoined) letter { return letter{"Dear " + e.Email} }, func(letter) (g greetMember) { return g })

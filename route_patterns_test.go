@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -56,6 +57,7 @@ func TestRoutePatternsMustNotFilterASubscription(t *testing.T) {
 }
 
 func TestRoutePatternsPublishAppendsAndImports(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	broker := newRecorder()
 	app := daybooktest.Start(t, daybook.Config{MaxConns: 6}, func(app *daybook.App) {

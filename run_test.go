@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -42,6 +43,7 @@ func publishingTo(broker message.Publisher) func(*daybook.App) {
 }
 
 func TestRolesSplitTheWork(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool, broker := postgrestest.New(t), newRecorder()
 	api := start(t, newApp(t, pool, publishingTo(nil), daybook.API))
@@ -61,6 +63,7 @@ func TestRolesSplitTheWork(t *testing.T) {
 }
 
 func TestShutdownFinishesRequestsBeforeWorkersStop(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	app := newApp(t, pool, registerShop)
@@ -119,6 +122,7 @@ func TestFailedTaskStopsTheApp(t *testing.T) {
 }
 
 func TestCloseStoresSnapshotsAndStopsRun(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	register := func(app *daybook.App) { registerOrders(app) }
@@ -133,6 +137,7 @@ func TestCloseStoresSnapshotsAndStopsRun(t *testing.T) {
 }
 
 func TestBrokerOutageFailsReadinessOfWorkersOnly(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for state, roles := range map[string][]daybook.Role{"degraded": nil, "unavailable": {daybook.Workers}} {
 		broker := newRecorder()

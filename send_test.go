@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestCommandFromAHandlerNeedsAKey(t *testing.T) {
@@ -58,6 +59,7 @@ func TestCommandsAreValidatedAsValuesAndPointers(t *testing.T) {
 }
 
 func TestCommandWithoutAHandlerIsNamed(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	_, err := newApp(t, pool, func(app *daybook.App) { registerOrders(app) }).Enqueue(t.Context(), "1", Pay{})

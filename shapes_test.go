@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -306,6 +307,7 @@ func refundSaga[S any](steps ...eventstore.TypeOption) func(*daybook.App) {
 }
 
 func TestShapesOfUnfinishedSagas(t *testing.T) {
+	testscale.Long(t)
 	f := newFineLog(t)
 	migrate := func(register func(*daybook.App)) error { return newApp(t, f.pool, register).Migrate(t.Context()) }
 	livetest.Check(t, migrate(refundSaga[paidAmount]()))
@@ -326,6 +328,7 @@ func handling[C any](f fineLog, name string, opts ...bus.TypeOption) *daybook.Ap
 }
 
 func TestShapesOfQueuedCommands(t *testing.T) {
+	testscale.Long(t)
 	f, ctx := newFineLog(t), t.Context()
 	old := handling[paidAmount](f, "fine.pay")
 	livetest.Check(t, old.Migrate(ctx))

@@ -47,6 +47,7 @@ func (queuedMembers) list() *[]string   { return &methodLists[3] }
 func (distantMembers) list() *[]string  { return &methodLists[4] }
 
 func TestShapesCatchARemovedEnumMember(t *testing.T) {
+	testscale.Long(t)
 	type paid = paidAs[method[removedMembers]]
 	f, known, catalog := newFineLog(t), removedMembers{}.list(), finePaid[paid]()
 	*known = []string{"card", "cheque"}
@@ -198,6 +199,7 @@ func TestEnumMemberThatDecodesToZeroIsAFinding(t *testing.T) {
 }
 
 func TestExcludedEmbeddedStructIsRefusedOrReported(t *testing.T) {
+	testscale.Long(t)
 	type state struct {
 		paidAmount `msgpack:"-"`
 		Order      string

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -57,6 +58,7 @@ func TestEventsWithoutAnAggregateAreAllowed(t *testing.T) {
 }
 
 func TestUnregisteredRelayAndInlineViewAreLogged(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool, view := postgrestest.New(t), statusView("instant")
 	view.Inline = true
@@ -77,6 +79,7 @@ func TestUnregisteredRelayAndInlineViewAreLogged(t *testing.T) {
 }
 
 func TestRelayPublishesOnlyEnqueuedMessages(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool, broker := postgrestest.New(t), newRecorder()
 	app := newApp(t, pool, registerShop)

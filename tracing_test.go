@@ -97,6 +97,7 @@ func firstHeaders(t *testing.T, app *daybook.App, id string) map[string]string {
 }
 
 func TestTraceFollowsARequestAcrossApps(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	tr, pool := newTraces(t), postgrestest.New(t)
 	channel := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
@@ -133,6 +134,7 @@ func TestTraceFollowsARequestAcrossApps(t *testing.T) {
 }
 
 func TestTraceContinuesAnIncomingTraceparent(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	tr := newTraces(t)
 	app := daybooktest.Start(t, tr.config(), registerShop)
@@ -159,6 +161,7 @@ func TestTraceContinuesAnIncomingTraceparent(t *testing.T) {
 }
 
 func TestTraceStartsInWorkersIfTheAPIHasNoTelemetry(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	tr, pool := newTraces(t), postgrestest.New(t)
 	api, workers := newApp(t, pool, registerShop, daybook.API), configuredApp(t, pool, tr.config(daybook.Workers), registerShop)
@@ -175,6 +178,7 @@ func TestTraceStartsInWorkersIfTheAPIHasNoTelemetry(t *testing.T) {
 }
 
 func TestTraceContextDoesNotAffectDuplicates(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	tr := newTraces(t)
 	plain := daybooktest.Start(t, daybook.Config{}, registerShop)
@@ -267,6 +271,7 @@ func TestTraceOfFailingCommands(t *testing.T) {
 }
 
 func TestTraceOfFailingWorkers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	tr, broker := newTraces(t), newRecorder()
 	broker.down.Store(true)

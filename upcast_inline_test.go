@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // inlineTabs is a store with an inline view of charges. bare appends without the view.
@@ -64,6 +65,7 @@ func TestInlineViewWaitsAtARenamedEventOfAnotherAppender(t *testing.T) {
 }
 
 func TestInlineViewQueuesRenamedEventsOfItsNextVersion(t *testing.T) {
+	testscale.Long(t)
 	w := newInlineTabs(t, oldTabEvents, chargedV1{1})
 	old, next := w.deploy(1, oldTabEvents), w.deploy(2, newTabEvents)
 	appendTab(t, next, "1", encodeTab(t, newTabEvents, charged{2}))

@@ -44,6 +44,7 @@ func wantCurrentFindings(t *testing.T, app *daybook.App, want ...string) {
 }
 
 func TestMergingKeysAndThursdayWeeksAreFoundAtStart(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const week = 7 * 24 * time.Hour
 	pool := postgrestest.New(t)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // Commands of one repository on one aggregate do not meet, those on different ones do not wait.
@@ -119,6 +120,7 @@ func TestLanesAreLeftOnEveryPath(t *testing.T) {
 
 // A command within a command on the same stream goes on after a while, and one with the same key too.
 func TestNestedCommandsDoNotHang(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)

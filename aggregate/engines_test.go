@@ -115,6 +115,7 @@ func (c *client) sendAgain(ctx context.Context, accounts *aggregate.Repository[A
 // 64 clients of two processes withdraw from 100 accounts, lose patience, and send again: accepted commands and balances
 // are those of a serial execution, for each account, and sums are exact.
 func TestManyClients(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	onEngines(t, func(t *testing.T, stores [2]aggregate.Store) {
 		const clients, opening = 64, 300

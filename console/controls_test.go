@@ -8,9 +8,11 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestPagesReplaceControlCharacters(t *testing.T) {
+	testscale.Long(t)
 	const (
 		controls = "\x1b\x7f\u0085\u202e\u2066\u200f\u2028"
 		ordinary = "שלום👩\u200d💻\u00a0z"

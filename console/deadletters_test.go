@@ -62,6 +62,7 @@ func TestGroupActionsCoverOnlyWhatWasConfirmed(t *testing.T) {
 }
 
 func TestAGroupCountsParkedAndRetryingApart(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.broken.Store(true)
 	stop := d.install(d.view(1))()

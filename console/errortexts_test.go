@@ -5,6 +5,7 @@ import (
 
 	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 const (
@@ -40,6 +41,7 @@ INSERT INTO schedules (job, tenant, expression, zone, missed, overlap, too_late,
 INSERT INTO schedule_firings (job, tenant, slot, state, error, started_at, ended_at) VALUES ('mail', '', now(), 'failed', 'ann@example', now(), now())`
 
 func TestErrorTextsOfPersonalDataNeedThePayloadPermission(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.install(d.view(1))
 	d.order("1")

@@ -13,9 +13,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestMountsUnderAnyPrefix(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	app, _ := emptyApp(t)
 	ui := console.Probe{Run: new(probeLog).run}.In(newConsole(t, app, console.Loopback(operator)))
@@ -55,6 +57,7 @@ func TestMountsUnderAnyPrefix(t *testing.T) {
 }
 
 func TestServesBeforeRegistrationAndMigration(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.Empty(t)
 	app := daybook.New(pool, daybook.Config{Schema: "Shop Events", Roles: []daybook.Role{daybook.API}})

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -53,6 +54,7 @@ func TestOverviewOfAnEmptyStore(t *testing.T) {
 }
 
 func TestOverdueTimerLeadsToItsSaga(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	app, pool := emptyApp(t)
 	registerTickets(app)

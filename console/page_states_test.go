@@ -34,6 +34,7 @@ func TestADiscardAboveTheCapIsLeftToTheCLI(t *testing.T) {
 
 // The worker is simulated by its rows, so that the rebuild stays at one position.
 func TestARebuildShowsItsProgressAndETA(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.install(d.view(1))
 	d.order("1", "2", "3", "4")
@@ -51,6 +52,7 @@ func TestARebuildShowsItsProgressAndETA(t *testing.T) {
 }
 
 func TestPagesOfAnInlineProjection(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.order("1", "2")
 	d.install(func(app *daybook.App) {

@@ -15,6 +15,7 @@ import (
 const parcelsPage = "projection?name=parcels"
 
 func TestProjectionActionsWaitForAWorker(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.install(d.view(1))
 	d.order("1", "2")
@@ -77,6 +78,7 @@ func (d *depot) wantParcels(want int) {
 }
 
 func TestADeadWorkerOnAnIdleLogShowsNoLag(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.install(d.view(1))
 	d.get("projections").want(200, "no worker –").lacks("none")
@@ -87,6 +89,7 @@ func TestADeadWorkerOnAnIdleLogShowsNoLag(t *testing.T) {
 }
 
 func TestPagesOfAWindowProjection(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.install(func(app *daybook.App) {
 		app.Project(window.New(window.Config[int]{

@@ -4,9 +4,11 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestSearchFindsProjectionAndSagaNames(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.install(d.view(1))
 	d.install(d.delivery)

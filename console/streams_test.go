@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/browse"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -64,6 +65,7 @@ func openTab(t *testing.T, app *daybook.App, id string) {
 }
 
 func TestStreamPageShowsStateWithoutPersonalData(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) { daybook.Aggregate(app, tabType) }).App
 	openTab(t, app, "1")
@@ -94,6 +96,7 @@ func TestStreamPageShowsStateWithoutPersonalData(t *testing.T) {
 }
 
 func TestStreamLinksWorkForAnyID(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	app, _ := emptyApp(t)
 	b := visit(t, app, operator)
@@ -117,6 +120,7 @@ func TestStreamLinksWorkForAnyID(t *testing.T) {
 }
 
 func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type state struct{ Tab string }
 	var cfg daybook.Config
@@ -199,6 +203,7 @@ func TestIncompleteTraceOffersToContinue(t *testing.T) {
 }
 
 func TestTheTreeOfALongLogListsSagaCommands(t *testing.T) {
+	testscale.Long(t)
 	d := newDepot(t)
 	d.broken.Store(true)
 	stop := d.install(d.delivery)()

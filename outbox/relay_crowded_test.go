@@ -106,6 +106,7 @@ func TestRelayWritesWhatItHasSetAsideBeforeItWaits(t *testing.T) {
 
 // A head that was refused for its topic's sake is published when the topic works, also when nothing new comes.
 func TestHeadsThatWereRefusedComeLater(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	var works atomic.Bool

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // The default schedule on a simulated clock, with messages in random partitions and an idle day after them.
@@ -65,6 +66,7 @@ func TestHeadCounts(t *testing.T) {
 
 // An inbox detects a lost last message by the head that names it, also if the relay was replaced in between.
 func TestHeadFollowsTheLastMessage(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, b := newRelayWorld(t), &tape{}
 	w.listened("t")

@@ -201,6 +201,7 @@ func (d *deafRows) Wait(ctx context.Context, after eventstore.Position) error {
 
 // Heads and moves of the cursor that were put off are done in time, without a look at the database.
 func TestRelayDoesWhatItPutOff(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	b := &tape{}

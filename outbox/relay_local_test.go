@@ -4,9 +4,11 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestLocalTopicsNeverReachTheBroker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.enqueue("commands", "a", 1, 2)

@@ -137,6 +137,7 @@ func keysOf(partition, partitions, n int) (keys []string) {
 // R-OB11: ten messages are due, the oldest on a topic that the broker does not know. Nine arrive, that one is set aside with
 // its reason, and nothing is held; in one partition or in several, whether somebody has said what refusals mean or not.
 func TestRelayOfAnUnknownTopic(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t) // one after the other, each with a topic of its own
 	known := map[string]bool{}

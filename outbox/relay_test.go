@@ -108,6 +108,7 @@ func TestRelayThroughGoChannel(t *testing.T) {
 
 // A transaction that writes only a message tells nobody, and is published within the poll bound of an idle system.
 func TestRelayPolls(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	b := &tape{}
@@ -281,6 +282,7 @@ func TestRelayTailsSurviveTakeover(t *testing.T) {
 
 // Run ends within two seconds under load, and leaves no goroutine. Not parallel: it counts.
 func TestRelayShutdownUnderLoad(t *testing.T) {
+	testscale.Long(t)
 	w := newRelayWorld(t)
 	w.keep()
 	w.send(1, "t", 0)
@@ -365,6 +367,7 @@ func TestRelayWithADeafPublisher(t *testing.T) {
 
 // The context of a message ends with the relay, so that a publisher can give up in time.
 func TestRelayWithAnAttentivePublisher(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	entered := make(chan struct{})

@@ -241,6 +241,7 @@ func TestSubscriptionStartsAtTheHead(t *testing.T) {
 
 // TestSubscriptionSwitchesBetweenLogAndStream: partitions that are ahead stay ahead, the others come up.
 func TestSubscriptionSwitchesBetweenLogAndStream(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for seed := range uint64(50) {
 		synctest.Test(t, func(t *testing.T) {

@@ -47,6 +47,7 @@ func wantAudit(t *testing.T, when string, audit func() string, want string) {
 }
 
 func TestAuditFindsRowsThatTheCodeWouldNotProduce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	keys := map[string]func(Event[added]) string{"ids": ByStream[added], "names": ByStreamName[added], "parity": byParity}
 	w := newWorld(t)

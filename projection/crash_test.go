@@ -158,6 +158,7 @@ func TestFrozenOwner(t *testing.T) {
 // A process that wakes so soon that the server has not ended its transaction, and that does not know yet that another
 // has taken over: its batch reaches the database, and the fence alone refuses it.
 func TestOvertakenOwnerIsFenced(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const lease = "5m 7" // nothing runs out or is renewed while the test lasts
 	w := newWorld(t, crashView, crashHandlers)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 var awkwardTexts = []string{"", "a\tb\r\n\\.\n", `\N`, "ü'; --"}
@@ -51,6 +52,7 @@ func firstNumbers(n int64) (events []any) {
 }
 
 func TestFindPagesMatchSQL(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := variedRows("varied")
 	w := newWorld(t, v)

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // The place in the log moves over events of others also when transactions of the role are not READ COMMITTED by default.
@@ -35,6 +36,7 @@ func TestDefaultIsolationOfTheRoleIsAny(t *testing.T) {
 
 // A projection of the same name in another store of the database would fold its events onto the first one's rows.
 func TestTwoStoresDoNotShareATable(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	first, second := counts("shared"), counts("shared")
 	second.StoreSchema = "second"
@@ -153,6 +155,7 @@ func TestTimesThatNoColumnHolds(t *testing.T) {
 
 // A place in the log that was deleted by hand is no other process's, and is reported.
 func TestDeletedPlaceIsReported(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, table := range []string{"segments", "consumers"} {
 		v := counts("placeless")

@@ -77,6 +77,7 @@ func (w *world) deployRevenue(p Projection) {
 }
 
 func TestRaisingVersionNeverDoublesRevenue(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, v2 := range map[string]Projection{
 		"same Setup":      revenueBy(2, createRevenue, addRevenue),

@@ -11,10 +11,12 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // R-LB06: a handler, and a fold, that hang keep neither the others nor other projections from going on. Health names them.
 func TestHangs(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	let := make(chan struct{})
 	release := sync.OnceFunc(func() { close(let) })

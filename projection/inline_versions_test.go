@@ -228,6 +228,7 @@ func TestInlineQueueWithSharedRow(t *testing.T) {
 }
 
 func TestInlineBesideEarlierRelease(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := inlineTally(1), inlineTally(2)
 	w := newWorld(t, v1)
@@ -252,6 +253,7 @@ func TestInlineBesideEarlierRelease(t *testing.T) {
 }
 
 func TestInlineManualSwitch(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := inlineTally(1), inlineTally(2)
 	v2.ManualSwitch = true
@@ -301,6 +303,7 @@ func TestInlineAppendsWorkOffALongQueue(t *testing.T) {
 }
 
 func TestInlineFailedBuildResumes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := inlineWorld(t, inlineTally(1))
 	w.appendCopies("s0", historyBatch)

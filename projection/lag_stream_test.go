@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -82,6 +83,7 @@ func TestStreamLagIsThatOfTheTopic(t *testing.T) {
 
 // The statement of a topic is planned with its values, like that of the log.
 func TestStreamLagHasNoScan(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := gone("planned_some")
 	w := newStreamWorld(t, v)

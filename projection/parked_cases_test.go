@@ -73,6 +73,7 @@ func (w *world) redrive(name string) deadletter.Plan {
 
 // R-DL05: one message that always fails is no concern of others.
 func TestOneOfAHundredAlwaysFails(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	p := logged("among_many", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
 		if e.Payload.N < 0 {

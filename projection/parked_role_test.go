@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // granted is the same world for a role that has what the script of the grants gives, and may write to a table.
@@ -23,6 +24,7 @@ func (w *world) granted(table string) *world {
 // R-DL10: the first event that fails, its retries, a redrive, what is queued and who waits, all by a role without DDL rights
 // on a store that was only migrated and installed.
 func TestFailuresWithoutRightsToCreate(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var mended atomic.Bool
 	p := logged("without_rights", func(_ context.Context, _ pgx.Tx, e Event[added]) error {

@@ -22,6 +22,7 @@ import (
 // A fold that panics, a value that the database refuses, a constraint of its own, and an event that cannot be decoded set
 // their stream aside, and nothing else of the batch. Mended, each goes on in its own order.
 func TestViewsGoOnWithoutWhatFails(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type text struct {
 		Text string
@@ -182,6 +183,7 @@ func TestNeverOlderThanTheTokenAlthoughFoldsFail(t *testing.T) {
 
 // A projection that starts again has nothing set aside; letters of an older version stay, and so does what it has set aside.
 func TestLettersAndNewBeginnings(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var mended atomic.Bool
 	v := counts("begun_again")
@@ -249,6 +251,7 @@ func TestLettersAndNewBeginnings(t *testing.T) {
 
 // CatchUp waits for what is tried again, and says what waits for people, if the token is about that.
 func TestCatchUpAndWhatFails(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	p := logged("caught_up", func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
 		if e.Payload.N < 0 || e.Payload.N > 100 && Attempt(ctx) < 3 {

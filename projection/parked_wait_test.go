@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // setAside writes what a worker writes when an event at a position fails.
@@ -123,6 +124,7 @@ func TestParkedSequencesAndTheTokensTheyConcern(t *testing.T) {
 // A sequence that drains is waited for; one that is tried again ends the wait at once, with when that will be; of several
 // the one that waits for people is named.
 func TestStatesOfWhatIsSetAside(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("states")
 	w := newWorld(t, v)

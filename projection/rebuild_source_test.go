@@ -127,6 +127,7 @@ func TestSegmentedPredecessorEndsReplayPerPartition(t *testing.T) {
 }
 
 func TestCatchUpMakesANewVersionReadable(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	first, second := w.append("a", added{1}), w.append("a", added{10})

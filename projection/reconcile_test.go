@@ -41,6 +41,7 @@ func TestDefinitionGainsAFoldWithoutInstall(t *testing.T) {
 }
 
 func TestDefinitionChangesThatNeedANewVersion(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	moreTables := tallyHandlers(1)
 	moreTables.Tables = []string{"tally", "totals"}

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -64,6 +65,7 @@ func wantRebuilding[S any](t *testing.T, db Querier, v View[string, S], opts ...
 type queryOnly struct{ Querier }
 
 func TestReadersGetOnlyCompleteVersions(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2, v3 := counts("read"), sameColumns(2), moreColumns(3)
 	v2.Schema = "elsewhere"
@@ -112,6 +114,7 @@ func (p polled) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, e
 }
 
 func TestTokenWaitsThroughTheSwitch(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2, v3 := counts("read"), sameColumns(2), moreColumns(3)
 	w := newWorld(t, v1)

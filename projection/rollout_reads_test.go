@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -40,6 +41,7 @@ func TestRenamedDocumentFieldAwaitsTheSwitch(t *testing.T) {
 }
 
 func TestRetiredInlineVersionIsReadWhileEventsAreQueued(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := documentView(1, sumOnly{1}), documentView(2, struct{ Sum string }{"two"})
 	v1.Inline, v2.Inline = true, true

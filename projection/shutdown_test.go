@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // readerOfPgx belongs to a connection, which may rest in a pool that lives on.
@@ -60,6 +61,7 @@ func TestShutdownUnderLoad(t *testing.T) {
 
 // R-RL05: a handler that ignores the end of its context cannot keep Run, its lease or a commit.
 func TestHandlerThatIgnoresTheEnd(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	entered, release := make(chan struct{}), make(chan struct{})
 	var first atomic.Bool
@@ -117,6 +119,7 @@ func TestRunTwice(t *testing.T) {
 
 // Two runners: one works, the other waits and takes over when the first ends.
 func TestStandby(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("standing_by")
 	w := newWorld(t, v)

@@ -163,6 +163,7 @@ func (*closing) Close() error { return nil }
 
 // A subscriber that closes its channel again and again is subscribed to again.
 func TestStreamSubscriberCloses(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	p, v := strict("closing"), counts("closing_view")
 	w := newStreamWorld(t, p, v)
@@ -188,6 +189,7 @@ func (deaf) Close() error { return nil }
 
 // A subscriber that ignores the end of its context keeps nobody: the runner ends, and its lease is free.
 func TestStreamSubscriberIgnoresTheEnd(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	p, v := strict("deaf"), counts("deaf_view")
 	w := newStreamWorld(t, p, v)

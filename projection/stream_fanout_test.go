@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -76,6 +77,7 @@ SELECT count(*)::int FROM daybook.outbox o
 // Eight orders and three groups, each with its own progress; one of them, and a live listener, are down for orders 3 to
 // 6. The group gets them afterwards, the listener does not, and nobody else notices anything.
 func TestStreamFanOut(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	shipping, billing, search := logged("shipping"), logged("billing"), logged("search")
 	w := newStreamWorld(t, shipping, billing, search)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -25,6 +26,7 @@ func (p filteringPublisher) Publish(topic string, messages ...*message.Message) 
 
 // Tokens are met and the checkpoint advances in all partitions although no head arrives.
 func TestStreamAdvancesWithoutHeads(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := gone("gone")
 	w := newStreamWorld(t, v)
@@ -49,6 +51,7 @@ func TestStreamAdvancesWithoutHeads(t *testing.T) {
 
 // The relay's checkpoint never moves a partition past a message that the broker lost.
 func TestStreamDoesNotAdvancePastALostMessage(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := gone("gone")
 	w := newStreamWorld(t, v)

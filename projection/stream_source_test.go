@@ -48,6 +48,7 @@ func TestStreamSwitchesSources(t *testing.T) {
 
 // A topic that is not the whole log is no continuation of it, nor the other way round, nor of another topic.
 func TestStreamRefusesAnotherSource(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	ofLog, ofAll, ofSome := strict("of_log"), strict("of_all"), strict("of_some")
 	w := newStreamWorld(t, ofLog, ofAll, ofSome)

@@ -140,6 +140,7 @@ func (d deployment) oldSnapshot() func() (int, error) {
 }
 
 func TestSwitchKeepsSQLReadersOnCompleteRows(t *testing.T) {
+	testscale.Long(t)
 	d := deployTally(t, tallyView(1))
 	d.owner.exec("CREATE INDEX ON readmodels.tally_v1 (sum DESC) WHERE sum > 0")
 	read := d.oldSnapshot()
@@ -247,6 +248,7 @@ func TestSwitchFromAnAdoptedVersion(t *testing.T) {
 }
 
 func TestSwitchToAShadowRepairsAView(t *testing.T) {
+	testscale.Long(t)
 	d := deployTally(t, tallyView(1))
 	d.owner.exec("CREATE INDEX ON readmodels.tally_v1 (sum DESC)")
 	for range 2 {

@@ -186,6 +186,7 @@ func TestVerifyAndRepairUnderLoad(t *testing.T) {
 }
 
 func TestRepairTakesTheKeysThatVerifyReports(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type key struct {
 		Name string

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func (w *world) waiter() *Waiter { return NewWaiter(w.pool, WaiterConfig{}) }
@@ -81,6 +82,7 @@ func TestWaitInsideItsOwnHandler(t *testing.T) {
 
 // R-RW05: whoever waits sees a row that is at least as new as its token, also while the projection is slow.
 func TestNeverOlderThanTheToken(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("fresh")
 	w := newWorld(t, v)
@@ -103,6 +105,7 @@ func TestNeverOlderThanTheToken(t *testing.T) {
 }
 
 func TestStaleErrorSaysHowFar(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("stale")
 	w := newWorld(t, v)

@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // An operator can skip a failing input by its code alone, and by its text alone in a row of an older release.
 func TestCauseOfAStoredInstance(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	w.start(w.manager(quick(), script(1)))

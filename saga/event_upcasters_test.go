@@ -5,6 +5,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -71,6 +72,7 @@ func TestBufferedSplitEventKeepsItsParts(t *testing.T) {
 }
 
 func TestRenamedEventWaitsForNewerCode(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for kind, define := range refundKinds {
 		t.Run(kind, func(t *testing.T) {

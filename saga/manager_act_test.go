@@ -216,6 +216,7 @@ func TestPauseAndResume(t *testing.T) {
 
 // What was given up before a pause stays so behind it, until an operator retries.
 func TestResumeRevivesNothing(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, shift := range []bool{true, false} {
 		t.Run(fmt.Sprint("shift ", shift), func(t *testing.T) {

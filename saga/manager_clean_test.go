@@ -9,11 +9,13 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // What has ended goes after a while, with all that belongs to it; it cannot begin again by an event that comes again, and the
 // next run of a key has another number, and so other ids of commands.
 func TestEndedInstancesAreRemoved(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1), again{})
 	clock := &steppedClock{at: noon}

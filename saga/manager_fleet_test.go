@@ -19,6 +19,7 @@ import (
 
 // Eight managers of one saga: nobody waits for another in a circle, and nothing happens twice.
 func TestEightManagers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	n := testscale.N(500)
@@ -178,6 +179,7 @@ func TestCompensationGoesOn(t *testing.T) {
 
 // An idle standby polls on the two reserved connections, however many sagas it has.
 func TestStandbyUsesNoWorkConnection(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	definitions := greeters(1, undeclared)
 	w := newScriptWorld(t, definitions...)

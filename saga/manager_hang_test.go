@@ -7,11 +7,13 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A reaction that does not return holds up neither other instances nor replies; Health says that it still runs, and once it can
 // return, the event has its effect once.
 func TestAHungReactionHoldsUpNothing(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	d := script(1)
 	d.hangs = make(chan struct{})
@@ -42,6 +44,7 @@ func TestAHungReactionHoldsUpNothing(t *testing.T) {
 
 // What operators decide is bounded as well: a definition that does not return is told of.
 func TestAHungDecisionIsToldOf(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	d := script(1)
 	d.hangs = make(chan struct{})

@@ -7,12 +7,14 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // An instance keeps the version that it began with. Where that is missing, what comes for it is kept, and taken in order when
 // a program has it again.
 func TestVersionThatIsMissing(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	stop := w.start(w.manager(quick(), script(1)))

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // R-ST01: what begins after the end is another run, with a state and a history of its own, also when the process was
@@ -148,6 +149,7 @@ func (again) Commands(ctx context.Context, prep flow.Preparer, e *eventstore.Rec
 
 // R-ST18: whatever happens to the places in the log, nothing is sent again, and nothing happens again.
 func TestEventsThatComeAgain(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1), again{})
 	stop := w.start(w.manager(quick(), script(1), again{}))

@@ -168,6 +168,7 @@ func TestThoseThatFailHideNoOthers(t *testing.T) {
 // A timer that was kept does not fire when what was kept before it has cancelled it or set it anew, also when that is too much
 // for one transaction.
 func TestKeptTimerThatWasCancelled(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	clock := &steppedClock{at: noon}

@@ -234,6 +234,7 @@ func (m withoutAnswers) Types() []string {
 // A program that runs since before there was a newer version keeps what comes for the instances of that version when it is
 // withdrawn, also what only that version reads.
 func TestAnswersOfWithdrawnVersions(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	old := withoutAnswers{script(1)}
 	w := newScriptWorld(t, old)

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -31,6 +32,7 @@ func (w *scriptWorld) awaitIdle(m *Manager) {
 }
 
 func TestPending(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	m := w.manager(quick(), script(1))
@@ -69,6 +71,7 @@ func (s beforeRead) ReadPage(ctx context.Context, after eventstore.Position, f e
 }
 
 func TestPendingAfterOutboxCleanup(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const unprocessed = "saga reactor has unprocessed events or replies"
 	d := greeters(1, undeclared)[0]

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -53,6 +54,7 @@ var scanned = regexp.MustCompile(`(?:Seq Scan on (?:saga|timers)|Index(?: Only)?
 
 // Each statement finds its rows by conditions of an index, also by a plan that was made when the tables were empty and is kept.
 func TestPlansOfStatements(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1), again{})
 	w.exec("ANALYZE daybook.sagas, daybook.saga_commands, daybook.saga_history, daybook.timers, daybook.saga_inputs, daybook.saga_plans, daybook.saga_plan_items")

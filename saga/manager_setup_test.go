@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // wrong is a definition with a fault.
@@ -80,6 +81,7 @@ func TestSagasAreInstalled(t *testing.T) {
 
 // A role that has what the grants script gives runs sagas.
 func TestRoleOfAManager(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1), again{})
 	app := livetest.RuntimeRole(t, w.pool, "", "GRANT INSERT ON sent")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // keptFails makes an instance that cannot take the first of what was kept for it.
@@ -26,6 +27,7 @@ func (w *scriptWorld) keptFails(key string) {
 // Who decides for an instance that cannot take what was kept for it passes that by, in its history, for ever, or has it tried
 // again; what was kept behind it is taken.
 func TestOperatorsPassByWhatFails(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	stop := w.start(w.manager(quick(), script(1)))
@@ -74,6 +76,7 @@ func TestOperatorsPassByWhatFails(t *testing.T) {
 
 // What fails of what was kept takes the place of what the instance was stuck for before, which comes back behind it.
 func TestWhatWasKeptFailsForOneThatIsStuck(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type state struct{}
 	var mended atomic.Bool
@@ -199,6 +202,7 @@ func TestTimersAreNotPassedBy(t *testing.T) {
 
 // Cancelling drops the timers that were kept and that it cancels; one that fails and that it does not cancel stays.
 func TestCancellingDropsTimersThatWereKept(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	w.start(w.manager(quick(), script(1)))

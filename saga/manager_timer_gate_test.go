@@ -80,6 +80,7 @@ func TestTimersWaitForEvents(t *testing.T) {
 
 // The same with how a command ended.
 func TestTimersWaitForReplies(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	stop := w.start(w.manager(quick(), script(1)))
@@ -134,6 +135,7 @@ func (w *scriptWorld) writes(ctx context.Context, stream string, event any) (pgx
 // An answer that was recorded before a timer was due takes effect before it, also when it is not committed yet, and when a
 // transaction of somebody else keeps readers from seeing it.
 func TestTimersWaitForWhatIsWritten(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, answer := range map[string]func(w *scriptWorld) (pgx.Tx, error){
 		"not committed": func(w *scriptWorld) (pgx.Tx, error) {
@@ -223,6 +225,7 @@ func TestTimersWaitForNoConstantLoad(t *testing.T) {
 
 // Timers that wait are claimed again and again, and overdue all the same: Health says so, and for what they wait.
 func TestTimersThatWaitAreOverdue(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		begin func(w *scriptWorld) (end func())

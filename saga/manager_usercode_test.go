@@ -52,6 +52,7 @@ func startHooked(t *testing.T, cfg Config, hook func(context.Context) error) *sc
 }
 
 func TestUserErrorIsNoOutage(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, err := range map[string]error{
 		"eof": io.EOF, "net": &net.DNSError{Err: "no such host"}, "deadline": context.DeadlineExceeded, "other": &pgconn.PgError{Code: "57P01"},

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/stored/live"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -116,6 +117,7 @@ func (o *fineOffice) awaitRefunds(want string) {
 }
 
 func TestRenamedStateFieldNeverRefundsZero(t *testing.T) {
+	testscale.Long(t)
 	original := refundFlow(fineEvents, amountState{500})
 	migrated := refundFlow(fineEvents, sumState{70}, eventstore.RenameField(1, "Amount", "Sum"))
 	o := newFineOffice(t, original)

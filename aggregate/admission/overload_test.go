@@ -50,6 +50,7 @@ func calmAfter(t *testing.T, seed uint64, pressed time.Duration) (later, during 
 // Ten times as much as can be done, for a minute, of as many tenants as there are requests: nothing grows, as much is
 // done as can be, and two seconds after its end requests take as long as if nothing had been.
 func TestTenfoldOverload(t *testing.T) {
+	testscale.Long(t)
 	few := seeds[:1]
 	if testscale.Factor() >= 1 {
 		few = seeds[:3]

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 const async = "Prefer: respond-async"
@@ -92,6 +93,7 @@ func TestRespondAsync(t *testing.T) {
 
 // With wait=, the answer is the real one if it comes in time.
 func TestWaitForAnswer(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, q := newAsync(t, nil)
 	runNext := func(after int) {

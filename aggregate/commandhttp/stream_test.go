@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // event is one server-sent event; comments have only a comment.
@@ -116,6 +117,7 @@ func TestEventStream(t *testing.T) {
 
 // Over HTTP/2 a stream is one of many on its connection, which goes on.
 func TestEventStreamHTTP2(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, q := newAsync(t, func(c *commandhttp.Config) { c.WriteTime, c.Heartbeat = time.Second, 1500*time.Millisecond })
 	secure := httptest.NewUnstartedServer(w.api)

@@ -7,6 +7,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/finding"
 	"github.com/daybook-go/daybook/internal/finding/findingstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestCheckSaysThatPayloadsWereNotChecked(t *testing.T) {
@@ -20,6 +21,7 @@ func TestCheckSaysThatPayloadsWereNotChecked(t *testing.T) {
 }
 
 func TestCheckListsFindings(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	check := func(args ...string) (string, string, error) {

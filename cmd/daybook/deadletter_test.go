@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/parking"
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -274,6 +275,7 @@ type writerFunc func([]byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func TestRedriveAndItsPlans(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	f := letters(t, "x", "x", "x")
 	out := f.run("redrive", "--consumer", "orders", "--yes", "--rate", "10", "--canary", "1", "--max-failures", "0", "--reason", "fixed")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // expecting returns a function that runs a command on the database at url, and checks its exit code and output.
@@ -29,6 +30,7 @@ func expecting(t *testing.T, url string) func(code int, want string, args ...str
 }
 
 func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	expect := expecting(t, postgrestest.URL(pool))
@@ -52,6 +54,7 @@ func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
 }
 
 func TestForgetNamesWhatItCannotVouchFor(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	forget := func(code int, flags ...string) string {

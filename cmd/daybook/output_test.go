@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"unicode"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // controlText has C0, DEL, C1, bidi and tag characters, a line separator, and a forged row.
@@ -26,6 +28,7 @@ func wantInert(t *testing.T, name, out string) {
 }
 
 func TestStoredTextCannotControlTheTerminal(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	f := letters(t)
 	f.park(1, "order-1", "paid\rnot paid", controlText)

@@ -4,10 +4,12 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
 func TestARemovedProjectionIsDroppedAndInstalledAfresh(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for kind, install := range map[string]func(tills) projection.Definition{
 		"view": func(w tills) projection.Definition { return w.install(1) },

@@ -6,10 +6,12 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
 func TestProjectionHistoryRecordsOnlyChanges(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newTills(t)
 	w.install(1)

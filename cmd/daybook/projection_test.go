@@ -94,6 +94,7 @@ func (w tills) wantSum(want int) {
 }
 
 func TestProjectionRequestsAndRefusals(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newTills(t)
 	w.run("projection list -o json", 0, "[]")

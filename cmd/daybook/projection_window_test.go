@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/window"
 )
@@ -23,6 +24,7 @@ func hourly() projection.Definition {
 }
 
 func TestProjectionShowDescribesAWindow(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newTills(t)
 	livetest.Check(t, projection.Install(t.Context(), w.pool, hourly()))

@@ -98,6 +98,7 @@ func TestSagaWhy(t *testing.T) {
 }
 
 func TestSagaList(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	d := newDesk(t)
 	out := d.run("list", "checkout")

@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga"
 )
 
 // A newer version was installed and does not come back: the program that lacks it takes the events again when somebody says so.
 func TestAVersionIsWithdrawn(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	d := newDepot(t)
 	d.dispatch()

@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // The status says how many schedules there are, and shows those that are late or have failed.
 func TestStatusShowsSchedules(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	d := &desk{t: t, pool: pool, url: postgrestest.URL(pool)}

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -70,6 +71,7 @@ func wantRow(t *testing.T, row, want map[string]string) {
 }
 
 func TestStatusShowsConsumers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	ctx := context.Background()
 	pool := postgrestest.New(t)
@@ -125,6 +127,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 
 // Blocked keys are counted per consumer and per segment, and reported as a problem.
 func TestStatusShowsWhatIsSetAside(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	f := letters(t, "x", "x", "x")
 	f.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('quiet', 1, 'projection')`)
@@ -174,6 +177,7 @@ func TestStatusEstimatesTheTimeLeft(t *testing.T) {
 }
 
 func TestStatusFailOn(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	f := letters(t, "x")
 	want := func(first string, codes map[string]int) {

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/browse"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // storeWithEvents appends three events to a stream and returns the database flag.
@@ -30,6 +31,7 @@ func storeWithEvents(t *testing.T, id, text string) string {
 }
 
 func TestBrowseCommands(t *testing.T) {
+	testscale.Long(t)
 	database := storeWithEvents(t, "812", "hello")
 	for _, c := range []struct {
 		args string

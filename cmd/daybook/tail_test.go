@@ -6,9 +6,11 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestTailHintsAtAFilterWithoutMatches(t *testing.T) {
+	testscale.Long(t)
 	database := storeWithEvents(t, "812", "hello")
 	for args, hints := range map[string]int{
 		"--type order.notd -o json":      1,

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // R-AC03: two appends to one stream in one transaction, and inline handlers see both versions.
@@ -184,6 +185,7 @@ func TestDecidingNothingAssertsNothing(t *testing.T) {
 }
 
 func TestBusyInTheCallersTransaction(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	a, b := newStream("a"), newStream("b")
@@ -252,6 +254,7 @@ func TestBusyInTheCallersTransaction(t *testing.T) {
 
 // A deadlock with a transaction that is not an append is run again and does not reach the caller.
 func TestDeadlockWithAForeignTransactionIsRetried(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	// The victim is the one whose deadlock_timeout ends first: the store's.

@@ -53,6 +53,7 @@ func (w *lockWaits) seen() []string {
 
 // R-LB03, R-OB05: whatever the cleaning does, no append waits behind it, not for a millisecond.
 func TestNoAppendWaitsForTheCleaning(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
 	var waits lockWaits

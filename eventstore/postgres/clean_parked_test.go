@@ -39,6 +39,7 @@ func release(t testing.TB, db pgsql.DB, key string) {
 // What a relay has set aside stays, with what is behind it, until the release; what another consumer has set aside, which
 // has it in a letter, holds nothing.
 func TestCleanKeepsWhatARelayHasSetAside(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})

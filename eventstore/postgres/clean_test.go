@@ -267,6 +267,7 @@ func TestCleanWaitsForNobody(t *testing.T) {
 
 // Readers at random places race with the cleaning: whoever misses a message sees that it may be gone.
 func TestReadersSeeWhatWasCleaned(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 500}))
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})

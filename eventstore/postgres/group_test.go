@@ -251,6 +251,7 @@ func randomMember(r *rand.Rand, m int, versions map[eventstore.StreamID]eventsto
 
 // Without mapped messages, a group draws the same positions as its members would one after another.
 func TestGroupStoresTheSameRowsAsDirectAppends(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, routes := range map[string][]eventstore.Route{"runs": tortureRoutes()[:2], "mapped behind a pooler": tortureRoutes()} {
 		t.Run(name, func(t *testing.T) {

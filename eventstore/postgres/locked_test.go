@@ -134,6 +134,7 @@ func TestTwoStoresLockStreams(t *testing.T) {
 
 // A deadlock with a transaction that locks as it likes, and one that waits for ever, end as busy.
 func TestBusyLockedStreams(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	a, b := newStream("a"), newStream("b")

@@ -24,6 +24,7 @@ const migrateVariable = "DAYBOOK_TEST_MIGRATE_URL"
 
 // R-OP04: eight programs that migrate at their start, on an empty database and on one that is up to date.
 func TestMigrateFromEightProcesses(t *testing.T) {
+	testscale.Long(t)
 	if url := os.Getenv(migrateVariable); url != "" {
 		pool, err := pgxpool.New(t.Context(), url)
 		if err != nil {
@@ -258,6 +259,7 @@ func TestBadConfigurationIsRefused(t *testing.T) {
 
 // R-OP05: a later migration adds and widens columns while connections are warm.
 func TestRunningStoreSurvivesAMigration(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Hooks: []postgres.Hook{
 		func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil },

@@ -262,6 +262,7 @@ func TestAppendOnceWhilePartsTurn(t *testing.T) {
 
 // Programs without Run turn too.
 func TestAppendOnceSeesToOldKeys(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{KeepKeys: time.Second})
 	await(t, "two turns", func() bool {
@@ -271,6 +272,7 @@ func TestAppendOnceSeesToOldKeys(t *testing.T) {
 }
 
 func TestRunSeesToOldKeys(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{KeepKeys: time.Second})
 	ctx, cancel := context.WithCancel(t.Context())

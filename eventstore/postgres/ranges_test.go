@@ -29,6 +29,7 @@ func rangeCount(t testing.TB, pool *pgxpool.Pool) int {
 }
 
 func TestAppendsCrossRanges(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, run := range []bool{true, false} {
 		t.Run(map[bool]string{true: "with Run", false: "without Run"}[run], func(t *testing.T) {

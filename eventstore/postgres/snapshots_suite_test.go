@@ -12,6 +12,7 @@ import (
 
 // The snapshots of this engine keep what those in memory keep.
 func TestSnapshotSuite(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	snapshottest.Run(t, func(t *testing.T) (eventstore.Store, snapshot.Store) {
 		store, _ := freshStore(t, postgres.Config{})

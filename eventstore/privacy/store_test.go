@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -93,6 +94,7 @@ func TestFingerprintConfirmsNoGuessAfterErasure(t *testing.T) {
 }
 
 func TestKeysNeedNoConnectionOfAFullPool(t *testing.T) {
+	testscale.Long(t)
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		f := newFixture(t)
 		e := f.add(events, ann)

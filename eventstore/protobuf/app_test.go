@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/protobuf/testdata/finepb"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/sagatest"
@@ -58,6 +59,7 @@ var (
 )
 
 func TestMessagesInAggregatesViewsAndSagas(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
 		fines := daybook.Aggregate(app, fineType)

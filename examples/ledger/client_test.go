@@ -406,6 +406,7 @@ func held(t *testing.T, pool *pgxpool.Pool, n int) {
 
 // While a command is carried out, another one with its key is told so.
 func TestClientComesTwiceAtOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	seen := newTally(t)

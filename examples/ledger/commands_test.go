@@ -143,6 +143,7 @@ func TestHelp(t *testing.T) {
 
 // A zero posting is accepted, and leaves no row.
 func TestZeroLeavesNoRow(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	s.must(t, "import", journalFile(t,

@@ -14,6 +14,7 @@ import (
 
 // The expected values are those of "hledger balance", version 1.25, for testdata/features.journal.
 func TestImportMatchesHledger(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const want = `account,commodity,balance
 bank,EUR,1980.50

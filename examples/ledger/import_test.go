@@ -117,6 +117,7 @@ func TestStrictImportNeedsOpenAccounts(t *testing.T) {
 }
 
 func TestNeverBelowZero(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	s.must(t, "open", "--never-below-zero", "assets:cash")

@@ -109,6 +109,7 @@ func TestServeAndWork(t *testing.T) {
 
 // A reader who waits does not hold up the end, and is told that he may ask again.
 func TestServeEndsWhileSomebodyWaits(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, _ := newShell(t)
 	serving, c := s.serve(t)
@@ -126,6 +127,7 @@ func TestServeEndsWhileSomebodyWaits(t *testing.T) {
 
 // A post that the database holds up does neither.
 func TestServeEndsWhileAPostHangs(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	serving, c := s.serve(t)

@@ -108,6 +108,7 @@ func wantText(t *testing.T, got any, want string) {
 }
 
 func TestRepeatedImportDoublesNothing(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	c := cli{t, postgrestest.New(t)}
 	wantText(t, c.run("import", sample), "200 rows imported, 0 already present")

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pgsql"
 	"github.com/daybook-go/daybook/internal/registry"
 	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 const fleetSize = 20
@@ -179,6 +180,7 @@ func TestFanoutStandbyPollsOnOneConnection(t *testing.T) {
 }
 
 func TestFanoutRenewsBesideALockedRow(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	f := newFleet(t)
 	f.exec(`INSERT INTO daybook.parked (consumer, version, sequence, partition, state, first_position, last_position)

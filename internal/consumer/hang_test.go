@@ -217,6 +217,7 @@ func TestTimeIsOverForAHandlerThatWatches(t *testing.T) {
 
 // A handler that ends its goroutine has failed, and keeps no connection: there are three.
 func TestAHandlerThatEndsItsGoroutine(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	bad := turned("bad")
@@ -344,6 +345,7 @@ func TestAHandlerThatHangsInAQueue(t *testing.T) {
 
 // A handler that hangs keeps Run from neither ending in time, nor giving back the lease; it is named.
 func TestAHandlerThatHangsAtTheEnd(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.hanging("hung")

@@ -179,6 +179,7 @@ func TestHotKey(t *testing.T) {
 
 // The same without the fence goes wrong: this is what the test above can see.
 func TestHotKeyWithoutTheFence(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for range 20 {
 		h := &hot{w: newWorld(t), seq: map[string]int{}, expires: true, still: 15}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // told keeps what an observer is told of failures and of what is set aside, as text.
@@ -87,6 +88,7 @@ func TestObserverIsToldOfWhatIsSetAside(t *testing.T) {
 
 // Retries keep to their budget, whatever is due: what does not fit is put off, and uses up no attempt.
 func TestRetriesKeepToTheBudget(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const keys, floor = 40, 1
 	budget, err := retry.NewBudget(retry.BudgetConfig{Share: 0.1, Floor: floor})

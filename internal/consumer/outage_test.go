@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 type txFunc func(context.Context, pgx.Tx) error
@@ -27,6 +28,7 @@ func raise(ctx context.Context, db pgsql.DB, code string) error {
 }
 
 func TestHandlerErrorBlocksOnlyItsKey(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	returns := func(err error) txFunc { return func(context.Context, pgx.Tx) error { return err } }

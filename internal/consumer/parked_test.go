@@ -251,6 +251,7 @@ func TestLetterThatCannotBeWritten(t *testing.T) {
 
 // A shutdown, or the loss of the lease, in the middle of a retry changes nothing.
 func TestEndDuringARetry(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, how := range []string{"shutdown", "lost"} {
 		t.Run(how, func(t *testing.T) {

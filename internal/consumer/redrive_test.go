@@ -95,6 +95,7 @@ func TestCanaryBeginsOneAtATime(t *testing.T) {
 
 // A plan stops when so many have failed.
 func TestFailuresStopThePlan(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, bad, _ := parkedWorld(t, 6, Config{})
 	bad.off("v00", "v02", "v04")
@@ -146,6 +147,7 @@ func TestPlanKeepsItsRate(t *testing.T) {
 
 // An item whose letter is tried several times ends with it, also when another owner takes over in between.
 func TestItemGoesOnWithTheNextOwner(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, bad, clock := newWorld(t), turned("v"), newSteps()
 	w.failing(bad)
@@ -176,6 +178,7 @@ func TestItemGoesOnWithTheNextOwner(t *testing.T) {
 // What operators change under the lock of the segment's row is seen by an owner that has nothing to commit, within a second
 // or so: here a letter is discarded.
 func TestOwnerSeesWhatOperatorsChange(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, _, _ := parkedWorld(t, 1, Config{})
 	at := w.append("k00", "behind")

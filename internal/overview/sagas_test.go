@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -27,6 +28,7 @@ func TestPausedInstancesHideNoStuckOne(t *testing.T) {
 }
 
 func TestStuckCountIsALowerBoundOnlyIfItMayBeTooLow(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s := newSystem(t)
 	s.exec(consumer("saga-checkout", "saga", 1), consumer("saga-checkout-replies", "saga", 1), `

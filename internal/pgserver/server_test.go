@@ -157,6 +157,7 @@ func TestServerSettings(t *testing.T) {
 }
 
 func TestServerLeavesNothingBehind(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	dir := openFolder(t)
 	s := startIn(t, dir, pgserver.Options{})

@@ -172,6 +172,7 @@ func TestHungHandlerStopsNoOthers(t *testing.T) {
 
 // R-ST08, R-ST09: how long is left is what the database says, as no statement and no wait has a time of the process in it.
 func TestRunnerHoldsUntilDue(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := newPool(t)
 	execute(t, pool, firedSQL)
@@ -283,6 +284,7 @@ func TestFrozenHandlerIsRefused(t *testing.T) {
 
 // What is held is given back at the end, and another runner has it at once.
 func TestShutdownGivesBack(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := newPool(t)
 	execute(t, pool, firedSQL)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // Commands of several tills, by the queue and in transactions of others: each takes effect once, those of one till in
@@ -63,6 +64,7 @@ func TestCommandsAreCarriedOutOnceAndInOrder(t *testing.T) {
 
 // Every way in which a command may end, in its operation and in the reply.
 func TestEnds(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	var log livetest.Lines

@@ -184,6 +184,7 @@ func TestOneDispatcherWorks(t *testing.T) {
 
 // A dispatcher runs once at a time, and says so.
 func TestRunTwice(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	d := w.dispatcher(nil, Config{})

@@ -115,6 +115,7 @@ func TestAHungHandlerDelaysNobodyForLong(t *testing.T) {
 // R-RL05: a handler that ignores its context keeps Run from neither ending in time nor giving back the lease; it is
 // named. What it commits later is found by the next dispatcher.
 func TestAHandlerThatIgnoresTheShutdown(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	began, release := make(chan struct{}, 1), make(chan struct{})
@@ -153,6 +154,7 @@ func TestAHandlerThatIgnoresTheShutdown(t *testing.T) {
 
 // R-RL04: commands keep coming while the dispatcher stops and starts again: each that was accepted takes effect once.
 func TestCommandsComeWhileItStops(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.puts(func(context.Context, string, put) { <-time.After(time.Millisecond) })

@@ -68,6 +68,7 @@ func (w *world) neighbour(prefix string) string {
 }
 
 func TestSlowCommandDelaysOnlyItsKey(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, name := range []string{"local", "broker"} {
 		t.Run(name, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // wantTold wants the handlers of the undos of a command to have been told the same thing, n times.
@@ -99,6 +100,7 @@ func TestAnUndoBeforeItsCommand(t *testing.T) {
 
 // A command and its undo in one batch, side by side: what the undo was told is what is in the store.
 func TestAnUndoBesideItsCommand(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	const pairs = 24
@@ -192,6 +194,7 @@ func TestAnUndoOfWhatIsInFlight(t *testing.T) {
 // Between the end of what it undoes and its own an undo may be given up by one dispatcher and begun by another: it is told
 // the same again.
 func TestAnUndoThatBeginsAgain(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	never, done := w.do(add{"never", 1}), w.do(add{"done", 1})

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // adds is till.add as another program has it, which finds none of them valid.
@@ -42,6 +43,7 @@ func asSent(c flow.Command) bus.Command {
 // A dispatcher has carried commands out and died before it could tell. The one that takes over is a program that cannot carry
 // them out: it tells what they came to. What had not been carried out never is.
 func TestTakenOverByAProgramThatCannotCarryItOut(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, code := range []string{CodeUnknownType, CodeInvalid, CodeForbidden} {
 		t.Run(code, func(t *testing.T) {

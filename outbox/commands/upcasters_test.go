@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 type (
@@ -29,6 +30,7 @@ func echoBus[C any](err error, steps ...eventstore.TypeOption) *bus.Bus {
 }
 
 func TestChangedCommandWaitsForCapableCode(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	old, added := echoBus[refundAmount](nil), echoBus[refundWithFee](nil)
 	migrated := echoBus[refundSum](nil, eventstore.RenameField(1, "Amount", "Sum"))
@@ -105,6 +107,7 @@ func TestJSONSendersMayAddAndOmitFieldsUnlessStrict(t *testing.T) {
 }
 
 func TestCommandWaitsForUnavailableKeys(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.bus = echoBus[refundAmount](nil)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestDiscardLetsTheSequenceGoOn(t *testing.T) {
@@ -64,6 +65,7 @@ func TestDiscardLetsTheSequenceGoOn(t *testing.T) {
 
 // R-DL12: of many people and the owner who act on one letter at once, one has its way, and the others are told.
 func TestManyActOnOneLetter(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")

@@ -134,6 +134,7 @@ func TestGroupsOfManyLetters(t *testing.T) {
 
 // Many groups share what is counted.
 func TestManyGroups(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	w.worker("orders")

@@ -46,6 +46,7 @@ func (f *failures) gaps() (gaps []*GapError) {
 // A message that the broker has lost: what is behind it is stored and acknowledged, ten times more than may wait in memory,
 // the other partitions go on, and the alarm is raised. When it comes after all everything follows in order.
 func TestALostMessageHoldsItsPartitionAlone(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.broker.lanes = 200
@@ -106,6 +107,7 @@ func TestALostMessageHoldsItsPartitionAlone(t *testing.T) {
 // The alarm is raised between whichever two readings of the clock it falls due. This clock advances by one tick per reading,
 // and lies in the past, so the inbox never sleeps.
 func TestGapAlarmDueBetweenTwoClockReadings(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for offset := range 6 {
 		w := newWorld(t)

@@ -16,6 +16,7 @@ import (
 )
 
 func TestEachMessageTakesEffectOnceAndInOrder(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	in := w.inbox(w.config(), write)

@@ -14,6 +14,7 @@ import (
 )
 
 func TestAuditComparesWindowsWithARecount(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	token := w.append("a", clicksAt(knownTimes...)...) // one is late

@@ -80,6 +80,7 @@ func TestOnFireIsRetried(t *testing.T) {
 }
 
 func TestFailingOnFireStopsUntilFixed(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	broken, fixed := correcting(func(context.Context) error { return errors.New("no recipient") }), correcting(nil)
 	w := newWorld(t, broken)
@@ -109,6 +110,7 @@ func (w *world) openWindows(n int) string {
 }
 
 func TestOnFireForMoreWindowsThanOnePage(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := correcting(nil)
 	w := newWorld(t, v)
@@ -143,6 +145,7 @@ func fireSome(t *testing.T) (w *world, token eventstore.Token, want string) {
 }
 
 func TestManyWindowsFireInSeveralTransactions(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, _, want := fireSome(t)
 	w.start(projection.Config{}, correcting(nil))
@@ -151,6 +154,7 @@ func TestManyWindowsFireInSeveralTransactions(t *testing.T) {
 }
 
 func TestSwitchDuringAFiringRepeatsNoCallback(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, token, want := fireSome(t)
 	cfg := announcing("clicks", nil)

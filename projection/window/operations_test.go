@@ -84,6 +84,7 @@ func TestFailedEventStopsTheWatermarkUntilFixed(t *testing.T) {
 }
 
 func TestConsoleShowsWindows(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) { app.Project(window.New(counting("clicks"))) })
 	app.Settle(t)

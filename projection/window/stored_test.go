@@ -19,6 +19,7 @@ import (
 )
 
 func TestStoredKnownAnswers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, size := range []int{1, 4, 100} {
 		t.Run(fmt.Sprint("batch size ", size), func(t *testing.T) {
@@ -89,6 +90,7 @@ func TestStoredStateIgnoresBatchBorders(t *testing.T) {
 }
 
 func TestTokensFlushAndAdvanceUnderTheRuntimeRole(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := window.New(announcing("clicks", nil))
 	owner := newWorld(t)
@@ -160,6 +162,7 @@ func TestRangeFindAndLate(t *testing.T) {
 }
 
 func TestStoredWatermarkWaitsForTheSlowestSegment(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	cfg := counting("clicks")
 	cfg.Segments, cfg.Idle = 2, 24*time.Hour
@@ -175,6 +178,7 @@ func TestStoredWatermarkWaitsForTheSlowestSegment(t *testing.T) {
 }
 
 func TestStoredValueTypes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type summary struct {
 		N    int `db:"order"`

@@ -10,9 +10,11 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestOperationsWorkInPoolerQueryModes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, ctx := newRowWorld(t), t.Context()
 	w.instance(flow.Running)

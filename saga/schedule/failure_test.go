@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A job that fails is tried again within its slot, and has failed then; the next slot goes on. A panic is a failure.
@@ -71,6 +73,7 @@ func TestTimeout(t *testing.T) {
 
 // A runner that ends gives back what it cannot end; that is no failure, and the next one goes on with the progress.
 func TestShutdown(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	began := make(chan Firing, 2)

@@ -7,10 +7,13 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // Go's zone data computes future transitions from a rule. Most systems list them up to 2037 and use the rule after that.
 func TestSlotsAcrossLeapYears(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	bundled, err := zip.OpenReader(filepath.Join(build.Default.GOROOT, "lib", "time", "zoneinfo.zip"))
 	if err != nil {

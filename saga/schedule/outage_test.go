@@ -5,9 +5,12 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestOutageBeyondTheLeaseUsesNoAttempt(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec(`CREATE TABLE full_disk ();

@@ -57,6 +57,7 @@ func TestNamesInPaths(t *testing.T) {
 }
 
 func TestStaleReads(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	first := w.post(t, lunch)
@@ -90,6 +91,7 @@ func TestStaleReads(t *testing.T) {
 
 // Whoever says nothing waits for two seconds, and a preference counts only where the query says nothing.
 func TestHowLongReadsWait(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	posted := w.post(t, lunch)
@@ -196,6 +198,7 @@ func TestReadModelThatHasSetSomethingAside(t *testing.T) {
 }
 
 func TestManyPostsAreAllRead(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	for i := range 3 {
