@@ -19,17 +19,17 @@ const (
 	postgres18Default  = "/opt/daybook-test/postgresql-18"
 )
 
-// postgres18Runs are all tests of the store and the CLI, and the quick tests of App, read models and the example ledger.
+// postgres18Runs are all tests of the store, projections and the CLI, and the quick tests of App and the example ledger.
 var postgres18Runs = [][]string{
-	{"-run=.", "./eventstore/postgres/...", "./cmd/daybook"},
-	{".", "./eventstore/privacy/...", "./projection/...", "./examples/ledger"},
+	{"-run=.", "./eventstore/postgres/...", "./projection/...", "./cmd/daybook"},
+	{".", "./eventstore/privacy/...", "./examples/ledger"},
 }
 
 func (d *dev) postgres18Command() *cobra.Command {
 	return &cobra.Command{
 		Use:   "postgres18 [-- ARGS]",
 		Short: "Run the tests of the store, projections and the CLI on PostgreSQL 18; ARGS go to go test",
-		Long: `Run all tests of the store and the CLI, and the quick tests of App, projections and the
+		Long: `Run all tests of the store, projections and the CLI, and the quick tests of App and the
 example ledger, on a throw-away PostgreSQL 18 server on 127.0.0.1. ARGS replace that
 selection, as for "dev test".
 
