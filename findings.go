@@ -11,14 +11,18 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/finding"
 	"github.com/daybook-go/daybook/internal/finding/findingstore"
 	"github.com/daybook-go/daybook/internal/pgsql"
-	"github.com/daybook-go/daybook/internal/service"
 )
 
-// reviewInterval is the longest time between two searches for findings in a running App.
-const reviewInterval = time.Hour
+const (
+	// reviewInterval is the longest time between two searches for findings in a running App.
+	reviewInterval = time.Hour
+	// remedyPoll is how often an App looks whether a view with a finding has been rebuilt.
+	remedyPoll = 2 * time.Second
+)
 
 // Finding is a risk of wrong or lost data, with a Code, a Subject, a Cause and a Remedy. An App logs its findings at
 // start, and `daybook check` and the console list them. Config.Strict turns them into start-up errors.
@@ -97,16 +101,17 @@ func (a *App) watchFindings(ctx context.Context) error {
 	if workers := a.opened.Load().pool; workers != nil {
 		pool, audits = workers.Background, a.auditKinds()
 	}
-	next := audits // the start checks have just run
-	service.Periodic{
-		Every: reviewInterval, Logger: a.cfg.Logger,
-		Failed: "daybook: the search for findings failed", Recovered: "daybook: the search for findings works again",
-		Do: func(ctx context.Context) error {
-			_, err := a.review(ctx, pool, next...)
-			next = append([]findingstore.Kind{findingstore.Start}, audits...)
-			return err
-		},
-	}.Run(ctx)
+	views, _ := inspect(a.wiring.projections()) // the start has checked the definitions
+	for kinds := audits; ctx.Err() == nil; {    // the start checks have just run
+		if _, err := a.review(ctx, pool, kinds...); err != nil && ctx.Err() == nil {
+			a.cfg.Logger.Warn("daybook: the search for findings failed", "error", err.Error())
+		}
+		kinds = append([]findingstore.Kind{findingstore.Start}, audits...)
+		// A rebuild ends the wait, so that status does not warn of a view that has been corrected.
+		due := time.Now().Add(backoff.Jitter(reviewInterval))
+		for backoff.Sleep(ctx, remedyPoll) && time.Now().Before(due) && !a.viewAudits.Rebuilt(ctx, pool, views) {
+		}
+	}
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/admin"
 	"github.com/daybook-go/daybook/projection/window"
 )
 
@@ -87,6 +88,23 @@ func TestAuditsFindMergedStreamsAndChangedRows(t *testing.T) {
 			t.Errorf("findings %v lack %s", found, id)
 		}
 	}
+}
+
+func TestRebuildClearsTheFindingOfAView(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := postgrestest.New(t)
+	app := start(t, newApp(t, pool, registerShop))
+	place(t, app, "1")
+	livetest.Check(t, waitIdle(t, app))
+	app.Close()
+	livetest.Exec(t, pool, "DELETE FROM readmodels."+OrderStatus.Name+"_v1")
+
+	const stored = "EXISTS (SELECT FROM daybook.findings f WHERE f::text LIKE '%view-differs-from-replay%')"
+	start(t, newApp(t, pool, registerShop))
+	livetest.Until(t, pool, "the audit finds the missing row", "SELECT "+stored)
+	livetest.Check(t, admin.New(pool, "").Rebuild(t.Context(), OrderStatus.Name))
+	livetest.Until(t, pool, "the finding is cleared", "SELECT NOT "+stored)
 }
 
 func TestErasureIsNoAuditFinding(t *testing.T) {

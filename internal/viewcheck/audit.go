@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -55,13 +56,10 @@ type audit struct {
 // Run continues the audit of each subject, and returns the findings of the last finished ones. A view is left for a
 // later run while it is inactive, incomplete, touched by an erasure, or written by code with more event types.
 func (a *Audits) Run(ctx context.Context, log Log, subjects []Subject) (found []finding.Finding, err error) {
-	a.once.Do(func() { a.lock, a.audits = make(chan struct{}, 1), map[registry.Ref]*audit{} })
-	select {
-	case a.lock <- struct{}{}:
-		defer func() { <-a.lock }()
-	case <-ctx.Done():
+	if !a.acquire(ctx) {
 		return nil, ctx.Err()
 	}
+	defer func() { <-a.lock }()
 	for _, s := range subjects {
 		if s.NewSample == nil {
 			continue
@@ -78,6 +76,33 @@ func (a *Audits) Run(ctx context.Context, log Log, subjects []Subject) (found []
 		}
 	}
 	return found, err
+}
+
+// Rebuilt reports whether a table in which an audit has found a difference has been rebuilt since. Without such a
+// table, it sends no statement.
+func (a *Audits) Rebuilt(ctx context.Context, db pgsql.DB, subjects []Subject) bool {
+	if !a.acquire(ctx) {
+		return false
+	}
+	defer func() { <-a.lock }()
+	return slices.ContainsFunc(subjects, func(s Subject) bool {
+		state := a.audits[s.Ref]
+		if state == nil || state.different == 0 {
+			return false
+		}
+		_, now, err := readStamp(ctx, db, s)
+		return err == nil && !now.sameRows(state.stamp)
+	})
+}
+
+func (a *Audits) acquire(ctx context.Context) bool {
+	a.once.Do(func() { a.lock, a.audits = make(chan struct{}, 1), map[registry.Ref]*audit{} })
+	select {
+	case a.lock <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // inconclusive reports the errors that a deployment causes, or that the view's workers report themselves. The text of
@@ -125,7 +150,7 @@ func (a *audit) refresh(ctx context.Context, db pgsql.DB, s Subject) (ready bool
 	switch {
 	case err != nil:
 		return false, err
-	case now.table != a.stamp.table:
+	case !now.sameRows(a.stamp):
 		*a = audit{}
 	case now != a.stamp:
 		a.replay = nil

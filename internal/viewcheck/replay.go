@@ -17,10 +17,13 @@ import (
 
 // stamp changes when stored rows stop being comparable with a replay.
 type stamp struct {
-	table    int64 // the OID; 0 unless the version is active
+	table    int64  // the OID; 0 unless the version is active
+	build    string // changes when a rebuild is merged into the table
 	erasures int64
 	ready    bool
 }
+
+func (s stamp) sameRows(other stamp) bool { return s.table == other.table && s.build == other.build }
 
 func readStamp(ctx context.Context, db pgsql.DB, s Subject) (b versions.Build, now stamp, err error) {
 	builds, err := versions.List(ctx, db, s.Ref.Store, s.Ref.Name)
@@ -31,6 +34,7 @@ func readStamp(ctx context.Context, db pgsql.DB, s Subject) (b versions.Build, n
 	if err := db.QueryRow(ctx, "SELECT coalesce(to_regclass($1)::oid::bigint, 0)", s.Table).Scan(&now.table); err != nil {
 		return b, now, err
 	}
+	now.build = b.Generation.String()
 	var erasing bool
 	if s.Personal {
 		err = db.QueryRow(ctx, pgsql.Expand(`
