@@ -75,6 +75,7 @@ func TestCommandsAreValidatedAndKeysCheckTheRequest(t *testing.T) {
 }
 
 func TestHandleChangesSeveralAggregates(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type PayBoth struct{ Other string }
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {

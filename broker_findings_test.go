@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 
@@ -54,6 +55,7 @@ func (b unreachableBroker) Audit(ctx context.Context, topic string) ([]daybook.F
 }
 
 func TestFailedAuditErasesAndHidesNoFinding(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool, down := postgrestest.New(t), map[string]*bool{"orders": new(false), "parcels": new(true)}
 	app := newApp(t, pool, func(app *daybook.App) {

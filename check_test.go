@@ -63,6 +63,7 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 }
 
 func TestEveryRoleNeedsMigrate(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	empty, storeOnly := postgrestest.Empty(t), postgrestest.New(t)
 	for _, role := range []daybook.Role{daybook.API, daybook.Workers} {

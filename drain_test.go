@@ -29,6 +29,7 @@ func localServer(handler http.Handler) (*http.Server, <-chan string) {
 }
 
 func TestServeAnswersDuringTheDrainPeriod(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	app := configuredApp(t, pool, daybook.Config{DrainPeriod: time.Hour}, registerShop)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/finding/findingstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 type cardAdded struct {
@@ -110,6 +111,7 @@ func TestStrictAllowsARollback(t *testing.T) {
 }
 
 func TestFindingsListsTheCurrentOnes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	quiet := newApp(t, pool, func(app *daybook.App) { registerOrders(app) })

@@ -135,6 +135,7 @@ SELECT (SELECT count(*) FROM readmodels.async) + (SELECT count(*) FROM readmodel
 }
 
 func TestEraseCopiesChangesOnlyAForgottenSubject(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	c := newClub(t)
 	app := c.app()

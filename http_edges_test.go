@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -54,6 +55,7 @@ func (f front) want(status int, text, request, body string, headers ...string) h
 func pathID[C any](r *http.Request, _ C) string { return r.PathValue("id") }
 
 func TestStatusesOfARunningApp(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type note struct {
 		Text string

@@ -103,6 +103,7 @@ func TestImportEncryptsWithTheTargetsKeys(t *testing.T) {
 }
 
 func TestRunChecksWhatItsAppImported(t *testing.T) {
+	testscale.Long(t)
 	f := newFineLog(t)
 	app := newApp(t, f.pool, func(app *daybook.App) {
 		app.Project(fineTotal(finePaid[paidSum](), func(p paidSum) int64 { return p.Sum }))

@@ -15,6 +15,7 @@ import (
 )
 
 func TestGaugesAreReadWhileTheApplicationsPoolIsExhausted(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	cfg := postgrestest.New(t).Config()
 	cfg.MaxConns = 1

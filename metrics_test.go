@@ -195,6 +195,7 @@ func TestMetricsOfAnAPIProcessShowDeadWorkers(t *testing.T) {
 }
 
 func TestMetricsDropGaugesWhileTheyCannotBeRead(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	app := startMetered(t, pool, registerShop, daybook.API)

@@ -40,6 +40,7 @@ func mustAppendAs[E any](c club, id string, event E) string {
 }
 
 func TestRemovedPersonalTagIsRefused(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	c := newClub(t)
 	mustAppendAs(c, "ann", memberJoined(annJoins))

@@ -119,6 +119,7 @@ func fineTotal[E any](catalog *eventstore.Catalog, amount func(E) int64) project
 }
 
 func TestAppRefusesARenamedFieldUntilItIsDeclared(t *testing.T) {
+	testscale.Long(t)
 	f := newFineLog(t)
 	f.write(finePaid[paidAmount](), paidAmount{290_000}, paidAmount{6_000}, paidAmount{803})
 	fines := func(pool *pgxpool.Pool, catalog *eventstore.Catalog, views ...projection.Definition) *daybook.App {
@@ -146,6 +147,7 @@ func TestAppRefusesARenamedFieldUntilItIsDeclared(t *testing.T) {
 }
 
 func TestShapesAllowRollingDeploysAndRollbacks(t *testing.T) {
+	testscale.Long(t)
 	f := newFineLog(t)
 	old := finePaid[paidAs[int32]]()
 	f.deploy(old, paidAs[int32]{1})
@@ -173,6 +175,7 @@ func TestShapesOfUnstoredTypesMayChange(t *testing.T) {
 
 // Both releases would run at once, and read the other's field as zero.
 func TestShapesRefuseAnUnstoredRenameBesideARunningProcess(t *testing.T) {
+	testscale.Long(t)
 	f := newFineLog(t)
 	old := finePaid[paidAmount]()
 	f.deploy(old)
@@ -189,6 +192,7 @@ func TestShapesRefuseAnUnstoredRenameBesideARunningProcess(t *testing.T) {
 }
 
 func TestShapesCatchChangedTypes(t *testing.T) {
+	testscale.Long(t)
 	f := newFineLog(t)
 	f.deploy(finePaid[paidAmount](), paidAmount{1})
 	f.refuse(finePaid[paidAs[int32]](), "from int64 to int32", "eventstore.Upcast(1, ")
@@ -279,6 +283,7 @@ func checkReader[E any](f fineLog, opts ...eventstore.TypeOption) error {
 }
 
 func TestShapesOfOtherApplicationsStayApart(t *testing.T) {
+	testscale.Long(t)
 	type (
 		paid    struct{ Amount, Fee int64 }
 		renamed struct{ Sum, Fee int64 }

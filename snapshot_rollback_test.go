@@ -6,10 +6,12 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
 func TestSnapshotOfARolledBackReleaseIsNotUsed(t *testing.T) {
+	testscale.Long(t)
 	type paidWithFee struct{ Amount, Fee int64 }
 	f := newFineLog(t)
 	var old *aggregate.Repository[int64, paidAmount]

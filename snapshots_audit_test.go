@@ -47,6 +47,7 @@ func (f fineLog) snapshots() int {
 }
 
 func TestEachBuildLoadsTheStateOfItsOwnEvolve(t *testing.T) {
+	testscale.Long(t)
 	f := newFineLog(t)
 	old := f.evolving(func(sum int64, e paidAmount) int64 { return sum - e.Amount }, daybook.API)
 	next := f.evolving(func(sum int64, e paidAmount) int64 { return sum + e.Amount }, daybook.API)

@@ -42,6 +42,7 @@ func TestMisspelledEventNamesAreReported(t *testing.T) {
 }
 
 func TestEventsWithoutAnAggregateAreAllowed(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type Imported struct{}
 	pool, view := postgrestest.New(t), statusView("mixed")

@@ -116,6 +116,7 @@ func markSeen[E any](ctx context.Context, _ pgx.Tx, e projection.Event[E]) error
 }
 
 func TestOldAndNewCodeShareAnInlineView(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	deploy := func(view projection.View[string, tab]) eventstore.Appender {

@@ -55,6 +55,7 @@ func (w inlineTabs) want(queued int, events ...any) {
 }
 
 func TestInlineViewWaitsAtARenamedEventOfAnotherAppender(t *testing.T) {
+	testscale.Long(t)
 	w := newInlineTabs(t, oldTabEvents, chargedV1{1})
 	old := w.deploy(1, oldTabEvents)
 	appendTab(t, w.bare, "1", encodeTab(t, newTabEvents, charged{2}))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestHandleWritesAndReturnsTheState(t *testing.T) {
@@ -58,6 +59,7 @@ func TestHandleReturnsDomainErrorsUntouched(t *testing.T) {
 
 // R-AC08
 func TestHandleWithoutEventsAssertsNothing(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store := newStub()
 	shelves := newShelves(store)

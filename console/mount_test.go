@@ -75,6 +75,7 @@ func TestServesBeforeRegistrationAndMigration(t *testing.T) {
 }
 
 func TestExplainsDatabaseFailuresAndRecovers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	owner := postgrestest.New(t)
 	pool := livetest.RuntimeRole(t, owner, pgsql.DefaultSchema)

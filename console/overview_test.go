@@ -45,6 +45,7 @@ func registerTickets(app *daybook.App) {
 }
 
 func TestOverviewOfAnEmptyStore(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	app, _ := emptyApp(t)
 	b := visit(t, app, viewer)

@@ -189,6 +189,7 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 }
 
 func TestIncompleteTraceOffersToContinue(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	app, pool := emptyApp(t)
 	e := oldCharge

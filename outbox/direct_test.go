@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // Where no relay has ever run, commands that their dispatcher has passed go, and nothing else; the first relay begins
@@ -56,6 +57,7 @@ func TestCleaningWithoutARelay(t *testing.T) {
 
 // A Direct is a topic read from the outbox: the messages of that topic, for as long as they are there.
 func TestDirect(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	d, err := NewDirect(w.store.Outbox(), SubscriptionConfig{Topic: "t", Group: "g"})

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func mail(key string, n int) Message {
@@ -336,6 +337,7 @@ func TestEnqueueInEveryQueryMode(t *testing.T) {
 }
 
 func TestEnqueueSaysWhatToDo(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	livetest.Exec(t, pool, `SELECT setval('daybook.log_position', (SELECT max(next_position) FROM daybook.ranges))`)

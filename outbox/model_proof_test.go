@@ -148,6 +148,7 @@ func TestModelRulesKept(t *testing.T) {
 // TestModelKey: the chain needs the partition as the broker's key. With it a perfect broker leaves no hole; with the
 // stream as key the messages of a partition overtake each other, and each time the consumer asks the store.
 func TestModelKey(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	seeds := modelSeeds(1_000, 40)
 	fills := func(rules modelRules) float64 {

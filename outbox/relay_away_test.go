@@ -145,6 +145,7 @@ func TestRelayMemoryIsFlat(t *testing.T) {
 
 // A read that fails because the store is unwell is waited out.
 func TestRelayWaitsForTheStore(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	rows := &failingRows{Rows: w.store.Outbox()}

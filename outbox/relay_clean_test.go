@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // follow registers a consumer of topic "t" that has passed what lies at or below floor.
@@ -26,6 +27,7 @@ func (w *relayWorld) keep() { w.follow("keeper", 0) }
 
 // R-OB05: what is sent and passed by everybody goes; the last row stays, since the end of the log is read from it.
 func TestRelayCleans(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.send(100, "t", 1)
@@ -53,6 +55,7 @@ func TestRelayCleans(t *testing.T) {
 
 // Nothing goes that is not sent.
 func TestRelayKeepsWhatIsNotSent(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.send(100, "t", 1)
@@ -80,6 +83,7 @@ func TestRelayKeepsWhatIsNotSent(t *testing.T) {
 
 // A subscriber that stays behind for longer than the retention is lost: named in the log, and waited for no longer.
 func TestRelayNamesTheLost(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.send(100, "t", 1)
@@ -102,6 +106,7 @@ func TestRelayNamesTheLost(t *testing.T) {
 
 // A cleaning that fails is reported once, and the publishing goes on.
 func TestRelayPublishesWithoutCleaning(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.exec("ALTER FUNCTION daybook.raise_cleaned RENAME TO raise_no_more")
@@ -124,6 +129,7 @@ func TestRelayPublishesWithoutCleaning(t *testing.T) {
 // A relay that stood still while another took over and the outbox was cleaned finds only what is left: linked to the last
 // message that it knows, that would be a chain without what was cleaned away.
 func TestRelayBehindTheCleaning(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	first := &tape{}
@@ -178,6 +184,7 @@ func (g *gatedRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eve
 // An orderly end saves what was published, and nothing of what the broker did not take: the next relay would link its first
 // message to one that nobody has.
 func TestRelayEndsWhileTheBrokerRefuses(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	b := &tape{}

@@ -147,6 +147,7 @@ func TestRelayFrozen(t *testing.T) {
 // A relay that wakes so soon that it does not know yet that another has taken over publishes the rest of its page, and
 // the fence alone keeps it from moving the cursor and the tails.
 func TestRelayOvertakenIsFenced(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.keep()

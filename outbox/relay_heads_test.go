@@ -133,6 +133,7 @@ func TestRelayHeads(t *testing.T) {
 
 // Heads come at most every Config.HeadEvery, and never for what is not published.
 func TestRelayHeadsAreRare(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.listened("t")
@@ -252,6 +253,7 @@ func TestRelayHeadsForFollowers(t *testing.T) {
 
 // A relay that takes over tells everybody where it is.
 func TestRelayHeadsAfterTakeover(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	first, second := &tape{}, &tape{}

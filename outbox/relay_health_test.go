@@ -11,10 +11,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A publisher that does not return is no relay that runs well, also when it has refused nothing.
 func TestRelayHealthWhilePublishDoesNotReturn(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	entered, release := make(chan struct{}), make(chan struct{})
@@ -67,6 +69,7 @@ func TestRelayWatchesByDefault(t *testing.T) {
 
 // A relay that has not run yet is behind, and no fault of the store.
 func TestRelayLagBeforeTheFirstRun(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	r := w.relay(&tape{}, Config{})

@@ -38,6 +38,7 @@ func runsIntoIt() { panic("hunter2") }
 
 // A publisher that panics at one message: where that came from is logged once, and not what it said.
 func TestRelayLogsAPanicOfThePublisher(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	key := keysOf(3, 64, 1)[0]

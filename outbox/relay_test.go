@@ -22,6 +22,7 @@ import (
 
 // R-OB02: a message that the broker refused is repeated before those that follow it, and others are not held back.
 func TestRelayRepeatsBeforeSuccessors(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	var failed atomic.Bool
@@ -44,6 +45,7 @@ func TestRelayRepeatsBeforeSuccessors(t *testing.T) {
 
 // Events and messages, on several topics and partitions, arrive once and in order, each linked to the one before it.
 func TestRelayPublishesEverything(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.keep()
@@ -65,6 +67,7 @@ func TestRelayPublishesEverything(t *testing.T) {
 
 // Through the Go channel of Watermill, which confirms when it is told to, messages arrive as they were published.
 func TestRelayThroughGoChannel(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	w.keep()
@@ -138,6 +141,7 @@ func TestRelayPolls(t *testing.T) {
 
 // Errors and panics of the broker are waited out, without a word of the payload; Health says so while it lasts.
 func TestRelayWaitsForTheBroker(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, fail := range map[string]func() error{
 		"error": func() error { return errors.New("no route to the broker") },
@@ -265,6 +269,7 @@ func TestRelayHoldsNoTransaction(t *testing.T) {
 
 // A relay that takes over goes on with the chains of the one before it.
 func TestRelayTailsSurviveTakeover(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	b := &tape{}
@@ -396,6 +401,7 @@ func (b waitingBroker) Publish(_ string, messages ...*message.Message) error {
 func (waitingBroker) Close() error { return nil }
 
 func TestRelayRunTwice(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newRelayWorld(t)
 	b := &tape{}

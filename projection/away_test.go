@@ -10,10 +10,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A database that is away is waited for: health says so, no attempt is used up, and work goes on when it is back.
 func TestDatabaseAway(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v, p := counts("away"), logged("away_log")
 	w := newWorld(t, v, p)

@@ -202,6 +202,7 @@ func TestDependentsThatCannotFollowBlockTheSwitchByName(t *testing.T) {
 }
 
 func TestNewColumnsAreAppendedToTheSQLView(t *testing.T) {
+	testscale.Long(t)
 	type wider struct{ Currency, Sum int64 }
 	d := ownTally(t)
 	d.activate(tallyView(1))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // stopped waits until a runner's only projection has stopped, and returns the reason.
@@ -113,6 +114,7 @@ func TestRetriesUntilItWorks(t *testing.T) {
 
 // R-DL11: only the runner's own context means the end; a handler's is a failure like any other.
 func TestContextErrorsOfHandlersAreFailures(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	causes := []error{context.Canceled, context.DeadlineExceeded}
 	var all []Definition
@@ -228,6 +230,7 @@ func TestViewFailuresNameTheEvent(t *testing.T) {
 
 // The database's own constraints do not say which event is to blame: it is found by halving.
 func TestRefusedByTheDatabase(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("limited")
 	w := newWorld(t, v)

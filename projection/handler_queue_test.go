@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/handlertx"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestQueueKeepsOrderAndFollowsSavepoints(t *testing.T) {
@@ -49,6 +50,7 @@ func TestQueueKeepsOrderAndFollowsSavepoints(t *testing.T) {
 }
 
 func TestQueuedFailureParksItsOwnEvent(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, fail := range map[string]func(context.Context){
 		"constraint": func(ctx context.Context) { Queue(ctx, addRevenue, nil, 1) },

@@ -104,6 +104,7 @@ func TestRaisingVersionNeverDoublesRevenue(t *testing.T) {
 
 // With nothing to replay, a shared table only shows at the first live event.
 func TestRetiredHandlerNeverDoublesRevenue(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, tables := range map[string][]string{"with Tables": {"refunds"}, "without Tables": nil} {
 		t.Run(name, func(t *testing.T) {
@@ -194,6 +195,7 @@ func TestHandlerTablesReplaceASharedTable(t *testing.T) {
 }
 
 func TestHandlerTablesAreGrantedToWorkers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	worker := openWorld(t, livetest.RuntimeRole(t, w.pool, "daybook"))

@@ -272,6 +272,7 @@ func TestInlineManualSwitch(t *testing.T) {
 }
 
 func TestInlineAddedFold(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	before, after := inlineTally(1), inlineTally(1)
 	before.Folds = before.Folds[:1]

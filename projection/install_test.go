@@ -116,6 +116,7 @@ func TestInstallMakesADroppedTableAgain(t *testing.T) {
 
 // Whatever the schemas and columns are called.
 func TestOddNames(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const schema = "My Store-1"
 	pool := postgrestest.Empty(t)
@@ -147,6 +148,7 @@ func TestOddNames(t *testing.T) {
 
 // The program's role needs no right to create anything.
 func TestRunsWithoutRightsToCreate(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("granted")
 	w := newWorld(t, v)

@@ -169,6 +169,7 @@ func TestGapsDoNotRepeatEvents(t *testing.T) {
 
 // R-PR15: handlers never overlap, and finish in the order of the log.
 func TestHandlersRunInOrder(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var inside sync.Mutex
 	p := logged("ordered", func(context.Context, pgx.Tx, Event[added]) error {
@@ -232,6 +233,7 @@ func TestRestartInTheMiddleOfAnAppend(t *testing.T) {
 
 // R-OG11: holes in the log leave no trace in the checkpoint.
 func TestHolesLeaveNoTrace(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("holes")
 	w := newWorld(t, v)

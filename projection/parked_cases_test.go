@@ -181,6 +181,7 @@ func TestAttemptsAreCounted(t *testing.T) {
 
 // R-DL01: what follows of the same key waits, also what comes while it is tried again, and is applied in order after it.
 func TestTheRestOfTheKeyWaits(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var mended atomic.Bool
 	p := logged("in_order", func(_ context.Context, _ pgx.Tx, e Event[added]) error {

@@ -85,6 +85,7 @@ func TestViewsGoOnWithoutWhatFails(t *testing.T) {
 
 // Whatever a handler does to its transaction, its neighbours in the batch commit, once.
 func TestFailedStatementsDoNotSpoilTheNeighbours(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var mended atomic.Bool
 	bad := map[int64]func(context.Context, pgx.Tx) error{

@@ -179,6 +179,7 @@ func TestThrottleCanBeLiftedDuringARebuild(t *testing.T) {
 }
 
 func TestFailedBulkIsRepeatedInBatches(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	view := counts("repeated")
 	f := newStreamWorld(t, view).traffic()

@@ -67,6 +67,7 @@ func TestDefinitionChangesThatNeedANewVersion(t *testing.T) {
 }
 
 func TestDefinitionOnAnOldLogIsUnreadableUntilComplete(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, v := newWorld(t), tallyView(1)
 	token := w.append("a", added{3})
@@ -93,6 +94,7 @@ func TestDefinitionCannotTakeTheNameOfATable(t *testing.T) {
 }
 
 func TestDefinitionExchangesAnUnusedFold(t *testing.T) {
+	testscale.Long(t)
 	before, after := tallyView(1), tallyWithAddedFold()
 	before.Folds = append(before.Folds, On(ByStream, func(s tallyRow, _ Event[other]) tallyRow { return s }))
 	d := deployTally(t, before)

@@ -7,10 +7,13 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // What a worker believes that was replaced meanwhile means nothing: it stands by, and works again when nobody else does.
 func TestAReplacedWorkerDoesNotGiveUp(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var w *world
 	var replaced atomic.Bool

@@ -169,6 +169,7 @@ func TestReaderOfADroppedVersion(t *testing.T) {
 }
 
 func TestReaderWithoutRightsInTheStore(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := counts("read"), sameColumns(2)
 	w := newWorld(t)

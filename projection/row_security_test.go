@@ -100,6 +100,7 @@ func (d deployment) awaitActive(version int) {
 const onlyB = "ALTER TABLE tally ENABLE ROW LEVEL SECURITY; CREATE POLICY only_b ON tally USING (key = 'b')"
 
 func TestSQLViewObeysThePoliciesOfSetup(t *testing.T) {
+	testscale.Long(t)
 	d := ownTally(t)
 	a := newAnalyst(d.owner)
 	a.exec("ALTER DEFAULT PRIVILEGES IN SCHEMA readmodels GRANT SELECT ON TABLES TO {role}")

@@ -204,6 +204,7 @@ func TestSegmentsThatCrossLateRestoreTheOrder(t *testing.T) {
 }
 
 func TestSegmentThatStopsLosesNoEvent(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var fixed atomic.Bool
 	p := logged("stopping", func(_ context.Context, _ pgx.Tx, e Event[added]) error {

@@ -9,12 +9,14 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
 // A consumer that wants only what is new begins once: what is committed while it is down is not passed by, also when the
 // log was empty at first.
 func TestStreamBeginsAtTheHeadOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	view := logged("fresh")
 	w := newStreamWorld(t, view)

@@ -54,6 +54,7 @@ func oneTo(n int64) (all []int64) {
 
 // R-OB05: what one group has not passed stays, and goes when it has.
 func TestStreamRowsStayForEveryGroup(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	steady, resting := logged("steady"), logged("resting")
 	w := newStreamWorld(t, steady, resting)

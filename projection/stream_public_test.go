@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -49,6 +50,7 @@ func published(name string) Projection {
 // A route with a filter and a mapping, and messages of a transaction's own, arrive at a projection of public types: in
 // order per key, and once, from the broker as from the outbox.
 func TestStreamOfPublicMessages(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	p := published("announcements")
 	route := eventstore.Route{

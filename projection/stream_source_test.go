@@ -14,6 +14,7 @@ import (
 // A running projection changes between the log and the published stream, again and again, while appends go on: nothing
 // is lost or doubled. It leaves the stream with some partitions ahead of others, which the log knows nothing of.
 func TestStreamSwitchesSources(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	p, v := strict("switched"), counts("switched_view")
 	w := newStreamWorld(t, p, v)

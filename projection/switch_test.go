@@ -223,6 +223,7 @@ func TestSwitchWaitsForAFailedEvent(t *testing.T) {
 }
 
 func TestSwitchToOtherColumnsMovesDependentViews(t *testing.T) {
+	testscale.Long(t)
 	d := deployTally(t, counts("tally"))
 	d.owner.exec(`CREATE VIEW fits AS SELECT max(sum) FROM readmodels.tally; CREATE VIEW "too wide" AS SELECT events FROM readmodels.tally;
 		CREATE INDEX ON readmodels.tally_v1 (events)`)
@@ -302,6 +303,7 @@ func TestSwitchFunctionRefusesReaders(t *testing.T) {
 }
 
 func TestSwitchFunctionCopiesNothingFromAWorkersTable(t *testing.T) {
+	testscale.Long(t)
 	d := deployTally(t, tallyView(1))
 	d.owner.exec("GRANT CREATE ON SCHEMA readmodels TO PUBLIC")
 	d.exec(`CREATE TABLE readmodels.tally_v99 (sum bigint); CREATE INDEX ON readmodels.tally_v99 (sum);

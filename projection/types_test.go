@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/wire"
 )
 
@@ -56,6 +57,7 @@ func mustDecimal(s string) decimal.Decimal { return decimal.MustParse(s) }
 // Every type of column gives back what was stored, also its extremes, however the pool sends its statements: behind a
 // transaction pooler it may not cache them.
 func TestColumnsRoundTrip(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	at := time.Date(1999, 12, 31, 23, 59, 59, 987_654_321, time.FixedZone("x", 3600))
 	settled := time.Date(1999, 12, 31, 22, 59, 59, 987_654_000, time.UTC)

@@ -121,6 +121,7 @@ func TestVerifyFindsOneWrongCentInAMillionRows(t *testing.T) {
 }
 
 func TestVerifyInSeveralPassesCountsEachKeyOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, v := centsPerKey(t, 1200)
 	c := checksOf(w, v)
@@ -259,6 +260,7 @@ func TestChecksOmitBlockedAndDiscardedEvents(t *testing.T) {
 }
 
 func TestChecksOmitQueuedInlineEvents(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("queued")
 	v.Inline = true

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A wait that ends before it has asked the database says what the worker of this process has told.
@@ -49,6 +50,7 @@ func (noDatabase) Query(context.Context, string, ...any) (pgx.Rows, error) {
 
 // A worker that moves all the time does not keep a wait from asking the database what the worker cannot say.
 func TestWaitForeverWhileTheWorkerMoves(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("moving")
 	w := newWorld(t, v)

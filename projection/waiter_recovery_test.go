@@ -4,10 +4,13 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A crash or failover can undo a view's last commits before the worker in this process notices.
 func TestWaiterDoesNotTrustProgressThatTheDatabaseLost(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("recovered")
 	w := newWorld(t, v)

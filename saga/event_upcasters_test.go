@@ -42,6 +42,7 @@ func (o *fineOffice) operator() admin.Operator {
 }
 
 func TestEachPartOfASplitEventActsOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for kind, define := range refundKinds {
 		t.Run(kind, func(t *testing.T) {

@@ -70,6 +70,7 @@ func (w *scriptWorld) planEnds(id string) string {
 }
 
 func TestPlansAreCarriedOut(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	m := w.manager(quick(), script(1))
@@ -118,6 +119,7 @@ func TestPlansAreCarriedOut(t *testing.T) {
 
 // A plan with a rate takes its time, by whatever process.
 func TestRateOfAPlan(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	clock := &steppedClock{at: noon}

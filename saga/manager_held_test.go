@@ -54,6 +54,7 @@ func TestVersionThatIsMissing(t *testing.T) {
 
 // What was kept and makes the definition fail does not get lost: the instance is stuck, and goes on when a program is mended.
 func TestWhatWasKeptFails(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	broken := &atomic.Bool{}
@@ -111,6 +112,7 @@ func TestFormOfWhatIsKept(t *testing.T) {
 }
 
 func TestBufferedInputRejectedAtCommit(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	w.exec("ALTER TABLE daybook.saga_commands ADD CHECK (step <> 'bad')")

@@ -20,6 +20,7 @@ import (
 // R-ST01: what begins after the end is another run, with a state and a history of its own, also when the process was
 // restarted, and when an event that begins it is on its way while it ends.
 func TestStartedAgainAfterTheEnd(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	stop := w.start(w.manager(quick(), script(1)))
@@ -103,6 +104,7 @@ func TestOneThatPanics(t *testing.T) {
 
 // R-ST12: commands leave when everything is stored, so that a reply that comes at once finds its instance.
 func TestRepliesAtOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	cfg := quick()
@@ -210,6 +212,7 @@ func TestReopenedBesideTheNextRun(t *testing.T) {
 
 // What an event does not change leaves a line; what comes after the end leaves none.
 func TestMetadataOfCommands(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	w.start(w.manager(quick(), script(1)))

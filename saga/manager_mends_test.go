@@ -39,6 +39,7 @@ func (c choosy) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta []even
 
 // What an operator decides and cannot be written changes nothing, and holds up no other plan.
 func TestPlanThatCannotBeWritten(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	m, err := NewManager(w.pool, w.store.Log(), choosy{w.post}, quick(), script(1))
@@ -111,6 +112,7 @@ func (m narrow) Decode(e eventstore.RecordedEvent) (any, error) {
 
 // What only another version reads was kept for an instance by a program that had that version alone: it passes it by.
 func TestKeptOfATypeThatIsNotRead(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	one := narrow{script(1)}
 	w := newScriptWorld(t, one)
@@ -210,6 +212,7 @@ type (
 
 // An answer by key that a command of another step has caused is one by key also when it was kept.
 func TestKeptAnswerByKey(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	key := KeyOf(func(e Event[poked]) string { return e.Payload.Key })
 	define := func(version int) Definition {

@@ -78,6 +78,7 @@ func TestOlderProgramsLeaveTheEvents(t *testing.T) {
 
 // A version that runs without having been installed is the newest too.
 func TestVersionsThatRunAreKnown(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	old := earlier{script(1)}
 	w := newScriptWorld(t, old)
@@ -144,6 +145,7 @@ func TestWithdrawnVersions(t *testing.T) {
 // A version is withdrawn while a program that has it runs: it is the newest again, and nothing that it alone reads is lost,
 // wherever the lease goes.
 func TestVersionsThatRunCannotBeWithdrawn(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	old := earlier{script(1)}
 	w := newScriptWorld(t, old)

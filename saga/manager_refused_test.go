@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // What became of a command, and cannot be written down, is a letter, and the next ends are taken.
@@ -43,6 +44,7 @@ func TestCommandsThatAreGone(t *testing.T) {
 
 // An instance that cannot take what was kept for it, whatever the reason, holds up neither others nor what operators decide.
 func TestWhatIsKeptHoldsUpNobody(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	w.exec(`CREATE FUNCTION say_no() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'no' USING ERRCODE = 'P0001'; END $$`)

@@ -158,6 +158,7 @@ func TestWhatWasKeptFailsForOneThatIsStuck(t *testing.T) {
 
 // A timer that was kept and fails is not passed by: nothing else might wake the instance.
 func TestTimersAreNotPassedBy(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type state struct{}
 	var broken atomic.Bool

@@ -7,10 +7,12 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // R-ST15: an instance that becomes stuck is a line, a count, and in Health, until it is not.
 func TestStuckInstancesAreToldOf(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	var out livetest.Lines

@@ -99,6 +99,7 @@ func TestTimersWaitForReplies(t *testing.T) {
 
 // What comes after a timer was due does not hold it up, nor does a consumer that has nothing to read.
 func TestTimersWaitForNothingElse(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	stop := w.start(w.manager(quick(), script(1)))

@@ -94,6 +94,7 @@ func TestTimersOfOneMoment(t *testing.T) {
 // A timer after which the database refuses what is to be written is tried as often, and then its instance is stuck, and says
 // so; what a definition refuses is no different.
 func TestTimersThatCannotBeWritten(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	w.exec("ALTER TABLE sent ADD CONSTRAINT no_poison CHECK (step <> 'poison')")
@@ -194,6 +195,7 @@ func TestTimerSetAgain(t *testing.T) {
 
 // A clock that is given says when timers are due, and what is written down.
 func TestTimersByAClock(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	clock := &steppedClock{at: noon}

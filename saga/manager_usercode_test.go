@@ -116,6 +116,7 @@ func TestTimerReactionThatExceedsTimeoutFails(t *testing.T) {
 }
 
 func TestBufferedInputsAreLimitedByBytes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
 	w.start(w.manager(Config{Poll: quick().Poll}, script(1)))

@@ -149,6 +149,7 @@ func TestRenamedStateFieldNeverRefundsZero(t *testing.T) {
 }
 
 func TestAddedStateFieldSurvivesARollback(t *testing.T) {
+	testscale.Long(t)
 	added := refundFlow(fineEvents, bonusState{500, 20})
 	o := newFineOffice(t, added)
 	o.append(fineEvents, "a", finePaid{})
@@ -172,6 +173,7 @@ type linesState[T interface{ due() int }] struct {
 func (s linesState[T]) due() int { return s.Lines[0].due() }
 
 func TestRemovedStateFieldHoldsOnlyAStrictSaga(t *testing.T) {
+	testscale.Long(t)
 	o := newFineOffice(t, refundFlow(fineEvents, linesState[bonusState]{Lines: []bonusState{{500, 20}}}))
 	o.append(fineEvents, "a", finePaid{})
 	o.await("a", "true")

@@ -139,6 +139,7 @@ func wantIn(t *testing.T, text string, parts ...string) {
 }
 
 func TestDeadLettersAreListedWithoutTheirPayloads(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	f := letters(t, "secret", "secret", "secret")
 	f.park(9, "order-9", "secret", "evil \x1b[31mred\n")
@@ -227,6 +228,7 @@ func TestDeadLettersAreNeverChangedInADatabaseThatNobodyNamed(t *testing.T) {
 }
 
 func TestMoreThanOneLetterIsAskedFor(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	f := letters(t, "x", "x", "x")
 	discard := []string{"discard", "--consumer", "orders", "--reason", "never mind"}

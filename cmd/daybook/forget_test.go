@@ -95,6 +95,7 @@ func TestForgetWarnsOfAnUnknownSubjectBeforeConfirmation(t *testing.T) {
 }
 
 func TestErasureImportIsAtomicAndRepeatable(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	expect, path := expecting(t, postgrestest.URL(postgrestest.New(t))), filepath.Join(t.TempDir(), "erasures.jsonl")
 	const line = `{"subject":"Zoë","actor":"a","reason":"r","requested_at":"2025-01-02T03:04:05Z"}` + "\n"

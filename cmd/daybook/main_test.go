@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func run(t *testing.T, args ...string) (string, error) {
@@ -58,6 +59,7 @@ func newestVersion(t *testing.T) string {
 }
 
 func TestMigrateSaysWhereItDidWhat(t *testing.T) {
+	testscale.Long(t)
 	t.Setenv(pgserver.RunVariable, "")
 	cfg := postgrestest.Empty(t).Config().ConnConfig
 	url := fmt.Sprintf("postgres://%s:%s@%s:%d/%s", cfg.User, cfg.Password, cfg.Host, cfg.Port, cfg.Database)
@@ -209,6 +211,7 @@ func TestStatusNamesTheHolderOfTheHead(t *testing.T) {
 }
 
 func TestMigrateIsForwardOnly(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	url := postgrestest.Empty(t).Config().ConnString()
 	if _, err := run(t, "status", "--database", url); err == nil || !strings.Contains(err.Error(), "run `daybook migrate`") {

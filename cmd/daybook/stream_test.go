@@ -83,6 +83,7 @@ func TestTextOutputMarksSchemaVersionsAboveOne(t *testing.T) {
 }
 
 func TestEventsCannotControlTheTerminal(t *testing.T) {
+	testscale.Long(t)
 	database := storeWithEvents(t, controlText, controlText)
 	for _, args := range [][]string{{"stream", "list"}, {"stream", "show", "order-" + controlText}, {"tail", "--follow=false"}, {"trace", "request"}} {
 		for _, format := range []string{"text", "json"} {

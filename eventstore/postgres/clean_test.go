@@ -61,6 +61,7 @@ func kept(t testing.TB, pool *pgxpool.Pool, below int64) (all, low int) {
 
 // Nothing goes that is not sent, or that somebody who follows has not passed; and the end of the log never falls.
 func TestCleanTakesWhatAllHavePassed(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
 	store := openStore(t, pool, postgres.Config{Routes: routes()})
@@ -158,6 +159,7 @@ func TestDropCleanedInTheTransactionOfRaiseIsRefused(t *testing.T) {
 
 // A subscriber that is behind for longer than the retention is declared lost by name; others are not, however far behind.
 func TestSubscribersAreDeclaredLost(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	clock := &now
@@ -215,6 +217,7 @@ func TestSubscribersAreDeclaredLost(t *testing.T) {
 
 // Somebody reads a range for long: the cleaning neither waits for him nor lets others wait behind it.
 func TestCleanWaitsForNobody(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
 	store := openStore(t, pool, postgres.Config{Routes: routes()})

@@ -12,10 +12,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A role whose transactions are SERIALIZABLE by default must not look for a step with a snapshot from before the wait.
 func TestMigrateByManyUnderAnotherDefaultIsolation(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.Empty(t, postgrestest.WithMaxConns(8), postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["default_transaction_isolation"] = "serializable"
@@ -80,6 +82,7 @@ func TestNilPool(t *testing.T) {
 
 // Settings of the role for how values look as text reach no reader, with few ranges and with many.
 func TestHowTheRoleWritesValuesDoesNotMatter(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}), postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["bytea_output"] = "escape"

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // foreignHistory returns n events of interleaved streams, with every field that an import stores.
@@ -157,6 +158,7 @@ func TestImportDropsTheCharsetOfJSON(t *testing.T) {
 }
 
 func TestImportResumesAfterAFailure(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, c := range []struct{ events, bytes, stored int }{{5010, 1, 5000}, {6, 1 << 20, 4}} {
 		var hookErr error

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/upcast"
 )
 
@@ -122,6 +123,7 @@ func TestIndexEventsLeavesCachedPlansAlone(t *testing.T) {
 }
 
 func TestIndexEventsResumesBesideAppends(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const schema = "Day-Book"
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))

@@ -125,6 +125,7 @@ func TestUpgradeFromVersionThree(t *testing.T) {
 
 // A store without a relay gets none.
 func TestUpgradeFromVersionThreeWithoutARelay(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.Empty(t)
 	if err := postgres.MigrateTo(t.Context(), pool, postgres.MigrateConfig{}, 3); err != nil {
@@ -141,6 +142,7 @@ func TestUpgradeFromVersionThreeWithoutARelay(t *testing.T) {
 // The migration waits for a batch of the old relay that is being committed, and takes over what that has sent; a batch that
 // commits afterwards is refused whole.
 func TestUpgradeBesideABatchOfTheOldRelay(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.Empty(t)
 	if err := postgres.MigrateTo(t.Context(), pool, postgres.MigrateConfig{}, 3); err != nil {

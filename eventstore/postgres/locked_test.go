@@ -95,6 +95,7 @@ type inside struct{}
 
 // Two processes lock the same streams.
 func TestTwoStoresLockStreams(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	a, pool := freshStore(t, postgres.Config{MaxConns: 2})
 	stores := []*postgres.Store{a, openStore(t, pool, postgres.Config{MaxConns: 2})}

@@ -89,6 +89,7 @@ SELECT x FROM (
 
 // R-OP01: all at once, and as one script inside one transaction, with the same result.
 func TestMigrateAndTheScriptGiveTheSame(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	cfg := postgres.MigrateConfig{Schema: "Day-Book", Partitions: 16, RangeSize: 500}
 	migrated := postgrestest.New(t, postgrestest.WithMigrate(cfg))

@@ -32,6 +32,7 @@ func anotherCall(c eventstore.Claim) eventstore.Claim {
 
 // Two processes with one key: it takes effect once.
 func TestTwoStoresWithOneKey(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	a, pool := freshStore(t, postgres.Config{})
 	stores := []*postgres.Store{a, openStore(t, pool, postgres.Config{Hooks: []postgres.Hook{

@@ -7,10 +7,12 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // One Outbox serves several selections, which stop inside interleaved rows and sometimes go back.
 func TestOutboxPagesDoNotDependOnEarlierReads(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	random := rand.New(rand.NewPCG(1, 2))

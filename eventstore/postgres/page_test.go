@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestPageBytes(t *testing.T) {
@@ -109,6 +110,7 @@ func (c meteredConn) Read(p []byte) (int, error) {
 }
 
 func TestIteratorsFetchOnePageOfBytesAtATime(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	ctx, cfg := t.Context(), postgrestest.New(t).Config()
 	var received atomic.Int64

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // Tables of one row or of a handful, read whole by right.
@@ -70,6 +71,7 @@ func genericPlan(ctx context.Context, conn *pgx.Conn, sql string) (string, error
 // Nothing that the store sends reads a table whole: not on an empty store, and not after a nightly VACUUM ANALYZE has told
 // the planner that it is empty. And nothing is compiled, which takes longer than all the rest.
 func TestNoStatementScansATable(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	statements := postgres.Statements("daybook")

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -20,6 +21,7 @@ type poolerDeposited struct{ Cents int64 }
 // Read models are made, waited for and read through the pooler too: a worker keeps nothing on a connection between two
 // transactions, its lease least of all.
 func TestProjectionsBehindATransactionPooler(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	catalog := eventstore.NewCatalog(eventstore.TypeOf[poolerDeposited]("account.deposited"))
 	view := projection.View[string, int64]{

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // R-PG04: with default settings the store says at the start that it cannot work.
@@ -28,6 +29,7 @@ func TestPoolerThatWasNotAnnouncedIsRefused(t *testing.T) {
 
 // The other mode of queries without named statements.
 func TestCacheDescribeBehindATransactionPooler(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := pooled(t, postgrestest.New(t), 2, func(c *pgxpool.Config) {
 		c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe

@@ -138,6 +138,7 @@ func TestEnsureRangesFromManySessions(t *testing.T) {
 
 // Attaching ranges waits for no append, and no append waits for it.
 func TestRangesAreAttachedBesideOpenAppends(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := smallRanges(t)
 	store := openStore(t, pool, postgres.Config{})

@@ -10,12 +10,14 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
 // R-DL10: everything that workers, relays, inboxes and operators do about what failed is done by a role without DDL rights,
 // on a store that was only migrated.
 func TestRoleWithoutDDLRightsHandlesLetters(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const schema = "Day-Book"
 	owner := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema}))

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // The readers of this file are wrong on purpose. They are what people write first, and what our reader would become by a
@@ -98,6 +99,7 @@ func wrongPage(ctx context.Context, pool pgsql.DB, after eventstore.Position, up
 // TestWrongReadersAreCaught leads each wrong reader into the schedule that it cannot survive, and the right one through
 // the same: A draws a position and stays open, B draws the next one and commits, the reader reads, A commits (R-OG01).
 func TestWrongReadersAreCaught(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type opened struct {
 		store *postgres.Store

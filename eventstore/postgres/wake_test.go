@@ -268,6 +268,7 @@ func TestRunEndsAtOnceAndLeavesNothing(t *testing.T) { //nolint:paralleltest
 
 // A caller that waits in pieces, since it has something else to do in between, comes to the time to look like any other.
 func TestWaitingInPieces(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, _ := freshStore(t, postgres.Config{})
 	log := store.Log()

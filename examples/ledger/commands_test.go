@@ -101,6 +101,7 @@ func TestHistory(t *testing.T) {
 }
 
 func TestBalancesArguments(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	s, _ := newShell(t)
 	if out := s.must(t, "balances", "-o", "csv"); out != "\"account\",\"commodity\",\"balance\"\n" {

@@ -44,6 +44,7 @@ func names(streams []Stream) (ids []string) {
 }
 
 func TestStreamsAreFilteredPagedAndFound(t *testing.T) {
+	testscale.Long(t)
 	r, store, _ := newStore(t)
 	for _, id := range []string{"order-812", "order-8120", "order-8%", `order-\`, "order!-1", "order.line-812", "pay-" + someID} {
 		add(t, store, id, "", 1)
@@ -137,6 +138,7 @@ func TestTraceStatesItsRange(t *testing.T) {
 }
 
 func TestALimitedTraceIncludesTheNearEvent(t *testing.T) {
+	testscale.Long(t)
 	r, store, pool := newStore(t)
 	add(t, store, "a-1", "c", 90)
 	for range 2 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // answers are what a process that is asked whether it abstains says, one after the other, the last one for good.
@@ -43,6 +44,7 @@ func (a *answers) asked() int {
 // Who abstains takes the segment from nobody, and says why. When it is told only behind the takeover, it gives it up and has
 // applied nothing.
 func TestAbstaining(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.append("a", "1")

@@ -43,6 +43,7 @@ func TestHandlerMayOutlastTheLease(t *testing.T) {
 
 // The first owner freezes with a row lock that the second needs. The server would wait for two hours.
 func TestNewOwnerEvictsFrozenTransaction(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec("CREATE UNIQUE INDEX ON seen (position)")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // logged keeps what is logged.
@@ -104,6 +105,7 @@ func TestReasonInALine(t *testing.T) {
 
 // One line when a sequence is parked, whatever its retries; one when it is released after that.
 func TestLogOfASequence(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, clock, l := newWorld(t), newSteps(), &logged{}
 	bad := turned("hunter2", "b1")

@@ -70,6 +70,7 @@ func TestSequenceWaitsForItsFailedEvent(t *testing.T) {
 
 // R-DL02: what is tried again leaves the checkpoint alone.
 func TestRedriveLeavesTheCheckpoint(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, bad := newWorld(t), turned()
 	var at eventstore.Position
@@ -139,6 +140,7 @@ func TestTimeoutsAreFailuresAndOneLetter(t *testing.T) {
 
 // R-DL04: a redrive of what fails permanently is one attempt each, and the letter has both failures.
 func TestRedriveOfPermanentFailures(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	var calls atomic.Int64

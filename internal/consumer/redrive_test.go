@@ -108,6 +108,7 @@ func TestFailuresStopThePlan(t *testing.T) {
 
 // What is no longer open is skipped, and a plan of which nothing is left ends.
 func TestPlanSkipsWhatIsNotOpen(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, bad, _ := parkedWorld(t, 2, Config{})
 	bad.off("v00", "v01")

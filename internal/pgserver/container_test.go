@@ -51,6 +51,7 @@ func TestContainerEngineThatDoesNotAnswer(t *testing.T) {
 // The engine is fake, the server behind the port it names is real and takes the
 // password that came by environment, as the image does.
 func TestContainerIsUsedAndRemoved(t *testing.T) {
+	testscale.Long(t)
 	s := startIn(t, openFolder(t), pgserver.Options{})
 	u, err := url.Parse(s.URL())
 	if err != nil {

@@ -229,6 +229,7 @@ func TestStartSweepsFoldersOfDeadOwners(t *testing.T) {
 
 // Not parallel: it looks at all goroutines. Tests that hunt leaks use servers.
 func TestServerNeedsNoGoroutine(t *testing.T) {
+	testscale.Long(t)
 	before := goleak.IgnoreCurrent()
 	s := startIn(t, openFolder(t), pgserver.Options{})
 	if err := goleak.Find(before); err != nil {

@@ -8,7 +8,7 @@ type skipper interface {
 	Skip(args ...any)
 }
 
-// Long marks a test that takes over a second at any size, such as a crash suite or one
+// Long marks a test that takes a second or more at any size, such as a crash suite or one
 // that waits for real timeouts. `make torture` and a plain go test run it; under
 // -short, which `make test` sets, it is skipped. No other code may skip a test.
 func Long(test skipper) {

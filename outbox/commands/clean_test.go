@@ -41,6 +41,7 @@ func TestOldOperationsGo(t *testing.T) {
 
 // The plan of the cleaning reads no more than it removes, however many operations there are.
 func TestCleaningReadsByIndex(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec(fillSQL, 20_000)
@@ -60,6 +61,7 @@ func TestCleaningReadsByIndex(t *testing.T) {
 
 // A clock says what is old.
 func TestCleaningByTheClock(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	var ahead atomic.Int64

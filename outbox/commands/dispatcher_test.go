@@ -21,6 +21,7 @@ import (
 // Commands of several tills, by the queue and in transactions of others: each takes effect once, those of one till in
 // the order in which they were sent.
 func TestCommandsAreCarriedOutOnceAndInOrder(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.run(Config{BatchSize: 7})

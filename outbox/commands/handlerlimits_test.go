@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestHandlerErrorIsNoOutage(t *testing.T) {
@@ -31,6 +32,7 @@ func TestHandlerErrorIsNoOutage(t *testing.T) {
 
 // The handler does not wrap the database's error, and the database still answers reads.
 func TestReadOnlyDatabaseUsesNoAttempt(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec(`CREATE FUNCTION read_only() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE read_only_sql_transaction; END $$`)
@@ -51,6 +53,7 @@ func TestReadOnlyDatabaseUsesNoAttempt(t *testing.T) {
 }
 
 func TestBufferedResultsAreLimitedByBytes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	const perPage = pagesize.Bytes / maxResult

@@ -175,6 +175,7 @@ func TestCommandsComeWhileItStops(t *testing.T) {
 
 // A handler that watches its context ends with it, and is not tried beyond its time.
 func TestATimeoutIsForAllAttempts(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	var runs atomic.Int32
@@ -219,6 +220,7 @@ func TestADeadlineWhileItRuns(t *testing.T) {
 
 // What fails for a while is tried again; what is refused without saying so is found out.
 func TestAttempts(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	var runs atomic.Int32
@@ -265,6 +267,7 @@ func TestGivenUpBefore(t *testing.T) {
 
 // A gate that sends commands away, for longer than one may take and more often than one is tried, delays them, and no more.
 func TestOverloadIsWaitedOut(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	var runs atomic.Int32

@@ -125,6 +125,7 @@ func TestTakeoverSkipsFinishedCommands(t *testing.T) {
 
 // An older release reruns every command after the checkpoint.
 func TestRefusalAheadOfTheCheckpointSurvivesARerun(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	defer close(w.gate().open)
@@ -144,6 +145,7 @@ func TestRefusalAheadOfTheCheckpointSurvivesARerun(t *testing.T) {
 }
 
 func TestUndoWaitsForItsRunningCommand(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	g := w.gate()
@@ -161,6 +163,7 @@ func TestUndoWaitsForItsRunningCommand(t *testing.T) {
 }
 
 func TestFailedCommitCancelsNoHandler(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	g := w.gate()

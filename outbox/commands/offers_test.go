@@ -157,6 +157,7 @@ func TestKilledOrFrozenClaimant(t *testing.T) {
 }
 
 func TestWithoutOffersTheLeaseIsHandedOver(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec("DROP TABLE daybook.command_offers")

@@ -13,10 +13,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // What is enqueued twice, by id or by key, is stored once; another request under the same name is refused.
 func TestEnqueueIsIdempotent(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	own := uuid.New()
@@ -120,6 +122,7 @@ func TestEnqueueRefuses(t *testing.T) {
 
 // An operation is found in its scope, and nowhere else.
 func TestOperationsAreScoped(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{Tenant: "acme", Actor: "ann"})
@@ -214,6 +217,7 @@ func TestWatch(t *testing.T) {
 
 // A watcher of another process, which nobody wakes, sees the end by polling; and one whose context ends, ends.
 func TestWatchPolls(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	id := w.send(add{"a", 1})

@@ -13,11 +13,13 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A refusal goes through the bus once, and its end has its code and its text; what is stored under the key is told while
 // the rest of the batch is at work.
 func TestARefusalGoesThroughTheBusOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	var mu sync.Mutex

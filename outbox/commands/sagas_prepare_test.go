@@ -11,10 +11,12 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A definition's fault is found before anything is written: what the outbox would refuse is refused when it is prepared.
 func TestSagaSenderRefusesWhatTheOutboxWould(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	type free struct{ A []byte }

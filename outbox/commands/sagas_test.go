@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // A saga's commands are carried out under their own ids, and their ends come back to it.
@@ -65,6 +66,7 @@ func TestCommandsOfSagas(t *testing.T) {
 
 // What is over is not carried out, whatever is delivered again and however much later.
 func TestWhatIsOverIsNotCarriedOut(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	stored := func(state flow.ReplyState, closed bool) func(flow.Command) {
@@ -116,6 +118,7 @@ func TestWhatIsOverIsNotCarriedOut(t *testing.T) {
 // The keys of a store are kept for a shorter time than the saga lasts. What was carried out is not carried out again, what
 // was undone never, in whichever order they come.
 func TestKeysAreKeptShorterThanTheSagaLasts(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	w.run(Config{})
@@ -189,6 +192,7 @@ func TestOnlyCommandsOfSagasAreAskedFor(t *testing.T) {
 
 // The question is answered by the primary key, however many commands there are.
 func TestAskingReadsByIndex(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	w.exec(`INSERT INTO daybook.saga_commands (command, saga, key, run, step, direction, intent, type, content_type, data)

@@ -32,6 +32,7 @@ func (w *sagaWorld) wantTold(do flow.Command, n int, want undone) {
 // An undo knows what had become of the command that it undoes, and makes sure that nothing more does: whether its row says
 // so or not.
 func TestAnUndoEndsWhatItUndoes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	w.run(Config{})
@@ -73,6 +74,7 @@ func TestAnUndoEndsWhatItUndoes(t *testing.T) {
 
 // The undo comes first, its command never takes effect: not when it is delivered at last, as often as it may be.
 func TestAnUndoBeforeItsCommand(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	w.run(Config{})
@@ -143,6 +145,7 @@ func TestAnUndoBesideItsCommand(t *testing.T) {
 // Another process is in the midst of a command, and stands still, while its undo is carried out here: its commit is refused.
 // One that has committed is seen.
 func TestAnUndoOfWhatIsInFlight(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	began, goOn := make(chan struct{}, 2), make(chan struct{})
@@ -241,6 +244,7 @@ func TestAnUndoThatBeginsAgain(t *testing.T) {
 // One that cannot be ended for good, because the store does not take that, keeps its undo from running: it fails, and the
 // saga sends another.
 func TestAnUndoOfWhatCannotBeEnded(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	broken := errors.New("the disk is full")

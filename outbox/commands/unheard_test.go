@@ -152,6 +152,7 @@ func TestAnUndoOfAnUnknownType(t *testing.T) {
 
 // As long as it is not known whether a command took effect, because the store does not say, its undo does not run.
 func TestAnUnknownTypeThatCannotBeEnded(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newSagaWorld(t)
 	once := &unwilling{OnceAppender: w.store, err: errors.New("the disk is full")}

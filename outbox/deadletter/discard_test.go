@@ -165,6 +165,7 @@ func TestOperatorsStepBackForOwners(t *testing.T) {
 }
 
 func TestDiscardOfAGroup(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")
@@ -189,6 +190,7 @@ func TestDiscardOfAGroup(t *testing.T) {
 
 // A letter outlives the consumer that it was of.
 func TestALetterOfAConsumerThatIsGone(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")

@@ -146,6 +146,7 @@ func TestPagesOfAList(t *testing.T) {
 
 // A page that looks at few letters of which none fits says where to go on.
 func TestAPageLooksAtABoundedNumber(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")

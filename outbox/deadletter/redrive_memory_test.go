@@ -8,9 +8,11 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestRedriveLeavesTheSelectedIDsOnTheServer(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const letters, idBytes = 1000, 16
 	w := newWorld(t, Config{})

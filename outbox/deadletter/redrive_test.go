@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // look is what the owner finds of plans.
@@ -52,6 +53,7 @@ func (k *worker) try(cause string) {
 }
 
 func TestAPlanIsFrozenInTheOrderOfPositions(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")
@@ -107,6 +109,7 @@ func TestAPlanIsFrozenInTheOrderOfPositions(t *testing.T) {
 
 // R-DL04: what is permanently bad is tried once for each redrive, and goes back with the history of both failures.
 func TestWhatIsBadGoesBackAfterOneAttempt(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")
@@ -199,6 +202,7 @@ func TestWhatHasBegunIsCounted(t *testing.T) {
 }
 
 func TestASequenceIsInOnePlan(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")
@@ -244,6 +248,7 @@ func TestASequenceIsInOnePlan(t *testing.T) {
 
 // Many that make the same plan at once: one has it, whatever the moment.
 func TestPlansAtOneMoment(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestAnEmptySequenceSelectsNothing(t *testing.T) {
@@ -22,6 +23,7 @@ func TestAnEmptySequenceSelectsNothing(t *testing.T) {
 }
 
 func TestSelectionsWorkInPoolerQueryModes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w, ctx := newWorld(t, Config{}), t.Context()
 	id := w.worker("orders").fail(w.append("a", "x"), "odd")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestStatusAndHealth(t *testing.T) {
@@ -64,6 +65,7 @@ func TestStatusAndHealth(t *testing.T) {
 
 // Scrapes and probes within a moment share one query.
 func TestStatusIsAskedOnce(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{Fresh: time.Hour})
 	k := w.worker("orders")
@@ -81,6 +83,7 @@ func TestStatusIsAskedOnce(t *testing.T) {
 }
 
 func TestPruneLeavesWhatIsOpen(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func (w *world) discard(id uuid.UUID) {
@@ -24,6 +25,7 @@ func (w *world) undo(id uuid.UUID) Detail {
 }
 
 func TestUndoPutsALetterBackInFrontOfWhatIsQueued(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")
@@ -54,6 +56,7 @@ func TestUndoPutsALetterBackInFrontOfWhatIsQueued(t *testing.T) {
 }
 
 func TestUndoAfterTheRelease(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")
@@ -83,6 +86,7 @@ func TestUndoAfterTheRelease(t *testing.T) {
 
 // What is later was stored under a partition key that several streams share.
 func TestUndoLooksAtTheWholeSequence(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")
@@ -96,6 +100,7 @@ func TestUndoLooksAtTheWholeSequence(t *testing.T) {
 }
 
 func TestUndoWhileTheSequenceDrains(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("orders")
@@ -175,6 +180,7 @@ func TestUndoOfMessagesFromElsewhere(t *testing.T) {
 
 // A projection that follows a topic which is not the whole log: what was later is seen in the outbox.
 func TestUndoOfATopicsMessage(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("sales")
@@ -212,6 +218,7 @@ func TestUndoOfATopicsMessage(t *testing.T) {
 }
 
 func TestUndoIgnoresUnhandledEventsOfATopic(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, Config{})
 	k := w.worker("sales")

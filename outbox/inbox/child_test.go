@@ -95,6 +95,7 @@ func TestKilledAtEveryPlace(t *testing.T) {
 
 // The connection of the owner is ended within a handler and before a commit: nothing is lost or done twice.
 func TestConnectionsAreEnded(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.broker.lanes = 3

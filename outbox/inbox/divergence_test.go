@@ -3,9 +3,12 @@ package inbox
 import (
 	"strings"
 	"testing"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestLostMessagesStopTheInbox(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, mode := range map[string]Mode{"chain": Chain, "latest": Latest} {
 		t.Run(name, func(t *testing.T) {

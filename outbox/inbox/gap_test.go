@@ -232,6 +232,7 @@ func TestAnotherEpoch(t *testing.T) {
 
 // StartAt AtHead: each partition begins with a head, and never with whatever came first.
 func TestStartAtHead(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	cfg := w.config()

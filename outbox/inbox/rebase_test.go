@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // restoredAt is a publisher whose store was restored to where it stood after the first n messages.
@@ -24,6 +25,7 @@ func restoredAt(first []*sent, n int) *publisher {
 
 // What is set aside of a history that is no more must not take the places of messages of the new one.
 func TestAnotherEpochWhileKeysAreSetAside(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	cfg := w.config()
@@ -110,6 +112,7 @@ func TestLatestInAnotherEpoch(t *testing.T) {
 
 // What is set aside below the place where an inbox goes on counts as applied like all the rest, in the partitions that move.
 func TestRebaseWhileKeysAreSetAside(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, partition := range []int{AllPartitions, 3} {
 		w := newWorld(t)

@@ -8,9 +8,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestEarlyMessagesAndBatchesAreLimitedByBytes(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.broker.lanes = 20

@@ -9,12 +9,14 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
 // Messages that cannot be read take room like all that is set aside: an inbox that gets nothing else stops, and what it has
 // written by then is there to be looked at.
 func TestUnreadableMessagesAreBounded(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.broker.lanes = 50

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // naiveModel applies the documented rules directly, in seconds. It checks every row after every event.
@@ -112,6 +114,7 @@ func TestEngineAndRecountMatchANaiveModel(t *testing.T) {
 }
 
 func TestEngineDoesNotDependOnBatchBorders(t *testing.T) {
+	testscale.Long(t)
 	for seed := range uint64(60) {
 		r, log := rand.New(rand.NewPCG(seed, 2)), &tickLog{}
 		_, cfg := randomNaiveModel(r)

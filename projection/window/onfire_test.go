@@ -57,6 +57,7 @@ func TestOnFireSurvivesKill(t *testing.T) {
 }
 
 func TestOnFireIsRetried(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var calls atomic.Int64
 	v := correcting(func(ctx context.Context) error {

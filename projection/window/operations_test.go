@@ -44,6 +44,7 @@ func TestReadsUseOnlyVersionsWithTheSameWindows(t *testing.T) {
 }
 
 func TestFirstBuildInBulk(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := window.New(counting("clicks"))
 	w := newWorld(t)
@@ -60,6 +61,7 @@ func TestFirstBuildInBulk(t *testing.T) {
 
 // If other streams went on, they would close the window of the failed event and of those behind it.
 func TestFailedEventStopsTheWatermarkUntilFixed(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	broken := window.New(folding("clicks", func(n int, c click) (int, error) {
 		if c.Second == 2 {

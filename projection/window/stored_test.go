@@ -114,6 +114,7 @@ func TestTokensFlushAndAdvanceUnderTheRuntimeRole(t *testing.T) {
 }
 
 func TestMissingGrantStopsTheProjection(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := window.New(counting("clicks"))
 	w := openWorld(t, livetest.RuntimeRole(t, newWorld(t, v).pool, "daybook")) // the role is created after Install
@@ -124,6 +125,7 @@ func TestMissingGrantStopsTheProjection(t *testing.T) {
 }
 
 func TestRangeFindAndLate(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := window.New(counting("clicks"))
 	w := newWorld(t, v)
@@ -216,6 +218,7 @@ func holding[S any](name string) *window.View[S] {
 }
 
 func TestChangedDefinitionIsRefused(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t, holding[int]("clicks"), holding[[]struct{ A int }]("lists"))
 	size, kind, segments, timing := counting("clicks"), counting("clicks"), counting("clicks"), announcing("clicks", nil)

@@ -11,10 +11,12 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 // What no instance has, or nobody could read, is refused before anything is written, by an error of a few lines.
 func TestOperatorsTypeAnything(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := many(t)
 	ctx, o, one := t.Context(), w.operator(), Of("checkout", "k01")

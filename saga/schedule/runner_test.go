@@ -86,6 +86,7 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 
 // Nodes whose clocks are five seconds behind and ahead: each slot once, as the next one follows from the one before.
 func TestNodesWithWrongClocks(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	var seen calls

@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/api"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 const (
@@ -15,6 +16,7 @@ const (
 )
 
 func TestAccounts(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	const body = `{"name":"assets:box a/b","neverBelowZero":true}`
@@ -47,6 +49,7 @@ func TestAccounts(t *testing.T) {
 }
 
 func TestChangeTerms(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.post(t, lunch).says(t, http.StatusCreated, nil)
@@ -83,6 +86,7 @@ func TestChangeTerms(t *testing.T) {
 }
 
 func TestReversal(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	first := w.post(t, lunch)
@@ -113,6 +117,7 @@ func TestReversal(t *testing.T) {
 }
 
 func TestCallers(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	for _, name := range []string{"a b", "ä", strings.Repeat("a", 101)} {

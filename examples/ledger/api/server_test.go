@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/api"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
+	"github.com/daybook-go/daybook/internal/testscale"
 )
 
 func TestMethodsAndPaths(t *testing.T) {
@@ -87,6 +88,7 @@ func (b broken) Health(context.Context) eventstore.Health {
 
 // What goes wrong inside is logged and not shown, and neither has what was posted.
 func TestFaults(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		err    error
@@ -147,6 +149,7 @@ func TestFaults(t *testing.T) {
 
 // Over a connection: a client that breaks off while it sends, and an answer that is broken off on purpose.
 func TestBodyThatEndsEarly(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
 	server := httptest.NewServer(w)
