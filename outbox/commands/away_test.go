@@ -106,6 +106,7 @@ func TestConnectionsThatBreak(t *testing.T) {
 	})
 	close(stopped)
 	breaking.Wait()
+	w.pool.Reset() // the checks must not use a connection that was terminated
 	s.allDone()
 }
 
