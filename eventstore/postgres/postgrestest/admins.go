@@ -37,7 +37,8 @@ func (a *adminConns) with(ctx context.Context, url string, do func(*pgx.Conn) er
 		}
 	}
 	err := do(conn)
-	if err != nil || !a.give(url, conn) {
+	// SyncConn ends the reader goroutine that pgx starts during a slow write.
+	if err != nil || conn.PgConn().SyncConn(ctx) != nil || !a.give(url, conn) {
 		// Its work is done; how it ends does not matter.
 		_ = conn.Close(ctx)
 	}
