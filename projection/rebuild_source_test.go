@@ -6,15 +6,24 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/testscale"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/outbox"
 )
+
+// uncleanedOutbox keeps the messages that a later version replays.
+type uncleanedOutbox struct{ *postgres.Outbox }
+
+func (uncleanedOutbox) Clean(context.Context, time.Duration) (eventstore.CleanReport, error) {
+	return eventstore.CleanReport{}, nil
+}
 
 func TestBrokerSourceRebuildsAndSwitches(t *testing.T) {
 	testscale.Long(t)
@@ -29,7 +38,9 @@ func TestBrokerSourceRebuildsAndSwitches(t *testing.T) {
 			if from == "log" {
 				cfg.CatchUp = f.store.Log()
 			}
-			f.run(f.relay(f.channel, outbox.Config{}))
+			relay, err := outbox.NewRelay(f.pool, uncleanedOutbox{f.store.Outbox()}, f.channel, outbox.Config{})
+			livetest.Check(t, err)
+			f.run(relay)
 			f.follow(f.subscription(f.channel, cfg), Config{}, v1)
 			f.append(40)
 			f.install(v2)
