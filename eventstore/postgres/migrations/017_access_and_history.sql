@@ -609,6 +609,11 @@ BEGIN
     IF stage = 2 AND storage IS NOT NULL AND NOT (SELECT relispartition FROM pg_class WHERE oid = src) THEN
       PERFORM {schema}.copy_indexes(src, dst);
     ELSIF stage = 3 AND storage IS NOT NULL THEN
+      -- If the SQL view were renamed after the loop has skipped it, it would stay on the old table.
+      BEGIN
+        EXECUTE format('LOCK TABLE %I.%I IN ACCESS SHARE MODE', src_home, t);
+      EXCEPTION WHEN undefined_table OR invalid_schema_name OR insufficient_privilege OR wrong_object_type THEN NULL;
+      END;
       -- Views of other schemas that name the old table follow, unless they compare both versions.
       FOR v IN SELECT w.* FROM {schema}.views_on(src) w JOIN pg_class c ON c.oid = w.reader JOIN pg_namespace n ON n.oid = c.relnamespace
                 WHERE n.nspname <> storage AND (n.nspname, c.relname) <> (src_home, t) AND w.reader NOT IN (SELECT reader FROM {schema}.views_on(dst)) LOOP
