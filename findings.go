@@ -77,13 +77,15 @@ func (a *App) admitFindings(ctx context.Context, pool *pgxpool.Pool) error {
 	if err != nil {
 		return err
 	}
-	startedBefore, err := a.findingStore(pool).HasStarted(ctx)
-	if err != nil {
-		return err
-	}
 	var refused []error
 	for _, f := range found {
-		if !f.Accepted && !(f.AfterRollback && startedBefore) {
+		allowed := f.Accepted
+		if !allowed && f.AfterRollback {
+			if allowed, err = a.findingStore(pool).StartedWithout(ctx, f); err != nil {
+				return err
+			}
+		}
+		if !allowed {
 			refused = append(refused, fmt.Errorf("%w: %s: %s; to accept the risk, add %q to Config.Accept", ErrFinding, f.Cause, f.Remedy, f.ID()))
 		}
 	}

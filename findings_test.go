@@ -108,6 +108,14 @@ func TestStrictAllowsARollback(t *testing.T) {
 	if livetest.Ask[bool](t, pool, "SELECT to_regclass('readmodels.order_status') IS NOT NULL") {
 		t.Error("the refused release was installed")
 	}
+
+	_, err := admit(t, pool, daybook.Config{}, forgetful)
+	livetest.Check(t, err)
+	if _, err := admit(t, pool, strict, forgetful); !errors.Is(err, daybook.ErrFinding) {
+		t.Errorf("turning Strict on passes for a rollback: %v", err)
+	}
+	_, err = admit(t, pool, strict, old) // it restarts after the rollback
+	livetest.Check(t, err)
 }
 
 func TestFindingsListsTheCurrentOnes(t *testing.T) {

@@ -19,7 +19,7 @@ type Finding struct {
 	// Accepted is set if Config.Accept lists the finding.
 	Accepted bool `json:"accepted"`
 	// AfterRollback is set if a rollback or a rolling deployment can cause the finding, because the subject may belong
-	// to a newer release. It does not stop a release that has started before.
+	// to a newer release. It does not stop a release whose first start did not have it.
 	AfterRollback bool `json:"afterRollback"`
 }
 

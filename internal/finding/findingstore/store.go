@@ -35,7 +35,8 @@ type Store struct {
 	Program, Wiring string
 }
 
-// Replace makes findings the program's current ones of that kind.
+// Replace makes findings the program's current ones of that kind. A release's first start is also kept, as the kind
+// "first".
 func (s Store) Replace(ctx context.Context, kind Kind, findings []finding.Finding) error {
 	list, err := json.Marshal(pgsql.NotNull(findings))
 	if err != nil {
@@ -44,8 +45,9 @@ func (s Store) Replace(ctx context.Context, kind Kind, findings []finding.Findin
 	// Replicas write the same row, which a stricter default isolation level would refuse.
 	return pgx.BeginTxFunc(ctx, s.DB, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, pgsql.Expand(`
-INSERT INTO {schema}.findings (program, wiring, kind, checked_at, list) VALUES ($1, $2, $3, clock_timestamp(), $4::text::jsonb)
-    ON CONFLICT (program, wiring, kind) DO UPDATE SET checked_at = excluded.checked_at, list = excluded.list`, s.Schema),
+INSERT INTO {schema}.findings (program, wiring, kind, checked_at, list)
+SELECT $1, $2, k, clock_timestamp(), $4::text::jsonb FROM unnest(ARRAY[$3::text, 'first']) k WHERE k = $3::text OR $3::text = 'start'
+    ON CONFLICT (program, wiring, kind) DO UPDATE SET checked_at = excluded.checked_at, list = excluded.list WHERE excluded.kind <> 'first'`, s.Schema),
 			s.Program, s.Wiring, string(kind), string(list))
 		return err
 	})
@@ -62,10 +64,12 @@ func (s Store) Current(ctx context.Context, kind Kind) (found []finding.Finding,
 	return found, err
 }
 
-// HasStarted reports whether this release has passed its start checks before.
-func (s Store) HasStarted(ctx context.Context) (started bool, err error) {
-	err = s.DB.QueryRow(ctx, pgsql.Expand(`SELECT EXISTS (SELECT FROM {schema}.findings WHERE wiring = $1 AND kind = 'start')`, s.Schema),
-		s.Wiring).Scan(&started)
+// StartedWithout reports whether this release has started before, and did not have f at its first start.
+func (s Store) StartedWithout(ctx context.Context, f finding.Finding) (started bool, err error) {
+	err = s.DB.QueryRow(ctx, pgsql.Expand(`
+SELECT EXISTS (SELECT FROM {schema}.findings WHERE wiring = $1 AND kind = 'first'
+                  AND NOT list @> jsonb_build_array(jsonb_build_object('code', $2::text, 'subject', $3::text)))`, s.Schema),
+		s.Wiring, f.Code, f.Subject).Scan(&started)
 	return started, err
 }
 
@@ -83,7 +87,7 @@ func List(ctx context.Context, db pgsql.DB, schema string) ([]Stored, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT f.finding, latest.program, latest.kind, latest.checked_at
   FROM (SELECT DISTINCT ON (program, kind) * FROM {schema}.findings
-         WHERE checked_at > now() - interval '7 days' ORDER BY program, kind, checked_at DESC) latest,
+         WHERE kind <> 'first' AND checked_at > now() - interval '7 days' ORDER BY program, kind, checked_at DESC) latest,
        jsonb_array_elements(latest.list) f (finding)
  ORDER BY f.finding->'accepted', f.finding->>'code', f.finding->>'subject', latest.program`, schema))
 	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Stored, err error) {
