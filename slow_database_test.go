@@ -75,8 +75,8 @@ func copyLate(to io.Writer, from io.Reader, delay time.Duration) {
 		}
 	}()
 	for c := range chunks {
-		time.Sleep(time.Until(c.due))
-		_, _ = to.Write(c.data) // if the client has gone, the server's connection closes too
+		time.Sleep(time.Until(c.due)) // the fault: network latency
+		_, _ = to.Write(c.data)       // if the client has gone, the server's connection closes too
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package finding defines the risks that an App reports about itself, and stores them for the CLI and the console.
+// Package finding defines the risks that an App reports about itself. Package findingstore stores them.
 package finding
 
 import (
