@@ -54,6 +54,9 @@ func TestMethodsAndPaths(t *testing.T) {
 	}
 }
 
+// privateAmount has too many digits to match the seconds of a timestamp in the log.
+const privateAmount = "731946.25"
+
 // broken is a store and a database that fail, or panic.
 type broken struct {
 	*memory.Store
@@ -62,7 +65,7 @@ type broken struct {
 
 func (b broken) fail() error {
 	if b.err == nil {
-		panic("Lunch for 4.00")
+		panic("Lunch for " + privateAmount)
 	}
 	return b.err
 }
@@ -111,7 +114,7 @@ func TestFaults(t *testing.T) {
 				Logger: slog.New(slog.NewTextHandler(w.log, nil)),
 			}
 			w.serve(t)
-			posted := w.post(t, lunch)
+			posted := w.post(t, strings.ReplaceAll(lunch, "4.00", privateAmount))
 			posted.says(t, c.status, map[string]any{"type": "urn:daybook:ledger:" + c.kind})
 			if c.status == 503 && (posted.header.Get("Retry-After") == "" || !strings.Contains(posted.text, "with the same Idempotency-Key")) {
 				t.Errorf("nobody can repeat this: %v %s", posted.header, posted.text)
@@ -119,7 +122,7 @@ func TestFaults(t *testing.T) {
 			read := w.send(t, http.MethodGet, cash, "")
 			read.says(t, c.status, map[string]any{"type": "urn:daybook:ledger:" + c.kind})
 			for what, text := range map[string]string{"answer": posted.text + read.text, "log": w.log.String()} {
-				if strings.Contains(text, "Lunch") || strings.Contains(text, "4.00") || what == "answer" && strings.Contains(text, "10.0.0.1") {
+				if strings.Contains(text, "Lunch") || strings.Contains(text, privateAmount) || what == "answer" && strings.Contains(text, "10.0.0.1") {
 					t.Errorf("the %s says too much:\n%s", what, text)
 				}
 			}
