@@ -90,7 +90,7 @@ func TestImportEncryptsWithTheTargetsKeys(t *testing.T) {
 	var emails []string
 	for e, err := range target.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{}) {
 		livetest.Check(t, err)
-		if bytes.Contains(e.Data, []byte("PII-")) {
+		if bytes.Contains(e.Data, []byte("@example.com")) {
 			t.Errorf("%s has an address in clear", e.Stream)
 		}
 		row, err := contacts.Get(t.Context(), app.Pool, e.Stream.ID)

@@ -31,7 +31,7 @@ func TestPersonalFieldsFollowJSONTags(t *testing.T) {
 	want.Home.Street = "PII street"
 	e := f.add(c, want)
 	want.Password = ""
-	if f.want(c, e, want); bytes.Contains(e.Data, []byte("PII")) {
+	if f.want(c, e, want); bytes.Contains(e.Data, []byte(personalPrefix)) {
 		t.Errorf("stored in clear: %q", e.Data)
 	}
 	f.want(c, f.add(catalogOf[tagged](), want), want) // from before the switch

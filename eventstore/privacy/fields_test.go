@@ -53,11 +53,14 @@ type (
 	}
 )
 
+// personalPrefix starts every personal text in these tests. Base64 has no spaces, so ciphertext cannot spell it by chance.
+const personalPrefix = "PII "
+
 func booking() Booked {
 	return Booked{
 		Address: Address{"PII street", 3}, Billing: &Address{`PII "<é>`, 4}, Born: time.Date(1980, 1, 2, 0, 0, 0, 0, time.UTC), Age: new(46),
-		Passport: uuid.Max, Photo: []byte("PII"), Phones: map[string]string{"PII": "PII"}, Customer: "ann", Agent: uuid.NameSpaceDNS,
-		AgentName: "PII agent", Note: Note{"PII", &Note{Text: "PII"}}, Guests: []*Guest{{ID: 1, Name: "PII 1"}, nil, {ID: 2, Name: "PII 2"}, {}},
+		Passport: uuid.Max, Photo: []byte("PII photo"), Phones: map[string]string{"PII home": "PII number"}, Customer: "ann", Agent: uuid.NameSpaceDNS,
+		AgentName: "PII agent", Note: Note{"PII note", &Note{Text: "PII reply"}}, Guests: []*Guest{{ID: 1, Name: "PII 1"}, nil, {ID: 2, Name: "PII 2"}, {}},
 		Rooms: map[int]Guest{9: {ID: 1, Name: "PII 1"}, 10: {ID: 2, Name: "PII 2"}}, Cents: 500,
 	}
 }
@@ -70,7 +73,7 @@ func TestEachSubjectIsErasedSeparately(t *testing.T) {
 			const erased = privacy.Erased
 			f, c, want := newFixture(t), catalogOf[Booked](eventstore.EncodedAs(codec)), booking()
 			e := f.add(c, want)
-			if bytes.Contains(e.Data, []byte("PII")) {
+			if bytes.Contains(e.Data, []byte(personalPrefix)) {
 				t.Fatalf("stored in clear: %q", e.Data)
 			}
 			f.want(c, e, want)

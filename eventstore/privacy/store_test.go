@@ -53,7 +53,7 @@ func TestMessagesAreEncrypted(t *testing.T) {
 	livetest.Check(t, f.enqueue(must(events.Encode(ann))))
 	rows, _ := f.pool.Query(t.Context(), `SELECT id, data FROM daybook.outbox`)
 	if n := must(pgx.ForEachRow(rows, []any{&e.ID, &e.Data}, func() error {
-		if f.want(events, e, ann); bytes.Contains(e.Data, []byte("PII")) {
+		if f.want(events, e, ann); bytes.Contains(e.Data, []byte(ann.Email)) {
 			t.Errorf("stored in clear: %q", e.Data)
 		}
 		return nil
