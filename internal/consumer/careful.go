@@ -91,7 +91,7 @@ func (w *walk) over(events []eventstore.RecordedEvent) (then error) {
 				return nil // the others have their own time
 			}
 			w.o.ran, w.o.last, tried = w.o.ran+1, i, true
-			plan, err := a.one(w.s, w.tx, e)
+			plan, err := a.one(w.s, w.tx, e, a.reorders(w.changes))
 			if err == nil {
 				if c, ok := plan.(Committed); ok {
 					w.plans = append(w.plans, c)
@@ -153,7 +153,7 @@ var afterEvent = [...]string{
 }
 
 // one applies one event within a transaction that has others.
-func (t *Tenure) one(s *service.Conn, tx pgx.Tx, e eventstore.RecordedEvent) (_ Plan, err error) {
+func (t *Tenure) one(s *service.Conn, tx pgx.Tx, e eventstore.RecordedEvent, reordered bool) (_ Plan, err error) {
 	fail := func(m made) error {
 		m.user = true // whatever the database refuses here, it is of the event
 		return t.judged(m, inspect(t.work, s.Conn, m.err), 1)
@@ -166,7 +166,7 @@ func (t *Tenure) one(s *service.Conn, tx pgx.Tx, e eventstore.RecordedEvent) (_ 
 		first := &pgx.Batch{}
 		first.Queue(beforeEvent)
 		var planned error
-		if m.plan, planned = t.w.spec.Applier.Plan(ctx, events); planned == nil {
+		if m.plan, planned = newPlan(ctx, t.w.spec.Applier, events, reordered); planned == nil {
 			m.plan.Load(first)
 		}
 		if m.err = s.SendBatch(ctx, first).Close(); m.err != nil {

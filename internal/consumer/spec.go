@@ -98,6 +98,13 @@ var ErrEnding = errors.New("consumer: asked to end")
 // Committed is implemented by a [Plan] that wants to know when its transaction is committed. The method must not block.
 type Committed interface{ Committed() }
 
+// OrderSensitive is implemented by a [Plan] that relates events of different partition keys.
+type OrderSensitive interface {
+	// ExpectReordering is called before Load if the plan's events may overtake earlier ones, or may have been overtaken:
+	// a key is blocked, or the partitions advance separately.
+	ExpectReordering()
+}
+
 // Partial is implemented by a [Plan] whose work may not fit one transaction. It needs [StopConsumer].
 type Partial interface {
 	// Unfinished reports that Apply has only prepared for the events. That work commits under the fence, the checkpoint

@@ -36,7 +36,8 @@ func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent
 var errUnfinished = errors.New("consumer: the events need another transaction")
 
 func (t *Tenure) transactWith(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) error {
-	m, err := t.attempt(ctx, events, func(ctx context.Context, m *made) { t.prepare(ctx, applier, events, m) })
+	reordered := t.reorders(c)
+	m, err := t.attempt(ctx, events, func(ctx context.Context, m *made) { t.prepare(ctx, applier, events, reordered, m) })
 	if err != nil {
 		return err
 	}
@@ -64,9 +65,23 @@ func (t *Tenure) transactWith(ctx context.Context, applier Applier, events []eve
 	return nil
 }
 
+// reorders reports whether a transaction with the changes c may apply events in another order than the log's.
+func (t *Tenure) reorders(c *parking.Changes) bool {
+	_, stream := t.w.source.(Stream)
+	return stream || t.applied.ahead != nil || t.lease.parked.Len() > 0 || c != nil && c.Added() > 0
+}
+
+func newPlan(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, reordered bool) (Plan, error) {
+	plan, err := applier.Plan(ctx, events)
+	if p, ok := plan.(OrderSensitive); ok && reordered && err == nil {
+		p.ExpectReordering()
+	}
+	return plan, err
+}
+
 // prepare does the work of an attempt up to the point where it is to be committed.
-func (t *Tenure) prepare(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, m *made) {
-	if m.plan, m.err = applier.Plan(ctx, events); m.err != nil {
+func (t *Tenure) prepare(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, reordered bool, m *made) {
+	if m.plan, m.err = newPlan(ctx, applier, events, reordered); m.err != nil {
 		m.user = true
 		return
 	}
