@@ -70,10 +70,8 @@
 //     world. Effects.Now is the time of a reaction. Package sagatest finds most of what is not.
 //   - A deadline means that the outcome is unknown, not that nothing happened.
 //   - An answer by key ([OnKey]) does not say which attempt it answers, and is taken for the last one.
-//   - An answer by key to an instance that has not begun yet is lost, also when what begins it was set aside as a letter and is
-//     taken later: answer it by hand then (Operator.Answer, or `daybook saga answer`). Over a broker, moreover, events of several
-//     partition keys may pass each other. What is in the log before the event that began a run, or was seen by an earlier run
-//     of its key, is no answer by key to it.
+//   - A run receives by key only the events that follow its start event in the log. If the start event is blocked, or a broker
+//     delivers it late, those events are stored until the run starts.
 //   - What only a new version reads is lost where it is appended before that version is installed or runs. [After] and
 //     [NewReactor] have no versions: let one that reads other types run everywhere before anything appends them. An instance
 //     that has kept an event that its version does not read passes it by.

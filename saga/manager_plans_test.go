@@ -56,7 +56,8 @@ var scanned = regexp.MustCompile(`(?:Seq Scan on (?:saga|timers)|Index(?: Only)?
 func TestPlansOfStatements(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newScriptWorld(t, script(1), again{})
+	machine := &failingStart{scripted: script(1)}
+	w := newScriptWorld(t, machine, again{})
 	w.exec("ANALYZE daybook.sagas, daybook.saga_commands, daybook.saga_history, daybook.timers, daybook.saga_inputs, daybook.saga_plans, daybook.saga_plan_items")
 	w.idle(500)
 	cfg, err := pgxpool.ParseConfig(postgrestest.URL(w.pool))
@@ -66,7 +67,7 @@ func TestPlansOfStatements(t *testing.T) {
 	tr := &statementTracer{seen: map[string][]any{}}
 	cfg.ConnConfig.Tracer = tr
 	pool := livetest.Connect(t, cfg)
-	m, err := NewManager(pool, w.store.Log(), w.post, quick(), script(1), again{})
+	m, err := NewManager(pool, w.store.Log(), w.post, quick(), machine, again{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,6 +75,16 @@ func TestPlansOfStatements(t *testing.T) {
 	w.walkThrough(m, "x", "idle-1", 5)
 	w.open("y", "script fail")
 	w.becomes("stuck", "dead_letter", "SELECT stuck FROM daybook.sagas WHERE key = 'y'")
+	stop()
+	m, err = NewManager(pool, w.store.Log(), w.post, retryForever(), machine, again{})
+	livetest.Check(t, err)
+	machine.failing.Store(true)
+	stop = w.start(m)
+	w.open("late")
+	w.poke("late")
+	w.awaitCheckpoint()
+	machine.failing.Store(false)
+	w.sees("late", 1, "opened; poked")
 	stop()
 	for sql := range tr.seen {
 		settings := []string{store.IndexPlans}
@@ -91,6 +102,7 @@ func TestPlansOfStatements(t *testing.T) {
 			case found == nil:
 			case strings.Contains(line, "Seq Scan on"):
 				t.Errorf("a table is read whole:\n%s\n%s", sql, plan)
+			case strings.Contains(line, "saga_inputs_early") && strings.Contains(cond, "input <= "): // cleanup, with a limit
 			case cond == "", found[1] == "" && !strings.Contains(cond, "key = ") && !strings.Contains(cond, "command = ") && !strings.Contains(cond, "name ") && !strings.Contains(cond, "plan = "):
 				t.Errorf("an index is read whole, or all of a saga: %s\n%s\n%s", line, sql, plan)
 			}

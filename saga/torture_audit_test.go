@@ -135,7 +135,7 @@ func (w *tortureWorld) audit(ctx context.Context, n int) (faults []string, slowe
 		"commands whose ends nobody heard": "SELECT count(*) FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed",
 		"timers that are left":             "SELECT count(*) FROM daybook.timers",
 		"letters":                          "SELECT count(*) FROM daybook.parked",
-		"inputs that are held":             "SELECT count(*) FROM daybook.saga_inputs",
+		"inputs that are held":             "SELECT count(*) FROM daybook.saga_inputs WHERE run > 0",
 	} {
 		var k int
 		if err := w.pool.QueryRow(ctx, sql).Scan(&k); err != nil {

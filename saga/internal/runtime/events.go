@@ -135,12 +135,16 @@ func (c *routedEvent) hasKey(v *route, key string) bool {
 type eventPlan struct {
 	*txn
 	events []routedEvent
+
+	reordered bool             // events may arrive in another order than the log's
+	lastEarly map[string]int64 // by key, the position of the latest early event
+	started   []*instance      // by the current event
 }
 
 // Load implements [consumer.Plan].
 func (p *eventPlan) Load(b *pgx.Batch) {
 	p.txn = p.newTxn()
-	var keys, causes []string
+	var keys, starts, causes []string
 	for _, c := range p.events {
 		if c.cause != uuid.Nil {
 			causes = append(causes, c.cause.String())
@@ -148,11 +152,15 @@ func (p *eventPlan) Load(b *pgx.Batch) {
 		for _, v := range c.routes {
 			keys = append(keys, v.keys...)
 			if v.starts {
-				keys = append(keys, v.start)
+				starts = append(starts, v.start)
 			}
 		}
 	}
-	p.load(b, distinct(keys), distinct(causes))
+	p.load(b, distinct(append(keys, starts...)), distinct(causes))
+	p.lastEarly, p.started = map[string]int64{}, nil
+	if p.reordered && len(starts) > 0 {
+		p.Store.LastEarly(b, distinct(starts), p.lastEarly)
+	}
 }
 
 func distinct(texts []string) []string {
@@ -167,8 +175,16 @@ func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		return err
 	}
 	for i := range p.events {
-		if err := p.deliver(ctx, i, seen); err != nil {
-			return inputError(p.events[i].index, err)
+		c := &p.events[i]
+		early, sent := p.keysWithoutRun(c, seen), len(p.sends)
+		if err := p.deliver(ctx, c, seen); err != nil {
+			return inputError(c.index, err)
+		}
+		if err := p.storeEarly(c, early, p.sends[sent:]); err != nil {
+			return inputError(c.index, err)
+		}
+		if i+1 == len(p.events) || p.events[i+1].index != c.index { // all parts of a start event come first
+			p.bufferEarly()
 		}
 	}
 	p.cfg.Probe("reacted")
@@ -176,8 +192,8 @@ func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 }
 
 // deliver gives an event once to each instance that it concerns.
-func (p *eventPlan) deliver(ctx context.Context, i int, seen map[store.Delivery]bool) error {
-	c, t := &p.events[i], p.txn
+func (p *eventPlan) deliver(ctx context.Context, c *routedEvent, seen map[store.Delivery]bool) error {
+	t := p.txn
 	s := input{Input: flow.Input{Event: c.event, Stored: c.event}, index: c.index, causation: c.event.ID.String()}
 	delivered := map[*instance]bool{}
 	deliver := func(in *instance, v *route, s input) error {
@@ -263,6 +279,7 @@ func (p *eventPlan) start(ctx context.Context, c *routedEvent, v *route, s input
 		return err
 	}
 	delivered[t.latest[v.start]] = true
+	p.started = append(p.started, t.latest[v.start])
 	return nil
 }
 

@@ -128,11 +128,11 @@ const (
 	cleanLimit = 500 // rows per transaction
 )
 
-// clean removes the instances that ended more than Config.KeepEnded ago.
+// clean removes the instances that ended more than Config.KeepEnded ago, and the early events that no run can receive.
 func (sg *Saga) clean(ctx context.Context) error {
-	for removed := cleanLimit; removed == cleanLimit; {
+	for removed, early := cleanLimit, 0; removed == cleanLimit || early == cleanLimit; {
 		b := sg.begin()
-		sg.Store.Clean(b, sg.reactor != nil, sg.cfg.KeepEnded, cleanLimit, &removed)
+		sg.Store.Clean(b, sg.reactor != nil, sg.cfg.KeepEnded, cleanLimit, &removed, &early)
 		b.Queue("commit")
 		// Sent on the pool itself, a batch that begins a transaction would keep its connection.
 		err := sg.pool.Load().Background.AcquireFunc(ctx, func(c *pgxpool.Conn) error { return c.SendBatch(ctx, b).Close() })

@@ -51,14 +51,16 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	return t.enqueue(ctx, tx)
 }
 
-// save records the buffered inputs of an instance, or else its new state. No transaction produces both.
+// save records the buffered inputs of an instance, or else its new state. Only a new instance can have both.
 func (t *txn) save(in *instance) error {
 	if len(in.buffer) > 0 {
 		if in.machine == nil && in.Header.Stuck.Reason == "" {
 			t.noteStuck(in, flow.Stuck{Reason: flow.HandlerMissing})
 		}
 		t.changes.Buffer(in.ID, in.buffer, in.machine == nil)
-		return nil
+		if !in.New {
+			return nil
+		}
 	}
 	t.noteStuck(in, in.state.Stuck)
 	if !in.Ended && in.ended() {

@@ -6,14 +6,15 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Clean removes up to limit instances that ended before the retention period, or as many commands of a reactor.
-func (s Store) Clean(b *pgx.Batch, reactor bool, retention time.Duration, limit int, removed *int) {
+// Clean removes up to limit instances that ended before the retention period, or as many commands of a reactor. It also
+// removes up to limit early events that no start event can precede any more.
+func (s Store) Clean(b *pgx.Batch, reactor bool, retention time.Duration, limit int, removed, early *int) {
 	sql := cleanSQL
 	if reactor {
 		sql = cleanReactorSQL
 	}
 	b.Queue(OrderedPlans)
-	b.Queue(s.sql(sql), s.Saga, s.Now(), retention, limit, EventsConsumer(s.Saga)).QueryRow(scan(removed))
+	b.Queue(s.sql(sql), s.Saga, s.Now(), retention, limit, EventsConsumer(s.Saga)).QueryRow(scan(removed, early))
 }
 
 // safeSQL finds the position up to which no event is unprocessed or blocked. Later rows are needed to detect duplicates.
@@ -40,8 +41,12 @@ sent AS (
 kept AS (
   DELETE FROM {schema}.saga_inputs WHERE ctid = ANY (ARRAY(
     SELECT r.at FROM old CROSS JOIN LATERAL (SELECT x.ctid AS at FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.key = old.key AND x.run = old.run OFFSET 0) r))),
+early AS (
+  DELETE FROM {schema}.saga_inputs WHERE ctid = ANY (ARRAY(
+    SELECT x.ctid FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.run = 0 AND x.input <= (SELECT upto FROM safe)
+     ORDER BY x.input LIMIT $4 FOR UPDATE SKIP LOCKED)) RETURNING 1),
 gone AS (DELETE FROM {schema}.sagas WHERE ctid = ANY (ARRAY(SELECT at FROM old)) RETURNING 1)
-SELECT count(*)::int FROM gone`
+SELECT count(*)::int, (SELECT count(*)::int FROM early) FROM gone`
 
 // Commands without a result stay, because a dispatcher does not execute a command that has no row.
 const cleanReactorSQL = `
@@ -54,4 +59,4 @@ known AS (
   UPDATE {schema}.saga_names n SET cleaned = greatest(n.cleaned, (SELECT max(position) FROM old))
    WHERE n.saga = $1 AND EXISTS (SELECT FROM old)),
 gone AS (DELETE FROM {schema}.saga_commands WHERE ctid = ANY (ARRAY(SELECT at FROM old)) RETURNING 1)
-SELECT count(*)::int FROM gone`
+SELECT count(*)::int, 0 FROM gone`
