@@ -148,7 +148,8 @@ CREATE TRIGGER full_disk BEFORE INSERT ON daybook.operations FOR EACH ROW EXECUT
 				t.Errorf("no Retry-After in %v", h)
 			}
 		}
-		livetest.Exec(t, app.Pool, "DROP FUNCTION full_disk CASCADE")
+		// Dropping the triggers would lock the table and its partitions, which can deadlock with the workers' reads.
+		livetest.Exec(t, app.Pool, "CREATE OR REPLACE FUNCTION full_disk() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$")
 		f.want(204, "", "POST /orders/5", `{"Cents": 1}`, key, "d")
 	})
 }

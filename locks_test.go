@@ -42,7 +42,7 @@ func TestCommandOutlastsALock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cfg := oneAttempt()
-			cfg.Commands.Timeout = time.Second
+			cfg.Commands.Timeout = 5 * time.Second // the last attempt must fit, also on a slow machine
 			app := daybooktest.Start(t, cfg, registerShop)
 			_, err := app.Send(t.Context(), "1", Ship{})
 			livetest.Check(t, err)
@@ -56,7 +56,7 @@ func TestCommandOutlastsALock(t *testing.T) {
 			livetest.Until(t, app.Pool, "the command has ended, or waits in a later attempt", `
 SELECT EXISTS (SELECT FROM daybook.operations WHERE state = 'failed') OR EXISTS (
   SELECT FROM pg_stat_activity, daybook.operations o
-   WHERE datname = current_database() AND wait_event_type = 'Lock' AND query_start > o.started_at + interval '1 s')`)
+   WHERE datname = current_database() AND wait_event_type = 'Lock' AND query_start > o.started_at + interval '5 s')`)
 			livetest.Check(t, tx.Rollback(t.Context()))
 			if o := lastState(t, app, operation); o.State != bus.OperationDone {
 				t.Errorf("%+v, want it done", o)

@@ -159,6 +159,7 @@ func TestRenamedWorkersAreRefused(t *testing.T) {
 	old := start(t, f.release(daybook.Config{}, orders, mailer("mail"), nightly("report"), stock("stock")))
 	place(t, old, "1")
 	livetest.Until(t, f.pool, "all have run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
+		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'dispatcher') AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND EXISTS (SELECT FROM daybook.outbox WHERE topic = 'mail')`)
 	for range 2 { // beside the old release, and after one that recorded no names
 		f.refuseRelease("`Name: \"mail\"`", orders, mailer("letters"), nightly("report"), stock("stock"))
@@ -222,6 +223,7 @@ func TestProgramsThatShareAnAggregateKeepTheirWorkers(t *testing.T) {
 	}
 	place(t, start(t, f.release(daybook.Config{}, program("mail"))), "1")
 	livetest.Until(t, f.pool, "all run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
+		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'dispatcher') AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND
 		(SELECT count(DISTINCT consumer) = 2 FROM daybook.segments WHERE consumer LIKE 'mail%' AND owner <> '')`)
 	recordAsAnotherProgram()
