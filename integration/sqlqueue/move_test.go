@@ -60,7 +60,14 @@ func TestMove(t *testing.T) {
 		from.overtake(to)
 		b := defaults.Broker(t, from.URL())
 		read = send(t, b, topic, 5)
-		expectInOrder(t, b.Durable("stock"), topic, read)
+		stock := b.Durable("stock")
+		messages := adaptertest.Subscribe(t, stock, topic)
+		for _, msg := range read {
+			adaptertest.Expect(t, messages, msg).Ack()
+		}
+		livetest.Until(t, from.pool, "the acknowledgements are stored", fmt.Sprintf(
+			`SELECT EXISTS (SELECT FROM watermill_offsets_%s WHERE offset_acked = (SELECT max("offset") FROM watermill_%[1]s))`, topic))
+		livetest.Check(t, stock.Close())
 		return read, send(t, b, topic, 5)
 	}
 	complete := func(t *testing.T, url, topic string, read, unread, later []*message.Message) {
