@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/consumer"
@@ -93,6 +95,79 @@ func TestKeyedEventsWaitForTheNextRun(t *testing.T) {
 			mustEqual(t, w.log("x", 2), c.want)
 		})
 	}
+}
+
+func TestBlockedStartsOfOneKeyFollowLogOrder(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for name, c := range map[string]struct {
+		firstOp string
+		want    []string
+	}{
+		"the first run has ended": {"complete", []string{"opened; poked; poked", "opened; poked"}},
+		"the first run is active": {"none", []string{"opened; poked; poked", ""}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := &failingStart{scripted: script(1)}
+			m.failing.Store(true)
+			w := newScriptWorld(t, m)
+			w.start(w.manager(retryForever(), m))
+			w.open("x")
+			w.poke("x", c.firstOp)
+			w.open("x")
+			w.poke("x", "complete")
+			w.awaitCheckpoint()
+
+			m.failing.Store(false)
+			w.becomes("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
+			mustEqual(t, []string{w.log("x", 1), w.log("x", 2)}, c.want)
+		})
+	}
+}
+
+func TestLateDuplicateStartBeginsNoRun(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	m := script(1)
+	w := newScriptWorld(t, m)
+	w.exec("ALTER TABLE sent ADD CONSTRAINT blocks CHECK (step <> 'blocker')")
+	w.start(w.manager(retryForever(), m))
+	w.open("x")
+	w.open("other")
+	w.append("x", uuid.Nil, poked{"other", []string{"send blocker"}})
+	w.open("x") // waits behind the event that fails
+	w.poke("x", "complete")
+	w.sees("x", 1, "opened; poked")
+
+	w.exec("ALTER TABLE sent DROP CONSTRAINT blocks")
+	w.becomes("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
+	mustEqual(t, w.log("x", 2), "")
+	w.open("x")
+	w.sees("x", 2, "opened")
+}
+
+func TestFailingEarlyEventMakesItsInstanceStuck(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	m := &failingStart{scripted: script(1)}
+	m.failing.Store(true)
+	w := newScriptWorld(t, m)
+	stop := w.start(w.manager(retryForever(), m))
+	w.open("x", "send start")
+	w.poke("x", "send first")
+	w.poke("x", "panic")
+	w.poke("x", "send last")
+	w.awaitCheckpoint()
+	stop()
+
+	m.failing.Store(false)
+	w.start(w.manager(quick(), m))
+	w.becomes("stuck", "dead_letter 2", "SELECT stuck || ' ' || held FROM daybook.sagas")
+	mustEqual(t, w.value("SELECT count(*)::text FROM daybook.parked"), "0")
+	w.planEnds(w.plan("skip", "", "", "x"))
+	w.sees("x", 1, "opened; poked; poked")
+	mustEqual(t, w.sent(), []string{"start 1", "first 1", "last 1"})
 }
 
 func TestEarlyEventsAreStoredOnlyWhileAStartCanFollow(t *testing.T) {

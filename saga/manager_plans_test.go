@@ -81,10 +81,12 @@ func TestPlansOfStatements(t *testing.T) {
 	machine.failing.Store(true)
 	stop = w.start(m)
 	w.open("late")
+	w.poke("late", "complete")
+	w.open("late")
 	w.poke("late")
 	w.awaitCheckpoint()
 	machine.failing.Store(false)
-	w.sees("late", 1, "opened; poked")
+	w.sees("late", 2, "opened; poked")
 	stop()
 	for sql := range tr.seen {
 		settings := []string{store.IndexPlans}

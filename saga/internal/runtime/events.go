@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -136,9 +137,9 @@ type eventPlan struct {
 	*txn
 	events []routedEvent
 
-	reordered bool             // events may arrive in another order than the log's
-	lastEarly map[string]int64 // by key, the position of the latest early event
-	started   []*instance      // by the current event
+	reordered   bool // events may arrive in another order than the log's
+	bufferEarly bool // an early event has failed, so new runs buffer theirs
+	early       earlyEvents
 }
 
 // Load implements [consumer.Plan].
@@ -157,9 +158,9 @@ func (p *eventPlan) Load(b *pgx.Batch) {
 		}
 	}
 	p.load(b, distinct(append(keys, starts...)), distinct(causes))
-	p.lastEarly, p.started = map[string]int64{}, nil
+	p.early = earlyEvents{last: map[string]int64{}, used: map[string][]int64{}, activeUntil: map[string]int64{}}
 	if p.reordered && len(starts) > 0 {
-		p.Store.LastEarly(b, distinct(starts), p.lastEarly)
+		p.Store.LastEarly(b, distinct(starts), p.early.last)
 	}
 }
 
@@ -170,25 +171,50 @@ func distinct(texts []string) []string {
 
 // Apply implements [consumer.Plan].
 func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	err := p.deliverAll(ctx, tx)
+	if errors.Is(err, errEarlyFailed) { // nothing is written yet, so the batch can start over
+		p.bufferEarly = true
+		reload := &pgx.Batch{}
+		p.Load(reload)
+		if err = tx.SendBatch(ctx, reload).Close(); err == nil {
+			err = p.deliverAll(ctx, tx)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	p.cfg.Probe("reacted")
+	for key, positions := range p.early.used {
+		p.Store.RemoveInputs(b, store.ID{Key: key}, positions)
+	}
+	return p.write(ctx, tx, b)
+}
+
+// deliverAll lets the instances react to the batch, in memory.
+func (p *eventPlan) deliverAll(ctx context.Context, tx pgx.Tx) error {
 	seen, err := p.duplicates(ctx, tx)
 	if err != nil {
 		return err
 	}
 	for i := range p.events {
 		c := &p.events[i]
-		early, sent := p.keysWithoutRun(c, seen), len(p.sends)
+		if err := p.checkLateStart(ctx, tx, c, seen); err != nil {
+			return err
+		}
+		keys, sent := p.keysWithoutRun(c, seen), len(p.sends)
 		if err := p.deliver(ctx, c, seen); err != nil {
 			return inputError(c.index, err)
 		}
-		if err := p.storeEarly(c, early, p.sends[sent:]); err != nil {
+		if err := p.storeEarly(c, keys, sent); err != nil {
 			return inputError(c.index, err)
 		}
 		if i+1 == len(p.events) || p.events[i+1].index != c.index { // all parts of a start event come first
-			p.bufferEarly()
+			if err := p.deliverEarly(ctx, tx, c.index, seen); err != nil {
+				return err
+			}
 		}
 	}
-	p.cfg.Probe("reacted")
-	return p.write(ctx, tx, b)
+	return nil
 }
 
 // deliver gives an event once to each instance that it concerns.
@@ -257,12 +283,12 @@ func (p *eventPlan) predatesRun(c *routedEvent, in *instance, seen map[store.Del
 	return c.event.Position.Ordinal() <= in.Began || seen[store.ID{Key: in.Key}.Delivery(c.event.ID)]
 }
 
-// start starts a run, or delivers the event to the active one.
+// start starts a run. If a run is active, or was active at the event's position, the event goes to the last run instead.
 func (p *eventPlan) start(ctx context.Context, c *routedEvent, v *route, s input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
 	t := p.txn
 	last := t.latest[v.start]
 	switch {
-	case last != nil && !last.ended():
+	case last != nil && (!last.ended() || c.event.Position.Ordinal() < p.early.activeUntil[v.start]):
 		own := v
 		if last.machine != nil && last.machine != v.machine {
 			if own = c.routeFor(last.machine); own == nil {
@@ -279,7 +305,7 @@ func (p *eventPlan) start(ctx context.Context, c *routedEvent, v *route, s input
 		return err
 	}
 	delivered[t.latest[v.start]] = true
-	p.started = append(p.started, t.latest[v.start])
+	p.early.started = append(p.early.started, t.latest[v.start])
 	return nil
 }
 

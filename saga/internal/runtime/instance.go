@@ -26,7 +26,6 @@ type instance struct {
 	timers    map[string]*pendingTimer // a nil timer is cancelled
 	cancelAll bool
 	buffer    []store.Input
-	hasEarly  bool // it is new, and early events precede buffer
 }
 
 // input is an event, reply, timer or action on its way to an instance.
@@ -143,7 +142,7 @@ func (t *txn) react(ctx context.Context, in *instance, s input) error {
 }
 
 func (t *txn) buffers(in *instance) bool {
-	return in.machine == nil || in.PausedAt != nil || in.Buffered > 0 || in.hasEarly || t.mismatched(in)
+	return in.machine == nil || in.PausedAt != nil || in.Buffered > 0 || t.mismatched(in)
 }
 
 // mismatched reports a definition that was changed under the instance's version, or cannot read its state. The inputs

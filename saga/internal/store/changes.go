@@ -12,8 +12,7 @@ import (
 // Changes collects the writes of one transaction. The instances must be locked or new.
 type Changes struct {
 	inserted, updated, history    columns
-	inputs, inputCounts           columns
-	early, earlyRuns              columns
+	inputs, inputCounts, early    columns
 	sent, resent, closed, replied columns
 }
 
@@ -25,7 +24,6 @@ func (s Store) Write(b *pgx.Batch, c *Changes) {
 	s.queueRows(b, updateSQL, c.updated, s.Saga, now)
 	s.queueRows(b, historySQL, c.history, s.Saga, now)
 	s.queueRows(b, addEarlySQL, c.early, s.Saga, now)
-	s.queueRows(b, bufferEarlySQL, c.earlyRuns, s.Saga, now)
 	s.queueRows(b, bufferSQL, c.inputs, s.Saga, now)
 	s.queueRows(b, countBufferedSQL, c.inputCounts, s.Saga, now)
 	s.queueRows(b, insertCommandsSQL+" ON CONFLICT (command) DO NOTHING", c.sent, s.Saga, now)
