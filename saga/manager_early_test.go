@@ -2,6 +2,7 @@ package saga
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -32,6 +33,12 @@ func (m *failingStart) Begin(ctx context.Context, prep flow.Preparer, ref flow.R
 	return m.scripted.Begin(ctx, prep, ref, in)
 }
 
+func worldWithFailingStart(t *testing.T) (*scriptWorld, *failingStart) {
+	m := &failingStart{scripted: script(1)}
+	m.failing.Store(true)
+	return newScriptWorld(t, m), m
+}
+
 // retryForever keeps a failing event blocked until it succeeds.
 func retryForever() Config {
 	cfg := quick()
@@ -50,9 +57,7 @@ const countInputs = "SELECT count(*)::text FROM daybook.saga_inputs"
 
 func TestKeyedEventsWaitForABlockedStart(t *testing.T) {
 	t.Parallel()
-	m := &failingStart{scripted: script(1)}
-	m.failing.Store(true)
-	w := newScriptWorld(t, m)
+	w, m := worldWithFailingStart(t)
 	w.poke("x", "send premature")
 	w.open("x")
 	w.poke("x", "send first") // in the batch that blocks the start event
@@ -64,6 +69,26 @@ func TestKeyedEventsWaitForABlockedStart(t *testing.T) {
 	m.failing.Store(false)
 	w.sees("x", 1, "opened; poked; poked")
 	mustEqual(t, w.sent(), []string{"first 1", "second 1"})
+}
+
+func TestKeyedEventsOfSeveralPagesArriveInOrder(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	w, m := worldWithFailingStart(t)
+	var events []any
+	var want []string
+	for i := range 250 {
+		events, want = append(events, poked{"x", []string{fmt.Sprint("send ", i)}}), append(want, fmt.Sprint(i, " 1"))
+	}
+	w.open("x")
+	w.append("pokes", uuid.Nil, events...)
+	w.start(w.manager(retryForever(), m))
+	w.awaitCheckpoint()
+
+	m.failing.Store(false)
+	w.becomes("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
+	mustEqual(t, w.sent(), want)
+	mustEqual(t, w.value(countInputs), "0")
 }
 
 func TestKeyedEventsWaitForTheNextRun(t *testing.T) {
@@ -109,9 +134,7 @@ func TestBlockedStartsOfOneKeyFollowLogOrder(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := &failingStart{scripted: script(1)}
-			m.failing.Store(true)
-			w := newScriptWorld(t, m)
+			w, m := worldWithFailingStart(t)
 			w.start(w.manager(retryForever(), m))
 			w.open("x")
 			w.poke("x", c.firstOp)
@@ -150,9 +173,7 @@ func TestLateDuplicateStartBeginsNoRun(t *testing.T) {
 func TestFailingEarlyEventMakesItsInstanceStuck(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	m := &failingStart{scripted: script(1)}
-	m.failing.Store(true)
-	w := newScriptWorld(t, m)
+	w, m := worldWithFailingStart(t)
 	stop := w.start(w.manager(retryForever(), m))
 	w.open("x", "send start")
 	w.poke("x", "send first")
@@ -173,9 +194,7 @@ func TestFailingEarlyEventMakesItsInstanceStuck(t *testing.T) {
 func TestEarlyEventsAreStoredOnlyWhileAStartCanFollow(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	m := &failingStart{scripted: script(1)}
-	m.failing.Store(true)
-	w := newScriptWorld(t, m)
+	w, m := worldWithFailingStart(t)
 	stop := w.start(w.manager(retryForever(), m))
 	w.poke("unknown")
 	w.awaitCheckpoint()

@@ -1,0 +1,68 @@
+package daybook_test
+
+import (
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// The payment is in another stream than the order, so it is not blocked with the start event.
+func TestRedrivenStartReceivesItsAnswerAndItsCancellation(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	type state struct{ Order string }
+	var repaired atomic.Bool
+	orderID := func(e saga.Event[Placed]) string {
+		if !repaired.Load() {
+			panic("broken")
+		}
+		return e.Stream.ID
+	}
+	payment := saga.KeyOf(func(saga.Event[Paid]) string { return "1" })
+	app := daybooktest.Start(t, oneAttempt(), func(app *daybook.App) {
+		registerOrders(app)
+		app.Sagas(
+			saga.Define(saga.Process[state]{
+				Name: "delivery", Version: 1, Events: Events, Start: saga.StartOn(func(e saga.Event[Placed]) state { return state{orderID(e)} }),
+				Steps: []saga.Step[state]{
+					{
+						Name: "pay", Pivot: true,
+						Send:      saga.Send(func(state) (string, Ship) { return "request", Ship{} }),
+						Succeeded: []saga.Answer[state]{saga.OnKey(payment, func(s state, _ saga.Event[Paid]) state { return s })},
+					},
+				},
+			}),
+			saga.After("reminder", time.Hour, Events,
+				saga.When(func(e saga.Event[Placed]) (string, Ship) { return orderID(e), Ship{} }), saga.Unless(payment)),
+		)
+	})
+	ctx := t.Context()
+	place(t, app.App, "1")
+	_, err := app.Send(ctx, "payment", Pay{})
+	livetest.Check(t, err)
+	livetest.Until(t, app.Pool, "both sagas have parked the order and passed the payment", `
+SELECT (SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked') AND min(floor) >= (SELECT max(position) FROM daybook.events)
+  FROM daybook.segments WHERE consumer IN ('saga-delivery', 'saga-reminder')`)
+
+	repaired.Store(true)
+	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	livetest.Check(t, err)
+	for _, consumer := range []string{"saga-delivery", "saga-reminder"} {
+		_, err := letters.Redrive(ctx, deadletter.Matching(deadletter.Filter{Consumer: consumer}), deadletter.Options{Actor: "ann", Reason: "test"})
+		livetest.Check(t, err)
+	}
+	livetest.Until(t, app.Pool, "both instances have started", "SELECT count(*) = 2 FROM daybook.sagas")
+	app.Settle(t)
+	got := livetest.Column[string](t, app.Pool, "SELECT saga || ' ' || state FROM daybook.sagas ORDER BY saga")
+	if want := []string{"delivery completed", "reminder completed"}; !slices.Equal(got, want) {
+		t.Errorf("the instances are %q, want %q", got, want)
+	}
+}
