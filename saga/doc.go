@@ -71,7 +71,8 @@
 //   - A deadline means that the outcome is unknown, not that nothing happened.
 //   - An answer by key ([OnKey]) does not say which attempt it answers, and is taken for the last one.
 //   - A run receives by key only the events that follow its start event in the log. If the start event is blocked, or a broker
-//     delivers it late, those events are stored until the run starts.
+//     delivers it late, those events are stored until the run starts. Events of different partition keys can arrive
+//     in another order than the log's for the same two reasons.
 //   - What only a new version reads is lost where it is appended before that version is installed or runs. [After] and
 //     [NewReactor] have no versions: let one that reads other types run everywhere before anything appends them. An instance
 //     that has kept an event that its version does not read passes it by.
