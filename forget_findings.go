@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // lostTagFindings reports the fields that another release encrypts and this one does not.

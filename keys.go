@@ -1,8 +1,8 @@
 package daybook
 
 import (
-	"github.com/daybook-go/daybook/internal/finding"
-	"github.com/daybook-go/daybook/internal/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 var _ keydetail.Reporter = lazyStore{}

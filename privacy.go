@@ -12,10 +12,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/internal/keyring"
-	"github.com/daybook-go/daybook/internal/personal"
-	"github.com/daybook-go/daybook/internal/stored"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // checkPersonal reports invalid privacy tags, and saga states and commands that would store a personal field of an event

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/evolution/stored/live"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/stored/live"
 )
 
 // stepFindings reports the processes whose steps were added, removed, renamed or reordered under unfinished instances.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/roundtrip"
-	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // auditShapes reports the stored events that this release cannot read in full. The start tolerates them after a rollback.

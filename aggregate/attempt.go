@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 )
 
 // execute runs attempts until one succeeds or fails for good, or the retries are used up.

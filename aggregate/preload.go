@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/prefetch"
+	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 )
 
 // preloadStreams is how many streams share a round trip. Each may buffer a page of events and a snapshot.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // Store is what an aggregate needs of an event store; every engine has it.

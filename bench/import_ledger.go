@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/pgserver"
-	"github.com/daybook-go/daybook/internal/release"
+	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 
 // ledgerFigures compares "ledger import" with the released program, both with their default flags.

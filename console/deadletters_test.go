@@ -4,8 +4,8 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 const parkedLetters = "SELECT count(*) = $1 FROM daybook.letters WHERE state = 'parked'"

@@ -5,8 +5,8 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/browse"
-	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/console"
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 const (

@@ -3,7 +3,7 @@ package console
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/finding/findingstore"
+	"github.com/daybook-go/daybook/internal/ops/findingstore"
 )
 
 func findingsPage(ctx context.Context, r *request) (page, error) {

@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/console"
-	"github.com/daybook-go/daybook/internal/finding"
-	"github.com/daybook-go/daybook/internal/finding/findingstore"
-	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 func TestFindingsPage(t *testing.T) {

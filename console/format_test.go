@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 )
 
 func TestFormats(t *testing.T) {

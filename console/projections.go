@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/browse"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 )
 
 const (

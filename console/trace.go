@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/browse"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 )
 
 // Without the correlation index, a trace scans this many positions.

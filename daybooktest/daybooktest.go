@@ -21,7 +21,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/internal/keyring"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
 )
 
 const (

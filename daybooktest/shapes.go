@@ -6,8 +6,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/internal/shape"
-	"github.com/daybook-go/daybook/internal/shapetest"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/testkit/shapetest"
 )
 
 // CheckShapes compares an application's events, saga states and commands with the golden file at path. It takes cfg and

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // Catalog knows a set of event types: it turns events into what is stored and back. A package of domain code has one,

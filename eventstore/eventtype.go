@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore/internal/codec"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/safetext"
-	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // EventType ties a Go type to the name under which its values are stored. Make it with [TypeOf] and keep it in a

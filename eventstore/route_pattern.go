@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // maxPattern is the length limit of an AMQP binding key, in bytes.

@@ -1,8 +1,8 @@
 package eventstore
 
 import (
-	"github.com/daybook-go/daybook/internal/shape"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 func init() { shape.BuiltIn = []upcast.Codec{Msgpack, JSON, MsgpackJSONTags} }

@@ -1,6 +1,6 @@
 package eventstore
 
-import "github.com/daybook-go/daybook/internal/upcast"
+import "github.com/daybook-go/daybook/internal/evolution/upcast"
 
 // Upcast declares that fn converts payloads of schema version from to the next version. Stored events never change; fn
 // runs whenever one is read, so it must be pure and safe for concurrent use. Its error or panic is a [*DecodeError].

@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	es "github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 type (

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // A module without replace directives installs the broker packages from an untagged commit of the working tree. It has a

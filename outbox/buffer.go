@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
 // errBufferClosed ends those who wait at a buffer.

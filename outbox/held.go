@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
 // holdFor is how long a message is held for its predecessor before that is read from the outbox.

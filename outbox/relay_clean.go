@@ -3,7 +3,7 @@ package outbox
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // clean works beside the publishing until ctx ends, from the beginning on: a relay that never runs for long cleans too.

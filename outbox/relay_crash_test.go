@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // R-OB03, R-OB08: a relay killed at every place where it hurts, again and again: everything arrives, in order, and what

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // The relay logs a line when a sequence is parked, with its topic, and one when it is released.

@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // Relays that come and go in order share the segments fairly, soon, and each message is sent once.

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // Relays are killed at the broker, each a message further, while it refuses one of two keys of a partition; and then while

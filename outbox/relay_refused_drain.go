@@ -9,8 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/pagesize"
-	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // drain publishes a page of what is queued, each as redriven, and releases the sequence when nothing is left. One that is

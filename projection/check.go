@@ -9,10 +9,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/pgsql"
-	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
-	"github.com/daybook-go/daybook/internal/wire"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/wire"
+	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 const defaultLimit, maxLimit = 100, 10_000

@@ -6,7 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/viewcheck"
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 )
 
 // Event is a decoded event, as folds and handlers get it. It is [eventstore.Event], with the fields

@@ -13,11 +13,11 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/handlertx"
+	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/registry"
-	"github.com/daybook-go/daybook/internal/replay"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/handlertx"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Projection is a read model made by handlers, for what is not a fold per key. Its tables are the user's.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 func TestInlineViewWorksAfterAMoveWithoutItsTrigger(t *testing.T) {

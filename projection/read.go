@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/handlertx"
-	"github.com/daybook-go/daybook/internal/wire"
+	"github.com/daybook-go/daybook/internal/worker/handlertx"
+	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 // ReadOption changes how a view is read.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // A shadow's worker outlives its rows until the supervisor's next poll.

@@ -6,8 +6,8 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/pgsql"
-	"github.com/daybook-go/daybook/internal/wire"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 // part is one column of a key or a value.

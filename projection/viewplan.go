@@ -9,9 +9,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/pgsql"
-	"github.com/daybook-go/daybook/internal/viewcheck"
-	"github.com/daybook-go/daybook/internal/wire"
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 // viewPlan is one attempt at a run of events: which keys they touch, and what each event does to them.

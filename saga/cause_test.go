@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // An operator can skip a failing input by its code alone, and by its text alone in a row of an older release.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/stored"
-	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // core is what machines have in common: a name, events, and a state. It has no type parameters; what is typed is in closures.

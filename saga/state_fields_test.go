@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/stored"
+	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 type nestedState[T any] struct {

@@ -3,7 +3,7 @@ package saga
 import (
 	"time"
 
-	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
 // Step is one thing that a [Process] has done, with what undoes it.

@@ -11,7 +11,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 
 	"github.com/daybook-go/daybook/internal/instrument/attach"
-	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 )
 
 // collectTimeout is half of Prometheus's default scrape timeout, so counters still arrive while the database hangs.

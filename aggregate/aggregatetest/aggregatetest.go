@@ -11,7 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/cmptest"
+	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 )
 
 // Scenario is one history of one aggregate. It is for the goroutine of its test.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // ErrExpired: the command came too late to begin, and was not executed. It is [aggregate.ErrExpired]. Details are in

@@ -11,10 +11,10 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/personal"
-	"github.com/daybook-go/daybook/internal/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/sentinel"
-	"github.com/daybook-go/daybook/internal/stored"
 )
 
 // dispatch is what the bus and its middleware know about one command under way. It is for one goroutine at a time.

@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // Log writes one line for each command, when it has ended: its type and id, the outcome, how long it took by the bus's

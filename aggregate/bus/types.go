@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
-	"github.com/daybook-go/daybook/internal/stored"
-	"github.com/daybook-go/daybook/internal/upcast"
 )
 
 // CommandType ties a Go type to the name under which its commands are sent. Make it with [TypeOf] and keep it in a

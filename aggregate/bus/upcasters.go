@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/stored"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // Upcasters migrates commands that were stored before the type changed. The steps are [eventstore.RenameField],

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/finding/findingstore"
+	"github.com/daybook-go/daybook/internal/ops/findingstore"
 )
 
 const maxDefects = 100

@@ -15,8 +15,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/browse"
-	"github.com/daybook-go/daybook/internal/overview"
+	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/keyring"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
 )
 
 const (

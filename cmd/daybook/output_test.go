@@ -10,7 +10,7 @@ import (
 	"testing"
 	"unicode"
 
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // controlText has C0, DEL, C1, bidi and tag characters, a line separator, and a forged row.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
 // paging holds the flags --limit and --after.

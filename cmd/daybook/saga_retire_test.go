@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga"
 )
 

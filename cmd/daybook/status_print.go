@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/overview"
-	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {

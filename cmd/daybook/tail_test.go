@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func TestTailHintsAtAFilterWithoutMatches(t *testing.T) {

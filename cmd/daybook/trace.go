@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/internal/browse"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 )
 
 func traceCommand(s *settings) *cobra.Command {

@@ -15,7 +15,7 @@
 //	go run ./cmd/dev figures [GROUP]   measure, and compare with the bounds
 //
 // run and test look for a PostgreSQL server and print which one they took; see
-// the package internal/pgserver for the order. The exit code is that of the
+// the package internal/testkit/pgserver for the order. The exit code is that of the
 // command that was run, 130 after Ctrl-C (0 for demo); go run itself ends with 1
 // whenever that is not 0, and prints it.
 package main

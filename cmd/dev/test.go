@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/internal/pgserver"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func (d *dev) testCommand() *cobra.Command {
@@ -64,7 +64,7 @@ func (d *dev) quickTests(ctx context.Context, env, args []string) error {
 }
 
 // longPackages take far longer to compile than to test, so they count as long tests.
-var longPackages = []string{"github.com/daybook-go/daybook/internal/valuetest"}
+var longPackages = []string{"github.com/daybook-go/daybook/internal/checks/valuetest"}
 
 // runTests narrows ./... to the packages that have tests. go test would compile the others too, and with them the
 // broker clients.
@@ -87,7 +87,7 @@ func (d *dev) runTests(ctx context.Context, env, argv []string) error {
 // Inlining costs more time to compile than it saves, except in the standard library and in pgx.
 func quickArgs(args []string) []string {
 	flags := []string{"-vet=off", "-gcflags=all=-l -dwarf=false", "-gcflags=std=", "-gcflags=github.com/jackc/...=", "-p=3", "-parallel=3"}
-	flags = append(flags, "-gcflags=github.com/daybook-go/daybook/internal/upcast=") // a test counts the allocations of its iterators
+	flags = append(flags, "-gcflags=github.com/daybook-go/daybook/internal/evolution/upcast=") // a test counts the allocations of its iterators
 	if !slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(strings.TrimLeft(a, "-"), "run") }) {
 		flags = append(flags, "-short")
 	}

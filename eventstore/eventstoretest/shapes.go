@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/shape"
-	"github.com/daybook-go/daybook/internal/shapetest"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/testkit/shapetest"
 )
 
 // CheckShapes compares the event types of a catalog with the golden file at path. It needs no database.

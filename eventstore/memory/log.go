@@ -6,7 +6,7 @@ import (
 	"strconv"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
 // Log is the store's log as consumers read it: page by page, waiting at the end.

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // ReadStream yields the events of one stream; see [eventstore.StreamReader]. It yields what was stored when the loop

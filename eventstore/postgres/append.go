@@ -10,9 +10,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/pgsql"
-	"github.com/daybook-go/daybook/internal/replay"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // busyRetries is how often an append of the store's own is run again after a deadlock or a lock time-out. The store

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // TestANewEpochMovesTheFences: a restore takes the fences of consumers back to what a process that was cut off before it

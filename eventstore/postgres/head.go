@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/statussql"
+	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
 
 // head is what this process knows of the end of the log. Nothing else computes it.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
-	"github.com/daybook-go/daybook/internal/replay"
-	"github.com/daybook-go/daybook/internal/shapecheck"
+	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 )
 
 // ImportConfig configures [Store.Import]. The zero value works.

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // An installed store of the first version, with data, is brought up by many at once or by a script; what it ends with is

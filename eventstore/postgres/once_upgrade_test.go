@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // A store of version 2 with snapshots is brought up while programs of version 2 go on, and are started again.

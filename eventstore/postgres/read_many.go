@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/prefetch"
+	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/snapshot"
 )
 

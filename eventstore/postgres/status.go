@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/statussql"
+	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
 
 // Status is what an operator wants to know first.

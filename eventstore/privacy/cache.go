@@ -6,8 +6,8 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
-	"github.com/daybook-go/daybook/internal/keyring"
-	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // batchSize is the number of keys that one statement prefetches, rewraps or invalidates.

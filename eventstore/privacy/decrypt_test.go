@@ -11,8 +11,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 func TestPersonalFieldsFollowJSONTags(t *testing.T) {

@@ -33,7 +33,7 @@
 // number, time, UUID or byte string is derived from the subject too.
 package privacy
 
-import "github.com/daybook-go/daybook/internal/personal"
+import "github.com/daybook-go/daybook/internal/privacy/personal"
 
 // Erased is the value of a personal string whose subject was forgotten. A user can type the same text; a field tagged
 // privacy:"erased" is unambiguous.

@@ -12,8 +12,8 @@ import (
 	"github.com/tink-crypto/tink-go/v2/keyset"
 	"github.com/tink-crypto/tink-go/v2/tink"
 
-	"github.com/daybook-go/daybook/internal/keyring"
-	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 var errRootChanged = errors.New("another rotation has started, and replaces this one")

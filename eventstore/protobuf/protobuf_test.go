@@ -12,9 +12,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/protobuf"
 	"github.com/daybook-go/daybook/eventstore/protobuf/testdata/finepb"
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/shape"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 var asProtobuf = eventstore.EncodedAs(protobuf.Codec)

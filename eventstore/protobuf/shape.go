@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/daybook-go/daybook/internal/shape"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
 )
 
 // Shape implements shape.Describer.

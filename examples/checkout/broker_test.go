@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // Whether commands are read from the outbox or come through relay, broker and subscription: orders end in the same way. The

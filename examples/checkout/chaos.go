@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 
 const (

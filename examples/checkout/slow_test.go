@@ -6,7 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // A provider that needs longer than gatewayTimeout for every charge, as on a busy machine, changes no outcome.

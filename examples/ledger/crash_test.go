@@ -13,8 +13,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/pgserver"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func TestKillAtEveryPoint(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/examples/ledger/api"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // patientQueue is the environment variable that keeps requests in the admission queue. With the default wait of one second,

@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // The expected values are those of "hledger balance", version 1.25, for testdata/features.journal.

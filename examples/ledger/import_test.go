@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // Every row of the balances is right, and importing again changes nothing: at a small scale only the example's own journal is

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // Ctrl-C ends an import between two statements of the program, and the next one goes on.

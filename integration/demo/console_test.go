@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
-	"github.com/daybook-go/daybook/internal/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // act clicks an action's button and confirms it.

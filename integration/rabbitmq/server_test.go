@@ -18,8 +18,8 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/daybook-go/daybook/integration/brokertest"
-	"github.com/daybook-go/daybook/internal/livetest"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 const remedy = "apt-get install --no-install-recommends rabbitmq-server (its service is not needed, and need not run)"

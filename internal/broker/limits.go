@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // abandoned tracks handlers that ignore the end of their context. A consumer stops when it exceeds the limit.

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // ErrAbstain is returned by an [Applier] that leaves a batch to another process. The worker releases its lease and

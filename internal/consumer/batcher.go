@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/pgsql"
-	"github.com/daybook-go/daybook/internal/registry"
-	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // gatherFor is how long a batch waits for the other workers that woke at the same [backoff.NextTick].

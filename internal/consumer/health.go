@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // Health reports the status as a component's health. Blocked keys leave it ready but degraded. Hung handlers come

@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // fits stops the consumer when messages with which nothing can be done need more room than there is. Those that have room are

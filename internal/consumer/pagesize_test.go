@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pagesize"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // sizeChecker fails the test if a batch has more than two events, and passes on the first byte of each.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/parking"
-	"github.com/daybook-go/daybook/internal/registry"
-	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
 // Parked is what this owner has set aside. Only the goroutine of the tenure uses it.

@@ -3,7 +3,7 @@ package consumer
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // Poll scans the row of a short periodic query that takes no row locks. It uses the lease connection, so that an idle

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Progress is what a consumer has applied: everything at or below the floor, and in single partitions more. A log is

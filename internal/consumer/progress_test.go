@@ -6,7 +6,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // TestProgressIsWhatItsPartitionsAre compares a Progress with one plain number per partition, and its rows with a table.

@@ -2,8 +2,8 @@ package consumer
 
 import (
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pagesize"
-	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // sequencePages bounds how much of a log is read for one step where one sequence cannot be read by itself.

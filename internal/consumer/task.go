@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // NewTask returns a worker that runs a loop of its own while it owns a segment of ref: what follows the log, but does not

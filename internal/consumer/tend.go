@@ -8,7 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 const (

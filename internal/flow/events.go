@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // Reader is a [Machine] or a [Reactor]. If it has a method Catalog, it also reads renamed and split events.

@@ -12,7 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/stored"
+	"github.com/daybook-go/daybook/internal/evolution/stored"
 )
 
 // Ref names one run of an instance.

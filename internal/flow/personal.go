@@ -1,6 +1,6 @@
 package flow
 
-import "github.com/daybook-go/daybook/internal/personal"
+import "github.com/daybook-go/daybook/internal/privacy/personal"
 
 // DelayedCommand is a state that holds an encoded command, which is encrypted separately.
 type DelayedCommand interface {

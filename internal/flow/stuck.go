@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
 // Key prefixes in Instance.Extra. They are stored.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/pgsql"
-	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // RaiseTargets is called before the first heartbeat of a runner. An inactive version that no process was running is

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/pgsql"
-	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // SameWorkers reports whether workers that were made for b can run now, which is a later state of the same build.

@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
 // Reading pauses at these limits. Beyond half of them only the first command of each key is buffered.

@@ -11,10 +11,10 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/keydetail"
-	"github.com/daybook-go/daybook/internal/keyring"
-	"github.com/daybook-go/daybook/internal/personal"
-	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // hasCallerKey reports whether a command has an idempotency key other than its ID.

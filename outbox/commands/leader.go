@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/logtail"
+	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
 // commitEvery spaces the commits during a backlog, so that each stores more verdicts.

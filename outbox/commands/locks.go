@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/outage"
+	"github.com/daybook-go/daybook/internal/pg/outage"
 )
 
 // lockWatch finds out whether a call ran out of time because of another session's lock. It samples while the call runs,

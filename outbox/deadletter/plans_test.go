@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/daybook-go/daybook/internal/parking"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // R-LB01: with a million open letters, a hundred thousand sequences set aside, half a million closed letters and five million events, nothing that people or scrapes ask for reads the letters or the events whole. Times are logged.

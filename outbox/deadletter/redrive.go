@@ -10,8 +10,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/bulk"
-	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // Options of a change. Actor is needed.

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/daybook-go/daybook/internal/bulk"
-	"github.com/daybook-go/daybook/internal/parking"
+	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // Selection says which open letters are meant. Its zero value selects nothing, and is refused.

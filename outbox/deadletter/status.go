@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
 // ConsumerStatus is what is set aside of one consumer and version: the numbers for a gauge.

@@ -3,7 +3,7 @@ package inbox
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 // Findings asks the broker for settings under which it can drop the inbox's messages, such as a size limit. Each result

@@ -1,6 +1,6 @@
 package inbox
 
-import "github.com/daybook-go/daybook/internal/pagesize"
+import "github.com/daybook-go/daybook/internal/pg/pagesize"
 
 func (it *item) size() int { return pagesize.Of(&it.RecordedEvent) }
 

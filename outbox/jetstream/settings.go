@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 // Audit implements [broker.Auditor].

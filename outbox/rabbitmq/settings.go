@@ -14,7 +14,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 const (

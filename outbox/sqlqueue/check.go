@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/finding"
+	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 // checkTables renumbers tables that came from another cluster. It skips a table that the user may not read. losses has

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/handlertx"
+	"github.com/daybook-go/daybook/internal/worker/handlertx"
 )
 
 // A transaction that has enqueued a message holds the safe head, so fireAhead ends it at these limits.

@@ -12,8 +12,8 @@ import (
 	"github.com/govalues/decimal"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/window"
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
 // Whereabouts is the delivery state of a command.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/bulk"
-	"github.com/daybook-go/daybook/internal/registry"
+	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 

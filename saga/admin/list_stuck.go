@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/bulk"
+	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
 // Stuck instances are found in stages. Each stage uses an index or the outbox to find the candidates for one kind of

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/retry"
 	"github.com/daybook-go/daybook/internal/safetext"
-	"github.com/daybook-go/daybook/internal/service"
+	"github.com/daybook-go/daybook/internal/worker/retry"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // Missed says what becomes of slots that could not begin when they were due: no process ran, or an earlier firing did.

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/livetest"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // Two years of a daily job of Berlin, with outages, under every policy: what ran and what was missed, by slot. The expected

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/timers"
+	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
 // replaceGrace is how long a firing that is replaced has to return before the next one begins.

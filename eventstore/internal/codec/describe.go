@@ -10,8 +10,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	shapes "github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/roundtrip"
-	shapes "github.com/daybook-go/daybook/internal/shape"
 )
 
 // Shape implements [shapes.Describer].

@@ -13,7 +13,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // JSON is encoding/json between two walks: one before writing refuses what JSON would alter, one after reading

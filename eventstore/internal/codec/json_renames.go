@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/personal"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // UnmarshalFields implements upcast.FieldCodec. It replaces only names, so values keep their exact text.

@@ -3,7 +3,7 @@ package codec
 import (
 	"time"
 
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // msgpackReader goes through MessagePack bytes. No method reads behind the data or believes a length that the data

@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/personal"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // UnmarshalFields implements upcast.FieldCodec. Only a payload with unknown fields pays for the report, by a second pass.

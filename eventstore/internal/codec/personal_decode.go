@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/personal"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // unmarshalEnvelope is UnmarshalFields for a payload with personal values.

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/personal"
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // personalPlan says where the values of one Go type have personal fields.

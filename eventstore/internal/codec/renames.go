@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/daybook-go/daybook/internal/upcast"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
-	"github.com/daybook-go/daybook/internal/pgserver"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func value[T any](t *testing.T, pool *pgxpool.Pool, sql string, args ...any) T {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/api"
-	"github.com/daybook-go/daybook/internal/testscale"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	later "github.com/daybook-go/daybook/outbox/commands"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/viewcheck"
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 )
 
 // Package projection sets these functions when it is initialized. Their results have further methods whose signatures

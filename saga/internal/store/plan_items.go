@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/retry"
+	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
 // PlanItem is an operator's action on one instance.

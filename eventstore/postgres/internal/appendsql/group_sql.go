@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // The statements of a group. Its writes are numbered from 1, and a member is identified by the number of its first write.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/personal"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // runs are sequences of adjacent events that a topic receives unchanged. Each becomes one outbox row.

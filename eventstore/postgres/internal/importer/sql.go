@@ -1,6 +1,6 @@
 package importer
 
-import "github.com/daybook-go/daybook/internal/pgsql"
+import "github.com/daybook-go/daybook/internal/pg/pgsql"
 
 // Statements holds the SQL of an import for one schema.
 type Statements struct{ guard, unguard, lock, heads, storedIDs, register, draw, advance string }

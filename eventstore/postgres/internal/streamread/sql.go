@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/eventrows"
-	"github.com/daybook-go/daybook/internal/pagesize"
-	"github.com/daybook-go/daybook/internal/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // The size limits of the Capped query. Over a full page they add up to at most [pagesize.Bytes].

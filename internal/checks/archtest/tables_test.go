@@ -1,0 +1,221 @@
+package archtest
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// tableRule says how a package may use the store's tables. Each field is a list of names.
+type tableRule struct {
+	owns  string // tables that no other package writes
+	reads string // tables of other packages
+
+	// Exceptions to ownership. Give the reason for each.
+	calls   string // SQL functions that write another package's table
+	inserts string // tables of other packages
+}
+
+var tableRules = map[string]tableRule{
+	".": {reads: "erasures projection_versions"},
+	"eventstore/postgres": {
+		owns:  "epochs events migrations outbox outbox_topics outcome_turn outcomes outcomes_0 outcomes_1 ranges snapshots store stream_snapshots streams",
+		reads: "consumers outbox_tails parked projection_versions segments subscribers",
+		calls: "declare_lost queue_inline track_inline", // the first step of cleaning the outbox; a trigger on events and its creation
+	},
+	"eventstore/privacy/erasure": {
+		owns:  "erasures",
+		reads: "consumers events held letters outbox projection_erasures projection_versions saga_commands sagas shapes",
+		calls: "erase_all_copies erase_copies", // error texts are linked to a subject across all tables, some of which workers cannot update
+	},
+	"internal/ops/browse": {reads: "events letters outbox saga_commands saga_history saga_inputs sagas streams subject_keys"},
+	"internal/consumer": {
+		owns:  "members",
+		reads: "checkpoints consumers segments",
+		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
+	},
+	"internal/pg/eventrows":     {reads: "store"},
+	"internal/ops/findingstore": {owns: "findings"},
+	"internal/worker/handlertx": {reads: "consumers"},
+	"internal/privacy/keyring":  {owns: "keyring subject_keys"},
+	"internal/evolution/names":  {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
+	"internal/ops/overview":     {reads: "checkpoints consumers erasures events outbox outbox_topics projection_versions sagas schedules segments store timers"},
+	"internal/worker/parking": {
+		owns:  "held letter_actions letters parked redrive_items redrives",
+		reads: "segments",
+	},
+	"internal/worker/registry": {
+		owns:  "checkpoints consumers segments",
+		reads: "parked redrives store",
+	},
+	"internal/checks/release/bank":   {reads: "command_offers letters operations sagas timers"},
+	"internal/checks/release/shop":   {reads: "consumers projection_versions sagas segments"},
+	"internal/evolution/stored/live": {reads: "letters operations outbox saga_commands sagas segments stream_snapshots"},
+	"internal/worker/timers":         {owns: "timers"},
+	"internal/evolution/shapecheck": {
+		owns:  "shapes",
+		reads: "events",
+	},
+	"internal/versions": {
+		owns:  "projection_erasures projection_pending projection_versions",
+		reads: "consumers erasures events letters outbox parked projection_checks segments shapes store subject_keys subscribers",
+	},
+	"internal/ops/viewcheck": {
+		owns:  "projection_checks",
+		reads: "consumers erasures events letters projection_pending streams subscribers",
+	},
+	"outbox": {
+		owns:    "outbox_tails subscribers",
+		reads:   "consumers letters outbox outbox_topics segments store",
+		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
+	},
+	"outbox/commands": {
+		owns:  "command_offers operations",
+		reads: "consumers outbox outbox_topics outcomes saga_commands segments store",
+	},
+	"outbox/deadletter": {reads: "checkpoints consumers events letter_actions letters outbox parked projection_versions redrive_items redrives saga_names segments store"},
+	"outbox/inbox": {
+		owns:  "inbox_versions",
+		reads: "held",
+	},
+	"projection":       {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
+	"projection/admin": {owns: "projection_actions", reads: "events projection_checks"},
+	"saga/admin":       {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
+	"saga/internal/store": {
+		owns:  "saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas",
+		reads: "consumers events letters parked segments timers",
+	},
+	"saga/sagatest": {
+		reads: "consumers outcome_turn parked saga_commands saga_history sagas segments timers",
+		calls: "turn_outcomes", // simulates the expiry of idempotency keys
+	},
+	"saga/schedule": {
+		owns:  "schedule_firings schedules",
+		reads: "timers",
+	},
+}
+
+func TestTablesHaveOneWriter(t *testing.T) {
+	t.Parallel()
+	files := readSources(t)
+	maps.DeleteFunc(files, func(name, _ string) bool { // they seed and inspect their own databases
+		return within(name, "bench") || within(name, "integration") || within(name, "examples")
+	})
+	for _, fault := range checkTables(files.texts(t), tableRules) {
+		t.Error(fault)
+	}
+}
+
+// checkTables returns the uses that the rules forbid, and the rules that nothing needs.
+func checkTables(texts map[string][]string, rules map[string]tableRule) (faults []string) {
+	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
+	store, owners := parseSchema(texts), map[string]string{}
+	type permit struct{ pkg, name string }
+	used := map[permit]bool{}
+	for pkg, r := range rules {
+		for table := range strings.FieldsSeq(r.owns) {
+			if owners[table] != "" {
+				fault("table %s has two owners", table)
+			} else if !store.tables[table] {
+				fault("%s owns %s, which no migration creates", pkg, table)
+			}
+			owners[table] = pkg
+		}
+		for name := range strings.FieldsSeq(r.reads + " " + r.calls) {
+			used[permit{pkg, name}] = false
+		}
+		for table := range strings.FieldsSeq(r.inserts) {
+			used[permit{pkg, "INSERT INTO " + table}] = false
+		}
+	}
+	for table := range store.tables {
+		if owners[table] == "" {
+			fault("table %s has no owner: add it to tableRules", table)
+		}
+	}
+	for file, all := range texts {
+		if path.Ext(file) != ".go" {
+			continue
+		}
+		pkg := path.Dir(file)
+		if within(pkg, "eventstore/postgres/internal") || pkg == "internal/ops/statussql" { // these packages are parts of the store
+			pkg = "eventstore/postgres"
+		}
+		for _, a := range store.accesses(strings.Join(all, ";")) {
+			needs := permit{pkg, a.table}
+			if a.insert {
+				needs.name = "INSERT INTO " + a.table
+			} else if a.write {
+				needs.name = a.via
+			}
+			switch _, permitted := used[needs]; {
+			case owners[a.table] == pkg:
+			case permitted:
+				used[needs] = true
+			case a.via != "":
+				fault("%s writes %s through %s(): call %s instead", file, a.table, a.via, owners[a.table])
+			case a.write:
+				fault("%s writes %s: call %s instead", file, a.table, owners[a.table])
+			default:
+				fault("%s reads %s: call %s, or list the read in tableRules", pkg, a.table, owners[a.table])
+			}
+		}
+	}
+	for p, needed := range used {
+		if !needed {
+			fault("%s no longer uses %s: remove it from tableRules", p.pkg, p.name)
+		}
+	}
+	slices.Sort(faults)
+	return slices.Compact(faults)
+}
+
+func TestCheckTablesFindsFaults(t *testing.T) {
+	t.Parallel()
+	const migration = `
+CREATE TABLE {schema}.a (n int);
+CREATE FUNCTION {schema}.clear() RETURNS void AS $$ DELETE FROM {schema}.a $$;
+CREATE FUNCTION {schema}.tidy() RETURNS void AS $$ SELECT {schema}.clear() $$;`
+	const tableB = `CREATE TABLE {schema}.b (n int);`
+	reader := tableRule{reads: "a"}
+	for _, c := range []struct {
+		sql, migration string
+		rule           tableRule
+		want           string
+	}{
+		{`"SELECT FROM {schema}.a FOR UPDATE"`, "", reader, ""},
+		{`"SELECT {schema}.tidy()"`, "", tableRule{calls: "tidy"}, ""},
+		{`"INSERT INTO {schema}.a"`, "", tableRule{inserts: "a"}, ""},
+		{`"DELETE FROM {schema}.a"`, "", tableRule{inserts: "a"}, "writes a"},
+		{`"SELECT FROM {schema}.a"`, "", tableRule{}, "other reads a"},
+		{`"INSERT INTO {schema}.a VALUES (1)"`, "", reader, "other/x.go writes a: call owner"},
+		{`"WITH x AS (update\n daybook.a SET n = 1) SELECT"`, "", reader, "writes a"},
+		{`"DELETE FROM " + table`, "", reader, "writes a"},
+		{`"TRUNCATE " + quote(schema) + ".a"`, "", reader, "writes a"},
+		{`"SELECT {schema}.tidy()"`, "", reader, "writes a through tidy()"},
+		{
+			`"DELETE FROM {schema}.b"`, tableB + "CREATE TRIGGER t AFTER DELETE ON {schema}.b EXECUTE FUNCTION {schema}.clear();",
+			tableRule{owns: "b"}, "writes a through clear()",
+		},
+		{`""`, tableB, tableRule{}, "table b has no owner"},
+		{`""`, "", tableRule{owns: "a"}, "two owners"},
+		{`""`, "", tableRule{owns: "b"}, "no migration creates"},
+		{`""`, "", reader, "no longer uses a"},
+	} {
+		files := sources{
+			"eventstore/postgres/migrations/1.sql": migration + c.migration,
+			"owner/x.go":                           `package owner; const sql = "DELETE FROM {schema}.a"`,
+			"other/x.go":                           "package other; var sql = " + c.sql,
+		}
+		if strings.HasSuffix(c.sql, "table") {
+			files["other/y.go"] = `package other; const table = "{schema}.a"`
+		}
+		got := strings.Join(checkTables(files.texts(t), map[string]tableRule{"owner": {owns: "a"}, "other": c.rule}), "\n")
+		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s: got %q, want %q", c.sql, got, c.want)
+		}
+	}
+}

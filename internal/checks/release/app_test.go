@@ -1,0 +1,60 @@
+package release_test
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+)
+
+const shopFinished = `still forgotten: true
+forgotten: true
+1 {[erased] 100 1 true} true true
+2 {[erased] 200 1 true} true true
+3 {cat@example.com 400 1 true} true true
+4 {dan@example.com 800 1 true} true true
+5 {eve@example.com 1600 1 true} true true
+2026-01-01 300
+2026-01-08 1200
+2026-01-15 1600
+fired: {300,1200}
+sagas: 5 of 5
+active: 2
+segments: 4
+`
+
+// One version of an App leaves a half-built version of a segmented view, a requested rebuild, events that need an
+// upcaster, a forgotten subject, an open window and running sagas. The working tree migrates the database, and one
+// version finishes the work.
+func TestUpgradeOfAnApp(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	released, current := buildBoth(t, release.Commit, "shop")
+	for name, c := range map[string]struct{ begins, finishes string }{
+		"upgrade":                        {released, current},
+		"release on the migrated schema": {released, released},
+		"rollback":                       {current, released},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url, keyset := postgrestest.URL(postgrestest.Empty(t)), filepath.Join(t.TempDir(), "keyset.json")
+			livetest.Check(t, privacy.AddLocalKey(keyset))
+			run := func(program, step string) string {
+				t.Helper()
+				cmd := command(t, url, program, step)
+				cmd.Env = append(cmd.Env, privacy.KeysetEnv+"="+keyset)
+				return output(t, cmd)
+			}
+			run(c.begins, "seed")
+			run(c.begins, "begin")
+			run(current, "migrate")
+			if got := run(c.finishes, "finish"); got != shopFinished {
+				t.Errorf("got:\n%swant:\n%s", got, shopFinished)
+			}
+		})
+	}
+}

@@ -1,0 +1,149 @@
+package release_test
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+)
+
+const (
+	root = "../../.."
+	// unoptimised halves the time to compile a release.
+	unoptimised = "-gcflags=github.com/daybook-go/daybook/...=-N -l -dwarf=false"
+)
+
+const finished = `loaded: {560 4 [100 200 300 -40]} from a snapshot: true
+repeated: [true true true]
+at the token: {25 3 [13 7 5]}
+checking: {1559 6 [100 200 300 -40 -1 1000]} 1559
+savings: {1065 5 [13 7 5 40 1000]} 1065
+audited: 2624 received: 13
+`
+
+// One version leaves events, snapshots, idempotency keys, a view, an inbox, an unsent outbox row, a dead letter, a running
+// saga and timers. The working tree migrates the database, and one version finishes the work.
+func TestUpgrade(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for _, commit := range []string{release.First, release.Commit} {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			upgradeBank(t, commit)
+		})
+	}
+}
+
+func upgradeBank(t *testing.T, commit string) {
+	released, current := buildBoth(t, commit, "bank")
+	t.Run("version raise beside the release", func(t *testing.T) { raiseVersion(t, released, current) })
+	t.Run("rollback with open offers", func(t *testing.T) {
+		t.Parallel()
+		pool := postgrestest.Empty(t)
+		url := postgrestest.URL(pool)
+		output(t, command(t, url, current, "migrate"))
+		output(t, command(t, url, current, "crash"))
+		if _, err := pool.Exec(t.Context(), "UPDATE daybook.segments SET owner = ''"); err != nil { // saves the wait for the lease
+			t.Fatal(err)
+		}
+		if got, want := output(t, command(t, url, released, "drain")), "a1b2c3d4"; got != want {
+			t.Errorf("got balances %q, want %q", got, want)
+		}
+	})
+	for name, c := range map[string]struct{ begins, finishes string }{
+		"upgrade":                        {released, current},
+		"release on the migrated schema": {released, released},
+		"rollback":                       {current, released},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url := postgrestest.URL(postgrestest.Empty(t))
+			run := func(program string, args ...string) string {
+				t.Helper()
+				return output(t, command(t, url, program, args...))
+			}
+			run(c.begins, "migrate")
+			token := run(c.begins, "begin")
+			run(current, "migrate")
+			run(c.finishes, "migrate") // applications commonly migrate at every start
+			if got := run(c.finishes, "finish", token); got != finished {
+				t.Errorf("got:\n%swant:\n%s", got, finished)
+			}
+		})
+	}
+}
+
+func TestReleasedMigrationsAreUnchanged(t *testing.T) {
+	testscale.Long(t) // needs the git history, which make test does not
+	t.Parallel()
+	const dir = "eventstore/postgres/migrations"
+	files, err := filepath.Glob(filepath.Join(extract(t, release.Commit), dir, "*.sql"))
+	if err != nil || len(files) != 15 {
+		t.Fatalf("the release has the migrations %v, %v, want 15", files, err)
+	}
+	for _, file := range files {
+		want, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := os.ReadFile(filepath.Join(root, dir, filepath.Base(file))); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s differs from the release (%v): restore it and add a new migration", filepath.Base(file), err)
+		}
+	}
+}
+
+func TestExtractWithoutHistoryNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	err := release.Extract(t.Context(), t.TempDir(), release.Commit, t.TempDir())
+	if err == nil || !strings.Contains(err.Error(), "git fetch --unshallow") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func extract(t *testing.T, commit string) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := release.Extract(t.Context(), root, commit, dir); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// buildBoth builds the working tree's source of a program against a release, and against the working tree.
+func buildBoth(t *testing.T, commit, name string) (released, current string) {
+	t.Helper()
+	pkg, source := "./internal/checks/release/"+name, extract(t, commit)
+	if err := errors.Join(os.RemoveAll(filepath.Join(source, pkg)), os.CopyFS(filepath.Join(source, pkg), os.DirFS(name))); err != nil {
+		t.Fatal(err)
+	}
+	build := func(module string) string {
+		program := filepath.Join(t.TempDir(), name+".exe") // Windows requires the suffix
+		output(t, exec.CommandContext(t.Context(), "go", "build", "-C", module, unoptimised, "-ldflags=-w", "-o", program, pkg))
+		return program
+	}
+	return build(source), build(root)
+}
+
+func command(t *testing.T, url, program string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Env = append(os.Environ(), "DAYBOOK_DATABASE_URL="+url)
+	return cmd
+}
+
+func output(t *testing.T, cmd *exec.Cmd) string {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
+	}
+	return string(out)
+}

@@ -1,0 +1,176 @@
+package names
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+)
+
+// ledgerScope is the ledger's row in the table shapes.
+const ledgerScope = "names"
+
+// Checker checks the names of one release.
+type Checker struct {
+	Shapes shapecheck.Checker
+	Claims []Claim
+	// Program is the path of the main package, or empty if that is not known.
+	Program string
+	// Sagas are those of the store.
+	Sagas []InstalledSaga
+	// Accept lists the accepted findings, which also lifts their refusals.
+	Accept []string
+}
+
+// Check refuses the new names that clearly replace a stored one, and writes nothing. Call record once the release is
+// certain to start.
+func (c Checker) Check(ctx context.Context) (record func() error, err error) {
+	state, row, err := c.compare(ctx)
+	if err != nil {
+		return nil, err
+	}
+	renames, err := c.renames(ctx, state)
+	if err != nil {
+		return nil, err
+	}
+	var refusals []error
+	for _, r := range renames {
+		if r.certain && !r.Accepted {
+			refusals = append(refusals, refusal{r.Finding})
+		}
+	}
+	return func() error {
+		if saved, err := c.save(ctx, state, row); saved || err != nil {
+			return err
+		}
+		record, err := c.Check(ctx)
+		if err != nil {
+			return err
+		}
+		return record()
+	}, errors.Join(refusals...)
+}
+
+// Renames returns the stored names that the release or an earlier one may have renamed. For a release that has started,
+// it also confirms that the claims are in use.
+func (c Checker) Renames(ctx context.Context) (found []finding.Finding, _ error) {
+	state, row, err := c.compare(ctx)
+	if err == nil && !state.changed {
+		_, err = c.save(ctx, state, row)
+	}
+	if err != nil {
+		return nil, err
+	}
+	renames, err := c.renames(ctx, state)
+	for _, r := range renames {
+		found = append(found, r.Finding)
+	}
+	return found, err
+}
+
+// Unclaimed returns the stored names that no code seems to claim, other than the renamed ones.
+func (c Checker) Unclaimed(ctx context.Context) (found []finding.Finding, _ error) {
+	state, _, err := c.compare(ctx)
+	if err == nil {
+		err = c.markPending(ctx, state.inventory)
+	}
+	if err != nil {
+		return nil, err
+	}
+	renamed := state.renamed()
+	for _, old := range state.sorted() {
+		inUse := state.claimed[old.Name] || slices.Contains(renamed, old) && old.Kind != Command || state.claimedElsewhere(old)
+		if !inUse && !slices.Contains([]activity{empty, paused, retired}, old.state) {
+			found = append(found, unclaimedFinding(old.Name))
+		}
+	}
+	return found, nil
+}
+
+func (c Checker) compare(ctx context.Context) (_ *comparison, _ *shapecheck.Row, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("check the stored names: %w", err)
+		}
+	}()
+	l := ledger{}
+	row, err := c.Shapes.Load(ctx, ledgerScope, &l)
+	if err != nil {
+		return nil, nil, err
+	}
+	v, err := c.readInventory(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	state := newComparison(v, l, c.Program, c.Claims)
+	isFresh := func(kind Kind) bool {
+		return slices.ContainsFunc(state.fresh, func(claim Claim) bool { return claim.Kind == kind })
+	}
+	if isFresh(Command) && slices.ContainsFunc(state.missing, isCommand) {
+		if err := c.markPending(ctx, v); err != nil {
+			return nil, nil, err
+		}
+	}
+	for _, old := range state.missing {
+		if isFresh(Aggregate) && old.Kind == Aggregate && old.undeclared {
+			if err := c.sampleEvents(ctx, old); err != nil {
+				return nil, nil, err
+			}
+		}
+	}
+	state.advance()
+	return state, row, nil
+}
+
+func (c Checker) save(ctx context.Context, state *comparison, row *shapecheck.Row) (saved bool, err error) {
+	if !state.changed && !state.stale {
+		return true, nil
+	}
+	row.Optional = !state.changed
+	if saved, err = c.Shapes.Save(ctx, row); err != nil {
+		err = fmt.Errorf("record the registered names: %w", err)
+	}
+	return saved, err
+}
+
+func isCommand(n *storedName) bool { return n.Kind == Command }
+
+type rename struct {
+	finding.Finding
+	certain bool
+}
+
+// renames omits the names whose rename can do no harm.
+func (c Checker) renames(ctx context.Context, state *comparison) (found []rename, _ error) {
+	// A command is harmless once the idempotency keys from before its rename have expired.
+	renamed := slices.DeleteFunc(state.renamed(), func(old *storedName) bool {
+		return old.Kind == Command && state.turn >= state.ledger.of(old.Name).Turn+2
+	})
+	if slices.ContainsFunc(renamed, isCommand) {
+		if err := c.markPending(ctx, state.inventory); err != nil {
+			return nil, fmt.Errorf("check the stored names: %w", err)
+		}
+	}
+	for _, old := range renamed {
+		if old.state != empty || old.Kind == Command && state.keys {
+			f := []finding.Finding{renameFinding(old, state.ledger.of(old.Name).Successor)}
+			finding.Accept(f, c.Accept)
+			found = append(found, rename{f[0], state.certain[old.Name] && old.state != empty})
+		}
+	}
+	return found, nil
+}
+
+// refusal is the error for a rename.
+type refusal struct{ finding.Finding }
+
+func (r refusal) Error() string {
+	return fmt.Sprintf("%s: %s; if this is not a rename, add %q to Config.Accept", r.Cause, r.Remedy, r.ID())
+}
+
+// Is matches [shape.ErrIncompatible].
+func (refusal) Is(target error) bool { return target == shape.ErrIncompatible }

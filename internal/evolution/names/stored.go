@@ -1,0 +1,173 @@
+package names
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/stored/live"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+)
+
+// storedName is a name as the store has it.
+type storedName struct {
+	Name
+	state    activity
+	shapes   []shape.Entry
+	triggers []string
+	// undeclared is set if code may use the name without registering it: a category that is appended to directly, or a
+	// topic of enqueued messages.
+	undeclared bool
+}
+
+type activity string
+
+const (
+	empty   activity = "empty"   // nothing is stored under the name
+	idle    activity = "idle"    // no process works on it now
+	running activity = "running" // a process has worked on it just now
+	paused  activity = "paused"  // by an operator, who therefore knows of it
+	expired activity = "expired" // a job that had already stopped firing while others ran
+	retired activity = "retired"
+)
+
+// inventory holds the names of a store.
+type inventory struct {
+	names map[Name]*storedName
+	now   time.Time
+	turn  int64 // of the idempotency keys; those of one turn are gone two turns later
+	keys  bool  // idempotency keys exist
+}
+
+func (v inventory) sorted() []*storedName {
+	return slices.SortedFunc(maps.Values(v.names), func(a, b *storedName) int { return strings.Compare(a.key(), b.key()) })
+}
+
+// add returns the stored name, which is empty if it was not there.
+func (v inventory) add(n Name) *storedName {
+	if v.names[n] == nil {
+		v.names[n] = &storedName{Name: n, state: empty}
+	}
+	return v.names[n]
+}
+
+// readInventory reads everything but the state of commands; see [Checker.markPending].
+func (c Checker) readInventory(ctx context.Context) (v inventory, err error) {
+	v.names = map[Name]*storedName{}
+	db, schema := c.Shapes.DB, c.Shapes.Schema
+	if err := db.QueryRow(ctx, pgsql.Expand(keysSQL, schema)).Scan(&v.now, &v.turn, &v.keys); err != nil {
+		return v, err
+	}
+	var row storedName
+	rows, _ := db.Query(ctx, pgsql.Expand(namesSQL, schema), pgx.QueryExecModeExec, control.Category, registry.RetiredBy) // ForEachRow returns the error
+	if _, err := pgx.ForEachRow(rows, []any{&row.Kind, &row.Name.Name, &row.state, &row.triggers, &row.undeclared}, func() error {
+		*v.add(row.Name) = row
+		return nil
+	}); err != nil {
+		return v, err
+	}
+	for _, s := range c.Sagas {
+		v.add(Name{Saga, s.Name}).state = s.state()
+	}
+	events, commands, err := c.Shapes.Declared(ctx)
+	for category, declared := range events {
+		n := v.add(Name{Aggregate, category})
+		n.shapes, n.undeclared = declared, false
+	}
+	for _, e := range commands {
+		n := v.add(Name{Command, e.Name})
+		n.shapes = append(n.shapes, e)
+	}
+	return v, err
+}
+
+// InstalledSaga is a saga of the store. Unfinished ones have their own finding.
+type InstalledSaga struct {
+	Name                string
+	Retired, Unfinished bool
+}
+
+func (s InstalledSaga) state() activity {
+	switch {
+	case s.Retired:
+		return retired
+	case s.Unfinished:
+		return paused
+	}
+	return idle
+}
+
+// markPending sets the state of the commands that may still run. It reads all of them, so starts rarely call it.
+func (c Checker) markPending(ctx context.Context, v inventory) error {
+	types, err := live.CommandTypes(ctx, c.Shapes.DB, c.Shapes.Schema)
+	for _, name := range types {
+		v.add(Name{Command, name}).state = idle
+	}
+	return err
+}
+
+// sampleEvents describes a category without recorded shapes by the first events of its first stream.
+func (c Checker) sampleEvents(ctx context.Context, category *storedName) (err error) {
+	rows, _ := c.Shapes.DB.Query(ctx, pgsql.Expand(sampleSQL, c.Shapes.Schema), pgx.QueryExecModeExec, category.Name.Name)
+	category.shapes, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (e shape.Entry, err error) {
+		err = row.Scan(&e.Name, &e.Version, &e.ContentType)
+		return e, err
+	})
+	return err
+}
+
+const (
+	keysSQL = `SELECT clock_timestamp(), t.turn, EXISTS (SELECT FROM {schema}.outcomes) FROM {schema}.outcome_turn t`
+
+	// The categories take one index lookup each. A category has no dash, and the dot is the character after the dash.
+	// A topic's last message is an event if a route has published it.
+	namesSQL = `
+WITH RECURSIVE categories (name) AS (
+  (SELECT split_part(s.stream_id, '-', 1) FROM {schema}.streams s WHERE s.version > 0 ORDER BY s.stream_id LIMIT 1)
+  UNION ALL
+  SELECT (SELECT split_part(s.stream_id, '-', 1) FROM {schema}.streams s
+           WHERE s.stream_id >= c.name || '.' AND s.version > 0 ORDER BY s.stream_id LIMIT 1)
+    FROM categories c WHERE c.name IS NOT NULL),
+leases AS (
+  SELECT g.consumer, bool_or(g.owner <> '' AND g.expires_at > clock_timestamp()) AS held, bool_and(starts_with(g.owner, $2::text)) AS retired
+    FROM {schema}.segments g GROUP BY g.consumer)
+(SELECT 'aggregate', c.name, 'idle', NULL::text[], true FROM categories c WHERE c.name <> $1::text LIMIT 10000)
+UNION ALL
+SELECT CASE c.kind WHEN 'inbox' THEN 'inbox' ELSE 'projection' END, c.consumer,
+       CASE WHEN bool_or(l.held) THEN 'running' WHEN bool_and(l.retired) THEN 'retired'
+            WHEN bool_and(c.state = 'paused' OR c.kind = 'inline') THEN 'paused' ELSE 'idle' END,
+       CASE c.kind WHEN 'inbox' THEN array_agg(DISTINCT split_part(substr(c.source, length('topic ') + 1), ', epoch ', 1))
+       ELSE ARRAY(SELECT unnest(p.types) FROM {schema}.projection_versions p JOIN {schema}.consumers h USING (consumer, version)
+                   WHERE p.consumer = c.consumer AND p.role = 'active' AND h.kind = 'projection' AND h.fingerprint = 'handlers') END,
+       false
+  FROM {schema}.consumers c LEFT JOIN leases l ON l.consumer = c.consumer
+ WHERE c.kind IN ('projection', 'inline', 'inbox') GROUP BY c.kind, c.consumer
+UNION ALL
+SELECT 'job', j.job,
+       CASE WHEN max(j.seen_at) < max(max(j.seen_at)) OVER () - interval '5 minutes' THEN 'expired'
+            WHEN max(j.seen_at) > clock_timestamp() - interval '5 minutes' THEN 'running' ELSE 'idle' END,
+       ARRAY[(array_agg(j.expression || ' ' || j.zone ORDER BY j.seen_at DESC))[1]], false
+  FROM {schema}.schedules j GROUP BY j.job
+UNION ALL
+SELECT 'topic', t.topic, 'idle', NULL, NOT EXISTS (SELECT FROM {schema}.events e WHERE e.position = t.position)
+  FROM (SELECT topic, max(position) AS position FROM {schema}.outbox_tails GROUP BY topic) t
+UNION ALL
+SELECT 'group', s.group_name,
+       CASE WHEN bool_or(l.held AND NOT EXISTS (SELECT FROM {schema}.subscribers n
+                                                 WHERE n.consumer = s.consumer AND n.version = s.version AND n.since > s.since))
+            THEN 'running' ELSE 'idle' END, NULL, false
+  FROM {schema}.subscribers s LEFT JOIN leases l ON l.consumer = s.consumer
+ WHERE s.topic <> 'commands' AND s.consumer NOT LIKE 'saga-%-replies' GROUP BY s.group_name`
+
+	sampleSQL = `
+SELECT DISTINCT e.type, e.schema_version, e.content_type FROM {schema}.events e
+ WHERE e.version <= 100 AND e.stream_id = (
+   SELECT min(s.stream_id) FROM {schema}.streams s WHERE s.stream_id >= $1::text || '-' AND s.stream_id < $1::text || '.' AND s.version > 0)`
+)

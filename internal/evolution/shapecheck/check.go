@@ -1,0 +1,238 @@
+// Package shapecheck compares the code with the stored events, saga state and commands before an application starts.
+// It is the only writer of the table shapes.
+//
+// The first check of a scope reads all its payloads and records their shapes. Later checks compare the record with the
+// code and read a fixed number of payloads. Only an incompatible change reads the payloads that no check has seen, to
+// learn whether the affected fields were ever stored. So does the first check after a bulk import.
+//
+// Values with the application's own decoder are checked at every start, against a sample that has each of their forms.
+package shapecheck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+)
+
+// Checker checks the scopes of one application.
+type Checker struct {
+	DB     pgsql.DB
+	Schema string
+	Logger *slog.Logger
+	Ignore []string // names of types whose problems are only logged
+	// SafeHead returns a position at or below which no event can appear any more.
+	SafeHead func() (int64, error)
+	Budget   Budget
+}
+
+// Check returns all problems in one error, and writes only the progress of a long search for values. Call accept once the
+// application is certain to start.
+func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() error, err error) {
+	var refusals []error
+	var problems []shape.Problem
+	changed := make([][]*Row, len(scopes))
+	for i, s := range scopes {
+		if changed[i], problems, err = c.check(ctx, s); err != nil {
+			return nil, fmt.Errorf("check the shapes of %s: %w", s.Name, err)
+		}
+		for _, p := range problems {
+			if !slices.ContainsFunc(refusals, func(other error) bool { return other.Error() == p.Error() }) {
+				refusals = append(refusals, p)
+			}
+		}
+	}
+	return func() error { return errors.Join(c.accept(ctx, scopes, changed), c.RecordTags(ctx, scopes...)) }, errors.Join(refusals...)
+}
+
+// accept saves the changed rows, and checks a scope again if another process has saved it first.
+func (c Checker) accept(ctx context.Context, scopes []Scope, changed [][]*Row) error {
+	var again []Scope
+	for i, rows := range changed {
+		for _, row := range rows {
+			if saved, err := c.Save(ctx, row); err != nil {
+				return fmt.Errorf("record the shapes of %s: %w", scopes[i].Name, err)
+			} else if !saved {
+				again = append(again, scopes[i])
+				break
+			}
+		}
+	}
+	if len(again) == 0 {
+		return nil
+	}
+	accept, err := c.Check(ctx, again...)
+	if err != nil {
+		return err
+	}
+	return accept()
+}
+
+// check returns the rows to save, and the reasons to refuse the code.
+func (c Checker) check(ctx context.Context, s Scope) (changed []*Row, refused []shape.Problem, err error) {
+	r, err := c.load(ctx, s)
+	if err != nil {
+		return nil, nil, err
+	}
+	retyped := !slices.Contains(r.Accepted, s.fingerprint(s.Entries(), c.Ignore)) &&
+		slices.ContainsFunc(s.Compare(slices.Concat(r.Declared, r.Stored)...), func(p shape.Problem) bool { return p.Unsure })
+	search := valueSearch{decoders: s.decoders(r), fromStart: retyped}
+	row, refused, err := c.checkShapes(ctx, s, r)
+	if err != nil {
+		return nil, nil, err
+	}
+	search.savesProgress = len(refused) == 0 // code that lacks a field or type would skip its values
+	values, err := c.checkValues(ctx, s, search)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, p := range c.refuse(values.problems, func(p shape.Problem) bool { return !values.lenient && p.Change != shape.Zeroed }) {
+		if i := slices.IndexFunc(refused, p.Same); i < 0 {
+			refused = append(refused, p)
+		} else {
+			refused[i].Position = p.Position
+		}
+	}
+	return slices.DeleteFunc([]*Row{values.sample, values.builds, row}, func(row *Row) bool { return row == nil }), refused, err
+}
+
+// Audit returns the problems of code that is running, other than the ignored ones. It also advances the samples of values,
+// so that the next start has few events to read.
+func (c Checker) Audit(ctx context.Context, scopes ...Scope) (problems []shape.Problem, _ error) {
+	c.Budget = Budget{deadline: time.Now().Add(auditTime)}
+	for _, s := range scopes {
+		if s.Kind != shape.Event { // unreadable state and commands are held, and reported by their workers
+			continue
+		}
+		found, err := c.audit(ctx, s)
+		if err != nil {
+			return nil, fmt.Errorf("audit the shapes of %s: %w", s.Name, err)
+		}
+		problems = shape.Merge(problems, found...)
+	}
+	return slices.DeleteFunc(problems, func(p shape.Problem) bool { return p.Unsure || slices.Contains(c.Ignore, p.Name) }), nil
+}
+
+func (c Checker) audit(ctx context.Context, s Scope) ([]shape.Problem, error) {
+	r, err := c.load(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	values, err := c.checkValues(ctx, s, valueSearch{decoders: s.decoders(r), savesProgress: true})
+	if err == nil && values.sample != nil {
+		_, err = c.Save(ctx, values.sample)
+	}
+	if err != nil || s.Partial {
+		return values.problems, err
+	}
+	// A later release has written the newest events, if any.
+	head, err := c.SafeHead()
+	if err != nil {
+		return nil, err
+	}
+	survey, _, err := c.survey(ctx, s, max(head-window, 0), nil, false)
+	return shape.Merge(values.problems, slices.Concat(s.Compare(r.Stored...), survey.Problems())...), err
+}
+
+// checkShapes returns the row to save, if any, and the reasons to refuse the code.
+func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _ []shape.Problem, err error) {
+	if r.imported, err = c.importedAfter(ctx, s, r.Position); err != nil {
+		return nil, nil, err
+	}
+	entries := s.Entries()
+	release := s.fingerprint(entries, c.Ignore)
+	// The latest release must also read imported events. An earlier one is a rollback, which must be able to start.
+	accepted := slices.Contains(r.Accepted, release)
+	if accepted && (!r.imported || release != r.Accepted[len(r.Accepted)-1]) {
+		problems, err := c.checkAccepted(ctx, s, r)
+		return nil, problems, err
+	}
+
+	suspected := s.changesTo(r.Declared...)
+	unread := func(e shape.Entry) bool { return s.Partial && !hasName(r.Declared, e.Name) }
+	enforced := func(name string) bool { return !slices.Contains(c.Ignore, name) }
+	// The record cannot answer for ignored problems, for values, or for data that a consumer did not read before.
+	fromStart := len(r.Accepted) == 0 || slices.ContainsFunc(r.Ignored, enforced) ||
+		slices.ContainsFunc(entries, unread) || s.Partial && (r.imported || len(suspected) > 0) ||
+		slices.ContainsFunc(s.Compare(r.Stored...), func(p shape.Problem) bool { return p.Unsure })
+	if fromStart {
+		r.Position, r.Ignored = 0, nil
+		r.Stored = slices.DeleteFunc(r.Stored, func(e shape.Entry) bool {
+			return !slices.ContainsFunc(s.Compare(e), func(p shape.Problem) bool { return !p.Unsure })
+		})
+	}
+	safe, err := c.SafeHead() // before reading, so that an append in flight is left for a later check
+	if err != nil {
+		return nil, nil, err
+	}
+	survey, end, err := c.survey(ctx, s, r.Position, suspected, fromStart || r.imported || len(suspected) > 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	problems := s.confirm(r, survey, suspected)
+	if problems, err = c.addLiveRenames(ctx, s, problems, suspected); err != nil {
+		return nil, nil, err
+	}
+	if !accepted {
+		r.Accepted = append(r.Accepted, release)
+	}
+	r.advance(s, survey, entries, suspected, min(safe, end))
+	for _, p := range problems {
+		if !slices.Contains(r.Ignored, p.Name) {
+			r.Ignored = append(r.Ignored, p.Name)
+		}
+	}
+	return r.row, c.refuse(problems, func(shape.Problem) bool { return true }), nil
+}
+
+// addLiveRenames adds the likely renames of event fields that were never stored, if an earlier release may still run.
+// Each release would read the other's field as zero. State and commands need no such rule: decoding holds them.
+func (c Checker) addLiveRenames(ctx context.Context, s Scope, problems, suspected []shape.Problem) ([]shape.Problem, error) {
+	for _, p := range suspected {
+		if s.category == "" || p.Change != shape.Dropped || !p.Renamed || slices.ContainsFunc(problems, p.Same) {
+			continue
+		}
+		if running, err := registry.AnyLeased(ctx, c.DB, c.Schema); err != nil || !running {
+			return problems, err
+		}
+		p.Unstored = true
+		problems = append(problems, p)
+	}
+	return problems, nil
+}
+
+// checkAccepted checks code that has started before. Fields, types and versions that it lacks come from a later
+// release, and must not prevent a restart or a rollback. It is refused only for a field stored under another name.
+func (c Checker) checkAccepted(ctx context.Context, s Scope, r *record) ([]shape.Problem, error) {
+	// State and commands are checked again when they are decoded, and finding them is not free.
+	if s.Partial || s.Kind != shape.Event && len(s.changesTo(r.Declared...)) == 0 {
+		return nil, nil
+	}
+	survey, _, err := c.survey(ctx, s, r.Position, nil, false)
+	if err != nil {
+		return nil, err
+	}
+	problems := shape.Merge(s.Compare(r.Stored...), survey.Problems()...)
+	problems = slices.DeleteFunc(problems, func(p shape.Problem) bool { return p.OwnDecoder }) // checkValues decides
+	return c.refuse(problems, func(p shape.Problem) bool { return p.Change == shape.Dropped && p.Renamed }), nil
+}
+
+// refuse returns the fatal problems that are not ignored, and logs the others.
+func (c Checker) refuse(problems []shape.Problem, fatal func(shape.Problem) bool) (refused []shape.Problem) {
+	for _, p := range problems {
+		if fatal(p) && !slices.Contains(c.Ignore, p.Name) {
+			refused = append(refused, p)
+		} else {
+			cause, _ := p.Explain() // the remedy would discard a later release's data
+			c.Logger.Warn("daybook: this release cannot read all stored data, which is expected during a deploy, after a rollback or with AllowDataLoss: "+
+				"once a release reads it, rebuild the projections and snapshots that need it", "problem", cause)
+		}
+	}
+	return refused
+}

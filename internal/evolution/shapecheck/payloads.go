@@ -1,0 +1,114 @@
+package shapecheck
+
+import (
+	"bytes"
+	"context"
+	"math"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/stored/live"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+const (
+	// window is the number of rows that one statement covers, and all that a check of compatible code reads.
+	window = 1000
+	// reportEvery is the number of windows between two progress messages.
+	reportEvery = 1000
+)
+
+// survey reads one window of the scope's payloads, or all of them. Events are read from after to the returned end.
+func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []shape.Problem, all bool) (_ *shape.Survey, end int64, err error) {
+	survey := s.Survey()
+	add := func(e shape.Entry, data []byte, _ int64) {
+		plain := personal.Redacted(data)
+		survey.Add(e, plain, !bytes.Equal(plain, data))
+	}
+	names := s.typeNames()
+	for _, p := range suspected {
+		if p.Change == shape.Removed {
+			names = append(names, p.Name)
+		}
+	}
+	if s.Kind == shape.Event {
+		end, _, err = c.readEvents(ctx, s, names, after, add, func(int, int64) (bool, error) { return all, nil })
+		return survey, end, err
+	}
+	return survey, 0, c.readLive(ctx, s, names, all, add)
+}
+
+// visitor receives a payload, and its position if it is an event.
+type visitor func(e shape.Entry, data []byte, position int64)
+
+// readLive streams the saga states or commands that may still be decoded.
+func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool, add visitor) (err error) {
+	limit := window / 2 // applies to the oldest and to the newest rows
+	if all {
+		limit = math.MaxInt32
+	}
+	for _, name := range names {
+		each := func(p live.Payload) error {
+			add(shape.Entry{Name: name, Version: p.Version, ContentType: p.ContentType}, p.Data, 0)
+			return nil
+		}
+		if s.Kind == shape.State {
+			err = live.States(ctx, c.DB, c.Schema, s.saga, s.sagaVersion, limit, each)
+		} else {
+			err = live.Commands(ctx, c.DB, c.Schema, name, limit, each)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readEvents streams the scope's events, and returns the position that it has reached. After each full window, more
+// decides whether it continues.
+func (c Checker) readEvents(
+	ctx context.Context, s Scope, names []string, after int64, add visitor, more func(windows int, end int64) (bool, error),
+) (_ int64, complete bool, _ error) {
+	for page := 1; ; page++ {
+		var end, count int64
+		if err := c.DB.QueryRow(ctx, pgsql.Expand(windowSQL, c.Schema), pgx.QueryExecModeExec, after, window).Scan(&end, &count); err != nil || count == 0 {
+			return after, true, err
+		}
+		rows, _ := c.DB.Query(ctx, pgsql.Expand(eventsSQL, c.Schema), pgx.QueryExecModeExec, after, end, s.category, names) // eachEvent returns the error
+		err := eachEvent(rows, add)
+		if after = end; err != nil || count < window {
+			return after, true, err
+		}
+		if again, err := more(page, after); err != nil || !again {
+			return after, false, err
+		}
+		if page%reportEvery == 0 {
+			c.Logger.Info("daybook: checking stored events against the code", "scope", s.Name, "position", after)
+		}
+	}
+}
+
+func eachEvent(rows pgx.Rows, add visitor) error {
+	var e shape.Entry
+	var data []byte
+	var position int64
+	_, err := pgx.ForEachRow(rows, []any{&position, &e.Name, &e.Version, &e.ContentType, &data}, func() error {
+		add(e, data, position)
+		return nil
+	})
+	return err
+}
+
+// These statements are not prepared, so that their plans lock only the table partitions in range.
+const (
+	windowSQL = `
+SELECT coalesce(max(w.position), 0), count(*)
+  FROM (SELECT e.position FROM {schema}.events e WHERE e.position > $1::bigint ORDER BY e.position LIMIT $2) w`
+
+	eventsSQL = `
+SELECT e.position, e.type, e.schema_version, e.content_type, e.data FROM {schema}.events e
+ WHERE e.position > $1::bigint AND e.position <= $2::bigint
+   AND CASE WHEN $3::text = '' THEN e.type = ANY ($4::text[]) ELSE split_part(e.stream_id, '-', 1) = $3 END`
+)

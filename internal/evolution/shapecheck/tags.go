@@ -1,0 +1,127 @@
+package shapecheck
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// withPersonal adds the personal fields that the code writes to fields, by type name.
+func (s Scope) withPersonal(fields map[string][]string) map[string][]string {
+	all := map[string][]string{}
+	maps.Copy(all, fields)
+	for name, t := range s.Types {
+		if s.Partial || t.Name != name || !t.Current() {
+			continue
+		}
+		if paths, _ := personal.Paths(t.Chain.GoType()); len(paths) > 0 {
+			paths = append(paths, all[name]...)
+			slices.Sort(paths)
+			all[name] = slices.Compact(paths)
+		}
+	}
+	return all
+}
+
+// CheckTags refuses fields that have lost their personal tag. Code that has started before may start again, so that it
+// can restart during a deploy: see [Checker.LostTags].
+func (c Checker) CheckTags(ctx context.Context, scopes ...Scope) error {
+	var refusals []error
+	err := c.eachLostTag(ctx, scopes, func(f finding.Finding, startedBefore bool) {
+		if !startedBefore {
+			refusals = append(refusals, errors.New(f.Cause+": "+f.Remedy))
+		}
+	})
+	return cmp.Or(err, errors.Join(refusals...))
+}
+
+// LostTags reports the fields that another release encrypts and this one does not.
+func (c Checker) LostTags(ctx context.Context, scopes ...Scope) (found []finding.Finding, err error) {
+	err = c.eachLostTag(ctx, scopes, func(f finding.Finding, _ bool) { found = append(found, f) })
+	return found, err
+}
+
+func (c Checker) eachLostTag(ctx context.Context, scopes []Scope, each func(f finding.Finding, startedBefore bool)) error {
+	for _, s := range scopes {
+		if s.Partial {
+			continue
+		}
+		r, err := c.load(ctx, s)
+		if err != nil {
+			return fmt.Errorf("check the shapes of %s: %w", s.Name, err)
+		}
+		for _, f := range s.lostTags(r) {
+			each(f, slices.Contains(r.Accepted, s.fingerprint(s.Entries(), c.Ignore)))
+		}
+	}
+	return nil
+}
+
+func (s Scope) lostTags(r *record) (found []finding.Finding) {
+	for _, name := range slices.Sorted(maps.Keys(r.Personal)) {
+		t := s.Types[name]
+		if t == nil || !t.Current() {
+			continue
+		}
+		_, untagged := personal.Paths(t.Chain.GoType())
+		if lost := slices.DeleteFunc(untagged, func(path string) bool { return !slices.Contains(r.Personal[name], path) }); len(lost) > 0 {
+			found = append(found, finding.Finding{
+				Code: "personal-tag-lost", Subject: name, AfterRollback: true,
+				Cause: fmt.Sprintf("%s %q: field %s is personal in another release, but %s stores it unencrypted, so it cannot be erased",
+					s.Kind, name, strings.Join(lost, " and field "), t.Chain.GoType()),
+				Remedy: `tag it privacy:"personal", or privacy:"public" if that is intended`,
+			})
+		}
+	}
+	return found
+}
+
+// RecordTags stores where payloads have personal fields, so that an erasure finds the values that were stored before
+// their field was tagged. Each field has a row "personal …", which stays until a release tags the field public.
+func (c Checker) RecordTags(ctx context.Context, scopes ...Scope) error {
+	tagged, public := map[string]personal.Field{}, []string{}
+	for _, s := range scopes {
+		for name, t := range s.Types {
+			if t.Chain == nil {
+				continue
+			}
+			for _, f := range t.Chain.TaggedFields() {
+				f.Kind, f.Type = s.Kind, name
+				if row := fmt.Sprintf("personal %s %q %d %q", f.Kind, f.Type, f.Version, f.Path); f.Public {
+					public = append(public, row)
+				} else {
+					tagged[row] = f
+				}
+			}
+		}
+	}
+	if len(tagged)+len(public) == 0 {
+		return nil
+	}
+	rows, err := json.Marshal(tagged)
+	if err == nil {
+		_, err = c.DB.Exec(ctx, pgsql.Expand(`
+WITH removed AS (DELETE FROM {schema}.shapes WHERE scope = ANY ($2::text[]) AND NOT $1::text::jsonb ? scope)
+INSERT INTO {schema}.shapes (scope, revision, record) SELECT key, 1, value FROM jsonb_each($1::text::jsonb) ORDER BY key
+    ON CONFLICT DO NOTHING`, c.Schema), string(rows), public)
+	}
+	if err == nil || pgsql.IsContention(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction) { // another process records them
+		return nil
+	}
+	return fmt.Errorf("record the personal fields: %w", err)
+}
+
+// MarkCopies records that a consumer has stored a personal value in an untagged field, so that erasures name it.
+func MarkCopies(ctx context.Context, db pgsql.DB, schema, consumer string) error {
+	_, err := db.Exec(ctx, pgsql.Expand(`INSERT INTO {schema}.shapes (scope, revision, record) VALUES ('copies ' || $1, 1, '{}') ON CONFLICT DO NOTHING`, schema), consumer)
+	return err
+}

@@ -1,0 +1,124 @@
+package stored
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+)
+
+// format splits an encoded struct, map or list into its encoded members. It returns nil for other values. Only a struct's
+// keys are meaningful. The data must have been decoded before, which bounds its depth and lengths.
+type format func(data []byte) map[string][]byte
+
+func formatOf(codec eventstore.Codec) format {
+	if codec.ContentType() == eventstore.JSON.ContentType() {
+		return jsonMembers
+	}
+	return msgpackMembers
+}
+
+func jsonMembers(data []byte) map[string][]byte {
+	var object map[string]json.RawMessage
+	var list []json.RawMessage
+	if json.Unmarshal(data, &object) != nil && json.Unmarshal(data, &list) != nil || object == nil && list == nil {
+		return nil
+	}
+	members := map[string][]byte{}
+	for name, value := range object {
+		members[name] = value
+	}
+	for i, value := range list {
+		members[strconv.Itoa(i)] = value
+	}
+	return members
+}
+
+func msgpackMembers(data []byte) map[string][]byte {
+	d := msgpack.NewDecoder(bytes.NewReader(data))
+	n, err := d.DecodeArrayLen()
+	keyed := err != nil
+	if keyed {
+		d.Reset(bytes.NewReader(data))
+		n, err = d.DecodeMapLen()
+	}
+	if err != nil || n < 0 {
+		return nil
+	}
+	members := map[string][]byte{}
+	for i := range n {
+		name := strconv.Itoa(i)
+		if keyed {
+			if key, err := d.DecodeRaw(); err != nil || msgpack.Unmarshal(key, &name) != nil {
+				name = string(key)
+			}
+		}
+		if members[name], err = d.DecodeRaw(); err != nil {
+			return nil
+		}
+	}
+	return members
+}
+
+// findAbsent records the field, at any depth of t, whose absence from data is the strongest evidence of a rename.
+func (e *MisreadError) findAbsent(codec upcast.FieldCodec, t reflect.Type, data []byte) {
+	split := formatOf(codec)
+	switch t.Kind() {
+	case reflect.Pointer:
+		e.findAbsent(codec, t.Elem(), data)
+	case reflect.Slice, reflect.Array, reflect.Map:
+		for _, member := range split(data) {
+			e.findAbsent(codec, t.Elem(), member)
+		}
+	case reflect.Struct:
+		owner, fields := codec.Fields(t)
+		if len(fields) == 0 {
+			return
+		}
+		members := split(data)
+		if members == nil {
+			return
+		}
+		unknown := maps.Clone(members)
+		maps.DeleteFunc(unknown, func(name string, _ []byte) bool { return fields[name].Index != nil })
+		for _, name := range slices.Sorted(maps.Keys(fields)) {
+			f, evidence := fields[name], Evidence(0)
+			switch fieldType := owner.FieldByIndex(f.Index).Type; {
+			case name != f.Name: // an alias
+			case members[name] != nil:
+				e.findAbsent(codec, fieldType, members[name])
+			case !f.Omit:
+				evidence = Strong
+			case couldHold(codec, fieldType, unknown):
+				evidence = Plausible
+			default:
+				evidence = Weak
+			}
+			if evidence > e.Evidence {
+				e.Absent, e.Evidence = name, evidence
+			}
+		}
+	}
+}
+
+// couldHold reports whether one of values decodes to a non-zero t. All kinds of numbers count as one type.
+func couldHold(codec upcast.Codec, t reflect.Type, values map[string][]byte) bool {
+	fits := func(t reflect.Type, value []byte) bool {
+		target := reflect.New(t)
+		return codec.Unmarshal(value, target.Interface()) == nil && !target.Elem().IsZero()
+	}
+	integer := reflect.Zero(t).CanInt() || reflect.Zero(t).CanUint()
+	for _, value := range values {
+		if fits(t, value) || integer && fits(reflect.TypeFor[float64](), value) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,92 @@
+// Package live samples the saga states, commands and snapshots that may still be decoded. It only reads.
+package live
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// Payload is an encoded state or command.
+type Payload struct {
+	ContentType string // of its codec
+	Version     int
+	Data        []byte
+}
+
+// States calls each for the limit oldest and limit newest unfinished instances of a saga version, which may overlap.
+// Rows are streamed, so each must not use db.
+func States(ctx context.Context, db pgsql.DB, schema, saga string, sagaVersion, limit int, each func(Payload) error) error {
+	return sample(ctx, db, schema, statesSQL, each, limit, saga, sagaVersion)
+}
+
+// Commands is [States] for commands of a type: queued ones, those that a saga may send again, and delayed ones.
+func Commands(ctx context.Context, db pgsql.DB, schema, commandType string, limit int, each func(Payload) error) error {
+	for _, sql := range []string{queuedSQL, sentSQL} {
+		if err := sample(ctx, db, schema, sql, each, limit, commandType); err != nil {
+			return err
+		}
+	}
+	name, err := eventstore.Msgpack.Marshal(commandType)
+	if err != nil {
+		return err
+	}
+	return sample(ctx, db, schema, delayedSQL, func(state Payload) error {
+		var c struct {
+			Type, ContentType string
+			Data              []byte
+		}
+		if eventstore.Msgpack.Unmarshal(state.Data, &c) != nil || c.Type != commandType { // its saga reports a damaged state
+			return nil
+		}
+		return each(payloadOf(c.ContentType, c.Data))
+	}, limit, name)
+}
+
+func payloadOf(contentType string, data []byte) Payload {
+	base, version := stored.ParseContentType(contentType)
+	return Payload{base, version, data}
+}
+
+// sample reads both ends of a query that ends in ORDER BY. The first argument is the limit.
+func sample(ctx context.Context, db pgsql.DB, schema, sql string, each func(Payload) error, args ...any) error {
+	var contentType string
+	var data []byte
+	rows, _ := db.Query(ctx, pgsql.Expand("("+sql+" LIMIT $1) UNION ALL ("+sql+" DESC LIMIT $1)", schema), args...)
+	if _, err := pgx.ForEachRow(rows, []any{&contentType, &data}, func() error { return each(payloadOf(contentType, data)) }); err != nil {
+		return fmt.Errorf("read stored payloads: %w", err)
+	}
+	return nil
+}
+
+const statesSQL = `
+SELECT content_type, data FROM {schema}.sagas
+ WHERE saga = $2 AND version = $3 AND (ended_at IS NULL OR held > 0 AND paused_at IS NULL) ORDER BY changed_at`
+
+const (
+	queuedSQL = `SELECT coalesce(m.content_type, ''), m.data ` + queuedFrom + ` AND m.type = $2 ORDER BY m.first_position`
+	sentSQL   = `SELECT c.content_type, c.data ` + sentFrom + ` AND c.type = $2 ORDER BY c.sent_at`
+)
+
+const queuedFrom = `
+  FROM {schema}.outbox m
+ WHERE m.topic = 'commands' AND m.type IS NOT NULL
+   AND m.first_position > (SELECT coalesce(min(floor), 0) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
+   AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)`
+
+// A command with a result is not run again, except a reactor's failed one while its reply is a dead letter.
+const sentFrom = `
+  FROM {schema}.saga_commands c
+ WHERE NOT c.closed
+   AND (c.state = 'sent' OR c.run = 0 AND c.state = 'failed' AND EXISTS (
+         SELECT FROM {schema}.letters l
+          WHERE l.consumer = 'saga-' || c.saga || '-replies' AND l.state = 'parked' AND l.causation_id = c.command::text))`
+
+const delayedSQL = `
+SELECT content_type, data FROM {schema}.sagas
+ WHERE kind = 'after' AND ended_at IS NULL AND position($2::bytea IN data) > 0 ORDER BY changed_at`

@@ -1,0 +1,125 @@
+package browse
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+)
+
+// ErrNotFound means that a stream has no events.
+var ErrNotFound = errors.New("not found")
+
+const maxCategories = 500
+
+// Stream describes a stream and its last event.
+type Stream struct {
+	ID           string    `json:"stream"`
+	Version      int64     `json:"version"`
+	Closed       bool      `json:"closed"`
+	PartitionKey string    `json:"partition_key,omitempty"`
+	LastType     string    `json:"last_type"`
+	LastAt       time.Time `json:"last_recorded_at"`
+}
+
+// StreamFilter selects streams. With a Category, Prefix applies to the ID within it, or else to the whole ID.
+type StreamFilter struct{ Category, Prefix string }
+
+var likeEscapes = strings.NewReplacer(`\`, `\\`, `%`, `\%`, `_`, `\_`)
+
+// Streams returns the streams that follow after in byte order. next is empty on the last page. limit must be positive.
+func (r Reader) Streams(ctx context.Context, f StreamFilter, after string, limit int) (streams []Stream, next string, err error) {
+	if err := cmp.Or(checkCategory(f.Category), checkText("prefix", f.Prefix), checkText("after", after)); err != nil {
+		return nil, "", err
+	}
+	prefix := f.Prefix
+	if f.Category != "" {
+		prefix = f.Category + "-" + f.Prefix
+	}
+	streams, err = r.streams(ctx, `s.stream_id LIKE $2 AND s.stream_id > $3`, limit+1, likeEscapes.Replace(prefix)+"%", after)
+	if err == nil && len(streams) == 0 && f.Category != "" && strings.HasPrefix(f.Prefix, f.Category+"-") {
+		return r.Streams(ctx, StreamFilter{Prefix: f.Prefix}, after, limit)
+	}
+	if len(streams) > limit {
+		return streams[:limit], streams[limit-1].ID, nil
+	}
+	return streams, "", err
+}
+
+func checkCategory(category string) error {
+	if strings.Contains(category, "-") {
+		return invalid("category", category, "contains a dash", `give the part before the first dash, such as "order" for order-812`)
+	}
+	return checkText("category", category)
+}
+
+// Stream returns one stream, or [ErrNotFound].
+func (r Reader) Stream(ctx context.Context, id string) (Stream, error) {
+	if _, err := eventstore.ParseStreamID(id); err != nil {
+		return Stream{}, err
+	}
+	streams, err := r.streams(ctx, `s.stream_id = $2`, 1, id)
+	if len(streams) == 0 {
+		return Stream{}, cmp.Or(err, fmt.Errorf("stream %q: %w", id, ErrNotFound))
+	}
+	return streams[0], nil
+}
+
+// streams takes the row limit as its first argument.
+func (r Reader) streams(ctx context.Context, where string, args ...any) ([]Stream, error) {
+	streams, err := collect[Stream]("streams", r.query(ctx, `
+SELECT s.stream_id, s.version, s.closed, s.partition_key, coalesce(e.type, ''), coalesce(e.recorded_at, '0001-01-01Z')
+  FROM (SELECT * FROM {schema}.streams s WHERE s.version > 0 AND `+where+` ORDER BY s.stream_id LIMIT $1) s
+  LEFT JOIN LATERAL (SELECT e.type, e.recorded_at FROM {schema}.events e
+                      WHERE e.stream_id = s.stream_id AND e.version = s.version LIMIT 1) e ON true
+ ORDER BY s.stream_id`, args...))
+	for i := range streams {
+		streams[i].LastAt = streams[i].LastAt.UTC()
+	}
+	return streams, err
+}
+
+// Categories returns the first 500 categories, with one index lookup each.
+func (r Reader) Categories(ctx context.Context) ([]string, error) {
+	// The dot follows the dash in byte order.
+	names, err := pgx.CollectRows(r.query(ctx, `
+WITH RECURSIVE c(name) AS (
+  SELECT split_part(min(stream_id), '-', 1) FROM {schema}.streams
+  UNION ALL
+  SELECT (SELECT split_part(min(stream_id), '-', 1) FROM {schema}.streams WHERE stream_id >= c.name || '.') FROM c WHERE c.name IS NOT NULL)
+SELECT name FROM c WHERE name IS NOT NULL LIMIT $1`, maxCategories), pgx.RowTo[string])
+	return names, wrap("categories", err)
+}
+
+// Events returns up to limit events of s after a version, or fewer if they reach 4 MiB. next is the value of after for
+// the following page, or 0 at the end.
+func (r Reader) Events(ctx context.Context, s Stream, after int64, limit int) (events []Event, next int64, err error) {
+	page, err := r.versions(ctx, s.ID, after, after+min(int64(limit), s.Version-after))
+	if err == nil && len(page) == 0 && limit > 0 && after < s.Version {
+		return nil, 0, eventrows.MissingVersion(after + 1)
+	}
+	events = make([]Event, len(page))
+	for i, e := range page {
+		if want := after + int64(i) + 1; int64(e.Version) != want {
+			return nil, 0, eventrows.MissingVersion(want)
+		}
+		events[i], next = r.event(e), int64(e.Version)
+	}
+	if next == s.Version {
+		next = 0
+	}
+	return events, next, err
+}
+
+func (r Reader) versions(ctx context.Context, stream string, after, through int64) ([]eventstore.RecordedEvent, error) {
+	const sql = `SELECT * FROM {schema}.events WHERE stream_id = $1 AND version > $2 AND version <= $3 ORDER BY version`
+	return r.queryEvents(ctx, pagesize.SQL(eventrows.Columns, sql, "version", pagesize.EventSize, pagesize.Bytes), stream, after, through)
+}

@@ -1,0 +1,96 @@
+// Package bulk holds the parts that operator APIs share: bounded transactions, keyset paging, input validation and
+// waiting for a plan. A plan is a bulk operation on a fixed selection. Each API keeps its own tables and plan type.
+package bulk
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// DB is a pool, a connection or a transaction.
+type DB interface {
+	Begin(ctx context.Context) (pgx.Tx, error)
+}
+
+// Tx configures a transaction. A zero timeout keeps the session's setting.
+type Tx struct {
+	// ReadOnly selects one snapshot for all statements. Otherwise the isolation level is read committed.
+	ReadOnly                      bool
+	StatementTimeout, LockTimeout time.Duration
+}
+
+// Run calls f in a transaction, or in a savepoint if db is a transaction. Sequential scans are off: statistics from the
+// time when a table was empty would favour them.
+func (t Tx) Run(ctx context.Context, db DB, f func(pgx.Tx) error) (err error) {
+	if pool, ok := db.(*pgxpool.Pool); ok {
+		defer func() { pgsql.ResetIfReadOnly(pool, err) }()
+	}
+	tx, err := t.begin(ctx, db)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback(context.WithoutCancel(ctx)) }() // restores the caller's settings after a read
+	if _, err := tx.Exec(ctx, settingsSQL, t.StatementTimeout.Milliseconds(), t.LockTimeout.Milliseconds()); err != nil {
+		return err
+	}
+	if err := f(tx); err != nil || t.ReadOnly {
+		return err
+	}
+	return tx.Commit(ctx)
+}
+
+func (t Tx) begin(ctx context.Context, db DB) (pgx.Tx, error) {
+	conn, ok := db.(interface {
+		BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
+	})
+	switch {
+	case !ok:
+		return db.Begin(ctx)
+	case t.ReadOnly:
+		return conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly})
+	}
+	return conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+}
+
+const settingsSQL = `
+SELECT CASE WHEN $1::bigint > 0 THEN set_config('statement_timeout', $1::bigint::text, true) END,
+       CASE WHEN $2::bigint > 0 THEN set_config('lock_timeout', $2::bigint::text, true) END,
+       set_config('enable_seqscan', 'off', true), set_config('plan_cache_mode', 'force_custom_plan', true), set_config('jit', 'off', true)`
+
+// Into adapts scan targets in place: times are read in UTC and as zero for NULL, and positions from their ordinals.
+func Into(targets ...any) []any {
+	for i, target := range targets {
+		switch t := target.(type) {
+		case *time.Time:
+			targets[i] = &converted[time.Time]{func(v time.Time) { *t = v.UTC() }}
+		case *eventstore.Position:
+			targets[i] = &converted[int64]{func(v int64) { *t = eventstore.PositionAt(v) }}
+		}
+	}
+	return targets
+}
+
+type converted[T any] struct{ set func(T) }
+
+// Scan implements [sql.Scanner].
+func (c *converted[T]) Scan(src any) error {
+	var value sql.Null[T]
+	err := value.Scan(src)
+	c.set(value.V)
+	return err
+}
+
+// Collect reads all rows into the targets of a new T each, adapted by [Into]. It also reports the error of the query.
+func Collect[T any](rows pgx.Rows, targets func(*T) []any) ([]T, error) {
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (item T, err error) {
+		err = row.Scan(Into(targets(&item)...)...)
+		return item, err
+	})
+}

@@ -1,0 +1,127 @@
+// Package findingstore keeps the findings of applications in PostgreSQL.
+package findingstore
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// Kind is a group of checks. Processes with different roles run different kinds, so each is replaced on its own.
+type Kind string
+
+// The kinds of findings.
+const (
+	Start  Kind = "start"
+	Audit  Kind = "audit"
+	Broker Kind = "broker"
+)
+
+// Store holds the findings of one release of a program.
+type Store struct {
+	DB     *pgxpool.Pool
+	Schema string
+	// Program tells the applications of one event store apart, and Wiring the releases of one application.
+	Program, Wiring string
+}
+
+// Replace makes findings the program's current ones of that kind. A release's first start is also kept, as the kind
+// "first".
+func (s Store) Replace(ctx context.Context, kind Kind, findings []finding.Finding) error {
+	list, err := json.Marshal(pgsql.NotNull(findings))
+	if err != nil {
+		return err
+	}
+	// Replicas write the same row, which a stricter default isolation level would refuse.
+	return pgx.BeginTxFunc(ctx, s.DB, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, pgsql.Expand(`
+INSERT INTO {schema}.findings (program, wiring, kind, checked_at, list)
+SELECT $1, $2, k, clock_timestamp(), $4::text::jsonb FROM unnest(ARRAY[$3::text, 'first']) k WHERE k = $3::text OR $3::text = 'start'
+    ON CONFLICT (program, wiring, kind) DO UPDATE SET checked_at = excluded.checked_at, list = excluded.list WHERE excluded.kind <> 'first'`, s.Schema),
+			s.Program, s.Wiring, string(kind), string(list))
+		return err
+	})
+}
+
+// Current returns the program's current findings of that kind.
+func (s Store) Current(ctx context.Context, kind Kind) (found []finding.Finding, _ error) {
+	all, err := List(ctx, s.DB, s.Schema)
+	for _, f := range all {
+		if f.Program == s.Program && f.Kind == kind {
+			found = append(found, f.Finding)
+		}
+	}
+	return found, err
+}
+
+// StartedWithout reports whether this release has started before, and did not have f at its first start.
+func (s Store) StartedWithout(ctx context.Context, f finding.Finding) (started bool, err error) {
+	err = s.DB.QueryRow(ctx, pgsql.Expand(`
+SELECT EXISTS (SELECT FROM {schema}.findings WHERE wiring = $1 AND kind = 'first'
+                  AND NOT list @> jsonb_build_array(jsonb_build_object('code', $2::text, 'subject', $3::text)))`, s.Schema),
+		s.Wiring, f.Code, f.Subject).Scan(&started)
+	return started, err
+}
+
+// Stored is a finding with its origin.
+type Stored struct {
+	finding.Finding
+	Program   string    `json:"program"`
+	Kind      Kind      `json:"kind"`
+	CheckedAt time.Time `json:"checkedAt"`
+}
+
+// List returns the current findings of all programs, the accepted ones last. It leaves out programs that have not run
+// for a week. Missing history is checked now, whatever they have recorded.
+func List(ctx context.Context, db pgsql.DB, schema string) ([]Stored, error) {
+	rows, _ := db.Query(ctx, pgsql.Expand(`
+SELECT f.finding, latest.program, latest.kind, latest.checked_at
+  FROM (SELECT DISTINCT ON (program, kind) * FROM {schema}.findings
+         WHERE kind <> 'first' AND checked_at > now() - interval '7 days' ORDER BY program, kind, checked_at DESC) latest,
+       jsonb_array_elements(latest.list) f (finding)
+ ORDER BY f.finding->'accepted', f.finding->>'code', f.finding->>'subject', latest.program`, schema))
+	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Stored, err error) {
+		err = row.Scan(&s.Finding, &s.Program, &s.Kind, &s.CheckedAt)
+		return s, err
+	})
+	if err == nil {
+		list, err = WithCurrentHistory(ctx, db, schema, list)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list findings: %w", err)
+	}
+	return list, nil
+}
+
+// ListWithErasures is [List] with the current findings of completed erasures, which programs record only every hour.
+func ListWithErasures(ctx context.Context, pool *pgxpool.Pool, schema string) ([]Stored, error) {
+	list, err := List(ctx, pool, schema)
+	if err != nil {
+		return nil, err
+	}
+	ofErasures, err := erasure.New(pool, schema).Findings(ctx)
+	if err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		return nil, fmt.Errorf("list findings: %w", err)
+	}
+	if err == nil {
+		list = slices.DeleteFunc(list, func(s Stored) bool {
+			return strings.HasPrefix(s.Code, "erasure-") && !slices.ContainsFunc(ofErasures, func(f finding.Finding) bool { return f.ID() == s.ID() })
+		})
+	}
+	for _, f := range slices.Backward(ofErasures) {
+		if !slices.ContainsFunc(list, func(s Stored) bool { return s.ID() == f.ID() }) {
+			list = slices.Insert(list, 0, Stored{f, "completed erasures", Audit, time.Now()})
+		}
+	}
+	return list, nil
+}

@@ -1,0 +1,159 @@
+package overview
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/retry"
+)
+
+// State is what a consumer is doing.
+type State string
+
+// The states of a consumer.
+const (
+	Running    State = "running"
+	Rebuilding State = "rebuilding"
+	Ready      State = "ready"     // built, and waiting for a manual switch
+	NoWorker   State = "no worker" // at least one segment has no lease, whatever the lag
+	Waiting    State = "waiting"   // a build or shadow that no process runs; readers do not depend on it yet
+	Blocked    State = "blocked"   // a build that cannot become active
+	Paused     State = "paused"
+	Stopped    State = "stopped"  // by an error
+	Outgoing   State = "outgoing" // active but no longer deployed, while a deployed version catches up
+	Retired    State = "retired"  // a previous version, a cancelled build, or retired by an operator
+)
+
+// Consumer is one version of a consumer, or its shadow, with its segments folded together.
+type Consumer struct {
+	Name    string `json:"name"`
+	Version int    `json:"version"`
+	// Shadow marks the rebuild of a version that stays active meanwhile.
+	Shadow bool `json:"shadow,omitempty"`
+	// Kind is "projection", "inline", "saga", "dispatcher", "relay" or "inbox".
+	Kind string `json:"kind"`
+	// Role is "active", "building" or "retired" for a projection, and empty for other kinds.
+	Role  string `json:"role,omitempty"`
+	State State  `json:"state"`
+	// Reason may quote a handler's error.
+	Reason string `json:"reason,omitempty"`
+	// Checkpoint is the lowest of all segments. Ahead reports that one lies beyond the end of the log.
+	Checkpoint int64 `json:"checkpoint"`
+	Ahead      bool  `json:"ahead,omitempty"`
+	// Lag holds the events of any type up to the safe head that it has not passed, or the messages of its topic.
+	Lag Backlog `json:"lag"`
+	// LagUnknown is set for an inbox, whose positions belong to another store.
+	LagUnknown bool `json:"lag_unknown,omitempty"`
+	// CatchUp is nil if unknown. See [Reading.Estimate].
+	CatchUp *CatchUp `json:"catch_up,omitempty"`
+	// Progress is the share of the log that a projection has passed, from 0 to 1.
+	Progress float64  `json:"progress,omitempty"`
+	Owners   []string `json:"owners"`
+	// NoWorkerFor is the longest time that any segment has been without a worker.
+	NoWorkerFor time.Duration `json:"no_worker_ns"`
+	// DeadLetters wait for an operator, one per blocked key. Retrying counts the keys that are retried automatically.
+	DeadLetters Backlog   `json:"dead_letters"`
+	Retrying    int64     `json:"retrying"`
+	Segments    []Segment `json:"segments"`
+
+	deployed  bool // a process defines this version of a projection
+	candidate bool // it runs, and can become active without an operator
+	replaying bool // it has not reached its target, so its lag is as old as the events that it replays
+
+	stalledFor time.Duration // the longest time that a segment with lag has not advanced
+}
+
+// Segment is a range of partitions with its own lease and checkpoint.
+type Segment struct {
+	Number        int       `json:"number"`
+	Owner         string    `json:"owner"`
+	NoWorkerSince time.Time `json:"no_worker_since,omitzero"`
+	Checkpoint    int64     `json:"checkpoint"`
+	Lag           Backlog   `json:"lag"`
+	BlockedKeys   int64     `json:"blocked_keys"`
+}
+
+// CatchUp is the time until a consumer reaches the safe head at the current rates.
+type CatchUp struct {
+	ETA   time.Duration `json:"eta_ns"`
+	Never bool          `json:"never,omitempty"`
+}
+
+// String accepts a nil receiver.
+func (c *CatchUp) String() string {
+	switch {
+	case c == nil:
+		return "-"
+	case c.Never:
+		return "not gaining"
+	}
+	return Span(c.ETA + time.Second - 1)
+}
+
+// InService reports whether the consumer is expected to make progress, now or after an operator's action.
+func (c Consumer) InService() bool { return c.State != Retired && c.State != Outgoing }
+
+// Working reports whether workers are processing the consumer.
+func (c Consumer) Working() bool {
+	return c.State == Running || c.State == Rebuilding || c.State == Ready
+}
+
+// ShowsLag reports whether to display lag, which is that of c or of one of its segments. Without a worker, zero lag would
+// look healthy.
+func (c Consumer) ShowsLag(lag Backlog) bool { return !c.LagUnknown && (c.Working() || lag.Count > 0) }
+
+// needsNewerCode reports whether its workers have met an event that they cannot read.
+func (c Consumer) needsNewerCode() bool { return c.Reason == registry.NeedsNewerCode }
+
+func (c Consumer) isProjection() bool { return c.Kind == "projection" || c.Kind == "inline" }
+
+// title names the consumer at the start of a sentence.
+func (c Consumer) title() string {
+	switch {
+	case c.Shadow:
+		return fmt.Sprintf("The rebuild of projection %s v%d", c.Name, c.Version)
+	case c.isProjection():
+		return fmt.Sprintf("Projection %s v%d", c.Name, c.Version)
+	case c.Kind == "relay":
+		return "The outbox relay"
+	case c.Kind == "dispatcher":
+		return "The command dispatcher"
+	}
+	return "Consumer " + c.Name
+}
+
+// keepingUp is the lag of a healthy consumer under load. It counts as caught up.
+const keepingUp = 2 * time.Second
+
+// Estimate sets each lagging consumer's time to catch up from its progress since an earlier reading. The slowest segment
+// decides. Without it, CatchUp is known only for rebuilds and for consumers that keep up.
+func (r *Reading) Estimate(earlier Reading) {
+	seconds := r.At.Sub(earlier.At).Seconds()
+	rate := func(from, to int64) float64 { return float64(r.Log.distance(from, to)) / seconds }
+	for n := range r.Consumers {
+		c := &r.Consumers[n]
+		i := slices.IndexFunc(earlier.Consumers, func(o Consumer) bool {
+			return o.Name == c.Name && o.Version == c.Version && o.Shadow == c.Shadow && len(o.Segments) == len(c.Segments)
+		})
+		if i < 0 || seconds <= 0 || !c.Working() || c.Lag.Age < keepingUp {
+			continue
+		}
+		var slowest CatchUp
+		for k, s := range c.Segments {
+			if s.Lag.Age < keepingUp {
+				continue
+			}
+			e := retry.Drain(r.Log.distance(s.Checkpoint, r.Log.SafeHead), 1,
+				rate(earlier.Consumers[i].Segments[k].Checkpoint, s.Checkpoint), rate(earlier.Log.SafeHead, r.Log.SafeHead))
+			slowest = CatchUp{max(slowest.ETA, e.ETA), slowest.Never || e.Never}
+		}
+		switch {
+		case !slowest.Never:
+			c.CatchUp = &slowest
+		case c.CatchUp == nil: // a rebuild keeps its own estimate, because one of its batches can outlast the interval
+			c.CatchUp = &CatchUp{Never: true}
+		}
+	}
+}

@@ -1,0 +1,96 @@
+// Package statussql holds the queries on the head of the log and its consumers, which the store and the overview share.
+package statussql
+
+import "github.com/daybook-go/daybook/internal/worker/registry"
+
+const (
+	// registeredX rebuilds the position above which a writer registered from the 31 bits that its lock carries, near H.
+	// An X above H (registered after H was read) comes out above H and does not matter.
+	registeredX = `h.h - ((h.h - l.objid::bigint + 16777216) & 2147483647) + 16777216`
+
+	registeredLocks = `l.locktype = 'advisory' AND l.granted AND l.objsubid = 2 AND l.classid = '{schema}.log_position'::regclass::oid
+       AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())`
+
+	// SafeHead reads the highest committed position H at or above $1, and the safe head.
+	// The reference to h.h inside the lateral query makes PostgreSQL read H before the locks; the other order loses
+	// events. The head also stays at or below the sequence, which is read after the statement's snapshot was taken.
+	// The whole log is searched only if a failover lost position $1. It fails if a table partition beyond H is missing.
+	SafeHead = `
+WITH t AS MATERIALIZED (
+  SELECT CASE WHEN x.timeline <> nullif({schema}.wal_timeline(), 0) THEN ` + unrecorded + ` ELSE x.timeline_start END AS start,
+         (` + LastDrawn + `) AS drawn
+    FROM {schema}.store x WHERE x.singleton),
+h AS MATERIALIZED (
+  SELECT coalesce(greatest((SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint),
+                           (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint)),
+                  CASE WHEN $1::bigint BETWEEN 1 AND t.start THEN {schema}.log_end(0) END) AS h, t.start, t.drawn
+    FROM t),
+s AS MATERIALIZED (
+  SELECT h.h, least(h.h, x.x, CASE WHEN h.drawn < h.h THEN h.drawn END) AS safe, h.start, h.drawn
+    FROM h, LATERAL (SELECT min(` + registeredX + `) AS x FROM pg_locks l WHERE ` + registeredLocks + `) x)
+SELECT s.h, s.safe, s.start, s.drawn < greatest(s.h, s.start),
+       CASE WHEN $1::bigint BETWEEN 1 AND s.start AND s.h > $1::bigint THEN {schema}.position_lost($1::bigint) ELSE false END,
+       set_config('daybook.safe', coalesce(s.safe, 0)::text, true)
+  FROM s WHERE CASE WHEN s.drawn <= s.h THEN true ELSE {schema}.require_history(coalesce(s.h, $1::bigint - 1)) END`
+
+	// unrecorded stands for the start of a timeline that ensure_timeline has not recorded yet.
+	unrecorded = `9223372036854775807`
+
+	// LastDrawn reads the last position that the sequence has handed out. It names the grant that a role lacks for that.
+	LastDrawn = `SELECT {schema}.last_drawn()`
+
+	// Blocker finds the open append with the lowest position. $1 is H.
+	Blocker = `
+SELECT coalesce(l.pid, 0), coalesce(a.application_name, ''), 
+       CASE WHEN l.pid IS NULL THEN 'prepared' ELSE coalesce(a.state, 'not visible to this role without pg_read_all_stats') END,
+       coalesce(extract(epoch FROM clock_timestamp() - coalesce(a.xact_start, p.prepared)), 0)::float8, ` + registeredX + `, coalesce(p.gid, '')
+  FROM (SELECT $1::bigint AS h) h, pg_locks l
+  LEFT JOIN pg_stat_activity a ON a.pid = l.pid
+  LEFT JOIN LATERAL (SELECT x.gid, x.prepared FROM pg_locks t JOIN pg_prepared_xacts x ON x.transaction = t.transactionid
+                      WHERE l.pid IS NULL AND t.pid IS NULL AND t.locktype = 'transactionid'
+                        AND t.virtualtransaction = l.virtualtransaction LIMIT 1) p ON true
+ WHERE ` + registeredLocks + `
+ ORDER BY 5, coalesce(a.xact_start, p.prepared) LIMIT 1`
+)
+
+// SlotLimit is how many bytes of write-ahead log a slot may retain before it is reported.
+const SlotLimit = 1 << 30
+
+// Slots lists the replication slots that retain at least $1 bytes.
+const Slots = `
+SELECT slot_name::text, active, pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint
+  FROM pg_replication_slots
+ WHERE pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn) >= $1::bigint
+ ORDER BY slot_name`
+
+// OldestUnsent is when the first message that a relay's segment g has not sent was recorded: of each partition the first,
+// by the index on partitions, from the block of positions on that the floor is in.
+// BETWEEN keeps the planner off the primary key, which it would scan in full for each empty partition.
+const OldestUnsent = `
+         (SELECT min(m.recorded_at) FROM generate_series(g.first_partition, g.last_partition) AS p(n), LATERAL (
+            SELECT o.recorded_at FROM {schema}.outbox o
+             WHERE o.partition BETWEEN p.n AND p.n AND o.first_position >= (g.floor >> 12) << 12 AND o.last_position > g.floor AND o.first_position <= $1::bigint
+             ORDER BY o.partition, o.first_position LIMIT 1) m)`
+
+// Consumers returns one row per segment. $1 is the safe head. For a consumer of a topic it scans at most 1,000 outbox
+// rows, and learns from the relay's last sent messages whether more follow.
+const Consumers = `
+WITH aside AS MATERIALIZED (SELECT consumer, version, partition, count(*) AS n FROM {schema}.parked GROUP BY consumer, version, partition)
+SELECT c.consumer, c.version, c.kind, coalesce(g.segment, 0), c.state,
+       CASE WHEN c.state = 'running' AND g.owner = '` + registry.NeedsNewerCode + `' THEN g.owner ELSE c.reason END, c.since,
+       CASE WHEN g.expires_at > statement_timestamp() THEN g.owner ELSE '' END, coalesce(g.floor, $1::bigint),
+       CASE WHEN g.floor < $1::bigint AND c.kind = 'relay' THEN` + OldestUnsent + `
+            WHEN g.floor < $1::bigint AND c.source LIKE 'topic %' THEN
+         (SELECT coalesce(min(x.recorded_at) FILTER (WHERE x.topic = substr(c.source, 7)),
+                          CASE WHEN count(*) = 1000 AND EXISTS (SELECT FROM {schema}.outbox_tails t
+                                      WHERE t.consumer = 'outbox-relay' AND t.topic = substr(c.source, 7) AND t.position > g.floor) THEN max(x.recorded_at) END)
+            FROM (SELECT o.recorded_at, o.topic FROM {schema}.outbox o
+                   WHERE o.first_position >= (g.floor >> 12) << 12 AND o.last_position > g.floor AND o.first_position <= $1::bigint
+                   ORDER BY o.first_position LIMIT 1000) x)
+            WHEN g.floor < $1::bigint THEN
+         (SELECT e.recorded_at FROM {schema}.events e WHERE e.position > g.floor AND e.position <= $1::bigint ORDER BY e.position LIMIT 1) END,
+       (SELECT coalesce(sum(a.n), 0)::bigint FROM aside a WHERE a.consumer = c.consumer AND a.version = c.version
+           AND a.partition BETWEEN g.first_partition AND g.last_partition),
+       CASE WHEN g.expires_at <= statement_timestamp() THEN greatest(g.expires_at, g.committed_at, c.since) END
+  FROM {schema}.consumers c LEFT JOIN {schema}.segments g USING (consumer, version)
+ ORDER BY c.consumer, c.version, g.segment`

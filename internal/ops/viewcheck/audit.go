@@ -1,0 +1,169 @@
+package viewcheck
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+)
+
+// The limits of the audit of one view.
+const (
+	// runEvents and runTime limit one run. A longer replay continues in the next run.
+	runEvents = 100_000
+	runTime   = 10 * time.Second
+	// cheapEvents limits a replay that reads only the streams of the sample, and one that is repeated after a good result.
+	cheapEvents = 10_000
+)
+
+// Log is the store that an audit reads.
+type Log struct {
+	// Pool lends one connection at a time, and none while events are folded.
+	Pool     *pgxpool.Pool
+	SafeHead func(context.Context) (eventstore.Position, error)
+	// RunEvents, unless 0, replaces the limit of events per view and run.
+	RunEvents int
+}
+
+// Audits compares samples of views with a replay by the code of this process. It writes nothing. The zero value is
+// ready, and safe for concurrent use.
+type Audits struct {
+	once   sync.Once
+	lock   chan struct{}
+	audits map[registry.Ref]*audit
+}
+
+// audit is the state of one view between runs.
+type audit struct {
+	stamp  stamp
+	replay *replay // nil unless one is unfinished
+	done   bool    // an expensive replay found no difference
+	// compared and different count the rows of the last finished replay.
+	compared, different int
+}
+
+// Run continues the audit of each subject, and returns the findings of the last finished ones. A view is left for a
+// later run while it is inactive, incomplete, touched by an erasure, or written by code with more event types.
+func (a *Audits) Run(ctx context.Context, log Log, subjects []Subject) (found []finding.Finding, err error) {
+	if !a.acquire(ctx) {
+		return nil, ctx.Err()
+	}
+	defer func() { <-a.lock }()
+	for _, s := range subjects {
+		if s.NewSample == nil {
+			continue
+		}
+		if a.audits[s.Ref] == nil {
+			a.audits[s.Ref] = &audit{}
+		}
+		state := a.audits[s.Ref]
+		if runErr := state.run(ctx, log, s); runErr != nil && !inconclusive(runErr) {
+			err = errors.Join(err, fmt.Errorf("audit projection %s: %w", s.Ref, runErr))
+		}
+		if state.different > 0 {
+			found = append(found, state.finding(s))
+		}
+	}
+	return found, err
+}
+
+// Rebuilt reports whether a table in which an audit has found a difference has been rebuilt since. Without such a
+// table, it sends no statement.
+func (a *Audits) Rebuilt(ctx context.Context, db pgsql.DB, subjects []Subject) bool {
+	if !a.acquire(ctx) {
+		return false
+	}
+	defer func() { <-a.lock }()
+	return slices.ContainsFunc(subjects, func(s Subject) bool {
+		state := a.audits[s.Ref]
+		if state == nil || state.different == 0 {
+			return false
+		}
+		_, now, err := readStamp(ctx, db, s)
+		return err == nil && !now.sameRows(state.stamp)
+	})
+}
+
+func (a *Audits) acquire(ctx context.Context) bool {
+	a.once.Do(func() { a.lock, a.audits = make(chan struct{}, 1), map[registry.Ref]*audit{} })
+	select {
+	case a.lock <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// inconclusive reports the errors that a deployment causes, or that the view's workers report themselves. The text of
+// a foldError may also quote a payload.
+func inconclusive(err error) bool {
+	_, inFold := errors.AsType[foldError](err)
+	return inFold || errors.Is(err, errMoved) || errors.Is(err, eventstore.ErrHistory) ||
+		pgsql.IsMissing(err) || pgsql.IsContention(err) || pgsql.Is(err, pgsql.InsufficientPrivilege)
+}
+
+func (a *audit) run(ctx context.Context, log Log, s Subject) (err error) {
+	defer func() {
+		if recover() != nil {
+			a.replay, err = nil, foldError{errors.New("encoding or decoding a row panicked")}
+		}
+	}()
+	if ready, err := a.refresh(ctx, log.Pool, s); err != nil || !ready || a.done {
+		return err
+	}
+	if a.replay == nil {
+		if a.replay, err = beginReplay(ctx, log, s, a.stamp); err != nil {
+			return err
+		}
+	}
+	r := a.replay
+	finished, err := r.proceed(ctx, log.Pool, cmp.Or(log.RunEvents, runEvents))
+	if _, inFold := errors.AsType[foldError](err); inFold {
+		a.replay = nil // a page may be folded in part
+	}
+	if err != nil || !finished {
+		return err
+	}
+	if _, err := a.refresh(ctx, log.Pool, s); err != nil || a.replay == nil {
+		return err
+	}
+	a.replay = nil
+	a.compared, a.different = r.count()
+	a.done = a.different == 0 && r.read > cheapEvents
+	return nil
+}
+
+// refresh forgets the results that a rebuild, a switch or an erasure has outdated. It reports whether s can be audited.
+func (a *audit) refresh(ctx context.Context, db pgsql.DB, s Subject) (ready bool, err error) {
+	_, now, err := readStamp(ctx, db, s)
+	switch {
+	case err != nil:
+		return false, err
+	case !now.sameRows(a.stamp):
+		*a = audit{}
+	case now != a.stamp:
+		a.replay = nil
+	}
+	a.stamp = now
+	return now.ready, nil
+}
+
+func (a *audit) finding(s Subject) finding.Finding {
+	return finding.Finding{
+		Code: "view-differs-from-replay", Subject: s.Ref.Name,
+		Cause: fmt.Sprintf("projection %s: %d of %d sampled rows differ from a replay: a fold has changed or is not pure, or rows were changed by SQL",
+			s.Ref, a.different, a.compared),
+		Remedy: "raise its Version, or run `" + safetext.Command("daybook projection rebuild %s", s.Ref.Name) + "` once no older code runs",
+	}
+}

@@ -1,0 +1,139 @@
+package viewcheck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+)
+
+const pageEvents = 1000
+
+// applied describes the events that a view's rows contain.
+type applied struct {
+	registry.Cut         // empty for an inline view, whose queue is consulted when events are read
+	discarded    []int64 // sorted
+	start        int64   // exclusive; not 0 if a subscription began at the head
+	settled      int64   // up to here, only dead letters can still be applied
+	end          int64
+}
+
+// readApplied needs a snapshot, or locks that keep the view from advancing.
+func (w Worker) readApplied(ctx context.Context, tx pgx.Tx) (a applied, err error) {
+	b := w.Build
+	if b.IsInline() {
+		err = tx.QueryRow(ctx, w.sql(`
+SELECT head, least(head, (SELECT min(position) - 1 FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2))
+  FROM (SELECT coalesce(max(position), 0) AS head FROM {schema}.events) e WHERE {schema}.require_history(head)`), b.Name, b.Version).Scan(&a.end, &a.settled)
+		return a, eventrows.ExplainMissing(err)
+	}
+	if a.Cut, err = registry.ReadCut(ctx, tx, b.Ref); err != nil {
+		return a, err
+	}
+	if len(a.Applied) == 0 {
+		return a, errors.New("the version has no checkpoint: install it again")
+	}
+	a.settled, a.end = slices.Min(a.Applied), slices.Max(a.Applied)
+	err = tx.QueryRow(ctx, w.sql(`
+SELECT ARRAY(SELECT position FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND state = 'discarded' ORDER BY position),
+       (SELECT coalesce(min(start_position), 0) FROM {schema}.subscribers WHERE consumer = $1 AND version = $2)`), b.Name, b.Version).
+		Scan(&a.discarded, &a.start)
+	return a, err
+}
+
+func (a applied) contains(e *eventstore.RecordedEvent) bool {
+	position := e.Position.Ordinal()
+	blockedFrom, blocked := a.Parked[e.PartitionKey]
+	_, discarded := slices.BinarySearch(a.discarded, position)
+	return position <= a.Applied[e.Partition] && !(blocked && position >= blockedFrom) && !discarded
+}
+
+// continues reports whether a contains the same events as earlier, up to the settled position of earlier.
+func (a applied) continues(earlier applied) bool {
+	later := func(position int64) bool { return position > earlier.settled }
+	omitted := func(a applied) (map[string]int64, []int64) {
+		parked := maps.Clone(a.Parked)
+		maps.DeleteFunc(parked, func(_ string, position int64) bool { return later(position) })
+		return parked, slices.DeleteFunc(slices.Clone(a.discarded), later)
+	}
+	parked, discarded := omitted(a)
+	wasParked, wasDiscarded := omitted(earlier)
+	return a.settled >= earlier.settled && maps.Equal(parked, wasParked) && slices.Equal(discarded, wasDiscarded)
+}
+
+// fold folds the applied events after one position and up to another. It calls afterPage with each position reached.
+func (w Worker) fold(ctx context.Context, db pgsql.DB, rows Rows, a applied, after, end int64, afterPage func(position int64)) error {
+	for after = max(after, a.start); after < end; {
+		var page eventstore.Page
+		var err error
+		if w.Build.IsInline() {
+			page, err = w.readInline(ctx, db, after, end)
+		} else {
+			page, err = w.readSource(ctx, after)
+			// A source may share its pages between readers.
+			page.Events = slices.DeleteFunc(slices.Clone(page.Events), func(e eventstore.RecordedEvent) bool {
+				return e.Position.Ordinal() > end || !a.contains(&e)
+			})
+		}
+		if err != nil {
+			return err
+		}
+		for _, e := range page.Events {
+			if !slices.Contains(w.Types, e.Type) && slices.Contains(w.Build.Types, e.Type) {
+				return fmt.Errorf("the worker has no fold for %q at position %s: deploy the code that has it, or raise Version", e.Type, e.Position)
+			}
+		}
+		if err := rows.Fold(page.Events); err != nil {
+			return foldError{err}
+		}
+		after = min(page.Through.Ordinal(), end)
+		afterPage(after)
+	}
+	return nil
+}
+
+// readTypes includes the event types that only other code of this version folds.
+func (w Worker) readTypes() []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(w.Types, w.Build.Types))))
+}
+
+// readSource waits for a page that reaches beyond a position.
+func (w Worker) readSource(ctx context.Context, position int64) (eventstore.Page, error) {
+	after := eventstore.PositionAt(position)
+	for {
+		page, err := w.Source.ReadPage(ctx, after, eventstore.Filter{Types: w.readTypes(), PageBytes: pagesize.Bytes}, pageEvents)
+		if err != nil || page.Through.After(after) {
+			return page, err
+		}
+		if err := w.Source.Wait(ctx, after); err != nil {
+			return page, err
+		}
+	}
+}
+
+// readInline reads committed events that are not queued for the view. Unlike a source, it reads beyond the safe head.
+func (w Worker) readInline(ctx context.Context, db pgsql.DB, after, end int64) (eventstore.Page, error) {
+	sql := pagesize.SQL(eventrows.Columns, `
+SELECT e.* FROM {schema}.events e WHERE e.position > $3 AND e.position <= $4 AND `+upcast.SelectsSQL("$5::text[]")+`
+   AND NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)
+ ORDER BY e.position LIMIT $6`, "position", pagesize.EventSize, pagesize.Bytes)
+	rows, _ := db.Query(ctx, w.sql(sql), w.Build.Name, w.Build.Version, after, end, w.readTypes(), pageEvents)
+	events, _, err := eventrows.Collect(rows, 0)
+	if err == nil {
+		err = eventrows.RequireHistory(ctx, db, w.Build.Store, after, end)
+	}
+	if err != nil || len(events) == 0 {
+		return eventstore.Page{Through: eventstore.PositionAt(end)}, err
+	}
+	return eventstore.Page{Events: events, Through: events[len(events)-1].Position}, nil
+}

@@ -1,0 +1,154 @@
+package viewcheck
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// KeyKind tells how a key follows from the stream of an event.
+type KeyKind int
+
+// The kinds of keys.
+const (
+	OtherKey   KeyKind = iota
+	OwnID              // the user's own function, which returns the stream's ID for a sample event
+	LikelyID           // like OwnID, but the function may be or call the built-in one
+	StreamID           // a built-in key: the ID without the category
+	StreamName         // a built-in key: the category and the ID
+)
+
+// KindOf recognizes the built-in key functions of package projection, whose import path is pkg. Instances of a generic
+// function cannot be compared, so it reads the name. Generic code wraps them in a function of its own.
+// OwnID and LikelyID hold only if [ReturnsID] confirms them.
+func KindOf(key any, pkg string) KeyKind {
+	switch name, _, generic := strings.Cut(runtime.FuncForPC(reflect.ValueOf(key).Pointer()).Name(), "["); {
+	case name == pkg+".ByStream":
+		return StreamID
+	case name == pkg+".ByStreamName":
+		return StreamName
+	case generic:
+		return LikelyID
+	}
+	return OwnID
+}
+
+// Keys lists the kinds of keys of each stored event type.
+type Keys map[string][]KeyKind
+
+// Add records a kind for some stored types.
+func (k Keys) Add(kind KeyKind, types ...string) {
+	for _, t := range types {
+		k[t] = append(k[t], kind)
+	}
+}
+
+// all reports whether there are keys, and all have this kind.
+func (k Keys) all(kind KeyKind) bool {
+	return slices.Equal(slices.Compact(slices.Concat(slices.Collect(maps.Values(k))...)), []KeyKind{kind})
+}
+
+// ReturnsID reports whether a pure key function returns the ID of the stream that it is given. The function may be
+// nil, or panic.
+func ReturnsID(key func(eventstore.StreamID) string) bool {
+	defer func() { _ = recover() }()
+	stream := eventstore.NewStreamID("sample", "Id.1")
+	return key(stream) == stream.ID
+}
+
+// Sources lists the categories whose streams have each event type.
+type Sources map[string][]string
+
+// Merged returns the categories whose streams share a key when they have the same ID, or nil. An [OwnID]
+// may join aggregates on purpose, so it counts only if one event type has several categories.
+func (k Keys) Merged(sources Sources) []string {
+	var builtIn, merged []string
+	distinct := func(categories []string) []string { return slices.Compact(slices.Sorted(slices.Values(categories))) }
+	for eventType, kinds := range k {
+		categories := distinct(sources[eventType])
+		if slices.Contains(kinds, StreamID) || slices.Contains(kinds, LikelyID) {
+			builtIn = append(builtIn, categories...)
+		}
+		if slices.Contains(kinds, OwnID) && len(categories) > 1 {
+			merged = append(merged, categories...)
+		}
+	}
+	if len(distinct(builtIn)) > 1 {
+		merged = append(merged, builtIn...)
+	}
+	return distinct(merged)
+}
+
+// These limits bound the search for the event types of each category.
+const maxCategories, categoryEvents = 200, 1000
+
+// categoriesSQL takes one step in the index per category. The name of a stream is "category-id", and '.' follows '-'.
+const categoriesSQL = `
+WITH RECURSIVE c (name) AS (
+  SELECT split_part(min(stream_id), '-', 1) FROM {schema}.streams
+  UNION ALL
+  SELECT (SELECT split_part(min(stream_id), '-', 1) FROM {schema}.streams WHERE stream_id > c.name || '.') FROM c WHERE c.name IS NOT NULL)
+SELECT name FROM c WHERE name IS NOT NULL LIMIT $1`
+
+func readCategories(ctx context.Context, db pgsql.DB, store string, limit int) ([]string, error) {
+	rows, _ := db.Query(ctx, pgsql.Expand(categoriesSQL, store), limit)
+	return pgx.CollectRows(rows, pgx.RowTo[string])
+}
+
+const categoryTypesSQL = `
+  (SELECT type FROM {schema}.events WHERE stream_id > $1 || '-' AND stream_id < $1 || '.' ORDER BY stream_id, version LIMIT $2)
+UNION
+  (SELECT type FROM {schema}.events WHERE stream_id > $1 || '-' AND stream_id < $1 || '.' ORDER BY stream_id DESC, version DESC LIMIT $2)`
+
+// Read adds the event types in the first and last streams of each category.
+func (s Sources) Read(ctx context.Context, db pgsql.DB, store string) error {
+	categories, err := readCategories(ctx, db, store, maxCategories)
+	if err != nil || len(categories) < 2 {
+		return err
+	}
+	for _, category := range categories {
+		var eventType string
+		rows, _ := db.Query(ctx, pgsql.Expand(categoryTypesSQL, store), category, categoryEvents)
+		_, err := pgx.ForEachRow(rows, []any{&eventType}, func() error {
+			s[eventType] = append(s[eventType], category)
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("read the event types of category %q: %w", category, err)
+		}
+	}
+	return nil
+}
+
+// MergeWatch warns once when a running view keys the streams of two categories by their IDs. It is safe for
+// concurrent use.
+type MergeWatch struct {
+	View string
+	// Logger is set before the view runs. Without it, there is no warning.
+	Logger *slog.Logger
+
+	first  atomic.Pointer[string]
+	warned atomic.Bool
+}
+
+// See records the category of an event with a key of the kind [StreamID].
+func (w *MergeWatch) See(category string) {
+	if w.first.Load() == nil {
+		w.first.CompareAndSwap(nil, new(category))
+	}
+	if first := *w.first.Load(); first != category && w.Logger != nil && !w.warned.Swap(true) {
+		w.Logger.Warn("projection: ByStream merges aggregates of different categories that have the same ID: "+
+			"use ByStreamName in a new Version, or add key-merges-aggregates to Config.Accept if they are joined on purpose", "consumer", w.View, "categories", []string{first, category})
+	}
+}

@@ -1,0 +1,228 @@
+package viewcheck
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// stamp changes when stored rows stop being comparable with a replay.
+type stamp struct {
+	table    int64  // the OID; 0 unless the version is active
+	build    string // changes when a rebuild is merged into the table
+	erasures int64
+	ready    bool
+}
+
+func (s stamp) sameRows(other stamp) bool { return s.table == other.table && s.build == other.build }
+
+func readStamp(ctx context.Context, db pgsql.DB, s Subject) (b versions.Build, now stamp, err error) {
+	builds, err := versions.List(ctx, db, s.Ref.Store, s.Ref.Name)
+	if b, _ = versions.Find(builds, s.Ref.Version); err != nil || b.Role != versions.Active {
+		return b, now, err
+	}
+	lacksFold := slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(s.Types, t) })
+	if err := db.QueryRow(ctx, "SELECT coalesce(to_regclass($1)::oid::bigint, 0)", s.Table).Scan(&now.table); err != nil {
+		return b, now, err
+	}
+	now.build = b.Generation.String()
+	var erasing bool
+	if s.Personal {
+		err = db.QueryRow(ctx, pgsql.Expand(`
+SELECT count(*), count(*) > count(completed_at) FROM {schema}.erasures`, s.Ref.Store)).Scan(&now.erasures, &erasing)
+	}
+	now.ready = b.Complete && !b.HasPending && !lacksFold && !erasing
+	return b, now, err
+}
+
+// replay folds the events that the rows of a sample contained in one snapshot. The log does not change, so the
+// snapshot ends before the replay begins.
+type replay struct {
+	Worker
+	sample  Sample
+	applied applied
+	// reordered is set if the view may have applied events of different partition keys out of log order.
+	reordered bool
+	// The replay reads the log from after to scanEnd, and then the listed positions.
+	after, scanEnd int64
+	listed         []int64
+	omitted        []string // keys whose streams are too long
+	read           int      // events so far
+}
+
+// scanStep limits the positions that one query passes.
+const scanStep = 50_000
+
+func beginReplay(ctx context.Context, log Log, s Subject, want stamp) (*replay, error) {
+	safe, err := log.SafeHead(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r := &replay{sample: s.NewSample()}
+	err = pgx.BeginTxFunc(ctx, log.Pool, snapshot, func(tx pgx.Tx) error {
+		// The lock precedes the snapshot, which would not see the rows of a table that is switched in later.
+		_, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '2s'; SET LOCAL statement_timeout = '30s'; SET LOCAL jit = off; LOCK TABLE "+s.Table+" IN ACCESS SHARE MODE")
+		if err != nil {
+			return err
+		}
+		b, now, err := readStamp(ctx, tx, s)
+		if err == nil && now != want {
+			err = errMoved
+		}
+		if err != nil {
+			return err
+		}
+		r.Build, r.Types = b, s.Types
+		return r.load(ctx, tx, s.Keys, safe.Ordinal())
+	})
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+func (r *replay) load(ctx context.Context, tx pgx.Tx, keys Keys, safe int64) (err error) {
+	if r.applied, err = r.readApplied(ctx, tx); err != nil {
+		return err
+	}
+	r.after, r.scanEnd = r.applied.start, r.applied.end
+	err = tx.QueryRow(ctx, r.sql(`
+SELECT EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2 AND (kind = 'inline' OR source <> ''))
+    OR EXISTS (SELECT FROM {schema}.letters WHERE consumer = $1 AND version = $2)`), r.Build.Name, r.Build.Version).Scan(&r.reordered)
+	if err != nil {
+		return err
+	}
+	first, err := r.readEvents(ctx, tx, SampleRows, "e.position > $3 AND e.position <= $4", r.after, min(r.scanEnd, r.after+scanStep))
+	if err != nil {
+		return err
+	}
+	if err := r.sample.Load(ctx, tx, r.onlyApplied(first)); err != nil {
+		if pgsql.IsMissing(err) || ctx.Err() != nil {
+			return err
+		}
+		return foldError{err}
+	}
+	if listed, err := r.listStreams(ctx, tx, keys); listed || err != nil || !r.Build.IsInline() {
+		return err
+	}
+	// Beyond the safe head, appends that the snapshot does not see may commit later.
+	r.scanEnd = min(r.scanEnd, safe)
+	err = tx.QueryRow(ctx, r.sql(`SELECT ARRAY(SELECT position FROM {schema}.events WHERE position > $1 ORDER BY 1 LIMIT $2)`), safe, cheapEvents).Scan(&r.listed)
+	if err == nil && len(r.listed) == cheapEvents {
+		return errMoved
+	}
+	return err
+}
+
+// listStreams restricts the replay to the streams of the sample, if the keys name them. It prefers short streams.
+func (r *replay) listStreams(ctx context.Context, tx pgx.Tx, keys Keys) (bool, error) {
+	prefixes := []string{""}
+	if keys.all(StreamID) {
+		var err error
+		if prefixes, err = readCategories(ctx, tx, r.Build.Store, maxCategories); err != nil || len(prefixes) == maxCategories {
+			return false, err
+		}
+		for i := range prefixes {
+			prefixes[i] += "-"
+		}
+	} else if !keys.all(StreamName) {
+		return false, nil
+	}
+	var listed []int64
+	var omitted []string
+	chosen := r.sample.Keys()
+	err := tx.QueryRow(ctx, r.sql(`
+WITH found AS MATERIALIZED (
+  SELECT key, array_agg(s.stream_id) AS streams, sum(sum(s.version)) OVER (ORDER BY sum(s.version), key) <= $3 AS fits
+    FROM unnest($1::text[]) key, unnest($2::text[]) prefix, LATERAL (SELECT * FROM {schema}.streams WHERE stream_id = prefix || key LIMIT 1) s
+   GROUP BY key)
+SELECT ARRAY(SELECT key FROM found WHERE NOT fits),
+       ARRAY(SELECT e.position FROM found, unnest(streams) stream,
+                    LATERAL (SELECT position FROM {schema}.events WHERE stream_id = stream OFFSET 0) e WHERE fits ORDER BY 1)`),
+		pgsql.NotNull(chosen), pgsql.NotNull(prefixes), cheapEvents).Scan(&omitted, &listed)
+	if err != nil || len(chosen) > 0 && len(omitted) == len(chosen) {
+		return false, err
+	}
+	r.scanEnd, r.listed, r.omitted = r.after, listed, omitted
+	return true, eventrows.RequireHistory(ctx, tx, r.Build.Store, r.after, r.applied.end)
+}
+
+// proceed folds about budget events, and reports whether none is left.
+func (r *replay) proceed(ctx context.Context, db pgsql.DB, budget int) (finished bool, err error) {
+	began, limit := time.Now(), r.read+budget
+	for r.after < r.scanEnd || len(r.listed) > 0 {
+		if r.read >= limit || time.Since(began) > runTime {
+			return false, nil
+		}
+		events, err := r.nextPage(ctx, db, min(pageEvents, budget))
+		if err != nil {
+			return false, err
+		}
+		r.read += len(events)
+		if err := r.sample.Fold(r.onlyApplied(events)); err != nil {
+			return false, foldError{err}
+		}
+	}
+	return true, nil
+}
+
+func (r *replay) nextPage(ctx context.Context, db pgsql.DB, size int) (events []eventstore.RecordedEvent, err error) {
+	var through int64
+	if r.after < r.scanEnd {
+		through = min(r.scanEnd, r.after+scanStep)
+		events, err = r.readEvents(ctx, db, size, "e.position > $3 AND e.position <= $4", r.after, through)
+	} else {
+		positions := r.listed[:min(size, len(r.listed))]
+		through = positions[len(positions)-1]
+		events, err = r.readEvents(ctx, db, size, "e.position = ANY ($3::bigint[])", positions)
+	}
+	if err == nil {
+		err = eventrows.RequireHistory(ctx, db, r.Build.Store, r.after, through)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if pagesize.Full(events, size) {
+		through = events[len(events)-1].Position.Ordinal()
+	}
+	passed, _ := slices.BinarySearch(r.listed, through+1)
+	r.after, r.listed = through, r.listed[passed:]
+	return events, nil
+}
+
+// readEvents reads one page of the view's event types. The parameters of condition start at $3.
+func (r *replay) readEvents(ctx context.Context, db pgsql.DB, size int, condition string, args ...any) ([]eventstore.RecordedEvent, error) {
+	sql := pagesize.SQL(eventrows.Columns, "SELECT e.* FROM {schema}.events e WHERE "+condition+" AND "+upcast.SelectsSQL("$1::text[]")+
+		" ORDER BY e.position LIMIT $2", "position", pagesize.EventSize, pagesize.Bytes)
+	rows, _ := db.Query(ctx, r.sql(sql), append([]any{r.Types, size}, args...)...)
+	events, _, err := eventrows.Collect(rows, 0)
+	return events, err
+}
+
+func (r *replay) onlyApplied(events []eventstore.RecordedEvent) []eventstore.RecordedEvent {
+	return slices.DeleteFunc(events, func(e eventstore.RecordedEvent) bool {
+		return !r.Build.IsInline() && (e.Position.Ordinal() <= r.applied.start || !r.applied.contains(&e))
+	})
+}
+
+// count compares the rows of a finished replay.
+func (r *replay) count() (compared, different int) {
+	for _, c := range r.sample.Compare() {
+		if c.Shared && r.reordered || slices.Contains(r.omitted, c.Key) {
+			continue
+		}
+		if compared++; c.Different {
+			different++
+		}
+	}
+	return compared, different
+}

@@ -1,0 +1,86 @@
+package viewcheck
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// Table describes a view's table. Its statements call the stored row x.
+type Table struct {
+	Name         string // quoted
+	Keys, Values []Column
+	// Upsert stores rows that are passed as one array per column.
+	Upsert string
+}
+
+// Column describes one column of a [Table].
+type Column struct {
+	Name string // unquoted
+	// Wire is the SQL type in which values are sent and received.
+	Wire string
+	// Cast converts an expression of that type to the column's type.
+	Cast func(expression string) string
+}
+
+func join(columns []Column, f func(i int, c Column) string) string {
+	items := make([]string, len(columns))
+	for i, c := range columns {
+		items[i] = f(i, c)
+	}
+	return strings.Join(items, ", ")
+}
+
+func stored(_ int, c Column) string { return "x." + pgsql.Quote(c.Name) }
+
+func sent(i int, c Column) string { return c.Cast(fmt.Sprintf("u.c%d", i)) }
+
+// keyText is the text of a key in reports. Several columns become a JSON array.
+func (t Table) keyText(column func(int, Column) string) string {
+	if len(t.Keys) == 1 {
+		return "(" + join(t.Keys, column) + ")::text"
+	}
+	return "jsonb_build_array(" + join(t.Keys, column) + ")::text"
+}
+
+// parsed is a column of the key whose text is $1.
+func (t Table) parsed(i int, c Column) string {
+	if len(t.Keys) == 1 {
+		return c.Cast("$1::text::" + c.Wire)
+	}
+	return c.Cast(fmt.Sprintf("($1::text::jsonb ->> %d)::%s", i, c.Wire))
+}
+
+func (t Table) parseSQL() string {
+	return "SELECT " + join(t.Keys, func(i int, c Column) string { return t.parsed(i, c) + "::" + c.Wire })
+}
+
+// fromKey is FROM and WHERE for the row with the given key.
+func (t Table) fromKey(column func(int, Column) string) string {
+	return " FROM " + t.Name + " x WHERE (" + join(t.Keys, stored) + ") = (" + join(t.Keys, column) + ")"
+}
+
+// sizeSQL counts the rows and estimates their uncompressed size.
+func (t Table) sizeSQL() string {
+	return "SELECT (SELECT count(*) FROM " + t.Name + "), coalesce(avg(octet_length(ROW(x.*)::text)), 200)::int FROM (SELECT * FROM " + t.Name + " LIMIT 1000) x"
+}
+
+func (t Table) keysSQL() string {
+	return "SELECT " + join(t.Keys, func(i int, c Column) string { return stored(i, c) + "::" + c.Wire }) + ", " + t.keyText(stored) + " FROM " + t.Name + " x"
+}
+
+// compareSQL selects the sent rows that are missing or stored with other values.
+func (t Table) compareSQL() string {
+	all := slices.Concat(t.Keys, t.Values)
+	return fmt.Sprintf(`
+SELECT %s, d.changed IS NULL, d.changed FROM unnest(%s) AS u(%s)
+  LEFT JOIN LATERAL (SELECT ARRAY[%s]::boolean[] AS changed %s LIMIT 1) d ON true
+ WHERE d.changed IS NULL OR true = ANY (d.changed)`,
+		t.keyText(sent),
+		join(all, func(i int, c Column) string { return fmt.Sprintf("$%d::%s[]", i+1, c.Wire) }),
+		join(all, func(i int, _ Column) string { return fmt.Sprintf("c%d", i) }),
+		join(t.Values, func(i int, c Column) string { return stored(i, c) + " IS DISTINCT FROM " + sent(len(t.Keys)+i, c) }),
+		t.fromKey(sent))
+}

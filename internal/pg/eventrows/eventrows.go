@@ -1,0 +1,188 @@
+// Package eventrows decodes rows of the events table.
+package eventrows
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// Collect reads and closes rows of [Columns]. It also returns the size of their payloads and headers.
+func Collect(rows pgx.Rows, sizeHint int) (events []eventstore.RecordedEvent, size int, err error) {
+	defer rows.Close()
+	events = make([]eventstore.RecordedEvent, 0, sizeHint)
+	var d Decoder
+	for rows.Next() {
+		e, err := d.Event(rows)
+		if err != nil {
+			return nil, 0, err
+		}
+		events = append(events, e)
+	}
+	return events, d.Bytes, rows.Err()
+}
+
+// Indexes in [Columns].
+const (
+	colPosition = iota
+	colVersion
+	colRecordedAt
+	colID
+	colPartition
+	colSchemaVersion
+	colFlags
+	colStream
+	colKey
+	colType
+	colContentType
+	colTenant
+	colCorrelation
+	colCausation
+	colActor
+	colHeaders
+	colData
+	columnCount
+)
+
+// binaryTypes has the type of each column that is not text. Text is the same in both wire formats.
+var binaryTypes = [columnCount]uint32{
+	colPosition: pgtype.Int8OID, colVersion: pgtype.Int8OID, colRecordedAt: pgtype.TimestamptzOID, colID: pgtype.UUIDOID,
+	colPartition: pgtype.Int4OID, colSchemaVersion: pgtype.Int4OID, colFlags: pgtype.Int4OID,
+	colHeaders: pgtype.ByteaOID, colData: pgtype.ByteaOID,
+}
+
+// Decoder decodes the rows of one result. Events share the strings that repeat from row to row.
+type Decoder struct {
+	Bytes int // of all payloads and headers read
+
+	checked, binary bool
+	targets         []any
+	previous        [columnCount]string
+	interned        map[string]string
+}
+
+// Event reads a row of [Columns], which may follow others that go to before.
+func (d *Decoder) Event(rows pgx.Rows, before ...any) (e eventstore.RecordedEvent, err error) {
+	raw := rows.RawValues()[len(before):]
+	if !d.checked {
+		d.checked, d.binary = true, isBinary(rows.FieldDescriptions()[len(before):])
+	}
+	headers := raw[colHeaders]
+	if !d.binary || !decodeBinary(&e, raw) {
+		e, headers, err = scan(rows, before)
+	} else if len(before) > 0 {
+		d.targets = append(append(d.targets[:0], before...), make([]any, columnCount)...)
+		err = rows.Scan(d.targets...)
+	}
+	if err != nil {
+		return e, err
+	}
+	personal.Expect(e.Data)
+	d.Bytes += len(e.Data) + len(headers)
+	e.PartitionKey = d.text(raw, colStream)
+	e.Stream.Category, e.Stream.ID, _ = strings.Cut(e.PartitionKey, "-")
+	if len(raw[colKey]) > 0 {
+		e.PartitionKey = d.name(raw, colKey)
+	}
+	e.Type, e.ContentType = d.name(raw, colType), d.name(raw, colContentType)
+	e.Metadata.Tenant, e.Metadata.Actor = d.name(raw, colTenant), d.name(raw, colActor)
+	e.Metadata.CorrelationID, e.Metadata.CausationID = d.text(raw, colCorrelation), d.text(raw, colCausation)
+	if e.Metadata.Headers, err = eventstore.DecodeHeaders(headers); err != nil {
+		return e, fmt.Errorf("position %d: %w", e.Position.Ordinal(), err)
+	}
+	return e, nil
+}
+
+func isBinary(fields []pgconn.FieldDescription) bool {
+	for i, oid := range binaryTypes {
+		if oid != 0 && (fields[i].DataTypeOID != oid || fields[i].Format != pgtype.BinaryFormatCode) {
+			return false
+		}
+	}
+	return true
+}
+
+// decodeBinary is [scan] for the binary format. It reports false for a NULL or an infinite time.
+func decodeBinary(e *eventstore.RecordedEvent, raw [][]byte) bool {
+	for _, value := range raw[:colStream] {
+		if value == nil {
+			return false
+		}
+	}
+	bigint := func(column int) int64 { return int64(binary.BigEndian.Uint64(raw[column])) }
+	integer := func(column int) int { return int(int32(binary.BigEndian.Uint32(raw[column]))) }
+	micros := bigint(colRecordedAt)
+	if micros == math.MaxInt64 || micros == math.MinInt64 || raw[colData] == nil {
+		return false
+	}
+	const year2000 = 946_684_800 // PostgreSQL's epoch in Unix seconds
+	e.RecordedAt = time.Unix(year2000+micros/1e6, micros%1e6*1e3).UTC()
+	e.Position, e.Version = eventstore.PositionAt(bigint(colPosition)), eventstore.Version(bigint(colVersion))
+	e.Partition, e.SchemaVersion, e.Flags = integer(colPartition), integer(colSchemaVersion), eventstore.Flags(integer(colFlags))
+	e.ID, e.Data = [16]byte(raw[colID]), bytes.Clone(raw[colData])
+	return true
+}
+
+// scan reads the columns that are not text, in any format.
+func scan(rows pgx.Rows, before []any) (e eventstore.RecordedEvent, headers []byte, err error) {
+	var position int64
+	var id pgtype.UUID
+	err = rows.Scan(slices.Concat(before, []any{
+		colPosition: &position, colVersion: &e.Version, colRecordedAt: &e.RecordedAt, colID: &id, colPartition: &e.Partition,
+		colSchemaVersion: &e.SchemaVersion, colFlags: &e.Flags, colHeaders: &headers, colData: &e.Data,
+	})...)
+	e.Position, e.ID, e.RecordedAt = eventstore.PositionAt(position), id.Bytes, e.RecordedAt.UTC()
+	return e, headers, err
+}
+
+// text returns a column's value, shared with the previous row if equal.
+func (d *Decoder) text(raw [][]byte, column int) string {
+	if d.previous[column] != string(raw[column]) {
+		d.previous[column] = string(raw[column])
+	}
+	return d.previous[column]
+}
+
+// name is text for a column with few distinct values, which are interned once there is more than one.
+func (d *Decoder) name(raw [][]byte, column int) string {
+	if previous := d.previous[column]; previous != "" && previous != string(raw[column]) {
+		d.previous[column] = d.Intern(raw[column])
+	}
+	return d.text(raw, column)
+}
+
+// maxInterned bounds the table of one page; values beyond it get a string of their own.
+const maxInterned = 256
+
+// Intern returns b as a string, shared with earlier equal values.
+func (d *Decoder) Intern(b []byte) string {
+	if len(b) == 0 {
+		return ""
+	}
+	if s, ok := d.interned[string(b)]; ok { // does not allocate
+		return s
+	}
+	s := string(b)
+	if d.interned == nil {
+		d.interned = make(map[string]string)
+	}
+	if len(d.interned) < maxInterned {
+		d.interned[s] = s
+	}
+	return s
+}
+
+// Columns selects an event from the alias e.
+const Columns = `e.position, e.version, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, e.stream_id, e.partition_key, e.type,
+       e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.data`

@@ -1,0 +1,91 @@
+// Package keyring owns the tables keyring and subject_keys. It handles only wrapped keys.
+//
+// Statements lock the keyring row before any row of subject_keys.
+package keyring
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// Lease is how long a process uses cached keys without checking for erasures. All releases must agree on it.
+const Lease = 2 * time.Second
+
+// Conns is the number of connections that open keys may use.
+const Conns = 2
+
+// Destroy removes the key of subject and prevents a new one. It returns the number of forgotten subjects, and is
+// idempotent. tx must be a short transaction: no key can be created until it ends.
+func Destroy(ctx context.Context, tx pgsql.DB, schema, subject string) (erasures uint64, err error) {
+	if err := personal.CheckSubject(subject); err != nil {
+		return 0, err
+	}
+	err = tx.QueryRow(ctx, pgsql.Expand(`
+WITH ring AS (SELECT erasures, `+durable+` FROM {schema}.keyring FOR UPDATE),
+destroyed AS (
+  INSERT INTO {schema}.subject_keys AS k (subject, erasure, had_key) SELECT $1, erasures + 1, false FROM ring
+      ON CONFLICT (subject) DO UPDATE SET wrapped = NULL, erasure = excluded.erasure WHERE k.erasure IS NULL
+  RETURNING erasure)
+UPDATE {schema}.keyring SET erasures = coalesce((SELECT erasure FROM destroyed), (SELECT erasures FROM ring)) RETURNING erasures`,
+		schema), subject).Scan(&erasures)
+	return erasures, err
+}
+
+// Finder finds the open keys of one store. The zero value works. It is safe for concurrent use.
+type Finder struct {
+	known atomic.Pointer[personal.Keyring]
+}
+
+// Find returns the keys of the store in schema, or [personal.ErrNoKeys]. It queries db until it has succeeded once.
+func (f *Finder) Find(ctx context.Context, db pgsql.DB, schema string) (personal.Keys, error) {
+	if ring := f.known.Load(); ring != nil {
+		return ring.Keys()
+	}
+	if !personal.AnyOpen() {
+		return personal.Keys{}, personal.ErrNoKeys
+	}
+	ring, _, err := Table{db, schema}.Root(ctx)
+	if err != nil {
+		return personal.Keys{}, fmt.Errorf("%w: %w", personal.ErrUnavailable, err)
+	}
+	keys, err := ring.Keys()
+	if err == nil {
+		f.known.Store(&ring)
+	}
+	return keys, err
+}
+
+// Seal encrypts the payloads that are marked, or sealed for another owner. It does no I/O if there are none.
+func (f *Finder) Seal(ctx context.Context, db pgsql.DB, schema string, payloads ...personal.Payload) error {
+	var marked []personal.Payload
+	for _, p := range payloads {
+		if personal.IsMarked(*p.Data) || personal.CheckOwner(*p.Data, p.Owner) != nil {
+			marked = append(marked, p)
+		}
+	}
+	if len(marked) == 0 {
+		return nil
+	}
+	keys, err := f.Find(ctx, db, schema)
+	if err != nil {
+		return err
+	}
+	return keys.Seal(ctx, marked)
+}
+
+// Fingerprint returns the stored form of a request, for [personal.Request.Matches].
+func (f *Finder) Fingerprint(ctx context.Context, db pgsql.DB, schema string, r personal.Request) ([]byte, error) {
+	if !personal.IsEnvelope(r.Data) {
+		return r.Hash(r.Data), nil
+	}
+	hash, digests, err := r.Fingerprint()
+	if err == nil {
+		err = f.Seal(ctx, db, schema, personal.Payload{Data: &digests, Derived: true})
+	}
+	return append(hash, digests...), err
+}

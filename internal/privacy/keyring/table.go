@@ -1,0 +1,113 @@
+package keyring
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// durable makes the commit wait for the disk even where synchronous_commit is off.
+const durable = `set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`
+
+// Table reads and writes the keys of one store. For writes, DB must not be in a transaction.
+type Table struct {
+	DB     pgsql.DB
+	Schema string
+}
+
+func (t Table) row(ctx context.Context, sql string, args ...any) pgx.Row {
+	return t.DB.QueryRow(ctx, pgsql.Expand(sql, t.Schema), args...)
+}
+
+// write commits one statement durably and under READ COMMITTED, whatever the role's defaults are.
+func (t Table) write(ctx context.Context, sql string, args ...any) (done bool, err error) {
+	var b pgx.Batch
+	b.Queue(`BEGIN ISOLATION LEVEL READ COMMITTED`)
+	b.Queue(`SELECT ` + durable)
+	b.Queue(pgsql.Expand(sql, t.Schema), args...).Query(func(rows pgx.Rows) error {
+		done = rows.Next()
+		return nil
+	})
+	b.Queue(`COMMIT`)
+	err = t.DB.SendBatch(ctx, &b).Close()
+	return done, err
+}
+
+// Root returns the keyring and its wrapped root keyset, which is nil before the first [Table.SetRoot].
+func (t Table) Root(ctx context.Context) (ring personal.Keyring, root []byte, err error) {
+	var id pgtype.UUID
+	var database string
+	err = t.row(ctx, `SELECT id, root, current_database()::text FROM {schema}.keyring`).Scan(&id, &root, &database)
+	return personal.Keyring{ID: id.Bytes, Location: pgsql.Quote(database, cmp.Or(t.Schema, pgsql.DefaultSchema))}, root, err
+}
+
+// SetRoot replaces the root keyset, and reports false if it is no longer old.
+func (t Table) SetRoot(ctx context.Context, id uuid.UUID, old, root []byte) (bool, error) {
+	return t.write(ctx, `UPDATE {schema}.keyring SET id = $1, root = $3 WHERE coalesce(root, '') = $2 RETURNING 1`, id.String(), pgsql.NotNull(old), root)
+}
+
+// Keys are subjects' keys as of one snapshot.
+type Keys struct {
+	Root     []byte // wraps the keys
+	Subjects []string
+	Wrapped  [][]byte // parallel to Subjects; nil if forgotten
+}
+
+func (t Table) keys(ctx context.Context, selection string, args ...any) (k Keys, err error) {
+	err = t.row(ctx, `
+SELECT r.root, k.* FROM {schema}.keyring r,
+       (SELECT array_agg(subject ORDER BY subject), array_agg(wrapped ORDER BY subject) FROM (`+selection+`) s) k LIMIT 1`,
+		args...).Scan(&k.Root, &k.Subjects, &k.Wrapped)
+	return k, err
+}
+
+// Load returns the keys of those subjects that have a row.
+func (t Table) Load(ctx context.Context, subjects []string) (Keys, error) {
+	return t.keys(ctx, `SELECT subject, wrapped FROM {schema}.subject_keys WHERE subject = ANY($1::text[])`, subjects)
+}
+
+// Page returns the keys that follow a subject, without the forgotten ones.
+func (t Table) Page(ctx context.Context, after string, limit int) (Keys, error) {
+	return t.keys(ctx, `SELECT subject, wrapped FROM {schema}.subject_keys WHERE subject > $1 AND wrapped IS NOT NULL ORDER BY subject LIMIT $2`, after, limit)
+}
+
+// store writes nothing unless k.Root is current. The lock keeps a rotation from retiring it before the commit.
+func (t Table) store(ctx context.Context, k Keys, onConflict string) (bool, error) {
+	return t.write(ctx, `
+WITH ring AS (SELECT FROM {schema}.keyring WHERE root = $1 FOR SHARE),
+stored AS (
+  INSERT INTO {schema}.subject_keys AS k (subject, wrapped)
+  SELECT n.* FROM ring, unnest($2::text[], $3::bytea[]) n ORDER BY 1 ON CONFLICT (subject) DO `+onConflict+`)
+SELECT 1 FROM ring`, k.Root, k.Subjects, k.Wrapped)
+}
+
+// Create stores the keys of subjects that have no row. It reports false if k.Root is out of date.
+func (t Table) Create(ctx context.Context, k Keys) (bool, error) { return t.store(ctx, k, `NOTHING`) }
+
+// Rewrap replaces the keys of subjects that are not forgotten. It reports false if k.Root is out of date.
+func (t Table) Rewrap(ctx context.Context, k Keys) (bool, error) {
+	return t.store(ctx, k, `UPDATE SET wrapped = excluded.wrapped WHERE k.wrapped IS NOT NULL`)
+}
+
+// Changes says which cached keys are out of date.
+type Changes struct {
+	Erasures  uint64
+	Forgotten []string
+	// Server changes with a restart, failover or restore, which may have lost keys.
+	Server string
+}
+
+// ChangesSince returns up to limit subjects that were forgotten after the given number of erasures.
+func (t Table) ChangesSince(ctx context.Context, erasures uint64, limit int) (c Changes, err error) {
+	err = t.row(ctx, `
+SELECT erasures, ARRAY(SELECT subject FROM {schema}.subject_keys WHERE erasure > $1 ORDER BY erasure LIMIT $2),
+       concat(tableoid, ' ', extract(epoch FROM pg_postmaster_start_time()))
+  FROM {schema}.keyring`, int64(erasures), limit).Scan(&c.Erasures, &c.Forgotten, &c.Server)
+	return c, err
+}

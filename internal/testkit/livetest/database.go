@@ -1,0 +1,109 @@
+package livetest
+
+import (
+	"context"
+	"crypto/rand"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+)
+
+// Check ends the test if err is not nil.
+func Check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Store opens a store that is closed when the test ends.
+func Store(t testing.TB, pool *pgxpool.Pool, cfg postgres.Config) *postgres.Store {
+	t.Helper()
+	store, err := postgres.New(t.Context(), pool, cfg)
+	Check(t, err)
+	t.Cleanup(store.Close)
+	return store
+}
+
+// Connect opens a pool that is closed when the test ends.
+func Connect(t testing.TB, cfg *pgxpool.Config) *pgxpool.Pool {
+	t.Helper()
+	pool, err := pgxpool.NewWithConfig(context.Background(), cfg)
+	Check(t, err)
+	t.Cleanup(pool.Close)
+	return pool
+}
+
+// Server starts a PostgreSQL server that the test may crash, and returns a pool on its migrated database.
+func Server(t testing.TB) (*pgserver.Server, *pgxpool.Pool) {
+	t.Helper()
+	server, err := pgserver.Start(t.Context(), pgserver.Options{})
+	Check(t, err)
+	t.Cleanup(func() { Check(t, server.Close()) })
+	cfg, err := pgxpool.ParseConfig(server.URL())
+	Check(t, err)
+	pool := Connect(t, cfg)
+	Check(t, postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}))
+	return server, pool
+}
+
+// RuntimeRole connects to the database of owner as a new role. The role has the privileges of [postgres.GrantsScript]
+// and those in grants, such as "GRANT INSERT ON orders". Its name needs quoting.
+func RuntimeRole(t testing.TB, owner *pgxpool.Pool, schema string, grants ...string) *pgxpool.Pool {
+	t.Helper()
+	name, password := "Run-time $$ "+rand.Text(), rand.Text()
+	role := pgsql.Quote(name)
+	script, err := postgres.GrantsScript(schema, name)
+	Check(t, err)
+	Exec(t, owner, "CREATE ROLE "+role+" LOGIN PASSWORD '"+password+"'")
+	t.Cleanup(func() { Exec(t, owner, "DROP OWNED BY "+role+"; DROP ROLE "+role) }) // the server may outlive the test
+	Exec(t, owner, script)
+	for _, grant := range grants {
+		Exec(t, owner, grant+" TO "+role)
+	}
+	cfg := owner.Config()
+	cfg.ConnConfig.User, cfg.ConnConfig.Password = name, password
+	return Connect(t, cfg)
+}
+
+// Exec runs a statement and returns how many rows it was about.
+func Exec(t testing.TB, db pgsql.DB, sql string, args ...any) int64 {
+	t.Helper()
+	tag, err := db.Exec(context.Background(), sql, args...)
+	if err != nil {
+		t.Fatalf("%s: %v", sql, err)
+	}
+	return tag.RowsAffected()
+}
+
+// Ask returns the one value that a query finds.
+func Ask[T any](t testing.TB, db pgsql.DB, sql string, args ...any) T {
+	t.Helper()
+	var v T
+	if err := db.QueryRow(context.Background(), sql, args...).Scan(&v); err != nil {
+		t.Fatalf("%s: %v", sql, err)
+	}
+	return v
+}
+
+// Column returns the values of a query with one column.
+func Column[T any](t testing.TB, db pgsql.DB, sql string, args ...any) []T {
+	t.Helper()
+	rows, _ := db.Query(context.Background(), sql, args...) // CollectRows returns the error
+	values, err := pgx.CollectRows(rows, pgx.RowTo[T])
+	if err != nil {
+		t.Fatalf("%s: %v", sql, err)
+	}
+	return values
+}
+
+// Until waits until a query returns true.
+func Until(t testing.TB, db pgsql.DB, what, sql string, args ...any) {
+	t.Helper()
+	Eventually(t, what, func() bool { return Ask[bool](t, db, sql, args...) })
+}

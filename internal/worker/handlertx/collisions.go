@@ -1,0 +1,139 @@
+package handlertx
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/worker/service"
+)
+
+// All forgotten subjects have the same erased values, which a unique index accepts only once. Handlers may compare with
+// those values, and readers with the stored ones. So a value is made distinct only after it has collided, and if
+// possible in the arguments of the statement, where the handler does not see it.
+
+// maxVariants bounds the repetitions of one event.
+const maxVariants = 50
+
+// Try calls run in a savepoint. If run violates a unique or exclusion constraint, Try undoes it and names the constraint.
+func (t *Tap) Try(ctx context.Context, run func() error) (constraint string, err error) {
+	if _, err := t.Tx.Exec(ctx, "SAVEPOINT daybook_erased"); err != nil {
+		return "", err
+	}
+	if err = run(); err == nil {
+		// Deferred constraints are checked in a savepoint of their own, and again at the commit.
+		_, deferred := t.Tx.Exec(ctx, "SAVEPOINT daybook_deferred; SET CONSTRAINTS ALL IMMEDIATE")
+		if t.violated(deferred) == "" {
+			_, err = t.Tx.Exec(ctx, "ROLLBACK TO daybook_deferred; RELEASE daybook_erased")
+			return "", err
+		}
+		err = deferred
+	}
+	if constraint = t.violated(err); constraint == "" && !t.variant.changes() {
+		return "", err
+	}
+	if _, undoErr := t.Tx.Exec(ctx, "ROLLBACK TO daybook_erased; RELEASE daybook_erased"); undoErr != nil {
+		return "", errors.Join(err, undoErr)
+	}
+	return constraint, err
+}
+
+// violated also asks the connection, because a handler may have replaced the error.
+func (t *Tap) violated(err error) (constraint string) {
+	const uniqueViolation, exclusionViolation = "23505", "23P01"
+	server, ok := errors.AsType[*pgconn.PgError](err)
+	if conn := t.Conn().PgConn(); !ok && err != nil && conn.TxStatus() == 'E' {
+		server, _ = service.ConnFailures(conn)
+	}
+	if server == nil || server.Code != uniqueViolation && server.Code != exclusionViolation {
+		return ""
+	}
+	return server.TableName + "." + server.ConstraintName
+}
+
+// Distinguish calls run, which handles erased values, and repeats it with more and more distinct ones while it violates
+// a constraint. If none helps, the result is that of the unchanged values. seed identifies the event or subject.
+func (t *Tap) Distinguish(ctx context.Context, seed string, run func() error) error {
+	v := &variant{seed: seed}
+	t.variant = v
+	defer func() { t.variant = nil }()
+	constraint, err := t.Try(ctx, run)
+	if constraint == "" {
+		return err
+	}
+	var kept []string // each has got past one constraint
+	for tries, i := 0, 0; tries < maxVariants && ctx.Err() == nil; tries, i = tries+1, i+1 {
+		options := v.options()
+		if i == len(options) {
+			break
+		}
+		v.chosen = slices.Concat(kept, options[i])
+		next, err := t.Try(ctx, run)
+		if err == nil {
+			return nil
+		} else if next != "" && next != constraint {
+			kept, constraint, i = v.chosen, next, -1
+		}
+	}
+	t.variant = nil
+	return run()
+}
+
+// Payload returns the payload for a handler: within [Tap.Distinguish], some of its erased values may be distinct.
+func (t *Tap) Payload(payload any) any {
+	v := t.variant
+	if v == nil {
+		return payload
+	}
+	return personal.DistinguishFields(payload, func(field string) (uint64, bool) { return v.pick(&v.fields, field) })
+}
+
+// variant selects the erased values to make distinct. A place is an argument or literal of a statement, or a field.
+type variant struct {
+	seed              string
+	picked            int
+	arguments, fields []string // the places that were seen
+	chosen            []string
+}
+
+func (v *variant) changes() bool { return v != nil && len(v.chosen) > 0 }
+
+// options lists the sets of places to try, from the least intrusive.
+func (v *variant) options() [][]string {
+	options := append(slices.Collect(slices.Chunk(v.arguments, 1)), v.arguments)
+	return append(slices.AppendSeq(options, slices.Chunk(v.fields, 1)), slices.Concat(v.arguments, v.fields))
+}
+
+// pick records a place, and returns a new number if it is chosen. The number has 31 bits, to fit narrow columns.
+func (v *variant) pick(seen *[]string, place string) (n uint64, chosen bool) {
+	if !slices.Contains(*seen, place) {
+		*seen = append(*seen, place)
+	}
+	if !slices.Contains(v.chosen, place) {
+		return 0, false
+	}
+	v.picked++
+	return personal.Number(fmt.Sprint(v.seed, " ", v.picked)) >> 33, true
+}
+
+func (v *variant) statement(sql string, args []any) (string, []any) {
+	args = slices.Clone(args)
+	for i := range args {
+		args[i] = personal.DistinguishTexts(args[i], func() (uint64, bool) { return v.pick(&v.arguments, fmt.Sprint("argument ", i, " of ", sql)) })
+	}
+	parts := strings.Split(sql, "'"+personal.Erased+"'")
+	changed := parts[0]
+	for i, rest := range parts[1:] {
+		literal := personal.Erased
+		if n, chosen := v.pick(&v.arguments, fmt.Sprint("literal ", i, " of ", sql)); chosen {
+			literal = personal.WithSuffix(n)
+		}
+		changed += "'" + literal + "'" + rest
+	}
+	return changed, args
+}

@@ -1,0 +1,78 @@
+package handlertx
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// Setup is a projection's function that creates its tables.
+type Setup func(context.Context, pgx.Tx) error
+
+// Enter puts schema first in the search path, until the transaction ends or restore is called.
+func Enter(ctx context.Context, tx pgx.Tx, schema string) (restore func() error, err error) {
+	var before string
+	var usable bool
+	if err := tx.QueryRow(ctx, enterSQL, pgsql.Quote(schema)).Scan(&before, nil, &usable); err != nil {
+		return nil, err
+	}
+	if !usable { // PostgreSQL would skip it, and might find tables of the same name elsewhere
+		return nil, consumer.Stop(fmt.Errorf("schema %q is missing or not granted to this role: grant USAGE on it and its sequences, "+
+			"and SELECT, INSERT, UPDATE, DELETE on its tables; if it was dropped, raise Version", schema))
+	}
+	return func() error {
+		_, err := tx.Exec(ctx, "SELECT set_config('search_path', $1, true)", before)
+		return err
+	}, nil
+}
+
+const enterSQL = `
+WITH old AS MATERIALIZED (SELECT current_setting('search_path') AS path)
+SELECT path, CASE WHEN NOT starts_with(path, $1) THEN set_config('search_path', concat_ws(', ', $1::text, nullif(path, '')), true) END,
+       coalesce(has_schema_privilege(to_regnamespace($1)::oid, 'USAGE'), false) FROM old`
+
+// CreateSchema runs setup in a new schema, checks that it created tables there, and grants them to the store's workers.
+func CreateSchema(ctx context.Context, tx pgx.Tx, store, schema string, tables []string, setup Setup) error {
+	if _, err := tx.Exec(ctx, "CREATE SCHEMA "+pgsql.Quote(schema)); err != nil {
+		return fmt.Errorf("field Tables: needs the new schema %q: the name must be unused, and the role needs CREATE on the database: %w", schema, err)
+	}
+	restore, err := Enter(ctx, tx, schema)
+	if err != nil {
+		return err
+	}
+	_, _, scoped := Open(ctx, tx, schema)
+	if err := setup(ctx, scoped); err != nil {
+		return err
+	}
+	missing, err := pgsql.MissingTable(ctx, tx, schema, tables...)
+	if err != nil {
+		return err
+	}
+	if missing != "" {
+		return fmt.Errorf("field Tables: %q was not created in schema %q: create it in Setup, without a schema name", missing, schema)
+	}
+	var script string
+	if err := tx.QueryRow(ctx, finishSQL, pgsql.Quote(schema), pgsql.Quote(store, "consumers")).Scan(&script); err != nil {
+		return err
+	}
+	if _, err := tx.Exec(ctx, script); err != nil {
+		return err
+	}
+	return restore()
+}
+
+// finishSQL grants readmodels too, where the function that switches versions is stored.
+// It also marks the indexes of Setup: a switch copies only unmarked ones to the next version.
+const finishSQL = `
+SELECT array_to_string(ARRAY(
+  SELECT format('GRANT USAGE ON SCHEMA readmodels, %1$s TO %2$s; GRANT USAGE ON ALL SEQUENCES IN SCHEMA %1$s TO %2$s;
+                 GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA %1$s TO %2$s', $1::text, x.grantee::regrole)
+    FROM pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) x
+   WHERE c.oid = $2::text::regclass AND x.privilege_type = 'UPDATE' AND x.grantee <> 0
+  UNION ALL
+  SELECT format('COMMENT ON INDEX %s IS %L', oid::regclass, 'daybook') FROM pg_class
+   WHERE relnamespace = to_regnamespace($1) AND relkind IN ('i', 'I')), ';')`

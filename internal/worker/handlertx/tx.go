@@ -1,0 +1,94 @@
+package handlertx
+
+import (
+	"context"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+)
+
+// sessionTx sends the queued statements before every other use, which keeps all statements in the handler's order.
+type sessionTx struct {
+	tx        pgx.Tx
+	s         *Session
+	savepoint bool // and still open
+}
+
+// tagged leaves a single word alone: it is the name of a prepared statement.
+func (s *Session) tagged(sql string) string {
+	if s.tag == "" || !strings.ContainsAny(sql, " \t\n") {
+		return sql
+	}
+	return sql + s.tag
+}
+
+func (t *sessionTx) flushed() pgx.Tx {
+	t.s.Flush()
+	return t.tx
+}
+
+// ReplaysEvents serves [replay.ActiveIn].
+func (t *sessionTx) ReplaysEvents() bool { return replay.Active(t.s.ctx) }
+
+func (t *sessionTx) Begin(ctx context.Context) (pgx.Tx, error) {
+	sp, err := t.flushed().Begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &sessionTx{sp, t.s, true}, nil
+}
+
+func (t *sessionTx) Commit(ctx context.Context) error {
+	t.savepoint = false
+	return t.flushed().Commit(ctx)
+}
+
+func (t *sessionTx) Rollback(ctx context.Context) error {
+	if t.savepoint { // Begin has sent everything that was queued before it
+		t.s.discard()
+	}
+	t.savepoint = false
+	return t.tx.Rollback(ctx)
+}
+
+func (t *sessionTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+	return t.flushed().Exec(ctx, t.s.tagged(sql), args...)
+}
+
+func (t *sessionTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	return t.flushed().Query(ctx, t.s.tagged(sql), args...)
+}
+
+func (t *sessionTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+	return t.flushed().QueryRow(ctx, t.s.tagged(sql), args...)
+}
+
+func (t *sessionTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	for _, q := range b.QueuedQueries {
+		q.SQL = t.s.tagged(q.SQL)
+	}
+	return t.flushed().SendBatch(ctx, b)
+}
+
+func (t *sessionTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
+	if t.s.tag != "" && len(table) == 1 { // pgx caches the column types by table name
+		const schemaSQL = `SELECT n.nspname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = $1::text::regclass`
+		var schema string
+		if err := t.flushed().QueryRow(ctx, schemaSQL, table.Sanitize()).Scan(&schema); err != nil {
+			return 0, err
+		}
+		table = pgx.Identifier{schema, table[0]}
+	}
+	return t.flushed().CopyFrom(ctx, table, columns, rows)
+}
+
+func (t *sessionTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
+	return t.flushed().Prepare(ctx, name, sql)
+}
+
+func (t *sessionTx) LargeObjects() pgx.LargeObjects { return t.flushed().LargeObjects() }
+
+func (t *sessionTx) Conn() *pgx.Conn { return t.flushed().Conn() }

@@ -1,0 +1,95 @@
+package logtail
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+)
+
+const (
+	// IdleTick is how often a follower advances while the log grows by events that it does not select.
+	IdleTick  = 20 * time.Millisecond
+	scoutTick = time.Millisecond
+	// throttleAfter is the number of skipped pages in quick succession after which a follower is throttled.
+	throttleAfter = 8
+)
+
+type follower struct {
+	tail      atomic.Pointer[Tail] // the first that it read from; it shares no other
+	selection *eventstore.Filter   // the types and categories of its filter
+	fetches   int                  // of the buffer, at its last read
+	skips     int
+	skipped   time.Time
+}
+
+type followerKey struct{}
+
+// Follow marks the reads of one consumer during one lease. The mark is in the context so that it passes through sources
+// that wrap a log.
+//
+// A follower only gets events fetched after its first read. A failover or a new epoch ends all leases, so buffered
+// events of a lost history can never be committed.
+func Follow(ctx context.Context) context.Context {
+	return context.WithValue(ctx, followerKey{}, new(follower))
+}
+
+func (t *Tail) followerOf(ctx context.Context) *follower {
+	if r, ok := ctx.Value(followerKey{}).(*follower); ok && (r.tail.Load() == t || r.tail.CompareAndSwap(nil, t)) {
+		return r
+	}
+	return nil
+}
+
+// setFilter reports whether f is new for this follower.
+func (r *follower) setFilter(f eventstore.Filter) bool {
+	if s := r.selection; s != nil && slices.Equal(s.Types, f.Types) && slices.Equal(s.Categories, f.Categories) {
+		return false
+	}
+	r.selection = &eventstore.Filter{Types: slices.Clone(f.Types), Categories: slices.Clone(f.Categories)}
+	return true
+}
+
+func (r *follower) matches(e eventstore.RecordedEvent) bool {
+	f := r.selection
+	return (len(f.Categories) == 0 || slices.Contains(f.Categories, e.Stream.Category)) && upcast.Selects(f.Types, e.Type, e.Metadata.Headers)
+}
+
+func (r *follower) countSkips(after int64, page eventstore.Page) {
+	if len(page.Events) > 0 || time.Since(r.skipped) > 3*IdleTick {
+		r.skips = 0
+	}
+	if len(page.Events) == 0 && page.Through.Ordinal() > after {
+		r.skips, r.skipped = r.skips+1, time.Now()
+	}
+}
+
+// Throttle keeps a follower that skips a steady stream of events from waking for each of them. It sleeps until the next
+// [IdleTick], or until a fetch finds an event for it. One throttled follower, the scout, sleeps for a millisecond only, so
+// that fetches go on when all are throttled.
+func (t *Tail) Throttle(ctx context.Context, after int64) {
+	r := t.followerOf(ctx)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if r == nil || r.skips < throttleAfter || slices.ContainsFunc(t.buffer.after(after), r.matches) {
+		return
+	}
+	until := backoff.NextTick(r.skipped, IdleTick)
+	if t.scout.TryLock() {
+		defer t.scout.Unlock()
+		until = backoff.NextTick(r.skipped, scoutTick)
+	}
+	if t.throttled == nil {
+		t.throttled = map[*follower]chan struct{}{}
+	}
+	wake := make(chan struct{})
+	t.throttled[r] = wake
+	t.mu.Unlock()
+	backoff.SleepOrWake(ctx, time.Until(until), wake)
+	t.mu.Lock()
+	delete(t.throttled, r)
+}

@@ -1,0 +1,71 @@
+package parking
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+)
+
+// Every statement finds its rows through the index that is meant for it, also when the tables were analysed while they were
+// empty, and with a plan that was made for any arguments.
+func TestStatementsUseTheirIndexes(t *testing.T) {
+	t.Parallel()
+	pool := postgrestest.New(t)
+	ctx := context.Background()
+	conn, err := pool.Acquire(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Release()
+	exec := func(sql string) {
+		t.Helper()
+		livetest.Exec(t, conn, sql)
+	}
+	o := Owner{Schema: "daybook"}
+	now := time.Now()
+	for _, analysed := range []bool{false, true} {
+		if analysed {
+			exec("VACUUM ANALYZE")
+		}
+		exec("SET enable_seqscan = off")
+		exec("SET plan_cache_mode = force_generic_plan")
+		for name, c := range map[string]struct {
+			sql   string
+			index []string
+			args  []any
+		}{
+			"alter":  {o.sql(alterSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s", "parked", nil, int64(1), int64(1), int64(0), int64(0)}},
+			"remove": {o.sql(removeSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s"}},
+			"count":  {o.sql(countSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, []string{""}, []string{"s"}, []int64{1}, []int64{1}}},
+			"open":   {o.sql(openLetterSQL), []string{"letters_open"}, []any{"c", 1, "", "s"}},
+			"closed": {o.sql(closeSQL), []string{"letters_pkey"}, []any{uuid.New(), now}},
+			"failed": {o.sql(failedSQL), []string{"letters_pkey"}, []any{uuid.New(), "parked", "permanent", 1, "f", []string{}, now, "h", "p"}},
+			"held":   {o.sql(heldSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", 10}},
+			"drop":   {o.sql(dropSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", int64(1)}},
+			"look":   {o.sql(lookSQL), []string{"redrives_running", "redrive_items_"}, []any{"c", 1, 0, 0, 63, now, 10}},
+			"item":   {o.sql(itemSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1}},
+			"begin":  {o.sql(beginSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1, now}},
+			"end":    {o.sql(endSQL), []string{"redrive_items_"}, []any{uuid.New(), 1, "failed", now}},
+			"tally":  {o.sql(tallySQL), []string{"redrives_pkey"}, []any{uuid.New(), 1, "failed", now}},
+			"done":   {o.sql(doneSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), now}},
+		} {
+			lines := livetest.Column[string](t, conn, "EXPLAIN "+c.sql, c.args...)
+			plan := strings.Join(lines, "\n")
+			for _, want := range c.index {
+				if !strings.Contains(plan, want) {
+					t.Errorf("%s (%s) does not use %s:\n%s", name, fmt.Sprint("analysed ", analysed), want, plan)
+				}
+			}
+			if strings.Contains(plan, "Seq Scan") {
+				t.Errorf("%s scans a table:\n%s", name, plan)
+			}
+		}
+	}
+}

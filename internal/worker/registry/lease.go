@@ -1,0 +1,82 @@
+package registry
+
+import (
+	"context"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// Lease is one owner's claim on a segment. Every write checks Epoch, the fencing token.
+type Lease struct {
+	Ref
+	Segment  int
+	Owner    string
+	Duration time.Duration
+
+	Epoch, ParkedRev int64
+}
+
+// Takeover is what the new owner of a segment starts from.
+type Takeover struct {
+	State, Source string // of the consumer, before the takeover
+	Floor         int64
+	First, Last   int // the partitions of the segment, both inclusive
+	StoreEpoch    uuid.UUID
+	Partitions    int // of the store
+}
+
+// leaseEnded holds for a segment s whose lease is over. A lease that ends later than any can was taken under a clock
+// that has been set back since; the fence keeps its owner from committing.
+const leaseEnded = `(s.expires_at < clock_timestamp() OR s.expires_at > clock_timestamp() + interval '25 hours' OR s.owner = '')`
+
+// Take acquires the lease and sets its Epoch and ParkedRev. The same statement resumes a stopped consumer. An owner that
+// is unsure of its last commit can take its own lease again. The error is [pgx.ErrNoRows] if the lease is unavailable.
+func (l *Lease) Take(ctx context.Context, db pgsql.DB) (t Takeover, err error) {
+	err = l.queryRow(ctx, db, `
+WITH c AS (
+  SELECT state, source FROM {schema}.consumers WHERE consumer = $1 AND version = $2),
+u AS (
+  UPDATE {schema}.segments AS s
+     SET owner = $4, epoch = s.epoch + 1, expires_at = clock_timestamp() + make_interval(secs => $5)
+    FROM c
+   WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3 AND c.state <> 'paused' AND (`+leaseEnded+` OR s.owner = $4)
+  RETURNING s.epoch, s.parked_rev, s.floor, s.first_partition, s.last_partition),
+r AS (
+  UPDATE {schema}.consumers AS x SET state = 'running', reason = '', since = clock_timestamp()
+    FROM u WHERE x.consumer = $1 AND x.version = $2 AND x.state = 'stopped')
+SELECT c.*, u.*, (SELECT epoch::text FROM {schema}.store), (SELECT partitions FROM {schema}.store) FROM c, u`,
+		l.Segment, l.Owner, l.Duration.Seconds()).
+		Scan(&t.State, &t.Source, &l.Epoch, &l.ParkedRev, &t.Floor, &t.First, &t.Last, &t.StoreEpoch, &t.Partitions)
+	return t, err
+}
+
+// Stop releases the lease and records why the consumer has stopped. The error is [pgx.ErrNoRows] if the lease is lost.
+func (l Lease) Stop(ctx context.Context, db pgsql.DB, reason string) error {
+	return l.queryRow(ctx, db, `
+WITH s AS (
+  UPDATE {schema}.segments SET owner = '', expires_at = '-infinity'
+   WHERE consumer = $1 AND version = $2 AND segment = $3 AND epoch = $4
+  RETURNING consumer, version)
+UPDATE {schema}.consumers AS c SET state = 'stopped', reason = $5, since = clock_timestamp()
+  FROM s WHERE c.consumer = s.consumer AND c.version = s.version
+RETURNING true`, l.Segment, l.Epoch, reason).Scan(new(bool))
+}
+
+// Moves change the checkpoints of single partitions. 0 stands for no row; a row that is not beyond the segment's
+// checkpoint is deleted. No slice may be nil.
+type Moves struct {
+	Topics        []string
+	Partitions    []int32
+	Before, After []int64
+}
+
+// QueueCommit queues the fence: it moves the checkpoints, and raises an error unless the lease still holds and they are
+// where the owner left them.
+func (l Lease) QueueCommit(b *pgx.Batch, from, to int64, m Moves, parkedChanged bool) {
+	b.Queue(pgsql.Expand(`SELECT {schema}.commit_batch($1, $2, $3, $4, $5, $6, $7, $8::text[], $9::int[], $10::bigint[], $11::bigint[], $12)`, l.Store),
+		l.Name, l.Version, l.Segment, l.Epoch, l.ParkedRev, from, to, m.Topics, m.Partitions, m.Before, m.After, parkedChanged)
+}

@@ -1,0 +1,122 @@
+package registry
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// Cut is what a consumer has applied at one moment.
+type Cut struct {
+	// Applied is the checkpoint of each partition. It is empty if the consumer has no segments.
+	Applied []int64
+	// Parked is the first unapplied position of each blocked partition key.
+	Parked map[string]int64
+}
+
+// ReadCut reads a consumer's checkpoints and blocked keys from one snapshot.
+func ReadCut(ctx context.Context, db pgsql.DB, ref Ref) (c Cut, err error) {
+	err = ref.queryRow(ctx, db, `SELECT (`+progressSQL+`),
+       (SELECT json_object_agg(sequence, first_position) FROM {schema}.parked WHERE consumer = $1 AND version = $2 AND topic = '')`).
+		Scan(&c.Applied, &c.Parked)
+	return c, err
+}
+
+// Covers reports whether c has reached o in every partition. It ignores blocked keys.
+func (c Cut) Covers(o Cut) bool {
+	for partition, position := range o.Applied {
+		if partition >= len(c.Applied) || c.Applied[partition] < position {
+			return false
+		}
+	}
+	return true
+}
+
+// Hold is [Fence], and also keeps all workers from taking the consumer for d or until the next Fence.
+func Hold(ctx context.Context, db pgsql.DB, ref Ref, d time.Duration) error {
+	return fence(ctx, db, ref, `owner = 'hold', expires_at = clock_timestamp() + make_interval(secs => $3)`, d.Seconds())
+}
+
+// SetPaused fences a consumer and pauses or resumes it. Resuming also clears the state "stopped".
+func SetPaused(ctx context.Context, tx pgx.Tx, ref Ref, paused bool, reason string) error {
+	state, lease := "running", unowned
+	if paused { // a worker that waits for the segment's lock has already read the old state; a short hold turns it away
+		state, lease = "paused", `owner = 'hold', expires_at = clock_timestamp() + interval '1 second'`
+	}
+	if err := fence(ctx, tx, ref, lease); err != nil {
+		return err
+	}
+	return ref.exec(ctx, tx, `
+UPDATE {schema}.consumers SET state = $3, reason = $4, since = clock_timestamp() WHERE consumer = $1 AND version = $2`, state, reason)
+}
+
+// Delete removes a consumer and all rows that reference it.
+func Delete(ctx context.Context, tx pgx.Tx, ref Ref) error {
+	if err := Fence(ctx, tx, ref); err != nil {
+		return err
+	}
+	return ref.exec(ctx, tx, `DELETE FROM {schema}.consumers WHERE consumer = $1 AND version = $2`)
+}
+
+// FirstSegment returns the number of the first of a projection's n segments. Several segments are numbered from 1,
+// because workers of earlier releases take segment 0 and apply every partition to it.
+func FirstSegment(n int) int { return min(n-1, 1) }
+
+// Resegment divides a projection's partitions among n segments, at most one per partition. Every partition keeps its
+// checkpoint. It fences the projection, unless the count stays the same or n is 0.
+func Resegment(ctx context.Context, tx pgx.Tx, ref Ref, n int) error {
+	var have int
+	err := ref.queryRow(ctx, tx, `
+SELECT count(*), least($3, coalesce(max(last_partition) + 1, 0)) FROM {schema}.segments WHERE consumer = $1 AND version = $2`, n).Scan(&have, &n)
+	if err != nil || n == 0 || n == have {
+		return err
+	}
+	if err := Fence(ctx, tx, ref); err != nil {
+		return err
+	}
+	applied, err := Progress(ctx, tx, ref)
+	if err != nil {
+		return err
+	}
+	var epoch int64
+	if err := ref.queryRow(ctx, tx, `
+WITH gone AS (DELETE FROM {schema}.segments WHERE consumer = $1 AND version = $2 RETURNING epoch) SELECT max(epoch) FROM gone`).Scan(&epoch); err != nil {
+		return err
+	}
+	if err := Register(ctx, tx, ref, Spec{Kind: "projection", Segments: n, Partitions: len(applied), Epoch: epoch}); err != nil {
+		return err
+	}
+	return setProgress(ctx, tx, ref, applied)
+}
+
+// CopyProgress gives to the checkpoints and the source of from. Their segments may differ. Call [Fence] on both first.
+func CopyProgress(ctx context.Context, tx pgx.Tx, from, to Ref) error {
+	applied, err := Progress(ctx, tx, from)
+	if err != nil || len(applied) == 0 {
+		return err
+	}
+	if err := setProgress(ctx, tx, to, applied); err != nil {
+		return err
+	}
+	return to.exec(ctx, tx, `
+UPDATE {schema}.consumers SET source = (SELECT source FROM {schema}.consumers WHERE consumer = $3 AND version = $4)
+ WHERE consumer = $1 AND version = $2`, from.Name, from.Version)
+}
+
+// setProgress stores a position per partition: the lowest of each segment as its checkpoint, and a row for each higher one.
+func setProgress(ctx context.Context, tx pgx.Tx, ref Ref, applied []int64) error {
+	if err := Reset(ctx, tx, ref, eventstore.Position{}); err != nil {
+		return err
+	}
+	return ref.exec(ctx, tx, `
+WITH p AS (SELECT n - 1 AS n, applied FROM unnest($3::bigint[]) WITH ORDINALITY AS p(applied, n)),
+s AS (
+  UPDATE {schema}.segments SET floor = (SELECT min(p.applied) FROM p WHERE p.n BETWEEN first_partition AND last_partition)
+   WHERE consumer = $1 AND version = $2 RETURNING *)
+INSERT INTO {schema}.checkpoints (consumer, version, partition, applied)
+SELECT s.consumer, s.version, p.n, p.applied FROM s JOIN p ON p.n BETWEEN s.first_partition AND s.last_partition AND p.applied > s.floor`, applied)
+}

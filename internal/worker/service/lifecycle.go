@@ -1,0 +1,71 @@
+// Package service holds the runtime that Daybook's background components share: their lifecycle, connection pool,
+// periodic tasks, guarded calls of user code and configuration checks.
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// Lifecycle runs one component. The zero value is ready.
+type Lifecycle struct{ pool atomic.Pointer[Pool] }
+
+// Run calls setup, retrying while the database is unavailable, and then work. It returns nil if ctx ends during setup,
+// and an error that begins with name if the component is already running.
+//
+// The pool is the one from [WithPool], or else the one shared by all running components made from user.
+func (l *Lifecycle) Run(ctx context.Context, name string, user *pgxpool.Pool, setup func(context.Context, *pgxpool.Pool) error, work func(*Pool) error) error {
+	pool, leave, err := join(ctx, user)
+	if err != nil {
+		return fmt.Errorf("%s cannot open its connections: %w", name, err)
+	}
+	defer leave()
+	if !l.pool.CompareAndSwap(nil, pool) {
+		return fmt.Errorf("%s runs already: make another, or call Run once", name)
+	}
+	defer l.pool.Store(nil)
+	for retry := (backoff.Exponential{}); ctx.Err() == nil; retry.Sleep(ctx) {
+		if err := setup(ctx, pool.Background); err == nil {
+			return work(pool)
+		} else if ctx.Err() == nil && !Unavailable(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// Running reports whether Run is in progress.
+func (l *Lifecycle) Running() bool { return l.pool.Load() != nil }
+
+// DB returns the background pool while the component runs, and user otherwise.
+func (l *Lifecycle) DB(user *pgxpool.Pool) *pgxpool.Pool {
+	if pool := l.pool.Load(); pool != nil {
+		return pool.Background
+	}
+	return user
+}
+
+// Unavailable reports whether err means that the database is unreachable or busy, or that its schema is newer than this
+// program (DB006). Such an error is retried without counting an attempt.
+func Unavailable(err error) bool {
+	if pgsql.IsOutage(err) {
+		return true
+	}
+	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return pgsql.IsContention(err) || pgsql.Is(err, "DB006")
+	}
+	_, network := errors.AsType[net.Error](err) // includes an expired context
+	return network || pgconn.SafeToRetry(err) ||
+		errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) || errors.Is(err, personal.ErrUnavailable)
+}

@@ -1,0 +1,138 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// MinConns is the smallest size that [Open] accepts.
+const MinConns = 3
+
+const (
+	// Sizes of the pool that components share when the application has set no limit.
+	defaultWork, defaultReserve, defaultOverflow = 8, 2, 64
+
+	maxIdle      = 5 * time.Second
+	closeTimeout = 500 * time.Millisecond
+)
+
+// Pool holds the connections of all components that run together. It is separate from the application's pool, so that
+// neither can starve the other. Its parts may have one connection and may be the same: hold one connection at a time.
+type Pool struct {
+	// Work serves active consumers; a standby leaves it empty. Transactions that run user code use [Pool.Acquire].
+	Work *pgxpool.Pool
+	// Leases is reserved for taking, renewing and releasing leases.
+	Leases *pgxpool.Pool
+	// Background serves setup, polling, cleanup and health checks.
+	Background *pgxpool.Pool
+	// Latency extends the timeouts of statements on these connections.
+	Latency *pgsql.Latency
+	// Shared holds the state of packages that batch statements across components, under keys of their own.
+	Shared sync.Map
+
+	user     *pgxpool.Pool
+	handlers *pgxpool.Pool // Work, except at MinConns
+	slots    chan struct{} // one per running handler
+	overflow *pgxpool.Pool // used while slow handlers fill Work; nil if the size is a hard limit
+	capacity int32         // the number of handlers that can hold a connection
+	inWork   atomic.Int32  // handlers with a connection of Work
+	waiting  atomic.Int32  // handlers that wait for another consumer
+	users    int           // guarded by sharedMu
+}
+
+// Open returns a pool of at most maxConns connections for components made from user. It connects on demand, using cfg.
+func Open(user *pgxpool.Pool, cfg *pgxpool.Config, maxConns int) (*Pool, error) {
+	if maxConns < MinConns {
+		return nil, fmt.Errorf("service: %d connections are too few: allow at least %d", maxConns, MinConns)
+	}
+	return open(user, cfg.Copy(), maxConns-2, 1, 0)
+}
+
+func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) (*Pool, error) {
+	pgsql.CloseIdle(cfg, maxIdle)
+	if cfg.ShouldPing == nil { // a broken idle connection costs one retry; a ping would cost a round trip per batch
+		cfg.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
+	}
+	latency := new(pgsql.Latency)
+	latency.Watch(cfg)
+	pgsql.Configure(cfg, func(c *pgx.ConnConfig) { watchConn(c, latency) })
+	var err error
+	sized := func(n int) (db *pgxpool.Pool) {
+		if cfg.MaxConns = int32(n); n > 0 && err == nil {
+			db, err = pgsql.NewPool(context.Background(), cfg)
+		}
+		return db
+	}
+	slots := max(work-1, 1) // handlers leave one connection for short statements
+	p := &Pool{
+		Work: sized(work), Leases: sized(reserve), Background: sized(reserve), overflow: sized(overflow),
+		Latency: latency, user: user, slots: make(chan struct{}, slots), capacity: int32(slots + overflow),
+	}
+	if p.handlers = p.Work; work == 1 { // none to leave
+		p.Work = p.Background
+	}
+	if err != nil {
+		p.Close()
+		return nil, err
+	}
+	return p, nil
+}
+
+// Close closes the connections. It waits briefly for those in use, which otherwise close when they are released.
+func (p *Pool) Close() {
+	ctx, closed := context.WithCancel(context.Background())
+	go func() {
+		defer closed()
+		for _, db := range []*pgxpool.Pool{p.Leases, p.Background, p.overflow, p.handlers} {
+			if db != nil {
+				db.Close()
+			}
+		}
+	}()
+	backoff.Sleep(ctx, p.Latency.Extend(closeTimeout))
+}
+
+type poolKey struct{ user *pgxpool.Pool }
+
+// WithPool makes components that run under the returned context use p, if they were made from p's user pool.
+func WithPool(ctx context.Context, p *Pool) context.Context {
+	return context.WithValue(ctx, poolKey{p.user}, p)
+}
+
+var (
+	sharedMu sync.Mutex
+	shared   = map[*pgxpool.Pool]*Pool{} // by user pool, while a component runs
+)
+
+// join returns the pool for a component made from user. The last component to leave a shared pool closes it.
+func join(ctx context.Context, user *pgxpool.Pool) (p *Pool, leave func(), err error) {
+	if p, ok := ctx.Value(poolKey{user}).(*Pool); ok {
+		return p, func() {}, nil
+	}
+	sharedMu.Lock()
+	defer sharedMu.Unlock()
+	if p = shared[user]; p == nil {
+		if p, err = open(user, user.Config(), defaultWork, defaultReserve, defaultOverflow); err != nil {
+			return nil, nil, err
+		}
+		shared[user] = p
+	}
+	p.users++
+	return p, func() {
+		sharedMu.Lock()
+		if p.users--; p.users == 0 {
+			delete(shared, user)
+			defer p.Close()
+		}
+		sharedMu.Unlock()
+	}, nil
+}

@@ -1,0 +1,227 @@
+package timers_test
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/timers"
+)
+
+var (
+	// What a node of a plan returned, and what it left out.
+	scanned = regexp.MustCompile(`Index (?:Only )?Scan using (\S+) on .*actual .*rows=(\d+) loops=(\d+)`)
+	removed = regexp.MustCompile(`Rows Removed by Filter: (\d+)`)
+	buffers = regexp.MustCompile(`(?m)Buffers: shared (?:hit=(\d+))?(?: ?read=(\d+))?`)
+)
+
+// plan explains a statement in a transaction that is rolled back.
+func plan(t testing.TB, pool *pgxpool.Pool, options, sql string, args ...any) string {
+	t.Helper()
+	tx, err := pool.Begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = tx.Rollback(context.Background()) }()
+	settings := timers.IndexesSQL
+	if sql == timers.Statements(schema)["claim"] {
+		settings = timers.InOrderSQL
+	}
+	execute(t, tx, settings)
+	execute(t, tx, `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`)
+	lines := livetest.Column[string](t, tx, "EXPLAIN "+options+" "+sql, args...)
+	return strings.Join(lines, "\n")
+}
+
+// read is how many rows the scans of an index touched.
+func read(t testing.TB, plan, index string) int {
+	t.Helper()
+	n, found := 0, false
+	for _, node := range strings.Split(plan, "->") {
+		m := scanned.FindStringSubmatch(node)
+		if m == nil || m[1] != index {
+			continue
+		}
+		found = true
+		rows, _ := strconv.Atoi(m[2])
+		loops, _ := strconv.Atoi(m[3])
+		n += rows * loops
+		if m := removed.FindStringSubmatch(node); m != nil {
+			more, _ := strconv.Atoi(m[1])
+			n += more
+		}
+	}
+	if !found {
+		t.Errorf("%s is not used:\n%s", index, plan)
+	}
+	return n
+}
+
+// pages is how many pages a plan touched in all.
+func pages(t testing.TB, plan string) int {
+	t.Helper()
+	m := buffers.FindStringSubmatch(plan)
+	if m == nil {
+		t.Fatalf("no buffers:\n%s", plan)
+	}
+	hit, _ := strconv.Atoi(m[1])
+	read, _ := strconv.Atoi(m[2])
+	return hit + read
+}
+
+func claimArgs(now *time.Time, limit int) []any {
+	return []any{queue, now, time.Duration(0), limit, "A", time.Minute, nil, int64(0), nil}
+}
+
+// Every statement finds its rows by an index, also when the table was analysed while it was empty, and with a plan that was
+// made for any arguments.
+func TestStatementsUseTheirIndexes(t *testing.T) {
+	t.Parallel()
+	pool := newPool(t)
+	texts, ids, times, spans := []string{"a"}, []int64{1}, []time.Time{*at(0)}, []time.Duration{0}
+	args := map[string][]any{
+		"set": {at(0), texts, texts, spans, times, texts, [][]byte{nil}}, "cancel": {"q", texts}, "pause": {"q", "a", "b", nil, time.Hour}, "resume": {"q", "a", "b", nil, time.Hour, nil},
+		"claim": claimArgs(nil, 10), "renew": {texts, texts, ids, ids, nil, time.Minute}, "held": {texts, texts, ids, ids}, "finish": {texts, texts, ids, ids},
+		"retry": {texts, texts, ids, ids, nil, spans, texts}, "release": {texts, texts, ids, ids, times}, "revive": {"q", "a", "b", nil},
+	}
+	// The planner believes that the queue is small, or that there are no timers: it looks nothing up by name in the other index.
+	for _, state := range []string{"never analysed", "analysed while empty", "analysed with another queue", "analysed with a timer of the queue"} {
+		switch state {
+		case "analysed with another queue":
+			setMany(t, pool, "other", "x", 5000, "clock_timestamp()")
+		case "analysed with a timer of the queue":
+			set(t, pool, nil, timers.Setting{Queue: "q", Name: "a"}, timers.Setting{Name: "a"})
+		}
+		if state != "never analysed" {
+			execute(t, pool, `VACUUM ANALYZE`)
+		}
+		for name, sql := range timers.Statements(schema) {
+			p := plan(t, pool, "", sql, args[name]...)
+			if strings.Contains(p, "Seq Scan on timers") {
+				t.Errorf("%s scans the table (%s):\n%s", name, state, p)
+			}
+			want, other := "timers_pkey", "timers_visible"
+			if name == "claim" {
+				want, other = other, want
+			}
+			if name != "set" && name != "finish" && (!strings.Contains(p, want) || strings.Contains(p, other)) {
+				t.Errorf("%s uses another index than %s (%s):\n%s", name, want, state, p)
+			}
+		}
+	}
+}
+
+// R-LB02: a million timers in the future, ten due. A tick reads the ten, by the index, in less than 20 ms.
+func TestIdleTimersCostNothing(t *testing.T) {
+	t.Parallel()
+	pool := newPool(t)
+	n := testscale.N(1_000_000) / 5
+	if testscale.Factor() >= 1 {
+		n = 1_000_000
+	}
+	setMany(t, pool, queue, "idle-", n, fmt.Sprintf("'%s'::timestamptz + i * interval '1 second'", second0.Add(time.Hour).Format(time.RFC3339)))
+	setMany(t, pool, queue, "due-", 10, fmt.Sprintf("'%s'::timestamptz", second0.Format(time.RFC3339)))
+	for _, analysed := range []bool{false, true} {
+		if analysed {
+			execute(t, pool, `VACUUM ANALYZE daybook.timers`)
+		}
+		for _, due := range []int{10, 0} {
+			now := at(1)
+			if due == 0 {
+				now = at(-1)
+			}
+			p := plan(t, pool, "(ANALYZE, BUFFERS)", timers.Statements(schema)["claim"], claimArgs(now, 500)...)
+			if got := read(t, p, "timers_visible"); got > due+1 {
+				t.Errorf("%d due: %d rows are read:\n%s", due, got, p)
+			}
+			if strings.Contains(p, "Seq Scan on timers") {
+				t.Errorf("%d due: the table is read whole:\n%s", due, p)
+			}
+			if got := pages(t, p); got > 60+20*due {
+				t.Errorf("%d due: %d pages:\n%s", due, got, p)
+			}
+		}
+	}
+	begun := time.Now()
+	list := claim(t, pool, "A", at(1), time.Minute)
+	t.Logf("%d of %d claimed in %s", len(list), n, time.Since(begun))
+	if len(list) != 10 {
+		t.Errorf("%d were claimed", len(list))
+	}
+	if took := time.Since(begun); took > 500*time.Millisecond { // 20 ms is what is wanted of a machine that does nothing else
+		t.Errorf("the claim took %s", took)
+	}
+}
+
+// Many that were due have just been removed. The first claim may visit what is left of them, those after it do not; and as
+// long as a snapshot keeps them, claims that go on behind the last one, or look at what is recent, do not either.
+func TestRemovedTimersCostNothing(t *testing.T) {
+	t.Parallel()
+	pool := newPool(t)
+	n := testscale.N(200_000)
+	herd := func(prefix string) { // due over 1,000 seconds
+		setMany(t, pool, queue, prefix, n, fmt.Sprintf("'%s'::timestamptz + i %% 1000 * interval '1 second'", second0.Format(time.RFC3339)))
+		setMany(t, pool, queue, "live-"+prefix, 10, fmt.Sprintf("'%s'::timestamptz", at(1990).Format(time.RFC3339)))
+	}
+	look := func(args []any) (rows, visited int, text string) {
+		text = plan(t, pool, "(ANALYZE, BUFFERS)", timers.Statements(schema)["claim"], args...)
+		return read(t, text, "timers_visible"), pages(t, text), text
+	}
+	herd("a-")
+	execute(t, pool, `DELETE FROM daybook.timers WHERE name LIKE 'a-%'`)
+	_, first, _ := look(claimArgs(at(2000), 500))
+	var next int
+	eventually(t, "what was removed costs no more", func() bool { // the server notes it when nobody can see it any more
+		var rows int
+		if rows, next, _ = look(claimArgs(at(2000), 500)); rows != 10 {
+			t.Fatalf("%d rows are read", rows)
+		}
+		return next < 100+n/100 // the index's own pages, of some 160 entries each
+	})
+	t.Logf("%d pages after %d removals, %d the first time", next, n, first)
+	execute(t, pool, `DELETE FROM daybook.timers`)
+	herd("b-")
+	old, err := pool.BeginTx(t.Context(), pgx.TxOptions{IsoLevel: pgx.RepeatableRead})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := value[int](t, old, `SELECT count(*) FROM daybook.timers`); got != n+10 {
+		t.Fatalf("%d timers", got)
+	}
+	execute(t, pool, `DELETE FROM daybook.timers WHERE name LIKE 'b-%'`)
+	_, _, _ = look(claimArgs(at(2000), 500)) // the first one also notes that they were removed
+	_, whole, _ := look(claimArgs(at(2000), 500))
+	recent := claimArgs(at(2000), 500)
+	recent[8] = 11 * time.Second
+	if rows, visited, text := look(recent); rows != 10 || visited > 500 || whole < n/500 {
+		t.Errorf("%d rows, %d pages of what is recent, %d of all:\n%s", rows, visited, whole, text)
+	}
+	behind := claimArgs(at(2000), 500)
+	behind[6], behind[7] = at(999), value[int64](t, pool, `SELECT min(id) - 1 FROM daybook.timers`)
+	if rows, visited, text := look(behind); rows != 10 || visited > 500 {
+		t.Errorf("%d rows, %d pages behind the last, %d of all:\n%s", rows, visited, whole, text)
+	}
+	request := timers.ClaimRequest{Schema: schema, Queue: queue, Owner: "A", Now: at(2000), Limit: 5, Lease: time.Minute}
+	list, err := timers.ClaimBehind(t.Context(), pool, request, &timers.Timer{Visible: *at(1990), ID: value[int64](t, pool, `SELECT id FROM daybook.timers WHERE name = 'live-b-3'`)})
+	if err != nil || len(list) != 5 || list[0].Name != "live-b-4" {
+		t.Errorf("behind one: %v, %v", told(list), err)
+	}
+	if list, err = timers.ClaimRecent(t.Context(), pool, request, 5*time.Second); err != nil || len(list) != 0 {
+		t.Errorf("recent: %v, %v", told(list), err)
+	}
+	if list, err = timers.ClaimRecent(t.Context(), pool, request, 11*time.Second); err != nil || len(list) != 5 {
+		t.Errorf("recent: %v, %v", told(list), err)
+	}
+	if err := old.Rollback(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+}
