@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/evolution/stored/live"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
@@ -21,7 +21,7 @@ func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fin
 			continue
 		}
 		var other []string
-		err := live.Progress(ctx, pool, a.cfg.Schema, d.Name(), d.Version(), func(data []byte) {
+		err := shapecheck.LiveProgress(ctx, pool, a.cfg.Schema, d.Name(), d.Version(), func(data []byte) {
 			var progress flow.Progress
 			if json.Unmarshal(data, &progress) == nil && len(progress.Plan) > 0 && !slices.Equal(progress.Plan, process.StepNames()) {
 				other = progress.Plan

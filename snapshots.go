@@ -11,7 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/internal/evolution/buildid"
-	"github.com/daybook-go/daybook/internal/evolution/stored/live"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 )
@@ -95,7 +95,7 @@ func (a *App) auditSnapshots(ctx context.Context, pool *pgxpool.Pool) (_ []Findi
 }
 
 func (a *App) auditSnapshotsOf(ctx context.Context, pool *pgxpool.Pool, r registeredAggregate) (stale bool, err error) {
-	ids, err := live.SnapshotIDs(ctx, pool, a.cfg.Schema, r.category)
+	ids, err := shapecheck.SnapshotIDs(ctx, pool, a.cfg.Schema, r.category)
 	if err != nil {
 		return false, err
 	}

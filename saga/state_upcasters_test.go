@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
-	"github.com/daybook-go/daybook/internal/evolution/stored/live"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -203,7 +203,7 @@ func TestDelayedCommandsAreSampled(t *testing.T) {
 		o.await(fmt.Sprint(cents), "true")
 	}
 	got := ""
-	livetest.Check(t, live.Commands(t.Context(), o.pool, "daybook", "fine.refund", 1, func(p live.Payload) error {
+	livetest.Check(t, shapecheck.LiveCommands(t.Context(), o.pool, "daybook", "fine.refund", 1, func(p shapecheck.Payload) error {
 		got += string(p.Data)
 		return nil
 	}))

@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/daybook-go/daybook/internal/panics"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // guard makes an error of a panic.
@@ -14,6 +14,6 @@ func (b *Bus) guard(ctx context.Context, c *Command, err *error) {
 		return
 	}
 	b.logger.LogAttrs(context.WithoutCancel(ctx), slog.LevelError, "bus: panic", slog.String("type", c.Type), slog.String("id", c.ID.String()),
-		slog.String("panic", panics.Describe(value)), slog.String("stack", panics.Stack()))
+		slog.String("panic", safetext.DescribePanic(value)), slog.String("stack", safetext.PanicStack()))
 	*err = &PanicError{Type: c.Type, ID: c.ID, Value: value}
 }

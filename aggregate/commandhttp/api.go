@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/panics"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // API answers requests. It is an [http.Handler] and safe for concurrent use; add all endpoints before it serves.
@@ -66,7 +66,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		case http.ErrAbortHandler:
 			panic(v) // which the server knows
 		default: // its value may hold what was sent
-			a.cfg.Logger.Error("request panicked", "route", r.Pattern, "panic", panics.Describe(v), "stack", panics.Stack())
+			a.cfg.Logger.Error("request panicked", "route", r.Pattern, "panic", safetext.DescribePanic(v), "stack", safetext.PanicStack())
 			if t.wrote {
 				panic(http.ErrAbortHandler) // so that nobody takes half an answer for a whole one
 			}

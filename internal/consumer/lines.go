@@ -10,7 +10,6 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/daybook-go/daybook/internal/panics"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -153,7 +152,7 @@ func placeOf(topic, sequence string, partition int) []any {
 // ReasonOf is what a line in the log says of an error, 500 bytes of it at most: of a panic not its value, which may hold what was sent.
 func ReasonOf(err error) string {
 	if p := panicOf(err); p != nil {
-		return oneLine(p.what + " panicked: " + panics.Describe(p.value))
+		return oneLine(p.what + " panicked: " + safetext.DescribePanic(p.value))
 	}
 	texts := retry.Chain(err) // survives methods that panic
 	if len(texts) == 0 {
@@ -181,7 +180,7 @@ func (t *Tenure) LogPanic(f parking.Failure, attempt int) {
 	}
 	m := f.Message
 	t.w.cfg.Lines.log(t.w.log, slog.LevelError, linePanicked, append(placeOf(f.Topic, m.PartitionKey, m.Partition),
-		"position", m.Position.String(), "type", m.Type, "attempt", attempt, "panic", oneLine(p.what+": "+personal.Loggable(m.Data, panics.Describe(p.value))), "stack", p.stack)...)
+		"position", m.Position.String(), "type", m.Type, "attempt", attempt, "panic", oneLine(p.what+": "+personal.Loggable(m.Data, safetext.DescribePanic(p.value))), "stack", p.stack)...)
 }
 
 // panicOf finds the panic in an error, whose methods may panic themselves.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/owner"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -45,7 +44,7 @@ type Missing struct {
 
 // NewMember returns a member of ref that does nothing until it is run. cfg must be valid.
 func NewMember(ref Ref, cfg Config) *Member {
-	return &Member{ref: ref, cfg: cfg.withDefaults(), name: owner.Name(), changed: make(chan struct{})}
+	return &Member{ref: ref, cfg: cfg.withDefaults(), name: service.OwnerName(), changed: make(chan struct{})}
 }
 
 // Add makes workers the member's own, one for each segment of the consumer.

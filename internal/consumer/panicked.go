@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/panics"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // panicError is a panic of user code. Its text has the value, which is user code's own; its stack goes to the log only.
@@ -23,7 +23,7 @@ func (e *panicError) Is(target error) bool { return target == instrument.ErrPani
 // Panicked makes an error of a panic that is being recovered: call it in the function that recovers. what names what
 // panicked, package first. The worker logs where it came from.
 func Panicked(what string, value any) error {
-	e := &panicError{what: what, value: value, stack: panics.Stack()}
+	e := &panicError{what: what, value: value, stack: safetext.PanicStack()}
 	e.cause, _ = value.(error)
 	e.text = fmt.Sprintf("%s panicked: %v", what, value) // survives methods that panic
 	return e

@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/owner"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -79,7 +78,7 @@ func NewSegments(spec Spec, source Source, cfg Config) []*Worker {
 func newWorker(spec Spec, cfg Config, loop func(*Tenure) error) *Worker {
 	cfg = cfg.withDefaults()
 	w := &Worker{
-		spec: spec, cfg: cfg, owner: owner.Name() + spec.OwnerSuffix, loop: loop,
+		spec: spec, cfg: cfg, owner: service.OwnerName() + spec.OwnerSuffix, loop: loop,
 		log: cfg.Logger.With("consumer", spec.Name, "version", spec.Version),
 	}
 	if spec.Applier == nil || spec.Segments > 1 {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/owner"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -46,7 +45,7 @@ type claim struct {
 // claimOffers runs offered commands until ctx ends.
 func (d *Dispatcher) claimOffers(ctx context.Context) {
 	work, abandon := context.WithCancel(context.WithoutCancel(ctx))
-	c := &claimant{workers: newWorkers(d), name: owner.Name(), work: work, claims: map[int64]*claim{}}
+	c := &claimant{workers: newWorkers(d), name: service.OwnerName(), work: work, claims: map[int64]*claim{}}
 	c.group.Go(func() {
 		<-ctx.Done()
 		signal(c.wake)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"github.com/daybook-go/daybook/internal/brokerkit"
+	"github.com/daybook-go/daybook/internal/broker"
 )
 
 // cluster has what is needed to create sarama clients.
@@ -29,7 +29,7 @@ func connect(lifetime context.Context, servers []string, settings *sarama.Config
 			dial = d.DialContext
 		}
 	}
-	s.Net.Proxy.Enable, s.Net.Proxy.Dialer = true, dialer(brokerkit.DialUntil(lifetime, dial))
+	s.Net.Proxy.Enable, s.Net.Proxy.Dialer = true, dialer(broker.DialUntil(lifetime, dial))
 
 	hurry := func(fixed time.Duration, custom func(int, int) time.Duration) func(int, int) time.Duration {
 		return func(retries, maxRetries int) time.Duration {
@@ -52,7 +52,7 @@ type contextDialer interface {
 	DialContext(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-type dialer brokerkit.Dial
+type dialer broker.DialFunc
 
 func (d dialer) Dial(network, address string) (net.Conn, error) {
 	return d(context.Background(), network, address)

@@ -31,7 +31,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -95,10 +94,10 @@ type driver struct {
 	publishing cluster
 	disconnect context.CancelFunc
 	publisher  broker.Lazy[message.Publisher]
-	calls      *brokerkit.Calls
-	checks     brokerkit.Checks
+	calls      *broker.Calls
+	checks     broker.Checks
 
-	losses    brokerkit.Losses
+	losses    broker.Losses
 	compacted sync.Map // consumer group to the error with which it stopped at removed records
 }
 
@@ -111,7 +110,7 @@ func open(ctx context.Context, servers []string, settings *sarama.Config, cfg Co
 	}
 	defer client.Close()
 	lifetime, disconnect := context.WithCancel(context.Background())
-	d := &driver{servers: servers, settings: settings, cfg: cfg, disconnect: disconnect, calls: brokerkit.NewCalls(1024)}
+	d := &driver{servers: servers, settings: settings, cfg: cfg, disconnect: disconnect, calls: broker.NewCalls(1024)}
 	d.publishing = connect(lifetime, servers, settings)
 	d.publisher.Open = func(context.Context) (message.Publisher, error) {
 		p, err := kafka.NewPublisher(kafka.PublisherConfig{

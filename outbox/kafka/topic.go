@@ -11,7 +11,6 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
@@ -99,7 +98,7 @@ func lossesOf(settings map[string]string) (losses []broker.Loss) {
 
 func (t topic) checkSettings() (verified bool, err error) {
 	settings := t.settings()
-	err = brokerkit.Refusal(lossesOf(settings))
+	err = broker.RefusalWithOptOut(lossesOf(settings))
 	return err == nil && len(settings) > 0, err
 }
 
@@ -153,7 +152,7 @@ func (d *driver) Audit(ctx context.Context, name, durable string) (findings []fi
 		}
 		settings := t.settings()
 		if len(settings) == 0 {
-			findings = append(findings, brokerkit.Unverified(name,
+			findings = append(findings, broker.Unverified(name,
 				"the Kafka topic's settings cannot be read, so compaction is noticed only after it has deleted messages", "grant DescribeConfigs on the topic"))
 		}
 		losses = append(losses, lossesOf(settings)...)

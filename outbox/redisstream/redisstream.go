@@ -25,7 +25,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -66,7 +65,7 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 	cfg.MaxLen, cfg.MaxMessageBytes = cmp.Or(cfg.MaxLen, 1_000_000), cmp.Or(cfg.MaxMessageBytes, 16<<20)
 	return broker.New("redisstream", Classify, func() (broker.Driver, error) {
 		lifetime, disconnect := context.WithCancel(context.Background())
-		return &driver{cfg: cfg, options: *options, client: connect(lifetime, *options), disconnect: disconnect, calls: brokerkit.NewCalls(1024)}, nil
+		return &driver{cfg: cfg, options: *options, client: connect(lifetime, *options), disconnect: disconnect, calls: broker.NewCalls(1024)}, nil
 	}), nil
 }
 
@@ -79,7 +78,7 @@ func connect(lifetime context.Context, options redis.Options) *redis.Client {
 	} else if dial == nil {
 		dial = (&tls.Dialer{NetDialer: tcp, Config: options.TLSConfig}).DialContext
 	}
-	options.Dialer = brokerkit.DialUntil(lifetime, dial)
+	options.Dialer = broker.DialUntil(lifetime, dial)
 	return redis.NewClient(&options)
 }
 
@@ -88,9 +87,9 @@ type driver struct {
 	options    redis.Options
 	client     *redis.Client // subscriptions have their own, because their reads block
 	disconnect context.CancelFunc
-	calls      *brokerkit.Calls
-	checks     brokerkit.Checks
-	losses     brokerkit.Losses
+	calls      *broker.Calls
+	checks     broker.Checks
+	losses     broker.Losses
 	published  sync.Map // topic to *atomic.Uint64
 }
 

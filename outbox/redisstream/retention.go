@@ -13,7 +13,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
@@ -115,7 +114,7 @@ func (d *driver) checkSettings(ctx context.Context, client *redis.Client, stream
 		return nil
 	}
 	losses, err := deletions(ctx, client, stream)
-	return cmp.Or(err, brokerkit.Refusal(losses))
+	return cmp.Or(err, broker.RefusalWithOptOut(losses))
 }
 
 // warnOfSettings is checkSettings for a publisher.
@@ -160,7 +159,7 @@ func (d *driver) Audit(ctx context.Context, topic, durable string) (findings []f
 	}
 	persistence := client.InfoMap(ctx, "persistence")
 	if err := persistence.Err(); unavailable(err) {
-		findings = append(findings, brokerkit.Unverified(topic, "the Redis server's eviction policy and persistence cannot be read", "allow the user INFO"))
+		findings = append(findings, broker.Unverified(topic, "the Redis server's eviction policy and persistence cannot be read", "allow the user INFO"))
 	} else if err != nil {
 		return nil, err
 	}

@@ -30,7 +30,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -74,17 +73,17 @@ type driver struct {
 	tableNames
 	cfg     Config
 	readers *pgxpool.Pool // separate, because a subscriber holds a connection while it waits for an acknowledgement
-	checks  brokerkit.Checks
+	checks  broker.Checks
 
 	lifetime   context.Context // of all connections
 	disconnect context.CancelFunc
-	repairs    *brokerkit.Calls
+	repairs    *broker.Calls
 }
 
 func open(settings *pgxpool.Config, cfg Config) (broker.Driver, error) {
-	d := &driver{tableNames: tableNames{creating: make(chan struct{}, 1)}, cfg: cfg, repairs: brokerkit.NewCalls(1)}
+	d := &driver{tableNames: tableNames{creating: make(chan struct{}, 1)}, cfg: cfg, repairs: broker.NewCalls(1)}
 	d.lifetime, d.disconnect = context.WithCancel(context.Background())
-	settings.ConnConfig.DialFunc = brokerkit.DialUntil(d.lifetime, settings.ConnConfig.DialFunc)
+	settings.ConnConfig.DialFunc = broker.DialUntil(d.lifetime, settings.ConnConfig.DialFunc)
 	var err error
 	if d.pool, err = pgsql.NewPool(context.Background(), settings); err != nil {
 		return nil, err

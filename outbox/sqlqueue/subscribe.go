@@ -12,7 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/brokerkit"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -58,7 +57,7 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	}
 	losses, err := d.checkTables(ctx, name)
 	if err == nil && durable != nil {
-		err = brokerkit.Refusal(losses)
+		err = broker.RefusalWithOptOut(losses)
 	}
 	if err != nil {
 		return nil, err

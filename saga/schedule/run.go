@@ -10,9 +10,9 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/panics"
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -185,8 +185,8 @@ func (a *run) safely(ctx context.Context, f Firing) (err error) {
 	defer span.End(&err)
 	defer func() {
 		if value := recover(); value != nil {
-			err = fmt.Errorf("the job %w: %s", instrument.ErrPanic, panics.Describe(value))
-			a.r.cfg.Logger.Error("a job panicked", "job", f.Job, "tenant", f.Tenant, "slot", f.Slot, "panic", panics.Describe(value), "stack", panics.Stack())
+			err = fmt.Errorf("the job %w: %s", instrument.ErrPanic, safetext.DescribePanic(value))
+			a.r.cfg.Logger.Error("a job panicked", "job", f.Job, "tenant", f.Tenant, "slot", f.Slot, "panic", safetext.DescribePanic(value), "stack", safetext.PanicStack())
 		}
 	}()
 	return a.job.Run(ctx, f)

@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/owner"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -70,7 +69,7 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 		faults = append(faults, errors.New("schedule: pool is nil: pass the pool of the store's database"))
 	}
 	cfg = cfg.withDefaults()
-	r := &Runner{pool: pool, cfg: cfg, owner: owner.Name(), byName: map[string]*worker{}, calendars: map[[2]string]calendar{}}
+	r := &Runner{pool: pool, cfg: cfg, owner: service.OwnerName(), byName: map[string]*worker{}, calendars: map[[2]string]calendar{}}
 	for _, j := range jobs {
 		made, err := j.check()
 		faults = append(faults, err)

@@ -50,12 +50,12 @@ var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbo
 
 // runtimeAnd returns the packages that every kind of consumer is built on, and more.
 func runtimeAnd(more ...string) []string {
-	return append(more, "eventstore", "internal/consumer", "internal/panics", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry", "internal/worker/service")
+	return append(more, "eventstore", "internal/consumer", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry", "internal/worker/service")
 }
 
 // broker is the rule of a broker adapter with the given client modules.
 func broker(name string, clients ...string) rule {
-	return rule{pkg: "outbox/" + name, may: []string{"eventstore", "outbox", "internal/broker", "internal/brokerkit"}, foreign: [][]string{ids, small, watermill, clients}}
+	return rule{pkg: "outbox/" + name, may: []string{"eventstore", "outbox", "internal/broker"}, foreign: [][]string{ids, small, watermill, clients}}
 }
 
 // rules are tried in order, the first that fits counts.
@@ -87,12 +87,12 @@ var rules = []rule{
 		pkg: "internal/ops/overview", foreign: [][]string{pgx},
 		may: []string{"internal/ops/bulk", "internal/ops/findingstore", "internal/worker/registry", "internal/worker/retry", "internal/ops/statussql", "internal/versions", "outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule"},
 	},
-	{pkg: "internal/ops/browse", may: []string{"eventstore", "eventstore/postgres", "internal/appview", "internal/pg/eventrows", "internal/panics", "outbox/commands"}, foreign: [][]string{ids, pgx, codecs, {protobuf}}},
+	{pkg: "internal/ops/browse", may: []string{"eventstore", "eventstore/postgres", "internal/appview", "internal/pg/eventrows", "outbox/commands"}, foreign: [][]string{ids, pgx, codecs, {protobuf}}},
 	{pkg: "internal/ops/bulk", may: []string{"eventstore", "internal/worker/retry"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/worker/registry", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
-	{pkg: "internal/worker/service", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/worker/retry"}, foreign: [][]string{pgx, small}},
+	{pkg: "internal/worker/service", may: []string{"eventstore", "internal/worker/retry"}, foreign: [][]string{pgx, small}},
 	{pkg: "internal/worker/parking", may: []string{"eventstore", "internal/worker/registry", "internal/worker/retry"}, foreign: [][]string{ids, pgx}},
-	{pkg: "internal/consumer", may: runtimeAnd("internal/worker/logtail", "internal/owner"), foreign: [][]string{ids, pgx, small}},
+	{pkg: "internal/consumer", may: runtimeAnd("internal/worker/logtail"), foreign: [][]string{ids, pgx, small}},
 	{pkg: "internal/pg/eventrows", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/versions", may: []string{"eventstore", "internal/pg/eventrows", "internal/worker/parking", "internal/worker/registry"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/worker/handlertx", may: runtimeAnd("internal/versions"), foreign: [][]string{pgx}},
@@ -101,22 +101,21 @@ var rules = []rule{
 	{pkg: "projection/window", may: runtimeAnd("internal/worker/handlertx", "internal/versions", "internal/ops/viewcheck", "projection", "projection/internal/extension"), foreign: [][]string{ids, pgx}},
 	{pkg: "projection", may: runtimeAnd("internal/worker/handlertx", "internal/versions", "internal/ops/viewcheck", "projection/internal/wire", "projection/internal/extension"), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "internal/flow", may: []string{"eventstore", "internal/worker/retry"}, foreign: [][]string{ids}},
-	{pkg: "internal/worker/timers", may: []string{"eventstore", "internal/owner", "internal/panics", "internal/worker/retry", "internal/worker/service"}, foreign: [][]string{ids, pgx, small}},
+	{pkg: "internal/worker/timers", may: []string{"eventstore", "internal/worker/retry", "internal/worker/service"}, foreign: [][]string{ids, pgx, small}},
 	{pkg: "saga", may: runtimeAnd("internal/flow", "internal/worker/timers", "saga/admin", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "saga/admin", may: runtimeAnd("internal/ops/bulk", "internal/flow", "internal/worker/timers", "saga/internal/..."), foreign: [][]string{ids, pgx, small, codecs}},
 	{pkg: "saga/internal/...", may: runtimeAnd("internal/flow", "internal/evolution/shapecheck", "internal/worker/timers"), foreign: [][]string{ids, pgx, small, codecs}},
-	{pkg: "outbox/internal/subscribe", may: []string{"internal/panics", "internal/worker/service"}, foreign: [][]string{watermill}},
+	{pkg: "outbox/internal/subscribe", may: []string{"internal/worker/service"}, foreign: [][]string{watermill}},
 	{pkg: "outbox", may: runtimeAnd("outbox/internal/subscribe"), foreign: [][]string{ids, pgx, small, watermill}},
 	{pkg: "outbox/inbox", may: runtimeAnd("outbox", "outbox/internal/subscribe"), foreign: [][]string{ids, pgx, small, watermill}},
 	{pkg: "outbox/deadletter", may: []string{"eventstore", "internal/ops/bulk", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry", "internal/worker/service"}, foreign: [][]string{ids, pgx}},
 	{
-		pkg: "outbox/commands", may: runtimeAnd("internal/pg/eventrows", "internal/flow", "internal/worker/logtail", "internal/owner", "outbox", "aggregate", "aggregate/bus", "aggregate/admission"),
+		pkg: "outbox/commands", may: runtimeAnd("internal/pg/eventrows", "internal/flow", "internal/worker/logtail", "outbox", "aggregate", "aggregate/bus", "aggregate/admission"),
 		foreign: [][]string{ids, pgx, small, codecs},
 	},
 
 	// Broker adapters import their own client and no server.
 	{pkg: "internal/broker", may: []string{"eventstore"}, foreign: [][]string{watermill}},
-	{pkg: "internal/brokerkit", may: []string{"internal/broker"}},
 	broker("jetstream", watermill[0]+"-nats", "github.com/nats-io/nats.go"),
 	broker("kafka", watermill[0]+"-kafka", "github.com/IBM/sarama"),
 	broker("rabbitmq", watermill[0]+"-amqp", "github.com/rabbitmq/amqp091-go"),
@@ -162,17 +161,14 @@ var rules = []rule{
 	{pkg: "internal/instrument/attach", may: []string{"aggregate/bus"}, foreign: [][]string{pgx}},
 	{pkg: "internal/ctxvalue/prefetch", may: []string{"eventstore", "snapshot"}},
 	{pkg: "internal/evolution/shape"},
-	{pkg: "internal/evolution/shapecheck", may: []string{"eventstore", "internal/worker/registry", "internal/evolution/stored/live"}, foreign: [][]string{pgx}},
-	{pkg: "internal/evolution/names", may: []string{"internal/worker/registry", "internal/evolution/shapecheck", "internal/evolution/stored/live"}, foreign: [][]string{pgx}},
+	{pkg: "internal/evolution/shapecheck", may: []string{"eventstore", "internal/worker/registry"}, foreign: [][]string{pgx}},
+	{pkg: "internal/evolution/names", may: []string{"internal/worker/registry", "internal/evolution/shapecheck"}, foreign: [][]string{pgx}},
 	{pkg: "internal/roundtrip"},
 	{pkg: "internal/evolution/stored", may: []string{"eventstore"}, foreign: [][]string{codecs}},
-	{pkg: "internal/evolution/stored/live", may: []string{"eventstore"}, foreign: [][]string{pgx}},
 	{pkg: "internal/evolution/upcast"},
 	{pkg: "projection/internal/wire", foreign: [][]string{ids}},
 	{pkg: "internal/checks/valuetest"},
 	{pkg: "internal/pg/outage"},
-	{pkg: "internal/owner"},
-	{pkg: "internal/panics"},
 	{pkg: "internal/checks/archtest"},
 	{pkg: "internal/checks/docs"},
 	{pkg: "internal/checks/release"},
@@ -182,9 +178,9 @@ var rules = []rule{
 
 	// Parts that grow below the ones above, each with the rights of its parent.
 	{pkg: "eventstore/privacy/...", may: []string{"eventstore"}, foreign: [][]string{ids, pgx, caches, {"github.com/tink-crypto/tink-go/v2"}}},
-	{pkg: "aggregate/...", may: []string{"aggregate", "eventstore", "snapshot", "internal/panics"}, foreign: [][]string{ids, small}},
+	{pkg: "aggregate/...", may: []string{"aggregate", "eventstore", "snapshot"}, foreign: [][]string{ids, small}},
 	{pkg: "projection/...", may: []string{"projection", "eventstore", "internal/consumer", "internal/ops/viewcheck"}, foreign: [][]string{ids, pgx, small, codecs}},
-	{pkg: "saga/...", may: runtimeAnd("internal/owner", "internal/worker/timers"), foreign: [][]string{ids, pgx, small, codecs, {"github.com/adhocore/gronx"}}},
+	{pkg: "saga/...", may: runtimeAnd("internal/worker/timers"), foreign: [][]string{ids, pgx, small, codecs, {"github.com/adhocore/gronx"}}},
 	{pkg: "telemetry/...", may: []string{"..."}, foreign: [][]string{pgx, telemetry}},
 }
 

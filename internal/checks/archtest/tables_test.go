@@ -51,13 +51,12 @@ var tableRules = map[string]tableRule{
 		owns:  "checkpoints consumers segments",
 		reads: "parked redrives store",
 	},
-	"internal/checks/release/bank":   {reads: "command_offers letters operations sagas timers"},
-	"internal/checks/release/shop":   {reads: "consumers projection_versions sagas segments"},
-	"internal/evolution/stored/live": {reads: "letters operations outbox saga_commands sagas segments stream_snapshots"},
-	"internal/worker/timers":         {owns: "timers"},
+	"internal/checks/release/bank": {reads: "command_offers letters operations sagas timers"},
+	"internal/checks/release/shop": {reads: "consumers projection_versions sagas segments"},
+	"internal/worker/timers":       {owns: "timers"},
 	"internal/evolution/shapecheck": {
 		owns:  "shapes",
-		reads: "events",
+		reads: "events letters operations outbox saga_commands sagas segments stream_snapshots",
 	},
 	"internal/versions": {
 		owns:  "projection_erasures projection_pending projection_versions",

@@ -11,7 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
-	"github.com/daybook-go/daybook/internal/evolution/stored/live"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -106,7 +106,7 @@ func (s InstalledSaga) state() activity {
 
 // markPending sets the state of the commands that may still run. It reads all of them, so starts rarely call it.
 func (c Checker) markPending(ctx context.Context, v inventory) error {
-	types, err := live.CommandTypes(ctx, c.Shapes.DB, c.Shapes.Schema)
+	types, err := shapecheck.LiveCommandTypes(ctx, c.Shapes.DB, c.Shapes.Schema)
 	for _, name := range types {
 		v.add(Name{Command, name}).state = idle
 	}

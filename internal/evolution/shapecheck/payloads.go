@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/evolution/shape"
-	"github.com/daybook-go/daybook/internal/evolution/stored/live"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -50,14 +49,14 @@ func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool
 		limit = math.MaxInt32
 	}
 	for _, name := range names {
-		each := func(p live.Payload) error {
+		each := func(p Payload) error {
 			add(shape.Entry{Name: name, Version: p.Version, ContentType: p.ContentType}, p.Data, 0)
 			return nil
 		}
 		if s.Kind == shape.State {
-			err = live.States(ctx, c.DB, c.Schema, s.saga, s.sagaVersion, limit, each)
+			err = LiveStates(ctx, c.DB, c.Schema, s.saga, s.sagaVersion, limit, each)
 		} else {
-			err = live.Commands(ctx, c.DB, c.Schema, name, limit, each)
+			err = LiveCommands(ctx, c.DB, c.Schema, name, limit, each)
 		}
 		if err != nil {
 			return err

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/internal/appview"
-	"github.com/daybook-go/daybook/internal/panics"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // State is an aggregate after one of its events.
@@ -32,7 +32,7 @@ func (r Reader) State(ctx context.Context, typ appview.Aggregate, stream string,
 	var at int64
 	defer func() {
 		if p := recover(); p != nil {
-			s.Failure = fmt.Sprintf("the aggregate's code panicked at version %d (%s)", at, panics.Describe(p))
+			s.Failure = fmt.Sprintf("the aggregate's code panicked at version %d (%s)", at, safetext.DescribePanic(p))
 		}
 	}()
 	state, apply := typ.NewState()

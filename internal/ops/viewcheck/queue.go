@@ -15,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/panics"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -130,7 +129,7 @@ func isOutage(err error) bool {
 func (c *check) run(ctx context.Context) (report Report, err error) {
 	defer func() {
 		if value := recover(); value != nil {
-			err = foldError{fmt.Errorf("encoding or decoding a row panicked: %s", panics.Describe(value))}
+			err = foldError{fmt.Errorf("encoding or decoding a row panicked: %s", safetext.DescribePanic(value))}
 		}
 	}()
 	switch {

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/panics"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 var (
@@ -111,7 +111,7 @@ func (c *call) run(f func(context.Context) error, done chan<- error) {
 	err := ErrGoexit
 	defer func() {
 		if value := recover(); value != nil {
-			err = &PanicError{panics.Describe(value), panics.Stack()}
+			err = &PanicError{safetext.DescribePanic(value), safetext.PanicStack()}
 		}
 		if context.Cause(c.Context) == ErrYield {
 			err = ErrYield

@@ -12,7 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/panics"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -45,7 +45,7 @@ func Run(ctx context.Context, s message.Subscriber, topic string, handle func(*m
 func open(ctx context.Context, s message.Subscriber, topic string) (messages <-chan *message.Message, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("the subscriber panicked: %s", panics.Describe(p))
+			err = fmt.Errorf("the subscriber panicked: %s", safetext.DescribePanic(p))
 		}
 	}()
 	return s.Subscribe(ctx, topic)

@@ -1,4 +1,4 @@
-package live
+package shapecheck
 
 import (
 	"context"
@@ -14,8 +14,8 @@ import (
 // sampleSize is the number of instances that is read at each end of a list.
 const sampleSize = 500
 
-// CommandTypes returns the types of the commands that may still run. Of delayed commands it reads a sample.
-func CommandTypes(ctx context.Context, db pgsql.DB, schema string) ([]string, error) {
+// LiveCommandTypes returns the types of the commands that may still run. Of delayed commands it reads a sample.
+func LiveCommandTypes(ctx context.Context, db pgsql.DB, schema string) ([]string, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT m.type `+queuedFrom+` UNION SELECT c.type `+sentFrom, schema)) // CollectRows returns the error
 	types, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
@@ -31,8 +31,8 @@ func CommandTypes(ctx context.Context, db pgsql.DB, schema string) ([]string, er
 	return types, err
 }
 
-// Progress calls each with the stored progress of the oldest and newest running and compensating instances of a saga version.
-func Progress(ctx context.Context, db pgsql.DB, schema, saga string, version int, each func([]byte)) error {
+// LiveProgress calls each with the stored progress of the oldest and newest running and compensating instances of a saga version.
+func LiveProgress(ctx context.Context, db pgsql.DB, schema, saga string, version int, each func([]byte)) error {
 	for _, state := range []string{"running", "compensating"} { // the index orders the instances of one state
 		err := sample(ctx, db, schema, progressSQL, func(p Payload) error { each(p.Data); return nil }, sampleSize, saga, version, state)
 		if err != nil {

@@ -1,5 +1,4 @@
-// Package live samples the saga states, commands and snapshots that may still be decoded. It only reads.
-package live
+package shapecheck
 
 import (
 	"context"
@@ -19,14 +18,14 @@ type Payload struct {
 	Data        []byte
 }
 
-// States calls each for the limit oldest and limit newest unfinished instances of a saga version, which may overlap.
+// LiveStates calls each for the limit oldest and limit newest unfinished instances of a saga version, which may overlap.
 // Rows are streamed, so each must not use db.
-func States(ctx context.Context, db pgsql.DB, schema, saga string, sagaVersion, limit int, each func(Payload) error) error {
+func LiveStates(ctx context.Context, db pgsql.DB, schema, saga string, sagaVersion, limit int, each func(Payload) error) error {
 	return sample(ctx, db, schema, statesSQL, each, limit, saga, sagaVersion)
 }
 
-// Commands is [States] for commands of a type: queued ones, those that a saga may send again, and delayed ones.
-func Commands(ctx context.Context, db pgsql.DB, schema, commandType string, limit int, each func(Payload) error) error {
+// LiveCommands is [LiveStates] for commands of a type: queued ones, those that a saga may send again, and delayed ones.
+func LiveCommands(ctx context.Context, db pgsql.DB, schema, commandType string, limit int, each func(Payload) error) error {
 	for _, sql := range []string{queuedSQL, sentSQL} {
 		if err := sample(ctx, db, schema, sql, each, limit, commandType); err != nil {
 			return err

@@ -1,4 +1,4 @@
-package brokerkit
+package broker
 
 import (
 	"context"

@@ -1,5 +1,4 @@
-// Package owner names the process that holds a lease, so that people who look into the store know whom to ask.
-package owner
+package service
 
 import (
 	"crypto/rand"
@@ -8,9 +7,9 @@ import (
 	"os"
 )
 
-// Name is "host/process/random". The random part makes each call's name its own, also where processes in containers share
+// OwnerName is "host/process/random". The random part makes each call's name its own, also where processes in containers share
 // the rest.
-func Name() string {
+func OwnerName() string {
 	host, err := os.Hostname()
 	if err != nil {
 		host = "unknown-host"

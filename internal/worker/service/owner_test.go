@@ -1,4 +1,4 @@
-package owner_test
+package service_test
 
 import (
 	"os"
@@ -6,13 +6,13 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/owner"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 func TestNamesAreTheirOwn(t *testing.T) {
 	t.Parallel()
 	form := regexp.MustCompile(`^[^/]+/` + strconv.Itoa(os.Getpid()) + `/[0-9a-f]{12}$`)
-	one, other := owner.Name(), owner.Name()
+	one, other := service.OwnerName(), service.OwnerName()
 	if !form.MatchString(one) || one == other {
 		t.Errorf("names are %q and %q", one, other)
 	}

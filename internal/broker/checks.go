@@ -1,4 +1,4 @@
-package brokerkit
+package broker
 
 import (
 	"fmt"
@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
@@ -33,8 +32,8 @@ func (c *Checks) Run(topic string, interval time.Duration, check func() error) e
 func (c *Checks) Forget(topic string) { c.passed.Delete(topic) }
 
 // Warn logs each loss of a topic once. A publisher continues, because the topic's readers may all be subscriptions.
-func (c *Checks) Warn(topic string, losses ...broker.Loss) {
-	for _, f := range broker.Findings(topic, losses) {
+func (c *Checks) Warn(topic string, losses ...Loss) {
+	for _, f := range Findings(topic, losses) {
 		if _, warned := c.warned.LoadOrStore([2]string{topic, f.Cause}, true); !warned {
 			f.Remedy += ", or set the broker's Config.AllowDataLoss if only subscriptions read the topic"
 			finding.Log(slog.Default(), f)
@@ -47,9 +46,9 @@ func Unverified(topic, cause, remedy string) finding.Finding {
 	return finding.Finding{Code: "broker-settings-unknown", Subject: topic, Cause: cause, Remedy: remedy}
 }
 
-// Refusal is [broker.Refusal] for a driver that has the option AllowDataLoss.
-func Refusal(losses []broker.Loss) error {
-	if err := broker.Refusal(losses); err != nil {
+// RefusalWithOptOut is [Refusal] for a driver that has the option AllowDataLoss.
+func RefusalWithOptOut(losses []Loss) error {
+	if err := Refusal(losses); err != nil {
 		return fmt.Errorf("%w, or set Config.AllowDataLoss if no inbox or durable subscriber reads the topic", err)
 	}
 	return nil
@@ -58,21 +57,21 @@ func Refusal(losses []broker.Loss) error {
 // Losses remembers that a broker deleted messages before a durable subscriber had read them. The evidence on the server
 // disappears when the subscriber continues. The zero value works, and it is safe for concurrent use.
 type Losses struct {
-	last sync.Map // topic and durable name to broker.Loss
+	last sync.Map // topic and durable name to Loss
 }
 
 // Report logs a loss and retains it for [Losses.Last].
 func (l *Losses) Report(topic, durable, cause, remedy string) {
-	loss := broker.Loss{Cause: cause, Remedy: remedy}
+	loss := Loss{Cause: cause, Remedy: remedy}
 	if previous, _ := l.last.Swap([2]string{topic, durable}, loss); previous != loss {
 		slog.Error("the broker deleted unread messages", "topic", topic, "subscriber", durable, "cause", cause, "remedy", remedy)
 	}
 }
 
 // Last returns the subscriber's last loss in this process, if it had one.
-func (l *Losses) Last(topic, durable string) []broker.Loss {
+func (l *Losses) Last(topic, durable string) []Loss {
 	if loss, ok := l.last.Load([2]string{topic, durable}); ok {
-		return []broker.Loss{loss.(broker.Loss)}
+		return []Loss{loss.(Loss)}
 	}
 	return nil
 }

@@ -1,6 +1,4 @@
-// Package brokerkit has the parts that the Kafka, Redis and SQL drivers share: interrupting a client that ignores
-// contexts, repeating checks of a topic, and reporting lost messages.
-package brokerkit
+package broker
 
 import (
 	"context"
@@ -8,11 +6,11 @@ import (
 	"syscall"
 )
 
-// Dial opens a network connection.
-type Dial = func(ctx context.Context, network, address string) (net.Conn, error)
+// DialFunc opens a network connection.
+type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// DialUntil returns a Dial whose connections are closed when lifetime ends. Later dials fail.
-func DialUntil(lifetime context.Context, dial Dial) Dial {
+// DialUntil returns a DialFunc whose connections are closed when lifetime ends. Later dials fail.
+func DialUntil(lifetime context.Context, dial DialFunc) DialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		if lifetime.Err() != nil {
 			return nil, net.ErrClosed

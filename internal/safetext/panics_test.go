@@ -1,11 +1,11 @@
-package panics_test
+package safetext_test
 
 import (
 	"errors"
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/panics"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 //go:noinline
@@ -14,7 +14,7 @@ func fails(value any) { panic(value) }
 func recovered(value any) (text, stack string) {
 	defer func() {
 		p := recover()
-		text, stack = panics.Describe(p), panics.Stack()
+		text, stack = safetext.DescribePanic(p), safetext.PanicStack()
 	}()
 	fails(value)
 	return "", ""
@@ -36,7 +36,7 @@ func TestWhatMayBeLogged(t *testing.T) {
 func TestTheRuntimesOwnText(t *testing.T) {
 	t.Parallel()
 	defer func() {
-		if text := panics.Describe(recover()); !strings.Contains(text, "index out of range [3] with length 0") {
+		if text := safetext.DescribePanic(recover()); !strings.Contains(text, "index out of range [3] with length 0") {
 			t.Errorf("%q", text)
 		}
 	}()
