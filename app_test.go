@@ -148,7 +148,7 @@ func TestClockDrivesTimersAndSchedules(t *testing.T) {
 	wantStatus(t, app.Pool, OrderStatus, "1", "shipped")
 	livetest.Eventually(t, "the job runs", func() bool { return fired.Load() == 1 })
 
-	ctx, cancel := context.WithTimeout(t.Context(), livetest.Patience) // a real deadline, in the past of the clock
+	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout) // a real deadline, in the past of the clock
 	defer cancel()
 	_, err = app.Send(ctx, "2", Place{500})
 	livetest.Check(t, err)

@@ -56,7 +56,7 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 			t.Error("the list hides the types of its errors")
 		}
 	}
-	if livetest.Ask[bool](t, pool, "SELECT to_regnamespace('daybook') IS NOT NULL") {
+	if livetest.QueryValue[bool](t, pool, "SELECT to_regnamespace('daybook') IS NOT NULL") {
 		t.Error("Migrate changed the database despite the mistakes")
 	}
 	wantError(t, newApp(t, nil, registerShop).Run(t.Context()), "the pool is nil")

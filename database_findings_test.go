@@ -89,10 +89,10 @@ func TestRebuiltWindowKeepsItsPoliciesAndPublication(t *testing.T) {
 	table := name + "_v1." + name
 	livetest.Exec(t, pool, "ALTER TABLE "+table+" ENABLE ROW LEVEL SECURITY, REPLICA IDENTITY FULL; CREATE POLICY none ON "+table+
 		" USING (false); CREATE PUBLICATION windows FOR TABLE "+table)
-	before := livetest.Ask[uint32](t, pool, "SELECT $1::text::regclass::oid", table)
+	before := livetest.QueryValue[uint32](t, pool, "SELECT $1::text::regclass::oid", table)
 	livetest.Check(t, versions.Rebuild(t.Context(), pool, "daybook", name))
 	livetest.Until(t, pool, "the rebuild has finished", "SELECT $1::text::regclass::oid <> $2", table, before)
-	got := livetest.Ask[string](t, pool, `
+	got := livetest.QueryValue[string](t, pool, `
 SELECT concat_ws(' ', relrowsecurity, relreplident, (SELECT polname FROM pg_policy WHERE polrelid = c.oid),
                  (SELECT count(*) FROM pg_publication_rel WHERE prrelid = c.oid), (SELECT reloptions FROM pg_class WHERE oid = $2::text::regclass))
   FROM pg_class c WHERE oid = $1::text::regclass`, table, "readmodels."+name)

@@ -105,7 +105,7 @@ func TestStrictAllowsARollback(t *testing.T) {
 	defer app.Close()
 	forgetful(app)
 	wantError(t, app.Migrate(t.Context()), "Config.Strict", `"inline_status" will miss`)
-	if livetest.Ask[bool](t, pool, "SELECT to_regclass('readmodels.order_status') IS NOT NULL") {
+	if livetest.QueryValue[bool](t, pool, "SELECT to_regclass('readmodels.order_status') IS NOT NULL") {
 		t.Error("the refused release was installed")
 	}
 

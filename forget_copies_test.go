@@ -189,7 +189,7 @@ func TestForgetWithTheGrantsOfAnEarlierRelease(t *testing.T) {
 	c := newClub(t)
 	c.enrol(c.app(), "ann", "bob")
 	worker := livetest.RuntimeRole(t, c.pool, "daybook")
-	role := pgx.Identifier{livetest.Ask[string](t, worker, "SELECT current_user")}.Sanitize()
+	role := pgx.Identifier{livetest.QueryValue[string](t, worker, "SELECT current_user")}.Sanitize()
 	livetest.Exec(t, c.pool, "REVOKE UPDATE (projections, readers, not_erased) ON daybook.erasures FROM "+role)
 	livetest.Exec(t, c.pool, "REVOKE EXECUTE ON FUNCTION daybook.erase_all_copies FROM "+role)
 	_, err := erasure.New(worker, "").Forget(c.patient(), erasure.Request{Subject: "bob", Actor: "support", Reason: "test"})
@@ -267,7 +267,7 @@ func TestForgetFindsFieldsThatWereTaggedLater(t *testing.T) {
 					t.Errorf("%+v, %v, want %q", status, err, field)
 				}
 			}
-			if got := livetest.Ask[string](t, c.pool, "SELECT email FROM readmodels.phones WHERE key = 'of-ann'"); got != privacy.Erased {
+			if got := livetest.QueryValue[string](t, c.pool, "SELECT email FROM readmodels.phones WHERE key = 'of-ann'"); got != privacy.Erased {
 				t.Errorf("the view has %q", got)
 			}
 			if got := fmt.Sprint(c.findingIDs(app)); got != "[erasure-incomplete]" {
@@ -301,7 +301,7 @@ CREATE TRIGGER copies AFTER UPDATE ON daybook.schedule_firings EXECUTE FUNCTION 
 	c.start(c.app(cardView("async", 1, false)))
 	c.start(c.app(cardView("async", 1, false)))
 	c.awaitErasures()
-	got := livetest.Column[string](t, c.pool, `
+	got := livetest.QueryColumn[string](t, c.pool, `
 SELECT step || ' ' || CASE step WHEN 'scan' THEN count(DISTINCT tx) ELSE count(*) END FROM steps GROUP BY step ORDER BY step`)
 	if want := "[copies 2 rebuild 1 scan 1]"; fmt.Sprint(got) != want {
 		t.Errorf("%v, want %s", got, want)
@@ -311,7 +311,7 @@ SELECT step || ' ' || CASE step WHEN 'scan' THEN count(DISTINCT tx) ELSE count(*
 		c.wantLeaks(dump, person, "")
 	}
 	c.wantLeaks(dump, "bob", "async_v1.email stream_snapshots.data")
-	if !livetest.Ask[bool](t, c.pool, "SELECT bool_and(events = 1) FROM daybook.erasures") {
+	if !livetest.QueryValue[bool](t, c.pool, "SELECT bool_and(events = 1) FROM daybook.erasures") {
 		t.Error("the events were not counted per subject")
 	}
 }
@@ -322,8 +322,8 @@ func TestForgetWaitsForMissingHistory(t *testing.T) {
 	c := newClub(t)
 	app := c.app()
 	c.enrol(app, "ann")
-	table := livetest.Ask[string](t, c.pool, "SELECT tableoid::regclass::text FROM daybook.events")
-	bounds := livetest.Ask[string](t, c.pool, "SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = $1::text::regclass", table)
+	table := livetest.QueryValue[string](t, c.pool, "SELECT tableoid::regclass::text FROM daybook.events")
+	bounds := livetest.QueryValue[string](t, c.pool, "SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = $1::text::regclass", table)
 	livetest.Exec(t, c.pool, "ALTER TABLE daybook.events DETACH PARTITION "+table)
 	if _, err := app.Forget(c.patient(), "ann", "support", "test"); !errors.Is(err, erasure.ErrPending) || !errors.Is(err, eventstore.ErrHistory) {
 		t.Errorf("without the subject's events: %v", err)

@@ -38,7 +38,7 @@ func TestForgetDoesNotRebuildSendersOrOutsideWriters(t *testing.T) {
 	c.visit(app, "ann")
 	livetest.Exec(t, c.pool, "UPDATE sender_v1.sender SET email = 'kept'") // a rebuild undoes it
 	c.forget(app, "ann")
-	if got := livetest.Ask[string](t, c.pool, "SELECT email FROM readmodels.sender"); got != "kept" {
+	if got := livetest.QueryValue[string](t, c.pool, "SELECT email FROM readmodels.sender"); got != "kept" {
 		t.Error("a handler that only sends commands was rebuilt")
 	}
 	c.wantFindings(app.App, "erasure-unchecked:chained erasure-unchecked:sender erasure-unchecked:writer")
@@ -101,7 +101,7 @@ func TestABrokenErasureHoldsUpNoOther(t *testing.T) {
 		livetest.Check(t, app.Erasures().Start(t.Context(), erasure.Request{Subject: person, Actor: "support", Reason: "test"}))
 	}
 	c.forget(app, "bob")
-	if !livetest.Ask[bool](t, c.pool, "SELECT completed_at IS NOT NULL FROM daybook.erasures WHERE subject = 'cat'") {
+	if !livetest.QueryValue[bool](t, c.pool, "SELECT completed_at IS NOT NULL FROM daybook.erasures WHERE subject = 'cat'") {
 		t.Error("an erasure in the same batch is pending")
 	}
 	if _, err := app.Forget(c.patient(), "ann", "support", "test"); !errors.Is(err, erasure.ErrPending) || !strings.Contains(err.Error(), `"broken"`) {

@@ -120,14 +120,14 @@ func TestForgetRebuildsProjectionsOfATopic(t *testing.T) {
 SELECT (SELECT count(*) FROM readmodels.async) + (SELECT count(*) FROM readmodels.called) + (SELECT count(*) FROM readmodels.rebuilt) = 6`)
 
 			livetest.Exec(t, c.pool, "UPDATE readmodels.async_v1 SET visits = 7") // a rebuild undoes it
-			if c.forget(app, "unknown"); livetest.Ask[int](t, c.pool, "SELECT count(*) FROM readmodels.async WHERE visits = 7") != 2 {
+			if c.forget(app, "unknown"); livetest.QueryValue[int](t, c.pool, "SELECT count(*) FROM readmodels.async WHERE visits = 7") != 2 {
 				t.Error("an unknown subject caused a rebuild")
 			}
 			c.forget(app, "ann")
 			dump := c.copyTables()
 			c.wantLeaks(dump, "ann", "")
 			c.wantLeaks(dump, "bob", "async_v1.email called.email rebuilt.email stream_snapshots.data")
-			if got := livetest.Ask[string](t, c.pool, "SELECT email FROM readmodels.async WHERE key = 'of-ann'"); got != privacy.Erased {
+			if got := livetest.QueryValue[string](t, c.pool, "SELECT email FROM readmodels.async WHERE key = 'of-ann'"); got != privacy.Erased {
 				t.Errorf("the view has %q", got)
 			}
 		})
@@ -145,7 +145,7 @@ func TestEraseCopiesChangesOnlyAForgottenSubject(t *testing.T) {
 		_, err := app.Send(t.Context(), "of-bob", Greet{subject, "address"}, bus.WithKey(fmt.Sprint(i)))
 		wantError(t, err, "bounces")
 	}
-	if !livetest.Ask[bool](t, c.pool, `
+	if !livetest.QueryValue[bool](t, c.pool, `
 SELECT 'search_path=pg_catalog, pg_temp' = ANY (proconfig) AND NOT has_function_privilege('public', oid, 'EXECUTE') FROM pg_proc WHERE proname = 'erase_copies'`) {
 		t.Error("the function is public, or uses the caller's search_path")
 	}
@@ -160,7 +160,7 @@ SELECT 'search_path=pg_catalog, pg_temp' = ANY (proconfig) AND NOT has_function_
 		livetest.Exec(t, worker, "UPDATE daybook.erasures SET streams = '{card-of-bob}'")
 		livetest.Exec(t, worker, "SELECT daybook.erase_copies($1)", subject)
 	}
-	if kept := livetest.Column[string](t, c.pool, "SELECT key FROM daybook.outcomes WHERE reason LIKE '%bounces%'"); !slices.Equal(kept, []string{"0"}) {
+	if kept := livetest.QueryColumn[string](t, c.pool, "SELECT key FROM daybook.outcomes WHERE reason LIKE '%bounces%'"); !slices.Equal(kept, []string{"0"}) {
 		t.Errorf("refusals %q are kept, want only that of bob", kept)
 	}
 }

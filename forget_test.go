@@ -100,12 +100,12 @@ SELECT (SELECT count(*) = 2 FROM daybook.sagas WHERE stuck <> '') AND (SELECT co
 		c.wantCard(app, person, want)
 		c.wantCard(other, person, want)
 		for _, view := range []string{"async", "inline"} {
-			if !livetest.Ask[bool](t, c.pool, "SELECT email = $2 AND visits = 1 FROM readmodels."+view+" WHERE key = $1", "of-"+person, want.Email) {
+			if !livetest.QueryValue[bool](t, c.pool, "SELECT email = $2 AND visits = 1 FROM readmodels."+view+" WHERE key = $1", "of-"+person, want.Email) {
 				t.Errorf("view %s lacks %+v", view, want)
 			}
 		}
 	}
-	for _, data := range livetest.Column[[]byte](t, c.pool, "SELECT data FROM daybook.outbox WHERE type = $1", commands.ReplyType) {
+	for _, data := range livetest.QueryColumn[[]byte](t, c.pool, "SELECT data FROM daybook.outbox WHERE type = $1", commands.ReplyType) {
 		livetest.Check(t, eventstore.Msgpack.Unmarshal(data, new(commands.Reply)))
 	}
 
@@ -145,7 +145,7 @@ func TestForgetEmptiesRetiredViewsWithRuntimeGrants(t *testing.T) {
 		livetest.Check(t, admin.New(c.pool, "").Rollback(t.Context(), name))
 	}
 	livetest.Check(t, c.start(c.app(views(1)...)).WaitIdle(c.patient()))
-	got := livetest.Column[string](t, c.pool, "SELECT email || visits FROM (TABLE readmodels.async_v1 UNION ALL TABLE readmodels.inline_v1) v ORDER BY key")
+	got := livetest.QueryColumn[string](t, c.pool, "SELECT email || visits FROM (TABLE readmodels.async_v1 UNION ALL TABLE readmodels.inline_v1) v ORDER BY key")
 	if want := fmt.Sprintf("[%[1]s2 %[1]s2 %[2]s2 %[2]s2]", privacy.Erased, emailOf("bob")); fmt.Sprint(got) != want {
 		t.Errorf("after a rollback: %v, want %s", got, want)
 	}
@@ -265,7 +265,7 @@ func TestForgetRedactsTransientErrorTexts(t *testing.T) {
 	}
 	c.forget(app, "ann")
 	c.wantLeaks(c.client("pg_dump"), "ann", "")
-	for _, body := range livetest.Column[[]byte](t, c.pool, "SELECT body FROM daybook.saga_inputs") {
+	for _, body := range livetest.QueryColumn[[]byte](t, c.pool, "SELECT body FROM daybook.saga_inputs") {
 		var reply map[string]string
 		if err := eventstore.Msgpack.Unmarshal(body, &reply); err != nil || fmt.Sprint(reply) != "map[code:c reason:[erased] state:s]" {
 			t.Errorf("redacted reply %.40q: %v", reply, err)

@@ -121,7 +121,7 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 			"hashes WHERE person <> 'dan'", "called WHERE email LIKE '[erased]%' AND login LIKE '[erased]%'",
 			"by_login WHERE key LIKE '[erased]_%' AND visits = 1",
 		} {
-			if n := livetest.Ask[int](t, c.pool, "SELECT count(*) FROM readmodels."+from); n != 3 {
+			if n := livetest.QueryValue[int](t, c.pool, "SELECT count(*) FROM readmodels."+from); n != 3 {
 				t.Errorf("rebuilt %t: %d rows in %s, want 3", rebuilt, n, from)
 			}
 		}
@@ -133,7 +133,7 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 	for _, p := range people[:3] {
 		add(identified{Person: p, Email: privacy.Erased})
 	}
-	if n := livetest.Ask[int](t, c.pool, "SELECT count(*) FROM readmodels.inline WHERE email LIKE '[erased]%'"); n != 3 {
+	if n := livetest.QueryValue[int](t, c.pool, "SELECT count(*) FROM readmodels.inline WHERE email LIKE '[erased]%'"); n != 3 {
 		t.Errorf("the inline projection has %d erased rows, want 3", n)
 	}
 }

@@ -196,7 +196,7 @@ func (c club) client(program string, args ...string) string {
 // copyTables returns the rows of all tables in the format of pg_dump.
 func (c club) copyTables() string {
 	var dump strings.Builder
-	for _, table := range livetest.Column[string](c, c.pool, `
+	for _, table := range livetest.QueryColumn[string](c, c.pool, `
 SELECT format('COPY %s.%I (%s)', relnamespace::regnamespace, relname, string_agg(quote_ident(attname), ', '))
   FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
  WHERE relkind = 'r' AND attnum > 0 AND NOT attisdropped AND relnamespace::regnamespace::text NOT IN ('pg_catalog', 'information_schema')

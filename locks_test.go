@@ -95,7 +95,7 @@ func TestWorkersOutlastLocksWithTimeouts(t *testing.T) {
 			livetest.Until(t, holder, "both orders are shipped, or an attempt was used", `
 SELECT count(*) = 2 OR EXISTS (SELECT FROM daybook.letters) OR EXISTS (SELECT FROM daybook.operations WHERE state = 'failed')
   FROM daybook.events WHERE type = 'order.shipped'`)
-			failures := livetest.Column[string](t, holder, `
+			failures := livetest.QueryColumn[string](t, holder, `
 SELECT 'dead letter of ' || consumer FROM daybook.letters UNION ALL
 SELECT type || ': ' || reason FROM daybook.operations WHERE state = 'failed'`)
 			if len(failures) > 0 {
@@ -135,7 +135,7 @@ func TestSlowInlineProjectionFailsItsCommand(t *testing.T) {
 // lastState waits for the end of an operation.
 func lastState(t *testing.T, app *daybooktest.App, id uuid.UUID) (last bus.Operation) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), livetest.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
 	defer cancel()
 	for o, err := range app.Queue().Watch(ctx, "", id) {
 		livetest.Check(t, err)

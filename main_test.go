@@ -142,7 +142,7 @@ func place(t *testing.T, app *daybook.App, id string) bus.Reply {
 }
 
 func waitIdle(t *testing.T, app *daybook.App) error {
-	ctx, cancel := context.WithTimeout(t.Context(), livetest.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
 	defer cancel()
 	return app.WaitIdle(ctx)
 }

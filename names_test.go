@@ -46,7 +46,7 @@ func (f fineLog) migrate(parts ...part) error {
 func (f fineLog) refuseRelease(remedy string, parts ...part) {
 	f.Helper()
 	state := func() string {
-		return f.recorded() + livetest.Ask[string](f, f.pool, "SELECT count(*)::text FROM daybook.consumers")
+		return f.recorded() + livetest.QueryValue[string](f, f.pool, "SELECT count(*)::text FROM daybook.consumers")
 	}
 	before, err := state(), f.migrate(parts...)
 	if !errors.Is(err, daybook.ErrIncompatibleChange) || state() != before {

@@ -108,7 +108,7 @@ func outageUsesNoAttempts(t *testing.T, code string) {
 	livetest.Until(t, app.Pool, "all work is done", `
 SELECT count(DISTINCT stream_id) = 3 AND NOT EXISTS (SELECT FROM daybook.sagas WHERE ended_at IS NULL)
   FROM daybook.events WHERE type = 'order.shipped'`)
-	failures := livetest.Column[string](t, app.Pool, `
+	failures := livetest.QueryColumn[string](t, app.Pool, `
 SELECT 'dead letter of ' || consumer FROM daybook.letters UNION ALL
 SELECT 'command ' || type FROM daybook.operations WHERE state = 'failed' UNION ALL
 SELECT 'job ' || job FROM daybook.schedule_firings WHERE failures > 0`)
@@ -136,7 +136,7 @@ func TestOnlyTheStoresOutagesAreWaitedFor(t *testing.T) {
 		operation, err := app.Enqueue(t.Context(), id, Charge{})
 		livetest.Check(t, err)
 		return func() (last bus.Operation) {
-			ctx, cancel := context.WithTimeout(t.Context(), livetest.Patience)
+			ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
 			defer cancel()
 			for last, err = range app.Queue().Watch(ctx, "", operation) {
 				livetest.Check(t, err)

@@ -48,7 +48,7 @@ func TestOperatorsSeeThatAWorkerNeedsNewerCode(t *testing.T) {
 			}
 			state := func() string { return fmt.Sprintf("%+v; %+v", problem, shown) }
 			takeovers := func() int {
-				return livetest.Ask[int](t, pool, "SELECT coalesce(max(epoch), 0) FROM daybook.segments WHERE owner LIKE 'waiting%'")
+				return livetest.QueryValue[int](t, pool, "SELECT coalesce(max(epoch), 0) FROM daybook.segments WHERE owner LIKE 'waiting%'")
 			}
 
 			old := deploy(oldTabEvents, tabFold[chargedV1]())

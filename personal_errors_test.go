@@ -134,7 +134,7 @@ UPDATE daybook.sagas s SET data = o.data FROM daybook.sagas o
 	livetest.Exec(t, app.Pool, "UPDATE daybook.timers SET due_at = now(), visible_at = now() WHERE name LIKE '3:ann:%'")
 	enrol("guest", "ann")
 	livetest.Until(t, app.Pool, "the instances are stuck", "SELECT count(*) = 3 FROM daybook.sagas WHERE strpos(stuck_text, $1) > 0", privacy.ErrTampered.Error())
-	if n := livetest.Ask[int](t, app.Pool, "SELECT count(*) FROM daybook.saga_commands"); n != 0 {
+	if n := livetest.QueryValue[int](t, app.Pool, "SELECT count(*) FROM daybook.saga_commands"); n != 0 {
 		t.Errorf("%d commands were sent", n)
 	}
 }

@@ -115,8 +115,8 @@ func TestPersonalFieldsAreEncryptedInEveryTable(t *testing.T) {
 	if o := finishQueued(t, app, greetMember(annJoins), "greet"); !strings.Contains(string(o.Result), annJoins.Email) {
 		t.Errorf("result: %+v", o)
 	}
-	for _, table := range livetest.Column[string](t, app.Pool, `SELECT tablename::text FROM pg_tables WHERE schemaname = 'daybook'`) {
-		if livetest.Ask[bool](t, app.Pool, fmt.Sprintf(`SELECT EXISTS (SELECT FROM daybook.%q r WHERE r::text ~ '%s|%[2]x')`, table, annJoins.Email)) {
+	for _, table := range livetest.QueryColumn[string](t, app.Pool, `SELECT tablename::text FROM pg_tables WHERE schemaname = 'daybook'`) {
+		if livetest.QueryValue[bool](t, app.Pool, fmt.Sprintf(`SELECT EXISTS (SELECT FROM daybook.%q r WHERE r::text ~ '%s|%[2]x')`, table, annJoins.Email)) {
 			t.Errorf("%s has the address in clear", table)
 		}
 	}
@@ -173,7 +173,7 @@ func TestWorkersWaitForUnavailableKeys(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var c greeter
-	var log livetest.Lines
+	var log livetest.LogBuffer
 	path := t.TempDir() + "/keyset.json"
 	livetest.Check(t, privacy.AddLocalKey(path))
 	pool, cfg := postgrestest.New(t), daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset(path)}, Logger: log.Logger()}
@@ -205,7 +205,7 @@ func TestWorkersWaitForUnavailableKeys(t *testing.T) {
 	livetest.Exec(t, pool, `ALTER TABLE daybook.subject_keys RENAME away TO wrapped`)
 	c.wantGreeted(t, annJoins.Email, "queued", "second", "reactor", "after")
 	livetest.Check(t, waitIdle(t, workers))
-	if row, err := clubContacts.Get(t.Context(), pool, "ann"); row.Email != annJoins.Email || livetest.Ask[int](t, pool, `SELECT count(*) FROM daybook.letters`) > 0 {
+	if row, err := clubContacts.Get(t.Context(), pool, "ann"); row.Email != annJoins.Email || livetest.QueryValue[int](t, pool, `SELECT count(*) FROM daybook.letters`) > 0 {
 		t.Errorf("row %+v, %v\n%s", row, err, log.String())
 	}
 }
@@ -249,7 +249,7 @@ func TestCopyUnderAnotherNameIsReported(t *testing.T) {
 	sagatest.For(scenario, leaky).When(memberJoined(annJoins)).ThenSends(greetMember{})
 	wantError(t, scenario.err, want)
 
-	var log livetest.Lines
+	var log livetest.LogBuffer
 	finishQueued(t, daybooktest.Start(t, daybook.Config{Logger: log.Logger()}, func(app *daybook.App) {
 		new(greeter).registerCommands(app)
 		app.Sagas(leaky)

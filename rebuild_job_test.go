@@ -30,7 +30,7 @@ func TestOneOffJobsRetryASwitchAndSwitchBack(t *testing.T) {
 	livetest.Exec(t, pool, "DROP VIEW report")
 	for _, p := range []projection.Definition{next, OrderStatus} {
 		livetest.Check(t, job(p))
-		if got := livetest.Ask[int](t, pool, "SELECT version FROM daybook.projection_versions WHERE role = 'active'"); got != p.ConsumerRef().Version {
+		if got := livetest.QueryValue[int](t, pool, "SELECT version FROM daybook.projection_versions WHERE role = 'active'"); got != p.ConsumerRef().Version {
 			t.Errorf("version %d is active after the job of %s", got, p.ConsumerRef())
 		}
 	}

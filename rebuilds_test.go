@@ -59,7 +59,7 @@ func TestReadinessAndWaitIdleFollowARebuild(t *testing.T) {
 
 	release()
 	livetest.Check(t, waitIdle(t, api))
-	if cents := livetest.Ask[int](t, pool, "SELECT value FROM readmodels.order_status"); cents != 500 {
+	if cents := livetest.QueryValue[int](t, pool, "SELECT value FROM readmodels.order_status"); cents != 500 {
 		t.Errorf("after WaitIdle, SQL readers see %d cents", cents)
 	}
 	for _, app := range []*daybook.App{old, api, worker} {

@@ -38,7 +38,7 @@ func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 		"WaitIdle": func(r *receipts, _ eventstore.Token) error { return waitIdle(r.t, deploy(r)) },
 		"WaitFor": func(r *receipts, token eventstore.Token) error {
 			deploy(r)
-			ctx, cancel := context.WithTimeout(r.t.Context(), livetest.Patience)
+			ctx, cancel := context.WithTimeout(r.t.Context(), livetest.Timeout)
 			defer cancel()
 			return projection.NewWaiter(r.pool, projection.WaiterConfig{}).WaitFor(ctx, token, fixed)
 		},
@@ -52,7 +52,7 @@ func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 				}
 			}
 			livetest.Check(t, wait(r, token))
-			if state := livetest.Ask[string](t, r.pool, "SELECT state FROM daybook.letters WHERE version = 2"); state != "applied" {
+			if state := livetest.QueryValue[string](t, r.pool, "SELECT state FROM daybook.letters WHERE version = 2"); state != "applied" {
 				t.Errorf("the deferred event is %s", state)
 			}
 		})

@@ -97,21 +97,21 @@ func (r *receipts) deploy(version int, broken func(id string) bool) (stop func()
 }
 
 func (r *receipts) state() string {
-	return livetest.Ask[string](r.t, r.pool, `SELECT concat_ws(E'\n', ARRAY(SELECT v FROM daybook.projection_versions v), ARRAY(SELECT c FROM daybook.consumers c),
+	return livetest.QueryValue[string](r.t, r.pool, `SELECT concat_ws(E'\n', ARRAY(SELECT v FROM daybook.projection_versions v), ARRAY(SELECT c FROM daybook.consumers c),
 		ARRAY(SELECT s FROM daybook.segments s), ARRAY(SELECT (version, state, errors) FROM daybook.letters))`)
 }
 
 func (r *receipts) isActive(version int) bool {
-	return livetest.Ask[bool](r.t, r.pool, "SELECT bool_and(version > 0 AND (role = 'active') = (version = $1)) FROM daybook.projection_versions", version)
+	return livetest.QueryValue[bool](r.t, r.pool, "SELECT bool_and(version > 0 AND (role = 'active') = (version = $1)) FROM daybook.projection_versions", version)
 }
 
 // want waits until a version is active with the given rows, and checks that no effect is missing or repeated.
 func (r *receipts) want(version, rows, effectsPerRow int) {
 	r.t.Helper()
 	livetest.Eventually(r.t, fmt.Sprintf("version %d is active with %d rows", version, rows), func() bool {
-		return r.isActive(version) && livetest.Ask[int](r.t, r.pool, fmt.Sprintf("SELECT count(*) FROM receipts_v%d.receipts", version)) == rows
+		return r.isActive(version) && livetest.QueryValue[int](r.t, r.pool, fmt.Sprintf("SELECT count(*) FROM receipts_v%d.receipts", version)) == rows
 	}, r.state)
-	got := livetest.Ask[[2]int](r.t, r.pool, `SELECT ARRAY[count(*), count(DISTINCT e)] FROM (
+	got := livetest.QueryValue[[2]int](r.t, r.pool, `SELECT ARRAY[count(*), count(DISTINCT e)] FROM (
 		SELECT topic, key FROM daybook.outbox UNION ALL SELECT type, stream_id FROM daybook.events WHERE type <> 'order.placed') e`)
 	if n := rows * effectsPerRow; got != [2]int{n, n} {
 		r.t.Fatalf("%d effects, %d of them distinct, want %d", got[0], got[1], n)
@@ -149,7 +149,7 @@ func TestHandlerEffectsOnceWithTheOldWorkerGone(t *testing.T) {
 		}
 		r.want(version, r.placed, 4)
 		stop()
-		if got := livetest.Ask[int](t, r.pool, "SELECT count(*) FROM readmodels.receipts WHERE replayed"); got != min(i, 1)*2 {
+		if got := livetest.QueryValue[int](t, r.pool, "SELECT count(*) FROM readmodels.receipts WHERE replayed"); got != min(i, 1)*2 {
 			t.Errorf("deployment %d has replayed %d events, want only those of the other version", i+1, got)
 		}
 	}
@@ -169,7 +169,7 @@ func TestHandlerEffectsOnceWithAParkedEvent(t *testing.T) {
 	fixed.Store(true)
 	livetest.Check(t, r.ops.Rebuild(t.Context(), "receipts"))
 	r.want(2, 7, 4)
-	if open := livetest.Ask[int](t, r.pool, "SELECT count(*) FROM daybook.letters WHERE abs(version) = 2 AND closed_at IS NULL"); open != 0 {
+	if open := livetest.QueryValue[int](t, r.pool, "SELECT count(*) FROM daybook.letters WHERE abs(version) = 2 AND closed_at IS NULL"); open != 0 {
 		t.Errorf("%d dead letters stay open after the rebuild:\n%s", open, r.state())
 	}
 }

@@ -100,7 +100,7 @@ func TestShutdownFinishesRequestsBeforeWorkersStop(t *testing.T) {
 	}
 	wantStatus(t, pool, OrderStatus, "1", "shipped")
 	wantProbes(t, app, 503, 503)
-	if n := livetest.Ask[int](t, pool, "SELECT count(*) FROM daybook.segments WHERE expires_at > clock_timestamp()"); n != 0 {
+	if n := livetest.QueryValue[int](t, pool, "SELECT count(*) FROM daybook.segments WHERE expires_at > clock_timestamp()"); n != 0 {
 		t.Errorf("%d leases are still held", n)
 	}
 	_, err := app.Send(t.Context(), "2", Place{500})
@@ -130,7 +130,7 @@ func TestCloseStoresSnapshotsAndStopsRun(t *testing.T) {
 		place(t, app, strconv.Itoa(i))
 		app.Close()
 		wantProbes(t, app, 503, 503)
-		if n := livetest.Ask[int](t, pool, "SELECT count(*) FROM daybook.stream_snapshots"); n != i+1 {
+		if n := livetest.QueryValue[int](t, pool, "SELECT count(*) FROM daybook.stream_snapshots"); n != i+1 {
 			t.Errorf("%d snapshots, want %d", n, i+1)
 		}
 	}

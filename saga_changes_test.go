@@ -38,9 +38,9 @@ func payUntilShipped(step string) saga.Definition {
 }
 
 // deploySagas runs an App that gives up after one attempt, and returns its log.
-func deploySagas(t *testing.T, pool *pgxpool.Pool, definitions ...saga.Definition) (*daybook.App, *livetest.Lines) {
+func deploySagas(t *testing.T, pool *pgxpool.Pool, definitions ...saga.Definition) (*daybook.App, *livetest.LogBuffer) {
 	t.Helper()
-	log := new(livetest.Lines)
+	log := new(livetest.LogBuffer)
 	app := daybook.New(pool, daybook.Config{Logger: log.Logger(), Sagas: saga.Config{Attempts: 1, Poll: 20 * time.Millisecond}})
 	withSagas(definitions...)(app)
 	return start(t, app), log
@@ -49,7 +49,7 @@ func deploySagas(t *testing.T, pool *pgxpool.Pool, definitions ...saga.Definitio
 func wantPayments(t *testing.T, pool *pgxpool.Pool, want string) {
 	t.Helper()
 	const sql = `SELECT coalesce(string_agg(right(stream_id, 1), ' ' ORDER BY position), '') FROM daybook.events WHERE type = 'order.paid'`
-	if got := livetest.Ask[string](t, pool, sql); got != want {
+	if got := livetest.QueryValue[string](t, pool, sql); got != want {
 		t.Errorf("paid orders %q, want %q", got, want)
 	}
 }
@@ -128,7 +128,7 @@ func TestFailedReactorCommandIsRedriven(t *testing.T) {
 	letters, err := deadletter.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	place(t, app, "1")
-	event := livetest.Ask[string](t, pool, `SELECT id::text FROM daybook.events`)
+	event := livetest.QueryValue[string](t, pool, `SELECT id::text FROM daybook.events`)
 	for _, fix := range []bool{false, true} {
 		wantError(t, waitIdle(t, app), `reactor "charge"`, `order.pay to "order-1"`, event, "redrive")
 		fixed.Store(fix)

@@ -61,7 +61,7 @@ SELECT (SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked') AND min
 	}
 	livetest.Until(t, app.Pool, "both instances have started", "SELECT count(*) = 2 FROM daybook.sagas")
 	app.Settle(t)
-	got := livetest.Column[string](t, app.Pool, "SELECT saga || ' ' || state FROM daybook.sagas ORDER BY saga")
+	got := livetest.QueryColumn[string](t, app.Pool, "SELECT saga || ' ' || state FROM daybook.sagas ORDER BY saga")
 	if want := []string{"delivery completed", "reminder completed"}; !slices.Equal(got, want) {
 		t.Errorf("the instances are %q, want %q", got, want)
 	}

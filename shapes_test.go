@@ -51,14 +51,14 @@ type fineLog struct {
 	*testing.T
 	pool     *pgxpool.Pool
 	store    *postgres.Store
-	log      *livetest.Lines
+	log      *livetest.LogBuffer
 	category string
 }
 
 func newFineLog(t *testing.T) fineLog {
 	t.Parallel()
 	pool := postgrestest.New(t)
-	return fineLog{t, pool, livetest.Store(t, pool, postgres.Config{}), new(livetest.Lines), "fine"}
+	return fineLog{t, pool, livetest.Store(t, pool, postgres.Config{}), new(livetest.LogBuffer), "fine"}
 }
 
 func (f fineLog) encode(catalog *eventstore.Catalog, events ...any) eventstore.Write {
@@ -99,7 +99,7 @@ func (f fineLog) deploy(catalog *eventstore.Catalog, events ...any) {
 }
 
 func (f fineLog) recorded() string {
-	return livetest.Ask[string](f, f.pool, "SELECT coalesce(string_agg(s::text, '' ORDER BY scope), '') FROM daybook.shapes s")
+	return livetest.QueryValue[string](f, f.pool, "SELECT coalesce(string_agg(s::text, '' ORDER BY scope), '') FROM daybook.shapes s")
 }
 
 func (f fineLog) refuse(catalog *eventstore.Catalog, parts ...string) {
@@ -132,7 +132,7 @@ func TestAppRefusesARenamedFieldUntilItIsDeclared(t *testing.T) {
 	runtime := livetest.RuntimeRole(t, f.pool, "daybook")
 	wantError(t, fines(f.pool, total.Events, total).Migrate(t.Context()), "fine.paid", renameLine, "`msgpack:\"Amount\"`")
 	wantError(t, fines(runtime, total.Events).Run(t.Context(), func(context.Context) error { return nil }), renameLine)
-	if f.recorded() != "" || livetest.Ask[int](t, f.pool, "SELECT count(*) FROM daybook.consumers") > 0 {
+	if f.recorded() != "" || livetest.QueryValue[int](t, f.pool, "SELECT count(*) FROM daybook.consumers") > 0 {
 		t.Fatal("the refused release recorded or installed something")
 	}
 
@@ -272,7 +272,7 @@ func TestShapesOfConcurrentStartsAreAllRecorded(t *testing.T) {
 		starts.Go(func() error { return f.check(finePaid[paidNoted]()) })
 	}
 	livetest.Check(t, starts.Wait())
-	if n := livetest.Ask[int](t, f.pool, "SELECT jsonb_array_length(record->'accepted') FROM daybook.shapes"); n != 2 {
+	if n := livetest.QueryValue[int](t, f.pool, "SELECT jsonb_array_length(record->'accepted') FROM daybook.shapes"); n != 2 {
 		t.Errorf("%d releases are recorded, want 2", n)
 	}
 }

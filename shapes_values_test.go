@@ -92,7 +92,7 @@ func TestStartReadsABoundedPartOfALargeLog(t *testing.T) {
 	*known = []string{"card", "cheque"}
 	_, err := open()
 	wantError(t, err, "position 110002")
-	if !livetest.Ask[bool](t, f.pool, "SELECT EXISTS (SELECT FROM daybook.shapes WHERE scope = 'values aggregate fine')") {
+	if !livetest.QueryValue[bool](t, f.pool, "SELECT EXISTS (SELECT FROM daybook.shapes WHERE scope = 'values aggregate fine')") {
 		t.Error("a start that failed saved no progress")
 	}
 
@@ -135,7 +135,7 @@ func TestShapesSampleEveryFormOfAValue(t *testing.T) {
 		}
 		f.write(catalog, append(events, price("7.50 DEM"), paid{Fees: map[feeKey]int{{"fee"}: 1}})...)
 		f.deploy(catalog)
-		if n := livetest.Ask[int](t, f.pool, "SELECT jsonb_array_length(record->'positions') FROM daybook.shapes WHERE scope = $1", "values aggregate "+name); n > 310 {
+		if n := livetest.QueryValue[int](t, f.pool, "SELECT jsonb_array_length(record->'positions') FROM daybook.shapes WHERE scope = $1", "values aggregate "+name); n > 310 {
 			t.Errorf("the sample has %d events", n)
 		}
 		*known = []string{"EUR", "fee"}

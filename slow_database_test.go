@@ -127,13 +127,13 @@ func TestAppWorksOnASlowDatabase(t *testing.T) {
 	views[0].Version = 2
 	livetest.Check(t, newApp(t, direct, register).Migrate(t.Context()))
 
-	var log livetest.Lines
+	var log livetest.LogBuffer
 	pool := delayed(t, direct, 300*time.Millisecond)
 	app := daybook.New(pool, daybook.Config{Logger: log.Logger()})
 	register(app)
 	until := func(what, sql string) {
 		t.Helper()
-		livetest.Eventually(t, what, func() bool { return livetest.Ask[bool](t, direct, sql) }, log.String)
+		livetest.Eventually(t, what, func() bool { return livetest.QueryValue[bool](t, direct, sql) }, log.String)
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	result := make(chan error, 1)
@@ -180,7 +180,7 @@ func TestAppWorksOnASlowDatabase(t *testing.T) {
 	pages.Wait()
 	stop()
 	livetest.Check(t, <-result)
-	if owned := livetest.Column[string](t, direct, "SELECT consumer FROM daybook.segments WHERE owner <> ''"); len(owned) > 0 {
+	if owned := livetest.QueryColumn[string](t, direct, "SELECT consumer FROM daybook.segments WHERE owner <> ''"); len(owned) > 0 {
 		t.Errorf("the leases of %v were not released", owned)
 	}
 	if text := log.String(); strings.Contains(text, "deadline exceeded") {

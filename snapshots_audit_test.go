@@ -43,7 +43,7 @@ func (r fineRelease) want(id int, total int64) {
 }
 
 func (f fineLog) snapshots() int {
-	return livetest.Ask[int](f, f.pool, "SELECT count(*) FROM daybook.stream_snapshots")
+	return livetest.QueryValue[int](f, f.pool, "SELECT count(*) FROM daybook.stream_snapshots")
 }
 
 func TestEachBuildLoadsTheStateOfItsOwnEvolve(t *testing.T) {

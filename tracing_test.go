@@ -195,7 +195,7 @@ func TestTraceContextDoesNotAffectDuplicates(t *testing.T) {
 		}
 	}
 	plain.Settle(t)
-	if n := livetest.Ask[int](t, plain.Pool, "SELECT count(*) FROM daybook.events"); n != 9 {
+	if n := livetest.QueryValue[int](t, plain.Pool, "SELECT count(*) FROM daybook.events"); n != 9 {
 		t.Errorf("%d events, want 3 for each of 3 orders", n)
 	}
 	tr.await("request > command order.place", "daybook.command.outcome=duplicate")
@@ -219,7 +219,7 @@ func TestTraceOfEachAppendInAGroupCommit(t *testing.T) {
 			})
 		}
 		writers.Wait()
-		return livetest.Ask[bool](t, pool, "SELECT count(DISTINCT xmin::text) < count(*) FROM daybook.events")
+		return livetest.QueryValue[bool](t, pool, "SELECT count(DISTINCT xmin::text) < count(*) FROM daybook.events")
 	})
 	tr.await("append order")
 	for _, s := range tr.GetSpans() {

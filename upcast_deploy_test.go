@@ -42,7 +42,7 @@ func TestOldWorkersLeaveNewerEventsToANewProcess(t *testing.T) {
 			pool, channel := postgrestest.New(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 			t.Cleanup(func() { livetest.Check(t, channel.Close()) })
 			livetest.Exec(t, pool, createTabLines)
-			var log livetest.Lines
+			var log livetest.LogBuffer
 			deploy := func(events *eventstore.Catalog, fold projection.Fold[string, tab], logger *slog.Logger) *daybook.App {
 				app, view := daybook.New(pool, daybook.Config{Lease: 2 * time.Second, Logger: logger}), tabView("tabs", events, fold)
 				t.Cleanup(app.Close)
@@ -71,7 +71,7 @@ func TestOldWorkersLeaveNewerEventsToANewProcess(t *testing.T) {
 			if c.broker {
 				livetest.Until(t, pool, "the inbox has every event", "SELECT count(*) = 8 FROM lines")
 			}
-			if n := livetest.Ask[int](t, pool, "SELECT count(*) FROM daybook.letters"); n != 0 {
+			if n := livetest.QueryValue[int](t, pool, "SELECT count(*) FROM daybook.letters"); n != 0 {
 				t.Errorf("%d dead letters", n)
 			}
 		})
@@ -132,5 +132,5 @@ func TestOldAndNewCodeShareAnInlineView(t *testing.T) {
 	appendTab(t, old, "1", encodeTab(t, oldTabEvents, chargedV1{3}))
 	_, err := old.Append(t.Context(), eventstore.To(eventstore.NewStreamID("tab", "1"), eventstore.AnyVersion, encodeTab(t, newTabEvents, charged{4})...))
 	wantError(t, err, `"tab.charged" replaces "tab.ordered"`)
-	wantTab(t, "the view", tab{livetest.Ask[string](t, pool, "SELECT lines FROM readmodels.tabs")}, tabOf(chargedV1{1}, charged{2}, chargedV1{3}))
+	wantTab(t, "the view", tab{livetest.QueryValue[string](t, pool, "SELECT lines FROM readmodels.tabs")}, tabOf(chargedV1{1}, charged{2}, chargedV1{3}))
 }

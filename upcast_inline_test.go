@@ -48,10 +48,10 @@ func (w inlineTabs) deploy(version int, events *eventstore.Catalog) eventstore.A
 // want checks the queue of version 1 and the row of the active version.
 func (w inlineTabs) want(queued int, events ...any) {
 	w.Helper()
-	if n := livetest.Ask[int](w, w.pool, "SELECT count(*) FROM daybook.projection_pending WHERE version = 1"); n != queued {
+	if n := livetest.QueryValue[int](w, w.pool, "SELECT count(*) FROM daybook.projection_pending WHERE version = 1"); n != queued {
 		w.Errorf("%d events are queued, want %d", n, queued)
 	}
-	wantTab(w.T, "the view", tab{livetest.Ask[string](w, w.pool, "SELECT lines FROM readmodels.tabs")}, tabOf(events...))
+	wantTab(w.T, "the view", tab{livetest.QueryValue[string](w, w.pool, "SELECT lines FROM readmodels.tabs")}, tabOf(events...))
 }
 
 func TestInlineViewWaitsAtARenamedEventOfAnotherAppender(t *testing.T) {

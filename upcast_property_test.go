@@ -160,7 +160,7 @@ func TestRandomHistoriesReadTheSameOnPostgreSQL(t *testing.T) {
 					livetest.Check(t, err)
 					wantTab(t, "aggregate", loaded.State, want)
 					for _, name := range []string{view.Name, inlineView.Name} {
-						wantTab(t, name, tab{livetest.Ask[string](t, app.Pool, "SELECT lines FROM readmodels."+name+" WHERE key = $1", id)}, want)
+						wantTab(t, name, tab{livetest.QueryValue[string](t, app.Pool, "SELECT lines FROM readmodels."+name+" WHERE key = $1", id)}, want)
 					}
 					for _, reader := range []string{"handlers", "inline_handlers", "inbox"} {
 						livetest.Until(t, app.Pool, reader+" reads tab "+id, "SELECT ("+selectTabLines+") = $3", reader, id, want.Lines)

@@ -85,7 +85,7 @@ func TestControlEventsReachOnlyTheirWindow(t *testing.T) {
 
 	// The log now ends with events that no topic carries.
 	token := appendControlEvents(t, shop.App)
-	_, err := OrderStatus.Get(t.Context(), shop.Pool, "2", projection.AtLeast(token), projection.Within(livetest.Patience))
+	_, err := OrderStatus.Get(t.Context(), shop.Pool, "2", projection.AtLeast(token), projection.Within(livetest.Timeout))
 	livetest.Check(t, err)
 	shop.Settle(t)
 	wantFinalWindows(t, shop.Pool, 2)

@@ -46,7 +46,7 @@ func TestErrorTextsOfPersonalDataNeedThePayloadPermission(t *testing.T) {
 	d.install(d.view(1))
 	d.order("1")
 	livetest.Exec(t, d.pool, failuresSQL)
-	eventID := livetest.Ask[string](t, d.pool, "SELECT id::text FROM daybook.events")
+	eventID := livetest.QueryValue[string](t, d.pool, "SELECT id::text FROM daybook.events")
 	restricted := visit(t, d.app, console.User{Name: "otto", Role: console.Operator})
 	restricted.get("deadletter?id="+personalLetter).want(200, "payload permission").lacks("ann@example")
 	restricted.get("saga?saga=delivery&key=1").want(200, "ann@example") // the store has no personal data yet

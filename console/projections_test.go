@@ -72,7 +72,7 @@ func TestAProjectionIsSwitchedAndRolledBack(t *testing.T) {
 
 func (d *depot) wantParcels(want int) {
 	d.t.Helper()
-	if got := livetest.Ask[int](d.t, d.pool, "SELECT sum(value)::int FROM readmodels.parcels"); got != want {
+	if got := livetest.QueryValue[int](d.t, d.pool, "SELECT sum(value)::int FROM readmodels.parcels"); got != want {
 		d.t.Errorf("readers see a total of %d, want %d", got, want)
 	}
 }
@@ -103,7 +103,7 @@ func TestPagesOfAWindowProjection(t *testing.T) {
 	d.get(parcelsPage).want(200, "Kind window", "Windows sliding 1h0m0s 1m0s", "Watermark none yet", "Late events 0")
 	livetest.Exec(t, d.pool, `INSERT INTO parcels_v1._clock (state) VALUES ('{"watermark": 86400000000}')`)
 	d.get(parcelsPage).want(200, "Watermark 1970-01-02 00:00:00 UTC")
-	role := livetest.Ask[string](t, d.pool, "SELECT grantee::regrole::text FROM pg_namespace, aclexplode(nspacl) WHERE nspname = 'parcels_v1' AND grantee <> nspowner")
+	role := livetest.QueryValue[string](t, d.pool, "SELECT grantee::regrole::text FROM pg_namespace, aclexplode(nspacl) WHERE nspname = 'parcels_v1' AND grantee <> nspowner")
 	livetest.Exec(t, d.pool, "REVOKE ALL ON SCHEMA parcels_v1 FROM "+role)
 	d.get(parcelsPage).want(200, "Windows sliding", "cannot read").lacks("Late events 0").offers("pause rebuild")
 }

@@ -141,7 +141,7 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 	})
 	openTab(t, app.App, "812") // without a correlation ID
 	livetest.Until(t, app.Pool, "the saga is stuck", `SELECT EXISTS (SELECT FROM daybook.sagas WHERE stuck <> '')`)
-	id := livetest.Ask[string](t, app.Pool, `SELECT correlation_id FROM daybook.sagas`)
+	id := livetest.QueryValue[string](t, app.Pool, `SELECT correlation_id FROM daybook.sagas`)
 	b := visit(t, app.App, viewer)
 	for _, address := range []string{"search?q=812", "search?q=Tab+812", "search?q=tab-812", "search?q=" + id, "stream?id=tab-812", "trace?id=" + id} {
 		b.get(address).want(200, "billing 812 stuck print", "out of paper", "saga?key=812&run=1&saga=billing", "stream?id=tab-812")
@@ -165,7 +165,7 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 		livetest.Exec(t, tx, `DELETE FROM daybook.outbox`)
 	}
 	appendToTab(t, app.App, "unrelated", oldCharge)
-	charged := livetest.Ask[int64](t, app.Pool, `SELECT position FROM daybook.events WHERE stream_id = 'tab-812' AND version = 2`)
+	charged := livetest.QueryValue[int64](t, app.Pool, `SELECT position FROM daybook.events WHERE stream_id = 'tab-812' AND version = 2`)
 	for scan, want := range map[int64]string{
 		charged:     "tab.charge done, tab.print failed, tab.print failed",
 		charged - 1: "tab.charge done its events, if any, are outside this range, tab.print failed, tab.print failed",

@@ -44,7 +44,7 @@ func commit(t *testing.T, tx pgx.Tx) {
 
 func askFor[T any](t *testing.T, q pgsql.DB, sql string, args ...any) T {
 	t.Helper()
-	return livetest.Ask[T](t, q, sql, args...)
+	return livetest.QueryValue[T](t, q, sql, args...)
 }
 
 // stored returns the payloads of the outbox in order of position.

@@ -80,7 +80,7 @@ type segment struct {
 // a bounded set of connections with its settings. The publisher stays the caller's, who closes it after Run has returned. The
 // errors of all faults are joined.
 func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Config) (*Relay, error) {
-	f := &service.Faults{Prefix: "outbox: new relay: "}
+	f := &service.ConfigErrors{Prefix: "outbox: new relay: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
 	f.Require(rows != nil, "rows is nil: pass the store's Outbox")
 	f.Require(publisher != nil, "publisher is nil: pass a Watermill publisher")

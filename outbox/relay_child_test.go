@@ -55,7 +55,7 @@ func (wireBroker) Close() error { return nil }
 func relayChild(ctx context.Context, c livetest.Worker) error {
 	run := Config{Logger: slog.New(slog.NewTextHandler(os.Stdout, nil)), Classify: permanent}
 	run.Lease, run.BatchSize = c.Lease, c.BatchSize
-	reached := livetest.Reaching(c.At)
+	reached := livetest.SignalAt(c.At)
 	run.probe = reached
 	r, err := NewRelay(c.Pool, c.Store.Outbox(), wireBroker{reached, c.Extra}, run)
 	if err != nil {
@@ -70,7 +70,7 @@ func (w *relayWorld) spawnRelay(t *testing.T, b *tape, at, opts string) *livetes
 	t.Helper()
 	return livetest.Spawn(t, livetest.Child{
 		DB: w.pool, At: at, Options: opts,
-		Takes: func(line string) bool {
+		OnLine: func(line string) bool {
 			if !strings.HasPrefix(line, "{") {
 				return false
 			}

@@ -102,7 +102,7 @@ func (c Config) inner() consumer.Config {
 	}
 }
 
-func (c Config) validate(f *service.Faults) {
+func (c Config) validate(f *service.ConfigErrors) {
 	err := c.inner().Validate()
 	f.Require(err == nil, "%w", err)
 	service.InRange(f, "Config.Lanes", c.Lanes, 1, maxLanes, defaultLanes)

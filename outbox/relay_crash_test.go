@@ -41,14 +41,14 @@ func TestRelayKilledAtEveryPlace(t *testing.T) {
 				case probePublished, probeCommitted:
 					visit = 1 + round
 				}
-				w.spawnRelay(t, tapes.add(), fmt.Sprintf("%s:%d:kill", place, visit), fmt.Sprint("300ms ", page)).Dies()
+				w.spawnRelay(t, tapes.add(), fmt.Sprintf("%s:%d:kill", place, visit), fmt.Sprint("300ms ", page)).Wait()
 			}
 			w.append("routed", "last", 1)
 			began := time.Now()
 			last := w.spawnRelay(t, tapes.add(), "", "5s 100") // losing a short lease would repeat a page
 			w.sent()
 			last.Kill()
-			last.Dies()
+			last.Wait()
 			if took := time.Since(began); took > 10*time.Second {
 				t.Errorf("the last relay took %v to take over leases of 300 ms", took)
 			}
@@ -83,19 +83,19 @@ func TestRelaysKilledAtRandom(t *testing.T) {
 	for range testscale.N(60) {
 		p := standby
 		standby = w.spawnRelay(t, tapes.add(), "", "200ms 7")
-		standby.Says("running")
+		standby.WaitForLine("running")
 		for range 10 {
 			w.send(1+random.IntN(5), "t", random.IntN(6))
 		}
 		<-time.After(time.Duration(random.IntN(80)) * time.Millisecond)
 		if p != nil {
 			p.Kill()
-			p.Dies()
+			p.Wait()
 		}
 	}
 	w.sent()
 	standby.Kill()
-	standby.Dies()
+	standby.Wait()
 	if got, want := checkRepeats(t, tapes.all()...), w.stored(); got != want {
 		t.Errorf("%d messages arrived, want %d", got, want)
 	}
@@ -116,7 +116,7 @@ func TestRelayFrozen(t *testing.T) {
 	segment := partition * segments / w.store.Outbox().Partitions()
 	w.send(30, "t", partition)
 	frozen := w.spawnRelay(t, late, atBroker+":15:stop", lease.String()+" 100")
-	frozen.Says("at " + atBroker)
+	frozen.WaitForLine("at " + atBroker)
 	asleep := time.Now()
 	stop := w.start(w.relay(b, Config{Lease: lease}))
 	w.sent()
@@ -129,9 +129,9 @@ func TestRelayFrozen(t *testing.T) {
 	<-time.After(time.Until(asleep.Add(2 * lease)))
 	before := len(late.messages())
 	frozen.Resume()
-	frozen.Says("awake")
-	frozen.Says(fmt.Sprintf("segment=%d from=running", segment)) // by the fence or by rebalancing
-	w.balanced(2)                                                // it is there again, and has its part
+	frozen.WaitForLine("awake")
+	frozen.WaitForLine(fmt.Sprintf("segment=%d from=running", segment)) // by the fence or by rebalancing
+	w.balanced(2)                                                       // it is there again, and has its part
 	livetest.Eventually(t, "its message in hand arrives late", func() bool { return len(late.messages()) > before })
 	w.send(10, "t", partition)
 	w.sent()
@@ -155,7 +155,7 @@ func TestRelayOvertakenIsFenced(t *testing.T) {
 	frozen := w.spawnRelay(t, late, atBroker+":15:stop", "5m 100") // nothing runs out or is renewed while the test lasts
 	w.balanced(1)
 	w.send(30, "t", 1)
-	frozen.Says("at " + atBroker)
+	frozen.WaitForLine("at " + atBroker)
 	if n := w.exec("UPDATE daybook.segments SET expires_at = '-infinity' WHERE consumer = 'outbox-relay'"); n != segments {
 		t.Fatalf("%d leases ran out, want %d", n, segments)
 	}
@@ -166,9 +166,9 @@ func TestRelayOvertakenIsFenced(t *testing.T) {
 	w.sent()
 	cursor, tail := w.cursor(), relayAsk[int64](w, "SELECT position FROM daybook.outbox_tails")
 	frozen.Resume()
-	frozen.Says("awake")
+	frozen.WaitForLine("awake")
 	// Segment 0 has the page. The other segments are fenced too, and may report it while the page is still being published.
-	if line := frozen.Says("segment=0 from=running"); !strings.Contains(line, "another owner has taken over") || !strings.Contains(line, "DB002") {
+	if line := frozen.WaitForLine("segment=0 from=running"); !strings.Contains(line, "another owner has taken over") || !strings.Contains(line, "DB002") {
 		t.Errorf("%s: want it refused by the fence", line)
 	}
 	if n := len(late.messages()); n != 30 {

@@ -91,7 +91,7 @@ func TestRelayDies(t *testing.T) {
 		t.Errorf("one of them has published %d messages, the other %d", len(of.messages()), len(b.messages()))
 	}
 	dying.Kill()
-	dying.Dies()
+	dying.Wait()
 	began := time.Now()
 	var sends pgx.Batch // one round trip, because it counts towards the takeover
 	for p := range 64 {
@@ -126,7 +126,7 @@ func TestRelaysFrozenAndKilledAtRandom(t *testing.T) {
 	var tapes relayTapes
 	spawn := func() *livetest.Process {
 		p := w.spawnRelay(t, tapes.add(), "", "300ms 20")
-		p.Says("running")
+		p.WaitForLine("running")
 		return p
 	}
 	relays := []*livetest.Process{spawn(), spawn(), spawn()}
@@ -144,7 +144,7 @@ func TestRelaysFrozenAndKilledAtRandom(t *testing.T) {
 			frozen = i
 		default:
 			relays[i].Kill()
-			relays[i].Dies()
+			relays[i].Wait()
 			relays[i] = spawn()
 		}
 		<-time.After(time.Duration(100+random.IntN(500)) * time.Millisecond)
@@ -160,7 +160,7 @@ func TestRelaysFrozenAndKilledAtRandom(t *testing.T) {
 	w.sent()
 	for _, p := range relays {
 		p.Kill()
-		p.Dies()
+		p.Wait()
 	}
 	if got, want := checkRepeats(t, tapes.all()...), w.stored(); got != want {
 		t.Errorf("%d messages arrived, want %d", got, want)
@@ -187,13 +187,13 @@ func TestRelayAwakePublishesNoFurtherPage(t *testing.T) {
 	b, late := &tape{}, &tape{}
 	w.send(60, "t", 1)
 	frozen := w.spawnRelay(t, late, probeCommitted+":1:stop", lease.String()+" 20")
-	frozen.Says("at " + probeCommitted)
+	frozen.WaitForLine("at " + probeCommitted)
 	w.start(w.relay(b, Config{Lease: lease}))
 	w.sent()
 	before := len(late.messages())
 	frozen.Resume()
-	frozen.Says("awake")
-	frozen.Says("segment=0 from=running") // the segment with the page has ended, by the fence or by rebalancing
+	frozen.WaitForLine("awake")
+	frozen.WaitForLine("segment=0 from=running") // the segment with the page has ended, by the fence or by rebalancing
 	w.balanced(2)
 	if n := len(late.messages()); n != before || n != 20 {
 		t.Errorf("it published %d messages before and %d after it stood still", before, n-before)

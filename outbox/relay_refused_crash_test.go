@@ -31,7 +31,7 @@ func TestRelayKilledWhileMessagesAreRefused(t *testing.T) {
 		p := w.spawnRelay(t, tapes.add(), "", opts)
 		livetest.Eventually(t, what, is)
 		p.Kill()
-		p.Dies()
+		p.Wait()
 	}
 	const mended = "300ms 8"
 	refusing := fmt.Sprint(mended, " ", refused)
@@ -40,7 +40,7 @@ func TestRelayKilledWhileMessagesAreRefused(t *testing.T) {
 		at, redriven = []int{2*refused - 1, 2*refused + 1}, []int{1, 2, 4}
 	}
 	for _, visit := range at {
-		w.spawnRelay(t, tapes.add(), fmt.Sprintf("%s:%d:kill", atBroker, visit), refusing).Dies()
+		w.spawnRelay(t, tapes.add(), fmt.Sprintf("%s:%d:kill", atBroker, visit), refusing).Wait()
 	}
 	head := w.head()
 	last(refusing, "all is sent or set aside", func() bool { return w.cursor() >= head })
@@ -51,7 +51,7 @@ func TestRelayKilledWhileMessagesAreRefused(t *testing.T) {
 	w.redrive("t", keys[0])
 	for _, visit := range redriven {
 		p := w.spawnRelay(t, tapes.add(), fmt.Sprintf("%s:%d:kill", atBroker, visit), mended)
-		p.Dies()
+		p.Wait()
 		if w.aside("") != 1 {
 			t.Fatalf("the sequence is released by a relay that was killed at message %d", visit)
 		}

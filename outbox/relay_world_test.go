@@ -20,7 +20,7 @@ import (
 )
 
 // relayPatience bounds every wait of these tests; none is expected to come near it.
-const relayPatience = livetest.Patience
+const relayPatience = livetest.Timeout
 
 // relayWorld is a store in a database of its own.
 type relayWorld struct {
@@ -91,7 +91,7 @@ func (w *relayWorld) exec(sql string, args ...any) int64 {
 
 func relayAsk[T any](w *relayWorld, sql string, args ...any) T {
 	w.t.Helper()
-	return livetest.Ask[T](w.t, w.pool, sql, args...)
+	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
 // cursor is what the relays have committed in all segments.

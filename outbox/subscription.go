@@ -125,7 +125,7 @@ func NewSubscription(rows Rows, subscriber message.Subscriber, cfg SubscriptionC
 }
 
 func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
-	f := &service.Faults{Prefix: "outbox: new subscription: "}
+	f := &service.ConfigErrors{Prefix: "outbox: new subscription: "}
 	err := eventstore.Route{Topic: cfg.Topic}.Validate()
 	f.Require(err == nil, "%w", err)
 	subscribe.CheckName(f, "SubscriptionConfig.Group", cfg.Group)

@@ -139,7 +139,7 @@ func TestAuditOfInlineViewsIgnoresOpenAppends(t *testing.T) {
 
 func TestRunnerWarnsWhenByStreamMergesCategories(t *testing.T) {
 	t.Parallel()
-	merged, apart, log := scaledSums("merged", ByStream, 1), scaledSums("apart", ByStreamName, 1), new(livetest.Lines)
+	merged, apart, log := scaledSums("merged", ByStream, 1), scaledSums("apart", ByStreamName, 1), new(livetest.LogBuffer)
 	w := newWorld(t, merged, apart)
 	w.append("1", added{5})
 	result, err := w.store.Append(t.Context(), eventstore.To(eventstore.NewStreamID("invoice", "1"), eventstore.NoStream, encode(t, added{30}, added{40})...))

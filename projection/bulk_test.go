@@ -42,7 +42,7 @@ func TestBulkCopiesEveryColumnType(t *testing.T) {
 	livetest.Check(t, w.runner(Config{}, inserted).CatchUp(t.Context(), w.append("a", firstNumbers(20)...)))
 	foldInBulk(w, copied, 20)
 	rows := func(name string) []string {
-		return livetest.Column[string](t, w.pool, "SELECT x::text FROM readmodels."+name+" x ORDER BY key")
+		return livetest.QueryColumn[string](t, w.pool, "SELECT x::text FROM readmodels."+name+" x ORDER BY key")
 	}
 	if diff := cmp.Diff(rows("inserted"), rows("copied")); diff != "" || len(rows("copied")) != 20 {
 		t.Error(diff)

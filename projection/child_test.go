@@ -27,7 +27,7 @@ func child(ctx context.Context, c livetest.Worker) error {
 	run := Config{Lease: c.Lease, BatchSize: c.BatchSize}
 	var awake batchTeller
 	run.Observer = &awake
-	run.probe = livetest.Reaching(c.At, awake.tell)
+	run.probe = livetest.SignalAt(c.At, awake.tell)
 	var def Definition = crashView
 	switch c.Role {
 	case "handlers":

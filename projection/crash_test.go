@@ -70,7 +70,7 @@ func TestKilledAtEveryPlace(t *testing.T) {
 				}
 				t.Logf("%s, %s, visit %d", what, place, n)
 				l.append(20)
-				w.spawn(t, what, fmt.Sprintf("%s:%d:kill", place, n), "300ms 7").Dies()
+				w.spawn(t, what, fmt.Sprintf("%s:%d:kill", place, n), "300ms 7").Wait()
 			}
 		}
 		token := l.append(5)
@@ -97,11 +97,11 @@ func TestKilledAtRandom(t *testing.T) {
 	var token eventstore.Token
 	for range rounds(100) {
 		p := w.spawn(t, "handlers", "", "200ms 3")
-		p.Says("running")
+		p.WaitForLine("running")
 		token = l.append(10)
 		<-time.After(time.Duration(random.IntN(60)) * time.Millisecond)
 		p.Kill()
-		p.Dies()
+		p.Wait()
 	}
 	w.start(w.runner(Config{Lease: 200 * time.Millisecond}, crashHandlers))
 	w.wait(token, crashHandlers)
@@ -121,7 +121,7 @@ func TestFrozenOwner(t *testing.T) {
 			l := &load{w: w}
 			l.append(20)
 			frozen := w.spawn(t, what, "applied:2:stop", lease.String()+" 7")
-			frozen.Says("at applied")
+			frozen.WaitForLine("at applied")
 			asleep := time.Now()
 			var def Definition = crashView
 			if what == "handlers" {
@@ -137,8 +137,8 @@ func TestFrozenOwner(t *testing.T) {
 			epoch := ask[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = $1", def.ConsumerRef().Name)
 			<-time.After(time.Until(asleep.Add(2 * lease)))
 			frozen.Resume()
-			frozen.Says("awake")
-			if got := frozen.Says(batchLine); got == batchLine+"<nil>" {
+			frozen.WaitForLine("awake")
+			if got := frozen.WaitForLine(batchLine); got == batchLine+"<nil>" {
 				t.Error("the frozen process committed its batch")
 			}
 			token = l.append(20)
@@ -166,15 +166,15 @@ func TestOvertakenOwnerIsFenced(t *testing.T) {
 	for what, def := range map[string]Definition{"view": crashView, "handlers": crashHandlers} {
 		l.append(20)
 		frozen := w.spawn(t, what, "applied:2:stop", lease)
-		frozen.Says("at applied")
+		frozen.WaitForLine("at applied")
 		if n := w.exec("UPDATE daybook.segments SET expires_at = '-infinity' WHERE consumer = $1 AND owner <> ''", def.ConsumerRef().Name); n != 1 {
 			t.Fatalf("%s: %d leases ran out, want 1", what, n)
 		}
 		w.start(w.runner(Config{}, def))
 		w.wait(l.append(5), def)
 		frozen.Resume()
-		frozen.Says("awake")
-		if got := frozen.Says(batchLine); !strings.Contains(got, "another owner has taken over") || !strings.Contains(got, "DB002") {
+		frozen.WaitForLine("awake")
+		if got := frozen.WaitForLine(batchLine); !strings.Contains(got, "another owner has taken over") || !strings.Contains(got, "DB002") {
 			t.Errorf("%s, %s: want it refused by the fence", what, got)
 		}
 		w.wait(l.append(20), def)

@@ -23,7 +23,7 @@ func newDecoder[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, f
 	if catalog == nil {
 		return decoder{}, errors.New("field Events: is nil: set the catalog that names the event types")
 	}
-	var f service.Faults
+	var f service.ConfigErrors
 	var handled []string
 	f.Require(len(byType) > 0, "field %s: is empty: nothing would ever happen", field)
 	for _, t := range slices.SortedFunc(maps.Keys(byType), func(a, b reflect.Type) int { return cmp.Compare(a.String(), b.String()) }) {

@@ -100,7 +100,7 @@ var (
 )
 
 func checkName(name string, version int) error {
-	var f service.Faults
+	var f service.ConfigErrors
 	f.Require(nameForm.MatchString(name) && !tableForm.MatchString(name),
 		"field Name: %q: want 1 to 48 of a-z, 0-9 and _, a letter first, not ending like \"_v1\"", name)
 	f.Require(version >= 1 && version <= 1_000_000, "field Version: %d: must be at least 1", version)
@@ -109,7 +109,7 @@ func checkName(name string, version int) error {
 
 // define checks definitions and their names against each other.
 func define(all []Definition) ([]*definition, error) {
-	f := service.Faults{Prefix: "projection: "}
+	f := service.ConfigErrors{Prefix: "projection: "}
 	var defined []*definition
 	seen := map[consumer.Ref]bool{}
 	for i, p := range all {

@@ -48,7 +48,7 @@ func TestStopsJustBeforeTheFailingEvent(t *testing.T) {
 	for n := int64(1); n <= 10; n++ {
 		tokens = append(tokens, w.append("s", added{n}))
 	}
-	var lines livetest.Lines
+	var lines livetest.LogBuffer
 	r := w.runner(Config{OnFailure: Stop, Attempts: 3, Logger: lines.Logger()}, p, v)
 	stop := w.start(r)
 	reason := stopped(t, r, 0)

@@ -62,7 +62,7 @@ func TestFindPagesMatchSQL(t *testing.T) {
 	simple := livetest.Connect(t, cfg)
 	compare := func(db Querier, q Query, clauses string) {
 		t.Helper()
-		want := livetest.Column[uint64](t, w.pool, "SELECT key FROM readmodels.varied "+clauses)
+		want := livetest.QueryColumn[uint64](t, w.pool, "SELECT key FROM readmodels.varied "+clauses)
 		var got []uint64
 		for q.Limit = 2; len(got) <= len(want); {
 			page, err := v.Find(t.Context(), db, q)
@@ -135,7 +135,7 @@ func TestDeclaredIndexServesPaging(t *testing.T) {
 	q.After = page.Next
 	s, err := newSearch(table, q)
 	livetest.Check(t, err)
-	plan := strings.Join(livetest.Column[string](t, w.pool, "EXPLAIN "+table.scan+s.clauses, s.Args...), "\n")
+	plan := strings.Join(livetest.QueryColumn[string](t, w.pool, "EXPLAIN "+table.scan+s.clauses, s.Args...), "\n")
 	if !strings.Contains(plan, "Index Cond") || strings.Contains(plan, "Sort") || strings.Contains(plan, "Filter") {
 		t.Error(plan)
 	}

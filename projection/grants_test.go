@@ -22,7 +22,7 @@ func TestViewWaitsForMissingGrantsWithoutDeadLetters(t *testing.T) {
 	})
 	w.exec(`GRANT SELECT, INSERT, UPDATE, DELETE ON readmodels.ungranted_v1 TO PUBLIC`)
 	w.wait(token, v)
-	if n := livetest.Ask[int](t, w.pool, "SELECT count(*) FROM daybook.letters"); n != 0 {
+	if n := livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM daybook.letters"); n != 0 {
 		t.Errorf("%d dead letters, want none", n)
 	}
 }

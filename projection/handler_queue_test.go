@@ -43,7 +43,7 @@ func TestQueueKeepsOrderAndFollowsSavepoints(t *testing.T) {
 	})}
 	w := newWorld(t, p)
 	livetest.Check(t, w.runner(Config{Attempts: 1}, p).CatchUp(t.Context(), w.append("a", added{})))
-	got := livetest.Column[int](t, w.pool, "SELECT cents FROM readmodels.revenue ORDER BY n")
+	got := livetest.QueryColumn[int](t, w.pool, "SELECT cents FROM readmodels.revenue ORDER BY n")
 	if len(got) != 1500 || got[0] != 1 || !slices.IsSorted(got) {
 		t.Errorf("want 1 to 1500, got %v", got)
 	}
@@ -77,7 +77,7 @@ func TestQueuedFailureParksItsOwnEvent(t *testing.T) {
 			w.start(w.runner(Config{Attempts: 1}, p))
 			w.wait(token, p)
 			w.wantRevenue("revenue", 101)
-			if got := livetest.Column[string](t, w.pool, "SELECT sequence FROM daybook.parked"); !slices.Equal(got, []string{"test-bad"}) {
+			if got := livetest.QueryColumn[string](t, w.pool, "SELECT sequence FROM daybook.parked"); !slices.Equal(got, []string{"test-bad"}) {
 				t.Errorf("parked keys are %q, want only test-bad", got)
 			}
 		})
@@ -92,7 +92,7 @@ func TestHandlerVersionsShareNoCachedStatements(t *testing.T) {
 		for schema, amount := range map[string]any{"smallint": 1, "text": "many"} {
 			livetest.Check(t, handlertx.CreateSchema(t.Context(), tx, "daybook", schema, nil, func(ctx context.Context, tx pgx.Tx) error {
 				livetest.Exec(t, tx, "CREATE TABLE revenue (cents "+schema+")")
-				livetest.Ask[any](t, tx, "INSERT INTO revenue VALUES ($1) RETURNING cents", amount)
+				livetest.QueryValue[any](t, tx, "INSERT INTO revenue VALUES ($1) RETURNING cents", amount)
 				_, err := tx.CopyFrom(ctx, pgx.Identifier{"revenue"}, []string{"cents"}, pgx.CopyFromRows([][]any{{amount}}))
 				return err
 			}))

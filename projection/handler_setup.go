@@ -15,7 +15,7 @@ import (
 )
 
 func (p Projection) checkTables() error {
-	var f service.Faults
+	var f service.ConfigErrors
 	f.Require(len(p.Tables) == 0 || p.Setup != nil, "field Setup: is nil: it must create the Tables %q", p.Tables)
 	for i, name := range p.Tables {
 		f.Require(nameForm.MatchString(name) && !tableForm.MatchString(name),

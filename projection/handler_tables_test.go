@@ -213,7 +213,7 @@ func TestInlineHandlerTablesRestoreTheSearchPath(t *testing.T) {
 	before := ask[string](w, "SHOW search_path")
 	var cfg postgres.Config
 	cfg.Hooks = append(cfg.Hooks, Inline(p), func(_ context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-		if after := livetest.Ask[string](t, tx, "SHOW search_path"); after != before {
+		if after := livetest.QueryValue[string](t, tx, "SHOW search_path"); after != before {
 			t.Errorf("search_path is %s, want %s", after, before)
 		}
 		return nil

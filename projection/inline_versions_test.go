@@ -98,7 +98,7 @@ func (w *world) wantTally(active int) {
 		w.t.Fatalf("version %d is active, want %d", got, active)
 	}
 	want := map[string]count{}
-	for _, id := range livetest.Column[string](w.t, w.pool, "SELECT DISTINCT substr(stream_id, 6) FROM daybook.events") {
+	for _, id := range livetest.QueryColumn[string](w.t, w.pool, "SELECT DISTINCT substr(stream_id, 6) FROM daybook.events") {
 		for e, err := range w.store.ReadStream(w.t.Context(), stream(id), eventstore.Range{}) {
 			livetest.Check(w.t, err)
 			payload, err := testEvents.Decode(e)

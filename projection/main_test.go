@@ -18,7 +18,7 @@ import (
 )
 
 // patience bounds every wait of these tests; none is expected to come near it.
-const patience = livetest.Patience
+const patience = livetest.Timeout
 
 type (
 	added   struct{ N int64 }
@@ -141,7 +141,7 @@ func (w *world) exec(sql string, args ...any) int64 {
 
 func ask[T any](w *world, sql string, args ...any) T {
 	w.t.Helper()
-	return livetest.Ask[T](w.t, w.pool, sql, args...)
+	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
 func rowsOf[K comparable, S any](w *world, v View[K, S]) map[K]S {

@@ -68,7 +68,7 @@ func logged(name string, also ...func(context.Context, pgx.Tx, Event[added]) err
 
 func values(w *world, name string) []int64 {
 	w.t.Helper()
-	return livetest.Column[int64](w.t, w.pool, "SELECT value FROM "+name+" ORDER BY n")
+	return livetest.QueryColumn[int64](w.t, w.pool, "SELECT value FROM "+name+" ORDER BY n")
 }
 
 // R-PR02: events of others move the place in the log, and a second start does not read them again.
@@ -280,7 +280,7 @@ func TestLogLinesAreChangesOfState(t *testing.T) {
 	t.Parallel()
 	v := counts("quiet")
 	w := newWorld(t, v)
-	var lines livetest.Lines
+	var lines livetest.LogBuffer
 	stop := w.start(w.runner(Config{Logger: lines.Logger()}, v))
 	for i := range 50 {
 		w.wait(w.append("secret-stream", added{int64(i)}), v)

@@ -22,7 +22,7 @@ func TestStackOfAPanicIsLogged(t *testing.T) {
 	w := newWorld(t, v, p)
 	w.append("s", added{1})
 	for _, d := range []Definition{v, p} {
-		var l livetest.Lines
+		var l livetest.LogBuffer
 		w.start(w.runner(Config{Attempts: 1, Logger: l.Logger()}, d))
 		livetest.Eventually(t, "both are logged", func() bool {
 			return strings.Contains(l.String(), "sequence is parked") && strings.Contains(l.String(), "handler panicked")

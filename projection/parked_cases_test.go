@@ -300,7 +300,7 @@ func TestMostThatIsSetAside(t *testing.T) {
 	for n := range int64(10) {
 		tokens = append(tokens, w.append(fmt.Sprint("s", n), added{n}))
 	}
-	var lines livetest.Lines
+	var lines livetest.LogBuffer
 	r := w.runner(soon(Config{Attempts: 1, MaxParked: 4, Logger: lines.Logger()}), p)
 	stop := w.start(r)
 	reason := stopped(t, r, 0)

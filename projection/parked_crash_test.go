@@ -64,7 +64,7 @@ func TestKilledWhileThingsFail(t *testing.T) {
 		for visit := range visits() {
 			t.Logf("%s, visit %d", place, visit+1)
 			l.append(20)
-			w.spawn(t, "failing", fmt.Sprintf("%s:%d:kill", place, visit+1), "300ms 7").Dies()
+			w.spawn(t, "failing", fmt.Sprintf("%s:%d:kill", place, visit+1), "300ms 7").Wait()
 		}
 	}
 	token := l.append(4)
@@ -85,12 +85,12 @@ func TestTwoWorkersKilledAtRandomWhileThingsFail(t *testing.T) {
 	var two [2]*livetest.Process
 	for i := range rounds(60) {
 		p := w.spawn(t, "failing", "", fmt.Sprint("200ms ", 1+random.IntN(9)))
-		p.Says("running")
+		p.WaitForLine("running")
 		token = l.append(8)
 		<-time.After(time.Duration(random.IntN(100)) * time.Millisecond)
 		if before := two[i%2]; before != nil {
 			before.Kill()
-			before.Dies()
+			before.Wait()
 		}
 		two[i%2] = p
 	}

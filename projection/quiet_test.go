@@ -42,7 +42,7 @@ func TestQuietStreamBesideAHotOne(t *testing.T) {
 	if _, err := v.Get(t.Context(), w.pool, "quiet", AtLeast(w.append("quiet", added{1})), Within(patience)); err != nil {
 		t.Fatal(err)
 	}
-	if !livetest.Ask[bool](t, w.pool, allWait, writers) {
+	if !livetest.QueryValue[bool](t, w.pool, allWait, writers) {
 		t.Error("the writers stopped waiting before the event was read")
 	}
 }

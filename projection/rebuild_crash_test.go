@@ -85,7 +85,7 @@ CREATE CONSTRAINT TRIGGER switched AFTER UPDATE OF role OR DELETE ON daybook.pro
 
 // drillWorker runs one runner for each version in c.Extra, as the replicas of a rolling deploy do.
 func drillWorker(ctx context.Context, c livetest.Worker) error {
-	reach := livetest.Reaching(c.At)
+	reach := livetest.SignalAt(c.At)
 	cfg := c.Pool.Config()
 	cfg.ConnConfig.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { reach(n.Message) }
 	pool, err := pgxpool.NewWithConfig(ctx, cfg)
@@ -172,7 +172,7 @@ func (d *drill) startWorker(versions, at string) {
 // killWorker also expires the worker's leases, to save the wait.
 func (d *drill) killWorker() {
 	d.worker.Kill()
-	d.worker.Dies()
+	d.worker.Wait()
 	d.exec(`UPDATE daybook.segments SET expires_at = '-infinity' WHERE (consumer, version, segment) IN
 		(SELECT consumer, version, segment FROM daybook.segments WHERE owner NOT IN ('', 'hold') FOR UPDATE SKIP LOCKED)`)
 }
@@ -212,7 +212,7 @@ func (d *drill) step(operation, deployed string, active int) {
 	victim := []string{"worker", "server", "server and worker"}[d.faults%3]
 	d.t.Logf("%s: killing the %s at %s", operation, victim, at)
 	d.startWorker(deployed, at)
-	d.worker.Says("at " + point)
+	d.worker.WaitForLine("at " + point)
 	if strings.Contains(victim, "server") {
 		d.killServer()
 	}
@@ -366,7 +366,7 @@ func (d *drill) checkFinal(version int) {
 	head, err := d.store.HeadToken(d.t.Context())
 	livetest.Check(d.t, err)
 	d.wait(head, drillView(version), drillHandler(version, d.store))
-	want := livetest.Column[int64](d.t, d.pool, "SELECT count(*) FROM daybook.events WHERE type = 'test.added' GROUP BY stream_id ORDER BY stream_id")
+	want := livetest.QueryColumn[int64](d.t, d.pool, "SELECT count(*) FROM daybook.events WHERE type = 'test.added' GROUP BY stream_id ORDER BY stream_id")
 	for _, name := range drillNames {
 		rows, err := d.selectRows(d.t.Context(), name)
 		livetest.Check(d.t, err)
@@ -381,7 +381,7 @@ func (d *drill) checkFinal(version int) {
 		"message": "SELECT key FROM daybook.outbox WHERE topic = 'receipts'",
 		"event":   "SELECT right(stream_id, 36) FROM daybook.events WHERE type = 'test.other'",
 	} {
-		wrong := livetest.Column[string](d.t, d.pool, `SELECT format('%s for position %s', count(c.id), e.position)
+		wrong := livetest.QueryColumn[string](d.t, d.pool, `SELECT format('%s for position %s', count(c.id), e.position)
 			FROM daybook.events e LEFT JOIN (`+causes+`) c(id) ON c.id::uuid = e.id
 			WHERE e.type = 'test.added' GROUP BY e.position HAVING count(c.id) <> 1 LIMIT 10`)
 		if len(wrong) > 0 {

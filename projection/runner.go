@@ -120,7 +120,7 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 		Logger:  cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)),
 		Timeout: cmp.Or(cfg.Timeout, consumer.DefaultTimeout), Observer: cfg.Observer, Probe: cfg.probe, Home: pool,
 	}
-	f := service.Faults{Prefix: "projection: new runner: "}
+	f := service.ConfigErrors{Prefix: "projection: new runner: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the read models' database")
 	f.Require(source != nil, "source is nil: pass the store's Log, or an outbox.Subscription")
 	f.Require(len(projections)+len(cfg.Inline) > 0, "there are no projections: pass at least one")

@@ -234,7 +234,7 @@ func explain(t *testing.T, w *world, name, sql, settings, values string, may []s
 	if values == "" {
 		values = strings.TrimSuffix(strings.Repeat("NULL,", params), ",")
 	}
-	lines := livetest.Column[string](t, tx, fmt.Sprintf("EXPLAIN EXECUTE p(%s)", values))
+	lines := livetest.QueryColumn[string](t, tx, fmt.Sprintf("EXPLAIN EXECUTE p(%s)", values))
 	for _, line := range lines {
 		_, table, scans := strings.Cut(line, "Seq Scan on ")
 		if table, _, _ = strings.Cut(table, " "); scans && !slices.Contains(may, table) {

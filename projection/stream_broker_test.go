@@ -81,7 +81,7 @@ func TestStreamBrokerAway(t *testing.T) {
 			m := &moody{streamWorld: w, away: c.fromTheStart, silent: c.silent}
 			r := w.relay(m, outbox.Config{})
 			w.run(r)
-			var lines livetest.Lines
+			var lines livetest.LogBuffer
 			s := w.subscription(m, outbox.SubscriptionConfig{Silence: 150 * time.Millisecond, Logger: lines.Logger()})
 			f := w.traffic()
 			if !c.fromTheStart {

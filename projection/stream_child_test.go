@@ -83,7 +83,7 @@ func followInChild(ctx context.Context, c livetest.Worker) error {
 	run := Config{Lease: c.Lease, BatchSize: c.BatchSize}
 	var awake batchTeller
 	run.Observer = &awake
-	reached := livetest.Reaching(c.At, awake.tell)
+	reached := livetest.SignalAt(c.At, awake.tell)
 	run.probe = func(place string) {
 		if s.Stats().Received > 0 { // visits count from when the broker has brought something
 			reached(place)

@@ -96,7 +96,7 @@ func TestStreamLostGroups(t *testing.T) {
 	steady, whole, part := logged("steady"), logged("whole"), logged("part")
 	firstWhole, firstPart, firstHead := logged("first_whole"), logged("first_part"), logged("first_head")
 	w := newStreamWorld(t, steady, whole, part, firstWhole, firstPart, firstHead)
-	var lines livetest.Lines
+	var lines livetest.LogBuffer
 	w.run(w.relay(w.channel, outbox.Config{CleanEvery: 100 * time.Millisecond, Retention: retention, Logger: lines.Logger()}))
 	of := func(p Projection, catchUp Source, start outbox.Start) *outbox.Subscription {
 		return w.subscription(w.channel, outbox.SubscriptionConfig{Group: "of_" + p.Name, CatchUp: catchUp, StartAt: start})

@@ -30,7 +30,7 @@ func TestStreamKilledAtEveryPlace(t *testing.T) {
 			for visit := range visits() {
 				t.Logf("%s, %s, visit %d", what, place, visit+1)
 				p := w.spawnFollower(t, b, what, fmt.Sprintf("%s:%d:kill", place, visit+1), "300ms 5")
-				f.while("it lives", p.Ended())
+				f.while("it lives", p.Done())
 			}
 		}
 		last := w.spawnFollower(t, b, what, "", "300ms 50")
@@ -92,8 +92,8 @@ func TestStreamFrozenOwner(t *testing.T) {
 			w.finish(f, what)
 			<-time.After(time.Until(asleep.Add(2 * lease)))
 			frozen.Resume()
-			frozen.Says("awake")
-			if got := frozen.Says(batchLine); got == batchLine+"<nil>" {
+			frozen.WaitForLine("awake")
+			if got := frozen.WaitForLine(batchLine); got == batchLine+"<nil>" {
 				t.Error("the frozen process committed its batch")
 			}
 			f.append(20)
@@ -108,7 +108,7 @@ func (f *traffic) until(p *livetest.Process, line string) {
 	said := make(chan struct{})
 	go func() {
 		defer close(said)
-		p.Says(line)
+		p.WaitForLine(line)
 	}()
 	f.while("it does not say "+line, said)
 }
@@ -131,8 +131,8 @@ func TestStreamOvertakenOwnerIsFenced(t *testing.T) {
 	f.append(10)
 	w.finish(f, crashCounts.Name)
 	frozen.Resume()
-	frozen.Says("awake")
-	if got := frozen.Says(batchLine); !strings.Contains(got, "another owner has taken over") || !strings.Contains(got, "DB002") {
+	frozen.WaitForLine("awake")
+	if got := frozen.WaitForLine(batchLine); !strings.Contains(got, "another owner has taken over") || !strings.Contains(got, "DB002") {
 		t.Errorf("%s: want it refused by the fence", got)
 	}
 	f.append(20)
@@ -149,8 +149,8 @@ func TestStreamSharedGroup(t *testing.T) {
 	w.expect(crashCounts.Name, crashCounts)
 	b := &pipes{shared: true}
 	w.run(w.relay(b, outbox.Config{}))
-	w.spawnFollower(t, b, crashStrict.Name, "", "10s 50").Says("running")
-	w.spawnFollower(t, b, crashCounts.Name, "", "10s 50").Says("running")
+	w.spawnFollower(t, b, crashStrict.Name, "", "10s 50").WaitForLine("running")
+	w.spawnFollower(t, b, crashCounts.Name, "", "10s 50").WaitForLine("running")
 	f := w.traffic()
 	for range 5 {
 		f.append(20)

@@ -61,7 +61,7 @@ func TestStreamHostileBroker(t *testing.T) {
 			w := newStreamWorld(t, p, v)
 			m := &mischief{Publisher: w.channel, random: rand.New(rand.NewPCG(seed, 1))}
 			w.run(w.relay(m, outbox.Config{BatchSize: 50}))
-			var lines livetest.Lines
+			var lines livetest.LogBuffer
 			s := w.subscription(w.channel, outbox.SubscriptionConfig{Silence: 300 * time.Millisecond, Buffer: 40})
 			stop := w.follow(s, Config{OnFailure: Stop, Attempts: 1, BatchSize: 20, Logger: lines.Logger()}, p, v)
 			f := w.traffic()

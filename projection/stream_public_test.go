@@ -119,7 +119,7 @@ func TestStreamOfPublicMessages(t *testing.T) {
 			total += len(list)
 		}
 		livetest.Eventually(t, "everything has arrived", func() bool { return ask[int](w.world, "SELECT count(*)::int FROM announcements") >= total })
-		texts := livetest.Column[string](t, w.pool, "SELECT text FROM announcements ORDER BY n")
+		texts := livetest.QueryColumn[string](t, w.pool, "SELECT text FROM announcements ORDER BY n")
 		got := map[string][]string{}
 		for _, text := range texts {
 			key, _, _ := strings.Cut(text, " ")

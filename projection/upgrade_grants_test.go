@@ -52,7 +52,7 @@ func TestRolesNeedNoNewGrantsAfterMigration(t *testing.T) {
 				for _, v := range []View[string, count]{async, inline} {
 					wantRow(t, runtime, v, count{n, n, n}, AtLeast(token))
 					wantRow(t, reader, v, count{n, n, n})
-					if sum := livetest.Ask[int64](t, reader, "SELECT sum FROM readmodels."+v.Name); sum != n {
+					if sum := livetest.QueryValue[int64](t, reader, "SELECT sum FROM readmodels."+v.Name); sum != n {
 						t.Errorf("%s: SQL reads %d, want %d", v.Name, sum, n)
 					}
 				}

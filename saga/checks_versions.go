@@ -10,7 +10,7 @@ import (
 )
 
 // groupByName returns the names of the valid definitions in their given order, and the versions of each, oldest first.
-func groupByName(faults *service.Faults, definitions []Definition) (names []string, versions map[string][]flow.Parts) {
+func groupByName(faults *service.ConfigErrors, definitions []Definition) (names []string, versions map[string][]flow.Parts) {
 	versions = map[string][]flow.Parts{}
 	for i, d := range definitions {
 		if d == nil {
@@ -33,7 +33,7 @@ func groupByName(faults *service.Faults, definitions []Definition) (names []stri
 }
 
 // checkVersions checks that the versions of a saga can run together, and that the sender knows their commands.
-func checkVersions(faults *service.Faults, name string, versions []flow.Parts, sender Sender) {
+func checkVersions(faults *service.ConfigErrors, name string, versions []flow.Parts, sender Sender) {
 	for n, v := range versions {
 		c := checks{saga: name, version: v.Version()}
 		switch previous := versions[max(n-1, 0)]; {

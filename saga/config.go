@@ -85,7 +85,7 @@ const (
 )
 
 // resolve validates c and applies the defaults.
-func (c Config) resolve(faults *service.Faults) runtime.Config {
+func (c Config) resolve(faults *service.ConfigErrors) runtime.Config {
 	service.NonNegative(faults, "Config.KeepEnded", c.KeepEnded, defaultKeepEnded)
 	service.InRange(faults, "Config.Poll", c.Poll, minPoll, maxPoll, defaultPoll)
 	if c.Wake == nil {

@@ -36,7 +36,7 @@ func Install(ctx context.Context, pool *pgxpool.Pool, definitions ...Definition)
 //
 // Definitions that are not valid are refused. The error is a [*NotInstalledError] when the store itself is missing or old.
 func (s Schema) Install(ctx context.Context, pool *pgxpool.Pool, definitions ...Definition) error {
-	faults := service.Faults{Prefix: "saga: install: "}
+	faults := service.ConfigErrors{Prefix: "saga: install: "}
 	names, versions := groupByName(&faults, definitions)
 	if err := faults.Err(); err != nil {
 		return err

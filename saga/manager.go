@@ -38,7 +38,7 @@ type Manager struct {
 // the source does: at the first event, or at the head if a subscription says so. sender is commands.ForSagas. The errors of
 // all faults are joined; those of definitions are [*DefinitionError].
 func NewManager(pool *pgxpool.Pool, source Source, sender Sender, cfg Config, definitions ...Definition) (*Manager, error) {
-	faults := service.Faults{Prefix: "saga: new manager: "}
+	faults := service.ConfigErrors{Prefix: "saga: new manager: "}
 	faults.Require(pool != nil, "pool is nil: pass the pool of the store's database")
 	faults.Require(source != nil, "source is nil: pass the store's Log, or an outbox.Subscription")
 	faults.Require(sender != nil, "sender is nil: pass what commands.ForSagas returns")
@@ -85,7 +85,7 @@ func (m *Manager) Run(ctx context.Context) error {
 
 // setup checks that all sagas are installed, and records their versions.
 func (m *Manager) setup(ctx context.Context, db *pgxpool.Pool) error {
-	var faults service.Faults
+	var faults service.ConfigErrors
 	for _, s := range m.sagas {
 		if ok, err := registered(ctx, db, s.Store); err != nil {
 			faults.Add(err)

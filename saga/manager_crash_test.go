@@ -104,7 +104,7 @@ func (w *scriptWorld) dying(place string, visit int, definitions ...Definition) 
 			if err != nil {
 				w.t.Errorf("at %s: %v", place, err)
 			}
-		case <-time.After(livetest.Patience):
+		case <-time.After(livetest.Timeout):
 			w.t.Errorf("at %s: Run did not end", place)
 		}
 	}

@@ -34,7 +34,7 @@ func TestOlderProgramsLeaveTheEvents(t *testing.T) {
 	w := newScriptWorld(t, old)
 	reached, installed := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	var lines livetest.Lines
+	var lines livetest.LogBuffer
 	cfg := quick()
 	cfg.Logger = lines.Logger()
 	cfg.Probe = func(place string) {
@@ -152,7 +152,7 @@ func TestVersionsThatRunCannotBeWithdrawn(t *testing.T) {
 	patient := quick()
 	patient.Lease = time.Minute
 	w.start(w.manager(patient, old))
-	var lines livetest.Lines
+	var lines livetest.LogBuffer
 	cfg := quick()
 	cfg.Logger = lines.Logger()
 	w.start(w.manager(cfg, old, script(2)))

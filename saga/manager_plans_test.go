@@ -135,6 +135,6 @@ func (w *scriptWorld) explain(sql string, settings ...string) string {
 	if n := len(prepared.ParamOIDs); n > 0 {
 		call += "(" + strings.TrimSuffix(strings.Repeat("NULL, ", n), ", ") + ")"
 	}
-	lines := livetest.Column[string](w.t, tx, call, pgx.QueryExecModeSimpleProtocol)
+	lines := livetest.QueryColumn[string](w.t, tx, call, pgx.QueryExecModeSimpleProtocol)
 	return strings.Join(lines, "\n")
 }

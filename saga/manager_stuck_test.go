@@ -15,7 +15,7 @@ func TestStuckInstancesAreToldOf(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newScriptWorld(t, script(1))
-	var out livetest.Lines
+	var out livetest.LogBuffer
 	cfg := quick()
 	cfg.Logger = out.Logger()
 	m := w.manager(cfg, script(1))

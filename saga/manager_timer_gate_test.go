@@ -151,7 +151,7 @@ func TestTimersWaitForWhatIsWritten(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newScriptWorld(t, script(1))
-			var lines livetest.Lines
+			var lines livetest.LogBuffer
 			cfg := quick()
 			cfg.Logger = lines.Logger()
 			m := w.manager(cfg, script(1))

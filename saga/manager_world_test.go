@@ -419,7 +419,7 @@ func (w *scriptWorld) becomes(what, want string, sql string, args ...any) {
 // sent are the commands that were sent, effective once each: ids in order.
 func (w *scriptWorld) sent() []string {
 	w.t.Helper()
-	return livetest.Column[string](w.t, w.pool, "SELECT step || ' ' || count(*) FROM sent GROUP BY id, step ORDER BY min(n)")
+	return livetest.QueryColumn[string](w.t, w.pool, "SELECT step || ' ' || count(*) FROM sent GROUP BY id, step ORDER BY min(n)")
 }
 
 func idOf(saga, key string, run int, step string, intent int) uuid.UUID {

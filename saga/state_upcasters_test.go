@@ -110,7 +110,7 @@ func (o *fineOffice) awaitHealth(text string) {
 func (o *fineOffice) awaitRefunds(want string) {
 	o.Helper()
 	sent := func() string {
-		return strings.Join(livetest.Column[string](o, o.pool,
+		return strings.Join(livetest.QueryColumn[string](o, o.pool,
 			`SELECT target || '=' || (convert_from(data, 'UTF8')::json ->> 'Cents') FROM daybook.saga_commands ORDER BY sent_at, intent`), " ")
 	}
 	livetest.Eventually(o, "the refunds are "+want, func() bool { return sent() == want }, sent)

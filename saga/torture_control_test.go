@@ -133,7 +133,7 @@ func TestTortureNoticesForgetfulReceivers(t *testing.T) {
 	took, ended := w.through(n, calmPatience, func() {
 		for i, p := range w.alive {
 			select {
-			case <-p.Ended():
+			case <-p.Done():
 				w.kills++
 				w.alive[i] = next()
 			default:

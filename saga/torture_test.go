@@ -35,7 +35,7 @@ type tortureWorld struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
 	store *postgres.Store
-	logs  livetest.Lines
+	logs  livetest.LogBuffer
 	env   []string // of workers that are processes
 
 	alive        []*tortured
@@ -70,7 +70,7 @@ func (w *tortureWorld) spawn(env ...string) *tortured {
 	p := new(tortured)
 	p.Process = livetest.Spawn(w.t, livetest.Child{
 		DB: w.pool, Env: slices.Concat(w.env, env),
-		Takes: func(line string) bool {
+		OnLine: func(line string) bool {
 			if line == isUp {
 				p.up.Store(true)
 			}
@@ -127,7 +127,7 @@ func (w *tortureWorld) through(n int, limit time.Duration, tick func()) (took ti
 	took = time.Since(began)
 	// The last replies of what was closed may be on their way.
 	livetest.Eventually(w.t, "everything is heard", func() bool {
-		return livetest.Ask[int](w.t, w.pool, "SELECT count(*)::int FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed") == 0
+		return livetest.QueryValue[int](w.t, w.pool, "SELECT count(*)::int FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed") == 0
 	})
 	return took, true
 }
@@ -152,7 +152,7 @@ func (w *tortureWorld) look() {
 	w.t.Helper()
 	for _, p := range w.alive {
 		select {
-		case <-p.Ended():
+		case <-p.Done():
 			w.t.Fatalf("a worker has ended by itself:\n%s", w.logs.String())
 		default:
 		}
@@ -200,7 +200,7 @@ func (w *tortureWorld) disturb() {
 func (w *tortureWorld) end() {
 	for _, p := range w.alive {
 		p.Kill()
-		<-p.Ended()
+		<-p.Done()
 	}
 	w.alive = nil
 }
@@ -209,7 +209,7 @@ func (w *tortureWorld) end() {
 func (w *tortureWorld) working() {
 	w.t.Helper()
 	livetest.Eventually(w.t, "the workers work", func() bool {
-		return livetest.Ask[int](w.t, w.pool, "SELECT count(*)::int FROM daybook.segments WHERE owner <> ''") == 3
+		return livetest.QueryValue[int](w.t, w.pool, "SELECT count(*)::int FROM daybook.segments WHERE owner <> ''") == 3
 	})
 }
 

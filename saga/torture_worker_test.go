@@ -33,7 +33,7 @@ func tortureChild(ctx context.Context, c livetest.Worker) error {
 		end()
 	}()
 	return worker{
-		url: postgrestest.URL(c.Pool), logs: os.Stdout, reached: livetest.Reaching(os.Getenv(tortureAt)), forgetful: os.Getenv(tortureForgetful) != "",
+		url: postgrestest.URL(c.Pool), logs: os.Stdout, reached: livetest.SignalAt(os.Getenv(tortureAt)), forgetful: os.Getenv(tortureForgetful) != "",
 		managers: 1, dispatchers: 1,
 	}.run(ctx)
 }

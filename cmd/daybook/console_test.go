@@ -74,7 +74,7 @@ func TestConsoleAccess(t *testing.T) {
 func TestConsoleServesUntilInterrupted(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
-	var out livetest.Lines
+	var out livetest.LogBuffer
 	cmd := command(&settings{out: &out, errOut: &out})
 	cmd.SetArgs([]string{"console", "--listen", "127.0.0.1:0", "--database", postgrestest.URL(pool)})
 	stop := livetest.Start(t, func(ctx context.Context) error { return cmd.ExecuteContext(ctx) })

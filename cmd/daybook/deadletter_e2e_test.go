@@ -100,7 +100,7 @@ func (s *shop) start() {
 func (s *shop) kill() {
 	if s.worker != nil {
 		s.worker.Kill()
-		s.worker.Dies()
+		s.worker.Wait()
 		s.worker = nil
 	}
 }

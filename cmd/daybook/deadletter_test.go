@@ -104,7 +104,7 @@ func (f *failed) exec(sql string, args ...any) {
 
 func (f *failed) state(id uuid.UUID) string {
 	f.t.Helper()
-	return livetest.Ask[string](f.t, f.pool, `SELECT state FROM daybook.letters WHERE letter = $1`, id)
+	return livetest.QueryValue[string](f.t, f.pool, `SELECT state FROM daybook.letters WHERE letter = $1`, id)
 }
 
 // on adds the database to what is run.

@@ -13,7 +13,7 @@ func TestMigrateIndexesEventsOnRequest(t *testing.T) {
 	pool := postgrestest.New(t)
 	for _, want := range []string{"false", "true", "true"} {
 		out, err := run(t, "migrate", "--database", pool.Config().ConnString(), "--index-events="+want)
-		if got := livetest.Ask[string](t, pool, `SELECT (to_regclass('daybook.events_by_type') IS NOT NULL)::text`); err != nil || got != want {
+		if got := livetest.QueryValue[string](t, pool, `SELECT (to_regclass('daybook.events_by_type') IS NOT NULL)::text`); err != nil || got != want {
 			t.Fatalf("indexed: %s, want %s: %v\n%s", got, want, err, out)
 		}
 	}

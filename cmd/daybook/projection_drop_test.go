@@ -27,7 +27,7 @@ func TestARemovedProjectionIsDroppedAndInstalledAfresh(t *testing.T) {
 				livetest.Check(t, err)
 				defer livetest.Start(t, runner.Run)()
 				livetest.Until(t, w.pool, "the log is applied", "SELECT floor = 20 FROM daybook.segments")
-				if sum := livetest.Ask[int](t, w.pool, "SELECT max(value) FROM readmodels.tills"); sum != 20 {
+				if sum := livetest.QueryValue[int](t, w.pool, "SELECT max(value) FROM readmodels.tills"); sum != 20 {
 					t.Errorf("readers see %d, want 20", sum)
 				}
 			}
@@ -51,7 +51,7 @@ func TestARemovedProjectionIsDroppedAndInstalledAfresh(t *testing.T) {
 			} else if out := w.run(drop+" -o json", 0, ""); out != "[]\n" {
 				t.Errorf("JSON %q, want an empty list", out)
 			}
-			if left := livetest.Column[string](t, w.pool, `
+			if left := livetest.QueryColumn[string](t, w.pool, `
 				SELECT relname::text FROM pg_class WHERE relname LIKE 'tills%' UNION ALL SELECT nspname FROM pg_namespace WHERE nspname LIKE 'tills%'
 				UNION ALL SELECT proname FROM pg_proc WHERE proname LIKE 'tills%'
 				UNION ALL SELECT consumer FROM daybook.segments UNION ALL SELECT sequence FROM daybook.parked`); len(left) > 0 {

@@ -88,7 +88,7 @@ func (w tills) change(line, want string) {
 
 func (w tills) wantSum(want int) {
 	w.t.Helper()
-	if got := livetest.Ask[int](w.t, w.pool, "SELECT value FROM readmodels.tills"); got != want {
+	if got := livetest.QueryValue[int](w.t, w.pool, "SELECT value FROM readmodels.tills"); got != want {
 		w.t.Fatalf("readers see %d, want %d", got, want)
 	}
 }
@@ -120,7 +120,7 @@ func TestProjectionRequestsAndRefusals(t *testing.T) {
 	w.change("resume tills", "1 active, 2 building paused")
 	w.change("switch tills 2 --no-wait", "1 active, 2 building")
 	w.change("drop tills 2", "1 active")
-	if livetest.Ask[bool](t, w.pool, "SELECT to_regclass('readmodels.tills_v2') IS NOT NULL") {
+	if livetest.QueryValue[bool](t, w.pool, "SELECT to_regclass('readmodels.tills_v2') IS NOT NULL") {
 		t.Error("the dropped version still has its table")
 	}
 

@@ -195,7 +195,7 @@ func TestStuckSagasFromAFailureToTheirEnd(t *testing.T) {
 	stopped()
 	d.append("2", carrierClosed{false})
 	livetest.Eventually(t, "nobody has the lease", func() bool {
-		return livetest.Ask[bool](t, d.pool, `SELECT NOT EXISTS (SELECT FROM daybook.segments WHERE consumer = 'saga-delivery' AND expires_at > clock_timestamp())`)
+		return livetest.QueryValue[bool](t, d.pool, `SELECT NOT EXISTS (SELECT FROM daybook.segments WHERE consumer = 'saga-delivery' AND expires_at > clock_timestamp())`)
 	})
 	out = d.run("retry", "delivery", "--all-stuck", "--reason", "the carrier is open", "--yes")
 	wantIn(t, out, ": retry 2 instances of delivery\n", "waiting: no process runs the manager of delivery")

@@ -14,5 +14,5 @@ func TestRetireSaga(t *testing.T) {
 	d.wantError(1, "--reason is missing", "retire", "delivery")
 	d.wantError(exitRefused, `no saga "none" is installed`, "retire", "none", "--reason", "x")
 	wantIn(t, d.run("retire", "delivery", "--reason", "removed", "--actor", "ann"), "delivery is retired")
-	wantIn(t, livetest.Ask[string](t, d.pool, "SELECT reason FROM daybook.consumers WHERE consumer = 'saga-delivery'"), "retired by ann: removed")
+	wantIn(t, livetest.QueryValue[string](t, d.pool, "SELECT reason FROM daybook.consumers WHERE consumer = 'saga-delivery'"), "retired by ann: removed")
 }

@@ -52,7 +52,7 @@ func TestStatusKnowsWhenAnIdleWorkerShutDown(t *testing.T) {
 	}
 	stop := livetest.Start(t, runner.Run)
 	livetest.Eventually(t, "the worker runs", func() bool { return since().IsZero() })
-	alive := livetest.Ask[time.Time](t, f.pool, "SELECT clock_timestamp()")
+	alive := livetest.QueryValue[time.Time](t, f.pool, "SELECT clock_timestamp()")
 	stop()
 	livetest.Eventually(t, "the lease ends", func() bool { return !since().IsZero() })
 	if got := since(); got.Before(alive) {

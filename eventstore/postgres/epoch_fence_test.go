@@ -27,7 +27,7 @@ func TestANewEpochMovesTheFences(t *testing.T) {
 		if _, err := postgres.SetEpoch(t.Context(), pool, "", action); err != nil {
 			t.Fatal(err)
 		}
-		epoch := livetest.Ask[int64](t, pool, `SELECT epoch FROM daybook.segments WHERE consumer = 'frozen'`)
+		epoch := livetest.QueryValue[int64](t, pool, `SELECT epoch FROM daybook.segments WHERE consumer = 'frozen'`)
 		err := commit()
 		var pg *pgconn.PgError
 		switch {

@@ -202,7 +202,7 @@ func TestCommitsBetweenTheStepsOfAReading(t *testing.T) {
 	for len(held) > 0 {
 		end()
 	}
-	want := livetest.Column[int64](t, pool, `SELECT position FROM daybook.events WHERE position <= $1 ORDER BY position`, cursor)
+	want := livetest.QueryColumn[int64](t, pool, `SELECT position FROM daybook.events WHERE position <= $1 ORDER BY position`, cursor)
 	if !slices.Equal(got, want) {
 		t.Errorf("%d events read, %d lie at or below the cursor", len(got), len(want))
 	}

@@ -13,7 +13,7 @@ import (
 func TestImportWarnsOfSagasAndSubscriptions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	var log livetest.Lines
+	var log livetest.LogBuffer
 	store, pool := freshStore(t, postgres.Config{Logger: log.Logger()})
 	mustExec(t, pool, `INSERT INTO daybook.consumers (consumer, version, kind, source)
 		VALUES ('saga-checkout', 1, 'saga', ''), ('subscribed', 1, 'projection', 'topic orders'), ('local', 1, 'projection', '')`)

@@ -64,7 +64,7 @@ SELECT n, gen_random_uuid(), 0, CASE n % 2000 WHEN 0 THEN 'rare-1' ELSE 'common-
 	tx := beginTx(t, store.Pool())
 	mustExec(t, tx, `SET LOCAL daybook.safe = 12001`)
 	for _, c := range cases {
-		plan := strings.Join(livetest.Column[string](t, tx, `EXPLAIN `+postgres.Statements("daybook")["pageFiltered"],
+		plan := strings.Join(livetest.QueryColumn[string](t, tx, `EXPLAIN `+postgres.Statements("daybook")["pageFiltered"],
 			0, 12001, 500, pgsql.NotNull(c.types), pgsql.NotNull(c.categories), math.MaxInt), "\n")
 		if !strings.Contains(plan, "events_1_"+c.index) {
 			t.Errorf("%+v:\n%s", c, plan)
@@ -146,7 +146,7 @@ func TestIndexEventsResumesBesideAppends(t *testing.T) {
 	resumed.Go(build)
 	livetest.Check(t, resumed.Wait())
 	mustExec(t, rolePool(t, pool, schema), `SELECT "Day-Book".ensure_ranges(4)`)
-	got := livetest.Column[int](t, pool, `
+	got := livetest.QueryColumn[int](t, pool, `
 SELECT count(*) FILTER (WHERE i.indisvalid) FROM pg_partition_tree('"Day-Book".events') p
   LEFT JOIN pg_index i ON i.indrelid = p.relid AND NOT i.indisunique GROUP BY p.relid`)
 	if len(got) < 6 || slices.Min(got) != 3 || slices.Max(got) != 3 {

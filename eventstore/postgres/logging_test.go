@@ -15,7 +15,7 @@ import (
 )
 
 // logLines keeps what a store logs.
-type logLines struct{ livetest.Lines }
+type logLines struct{ livetest.LogBuffer }
 
 func (l *logLines) has(text string) func() bool {
 	return func() bool { return strings.Contains(l.String(), text) }

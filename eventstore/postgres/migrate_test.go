@@ -74,7 +74,7 @@ func TestMigrateFromEightProcesses(t *testing.T) {
 // catalog describes every object of a schema.
 func catalog(t testing.TB, pool *pgxpool.Pool, schema string) []string {
 	t.Helper()
-	list := livetest.Column[string](t, pool, `
+	list := livetest.QueryColumn[string](t, pool, `
 SELECT x FROM (
   SELECT format('relation %s %s %s', relname, relkind, reloptions) FROM pg_class WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1)
   UNION ALL SELECT format('column %s.%s %s %s %s', c.relname, a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, pg_get_expr(d.adbin, d.adrelid))

@@ -214,7 +214,7 @@ func TestLookUpsStayFlat(t *testing.T) {
 		}
 		defer conn.Release()
 		sql := strings.NewReplacer("$1", "'s'", "$2", "'key 7'").Replace(postgres.Statements("daybook")["firstOutcome"])
-		lines := livetest.Column[string](t, conn, `EXPLAIN (ANALYZE, BUFFERS, COSTS OFF, TIMING OFF, SUMMARY OFF) `+sql, pgx.QueryExecModeSimpleProtocol)
+		lines := livetest.QueryColumn[string](t, conn, `EXPLAIN (ANALYZE, BUFFERS, COSTS OFF, TIMING OFF, SUMMARY OFF) `+sql, pgx.QueryExecModeSimpleProtocol)
 		plan := strings.Join(lines, "\n")
 		if strings.Contains(plan, "Seq Scan") || strings.Contains(plan, "Rows Removed") {
 			t.Errorf("the look-up reads more than its row:\n%s", plan)

@@ -77,7 +77,7 @@ func (c Config) withDefaults(pool *pgxpool.Pool) (_ Config, err error) {
 	c.MaxConns = cmp.Or(c.MaxConns, pool.Config().MaxConns)
 	c.Observer = cmp.Or[eventstore.Observer](c.Observer, eventstore.NopObserver{})
 	c.Logger = cmp.Or(c.Logger, slog.Default())
-	f := service.Faults{Prefix: "postgres: Config."}
+	f := service.ConfigErrors{Prefix: "postgres: Config."}
 	f.Add(err)
 	f.Require(c.MaxConns >= 0, "MaxConns: %d is negative", c.MaxConns)
 	f.Require(!c.SessionPooler || !c.TransactionPooler, "SessionPooler: is set together with TransactionPooler: set the one that matches the pooler's mode")

@@ -105,7 +105,7 @@ func TestRotationRetiresTheOldWrappingKey(t *testing.T) {
 	f := newFixture(t)
 	e, forgotten := f.add(events, ann), f.add(events, bob)
 	f.forget("bob")
-	backup := livetest.Ask[[]byte](t, f.pool, `SELECT wrapped FROM daybook.subject_keys WHERE subject = 'ann'`)
+	backup := livetest.QueryValue[[]byte](t, f.pool, `SELECT wrapped FROM daybook.subject_keys WHERE subject = 'ann'`)
 	old, next := f.cfg, newKeyset(t)
 	f.cfg = privacy.Config{KMS: &failingKMS{next, 1}, OldKMS: old.KMS}
 	if f.restart(); f.keys.Rotate(t.Context()) == nil {
@@ -181,7 +181,7 @@ func TestLocalKeyset(t *testing.T) {
 func TestProcessWithALeasedKeyReadsWhatWasWrittenAfterTheErasure(t *testing.T) {
 	f, erased := newFixture(t), Registered{"ann", privacy.Erased, "pro"}
 	before := f.add(events, ann)
-	key := livetest.Ask[[]byte](t, f.pool, `SELECT wrapped FROM daybook.subject_keys`)
+	key := livetest.QueryValue[[]byte](t, f.pool, `SELECT wrapped FROM daybook.subject_keys`)
 	f.forget("ann")
 	after := f.add(events, erased)
 

@@ -74,7 +74,7 @@ func TestMessagesInAggregatesViewsAndSagas(t *testing.T) {
 	if sum, err := revenue.Get(t.Context(), app.Pool, "1"); err != nil || sum != 500 {
 		t.Errorf("revenue %d, %v, want 500", sum, err)
 	}
-	wantText(t, livetest.Ask[string](t, app.Pool, "SELECT state FROM daybook.sagas"), "completed")
+	wantText(t, livetest.QueryValue[string](t, app.Pool, "SELECT state FROM daybook.sagas"), "completed")
 }
 
 func TestMessagesInTestKits(t *testing.T) {

@@ -37,7 +37,7 @@ func TestTotalSurvivesRenameAndErasure(t *testing.T) {
 			t.Errorf("the output lacks %q:\n%s", want, &out)
 		}
 	}
-	if left := livetest.Column[string](t, pool, "SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'evolution%'"); len(left) > 0 {
+	if left := livetest.QueryColumn[string](t, pool, "SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'evolution%'"); len(left) > 0 {
 		t.Errorf("schemas %q were not removed", left)
 	}
 }

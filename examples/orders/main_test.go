@@ -22,7 +22,7 @@ const sample = "testdata/orders.csv"
 
 func TestMain(m *testing.M) {
 	livetest.RunChild(func(ctx context.Context, w livetest.Worker) error {
-		cmd := (&program{url: w.Pool.Config().ConnString(), observer: crashPoints{reach: livetest.Reaching(w.At)}}).command()
+		cmd := (&program{url: w.Pool.Config().ConnString(), observer: crashPoints{reach: livetest.SignalAt(w.At)}}).command()
 		cmd.SetArgs(strings.SplitN(w.Role, " ", 2))
 		return cmd.ExecuteContext(ctx)
 	})
@@ -67,8 +67,8 @@ func (c cli) run(args ...string) string {
 func (c cli) killAt(point, command string) {
 	c.t.Helper()
 	p := livetest.Spawn(c.t, livetest.Child{DB: c.pool, Role: command, At: point + ":kill"})
-	p.Says("at ")
-	p.Dies()
+	p.WaitForLine("at ")
+	p.Wait()
 }
 
 // checkReports compares the reports with the expected states that lie next to the log, except the omitted ones.

@@ -38,7 +38,7 @@ func TestHandlerTablesHoldEachEventOnce(t *testing.T) {
 	pool, store := afterRun(t)
 	for ; deposits.Version <= 2; deposits.Version++ {
 		check(t, build(t.Context(), pool, store, deposits))
-		if got := livetest.Ask[int64](t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits"); got != 100 {
+		if got := livetest.QueryValue[int64](t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits"); got != 100 {
 			t.Errorf("version %d: sum %d, want 100", deposits.Version, got)
 		}
 	}

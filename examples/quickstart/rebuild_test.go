@@ -49,7 +49,7 @@ func TestRebuildBesideTheOldVersion(t *testing.T) {
 		exec("DELETE FROM daybook.consumers WHERE consumer = 'balance' AND version = 1"),
 	} {
 		step()
-		if got := livetest.Ask[int64](t, pool, "SELECT cents FROM readmodels.balance_live"); got != 100 {
+		if got := livetest.QueryValue[int64](t, pool, "SELECT cents FROM readmodels.balance_live"); got != 100 {
 			t.Fatalf("step %d: balance %d, want 100", i+1, got)
 		}
 	}
@@ -76,7 +76,7 @@ func TestHandlerProjection(t *testing.T) {
 	if err := build(t.Context(), pool, store, deposits); err == nil {
 		t.Error("version 2 was built on the table of version 1")
 	}
-	if got := livetest.Ask[int64](t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits_v1"); got != 100 {
+	if got := livetest.QueryValue[int64](t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits_v1"); got != 100 {
 		t.Errorf("sum %d, want 100", got)
 	}
 }

@@ -87,7 +87,7 @@ func TestConsole(t *testing.T) {
 	})
 	b.see("#ended", "rebuild")
 	b.inspect("projection-rebuilt")
-	if !livetest.Ask[bool](t, db, hasOrder) {
+	if !livetest.QueryValue[bool](t, db, hasOrder) {
 		t.Error("the rebuild did not restore the row")
 	}
 

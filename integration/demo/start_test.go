@@ -21,7 +21,7 @@ func (p *process) awaitProblems(t *testing.T, db *pgxpool.Pool) {
 	t.Helper()
 	eventually(t, func() error {
 		order, err := admin.Explain(t.Context(), db, "checkout", "812", admin.InSchema(p.schema))
-		letters := livetest.Ask[int](t, db, "SELECT count(*) FROM "+p.schema+".letters")
+		letters := livetest.QueryValue[int](t, db, "SELECT count(*) FROM "+p.schema+".letters")
 		if err == nil && (order.Reason != "dead_letter" || letters != 1) {
 			err = fmt.Errorf("%d dead letters and %q, want one and a stuck order", letters, order.Text)
 		}
@@ -48,9 +48,9 @@ func TestStartAgain(t *testing.T) {
 	livetest.Until(t, db, "the locks are released", `SELECT count(*) = 0 FROM pg_locks l JOIN pg_database d ON d.oid = l.database
 		WHERE locktype = 'advisory' AND datname = current_database()`)
 	const firstEventSQL = "SELECT min(recorded_at)::text FROM daybook_demo.events"
-	before := livetest.Ask[string](t, db, firstEventSQL)
+	before := livetest.QueryValue[string](t, db, firstEventSQL)
 	startOn(t, first.database, "-orders", "0").awaitProblems(t, db)
-	if livetest.Ask[string](t, db, firstEventSQL) == before {
+	if livetest.QueryValue[string](t, db, firstEventSQL) == before {
 		t.Error("the restarted demo did not reset its schema")
 	}
 }

@@ -33,7 +33,7 @@ func newSite(t *testing.T, restricted map[string][]string) site {
 	s.conn, err = nats.Connect(s.url("app"))
 	livetest.Check(t, err)
 	t.Cleanup(s.conn.Close)
-	s.js, err = s.conn.JetStream(nats.MaxWait(livetest.Patience))
+	s.js, err = s.conn.JetStream(nats.MaxWait(livetest.Timeout))
 	livetest.Check(t, err)
 	return s
 }

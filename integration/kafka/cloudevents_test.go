@@ -65,7 +65,7 @@ func TestCloudEventsSDKReadsTheKafkaBinding(t *testing.T) {
 		var record *sarama.ConsumerMessage
 		select {
 		case record = <-records.Messages():
-		case <-time.After(livetest.Patience):
+		case <-time.After(livetest.Timeout):
 			t.Fatalf("received only %v", seen)
 		}
 		e, err := binding.ToEvent(t.Context(), cekafka.NewMessageFromConsumerMessage(record))

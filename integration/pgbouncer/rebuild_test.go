@@ -69,7 +69,7 @@ func TestRebuild(t *testing.T) {
 		}
 		for _, name := range names {
 			check(t, operator.Wait(ctx, name, nil))
-			if got := livetest.Ask[int64](t, pool, "SELECT sum(cents)::bigint FROM readmodels."+name); got != want {
+			if got := livetest.QueryValue[int64](t, pool, "SELECT sum(cents)::bigint FROM readmodels."+name); got != want {
 				t.Errorf("rebuilt %s has %d, want %d", name, got, want)
 			}
 		}

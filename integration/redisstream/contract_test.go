@@ -32,7 +32,7 @@ func TestSubscriptionEndsWhenTheServerLosesItsData(t *testing.T) {
 	}
 	select {
 	case <-messages:
-	case <-time.After(livetest.Patience):
+	case <-time.After(livetest.Timeout):
 		t.Fatal("the subscription outlived its consumer group")
 	}
 	if got := audit(t, b, "orders"); !strings.Contains(got, `has lost group "stock"`) || !strings.Contains(got, "appendonly no") {

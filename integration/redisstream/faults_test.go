@@ -147,7 +147,7 @@ func TestTrimmedUnreadMessagesAreReported(t *testing.T) {
 }
 
 func TestSettingsThatDeleteStreamsAreRefused(t *testing.T) {
-	var log livetest.Lines
+	var log livetest.LogBuffer
 	defer slog.SetDefault(slog.Default())
 	slog.SetDefault(log.Logger())
 	a := start(t, "--maxmemory-policy", "allkeys-lru", "--appendfsync", "everysec")

@@ -76,7 +76,7 @@ func TestWaitingSubscriberHoldsUpNoOther(t *testing.T) {
 	b := c.broker()
 	adaptertest.Expect(t, adaptertest.Subscribe(t, b.Durable("stock"), "orders"), adaptertest.Send(t, b, "orders"))
 	const holding = `SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction' AND (backend_xid IS NOT NULL OR backend_xmin IS NOT NULL)`
-	if n := livetest.Ask[int](t, c.pool, holding); n != 0 {
+	if n := livetest.QueryValue[int](t, c.pool, holding); n != 0 {
 		t.Errorf("%d waiting transactions hold an ID or a snapshot", n)
 	}
 	adaptertest.RoundTrip(t, b, "invoices")
@@ -106,7 +106,7 @@ func TestMembersShareMessages(t *testing.T) {
 			select {
 			case got = <-one:
 			case got = <-other:
-			case <-time.After(livetest.Patience):
+			case <-time.After(livetest.Timeout):
 			}
 			if got == nil || got.UUID != want.UUID {
 				t.Fatalf("received %+v, want %s", got, want.UUID)
@@ -135,7 +135,7 @@ CREATE CONSTRAINT TRIGGER record AFTER INSERT ON watermill_orders INITIALLY DEFE
 	careless := adaptertest.With(sqlqueue.New, sqlqueue.Config{AllowDataLoss: true})
 	adaptertest.Send(t, defaults.Broker(t, c.producer("orders")), "orders")
 	adaptertest.Send(t, careless.Broker(t, c.URL()), "orders")
-	if got := fmt.Sprint(livetest.Column[string](t, c.pool, "SELECT mode FROM commits")); got != "[local off]" {
+	if got := fmt.Sprint(livetest.QueryColumn[string](t, c.pool, "SELECT mode FROM commits")); got != "[local off]" {
 		t.Errorf("synchronous_commit was %s", got)
 	}
 

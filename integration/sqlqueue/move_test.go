@@ -23,7 +23,7 @@ import (
 
 // overtake uses up transaction IDs until this cluster's counter is well ahead of the other's.
 func (c cluster) overtake(other cluster) {
-	target := livetest.Ask[int64](c.t, other.pool, "SELECT pg_current_xact_id()::text::bigint") + 1000
+	target := livetest.QueryValue[int64](c.t, other.pool, "SELECT pg_current_xact_id()::text::bigint") + 1000
 	livetest.Exec(c.t, c.pool, fmt.Sprintf("DO $$ BEGIN WHILE pg_current_xact_id()::text::bigint < %d LOOP COMMIT; END LOOP; END $$", target))
 }
 

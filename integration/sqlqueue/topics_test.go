@@ -23,10 +23,10 @@ func TestTopics(t *testing.T) {
 	}
 	topictest.Run(t, p, s)
 	const offsets = `SELECT count(*)::int FROM pg_attribute WHERE attname = 'offset_acked'`
-	if n := livetest.Ask[int](t, pool, offsets); n != len(topictest.Topics()) {
+	if n := livetest.QueryValue[int](t, pool, offsets); n != len(topictest.Topics()) {
 		t.Errorf("%d offset tables for %d topics", n, len(topictest.Topics()))
 	}
-	if n := livetest.Ask[int](t, pool, `SELECT count(*)::int FROM "watermill_ledger.postings"`); n != 2 {
+	if n := livetest.QueryValue[int](t, pool, `SELECT count(*)::int FROM "watermill_ledger.postings"`); n != 2 {
 		t.Errorf("%d messages under the topic's own name", n)
 	}
 }
@@ -48,7 +48,7 @@ func TestExistingTableKeepsItsTopic(t *testing.T) {
 			t.Fatal(err)
 		}
 		msg := adaptertest.Send(t, defaults.Broker(t, postgrestest.URL(pool)), topic)
-		if used := livetest.Ask[bool](t, pool, "SELECT count(*) > 0 FROM "+table+" WHERE uuid = $1", msg.UUID); used != (topic == old) {
+		if used := livetest.QueryValue[bool](t, pool, "SELECT count(*) > 0 FROM "+table+" WHERE uuid = $1", msg.UUID); used != (topic == old) {
 			t.Errorf("topic %q uses the existing table: %t", topic, used)
 		}
 	}

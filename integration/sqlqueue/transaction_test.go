@@ -33,11 +33,11 @@ func TestHandlersWriteInTheTransactionOfTheirMessage(t *testing.T) {
 		write(second, "rejected").Nack()
 		write(second, "b").Ack()
 		livetest.Until(t, c.pool, "the last write is committed", "SELECT EXISTS (SELECT FROM "+topic+" WHERE attempt = 'b')")
-		if got := fmt.Sprint(livetest.Column[string](t, c.pool, "SELECT attempt FROM "+topic+" ORDER BY 1")); got != "[a b]" {
+		if got := fmt.Sprint(livetest.QueryColumn[string](t, c.pool, "SELECT attempt FROM "+topic+" ORDER BY 1")); got != "[a b]" {
 			t.Errorf("%s: committed %s", topic, got)
 		}
 	}
-	if !livetest.Ask[bool](t, c.pool, `SELECT offset_acked = (SELECT max("offset") FROM watermill_durable) FROM watermill_offsets_durable`) {
+	if !livetest.QueryValue[bool](t, c.pool, `SELECT offset_acked = (SELECT max("offset") FROM watermill_durable) FROM watermill_offsets_durable`) {
 		t.Error("the writes were committed without the position")
 	}
 }

@@ -100,7 +100,7 @@ const (
 
 // Validate joins all faults.
 func (c Config) Validate() error {
-	var f service.Faults
+	var f service.ConfigErrors
 	service.InRange(&f, "Config.Lease", c.Lease, minLease, maxLease, defaultLease)
 	service.InRange(&f, "Config.BatchSize", c.BatchSize, 1, maxBatch, defaultBatch)
 	service.NonNegative(&f, "Config.Attempts", c.Attempts, defaultAttempts)

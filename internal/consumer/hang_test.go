@@ -91,7 +91,7 @@ func TestAHandlerThatHangsHoldsNobody(t *testing.T) {
 		}
 		at = w.append(fmt.Sprint("k", i), fmt.Sprint(i))
 	}
-	var said livetest.Lines
+	var said livetest.LogBuffer
 	calls := bounded(10)
 	worker := w.worker(Config{Timeout: hangTimeout, RetryBase: 10 * time.Millisecond, calls: calls, Logger: said.Logger()})
 	stop := w.run(worker)

@@ -21,7 +21,7 @@ import (
 )
 
 // logged keeps what is logged.
-type logged struct{ livetest.Lines }
+type logged struct{ livetest.LogBuffer }
 
 // with are the lines with a text in them.
 func (l *logged) with(text string) (lines []string) {

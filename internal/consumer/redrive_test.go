@@ -18,7 +18,7 @@ import (
 // items are the states of a plan's items, in their order.
 func (w *world) items(id uuid.UUID) []string {
 	w.t.Helper()
-	return livetest.Column[string](w.t, w.pool, "SELECT state FROM daybook.redrive_items WHERE redrive = $1 ORDER BY item", id)
+	return livetest.QueryColumn[string](w.t, w.pool, "SELECT state FROM daybook.redrive_items WHERE redrive = $1 ORDER BY item", id)
 }
 
 // parkedWorld has n sequences parked, k00 with v00 and so on, and a worker of whom every failure is permanent.

@@ -149,13 +149,13 @@ func (w *world) exec(sql string, args ...any) int64 {
 
 func ask[T any](w *world, sql string, args ...any) T {
 	w.t.Helper()
-	return livetest.Ask[T](w.t, w.pool, sql, args...)
+	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
 // seen are the values that took effect, in their order.
 func (w *world) seen() []string {
 	w.t.Helper()
-	return livetest.Column[string](w.t, w.pool, "SELECT value FROM seen ORDER BY n")
+	return livetest.QueryColumn[string](w.t, w.pool, "SELECT value FROM seen ORDER BY n")
 }
 
 func (w *world) eventually(what string, is func() bool) {

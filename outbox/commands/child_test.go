@@ -20,7 +20,7 @@ func child(ctx context.Context, c livetest.Worker) error {
 	if err != nil {
 		return err
 	}
-	reached := livetest.Reaching(c.At)
+	reached := livetest.SignalAt(c.At)
 	w.puts(func(_ context.Context, place string, c put) {
 		if place == atDeciding && c.N%4 == 0 {
 			<-time.After(slowly)

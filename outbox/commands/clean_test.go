@@ -46,7 +46,7 @@ func TestCleaningReadsByIndex(t *testing.T) {
 	w := newWorld(t)
 	w.exec(fillSQL, 20_000)
 	w.exec("ANALYZE daybook.operations")
-	plan := livetest.Column[string](t, w.pool, "EXPLAIN "+pgsql.Expand(cleanSQL, "daybook"), time.Minute, (*time.Time)(nil), cleanBatch, time.Now())
+	plan := livetest.QueryColumn[string](t, w.pool, "EXPLAIN "+pgsql.Expand(cleanSQL, "daybook"), time.Minute, (*time.Time)(nil), cleanBatch, time.Now())
 	indexed := false
 	for _, line := range plan {
 		if strings.Contains(line, "Seq Scan") {

@@ -78,7 +78,7 @@ func (c Config) inner() consumer.Config {
 
 // validate joins all faults.
 func (c Config) validate() error {
-	var f service.Faults
+	var f service.ConfigErrors
 	f.Add(c.inner().Validate())
 	service.InRange(&f, "Config.Workers", c.Workers, 1, maxWorkers, defaultWorkers)
 	service.NonNegative(&f, "Config.Attempts", c.Attempts, defaultAttempts)

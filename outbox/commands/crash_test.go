@@ -92,7 +92,7 @@ func TestKilledAtEveryPlace(t *testing.T) {
 				default:
 					visit = 1 + round%2
 				}
-				w.spawn(t, fmt.Sprintf("%s:%d:kill", place, visit), "300ms 20").Dies()
+				w.spawn(t, fmt.Sprintf("%s:%d:kill", place, visit), "300ms 20").Wait()
 			}
 			began := time.Now()
 			w.run(Config{Lease: 300 * time.Millisecond, BatchSize: 20})
@@ -115,19 +115,19 @@ func TestKilledAtRandom(t *testing.T) {
 	for range testscale.N(60) {
 		p := standby
 		standby = w.spawn(t, "", "200ms 7")
-		standby.Says("running")
+		standby.WaitForLine("running")
 		for range 10 {
 			s.put(fmt.Sprint(random.IntN(6)))
 		}
 		<-time.After(time.Duration(random.IntN(150)) * time.Millisecond)
 		if p != nil {
 			p.Kill()
-			p.Dies()
+			p.Wait()
 		}
 	}
 	s.allDone()
 	standby.Kill()
-	standby.Dies()
+	standby.Wait()
 }
 
 // A dispatcher frozen with its batch carried out, and another that takes over: the frozen one tells nobody anything, and
@@ -145,7 +145,7 @@ func TestFrozenAndOvertaken(t *testing.T) {
 				s.put(fmt.Sprint(i % 3))
 			}
 			frozen := w.spawn(t, place+":1:stop", lease.String()+" 50")
-			frozen.Says("at " + place)
+			frozen.WaitForLine("at " + place)
 			if place == probeReplied { // its transaction is open, and the server ends it with the lease
 				w.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'")
 			}
@@ -157,8 +157,8 @@ func TestFrozenAndOvertaken(t *testing.T) {
 			}
 			epoch := ask[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = 'commands'")
 			frozen.Resume()
-			frozen.Says("awake")
-			frozen.Says("consumer standby")
+			frozen.WaitForLine("awake")
+			frozen.WaitForLine("consumer standby")
 			s.put("0")
 			s.allDone()
 			if now := ask[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = 'commands'"); now != epoch {

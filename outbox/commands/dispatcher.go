@@ -81,7 +81,7 @@ const maxHung = 64
 // bounded set of connections. pool must be of the store that source reads, and b must carry out each
 // command once, by [bus.Idempotent] with that store. The errors of all faults are joined.
 func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*Dispatcher, error) {
-	f := service.Faults{Prefix: "commands: new dispatcher: "}
+	f := service.ConfigErrors{Prefix: "commands: new dispatcher: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
 	switch {
 	case source == nil:

@@ -68,7 +68,7 @@ func TestEnds(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
-	var log livetest.Lines
+	var log livetest.LogBuffer
 	errService := errors.New("the service did not answer")
 	w.handles(func(_ context.Context, c anything) (bus.Reply, error) {
 		switch c.Text {

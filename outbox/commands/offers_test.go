@@ -140,9 +140,9 @@ func TestKilledOrFrozenClaimant(t *testing.T) {
 			w.offers(3)
 			p := w.spawn(t, c.place+":1:"+c.how, "1s 20")
 			if c.how == "kill" {
-				p.Dies()
+				p.Wait()
 			} else {
-				p.Says("at " + c.place)
+				p.WaitForLine("at " + c.place)
 			}
 			stop := w.start(w.dispatcher(nil, Config{}))
 			s.allDone()

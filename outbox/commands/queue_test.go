@@ -224,7 +224,7 @@ func TestWatchPolls(t *testing.T) {
 	other := w.spawn(t, "", "10s 10")
 	w.ends(id, bus.OperationDone)
 	other.Kill()
-	other.Dies()
+	other.Wait()
 	waiting := w.send(add{"a", 2})
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()

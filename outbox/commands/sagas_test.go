@@ -199,7 +199,7 @@ func TestAskingReadsByIndex(t *testing.T) {
 		SELECT gen_random_uuid(), 's', i::text, 1, 'a', 'do', 1, 't', 'x', '' FROM generate_series(1, 20000) i`)
 	w.exec("ANALYZE daybook.saga_commands")
 	ids := []string{uuid.NewString(), uuid.NewString()}
-	plan := livetest.Column[string](t, w.pool, "EXPLAIN "+pgsql.Expand(standingSQL, "daybook"), ids, ids)
+	plan := livetest.QueryColumn[string](t, w.pool, "EXPLAIN "+pgsql.Expand(standingSQL, "daybook"), ids, ids)
 	if text := strings.Join(plan, "\n"); strings.Contains(text, "Seq Scan on saga_commands") || !strings.Contains(text, "saga_commands_pkey") {
 		t.Errorf("the plan is\n%s", text)
 	}

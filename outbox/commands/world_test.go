@@ -22,7 +22,7 @@ import (
 )
 
 // patience bounds every wait of these tests; none is expected to come near it.
-const patience = livetest.Patience
+const patience = livetest.Timeout
 
 // The domain of these tests is a till that keeps the numbers that were put into it, in their order.
 
@@ -275,7 +275,7 @@ func (w *world) exec(sql string, args ...any) int64 {
 
 func ask[T any](w *world, sql string, args ...any) T {
 	w.t.Helper()
-	return livetest.Ask[T](w.t, w.pool, sql, args...)
+	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
 // replies are the ends that were told on a topic, by command; one that was told twice fails the test.

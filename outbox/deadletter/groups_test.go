@@ -89,7 +89,7 @@ func TestGroupsOfManyLetters(t *testing.T) {
 		if analysed { // a page that somebody still has in hand stays unmarked
 			livetest.Eventually(t, "every page is marked as visible", func() bool {
 				w.exec("VACUUM ANALYZE daybook.letters")
-				return livetest.Ask[bool](t, w.pool, "SELECT relallvisible = relpages FROM pg_class WHERE oid = 'daybook.letters'::regclass")
+				return livetest.QueryValue[bool](t, w.pool, "SELECT relallvisible = relpages FROM pg_class WHERE oid = 'daybook.letters'::regclass")
 			})
 		}
 		for _, c := range []struct {

@@ -62,7 +62,7 @@ type Letters struct {
 
 // New gives the letters of the store in the database of pool. It does not connect. The error names all faults of cfg.
 func New(pool *pgxpool.Pool, cfg Config) (*Letters, error) {
-	f := service.Faults{Prefix: "deadletter: "}
+	f := service.ConfigErrors{Prefix: "deadletter: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
 	service.NonNegative(&f, "Config.Retention", cfg.Retention, defaultRetention)
 	service.NonNegative(&f, "Config.Every", cfg.Every, defaultEvery)

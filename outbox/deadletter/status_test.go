@@ -174,7 +174,7 @@ SELECT gen_random_uuid(), $1, 1, 'order-' || i, i %% 64, 1000 + i, $2, CASE i %%
 // Run removes what is old, says when something waits for too long and when that is over, and ends with its context.
 func TestRun(t *testing.T) {
 	t.Parallel()
-	var log livetest.Lines
+	var log livetest.LogBuffer
 	w := newWorld(t, Config{Fresh: time.Nanosecond, Every: 5 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	k := w.worker("orders")
 	w.fill("orders", 3, "applied", "clock_timestamp() - interval '31 days'")
@@ -208,7 +208,7 @@ func TestRun(t *testing.T) {
 }
 
 // says waits until a text is in the log.
-func says(t testing.TB, log *livetest.Lines, text string) {
+func says(t testing.TB, log *livetest.LogBuffer, text string) {
 	t.Helper()
 	livetest.Eventually(t, "the log says "+text, func() bool { return strings.Contains(log.String(), text) }, log.String)
 }

@@ -54,7 +54,7 @@ func (w *world) exec(sql string, args ...any) {
 
 func get[T any](w *world, sql string, args ...any) T {
 	w.t.Helper()
-	return livetest.Ask[T](w.t, w.pool, sql, args...)
+	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
 func must[T any](t testing.TB) func(T, error) T {

@@ -43,7 +43,7 @@ func child(ctx context.Context, c livetest.Worker) error {
 	b.send(first...)
 	b.send(second...)
 	run := Config{Name: "stock", Topic: topic, Partitions: 8, Lease: 300 * time.Millisecond, HoldFor: 5 * time.Millisecond, BatchSize: 7}
-	reached := livetest.Reaching(c.At)
+	reached := livetest.SignalAt(c.At)
 	run.probe = reached
 	in, err := New(c.Pool, b, run, func(ctx context.Context, tx pgx.Tx, m Message) error {
 		err := write(ctx, tx, m)
@@ -83,7 +83,7 @@ func TestKilledAtEveryPlace(t *testing.T) {
 					if place == "taken" {
 						n = 1
 					}
-					w.spawn(t, what, fmt.Sprintf("%s:%d:kill", place, n)).Dies()
+					w.spawn(t, what, fmt.Sprintf("%s:%d:kill", place, n)).Wait()
 				}
 				defer w.spawn(t, what, "").Kill()
 				want, _, _ := crashLog(what)

@@ -108,7 +108,7 @@ type Config struct {
 	probe func(place string)
 }
 
-func (c Config) validate(f *service.Faults) {
+func (c Config) validate(f *service.ConfigErrors) {
 	subscribe.CheckName(f, "Config.Name", c.Name)
 	f.Require(c.Version >= 0, "Config.Version: %d: must be at least 1, or 0 for 1", c.Version)
 	err := eventstore.Route{Topic: c.Topic}.Validate()

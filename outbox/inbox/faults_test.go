@@ -83,7 +83,7 @@ func TestForeignMessagesNeverBlock(t *testing.T) {
 func TestLatestReportsMissedMessages(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	var lines livetest.Lines
+	var lines livetest.LogBuffer
 	var elapsed atomic.Int64
 	start, cfg := time.Now(), w.config()
 	cfg.Mode, cfg.Logger = Latest, lines.Logger()

@@ -58,7 +58,7 @@ type Inbox struct {
 //
 // With an [outbox.Broker] the inbox uses a durable consumer named after Config.Name and Config.Version.
 func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler Handler) (*Inbox, error) {
-	f := &service.Faults{Prefix: "inbox: new: "}
+	f := &service.ConfigErrors{Prefix: "inbox: new: "}
 	cfg.validate(f)
 	f.Require(pool != nil, "pool is nil: pass the pool of the inbox's own database")
 	f.Require(subscriber != nil, "subscriber is nil: pass a Watermill subscriber")

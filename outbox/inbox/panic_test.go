@@ -17,7 +17,7 @@ func runsIntoIt() { panic("hunter2") }
 func TestStackOfAPanicIsLogged(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	var l livetest.Lines
+	var l livetest.LogBuffer
 	cfg := w.config()
 	cfg.Attempts, cfg.Logger = 3, l.Logger()
 	w.start(w.inbox(cfg, func(context.Context, pgx.Tx, Message) error { runsIntoIt(); return nil }))

@@ -23,7 +23,7 @@ import (
 
 const (
 	// patience bounds every wait of these tests; none is expected to come near it.
-	patience = livetest.Patience
+	patience = livetest.Timeout
 	topic    = "orders"
 	lease    = 500 * time.Millisecond
 )
@@ -60,7 +60,7 @@ func (w *world) exec(sql string, args ...any) {
 
 func ask[T any](w *world, sql string, args ...any) T {
 	w.t.Helper()
-	return livetest.Ask[T](w.t, w.pool, sql, args...)
+	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
 // write is what handlers of these tests do.

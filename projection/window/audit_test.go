@@ -52,7 +52,7 @@ func TestRebuildCountsHistoryThatWasLate(t *testing.T) {
 		for _, p := range reading.Attention() {
 			warned = warned || p.Kind == overview.LateEvents
 		}
-		return livetest.Ask[int](t, w.pool, "SELECT sum(value)::int FROM readmodels.sales"), warned
+		return livetest.QueryValue[int](t, w.pool, "SELECT sum(value)::int FROM readmodels.sales"), warned
 	}
 	livetest.Check(t, w.runner(projection.Config{}, window.New(final)).CatchUp(w.ctx, token))
 	if sum, warned := state(); sum != 2 || !warned {

@@ -79,7 +79,7 @@ type spec[S any] struct {
 }
 
 func compile[S any](cfg Config[S]) (*spec[S], error) {
-	f := service.Faults{Prefix: "field "}
+	f := service.ConfigErrors{Prefix: "field "}
 	s := &spec[S]{Config: cfg, sessions: cfg.Windows.kind == kindSessions}
 	f.Require(len(cfg.Name) <= maxNameBytes, "Name: %q: use at most %d bytes", cfg.Name, maxNameBytes)
 	if err := cfg.Windows.validate(); err != nil {
@@ -107,7 +107,7 @@ func compile[S any](cfg Config[S]) (*spec[S], error) {
 	return s, nil
 }
 
-func (s *spec[S]) indexFolds(f *service.Faults) {
+func (s *spec[S]) indexFolds(f *service.ConfigErrors) {
 	f.Require(s.Events != nil, "Events: is nil: set the catalog that names the event types")
 	f.Require(len(s.Folds) > 0, "Folds: is empty: add one with window.On")
 	s.folds = map[reflect.Type]Fold[S]{}

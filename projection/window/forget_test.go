@@ -60,7 +60,7 @@ func TestForgetCleansEveryVersionWithoutDDLRights(t *testing.T) {
 		}))
 	}
 	keys := func(schema string) string {
-		return livetest.Ask[string](t, w.pool, `SELECT coalesce(string_agg(key, ' ' ORDER BY key), '')
+		return livetest.QueryValue[string](t, w.pool, `SELECT coalesce(string_agg(key, ' ' ORDER BY key), '')
 			FROM (SELECT key FROM `+schema+`.logins UNION ALL SELECT 'late:' || key FROM `+schema+`.logins_late) k`)
 	}
 	deploy(1, func(ctx context.Context, app *daybook.App) error {

@@ -27,7 +27,7 @@ func correcting(after func(context.Context) error) *window.View[int] {
 }
 
 func runUntilKilled(ctx context.Context, w livetest.Worker) error {
-	reach := livetest.Reaching(w.At)
+	reach := livetest.SignalAt(w.At)
 	v := correcting(func(context.Context) error {
 		reach("enqueued")
 		return nil
@@ -48,8 +48,8 @@ func TestOnFireSurvivesKill(t *testing.T) {
 	token := w.flush(v)
 	for _, at := range []string{"enqueued:2:kill", "enqueued:4:kill"} { // in the correction, then in the flush
 		child := livetest.Spawn(t, livetest.Child{DB: w.pool, At: at, Options: "500ms 2"})
-		child.Says("at enqueued")
-		child.Dies()
+		child.WaitForLine("at enqueued")
+		child.Wait()
 	}
 	w.start(projection.Config{}, v)
 	expect(t, "rows", rowsOf(w, v, token), correctedRows)
@@ -116,7 +116,7 @@ func TestOnFireForMoreWindowsThanOnePage(t *testing.T) {
 	v := correcting(nil)
 	w := newWorld(t, v)
 	want := w.openWindows(1005)
-	livetest.Check(t, w.runner(projection.Config{Timeout: livetest.Patience, BatchSize: 2000}, v).CatchUp(w.ctx, w.flush(v)))
+	livetest.Check(t, w.runner(projection.Config{Timeout: livetest.Timeout, BatchSize: 2000}, v).CatchUp(w.ctx, w.flush(v)))
 	expect(t, "messages", w.messages("clicks"), want)
 }
 
@@ -131,7 +131,7 @@ func fireSome(t *testing.T) (w *world, token eventstore.Token, want string) {
 	})
 	w = newWorld(t, v)
 	want = w.openWindows(1005)
-	runner := w.runner(projection.Config{Attempts: 1, Timeout: livetest.Patience}, v)
+	runner := w.runner(projection.Config{Attempts: 1, Timeout: livetest.Timeout}, v)
 	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Second: 12})))
 	token = w.append("b", click{Second: 15})
 	if _, ok := errors.AsType[*projection.StoppedError](runner.CatchUp(w.ctx, token)); !ok {
@@ -141,7 +141,7 @@ func fireSome(t *testing.T) (w *world, token eventstore.Token, want string) {
 	if sent == 0 || sent > 1002 {
 		t.Fatalf("%d messages are committed, want those of the transactions before the failure", sent)
 	}
-	expect(t, "final rows", livetest.Ask[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks WHERE window_status = 'final'"), sent)
+	expect(t, "final rows", livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks WHERE window_status = 'final'"), sent)
 	return w, token, want
 }
 
@@ -184,7 +184,7 @@ func TestOnFireOnceAcrossVersions(t *testing.T) {
 			start := int64(10 * len(want))
 			w.append(fmt.Sprint(len(want)%5), clicksAt(start, start+6)...)
 			want = append(want, fmt.Sprintf("%d=2", start))
-			return len(want) > 3 && livetest.Ask[bool](t, w.pool, sql)
+			return len(want) > 3 && livetest.QueryValue[bool](t, w.pool, sql)
 		})
 	}
 	w.start(projection.Config{}, v1)

@@ -56,7 +56,7 @@ func TestFirstBuildInBulk(t *testing.T) {
 	livetest.Check(t, projection.Install(w.ctx, w.pool, v))
 	w.start(projection.Config{}, v)
 	expect(t, "rows", rowsOf(w, v, token), "0=400 10=400 20=401/corrected 30=1/open")
-	expect(t, "late events", livetest.Ask[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 400)
+	expect(t, "late events", livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 400)
 }
 
 // If other streams went on, they would close the window of the failed event and of those behind it.
@@ -82,7 +82,7 @@ func TestFailedEventStopsTheWatermarkUntilFixed(t *testing.T) {
 	w.start(projection.Config{}, fixed)
 	livetest.Until(t, w.pool, "the window fires", "SELECT bool_or(window_status = 'final') FROM readmodels.clicks")
 	expect(t, "after the fix", rowsOf(w, fixed, token), "0=4 30=1/open")
-	expect(t, "late events", livetest.Ask[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 0)
+	expect(t, "late events", livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 0)
 }
 
 func TestConsoleShowsWindows(t *testing.T) {

@@ -54,7 +54,7 @@ func checkKnownAnswers(t *testing.T, size int) {
 			stop := w.start(projection.Config{BatchSize: size}, v)
 			expect(t, cfg.Name+" rows", rowsOf(w, v, token), c.rows)
 			stop()
-			late := livetest.Column[int](t, w.pool, "SELECT extract(epoch FROM at)::int FROM readmodels."+cfg.Name+"_late")
+			late := livetest.QueryColumn[int](t, w.pool, "SELECT extract(epoch FROM at)::int FROM readmodels."+cfg.Name+"_late")
 			expect(t, cfg.Name+" late", fmt.Sprint(late), c.late)
 			expect(t, cfg.Name+" recount", describeAll(t, v.Recount(w.ctx, w.store)), c.recount)
 		}
@@ -78,7 +78,7 @@ func TestStoredStateIgnoresBatchBorders(t *testing.T) {
 			cfg.Windows, cfg.Lateness, cfg.Segments = windows, 5*time.Second, 2
 			v := window.New(cfg)
 			livetest.Check(t, projection.Install(w.ctx, w.pool, v))
-			livetest.Check(t, w.runner(projection.Config{BatchSize: size, Timeout: livetest.Patience}, v).CatchUp(w.ctx, w.flush(v)))
+			livetest.Check(t, w.runner(projection.Config{BatchSize: size, Timeout: livetest.Timeout}, v).CatchUp(w.ctx, w.flush(v)))
 			rows, _, rowsErr := v.Find(w.ctx, w.pool, projection.Query{Limit: 10_000})
 			late, _, lateErr := v.Late(w.ctx, w.pool, projection.Query{Limit: 10_000})
 			livetest.Check(t, errors.Join(rowsErr, lateErr))
@@ -209,7 +209,7 @@ func TestStoredValueTypes(t *testing.T) {
 		expect(t, "decimal", rowsOf(w, sums, token), "0=0.30/open")
 		expect(t, "struct", rowsOf(w, structs, token), "0={3 [6 7 3] 1000 1970-01-01 00:00:03.000001 +0000 UTC}/open")
 		expect(t, "map", rowsOf(w, tags, token), "0=map[x:3]/open 5=map[x:2]/open")
-		expect(t, "SQL", livetest.Ask[string](t, w.pool, `SELECT (value * "order")::text FROM readmodels.sums, readmodels.structs`), "0.90")
+		expect(t, "SQL", livetest.QueryValue[string](t, w.pool, `SELECT (value * "order")::text FROM readmodels.sums, readmodels.structs`), "0.90")
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 func TestSuspectEventsWarnOncePerKind(t *testing.T) {
-	d, lines := newEngineDriver(t, tickConfig(Tumbling(10*time.Second))), new(livetest.Lines)
+	d, lines := newEngineDriver(t, tickConfig(Tumbling(10*time.Second))), new(livetest.LogBuffer)
 	d.spec.warnings.logger = lines.Logger()
 	log := importedTicks(1, 30, 2).tick("", importedAt+60, importedAt, 0) // a late event and a small skew are normal
 	for range 2 {

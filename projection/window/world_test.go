@@ -107,7 +107,7 @@ func newWorld(t *testing.T, views ...projection.Definition) *world {
 }
 
 func openWorld(t *testing.T, pool *pgxpool.Pool) *world {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*livetest.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*livetest.Timeout)
 	t.Cleanup(cancel)
 	return &world{t, ctx, pool, livetest.Store(t, pool, postgres.Config{})}
 }
@@ -160,5 +160,5 @@ func rowsOf[S any](w *world, v *window.View[S], token eventstore.Token) string {
 
 func (w *world) messages(topic string) string {
 	w.t.Helper()
-	return strings.Join(livetest.Column[string](w.t, w.pool, "SELECT key FROM daybook.outbox WHERE topic = $1 ORDER BY first_position", topic), " ")
+	return strings.Join(livetest.QueryColumn[string](w.t, w.pool, "SELECT key FROM daybook.outbox WHERE topic = $1 ORDER BY first_position", topic), " ")
 }

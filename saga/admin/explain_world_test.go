@@ -261,7 +261,7 @@ func (w *rowWorld) plans(tr *tracer) map[string]string {
 			w.t.Fatal(err)
 		}
 		livetest.Exec(w.t, tx, `SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_custom_plan; SET LOCAL jit = off`)
-		lines := livetest.Column[string](w.t, tx, "EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) "+sql, args...)
+		lines := livetest.QueryColumn[string](w.t, tx, "EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) "+sql, args...)
 		if err := tx.Rollback(w.t.Context()); err != nil {
 			w.t.Fatal(err)
 		}

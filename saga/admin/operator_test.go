@@ -23,7 +23,7 @@ func (w *rowWorld) operator() Operator {
 // items are those of a plan, as "1 k03/1 open".
 func (w *rowWorld) items(plan uuid.UUID) string {
 	w.t.Helper()
-	lines := livetest.Column[string](w.t, w.pool, `SELECT item || ' ' || key || '/' || run || ' ' || state FROM daybook.saga_plan_items WHERE plan = $1 ORDER BY item`, plan)
+	lines := livetest.QueryColumn[string](w.t, w.pool, `SELECT item || ' ' || key || '/' || run || ' ' || state FROM daybook.saga_plan_items WHERE plan = $1 ORDER BY item`, plan)
 	return strings.Join(lines, ", ")
 }
 
@@ -54,7 +54,7 @@ func TestOperatorsWriteWhatIsCarriedOut(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", c.action, err)
 		}
-		arguments := livetest.Ask[string](t, w.pool, `SELECT convert_from(arguments, 'UTF8') FROM daybook.saga_plans WHERE plan = $1`, plan.ID)
+		arguments := livetest.QueryValue[string](t, w.pool, `SELECT convert_from(arguments, 'UTF8') FROM daybook.saga_plans WHERE plan = $1`, plan.ID)
 		if plan.Action != c.action || plan.Step != c.step || arguments != c.arguments || plan.Actor != "ann@desk" || plan.Reason != "the carrier is back" ||
 			plan.State != "running" || plan.Items != 1 || plan.Left() != 1 || plan.Waits != "no process runs the manager of checkout" || plan.Selection != `saga "checkout", "`+c.key+`"` {
 			t.Errorf("%s: %s, %+v", c.action, arguments, plan)

@@ -51,7 +51,7 @@ const (
 )
 
 func (c Config) validate() error {
-	f := service.Faults{Prefix: "schedule: Config."}
+	f := service.ConfigErrors{Prefix: "schedule: Config."}
 	atLeast := func(field string, value, low, def time.Duration) {
 		f.Require(value == 0 || value >= low, "%s: %v: must be at least %v, or 0 for %v", field, value, low, def)
 	}

@@ -31,7 +31,7 @@ func childConfig() Config {
 // child runs a job in the process of the crash test.
 func child(ctx context.Context, c livetest.Worker) error {
 	cfg := childConfig()
-	cfg.probe = livetest.Reaching(c.At)
+	cfg.probe = livetest.SignalAt(c.At)
 	r, err := NewRunner(c.Pool, cfg, secondly(c.Pool))
 	if err != nil {
 		return err
@@ -47,8 +47,8 @@ func TestKilled(t *testing.T) {
 	w.exec(`CREATE TABLE effects (slot timestamptz)`)
 	for _, place := range []string{probeDecided, probeBegun, probeRan, probeEnded} {
 		p := livetest.Spawn(t, livetest.Child{DB: w.pool, At: place + ":2:kill"})
-		p.Says("at " + place)
-		p.Dies()
+		p.WaitForLine("at " + place)
+		p.Wait()
 	}
 	stop := w.start(w.runner(childConfig(), secondly(w.pool)))
 	w.eventually("all that was due has ended", func() bool {

@@ -91,7 +91,7 @@ type job struct {
 }
 
 func (j Job) check() (job, error) {
-	f := service.Faults{Prefix: fmt.Sprintf("schedule: job %q: ", j.Name)}
+	f := service.ConfigErrors{Prefix: fmt.Sprintf("schedule: job %q: ", j.Name)}
 	if j.Name == "" || len(j.Name) > maxName || strings.ContainsFunc(j.Name, notInName) {
 		f.Addf("Name: is not a name of up to %d letters, digits, dashes, dots and underscores: give it one", maxName)
 	}

@@ -130,7 +130,7 @@ func (w *world) state() string {
 
 func ask[T any](w *world, sql string, args ...any) T {
 	w.t.Helper()
-	return livetest.Ask[T](w.t, w.pool, sql, args...)
+	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
 func (w *world) exec(sql string, args ...any) {

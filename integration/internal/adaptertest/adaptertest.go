@@ -81,7 +81,7 @@ func Expect(t *testing.T, messages <-chan *message.Message, want *message.Messag
 	t.Helper()
 	select {
 	case got = <-messages:
-	case <-time.After(livetest.Patience):
+	case <-time.After(livetest.Timeout):
 	}
 	if got == nil || !got.Equals(want) {
 		t.Fatalf("received %+v, want %+v", got, want)

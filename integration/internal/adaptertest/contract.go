@@ -72,7 +72,7 @@ func lateDurables(t *testing.T, b outbox.Broker) {
 		if got == nil || got.UUID == sent[0].UUID { // the last acknowledgements may be lost
 			t.Errorf("the durable did not resume: received %+v", got)
 		}
-	case <-time.After(livetest.Patience):
+	case <-time.After(livetest.Timeout):
 		t.Error("the durable did not resume")
 	}
 }
@@ -176,7 +176,7 @@ func relayAndInboxes(t *testing.T, b outbox.Broker) {
 			want += next
 			enqueue("Café 1", next)
 			stop := livetest.Start(t, in.Run)
-			seen := func() string { return livetest.Ask[string](t, own, "SELECT data FROM seen") }
+			seen := func() string { return livetest.QueryValue[string](t, own, "SELECT data FROM seen") }
 			livetest.Eventually(t, cfg.Name+" processes "+want, func() bool { return seen() == want }, seen)
 			stop()
 		}

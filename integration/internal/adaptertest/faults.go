@@ -56,7 +56,7 @@ func Next(t *testing.T, messages <-chan *message.Message) *message.Message {
 			t.Fatal("the subscription ended")
 		}
 		return got
-	case <-time.After(livetest.Patience):
+	case <-time.After(livetest.Timeout):
 		t.Fatal("no message arrived")
 		return nil
 	}

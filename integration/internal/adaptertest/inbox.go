@@ -61,7 +61,7 @@ func (p *pipeline) expect(deadLetters int) {
 	const format = "%d applied, %d dead letters"
 	got := func() string {
 		return fmt.Sprintf(format,
-			livetest.Ask[int](p.t, p.consumer, "SELECT count(*) FROM seen"), livetest.Ask[int](p.t, p.consumer, "SELECT count(*) FROM daybook.letters"))
+			livetest.QueryValue[int](p.t, p.consumer, "SELECT count(*) FROM seen"), livetest.QueryValue[int](p.t, p.consumer, "SELECT count(*) FROM daybook.letters"))
 	}
 	want := fmt.Sprintf(format, p.sent, deadLetters)
 	livetest.Eventually(p.t, want, func() bool { return got() == want }, got, func() string { return p.inbox.Health(p.t.Context()).Reason })

@@ -28,7 +28,7 @@ func Topics() []string {
 // everything that is published after Subscribe has returned. Run closes both clients.
 func Run(t *testing.T, p message.Publisher, s message.Subscriber) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*livetest.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*livetest.Timeout)
 	defer func() {
 		cancel()
 		_, _ = s.Close(), p.Close() // closing is not under test

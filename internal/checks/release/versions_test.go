@@ -15,7 +15,7 @@ func raiseVersion(t *testing.T, released, current string) {
 	t.Parallel()
 	pool := postgrestest.Empty(t)
 	url := postgrestest.URL(pool)
-	balance := func() int { return livetest.Ask[int](t, pool, "SELECT balance FROM readmodels.balances") }
+	balance := func() int { return livetest.QueryValue[int](t, pool, "SELECT balance FROM readmodels.balances") }
 	output(t, command(t, url, released, "migrate"))
 	postOld, stopOld := serve(t, url, released, "1")
 	defer stopOld()

@@ -230,7 +230,7 @@ func (w *world) throughOutcome(v, back any) error {
 	w.mu.Lock()
 	w.result = v
 	w.mu.Unlock()
-	ctx, cancel := context.WithTimeout(w.t.Context(), livetest.Patience)
+	ctx, cancel := context.WithTimeout(w.t.Context(), livetest.Timeout)
 	defer cancel()
 	c, err := w.bus.Prepare(ctx, tick{}, bus.InScope("test"))
 	w.must(err)

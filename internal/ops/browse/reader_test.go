@@ -202,7 +202,7 @@ type explained struct {
 }
 
 func (e explained) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	if n := livetest.Ask[[]struct{ Plan plan }](e.t, e.Pool, "EXPLAIN (ANALYZE, FORMAT JSON) "+sql, args...)[0].Plan.mostRows(); n > 1000 {
+	if n := livetest.QueryValue[[]struct{ Plan plan }](e.t, e.Pool, "EXPLAIN (ANALYZE, FORMAT JSON) "+sql, args...)[0].Plan.mostRows(); n > 1000 {
 		e.t.Errorf("%v rows visited by %s", n, sql)
 	}
 	return e.Pool.Query(ctx, sql, args...)

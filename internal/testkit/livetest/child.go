@@ -78,10 +78,10 @@ func Pool(ctx context.Context, url string, n int32) (*pgxpool.Pool, error) {
 	return pgxpool.NewWithConfig(ctx, cfg)
 }
 
-// Reaching returns a function that sends this process a signal when it is called for a place the nth time. at is
+// SignalAt returns a function that sends this process a signal when it is called for a place the nth time. at is
 // "place:n:kill" or "place:n:stop"; empty: never. A process that was stopped and goes on says "awake" before the call
 // returns; then is called before that.
-func Reaching(at string, then ...func()) func(place string) {
+func SignalAt(at string, then ...func()) func(place string) {
 	if at == "" {
 		return func(string) {}
 	}

@@ -81,8 +81,8 @@ func Exec(t testing.TB, db pgsql.DB, sql string, args ...any) int64 {
 	return tag.RowsAffected()
 }
 
-// Ask returns the one value that a query finds.
-func Ask[T any](t testing.TB, db pgsql.DB, sql string, args ...any) T {
+// QueryValue returns the one value that a query finds.
+func QueryValue[T any](t testing.TB, db pgsql.DB, sql string, args ...any) T {
 	t.Helper()
 	var v T
 	if err := db.QueryRow(context.Background(), sql, args...).Scan(&v); err != nil {
@@ -91,8 +91,8 @@ func Ask[T any](t testing.TB, db pgsql.DB, sql string, args ...any) T {
 	return v
 }
 
-// Column returns the values of a query with one column.
-func Column[T any](t testing.TB, db pgsql.DB, sql string, args ...any) []T {
+// QueryColumn returns the values of a query with one column.
+func QueryColumn[T any](t testing.TB, db pgsql.DB, sql string, args ...any) []T {
 	t.Helper()
 	rows, _ := db.Query(context.Background(), sql, args...) // CollectRows returns the error
 	values, err := pgx.CollectRows(rows, pgx.RowTo[T])
@@ -105,5 +105,5 @@ func Column[T any](t testing.TB, db pgsql.DB, sql string, args ...any) []T {
 // Until waits until a query returns true.
 func Until(t testing.TB, db pgsql.DB, what, sql string, args ...any) {
 	t.Helper()
-	Eventually(t, what, func() bool { return Ask[bool](t, db, sql, args...) })
+	Eventually(t, what, func() bool { return QueryValue[bool](t, db, sql, args...) })
 }

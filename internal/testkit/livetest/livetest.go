@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Patience bounds every wait.
-const Patience = time.Minute
+// Timeout bounds every wait.
+const Timeout = time.Minute
 
 // Start runs something until stop is called, or the test ends. It must return nil within two seconds of the end of its
 // context.
@@ -32,7 +32,7 @@ func Start(t testing.TB, run func(context.Context) error) (stop func()) {
 				if d := time.Since(began); d > 2*time.Second {
 					t.Errorf("Run took %v to end", d)
 				}
-			case <-time.After(Patience):
+			case <-time.After(Timeout):
 				t.Error("Run did not end")
 			}
 		})
@@ -46,7 +46,7 @@ func Start(t testing.TB, run func(context.Context) error) (stop func()) {
 func Eventually(t testing.TB, what string, is func() bool, more ...func() string) {
 	t.Helper()
 	pause := 2 * time.Millisecond
-	late := time.After(Patience)
+	late := time.After(Timeout)
 	for !is() {
 		select {
 		case <-time.After(pause):
@@ -56,30 +56,30 @@ func Eventually(t testing.TB, what string, is func() bool, more ...func() string
 			for _, say := range more {
 				now.WriteString("\n" + say())
 			}
-			t.Fatalf("%s: not within %v%s", what, Patience, now.String())
+			t.Fatalf("%s: not within %v%s", what, Timeout, now.String())
 		}
 	}
 }
 
-// Lines keeps what is logged. The zero value is ready.
-type Lines struct {
+// LogBuffer keeps what is logged. The zero value is ready.
+type LogBuffer struct {
 	mu sync.Mutex
 	b  strings.Builder
 }
 
 // Write adds to the text.
-func (l *Lines) Write(p []byte) (int, error) {
+func (l *LogBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(p)
 }
 
 // String is the text so far.
-func (l *Lines) String() string {
+func (l *LogBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
 }
 
 // Logger writes to l.
-func (l *Lines) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
+func (l *LogBuffer) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }

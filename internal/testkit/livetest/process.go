@@ -32,8 +32,8 @@ type Child struct {
 	Options string
 	// Env is added to the environment, by which TestMain or an init function knows what the process is to do; it runs no tests.
 	Env []string
-	// Takes is given each line, and takes those that it returns true for.
-	Takes func(line string) bool
+	// OnLine is given each line, and takes those that it returns true for.
+	OnLine func(line string) bool
 	// Input is given what the process reads as its standard input.
 	Input func(io.WriteCloser)
 }
@@ -74,7 +74,7 @@ func Spawn(t testing.TB, c Child) *Process {
 		s.Buffer(nil, 1<<20)
 		for s.Scan() {
 			line := s.Text()
-			if c.Takes != nil && c.Takes(line) {
+			if c.OnLine != nil && c.OnLine(line) {
 				continue
 			}
 			select {
@@ -110,10 +110,10 @@ func (p *Process) Signal(s os.Signal) {
 	}
 }
 
-// Says waits for a line that contains a text, and returns it.
-func (p *Process) Says(text string) string {
+// WaitForLine waits for a line that contains a text, and returns it.
+func (p *Process) WaitForLine(text string) string {
 	p.t.Helper()
-	late := time.After(Patience)
+	late := time.After(Timeout)
 	for {
 		select {
 		case got := <-p.lines:
@@ -121,20 +121,20 @@ func (p *Process) Says(text string) string {
 				return got
 			}
 		case <-late:
-			p.t.Fatalf("the child did not say %q within %v", text, Patience)
+			p.t.Fatalf("the child did not say %q within %v", text, Timeout)
 		}
 	}
 }
 
-// Ended is closed when the process has ended.
-func (p *Process) Ended() <-chan struct{} { return p.ended }
+// Done is closed when the process has ended.
+func (p *Process) Done() <-chan struct{} { return p.ended }
 
-// Dies waits for the end of the process.
-func (p *Process) Dies() {
+// Wait waits for the end of the process.
+func (p *Process) Wait() {
 	p.t.Helper()
 	select {
 	case <-p.ended:
-	case <-time.After(Patience):
+	case <-time.After(Timeout):
 		p.t.Fatal("the child did not die")
 	}
 }

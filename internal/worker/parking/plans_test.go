@@ -56,7 +56,7 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 			"tally":  {o.sql(tallySQL), []string{"redrives_pkey"}, []any{uuid.New(), 1, "failed", now}},
 			"done":   {o.sql(doneSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), now}},
 		} {
-			lines := livetest.Column[string](t, conn, "EXPLAIN "+c.sql, c.args...)
+			lines := livetest.QueryColumn[string](t, conn, "EXPLAIN "+c.sql, c.args...)
 			plan := strings.Join(lines, "\n")
 			for _, want := range c.index {
 				if !strings.Contains(plan, want) {

@@ -5,36 +5,36 @@ import (
 	"fmt"
 )
 
-// Faults collects configuration errors, so that all are reported together.
-type Faults struct {
+// ConfigErrors collects configuration errors, so that all are reported together.
+type ConfigErrors struct {
 	Prefix string // begins each message, except those passed to Add
 	errs   []error
 }
 
 // Add records err unless it is nil.
-func (f *Faults) Add(err error) { f.errs = append(f.errs, err) }
+func (f *ConfigErrors) Add(err error) { f.errs = append(f.errs, err) }
 
 // Addf records a formatted error.
-func (f *Faults) Addf(format string, args ...any) {
+func (f *ConfigErrors) Addf(format string, args ...any) {
 	f.Add(fmt.Errorf("%s%w", f.Prefix, fmt.Errorf(format, args...)))
 }
 
 // Require records a formatted error unless ok is true.
-func (f *Faults) Require(ok bool, format string, args ...any) {
+func (f *ConfigErrors) Require(ok bool, format string, args ...any) {
 	if !ok {
 		f.Addf(format, args...)
 	}
 }
 
 // Err joins the recorded errors. It is nil if there are none.
-func (f *Faults) Err() error { return errors.Join(f.errs...) }
+func (f *ConfigErrors) Err() error { return errors.Join(f.errs...) }
 
 // NonNegative checks a field for which 0 selects the default def.
-func NonNegative[T ~int | ~int32 | ~int64](f *Faults, field string, value, def T) {
+func NonNegative[T ~int | ~int32 | ~int64](f *ConfigErrors, field string, value, def T) {
 	f.Require(value >= 0, "%s: %v: must be positive, or 0 for %v", field, value, def)
 }
 
 // InRange checks that a field lies in [low, high] or is 0, which selects the default def.
-func InRange[T ~int | ~int32 | ~int64](f *Faults, field string, value, low, high, def T) {
+func InRange[T ~int | ~int32 | ~int64](f *ConfigErrors, field string, value, low, high, def T) {
 	f.Require(value == 0 || low <= value && value <= high, "%s: %v: must be between %v and %v, or 0 for %v", field, value, low, high, def)
 }

@@ -122,7 +122,7 @@ func TestAbandonedCallLosesItsConnectionAndLocks(t *testing.T) {
 	guard := service.Guard[string]{Linger: time.Millisecond}
 	finish := make(chan struct{})
 	for range 3 {
-		ctx, cancel := context.WithTimeout(t.Context(), livetest.Patience)
+		ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
 		err := guard.Call(ctx, "stuck", time.Hour, func(ctx context.Context) error {
 			conn, err := pool.Acquire(ctx)
 			if err != nil {
@@ -165,7 +165,7 @@ func TestGuardReportsPanicAndGoexit(t *testing.T) {
 func TestPeriodicLogsOnlyChanges(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	var lines livetest.Lines
+	var lines livetest.LogBuffer
 	busy := errors.New("busy")
 	results := []error{nil, busy, busy, nil, nil}
 	service.Periodic{Logger: lines.Logger(), Failed: "failed", Recovered: "recovered", Do: func(context.Context) (err error) {

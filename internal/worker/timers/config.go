@@ -74,7 +74,7 @@ const (
 
 // Validate joins all faults.
 func (c Config) Validate() error {
-	var f service.Faults
+	var f service.ConfigErrors
 	f.Require(c.Queue != "", "Config.Queue: is empty: name the queue whose timers are run")
 	service.InRange(&f, "Config.Lease", c.Lease, minLease, maxLease, defaultLease)
 	service.InRange(&f, "Config.Poll", c.Poll, minPoll, maxLease, defaultPoll)

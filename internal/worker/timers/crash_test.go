@@ -29,9 +29,9 @@ func TestKilledInTheHandler(t *testing.T) {
 	execute(t, pool, firedSQL)
 	set(t, pool, nil, timers.Setting{Name: "x"})
 	p := livetest.Spawn(t, livetest.Child{DB: pool})
-	p.Says("handling")
+	p.WaitForLine("handling")
 	p.Kill()
-	p.Dies()
+	p.Wait()
 	if n := count(t, pool, "fired"); n != 0 {
 		t.Fatalf("%d effects of a transaction that was not committed", n)
 	}

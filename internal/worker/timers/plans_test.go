@@ -38,7 +38,7 @@ func plan(t testing.TB, pool *pgxpool.Pool, options, sql string, args ...any) st
 	}
 	execute(t, tx, settings)
 	execute(t, tx, `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`)
-	lines := livetest.Column[string](t, tx, "EXPLAIN "+options+" "+sql, args...)
+	lines := livetest.QueryColumn[string](t, tx, "EXPLAIN "+options+" "+sql, args...)
 	return strings.Join(lines, "\n")
 }
 

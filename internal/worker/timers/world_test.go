@@ -98,7 +98,7 @@ func execute(t testing.TB, db timers.DB, sql string, args ...any) {
 
 func value[T any](t testing.TB, db timers.DB, sql string, args ...any) T {
 	t.Helper()
-	return livetest.Ask[T](t, db, sql, args...)
+	return livetest.QueryValue[T](t, db, sql, args...)
 }
 
 // names of timers, each with its token and its due time in seconds since second0.

@@ -17,7 +17,7 @@ import (
 )
 
 // CheckName checks the name of a group or an inbox.
-func CheckName(f *service.Faults, field, name string) {
+func CheckName(f *service.ConfigErrors, field, name string) {
 	f.Require(name != "" && len(name) <= 200 && !strings.ContainsFunc(name, func(r rune) bool { return r < ' ' }),
 		"%s: %q: want 1 to 200 bytes without control characters", field, name)
 }
