@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -34,39 +35,39 @@ import (
 func TestPipelineOnFewestConnectionsInAnotherSchema(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	broker, async, inline := newRecorder(), statusView("async"), statusView("inline")
+	broker, async, inline := apptest.NewRecorder(), apptest.StatusView("async"), apptest.StatusView("inline")
 	async.StoreSchema, inline.StoreSchema, inline.Inline = "My Shop", "My Shop", true
 	app := daybooktest.Start(t, daybook.Config{MaxConns: 6, Schema: "My Shop"}, func(app *daybook.App) {
-		registerOrders(app)
+		apptest.RegisterOrders(app)
 		app.Project(async, inline)
-		app.Sagas(Checkout)
+		app.Sagas(apptest.Checkout)
 		app.Publish("orders", broker)
 		app.PublishRoute(eventstore.Route{Topic: "shipments", Types: []string{"order.shipped"}}, broker)
 	})
 	for i := 1; i <= 5; i++ {
 		id := strconv.Itoa(i)
-		_, err := app.Enqueue(t.Context(), id, Place{500})
+		_, err := app.Enqueue(t.Context(), id, apptest.Place{500})
 		livetest.Check(t, err)
 		app.Settle(t)
-		wantStatus(t, app.Pool, async, id, "shipped")
-		wantStatus(t, app.Pool, inline, id, "shipped")
-		broker.want(t, map[string]int{"orders": 3 * i, "shipments": i})
+		apptest.WantStatus(t, app.Pool, async, id, "shipped")
+		apptest.WantStatus(t, app.Pool, inline, id, "shipped")
+		broker.Want(t, map[string]int{"orders": 3 * i, "shipments": i})
 	}
 }
 
 func TestCommandsAreValidatedAndKeysCheckTheRequest(t *testing.T) {
 	t.Parallel()
-	app := newApp(t, postgrestest.New(t), func(app *daybook.App) { registerOrders(app) })
+	app := apptest.New(t, postgrestest.New(t), func(app *daybook.App) { apptest.RegisterOrders(app) })
 	ctx, key := t.Context(), bus.WithKey("request-1")
-	if _, err := app.Send(ctx, "1", Place{-1}, key); !errors.Is(err, bus.ErrInvalidCommand) {
+	if _, err := app.Send(ctx, "1", apptest.Place{-1}, key); !errors.Is(err, bus.ErrInvalidCommand) {
 		t.Fatalf("invalid command: %v", err)
 	}
 	for _, repeated := range []bool{false, true} {
-		if reply, err := app.Send(ctx, "1", Place{500}, key); err != nil || reply.Version != 1 || reply.Repeated != repeated {
+		if reply, err := app.Send(ctx, "1", apptest.Place{500}, key); err != nil || reply.Version != 1 || reply.Repeated != repeated {
 			t.Fatalf("reply %+v, error %v, want version 1 and Repeated %v", reply, err, repeated)
 		}
 	}
-	for id, command := range map[string]Place{"1": {501}, "2": {500}} {
+	for id, command := range map[string]apptest.Place{"1": {501}, "2": {500}} {
 		_, err := app.Send(ctx, id, command, key)
 		if _, ok := errors.AsType[*eventstore.ReusedKeyError](err); !ok {
 			t.Errorf("key reused for %v to %q: %v", command, id, err)
@@ -79,11 +80,11 @@ func TestHandleChangesSeveralAggregates(t *testing.T) {
 	t.Parallel()
 	type PayBoth struct{ Other string }
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
-		orders := registerOrders(app)
-		app.Project(OrderStatus)
+		orders := apptest.RegisterOrders(app)
+		app.Project(apptest.OrderStatus)
 		daybook.Handle(app, "order.pay-both", func(ctx context.Context, id string, c PayBoth) (bus.Reply, error) {
 			receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
-				return errors.Join(orders.In(w, id).Decide(Pay{}.Decide), orders.In(w, c.Other).Decide(Pay{}.Decide))
+				return errors.Join(orders.In(w, id).Decide(apptest.Pay{}.Decide), orders.In(w, c.Other).Decide(apptest.Pay{}.Decide))
 			}, aggregate.Exclusive())
 			return bus.Reply{Token: receipt.Token}, err
 		})
@@ -94,7 +95,7 @@ func TestHandleChangesSeveralAggregates(t *testing.T) {
 	livetest.Check(t, err)
 	app.Settle(t)
 	for _, id := range []string{"1", "2", "3", "4"} {
-		wantStatus(t, app.Pool, OrderStatus, id, "paid")
+		apptest.WantStatus(t, app.Pool, apptest.OrderStatus, id, "paid")
 	}
 }
 
@@ -104,7 +105,7 @@ func TestSubscriptionsAndInboxUseTheBroker(t *testing.T) {
 	channel := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 	t.Cleanup(func() { livetest.Check(t, channel.Close()) })
 	shop := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
-		registerShop(app)
+		apptest.RegisterShop(app)
 		app.Publish("orders", channel)
 		app.Subscribe(channel, outbox.SubscriptionConfig{Topic: "orders"})
 		app.Subscribe(channel, outbox.SubscriptionConfig{Topic: commands.Topic})
@@ -116,9 +117,9 @@ func TestSubscriptionsAndInboxUseTheBroker(t *testing.T) {
 		})
 	})
 	livetest.Exec(t, mailer.Pool, "CREATE TABLE mails ()")
-	place(t, shop.App, "1")
+	apptest.PlaceOrder(t, shop.App, "1")
 	shop.Settle(t)
-	wantStatus(t, shop.Pool, OrderStatus, "1", "shipped")
+	apptest.WantStatus(t, shop.Pool, apptest.OrderStatus, "1", "shipped")
 	livetest.Until(t, shop.Pool, "both topics have subscribers", "SELECT count(DISTINCT topic) = 2 FROM daybook.subscribers WHERE topic IN ('orders', 'commands')")
 	livetest.Until(t, mailer.Pool, "the inbox handles three events", "SELECT count(*) = 3 FROM mails")
 }
@@ -129,28 +130,28 @@ func TestClockDrivesTimersAndSchedules(t *testing.T) {
 	var hours, fired atomic.Int64
 	clock := func() time.Time { return time.Date(2030, 1, 1, int(hours.Load()), 30, 0, 0, time.UTC) }
 	app := daybooktest.Start(t, daybook.Config{Clock: clock}, func(app *daybook.App) {
-		registerOrders(app)
-		app.Project(OrderStatus)
-		app.Sagas(saga.After("ship-later", time.Hour, Events,
-			saga.When(func(e saga.Event[Placed]) (string, Ship) { return e.Stream.ID, Ship{} }), saga.Unless()))
+		apptest.RegisterOrders(app)
+		app.Project(apptest.OrderStatus)
+		app.Sagas(saga.After("ship-later", time.Hour, apptest.Events,
+			saga.When(func(e saga.Event[apptest.Placed]) (string, apptest.Ship) { return e.Stream.ID, apptest.Ship{} }), saga.Unless()))
 		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Run: func(context.Context, schedule.Firing) error {
 			fired.Add(1)
 			return nil
 		}})
 	})
-	_, err := app.Send(t.Context(), "1", Place{500})
+	_, err := app.Send(t.Context(), "1", apptest.Place{500})
 	livetest.Check(t, err)
 	app.Settle(t)
-	wantStatus(t, app.Pool, OrderStatus, "1", "placed")
+	apptest.WantStatus(t, app.Pool, apptest.OrderStatus, "1", "placed")
 	livetest.Until(t, app.Pool, "the job is registered", "SELECT count(*) = 1 FROM daybook.schedules")
 	hours.Store(2)
 	app.Settle(t)
-	wantStatus(t, app.Pool, OrderStatus, "1", "shipped")
+	apptest.WantStatus(t, app.Pool, apptest.OrderStatus, "1", "shipped")
 	livetest.Eventually(t, "the job runs", func() bool { return fired.Load() == 1 })
 
 	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout) // a real deadline, in the past of the clock
 	defer cancel()
-	_, err = app.Send(ctx, "2", Place{500})
+	_, err = app.Send(ctx, "2", apptest.Place{500})
 	livetest.Check(t, err)
 }
 
@@ -159,14 +160,16 @@ func TestWaitIdleNamesAFailedHandler(t *testing.T) {
 	t.Parallel()
 	for _, onFailure := range []projection.OnFailure{projection.Park, projection.Stop} {
 		app := daybooktest.Start(t, daybook.Config{Projections: projection.Config{OnFailure: onFailure, Attempts: 2}}, func(app *daybook.App) {
-			registerOrders(app)
-			app.Project(projection.Projection{Name: "broken", Version: 1, Events: Events, Handlers: []projection.Handler{
-				projection.Handle(func(context.Context, pgx.Tx, projection.Event[Placed]) error { return errors.New("no such currency") }),
+			apptest.RegisterOrders(app)
+			app.Project(projection.Projection{Name: "broken", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+				projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error {
+					return errors.New("no such currency")
+				}),
 			}})
 		})
-		place(t, app.App, "1")
-		err := waitIdle(t, app.App)
-		wantError(t, err, `"broken"`, "order.placed", "no such currency")
+		apptest.PlaceOrder(t, app.App, "1")
+		err := apptest.WaitIdle(t, app.App)
+		apptest.WantError(t, err, `"broken"`, "order.placed", "no such currency")
 		if errors.Is(err, context.DeadlineExceeded) {
 			t.Error("WaitIdle waited for work that needs an operator")
 		}
@@ -176,12 +179,12 @@ func TestWaitIdleNamesAFailedHandler(t *testing.T) {
 func TestCommandsOverHTTP(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	app := daybooktest.Start(t, daybook.Config{}, withSagas())
+	app := daybooktest.Start(t, daybook.Config{}, apptest.WithSagas())
 	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
 	livetest.Check(t, err)
 	defer api.Close()
-	commandhttp.Command(api, "POST /orders/{id}", commandhttp.Endpoint[Place]{
-		To: func(r *http.Request, _ Place) string { return r.PathValue("id") },
+	commandhttp.Command(api, "POST /orders/{id}", commandhttp.Endpoint[apptest.Place]{
+		To: func(r *http.Request, _ apptest.Place) string { return r.PathValue("id") },
 	})
 	for _, c := range []struct {
 		id, key, prefer string
@@ -194,6 +197,6 @@ func TestCommandsOverHTTP(t *testing.T) {
 		}
 	}
 	app.Settle(t)
-	wantStatus(t, app.Pool, OrderStatus, "1", "placed")
-	wantStatus(t, app.Pool, OrderStatus, "2", "placed")
+	apptest.WantStatus(t, app.Pool, apptest.OrderStatus, "1", "placed")
+	apptest.WantStatus(t, app.Pool, apptest.OrderStatus, "2", "placed")
 }

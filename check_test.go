@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -28,27 +29,27 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 		MaxConns: 3, Roles: []daybook.Role{"wroker", daybook.Messaging}, Projections: projection.Config{BatchSize: -1},
 		Store: postgres.Config{Routes: []eventstore.Route{{Topic: "unsent"}}},
 	})
-	orders := daybook.Aggregate(app, OrderType)
-	daybook.Aggregate(app, OrderType)
-	daybook.Command(app, "order.place", orders, Place.Decide)
-	daybook.Command(app, "order.place-again", orders, Place.Decide)
-	daybook.Command(app, "order.pay", aggregate.NewRepository(app.Store(), OrderType), Pay.Decide)
-	elsewhere, unversioned := statusView("elsewhere"), statusView("unversioned")
+	orders := daybook.Aggregate(app, apptest.OrderType)
+	daybook.Aggregate(app, apptest.OrderType)
+	daybook.Command(app, "order.place", orders, apptest.Place.Decide)
+	daybook.Command(app, "order.place-again", orders, apptest.Place.Decide)
+	daybook.Command(app, "order.pay", aggregate.NewRepository(app.Store(), apptest.OrderType), apptest.Pay.Decide)
+	elsewhere, unversioned := apptest.StatusView("elsewhere"), apptest.StatusView("unversioned")
 	elsewhere.StoreSchema, unversioned.Version, unversioned.Inline = "other", 0, true
-	app.Project(OrderStatus, OrderStatus, nil, elsewhere, unversioned, statusView("Bad Name"))
-	app.Sagas(Checkout, nil)
+	app.Project(apptest.OrderStatus, apptest.OrderStatus, nil, elsewhere, unversioned, apptest.StatusView("Bad Name"))
+	app.Sagas(apptest.Checkout, nil)
 	app.Schedule(schedule.Job{Name: "report", Cron: "daily"})
-	app.Publish("orders", (*recorder)(nil))
-	app.Publish("commands", newRecorder())
-	app.Publish("audit", newRecorder())
-	app.Publish("audit", newRecorder())
+	app.Publish("orders", (*apptest.Recorder)(nil))
+	app.Publish("commands", apptest.NewRecorder())
+	app.Publish("audit", apptest.NewRecorder())
+	app.Publish("audit", apptest.NewRecorder())
 	app.Subscribe(nil, outbox.SubscriptionConfig{Topic: "odrers"})
 	app.Inbox(nil, inbox.Config{}, nil)
 
-	_, sendErr := app.Send(t.Context(), "1", Place{1})
+	_, sendErr := app.Send(t.Context(), "1", apptest.Place{1})
 	t.Log(sendErr)
 	for _, err := range []error{sendErr, app.Migrate(t.Context()), app.Run(t.Context())} {
-		wantError(t, err, "Config.MaxConns: 3", `"wroker"`, "BatchSize: -1", `aggregate "order" is registered twice`,
+		apptest.WantError(t, err, "Config.MaxConns: 3", `"wroker"`, "BatchSize: -1", `aggregate "order" is registered twice`,
 			"order.place-again", "not from this App", `"order_status" version 1 is registered twice`, "argument 3 is nil",
 			`StoreSchema: "other"`, "unversioned", "Bad Name", "Ship", "definition 2 is nil", `"daily"`, "the broker is nil",
 			"reserved", "second broker", "two routes", `"odrers"`, "inbox", `"unsent"`)
@@ -59,7 +60,7 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 	if livetest.QueryValue[bool](t, pool, "SELECT to_regnamespace('daybook') IS NOT NULL") {
 		t.Error("Migrate changed the database despite the mistakes")
 	}
-	wantError(t, newApp(t, nil, registerShop).Run(t.Context()), "the pool is nil")
+	apptest.WantError(t, apptest.New(t, nil, apptest.RegisterShop).Run(t.Context()), "the pool is nil")
 }
 
 func TestEveryRoleNeedsMigrate(t *testing.T) {
@@ -67,49 +68,41 @@ func TestEveryRoleNeedsMigrate(t *testing.T) {
 	t.Parallel()
 	empty, storeOnly := postgrestest.Empty(t), postgrestest.New(t)
 	for _, role := range []daybook.Role{daybook.API, daybook.Workers} {
-		wantError(t, newApp(t, empty, registerShop, role).Run(t.Context()), "App.Migrate")
-		wantError(t, newApp(t, storeOnly, registerShop, role).Run(t.Context()), "App.Migrate", "order_status", "checkout")
+		apptest.WantError(t, apptest.New(t, empty, apptest.RegisterShop, role).Run(t.Context()), "App.Migrate")
+		apptest.WantError(t, apptest.New(t, storeOnly, apptest.RegisterShop, role).Run(t.Context()), "App.Migrate", "order_status", "checkout")
 	}
 	var replicas errgroup.Group
 	for range 3 {
-		app := newApp(t, empty, registerShop)
+		app := apptest.New(t, empty, apptest.RegisterShop)
 		replicas.Go(func() error { return app.Migrate(t.Context()) })
 	}
 	livetest.Check(t, replicas.Wait())
-	place(t, newApp(t, empty, registerShop), "1")
+	apptest.PlaceOrder(t, apptest.New(t, empty, apptest.RegisterShop), "1")
 }
 
 func TestLateRegistrationPanics(t *testing.T) {
 	t.Parallel()
-	app := newApp(t, postgrestest.New(t), registerShop)
+	app := apptest.New(t, postgrestest.New(t), apptest.RegisterShop)
 	livetest.Check(t, app.Migrate(t.Context()))
-	defer func() { wantError(t, fmt.Errorf("%v", recover()), "register everything before") }()
-	app.Project(statusView("late"))
-}
-
-func withSagas(definitions ...saga.Definition) func(*daybook.App) {
-	return func(app *daybook.App) {
-		registerOrders(app)
-		app.Project(OrderStatus)
-		app.Sagas(definitions...)
-	}
+	defer func() { apptest.WantError(t, fmt.Errorf("%v", recover()), "register everything before") }()
+	app.Project(apptest.StatusView("late"))
 }
 
 func TestNewReactorOnOldLogNeedsAStartPosition(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	reactor := saga.NewReactor("charge", Events, saga.When(func(e saga.Event[Placed]) (string, Pay) { return e.Stream.ID, Pay{} }))
+	reactor := saga.NewReactor("charge", apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, apptest.Pay) { return e.Stream.ID, apptest.Pay{} }))
 	for oldOrder, chosen := range map[string]saga.Definition{"placed": saga.FromNow(reactor), "paid": saga.FromBeginning(reactor)} {
 		pool := postgrestest.New(t)
-		place(t, start(t, newApp(t, pool, withSagas(), daybook.API)), "old")
-		wantError(t, newApp(t, pool, withSagas(reactor, Checkout)).Migrate(t.Context()), "charge", "checkout", "saga.FromNow", "saga.FromBeginning")
+		apptest.PlaceOrder(t, apptest.Start(t, apptest.New(t, pool, apptest.WithSagas(), daybook.API)), "old")
+		apptest.WantError(t, apptest.New(t, pool, apptest.WithSagas(reactor, apptest.Checkout)).Migrate(t.Context()), "charge", "checkout", "saga.FromNow", "saga.FromBeginning")
 
-		app := start(t, newApp(t, pool, withSagas(chosen)))
-		place(t, app, "new")
-		livetest.Check(t, waitIdle(t, app))
-		wantStatus(t, pool, OrderStatus, "old", oldOrder)
-		wantStatus(t, pool, OrderStatus, "new", "paid")
-		livetest.Check(t, newApp(t, pool, withSagas(reactor)).Migrate(t.Context())) // the choice is needed only once
+		app := apptest.Start(t, apptest.New(t, pool, apptest.WithSagas(chosen)))
+		apptest.PlaceOrder(t, app, "new")
+		livetest.Check(t, apptest.WaitIdle(t, app))
+		apptest.WantStatus(t, pool, apptest.OrderStatus, "old", oldOrder)
+		apptest.WantStatus(t, pool, apptest.OrderStatus, "new", "paid")
+		livetest.Check(t, apptest.New(t, pool, apptest.WithSagas(reactor)).Migrate(t.Context())) // the choice is needed only once
 	}
 }
 
@@ -117,21 +110,21 @@ func TestRefusedMigrateLeavesTheOldVersionRunning(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
-	old := start(t, newApp(t, pool, registerShop))
-	place(t, old, "1")
-	reshaped := projection.View[string, int]{Name: OrderStatus.Name, Version: 1, Events: Events, Folds: []projection.Fold[string, int]{
-		projection.On(projection.ByStream, func(n int, _ projection.Event[Placed]) int { return n + 1 }),
+	old := apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
+	apptest.PlaceOrder(t, old, "1")
+	reshaped := projection.View[string, int]{Name: apptest.OrderStatus.Name, Version: 1, Events: apptest.Events, Folds: []projection.Fold[string, int]{
+		projection.On(projection.ByStream, func(n int, _ projection.Event[apptest.Placed]) int { return n + 1 }),
 	}}
 	migrate := func(d saga.Definition) error {
-		return newApp(t, pool, func(app *daybook.App) {
-			registerOrders(app)
+		return apptest.New(t, pool, func(app *daybook.App) {
+			apptest.RegisterOrders(app)
 			app.Project(reshaped)
 			app.Sagas(d)
 		}).Migrate(t.Context())
 	}
-	wantError(t, migrate(checkoutSaga("checkout", 2)), "order_status")
-	wantError(t, migrate(checkoutSaga("renamed", 1)), "order_status", "daybook saga retire checkout")
-	place(t, old, "2")
-	livetest.Check(t, waitIdle(t, old))
-	wantStatus(t, pool, OrderStatus, "2", "shipped")
+	apptest.WantError(t, migrate(apptest.CheckoutSaga("checkout", 2)), "order_status")
+	apptest.WantError(t, migrate(apptest.CheckoutSaga("renamed", 1)), "order_status", "daybook saga retire checkout")
+	apptest.PlaceOrder(t, old, "2")
+	livetest.Check(t, apptest.WaitIdle(t, old))
+	apptest.WantStatus(t, pool, apptest.OrderStatus, "2", "shipped")
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -37,7 +38,7 @@ func wantProbes(t *testing.T, app *daybook.App, live, ready int) {
 
 func publishingTo(broker message.Publisher) func(*daybook.App) {
 	return func(app *daybook.App) {
-		registerShop(app)
+		apptest.RegisterShop(app)
 		app.Publish("orders", broker)
 	}
 }
@@ -45,28 +46,28 @@ func publishingTo(broker message.Publisher) func(*daybook.App) {
 func TestRolesSplitTheWork(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool, broker := postgrestest.New(t), newRecorder()
-	api := start(t, newApp(t, pool, publishingTo(nil), daybook.API))
+	pool, broker := postgrestest.New(t), apptest.NewRecorder()
+	api := apptest.Start(t, apptest.New(t, pool, publishingTo(nil), daybook.API))
 	if h := api.Health(t.Context()); len(h.Parts) != 1 || !h.Ready {
 		t.Fatalf("an API process runs more than a ready store: %+v", h)
 	}
-	token := place(t, api, "1").Token
+	token := apptest.PlaceOrder(t, api, "1").Token
 
-	start(t, newApp(t, pool, publishingTo(nil), daybook.Projections))
-	if row, err := OrderStatus.Get(t.Context(), pool, "1", projection.AtLeast(token)); err != nil || row.Status != "placed" {
+	apptest.Start(t, apptest.New(t, pool, publishingTo(nil), daybook.Projections))
+	if row, err := apptest.OrderStatus.Get(t.Context(), pool, "1", projection.AtLeast(token)); err != nil || row.Status != "placed" {
 		t.Fatalf("without sagas: %+v, %v", row, err)
 	}
-	start(t, newApp(t, pool, publishingTo(broker), daybook.Sagas, daybook.Messaging))
-	livetest.Check(t, waitIdle(t, api))
-	wantStatus(t, pool, OrderStatus, "1", "shipped")
-	broker.want(t, map[string]int{"orders": 3})
+	apptest.Start(t, apptest.New(t, pool, publishingTo(broker), daybook.Sagas, daybook.Messaging))
+	livetest.Check(t, apptest.WaitIdle(t, api))
+	apptest.WantStatus(t, pool, apptest.OrderStatus, "1", "shipped")
+	broker.Want(t, map[string]int{"orders": 3})
 }
 
 func TestShutdownFinishesRequestsBeforeWorkersStop(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
-	app := newApp(t, pool, registerShop)
+	app := apptest.New(t, pool, apptest.RegisterShop)
 	livetest.Check(t, app.Migrate(t.Context()))
 	wantProbes(t, app, 200, 503)
 
@@ -80,8 +81,8 @@ func TestShutdownFinishesRequestsBeforeWorkersStop(t *testing.T) {
 			terminate()
 			<-draining
 			wantProbes(t, app, 200, 503)
-			_, err := app.Send(r.Context(), "1", Place{500})
-			fmt.Fprint(w, errors.Join(err, waitIdle(t, app)))
+			_, err := app.Send(r.Context(), "1", apptest.Place{500})
+			fmt.Fprint(w, errors.Join(err, apptest.WaitIdle(t, app)))
 		}),
 	}
 	server.RegisterOnShutdown(func() { close(draining) })
@@ -98,36 +99,36 @@ func TestShutdownFinishesRequestsBeforeWorkersStop(t *testing.T) {
 	if string(body) != "<nil>" {
 		t.Errorf("the request in flight failed: %s", body)
 	}
-	wantStatus(t, pool, OrderStatus, "1", "shipped")
+	apptest.WantStatus(t, pool, apptest.OrderStatus, "1", "shipped")
 	wantProbes(t, app, 503, 503)
 	if n := livetest.QueryValue[int](t, pool, "SELECT count(*) FROM daybook.segments WHERE expires_at > clock_timestamp()"); n != 0 {
 		t.Errorf("%d leases are still held", n)
 	}
-	_, err := app.Send(t.Context(), "2", Place{500})
-	wantError(t, err, "the App has stopped")
-	wantError(t, app.Run(t.Context()), "already called")
+	_, err := app.Send(t.Context(), "2", apptest.Place{500})
+	apptest.WantError(t, err, "the App has stopped")
+	apptest.WantError(t, app.Run(t.Context()), "already called")
 }
 
 func TestFailedTaskStopsTheApp(t *testing.T) {
 	t.Parallel()
 	taken := httptest.NewServer(nil)
 	defer taken.Close()
-	app := newApp(t, postgrestest.New(t), func(*daybook.App) {})
+	app := apptest.New(t, postgrestest.New(t), func(*daybook.App) {})
 	address := taken.Listener.Addr().String()
 	err := app.Run(t.Context(), daybook.Serve(&http.Server{Addr: address}), func(ctx context.Context) error {
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	wantError(t, err, address)
+	apptest.WantError(t, err, address)
 }
 
 func TestCloseStoresSnapshotsAndStopsRun(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
-	register := func(app *daybook.App) { registerOrders(app) }
-	for i, app := range []*daybook.App{newApp(t, pool, register), start(t, newApp(t, pool, register))} {
-		place(t, app, strconv.Itoa(i))
+	register := func(app *daybook.App) { apptest.RegisterOrders(app) }
+	for i, app := range []*daybook.App{apptest.New(t, pool, register), apptest.Start(t, apptest.New(t, pool, register))} {
+		apptest.PlaceOrder(t, app, strconv.Itoa(i))
 		app.Close()
 		wantProbes(t, app, 503, 503)
 		if n := livetest.QueryValue[int](t, pool, "SELECT count(*) FROM daybook.stream_snapshots"); n != i+1 {
@@ -140,10 +141,10 @@ func TestBrokerOutageFailsReadinessOfWorkersOnly(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for state, roles := range map[string][]daybook.Role{"degraded": nil, "unavailable": {daybook.Workers}} {
-		broker := newRecorder()
-		broker.down.Store(true)
-		app := start(t, newApp(t, postgrestest.New(t), publishingTo(broker), roles...))
-		place(t, app, "1")
+		broker := apptest.NewRecorder()
+		broker.Down.Store(true)
+		app := apptest.Start(t, apptest.New(t, postgrestest.New(t), publishingTo(broker), roles...))
+		apptest.PlaceOrder(t, app, "1")
 		var h eventstore.Health
 		livetest.Eventually(t, "health names the outage", func() bool {
 			h = app.Health(t.Context())
@@ -155,7 +156,7 @@ func TestBrokerOutageFailsReadinessOfWorkersOnly(t *testing.T) {
 		if body := probe(app.Readiness()).Body.String(); strings.Contains(body, "connection refused") {
 			t.Errorf("readiness shows an error text: %s", body)
 		}
-		broker.down.Store(false)
+		broker.Down.Store(false)
 		livetest.Eventually(t, "the App recovers", func() bool { return app.Health(t.Context()).State == "running" })
 	}
 }

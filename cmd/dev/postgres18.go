@@ -22,7 +22,7 @@ const (
 // postgres18Runs are all tests of the store, projections and the CLI, and the quick tests of App and the example ledger.
 var postgres18Runs = [][]string{
 	{"-run=.", "./eventstore/postgres/...", "./projection/...", "./cmd/daybook"},
-	{".", "./eventstore/privacy/...", "./examples/ledger"},
+	{".", "./internal/checks/e2e", "./eventstore/privacy/...", "./examples/ledger"},
 }
 
 func (d *dev) postgres18Command() *cobra.Command {

@@ -27,7 +27,7 @@ func TestWhatMayBeLogged(t *testing.T) {
 		if strings.Contains(text+stack, "hunter2") || text == "" {
 			t.Errorf("%T: %s\n%s", value, text, stack)
 		}
-		if !strings.Contains(stack, "panics_test.fails") || !strings.Contains(stack, "panics_test.go:") || strings.Contains(stack, "0x") {
+		if !strings.Contains(stack, "safetext_test.fails") || !strings.Contains(stack, "panics_test.go:") || strings.Contains(stack, "0x") {
 			t.Errorf("stack:\n%s", stack)
 		}
 	}

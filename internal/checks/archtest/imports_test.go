@@ -133,7 +133,7 @@ func TestCheckFindsFaults(t *testing.T) {
 		"must not import " + module + "aggregate": {ImportPath: module + "saga", Imports: []string{module + "aggregate"}},
 		"must never reach github.com/jackc":       {ImportPath: module + "snapshot", Deps: []string{"github.com/jackc/pgx/v5"}},
 		"reaches testing":                         {ImportPath: module + "projection", Deps: []string{"testing"}},
-		"only the root package and daybooktest and outbox and examples and bench and integration and internal/broker and internal/checks/release may": {ImportPath: module + "projection", Imports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
+		"only the root package and daybooktest and outbox and examples and bench and integration and internal/broker and internal/checks/release and internal/checks/e2e and internal/testkit/apptest may": {ImportPath: module + "projection", Imports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
 		"only projection and": {ImportPath: module + "aggregate", XTestImports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
 		"postgrestest may":    {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
 	} {

@@ -140,6 +140,7 @@ var rules = []rule{
 
 	// Plumbing and programs.
 	{pkg: "internal/testkit/pgserver", foreign: [][]string{pgx}},
+	{pkg: "internal/testkit/apptest", may: append([]string{""}, library...), foreign: [][]string{pgx, watermill}},
 	{pkg: "internal/testkit/testscale"},
 	{pkg: "internal/testkit/shapetest"},
 	{pkg: "internal/testkit/cmptest", foreign: [][]string{testTools}},
@@ -171,6 +172,7 @@ var rules = []rule{
 	{pkg: "internal/pg/outage"},
 	{pkg: "internal/checks/archtest"},
 	{pkg: "internal/checks/docs"},
+	{pkg: "internal/checks/e2e"},
 	{pkg: "internal/checks/release"},
 	{pkg: "internal/checks/release/...", may: []string{"..."}, foreign: [][]string{pgx, small, watermill}},
 	{pkg: "cmd/...", may: []string{"..."}, foreign: [][]string{{anything}}},
@@ -219,7 +221,7 @@ var ownedBy = []struct {
 }{
 	{testcontainers, []string{"eventstore/postgres/postgrestest"}, nil},
 	// Programs choose a broker, and measure with one; nothing else of the product knows that there is any.
-	{watermill[0], []string{"", "daybooktest", "outbox", "examples", "bench", "integration", "internal/broker", "internal/checks/release"}, []string{"projection", "saga"}},
+	{watermill[0], []string{"", "daybooktest", "outbox", "examples", "bench", "integration", "internal/broker", "internal/checks/release", "internal/checks/e2e", "internal/testkit/apptest"}, []string{"projection", "saga"}},
 }
 
 func ruleFor(pkg string) (rule, bool) {

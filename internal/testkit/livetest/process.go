@@ -26,7 +26,7 @@ type Process struct {
 type Child struct {
 	// DB is the database of a process that calls [RunChild].
 	DB *pgxpool.Pool
-	// Role selects the work, where a package has several kinds of child. At is for [Reaching].
+	// Role selects the work, where a package has several kinds of child. At is for [SignalAt].
 	Role, At string
 	// Options holds a lease, a batch size and any further text, as in "300ms 20".
 	Options string

@@ -1,0 +1,105 @@
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+)
+
+// localServer returns a server and the URL on which it listens.
+func localServer(handler http.Handler) (*http.Server, <-chan string) {
+	url := make(chan string, 1)
+	return &http.Server{Addr: "127.0.0.1:0", Handler: handler, BaseContext: func(l net.Listener) context.Context {
+		url <- "http://" + l.Addr().String()
+		return context.Background()
+	}}, url
+}
+
+func TestServeAnswersDuringTheDrainPeriod(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := postgrestest.New(t)
+	app := configuredApp(t, pool, daybook.Config{DrainPeriod: time.Hour}, apptest.RegisterShop)
+	livetest.Check(t, app.Migrate(t.Context()))
+	mux := http.NewServeMux()
+	mux.Handle("POST /ready", app.Readiness())
+	mux.HandleFunc("POST /order", func(w http.ResponseWriter, r *http.Request) {
+		_, err := app.Send(r.Context(), "1", apptest.Place{500})
+		fmt.Fprint(w, errors.Join(err, apptest.WaitIdle(t, app)))
+	})
+	server, listening := localServer(mux)
+	client := &http.Client{Transport: &http.Transport{}}
+	defer client.CloseIdleConnections()
+	ctx, terminate := context.WithCancel(t.Context())
+	livetest.Check(t, app.Run(ctx, daybook.Serve(server), func(ctx context.Context) error {
+		defer server.Close() // ends the hour
+		url := <-listening
+		terminate()
+		<-ctx.Done()
+		for path, status := range map[string]int{"/ready": 503, "/order": 200} {
+			response, err := client.Post(url+path, "", nil)
+			if err != nil {
+				return err
+			}
+			body, err := io.ReadAll(response.Body)
+			if response.Body.Close(); err != nil || response.StatusCode != status || !response.Close || status == 200 && string(body) != "<nil>" {
+				t.Errorf("%s: status %d, closes %v: %s, %v", path, response.StatusCode, response.Close, body, err)
+			}
+		}
+		return nil
+	}))
+	apptest.WantStatus(t, pool, apptest.OrderStatus, "1", "shipped")
+}
+
+func TestFailureAndCloseSkipTheDrainPeriod(t *testing.T) {
+	t.Parallel()
+	pool, failure := postgrestest.New(t), errors.New("the import failed")
+	for _, want := range []error{failure, nil} {
+		app := configuredApp(t, pool, daybook.Config{DrainPeriod: time.Hour}, func(*daybook.App) {})
+		server, listening := localServer(nil)
+		err := app.Run(t.Context(), daybook.Serve(server), func(context.Context) error {
+			if <-listening; want == nil {
+				go app.Close()
+			}
+			return want
+		})
+		if !errors.Is(err, want) {
+			t.Errorf("Run returned %v, want %v", err, want)
+		}
+	}
+}
+
+func TestDefaultDrainPeriodDependsOnTheSignal(t *testing.T) {
+	testscale.Long(t)
+	pool := postgrestest.New(t)
+	for stop, least := range map[os.Signal]time.Duration{syscall.SIGTERM: 5 * time.Second, os.Interrupt: time.Second} {
+		ctx, release := signal.NotifyContext(t.Context(), stop)
+		server, listening := localServer(nil)
+		var sent time.Time
+		livetest.Check(t, apptest.New(t, pool, func(*daybook.App) {}).Run(ctx, daybook.Serve(server), func(context.Context) error {
+			<-listening
+			self, err := os.FindProcess(os.Getpid())
+			if sent = time.Now(); err != nil {
+				return err
+			}
+			return self.Signal(stop)
+		}))
+		if release(); time.Since(sent) < least {
+			t.Errorf("%v: stopped after %v, want at least %v", stop, time.Since(sent), least)
+		}
+	}
+}

@@ -1,0 +1,136 @@
+package e2e_test
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+)
+
+type cardAdded struct {
+	Number string `json:"-"`
+}
+
+// registerCards has the finding json-hidden-field, unless opts correct it.
+func registerCards(opts ...eventstore.TypeOption) func(*daybook.App) {
+	events := eventstore.NewCatalog(eventstore.TypeOf[cardAdded]("card.added", opts...))
+	return func(app *daybook.App) {
+		daybook.Aggregate(app, aggregate.Define("card", func(n int, _ cardAdded) int { return n + 1 }, events))
+	}
+}
+
+// admit migrates and opens an App, and returns its log.
+func admit(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config, register func(*daybook.App)) (string, error) {
+	var log strings.Builder
+	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	app := daybook.New(pool, cfg)
+	defer app.Close()
+	register(app)
+	migrateErr := app.Migrate(t.Context())
+	_, err := app.Open(t.Context())
+	if errors.Is(migrateErr, daybook.ErrFinding) != errors.Is(err, daybook.ErrFinding) {
+		t.Errorf("Migrate returned %v, but Open returned %v", migrateErr, err)
+	}
+	return log.String(), err
+}
+
+func wantStoredFindings(t *testing.T, pool *pgxpool.Pool, want ...string) {
+	t.Helper()
+	stored, err := findingstore.List(t.Context(), pool, "")
+	var got []string
+	for _, f := range stored {
+		got = append(got, f.ID()+map[bool]string{true: " accepted"}[f.Accepted])
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("stored findings are %q (error %v), want %q", got, err, want)
+	}
+}
+
+func TestFindingsAreLoggedStoredRefusedAndAccepted(t *testing.T) {
+	t.Parallel()
+	const id = "json-hidden-field:card.added"
+	pool := postgrestest.New(t)
+
+	log, err := admit(t, pool, daybook.Config{}, registerCards())
+	if err != nil || strings.Count(log, "code=json-hidden-field subject=card.added") != 1 {
+		t.Errorf("error %v, log:\n%s", err, log)
+	}
+	wantStoredFindings(t, pool, id)
+
+	_, err = admit(t, pool, daybook.Config{Strict: true, Accept: []string{"json-hidden-field:other"}}, registerCards())
+	if apptest.WantError(t, err, "[Number]", "MsgpackJSONTags", `add "`+id+`" to Config.Accept`); !errors.Is(err, daybook.ErrFinding) {
+		t.Errorf("the error does not match ErrFinding: %v", err)
+	}
+
+	for _, accepted := range []string{"json-hidden-field", id} {
+		log, err := admit(t, pool, daybook.Config{Strict: true, Accept: []string{accepted}}, registerCards())
+		if err != nil || strings.Contains(log, "finding") {
+			t.Errorf("accepting %s: error %v, log:\n%s", accepted, err, log)
+		}
+		wantStoredFindings(t, pool, id+" accepted")
+	}
+
+	_, err = admit(t, pool, daybook.Config{Strict: true}, registerCards(eventstore.EncodedAs(eventstore.MsgpackJSONTags)))
+	livetest.Check(t, err)
+	wantStoredFindings(t, pool)
+}
+
+func TestStrictAllowsARollback(t *testing.T) {
+	t.Parallel()
+	pool, strict := postgrestest.New(t), daybook.Config{Strict: true}
+	inline := apptest.StatusView("inline_status")
+	inline.Inline = true
+	old := func(app *daybook.App) { apptest.RegisterOrders(app) }
+	next := func(app *daybook.App) { old(app); app.Project(inline) }
+	forgetful := func(app *daybook.App) { old(app); app.Project(apptest.OrderStatus) }
+
+	for _, release := range []func(*daybook.App){old, next, old} {
+		_, err := admit(t, pool, strict, release)
+		livetest.Check(t, err)
+	}
+	wantStoredFindings(t, pool, "inline-projection-unregistered:inline_status")
+
+	app := daybook.New(pool, strict)
+	defer app.Close()
+	forgetful(app)
+	apptest.WantError(t, app.Migrate(t.Context()), "Config.Strict", `"inline_status" will miss`)
+	if livetest.QueryValue[bool](t, pool, "SELECT to_regclass('readmodels.order_status') IS NOT NULL") {
+		t.Error("the refused release was installed")
+	}
+
+	_, err := admit(t, pool, daybook.Config{}, forgetful)
+	livetest.Check(t, err)
+	if _, err := admit(t, pool, strict, forgetful); !errors.Is(err, daybook.ErrFinding) {
+		t.Errorf("turning Strict on passes for a rollback: %v", err)
+	}
+	_, err = admit(t, pool, strict, old) // it restarts after the rollback
+	livetest.Check(t, err)
+}
+
+func TestFindingsListsTheCurrentOnes(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := postgrestest.New(t)
+	quiet := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
+	if found, err := quiet.Findings(t.Context()); err != nil || len(found) != 0 {
+		t.Fatalf("found %v, error %v", found, err)
+	}
+	apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app); app.Publish("orders", apptest.NewRecorder()) }))
+	livetest.Eventually(t, "the relay is noticed", func() bool {
+		found, err := quiet.Findings(t.Context())
+		livetest.Check(t, err)
+		return len(found) == 1 && found[0].Code == "events-not-published"
+	})
+}

@@ -1,0 +1,215 @@
+package e2e_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/eventstoretest"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// Versions of one stored type.
+type (
+	goldenAmount struct{ Amount int64 }
+	goldenSum    struct{ Sum int64 }
+	goldenText   struct{ Amount string }
+	goldenNote   struct {
+		Amount int64
+		Note   string
+	}
+	goldenAlias struct {
+		Sum int64 `msgpack:",alias:Amount"`
+	}
+	goldenTree struct {
+		Left, Right []goldenTree
+		ByName      map[string]*goldenAmount
+		Total       goldenAmount
+	}
+)
+
+type goldenCheck func(t testing.TB, path string)
+
+func goldenEvents[E any](name string, opts ...eventstore.TypeOption) goldenCheck {
+	return func(t testing.TB, path string) {
+		eventstoretest.CheckShapes(t, path, eventstore.NewCatalog(eventstore.TypeOf[E](name, opts...)))
+	}
+}
+
+func goldenApp(register func(*daybook.App)) goldenCheck {
+	return func(t testing.TB, path string) { daybooktest.CheckShapes(t, path, daybook.Config{}, register) }
+}
+
+// goldenUses stores a T in each possible way.
+func goldenUses[T any](steps ...eventstore.TypeOption) map[string]goldenCheck {
+	events := eventstore.NewCatalog(eventstore.TypeOf[T]("paid", steps...))
+	return map[string]goldenCheck{
+		"catalog": goldenEvents[T]("paid", steps...),
+		"aggregate": goldenApp(func(app *daybook.App) {
+			daybook.Aggregate(app, aggregate.Define("fine", func(n int, _ T) int { return n }, events))
+		}),
+		"view": goldenApp(func(app *daybook.App) {
+			app.Project(projection.View[string, int64]{Name: "paid", Version: 1, Events: events, Folds: []projection.Fold[string, int64]{
+				projection.On(projection.ByStream, func(n int64, _ projection.Event[T]) int64 { return n }),
+			}})
+		}),
+		"command": goldenApp(func(app *daybook.App) {
+			daybook.Handle(app, "pay", func(context.Context, string, T) (bus.Reply, error) { return bus.Reply{}, nil }, bus.Upcasters(steps...))
+		}),
+		"saga": goldenApp(apptest.WithSagas(saga.Define(saga.Process[T]{
+			Name: "refund", Version: 1, Events: apptest.Events, StateUpcasters: steps,
+			Start: saga.StartOn(func(saga.Event[apptest.Placed]) (s T) { return s }),
+			Steps: []saga.Step[T]{{Name: "pay", Send: saga.Send(func(T) (string, apptest.Pay) { return "1", apptest.Pay{} }), NothingToUndo: "test"}},
+		}))),
+	}
+}
+
+// goldenFailure captures the failure of a check.
+type goldenFailure struct {
+	testing.TB
+	err error
+}
+
+func (f *goldenFailure) Fatalf(format string, args ...any) { f.Fatal(fmt.Sprintf(format, args...)) }
+func (f *goldenFailure) Fatal(args ...any) {
+	f.err = errors.New(fmt.Sprint(args...))
+	runtime.Goexit()
+}
+
+type goldenFile struct {
+	t    *testing.T
+	path string
+}
+
+func newGoldenFile(t *testing.T) goldenFile {
+	return goldenFile{t, filepath.Join(t.TempDir(), "testdata", "shapes.json")}
+}
+
+func (g goldenFile) run(check goldenCheck, update bool) error {
+	g.t.Setenv("DAYBOOK_UPDATE_SHAPES", strconv.FormatBool(update))
+	failure := &goldenFailure{TB: g.t}
+	var done sync.WaitGroup
+	done.Go(func() { check(failure, g.path) })
+	done.Wait()
+	return failure.err
+}
+
+func (g goldenFile) content() []byte {
+	data, err := os.ReadFile(g.path)
+	livetest.Check(g.t, err)
+	return data
+}
+
+// accepts expects check to fail with want until the file is updated.
+func (g goldenFile) accepts(check goldenCheck, want string) {
+	g.t.Helper()
+	apptest.WantError(g.t, g.run(check, false), want, "DAYBOOK_UPDATE_SHAPES=1")
+	livetest.Check(g.t, g.run(check, true))
+	livetest.Check(g.t, g.run(check, false))
+}
+
+func (g goldenFile) refuses(check goldenCheck, want string) {
+	g.t.Helper()
+	before := g.content()
+	apptest.WantError(g.t, g.run(check, false), want)
+	apptest.WantError(g.t, g.run(check, true), want)
+	if !bytes.Equal(g.content(), before) {
+		g.t.Error("a refused update changed the file")
+	}
+}
+
+func TestGoldenFileRefusesUndeclaredChanges(t *testing.T) {
+	rename, drop := eventstore.RenameField(1, "Amount", "Sum"), eventstore.DropField(1, "Note")
+	for use, first := range goldenUses[goldenAmount]() {
+		t.Run(use, func(t *testing.T) {
+			g := newGoldenFile(t)
+			g.accepts(first, "does not exist")
+			g.refuses(goldenUses[goldenSum]()[use], `RenameField(1, "Amount", "Sum")`)
+			g.refuses(goldenUses[goldenText]()[use], "Upcast(1,")
+			g.accepts(goldenUses[goldenNote]()[use], ".Note string (version 1")
+			if use == "view" { // a consumer may read fewer fields
+				g.accepts(first, `- projection paid: "paid".Note string`)
+			} else {
+				g.refuses(first, `DropField(1, "Note")`)
+			}
+			g.accepts(goldenUses[goldenSum](rename, drop)[use], ".Sum int64 (version 2")
+			g.refuses(goldenUses[goldenSum](drop)[use], `"Amount" would be lost`)
+			g.refuses(goldenUses[goldenNote]()[use], "version 2")
+		})
+	}
+}
+
+func TestGoldenFileRemembersFormerNames(t *testing.T) {
+	g := newGoldenFile(t)
+	g.accepts(goldenEvents[goldenAmount]("paid"), "does not exist")
+	g.accepts(goldenEvents[goldenAlias]("paid"), ".Sum int64")
+	g.refuses(goldenEvents[goldenSum]("paid"), `"Amount" would be lost`)
+	g.accepts(goldenEvents[goldenAlias]("settled", eventstore.RenamedFrom("paid")), `"settled"`)
+	g.refuses(goldenEvents[goldenAlias]("settled"), `RenamedFrom("paid")`)
+}
+
+// A json tag keeps the name of new payloads, but not of those from before the switch.
+func TestGoldenFileRemembersFormerCodecs(t *testing.T) {
+	type before struct {
+		Amount int64 `json:"amount"`
+	}
+	type renamed struct {
+		Sum int64 `json:"amount"`
+	}
+	type pinned struct {
+		Sum int64 `json:"amount" msgpack:"Amount"`
+	}
+	g, tags := newGoldenFile(t), eventstore.EncodedAs(eventstore.MsgpackJSONTags)
+	g.accepts(goldenEvents[before]("paid"), "does not exist")
+	g.accepts(goldenEvents[before]("paid", tags), ".amount int64")
+	g.refuses(goldenEvents[renamed]("paid", tags), `msgpack:"Amount"`)
+	livetest.Check(t, g.run(goldenEvents[pinned]("paid", tags), false))
+	g.accepts(goldenEvents[renamed]("paid", tags, eventstore.RenameField(1, "Amount", "Sum")), "version 2")
+}
+
+func TestGoldenFileReportsMissingRegistrations(t *testing.T) {
+	g := newGoldenFile(t)
+	apptest.WantError(t, g.run(goldenApp(func(*daybook.App) {}), true), "nothing to check")
+	g.accepts(goldenUses[goldenAmount]()["saga"], "does not exist")
+	g.refuses(goldenApp(apptest.WithSagas()), `"saga state refund v1" is no longer registered`)
+	g.refuses(goldenApp(func(app *daybook.App) { app.Project(nil) }), "argument 1 is nil")
+}
+
+func TestGoldenFileAfterEditing(t *testing.T) {
+	g, check := newGoldenFile(t), goldenEvents[goldenTree]("tree")
+	g.accepts(check, "does not exist")
+	original := g.content()
+	save := func(text string) { livetest.Check(t, os.WriteFile(g.path, []byte(text), 0o644)) }
+
+	save("\ufeff" + string(bytes.ReplaceAll(original, []byte("\n"), []byte(" \r\n"))))
+	livetest.Check(t, g.run(check, false))
+	livetest.Check(t, g.run(check, true))
+	if !bytes.Equal(g.content(), original) {
+		t.Errorf("an update without changes wrote\n%s\nwant\n%s", g.content(), original)
+	}
+	for text, want := range map[string]string{
+		"":                   "line 1",
+		"[\n<<<<<<< HEAD\n":  "line 2",
+		"\xff\xfe[\x00]\x00": "not UTF-8",
+		`[{"name": "tree"}]`: `entry 1 ("tree") needs`,
+		`[{"shape": 3}]`:     "malformed",
+	} {
+		save(text)
+		g.refuses(check, want)
+	}
+}

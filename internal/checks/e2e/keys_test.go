@@ -1,0 +1,55 @@
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+)
+
+func TestDuplicateWithoutARequestIsReported(t *testing.T) {
+	t.Parallel()
+	app, warnings := apptest.NewLogged(t, postgrestest.New(t))
+	orders := apptest.RegisterOrders(app)
+	for range 3 {
+		_, err := orders.Handle(t.Context(), "1", apptest.Pay{}.Decide, aggregate.WithIdempotencyKey("a"))
+		livetest.Check(t, err)
+		_, err = aggregate.Transact(t.Context(), app.Store(), func(*aggregate.Work) error { return nil }, aggregate.WithIdempotencyKey("b", aggregate.ForRequest(nil)))
+		livetest.Check(t, err)
+	}
+	if log := warnings(); strings.Count(log, "key-without-request") != 1 || !strings.Contains(log, "handle order") {
+		t.Errorf("want one finding, about Handle: %s", log)
+	}
+}
+
+func TestTransactChecksTheVersionOfTheAddressedAggregate(t *testing.T) {
+	t.Parallel()
+	type payBoth struct{ Other string }
+	app := apptest.New(t, postgrestest.New(t), func(app *daybook.App) {
+		orders := apptest.RegisterOrders(app)
+		daybook.Handle(app, "order.pay-both", func(ctx context.Context, id string, c payBoth) (bus.Reply, error) {
+			receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
+				return errors.Join(orders.In(w, c.Other).Decide(apptest.Pay{}.Decide), orders.In(w, id).Decide(apptest.Pay{}.Decide))
+			})
+			return bus.Reply{Token: receipt.Token}, err
+		})
+	})
+	apptest.PlaceOrder(t, app, "1")
+	for _, c := range []struct {
+		key     string
+		version eventstore.Version
+		want    error
+	}{{"a", 2, aggregate.ErrVersion}, {"a", 1, nil}, {"a", 1, nil}, {"b", 1, aggregate.ErrVersion}, {"b", 2, nil}} {
+		if _, err := app.Send(t.Context(), "1", payBoth{"2"}, bus.WithKey(c.key), bus.IfVersion(eventstore.Exactly(c.version))); !errors.Is(err, c.want) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

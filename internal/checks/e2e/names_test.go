@@ -1,0 +1,320 @@
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/inbox"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/schedule"
+)
+
+// part registers a part of a release.
+type part = func(*daybook.App)
+
+func (f fineLog) release(cfg daybook.Config, parts ...part) *daybook.App {
+	cfg.Logger = f.log.Logger()
+	app := daybook.New(f.pool, cfg)
+	f.Cleanup(app.Close)
+	for _, register := range parts {
+		register(app)
+	}
+	return app
+}
+
+func (f fineLog) migrate(parts ...part) error {
+	return f.release(daybook.Config{}, parts...).Migrate(f.Context())
+}
+
+// refuseRelease expects a refusal that records and installs nothing.
+func (f fineLog) refuseRelease(remedy string, parts ...part) {
+	f.Helper()
+	state := func() string {
+		return f.recorded() + livetest.QueryValue[string](f, f.pool, "SELECT count(*)::text FROM daybook.consumers")
+	}
+	before, err := state(), f.migrate(parts...)
+	if !errors.Is(err, daybook.ErrIncompatibleChange) || state() != before {
+		f.Fatalf("want a refusal that changes nothing, got %v", err)
+	}
+	apptest.WantError(f.T, err, remedy)
+}
+
+// wantFindings deploys a release, and compares the IDs of its findings.
+func (f fineLog) wantFindings(want string, parts ...part) {
+	f.Helper()
+	app := f.release(daybook.Config{}, parts...)
+	defer app.Close()
+	livetest.Check(f, app.Migrate(f.Context()))
+	found, err := app.Findings(f.Context())
+	livetest.Check(f, err)
+	var ids []string
+	for _, one := range found {
+		ids = append(ids, one.ID())
+	}
+	if slices.Sort(ids); strings.Join(ids, " ") != want {
+		f.Errorf("findings %v, want %q", found, want)
+	}
+}
+
+// forgetNames makes the store look as releases without the check of names leave it.
+func (f fineLog) forgetNames() {
+	livetest.Exec(f, f.pool, "DELETE FROM daybook.shapes WHERE scope = 'names'")
+}
+
+func category[E any](name, event string) part {
+	return func(app *daybook.App) {
+		daybook.Aggregate(app, aggregate.Define(name, func(_, e E) E { return e }, eventstore.NewCatalog(eventstore.TypeOf[E](event))))
+	}
+}
+
+func orders(app *daybook.App) { apptest.RegisterOrders(app) }
+
+func TestRenamedCategoryIsRefused(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	const remedy = "`aggregate.Define(\"fine\", ...)`"
+	fines, penalties := category[paidAmount]("fine", "fine.paid"), category[paidAmount]("penalty", "fine.paid")
+	f.write(finePaid[paidAmount](), paidAmount{1})
+	f.refuseRelease(remedy, penalties) // no shapes are recorded yet
+
+	livetest.Check(t, f.migrate(fines))
+	f.refuseRelease(remedy, category[paidAmount]("penalty", "penalty.paid"))
+	f.forgetNames()
+	f.refuseRelease(remedy, penalties)
+	renamed := f
+	renamed.category = "penalty"
+	apptest.WantError(t, renamed.check(finePaid[paidAmount]()), remedy)
+	_, err := f.release(daybook.Config{}, penalties).Open(t.Context())
+	apptest.WantError(t, err, remedy, `"renamed-aggregate:fine"`)
+
+	livetest.Check(t, f.release(daybook.Config{Strict: true, Accept: []string{"renamed-aggregate:fine"}}, penalties).Migrate(t.Context()))
+}
+
+func TestUnclaimedCategoryIsAFinding(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	fines, tolls := category[paidAmount]("fine", "fine.paid"), category[paidNoted]("toll", "toll.paid")
+	f.wantFindings("", orders, fines)
+	f.write(finePaid[paidAmount](), paidAmount{1})
+	f.category = "note" // appended to without an aggregate
+	f.write(apptest.Events, apptest.Shipped{})
+
+	if err := f.release(daybook.Config{Strict: true}, orders, tolls).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
+		t.Errorf("a strict release swaps a category: %v", err)
+	}
+	f.wantFindings("renamed-aggregate:fine", orders, tolls)
+	f.category = "toll"
+	f.write(eventstore.NewCatalog(eventstore.TypeOf[paidNoted]("toll.paid")), paidNoted{})
+	livetest.Check(t, f.release(daybook.Config{Strict: true}, orders, fines).Migrate(t.Context()))
+	f.wantFindings("unclaimed-aggregate:toll", orders, fines)
+	f.wantFindings("", orders, fines, tolls)
+}
+
+func mailer(name string, more ...projection.Handler) part {
+	return func(app *daybook.App) {
+		app.Project(projection.Projection{Name: name, Version: 1, Events: apptest.Events, Handlers: append(more,
+			projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[apptest.Placed]) error {
+				return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mail", Key: e.Stream.ID, Type: "mail.send", Data: []byte("x")})
+			}))})
+	}
+}
+
+func nightly(name string) part {
+	return func(app *daybook.App) {
+		app.Schedule(schedule.Job{Name: name, Cron: "0 0 * * *", Run: func(context.Context, schedule.Firing) error { return nil }})
+	}
+}
+
+func channelBroker(t *testing.T) *gochannel.GoChannel {
+	broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
+	t.Cleanup(func() { _ = broker.Close() })
+	return broker
+}
+
+func TestRenamedWorkersAreRefused(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	broker := channelBroker(t)
+	stock := func(name string) part {
+		return func(app *daybook.App) {
+			app.Inbox(broker, inbox.Config{Name: name, Topic: "orders"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
+		}
+	}
+	old := apptest.Start(t, f.release(daybook.Config{}, orders, mailer("mail"), nightly("report"), stock("stock")))
+	apptest.PlaceOrder(t, old, "1")
+	livetest.Until(t, f.pool, "all have run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
+		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'dispatcher') AND
+		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND EXISTS (SELECT FROM daybook.outbox WHERE topic = 'mail')`)
+	for range 2 { // beside the old release, and after one that recorded no names
+		f.refuseRelease("`Name: \"mail\"`", orders, mailer("letters"), nightly("report"), stock("stock"))
+		f.refuseRelease("`Name: \"report\"`", orders, mailer("mail"), nightly("summary"), stock("stock"))
+		f.refuseRelease("`Name: \"stock\"`", orders, mailer("mail"), nightly("report"), stock("inventory"))
+		old.Close()
+		f.forgetNames()
+		livetest.Exec(t, f.pool, "UPDATE daybook.schedules SET seen_at = seen_at - interval '10 minutes'")
+	}
+	apptest.WantError(t, f.release(daybook.Config{Roles: []daybook.Role{daybook.API}}, orders, stock("inventory")).Migrate(t.Context()), "renamed-inbox:stock")
+
+	f.wantFindings("", orders, mailer("mail"), mailer("letters"), nightly("report"), stock("stock"))
+	f.wantFindings("unclaimed-inbox:stock unclaimed-job:report unclaimed-projection:letters", orders, mailer("mail"))
+	_, _, err := registry.Retire(t.Context(), f.pool, "daybook", "stock", "ann", "replaced")
+	livetest.Check(t, err)
+	f.wantFindings("", orders, mailer("mail"), mailer("letters"), nightly("report"), stock("inventory"))
+}
+
+func TestReplacedProjectionIsAFindingUnlessItRepeatsAllEvents(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	onPaid := projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Paid]) error { return nil })
+	view := func(name string) part { return func(app *daybook.App) { app.Project(apptest.StatusView(name)) } }
+	f.wantFindings("", mailer("mail", onPaid), view("status"))
+	f.wantFindings("unclaimed-projection:status", mailer("mail", onPaid), view("state"))
+	f.wantFindings("renamed-projection:mail unclaimed-projection:status", mailer("letters"), view("state"))
+}
+
+func TestApplicationsThatShareAStoreKeepTheirNames(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	shop := apptest.Start(t, f.release(daybook.Config{}, orders, mailer("mail"), nightly("report")))
+	apptest.PlaceOrder(t, shop, "1")
+	livetest.Until(t, f.pool, "the job is stored", "SELECT EXISTS (SELECT FROM daybook.schedules)")
+	shop.Close()
+	fines := category[paidAmount]("fine", "fine.paid")
+	f.wantFindings("", fines)
+	f.wantFindings("", fines, mailer("letters"), nightly("summary"))
+	f.wantFindings("", orders, mailer("mail"), nightly("report"))
+
+	livetest.Exec(t, f.pool, `UPDATE daybook.shapes SET record = jsonb_set(record, '{aggregate order,seen}', '"2000-01-01T00:00:00Z"') WHERE scope = 'names'`)
+	f.wantFindings("unclaimed-aggregate:order", fines, mailer("letters"), nightly("summary"))
+}
+
+func TestProgramsThatShareAnAggregateKeepTheirWorkers(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	broker := channelBroker(t)
+	program := func(name string) part {
+		return func(app *daybook.App) {
+			orders(app)
+			mailer(name)(app)
+			nightly(name + "-report")(app)
+			app.Inbox(broker, inbox.Config{Name: name + "-inbox", Topic: "orders"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
+		}
+	}
+	recordAsAnotherProgram := func() {
+		livetest.Exec(t, f.pool, `UPDATE daybook.shapes SET record = (SELECT jsonb_object_agg(key,
+			CASE WHEN key LIKE '% mail%' THEN value || '{"application": 1, "programs": ["example.com/mail"]}' || jsonb_build_object('seen', now()) ELSE value END)
+			FROM jsonb_each(record)) WHERE scope = 'names'`)
+	}
+	apptest.PlaceOrder(t, apptest.Start(t, f.release(daybook.Config{}, program("mail"))), "1")
+	livetest.Until(t, f.pool, "all run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
+		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'dispatcher') AND
+		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND
+		(SELECT count(DISTINCT consumer) = 2 FROM daybook.segments WHERE consumer LIKE 'mail%' AND owner <> '')`)
+	recordAsAnotherProgram()
+	f.wantFindings("", program("billing"))
+	f.refuseRelease("`Name: \"billing\"`", program("invoices"))
+
+	f.forgetNames() // the running program is not known
+	if err := f.release(daybook.Config{Strict: true}, program("audit"), mailer("billing")).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
+		t.Errorf("a strict release: %v", err)
+	}
+	both := []part{program("audit"), mailer("billing")}
+	f.wantFindings("renamed-inbox:mail-inbox renamed-job:mail-report renamed-projection:mail", both...)
+	recordAsAnotherProgram()
+	f.wantFindings("", both...)
+}
+
+func command[C any](name string) part {
+	return func(app *daybook.App) {
+		daybook.Handle(app, name, func(context.Context, string, C) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey())
+	}
+}
+
+func TestRenamedCommandIsNoticed(t *testing.T) {
+	testscale.Long(t)
+	type settle paidAmount
+	f, ctx := newFineLog(t), t.Context()
+	old := f.release(daybook.Config{}, orders, command[paidAmount]("fine.pay"))
+	livetest.Check(t, old.Migrate(ctx))
+	apptest.PlaceOrder(t, old, "1") // stores an idempotency key
+	_, err := old.Enqueue(ctx, "1", paidAmount{500})
+	livetest.Check(t, err)
+	f.refuseRelease("`daybook.Command(app, \"fine.pay\", ...)`", orders, command[settle]("fine.settle"))
+	apptest.WantError(t, f.release(daybook.Config{Strict: true}, orders, command[paidSum]("fine.settle")).Migrate(ctx), "renamed-command:fine.pay")
+	f.wantFindings("unclaimed-command:fine.pay", orders)
+
+	livetest.Check(t, apptest.WaitIdle(t, apptest.Start(t, old)))
+	old.Close()
+	f.wantFindings("renamed-command:fine.pay", orders, command[settle]("fine.settle"))
+	apptest.WantError(t, errors.New(f.log.String()), "idempotency key")
+	livetest.Exec(t, f.pool, "UPDATE daybook.outcome_turn SET turn = turn + 2")
+	f.wantFindings("", orders, command[settle]("fine.settle"))
+}
+
+func TestAuditsNeedOnlyTheRuntimeGrants(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	f.wantFindings("", apptest.RegisterShop, mailer("mail"))
+	f.pool = livetest.RuntimeRole(t, f.pool, "daybook")
+	app := f.release(daybook.Config{Strict: true}, apptest.RegisterShop)
+	apptest.PlaceOrder(t, app, "1")
+	if found, err := app.Findings(t.Context()); err != nil || len(found) != 1 || found[0].ID() != "unclaimed-projection:mail" {
+		t.Errorf("findings %v, error %v", found, err)
+	}
+}
+
+func TestRenamedTopicAndGroupAreFindings(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	broker := channelBroker(t)
+	wiring := func(topic, group string) part {
+		return func(app *daybook.App) {
+			apptest.RegisterOrders(app)
+			app.Project(apptest.OrderStatus)
+			app.Sagas(saga.FromBeginning(payOnPlaced("charge")))
+			app.Publish(topic, broker)
+			app.Subscribe(broker, outbox.SubscriptionConfig{Topic: topic, Group: group})
+		}
+	}
+	for id, group := range []string{"shop", "store"} {
+		app := apptest.Start(t, f.release(daybook.Config{}, wiring("orders", group)))
+		apptest.PlaceOrder(t, app, string(rune('1'+id)))
+		livetest.Check(t, apptest.WaitIdle(t, app))
+		app.Close()
+	}
+	wantPayments(t, f.pool, "1 2") // checkpoints do not depend on the group
+	f.wantFindings("unclaimed-group:shop", wiring("orders", "store"))
+	f.forgetNames()
+	f.wantFindings("renamed-topic:orders unclaimed-group:shop", wiring("sales", "store"))
+	f.wantFindings("unclaimed-group:shop", wiring("orders", "store"))
+}
+
+func TestChangedStepsAndRemovedSagasAreFindings(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	app := apptest.Start(t, f.release(daybook.Config{}, apptest.WithSagas(payUntilShipped("pay"), saga.NewReactor("idle", apptest.Events,
+		saga.When(func(e saga.Event[apptest.Shipped]) (string, apptest.Pay) { return e.Stream.ID, apptest.Pay{} })))))
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	app.Close()
+	f.wantFindings("unclaimed-saga:idle", apptest.WithSagas(payUntilShipped("pay")))
+	f.wantFindings("saga-steps-changed:checkout unclaimed-saga:idle", apptest.WithSagas(payUntilShipped("charge")))
+	f.wantFindings("saga-steps-changed:checkout unclaimed-saga:idle", apptest.WithSagas(apptest.Checkout)) // adds a step
+}

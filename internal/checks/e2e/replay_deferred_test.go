@@ -1,0 +1,79 @@
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/projection"
+)
+
+func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
+	version := func(n int, result error) projection.Projection {
+		return projection.Projection{Name: "receipts", Version: n, Events: apptest.Events, Handlers: []projection.Handler{
+			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error { return result }),
+		}}
+	}
+	catchUp := func(r *receipts, p projection.Projection, token eventstore.Token) error {
+		livetest.Check(r.t, projection.Install(r.t.Context(), r.pool, p))
+		runner, err := projection.NewRunner(r.pool, r.store.Log(), projection.Config{Attempts: 1}, p)
+		livetest.Check(r.t, err)
+		return runner.CatchUp(r.t.Context(), token)
+	}
+	fixed, manual := version(2, nil), version(2, nil)
+	manual.ManualSwitch = true
+	deploy := func(r *receipts) *daybook.App {
+		return apptest.Start(r.t, apptest.New(r.t, r.pool, func(app *daybook.App) { app.Project(fixed) }))
+	}
+	for name, wait := range map[string]func(*receipts, eventstore.Token) error{
+		"CatchUp":  func(r *receipts, token eventstore.Token) error { return catchUp(r, fixed, token) },
+		"WaitIdle": func(r *receipts, _ eventstore.Token) error { return apptest.WaitIdle(r.t, deploy(r)) },
+		"WaitFor": func(r *receipts, token eventstore.Token) error {
+			deploy(r)
+			ctx, cancel := context.WithTimeout(r.t.Context(), livetest.Timeout)
+			defer cancel()
+			return projection.NewWaiter(r.pool, projection.WaiterConfig{}).WaitFor(ctx, token, fixed)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newReceipts(t)
+			token := apptest.PlaceOrder(t, r.app, "a").Token
+			for _, p := range []projection.Projection{version(1, errors.New("bug")), manual} { // both need an operator
+				if err := catchUp(r, p, token); !errors.Is(err, projection.ErrParked) {
+					t.Fatalf("version %d: %v, want ErrParked", p.Version, err)
+				}
+			}
+			livetest.Check(t, wait(r, token))
+			if state := livetest.QueryValue[string](t, r.pool, "SELECT state FROM daybook.letters WHERE version = 2"); state != "applied" {
+				t.Errorf("the deferred event is %s", state)
+			}
+		})
+	}
+}
+
+func TestDeferredEventResumesInARetiredVersion(t *testing.T) {
+	r := newReceipts(t)
+	var fixed atomic.Bool
+	r.deploy(1, nil)
+	r.deploy(2, func(string) bool { return !fixed.Load() })
+	r.want(2, 0, 4)
+	r.place("a", "a")
+	livetest.Until(t, r.pool, "both versions block the key", "SELECT count(*) = 2 FROM daybook.parked")
+	fixed.Store(true)
+	livetest.Check(t, pgx.BeginFunc(t.Context(), r.pool, func(tx pgx.Tx) error {
+		retry := &pgx.Batch{}
+		parking.Owner{Consumer: "receipts", Version: 2}.RetryNow(retry, nil, false)
+		return errors.Join(registry.Fence(t.Context(), tx, registry.Ref{Name: "receipts", Version: 2}), tx.SendBatch(t.Context(), retry).Close())
+	}))
+	livetest.Until(t, r.pool, "the retired version catches up", "SELECT count(*) = 2 FROM receipts_v1.receipts")
+	r.want(2, 2, 4)
+}

@@ -1,0 +1,142 @@
+package e2e_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+func payOnPlaced(name string) saga.Definition {
+	return saga.NewReactor(name, apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, apptest.Pay) { return e.Stream.ID, apptest.Pay{} }))
+}
+
+// payUntilShipped is a process of one step, which waits for the order to be shipped.
+func payUntilShipped(step string) saga.Definition {
+	type state struct{ Order string }
+	return saga.Define(saga.Process[state]{
+		Name: "checkout", Version: 1, Events: apptest.Events,
+		Start: saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{e.Stream.ID} }),
+		Steps: []saga.Step[state]{{
+			Name: step, Send: saga.Send(func(s state) (string, apptest.Pay) { return s.Order, apptest.Pay{} }), NothingToUndo: "test",
+			Succeeded: []saga.Answer[state]{saga.OnKey(
+				saga.KeyOf(func(e saga.Event[apptest.Shipped]) string { return e.Stream.ID }), func(s state, _ saga.Event[apptest.Shipped]) state { return s })},
+		}},
+	})
+}
+
+// deploySagas runs an App that gives up after one attempt, and returns its log.
+func deploySagas(t *testing.T, pool *pgxpool.Pool, definitions ...saga.Definition) (*daybook.App, *livetest.LogBuffer) {
+	t.Helper()
+	log := new(livetest.LogBuffer)
+	app := daybook.New(pool, daybook.Config{Logger: log.Logger(), Sagas: saga.Config{Attempts: 1, Poll: 20 * time.Millisecond}})
+	apptest.WithSagas(definitions...)(app)
+	return apptest.Start(t, app), log
+}
+
+func wantPayments(t *testing.T, pool *pgxpool.Pool, want string) {
+	t.Helper()
+	const sql = `SELECT coalesce(string_agg(right(stream_id, 1), ' ' ORDER BY position), '') FROM daybook.events WHERE type = 'order.paid'`
+	if got := livetest.QueryValue[string](t, pool, sql); got != want {
+		t.Errorf("paid orders %q, want %q", got, want)
+	}
+}
+
+func TestRenamedSagaIsRefusedUntilTheOldOneIsRetired(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for kind, define := range map[string]func(string) saga.Definition{
+		"reactor": payOnPlaced, "process": func(name string) saga.Definition { return apptest.CheckoutSaga(name, 1) },
+	} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			pool, renamed := postgrestest.New(t), saga.FromNow(define("renamed"))
+			old, _ := deploySagas(t, pool, define("original"))
+			apptest.PlaceOrder(t, old, "1")
+			livetest.Check(t, apptest.WaitIdle(t, old))
+			apptest.WantError(t, apptest.New(t, pool, apptest.WithSagas(renamed)).Migrate(t.Context()), `keep the name "original"`, "daybook saga retire original")
+
+			livetest.Check(t, admin.Operator{DB: pool, Actor: "ann", Reason: "replaced"}.Retire(t.Context(), "original"))
+			next, _ := deploySagas(t, pool, renamed)
+			apptest.PlaceOrder(t, next, "2")
+			livetest.Check(t, apptest.WaitIdle(t, next))
+
+			rolledBack, log := deploySagas(t, pool, define("original"))
+			apptest.WantError(t, errors.New(log.String()), "is retired")
+			livetest.Eventually(t, "the old name stays paused", func() bool {
+				return strings.Contains(fmt.Sprintf("%+v", rolledBack.Health(t.Context()).Parts), "paused")
+			})
+			wantPayments(t, pool, "1 2")
+		})
+	}
+}
+
+func TestInstanceSurvivesARemovedSagaAndARenamedStep(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := postgrestest.New(t)
+	app, _ := deploySagas(t, pool, payUntilShipped("pay"))
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	app.Close()
+
+	app, log := deploySagas(t, pool)
+	apptest.WantError(t, errors.New(log.String()), "unfinished work is not registered", "code=saga-unregistered subject=checkout")
+	apptest.WantError(t, admin.Operator{DB: pool, Actor: "ann", Reason: "removed"}.Retire(t.Context(), "checkout"), "unfinished instances")
+	app.Close()
+
+	app, _ = deploySagas(t, pool, payUntilShipped("charge"))
+	_, err := app.Send(t.Context(), "1", apptest.Ship{})
+	livetest.Check(t, err)
+	livetest.Until(t, pool, "the instance is stuck", `SELECT stuck_text LIKE '%no longer has step "pay"%' FROM daybook.sagas`)
+	livetest.Eventually(t, "health reports it", func() bool { return strings.Contains(app.Health(t.Context()).Reason, "stuck") })
+	app.Close()
+
+	deploySagas(t, pool, payUntilShipped("pay"))
+	livetest.Until(t, pool, "the instance completes", `SELECT state = 'completed' AND stuck = '' FROM daybook.sagas`)
+	wantPayments(t, pool, "1")
+}
+
+func TestFailedReactorCommandIsRedriven(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := postgrestest.New(t)
+	var fixed atomic.Bool
+	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
+		orders := daybook.Aggregate(app, apptest.OrderType)
+		daybook.Command(app, "order.place", orders, apptest.Place.Decide)
+		daybook.Command(app, "order.pay", orders, func(c apptest.Pay, o apptest.Order) ([]apptest.Event, error) {
+			if !fixed.Load() {
+				panic("bug")
+			}
+			return c.Decide(o)
+		})
+		app.Sagas(payOnPlaced("charge"))
+	}))
+	letters, err := deadletter.New(pool, deadletter.Config{})
+	livetest.Check(t, err)
+	apptest.PlaceOrder(t, app, "1")
+	event := livetest.QueryValue[string](t, pool, `SELECT id::text FROM daybook.events`)
+	for _, fix := range []bool{false, true} {
+		apptest.WantError(t, apptest.WaitIdle(t, app), `reactor "charge"`, `order.pay to "order-1"`, event, "redrive")
+		fixed.Store(fix)
+		_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "saga-charge-replies"}), deadletter.Options{Actor: "ann", Reason: "test"})
+		livetest.Check(t, err)
+		livetest.Until(t, pool, "the redrive ends", `SELECT bool_and(state <> 'running') FROM daybook.redrives`)
+	}
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	wantPayments(t, pool, "1")
+}

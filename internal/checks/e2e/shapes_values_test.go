@@ -1,0 +1,217 @@
+package e2e_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+)
+
+// method is a text enum, optionally after an amount. Each test has its own members, which it changes between releases
+// while all types stay the same.
+type method[M members] string
+
+type members interface{ list() *[]string }
+
+func (m method[M]) MarshalText() ([]byte, error) { return []byte(m), nil }
+
+func (m *method[M]) UnmarshalText(text []byte) error {
+	var known M
+	if !slices.Contains(*known.list(), strings.TrimLeft(string(text), "0123456789. ")) {
+		return errors.New("unknown method")
+	}
+	*m = method[M](text)
+	return nil
+}
+
+var methodLists [5][]string
+
+type (
+	removedMembers  struct{}
+	nestedMembers   struct{}
+	rollbackMembers struct{}
+	queuedMembers   struct{}
+	distantMembers  struct{}
+)
+
+func (removedMembers) list() *[]string  { return &methodLists[0] }
+func (nestedMembers) list() *[]string   { return &methodLists[1] }
+func (rollbackMembers) list() *[]string { return &methodLists[2] }
+func (queuedMembers) list() *[]string   { return &methodLists[3] }
+func (distantMembers) list() *[]string  { return &methodLists[4] }
+
+func TestShapesCatchARemovedEnumMember(t *testing.T) {
+	testscale.Long(t)
+	type paid = paidAs[method[removedMembers]]
+	f, known, catalog := newFineLog(t), removedMembers{}.list(), finePaid[paid]()
+	*known = []string{"card", "cheque"}
+	f.deploy(catalog, paid{"card"})
+	f.repeat(1200)
+	f.write(catalog, paid{"cheque"})
+	f.repeat(1200)
+	f.deploy(catalog)
+
+	cfg, rows := f.pool.Config(), new(rowCounter)
+	cfg.ConnConfig.Tracer = rows
+	f.pool = livetest.Connect(t, cfg)
+	if f.deploy(catalog); rows.Load() > 1050 {
+		t.Errorf("a restart read %d rows, want one window and the sample", rows.Load())
+	}
+	*known = []string{"card"}
+	f.refuse(catalog, `field "Amount"`, "position 1202", "unmarshal method")
+	if strings.Contains(f.recorded()+f.check(catalog).Error(), "cheque") {
+		t.Error("a stored value was recorded or printed")
+	}
+	livetest.Check(t, f.check(catalog, "fine.paid"))
+}
+
+func TestStartReadsABoundedPartOfALargeLog(t *testing.T) {
+	testscale.Long(t)
+	type paid = paidAs[method[distantMembers]]
+	f, known, catalog := newFineLog(t), distantMembers{}.list(), finePaid[paid]()
+	fines := category[paid]("fine", "fine.paid")
+	*known = []string{"card", "cash", "cheque"}
+	livetest.Check(t, f.migrate(fines))
+	f.write(catalog, paid{"card"})
+	f.repeat(110_000)
+	f.write(catalog, paid{"cash"})
+	upgrade := func() { livetest.Exec(t, f.pool, "DELETE FROM daybook.shapes WHERE scope ~ '^(values|builds) '") }
+	open := func() (*daybook.App, error) {
+		app := f.release(daybook.Config{}, fines)
+		_, err := app.Open(t.Context())
+		return app, err
+	}
+
+	upgrade()
+	*known = []string{"card", "cheque"}
+	_, err := open()
+	apptest.WantError(t, err, "position 110002")
+	if !livetest.QueryValue[bool](t, f.pool, "SELECT EXISTS (SELECT FROM daybook.shapes WHERE scope = 'values aggregate fine')") {
+		t.Error("a start that failed saved no progress")
+	}
+
+	f.repeat(100_000)
+	f.write(catalog, paid{"cheque"})
+	upgrade()
+	*known = []string{"card", "cash"}
+	app, err := open()
+	livetest.Check(t, err)
+	apptest.WantError(t, errors.New(f.log.String()), "not checked against later events")
+	if found, err := app.Findings(t.Context()); err != nil || len(found) != 1 || found[0].ID() != "unreadable-events:fine.paid" {
+		t.Errorf("findings %v, error %v", found, err)
+	}
+	if _, err := open(); err != nil {
+		t.Errorf("a build that serves cannot restart: %v", err)
+	}
+	apptest.WantError(t, f.migrate(fines), "position 210003")
+}
+
+type feeKey struct{ Name method[nestedMembers] }
+
+func (k feeKey) MarshalText() ([]byte, error)     { return k.Name.MarshalText() }
+func (k *feeKey) UnmarshalText(text []byte) error { return k.Name.UnmarshalText(text) }
+
+func TestShapesSampleEveryFormOfAValue(t *testing.T) {
+	testscale.Long(t)
+	type value = method[nestedMembers]
+	type paid struct {
+		Lines []struct{ Price *value }
+		Fees  map[feeKey]int
+	}
+	price := func(text string) paid { return paid{Lines: []struct{ Price *value }{{new(value(text))}}} }
+	f, known := newFineLog(t), nestedMembers{}.list()
+	for name, codec := range map[string]eventstore.Codec{"packed": eventstore.Msgpack, "json": eventstore.JSON} {
+		f.category, *known = name, []string{"EUR", "DEM", "fee"}
+		catalog := eventstore.NewCatalog(eventstore.TypeOf[paid](name+".paid", eventstore.EncodedAs(codec)))
+		var events []any
+		for i := range 900 {
+			events = append(events, price(fmt.Sprintf("%d.50 EUR", i)))
+		}
+		f.write(catalog, append(events, price("7.50 DEM"), paid{Fees: map[feeKey]int{{"fee"}: 1}})...)
+		f.deploy(catalog)
+		if n := livetest.QueryValue[int](t, f.pool, "SELECT jsonb_array_length(record->'positions') FROM daybook.shapes WHERE scope = $1", "values aggregate "+name); n > 310 {
+			t.Errorf("the sample has %d events", n)
+		}
+		*known = []string{"EUR", "fee"}
+		f.refuse(catalog, `"Lines.Price"`)
+		*known = []string{"EUR", "DEM"}
+		f.refuse(catalog, `"Fees"`)
+	}
+}
+
+func TestRollbackPastAnEnumMemberStartsWithAFinding(t *testing.T) {
+	testscale.Long(t)
+	type paid = paidAs[method[rollbackMembers]]
+	f, known := newFineLog(t), rollbackMembers{}.list()
+	old := category[paid]("fine", "fine.paid")
+	*known = []string{"card"}
+	f.wantFindings("", old)
+
+	*known = []string{"card", "wallet"}
+	next := eventstore.Join(finePaid[paid](), apptest.Events)
+	f.deploy(next, paid{"wallet"})
+	f.deploy(next)
+
+	*known = []string{"card"}
+	f.wantFindings("unreadable-events:fine.paid", old)
+	livetest.Check(t, f.release(daybook.Config{Strict: true}, old).Migrate(t.Context()))
+	f.refuse(next, "unmarshal method")
+}
+
+func TestShapesCatchARemovedEnumMemberOfASagaState(t *testing.T) {
+	testscale.Long(t)
+	type state = paidAs[method[queuedMembers]]
+	f, known := newFineLog(t), queuedMembers{}.list()
+	*known = []string{"", "cheque"}
+	livetest.Check(t, f.migrate(refundSaga[state]()))
+	livetest.Exec(t, f.pool, `
+INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by)
+VALUES ('refund', '1', 1, 1, 'process', 'running', '{}', 'application/msgpack', $1, gen_random_uuid())`,
+		f.encode(finePaid[state](), state{"cheque"}).Events[0].Data)
+	*known = []string{""}
+	f.refuseRelease("unmarshal method", refundSaga[state]())
+}
+
+// grade is an enum that reads unknown members as its zero value.
+type grade int
+
+func (g grade) MarshalText() ([]byte, error) { return []byte([]string{"unknown", "minor"}[g]), nil }
+
+func (g *grade) UnmarshalText(text []byte) error {
+	*g = grade(max(slices.Index([]string{"unknown", "minor"}, string(text)), 0))
+	return nil
+}
+
+func TestEnumMemberThatDecodesToZeroIsAFinding(t *testing.T) {
+	testscale.Long(t)
+	f, graded := newFineLog(t), category[paidAs[grade]]("fine", "fine.paid")
+	f.write(finePaid[paidAs[grade]](), paidAs[grade]{0}, paidAs[grade]{1})
+	f.wantFindings("", graded)
+	f.write(finePaid[paidAs[string]](), paidAs[string]{"major"})
+	f.wantFindings("unreadable-events:fine.paid", graded)
+	apptest.WantError(t, errors.New(f.log.String()), "zero value", "position 3")
+}
+
+func TestExcludedEmbeddedStructIsRefusedOrReported(t *testing.T) {
+	testscale.Long(t)
+	type state struct {
+		paidAmount `msgpack:"-"`
+		Order      string
+	}
+	type worse struct {
+		paidAmount `msgpack:"-"`
+		Note       string `msgpack:"-"`
+	}
+	f := newFineLog(t)
+	apptest.WantError(t, f.migrate(command[state]("fine.pay")), "state.paidAmount")
+	apptest.WantError(t, f.migrate(refundSaga[worse]()), "worse.Note")
+	apptest.WantError(t, f.release(daybook.Config{Strict: true}, refundSaga[state]()).Migrate(t.Context()), "saga-state-excluded-field:refund", "state.paidAmount")
+	livetest.Check(t, f.migrate(refundSaga[state]()))
+}

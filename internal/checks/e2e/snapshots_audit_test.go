@@ -1,0 +1,136 @@
+package e2e_test
+
+import (
+	"errors"
+	"strconv"
+	"sync/atomic"
+	"testing"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+// fineRelease is a release of an aggregate that takes a snapshot after every command.
+type fineRelease struct {
+	fineLog
+	app   *daybook.App
+	fines *aggregate.Repository[int64, paidAmount]
+}
+
+func (f fineLog) evolving(evolve func(int64, paidAmount) int64, roles ...daybook.Role) fineRelease {
+	r := fineRelease{fineLog: f}
+	r.app = f.release(daybook.Config{Roles: roles}, func(app *daybook.App) {
+		r.fines = daybook.Aggregate(app, aggregate.Define("fine", evolve, finePaid[paidAmount]()), app.Snapshots(snapshot.Every(1)))
+	})
+	return r
+}
+
+func (r fineRelease) pay(id int, amounts ...paidAmount) {
+	_, err := r.fines.Handle(r.Context(), strconv.Itoa(id), func(int64) ([]paidAmount, error) { return amounts, nil })
+	livetest.Check(r, err)
+	livetest.Check(r, r.fines.Snapshots().Drain(r.Context()))
+}
+
+func (r fineRelease) want(id int, total int64) {
+	r.Helper()
+	if got, err := r.fines.Load(r.Context(), strconv.Itoa(id)); err != nil || got.State != total {
+		r.Errorf("fine %d is %d (error %v), want %d", id, got.State, err, total)
+	}
+}
+
+func (f fineLog) snapshots() int {
+	return livetest.QueryValue[int](f, f.pool, "SELECT count(*) FROM daybook.stream_snapshots")
+}
+
+func TestEachBuildLoadsTheStateOfItsOwnEvolve(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	old := f.evolving(func(sum int64, e paidAmount) int64 { return sum - e.Amount }, daybook.API)
+	next := f.evolving(func(sum int64, e paidAmount) int64 { return sum + e.Amount }, daybook.API)
+	for id := range 3 {
+		old.pay(id, paidAmount{5})
+	}
+	// Earlier releases name no build.
+	livetest.Exec(t, f.pool, "UPDATE daybook.stream_snapshots SET content_type = split_part(content_type, ';', 1) WHERE stream_id = 'fine-0'")
+	if next.want(0, 5); f.snapshots() > 0 {
+		t.Error("snapshots that were not sampled remain")
+	}
+	wantStored := func() {
+		t.Helper()
+		if stored, err := findingstore.List(t.Context(), f.pool, "daybook"); err != nil || len(stored) != 1 || stored[0].ID() != "stale-snapshots:fine" {
+			t.Errorf("stored findings %v, error %v", stored, err)
+		}
+	}
+	wantStored()
+	if found, err := old.app.Findings(t.Context()); err != nil || len(found) != 1 { // another process of this executable
+		t.Errorf("findings %v, error %v", found, err)
+	}
+	wantStored()
+	for total := int64(6); total < 10; total += 2 { // a rolling deployment, or a rollback
+		old.pay(1, paidAmount{1})
+		next.want(1, total)
+		next.pay(1, paidAmount{1})
+		old.want(1, -total-1)
+	}
+}
+
+func TestRunningAppDiscardsStaleSnapshots(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	var sign atomic.Int64
+	evolve := func(sum int64, e paidAmount) int64 { return sum + sign.Load()*e.Amount }
+	sign.Store(-1)
+	old := f.evolving(evolve)
+	for id := range 3 {
+		old.pay(id, paidAmount{5})
+	}
+	if found, err := old.app.Findings(t.Context()); err != nil || len(found) > 0 || f.snapshots() != 3 {
+		t.Fatalf("correct snapshots: %d remain, findings %v, error %v", f.snapshots(), found, err)
+	}
+	sign.Store(1)
+	next := f.evolving(evolve)
+	apptest.Start(t, next.app)
+	livetest.Until(t, f.pool, "the finding is stored", "SELECT EXISTS (SELECT FROM daybook.findings f WHERE f::text LIKE '%stale-snapshots%')")
+	for id := range 3 {
+		next.want(id, 5)
+	}
+}
+
+func TestStreamThatCannotBeReplayedDoesNotEndTheAudits(t *testing.T) {
+	testscale.Long(t)
+	f := newFineLog(t)
+	f.evolving(func(int64, paidAmount) int64 { return 1 }).pay(1, paidAmount{})
+	broken := f.evolving(func(int64, paidAmount) int64 { panic("bug") })
+	if found, err := broken.app.Findings(t.Context()); err != nil || len(found) > 0 || f.snapshots() != 1 {
+		t.Errorf("%d snapshots remain, findings %v, error %v", f.snapshots(), found, err)
+	}
+	apptest.WantError(t, errors.New(f.log.String()), "could not be audited", "fine-1")
+}
+
+func TestSnapshotAuditsOfANewBuildAreBounded(t *testing.T) {
+	testscale.Long(t)
+	const streams, length = 40, 1000
+	f := newFineLog(t)
+	var folded atomic.Int64
+	old := f.evolving(func(sum int64, _ paidAmount) int64 { return sum + 1 })
+	next := f.evolving(func(sum int64, _ paidAmount) int64 { folded.Add(1); return sum + 1 })
+	var ids []string
+	for id := range streams {
+		old.pay(id, make([]paidAmount, length)...)
+		ids = append(ids, strconv.Itoa(id), strconv.Itoa(id))
+	}
+	for id := range streams {
+		next.want(id, length)
+	}
+	if n := folded.Swap(0); n != 10_000 {
+		t.Errorf("loads replayed %d events, want 10000", n)
+	}
+	if stale, err := next.fines.Snapshots().Audit(t.Context(), ids...); stale || err != nil || folded.Load() != 50_000 || f.snapshots() != streams {
+		t.Errorf("the audit replayed %d events and left %d snapshots: stale %t, error %v", folded.Load(), f.snapshots(), stale, err)
+	}
+}

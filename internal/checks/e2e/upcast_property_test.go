@@ -1,0 +1,182 @@
+package e2e_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/aggregatetest"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/inbox"
+	"github.com/daybook-go/daybook/projection/admin"
+	"github.com/daybook-go/daybook/projection/projectiontest"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+// chargeRelease is how one release stored a charge. The current value of a stored n is n*factor + offset.
+type chargeRelease struct {
+	name, field             string
+	version, factor, offset int
+}
+
+// before is a charge one Upcast before T.
+type before[T any] charged
+
+func doubleInto[T ~struct{ Cents int }](from, plus int) eventstore.TypeOption {
+	return eventstore.Upcast(from, func(c before[T]) (T, error) { return T{2*c.Cents + plus}, nil })
+}
+
+// doublings lists Upcast steps from the last to the first.
+var doublings = []func(from, plus int) eventstore.TypeOption{
+	doubleInto[charged], doubleInto[before[charged]], doubleInto[before[before[charged]]],
+	doubleInto[before[before[before[charged]]]], doubleInto[before[before[before[before[charged]]]]],
+}
+
+// randomChain goes back from the current release, one random change at a time.
+func randomChain(r *rand.Rand) (*eventstore.Catalog, []chargeRelease) {
+	at := chargeRelease{name: "tab.charged", field: "Cents", version: 2 + r.IntN(5), factor: 1}
+	releases := []chargeRelease{at}
+	var opts []eventstore.TypeOption
+	for at.version--; at.version > 0; at.version-- {
+		if k := r.IntN(9); at.field == "Cents" && r.IntN(3) > 0 {
+			opts = append(opts, doublings[len(releases)-1](at.version, k))
+			at.factor, at.offset = 2*at.factor, at.offset+k*at.factor
+		} else {
+			earlier := fmt.Sprint("Amount", at.version)
+			opts, at.field = append(opts, eventstore.RenameField(at.version, earlier, at.field)), earlier
+		}
+		if r.IntN(2) == 0 {
+			at.name = fmt.Sprint("tab.charged", at.version)
+			opts = append(opts, eventstore.RenamedFrom(at.name))
+		}
+		releases = append(releases, at)
+	}
+	r.Shuffle(len(opts), func(i, j int) { opts[i], opts[j] = opts[j], opts[i] })
+	return tabEvents(eventstore.TypeOf[charged]("tab.charged", opts...)), releases
+}
+
+// randomHistory returns stored events and the state after each, computed without the upcasters.
+func randomHistory(t *testing.T, r *rand.Rand, events *eventstore.Catalog, releases []chargeRelease) (history []eventstore.EventData, states []tab) {
+	var state tab
+	for range 20 {
+		switch n := r.IntN(100); r.IntN(6) {
+		case 0:
+			history = append(history, encodeTab(t, oldTabEvents, remarked{"x"})...)
+		case 1:
+			history, state = append(history, encodeTab(t, events, tipped{n})...), state.add(tipped{n})
+		case 2:
+			bill := billed{r.Perm(n % 5)}
+			parts, _ := bill.split()
+			history, state.Lines = append(history, encodeTab(t, oldTabEvents, bill)...), state.Lines+tabOf(parts...).Lines
+		default:
+			at, codec := releases[r.IntN(len(releases))], []eventstore.Codec{eventstore.Msgpack, eventstore.JSON}[r.IntN(2)]
+			data, err := codec.Marshal(map[string]int{at.field: n})
+			livetest.Check(t, err)
+			history = append(history, eventstore.EventData{Type: at.name, SchemaVersion: at.version, ContentType: codec.ContentType(), Data: data})
+			state = state.add(charged{n*at.factor + at.offset})
+		}
+		states = append(states, state)
+	}
+	return history, states
+}
+
+func TestRandomHistoriesReadTheSameInMemory(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(40) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			r, store := rand.New(rand.NewPCG(seed, 0)), memory.New(memory.Config{})
+			events, releases := randomChain(r)
+			history, states := randomHistory(t, r, events, releases)
+			cached := aggregate.NewRepository(store, tabType(events), aggregate.WithCache(1<<20))
+			snapped := aggregate.NewRepository(store, tabType(events), aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(5)))
+			check := func(reader string, tabs *aggregate.Repository[tab, any], i int, opts ...aggregate.LoadOption) {
+				got, err := tabs.Load(t.Context(), "1", opts...)
+				if err != nil || int(got.Version) != i+1 {
+					t.Fatalf("%s: version %d, want %d: %v", reader, got.Version, i+1, err)
+				}
+				wantTab(t, reader, got.State, states[i])
+			}
+			var given []any
+			for i := range history {
+				appendTab(t, store, "1", history[i:i+1])
+				if given = append(given, history[i]); r.IntN(5) == 0 {
+					livetest.Check(t, snapped.Snapshots().Rebuild(t.Context(), "1"))
+				}
+				check("cache", cached, i)
+				check("snapshot", snapped, i)
+				check("AtVersion", cached, i/2, aggregate.AtVersion(eventstore.Version(i/2+1)))
+			}
+			want := states[len(states)-1]
+			aggregatetest.For(t, tabType(events)).GivenStored(history...).ThenState(want)
+			view := tabView("tabs", events, tabFold[charged](), tabFold[tipped]())
+			wantTab(t, "Replay", projectiontest.Fold(t, view, projectiontest.In("tab-1", given...))["1"], want)
+		})
+	}
+}
+
+func TestRandomHistoriesReadTheSameOnPostgreSQL(t *testing.T) {
+	t.Parallel()
+	testscale.Long(t)
+	for seed, source := range []string{"log", "broker"} {
+		t.Run(source, func(t *testing.T) {
+			t.Parallel()
+			r := rand.New(rand.NewPCG(uint64(seed), 1))
+			events, releases := randomChain(r)
+			channel := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+			t.Cleanup(func() { livetest.Check(t, channel.Close()) })
+			view := tabView("tabs", events, tabFold[charged](), tabFold[tipped]())
+			inlineView, inlineHandlers := tabView("inline_tabs", events, view.Folds...), tabHandlers("inline_handlers", events)
+			inlineView.Inline, inlineHandlers.Inline = true, true
+			var tabs *aggregate.Repository[tab, any]
+			app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
+				tabs = daybook.Aggregate(app, tabType(events))
+				app.Project(view, inlineView, tabHandlers("handlers", events), inlineHandlers, tabView("charges", events, tabFold[charged]()))
+				app.Publish("tabs", channel)
+				app.Inbox(channel, inbox.Config{Name: "inbox", Topic: "tabs"}, tabInbox(events))
+				if source == "broker" {
+					app.Subscribe(channel, outbox.SubscriptionConfig{Topic: "tabs"})
+				}
+			})
+			livetest.Exec(t, app.Pool, createTabLines)
+			wants := map[string]tab{}
+			for _, id := range []string{"1", "2", "3"} {
+				history, states := randomHistory(t, r, events, releases)
+				appendTab(t, app.Store(), id, history)
+				wants[id] = states[len(states)-1]
+			}
+			check := func() {
+				app.Settle(t)
+				for id, want := range wants {
+					loaded, err := tabs.Load(t.Context(), id)
+					livetest.Check(t, err)
+					wantTab(t, "aggregate", loaded.State, want)
+					for _, name := range []string{view.Name, inlineView.Name} {
+						wantTab(t, name, tab{livetest.QueryValue[string](t, app.Pool, "SELECT lines FROM readmodels."+name+" WHERE key = $1", id)}, want)
+					}
+					for _, reader := range []string{"handlers", "inline_handlers", "inbox"} {
+						livetest.Until(t, app.Pool, reader+" reads tab "+id, "SELECT ("+selectTabLines+") = $3", reader, id, want.Lines)
+					}
+				}
+			}
+			check()
+			ops := admin.New(app.Pool, "")
+			if report, err := ops.Verify(t.Context(), "charges", nil); err != nil || report.Rows != 3 || report.Different != 0 {
+				t.Errorf("Verify: %+v, %v", report, err)
+			}
+			for _, name := range []string{view.Name, inlineView.Name} {
+				livetest.Exec(t, app.Pool, "UPDATE readmodels."+name+"_v1 SET lines = 'wrong'")
+				livetest.Check(t, ops.Rebuild(t.Context(), name))
+			}
+			check()
+		})
+	}
+}

@@ -1,0 +1,128 @@
+package e2e_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/admin"
+	"github.com/daybook-go/daybook/projection/window"
+)
+
+type amountSet struct{ Cents int }
+
+var amountEvents = eventstore.NewCatalog(eventstore.TypeOf[amountSet]("amount.set"))
+
+func amountView(name string, key func(projection.Event[amountSet]) string) projection.Definition {
+	return projection.View[string, int]{Name: name, Version: 1, Events: amountEvents, Folds: []projection.Fold[string, int]{
+		projection.On(key, func(sum int, e projection.Event[amountSet]) int { return sum + e.Payload.Cents }),
+	}}
+}
+
+func amountWindow(name string, windows window.Windows, key func(projection.Event[amountSet]) string) projection.Definition {
+	return window.New(window.Config[int]{Name: name, Version: 1, Events: amountEvents, Windows: windows, Folds: []window.Fold[int]{window.On(
+		func(e projection.Event[amountSet]) (string, time.Time) { return key(e), e.RecordedAt },
+		func(n int, _ projection.Event[amountSet]) (int, error) { return n + 1, nil })}})
+}
+
+func wantCurrentFindings(t *testing.T, app *daybook.App, want ...string) {
+	t.Helper()
+	found, err := app.Findings(t.Context())
+	var got []string
+	for _, f := range found {
+		got = append(got, f.ID())
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("findings are %q (error %v), want %q", got, err, want)
+	}
+}
+
+func TestMergingKeysAndThursdayWeeksAreFoundAtStart(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	const week = 7 * 24 * time.Hour
+	pool := postgrestest.New(t)
+	register := func(app *daybook.App) {
+		for _, category := range []string{"order", "invoice"} {
+			daybook.Aggregate(app, aggregate.Define(category, func(n int, _ amountSet) int { return n + 1 }, amountEvents))
+		}
+		app.Project(
+			amountView("merged", projection.ByStream), amountView("apart", projection.ByStreamName),
+			amountWindow("weekly", window.Tumbling(week), func(e projection.Event[amountSet]) string { return e.Stream.ID }),
+			amountWindow("thursdays", window.Tumbling(week).Offset(0), projection.ByStreamName))
+	}
+	_, err := admit(t, pool, daybook.Config{}, register)
+	livetest.Check(t, err)
+	wantStoredFindings(t, pool, "key-merges-aggregates:merged", "key-merges-aggregates:weekly", "window-starts-on-thursday:weekly")
+	_, err = admit(t, pool, daybook.Config{Strict: true}, register)
+	apptest.WantError(t, err, `projection "merged"`, `["invoice" "order"]`, "ByStreamName")
+}
+
+func TestAuditsFindMergedStreamsAndChangedRows(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := postgrestest.New(t)
+	app := apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	wantCurrentFindings(t, app)
+
+	livetest.Exec(t, pool, "DELETE FROM readmodels."+apptest.OrderStatus.Name+"_v1")
+	wantCurrentFindings(t, app, "view-differs-from-replay:"+apptest.OrderStatus.Name)
+
+	placed, err := apptest.Events.Encode(apptest.Placed{})
+	livetest.Check(t, err)
+	_, err = app.Store().Append(t.Context(), eventstore.To(eventstore.NewStreamID("invoice", "1"), eventstore.NoStream, placed))
+	livetest.Check(t, err)
+	found, err := app.Findings(t.Context())
+	livetest.Check(t, err)
+	for _, id := range []string{"key-merges-aggregates:" + apptest.OrderStatus.Name, "key-merges-aggregates:checkout"} {
+		if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == id }) {
+			t.Errorf("findings %v lack %s", found, id)
+		}
+	}
+}
+
+func TestRebuildClearsTheFindingOfAView(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := postgrestest.New(t)
+	app := apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	app.Close()
+	livetest.Exec(t, pool, "DELETE FROM readmodels."+apptest.OrderStatus.Name+"_v1")
+
+	const stored = "EXISTS (SELECT FROM daybook.findings f WHERE f::text LIKE '%view-differs-from-replay%')"
+	apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
+	livetest.Until(t, pool, "the audit finds the missing row", "SELECT "+stored)
+	livetest.Check(t, admin.New(pool, "").Rebuild(t.Context(), apptest.OrderStatus.Name))
+	livetest.Until(t, pool, "the finding is cleared", "SELECT NOT "+stored)
+}
+
+func TestErasureIsNoAuditFinding(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	c := newClub(t)
+	app := c.start(c.app(cardView("cards", 1, false), cardView("inline_cards", 1, true)))
+	c.enrol(app, "ann", "bob")
+	ctx, forgotten := c.patient(), make(chan error, 1)
+	go func() {
+		_, err := app.Forget(ctx, "ann", "test", "test")
+		forgotten <- err
+	}()
+	livetest.Eventually(t, "the erasure completes", func() bool {
+		done := len(forgotten) > 0
+		wantCurrentFindings(t, app.App)
+		return done
+	})
+	livetest.Check(t, <-forgotten)
+}

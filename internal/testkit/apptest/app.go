@@ -1,0 +1,86 @@
+// Package apptest has the fixtures that the tests of App share: a small order domain, and helpers that run an App.
+package apptest
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/projection"
+)
+
+// New returns an App that is neither migrated nor running.
+func New(t *testing.T, pool *pgxpool.Pool, register func(*daybook.App), roles ...daybook.Role) *daybook.App {
+	app := daybook.New(pool, daybook.Config{Roles: roles, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	t.Cleanup(app.Close)
+	register(app)
+	return app
+}
+
+// NewLogged returns an empty App, and a function that closes it and returns its warnings.
+func NewLogged(t *testing.T, pool *pgxpool.Pool) (*daybook.App, func() string) {
+	var log strings.Builder
+	app := daybook.New(pool, daybook.Config{Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))})
+	t.Cleanup(app.Close)
+	return app, func() string { app.Close(); return log.String() }
+}
+
+// Start migrates app and runs it until the test ends.
+func Start(t *testing.T, app *daybook.App) *daybook.App {
+	t.Helper()
+	livetest.Check(t, app.Migrate(t.Context()))
+	livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
+	livetest.Eventually(t, "the App starts", func() bool { return app.Health(t.Context()).State != "starting" })
+	return app
+}
+
+func PlaceOrder(t *testing.T, app *daybook.App, id string) bus.Reply {
+	t.Helper()
+	reply, err := app.Send(t.Context(), id, Place{500})
+	livetest.Check(t, err)
+	return reply
+}
+
+func WaitIdle(t *testing.T, app *daybook.App) error {
+	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
+	defer cancel()
+	return app.WaitIdle(ctx)
+}
+
+// WantPending waits until WaitIdle times out with an error that contains text. The timeout grows until it covers one poll.
+func WantPending(t *testing.T, app *daybook.App, text string) {
+	t.Helper()
+	var err error
+	timeout := 200 * time.Millisecond
+	livetest.Eventually(t, "WaitIdle names "+text, func() bool {
+		timeout += 100 * time.Millisecond
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		err = app.WaitIdle(ctx)
+		return err != nil && strings.Contains(err.Error(), text)
+	}, func() string { return fmt.Sprint(err) })
+}
+
+func WantStatus(t *testing.T, pool *pgxpool.Pool, view projection.View[string, Order], id, want string) {
+	t.Helper()
+	if got, err := view.Get(t.Context(), pool, id); err != nil || got.Status != want {
+		t.Fatalf("order %s in %s is %q (error %v), want %q", id, view.Name, got.Status, err, want)
+	}
+}
+
+func WantError(t *testing.T, err error, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if err == nil || !strings.Contains(err.Error(), part) {
+			t.Errorf("the error lacks %q: %v", part, err)
+		}
+	}
+}
