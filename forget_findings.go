@@ -14,11 +14,11 @@ import (
 
 // lostTagFindings reports the fields that another release encrypts and this one does not.
 func (a *App) lostTagFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	scopes, err := a.shapes().scopes()
+	scopes, err := a.storedShapes().scopes()
 	if err != nil {
 		return nil, err
 	}
-	return a.shapes().checker(pool, nil).LostTags(ctx, scopes...)
+	return a.storedShapes().checker(pool, nil).LostTags(ctx, scopes...)
 }
 
 // erasureFindings reports the copies that erasures have left, and the keys that forgotten subjects share.

@@ -13,7 +13,6 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -21,7 +20,7 @@ import (
 
 // checkStored compares the names and types of the code with the store, and records neither. Calling record stores both.
 func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool, budget shapecheck.Budget) (record func() error, err error) {
-	recordShapes, shapesErr := a.shapes().check(ctx, pool, budget)
+	recordShapes, shapesErr := a.storedShapes().check(ctx, pool, budget)
 	if shapesErr != nil && !errors.Is(shapesErr, ErrIncompatibleChange) {
 		return nil, shapesErr
 	}
@@ -58,7 +57,7 @@ func (a *App) auditNames(ctx context.Context, pool *pgxpool.Pool) ([]Finding, er
 }
 
 func (a *App) nameChecker(ctx context.Context, pool *pgxpool.Pool) (names.Checker, error) {
-	checker := names.Checker{Shapes: a.shapes().checker(pool, nil), Claims: a.claims(), Program: mainPackage(), Accept: a.cfg.Accept}
+	checker := names.Checker{Shapes: a.storedShapes().checker(pool, nil), Claims: a.claims(), Program: mainPackage(), Accept: a.cfg.Accept}
 	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
 	for _, s := range installed {
 		checker.Sagas = append(checker.Sagas, names.InstalledSaga{Name: s.Name, Retired: s.Retired, Unfinished: s.Unfinished})
@@ -76,11 +75,11 @@ func mainPackage() string {
 
 // claims returns the stored names that the App registers. They are the same in all roles.
 func (a *App) claims() []names.Claim {
-	w, claims := &a.wiring, a.shapes().aggregateClaims()
+	w, claims := &a.wiring, a.storedShapes().aggregateClaims()
 	add := func(kind names.Kind, name string, triggers ...string) {
 		claims = append(claims, names.Claim{Name: names.Name{Kind: kind, Name: name}, Triggers: triggers})
 	}
-	commands := stored.Commands(a.bus)
+	commands := a.bus.StoredTypes()
 	for _, name := range slices.Sorted(maps.Keys(commands)) {
 		add(names.Command, name)
 		claims[len(claims)-1].Types = shape.Set{Kind: shape.Command, Types: upcast.Types{name: {Name: name, Chain: commands[name]}}}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -69,7 +68,7 @@ func (a *App) checkPersonal() error {
 			}
 		}
 	}
-	commands := stored.Commands(a.bus)
+	commands := a.bus.StoredTypes()
 	for _, name := range slices.Sorted(maps.Keys(commands)) {
 		check("command", name, commands[name], events)
 	}

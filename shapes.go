@@ -18,7 +18,6 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -90,18 +89,18 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 	return nil
 }
 
-func init() {
-	shape.OfApp = func(app any) (all []shape.Scope, _ error) {
-		a := app.(*App)
-		scopes, err := a.shapes().scopes()
-		for _, s := range scopes {
-			all = append(all, s.Scope)
-		}
-		return all, errors.Join(err, errors.Join(a.wiring.mistakes...))
+// Shapes returns the stored types that the App registers, and any registration mistakes. It does not connect.
+// It exists for daybooktest.CheckShapes, which applications call instead.
+func (a *App) Shapes() ([]shape.Scope, error) {
+	scopes, err := a.storedShapes().scopes()
+	all := make([]shape.Scope, len(scopes))
+	for i, s := range scopes {
+		all[i] = s.Scope
 	}
+	return all, errors.Join(err, errors.Join(a.wiring.mistakes...))
 }
 
-func (a *App) shapes() Shapes {
+func (a *App) storedShapes() Shapes {
 	s := Shapes{
 		Aggregates: map[string]*eventstore.Catalog{}, Projections: a.wiring.projections(), Sagas: a.wiring.sagas, Bus: a.bus,
 		Schema: a.cfg.Schema, Logger: a.cfg.Logger, AllowDataLoss: a.cfg.AllowDataLoss,
@@ -122,7 +121,7 @@ func (a *App) checkImports(ctx context.Context) error {
 	if imported, err := shapecheck.HasImports(ctx, pool, a.cfg.Schema); err != nil || !imported {
 		return err
 	}
-	return a.shapes().admit(ctx, pool)
+	return a.storedShapes().admit(ctx, pool)
 }
 
 // admit checks and records the shapes of a process that is about to serve.
@@ -199,7 +198,7 @@ func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
 		}
 	}
 	if s.Bus != nil {
-		scopes = append(scopes, shapecheck.Commands(stored.Commands(s.Bus)))
+		scopes = append(scopes, shapecheck.Commands(s.Bus.StoredTypes()))
 	}
 	return scopes, nil
 }

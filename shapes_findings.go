@@ -20,7 +20,7 @@ func (a *App) auditShapes(ctx context.Context, pool *pgxpool.Pool) (found []Find
 	if err != nil {
 		return nil, err
 	}
-	scopes, err := a.shapes().scopes()
+	scopes, err := a.storedShapes().scopes()
 	if err != nil {
 		return nil, err
 	}
@@ -28,7 +28,7 @@ func (a *App) auditShapes(ctx context.Context, pool *pgxpool.Pool) (found []Find
 		head, err := store.SafeHead(ctx)
 		return head.Ordinal(), err
 	})
-	problems, err := a.shapes().checker(pool, safeHead).Audit(ctx, scopes...)
+	problems, err := a.storedShapes().checker(pool, safeHead).Audit(ctx, scopes...)
 	for _, p := range problems {
 		if !slices.ContainsFunc(found, func(f Finding) bool { return f.Subject == p.Name }) {
 			cause, _ := p.Explain() // the remedy would discard a later release's data
@@ -42,7 +42,7 @@ func (a *App) auditShapes(ctx context.Context, pool *pgxpool.Pool) (found []Find
 }
 
 func (a *App) shapeFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
-	return a.shapes().tagFindings(), nil
+	return a.storedShapes().tagFindings(), nil
 }
 
 func (s Shapes) tagFindings() []Finding { return append(s.jsonTagFindings(), s.stateTagFindings()...) }

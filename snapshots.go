@@ -49,7 +49,7 @@ func (a *App) reportStale(ctx context.Context, pool *pgxpool.Pool, category stri
 // staleFindings reports the categories in which any process of this build has discarded snapshots. The evidence is gone
 // with them, so it also records the discoveries of this process.
 func (a *App) staleFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	shapes := a.shapes().checker(pool, nil)
+	shapes := a.storedShapes().checker(pool, nil)
 	builds := map[string][]string{} // by category
 	row, err := shapes.Load(ctx, "stale snapshots", &builds)
 	var changed bool

@@ -6,7 +6,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/testkit/shapetest"
 )
 
@@ -31,7 +30,7 @@ func CheckShapes(t testing.TB, path string, cfg daybook.Config, register func(*d
 	app := daybook.New(pool, cfg)
 	defer app.Close()
 	register(app)
-	scopes, err := shape.OfApp(app)
+	scopes, err := app.Shapes()
 	if err != nil {
 		t.Fatal(err)
 	}

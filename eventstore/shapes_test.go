@@ -150,7 +150,8 @@ func TestSurveyIsBounded(t *testing.T) {
 // The code must be able to read every shape that it derives.
 func FuzzSurvey(f *testing.F) {
 	set := shapesOf[shapeSample]()
-	for _, codec := range shape.BuiltIn {
+	codecs := []eventstore.Codec{eventstore.Msgpack, eventstore.JSON, eventstore.MsgpackJSONTags}
+	for _, codec := range codecs {
 		data, err := codec.Marshal(shaped[shapeSample]{sampleOfShapes})
 		if err != nil {
 			f.Fatal(err)
@@ -161,7 +162,7 @@ func FuzzSurvey(f *testing.F) {
 	f.Add([]byte(`{"V":["map","string","@"]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		survey := set.Survey()
-		for _, codec := range shape.BuiltIn {
+		for _, codec := range codecs {
 			survey.Add(shape.Entry{Name: "e", ContentType: codec.ContentType()}, data, false)
 		}
 		if problems := set.Compare(throughJSON(t, survey.Entries())...); len(problems) > 0 {

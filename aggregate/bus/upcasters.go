@@ -38,19 +38,26 @@ func (r *route) decode(contentType string, data []byte) (payload any, unknown []
 	return payload, unknown, nil
 }
 
-func init() {
-	stored.Commands = func(b any) map[string]*upcast.Chain {
-		chains := map[string]*upcast.Chain{}
-		for name, r := range b.(*Bus).routes.Load().byName {
-			chains[name] = r.chain
-		}
-		return chains
+// StoredTypes returns the Go type, codec and upcasters of each registered command, by wire name. It exists for the
+// start-up checks of package daybook. Applications use [Bus.Types].
+func (b *Bus) StoredTypes() map[string]*upcast.Chain {
+	chains := map[string]*upcast.Chain{}
+	for name, r := range b.routes.Load().byName {
+		chains[name] = r.chain
 	}
-	stored.CheckCommand = func(b any, name, contentType string, data []byte) (unknown []upcast.Dropped, err error) {
-		defer decodePanic(&err)
-		_, unknown, err = b.(*Bus).routes.Load().byName[name].decode(contentType, data)
-		return unknown, err
+	return chains
+}
+
+// CheckStored decodes a stored command without executing it, and returns the fields that its Go type lacks. It exists
+// for the dispatcher of package commands, which leaves such a command to a newer release. Applications do not need it.
+func (b *Bus) CheckStored(name, contentType string, data []byte) (unknown []upcast.Dropped, err error) {
+	r, known := b.routes.Load().byName[name]
+	if !known {
+		return nil, &UnknownCommandError{Type: name, reason: "register one with bus.Handle or daybook.Command"}
 	}
+	defer decodePanic(&err)
+	_, unknown, err = r.decode(contentType, data)
+	return unknown, err
 }
 
 // decodePanic, when deferred, turns a panic of a codec or an upcaster into an error.

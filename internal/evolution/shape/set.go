@@ -16,14 +16,6 @@ const (
 	Command = "command"
 )
 
-// Packages that this one cannot import set these at initialization.
-var (
-	// BuiltIn holds the codecs that can read every type.
-	BuiltIn []upcast.Codec
-	// OfApp returns the scopes of a *daybook.App, which need not have a database.
-	OfApp func(app any) ([]Scope, error)
-)
-
 // Entry is the shape of one version of a type in one encoding. Its JSON is stored.
 type Entry struct {
 	Name        string `json:"name"`
@@ -83,7 +75,7 @@ func (s Set) reader(e Entry) *reader {
 			r.base.from, r.base.upcast = min(r.base.from, step.From), true
 		}
 	}
-	codecs := append([]upcast.Codec{r.chain.Codec()}, BuiltIn...)
+	codecs := r.chain.Codecs()
 	switch i := slices.IndexFunc(codecs, func(c upcast.Codec) bool { return c.ContentType() == e.ContentType }); {
 	case e.Version > r.chain.Version():
 		r.report(r.problem(Newer, nil))
@@ -153,7 +145,7 @@ func (s Set) Readers() string {
 	for _, name := range slices.Sorted(maps.Keys(s.Types)) {
 		fmt.Fprintf(&text, "%q", name)
 		for c, version := s.Types[name].Chain, 1; c != nil && version <= c.Version(); version++ {
-			for _, codec := range append([]upcast.Codec{c.Codec()}, BuiltIn...) {
+			for _, codec := range c.Codecs() {
 				write(Of(codec, c.TypeAt(version)))
 			}
 		}

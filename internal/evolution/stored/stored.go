@@ -14,13 +14,12 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// Package bus sets these functions. Their first argument is a *bus.Bus.
-var (
-	// Commands returns the chains of the registered command types, by wire name.
-	Commands func(bus any) map[string]*upcast.Chain
-	// CheckCommand decodes a command of a registered type without running it, and returns the fields that the type lacks.
-	CheckCommand func(bus any, name, contentType string, data []byte) ([]upcast.Dropped, error)
-)
+// CheckCommand calls the method CheckStored of a *bus.Bus.
+func CheckCommand(bus interface {
+	CheckStored(name, contentType string, data []byte) ([]upcast.Dropped, error)
+}, name, contentType string, data []byte) ([]upcast.Dropped, error) {
+	return bus.CheckStored(name, contentType, data)
+}
 
 // NewChain validates the upcasters of a state or command type.
 func NewChain(t reflect.Type, codec eventstore.Codec, steps []eventstore.TypeOption) (*upcast.Chain, error) {

@@ -136,6 +136,9 @@ func (c *Chain) GoType() reflect.Type { return c.TypeAt(c.Version()) }
 // Codec returns the codec that writes new payloads.
 func (c *Chain) Codec() Codec { return c.codecs[0] }
 
+// Codecs returns the codecs that can read stored payloads, beginning with [Chain.Codec]. The caller must not change them.
+func (c *Chain) Codecs() []Codec { return c.codecs }
+
 // Steps returns the steps by version. The caller must not change them.
 func (c *Chain) Steps() []Step { return c.steps }
 
