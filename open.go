@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
@@ -63,8 +62,8 @@ func (a *App) migrate(ctx context.Context) error {
 		defer keys.Close()
 	}
 	installSagas := func(dryRun bool) error {
-		ctx := flow.WithHooks(ctx, flow.Hooks{RequireStart: true, RefuseRename: true, DryRun: dryRun})
-		return saga.Schema(a.cfg.Schema).Install(ctx, pool, a.wiring.sagas...)
+		cfg := saga.InstallConfig{RequireStart: true, RefuseRename: true, DryRun: dryRun}
+		return saga.Schema(a.cfg.Schema).InstallWith(ctx, pool, cfg, a.wiring.sagas...)
 	}
 	// Check everything before installing anything: a new saga version stops the old one from taking events.
 	recordShapes, shapesErr := a.checkStored(ctx, pool, shapecheck.Budget{})

@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/saga/internal/store"
@@ -36,6 +35,23 @@ func Install(ctx context.Context, pool *pgxpool.Pool, definitions ...Definition)
 //
 // Definitions that are not valid are refused. The error is a [*NotInstalledError] when the store itself is missing or old.
 func (s Schema) Install(ctx context.Context, pool *pgxpool.Pool, definitions ...Definition) error {
+	return s.InstallWith(ctx, pool, InstallConfig{}, definitions...)
+}
+
+// InstallConfig adds checks to [Schema.InstallWith]. App.Migrate applies both RequireStart and RefuseRename.
+type InstallConfig struct {
+	// RequireStart refuses a new saga that stored events would start, unless it is declared with [FromNow] or
+	// [FromBeginning].
+	RequireStart bool
+	// RefuseRename refuses a new saga if an installed one may read its start events, is not retired, and is missing from
+	// the definitions. A renamed saga would send its commands twice.
+	RefuseRename bool
+	// DryRun runs the checks and installs nothing.
+	DryRun bool
+}
+
+// InstallWith is [Schema.Install] with the checks that cfg selects. A failed check is a [*DefinitionError].
+func (s Schema) InstallWith(ctx context.Context, pool *pgxpool.Pool, cfg InstallConfig, definitions ...Definition) error {
 	faults := service.ConfigErrors{Prefix: "saga: install: "}
 	names, versions := groupByName(&faults, definitions)
 	if err := faults.Err(); err != nil {
@@ -55,13 +71,13 @@ func (s Schema) Install(ctx context.Context, pool *pgxpool.Pool, definitions ...
 	// Checks and waits come first: the writes lock rows that running managers need.
 	starts := make([]eventstore.Position, len(names))
 	for n, name := range names {
-		starts[n], err = startPosition(ctx, tx, store.Store{Schema: schema, Saga: name}, versions)
+		starts[n], err = startPosition(ctx, tx, store.Store{Schema: schema, Saga: name}, versions, cfg)
 		if _, refused := errors.AsType[*DefinitionError](err); err != nil && !refused {
 			return err
 		}
 		faults.Add(err)
 	}
-	if err := faults.Err(); err != nil || flow.HooksOf(ctx).DryRun {
+	if err := faults.Err(); err != nil || cfg.DryRun {
 		return err
 	}
 	for n, name := range names {

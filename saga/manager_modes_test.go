@@ -5,7 +5,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -23,7 +22,7 @@ func TestManagerWithoutPreparedStatements(t *testing.T) {
 			cfg := w.pool.Config()
 			cfg.ConnConfig.DefaultQueryExecMode = mode
 			pool, definitions := livetest.Connect(t, cfg), []Definition{FromNow(script(1)), again{}}
-			w.must(Install(flow.WithHooks(t.Context(), flow.Hooks{RequireStart: true}), pool, definitions...))
+			w.must(Schema("").InstallWith(t.Context(), pool, InstallConfig{RequireStart: true}, definitions...))
 			m, err := NewManager(pool, w.store.Log(), w.post, quick(), definitions...)
 			w.must(err)
 			w.start(m)

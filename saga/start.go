@@ -32,20 +32,20 @@ func withStart(d Definition, start flow.Start) Definition {
 }
 
 // startPosition returns the first checkpoint of a saga. It is zero for one that is already installed.
-func startPosition(ctx context.Context, tx pgx.Tx, st store.Store, all map[string][]flow.Parts) (start eventstore.Position, err error) {
+func startPosition(ctx context.Context, tx pgx.Tx, st store.Store, all map[string][]flow.Parts, cfg InstallConfig) (start eventstore.Position, err error) {
 	if ok, err := registered(ctx, tx, st); ok || err != nil {
 		return start, err
 	}
-	versions, hooks := all[st.Saga], flow.HooksOf(ctx)
-	if hooks.RefuseRename {
+	versions := all[st.Saga]
+	if cfg.RefuseRename {
 		if err := checkRename(ctx, tx, st, all); err != nil {
 			return start, err
 		}
 	}
 	switch declared := flow.StartOf(versions); {
-	case declared == flow.FromNow && !hooks.DryRun:
+	case declared == flow.FromNow && !cfg.DryRun:
 		return st.AwaitHead(ctx, tx)
-	case declared != 0 || !hooks.RequireStart:
+	case declared != 0 || !cfg.RequireStart:
 		return start, nil
 	}
 	newest := versions[len(versions)-1]

@@ -12,7 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -117,20 +116,23 @@ func TestStartFromNowWithOpenAppends(t *testing.T) {
 func TestStartPositionIsRequiredForExistingEvents(t *testing.T) {
 	t.Parallel()
 	w := newScriptWorld(t)
-	strict := flow.WithHooks(t.Context(), flow.Hooks{RequireStart: true})
-	dry := flow.WithHooks(t.Context(), flow.Hooks{RequireStart: true, DryRun: true})
+	strict := InstallConfig{RequireStart: true}
+	dry := InstallConfig{RequireStart: true, DryRun: true}
+	install := func(cfg InstallConfig, definitions ...Definition) error {
+		return Schema("").InstallWith(t.Context(), w.pool, cfg, definitions...)
+	}
 	w.poke("starts nothing")
-	w.must(Install(strict, w.pool, greeters(1, undeclared)[3]))
+	w.must(install(strict, greeters(1, undeclared)[3]))
 	w.open("old")
-	for _, ctx := range []context.Context{strict, dry} {
-		err := Install(ctx, w.pool, greeters(2, undeclared)...)
+	for _, cfg := range []InstallConfig{strict, dry} {
+		err := install(cfg, greeters(2, undeclared)...)
 		if _, ok := errors.AsType[*DefinitionError](err); !ok || strings.Count(err.Error(), "saga.FromNow(") != 3 || strings.Contains(err.Error(), `"flow"`) {
 			t.Fatalf("want a refusal of the three new definitions, got %v", err)
 		}
 	}
-	w.must(Install(dry, w.pool, greeters(2, FromNow)...))
+	w.must(install(dry, greeters(2, FromNow)...))
 	mustEqual(t, w.value("SELECT string_agg(saga || newest, ' ') FROM daybook.saga_names"), "flow1")
-	w.must(Install(strict, w.pool, greeters(2, FromBeginning)...))
+	w.must(install(strict, greeters(2, FromBeginning)...))
 	mustEqual(t, w.number("SELECT count(*) FROM daybook.saga_names"), 4)
 }
 

@@ -2,7 +2,6 @@ package flow
 
 import (
 	"cmp"
-	"context"
 	"reflect"
 	"slices"
 
@@ -37,26 +36,6 @@ func StartOf(versions []Parts) (start Start) {
 		start = cmp.Or(v.Start, start)
 	}
 	return start
-}
-
-// Hooks lets other packages of this module change saga.Install without public options.
-type Hooks struct {
-	RequireStart bool // Install refuses a new saga without a start position if events would start it
-	RefuseRename bool // Install refuses a new saga that may replace one that is not retired
-	DryRun       bool // Install only checks
-}
-
-type hooksKey struct{}
-
-// WithHooks returns a context that carries h.
-func WithHooks(ctx context.Context, h Hooks) context.Context {
-	return context.WithValue(ctx, hooksKey{}, h)
-}
-
-// HooksOf returns the hooks of ctx, or the zero value.
-func HooksOf(ctx context.Context) Hooks {
-	h, _ := ctx.Value(hooksKey{}).(Hooks)
-	return h
 }
 
 // Send is a command type that a definition declares, and where it does so.
