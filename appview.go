@@ -5,21 +5,32 @@ import (
 	"github.com/daybook-go/daybook/internal/appview"
 )
 
-var _ appview.Source = lazyStore{}
+// Describe returns the App's settings and registrations. It neither connects nor ends registration. It exists for
+// packages console and telemetry; applications do not need it.
+func (a *App) Describe() appview.App {
+	return appview.App{
+		Pool: a.pool, Schema: a.cfg.Schema, Logger: a.cfg.Logger, Latency: &a.latency,
+		Pooler: a.cfg.Store.TransactionPooler, SessionPooler: a.cfg.Store.SessionPooler,
+		Commands: func() []string { return a.bus.Types() }, Projections: a.projectionNames, Aggregate: a.findAggregate,
+	}
+}
 
-// AppView describes the App to the console.
-func (l lazyStore) AppView() appview.App {
-	a := l.app
+func (a *App) projectionNames() (names []string) {
+	for _, p := range a.wiring.projections() {
+		names = append(names, p.ConsumerRef().Name)
+	}
+	return names
+}
+
+func (a *App) findAggregate(category string) (appview.Aggregate, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	aggregates := map[string]appview.Aggregate{}
 	for _, r := range a.wiring.aggregates {
-		aggregates[r.category] = r.view
+		if r.category == category {
+			return r.view, true
+		}
 	}
-	return appview.App{
-		Pool: a.pool, Schema: a.cfg.Schema, Logger: a.cfg.Logger, Aggregates: aggregates,
-		Pooler: a.cfg.Store.TransactionPooler, SessionPooler: a.cfg.Store.SessionPooler,
-	}
+	return appview.Aggregate{}, false
 }
 
 func aggregateView[S, E any](typ *aggregate.Type[S, E]) appview.Aggregate {

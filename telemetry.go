@@ -8,13 +8,13 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/instrument/attach"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // Telemetry turns on OpenTelemetry traces and metrics. Create it with telemetry.New.
-type Telemetry func(attach.App) (attach.Parts, error)
+type Telemetry func(appview.App) (appview.Telemetry, error)
 
 // attachTelemetry adds Config.Telemetry to the configuration of the components.
 func (a *App) attachTelemetry(*wiring) error {
@@ -22,10 +22,7 @@ func (a *App) attachTelemetry(*wiring) error {
 	if c.Telemetry == nil {
 		return nil
 	}
-	parts, err := c.Telemetry(attach.App{
-		Schema: c.Schema, Logger: c.Logger, Latency: &a.latency,
-		Commands: func() []string { return a.bus.Types() }, Projections: a.projectionNames,
-	})
+	parts, err := c.Telemetry(a.Describe())
 	if err != nil {
 		return fmt.Errorf("Config.Telemetry: %w", err)
 	}
@@ -37,13 +34,6 @@ func (a *App) attachTelemetry(*wiring) error {
 		*observer = a.hooks.Beside(*observer)
 	}
 	return nil
-}
-
-func (a *App) projectionNames() (names []string) {
-	for _, p := range a.wiring.projections() {
-		names = append(names, p.ConsumerRef().Name)
-	}
-	return names
 }
 
 // observers returns the Observer fields of the components.

@@ -37,7 +37,7 @@ type Config struct {
 
 // Console is the [http.Handler] of the web console. It is safe for concurrent use.
 type Console struct {
-	app         appview.Source
+	app         appview.App
 	authorize   Authorizer
 	origins     *http.CrossOriginProtection
 	logger      *slog.Logger
@@ -60,8 +60,7 @@ func New(app *daybook.App, cfg Config) (*Console, error) {
 	if cfg.Authorize == nil {
 		return nil, errors.New("console: Config.Authorize is required: use console.BasicAuth, or a function that checks your application's session")
 	}
-	source := app.Store().(appview.Source)
-	view := source.AppView()
+	view := app.Describe()
 	if view.Pool == nil {
 		return nil, errors.New("console: the App's pool is nil: pass a pool to daybook.New")
 	}
@@ -79,7 +78,7 @@ func New(app *daybook.App, cfg Config) (*Console, error) {
 		return nil, fmt.Errorf("console: %w", err)
 	}
 	c := &Console{
-		app: source, authorize: cfg.Authorize, origins: origins, logger: view.Logger, site: site,
+		app: view, authorize: cfg.Authorize, origins: origins, logger: view.Logger, site: site,
 		db: newDatabase(view), submissions: newSubmissions(), trends: newTrends(), active: make(chan struct{}, maxRequests),
 	}
 	c.lifetime, c.stop = context.WithCancel(context.Background())
@@ -107,8 +106,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if errors.Is(err, errResponded) {
 		return
 	}
-	view := c.app.AppView()
-	r := &request{console: c, http: req, name: name, query: req.URL.Query(), user: user, app: view, schema: view.Schema}
+	r := &request{console: c, http: req, name: name, query: req.URL.Query(), user: user, app: c.app, schema: c.app.Schema}
 	var p page
 	if err == nil {
 		p, err = c.dispatch(w, r)

@@ -10,7 +10,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 
-	"github.com/daybook-go/daybook/internal/instrument/attach"
+	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 )
 
@@ -21,13 +21,13 @@ const collectTimeout = 5 * time.Second
 // process collects, so any survivor reports the dead workers.
 type collector struct {
 	*instruments
-	app     attach.App
+	app     appview.App
 	up      gauge
 	state   stateGauges
 	failing atomic.Bool
 }
 
-func newCollector(in *instruments, app attach.App) *collector {
+func newCollector(in *instruments, app appview.App) *collector {
 	up := in.gauge("collector.up", "{collector}", "1 if the other gauges were read from the database, 0 if they are absent.")
 	return &collector{instruments: in, app: app, up: up, state: newStateGauges(in)}
 }

@@ -12,8 +12,8 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/instrument/attach"
 )
 
 const (
@@ -45,7 +45,7 @@ type family struct {
 	name   string
 }
 
-func addTracing(parts *attach.Parts, provider trace.TracerProvider, keys baggageKeys) {
+func addTracing(parts *appview.Telemetry, provider trace.TracerProvider, keys baggageKeys) {
 	t := &tracer{baggage: keys, siblings: map[family]int{}}
 	if provider == nil {
 		provider = otel.GetTracerProvider()

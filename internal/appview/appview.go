@@ -1,13 +1,19 @@
-// Package appview gives the console access to an App without adding to the App's exported API.
+// Package appview describes a daybook.App to packages console and telemetry.
 package appview
 
 import (
+	"context"
 	"log/slog"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// App describes a daybook.App as it is registered so far.
+// App describes a daybook.App.
 type App struct {
 	// Pool is the application's pool. Use its settings, not its connections.
 	Pool   *pgxpool.Pool
@@ -15,12 +21,26 @@ type App struct {
 	// Pooler is set if the configuration declares a transaction pooler, and SessionPooler for one in session mode.
 	Pooler, SessionPooler bool
 	Logger                *slog.Logger
-	// Aggregates are keyed by category.
-	Aggregates map[string]Aggregate
+	// Latency is measured on the App's connections, and extends timeouts. It may be nil.
+	Latency *pgsql.Latency
+	// Commands and Projections return the registered names. Call them only after registration.
+	Commands, Projections func() []string
+	// Aggregate returns the aggregate type of a category, if one is registered.
+	Aggregate func(category string) (Aggregate, bool)
 }
 
-// Source is implemented by the result of App.Store.
-type Source interface {
-	// AppView neither connects nor ends registration.
-	AppView() App
+// Aggregate is an aggregate type without its type parameters.
+type Aggregate struct {
+	Events *eventstore.Catalog
+	// NewState returns a pointer to a zero state, and a function that folds a decoded event into it.
+	NewState func() (state any, apply func(event any))
+}
+
+// Telemetry holds the parts that package telemetry adds to an App. Every field may be zero.
+type Telemetry struct {
+	instrument.Hooks
+	// Middleware precedes the application's own.
+	Middleware []bus.Middleware
+	// Run is called by App.Run in every role, and must block until ctx ends.
+	Run func(ctx context.Context, db *pgxpool.Pool) error
 }
