@@ -14,14 +14,13 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/extension"
 )
 
-func init() {
-	extension.Define = func(spec extension.Spec) extension.Definition { return &extended{spec} }
-	extension.NewTable = newStructTable
-}
-
 // extended is a projection with its own applier. It is installed and switched like a [Projection] with Tables.
 // A rebuild copies its empty tables instead of running Setup.
 type extended struct{ spec extension.Spec }
+
+// NewExtension returns a [Definition] that applies events with the functions of spec. It exists for package window.
+// Applications define a [View] or a [Projection].
+func NewExtension(spec extension.Spec) *extended { return &extended{spec} }
 
 // ConsumerRef implements [Named].
 func (x *extended) ConsumerRef() consumer.Ref {
@@ -34,7 +33,7 @@ func (x *extended) IsInline() bool { return false }
 // Catalog implements [Definition].
 func (x *extended) Catalog() *eventstore.Catalog { return x.spec.Events }
 
-// Err implements [extension.Definition].
+// Err returns the faults of the spec.
 func (x *extended) Err() error {
 	return errors.Join(checkName(x.spec.Name, x.spec.Version), x.spec.Err)
 }

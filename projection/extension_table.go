@@ -20,7 +20,9 @@ type structTable struct {
 	value []part // of the field Value, relative to that field
 }
 
-func newStructTable(name string, row reflect.Type, keys int) (_ extension.Table, err error) {
+// NewExtensionTable maps the fields of a struct type to the columns of a table. The first keys fields are the primary
+// key. A field named Value is mapped like the state of a [View]. It exists for package window, not for applications.
+func NewExtensionTable(name string, row reflect.Type, keys int) (_ *structTable, err error) {
 	var all, value []part
 	for f := range row.Fields() {
 		if f.Name != "Value" {
@@ -43,15 +45,15 @@ func newStructTable(name string, row reflect.Type, keys int) (_ extension.Table,
 		}
 	}
 	t := (&table{keys: all[:keys:keys], values: all[keys:]}).at(defaultSchema, name)
-	return structTable{t, value}, t.lossy()
+	return &structTable{t, value}, t.lossy()
 }
 
-// Shape implements [extension.Table].
+// Shape lists the columns and the fields of jsonb columns.
 func (t structTable) Shape() []string {
 	return append([]string{t.fingerprint}, slices.Sorted(slices.Values(t.fields()))...)
 }
 
-// In implements [extension.Table].
+// In returns the SQL for the table in a schema.
 func (t structTable) In(schema string) extension.Statements {
 	var columns []string
 	for _, p := range t.columns() {
@@ -61,7 +63,7 @@ func (t structTable) In(schema string) extension.Statements {
 	return extension.Statements{Name: at.quoted, Columns: strings.Join(columns, ", "), Create: at.create, Upsert: at.upsert, Remove: at.remove}
 }
 
-// Args implements [extension.Table].
+// Args encodes a slice of structs for Statements.Upsert, or only their keys for Statements.Remove.
 func (t structTable) Args(slice reflect.Value, keysOnly bool) (args []any, err error) {
 	defer recovered("encoding a row of "+t.name, &err)
 	parts := t.keys
@@ -72,7 +74,7 @@ func (t structTable) Args(slice reflect.Value, keysOnly bool) (args []any, err e
 	return args, err
 }
 
-// Scan implements [extension.Table].
+// Scan decodes each row into the struct dst and calls each, until that returns false.
 func (t structTable) Scan(rows pgx.Rows, dst reflect.Value, each func() bool) error {
 	return t.scanCells(rows, dst, func([]wire.Cell) bool { return each() })
 }
@@ -96,10 +98,10 @@ func (t structTable) scanCells(rows pgx.Rows, dst reflect.Value, each func([]wir
 	return rows.Err()
 }
 
-// Same implements [extension.Table].
+// Same reports whether two addressable values of the field Value are equal, or would be stored alike.
 func (t structTable) Same(a, b reflect.Value) bool { return sameValues(t.value, a, b) }
 
-// Settler implements [extension.Table].
+// Settler returns a function for one row that changes its Value to the one that the table would return.
 func (t structTable) Settler() func(reflect.Value) error {
 	var r row[struct{}] // holds the state of the documents
 	return func(value reflect.Value) error {

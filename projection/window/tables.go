@@ -64,20 +64,25 @@ func (v *View[S]) setup(ctx context.Context, tx pgx.Tx) error {
 }
 
 // table stores structs of type R, whose first two fields are the primary key.
-type table[R any] struct{ searchable }
+type table[R any] struct{ mapping }
 
-// searchable is implemented by the result of [extension.NewTable].
-type searchable interface {
-	extension.Table
+// mapping converts between structs and table rows. [projection.NewExtensionTable] returns one.
+type mapping interface {
+	Shape() []string
+	In(schema string) extension.Statements
+	Args(slice reflect.Value, keysOnly bool) ([]any, error)
+	Scan(rows pgx.Rows, dst reflect.Value, each func() bool) error
 	Find(ctx context.Context, db projection.Querier, schema string, q projection.Query, dst reflect.Value) (next string, err error)
+	Same(a, b reflect.Value) bool
+	Settler() func(value reflect.Value) error
 }
 
 func newTable[R any](name string) (table[R], error) {
-	t, err := extension.NewTable(name, reflect.TypeFor[R](), 2)
+	t, err := projection.NewExtensionTable(name, reflect.TypeFor[R](), 2)
 	if err != nil {
 		return table[R]{}, err
 	}
-	return table[R]{t.(searchable)}, nil
+	return table[R]{t}, nil
 }
 
 func (t table[R]) scan(rows pgx.Rows, each func(R) bool) error {

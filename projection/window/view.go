@@ -32,7 +32,7 @@ type View[S any] struct {
 
 type definition = projection.Definition
 
-// versionReader is implemented by the result of [extension.Define].
+// versionReader is implemented by the result of [projection.NewExtension].
 type versionReader interface {
 	Read(ctx context.Context, db projection.Querier, opts []projection.ReadOption, read func(schema string) error) error
 }
@@ -59,8 +59,8 @@ func New[S any](cfg Config[S]) *View[S] {
 			return func(value *S) error { return settle(reflect.ValueOf(value).Elem()) }
 		}
 	}
-	defined := extension.Define(x)
-	v.definition, v.reader = defined.(definition), defined.(versionReader)
+	defined := projection.NewExtension(x)
+	v.definition, v.reader = defined, defined
 	if err := defined.Err(); err != nil {
 		v.err = fmt.Errorf("window: define %s: %w", v.ConsumerRef(), err)
 	}

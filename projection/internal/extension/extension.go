@@ -1,26 +1,15 @@
-// Package extension lets package window use the runtime and the column mapping of package projection without adding to
-// that package's exported API.
+// Package extension holds the types that package window passes to projection.NewExtension and
+// projection.NewExtensionTable. Other modules cannot import them.
 package extension
 
 import (
 	"context"
-	"reflect"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
-)
-
-// Package projection sets these functions when it is initialized. Their results have further methods whose signatures
-// use its types, which this package cannot import.
-var (
-	// Define returns a projection.Definition.
-	Define func(Spec) Definition
-	// NewTable maps a struct type to columns. Its first keys fields are the primary key. A field named Value is mapped
-	// like the state of a projection.View.
-	NewTable func(name string, row reflect.Type, keys int) (Table, error)
 )
 
 // Spec describes a projection that has a schema per build and applies all events in log order, on one worker.
@@ -45,28 +34,6 @@ type Spec struct {
 	Bulk func(schema string) consumer.Bulk
 	// Subject leaves Ref, Types and Personal to projection.Inspect.
 	Subject func() viewcheck.Subject
-}
-
-// Definition is the result of [Define].
-type Definition interface {
-	// Err returns the faults of the Spec.
-	Err() error
-}
-
-// Table converts between structs and table rows.
-type Table interface {
-	// Shape lists the columns and the fields of jsonb columns.
-	Shape() []string
-	// In returns the SQL for the table in a schema.
-	In(schema string) Statements
-	// Args encodes a slice of structs for Statements.Upsert, or only their keys for Statements.Remove.
-	Args(slice reflect.Value, keysOnly bool) ([]any, error)
-	// Scan decodes each row into the struct dst and calls each, until that returns false.
-	Scan(rows pgx.Rows, dst reflect.Value, each func() bool) error
-	// Same reports whether two addressable values of the field Value are equal, or would be stored alike.
-	Same(a, b reflect.Value) bool
-	// Settler returns a function for one row that changes its Value to the one that the table would return.
-	Settler() func(value reflect.Value) error
 }
 
 // Statements is the SQL for one table.
