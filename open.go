@@ -190,6 +190,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	if r.pool, err = service.Open(a.pool, pool.Config(), int(a.cfg.workerConns())); err != nil {
 		return err
 	}
+	r.pool.Hooks = a.hooks
 	r.letters, err = deadletter.New(r.pool.Background, a.cfg.DeadLetters)
 	return err
 }

@@ -54,7 +54,7 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 	a.startTelemetry(ctx, &s, r)
 	s.start(ctx, a.watchFindings)
 	if r.pool != nil {
-		workerCtx := service.WithPool(a.hooks.WorkerContext(ctx), r.pool)
+		workerCtx := service.WithPool(ctx, r.pool)
 		s.start(workerCtx, r.letters.Run)
 		if r.keys != nil {
 			s.start(ctx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })

@@ -27,7 +27,7 @@ func TestTracingAllocatesNothingWhenOff(t *testing.T) {
 	for name, h := range map[string]*instrument.Hooks{
 		"no telemetry": nil, "no global provider": &unset.Hooks, "noop provider": &tracingParts(noop.NewTracerProvider()).Hooks,
 	} {
-		ctx := h.WorkerContext(t.Context())
+		ctx := instrument.WithEnv(h.WithoutSpan(t.Context()), instrument.Env{Hooks: h})
 		allocations := testing.AllocsPerRun(1000, func() {
 			_, err := handler(h.Inject(ctx), command)
 			end := func(_ context.Context, span instrument.Span) { span.End(&err) }

@@ -21,25 +21,6 @@ type Hooks struct {
 	Clock func() time.Time
 }
 
-type hooksKey struct{}
-
-// WorkerContext returns a context that carries h. It has no span, because workers outlive the span that started them.
-func (h *Hooks) WorkerContext(ctx context.Context) context.Context {
-	if h == nil {
-		return ctx
-	}
-	if h.Tracer != nil {
-		ctx = h.Tracer.WithSpanOf(ctx, context.Background())
-	}
-	return context.WithValue(ctx, hooksKey{}, h)
-}
-
-// From returns the hooks of a worker's context, or nil.
-func From(ctx context.Context) *Hooks {
-	h, _ := ctx.Value(hooksKey{}).(*Hooks)
-	return h
-}
-
 // Of returns the hooks that an observer or a store carries, or nil.
 func Of(carrier any) *Hooks {
 	if c, ok := carrier.(interface{ TelemetryHooks() *Hooks }); ok {

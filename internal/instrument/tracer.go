@@ -96,6 +96,14 @@ func (h *Hooks) Headers(ctx context.Context) map[string]string {
 	return h.Tracer.Headers(ctx)
 }
 
+// WithoutSpan removes the span and baggage of ctx, for workers that outlive the span that started them.
+func (h *Hooks) WithoutSpan(ctx context.Context) context.Context {
+	if h == nil || h.Tracer == nil {
+		return ctx
+	}
+	return h.Tracer.WithSpanOf(ctx, context.Background())
+}
+
 // WithBaggageOf gives ctx the baggage of an event, for a handler that gets no span.
 func (h *Hooks) WithBaggageOf(ctx context.Context, e *eventstore.RecordedEvent) context.Context {
 	if !h.Tracing() {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -36,6 +37,8 @@ type Pool struct {
 	Background *pgxpool.Pool
 	// Latency extends the timeouts of statements on these connections.
 	Latency *pgsql.Latency
+	// Hooks is the telemetry of the App that opened the pool, or nil.
+	Hooks *instrument.Hooks
 	// Shared holds the state of packages that batch statements across components, under keys of their own.
 	Shared sync.Map
 
@@ -101,11 +104,10 @@ func (p *Pool) Close() {
 	backoff.Sleep(ctx, p.Latency.Extend(closeTimeout))
 }
 
-type poolKey struct{ user *pgxpool.Pool }
-
-// WithPool makes components that run under the returned context use p, if they were made from p's user pool.
+// WithPool returns the context for the workers of an App. Components that were made from p's user pool use p's
+// connections under it, and all components report to p.Hooks.
 func WithPool(ctx context.Context, p *Pool) context.Context {
-	return context.WithValue(ctx, poolKey{p.user}, p)
+	return instrument.WithEnv(p.Hooks.WithoutSpan(ctx), instrument.Env{Hooks: p.Hooks, Pool: p})
 }
 
 var (
@@ -115,7 +117,8 @@ var (
 
 // join returns the pool for a component made from user. The last component to leave a shared pool closes it.
 func join(ctx context.Context, user *pgxpool.Pool) (p *Pool, leave func(), err error) {
-	if p, ok := ctx.Value(poolKey{user}).(*Pool); ok {
+	env, _ := instrument.EnvFrom(ctx)
+	if p, ok := env.Pool.(*Pool); ok && p.user == user {
 		return p, func() {}, nil
 	}
 	sharedMu.Lock()
