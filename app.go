@@ -30,6 +30,8 @@ type App struct {
 	// hooks and collect are nil without Config.Telemetry.
 	hooks   *instrument.Hooks
 	collect func(context.Context, *pgxpool.Pool) error
+	// identity tells the App from the other Apps of the process.
+	identity instrument.App
 
 	mu     sync.Mutex // guards the fields of this group; wiring is immutable once sealed
 	sealed bool
@@ -74,6 +76,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})
 		return err
 	})
+	a.identifyTelemetry()
 	return a
 }
 

@@ -139,6 +139,7 @@ func (a *App) open(ctx context.Context) (*runtime, error) {
 		r.close()
 		return nil, explainDenied(err)
 	}
+	a.identity.Register()
 	a.opened.Store(r)
 	return r, nil
 }
@@ -224,9 +225,9 @@ func (a *App) Close() {
 
 // release stores pending snapshots and disconnects.
 func (a *App) release() {
-	a.hooks.Unregister()
 	a.opening <- struct{}{}
 	a.enter(stopped)
+	a.identity.Unregister()
 	<-a.opening
 	if a.opened.Load() == nil {
 		return

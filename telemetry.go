@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // Telemetry turns on OpenTelemetry traces and metrics. Create it with telemetry.New.
@@ -28,12 +29,24 @@ func (a *App) attachTelemetry(*wiring) error {
 	}
 	parts.Clock = c.Store.Clock
 	a.hooks, a.collect = &parts.Hooks, parts.Run
-	a.hooks.Register()
 	c.Middleware = slices.Concat(parts.Middleware, c.Middleware)
 	for _, observer := range c.observers() {
 		*observer = a.hooks.Beside(*observer)
 	}
 	return nil
+}
+
+// identifyTelemetry lets token waits, gates and other code without an App find the App's telemetry. An App with
+// telemetry is registered at once. Others are registered when they open, so that their calls count for no other App.
+func (a *App) identifyTelemetry() {
+	a.identity = instrument.App{Hooks: a.hooks, Bus: a.bus, Pool: a.pool}
+	if a.pool == nil { // reported at the start
+		return
+	}
+	a.identity.Store = service.LocateStore(a.pool, a.cfg.Schema)
+	if a.hooks != nil {
+		a.identity.Register()
+	}
 }
 
 // observers returns the Observer fields of the components.

@@ -14,10 +14,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
-	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // Message is what [Enqueue] publishes: something that is no event, such as a command or a notification. Topic, Key and
@@ -78,7 +78,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 			Field: "tx", Value: "nil", Reason: "is no transaction", Remedy: "pass the transaction that the messages belong to",
 		}}
 	}
-	cols, err := prepare(instrument.NearestTracing(ctx).Inject(ctx), messages)
+	cols, err := prepare(service.TelemetryOf(ctx, tx, string(s)).Inject(ctx), messages)
 	if err != nil {
 		return inEnqueue(err)
 	}

@@ -14,10 +14,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
-	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // Projection is a read model made by handlers, for what is not a fold per key. Its tables are the user's.
@@ -117,7 +117,7 @@ func (p Projection) Catalog() *eventstore.Catalog { return p.Events }
 
 func (p Projection) define() (*definition, error) {
 	faults := []error{checkName(p.Name, p.Version), p.checkTables()}
-	h := &handlers{name: p.Name, inline: p.Inline, byType: map[reflect.Type][]Handler{}}
+	h := &handlers{name: p.Name, store: p.ConsumerRef().Store, inline: p.Inline, byType: map[reflect.Type][]Handler{}}
 	h.reads = &handlertx.Reads{Ref: registry.Ref(p.ConsumerRef()), Inline: p.Inline, Tables: len(p.Tables) > 0}
 	for i, one := range p.Handlers {
 		if one.run == nil {
@@ -143,6 +143,7 @@ func (p Projection) define() (*definition, error) {
 type handlers struct {
 	decoder
 	name      string
+	store     string // the schema of the event store
 	byType    map[reflect.Type][]Handler
 	inline    bool
 	schema    string // empty without Tables
@@ -207,7 +208,7 @@ func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err e
 
 func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	session, ctx, guarded := handlertx.Open(ctx, tx, p.h.schema)
-	hooks := instrument.NearestTracing(ctx)
+	hooks := service.TelemetryOf(ctx, tx, p.h.store)
 	for _, part := range p.parts {
 		session.Event = part.index
 		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // rebuilds and inline projections have no span to carry it

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -66,7 +65,7 @@ func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, in ...Name
 
 // observedWait is waitFor with a span and an observation.
 func (w *Waiter) observedWait(ctx context.Context, q *question, in []Named) (err error) {
-	hooks := instrument.Nearest(ctx)
+	hooks := service.TelemetryOf(ctx, w.db, in[0].ConsumerRef().Store)
 	if _, unobserved := w.observer.(eventstore.NopObserver); unobserved && hooks == nil {
 		return w.waitFor(ctx, q, in)
 	}

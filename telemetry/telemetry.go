@@ -30,6 +30,9 @@ type Config struct {
 // without workers, of the pool passed to [daybook.New]. If that fails or takes over five seconds, the gauges are absent
 // and daybook.collector.up is 0.
 //
+// In a process with several Apps, token waits and outbox.Enqueue report to the App that owns their store, and gates to the
+// App of their bus. A call that could belong to several Apps, such as a direct call of a gate, reports to none.
+//
 // The package's directory has Prometheus alert rules (alerts.yaml) and a Grafana dashboard (dashboard.json).
 func New(cfg Config) daybook.Telemetry {
 	return func(app appview.App) (appview.Telemetry, error) {

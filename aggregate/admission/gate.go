@@ -78,7 +78,7 @@ func (g *Gate) Admit(ctx context.Context, r Request) (*Pass, error) {
 	}
 	pass, err := g.tell(r, v)
 	if v.reason != "" { // the application creates its gates, so they do not have the App's observer
-		instrument.Nearest(ctx).Beside(eventstore.NopObserver{}).ObserveAdmission(eventstore.AdmissionObservation{Err: err})
+		instrument.Current(ctx).Beside(eventstore.NopObserver{}).ObserveAdmission(eventstore.AdmissionObservation{Err: err})
 	}
 	return pass, err
 }

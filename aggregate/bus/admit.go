@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
+	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 type admittedKey struct{}
@@ -26,6 +27,9 @@ func Admit(gate *admission.Gate) Middleware {
 		return func(ctx context.Context, c *Command) (reply Reply, err error) {
 			if ctx.Value(admittedKey{}) != nil || c.PastDeadline(c.now()) {
 				return next(ctx, c)
+			}
+			if c.run != nil {
+				ctx = instrument.ForBus(ctx, c.run.bus) // the gate reports rejections to the App of the bus
 			}
 			pass, err := gate.Admit(ctx, admission.Request{Class: c.Class, Tenant: c.Metadata.Tenant})
 			if err != nil {

@@ -75,7 +75,8 @@ func (a *API) enter(r *http.Request, class admission.Class, public bool) (*visit
 			v.class = caller.Class
 		}
 	}
-	ctx := eventstore.WithMetadata(continueTrace(r), v.caller.metadata())
+	ctx := instrument.ForBus(r.Context(), a.cfg.Bus)
+	ctx = eventstore.WithMetadata(continueTrace(ctx, r.Header), v.caller.metadata())
 	if a.cfg.Gate != nil {
 		ctx = bus.Admitted(ctx) // a gate of the bus need not ask again
 	}
@@ -83,17 +84,17 @@ func (a *API) enter(r *http.Request, class admission.Class, public bool) (*visit
 	return v, v.admit()
 }
 
-// continueTrace returns the context of r. With telemetry but no HTTP instrumentation, it adds the caller's trace context
-// and the configured baggage keys.
-func continueTrace(r *http.Request) context.Context {
-	hooks := instrument.NearestTracing(r.Context())
+// continueTrace adds the caller's trace context and the configured baggage keys to ctx. Applications that have telemetry
+// but no HTTP instrumentation need it.
+func continueTrace(ctx context.Context, header http.Header) context.Context {
+	hooks := instrument.Current(ctx)
 	if !hooks.Tracing() {
-		return r.Context()
+		return ctx
 	}
-	return hooks.Tracer.Continue(r.Context(), map[string]string{
-		eventstore.HeaderTraceparent: r.Header.Get(eventstore.HeaderTraceparent),
-		eventstore.HeaderTracestate:  strings.Join(r.Header.Values(eventstore.HeaderTracestate), ","),
-		instrument.HeaderBaggage:     strings.Join(r.Header.Values(instrument.HeaderBaggage), ","),
+	return hooks.Tracer.Continue(ctx, map[string]string{
+		eventstore.HeaderTraceparent: header.Get(eventstore.HeaderTraceparent),
+		eventstore.HeaderTracestate:  strings.Join(header.Values(eventstore.HeaderTracestate), ","),
+		instrument.HeaderBaggage:     strings.Join(header.Values(instrument.HeaderBaggage), ","),
 	})
 }
 

@@ -30,8 +30,6 @@ import (
 	"github.com/daybook-go/daybook/telemetry"
 )
 
-// These tests are not parallel, because commandhttp uses the telemetry of the process's newest App.
-
 func TestBaggageReachesEveryHandler(t *testing.T) { followBaggage(t, newTraces(t).provider) }
 
 func TestBaggageNeedsNoSpans(t *testing.T) {

@@ -133,7 +133,7 @@ func TestMetricsCountCommands(t *testing.T) {
 	}
 }
 
-// Gates and waits report to the newest App of the process, so this test is not parallel.
+// A gate that is called directly reports to the only open App, so this test is not parallel.
 func TestMetricsCountShedRequestsAndWaits(t *testing.T) {
 	pool := postgrestest.New(t)
 	app := startMetered(t, pool, apptest.RegisterShop, daybook.API)

@@ -375,8 +375,8 @@ type countingObserver struct {
 func (o *countingObserver) ObserveAppend(eventstore.AppendObservation) { o.calls.Add(1) }
 func (o *countingObserver) ObserveLoad(eventstore.LoadObservation)     { o.calls.Add(1) }
 
-// It is not parallel, because a token wait reports to the newest App of the process.
 func TestTraceOfATokenWaitBesideOwnObservers(t *testing.T) {
+	t.Parallel()
 	tr := newTraces(t)
 	var appends, loads countingObserver
 	cfg := tr.config()

@@ -1,0 +1,97 @@
+package instrument
+
+import (
+	"context"
+	"slices"
+	"sync"
+)
+
+// App identifies an open App to code that applications call without one, such as a token wait.
+type App struct {
+	// Hooks is nil if the App has no telemetry.
+	Hooks *Hooks
+	// Bus is the App's *bus.Bus, and Pool the *pgxpool.Pool that it was created with.
+	Bus, Pool any
+	// Store is the server, database and schema of the App's store.
+	Store string
+}
+
+// registry holds the open Apps of the process. Writers replace the slice, so readers can use it without the lock.
+var registry struct {
+	sync.RWMutex
+	apps []*App
+}
+
+func openApps() []*App {
+	registry.RLock()
+	defer registry.RUnlock()
+	return registry.apps
+}
+
+// Register adds a to the open Apps, unless it is one of them.
+func (a *App) Register() {
+	registry.Lock()
+	defer registry.Unlock()
+	if !slices.Contains(registry.apps, a) {
+		registry.apps = append(slices.Clip(registry.apps), a)
+	}
+}
+
+// Unregister removes a from the open Apps.
+func (a *App) Unregister() {
+	registry.Lock()
+	defer registry.Unlock()
+	registry.apps = filter(registry.apps, func(other *App) bool { return other != a })
+}
+
+// Current returns the hooks of the App that ctx belongs to, or else those of the only open App. It returns nil if
+// several Apps are open and ctx belongs to none.
+func Current(ctx context.Context) *Hooks {
+	if env, ok := EnvFrom(ctx); ok {
+		return env.Hooks
+	}
+	if apps := openApps(); len(apps) == 1 {
+		return apps[0].Hooks
+	}
+	return nil
+}
+
+// ForBus returns a context in which [Current] finds the App that owns bus. It returns ctx if no App owns bus.
+func ForBus(ctx context.Context, bus any) context.Context {
+	for _, a := range openApps() {
+		if a.Bus == bus && a.Hooks != Current(ctx) {
+			env, _ := EnvFrom(ctx)
+			env.Hooks = a.Hooks
+			return WithEnv(ctx, env)
+		}
+	}
+	return ctx
+}
+
+// OfStore returns the hooks of the App that owns the store behind db. If several Apps share the store, the one that was
+// created with the pool db has precedence. If that does not decide, the result is that of [Current].
+//
+// locate returns the store as in App.Store. It is called only if several Apps are open and one has telemetry.
+func OfStore(ctx context.Context, db any, locate func() string) *Hooks {
+	apps := openApps()
+	hasHooks := func(a *App) bool { return a.Hooks != nil }
+	if len(apps) < 2 || !slices.ContainsFunc(apps, hasHooks) {
+		return Current(ctx)
+	}
+	store := locate()
+	owners := filter(apps, func(a *App) bool { return a.Store == store })
+	if samePool := filter(owners, func(a *App) bool { return a.Pool == db }); len(samePool) > 0 {
+		owners = samePool
+	}
+	switch instrumented := filter(owners, hasHooks); {
+	case len(instrumented) == 1:
+		return instrumented[0].Hooks
+	case len(instrumented) == 0 && len(owners) > 0:
+		return nil
+	}
+	return Current(ctx)
+}
+
+func filter(apps []*App, keep func(*App) bool) []*App {
+	return slices.DeleteFunc(slices.Clone(apps), func(a *App) bool { return !keep(a) })
+}
