@@ -7,32 +7,33 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Condition decides whether a snapshot is due. It is asked after a command has been committed, on the command's path,
-// by many goroutines at once; it must be quick, and must depend on nothing but the facts.
+// Condition decides whether a snapshot is due. Due is called after each commit, before the command returns, and from
+// many goroutines at once. It must be fast and depend only on its argument.
 type Condition interface {
 	Due(f Facts) bool
 }
 
-// Facts are what a [Condition] decides on.
+// Facts describes a stream after a command. It is the input of a [Condition].
 type Facts struct {
-	// Last is the version of the last snapshot that is known, one that is about to be stored included; 0: none.
+	// Last is the version of the newest known snapshot, even if that snapshot is still queued. It is 0 if there is
+	// none.
 	Last eventstore.Version
-	// Version is that of the stream after the command.
+	// Version is the stream's version after the command.
 	Version eventstore.Version
-	// LastAt is when the last snapshot was taken or, without one, when the first event was recorded that was read. It is
-	// zero when neither is known.
+	// LastAt is the time of the last snapshot or, without a snapshot, of the first event that was read. It is zero if
+	// neither is known.
 	LastAt time.Time
-	// Now is the present by Policy.Clock.
+	// Now is the current time according to [Policy.Clock].
 	Now time.Time
-	// Replayed is how many events a load had to fold for the state that the command decided on; when states are kept in
-	// memory, the most since the last snapshot.
+	// Replayed is the number of events that were replayed to load the command's state. For a cached state, it is the
+	// longest replay since the last snapshot.
 	Replayed int
-	// Events are the names of the types of the events since the last snapshot, those of the command included, each once.
-	// It may have some of before the snapshot when that was taken beside other commands.
+	// Events lists the distinct event types since the last snapshot, including the command's own. It may include
+	// earlier types if that snapshot was taken concurrently with other commands.
 	Events []string
 }
 
-// bounded is a condition that promises how long the tail behind a snapshot is.
+// bounded is a Condition that may limit the number of events after the last snapshot; see [Policy.Bound].
 type bounded interface {
 	bound() (events int, promised bool)
 }
@@ -61,13 +62,13 @@ func (names onEvent) Due(f Facts) bool {
 
 type or []Condition
 
-func (all or) Due(f Facts) bool {
-	return slices.ContainsFunc(all, func(c Condition) bool { return c.Due(f) })
+func (conditions or) Due(f Facts) bool {
+	return slices.ContainsFunc(conditions, func(c Condition) bool { return c.Due(f) })
 }
 
-// bound is the smallest: one of the conditions is enough.
-func (all or) bound() (least int, promised bool) {
-	for _, c := range all {
+// bound returns the smallest bound, because any one condition triggers a snapshot.
+func (conditions or) bound() (least int, promised bool) {
+	for _, c := range conditions {
 		if b, ok := c.(bounded); ok {
 			if n, ok := b.bound(); ok && (!promised || n < least) {
 				least, promised = n, true
@@ -79,13 +80,13 @@ func (all or) bound() (least int, promised bool) {
 
 type and []Condition
 
-func (all and) Due(f Facts) bool {
-	return !slices.ContainsFunc(all, func(c Condition) bool { return !c.Due(f) })
+func (conditions and) Due(f Facts) bool {
+	return !slices.ContainsFunc(conditions, func(c Condition) bool { return !c.Due(f) })
 }
 
-// bound is the greatest, if all have one.
-func (all and) bound() (most int, promised bool) {
-	for _, c := range all {
+// bound returns the largest bound, provided that every condition has one.
+func (conditions and) bound() (most int, promised bool) {
+	for _, c := range conditions {
 		b, ok := c.(bounded)
 		if !ok {
 			return 0, false

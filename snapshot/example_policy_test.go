@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// A snapshot is due when a command leaves at least so many events since the last one; a large append makes one only.
+// A snapshot is due once at least 100 events follow the last one. A large append causes only one snapshot.
 func ExampleEvery() {
 	policy := snapshot.Every(100)
 	due := func(last, version eventstore.Version) bool {
@@ -16,14 +16,14 @@ func ExampleEvery() {
 	}
 	fmt.Println(due(0, 99), due(0, 100), due(100, 199), due(100, 750))
 
-	policy.Revision = 2 // Evolve means something else than before: snapshots of revision 1 are not used
+	policy.Revision = 2 // Evolve has changed, so snapshots of earlier revisions must be ignored
 	fmt.Println(policy.Bound())
 	// Output:
 	// false true false true
 	// 99 true
 }
 
-// When a year is closed, and otherwise every hundred events, but then not more often than once an hour.
+// This policy takes a snapshot when a year is closed. It also takes one every 100 events, but at most once an hour.
 func ExampleOr() {
 	policy := snapshot.Or(
 		snapshot.OnEvent(yearClosed),

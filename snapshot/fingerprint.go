@@ -8,24 +8,24 @@ import (
 	"strings"
 )
 
-// Fingerprint names what a snapshot's bytes depend on: the shape of the state type (names, types and tags of its
-// fields, through all types that it is made of), the content type of the codec, and the revision of [Policy]. Code that
-// disagrees in any of them has another fingerprint and does not see the snapshot.
+// Fingerprint returns a hash, as 32 hexadecimal digits, of everything that determines a snapshot's encoding: the state
+// type, the codec's content type and [Policy.Revision]. A repository reads only snapshots with its own fingerprint.
 //
-// Types that encode themselves (time.Time, decimals) count by their name, not by their fields. The text is 32
-// hexadecimal digits.
+// The hash covers the names, types and tags of the state's fields, recursively. A type that marshals itself, such as
+// time.Time, contributes only its name.
 func Fingerprint(state reflect.Type, contentType string, revision int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n%d\n", contentType, revision)
-	describe(&b, state, map[reflect.Type]bool{})
+	writeShape(&b, state, map[reflect.Type]bool{})
 	sum := sha256.Sum256([]byte(b.String()))
 	return hex.EncodeToString(sum[:16])
 }
 
-// describe writes the shape of t. Named types are spelled out once, which also ends the recursion of recursive ones.
-func describe(b *strings.Builder, t reflect.Type, seen map[reflect.Type]bool) {
+// writeShape writes a description of t to b. It expands each type only once, so recursive types terminate. The output
+// must not change, because its hash is stored with every snapshot.
+func writeShape(b *strings.Builder, t reflect.Type, seen map[reflect.Type]bool) {
 	b.WriteString(t.String())
-	if seen[t] || encodesItself(t) {
+	if seen[t] || marshalsItself(t) {
 		return
 	}
 	seen[t] = true
@@ -34,18 +34,18 @@ func describe(b *strings.Builder, t reflect.Type, seen map[reflect.Type]bool) {
 		b.WriteByte('{')
 		for f := range fields(t) {
 			fmt.Fprintf(b, "%s %q ", f.Name, f.Tag)
-			describe(b, f.Type, seen)
+			writeShape(b, f.Type, seen)
 			b.WriteByte(';')
 		}
 		b.WriteByte('}')
 	case reflect.Map:
 		b.WriteByte('[')
-		describe(b, t.Key(), seen)
+		writeShape(b, t.Key(), seen)
 		b.WriteByte(']')
-		describe(b, t.Elem(), seen)
+		writeShape(b, t.Elem(), seen)
 	case reflect.Slice, reflect.Array, reflect.Pointer:
 		b.WriteByte('*')
-		describe(b, t.Elem(), seen)
+		writeShape(b, t.Elem(), seen)
 	default:
 		b.WriteByte(':')
 		b.WriteString(t.Kind().String())
@@ -63,7 +63,7 @@ func fields(t reflect.Type) func(yield func(reflect.StructField) bool) {
 	}
 }
 
-func encodesItself(t reflect.Type) bool {
+func marshalsItself(t reflect.Type) bool {
 	if t.Name() == "" || t.Kind() == reflect.Interface {
 		return false
 	}

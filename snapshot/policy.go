@@ -7,48 +7,60 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Policy says when snapshots of one aggregate type are taken, and how. It is a small value and safe for concurrent
-// use. The zero Policy is [Never].
+// Policy configures when and how the snapshots of one aggregate type are taken. It is safe for concurrent use. The zero
+// Policy is [Never].
+//
+// Under any policy, a state gets no snapshot if encoding would change it. Examples are two pointers to one value, a
+// non-zero field tagged "-" and a time that is not in UTC. Such a state is replayed from its events.
 type Policy struct {
-	// When says after which commands a snapshot is due; nil: never. [Every], [After], [WhenReplayed], [OnEvent], [Or] and
-	// [And] make the usual ones.
+	// When decides whether a snapshot is due after a command. Nil means never. [Every], [After], [WhenReplayed],
+	// [OnEvent], [Or] and [And] return policies with When set.
 	When Condition
-	// Keep is how many snapshots of one stream stay: when the newest cannot be used, the one before it is tried before
-	// the events are. Default 2; less counts as the default.
+	// Keep is the number of snapshots retained per stream. If the newest is unusable, a load tries the older ones
+	// before it replays the whole stream. Values below 1 mean the default, 2.
 	Keep int
-	// Revision is raised by whoever changes what Evolve does, or how stored events are upcast, while the state's
-	// fields stay as they are. Snapshots of another revision are ignored. Default 0.
+	// Revision invalidates snapshots: those of any other revision are ignored. Raise it when Evolve or an upcaster
+	// changes while the state's fields stay the same. Default 0.
+	//
+	// An App also compares a sample of snapshots with a replay, and discards all of them if one differs. Sampling can
+	// miss a change that affects few streams, so it does not replace Revision.
 	Revision int
 	// Codec encodes the state. Default [eventstore.Msgpack].
 	Codec eventstore.Codec
-	// Logger gets a warning when snapshots begin to fail to be taken, read or used, and a line when they work again; not
-	// one for each command in between. Default [slog.Default].
+	// Logger receives a warning when taking, reading or using snapshots starts to fail, and another message on
+	// recovery. Each repository logs a failure once, with the aggregate, the version and, if known, the field. Default
+	// [slog.Default].
 	Logger *slog.Logger
-	// Clock gives Snapshot.TakenAt and Facts.Now. Default [time.Now].
+	// Clock supplies [Snapshot.TakenAt] and [Facts.Now]. Default [time.Now].
 	Clock func() time.Time
-	// Queue is how many snapshots of a repository may wait to be stored, one for each stream at most. What does not fit is
-	// dropped, and due again with the next command. Default 128; less than 1 counts as the default.
+	// Queue is the number of snapshots that may wait to be saved, per repository. The queue holds at most one per
+	// stream, and each save has a timeout. When the queue is full, a snapshot is dropped and reported to the
+	// repository's observer. Snapshots that are dropped, or still queued when the program exits, are due again after
+	// the stream's next command. Values below 1 mean the default, 128.
 	Queue int
 }
 
-// Never takes no snapshots. Those that other programs take are used.
+// Never is the policy that takes no snapshots. The repository still uses snapshots that other programs take.
 var Never = Policy{}
 
-// Every takes a snapshot after a command that leaves n or more events since the last one, at the version that the
-// command reached. So a load folds fewer than n events behind a snapshot, and one large append makes one snapshot.
-// 0 and less is [Never].
+// Every returns a policy that takes a snapshot once n or more events follow the last one. The snapshot is of the
+// version that the command reached, so a large append causes only one. If n <= 0, the policy is [Never].
+//
+// Once the queue is drained, a load replays fewer than n events, however long the stream is. Any excess is reported to
+// the repository's observer as overshoot.
 func Every(n int) Policy { return Policy{When: every(n)} }
 
-// After takes a snapshot after a command when the last snapshot is d old, or, without one, the first event that was
-// read. Ages are measured with the clocks of whoever took the snapshot or recorded the event, and Policy.Clock. 0 and
-// less is [Never].
+// After returns a policy that takes a snapshot after a command if the last snapshot is at least d old. Without a
+// snapshot, it uses the age of the first event that was read. The age compares [Policy.Clock] with the clock that dated
+// the snapshot or event. If d <= 0, the policy is [Never].
 func After(d time.Duration) Policy { return Policy{When: after(d)} }
 
-// WhenReplayed takes a snapshot after a command whose state took n or more events to fold, so that streams which nobody
-// commands often are paid for once. 0 and less is [Never].
+// WhenReplayed returns a policy that takes a snapshot after a command whose load replayed n or more events. A rarely
+// used stream then pays for a long replay only once. If n <= 0, the policy is [Never].
 func WhenReplayed(n int) Policy { return Policy{When: whenReplayed(n)} }
 
-// OnEvent takes a snapshot when an event of one of the types has happened since the last one; as when a year is closed.
+// OnEvent returns a policy that takes a snapshot after an event of one of the given types, such as the close of a
+// financial year.
 func OnEvent(types ...eventstore.AnyEventType) Policy {
 	var names onEvent
 	for _, t := range types {
@@ -57,17 +69,19 @@ func OnEvent(types ...eventstore.AnyEventType) Policy {
 	return Policy{When: names}
 }
 
-// Or takes a snapshot when one of the policies does. What else the policies say is taken from the first.
+// Or returns a policy that takes a snapshot when any of the policies would. Fields other than When come from the first
+// policy.
 func Or(policies ...Policy) Policy {
 	return combine(policies, func(c []Condition) Condition { return or(c) })
 }
 
-// And takes a snapshot when all of the policies do. What else the policies say is taken from the first.
+// And returns a policy that takes a snapshot when all of the policies would. Fields other than When come from the first
+// policy.
 func And(policies ...Policy) Policy {
 	return combine(policies, func(c []Condition) Condition { return and(c) })
 }
 
-func combine(policies []Policy, of func([]Condition) Condition) Policy {
+func combine(policies []Policy, join func([]Condition) Condition) Policy {
 	if len(policies) == 0 {
 		return Never
 	}
@@ -76,15 +90,16 @@ func combine(policies []Policy, of func([]Condition) Condition) Policy {
 		conditions = append(conditions, p.condition())
 	}
 	p := policies[0]
-	p.When = of(conditions)
+	p.When = join(conditions)
 	return p
 }
 
-// Due reports whether a snapshot is to be taken. Without events since the last one it never is.
+// Due reports whether a snapshot should be taken. It returns false if no events follow the last snapshot.
 func (p Policy) Due(f Facts) bool { return f.Version > f.Last && p.condition().Due(f) }
 
-// Bound returns the most events behind a snapshot that a load folds when everything that was due is stored, and whether
-// the policy promises one: [Every] does, [Or] with one that does, and [And] of nothing else.
+// Bound returns the maximum number of events that a load replays after a snapshot, assuming that every due snapshot was
+// saved. promised reports whether the policy has such a bound. [Every] has one, [Or] has one if any of its policies
+// does, and [And] if all of them do.
 func (p Policy) Bound() (events int, promised bool) {
 	if b, ok := p.condition().(bounded); ok {
 		return b.bound()
@@ -99,7 +114,7 @@ func (p Policy) condition() Condition {
 	return p.When
 }
 
-// WithDefaults returns p with every empty field set but When and Revision. It is for repositories.
+// WithDefaults returns p with defaults in its unset fields. Repositories call it; applications need not.
 func (p Policy) WithDefaults() Policy {
 	if p.Keep < 1 {
 		p.Keep = 2

@@ -54,7 +54,7 @@ func TestDue(t *testing.T) {
 
 		{hour, aged(time.Hour - 1), false},
 		{hour, aged(time.Hour), true},
-		{hour, aged(-time.Hour), false}, // clocks differ
+		{hour, aged(-time.Hour), false}, // clock skew
 		{hour, snapshot.Facts{Version: 1, Now: now}, false},
 		{hour, snapshot.Facts{Last: 4, Version: 4, Now: now, LastAt: now.Add(-2 * time.Hour)}, false},
 		{snapshot.After(0), aged(time.Hour), false},
@@ -81,7 +81,7 @@ func TestDue(t *testing.T) {
 		{snapshot.Or(snapshot.Never, three), events(0, 3), true},
 		{snapshot.And(snapshot.Never, three), events(0, 3), false},
 
-		// Nested: closing the year, or ten events together with an hour or a long load.
+		// See nested: the year is closed, or ten events coincide with an hour's age or a long replay.
 		{nested, with(events(0, 9), time.Hour), false},
 		{nested, with(events(0, 10), time.Minute), false},
 		{nested, with(events(0, 10), time.Hour), true},
@@ -90,7 +90,7 @@ func TestDue(t *testing.T) {
 		{nested, happened("year.closed"), true},
 	} {
 		if got := test.policy.Due(test.facts); got != test.want {
-			t.Errorf("%d: due %v at %+v", i, got, test.facts)
+			t.Errorf("case %d: Due(%+v) = %v, want %v", i, test.facts, got, test.want)
 		}
 	}
 }
@@ -122,28 +122,28 @@ func TestBound(t *testing.T) {
 		{snapshot.And(snapshot.Every(100), snapshot.Every(0)), 0, false},
 		{snapshot.And(snapshot.Or(hour, snapshot.Every(7)), snapshot.Every(3)), 6, true},
 		{nested, 0, false},
-		{snapshot.Policy{When: mine{}}, 0, false},
+		{snapshot.Policy{When: evenVersions{}}, 0, false},
 	} {
 		if events, promised := test.policy.Bound(); events != test.events || promised != test.promised {
-			t.Errorf("%d: bound %d, %v, want %d, %v", i, events, promised, test.events, test.promised)
+			t.Errorf("case %d: Bound() = %d, %v, want %d, %v", i, events, promised, test.events, test.promised)
 		}
 	}
 }
 
-// mine is a condition of a program's own.
-type mine struct{}
+// evenVersions is a user-defined Condition.
+type evenVersions struct{}
 
-func (mine) Due(f snapshot.Facts) bool { return f.Version%2 == 0 }
+func (evenVersions) Due(f snapshot.Facts) bool { return f.Version%2 == 0 }
 
-func TestConditionsOfAProgramsOwn(t *testing.T) {
+func TestCustomCondition(t *testing.T) {
 	t.Parallel()
-	even := snapshot.Policy{When: mine{}}
+	even := snapshot.Policy{When: evenVersions{}}
 	for policy, want := range map[*snapshot.Policy][2]bool{&even: {false, true}} {
 		or, and := snapshot.Or(*policy, snapshot.Never), snapshot.And(*policy, snapshot.Every(1))
 		for i, version := range []eventstore.Version{3, 4} {
 			f := snapshot.Facts{Version: version}
 			if policy.Due(f) != want[i] || or.Due(f) != want[i] || and.Due(f) != want[i] {
-				t.Errorf("at %d: %v, %v, %v", version, policy.Due(f), or.Due(f), and.Due(f))
+				t.Errorf("version %d: Due = %v alone, %v in Or, %v in And, want %v", version, policy.Due(f), or.Due(f), and.Due(f), want[i])
 			}
 		}
 	}
@@ -153,10 +153,10 @@ func TestDefaults(t *testing.T) {
 	t.Parallel()
 	p := snapshot.Every(5).WithDefaults()
 	if p.When == nil || p.Codec != eventstore.Msgpack || p.Logger == nil || p.Clock == nil || p.Keep != 2 || p.Queue != 128 {
-		t.Errorf("policy %+v", p)
+		t.Errorf("got %+v, want the defaults", p)
 	}
 	p.Keep, p.Queue, p.Codec, p.Revision = 7, 3, eventstore.JSON, 4
 	if again := snapshot.Or(p, snapshot.Every(9)).WithDefaults(); again.Keep != 7 || again.Queue != 3 || again.Codec != eventstore.JSON || again.Revision != 4 {
-		t.Errorf("policy %+v, want the settings of the first", again)
+		t.Errorf("got %+v, want the settings of the first policy", again)
 	}
 }

@@ -11,42 +11,51 @@ import (
 // Snapshot is the encoded state of one stream at one version.
 type Snapshot struct {
 	Stream eventstore.StreamID
-	// Fingerprint says which code can read Data; see [Fingerprint].
+	// Fingerprint identifies the state type, codec and revision that produced Data; see [Fingerprint].
 	Fingerprint string
-	// Version is the version of the last event that is part of the state.
+	// Version is the version of the last event that was applied to the state.
 	Version eventstore.Version
-	// Position is the position of that same event. Positions are never used twice, so version and position together
-	// prove that the stream still begins with the events that the state was made of.
+	// Position is the position of that event. Positions are never reused, so Version and Position together prove that
+	// the stream still contains the events from which the state was built.
 	Position eventstore.Position
 	// ContentType is the media type of Data.
 	ContentType string
-	// Data is the state. A store neither reads nor changes it.
+	// Data is the encoded state. It is opaque to the store.
 	Data []byte
-	// TakenAt is when the snapshot was taken, by the clock of the program that took it; for people only.
+	// TakenAt is the time of the snapshot, by the clock of the program that took it. It does not affect the snapshot's
+	// validity.
 	TakenAt time.Time
 }
 
-// IsZero reports whether there is no snapshot.
+// IsZero reports whether s is the zero Snapshot, which means that none was found.
 func (s Snapshot) IsZero() bool { return s.Version == 0 }
 
-// Store keeps snapshots: the newest few for each stream and fingerprint. Engines implement it beside the event store
-// whose streams it reads. A Store is safe for concurrent use.
+// Store holds the newest few snapshots of each stream and fingerprint. Each event store implementation provides one. A
+// Store is safe for concurrent use. If a method fails, the repository logs the error and falls back to the events.
+//
+// A Store must see the same events as the repository's event store. Do not use aggregate.WithSnapshots with an event
+// store that is bound to a caller's transaction: snapshots are read and saved outside that transaction, where its
+// events are not visible.
+//
+// Snapshots with an outdated fingerprint remain until they are deleted, because an older release may still be running.
 type Store interface {
-	// Load returns a snapshot of stream with that fingerprint, the newest if before is 0, else the newest whose version is
-	// below before; and, read in the same round trip, the events of the stream from the snapshot's version on. The first
-	// of them is the last event inside the snapshot, by which the caller recognises that the snapshot is of this stream as
-	// it stands; without any event, the snapshot is newer than the stream.
+	// Load returns the newest snapshot of stream that has the given fingerprint. If before is not 0, it considers only
+	// snapshots of lower versions.
 	//
-	// Without such a snapshot, the Snapshot is zero and the events begin with the first. A stream without events is
-	// not an error. The sequence reads later pages by itself, yields an error once and then ends, as that of
-	// [eventstore.StreamReader] does. Nothing is held open for it: a caller may leave it unread.
+	// In the same round trip, Load starts reading the stream at the snapshot's version. The first event is therefore
+	// the snapshot's last one, which lets the caller verify that the snapshot belongs to the stream. If there are no
+	// events, the snapshot is ahead of the stream. If there is no snapshot, Load returns the zero Snapshot and the
+	// whole stream. An empty stream is not an error.
+	//
+	// Like the iterator of [eventstore.StreamReader], the returned iterator fetches further pages as needed and ends
+	// after yielding an error. It holds no resources, so the caller may leave it unread.
 	Load(ctx context.Context, stream eventstore.StreamID, fingerprint string, before eventstore.Version) (Snapshot, iter.Seq2[eventstore.RecordedEvent, error], error)
-	// Save stores a snapshot unless one of the same stream and fingerprint with the same or a later version is there;
-	// that is no error. The newest keep of them stay, at least one, and older ones are removed.
+	// Save stores s and retains only the newest keep snapshots of its stream and fingerprint, but at least one. If one
+	// of them already has the same or a later version, Save does nothing and returns nil.
 	Save(ctx context.Context, s Snapshot, keep int) error
-	// Delete removes all snapshots of a stream, of every fingerprint. Nothing to remove is no error.
+	// Delete removes all snapshots of a stream, regardless of fingerprint. It returns nil if there are none.
 	Delete(ctx context.Context, stream eventstore.StreamID) error
-	// DeleteCategory removes all snapshots of all streams of a category, of every fingerprint, and returns how many. It
-	// works in small steps: after an error, a part is removed, and the count says how much.
+	// DeleteCategory removes all snapshots of a category's streams, regardless of fingerprint, and returns their
+	// number. It deletes in batches. After an error, the count includes the batches that succeeded.
 	DeleteCategory(ctx context.Context, category string) (int64, error)
 }
