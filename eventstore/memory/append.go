@@ -12,26 +12,27 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// Append stores the events of all writes, or none; see [eventstore.Appender].
+// Append stores the events of all writes atomically; see [eventstore.Appender].
 func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	prepared, ownIDs, err := prepare(ctx, writes)
 	if err != nil {
 		return eventstore.AppendResult{}, err
 	}
 	var result eventstore.AppendResult
-	lockErr := s.exclusively(ctx, append(streamLocks(prepared), logLock), func() {
-		if err = s.check(ctx, prepared, ownIDs); err != nil {
-			result, err = s.earlier(prepared, ownIDs, err)
+	lockErr := s.withLocks(ctx, append(streamLocks(prepared), logLock), func() {
+		if err = s.checkAppend(ctx, prepared, ownIDs); err != nil {
+			result, err = s.originalResult(prepared, ownIDs, err)
 			return
 		}
-		b := s.build(prepared)
+		b := s.buildBatch(prepared)
 		s.publish(b)
 		result = b.result
 	})
 	return result, cmp.Or(lockErr, err)
 }
 
-// prepare is [eventstore.Prepare] with payloads that nobody else can change.
+// prepare calls [eventstore.Prepare] and copies the payloads, so that the caller cannot modify stored events. ownIDs
+// reports whether the caller supplied the event IDs.
 func prepare(ctx context.Context, writes []eventstore.Write) (prepared []eventstore.Write, ownIDs bool, err error) {
 	prepared, ownIDs, err = eventstore.Prepare(personal.Accepting(ctx), writes)
 	for _, w := range prepared {
@@ -42,8 +43,9 @@ func prepare(ctx context.Context, writes []eventstore.Write) (prepared []eventst
 	return prepared, ownIDs, err
 }
 
-// check returns the error of a context that has ended, or why an append is refused, or nil. The mutex is held.
-func (s *Store) check(ctx context.Context, writes []eventstore.Write, ownIDs bool) error {
+// checkAppend returns an error if ctx is done, an expected version does not hold, or an event ID is already stored. The
+// caller must hold s.mu.
+func (s *Store) checkAppend(ctx context.Context, writes []eventstore.Write, ownIDs bool) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("memory: append: %w", err)
 	}
@@ -56,7 +58,7 @@ func (s *Store) check(ctx context.Context, writes []eventstore.Write, ownIDs boo
 		return nil
 	}
 	for _, w := range writes {
-		if _, found := s.storedAfter(w); found {
+		if _, found := s.findEventIDs(w); found {
 			return fmt.Errorf("%w: stream %q already has an event ID of this append: retry the original append, or use new IDs",
 				eventstore.ErrReusedID, w.Stream)
 		}
@@ -64,35 +66,35 @@ func (s *Store) check(ctx context.Context, writes []eventstore.Write, ownIDs boo
 	return nil
 }
 
-// storedAfter looks for the event IDs of w within [eventstore.RepeatWindow]. base is the version that w followed, if it is
-// stored whole. The mutex is held.
-func (s *Store) storedAfter(w eventstore.Write) (base eventstore.Version, found bool) {
+// findEventIDs searches the stream's last [eventstore.RepeatWindow] events for an event ID of w. If it finds one, base
+// is the version after which w would have been appended. The caller must hold s.mu.
+func (s *Store) findEventIDs(w eventstore.Write) (base eventstore.Version, found bool) {
 	st := s.streams[w.Stream]
 	if expected, exact := w.Expected.Exact(); st == nil || w.NewIDs || exact && expected == 0 {
 		return 0, false
 	}
-	for i := max(len(st.at)-eventstore.RepeatWindow, 0); i < len(st.at); i++ {
-		if k := slices.IndexFunc(w.Events, func(e eventstore.EventData) bool { return e.ID == s.log[st.at[i]].ID }); k >= 0 {
+	for i := max(len(st.indexes)-eventstore.RepeatWindow, 0); i < len(st.indexes); i++ {
+		if k := slices.IndexFunc(w.Events, func(e eventstore.EventData) bool { return e.ID == s.log[st.indexes[i]].ID }); k >= 0 {
 			return eventstore.Version(i - k), true
 		}
 	}
 	return 0, false
 }
 
-// batch is an append that has been checked and is not seen yet.
+// batch is an append that has been validated, but is not yet visible to readers.
 type batch struct {
 	events []eventstore.RecordedEvent
 	result eventstore.AppendResult
 }
 
-// build makes the events of writes as they will be stored. The mutex is held, and the log is locked until they are
-// published.
-func (s *Store) build(writes []eventstore.Write) batch {
+// buildBatch assigns versions and positions to the events of writes. The caller must hold s.mu, and must keep other
+// appends out until the batch is published.
+func (s *Store) buildBatch(writes []eventstore.Write) batch {
 	b := batch{result: eventstore.AppendResult{Versions: make(map[eventstore.StreamID]eventstore.Version, len(writes))}}
 	now := s.now()
 	next := int64(1)
 	if n := len(s.log); n > 0 {
-		next = s.log[n-1].Position.Ordinal() + 2 // one position is left out: see the package's caveats
+		next = s.log[n-1].Position.Ordinal() + 2 // leave a gap; see the package documentation
 	}
 	var marks []eventstore.Mark
 	for _, w := range writes {
@@ -126,7 +128,7 @@ func (s *Store) build(writes []eventstore.Write) batch {
 	return b
 }
 
-// publish lets everybody see a batch. The mutex is held.
+// publish makes a batch visible and wakes waiting readers. The caller must hold s.mu.
 func (s *Store) publish(b batch) {
 	for _, e := range b.events {
 		st := s.streams[e.Stream]
@@ -134,7 +136,7 @@ func (s *Store) publish(b batch) {
 			st = &stream{partitionKey: e.PartitionKey, partition: e.Partition}
 			s.streams[e.Stream] = st
 		}
-		st.at = append(st.at, len(s.log))
+		st.indexes = append(st.indexes, len(s.log))
 		s.log = append(s.log, e)
 	}
 	if len(b.events) > 0 {
@@ -143,18 +145,18 @@ func (s *Store) publish(b batch) {
 	}
 }
 
-// now is the time as every engine keeps it: PostgreSQL's timestamps have microseconds.
+// now returns the current time in UTC, truncated to microseconds like PostgreSQL's timestamps.
 func (s *Store) now() time.Time { return s.clock().UTC().Truncate(time.Microsecond) }
 
-// markOf is the token's part for a stream up to an event.
+// markOf returns the consistency token's mark for a stream whose last event is e.
 func markOf(e eventstore.RecordedEvent) eventstore.Mark {
 	return eventstore.Mark{Partition: e.Partition, Position: e.Position, Streams: []uint32{eventstore.StreamHash(e.Stream)}}
 }
 
-// earlier looks for an append whose repetition this is. It is one when the events stand, with their ids, where the
-// claims say that they would have been put, or where storedAfter finds them. Metadata is no part of the comparison: a
-// call that is made again belongs to another trace. The mutex is held.
-func (s *Store) earlier(writes []eventstore.Write, ownIDs bool, conflict error) (eventstore.AppendResult, error) {
+// originalResult returns the result of the original append if writes is a retry, and otherwise conflict. An append is a
+// retry if its event IDs are stored directly after the expected versions, or where findEventIDs finds them. Metadata is
+// not compared, because a retry belongs to a different trace. The caller must hold s.mu.
+func (s *Store) originalResult(writes []eventstore.Write, ownIDs bool, conflict error) (eventstore.AppendResult, error) {
 	if !ownIDs {
 		return eventstore.AppendResult{}, conflict
 	}
@@ -165,7 +167,7 @@ func (s *Store) earlier(writes []eventstore.Write, ownIDs bool, conflict error) 
 	var reused error
 	for _, w := range writes {
 		base, exact := w.Expected.Exact()
-		switch after, found := s.storedAfter(w); {
+		switch after, found := s.findEventIDs(w); {
 		case found && after >= 0:
 			base = after
 		case !exact && len(w.Events) == 0:
@@ -183,7 +185,7 @@ func (s *Store) earlier(writes []eventstore.Write, ownIDs bool, conflict error) 
 			return eventstore.AppendResult{}, conflict
 		}
 		for i, e := range w.Events {
-			stored := s.log[st.at[int(base)+i]]
+			stored := s.log[st.indexes[int(base)+i]]
 			if stored.ID != e.ID {
 				return eventstore.AppendResult{}, conflict
 			}
@@ -192,7 +194,7 @@ func (s *Store) earlier(writes []eventstore.Write, ownIDs bool, conflict error) 
 			}
 			result.RecordedAt = stored.RecordedAt
 		}
-		marks = append(marks, markOf(s.log[st.at[last-1]]))
+		marks = append(marks, markOf(s.log[st.indexes[last-1]]))
 	}
 	if reused != nil {
 		return eventstore.AppendResult{}, reused
@@ -206,15 +208,15 @@ func sameContent(a, b eventstore.EventData) bool {
 		a.Flags == b.Flags && bytes.Equal(a.Data, b.Data)
 }
 
-// version returns the version of a stream, 0 when there is none. The mutex is held.
+// version returns the version of a stream, or 0 if it does not exist. The caller must hold s.mu.
 func (s *Store) version(id eventstore.StreamID) eventstore.Version {
 	if st := s.streams[id]; st != nil {
-		return eventstore.Version(len(st.at))
+		return eventstore.Version(len(st.indexes))
 	}
 	return 0
 }
 
-// newStream is the stream that a write would make. A stream without a key of its own has that of its name.
+// newStream returns the stream that w would create. The partition key defaults to the stream ID.
 func (s *Store) newStream(w eventstore.Write) *stream {
 	key := cmp.Or(w.PartitionKey, w.Stream.String())
 	return &stream{partitionKey: key, partition: eventstore.PartitionOf(key, s.partitions)}

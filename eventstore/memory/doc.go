@@ -1,25 +1,25 @@
-// Package memory keeps a log in memory, for tests, examples and programs that need nothing to outlive them. It gives
-// what the interfaces of package eventstore promise and is held to the suite that the PostgreSQL engine passes, so a
-// test that runs on it tells the truth.
+// Package memory is an in-memory event store for tests, examples and programs that need no persistence. It implements
+// the interfaces of package eventstore and passes the same conformance suite as the PostgreSQL store.
+//
+// An App always uses PostgreSQL. Use this store directly, or give it to a repository:
 //
 //	store := memory.New(memory.Config{})
-//	result, err := store.Append(ctx, eventstore.To(stream, eventstore.NoStream, data))
+//	result, err := store.Append(ctx, eventstore.To(stream, eventstore.NoStream, event))
+//
+//	accounts := aggregate.NewRepository(store, AccountType)
+//
+// [Store.Snapshots] returns the matching snapshot store, and [Store.Log] reads the log in pages.
 //
 // # Guarantees
 //
-//   - One mutex makes each append atomic and orders all of them; a read sees a prefix of that order.
-//   - Events are copied on the way in and on the way out: nobody can change what is stored.
-//   - No lock is held while a reader's loop body runs, so it may append to the store that it reads.
-//   - Outcomes of commands with a key are kept for Config.KeepKeys; then they go, without a goroutine, with the next call.
+//   - Appends are atomic and totally ordered. A read sees a prefix of that order.
+//   - Events are copied when they are appended and when they are read, so callers cannot modify stored data.
+//   - No lock is held while the body of a read loop runs, so the loop may append to the same store.
+//   - The store starts no goroutines and needs no closing.
 //
-// # Caveats
+// Events are never removed, so memory use grows with the log. Positions have deliberate gaps, as they do in PostgreSQL
+// after a rollback, to expose code that assumes consecutive positions.
 //
-//   - Nothing is kept on disk and nothing is ever removed: memory grows with the log.
-//   - Positions have holes on purpose, as they have in PostgreSQL after a rollback. Code that counts on neighbours
-//     fails here first.
-//
-// # Errors
-//
-// The table of package eventstore applies. This engine never gives ErrUnconfirmed, and ErrBusy only to an append inside
-// WithStreamsLocked of streams or a key that were not named to it.
+// The store returns the errors of package eventstore, except [eventstore.ErrUnconfirmed]. Only an append inside
+// [Store.WithStreamsLocked] can return [eventstore.ErrBusy].
 package memory

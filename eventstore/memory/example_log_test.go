@@ -8,8 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// A consumer reads pages and goes on from where each ends, also when a page is empty: the filter may have passed over
-// events.
+// A consumer continues after Page.Through even if the page is empty, because the filter may have skipped events.
 func ExampleLog_ReadPage() {
 	ctx := context.Background()
 	store := memory.New(memory.Config{})
@@ -31,7 +30,7 @@ func ExampleLog_ReadPage() {
 			return
 		}
 		if !page.Through.After(after) {
-			break // here a consumer calls log.Wait
+			break // a real consumer would call log.Wait here
 		}
 		for _, e := range page.Events {
 			fmt.Println(e.Stream)

@@ -8,8 +8,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// WithStreamsLocked runs f while no other append to the streams goes on; see [eventstore.StreamLocker]. Callers that wait
-// for the same stream follow each other in the order in which they came.
+// WithStreamsLocked runs f while other appends to the streams are blocked; see [eventstore.StreamLocker]. Callers that
+// wait for the same stream get its lock in arrival order.
+//
+// If f appends to a stream or idempotency key that was not passed to this call, and another caller holds its lock, the
+// append returns [eventstore.ErrBusy].
 func (s *Store) WithStreamsLocked(
 	ctx context.Context, claim *eventstore.Claim, streams []eventstore.StreamID, f func(ctx context.Context, s eventstore.LockedStreams) error,
 ) error {
@@ -47,34 +50,34 @@ func (s *Store) WithStreamsLocked(
 	return l.commit(ctx)
 }
 
-// lockedStreams holds locks, and what is to be stored when f has ended well.
+// lockedStreams holds the locks of one WithStreamsLocked call, and buffers its append until the callback succeeds.
 type lockedStreams struct {
-	store  *Store
-	held   []string
-	done   bool
-	batch  batch
-	ending *kept
+	store    *Store
+	held     []string
+	appended bool
+	batch    batch
+	outcome  *storedOutcome
 }
 
-// Append keeps the events for the end of f; see [eventstore.LockedStreams].
+// Append buffers the events until the callback succeeds; see [eventstore.LockedStreams].
 func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	prepared, ownIDs, err := prepare(ctx, writes)
 	if err != nil {
 		return eventstore.AppendResult{}, err
 	}
-	if err := l.lock(ctx, streamLocks(prepared)); err != nil {
+	if err := l.lockForAppend(ctx, streamLocks(prepared)); err != nil {
 		return eventstore.AppendResult{}, err
 	}
 	l.store.mu.Lock()
 	defer l.store.mu.Unlock()
-	if err := l.store.check(ctx, prepared, ownIDs); err != nil {
-		return l.store.earlier(prepared, ownIDs, err)
+	if err := l.store.checkAppend(ctx, prepared, ownIDs); err != nil {
+		return l.store.originalResult(prepared, ownIDs, err)
 	}
-	l.done, l.batch = true, l.store.build(prepared)
+	l.appended, l.batch = true, l.store.buildBatch(prepared)
 	return l.batch.result, nil
 }
 
-// AppendOnce keeps events and outcome for the end of f; see [eventstore.OnceAppender].
+// AppendOnce buffers the events and the outcome until the callback succeeds; see [eventstore.OnceAppender].
 func (l *lockedStreams) AppendOnce(
 	ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write,
 ) (eventstore.Outcome, error) {
@@ -82,26 +85,26 @@ func (l *lockedStreams) AppendOnce(
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}
-	if err := l.lock(ctx, append(streamLocks(prepared), keyLock(claim))); err != nil {
+	if err := l.lockForAppend(ctx, append(streamLocks(prepared), keyLock(claim))); err != nil {
 		return eventstore.Outcome{}, err
 	}
 	l.store.mu.Lock()
 	defer l.store.mu.Unlock()
-	if first, found, err := l.store.first(claim); found || err != nil {
+	if first, found, err := l.store.lookUpOutcome(claim); found || err != nil {
 		return first, err
 	}
-	if err := l.store.check(ctx, prepared, ownIDs); err != nil {
+	if err := l.store.checkAppend(ctx, prepared, ownIDs); err != nil {
 		return eventstore.Outcome{}, err
 	}
-	l.done, l.batch = true, l.store.build(prepared)
-	l.ending = l.store.ending(claim, outcome, prepared, l.batch)
-	return copyOutcome(l.ending.outcome), nil
+	l.appended, l.batch = true, l.store.buildBatch(prepared)
+	l.outcome = l.store.buildOutcome(claim, outcome, prepared, l.batch)
+	return copyOutcome(l.outcome.outcome), nil
 }
 
-// lock takes what the append needs besides the locks of before: those that were not named it cannot wait for, since whoever
-// has them may wait for one of those; the end of the log it can, which all take last.
-func (l *lockedStreams) lock(ctx context.Context, names []string) error {
-	if l.done {
+// lockForAppend acquires the remaining locks that an append needs. It does not wait for a stream or key, because that
+// would break the lock order and could deadlock. It does wait for the log lock, which is last in the order.
+func (l *lockedStreams) lockForAppend(ctx context.Context, names []string) error {
+	if l.appended {
 		return &eventstore.InvalidError{
 			Field: "appends", Value: "2", Reason: "are more than one in WithStreamsLocked", Remedy: "append everything in one call",
 		}
@@ -112,9 +115,9 @@ func (l *lockedStreams) lock(ctx context.Context, names []string) error {
 		if slices.Contains(l.held, name) {
 			continue
 		}
-		if !s.locks.take(name) {
+		if !s.locks.tryLock(name) {
 			s.mu.Unlock()
-			return fmt.Errorf("memory: append: %w: what was not locked before is locked by another", eventstore.ErrBusy)
+			return fmt.Errorf("memory: append: %w: another caller holds a stream or key that was not passed to WithStreamsLocked", eventstore.ErrBusy)
 		}
 		l.held = append(l.held, name)
 	}
@@ -132,12 +135,12 @@ func (l *lockedStreams) lock(ctx context.Context, names []string) error {
 func (l *lockedStreams) commit(ctx context.Context) error {
 	l.store.mu.Lock()
 	defer l.store.mu.Unlock()
-	if err := ctx.Err(); err != nil && l.done {
+	if err := ctx.Err(); err != nil && l.appended {
 		return fmt.Errorf("memory: append: %w", err)
 	}
 	l.store.publish(l.batch)
-	if l.ending != nil {
-		l.store.outcomes.add(l.ending)
+	if l.outcome != nil {
+		l.store.outcomes.add(l.outcome)
 	}
 	return nil
 }

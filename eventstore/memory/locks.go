@@ -8,11 +8,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// locks are held by name. A name that is there is held, and its list are those who wait, in the order in which they came.
-// The store's mutex guards it.
-type locks map[string][]chan struct{}
+// lockTable maps the name of each held lock to its waiters, in arrival order. Store.mu guards it.
+type lockTable map[string][]chan struct{}
 
-// Names of locks, in the order in which whoever takes several takes them: keys, streams, the end of the log.
+// Lock names sort in the lock order: idempotency keys, then streams, then the log.
 const (
 	keyPrefix    = "1 "
 	streamPrefix = "2 "
@@ -27,14 +26,14 @@ func streamLocks(writes []eventstore.Write) []string {
 	return names
 }
 
-// lockedKey finds in a context the locks of a store that are held for who uses it.
+// lockedKey is the context key for the names of the locks that an enclosing WithStreamsLocked holds.
 type lockedKey struct{ store *Store }
 
-// exclusively runs do under the mutex while nobody holds one of the locks. It waits for those who do, in turn.
-func (s *Store) exclusively(ctx context.Context, names []string, do func()) error {
-	mine, _ := ctx.Value(lockedKey{s}).([]string)
+// withLocks waits until no other caller holds any of the named locks, and then calls do with s.mu held.
+func (s *Store) withLocks(ctx context.Context, names []string, do func()) error {
+	heldByCaller, _ := ctx.Value(lockedKey{s}).([]string)
 	for _, name := range names {
-		if slices.Contains(mine, name) {
+		if slices.Contains(heldByCaller, name) {
 			return &eventstore.InvalidError{
 				Field: "Stream or Key", Value: name[len(streamPrefix):], Reason: "is locked by the caller itself",
 				Remedy: "append through what WithStreamsLocked gives",
@@ -59,7 +58,8 @@ func (s *Store) exclusively(ctx context.Context, names []string, do func()) erro
 	return nil
 }
 
-// lockAll takes the locks in order, or none when ctx ends first. It sorts names and must not get one twice.
+// lockAll sorts names and acquires the locks in that order. If ctx ends first, it releases them all. names must not
+// contain duplicates.
 func (s *Store) lockAll(ctx context.Context, names []string) error {
 	slices.Sort(names)
 	for i, name := range names {
@@ -75,36 +75,36 @@ func (s *Store) lockAll(ctx context.Context, names []string) error {
 
 func (s *Store) lock(ctx context.Context, name string) error {
 	s.mu.Lock()
-	if s.locks.take(name) {
+	if s.locks.tryLock(name) {
 		s.mu.Unlock()
 		return nil
 	}
-	turn := make(chan struct{})
-	s.locks[name] = append(s.locks[name], turn)
+	granted := make(chan struct{})
+	s.locks[name] = append(s.locks[name], granted)
 	s.mu.Unlock()
 	select {
-	case <-turn: // whoever had it has handed it over
+	case <-granted: // the previous holder passed the lock to this waiter
 		return nil
 	case <-ctx.Done():
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	select {
-	case <-turn:
+	case <-granted:
 		s.locks.release(name)
 	default:
-		s.locks[name] = slices.DeleteFunc(s.locks[name], func(c chan struct{}) bool { return c == turn })
+		s.locks[name] = slices.DeleteFunc(s.locks[name], func(c chan struct{}) bool { return c == granted })
 	}
 	return ctx.Err()
 }
 
-func (l locks) held(name string) bool {
+func (l lockTable) held(name string) bool {
 	_, held := l[name]
 	return held
 }
 
-// take takes a lock if nobody has it.
-func (l locks) take(name string) bool {
+// tryLock acquires a lock if it is free, and reports whether it did.
+func (l lockTable) tryLock(name string) bool {
 	if l.held(name) {
 		return false
 	}
@@ -112,7 +112,7 @@ func (l locks) take(name string) bool {
 	return true
 }
 
-func (l locks) release(name string) {
+func (l lockTable) release(name string) {
 	queue := l[name]
 	if len(queue) == 0 {
 		delete(l, name)
@@ -122,7 +122,7 @@ func (l locks) release(name string) {
 	close(queue[0])
 }
 
-func (l locks) releaseAll(names []string) {
+func (l lockTable) releaseAll(names []string) {
 	for _, name := range names {
 		l.release(name)
 	}

@@ -26,7 +26,7 @@ func TestStoreWithFewPartitions(t *testing.T) {
 
 func TestClock(t *testing.T) {
 	t.Parallel()
-	// R-PG05: the last instant of a day stays in its day, whatever the zone of the clock.
+	// The last instant of a day is truncated, not rounded into the next day, and is converted to UTC.
 	zone := time.FixedZone("east", 3*60*60)
 	now := time.Date(2012, 12, 31, 23, 59, 59, 999_999_999, zone)
 	store := memory.New(memory.Config{Clock: func() time.Time { return now }})
@@ -34,7 +34,7 @@ func TestClock(t *testing.T) {
 	result, err := store.Append(context.Background(), eventstore.To(id, eventstore.NoStream, eventstore.EventData{Type: "x"}))
 	want := time.Date(2012, 12, 31, 20, 59, 59, 999_999_000, time.UTC)
 	if err != nil || result.RecordedAt != want {
-		t.Errorf("recorded at %v, %v; want %v", result.RecordedAt, err, want)
+		t.Errorf("RecordedAt = %v (error %v), want %v", result.RecordedAt, err, want)
 	}
 }
 
@@ -42,10 +42,10 @@ func TestConfig(t *testing.T) {
 	t.Parallel()
 	a, b := memory.New(memory.Config{}), memory.New(memory.Config{Partitions: 7})
 	if a.Partitions() != eventstore.DefaultPartitions || b.Partitions() != 7 {
-		t.Errorf("partitions %d and %d", a.Partitions(), b.Partitions())
+		t.Errorf("got %d and %d partitions, want the default and 7", a.Partitions(), b.Partitions())
 	}
 	if a.Epoch() == b.Epoch() {
-		t.Error("two stores have one epoch")
+		t.Error("two stores have the same epoch")
 	}
 	defer func() {
 		if recover() == nil {
@@ -55,7 +55,7 @@ func TestConfig(t *testing.T) {
 	memory.New(memory.Config{Partitions: -1})
 }
 
-func TestPositionsHaveHoles(t *testing.T) {
+func TestPositionsHaveGaps(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
 	id := eventstore.NewStreamID("a", "1")
@@ -72,7 +72,7 @@ func TestPositionsHaveHoles(t *testing.T) {
 		positions = append(positions, e.Position.Ordinal())
 	}
 	if len(positions) != 3 || positions[2]-positions[0] == 2 {
-		t.Errorf("positions %v leave out none", positions)
+		t.Errorf("got positions %v, want three with gaps", positions)
 	}
 }
 
@@ -82,6 +82,6 @@ func TestWaitBlocks(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
 	if err := log.Wait(ctx, eventstore.Position{}); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("waiting at the end of an empty log: %v", err)
+		t.Errorf("Wait on an empty log returned %v, want DeadlineExceeded", err)
 	}
 }

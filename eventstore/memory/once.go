@@ -21,25 +21,27 @@ var (
 	_ eventstore.StreamLocker = (*Store)(nil)
 )
 
-// outcomes are the ends of commands with a key, forgotten after a time. The store's mutex guards it.
-type outcomes struct {
-	keep   time.Duration
-	secret []byte
-	byKey  map[string]*kept
-	order  []*kept // as they were stored
+// outcomeTable holds the outcomes of commands by idempotency key until they expire. Store.mu guards it.
+type outcomeTable struct {
+	retention time.Duration
+	secret    []byte
+	byKey     map[string]*storedOutcome
+	order     []*storedOutcome // oldest first
 }
 
-type kept struct {
-	lock    string
-	call    uuid.UUID
-	request []byte
-	outcome eventstore.Outcome
+type storedOutcome struct {
+	lockName string
+	call     uuid.UUID
+	request  []byte // keyed hash of the request
+	outcome  eventstore.Outcome
 }
 
-// keyLock names the lock of a claim's key, and its outcome. Neither part has a zero byte.
+// keyLock returns the lock name of a claim's idempotency key, which also indexes its outcome. The separator is
+// unambiguous, because scope and key contain no zero bytes.
 func keyLock(c eventstore.Claim) string { return keyPrefix + c.Scope + "\x00" + c.Key }
 
-// AppendOnce stores events and outcome; see [eventstore.OnceAppender]. The outcome is kept for [Config.KeepKeys].
+// AppendOnce stores the events and the outcome atomically under an idempotency key; see [eventstore.OnceAppender]. The
+// outcome is retained for [Config.KeepKeys].
 func (s *Store) AppendOnce(
 	ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write,
 ) (eventstore.Outcome, error) {
@@ -48,19 +50,19 @@ func (s *Store) AppendOnce(
 		return eventstore.Outcome{}, err
 	}
 	var got eventstore.Outcome
-	lockErr := s.exclusively(ctx, append(streamLocks(prepared), keyLock(claim), logLock), func() {
+	lockErr := s.withLocks(ctx, append(streamLocks(prepared), keyLock(claim), logLock), func() {
 		var found bool
-		if got, found, err = s.first(claim); found || err != nil {
+		if got, found, err = s.lookUpOutcome(claim); found || err != nil {
 			return
 		}
-		if err = s.check(ctx, prepared, ownIDs); err != nil {
+		if err = s.checkAppend(ctx, prepared, ownIDs); err != nil {
 			return
 		}
-		b := s.build(prepared)
-		k := s.ending(claim, outcome, prepared, b)
+		b := s.buildBatch(prepared)
+		record := s.buildOutcome(claim, outcome, prepared, b)
 		s.publish(b)
-		s.outcomes.add(k)
-		got = copyOutcome(k.outcome)
+		s.outcomes.add(record)
+		got = copyOutcome(record.outcome)
 	})
 	return got, cmp.Or(lockErr, err)
 }
@@ -74,7 +76,7 @@ func prepareOnce(
 	return prepare(ctx, writes)
 }
 
-// FirstOutcome returns the outcome stored under the claim; see [eventstore.OnceAppender].
+// FirstOutcome returns the outcome stored under the claim's idempotency key; see [eventstore.OnceAppender].
 func (s *Store) FirstOutcome(ctx context.Context, claim eventstore.Claim) (eventstore.Outcome, bool, error) {
 	if err := claim.Validate(); err != nil {
 		return eventstore.Outcome{}, false, err
@@ -84,10 +86,10 @@ func (s *Store) FirstOutcome(ctx context.Context, claim eventstore.Claim) (event
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.first(claim)
+	return s.lookUpOutcome(claim)
 }
 
-// HoldKey holds the key against other callers of this store; see [eventstore.OnceAppender].
+// HoldKey marks an idempotency key as in progress until the returned function is called; see [eventstore.OnceAppender].
 func (s *Store) HoldKey(ctx context.Context, claim eventstore.Claim) (func(), error) {
 	if err := claim.Validate(); err != nil {
 		return nil, err
@@ -98,34 +100,34 @@ func (s *Store) HoldKey(ctx context.Context, claim eventstore.Claim) (func(), er
 	name := keyLock(claim)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.running[name] {
+	if s.heldKeys[name] {
 		return nil, &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
 	}
-	s.running[name] = true
+	s.heldKeys[name] = true
 	return sync.OnceFunc(func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.running, name)
+		delete(s.heldKeys, name)
 	}), nil
 }
 
-// first looks for the outcome under a claim. The mutex is held.
-func (s *Store) first(claim eventstore.Claim) (eventstore.Outcome, bool, error) {
-	s.outcomes.forget(s.now())
-	k := s.outcomes.byKey[keyLock(claim)]
-	if k == nil {
+// lookUpOutcome removes expired outcomes and returns the one stored under claim, if any. The caller must hold s.mu.
+func (s *Store) lookUpOutcome(claim eventstore.Claim) (eventstore.Outcome, bool, error) {
+	s.outcomes.expire(s.now())
+	record := s.outcomes.byKey[keyLock(claim)]
+	if record == nil {
 		return eventstore.Outcome{}, false, nil
 	}
-	if !hmac.Equal(k.request, keydetail.Hash(s.outcomes.secret, claim.Scope, claim.Key, claim.Request)) {
+	if !hmac.Equal(record.request, keydetail.Hash(s.outcomes.secret, claim.Scope, claim.Key, claim.Request)) {
 		return eventstore.Outcome{}, false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
 	}
-	o := copyOutcome(k.outcome)
-	o.Repeated = claim.Call == uuid.Nil || claim.Call != k.call
+	o := copyOutcome(record.outcome)
+	o.Repeated = claim.Call == uuid.Nil || claim.Call != record.call
 	return o, true, nil
 }
 
-// ending is how a command ends whose append was accepted. The mutex is held.
-func (s *Store) ending(claim eventstore.Claim, o eventstore.Outcome, writes []eventstore.Write, b batch) *kept {
+// buildOutcome completes o with the result of b, and returns the record to store. The caller must hold s.mu.
+func (s *Store) buildOutcome(claim eventstore.Claim, o eventstore.Outcome, writes []eventstore.Write, b batch) *storedOutcome {
 	o.Token, o.RecordedAt, o.At, o.Repeated = b.result.Token, b.result.RecordedAt, s.now(), false
 	if len(writes) > 0 {
 		o.Streams = nil
@@ -133,25 +135,25 @@ func (s *Store) ending(claim eventstore.Claim, o eventstore.Outcome, writes []ev
 	for _, w := range writes {
 		o.Streams = append(o.Streams, eventstore.OutcomeStream{Stream: w.Stream, Version: b.result.Versions[w.Stream], Events: len(w.Events)})
 	}
-	return &kept{lock: keyLock(claim), call: claim.Call, request: keydetail.Hash(s.outcomes.secret, claim.Scope, claim.Key, claim.Request), outcome: copyOutcome(o)}
+	return &storedOutcome{lockName: keyLock(claim), call: claim.Call, request: keydetail.Hash(s.outcomes.secret, claim.Scope, claim.Key, claim.Request), outcome: copyOutcome(o)}
 }
 
-func (o *outcomes) add(k *kept) {
-	o.byKey[k.lock] = k
-	o.order = append(o.order, k)
+func (o *outcomeTable) add(record *storedOutcome) {
+	o.byKey[record.lockName] = record
+	o.order = append(o.order, record)
 }
 
-// forget removes what was stored longer ago than it is kept. An outcome never goes before one that was stored earlier,
-// so a clock that jumps makes some stay longer.
-func (o *outcomes) forget(now time.Time) {
-	for len(o.order) > 0 && now.Sub(o.order[0].outcome.At) > o.keep {
-		delete(o.byKey, o.order[0].lock)
+// expire removes the outcomes whose retention has passed. They expire in insertion order, so a jump of the clock can
+// delay some of them.
+func (o *outcomeTable) expire(now time.Time) {
+	for len(o.order) > 0 && now.Sub(o.order[0].outcome.At) > o.retention {
+		delete(o.byKey, o.order[0].lockName)
 		o.order[0] = nil
 		o.order = o.order[1:]
 	}
 }
 
-// copyOutcome copies what a caller could change.
+// copyOutcome returns a deep copy of o.
 func copyOutcome(o eventstore.Outcome) eventstore.Outcome {
 	o.Streams = slices.Clone(o.Streams)
 	o.Result = bytes.Clone(o.Result)

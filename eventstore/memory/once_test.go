@@ -12,13 +12,13 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// Keys stay for their time whatever the clock does, and go afterwards.
-func TestKeysAreKeptAndGo(t *testing.T) {
+// Idempotency keys expire after KeepKeys, and no earlier, even if the clock goes back.
+func TestKeysExpire(t *testing.T) {
 	t.Parallel()
 	var now atomic.Int64
 	store := memory.New(memory.Config{KeepKeys: time.Hour, Clock: func() time.Time { return time.UnixMicro(now.Load()) }})
-	step := func(d time.Duration) { now.Add(d.Microseconds()) }
-	there := func(key string) bool {
+	advance := func(d time.Duration) { now.Add(d.Microseconds()) }
+	isStored := func(key string) bool {
 		t.Helper()
 		_, found, err := store.FirstOutcome(context.Background(), eventstore.Claim{Key: key})
 		if err != nil {
@@ -29,32 +29,32 @@ func TestKeysAreKeptAndGo(t *testing.T) {
 	put := func(key string) {
 		t.Helper()
 		if o, err := store.AppendOnce(context.Background(), eventstore.Claim{Key: key}, eventstore.Outcome{}); err != nil || o.Repeated {
-			t.Fatalf("%s: %+v, %v", key, o, err)
+			t.Fatalf("AppendOnce(%s) = %+v, %v, want a new outcome", key, o, err)
 		}
 	}
 	put("first")
-	step(30 * time.Minute)
+	advance(30 * time.Minute)
 	put("second")
-	step(30 * time.Minute) // the first is as old as it is kept
-	if !there("first") || !there("second") {
-		t.Error("a key went within its time")
+	advance(30 * time.Minute) // the first key is exactly KeepKeys old
+	if !isStored("first") || !isStored("second") {
+		t.Error("a key expired early")
 	}
-	step(time.Microsecond)
-	if there("first") || !there("second") {
-		t.Error("the first key did not go, or the second did")
+	advance(time.Microsecond)
+	if isStored("first") || !isStored("second") {
+		t.Error("want the first key expired and the second retained")
 	}
 	put("first")
-	step(-5 * time.Hour)
-	if !there("first") || !there("second") {
-		t.Error("a clock that went back took a key away")
+	advance(-5 * time.Hour)
+	if !isStored("first") || !isStored("second") {
+		t.Error("a key expired when the clock went back")
 	}
-	step(10 * time.Hour)
-	if there("first") || there("second") {
-		t.Error("a key stays")
+	advance(10 * time.Hour)
+	if isStored("first") || isStored("second") {
+		t.Error("a key did not expire")
 	}
 }
 
-// A command inside WithStreamsLocked that needs what another has does not wait for it for ever.
+// Inside WithStreamsLocked, an append to a stream that another caller has locked fails instead of waiting.
 func TestBusyLocks(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
@@ -62,12 +62,12 @@ func TestBusyLocks(t *testing.T) {
 	event := eventstore.EventData{Type: "t"}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	inside, goOn := make(chan struct{}), make(chan struct{})
+	inside, proceed := make(chan struct{}), make(chan struct{})
 	ended := make(chan error, 1)
 	go func() {
 		ended <- store.WithStreamsLocked(ctx, nil, []eventstore.StreamID{a}, func(ctx context.Context, s eventstore.LockedStreams) error {
 			close(inside)
-			<-goOn
+			<-proceed
 			_, err := s.Append(ctx, eventstore.To(a, eventstore.NoStream, event))
 			return err
 		})
@@ -80,17 +80,17 @@ func TestBusyLocks(t *testing.T) {
 	if !errors.Is(err, eventstore.ErrBusy) {
 		t.Errorf("got %v, want ErrBusy", err)
 	}
-	close(goOn)
+	close(proceed)
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
 }
 
-func TestNegativeKeepKeysIsRefused(t *testing.T) {
+func TestNegativeKeepKeysPanics(t *testing.T) {
 	t.Parallel()
 	defer func() {
 		if recover() == nil {
-			t.Error("accepted")
+			t.Error("New accepted a negative KeepKeys")
 		}
 	}()
 	memory.New(memory.Config{KeepKeys: -1})
@@ -102,7 +102,7 @@ func ExampleStore_AppendOnce() {
 	store := memory.New(memory.Config{})
 	account := eventstore.NewStreamID("account", "42")
 	claim := eventstore.Claim{Scope: "customer-7", Key: "8e03978e", Request: []byte("withdraw 5 from account 42")}
-	for range 2 { // the answer got lost, so the client sends it again
+	for range 2 { // the reply was lost, so the client retries
 		first, found, err := store.FirstOutcome(ctx, claim)
 		if err == nil && !found {
 			withdrawn := eventstore.EventData{Type: "account.withdrawn", Data: []byte("5")}
@@ -123,7 +123,7 @@ func ExampleStore_AppendOnce() {
 	// true
 }
 
-// A stream that many write to at once is locked for a decision that must not be made in vain.
+// Locking a heavily contended stream ensures that the append cannot conflict after the read.
 func ExampleStore_WithStreamsLocked() {
 	ctx := context.Background()
 	store := memory.New(memory.Config{})

@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
-// ReadStream yields the events of one stream; see [eventstore.StreamReader]. It yields what was stored when the loop
-// began.
+// ReadStream yields the events of one stream; see [eventstore.StreamReader]. It omits events that are appended after
+// the loop begins.
 func (s *Store) ReadStream(
 	ctx context.Context, id eventstore.StreamID, r eventstore.Range,
 ) iter.Seq2[eventstore.RecordedEvent, error] {
@@ -21,29 +21,30 @@ func (s *Store) ReadStream(
 			yield(eventstore.RecordedEvent{}, err)
 			return
 		}
-		log, at := s.snapshot(id)
-		if r.To > 0 && int64(r.To) < int64(len(at)) {
-			at = at[:r.To]
+		log, indexes := s.streamView(id)
+		if r.To > 0 && int64(r.To) < int64(len(indexes)) {
+			indexes = indexes[:r.To]
 		}
 		if r.From > 1 {
-			at = at[min(int64(r.From-1), int64(len(at))):]
+			indexes = indexes[min(int64(r.From-1), int64(len(indexes))):]
 		}
-		if r.Limit > 0 && r.Limit < len(at) {
-			at = at[:r.Limit]
+		if r.Limit > 0 && r.Limit < len(indexes) {
+			indexes = indexes[:r.Limit]
 		}
-		if len(at) == 0 {
+		if len(indexes) == 0 {
 			failIfDone(ctx, "read stream", yield)
 			return
 		}
-		for _, i := range at {
-			if failIfDone(ctx, "read stream", yield) || !yield(clone(log[i]), nil) {
+		for _, i := range indexes {
+			if failIfDone(ctx, "read stream", yield) || !yield(cloneEvent(log[i]), nil) {
 				return
 			}
 		}
 	}
 }
 
-// ReadAll yields the events of the log; see [eventstore.AllReader]. It yields what was stored when the loop began.
+// ReadAll yields the events of the log; see [eventstore.AllReader]. It omits events that are appended after the loop
+// begins.
 func (s *Store) ReadAll(
 	ctx context.Context, after eventstore.Position, f eventstore.Filter,
 ) iter.Seq2[eventstore.RecordedEvent, error] {
@@ -56,11 +57,11 @@ func (s *Store) ReadAll(
 			return
 		}
 		yielded := 0
-		for _, e := range s.after(after) {
+		for _, e := range s.eventsAfter(after) {
 			if !matches(f, e) {
 				continue
 			}
-			if failIfDone(ctx, "read log", yield) || !yield(clone(e), nil) {
+			if failIfDone(ctx, "read log", yield) || !yield(cloneEvent(e), nil) {
 				return
 			}
 			if yielded++; yielded == f.Limit {
@@ -70,26 +71,27 @@ func (s *Store) ReadAll(
 	}
 }
 
-// failIfDone yields the error of a context that has ended, and reports whether it had.
-func failIfDone(ctx context.Context, what string, yield func(eventstore.RecordedEvent, error) bool) bool {
+// failIfDone reports whether ctx is done, and if so yields its error.
+func failIfDone(ctx context.Context, operation string, yield func(eventstore.RecordedEvent, error) bool) bool {
 	if err := ctx.Err(); err != nil {
-		yield(eventstore.RecordedEvent{}, fmt.Errorf("memory: %s: %w", what, err))
+		yield(eventstore.RecordedEvent{}, fmt.Errorf("memory: %s: %w", operation, err))
 		return true
 	}
 	return false
 }
 
-func (s *Store) snapshot(id eventstore.StreamID) (log []eventstore.RecordedEvent, at []int) {
+// streamView returns the current log and the indexes of a stream's events in it. Both may be read without s.mu.
+func (s *Store) streamView(id eventstore.StreamID) (log []eventstore.RecordedEvent, indexes []int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st := s.streams[id]; st != nil {
-		return s.log, st.at
+		return s.log, st.indexes
 	}
 	return nil, nil
 }
 
-// after returns the part of the log behind a position as it is now.
-func (s *Store) after(p eventstore.Position) []eventstore.RecordedEvent {
+// eventsAfter returns the events that currently follow position p.
+func (s *Store) eventsAfter(p eventstore.Position) []eventstore.RecordedEvent {
 	s.mu.Lock()
 	log := s.log
 	s.mu.Unlock()
@@ -102,8 +104,8 @@ func (s *Store) after(p eventstore.Position) []eventstore.RecordedEvent {
 	return log[start:]
 }
 
-// end returns the position of the last event.
-func (s *Store) end() eventstore.Position {
+// lastPosition returns the position of the last event, or the zero Position if the log is empty.
+func (s *Store) lastPosition() eventstore.Position {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if n := len(s.log); n > 0 {

@@ -25,7 +25,7 @@ func TestReadSequence(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for i := range 20 { // two streams of one key, and one of another between them
+	for i := range 20 { // two streams share a partition key, and a third is interleaved with them
 		add("order-1", "", fmt.Sprint("t", i%2))
 		add("other-1", "", "t0")
 		add("bill-1", "order-1", "t1")
@@ -54,27 +54,27 @@ func TestReadSequence(t *testing.T) {
 		for after := c.after; after.Before(upTo); {
 			page, err := log.ReadSequence(t.Context(), partition, "order-1", after, c.upTo, c.f, c.limit)
 			if err != nil || !page.Through.After(after) || page.Through.After(upTo) || len(page.Events) > c.limit {
-				t.Fatalf("after %s: %d events through %s, %v", after, len(page.Events), page.Through, err)
+				t.Fatalf("page after %s has %d events through %s (error %v), want progress within the bounds", after, len(page.Events), page.Through, err)
 			}
 			for _, e := range page.Events {
 				if e.PartitionKey != "order-1" || !e.Position.After(after) || e.Position.After(page.Through) {
-					t.Errorf("%s with key %q", e.Position, e.PartitionKey)
+					t.Errorf("unexpected event at %s with partition key %q", e.Position, e.PartitionKey)
 				}
 				after = e.Position
 			}
 			n, after = n+len(page.Events), page.Through
 		}
 		if n != c.want {
-			t.Errorf("%+v: %d events", c, n)
+			t.Errorf("%+v: got %d events, want %d", c, n, c.want)
 		}
 	}
 	if _, err := log.ReadSequence(t.Context(), partition, "", eventstore.Position{}, eventstore.Position{}, eventstore.Filter{}, 1); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("no sequence: %v", err)
+		t.Errorf("empty partition key: got %v, want ErrInvalid", err)
 	}
 	if _, err := log.ReadSequence(t.Context(), partition, "k", eventstore.PositionAt(1<<40), eventstore.Position{}, eventstore.Filter{}, 1); !errors.Is(err, eventstore.ErrHistory) {
-		t.Errorf("beyond the end: %v", err)
+		t.Errorf("position beyond the log: got %v, want ErrHistory", err)
 	}
 	if _, err := log.ReadSequence(t.Context(), partition, "k", eventstore.Position{}, eventstore.Position{}, eventstore.Filter{}, 0); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("no limit: %v", err)
+		t.Errorf("zero limit: got %v, want ErrInvalid", err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 var _ snapshot.Store = (*Snapshots)(nil)
 
-// Snapshots keeps snapshots of the streams of one store, in memory; those of one stream and fingerprint by version. It is safe for concurrent use.
+// Snapshots is the in-memory snapshot store of a [Store]. It is safe for concurrent use.
 type Snapshots struct{ store *Store }
 
 type snapshotKey struct {
@@ -21,10 +21,10 @@ type snapshotKey struct {
 	fingerprint string
 }
 
-// Snapshots returns the snapshots that belong to the store. Every call returns the same ones.
+// Snapshots returns the snapshot store for the streams of s. The results of all calls share their data.
 func (s *Store) Snapshots() *Snapshots { return &Snapshots{store: s} }
 
-// Load returns a snapshot and the events from its last one on; see [snapshot.Store].
+// Load returns a snapshot and the events from its version onward; see [snapshot.Store].
 func (s *Snapshots) Load(
 	ctx context.Context, stream eventstore.StreamID, fingerprint string, before eventstore.Version,
 ) (snapshot.Snapshot, iter.Seq2[eventstore.RecordedEvent, error], error) {
@@ -36,9 +36,9 @@ func (s *Snapshots) Load(
 	}
 	var found snapshot.Snapshot
 	s.store.mu.Lock()
-	for _, kept := range slices.Backward(s.store.snapshots[snapshotKey{stream, fingerprint}]) {
-		if before == 0 || kept.Version < before {
-			found = kept
+	for _, stored := range slices.Backward(s.store.snapshots[snapshotKey{stream, fingerprint}]) {
+		if before == 0 || stored.Version < before {
+			found = stored
 			break
 		}
 	}
@@ -47,27 +47,27 @@ func (s *Snapshots) Load(
 	return found, s.store.ReadStream(ctx, stream, eventstore.Range{From: found.Version}), nil
 }
 
-// Save stores a snapshot unless one that is as new is there, and removes the oldest beyond keep; see [snapshot.Store].
-func (s *Snapshots) Save(ctx context.Context, taken snapshot.Snapshot, keep int) error {
-	if err := taken.Stream.Validate(); err != nil {
+// Save stores a snapshot if it is the newest, and retains the newest keep snapshots; see [snapshot.Store].
+func (s *Snapshots) Save(ctx context.Context, snap snapshot.Snapshot, keep int) error {
+	if err := snap.Stream.Validate(); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("memory: save snapshot: %w", err)
 	}
-	taken.Data = bytes.Clone(taken.Data)
-	key := snapshotKey{taken.Stream, taken.Fingerprint}
+	snap.Data = bytes.Clone(snap.Data)
+	key := snapshotKey{snap.Stream, snap.Fingerprint}
 	s.store.mu.Lock()
 	defer s.store.mu.Unlock()
 	all := s.store.snapshots[key]
-	if n := len(all); n > 0 && taken.Version <= all[n-1].Version {
+	if n := len(all); n > 0 && snap.Version <= all[n-1].Version {
 		return nil
 	}
 	if s.store.snapshots == nil {
 		s.store.snapshots = map[snapshotKey][]snapshot.Snapshot{}
 	}
-	all = append(all, taken)
-	// A slice of its own, so that the array does not hold what was removed.
+	all = append(all, snap)
+	// Clone, so that the removed snapshots can be garbage collected.
 	s.store.snapshots[key] = slices.Clone(all[max(0, len(all)-max(keep, 1)):])
 	return nil
 }
@@ -86,14 +86,14 @@ func (s *Snapshots) DeleteCategory(ctx context.Context, category string) (int64,
 	return s.remove(ctx, func(key snapshotKey) bool { return key.stream.Category == category })
 }
 
-func (s *Snapshots) remove(ctx context.Context, which func(snapshotKey) bool) (removed int64, err error) {
+func (s *Snapshots) remove(ctx context.Context, match func(snapshotKey) bool) (removed int64, err error) {
 	if err := ctx.Err(); err != nil {
 		return 0, fmt.Errorf("memory: delete snapshots: %w", err)
 	}
 	s.store.mu.Lock()
 	defer s.store.mu.Unlock()
 	for key, all := range s.store.snapshots {
-		if which(key) {
+		if match(key) {
 			removed += int64(len(all))
 			delete(s.store.snapshots, key)
 		}

@@ -3,6 +3,7 @@ package memory
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"sync"
@@ -16,44 +17,43 @@ import (
 
 var _ eventstore.Store = (*Store)(nil)
 
-// Config says how a [Store] behaves. The zero value works.
+// Config configures a [Store]. The zero value is valid.
 type Config struct {
-	// Clock gives the time of each append. Default: time.Now.
+	// Clock supplies the time of each append. Default: [time.Now].
 	Clock func() time.Time
 	// Partitions is the number of partitions, which never changes. Default: [eventstore.DefaultPartitions].
 	Partitions int
-	// KeepKeys is how long the outcome of a command with a key is kept; see [Store.AppendOnce]. Default: 24 hours.
+	// KeepKeys is how long an idempotency key and its outcome are retained; see [Store.AppendOnce]. Expired keys are
+	// removed during later calls. Default: 24 hours.
 	KeepKeys time.Duration
 }
 
-// Store is a log in memory. It is safe for concurrent use.
+// Store is an in-memory event store. It is safe for concurrent use.
 type Store struct {
 	clock      func() time.Time
 	partitions int
 	epoch      uuid.UUID
 
 	mu sync.Mutex
-	// log holds all events by position. It only grows and its elements never change, so a slice of it taken under
-	// the mutex may be read without it.
+	// log holds all events in position order. It is append-only, so a slice taken under mu may be read without mu.
 	log     []eventstore.RecordedEvent
 	streams map[eventstore.StreamID]*stream
 	// grown is closed, and replaced, by each append that stores events.
 	grown     chan struct{}
-	locks     locks
-	outcomes  outcomes
-	running   map[string]bool // the keys that are held
-	snapshots map[snapshotKey][]snapshot.Snapshot
+	locks     lockTable
+	outcomes  outcomeTable
+	heldKeys  map[string]bool                     // by lock name; see HoldKey
+	snapshots map[snapshotKey][]snapshot.Snapshot // oldest first
 }
 
 type stream struct {
 	partitionKey string
 	partition    int
-	// at holds the index in the log of each version: version 1 is at[0]. Like the log it only grows.
-	at []int
+	// indexes holds the index in Store.log of each event, starting with version 1. It is append-only, like the log.
+	indexes []int
 }
 
-// New returns an empty store with an epoch of its own. It panics when Partitions or KeepKeys is negative, which no program
-// can mean.
+// New returns an empty store with a new epoch. It panics if Partitions or KeepKeys is negative.
 func New(config Config) *Store {
 	if config.Partitions < 0 {
 		panic(fmt.Sprintf("memory: Config.Partitions %d is negative: use 0 for the default", config.Partitions))
@@ -68,9 +68,9 @@ func New(config Config) *Store {
 		epoch:      uuid.New(),
 		streams:    make(map[eventstore.StreamID]*stream),
 		grown:      make(chan struct{}),
-		locks:      make(locks),
-		outcomes:   outcomes{keep: cmp.Or(config.KeepKeys, 24*time.Hour), secret: secret[:], byKey: make(map[string]*kept)},
-		running:    make(map[string]bool),
+		locks:      make(lockTable),
+		outcomes:   outcomeTable{retention: cmp.Or(config.KeepKeys, 24*time.Hour), secret: secret[:], byKey: make(map[string]*storedOutcome)},
+		heldKeys:   make(map[string]bool),
 	}
 	if s.clock == nil {
 		s.clock = time.Now
@@ -78,17 +78,20 @@ func New(config Config) *Store {
 	return s
 }
 
-// Epoch identifies the history of this store; tokens carry it.
+// Epoch returns the identity of the store's history, which consistency tokens include.
 func (s *Store) Epoch() uuid.UUID { return s.epoch }
 
 // Partitions returns the number of partitions that events are spread over.
 func (s *Store) Partitions() int { return s.partitions }
 
-// Log returns the store's log as consumers read it. It is safe for concurrent use.
+// Log returns a reader of the store's log. It is safe for concurrent use.
 func (s *Store) Log() *Log { return &Log{store: s} }
 
-// clone copies what a caller could change through e.
-func clone(e eventstore.RecordedEvent) eventstore.RecordedEvent {
+// Erasures returns 0, because this store does not encrypt personal fields or erase their subjects.
+func (s *Store) Erasures(context.Context) (uint64, error) { return 0, nil }
+
+// cloneEvent returns a deep copy of e.
+func cloneEvent(e eventstore.RecordedEvent) eventstore.RecordedEvent {
 	e.Data = bytes.Clone(e.Data)
 	e.Metadata.Headers = maps.Clone(e.Metadata.Headers)
 	return e
