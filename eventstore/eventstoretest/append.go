@@ -13,36 +13,36 @@ import (
 func testAppend(t *testing.T, open Open) {
 	store := open(t)
 
-	t.Run("nothing", func(t *testing.T) {
+	t.Run("no writes", func(t *testing.T) {
 		result := mustAppend(t, store)
 		if len(result.Versions) != 0 || !result.Token.IsZero() || !result.RecordedAt.IsZero() || result.Repeated {
-			t.Errorf("an append of nothing gave %+v", result)
+			t.Errorf("empty append returned %+v, want a zero result", result)
 		}
 	})
 
 	t.Run("one event with defaults", func(t *testing.T) {
-		id := stream("plain")
+		id := newStream("plain")
 		result := mustAppend(t, store, eventstore.To(id, eventstore.NoStream, event("plain.happened", "x")))
 		got := readStream(t, store, id, eventstore.Range{})
 		if len(got) != 1 {
-			t.Fatalf("%d events were stored", len(got))
+			t.Fatalf("got %d events, want 1", len(got))
 		}
 		e := got[0]
 		if e.Stream != id || e.Version != 1 || e.Position.IsZero() || e.PartitionKey != id.String() {
-			t.Errorf("place: %+v", e)
+			t.Errorf("wrong stream, version, position or partition key: %+v", e)
 		}
 		if e.Type != "plain.happened" || string(e.Data) != "x" || e.SchemaVersion != 1 || e.ContentType != "application/octet-stream" ||
 			e.Flags != 0 || e.Metadata.Headers != nil {
-			t.Errorf("content: %+v", e)
+			t.Errorf("wrong content or defaults: %+v", e)
 		}
 		if e.ID.Version() != 7 {
-			t.Errorf("id %s is not of version 7", e.ID)
+			t.Errorf("ID %s is not a version 7 UUID", e.ID)
 		}
 		wantVersions(t, result, map[eventstore.StreamID]eventstore.Version{id: 1})
 	})
 
-	t.Run("everything set comes back", func(t *testing.T) {
-		id := stream("full")
+	t.Run("all fields round trip", func(t *testing.T) {
+		id := newStream("full")
 		given := eventstore.EventData{
 			ID: uuid.New(), Type: "full.happened", SchemaVersion: 3, ContentType: "application/json", Data: []byte("{}\x00\xff"), Flags: 1 << 30,
 			Metadata: eventstore.Metadata{
@@ -51,46 +51,46 @@ func testAppend(t *testing.T, open Open) {
 			},
 		}
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, given))
-		if err := dataDifference(given, readStream(t, store, id, eventstore.Range{})[0].EventData); err != nil {
+		if err := diffEventData(given, readStream(t, store, id, eventstore.Range{})[0].EventData); err != nil {
 			t.Error(err)
 		}
 	})
 
-	t.Run("unknown and negative flags are kept", func(t *testing.T) {
-		id := stream("flags")
+	t.Run("unknown and negative flags are preserved", func(t *testing.T) {
+		id := newStream("flags")
 		e := event("flags.set", "")
 		e.Flags = -1
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, e))
 		if got := readStream(t, store, id, eventstore.Range{})[0]; got.Flags != -1 || len(got.Data) != 0 {
-			t.Errorf("flags %d, payload %q", got.Flags, got.Data)
+			t.Errorf("got flags %d and payload %q, want -1 and no payload", got.Flags, got.Data)
 		}
 	})
 
-	t.Run("an append of several keeps their order", func(t *testing.T) {
-		id := stream("several")
+	t.Run("event order is preserved", func(t *testing.T) {
+		id := newStream("several")
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, events("several.happened", 3)...))
 		mustAppend(t, store, eventstore.To(id, eventstore.Exactly(3), events("several.happened", 2)...))
 		wantPayloads(t, readStream(t, store, id, eventstore.Range{}), "1", "2", "3", "1", "2")
 	})
 
-	t.Run("result equals what is loaded", func(t *testing.T) { // R-PG05
+	t.Run("result matches the stored events", func(t *testing.T) {
 		before := time.Now().Add(-time.Hour)
-		a, b := stream("times"), stream("times")
+		a, b := newStream("times"), newStream("times")
 		result := mustAppend(t, store,
 			eventstore.To(a, eventstore.NoStream, events("times.happened", 2)...), eventstore.To(b, eventstore.NoStream, event("times.happened", "3")))
 		if result.RecordedAt.Location() != time.UTC || result.RecordedAt.Before(before) {
-			t.Errorf("recorded at %v", result.RecordedAt)
+			t.Errorf("RecordedAt = %v, want a recent time in UTC", result.RecordedAt)
 		}
 		for _, e := range append(readStream(t, store, a, eventstore.Range{}), readStream(t, store, b, eventstore.Range{})...) {
 			if !e.RecordedAt.Equal(result.RecordedAt) {
-				t.Errorf("the result says %v, %q says %v", result.RecordedAt, e.Stream, e.RecordedAt)
+				t.Errorf("the result has RecordedAt %v, but stream %q has %v", result.RecordedAt, e.Stream, e.RecordedAt)
 			}
 		}
 		wantToken(t, store, result, a, b)
 	})
 
 	t.Run("partition key", func(t *testing.T) {
-		a, b, key := stream("keyed"), stream("keyed"), "order-"+uuid.NewString()
+		a, b, key := newStream("keyed"), newStream("keyed"), "order-"+uuid.NewString()
 		result := mustAppend(t, store,
 			eventstore.Write{Stream: a, Events: events("keyed.happened", 1), PartitionKey: key},
 			eventstore.Write{Stream: b, Events: events("keyed.happened", 1), PartitionKey: key})
@@ -98,38 +98,38 @@ func testAppend(t *testing.T, open Open) {
 		mustAppend(t, store, eventstore.To(b, eventstore.AnyVersion, events("keyed.happened", 1)...))
 		for _, e := range append(readStream(t, store, a, eventstore.Range{}), readStream(t, store, b, eventstore.Range{})...) {
 			if e.PartitionKey != key {
-				t.Errorf("%q version %d has partition key %q: the first event fixes it", e.Stream, e.Version, e.PartitionKey)
+				t.Errorf("%q version %d has partition key %q, want that of the stream's first event", e.Stream, e.Version, e.PartitionKey)
 			}
 		}
 		if n := len(result.Token.Marks()); n != 1 {
-			t.Errorf("two streams of one key gave %d marks", n)
+			t.Errorf("got %d marks for two streams with one partition key, want 1", n)
 		}
 	})
 
-	t.Run("a check does not fix the partition key", func(t *testing.T) {
-		id := stream("checked")
+	t.Run("a check does not set the partition key", func(t *testing.T) {
+		id := newStream("checked")
 		if _, err := store.Append(context.Background(), eventstore.Write{Stream: id, Expected: eventstore.NoStream, PartitionKey: "first"}); err != nil {
 			t.Fatal(err)
 		}
 		mustAppend(t, store, eventstore.Write{Stream: id, Events: events("checked.happened", 1), PartitionKey: "second"})
 		if got := readStream(t, store, id, eventstore.Range{})[0].PartitionKey; got != "second" {
-			t.Errorf("partition key %q", got)
+			t.Errorf("got partition key %q, want that of the first write with events", got)
 		}
 	})
 
-	t.Run("two appends one after the other", func(t *testing.T) { // R-AC08: reading binds nothing
-		id := stream("next")
+	t.Run("a read does not constrain later appends", func(t *testing.T) {
+		id := newStream("next")
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, event("next.happened", "1")))
 		readStream(t, store, id, eventstore.Range{})
 		mustAppend(t, store, eventstore.To(id, eventstore.AnyVersion, event("next.happened", "2")))
-		mustAppend(t, store, eventstore.To(stream("next"), eventstore.NoStream, event("next.happened", "unrelated")))
+		mustAppend(t, store, eventstore.To(newStream("next"), eventstore.NoStream, event("next.happened", "unrelated")))
 	})
 }
 
 func wantVersions(t *testing.T, result eventstore.AppendResult, want map[eventstore.StreamID]eventstore.Version) {
 	t.Helper()
 	if len(result.Versions) != len(want) {
-		t.Errorf("versions %v, want %v", result.Versions, want)
+		t.Errorf("got versions %v, want %v", result.Versions, want)
 	}
 	for id, v := range want {
 		if got, ok := result.Versions[id]; !ok || got != v {
@@ -151,7 +151,7 @@ func wantPayloads(t *testing.T, list []eventstore.RecordedEvent, want ...string)
 	}
 }
 
-// wantToken checks that a result's token names exactly the partitions of the streams and how far each was written.
+// wantToken checks that the result's token covers exactly the given streams, each up to its last appended event.
 func wantToken(t *testing.T, store eventstore.Store, result eventstore.AppendResult, streams ...eventstore.StreamID) {
 	t.Helper()
 	var marks []eventstore.Mark
@@ -167,6 +167,6 @@ func wantToken(t *testing.T, store eventstore.Store, result eventstore.AppendRes
 		t.Errorf("token has marks %v, want %v", result.Token.Marks(), want.Marks())
 	}
 	if e, ok := store.(interface{ Epoch() uuid.UUID }); ok && e.Epoch() != result.Token.Epoch() {
-		t.Errorf("token of epoch %s, store of %s", result.Token.Epoch(), e.Epoch())
+		t.Errorf("token has epoch %s, want the store's epoch %s", result.Token.Epoch(), e.Epoch())
 	}
 }

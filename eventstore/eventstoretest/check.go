@@ -16,134 +16,139 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Check reads the whole log and reports every invariant that it breaks: positions rise strictly, versions of each
-// stream rise from 1 without gaps, all events of a stream have one partition key and its partition, ids are unique,
-// times are in UTC with microseconds, and ReadStream gives the same events as ReadAll. Of a log with more than 2,000
-// streams it reads the longest half of that number and spreads the rest over all others. Nobody may write meanwhile. It
-// assumes that no test appended one id twice on purpose.
+// Check reads the whole log and fails the test if it violates any of these invariants:
+//   - Positions increase strictly.
+//   - Each stream's versions count up from 1 without gaps.
+//   - All events of a stream have the same partition key, and the partition of that key.
+//   - Event IDs are unique, so the test must not have reused one on purpose.
+//   - Times are in UTC, with microsecond precision.
+//   - ReadStream returns the same events as ReadAll. With more than 2,000 streams, Check compares the 1,000 longest and
+//     an even sample of 1,000 others.
+//
+// The store must not be written to during the call.
 func Check(t testing.TB, store eventstore.Store) {
 	t.Helper()
-	faults := invariants(store)
-	const shown = 10
-	for i, fault := range faults {
-		if i == shown {
-			t.Errorf("invariant: … and %d more", len(faults)-shown)
+	violations := findViolations(store)
+	const maxShown = 10
+	for i, violation := range violations {
+		if i == maxShown {
+			t.Errorf("invariant violated: … and %d more", len(violations)-maxShown)
 			return
 		}
-		t.Errorf("invariant: %v", fault)
+		t.Errorf("invariant violated: %v", violation)
 	}
 }
 
-func invariants(store eventstore.Store) []error {
+func findViolations(store eventstore.Store) []error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	partitions := eventstore.DefaultPartitions
 	if p, ok := store.(interface{ Partitions() int }); ok {
 		partitions = p.Partitions()
 	}
-	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
+	var violations []error
+	violation := func(format string, args ...any) { violations = append(violations, fmt.Errorf(format, args...)) }
 
 	byStream := make(map[eventstore.StreamID][]eventstore.RecordedEvent)
 	ids := make(map[uuid.UUID]eventstore.Position)
 	var last eventstore.Position
 	for e, err := range store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
 		if err != nil {
-			fault("read the log after %s: %w", last, err)
-			return faults
+			violation("read the log after %s: %w", last, err)
+			return violations
 		}
 		if !e.Position.After(last) {
-			fault("position %s comes after %s", e.Position, last)
+			violation("position %s comes after %s", e.Position, last)
 		}
 		last = e.Position
-		if earlier, twice := ids[e.ID]; twice {
-			fault("positions %s and %s have the same id %s", earlier, e.Position, e.ID)
+		if earlier, duplicate := ids[e.ID]; duplicate {
+			violation("positions %s and %s have the same id %s", earlier, e.Position, e.ID)
 		}
 		ids[e.ID] = e.Position
 		if want := eventstore.PartitionOf(e.PartitionKey, partitions); e.Partition != want {
-			fault("position %s: partition %d, but its key %q belongs to %d", e.Position, e.Partition, e.PartitionKey, want)
+			violation("position %s: partition %d, but its key %q belongs to %d", e.Position, e.Partition, e.PartitionKey, want)
 		}
 		if e.RecordedAt.Location() != time.UTC || e.RecordedAt.Nanosecond()%1000 != 0 || e.RecordedAt.IsZero() {
-			fault("position %s: time %v is not in UTC with microseconds", e.Position, e.RecordedAt)
+			violation("position %s: time %v is not in whole microseconds and UTC", e.Position, e.RecordedAt)
 		}
-		mine := byStream[e.Stream]
-		if want := eventstore.Version(len(mine) + 1); e.Version != want {
-			fault("stream %q: version %d at position %s, want %d", e.Stream, e.Version, e.Position, want)
+		streamEvents := byStream[e.Stream]
+		if want := eventstore.Version(len(streamEvents) + 1); e.Version != want {
+			violation("stream %q: version %d at position %s, want %d", e.Stream, e.Version, e.Position, want)
 		}
-		if len(mine) > 0 && mine[0].PartitionKey != e.PartitionKey {
-			fault("stream %q: partition key %q became %q", e.Stream, mine[0].PartitionKey, e.PartitionKey)
+		if len(streamEvents) > 0 && streamEvents[0].PartitionKey != e.PartitionKey {
+			violation("stream %q: partition key changed from %q to %q", e.Stream, streamEvents[0].PartitionKey, e.PartitionKey)
 		}
-		byStream[e.Stream] = append(mine, e)
+		byStream[e.Stream] = append(streamEvents, e)
 	}
-	for _, id := range sampled(byStream) {
+	for _, id := range sampleStreams(byStream) {
 		want := byStream[id]
 		n := 0
 		for e, err := range store.ReadStream(ctx, id, eventstore.Range{}) {
 			if err != nil {
-				fault("read stream %q: %w", id, err)
+				violation("read stream %q: %w", id, err)
 				break
 			}
 			if n < len(want) {
-				if err := difference(want[n], e); err != nil {
-					fault("stream %q version %d differs from the log: %w", id, n+1, err)
+				if err := diffEvent(want[n], e); err != nil {
+					violation("stream %q version %d differs from the log: %w", id, n+1, err)
 				}
 			}
 			n++
 		}
 		if n != len(want) {
-			fault("stream %q has %d events, the log has %d of it", id, n, len(want))
+			violation("stream %q has %d events, the log has %d", id, n, len(want))
 		}
 	}
-	return faults
+	return violations
 }
 
-// sampled returns the streams to be read one by one, the longest first.
-func sampled(byStream map[eventstore.StreamID][]eventstore.RecordedEvent) []eventstore.StreamID {
-	const most = 2_000
+// sampleStreams returns the streams to verify with ReadStream, longest first.
+func sampleStreams(byStream map[eventstore.StreamID][]eventstore.RecordedEvent) []eventstore.StreamID {
+	const maxStreams = 2_000
 	ids := slices.SortedFunc(maps.Keys(byStream), func(a, b eventstore.StreamID) int {
 		return cmp.Or(cmp.Compare(len(byStream[b]), len(byStream[a])), cmp.Compare(a.String(), b.String()))
 	})
-	if len(ids) <= most {
+	if len(ids) <= maxStreams {
 		return ids
 	}
-	chosen, rest := ids[:most/2:most/2], ids[most/2:]
-	for i := range most / 2 {
-		chosen = append(chosen, rest[i*len(rest)/(most/2)])
+	chosen, rest := ids[:maxStreams/2:maxStreams/2], ids[maxStreams/2:]
+	for i := range maxStreams / 2 {
+		chosen = append(chosen, rest[i*len(rest)/(maxStreams/2)])
 	}
 	return chosen
 }
 
-// difference says in what two events differ, or nil.
-func difference(want, got eventstore.RecordedEvent) error {
+// diffEvent returns an error that describes the first difference between two events, or nil if they are equal.
+func diffEvent(want, got eventstore.RecordedEvent) error {
 	if want.Stream != got.Stream || want.Version != got.Version || want.Position != got.Position {
-		return fmt.Errorf("%q version %d at %s, want %q version %d at %s",
+		return fmt.Errorf("got %q version %d at %s, want %q version %d at %s",
 			got.Stream, got.Version, got.Position, want.Stream, want.Version, want.Position)
 	}
 	if want.Partition != got.Partition || want.PartitionKey != got.PartitionKey {
-		return fmt.Errorf("partition %d of %q, want %d of %q", got.Partition, got.PartitionKey, want.Partition, want.PartitionKey)
+		return fmt.Errorf("got partition %d for key %q, want %d for %q", got.Partition, got.PartitionKey, want.Partition, want.PartitionKey)
 	}
 	if !want.RecordedAt.Equal(got.RecordedAt) {
 		return fmt.Errorf("recorded at %v, want %v", got.RecordedAt, want.RecordedAt)
 	}
-	return dataDifference(want.EventData, got.EventData)
+	return diffEventData(want.EventData, got.EventData)
 }
 
-func dataDifference(want, got eventstore.EventData) error {
+func diffEventData(want, got eventstore.EventData) error {
 	switch {
 	case want.ID != got.ID:
-		return fmt.Errorf("id %s, want %s", got.ID, want.ID)
+		return fmt.Errorf("got ID %s, want %s", got.ID, want.ID)
 	case want.Type != got.Type || want.SchemaVersion != got.SchemaVersion || want.ContentType != got.ContentType:
-		return fmt.Errorf("type %q %d %q, want %q %d %q", got.Type, got.SchemaVersion, got.ContentType,
+		return fmt.Errorf("got type %q %d %q, want %q %d %q", got.Type, got.SchemaVersion, got.ContentType,
 			want.Type, want.SchemaVersion, want.ContentType)
 	case want.Flags != got.Flags:
-		return fmt.Errorf("flags %b, want %b", got.Flags, want.Flags)
+		return fmt.Errorf("got flags %b, want %b", got.Flags, want.Flags)
 	case !bytes.Equal(want.Data, got.Data):
-		return errors.New("other payload")
+		return errors.New("payload differs")
 	}
 	a, b := want.Metadata, got.Metadata
 	if a.Tenant != b.Tenant || a.CorrelationID != b.CorrelationID || a.CausationID != b.CausationID || a.Actor != b.Actor ||
 		!maps.Equal(a.Headers, b.Headers) {
-		return fmt.Errorf("metadata %+v, want %+v", b, a)
+		return fmt.Errorf("got metadata %+v, want %+v", b, a)
 	}
 	return nil
 }

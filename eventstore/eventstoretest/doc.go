@@ -1,6 +1,4 @@
-// Package eventstoretest holds the suite that every engine of package eventstore passes, and the tools that it is made
-// of: [Check] verifies the invariants of a whole log, [Watcher] reads a log while others write and is compared with the
-// truth afterwards.
+// Package eventstoretest is the conformance suite for implementations of [eventstore.Store]. Call [Run] from a test:
 //
 //	func TestStore(t *testing.T) {
 //		eventstoretest.Run(t, func(t testing.TB) eventstore.Store { return open(t) }, eventstoretest.Features{
@@ -8,13 +6,15 @@
 //		})
 //	}
 //
-// # Guarantees
+// The suite consists of topics, which are parallel subtests. Select one with -run, as in -run TestStore/Races. Each topic
+// opens its own stores and verifies them with [Check] when it ends. Randomized tests log their seed.
 //
-//   - Every topic gets stores of its own from the function passed in, runs in parallel with the others and ends with
-//     [Check].
-//   - Tests that draw numbers print their seed.
+// The concurrent topics run at a reduced size by default, and so find fewer faults. Set DAYBOOK_TEST_SCALE=1 to run them
+// at full size.
 //
-// # Caveats
+// Three helpers are also useful outside the suite:
 //
-// The rounds of the concurrent tests follow the scale of the test run; a short run finds less.
+//   - [Check] verifies the invariants of a whole log, for example after a crash test.
+//   - [Watcher] reads a log during concurrent writes, and reports lost, duplicated and reordered events.
+//   - [CheckShapes] fails if a change to an event type would lose stored data. To test an App, use package daybooktest.
 package eventstoretest

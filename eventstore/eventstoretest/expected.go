@@ -9,28 +9,28 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// testExpectedVersions tries every claim on streams of three lengths, with and without events, alone and beside an
-// append to another stream, since engines take different ways for these.
+// testExpectedVersions tries every kind of expected version on streams of three lengths. It appends with and without
+// events, and with and without a second stream, because stores use different code paths for these cases.
 func testExpectedVersions(t *testing.T, open Open) {
 	store := open(t)
-	claims := []eventstore.ExpectedVersion{
+	expectations := []eventstore.ExpectedVersion{
 		eventstore.NoStream, eventstore.Exactly(1), eventstore.Exactly(2), eventstore.Exactly(3), eventstore.StreamExists, eventstore.AnyVersion,
 	}
 	for length := range 3 {
-		for _, claim := range claims {
+		for _, expected := range expectations {
 			for _, n := range []int{0, 1, 2} {
-				for _, beside := range []bool{false, true} {
-					name := fmt.Sprintf("%d events, claim %s, append %d, beside another %v", length, claim, n, beside)
-					t.Run(name, func(t *testing.T) { tryClaim(t, store, length, claim, n, beside) })
+				for _, withOther := range []bool{false, true} {
+					name := fmt.Sprintf("%d events, expect %s, append %d, second stream %v", length, expected, n, withOther)
+					t.Run(name, func(t *testing.T) { checkExpectedVersion(t, store, length, expected, n, withOther) })
 				}
 			}
 		}
 	}
 
-	t.Run("a refused check does not make a stream", func(t *testing.T) {
-		id := stream("refused")
-		for _, claim := range []eventstore.ExpectedVersion{eventstore.StreamExists, eventstore.Exactly(1)} {
-			wantConflict(t, store, id, claim, 0, eventstore.Check(id, claim))
+	t.Run("a check does not create the stream", func(t *testing.T) {
+		id := newStream("refused")
+		for _, expected := range []eventstore.ExpectedVersion{eventstore.StreamExists, eventstore.Exactly(1)} {
+			wantConflict(t, store, id, expected, 0, eventstore.Check(id, expected))
 		}
 		mustAppend(t, store, eventstore.Check(id, eventstore.AnyVersion))
 		mustAppend(t, store, eventstore.Check(id, eventstore.NoStream))
@@ -39,23 +39,23 @@ func testExpectedVersions(t *testing.T, open Open) {
 	})
 }
 
-func tryClaim(t *testing.T, store eventstore.Store, length int, claim eventstore.ExpectedVersion, n int, beside bool) {
-	id, other := stream("claim"), stream("claim")
+func checkExpectedVersion(t *testing.T, store eventstore.Store, length int, expected eventstore.ExpectedVersion, n int, withOther bool) {
+	id, other := newStream("claim"), newStream("claim")
 	if length > 0 {
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, events("claim.before", length)...))
 	}
-	writes := []eventstore.Write{eventstore.To(id, claim, events("claim.after", n)...)}
-	if beside {
+	writes := []eventstore.Write{eventstore.To(id, expected, events("claim.after", n)...)}
+	if withOther {
 		writes = append(writes, eventstore.To(other, eventstore.NoStream, events("claim.beside", 1)...))
 	}
 	actual := eventstore.Version(length)
-	if !claim.Holds(actual) {
-		wantConflict(t, store, id, claim, actual, writes...)
+	if !expected.Holds(actual) {
+		wantConflict(t, store, id, expected, actual, writes...)
 		if got := len(readStream(t, store, id, eventstore.Range{})); got != length {
-			t.Errorf("a refused append left %d events, want %d", got, length)
+			t.Errorf("a rejected append left %d events, want %d", got, length)
 		}
 		if got := len(readStream(t, store, other, eventstore.Range{})); got != 0 {
-			t.Errorf("a refused append wrote %d events to the other stream", got)
+			t.Errorf("a rejected append wrote %d events to the other stream", got)
 		}
 		return
 	}
@@ -65,7 +65,7 @@ func tryClaim(t *testing.T, store eventstore.Store, length int, claim eventstore
 	if n > 0 {
 		written++
 	}
-	if beside {
+	if withOther {
 		want[other] = 1
 		written++
 	}
@@ -74,25 +74,25 @@ func tryClaim(t *testing.T, store eventstore.Store, length int, claim eventstore
 		t.Errorf("the stream has %d events, want %d", got, length+n)
 	}
 	if result.Token.IsZero() != (written == 0) || result.RecordedAt.IsZero() != (written == 0) || result.Repeated {
-		t.Errorf("%d streams written gave %+v", written, result)
+		t.Errorf("wrong result for %d written streams: %+v", written, result)
 	}
 }
 
-// wantConflict expects an append to be refused for one stream.
+// wantConflict checks that appending writes fails with a ConflictError for stream id.
 func wantConflict(
-	t *testing.T, store eventstore.Store, id eventstore.StreamID, claim eventstore.ExpectedVersion, actual eventstore.Version,
+	t *testing.T, store eventstore.Store, id eventstore.StreamID, expected eventstore.ExpectedVersion, actual eventstore.Version,
 	writes ...eventstore.Write,
 ) {
 	t.Helper()
 	result, err := store.Append(context.Background(), writes...)
 	var conflict *eventstore.ConflictError
 	if !errors.As(err, &conflict) || !errors.Is(err, eventstore.ErrConflict) || !eventstore.IsRetryable(err) {
-		t.Fatalf("append gave %v, want a ConflictError", err)
+		t.Fatalf("append returned %v, want a ConflictError", err)
 	}
-	if conflict.Stream != id || conflict.Expected != claim || conflict.Actual != actual {
-		t.Errorf("conflict %v; want stream %q, expected %s, actual %d", conflict, id, claim, actual)
+	if conflict.Stream != id || conflict.Expected != expected || conflict.Actual != actual {
+		t.Errorf("got conflict %v, want stream %q, expected %s, actual %d", conflict, id, expected, actual)
 	}
 	if len(result.Versions) != 0 || !result.Token.IsZero() || result.Repeated {
-		t.Errorf("a refused append gave a result: %+v", result)
+		t.Errorf("a rejected append returned %+v, want a zero result", result)
 	}
 }

@@ -11,43 +11,44 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// momentOf is how long a test looks whether something does not happen.
-const momentOf = 50 * time.Millisecond
+// blockedFor is how long a call must keep running to count as blocked.
+const blockedFor = 50 * time.Millisecond
 
-// lockedPatience bounds waiting for what must happen.
-const lockedPatience = 30 * time.Second
+// lockTimeout limits the wait for a call that should finish.
+const lockTimeout = 30 * time.Second
 
-// locked runs f with the streams locked and fails the test when that ends with an error.
-func locked(t *testing.T, store onceStore, c *eventstore.Claim, ids []eventstore.StreamID, f func(ctx context.Context, s eventstore.LockedStreams) error) {
+// mustLock calls WithStreamsLocked and fails the test on an error.
+func mustLock(t *testing.T, store onceStore, c *eventstore.Claim, ids []eventstore.StreamID, f func(ctx context.Context, s eventstore.LockedStreams) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), lockedPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), lockTimeout)
 	defer cancel()
 	if err := store.WithStreamsLocked(ctx, c, ids, f); err != nil {
 		t.Fatalf("with streams locked: %v", err)
 	}
 }
 
-// waits runs do beside the test and checks that it does not end while during runs. What it returns waits for the end.
-func waits(t *testing.T, what string, do func() error) (end func() error) {
+// startBlocked runs do in a goroutine and checks that it is still running after blockedFor. The returned function waits
+// for do and returns its error.
+func startBlocked(t *testing.T, name string, do func() error) (wait func() error) {
 	t.Helper()
 	ended := make(chan error, 1)
 	go func() { ended <- do() }()
-	timer := time.NewTimer(momentOf)
+	timer := time.NewTimer(blockedFor)
 	defer timer.Stop()
 	select {
 	case err := <-ended:
-		t.Errorf("%s did not wait: %v", what, err)
+		t.Errorf("%s returned %v, want it to block", name, err)
 		return func() error { return err }
 	case <-timer.C:
 	}
 	return func() error {
-		timer := time.NewTimer(lockedPatience)
+		timer := time.NewTimer(lockTimeout)
 		defer timer.Stop()
 		select {
 		case err := <-ended:
 			return err
 		case <-timer.C:
-			return errors.New(what + " waited for ever")
+			return errors.New(name + " is still blocked")
 		}
 	}
 }
@@ -56,73 +57,73 @@ func testLocked(t *testing.T, open Open) {
 	store := openOnce(t, open)
 	bg := context.Background()
 
-	t.Run("nobody else appends", func(t *testing.T) {
-		there, missing, other := stream("locked"), stream("locked"), stream("locked")
-		mustAppend(t, store, eventstore.To(there, eventstore.NoStream, event("locked.happened", "1")))
-		var ends []func() error
-		locked(t, store, nil, []eventstore.StreamID{missing, there, missing}, func(ctx context.Context, s eventstore.LockedStreams) error {
-			ends = append(ends,
-				waits(t, "an append", func() error {
-					_, err := store.Append(bg, eventstore.To(there, eventstore.AnyVersion, event("locked.happened", "4")))
+	t.Run("blocks other appends", func(t *testing.T) {
+		existing, missing, other := newStream("locked"), newStream("locked"), newStream("locked")
+		mustAppend(t, store, eventstore.To(existing, eventstore.NoStream, event("locked.happened", "1")))
+		var waiters []func() error
+		mustLock(t, store, nil, []eventstore.StreamID{missing, existing, missing}, func(ctx context.Context, s eventstore.LockedStreams) error {
+			waiters = append(waiters,
+				startBlocked(t, "an append", func() error {
+					_, err := store.Append(bg, eventstore.To(existing, eventstore.AnyVersion, event("locked.happened", "4")))
 					return err
 				}),
-				waits(t, "a creation", func() error {
+				startBlocked(t, "an append that creates a stream", func() error {
 					_, err := store.Append(bg, eventstore.To(missing, eventstore.NoStream, event("locked.happened", "lost")))
 					if !errors.Is(err, eventstore.ErrConflict) {
-						return errors.Join(errors.New("no conflict"), err)
+						return errors.Join(errors.New("want a conflict"), err)
 					}
 					return nil
 				}),
 			)
-			mustAppend(t, store, eventstore.To(other, eventstore.NoStream, event("locked.happened", "free"))) // waits for nobody
-			wantPayloads(t, readWith(ctx, t, store, other), "free")
-			wantPayloads(t, readWith(ctx, t, store, there), "1")
-			result, err := s.Append(ctx, eventstore.To(there, eventstore.Exactly(1), event("locked.happened", "2"), event("locked.happened", "3")),
+			mustAppend(t, store, eventstore.To(other, eventstore.NoStream, event("locked.happened", "free"))) // other is not locked
+			wantPayloads(t, readStreamContext(ctx, t, store, other), "free")
+			wantPayloads(t, readStreamContext(ctx, t, store, existing), "1")
+			result, err := s.Append(ctx, eventstore.To(existing, eventstore.Exactly(1), event("locked.happened", "2"), event("locked.happened", "3")),
 				eventstore.To(missing, eventstore.NoStream, event("locked.happened", "1")))
-			wantVersions(t, result, map[eventstore.StreamID]eventstore.Version{there: 3, missing: 1})
-			wantPayloads(t, readStream(t, store, there, eventstore.Range{}), "1") // not before the end
+			wantVersions(t, result, map[eventstore.StreamID]eventstore.Version{existing: 3, missing: 1})
+			wantPayloads(t, readStream(t, store, existing, eventstore.Range{}), "1") // the append is not visible until the callback returns
 			return err
 		})
-		for _, end := range ends {
-			if err := end(); err != nil {
+		for _, wait := range waiters {
+			if err := wait(); err != nil {
 				t.Error(err)
 			}
 		}
-		wantPayloads(t, readStream(t, store, there, eventstore.Range{}), "1", "2", "3", "4")
+		wantPayloads(t, readStream(t, store, existing, eventstore.Range{}), "1", "2", "3", "4")
 		wantPayloads(t, readStream(t, store, missing, eventstore.Range{}), "1")
 	})
 
 	t.Run("an error rolls back", func(t *testing.T) {
-		id, c := stream("locked"), claim()
-		refusal := errors.New("no")
+		id, c := newStream("locked"), newClaim()
+		errCallback := errors.New("callback failed")
 		for _, fail := range []bool{true, false} {
 			err := store.WithStreamsLocked(bg, &c, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
-				o, err := s.AppendOnce(ctx, c, done("ok"), eventstore.To(id, eventstore.NoStream, event("locked.happened", "1")))
+				o, err := s.AppendOnce(ctx, c, doneOutcome("ok"), eventstore.To(id, eventstore.NoStream, event("locked.happened", "1")))
 				if err != nil || o.Repeated {
-					t.Errorf("%+v, %v", o, err)
+					t.Errorf("AppendOnce = %+v, %v, want a new outcome", o, err)
 				}
 				if fail {
-					return refusal
+					return errCallback
 				}
 				return err
 			})
-			if fail && err != refusal || !fail && err != nil { //nolint:errorlint // as it is
-				t.Fatalf("fail %t: %v", fail, err)
+			if fail && err != errCallback || !fail && err != nil { //nolint:errorlint // the error must not be wrapped
+				t.Fatalf("callback fails: %t; WithStreamsLocked returned %v", fail, err)
 			}
 			n := len(readStream(t, store, id, eventstore.Range{}))
 			_, found, err := store.FirstOutcome(bg, c)
 			if fail && (n != 0 || found) || !fail && (n != 1 || !found) || err != nil {
-				t.Fatalf("fail %t: %d events, outcome %t, %v", fail, n, found, err)
+				t.Fatalf("callback fails: %t; got %d events, outcome stored: %t, error %v", fail, n, found, err)
 			}
 		}
 	})
 
 	t.Run("a panic rolls back", func(t *testing.T) {
-		id := stream("locked")
+		id := newStream("locked")
 		func() {
 			defer func() {
 				if recover() != "oh" {
-					t.Error("the panic did not come through")
+					t.Error("the panic did not reach the caller")
 				}
 			}()
 			_ = store.WithStreamsLocked(bg, nil, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
@@ -134,107 +135,107 @@ func testLocked(t *testing.T, open Open) {
 		wantPayloads(t, readStream(t, store, id, eventstore.Range{}), "2")
 	})
 
-	t.Run("with a key", func(t *testing.T) {
-		id, c := stream("locked"), claim()
+	t.Run("with an idempotency key", func(t *testing.T) {
+		id, c := newStream("locked"), newClaim()
 		var first eventstore.Outcome
-		var end func() error
-		locked(t, store, &c, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) (err error) {
-			end = waits(t, "a command with the same key", func() error {
-				got, err := store.AppendOnce(bg, again(c), done("late"), eventstore.To(stream("locked"), eventstore.NoStream, event("locked.happened", "x")))
+		var wait func() error
+		mustLock(t, store, &c, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) (err error) {
+			wait = startBlocked(t, "a command with the same key", func() error {
+				got, err := store.AppendOnce(bg, retryOf(c), doneOutcome("late"), eventstore.To(newStream("locked"), eventstore.NoStream, event("locked.happened", "x")))
 				if err == nil && !got.Repeated {
-					return errors.New("the key took effect twice")
+					return errors.New("the command was executed twice under one key")
 				}
 				return err
 			})
-			first, err = s.AppendOnce(ctx, c, done("ok"), eventstore.To(id, eventstore.NoStream, event("locked.happened", "1")))
+			first, err = s.AppendOnce(ctx, c, doneOutcome("ok"), eventstore.To(id, eventstore.NoStream, event("locked.happened", "1")))
 			return err
 		})
-		if err := end(); err != nil {
+		if err := wait(); err != nil {
 			t.Error(err)
 		}
-		wantFirst(t, store, c, first)
-		for _, named := range []*eventstore.Claim{&c, nil} {
-			locked(t, store, named, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
-				got, err := s.AppendOnce(ctx, again(c), done("x"), eventstore.To(id, eventstore.Exactly(1), event("locked.happened", "x")))
+		wantStoredOutcome(t, store, c, first)
+		for _, lockedClaim := range []*eventstore.Claim{&c, nil} {
+			mustLock(t, store, lockedClaim, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
+				got, err := s.AppendOnce(ctx, retryOf(c), doneOutcome("x"), eventstore.To(id, eventstore.Exactly(1), event("locked.happened", "x")))
 				wantRepeat(t, first, got)
 				return err
 			})
-			locked(t, store, named, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
-				other := again(c)
+			mustLock(t, store, lockedClaim, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
+				other := retryOf(c)
 				other.Request = []byte("other")
-				if _, err := s.AppendOnce(ctx, other, done("x")); !errors.Is(err, eventstore.ErrReusedKey) {
-					t.Errorf("another request: %v", err)
+				if _, err := s.AppendOnce(ctx, other, doneOutcome("x")); !errors.Is(err, eventstore.ErrReusedKey) {
+					t.Errorf("different request: got %v, want ErrReusedKey", err)
 				}
 				return nil
 			})
 		}
 		wantPayloads(t, readStream(t, store, id, eventstore.Range{}), "1")
-		refused := claim()
-		locked(t, store, &refused, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) (err error) {
+		refused := newClaim()
+		mustLock(t, store, &refused, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) (err error) {
 			first, err = s.AppendOnce(ctx, refused, eventstore.Outcome{Kind: eventstore.OutcomeRefused, Code: "no"})
 			return err
 		})
-		wantFirst(t, store, refused, first)
+		wantStoredOutcome(t, store, refused, first)
 	})
 
 	t.Run("conflicts", func(t *testing.T) {
-		id, c := stream("locked"), claim()
+		id, c := newStream("locked"), newClaim()
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, event("locked.happened", "1")))
-		locked(t, store, &c, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
-			_, err := s.AppendOnce(ctx, c, done("x"), eventstore.To(id, eventstore.NoStream, event("locked.happened", "x")))
+		mustLock(t, store, &c, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
+			_, err := s.AppendOnce(ctx, c, doneOutcome("x"), eventstore.To(id, eventstore.NoStream, event("locked.happened", "x")))
 			_, err2 := s.Append(ctx, eventstore.To(id, eventstore.Exactly(2), event("locked.happened", "x")))
 			for _, err := range []error{err, err2} {
 				var conflict *eventstore.ConflictError
 				if !errors.As(err, &conflict) || conflict.Actual != 1 {
-					t.Errorf("%v, want a conflict", err)
+					t.Errorf("got %v, want a conflict at version 1", err)
 				}
 			}
-			mustAppend(t, s, eventstore.To(id, eventstore.Exactly(1), event("locked.happened", "2"))) // what failed is no append
+			mustAppend(t, s, eventstore.To(id, eventstore.Exactly(1), event("locked.happened", "2"))) // failed appends do not count toward the limit of one
 			if _, err := s.Append(ctx, eventstore.To(id, eventstore.Exactly(2), event("locked.happened", "3"))); !errors.Is(err, eventstore.ErrInvalid) {
-				t.Errorf("a second append: %v, want ErrInvalid", err)
+				t.Errorf("second append: got %v, want ErrInvalid", err)
 			}
 			return nil
 		})
 		wantPayloads(t, readStream(t, store, id, eventstore.Range{}), "1", "2")
-		wantNone(t, store, c)
+		wantNoOutcome(t, store, c)
 	})
 
-	t.Run("nothing", func(t *testing.T) {
-		id := stream("locked")
+	t.Run("no append", func(t *testing.T) {
+		id := newStream("locked")
 		ran := 0
 		for _, ids := range [][]eventstore.StreamID{nil, {id}} {
-			locked(t, store, nil, ids, func(context.Context, eventstore.LockedStreams) error {
+			mustLock(t, store, nil, ids, func(context.Context, eventstore.LockedStreams) error {
 				ran++
 				return nil
 			})
 		}
 		if ran != 2 {
-			t.Errorf("f ran %d times", ran)
+			t.Errorf("the callback ran %d times, want 2", ran)
 		}
 		if err := store.WithStreamsLocked(bg, nil, []eventstore.StreamID{id, {}}, func(context.Context, eventstore.LockedStreams) error {
-			t.Error("f ran")
+			t.Error("the callback ran despite an invalid stream ID")
 			return nil
 		}); !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("a stream without a name: %v", err)
+			t.Errorf("empty stream ID: got %v, want ErrInvalid", err)
 		}
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, event("locked.happened", "1")))
 	})
 
-	t.Run("who would wait for himself is told", func(t *testing.T) {
-		id, free, c := stream("locked"), stream("locked"), claim()
-		locked(t, store, &c, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
+	t.Run("self-deadlock is an error", func(t *testing.T) {
+		id, free, c := newStream("locked"), newStream("locked"), newClaim()
+		mustLock(t, store, &c, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
 			_, err := store.Append(ctx, eventstore.To(id, eventstore.AnyVersion, event("locked.happened", "x")))
-			_, onceErr := store.AppendOnce(ctx, claim(), done(""), eventstore.Check(id, eventstore.NoStream))
-			_, keyErr := store.AppendOnce(ctx, again(c), done(""))
+			_, onceErr := store.AppendOnce(ctx, newClaim(), doneOutcome(""), eventstore.Check(id, eventstore.NoStream))
+			_, keyErr := store.AppendOnce(ctx, retryOf(c), doneOutcome(""))
 			nestedErr := store.WithStreamsLocked(ctx, nil, []eventstore.StreamID{free}, func(context.Context, eventstore.LockedStreams) error { return nil })
 			for i, err := range []error{err, onceErr, keyErr, nestedErr} {
 				if !errors.Is(err, eventstore.ErrInvalid) {
-					t.Errorf("call %d: %v, want ErrInvalid", i, err)
+					t.Errorf("call %d: got %v, want ErrInvalid", i, err)
 				}
 			}
-			_, err = store.Append(ctx, eventstore.To(free, eventstore.AnyVersion, event("locked.happened", "1"))) // on its own
+			_, err = store.Append(ctx, eventstore.To(free, eventstore.AnyVersion, event("locked.happened", "1"))) // allowed, because free is not locked
 			return errors.Join(err, func() error {
-				_, err := s.AppendOnce(ctx, c, done(""), eventstore.To(id, eventstore.NoStream, event("locked.happened", "1")))
+				_, err := s.AppendOnce(ctx, c, doneOutcome(""), eventstore.To(id, eventstore.NoStream, event("locked.happened", "1")))
 				return err
 			}())
 		})
@@ -242,19 +243,19 @@ func testLocked(t *testing.T, open Open) {
 		wantPayloads(t, readStream(t, store, id, eventstore.Range{}), "1")
 	})
 
-	t.Run("giving up", func(t *testing.T) {
-		id := stream("locked")
-		locked(t, store, nil, []eventstore.StreamID{id}, func(context.Context, eventstore.LockedStreams) error {
+	t.Run("cancellation", func(t *testing.T) {
+		id := newStream("locked")
+		mustLock(t, store, nil, []eventstore.StreamID{id}, func(context.Context, eventstore.LockedStreams) error {
 			ctx, cancel := context.WithCancel(bg)
-			end := waits(t, "a second locker", func() error {
+			wait := startBlocked(t, "a second locker", func() error {
 				return store.WithStreamsLocked(ctx, nil, []eventstore.StreamID{id}, func(context.Context, eventstore.LockedStreams) error {
-					t.Error("two have the stream")
+					t.Error("two callers hold the stream's lock")
 					return nil
 				})
 			})
 			cancel()
-			if err := end(); !errors.Is(err, context.Canceled) {
-				t.Errorf("given up with %v", err)
+			if err := wait(); !errors.Is(err, context.Canceled) {
+				t.Errorf("got %v, want context.Canceled", err)
 			}
 			return nil
 		})
@@ -265,15 +266,15 @@ func testLocked(t *testing.T, open Open) {
 			cancel()
 			return nil
 		})
-		// Whoever is told of a failure that is certain finds nothing stored.
+		// Unless the error is ErrUnconfirmed, nothing may have been stored.
 		if n := len(readStream(t, store, id, eventstore.Range{})); err == nil || !errors.Is(err, eventstore.ErrUnconfirmed) && n != 0 {
-			t.Errorf("%d events, %v", n, err)
+			t.Errorf("got %d events and error %v, want an error and no events", n, err)
 		}
-		locked(t, store, nil, []eventstore.StreamID{id}, func(context.Context, eventstore.LockedStreams) error { return nil })
+		mustLock(t, store, nil, []eventstore.StreamID{id}, func(context.Context, eventstore.LockedStreams) error { return nil })
 	})
 }
 
-func readWith(ctx context.Context, t *testing.T, store eventstore.StreamReader, id eventstore.StreamID) []eventstore.RecordedEvent {
+func readStreamContext(ctx context.Context, t *testing.T, store eventstore.StreamReader, id eventstore.StreamID) []eventstore.RecordedEvent {
 	t.Helper()
 	var list []eventstore.RecordedEvent
 	for e, err := range store.ReadStream(ctx, id, eventstore.Range{}) {
@@ -285,12 +286,12 @@ func readWith(ctx context.Context, t *testing.T, store eventstore.StreamReader, 
 	return list
 }
 
-// testLockedRaces lets lockers of the same streams meet in opposite orders, and optimistic writers with them.
+// testLockedRaces locks two streams concurrently in opposite orders, while optimistic writers append to them.
 func testLockedRaces(t *testing.T, open Open) {
 	store := openOnce(t, open)
 	const callers = 12
-	a, b := stream("locked"), stream("locked")
-	ctx, cancel := context.WithTimeout(context.Background(), lockedPatience)
+	a, b := newStream("locked"), newStream("locked")
+	ctx, cancel := context.WithTimeout(context.Background(), lockTimeout)
 	defer cancel()
 	version := func(ctx context.Context, id eventstore.StreamID) eventstore.Version {
 		var v eventstore.Version
@@ -304,14 +305,14 @@ func testLockedRaces(t *testing.T, open Open) {
 		return v
 	}
 	const rounds = 5
-	outcomes := together(callers, func(i int) (result eventstore.AppendResult, err error) {
+	outcomes := concurrently(callers, func(i int) (result eventstore.AppendResult, err error) {
 		ids := []eventstore.StreamID{a, b}
 		if i%2 == 1 {
 			ids = []eventstore.StreamID{b, a}
 		}
 		for range rounds {
-			if i%4 == 3 { // one who does not lock
-				if err := decideOnce(store, claim(), ids[0], "optimistic"); err != nil {
+			if i%4 == 3 { // an optimistic writer, which takes no locks
+				if err := appendOnceWithRetry(store, newClaim(), ids[0], "optimistic"); err != nil {
 					return result, err
 				}
 				continue

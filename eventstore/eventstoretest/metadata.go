@@ -13,10 +13,10 @@ import (
 
 func testMetadata(t *testing.T, open Open) {
 	store := open(t)
-	// stored appends an event with m in a context and returns what is stored of it.
-	stored := func(t *testing.T, ctx context.Context, m eventstore.Metadata) eventstore.Metadata {
+	// roundTrip appends an event with metadata m under ctx, and returns the stored metadata.
+	roundTrip := func(t *testing.T, ctx context.Context, m eventstore.Metadata) eventstore.Metadata {
 		t.Helper()
-		id := stream("meta")
+		id := newStream("meta")
 		e := event("meta.happened", "")
 		e.Metadata = m
 		if _, err := store.Append(ctx, eventstore.To(id, eventstore.NoStream, e)); err != nil {
@@ -34,15 +34,15 @@ func testMetadata(t *testing.T, open Open) {
 		want eventstore.Metadata
 	}{
 		{"none", context.Background(), eventstore.Metadata{}, eventstore.Metadata{}},
-		{"empty headers are none", context.Background(), eventstore.Metadata{Headers: map[string]string{}}, eventstore.Metadata{}},
-		{"of the context", request, eventstore.Metadata{}, eventstore.Metadata{
+		{"empty headers become nil", context.Background(), eventstore.Metadata{Headers: map[string]string{}}, eventstore.Metadata{}},
+		{"from the context", request, eventstore.Metadata{}, eventstore.Metadata{
 			Tenant: "tenant", CorrelationID: "corr", Actor: "request", Headers: map[string]string{"traceparent": "00-x", "k": "request"},
 		}},
-		{"the event wins", request, eventstore.Metadata{Actor: "event", CausationID: "cause", Headers: map[string]string{"k": "event"}}, eventstore.Metadata{
+		{"the event overrides the context", request, eventstore.Metadata{Actor: "event", CausationID: "cause", Headers: map[string]string{"k": "event"}}, eventstore.Metadata{
 			Tenant: "tenant", CorrelationID: "corr", CausationID: "cause", Actor: "event", Headers: map[string]string{"traceparent": "00-x", "k": "event"},
 		}},
-		// R-SU08 and R-PG02: odd but storable text survives, long text too.
-		{"odd text", context.Background(), eventstore.Metadata{
+		// Unusual and long text is preserved.
+		{"unusual text", context.Background(), eventstore.Metadata{
 			Tenant: `\u0000`, Actor: "ä🜚\u200d\ufffd", CorrelationID: "\t\r\n'\"\\", CausationID: strings.Repeat("c", 1024),
 			Headers: map[string]string{`\u0000`: `a\u0000b`, "\x01": "\x7f", strings.Repeat("n", 1024): strings.Repeat("v", 8192)},
 		}, eventstore.Metadata{
@@ -52,15 +52,15 @@ func testMetadata(t *testing.T, open Open) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := stored(t, tt.ctx, tt.m); !reflect.DeepEqual(got, tt.want) {
-				t.Errorf("stored %+v, want %+v", got, tt.want)
+			if got := roundTrip(t, tt.ctx, tt.m); !reflect.DeepEqual(got, tt.want) {
+				t.Errorf("got %+v, want %+v", got, tt.want)
 			}
 		})
 	}
 
-	// Engines may send what the events of an append have in common once: what they do not must stay each one's own.
-	t.Run("each event of an append has its own", func(t *testing.T) {
-		odd := map[string]func(*eventstore.EventData){
+	// A store may send the values that all events of an append share only once. Values that differ must be preserved.
+	t.Run("events of one append can differ", func(t *testing.T) {
+		changes := map[string]func(*eventstore.EventData){
 			"nothing":        func(*eventstore.EventData) {},
 			"Type":           func(e *eventstore.EventData) { e.Type = "own.other" },
 			"SchemaVersion":  func(e *eventstore.EventData) { e.SchemaVersion = 7 },
@@ -77,8 +77,8 @@ func testMetadata(t *testing.T, open Open) {
 			"several fields": func(e *eventstore.EventData) { e.Flags, e.Metadata.Actor, e.SchemaVersion = 9, "other", 3 },
 		}
 		const events = 4
-		for name, change := range odd {
-			for at := range events { // the odd one out is the first, in the middle, the last
+		for name, change := range changes {
+			for at := range events { // index of the event that differs
 				want := make([]eventstore.EventData, events)
 				for k := range want {
 					want[k] = eventstore.EventData{
@@ -89,8 +89,8 @@ func testMetadata(t *testing.T, open Open) {
 					}
 				}
 				change(&want[at])
-				fresh, absent, loose := stream("own"), stream("own"), stream("own")
-				appended := func(id eventstore.StreamID, expected eventstore.ExpectedVersion, first eventstore.Version, more ...eventstore.Write) {
+				fresh, absent, unversioned := newStream("own"), newStream("own"), newStream("own")
+				appendAndCheck := func(id eventstore.StreamID, expected eventstore.ExpectedVersion, first eventstore.Version, more ...eventstore.Write) {
 					t.Helper()
 					if _, err := store.Append(context.Background(), append([]eventstore.Write{eventstore.To(id, expected, want...)}, more...)...); err != nil {
 						t.Fatalf("%s at %d: %v", name, at, err)
@@ -104,15 +104,15 @@ func testMetadata(t *testing.T, open Open) {
 						want[k].ID = uuid.New()
 					}
 				}
-				appended(fresh, eventstore.NoStream, 1)
-				appended(fresh, eventstore.Exactly(events), events+1)
-				appended(loose, eventstore.AnyVersion, 1, eventstore.Check(absent, eventstore.NoStream))
+				appendAndCheck(fresh, eventstore.NoStream, 1)
+				appendAndCheck(fresh, eventstore.Exactly(events), events+1)
+				appendAndCheck(unversioned, eventstore.AnyVersion, 1, eventstore.Check(absent, eventstore.NoStream))
 			}
 		}
 	})
 
 	t.Run("same in stream and log", func(t *testing.T) {
-		id := stream("both")
+		id := newStream("both")
 		e := event("both.happened", "")
 		e.Metadata = eventstore.Metadata{Tenant: "t", Headers: map[string]string{"a": "b"}}
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, e, event("both.happened", "")))

@@ -14,13 +14,13 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// model is the simplest store that keeps the promises: a list of events in the order in which they were appended.
+// model is the reference implementation to which the store is compared: a list of events in append order.
 type model struct {
 	store    eventstore.Store
-	category string // of this run alone; the store is shared by many runs
+	category string // unique per run, because all runs share the store
 	streams  []eventstore.StreamID
 	log      []modelEvent
-	last     *modelAppend // the last append with own ids and exact claims that was stored
+	last     *modelAppend // the last successful append with caller-supplied IDs and exact expected versions
 }
 
 type modelEvent struct {
@@ -44,24 +44,24 @@ func (m *model) version(id eventstore.StreamID) eventstore.Version {
 	return n
 }
 
-// testModel runs random sequences of calls against the store and the model, which must agree on every answer.
+// testModel runs random sequences of calls against the store and the model, and checks that their results agree.
 func testModel(t *testing.T, open Open) {
 	store := open(t)
-	most := -1 // no bound: as many as rapid makes
+	runsLeft := -1 // negative means that rapid chooses the number of runs
 	if testscale.Factor() < 1 {
-		most = max(10, testscale.N(200))
+		runsLeft = max(10, testscale.N(200))
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		if most == 0 {
+		if runsLeft == 0 {
 			return
 		}
 		failed := true
 		defer func() {
 			if failed {
-				most = -1 // what looks for the smallest failure runs on
+				runsLeft = -1 // do not limit the runs that shrink the failure
 			}
 		}()
-		most--
+		runsLeft--
 		m := &model{store: store, category: "m" + uuid.NewString()[:8]}
 		for i := range 4 {
 			m.streams = append(m.streams, eventstore.NewStreamID(m.category, fmt.Sprint(i)))
@@ -86,18 +86,18 @@ func (m *model) append(t *rapid.T) {
 	var added []modelEvent
 	for _, id := range order {
 		actual := m.version(id)
-		var claim eventstore.ExpectedVersion
-		switch kind := rapid.IntRange(0, 9).Draw(t, "claim"); {
-		case kind < 5: // mostly right
-			claim = eventstore.Exactly(actual)
+		var expected eventstore.ExpectedVersion
+		switch kind := rapid.IntRange(0, 9).Draw(t, "expected version"); {
+		case kind < 5: // usually the correct version
+			expected = eventstore.Exactly(actual)
 		case kind < 7:
-			claim, exact = eventstore.AnyVersion, false
+			expected, exact = eventstore.AnyVersion, false
 		case kind == 7:
-			claim, exact = eventstore.StreamExists, false
+			expected, exact = eventstore.StreamExists, false
 		case kind == 8:
-			claim = eventstore.NoStream
+			expected = eventstore.NoStream
 		default:
-			claim = eventstore.Exactly(actual + 1)
+			expected = eventstore.Exactly(actual + 1)
 		}
 		var list []eventstore.EventData
 		for range rapid.IntRange(0, 3).Draw(t, "events") {
@@ -108,26 +108,26 @@ func (m *model) append(t *rapid.T) {
 			list = append(list, e)
 			added = append(added, modelEvent{id, actual + eventstore.Version(len(list)), e})
 		}
-		writes = append(writes, eventstore.To(id, claim, list...))
+		writes = append(writes, eventstore.To(id, expected, list...))
 		want[id] = actual + eventstore.Version(len(list))
-		if conflict == nil && !claim.Holds(actual) {
-			conflict = &eventstore.ConflictError{Stream: id, Expected: claim, Actual: actual}
+		if conflict == nil && !expected.Holds(actual) {
+			conflict = &eventstore.ConflictError{Stream: id, Expected: expected, Actual: actual}
 		}
 	}
 	result, err := m.store.Append(context.Background(), writes...)
 	if conflict != nil {
 		var got *eventstore.ConflictError
 		if !errors.As(err, &got) || *got != *conflict {
-			t.Fatalf("append gave %v, want %v", err, conflict)
+			t.Fatalf("append returned %v, want %v", err, conflict)
 		}
 		return
 	}
 	if err != nil || result.Repeated {
-		t.Fatalf("append gave %+v, %v", result, err)
+		t.Fatalf("append returned %+v, %v, want a new result", result, err)
 	}
 	for id, v := range want {
 		if result.Versions[id] != v {
-			t.Fatalf("append gave version %d of %q, want %d", result.Versions[id], id, v)
+			t.Fatalf("append returned version %d of %q, want %d", result.Versions[id], id, v)
 		}
 	}
 	m.log = append(m.log, added...)
@@ -142,7 +142,7 @@ func (m *model) repeat(t *rapid.T) {
 	}
 	result, err := m.store.Append(context.Background(), m.last.writes...)
 	if err != nil || !result.Repeated || result.Token.String() != m.last.result.Token.String() {
-		t.Fatalf("repeated append gave %+v, %v; the first %+v", result, err, m.last.result)
+		t.Fatalf("repeated append returned %+v, %v, want %+v marked as repeated", result, err, m.last.result)
 	}
 }
 
@@ -181,7 +181,7 @@ func (m *model) readAll(t *rapid.T) {
 			selected = append(selected, e)
 		}
 	}
-	// The model has no positions: it goes on where a read of the same filter ended.
+	// The model has no positions, so read the first skip events to find where to start.
 	after, skip := eventstore.Position{}, rapid.IntRange(0, len(selected)).Draw(t, "skip")
 	if skip > 0 {
 		for e, err := range m.store.ReadAll(context.Background(), eventstore.Position{}, eventstore.Filter{Categories: f.Categories, Types: f.Types, Limit: skip}) {
@@ -207,7 +207,7 @@ func (m *model) readAll(t *rapid.T) {
 
 func (m *model) compare(t *rapid.T, got []eventstore.RecordedEvent, want []modelEvent) {
 	if len(got) != len(want) {
-		t.Fatalf("%d events, want %d", len(got), len(want))
+		t.Fatalf("got %d events, want %d", len(got), len(want))
 	}
 	for i, w := range want {
 		g := got[i]

@@ -8,33 +8,33 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// testPages pages through streams, categories and the log with stops after every page.
+// testPages reads streams, categories and the log in pages, with a separate call for each page.
 func testPages(t *testing.T, open Open) {
 	t.Run("three interleaved streams", func(t *testing.T) { testInterleaved(t, open(t)) })
 
-	t.Run("stopped in the middle of an append", func(t *testing.T) { // R-OG08
+	t.Run("page boundary inside an append", func(t *testing.T) {
 		store := open(t)
-		id := stream("og")
+		id := newStream("og")
 		var list []eventstore.EventData
 		for i, name := range []string{"x", "y", "x", "y", "x"} {
 			list = append(list, event(name, fmt.Sprint(i+1)))
 		}
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, list...))
-		wantPayloads(t, paged(t, store, eventstore.Position{}, eventstore.Filter{Types: []string{"x"}, Limit: 2}), "1", "3", "5")
+		wantPayloads(t, readAllInPages(t, store, eventstore.Position{}, eventstore.Filter{Types: []string{"x"}, Limit: 2}), "1", "3", "5")
 	})
 }
 
-// testInterleaved is R-OG10: what is read is written down here, so that engines cannot agree with themselves only.
+// testInterleaved compares pages with a fixed script, so that a store cannot pass by being consistently wrong.
 func testInterleaved(t *testing.T, store eventstore.Store) {
-	streams := map[byte]eventstore.StreamID{'a': stream("left"), 'b': stream("right"), 'c': stream("left")}
-	const script = "abcabbcaccba" // which stream gets the next event
+	streams := map[byte]eventstore.StreamID{'a': newStream("left"), 'b': newStream("right"), 'c': newStream("left")}
+	const script = "abcabbcaccba" // the stream of each event, in append order
 	for i := range script {
 		mustAppend(t, store, eventstore.To(streams[script[i]], eventstore.AnyVersion, event("page.happened", fmt.Sprint(i))))
 	}
-	wantOf := func(from int, which string) []string {
+	wantOf := func(from int, letters string) []string {
 		var want []string
 		for i := from; i < len(script); i++ {
-			if slices.Contains([]byte(which), script[i]) {
+			if slices.Contains([]byte(letters), script[i]) {
 				want = append(want, fmt.Sprint(i))
 			}
 		}
@@ -53,28 +53,28 @@ func testInterleaved(t *testing.T, store eventstore.Store) {
 			}
 			for name, c := range map[string]struct {
 				categories []string
-				which      string
+				letters    string
 			}{"all": {nil, "abc"}, "left": {[]string{"left"}, "ac"}, "right": {[]string{"right"}, "b"}} {
-				got := payloads(paged(t, store, after, eventstore.Filter{Categories: c.categories, Limit: size}))
-				if want := wantOf(start, c.which); !slices.Equal(got, want) {
-					t.Errorf("%s in pages of %d from %d: %q, want %q", name, size, start, got, want)
+				got := payloads(readAllInPages(t, store, after, eventstore.Filter{Categories: c.categories, Limit: size}))
+				if want := wantOf(start, c.letters); !slices.Equal(got, want) {
+					t.Errorf("%s in pages of %d from %d: got %q, want %q", name, size, start, got, want)
 				}
 			}
 		}
 		for letter, id := range streams {
 			whole := wantOf(0, string(letter))
 			for _, start := range []int{0, len(whole) / 2, len(whole)} {
-				got := payloads(pagedStream(t, store, id, eventstore.Version(start), size))
+				got := payloads(readStreamInPages(t, store, id, eventstore.Version(start), size))
 				if want := whole[start:]; !slices.Equal(got, want) {
-					t.Errorf("stream %c in pages of %d from %d: %q, want %q", letter, size, start, got, want)
+					t.Errorf("stream %c in pages of %d from %d: got %q, want %q", letter, size, start, got, want)
 				}
 			}
 		}
 	}
 }
 
-// paged reads the log as a consumer does that stops after every page and keeps only its position.
-func paged(t *testing.T, store eventstore.AllReader, after eventstore.Position, f eventstore.Filter) []eventstore.RecordedEvent {
+// readAllInPages reads the log with one ReadAll call per page, like a consumer that resumes from its checkpoint.
+func readAllInPages(t *testing.T, store eventstore.AllReader, after eventstore.Position, f eventstore.Filter) []eventstore.RecordedEvent {
 	t.Helper()
 	var list []eventstore.RecordedEvent
 	for {
@@ -83,17 +83,17 @@ func paged(t *testing.T, store eventstore.AllReader, after eventstore.Position, 
 			return list
 		}
 		if len(page) > f.Limit {
-			t.Fatalf("a page of %d has %d events", f.Limit, len(page))
+			t.Fatalf("a page with limit %d has %d events", f.Limit, len(page))
 		}
 		if list = append(list, page...); len(list) > 1_000 {
-			t.Fatal("paging does not come to an end")
+			t.Fatal("paging does not terminate")
 		}
 		after = page[len(page)-1].Position
 	}
 }
 
-// pagedStream reads a stream in pages, beginning behind a version.
-func pagedStream(
+// readStreamInPages reads the events that follow version after, with one ReadStream call per page.
+func readStreamInPages(
 	t *testing.T, store eventstore.StreamReader, id eventstore.StreamID, after eventstore.Version, size int,
 ) []eventstore.RecordedEvent {
 	t.Helper()
@@ -104,10 +104,10 @@ func pagedStream(
 			return list
 		}
 		if len(page) > size {
-			t.Fatalf("a page of %d has %d events", size, len(page))
+			t.Fatalf("a page with limit %d has %d events", size, len(page))
 		}
 		if list = append(list, page...); len(list) > 1_000 {
-			t.Fatal("paging does not come to an end")
+			t.Fatal("paging does not terminate")
 		}
 		after = page[len(page)-1].Version
 	}

@@ -12,36 +12,36 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-type outcome struct {
+type appendAttempt struct {
 	result eventstore.AppendResult
 	err    error
 }
 
-// together calls f n times at once and returns what each gave.
-func together(n int, f func(i int) (eventstore.AppendResult, error)) []outcome {
-	outcomes := make([]outcome, n)
+// concurrently starts n calls of f at the same time and returns their results.
+func concurrently(n int, f func(i int) (eventstore.AppendResult, error)) []appendAttempt {
+	attempts := make([]appendAttempt, n)
 	start := make(chan struct{})
 	var wg sync.WaitGroup
 	for i := range n {
 		wg.Go(func() {
 			<-start
-			outcomes[i].result, outcomes[i].err = f(i)
+			attempts[i].result, attempts[i].err = f(i)
 		})
 	}
 	close(start)
 	wg.Wait()
-	return outcomes
+	return attempts
 }
 
-// testRaces lets appends meet on one stream. R-AC01, R-AC02, R-AC06: successes equal stored events, losers get the
-// library's conflict, and the stream can be written afterwards.
+// testRaces appends to one stream concurrently. Every successful append must be stored, every other must return a
+// ConflictError, and the stream must remain writable.
 func testRaces(t *testing.T, open Open) {
 	store := open(t)
 	const n = 32
 
 	t.Run("any version", func(t *testing.T) {
-		id := stream("race")
-		for i, o := range together(n, func(i int) (eventstore.AppendResult, error) {
+		id := newStream("race")
+		for i, o := range concurrently(n, func(i int) (eventstore.AppendResult, error) {
 			return store.Append(context.Background(), eventstore.To(id, eventstore.AnyVersion, event("race.happened", fmt.Sprint(i))))
 		}) {
 			if o.err != nil {
@@ -51,38 +51,38 @@ func testRaces(t *testing.T, open Open) {
 			v := o.result.Versions[id]
 			got := readStream(t, store, id, eventstore.Range{From: v, To: v})
 			if len(got) != 1 || string(got[0].Data) != fmt.Sprint(i) || !got[0].RecordedAt.Equal(o.result.RecordedAt) {
-				t.Errorf("append %d was told version %d, where %v stands", i, v, payloads(got))
+				t.Errorf("append %d returned version %d, which holds %v", i, v, payloads(got))
 			}
 		}
 		if got := len(readStream(t, store, id, eventstore.Range{})); got != n {
-			t.Errorf("%d events for %d successes", got, n)
+			t.Errorf("got %d events, want %d", got, n)
 		}
-		oneWins(t, store, id, n, func(i int) eventstore.Write {
+		wantOneWinner(t, store, id, n, func(i int) eventstore.Write {
 			return eventstore.To(id, eventstore.Exactly(n), event("race.happened", fmt.Sprint("second ", i)))
 		})
 	})
 
 	t.Run("new stream", func(t *testing.T) {
 		for range 4 {
-			id := stream("race")
-			oneWins(t, store, id, 0, func(i int) eventstore.Write {
+			id := newStream("race")
+			wantOneWinner(t, store, id, 0, func(i int) eventstore.Write {
 				return eventstore.To(id, eventstore.NoStream, events("race.happened", i%3+1)...)
 			})
 		}
 	})
 
-	t.Run("other types", func(t *testing.T) { // R-AC06
-		id := stream("race")
+	t.Run("different event types", func(t *testing.T) {
+		id := newStream("race")
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, event("race.created", "")))
-		oneWins(t, store, id, 1, func(i int) eventstore.Write {
+		wantOneWinner(t, store, id, 1, func(i int) eventstore.Write {
 			return eventstore.To(id, eventstore.Exactly(1), event(fmt.Sprint("race.type", i), ""))
 		})
 	})
 
-	t.Run("with conflict retry", func(t *testing.T) { // R-AC02
-		id := stream("race")
+	t.Run("with conflict retry", func(t *testing.T) {
+		id := newStream("race")
 		const writers = 50
-		for i, o := range together(writers, func(int) (eventstore.AppendResult, error) {
+		for i, o := range concurrently(writers, func(int) (eventstore.AppendResult, error) {
 			for {
 				expected := eventstore.Exactly(0)
 				for e, err := range store.ReadStream(context.Background(), id, eventstore.Range{}) {
@@ -105,11 +105,11 @@ func testRaces(t *testing.T, open Open) {
 		wantVersions(t, result, map[eventstore.StreamID]eventstore.Version{id: writers + 1})
 	})
 
-	t.Run("stock of one", func(t *testing.T) { // R-AC07, the part of the store: the loser can decide again
-		id := stream("stock")
+	t.Run("last item in stock", func(t *testing.T) { // the loser rereads the stream and finds it sold out
+		id := newStream("stock")
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, event("stock.added", "1")))
-		reserved, refusedByRule := 0, 0
-		for _, o := range together(2, func(int) (eventstore.AppendResult, error) {
+		reserved, soldOut := 0, 0
+		for _, o := range concurrently(2, func(int) (eventstore.AppendResult, error) {
 			for {
 				var version eventstore.Version
 				free := 0
@@ -137,37 +137,38 @@ func testRaces(t *testing.T, open Open) {
 			case o.err == nil:
 				reserved++
 			case errors.Is(o.err, errSoldOut):
-				refusedByRule++
+				soldOut++
 			default:
 				t.Errorf("append: %v", o.err)
 			}
 		}
-		if reserved != 1 || refusedByRule != 1 {
-			t.Errorf("%d reserved, %d refused; want one of each", reserved, refusedByRule)
+		if reserved != 1 || soldOut != 1 {
+			t.Errorf("got %d reserved and %d sold out, want one of each", reserved, soldOut)
 		}
 	})
 }
 
 var errSoldOut = errors.New("eventstoretest: sold out")
 
-// oneWins lets 32 appends with one expectation meet on a stream at a version, and then appends once more.
-func oneWins(t *testing.T, store eventstore.Store, id eventstore.StreamID, version eventstore.Version, write func(i int) eventstore.Write) {
+// wantOneWinner races 32 appends that all expect the given version, and checks that exactly one succeeds. It then
+// checks that the stream is still writable.
+func wantOneWinner(t *testing.T, store eventstore.Store, id eventstore.StreamID, version eventstore.Version, write func(i int) eventstore.Write) {
 	t.Helper()
 	wins, size := 0, 0
-	for i, o := range together(32, func(i int) (eventstore.AppendResult, error) { return store.Append(context.Background(), write(i)) }) {
+	for i, o := range concurrently(32, func(i int) (eventstore.AppendResult, error) { return store.Append(context.Background(), write(i)) }) {
 		var conflict *eventstore.ConflictError
 		switch {
 		case o.err == nil:
 			wins++
 			size = len(write(i).Events)
 		case !errors.As(o.err, &conflict):
-			t.Errorf("append %d: %v, want a ConflictError", i, o.err)
+			t.Errorf("append %d: got %v, want a ConflictError", i, o.err)
 		case conflict.Stream != id || conflict.Actual <= version:
-			t.Errorf("append %d: %v, which was no reason to refuse", i, conflict)
+			t.Errorf("append %d: spurious conflict: %v", i, conflict)
 		}
 	}
 	if wins != 1 {
-		t.Fatalf("%d of 32 appends with one expectation succeeded", wins)
+		t.Fatalf("%d of 32 appends with the same expected version succeeded, want 1", wins)
 	}
 	after := version + eventstore.Version(size)
 	if got := len(readStream(t, store, id, eventstore.Range{})); got != int(after) {

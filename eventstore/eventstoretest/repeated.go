@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// owned returns n events with ids of the caller's.
-func owned(n int) []eventstore.EventData {
+// eventsWithIDs returns n events with caller-supplied IDs.
+func eventsWithIDs(n int) []eventstore.EventData {
 	list := events("owned.happened", n)
 	for i := range list {
 		list[i].ID = uuid.New()
@@ -20,69 +20,70 @@ func owned(n int) []eventstore.EventData {
 	return list
 }
 
+// testRepeated checks that a retried append is recognized by its event IDs and returns the original result.
 func testRepeated(t *testing.T, open Open) {
 	store := open(t)
 
-	// again sends an append a second time and expects the first result.
-	again := func(t *testing.T, first eventstore.AppendResult, writes ...eventstore.Write) {
+	// wantOriginal retries an append, and checks that it stores nothing and returns the first result.
+	wantOriginal := func(t *testing.T, first eventstore.AppendResult, writes ...eventstore.Write) {
 		t.Helper()
 		before := len(readAll(t, store, eventstore.Position{}, eventstore.Filter{}))
 		got := mustAppend(t, store, writes...)
 		if !got.Repeated || got.Token.String() != first.Token.String() || !got.RecordedAt.Equal(first.RecordedAt) {
-			t.Errorf("the repeated append gave %+v, the first %+v", got, first)
+			t.Errorf("the retry returned %+v, want %+v marked as repeated", got, first)
 		}
 		wantVersions(t, got, first.Versions)
 		if after := len(readAll(t, store, eventstore.Position{}, eventstore.Filter{})); after != before {
-			t.Errorf("the repeated append wrote %d events", after-before)
+			t.Errorf("the retry wrote %d events", after-before)
 		}
 	}
 
 	t.Run("a new stream", func(t *testing.T) {
-		w := eventstore.To(stream("owned"), eventstore.NoStream, owned(3)...)
+		w := eventstore.To(newStream("owned"), eventstore.NoStream, eventsWithIDs(3)...)
 		first := mustAppend(t, store, w)
 		if first.Repeated {
-			t.Error("the first append says that it is a repetition")
+			t.Error("the first append is marked Repeated")
 		}
-		again(t, first, w)
-		again(t, first, w)
-		mustAppend(t, store, eventstore.To(w.Stream, eventstore.Exactly(3), owned(2)...))
-		again(t, first, w) // also when the stream has moved on
+		wantOriginal(t, first, w)
+		wantOriginal(t, first, w)
+		mustAppend(t, store, eventstore.To(w.Stream, eventstore.Exactly(3), eventsWithIDs(2)...))
+		wantOriginal(t, first, w) // even after later appends
 	})
 
 	t.Run("an existing stream", func(t *testing.T) {
-		id := stream("owned")
+		id := newStream("owned")
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, events("x", 2)...))
-		w := eventstore.To(id, eventstore.Exactly(2), owned(2)...)
+		w := eventstore.To(id, eventstore.Exactly(2), eventsWithIDs(2)...)
 		first := mustAppend(t, store, w)
 		mustAppend(t, store, eventstore.To(id, eventstore.AnyVersion, events("x", 1)...))
-		again(t, first, w)
+		wantOriginal(t, first, w)
 	})
 
 	t.Run("several streams and a check", func(t *testing.T) {
-		seen := stream("seen")
+		seen := newStream("seen")
 		mustAppend(t, store, eventstore.To(seen, eventstore.NoStream, events("x", 1)...))
 		writes := []eventstore.Write{
-			eventstore.To(stream("owned"), eventstore.NoStream, owned(2)...),
+			eventstore.To(newStream("owned"), eventstore.NoStream, eventsWithIDs(2)...),
 			eventstore.Check(seen, eventstore.Exactly(1)),
-			eventstore.To(stream("owned"), eventstore.NoStream, owned(1)...),
+			eventstore.To(newStream("owned"), eventstore.NoStream, eventsWithIDs(1)...),
 		}
 		first := mustAppend(t, store, writes...)
-		again(t, first, writes...)
+		wantOriginal(t, first, writes...)
 		mustAppend(t, store, eventstore.To(seen, eventstore.Exactly(1), events("x", 1)...))
-		again(t, first, writes...) // the check held when it mattered
+		wantOriginal(t, first, writes...) // the check need only have held for the original append
 	})
 
-	t.Run("metadata may differ", func(t *testing.T) { // the repetition belongs to another trace
-		w := eventstore.To(stream("owned"), eventstore.NoStream, owned(1)...)
+	t.Run("metadata may differ", func(t *testing.T) { // a retry belongs to a different trace
+		w := eventstore.To(newStream("owned"), eventstore.NoStream, eventsWithIDs(1)...)
 		first := mustAppend(t, store, w)
 		ctx := eventstore.WithMetadata(context.Background(), eventstore.Metadata{CorrelationID: "second attempt"})
 		if got, err := store.Append(ctx, w); err != nil || !got.Repeated || got.Token.String() != first.Token.String() {
-			t.Errorf("repeated with other metadata: %+v, %v", got, err)
+			t.Errorf("retry with different metadata returned %+v, %v, want the original result", got, err)
 		}
 	})
 
-	t.Run("other content", func(t *testing.T) {
-		w := eventstore.To(stream("owned"), eventstore.NoStream, owned(2)...)
+	t.Run("different content", func(t *testing.T) {
+		w := eventstore.To(newStream("owned"), eventstore.NoStream, eventsWithIDs(2)...)
 		mustAppend(t, store, w)
 		for name, change := range map[string]func(*eventstore.EventData){
 			"payload":        func(e *eventstore.EventData) { e.Data = []byte("other") },
@@ -96,58 +97,58 @@ func testRepeated(t *testing.T, open Open) {
 			change(&changed.Events[1])
 			_, err := store.Append(context.Background(), changed)
 			if !errors.Is(err, eventstore.ErrReusedID) || eventstore.IsRetryable(err) {
-				t.Errorf("other %s: %v, want ErrReusedID", name, err)
+				t.Errorf("different %s: got %v, want ErrReusedID", name, err)
 			}
 		}
 		wantPayloads(t, readStream(t, store, w.Stream, eventstore.Range{}), "1", "2")
 	})
 
-	t.Run("is a conflict without ids of all events", func(t *testing.T) {
-		id := stream("owned")
-		list := owned(2)
+	t.Run("conflict if an event has no ID", func(t *testing.T) {
+		id := newStream("owned")
+		list := eventsWithIDs(2)
 		list[1].ID = uuid.UUID{}
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, list...))
 		wantConflict(t, store, id, eventstore.NoStream, 2, eventstore.To(id, eventstore.NoStream, list...))
 	})
 
-	t.Run("is a conflict with other ids", func(t *testing.T) {
-		id := stream("owned")
-		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, owned(2)...))
-		wantConflict(t, store, id, eventstore.NoStream, 2, eventstore.To(id, eventstore.NoStream, owned(2)...))
-		wantConflict(t, store, id, eventstore.Exactly(1), 2, eventstore.To(id, eventstore.Exactly(1), owned(1)...))
-		wantConflict(t, store, id, eventstore.Exactly(1), 2, eventstore.To(id, eventstore.Exactly(1), owned(2)...))
+	t.Run("conflict if the IDs differ", func(t *testing.T) {
+		id := newStream("owned")
+		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, eventsWithIDs(2)...))
+		wantConflict(t, store, id, eventstore.NoStream, 2, eventstore.To(id, eventstore.NoStream, eventsWithIDs(2)...))
+		wantConflict(t, store, id, eventstore.Exactly(1), 2, eventstore.To(id, eventstore.Exactly(1), eventsWithIDs(1)...))
+		wantConflict(t, store, id, eventstore.Exactly(1), 2, eventstore.To(id, eventstore.Exactly(1), eventsWithIDs(2)...))
 	})
 
 	t.Run("exact and inexact expected versions together", func(t *testing.T) {
-		for _, claim := range []eventstore.ExpectedVersion{eventstore.AnyVersion, eventstore.StreamExists} {
-			id, other := stream("owned"), stream("owned")
-			list := owned(2)
-			if claim == eventstore.StreamExists {
+		for _, expected := range []eventstore.ExpectedVersion{eventstore.AnyVersion, eventstore.StreamExists} {
+			id, other := newStream("owned"), newStream("owned")
+			list := eventsWithIDs(2)
+			if expected == eventstore.StreamExists {
 				mustAppend(t, store, eventstore.To(other, eventstore.NoStream, events("x", 1)...))
 			}
-			writes := []eventstore.Write{eventstore.To(id, eventstore.NoStream, list[:1]...), eventstore.To(other, claim, list[1:]...)}
-			again(t, mustAppend(t, store, writes...), writes...)
+			writes := []eventstore.Write{eventstore.To(id, eventstore.NoStream, list[:1]...), eventstore.To(other, expected, list[1:]...)}
+			wantOriginal(t, mustAppend(t, store, writes...), writes...)
 		}
 	})
 
-	t.Run("is refused where only a part is stored", func(t *testing.T) {
-		id := stream("owned")
-		list := owned(3)
+	t.Run("rejected if only some events are stored", func(t *testing.T) {
+		id := newStream("owned")
+		list := eventsWithIDs(3)
 		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, list[:2]...))
-		err := refused(t, store, eventstore.To(id, eventstore.NoStream, list...))
+		err := mustReject(t, store, eventstore.To(id, eventstore.NoStream, list...))
 		if !errors.Is(err, eventstore.ErrConflict) && !errors.Is(err, eventstore.ErrReusedID) {
-			t.Errorf("the error is %v", err)
+			t.Errorf("got %v, want ErrConflict or ErrReusedID", err)
 		}
 		if n := len(readStream(t, store, id, eventstore.Range{})); n != 2 {
-			t.Errorf("the stream has %d events", n)
+			t.Errorf("the stream has %d events, want 2", n)
 		}
 	})
 
-	t.Run("many at once are stored once", func(t *testing.T) {
+	t.Run("concurrent duplicates are stored once", func(t *testing.T) {
 		writes := []eventstore.Write{
-			eventstore.To(stream("owned"), eventstore.NoStream, owned(2)...), eventstore.To(stream("owned"), eventstore.NoStream, owned(1)...),
+			eventstore.To(newStream("owned"), eventstore.NoStream, eventsWithIDs(2)...), eventstore.To(newStream("owned"), eventstore.NoStream, eventsWithIDs(1)...),
 		}
-		results := together(16, func(int) (eventstore.AppendResult, error) { return store.Append(context.Background(), writes...) })
+		results := concurrently(16, func(int) (eventstore.AppendResult, error) { return store.Append(context.Background(), writes...) })
 		fresh := 0
 		for _, r := range results {
 			if r.err != nil {
@@ -162,7 +163,7 @@ func testRepeated(t *testing.T, open Open) {
 			}
 		}
 		if fresh != 1 {
-			t.Errorf("%d of 16 appends say that they were the first", fresh)
+			t.Errorf("%d of 16 appends are not marked Repeated, want 1", fresh)
 		}
 	})
 }

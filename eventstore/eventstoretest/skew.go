@@ -10,11 +10,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// testWriteSkew lets two appends meet that each check the stream which the other writes: exactly one may succeed. Some
-// rounds find the streams missing, which an engine can lock less easily, some find one or both there.
+// testWriteSkew races two appends, each of which checks the stream that the other writes. Exactly one must succeed. The
+// rounds cover both existing and missing streams, because a missing stream is harder to lock.
 func testWriteSkew(t *testing.T, open Open) {
 	store := open(t)
-	rounds := fewer(10_000)
+	rounds := reducedRounds(10_000)
 	const workers = 4
 	var wg sync.WaitGroup
 	for w := range workers {
@@ -31,7 +31,7 @@ func testWriteSkew(t *testing.T, open Open) {
 }
 
 func skewRound(store eventstore.Store, round int) error {
-	a, b := stream("skew"), stream("skew")
+	a, b := newStream("skew"), newStream("skew")
 	versions := map[eventstore.StreamID]eventstore.Version{}
 	for i, id := range []eventstore.StreamID{a, b} {
 		if round>>i&1 == 1 {
@@ -47,7 +47,7 @@ func skewRound(store eventstore.Store, round int) error {
 			eventstore.To(write, eventstore.Exactly(versions[write]), event("skew.decided", "")))
 	}
 	wins := 0
-	for _, o := range together(2, func(i int) (eventstore.AppendResult, error) {
+	for _, o := range concurrently(2, func(i int) (eventstore.AppendResult, error) {
 		if i == 0 {
 			return decide(a, b)
 		}
@@ -58,13 +58,13 @@ func skewRound(store eventstore.Store, round int) error {
 		case o.err == nil:
 			wins++
 		case !errors.As(o.err, &conflict):
-			return fmt.Errorf("a decision ended with %w, want a conflict", o.err)
+			return fmt.Errorf("append returned %w, want a conflict", o.err)
 		case conflict.Actual != versions[conflict.Stream]+1:
-			return fmt.Errorf("a decision was refused by %w", conflict)
+			return fmt.Errorf("spurious conflict: %w", conflict)
 		}
 	}
 	if wins != 1 {
-		return fmt.Errorf("%d of two decisions succeeded that each read what the other writes (streams at %d and %d)",
+		return fmt.Errorf("%d of 2 appends succeeded, want 1 (streams at versions %d and %d)",
 			wins, versions[a], versions[b])
 	}
 	return nil

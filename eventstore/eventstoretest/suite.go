@@ -11,28 +11,28 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// Open returns an empty store that is closed by a cleanup of t.
+// Open returns an empty store. If the store needs closing, Open registers that with t.Cleanup.
 type Open func(t testing.TB) eventstore.Store
 
-// Log is what consumers read; every engine's log has these methods.
+// Log reads a store's events in pages and waits for new ones, as consumers do.
 type Log interface {
 	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
 	Wait(ctx context.Context, after eventstore.Position) error
 }
 
-// Features says what an engine has beyond [eventstore.Store].
+// Features lists a store's optional capabilities, beyond [eventstore.Store].
 type Features struct {
-	// Log returns the log of a store. The tests of log pages run only when it is set.
+	// Log returns the log of a store. Setting it enables the topics Log and LogConcurrent.
 	Log func(eventstore.Store) Log
-	// Once says that a store is an [eventstore.OnceAppender] and an [eventstore.StreamLocker] too. Their tests run only
-	// when it is set.
+	// Once declares that the store implements [eventstore.OnceAppender] and [eventstore.StreamLocker]. It enables the
+	// topics Once, OnceRaces, Locked and LockedRaces.
 	Once bool
 }
 
-// topic is one part of the suite. Stores made by open are checked at the end of the test that opened them.
+// topic is one part of the suite. Each store that it opens is verified with Check when the opening test ends.
 type topic func(t *testing.T, open Open)
 
-// Run runs the suite. Topics run in parallel.
+// Run runs the conformance suite against the stores that open returns. Its topics run as parallel subtests.
 func Run(t *testing.T, open Open, features Features) {
 	t.Helper()
 	checked := func(t testing.TB) eventstore.Store {
@@ -49,12 +49,12 @@ func Run(t *testing.T, open Open, features Features) {
 		"Repeated":         testRepeated,
 		"RepeatWindow":     testRepeatWindow,
 		"Metadata":         testMetadata,
-		"Refused":          testRefused,
+		"Invalid":          testInvalid,
 		"Sizes":            testSizes,
 		"ReadStream":       testReadStream,
 		"ReadAll":          testReadAll,
 		"Pages":            testPages,
-		"Unchanging":       testUnchanging,
+		"Immutable":        testImmutable,
 		"Cancelled":        testCancelled,
 		"Races":            testRaces,
 		"WriteSkew":        testWriteSkew,
@@ -80,17 +80,17 @@ func Run(t *testing.T, open Open, features Features) {
 	}
 }
 
-// fewer is n at full size and a fifth of the scaled number otherwise, for what shows a fault within a few rounds and runs on
-// every engine, several times on some.
-func fewer(n int) int {
+// reducedRounds scales n like testscale.N, but divides the result by five below full size. It suits tests that expose a
+// fault within a few rounds and run against many store configurations.
+func reducedRounds(n int) int {
 	if testscale.Factor() >= 1 {
 		return testscale.N(n)
 	}
 	return max(8, testscale.N(n)/5)
 }
 
-// stream returns a stream that no other test uses.
-func stream(category string) eventstore.StreamID {
+// newStream returns a unique stream ID.
+func newStream(category string) eventstore.StreamID {
 	return eventstore.NewStreamID(category, uuid.NewString())
 }
 
@@ -98,7 +98,7 @@ func event(eventType, data string) eventstore.EventData {
 	return eventstore.EventData{Type: eventType, Data: []byte(data)}
 }
 
-// events returns n events whose payload is their number.
+// events returns n events with the payloads "1", "2" and so on.
 func events(eventType string, n int) []eventstore.EventData {
 	list := make([]eventstore.EventData, n)
 	for i := range list {
@@ -140,7 +140,6 @@ func readAll(t testing.TB, store eventstore.AllReader, after eventstore.Position
 	return list
 }
 
-// payloads returns the payloads of events, for short comparisons.
 func payloads(list []eventstore.RecordedEvent) []string {
 	texts := make([]string, len(list))
 	for i, e := range list {

@@ -10,10 +10,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// testUnchanging tries to change what is stored through everything that a caller shares with the store.
-func testUnchanging(t *testing.T, open Open) {
+// testImmutable checks that modifying the slices and maps passed to or returned by a store does not change stored
+// events.
+func testImmutable(t *testing.T, open Open) {
 	store := open(t)
-	id := stream("kept")
+	id := newStream("kept")
 	headers := map[string]string{"a": "1"}
 	given := []eventstore.EventData{{
 		ID: uuid.New(), Type: "kept.happened", Data: []byte("payload"), Metadata: eventstore.Metadata{Headers: headers},
@@ -30,13 +31,13 @@ func testUnchanging(t *testing.T, open Open) {
 		ID: given[0].ID, Type: "kept.happened", SchemaVersion: 1, ContentType: "application/octet-stream", Data: []byte("payload"),
 		Metadata: eventstore.Metadata{Headers: map[string]string{"a": "1", "c": "context"}},
 	}
-	unchanged := func(t *testing.T) {
+	wantUnchanged := func(t *testing.T) {
 		t.Helper()
 		fromStream := readStream(t, store, id, eventstore.Range{})[0]
 		fromLog := readAll(t, store, eventstore.Position{}, eventstore.Filter{Categories: []string{"kept"}})[0]
 		for _, err := range []error{
-			dataDifference(wantContent, fromStream.EventData), dataDifference(wantContent, fromLog.EventData),
-			difference(want, fromStream), difference(want, fromLog),
+			diffEventData(wantContent, fromStream.EventData), diffEventData(wantContent, fromLog.EventData),
+			diffEvent(want, fromStream), diffEvent(want, fromLog),
 		} {
 			if err != nil {
 				t.Error(err)
@@ -44,18 +45,18 @@ func testUnchanging(t *testing.T, open Open) {
 		}
 	}
 
-	t.Run("the append leaves its input alone", func(t *testing.T) {
+	t.Run("append does not modify its input", func(t *testing.T) {
 		if len(writes[0].Events[0].Metadata.Headers) != 1 || writes[0].Events[0].SchemaVersion != 0 || len(headers) != 1 || len(shared) != 1 {
-			t.Errorf("the append changed what it was given: %+v", writes)
+			t.Errorf("append modified its input: %+v", writes)
 		}
 	})
-	t.Run("input changed afterwards", func(t *testing.T) {
+	t.Run("modifying the input", func(t *testing.T) {
 		given[0].Data[0] = 'X'
 		headers["a"], headers["b"], shared["c"] = "X", "X", "X"
 		writes[0].Events[0].Type = "X"
-		unchanged(t)
+		wantUnchanged(t)
 	})
-	t.Run("what was read is changed", func(t *testing.T) {
+	t.Run("modifying read events", func(t *testing.T) {
 		for _, list := range [][]eventstore.RecordedEvent{
 			readStream(t, store, id, eventstore.Range{}), readAll(t, store, eventstore.Position{}, eventstore.Filter{Categories: []string{"kept"}}),
 		} {
@@ -63,46 +64,46 @@ func testUnchanging(t *testing.T, open Open) {
 			list[0].Metadata.Headers["a"] = "X"
 			clear(list[0].Metadata.Headers)
 		}
-		unchanged(t)
+		wantUnchanged(t)
 	})
-	t.Run("the result is changed", func(t *testing.T) {
+	t.Run("modifying the result", func(t *testing.T) {
 		result.Versions[id] = 99
 		mustAppend(t, store, eventstore.To(id, eventstore.Exactly(1), event("kept.happened", "second")))
-		unchanged(t)
+		wantUnchanged(t)
 	})
 }
 
-// testCancelled: a context that has ended writes nothing and ends every read with one error.
+// testCancelled checks that, with a cancelled context, an append stores nothing and a read yields exactly one error.
 func testCancelled(t *testing.T, open Open) {
 	store := open(t)
-	id := stream("cancelled")
+	id := newStream("cancelled")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, events("cancelled.happened", 5)...))
-	done, cancel := context.WithCancel(context.Background())
+	cancelled, cancel := context.WithCancel(context.Background())
 	cancel()
 
 	t.Run("append", func(t *testing.T) {
 		for _, w := range []eventstore.Write{
 			eventstore.To(id, eventstore.AnyVersion, event("cancelled.happened", "x")), eventstore.To(id, eventstore.Exactly(5), event("cancelled.happened", "x")),
-			eventstore.To(stream("cancelled"), eventstore.NoStream, event("cancelled.happened", "x")),
+			eventstore.To(newStream("cancelled"), eventstore.NoStream, event("cancelled.happened", "x")),
 		} {
-			if _, err := store.Append(done, w); !errors.Is(err, context.Canceled) {
-				t.Errorf("append gave %v, want context.Canceled", err)
+			if _, err := store.Append(cancelled, w); !errors.Is(err, context.Canceled) {
+				t.Errorf("append returned %v, want context.Canceled", err)
 			}
 		}
 		if n := len(readAll(t, store, eventstore.Position{}, eventstore.Filter{})); n != 5 {
-			t.Errorf("the log has %d events", n)
+			t.Errorf("the log has %d events, want 5", n)
 		}
 	})
 	t.Run("read", func(t *testing.T) {
 		for name, sequence := range map[string]func(func(eventstore.RecordedEvent, error) bool){
-			"stream": store.ReadStream(done, id, eventstore.Range{}), "missing stream": store.ReadStream(done, stream("none"), eventstore.Range{}),
-			"log": store.ReadAll(done, eventstore.Position{}, eventstore.Filter{}),
+			"stream": store.ReadStream(cancelled, id, eventstore.Range{}), "missing stream": store.ReadStream(cancelled, newStream("none"), eventstore.Range{}),
+			"log": store.ReadAll(cancelled, eventstore.Position{}, eventstore.Filter{}),
 		} {
 			yields := 0
 			for e, err := range sequence {
 				yields++
 				if !errors.Is(err, context.Canceled) || e.Version != 0 {
-					t.Errorf("%s gave %+v, %v; want context.Canceled", name, e, err)
+					t.Errorf("%s yielded %+v, %v, want context.Canceled", name, e, err)
 				}
 			}
 			if yields != 1 {
@@ -123,9 +124,9 @@ func testCancelled(t *testing.T, open Open) {
 			seen++
 			cancel()
 		}
-		// What was fetched before may still be yielded.
+		// Events that were already fetched may still be yielded.
 		if last != nil && !errors.Is(last, context.Canceled) || last == nil && seen != 5 {
-			t.Errorf("%d events, then %v", seen, last)
+			t.Errorf("got %d events and error %v, want all 5 or context.Canceled", seen, last)
 		}
 	})
 }

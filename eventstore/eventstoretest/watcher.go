@@ -13,11 +13,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Reading returns the next events after a position, and the position from which to go on. An empty list with the same
-// position means that there is nothing now.
+// Reading is the read function of a [Watcher]. It returns the events that follow after, and the position at which to
+// continue. If no events are available yet, it returns none and the same position.
 type Reading func(ctx context.Context, after eventstore.Position) (events []eventstore.RecordedEvent, next eventstore.Position, err error)
 
-// ReadingAll reads by ReadAll with a filter.
+// ReadingAll returns a Reading that calls ReadAll with the filter f.
 func ReadingAll(store eventstore.AllReader, f eventstore.Filter) Reading {
 	return func(ctx context.Context, after eventstore.Position) ([]eventstore.RecordedEvent, eventstore.Position, error) {
 		var list []eventstore.RecordedEvent
@@ -31,7 +31,7 @@ func ReadingAll(store eventstore.AllReader, f eventstore.Filter) Reading {
 	}
 }
 
-// ReadingPages reads by pages of a log and waits at its end.
+// ReadingPages returns a Reading that calls ReadPage, and calls Wait at the end of the log.
 func ReadingPages(log Log, f eventstore.Filter, limit int) Reading {
 	return func(ctx context.Context, after eventstore.Position) ([]eventstore.RecordedEvent, eventstore.Position, error) {
 		page, err := log.ReadPage(ctx, after, f, limit)
@@ -45,8 +45,8 @@ func ReadingPages(log Log, f eventstore.Filter, limit int) Reading {
 	}
 }
 
-// Watcher runs readers of a log while others write, and compares what each saw with the final truth. Only identities
-// are kept, so a long run fits in memory. It is safe for concurrent use.
+// Watcher runs readers during concurrent writes, and compares the events that each one saw with the final log. It
+// retains no payloads, so that long runs fit in memory. It is safe for concurrent use.
 type Watcher struct {
 	mu      sync.Mutex
 	readers []*reader
@@ -61,29 +61,30 @@ type reader struct {
 	selects func(eventstore.RecordedEvent) bool
 
 	mu    sync.Mutex
-	seen  []sighting
+	seen  []eventRef
 	after eventstore.Position
 	err   error
 }
 
-type sighting struct {
+// eventRef identifies an event and its location, without the payload.
+type eventRef struct {
 	id       uuid.UUID
 	stream   eventstore.StreamID
 	version  eventstore.Version
 	position eventstore.Position
 }
 
-func sightingOf(e eventstore.RecordedEvent) sighting {
-	return sighting{e.ID, e.Stream, e.Version, e.Position}
+func refOf(e eventstore.RecordedEvent) eventRef {
+	return eventRef{e.ID, e.Stream, e.Version, e.Position}
 }
 
-// Watch starts a reader from the beginning of the log. It reads until ctx ends, as a consumer does that commits its
-// checkpoint after every call of read. [Watcher.Finish] waits for it.
+// Watch starts a reader at the beginning of the log. The reader calls read until ctx ends, like a consumer that commits
+// its checkpoint after each call. [Watcher.Finish] waits for it.
 func (w *Watcher) Watch(ctx context.Context, name string, read Reading) {
 	w.WatchFiltered(ctx, name, read, func(eventstore.RecordedEvent) bool { return true })
 }
 
-// WatchFiltered is Watch for a reader that gets only the events that selects picks.
+// WatchFiltered is like [Watcher.Watch], but expects the reader to see only the events for which selects returns true.
 func (w *Watcher) WatchFiltered(ctx context.Context, name string, read Reading, selects func(eventstore.RecordedEvent) bool) {
 	r := &reader{name: name, selects: selects}
 	w.mu.Lock()
@@ -102,7 +103,7 @@ func (w *Watcher) WatchFiltered(ctx context.Context, name string, read Reading, 
 			}
 			r.mu.Lock()
 			for _, e := range list {
-				r.seen = append(r.seen, sightingOf(e))
+				r.seen = append(r.seen, refOf(e))
 			}
 			if next.Before(r.after) {
 				r.err = errors.Join(r.err, fmt.Errorf("position went back from %s to %s", r.after, next))
@@ -111,35 +112,35 @@ func (w *Watcher) WatchFiltered(ctx context.Context, name string, read Reading, 
 			r.after = next
 			r.mu.Unlock()
 			if idle {
-				rest(ctx)
+				pause(ctx)
 			}
 		}
 	})
 }
 
-// Finish lets the readers come to the end of truth, the whole log by position, which nobody may add to any more. Then it
-// calls stop, which must end the context of the readers, waits for them and reports on each. A reader that has not come
-// to the end when ctx ends is reported as it stands.
-func (w *Watcher) Finish(ctx context.Context, stop context.CancelFunc, truth []eventstore.RecordedEvent) []Report {
+// Finish waits until every reader has reached the end of finalLog, stops the readers, and returns a report for each.
+// finalLog is the whole log in position order, so all writes must have finished. stop must cancel the readers' context.
+// If ctx ends first, the reports cover the events seen so far.
+func (w *Watcher) Finish(ctx context.Context, stop context.CancelFunc, finalLog []eventstore.RecordedEvent) []Report {
 	w.mu.Lock()
 	readers := slices.Clone(w.readers)
 	w.mu.Unlock()
 	for _, r := range readers {
-		for ctx.Err() == nil && !r.arrived(truth) {
-			rest(ctx)
+		for ctx.Err() == nil && !r.finished(finalLog) {
+			pause(ctx)
 		}
 	}
 	stop()
 	w.wg.Wait()
 	reports := make([]Report, len(readers))
 	for i, r := range readers {
-		reports[i] = r.report(truth)
+		reports[i] = r.report(finalLog)
 	}
 	return reports
 }
 
-// rest lets others work for a moment before the next look.
-func rest(ctx context.Context) {
+// pause waits briefly between polls.
+func pause(ctx context.Context) {
 	timer := time.NewTimer(time.Millisecond)
 	defer timer.Stop()
 	select {
@@ -148,14 +149,14 @@ func rest(ctx context.Context) {
 	}
 }
 
-// arrived reports whether a reader has passed the last event that it selects, or has failed.
-func (r *reader) arrived(truth []eventstore.RecordedEvent) bool {
+// finished reports whether the reader has failed or has passed the last event that it selects.
+func (r *reader) finished(finalLog []eventstore.RecordedEvent) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.err != nil {
 		return true
 	}
-	for _, e := range slices.Backward(truth) {
+	for _, e := range slices.Backward(finalLog) {
 		if r.selects(e) {
 			return !r.after.Before(e.Position)
 		}
@@ -163,17 +164,19 @@ func (r *reader) arrived(truth []eventstore.RecordedEvent) bool {
 	return true
 }
 
-// Report is what a reader saw, compared with the truth.
+// Report compares the events that one reader saw with the final log.
 type Report struct {
 	Name string
-	// Events is the number of events that it should have seen, Seen what it saw.
+	// Events is the number of events that the reader should have seen. Seen is the number that it saw.
 	Events, Seen int
-	// Lost were never seen, Doubled seen more than once, Reordered seen after one of a higher position or of a higher
-	// version of their stream, Unknown seen but not in the truth, or at another place.
+	// Lost counts events that were never seen, and Doubled counts duplicates. Reordered counts events that were seen
+	// after a higher position, or after a higher version of their stream. Unknown counts events that were not expected,
+	// or whose stream, version or position differs from the final log.
 	Lost, Doubled, Reordered, Unknown int
-	// First names the first fault.
+	// First describes the first fault.
 	First string
-	Err   error
+	// Err holds the reader's errors: a failed read, or a position that moved backward.
+	Err error
 }
 
 // Clean reports whether the reader saw each event once and in order.
@@ -181,7 +184,7 @@ func (r Report) Clean() bool {
 	return r.Lost == 0 && r.Doubled == 0 && r.Reordered == 0 && r.Unknown == 0 && r.Err == nil
 }
 
-// String is one line with all counts and the first fault.
+// String returns the counts and the first fault on one line.
 func (r Report) String() string {
 	text := fmt.Sprintf("reader %q: %d of %d events; lost %d, doubled %d, reordered %d, unknown %d",
 		r.Name, r.Seen, r.Events, r.Lost, r.Doubled, r.Reordered, r.Unknown)
@@ -194,17 +197,17 @@ func (r Report) String() string {
 	return text
 }
 
-func (r *reader) report(truth []eventstore.RecordedEvent) Report {
+func (r *reader) report(finalLog []eventstore.RecordedEvent) Report {
 	report := Report{Name: r.name, Seen: len(r.seen), Err: r.err}
-	fault := func(count *int, what string, s sighting) {
+	fault := func(count *int, kind string, s eventRef) {
 		if *count++; report.First == "" {
-			report.First = fmt.Sprintf("%s: stream %q version %d at %s", what, s.stream, s.version, s.position)
+			report.First = fmt.Sprintf("%s: stream %q version %d at %s", kind, s.stream, s.version, s.position)
 		}
 	}
-	want := make(map[uuid.UUID]sighting, len(truth))
-	for _, e := range truth {
+	want := make(map[uuid.UUID]eventRef, len(finalLog))
+	for _, e := range finalLog {
 		if r.selects(e) {
-			want[e.ID] = sightingOf(e)
+			want[e.ID] = refOf(e)
 		}
 	}
 	report.Events = len(want)
@@ -226,9 +229,9 @@ func (r *reader) report(truth []eventstore.RecordedEvent) Report {
 		}
 		last, versions[s.stream] = s.position, s.version
 	}
-	for _, e := range truth {
+	for _, e := range finalLog {
 		if r.selects(e) && !seen[e.ID] {
-			fault(&report.Lost, "lost", sightingOf(e))
+			fault(&report.Lost, "lost", refOf(e))
 		}
 	}
 	return report
