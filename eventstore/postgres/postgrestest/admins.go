@@ -7,14 +7,12 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// keptAdmins is how many connections to a server wait for the next test. More
-// tests than that rarely begin or end at one time.
-const keptAdmins = 2
+// maxIdleAdmins limits the idle admin connections per server. More tests than that rarely start or end at the same
+// time.
+const maxIdleAdmins = 2
 
-// admins is the process's connections for making and dropping databases. To
-// connect costs as much as what is done then. It is no pool, because a pool runs
-// goroutines, which the leak detectors of tests would find; a connection that
-// waits has none.
+// admins caches the connections that create and drop databases, because connecting costs as much as those statements.
+// It is not a pgxpool.Pool, whose goroutines would trigger the leak detectors of tests.
 var admins = adminConns{idle: map[string][]*pgx.Conn{}}
 
 type adminConns struct {
@@ -22,11 +20,11 @@ type adminConns struct {
 	idle map[string][]*pgx.Conn // by URL
 }
 
-// with runs a function on a connection that nobody else uses meanwhile. What it
-// leaves on the session is there for the next one; after an error there is none.
+// with calls do with exclusive use of a connection. The connection is cached afterwards, with its session state, unless
+// do fails.
 func (a *adminConns) with(ctx context.Context, url string, do func(*pgx.Conn) error) error {
 	conn := a.take(url)
-	if conn != nil && conn.Ping(ctx) != nil { // the server was started again, or ended the session
+	if conn != nil && conn.Ping(ctx) != nil { // the server restarted or ended the session
 		_ = conn.Close(ctx)
 		conn = nil
 	}
@@ -38,8 +36,7 @@ func (a *adminConns) with(ctx context.Context, url string, do func(*pgx.Conn) er
 	}
 	err := do(conn)
 	// SyncConn ends the reader goroutine that pgx starts during a slow write.
-	if err != nil || conn.PgConn().SyncConn(ctx) != nil || !a.give(url, conn) {
-		// Its work is done; how it ends does not matter.
+	if err != nil || conn.PgConn().SyncConn(ctx) != nil || !a.put(url, conn) {
 		_ = conn.Close(ctx)
 	}
 	return err
@@ -57,10 +54,10 @@ func (a *adminConns) take(url string) *pgx.Conn {
 	return list[last]
 }
 
-func (a *adminConns) give(url string, conn *pgx.Conn) bool {
+func (a *adminConns) put(url string, conn *pgx.Conn) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if conn.IsClosed() || len(a.idle[url]) >= keptAdmins {
+	if conn.IsClosed() || len(a.idle[url]) >= maxIdleAdmins {
 		return false
 	}
 	a.idle[url] = append(a.idle[url], conn)

@@ -19,29 +19,32 @@ import (
 
 // database is one test's database.
 type database struct {
-	admin string // URL of the server
-	name  string
+	adminURL string // URL of the server
+	name     string
 }
 
-const databasePrefix = "daybook_test_"
+const (
+	databasePrefix = "daybook_test_"
+	objectInUse    = "55006" // SQLSTATE
+)
 
-// newName has the time in it, so that a later process can tell the age.
+// newName returns a unique database name. It includes the creation time, so that a later process can compute the age.
 func newName(now time.Time) string {
 	var b [6]byte
-	_, _ = rand.Read(b[:]) // never fails: the runtime aborts instead
+	_, _ = rand.Read(b[:]) // never fails
 	return fmt.Sprintf("%s%08x_%s", databasePrefix, now.Unix(), hex.EncodeToString(b[:]))
 }
 
-func createDatabase(ctx context.Context, admin string, migrated bool, cfg postgres.MigrateConfig) (database, error) {
+func createDatabase(ctx context.Context, adminURL string, migrated bool, cfg postgres.MigrateConfig) (database, error) {
 	template := "template0"
 	if migrated {
 		var err error
-		if template, err = ensureTemplate(ctx, admin, cfg); err != nil {
+		if template, err = ensureTemplate(ctx, adminURL, cfg); err != nil {
 			return database{}, err
 		}
 	}
-	db := database{admin: admin, name: newName(time.Now())}
-	return db, admins.with(ctx, admin, func(conn *pgx.Conn) error {
+	db := database{adminURL: adminURL, name: newName(time.Now())}
+	return db, admins.with(ctx, adminURL, func(conn *pgx.Conn) error {
 		return create(ctx, conn, db.name, template)
 	})
 }
@@ -55,28 +58,28 @@ func create(ctx context.Context, conn *pgx.Conn, name, template string) error {
 	return nil
 }
 
-func (db database) url() string { return withDatabase(db.admin, db.name) }
+func (db database) url() string { return withDatabase(db.adminURL, db.name) }
 
 func (db database) connect(ctx context.Context, cfg config) (*pgxpool.Pool, error) {
 	pc, err := pgxpool.ParseConfig(db.url())
 	if err != nil {
-		return nil, errors.New("the server's URL cannot be used for a pool") // the cause may quote the password
+		return nil, errors.New("the server's URL is not a valid pool configuration") // the cause may quote the password
 	}
 	pc.MaxConns = cfg.maxConns
-	if cfg.change != nil {
-		cfg.change(pc)
+	if cfg.changePool != nil {
+		cfg.changePool(pc)
 	}
 	return pgxpool.NewWithConfig(ctx, pc)
 }
 
-// drop removes the database and ends whatever still uses it.
+// drop removes the database, terminating its sessions and rolling back its prepared transactions.
 func (db database) drop(ctx context.Context) error {
-	return admins.with(ctx, db.admin, func(conn *pgx.Conn) error {
+	return admins.with(ctx, db.adminURL, func(conn *pgx.Conn) error {
 		err := drop(ctx, conn, db.name)
-		if !pgsql.Is(err, "55006") {
+		if !pgsql.Is(err, objectInUse) {
 			return err
 		}
-		// Prepared transactions are the one thing that FORCE does not end.
+		// FORCE terminates sessions, but does not roll back prepared transactions.
 		if err := db.rollBackPrepared(ctx); err != nil {
 			return err
 		}
@@ -90,7 +93,7 @@ func drop(ctx context.Context, conn *pgx.Conn, name string) error {
 }
 
 func (db database) rollBackPrepared(ctx context.Context) error {
-	return withAdmin(ctx, db.url(), func(conn *pgx.Conn) error {
+	return withConn(ctx, db.url(), func(conn *pgx.Conn) error {
 		const find = `SELECT gid FROM pg_prepared_xacts WHERE database = current_database()`
 		rows, err := conn.Query(ctx, find)
 		if err != nil {
@@ -109,23 +112,22 @@ func (db database) rollBackPrepared(ctx context.Context) error {
 	})
 }
 
-// withAdmin runs a function on a connection of its own, which ends with it.
-func withAdmin(ctx context.Context, url string, do func(*pgx.Conn) error) error {
+// withConn calls do with a new connection, and closes the connection afterwards.
+func withConn(ctx context.Context, url string, do func(*pgx.Conn) error) error {
 	conn, err := pgx.Connect(ctx, url)
 	if err != nil {
 		return err
 	}
 	err = do(conn)
-	// Its work is done; how it ends does not matter.
 	_ = conn.Close(ctx)
 	return err
 }
 
-// withDatabase is a connection URL, or a key=value text, with another database.
-func withDatabase(text, name string) string {
-	if u, err := url.Parse(text); err == nil && (u.Scheme == "postgres" || u.Scheme == "postgresql") {
+// withDatabase replaces the database in a connection string, which is a URL or a list of key=value pairs.
+func withDatabase(connString, name string) string {
+	if u, err := url.Parse(connString); err == nil && (u.Scheme == "postgres" || u.Scheme == "postgresql") {
 		u.Path = "/" + name
 		return u.String()
 	}
-	return text + " dbname=" + name // the last one counts
+	return connString + " dbname=" + name // the last dbname wins
 }

@@ -1,47 +1,40 @@
-// Package postgrestest gives each test a PostgreSQL database of its own, ready
-// for a Daybook store. It is for the tests of programs that use Daybook, and for
-// Daybook's own.
+// Package postgrestest gives each test its own PostgreSQL database, with Daybook's migrations applied. Pass the pool to
+// an App:
 //
 //	func TestTransfer(t *testing.T) {
 //		t.Parallel()
-//		pool := postgrestest.New(t)
-//		store, err := postgres.New(t.Context(), pool, postgres.Config{})
+//		app := daybook.New(postgrestest.New(t), daybook.Config{})
+//		t.Cleanup(app.Close)
 //		// …
 //	}
 //
-// The server is looked for once per test process, in this order:
+// Without App, pass it to [postgres.New]. Package daybooktest builds on this package, and also runs the App.
 //
-//  1. the one that DAYBOOK_TEST_DATABASE_URL names, as a role that may create
-//     databases; set but unreachable is an error
-//  2. installed binaries of version 15 or newer: a throw-away server on
-//     127.0.0.1; as root it runs as user postgres or nobody
-//  3. a container engine that answers within 3 seconds, by testcontainers
+// # Finding a server
 //
-// With none of them the test fails and says what helps. Nothing is ever skipped.
-// DAYBOOK_DATABASE_URL is never looked at, and a server that merely runs is
-// never touched.
+// Each test process uses the first of these that is available:
+//
+//  1. The server in DAYBOOK_TEST_DATABASE_URL. Its role must be allowed to create databases. If the variable is set and
+//     the server is unreachable, the test fails.
+//  2. A temporary server on 127.0.0.1, started from installed binaries of PostgreSQL 15 or newer. Under root, it runs
+//     as the user "postgres" or "nobody".
+//  3. A container, started with testcontainers, if a container engine responds within 3 seconds.
+//
+// If none is available, the test fails with instructions; it is never skipped. The package ignores DAYBOOK_DATABASE_URL
+// and any other running server.
+//
+// A temporary server runs with fsync off, so it cannot test power failures. It is removed with its data when the test
+// process ends, even if the process is killed.
+//
+// On a server that you provide, one database named daybook_template_… remains per release and migration configuration.
+// A killed test leaves a database named daybook_test_…. Once it is a day old, the next process that creates a template
+// drops it.
 //
 // # Guarantees
 //
-//   - Every call gives another database. Tests may run in parallel, in any
-//     number of processes on one server.
-//   - The migrations run once per server, release and schema: New copies a
-//     template database (about 40 ms). The copy has an epoch of its own.
-//   - At cleanup the pool is closed and the database dropped, with everything
-//     that still uses it. A connection that the test did not give back within
-//     ten seconds is an error of the test.
-//   - A throw-away server and its data are gone when the test process has ended,
-//     also when it was killed.
-//
-// # Caveats
-//
-// The throw-away server has fsync off: it is for tests of programs, not of power
-// failures. Templates stay on a server of your own, one per release and schema,
-// named daybook_template_…; databases of killed tests, named daybook_test_…, are
-// dropped by a later test process when they are a day old. The URL of a database
-// contains its password.
-//
-// # Errors
-//
-// Every failure ends the test by Fatal, with a text that names the remedy.
+//   - Every call creates a new database. Tests may run in parallel, and any number of processes may share a server.
+//   - Migrations run once per template. [New] copies the template, which takes about 40 ms, and gives the copy a new
+//     epoch.
+//   - When the test ends, the pool is closed, remaining sessions are terminated and the database is dropped. The test
+//     fails if it has not released the pool's connections within ten seconds.
 package postgrestest

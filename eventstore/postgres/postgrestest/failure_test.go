@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 
-// recorder is a test that fails without failing ours.
+// recorder is a testing.TB that records failures instead of failing the real test.
 type recorder struct {
 	testing.TB
 	text    strings.Builder
@@ -34,7 +34,7 @@ func (r *recorder) Fatalf(f string, a ...any) {
 	runtime.Goexit()
 }
 
-// runRecorded runs f as the body of a test, to its end or its Fatal.
+// runRecorded runs f as a test body until it returns or calls Fatalf, and then runs its cleanups.
 func runRecorded(t *testing.T, f func(*recorder)) *recorder {
 	r := &recorder{TB: t}
 	done := make(chan struct{})
@@ -49,24 +49,24 @@ func runRecorded(t *testing.T, f func(*recorder)) *recorder {
 	return r
 }
 
-func TestWithoutAServerTheTestFailsWithTheRemedies(t *testing.T) {
+func TestMissingServerFailsWithRemedies(t *testing.T) {
 	t.Parallel()
-	none := func(name, reason string) pgserver.Source {
+	unavailable := func(name, reason string) pgserver.Source {
 		return pgserver.Source{Name: name, Open: func(context.Context) (pgserver.Handle, error) {
-			return pgserver.Handle{}, &pgserver.NotHereError{Reason: reason}
+			return pgserver.Handle{}, &pgserver.UnavailableError{Reason: reason}
 		}}
 	}
 	s := &server{sources: func() []pgserver.Source {
-		return []pgserver.Source{none(pgserver.TestVariable, "not set"), none("own server", "no binaries"), none("container engine", "none")}
+		return []pgserver.Source{unavailable(pgserver.TestVariable, "not set"), unavailable("temporary server", "no binaries"), unavailable("container engine", "none")}
 	}}
-	for range 2 { // the second test of the process says the same
+	for range 2 { // later tests of the process get the same error
 		r := runRecorded(t, func(r *recorder) { s.open(r, true, nil) })
 		if !r.fatal {
-			t.Fatal("the test went on without a server")
+			t.Fatal("the test did not fail without a server")
 		}
-		for _, want := range []string{"postgrestest: ", "own server: no binaries", "apt-get install postgresql", "DAYBOOK_TEST_DATABASE_URL=postgres://"} {
+		for _, want := range []string{"postgrestest: ", "temporary server: no binaries", "apt-get install postgresql", "DAYBOOK_TEST_DATABASE_URL=postgres://"} {
 			if !strings.Contains(r.text.String(), want) {
-				t.Errorf("the text lacks %q:\n%s", want, r.text.String())
+				t.Errorf("the failure message lacks %q:\n%s", want, r.text.String())
 			}
 		}
 	}
@@ -78,26 +78,26 @@ func TestSourcesInOrder(t *testing.T) {
 	for _, s := range sources() {
 		names = append(names, s.Name)
 	}
-	if got := strings.Join(names, ", "); got != "DAYBOOK_TEST_DATABASE_URL, own server, container engine" {
-		t.Errorf("order: %s", got)
+	if got := strings.Join(names, ", "); got != "DAYBOOK_TEST_DATABASE_URL, temporary server, container engine" {
+		t.Errorf("wrong order of sources: %s", got)
 	}
 }
 
-func TestBadMigrationFailsTheTestAndLeavesNoTemplate(t *testing.T) {
+func TestFailedMigrationLeavesNoTemplate(t *testing.T) {
 	t.Parallel()
 	bad := postgres.MigrateConfig{Partitions: -1}
 	r := runRecorded(t, func(r *recorder) { New(r, WithMigrate(bad)) })
 	if !r.fatal || !strings.Contains(r.text.String(), "Partitions") {
-		t.Errorf("fatal %v: %s", r.fatal, r.text.String())
+		t.Errorf("got fatal = %v and message %s, want a fatal error about Partitions", r.fatal, r.text.String())
 	}
 	pool := Empty(t)
 	var n int
 	if err := pool.QueryRow(t.Context(), `SELECT count(*) FROM pg_database WHERE starts_with(datname, $1)`, templateName(bad)).Scan(&n); err != nil || n != 0 {
-		t.Errorf("%d templates left, %v", n, err)
+		t.Errorf("got %d templates (error %v), want none", n, err)
 	}
 }
 
-func TestAConnectionThatIsNotGivenBackIsReported(t *testing.T) {
+func TestLeakedConnectionIsDetected(t *testing.T) {
 	t.Parallel()
 	pool := Empty(t)
 	conn, err := pool.Acquire(t.Context())
@@ -110,13 +110,13 @@ func TestAConnectionThatIsNotGivenBackIsReported(t *testing.T) {
 	conn.Release()
 }
 
-// Connections are used again, and one that has broken meanwhile is replaced.
-func TestAdminConnectionsAreKept(t *testing.T) {
+// Admin connections are reused, and a broken one is replaced.
+func TestAdminConnectionsAreReused(t *testing.T) {
 	t.Parallel()
 	url := URL(Empty(t))
-	kept := adminConns{idle: map[string][]*pgx.Conn{}}
+	cache := adminConns{idle: map[string][]*pgx.Conn{}}
 	pid := func() (pid uint32) {
-		if err := kept.with(t.Context(), url, func(conn *pgx.Conn) error {
+		if err := cache.with(t.Context(), url, func(conn *pgx.Conn) error {
 			pid = conn.PgConn().PID()
 			return conn.Ping(t.Context())
 		}); err != nil {
@@ -126,9 +126,9 @@ func TestAdminConnectionsAreKept(t *testing.T) {
 	}
 	first := pid()
 	if second := pid(); second != first {
-		t.Errorf("connected again: %d, then %d", first, second)
+		t.Errorf("got backend %d and then %d, want the connection reused", first, second)
 	}
-	if err := withAdmin(t.Context(), url, func(conn *pgx.Conn) error {
+	if err := withConn(t.Context(), url, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(t.Context(), `SELECT pg_terminate_backend($1)`, int64(first))
 		return err
 	}); err != nil {
@@ -136,30 +136,30 @@ func TestAdminConnectionsAreKept(t *testing.T) {
 	}
 	third := pid()
 	if third == first {
-		t.Error("a session that was ended goes on")
+		t.Error("a terminated connection was reused")
 	}
 	failed := errors.New("failed")
-	if err := kept.with(t.Context(), url, func(*pgx.Conn) error { return failed }); !errors.Is(err, failed) {
-		t.Errorf("got %v", err)
+	if err := cache.with(t.Context(), url, func(*pgx.Conn) error { return failed }); !errors.Is(err, failed) {
+		t.Errorf("got %v, want the callback's error", err)
 	}
 	if fourth := pid(); fourth == third {
-		t.Error("a connection is kept after an error")
+		t.Error("a connection was reused after an error")
 	}
 	var all sync.WaitGroup
 	start := make(chan struct{})
 	for range 5 {
 		all.Go(func() {
-			if err := kept.with(t.Context(), url, func(*pgx.Conn) error { <-start; return nil }); err != nil {
+			if err := cache.with(t.Context(), url, func(*pgx.Conn) error { <-start; return nil }); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	close(start)
 	all.Wait()
-	if n := len(kept.idle[url]); n < 1 || n > keptAdmins {
-		t.Errorf("%d connections are kept, at most %d should be", n, keptAdmins)
+	if n := len(cache.idle[url]); n < 1 || n > maxIdleAdmins {
+		t.Errorf("got %d idle connections, want 1 to %d", n, maxIdleAdmins)
 	}
-	for _, conn := range kept.idle[url] {
+	for _, conn := range cache.idle[url] {
 		if err := conn.Close(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -169,9 +169,9 @@ func TestAdminConnectionsAreKept(t *testing.T) {
 func TestAbandonedDatabases(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	old, fresh := newName(now.Add(-abandoned-time.Minute)), newName(now.Add(-time.Hour))
+	old, fresh := newName(now.Add(-abandonedAfter-time.Minute)), newName(now.Add(-time.Hour))
 	pool := Empty(t)
-	err := withAdmin(t.Context(), URL(pool), func(conn *pgx.Conn) error {
+	err := withConn(t.Context(), URL(pool), func(conn *pgx.Conn) error {
 		for _, name := range []string{old, fresh} {
 			if err := create(t.Context(), conn, name, "template0"); err != nil {
 				return err
@@ -207,6 +207,6 @@ func TestWithDatabase(t *testing.T) {
 	}
 	cfg, err := pgx.ParseConfig(withDatabase("host=h dbname=a", "b"))
 	if err != nil || cfg.Database != "b" {
-		t.Errorf("the last dbname does not count: %v, %v", cfg, err)
+		t.Errorf("ParseConfig = %v, %v, want database b", cfg, err)
 	}
 }

@@ -11,56 +11,54 @@ import (
 )
 
 const (
-	// setupPatience bounds everything before the test's own code: finding or
-	// starting a server, waiting for another process that makes the template.
-	setupPatience = 5 * time.Minute
-	// cleanupPatience bounds the end of one database.
-	cleanupPatience = time.Minute
-	// releasePatience is how long connections may stay out after the test.
-	releasePatience = 10 * time.Second
+	// setupTimeout limits finding or starting a server and creating the database, including any wait for another
+	// process to create the template.
+	setupTimeout = 5 * time.Minute
+	// cleanupTimeout limits dropping the database.
+	cleanupTimeout = time.Minute
+	// releaseTimeout is how long connections may remain acquired after the test.
+	releaseTimeout = 10 * time.Second
 
 	defaultMaxConns = 16
 )
 
-// Option changes what New and Empty give.
+// Option configures [New] and [Empty].
 type Option func(*config)
 
 type config struct {
-	migrate  postgres.MigrateConfig
-	maxConns int32
-	change   func(*pgxpool.Config)
+	migrate    postgres.MigrateConfig
+	maxConns   int32
+	changePool func(*pgxpool.Config)
 }
 
-// WithMigrate installs the store with this configuration, e.g. in another schema.
-// Default: the zero value. Empty ignores it.
+// WithMigrate sets the migration configuration, for example to use another schema. The default is the zero value.
+// [Empty] ignores this option.
 func WithMigrate(m postgres.MigrateConfig) Option { return func(c *config) { c.migrate = m } }
 
-// WithMaxConns limits the pool. Default: 16. An own server takes 300 in all.
+// WithMaxConns sets the size of the pool. The default is 16. A server that this package starts accepts 300 connections
+// in total.
 func WithMaxConns(n int) Option { return func(c *config) { c.maxConns = int32(n) } }
 
-// WithPoolConfig changes the configuration of the pool before it is made, last
-// of all options.
+// WithPoolConfig calls change on the pool's configuration, after all other options have been applied.
 func WithPoolConfig(change func(*pgxpool.Config)) Option {
-	return func(c *config) { c.change = change }
+	return func(c *config) { c.changePool = change }
 }
 
-// New gives a pool on a fresh database with all migrations applied. Both end
-// with the test. It ends the test when there is no server.
+// New returns a pool on a new database with all migrations applied. The pool is closed and the database dropped when
+// the test ends. If setup fails, New calls t.Fatalf.
 func New(t testing.TB, opts ...Option) *pgxpool.Pool {
 	t.Helper()
-	return theServer.open(t, true, opts)
+	return sharedServer.open(t, true, opts)
 }
 
-// Empty gives a pool on a fresh database without migrations, for tests of
-// migrations. Both end with the test. It ends the test when there is no server.
+// Empty is like [New], but applies no migrations. Use it to test migrations.
 func Empty(t testing.TB, opts ...Option) *pgxpool.Pool {
 	t.Helper()
-	return theServer.open(t, false, opts)
+	return sharedServer.open(t, false, opts)
 }
 
-// URL is the connection URL of a pool's database, password included, for tests
-// that start programs or make pools of their own. They must end before the test
-// does.
+// URL returns the connection URL of a pool's database, including the password. Use it to start programs or open other
+// pools, and stop or close them before the test ends.
 func URL(pool *pgxpool.Pool) string { return pool.Config().ConnString() }
 
 func (s *server) open(t testing.TB, migrated bool, opts []Option) *pgxpool.Pool {
@@ -69,30 +67,30 @@ func (s *server) open(t testing.TB, migrated bool, opts []Option) *pgxpool.Pool 
 	for _, o := range opts {
 		o(&cfg)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), setupPatience)
+	ctx, cancel := context.WithTimeout(t.Context(), setupTimeout)
 	defer cancel()
-	admin, line, err := s.url(ctx)
+	adminURL, description, err := s.url(ctx)
 	if err != nil {
 		t.Fatalf("postgrestest: %v", err)
 	}
-	if line != "" {
-		t.Log(line) // once per process
+	if description != "" {
+		t.Log(description) // once per process
 	}
-	db, err := createDatabase(ctx, admin, migrated, cfg.migrate)
+	db, err := createDatabase(ctx, adminURL, migrated, cfg.migrate)
 	if err != nil {
 		t.Fatalf("postgrestest: %v", err)
 	}
 	pool, err := db.connect(ctx, cfg)
 	if err == nil && migrated {
-		// A store takes a copy for what it is, another history, and refuses it.
+		// The copy has the template's epoch, and a store refuses to open a copied database until it has a new one.
 		_, err = postgres.SetEpoch(ctx, pool, cfg.migrate.Schema, postgres.EpochNew)
 	}
 	t.Cleanup(func() {
-		if pool != nil && !closeWithin(pool, releasePatience) {
-			t.Errorf("postgrestest: %d connections of the pool were not released within %s after the test", pool.Stat().AcquiredConns(), releasePatience)
+		if pool != nil && !closeWithin(pool, releaseTimeout) {
+			t.Errorf("postgrestest: %d connections of the pool were not released within %s after the test", pool.Stat().AcquiredConns(), releaseTimeout)
 		}
-		// The context of the test has ended by now.
-		ctx, cancel := context.WithTimeout(context.Background(), cleanupPatience)
+		// t.Context is already cancelled during cleanup.
+		ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 		defer cancel()
 		if err := db.drop(ctx); err != nil {
 			t.Errorf("postgrestest: drop database %s: %v", db.name, err)
@@ -104,9 +102,9 @@ func (s *server) open(t testing.TB, migrated bool, opts []Option) *pgxpool.Pool 
 	return pool
 }
 
-// closeWithin closes a pool. Close waits for connections in use; a test that
-// forgot one must not hang.
-func closeWithin(pool *pgxpool.Pool, patience time.Duration) bool {
+// closeWithin closes pool and reports whether that finished within timeout. Pool.Close waits for acquired connections,
+// so a leaked one would otherwise hang the test.
+func closeWithin(pool *pgxpool.Pool, timeout time.Duration) bool {
 	done := make(chan struct{})
 	go func() {
 		pool.Close()
@@ -115,7 +113,7 @@ func closeWithin(pool *pgxpool.Pool, patience time.Duration) bool {
 	select {
 	case <-done:
 		return true
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		return false
 	}
 }

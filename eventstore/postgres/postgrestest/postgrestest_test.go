@@ -18,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-func value[T any](t *testing.T, pool *pgxpool.Pool, sql string, args ...any) T {
+func queryValue[T any](t *testing.T, pool *pgxpool.Pool, sql string, args ...any) T {
 	t.Helper()
 	rows, err := pool.Query(t.Context(), sql, args...)
 	if err != nil {
@@ -33,7 +33,7 @@ func value[T any](t *testing.T, pool *pgxpool.Pool, sql string, args ...any) T {
 
 const nameSQL = `SELECT current_database()::text`
 
-func TestNewGivesEachTestAStoreOfItsOwn(t *testing.T) {
+func TestNewIsolatesTests(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	names, epochs := map[string]bool{}, map[string]bool{}
@@ -47,7 +47,7 @@ func TestNewGivesEachTestAStoreOfItsOwn(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer store.Close()
-				// The same stream in each: a shared database would conflict.
+				// Every subtest creates the same stream, which would conflict in a shared database.
 				_, err = store.Append(t.Context(), eventstore.To(eventstore.NewStreamID("account", "1"), eventstore.NoStream,
 					eventstore.EventData{Type: "account.opened", Data: []byte("x")}))
 				if err != nil {
@@ -55,7 +55,7 @@ func TestNewGivesEachTestAStoreOfItsOwn(t *testing.T) {
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				names[value[string](t, pool, nameSQL)] = true
+				names[queryValue[string](t, pool, nameSQL)] = true
 				epochs[store.Epoch().String()] = true
 			})
 		}
@@ -65,7 +65,7 @@ func TestNewGivesEachTestAStoreOfItsOwn(t *testing.T) {
 	}
 	pool := postgrestest.Empty(t)
 	for name := range names {
-		if n := value[int](t, pool, `SELECT count(*) FROM pg_database WHERE datname = $1`, name); n != 0 {
+		if n := queryValue[int](t, pool, `SELECT count(*) FROM pg_database WHERE datname = $1`, name); n != 0 {
 			t.Errorf("database %s was not dropped", name)
 		}
 	}
@@ -83,39 +83,39 @@ func TestOptions(t *testing.T) {
 	}
 	defer store.Close()
 	if store.Partitions() != 7 || pool.Config().MaxConns != 3 {
-		t.Errorf("%d partitions, %d connections", store.Partitions(), pool.Config().MaxConns)
+		t.Errorf("got %d partitions and %d connections, want 7 and 3", store.Partitions(), pool.Config().MaxConns)
 	}
-	if got := value[string](t, pool, `SELECT current_setting('application_name')`); got != "options" {
-		t.Errorf("application_name is %q", got)
+	if got := queryValue[string](t, pool, `SELECT current_setting('application_name')`); got != "options" {
+		t.Errorf("application_name is %q, want options", got)
 	}
 }
 
 func TestEmptyAndURL(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.Empty(t)
-	if n := value[int](t, pool, `SELECT count(*) FROM pg_namespace WHERE nspname = 'daybook'`); n != 0 {
-		t.Error("an empty database has the schema")
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM pg_namespace WHERE nspname = 'daybook'`); n != 0 {
+		t.Error("Empty created the daybook schema")
 	}
 	other, err := pgxpool.New(t.Context(), postgrestest.URL(pool))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	if a, b := value[string](t, pool, nameSQL), value[string](t, other, nameSQL); a != b {
-		t.Errorf("URL leads to %s, the pool to %s", b, a)
+	if a, b := queryValue[string](t, pool, nameSQL), queryValue[string](t, other, nameSQL); a != b {
+		t.Errorf("URL connects to database %s, want the pool's database %s", b, a)
 	}
 }
 
-func TestDropEndsWhatATestForgot(t *testing.T) {
+func TestCleanupEndsLeakedTransactions(t *testing.T) {
 	t.Parallel()
 	var name string
-	t.Run("forgetful", func(t *testing.T) {
+	t.Run("leaks a connection", func(t *testing.T) {
 		pool := postgrestest.Empty(t)
-		name = value[string](t, pool, nameSQL)
+		name = queryValue[string](t, pool, nameSQL)
 		if _, err := pool.Exec(t.Context(), `CREATE TABLE x (i int)`); err != nil {
 			t.Fatal(err)
 		}
-		conn, err := pgx.Connect(t.Context(), postgrestest.URL(pool)) // stays open
+		conn, err := pgx.Connect(t.Context(), postgrestest.URL(pool)) // deliberately never closed
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,19 +125,19 @@ func TestDropEndsWhatATestForgot(t *testing.T) {
 			}
 		}
 	})
-	if n := value[int](t, postgrestest.Empty(t), `SELECT count(*) FROM pg_database WHERE datname = $1`, name); n != 0 {
+	if n := queryValue[int](t, postgrestest.Empty(t), `SELECT count(*) FROM pg_database WHERE datname = $1`, name); n != 0 {
 		t.Errorf("database %s was not dropped", name)
 	}
 }
 
 const childVariable = "DAYBOOK_TEST_CHILD"
 
-// Many test processes begin on one fresh server at once, as go test does.
-func TestManyProcessesMakeOneTemplate(t *testing.T) {
+// Several test processes start on a new server at once, as they do under go test.
+func TestProcessesShareOneTemplate(t *testing.T) {
 	testscale.Long(t)
 	if os.Getenv(childVariable) != "" {
 		pool := postgrestest.New(t)
-		fmt.Println("database", value[string](t, pool, nameSQL))
+		fmt.Println("database", queryValue[string](t, pool, nameSQL))
 		return
 	}
 	t.Parallel()
@@ -151,7 +151,7 @@ func TestManyProcessesMakeOneTemplate(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range processes {
 		wg.Go(func() {
-			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestManyProcessesMakeOneTemplate$")
+			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestProcessesShareOneTemplate$")
 			cmd.Env = append(os.Environ(), childVariable+"=1", pgserver.TestVariable+"="+server.URL())
 			out, err := cmd.CombinedOutput()
 			if err != nil {
@@ -175,8 +175,8 @@ func TestManyProcessesMakeOneTemplate(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer pool.Close()
-	got := value[string](t, pool, `SELECT string_agg(datname, ' ') FROM pg_database WHERE starts_with(datname, 'daybook_')`)
+	got := queryValue[string](t, pool, `SELECT string_agg(datname, ' ') FROM pg_database WHERE starts_with(datname, 'daybook_')`)
 	if !strings.HasPrefix(got, "daybook_template_") || strings.Contains(got, " ") || strings.HasSuffix(got, "_new") {
-		t.Errorf("left on the server: %s, want one template", got)
+		t.Errorf("got databases %s, want only one template", got)
 	}
 }

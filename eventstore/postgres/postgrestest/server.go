@@ -20,13 +20,13 @@ import (
 
 const (
 	image = "postgres:17-alpine"
-	// enginePatience is how long a container engine may take to answer at all.
-	enginePatience = 3 * time.Second
+	// engineTimeout is how long a container engine may take to respond.
+	engineTimeout = 3 * time.Second
 )
 
-// theServer is one per process. Nobody closes it: a test binary has no end that
-// a library sees. Its watcher ends it with the process.
-var theServer = server{sources: sources}
+// sharedServer is the server of this process. It is never closed, because a library has no hook for the end of a test
+// binary. A watcher process removes a temporary server when this process exits.
+var sharedServer = server{sources: sources}
 
 type server struct {
 	sources func() []pgserver.Source
@@ -36,19 +36,18 @@ type server struct {
 	err   error
 }
 
-// url returns the URL of the server. The line that says which was taken is given
-// to the first caller only.
-func (s *server) url(ctx context.Context) (url, line string, err error) {
+// url returns the server's URL, finding the server on the first call. Only that call returns a description to log.
+func (s *server) url(ctx context.Context) (url, description string, err error) {
 	s.once.Do(func() {
 		s.found, s.err = pgserver.Find(ctx, s.sources()...)
 		if s.err == nil {
-			line = s.found.String()
+			description = s.found.String()
 		}
 	})
 	if s.err != nil {
 		return "", "", s.err
 	}
-	return s.found.URL(), line, nil
+	return s.found.URL(), description, nil
 }
 
 func sources() []pgserver.Source {
@@ -62,7 +61,7 @@ func sources() []pgserver.Source {
 func runContainer(ctx context.Context) (pgserver.Handle, error) {
 	host, err := engineHost(ctx)
 	if err != nil {
-		return pgserver.Handle{}, &pgserver.NotHereError{Reason: err.Error()}
+		return pgserver.Handle{}, &pgserver.UnavailableError{Reason: err.Error()}
 	}
 	c, err := container.Run(ctx, image, containerOptions(host)...)
 	if err != nil {
@@ -94,36 +93,36 @@ func containerOptions(engineHost string) []testcontainers.ContainerCustomizer {
 	return options
 }
 
-// engineHost checks that the container engine answers, and returns the host on which it publishes ports.
+// engineHost checks that the container engine responds, and returns the host on which it publishes ports.
 func engineHost(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, enginePatience)
+	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
-	var host string // read only after the answer
-	answer := make(chan error, 1)
+	var host string // read only after a receive from result
+	result := make(chan error, 1)
 	go func() {
-		// The library panics where it finds no engine at all.
+		// testcontainers panics if it finds no engine.
 		defer func() {
 			if r := recover(); r != nil {
-				answer <- fmt.Errorf("none found (%v)", r)
+				result <- fmt.Errorf("none found (%v)", r)
 			}
 		}()
 		p, err := testcontainers.NewDockerProvider()
 		if err != nil {
-			answer <- err
+			result <- err
 			return
 		}
 		if err = p.Health(ctx); err == nil {
 			host, err = p.DaemonHost(ctx)
 		}
-		answer <- errors.Join(err, p.Close())
+		result <- errors.Join(err, p.Close())
 	}()
 	select {
-	case err := <-answer:
+	case err := <-result:
 		if err != nil {
 			return "", errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
 		return host, nil
 	case <-ctx.Done():
-		return "", fmt.Errorf("does not answer within %s", enginePatience)
+		return "", fmt.Errorf("no response within %s", engineTimeout)
 	}
 }

@@ -17,27 +17,27 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// abandoned is the age at which a test's database is taken for left behind.
-const abandoned = 24 * time.Hour
+// abandonedAfter is the age at which a test database is assumed to belong to a killed test.
+const abandonedAfter = 24 * time.Hour
 
-// ready remembers the templates that this process has seen.
-var ready sync.Map
+// readyTemplates holds the names of the templates that this process knows to exist.
+var readyTemplates sync.Map
 
-// templateName depends on everything that the template is made from.
+// templateName derives a template's name from a hash of the migrations and their configuration.
 func templateName(cfg postgres.MigrateConfig) string {
 	h := sha256.Sum256(fmt.Appendf(nil, "%s %#v", postgres.MigrationsHash(), cfg))
 	return fmt.Sprintf("daybook_template_%x", h[:8])
 }
 
-// ensureTemplate makes the migrated template unless the server has it. Any
-// number of processes may call it: one makes it, the others wait.
-func ensureTemplate(ctx context.Context, admin string, cfg postgres.MigrateConfig) (string, error) {
+// ensureTemplate creates the migrated template if it is missing, and returns its name. If several processes call it at
+// once, one creates the template and the others wait.
+func ensureTemplate(ctx context.Context, adminURL string, cfg postgres.MigrateConfig) (string, error) {
 	name := templateName(cfg)
-	if _, ok := ready.Load(name); ok {
+	if _, ok := readyTemplates.Load(name); ok {
 		return name, nil
 	}
-	err := withAdmin(ctx, admin, func(conn *pgx.Conn) error {
-		// Ends with the connection.
+	err := withConn(ctx, adminURL, func(conn *pgx.Conn) error {
+		// Closing the connection releases the lock.
 		if _, err := conn.Exec(ctx, `SELECT pg_advisory_lock(hashtextextended($1, 0))`, name); err != nil {
 			return err
 		}
@@ -46,29 +46,30 @@ func ensureTemplate(ctx context.Context, admin string, cfg postgres.MigrateConfi
 		if err := conn.QueryRow(ctx, find, name).Scan(&exists); err != nil || exists {
 			return err
 		}
-		return makeTemplate(ctx, conn, admin, name, cfg)
+		return createTemplate(ctx, conn, adminURL, name, cfg)
 	})
 	if err != nil {
-		return "", fmt.Errorf("make template database %s: %w", name, err)
+		return "", fmt.Errorf("create template database %s: %w", name, err)
 	}
-	ready.Store(name, true)
+	readyTemplates.Store(name, true)
 	return name, nil
 }
 
-// makeTemplate works under another name until the template is whole.
-func makeTemplate(ctx context.Context, conn *pgx.Conn, admin, name string, cfg postgres.MigrateConfig) error {
+// createTemplate migrates a database under a temporary name and then renames it, so that a template is never
+// incomplete.
+func createTemplate(ctx context.Context, conn *pgx.Conn, adminURL, name string, cfg postgres.MigrateConfig) error {
 	dropAbandoned(ctx, conn, time.Now())
 	unfinished := name + "_new"
-	if err := drop(ctx, conn, unfinished); err != nil { // of a process that was killed
+	if err := drop(ctx, conn, unfinished); err != nil { // a killed process may have left it
 		return err
 	}
 	if err := create(ctx, conn, unfinished, "template0"); err != nil {
 		return err
 	}
-	if err := migrate(ctx, withDatabase(admin, unfinished), cfg); err != nil {
+	if err := migrate(ctx, withDatabase(adminURL, unfinished), cfg); err != nil {
 		return errors.Join(err, drop(ctx, conn, unfinished))
 	}
-	// Nobody may connect to it again, or it could not be copied.
+	// Forbid connections, because PostgreSQL cannot copy a database that is in use.
 	for _, sql := range []string{
 		fmt.Sprintf("ALTER DATABASE %s WITH ALLOW_CONNECTIONS false", pgsql.Quote(unfinished)),
 		fmt.Sprintf("ALTER DATABASE %s RENAME TO %s", pgsql.Quote(unfinished), pgsql.Quote(name)),
@@ -83,7 +84,7 @@ func makeTemplate(ctx context.Context, conn *pgx.Conn, admin, name string, cfg p
 func migrate(ctx context.Context, url string, cfg postgres.MigrateConfig) error {
 	pc, err := pgxpool.ParseConfig(url)
 	if err != nil {
-		return errors.New("the server's URL cannot be used for a pool") // the cause may quote the password
+		return errors.New("the server's URL is not a valid pool configuration") // the cause may quote the password
 	}
 	pc.MaxConns = 2
 	pool, err := pgxpool.NewWithConfig(ctx, pc)
@@ -94,12 +95,12 @@ func migrate(ctx context.Context, url string, cfg postgres.MigrateConfig) error 
 	return postgres.Migrate(ctx, pool, cfg)
 }
 
-// execWhenFree repeats a statement while connections that were closed are still
-// ending on the server.
+// execWhenFree retries a statement while the database is in use. Backends exit shortly after their connections are
+// closed.
 func execWhenFree(ctx context.Context, conn *pgx.Conn, sql string) error {
 	for {
 		_, err := conn.Exec(ctx, sql)
-		if !pgsql.Is(err, "55006") {
+		if !pgsql.Is(err, objectInUse) {
 			return err
 		}
 		select {
@@ -110,8 +111,7 @@ func execWhenFree(ctx context.Context, conn *pgx.Conn, sql string) error {
 	}
 }
 
-// dropAbandoned removes what killed tests left on a server that lives on. It is
-// a courtesy: what cannot be dropped, or is in use, stays.
+// dropAbandoned drops the old databases of killed tests. It ignores errors, and leaves databases that are in use.
 func dropAbandoned(ctx context.Context, conn *pgx.Conn, now time.Time) {
 	rows, err := conn.Query(ctx, `SELECT datname FROM pg_database WHERE starts_with(datname, $1)`, databasePrefix)
 	if err != nil {
@@ -122,13 +122,13 @@ func dropAbandoned(ctx context.Context, conn *pgx.Conn, now time.Time) {
 		return
 	}
 	for _, name := range names {
-		if made, ok := madeAt(name); ok && now.Sub(made) > abandoned {
+		if created, ok := createdAt(name); ok && now.Sub(created) > abandonedAfter {
 			_, _ = conn.Exec(ctx, "DROP DATABASE IF EXISTS "+pgsql.Quote(name))
 		}
 	}
 }
 
-func madeAt(name string) (time.Time, bool) {
+func createdAt(name string) (time.Time, bool) {
 	text, _, _ := strings.Cut(strings.TrimPrefix(name, databasePrefix), "_")
 	seconds, err := strconv.ParseInt(text, 16, 64)
 	return time.Unix(seconds, 0), err == nil

@@ -1,4 +1,4 @@
-// Package apptest has the fixtures that the tests of App share: a small order domain, and helpers that run an App.
+// Package apptest provides the fixtures that tests of App share: a small order domain, and helpers that run an App.
 package apptest
 
 import (
@@ -42,6 +42,7 @@ func Start(t *testing.T, app *daybook.App) *daybook.App {
 	return app
 }
 
+// PlaceOrder places an order of 500 cents.
 func PlaceOrder(t *testing.T, app *daybook.App, id string) bus.Reply {
 	t.Helper()
 	reply, err := app.Send(t.Context(), id, Place{500})
@@ -49,13 +50,15 @@ func PlaceOrder(t *testing.T, app *daybook.App, id string) bus.Reply {
 	return reply
 }
 
+// WaitIdle calls app.WaitIdle with a timeout of [livetest.Timeout].
 func WaitIdle(t *testing.T, app *daybook.App) error {
 	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
 	defer cancel()
 	return app.WaitIdle(ctx)
 }
 
-// WantPending waits until WaitIdle times out with an error that contains text. The timeout grows until it covers one poll.
+// WantPending waits until app.WaitIdle times out with an error that contains text. The timeout grows with each attempt,
+// until it is long enough for WaitIdle to poll once.
 func WantPending(t *testing.T, app *daybook.App, text string) {
 	t.Helper()
 	var err error
@@ -69,6 +72,7 @@ func WantPending(t *testing.T, app *daybook.App, text string) {
 	}, func() string { return fmt.Sprint(err) })
 }
 
+// WantStatus fails the test unless the order has the given status in view.
 func WantStatus(t *testing.T, pool *pgxpool.Pool, view projection.View[string, Order], id, want string) {
 	t.Helper()
 	if got, err := view.Get(t.Context(), pool, id); err != nil || got.Status != want {
@@ -76,6 +80,7 @@ func WantStatus(t *testing.T, pool *pgxpool.Pool, view projection.View[string, O
 	}
 }
 
+// WantError checks that the text of err contains every one of parts.
 func WantError(t *testing.T, err error, parts ...string) {
 	t.Helper()
 	for _, part := range parts {

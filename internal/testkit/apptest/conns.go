@@ -18,6 +18,7 @@ type ConnCount struct {
 	open, peak int
 }
 
+// Add changes the count by n, and returns the current and the highest count.
 func (c *ConnCount) Add(n int) (open, peak int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -26,9 +27,10 @@ func (c *ConnCount) Add(n int) (open, peak int) {
 	return c.open, c.peak
 }
 
+// CountConns returns a new pool with the settings of pool, and a counter of the connections made from those settings.
 func CountConns(t *testing.T, pool *pgxpool.Pool) (*pgxpool.Pool, *ConnCount) {
 	cfg, c := pool.Config(), new(ConnCount)
-	cfg.MaxConnIdleTime = 2 * time.Second // above the polling intervals
+	cfg.MaxConnIdleTime = 2 * time.Second // longer than the polling intervals
 	cfg.AfterConnect = func(context.Context, *pgx.Conn) error { c.Add(1); return nil }
 	cfg.BeforeClose = func(*pgx.Conn) { c.Add(-1) }
 	return livetest.Connect(t, cfg), c

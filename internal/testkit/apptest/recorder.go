@@ -10,7 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// Recorder is a broker that counts messages by topic.
+// Recorder is a fake publisher that counts messages by topic. Publish fails while Down is set.
 type Recorder struct {
 	Down   atomic.Bool
 	mu     sync.Mutex
@@ -31,6 +31,7 @@ func (r *Recorder) Publish(topic string, messages ...*message.Message) error {
 
 func (*Recorder) Close() error { return nil }
 
+// Want checks the number of messages that were published to each topic.
 func (r *Recorder) Want(t *testing.T, topics map[string]int) {
 	t.Helper()
 	r.mu.Lock()

@@ -86,6 +86,7 @@ func CheckoutSaga(name string, version int) saga.Definition {
 	})
 }
 
+// RegisterOrders registers the order aggregate and its commands.
 func RegisterOrders(app *daybook.App) *aggregate.Repository[Order, Event] {
 	orders := daybook.Aggregate(app, OrderType, app.Snapshots(snapshot.Every(1)))
 	daybook.Command(app, "order.place", orders, Place.Decide)
@@ -94,12 +95,14 @@ func RegisterOrders(app *daybook.App) *aggregate.Repository[Order, Event] {
 	return orders
 }
 
+// RegisterShop registers the orders, their status view and the checkout saga.
 func RegisterShop(app *daybook.App) {
 	RegisterOrders(app)
 	app.Project(OrderStatus)
 	app.Sagas(Checkout)
 }
 
+// WithSagas returns a function like [RegisterShop] that registers the given sagas instead of checkout.
 func WithSagas(definitions ...saga.Definition) func(*daybook.App) {
 	return func(app *daybook.App) {
 		RegisterOrders(app)

@@ -7,14 +7,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// Everything compares unexported fields too, where a type has no Equal method. It ignores only the caches of generated
-// protobuf messages, which change when a message is encoded.
+// Everything makes cmp compare unexported fields too, unless a type has an Equal method. It ignores only the caches of
+// generated protobuf messages, which change when a message is encoded.
 var Everything = cmp.Options{
 	cmp.Exporter(func(reflect.Type) bool { return true }),
 	cmp.FilterPath(isProtobufCache, cmp.Ignore()),
 }
 
-// isProtobufCache goes by names, so that the test kits do not depend on the protobuf module.
+// isProtobufCache matches field and method names, so that the test kits do not depend on the protobuf module.
 func isProtobufCache(path cmp.Path) bool {
 	field, ok := path.Last().(cmp.StructField)
 	if !ok || field.Name() != "state" && field.Name() != "sizeCache" {

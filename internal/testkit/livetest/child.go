@@ -68,7 +68,7 @@ func openWorker(ctx context.Context) (w Worker, err error) {
 	return w, err
 }
 
-// Pool opens connections for such a process, at most n.
+// Pool opens a pool of at most n connections, for use in a child process.
 func Pool(ctx context.Context, url string, n int32) (*pgxpool.Pool, error) {
 	cfg, err := pgxpool.ParseConfig(url)
 	if err != nil {
@@ -78,10 +78,12 @@ func Pool(ctx context.Context, url string, n int32) (*pgxpool.Pool, error) {
 	return pgxpool.NewWithConfig(ctx, cfg)
 }
 
-// SignalAt returns a function that sends this process a signal when it is called for a place the nth time. at is
-// "place:n:kill" or "place:n:stop"; empty: never. A process that was stopped and goes on says "awake" before the call
-// returns; then is called before that.
-func SignalAt(at string, then ...func()) func(place string) {
+// SignalAt returns a function for a child process to call at each named crash point. at is "point:n:kill" or
+// "point:n:stop". The nth time that the process reaches that point, it prints "at point" and kills or suspends itself.
+// If at is empty, the function does nothing.
+//
+// When a suspended process is resumed, it calls the onResume functions, prints "awake" and continues.
+func SignalAt(at string, onResume ...func()) func(point string) {
 	if at == "" {
 		return func(string) {}
 	}
@@ -92,22 +94,22 @@ func SignalAt(at string, then ...func()) func(place string) {
 		signal = sigStop
 	}
 	var visits atomic.Int64
-	return func(place string) {
-		if place != parts[0] {
+	return func(point string) {
+		if point != parts[0] {
 			return
 		}
 		if n := visits.Add(1); n > int64(visit) && signal == os.Kill {
-			select {} // the signal is on its way, and no other goroutine may pass the place before it arrives
+			select {} // the kill is pending, and no other goroutine may pass the point before it takes effect
 		} else if n != int64(visit) {
 			return
 		}
-		woken := make(chan os.Signal, 1)
-		ossignal.Notify(woken, sigContinue)
-		fmt.Println("at", place)
+		resumed := make(chan os.Signal, 1)
+		ossignal.Notify(resumed, sigContinue)
+		fmt.Println("at", point)
 		self, _ := os.FindProcess(os.Getpid()) // cannot fail on Unix
 		_ = self.Signal(signal)
-		<-woken // the signal may be taken by another thread, and this one would go on for a moment; killed, it never comes
-		for _, f := range then {
+		<-resumed // signals are asynchronous, so block until SIGCONT; a killed process never gets past this line
+		for _, f := range onResume {
 			f()
 		}
 		fmt.Println("awake")

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 
-// Check ends the test if err is not nil.
+// Check fails the test immediately if err is not nil.
 func Check(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -71,7 +71,7 @@ func RuntimeRole(t testing.TB, owner *pgxpool.Pool, schema string, grants ...str
 	return Connect(t, cfg)
 }
 
-// Exec runs a statement and returns how many rows it was about.
+// Exec runs a statement and returns the number of affected rows.
 func Exec(t testing.TB, db pgsql.DB, sql string, args ...any) int64 {
 	t.Helper()
 	tag, err := db.Exec(context.Background(), sql, args...)
@@ -81,7 +81,7 @@ func Exec(t testing.TB, db pgsql.DB, sql string, args ...any) int64 {
 	return tag.RowsAffected()
 }
 
-// QueryValue returns the one value that a query finds.
+// QueryValue returns the result of a query with one row and one column.
 func QueryValue[T any](t testing.TB, db pgsql.DB, sql string, args ...any) T {
 	t.Helper()
 	var v T
@@ -102,8 +102,8 @@ func QueryColumn[T any](t testing.TB, db pgsql.DB, sql string, args ...any) []T 
 	return values
 }
 
-// Until waits until a query returns true.
-func Until(t testing.TB, db pgsql.DB, what, sql string, args ...any) {
+// Until waits until a query returns true. The description names the condition in the failure message.
+func Until(t testing.TB, db pgsql.DB, description, sql string, args ...any) {
 	t.Helper()
-	Eventually(t, what, func() bool { return QueryValue[bool](t, db, sql, args...) })
+	Eventually(t, description, func() bool { return QueryValue[bool](t, db, sql, args...) })
 }

@@ -1,5 +1,5 @@
-// Package livetest has what tests of things that run share: to start and stop them, to look at what they log and what is in
-// the database, and to run them in processes of their own that are killed or stopped at named places.
+// Package livetest provides helpers for tests of running workers. They start and stop workers, inspect logs and the
+// database, and run child processes that are killed or suspended at named crash points.
 //
-// Every wait is bounded by [Timeout]; none is expected to come near it.
+// Every wait is limited by [Timeout], which a passing test should never approach.
 package livetest

@@ -13,23 +13,23 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
-// Example runs a testable example with a store on a PostgreSQL database of its own, and prints the error if there is one.
+// Example runs the body of a testable example with a store on a new PostgreSQL database. It prints any error.
 func Example(f func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	t := &exampleTB{ctx: ctx}
 	ended := make(chan struct{})
-	go func() { // which Fatalf ends
+	go func() { // Fatalf exits this goroutine
 		defer close(ended)
-		defer t.end()
-		if err := example(t, f); err != nil {
+		defer t.runCleanups()
+		if err := runExample(t, f); err != nil {
 			fmt.Println(err)
 		}
 	}()
 	<-ended
 }
 
-func example(t *exampleTB, f func(context.Context, *pgxpool.Pool, *postgres.Store) error) error {
+func runExample(t *exampleTB, f func(context.Context, *pgxpool.Pool, *postgres.Store) error) error {
 	pool := postgrestest.New(t)
 	store, err := postgres.New(t.ctx, pool, postgres.Config{})
 	if err != nil {
@@ -39,18 +39,18 @@ func example(t *exampleTB, f func(context.Context, *pgxpool.Pool, *postgres.Stor
 	return f(t.ctx, pool, store)
 }
 
-// exampleTB is as much of a test as postgrestest asks for, which an example has not. What would fail a test is printed, which
-// fails an example.
+// exampleTB implements the part of testing.TB that postgrestest uses. It prints failures, which makes the example's
+// output differ from the expected one.
 type exampleTB struct {
 	testing.TB
-	ctx  context.Context
-	ends []func()
+	ctx      context.Context
+	cleanups []func()
 }
 
 func (t *exampleTB) Helper()                  {}
 func (t *exampleTB) Log(...any)               {}
 func (t *exampleTB) Context() context.Context { return t.ctx }
-func (t *exampleTB) Cleanup(f func())         { t.ends = append(t.ends, f) }
+func (t *exampleTB) Cleanup(f func())         { t.cleanups = append(t.cleanups, f) }
 
 func (t *exampleTB) Errorf(format string, args ...any) { fmt.Printf(format+"\n", args...) }
 
@@ -59,8 +59,8 @@ func (t *exampleTB) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-func (t *exampleTB) end() {
-	for i := len(t.ends) - 1; i >= 0; i-- {
-		t.ends[i]()
+func (t *exampleTB) runCleanups() {
+	for i := len(t.cleanups) - 1; i >= 0; i-- {
+		t.cleanups[i]()
 	}
 }

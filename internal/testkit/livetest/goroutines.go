@@ -8,7 +8,7 @@ import (
 
 // Goroutines returns a function that waits until all goroutines started after this call have ended. It ignores the reader
 // that pgx starts during a slow write, which stays until the connection is next used. The test must not be parallel.
-func Goroutines(t testing.TB) (ended func()) {
+func Goroutines(t testing.TB) (wait func()) {
 	before := goleak.IgnoreCurrent()
 	reader := goleak.IgnoreAnyFunction("github.com/jackc/pgx/v5/pgconn/internal/bgreader.(*BGReader).bgRead")
 	return func() {

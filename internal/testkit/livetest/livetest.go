@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Timeout bounds every wait.
+// Timeout limits every wait in this package.
 const Timeout = time.Minute
 
 // Start runs something until stop is called, or the test ends. It must return nil within two seconds of the end of its
@@ -27,13 +27,13 @@ func Start(t testing.TB, run func(context.Context) error) (stop func()) {
 			select {
 			case err := <-done:
 				if err != nil {
-					t.Errorf("Run: %v", err)
+					t.Errorf("Run returned an error: %v", err)
 				}
 				if d := time.Since(began); d > 2*time.Second {
 					t.Errorf("Run took %v to end", d)
 				}
 			case <-time.After(Timeout):
-				t.Error("Run did not end")
+				t.Error("Run did not return after its context was cancelled")
 			}
 		})
 	}
@@ -41,45 +41,45 @@ func Start(t testing.TB, run func(context.Context) error) (stop func()) {
 	return stop
 }
 
-// Eventually polls, for what nothing tells of, less and less often. Each of more is called when it never is, and says how
-// things are.
-func Eventually(t testing.TB, what string, is func() bool, more ...func() string) {
+// Eventually polls condition at growing intervals until it returns true. After [Timeout], it fails the test with the
+// description and the output of each diagnostics function.
+func Eventually(t testing.TB, description string, condition func() bool, diagnostics ...func() string) {
 	t.Helper()
 	pause := 2 * time.Millisecond
-	late := time.After(Timeout)
-	for !is() {
+	timeout := time.After(Timeout)
+	for !condition() {
 		select {
 		case <-time.After(pause):
 			pause = min(pause*5/4, 25*time.Millisecond)
-		case <-late:
-			var now strings.Builder
-			for _, say := range more {
-				now.WriteString("\n" + say())
+		case <-timeout:
+			var details strings.Builder
+			for _, describe := range diagnostics {
+				details.WriteString("\n" + describe())
 			}
-			t.Fatalf("%s: not within %v%s", what, Timeout, now.String())
+			t.Fatalf("%s: timed out after %v%s", description, Timeout, details.String())
 		}
 	}
 }
 
-// LogBuffer keeps what is logged. The zero value is ready.
+// LogBuffer collects log output. It is safe for concurrent use, and the zero value is ready to use.
 type LogBuffer struct {
 	mu sync.Mutex
 	b  strings.Builder
 }
 
-// Write adds to the text.
+// Write appends p to the buffer.
 func (l *LogBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(p)
 }
 
-// String is the text so far.
+// String returns the output so far.
 func (l *LogBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
 }
 
-// Logger writes to l.
+// Logger returns a logger that writes text to l.
 func (l *LogBuffer) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }

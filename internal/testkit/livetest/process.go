@@ -14,27 +14,28 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
-// Process is this test's binary, run again as a process of its own, with its output by line.
+// Process is a child process that runs the current test binary. Its output is read line by line.
 type Process struct {
-	t     testing.TB
-	cmd   *exec.Cmd
-	lines chan string
-	ended chan struct{}
+	t      testing.TB
+	cmd    *exec.Cmd
+	lines  chan string
+	exited chan struct{}
 }
 
-// Child says how a process is started. The zero value is fine.
+// Child configures a child process. The zero value is valid.
 type Child struct {
 	// DB is the database of a process that calls [RunChild].
 	DB *pgxpool.Pool
-	// Role selects the work, where a package has several kinds of child. At is for [SignalAt].
+	// Role selects the child's job, if a package has several kinds of child. At is the argument for [SignalAt].
 	Role, At string
 	// Options holds a lease, a batch size and any further text, as in "300ms 20".
 	Options string
-	// Env is added to the environment, by which TestMain or an init function knows what the process is to do; it runs no tests.
+	// Env is added to the child's environment. The child runs no tests, so TestMain uses these variables to choose its
+	// job.
 	Env []string
-	// OnLine is given each line, and takes those that it returns true for.
+	// OnLine is called with each line of output. If it returns true, [Process.WaitForLine] does not see the line.
 	OnLine func(line string) bool
-	// Input is given what the process reads as its standard input.
+	// Input is called with the child's standard input, before the child starts.
 	Input func(io.WriteCloser)
 }
 
@@ -48,7 +49,7 @@ func Spawn(t testing.TB, c Child) *Process {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Process{t: t, cmd: exec.Command(exe, "-test.run=^$"), lines: make(chan string, 1000), ended: make(chan struct{})}
+	p := &Process{t: t, cmd: exec.Command(exe, "-test.run=^$"), lines: make(chan string, 1000), exited: make(chan struct{})}
 	p.cmd.Env = append(os.Environ(), c.Env...)
 	if c.DB != nil {
 		p.cmd.Env = append(p.cmd.Env, envURL+"="+postgrestest.URL(c.DB), envRole+"="+c.Role, envAt+"="+c.At, envOptions+"="+c.Options)
@@ -69,7 +70,7 @@ func Spawn(t testing.TB, c Child) *Process {
 		t.Fatal(err)
 	}
 	go func() {
-		defer close(p.ended)
+		defer close(p.exited)
 		s := bufio.NewScanner(out)
 		s.Buffer(nil, 1<<20)
 		for s.Scan() {
@@ -79,21 +80,21 @@ func Spawn(t testing.TB, c Child) *Process {
 			}
 			select {
 			case p.lines <- line:
-			default: // nobody reads them
+			default: // the buffer is full, so the test is not reading lines
 			}
 		}
-		_ = p.cmd.Wait() // it was killed
+		_ = p.cmd.Wait() // children are usually killed, so the exit status is irrelevant
 	}()
 	t.Cleanup(func() {
 		p.Kill()
-		<-p.ended
+		<-p.exited
 	})
 	return p
 }
 
-// Kill ends the process at once.
+// Kill kills the process without waiting for it to exit.
 func (p *Process) Kill() {
-	_ = p.cmd.Process.Kill() // an ended process needs no end
+	_ = p.cmd.Process.Kill() // fails if the process has already exited
 }
 
 // Suspend freezes the process.
@@ -110,31 +111,31 @@ func (p *Process) Signal(s os.Signal) {
 	}
 }
 
-// WaitForLine waits for a line that contains a text, and returns it.
+// WaitForLine waits for a line of output that contains text, and returns it. It discards earlier lines.
 func (p *Process) WaitForLine(text string) string {
 	p.t.Helper()
-	late := time.After(Timeout)
+	timeout := time.After(Timeout)
 	for {
 		select {
 		case got := <-p.lines:
 			if strings.Contains(got, text) {
 				return got
 			}
-		case <-late:
-			p.t.Fatalf("the child did not say %q within %v", text, Timeout)
+		case <-timeout:
+			p.t.Fatalf("the child did not print %q within %v", text, Timeout)
 		}
 	}
 }
 
-// Done is closed when the process has ended.
-func (p *Process) Done() <-chan struct{} { return p.ended }
+// Done returns a channel that is closed when the process has exited.
+func (p *Process) Done() <-chan struct{} { return p.exited }
 
-// Wait waits for the end of the process.
+// Wait waits for the process to exit.
 func (p *Process) Wait() {
 	p.t.Helper()
 	select {
-	case <-p.ended:
+	case <-p.exited:
 	case <-time.After(Timeout):
-		p.t.Fatal("the child did not die")
+		p.t.Fatal("the child did not exit")
 	}
 }

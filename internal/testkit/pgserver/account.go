@@ -6,27 +6,27 @@ import (
 	"path/filepath"
 )
 
-// superuser is the role of own servers; its password is random.
+// superuser is the role with which this package connects to the servers that it starts.
 const superuser = "postgres"
 
-// account is as whom a server runs.
+// account is the operating system user that runs a server.
 type account struct {
-	uid, gid int
-	drop     bool // another account than the caller's
+	uid, gid   int
+	switchUser bool // the account differs from the caller's
 }
 
-// own gives a file or folder to the account.
-func (a account) own(path string) error {
-	if !a.drop {
+// chown makes the account the owner of a file or directory.
+func (a account) chown(path string) error {
+	if !a.switchUser {
 		return nil
 	}
 	return os.Chown(path, a.uid, a.gid)
 }
 
-// canEnter says whether the account may pass through every folder of a path.
-// The home of root, for one, keeps others out.
-func (a account) canEnter(path string) error {
-	if !a.drop {
+// checkAccess returns an error unless the account can enter every directory of path. Root's home directory, for
+// example, is usually closed to other users.
+func (a account) checkAccess(path string) error {
+	if !a.switchUser {
 		return nil
 	}
 	for dir := path; ; dir = filepath.Dir(dir) {
@@ -35,7 +35,7 @@ func (a account) canEnter(path string) error {
 			return err
 		}
 		if info.Mode().Perm()&0o001 == 0 && ownerOf(info) != a.uid {
-			return fmt.Errorf("%s keeps the user of the server out", dir)
+			return fmt.Errorf("the server's user cannot enter %s", dir)
 		}
 		if dir == filepath.Dir(dir) {
 			return nil
@@ -43,14 +43,14 @@ func (a account) canEnter(path string) error {
 	}
 }
 
-// tempBase is the folder for throw-away servers: the usual one, unless the
-// server's account cannot enter it.
+// tempBase returns the parent directory for temporary servers: the first standard temporary directory that the account
+// can enter.
 func (a account) tempBase() (string, error) {
 	var first error
 	for _, dir := range []string{os.TempDir(), "/var/tmp", "/tmp"} {
 		real, err := filepath.EvalSymlinks(dir)
 		if err == nil {
-			err = a.canEnter(real)
+			err = a.checkAccess(real)
 		}
 		if err == nil {
 			return real, nil
@@ -59,5 +59,5 @@ func (a account) tempBase() (string, error) {
 			first = err
 		}
 	}
-	return "", fmt.Errorf("no temporary folder for a server: %w", first)
+	return "", fmt.Errorf("find a temporary directory for the server: %w", first)
 }

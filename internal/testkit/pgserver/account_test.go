@@ -12,12 +12,12 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// Machines without a user postgres have nobody.
-func TestServerAsNobody(t *testing.T) {
+// The user "nobody" is the fallback on machines that have no user "postgres".
+func TestServerRunsAsFallbackUser(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	as := account{uid: os.Geteuid(), gid: os.Getegid()}
-	if as.uid == 0 { // others cannot change to another user, and need not
+	if as.uid == 0 { // only root can, and must, switch users
 		u, err := user.Lookup("nobody")
 		if err != nil {
 			t.Fatal(err)
@@ -26,7 +26,7 @@ func TestServerAsNobody(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		as = account{uid: int(uint32(uid)), gid: int(uint32(uid)), drop: true}
+		as = account{uid: int(uint32(uid)), gid: int(uint32(uid)), switchUser: true}
 	}
 	s, err := startAs(t.Context(), as, Options{})
 	if err != nil {
@@ -38,7 +38,7 @@ func TestServerAsNobody(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := int(info.Sys().(*syscall.Stat_t).Uid); got != as.uid || info.Mode().Perm() != 0o700 {
-		t.Errorf("the data belongs to %d with mode %o, want %d and 700", got, info.Mode().Perm(), as.uid)
+		t.Errorf("the data directory has owner %d and mode %o, want %d and 700", got, info.Mode().Perm(), as.uid)
 	}
 	if _, err := pingOnce(t.Context(), s.URL()); err != nil {
 		t.Error(err)

@@ -16,11 +16,11 @@ import (
 // minMajor is the oldest PostgreSQL that Daybook runs on.
 const minMajor = 15
 
-// Binaries are the programs of one PostgreSQL installation.
+// Binaries describes one PostgreSQL installation.
 type Binaries struct {
 	// Dir holds initdb, postgres and pg_ctl.
 	Dir string
-	// Version is what postgres says of itself, e.g. "15.18".
+	// Version is the version that postgres reports, e.g. "15.18".
 	Version string
 	// Major is the major version, e.g. 15.
 	Major int
@@ -30,9 +30,9 @@ func (b Binaries) path(program string) string { return filepath.Join(b.Dir, prog
 
 var versionText = regexp.MustCompile(`\(PostgreSQL\) ((\d+)\S*)`)
 
-// FindBinaries returns the installations of version 15 or newer: first the one
-// in PATH, then that of pg_config, then the others with the newest first. The
-// error is a *NotHereError and says what was found instead.
+// FindBinaries returns the installations of version 15 or newer, in order of preference: the one in PATH, the one that
+// pg_config names, and then those in standard directories. If there are none, it returns an [*UnavailableError] that
+// lists any unusable ones.
 func FindBinaries(ctx context.Context) ([]Binaries, error) {
 	return pickBinaries(ctx, binaryDirs(ctx), readVersion)
 }
@@ -48,7 +48,7 @@ func BinariesIn(ctx context.Context, dir string) (Binaries, error) {
 
 func pickBinaries(ctx context.Context, dirs []string, version func(context.Context, string) (string, error)) ([]Binaries, error) {
 	var found []Binaries
-	var refused []string
+	var reasons []string
 	seen := map[string]bool{}
 	for _, dir := range dirs {
 		real, err := filepath.EvalSymlinks(dir)
@@ -61,17 +61,17 @@ func pickBinaries(ctx context.Context, dirs []string, version func(context.Conte
 		}
 		text, err := version(ctx, filepath.Join(dir, "postgres"))
 		if err != nil {
-			refused = append(refused, fmt.Sprintf("%s does not run (%v)", dir, err))
+			reasons = append(reasons, fmt.Sprintf("%s does not run (%v)", dir, err))
 			continue
 		}
 		m := versionText.FindStringSubmatch(text)
 		if m == nil {
-			refused = append(refused, fmt.Sprintf("%s does not tell its version", dir))
+			reasons = append(reasons, fmt.Sprintf("%s does not report its version", dir))
 			continue
 		}
 		major, _ := strconv.Atoi(m[2])
 		if major < minMajor {
-			refused = append(refused, fmt.Sprintf("%s is version %s", dir, m[1]))
+			reasons = append(reasons, fmt.Sprintf("%s is version %s", dir, m[1]))
 			continue
 		}
 		found = append(found, Binaries{Dir: dir, Version: m[1], Major: major})
@@ -79,10 +79,10 @@ func pickBinaries(ctx context.Context, dirs []string, version func(context.Conte
 	if len(found) > 0 {
 		return found, nil
 	}
-	if len(refused) > 0 {
-		return nil, notHere("none of version %d or newer: %s", minMajor, strings.Join(refused, ", "))
+	if len(reasons) > 0 {
+		return nil, unavailable("no installation of version %d or newer: %s", minMajor, strings.Join(reasons, ", "))
 	}
-	return nil, notHere("initdb, postgres and pg_ctl are not in PATH, pg_config's folder, /usr/lib/postgresql, Homebrew's folders or Postgres.app")
+	return nil, unavailable("initdb, postgres and pg_ctl are not in PATH, pg_config's directory, /usr/lib/postgresql, Homebrew or Postgres.app")
 }
 
 func missingProgram(dir string) string {
@@ -101,11 +101,11 @@ func readVersion(ctx context.Context, postgres string) (string, error) {
 	return string(out), err
 }
 
-// binaryDirs lists the folders to look into, in order of preference.
+// binaryDirs returns the directories to search, in order of preference.
 func binaryDirs(ctx context.Context) []string {
 	var dirs []string
 	if p, err := exec.LookPath("postgres"); err == nil {
-		// A link in PATH leads to the folder that has all of the programs.
+		// PATH may hold a symlink to postgres alone. Its target's directory has the other programs.
 		if real, err := filepath.EvalSymlinks(p); err == nil {
 			dirs = append(dirs, filepath.Dir(real), filepath.Dir(p))
 		}
@@ -120,10 +120,11 @@ func binaryDirs(ctx context.Context) []string {
 	return append(dirs, installDirs("/")...)
 }
 
-// installDirs lists the standard installation folders that exist under root.
+// installDirs returns the standard installation directories that exist under root. Within each location, newer versions
+// come first.
 func installDirs(root string) []string {
 	var dirs []string
-	version := func(dir string) int { return folderNumber(strings.TrimPrefix(dir, root)) }
+	version := func(dir string) int { return firstNumber(strings.TrimPrefix(dir, root)) }
 	for _, pattern := range []string{
 		"/usr/lib/postgresql/*/bin",
 		"/usr/pgsql-*/bin",
@@ -145,13 +146,13 @@ func installDirs(root string) []string {
 
 var digits = regexp.MustCompile(`\d+`)
 
-func folderNumber(path string) int {
+func firstNumber(path string) int {
 	n, _ := strconv.Atoi(digits.FindString(path))
 	return n
 }
 
-// cleanEnv is the environment for PostgreSQL's programs: none of the caller's
-// PG… settings may reach a server of our own.
+// cleanEnv returns the environment for PostgreSQL's programs. It omits the caller's PG*, DAYBOOK_* and locale
+// variables, so that they cannot affect the server.
 func cleanEnv(home string) []string {
 	env := []string{"LC_ALL=C", "HOME=" + home}
 	for _, kv := range os.Environ() {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func installation(t *testing.T, programs ...string) string {
+func fakeInstallation(t *testing.T, programs ...string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for _, p := range programs {
@@ -23,7 +23,7 @@ func installation(t *testing.T, programs ...string) string {
 func TestPickBinaries(t *testing.T) {
 	t.Parallel()
 	all := []string{"initdb", "postgres", "pg_ctl"}
-	client, old, beta, good := installation(t, "pg_ctl"), installation(t, all...), installation(t, all...), installation(t, all...)
+	client, old, beta, good := fakeInstallation(t, "pg_ctl"), fakeInstallation(t, all...), fakeInstallation(t, all...), fakeInstallation(t, all...)
 	version := func(_ context.Context, postgres string) (string, error) {
 		return map[string]string{
 			old:  "postgres (PostgreSQL) 14.9\n",
@@ -41,16 +41,16 @@ func TestPickBinaries(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 
-	var no *NotHereError
-	if _, err := pickBinaries(t.Context(), []string{client, old}, version); !errors.As(err, &no) || !strings.Contains(no.Reason, "is version 14.9") {
-		t.Errorf("old only: got %v", err)
+	var unavailableErr *UnavailableError
+	if _, err := pickBinaries(t.Context(), []string{client, old}, version); !errors.As(err, &unavailableErr) || !strings.Contains(unavailableErr.Reason, "is version 14.9") {
+		t.Errorf("only an old version: got %v, want an UnavailableError that names it", err)
 	}
-	if _, err := pickBinaries(t.Context(), []string{client}, version); !errors.As(err, &no) || !strings.Contains(no.Reason, "not in PATH") {
-		t.Errorf("none: got %v", err)
+	if _, err := pickBinaries(t.Context(), []string{client}, version); !errors.As(err, &unavailableErr) || !strings.Contains(unavailableErr.Reason, "not in PATH") {
+		t.Errorf("no installation: got %v, want an UnavailableError", err)
 	}
 }
 
-func TestCleanEnvKeepsSettingsOut(t *testing.T) {
+func TestCleanEnvOmitsSettings(t *testing.T) {
 	t.Setenv("PGPORT", "1")
 	t.Setenv("LC_MESSAGES", "de_DE.UTF-8")
 	t.Setenv("DAYBOOK_DATABASE_URL", "postgres://u:secret@h/d")
@@ -58,25 +58,25 @@ func TestCleanEnvKeepsSettingsOut(t *testing.T) {
 	env := strings.Join(cleanEnv("/home"), "\n")
 	for _, bad := range []string{"PGPORT", "LC_MESSAGES", "secret"} {
 		if strings.Contains(env, bad) {
-			t.Errorf("%s is passed on", bad)
+			t.Errorf("the environment contains %s", bad)
 		}
 	}
 	if !strings.Contains(env, "KEPT_ANYWAY=1") || !strings.Contains(env, "HOME=/home") {
-		t.Errorf("lost what is needed: %s", env)
+		t.Errorf("the environment lacks KEPT_ANYWAY or HOME: %s", env)
 	}
 }
 
-func TestAccountKeepsOutOfClosedFolders(t *testing.T) {
+func TestCheckAccessRejectsPrivateDir(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if err := os.Chmod(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	other := account{uid: os.Getuid() + 12345, drop: true}
-	if err := other.canEnter(dir); err == nil || !strings.Contains(err.Error(), dir) {
-		t.Errorf("a closed folder was accepted: %v", err)
+	other := account{uid: os.Getuid() + 12345, switchUser: true}
+	if err := other.checkAccess(dir); err == nil || !strings.Contains(err.Error(), dir) {
+		t.Errorf("got %v, want an error that names the inaccessible directory", err)
 	}
-	if err := (account{}).canEnter(dir); err != nil {
-		t.Errorf("the caller's own account: %v", err)
+	if err := (account{}).checkAccess(dir); err != nil {
+		t.Errorf("the caller's own account: got %v, want access", err)
 	}
 }

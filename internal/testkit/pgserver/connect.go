@@ -19,33 +19,32 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// envPatience bounds how long a server named by a URL may take to answer.
-const envPatience = 10 * time.Second
+// envTimeout is how long the server in an environment variable may take to respond.
+const envTimeout = 10 * time.Second
 
-// FromEnv takes the server that the environment variable names. A variable that
-// is set but whose server does not answer is an error, not a reason to look on:
-// whoever set it means that server.
+// FromEnv returns a source for the server whose URL is in an environment variable. If the variable is set but the
+// server is unreachable, the search fails rather than use a different server.
 func FromEnv(variable string) Source {
 	return Source{Name: variable, Open: func(ctx context.Context) (Handle, error) {
 		text := os.Getenv(variable)
 		if text == "" {
-			return Handle{}, notHere("not set")
+			return Handle{}, unavailable("not set")
 		}
 		cfg, err := pgconn.ParseConfig(text)
 		if err != nil {
-			// The parser's text may quote the URL with its password.
-			return Handle{}, errors.New("is set but is not a connection URL; want postgres://user:password@host:port/database")
+			// The parser's error may quote the URL, including the password.
+			return Handle{}, errors.New("the value is not a connection URL; want postgres://user:password@host:port/database")
 		}
 		where := fmt.Sprintf("%s/%s", net.JoinHostPort(cfg.Host, strconv.Itoa(int(cfg.Port))), cfg.Database)
-		version, err := ping(ctx, text, envPatience)
+		version, err := ping(ctx, text, envTimeout)
 		if err != nil {
-			return Handle{}, fmt.Errorf("is set, but %s does not answer: %w; start that server or unset the variable", where, redact(err, cfg.Password))
+			return Handle{}, fmt.Errorf("connect to %s: %w; start that server or unset the variable", where, redact(err, cfg.Password))
 		}
 		return Handle{URL: text, Detail: fmt.Sprintf("version %s at %s", version, where)}, nil
 	}}
 }
 
-// redact keeps a password out of a printed error, whoever put it there.
+// redact removes password from the text of err.
 func redact(err error, password string) error {
 	if password == "" {
 		return err
@@ -57,17 +56,16 @@ func redact(err error, password string) error {
 	return errors.New(clean)
 }
 
-// ping connects until a server answers, patience ends or an answer says that
-// waiting will not help. It returns the server's version.
-func ping(ctx context.Context, text string, patience time.Duration) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// ping connects to a server and returns its version. While the server is starting up, it retries until timeout.
+func ping(ctx context.Context, text string, timeout time.Duration) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		version, err := pingOnce(ctx, text)
 		if err == nil {
 			return version, nil
 		}
-		// 57P03: starting up or recovering, the only answer worth waiting for.
+		// 57P03 (cannot_connect_now) means starting up or recovering. No other error is temporary.
 		var pg *pgconn.PgError
 		if !errors.As(err, &pg) || pg.Code != "57P03" {
 			return "", err
@@ -84,13 +82,12 @@ func pingOnce(ctx context.Context, text string) (string, error) {
 		return "", err
 	}
 	version := conn.PgConn().ParameterStatus("server_version")
-	// The connection has done its work; how it ends does not matter.
 	_ = conn.Close(ctx)
 	return version, nil
 }
 
-// freePort asks the system for a port nobody listens on. Somebody may take it
-// before the server does: callers try again with another.
+// freePort returns an unused port. Another process may bind it before the server does, so callers must be able to
+// retry.
 func freePort() (int, error) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -110,7 +107,7 @@ func portIsFree(port int) bool {
 
 func newPassword() string {
 	var b [18]byte
-	_, _ = rand.Read(b[:]) // never fails: the runtime aborts instead
+	_, _ = rand.Read(b[:]) // never fails
 	return hex.EncodeToString(b[:])
 }
 

@@ -17,15 +17,14 @@ import (
 
 const (
 	containerImage = "postgres:17-alpine"
-	// enginePatience is how long a container engine may take to answer at all.
-	enginePatience = 3 * time.Second
-	// containerPatience bounds pulling the image and starting the container.
-	containerPatience = 5 * time.Minute
+	// engineTimeout is how long a container engine may take to respond.
+	engineTimeout = 3 * time.Second
+	// containerTimeout limits pulling the image and starting the container.
+	containerTimeout = 5 * time.Minute
 )
 
-// Container starts a throw-away server in a container of Docker or Podman, by
-// their command line. It is removed when the handle is closed or this process
-// ends.
+// Container returns a source that starts a temporary server with the docker or podman command. The container is removed
+// when the handle is closed or this process exits.
 func Container() Source {
 	return Source{Name: "container engine", Open: func(ctx context.Context) (Handle, error) {
 		engine, err := findEngine(ctx)
@@ -54,45 +53,46 @@ func Container() Source {
 	}}
 }
 
-// containerScript removes the container when the pipe ends without "closed".
+// containerScript is a watcher that runs its arguments, a remove command, unless it reads "closed" from its input.
 const containerScript = `
 trap '' HUP INT TERM QUIT
 read -r line
 [ "$line" = closed ] || exec "$@"
 `
 
-// KeptContainer is the kept server in a container with a volume of its own; both
-// stay when the program ends.
-func KeptContainer(opts KeptOptions) Source {
+// PersistentContainer returns a source that runs the persistent server in a container. The container and its volume
+// outlive the program.
+func PersistentContainer(opts KeptOptions) Source {
 	return Source{Name: "container engine", Open: func(ctx context.Context) (Handle, error) {
 		engine, err := findEngine(ctx)
 		if err != nil {
 			return Handle{}, err
 		}
-		k := &kept{dir: opts.Dir}
-		if k.dir == "" {
-			if k.dir, err = KeptDir(); err != nil {
+		p := &persistentServer{dir: opts.Dir}
+		if p.dir == "" {
+			if p.dir, err = PersistentDir(); err != nil {
 				return Handle{}, err
 			}
 		}
-		if err := os.MkdirAll(k.dir, 0o700); err != nil {
-			return Handle{}, noFolder(err)
+		if err := os.MkdirAll(p.dir, 0o700); err != nil {
+			return Handle{}, withDirRemedy(err)
 		}
-		password, err := k.containerPassword()
+		password, err := p.containerPassword()
 		if err != nil {
 			return Handle{}, err
 		}
 		name := "daybook-dev-" + strconv.Itoa(os.Geteuid())
-		if _, err := engineRun(ctx, engine, nil, "start", name); err == nil {
-			return awaitContainer(ctx, engine, name, password, keptDatabase)
+		if _, err := runEngine(ctx, engine, nil, "start", name); err == nil {
+			return awaitContainer(ctx, engine, name, password, persistentDatabase)
 		}
-		return runContainer(ctx, engine, name, password, keptDatabase, "-v", name+":/var/lib/postgresql/data")
+		return runContainer(ctx, engine, name, password, persistentDatabase, "-v", name+":/var/lib/postgresql/data")
 	}}
 }
 
-// containerPassword is made once: the volume remembers the first one.
-func (k *kept) containerPassword() (string, error) {
-	file := filepath.Join(k.dir, "container.password")
+// containerPassword returns the stored password, creating it on first use. It must not change, because the volume
+// retains the password with which it was initialized.
+func (p *persistentServer) containerPassword() (string, error) {
+	file := filepath.Join(p.dir, "container.password")
 	text, err := os.ReadFile(file)
 	if err == nil {
 		return strings.TrimSpace(string(text)), nil
@@ -104,34 +104,34 @@ func (k *kept) containerPassword() (string, error) {
 	return password, os.WriteFile(file, []byte(password+"\n"), 0o600)
 }
 
-// findEngine returns the first engine that answers in time.
+// findEngine returns the path of the first container engine that responds in time.
 func findEngine(ctx context.Context) (string, error) {
-	var refused []string
+	var reasons []string
 	for _, name := range []string{"docker", "podman"} {
 		path, err := exec.LookPath(name)
 		if err != nil {
-			refused = append(refused, name+" is not installed")
+			reasons = append(reasons, name+" is not installed")
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, enginePatience)
-		_, err = engineRun(ctx, path, nil, "ps", "-q")
-		late := ctx.Err() != nil
+		ctx, cancel := context.WithTimeout(ctx, engineTimeout)
+		_, err = runEngine(ctx, path, nil, "ps", "-q")
+		timedOut := ctx.Err() != nil
 		cancel()
 		switch {
 		case err == nil:
 			return path, nil
-		case late:
-			refused = append(refused, fmt.Sprintf("%s does not answer within %s", name, enginePatience))
+		case timedOut:
+			reasons = append(reasons, fmt.Sprintf("%s did not respond within %s", name, engineTimeout))
 		default:
-			refused = append(refused, name+" is installed, but its engine does not run")
+			reasons = append(reasons, name+" is installed, but not running")
 		}
 	}
-	return "", notHere("%s", strings.Join(refused, ", "))
+	return "", unavailable("%s", strings.Join(reasons, ", "))
 }
 
-// engineRun runs the engine's command line. The password goes by environment:
-// arguments can be read by every user.
-func engineRun(ctx context.Context, engine string, env []string, args ...string) (string, error) {
+// runEngine runs a command of the container engine. Pass passwords in env, because every user can read a process's
+// arguments.
+func runEngine(ctx context.Context, engine string, env []string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, engine, args...)
 	cmd.Env = append(os.Environ(), env...)
 	cmd.WaitDelay = time.Second
@@ -143,35 +143,35 @@ func engineRun(ctx context.Context, engine string, env []string, args ...string)
 }
 
 func runContainer(ctx context.Context, engine, name, password, database string, flags ...string) (Handle, error) {
-	ctx, cancel := context.WithTimeout(ctx, containerPatience)
+	ctx, cancel := context.WithTimeout(ctx, containerTimeout)
 	defer cancel()
 	args := append([]string{"run", "-d", "--name", name, "-p", "127.0.0.1::5432",
 		"-e", "POSTGRES_PASSWORD", "-e", "POSTGRES_DB=" + database}, flags...)
 	args = append(args, containerImage, "-c", "max_connections=300", "-c", "max_prepared_transactions=100")
-	if _, err := engineRun(ctx, engine, []string{"POSTGRES_PASSWORD=" + password}, args...); err != nil {
+	if _, err := runEngine(ctx, engine, []string{"POSTGRES_PASSWORD=" + password}, args...); err != nil {
 		return Handle{}, err
 	}
 	return awaitContainer(ctx, engine, name, password, database)
 }
 
-// awaitContainer asks for the port and connects until the server answers. The
-// image starts a server twice at first, the first time without network.
+// awaitContainer looks up the container's port and waits until the server accepts connections. On its first start, the
+// image runs a server without networking before the real one.
 func awaitContainer(ctx context.Context, engine, name, password, database string) (Handle, error) {
-	out, err := engineRun(ctx, engine, nil, "port", name, "5432/tcp")
+	out, err := runEngine(ctx, engine, nil, "port", name, "5432/tcp")
 	if err != nil {
 		return Handle{}, err
 	}
 	first, _, _ := strings.Cut(strings.TrimSpace(out), "\n")
 	_, text, err := net.SplitHostPort(first)
 	if err != nil {
-		return Handle{}, fmt.Errorf("%s port %s: %q is no address", filepath.Base(engine), name, first)
+		return Handle{}, fmt.Errorf("%s port %s: invalid address %q", filepath.Base(engine), name, first)
 	}
 	port, err := strconv.Atoi(text)
 	if err != nil {
-		return Handle{}, fmt.Errorf("%s port %s: %q is no port", filepath.Base(engine), name, text)
+		return Handle{}, fmt.Errorf("%s port %s: invalid port %q", filepath.Base(engine), name, text)
 	}
 	u := localURL(port, password, database)
-	ctx, cancel := context.WithTimeout(ctx, startPatience)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
 		version, err := pingOnce(ctx, u)
@@ -179,7 +179,7 @@ func awaitContainer(ctx context.Context, engine, name, password, database string
 			return Handle{URL: u, Detail: fmt.Sprintf("%s container %s, version %s at 127.0.0.1:%d", filepath.Base(engine), name, version, port)}, nil
 		}
 		if !backoff.Sleep(ctx, 100*time.Millisecond) {
-			return Handle{}, fmt.Errorf("container %s: no connection to 127.0.0.1:%d: %w", name, port, redact(err, password))
+			return Handle{}, fmt.Errorf("container %s: connect to 127.0.0.1:%d: %w", name, port, redact(err, password))
 		}
 	}
 }

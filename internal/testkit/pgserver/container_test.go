@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// fakeEngine puts a docker into PATH that writes down its arguments and runs the
-// given shell text. Podman is not to be found.
+// fakeEngine puts a fake docker in PATH, which logs its arguments and runs script. It also adds a podman that always
+// fails.
 func fakeEngine(t *testing.T, script string) (calls func() string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -37,22 +37,22 @@ func fakeEngine(t *testing.T, script string) (calls func() string) {
 	}
 }
 
-func TestContainerEngineThatDoesNotAnswer(t *testing.T) {
+func TestContainerEngineTimeout(t *testing.T) {
 	testscale.Long(t)
 	fakeEngine(t, "exec sleep 60\n")
 	_, err := pgserver.Container().Open(t.Context())
-	var no *pgserver.NotHereError
-	if !errors.As(err, &no) || !strings.Contains(no.Reason, "docker does not answer within 3s") ||
-		!strings.Contains(no.Reason, "podman is installed, but its engine does not run") {
-		t.Errorf("got %v", err)
+	var unavailableErr *pgserver.UnavailableError
+	if !errors.As(err, &unavailableErr) || !strings.Contains(unavailableErr.Reason, "docker did not respond within 3s") ||
+		!strings.Contains(unavailableErr.Reason, "podman is installed, but not running") {
+		t.Errorf("got %v, want an UnavailableError with a reason for each engine", err)
 	}
 }
 
-// The engine is fake, the server behind the port it names is real and takes the
-// password that came by environment, as the image does.
+// The fake engine reports the port of a real server. Like the image, it sets that server's password from the
+// environment.
 func TestContainerIsUsedAndRemoved(t *testing.T) {
 	testscale.Long(t)
-	s := startIn(t, openFolder(t), pgserver.Options{})
+	s := startIn(t, accessibleDir(t), pgserver.Options{})
 	u, err := url.Parse(s.URL())
 	if err != nil {
 		t.Fatal(err)
@@ -71,14 +71,14 @@ esac
 		t.Fatal(err)
 	}
 	if got := query(t, h.URL, "SELECT 'answers'"); got != "answers" {
-		t.Errorf("reads %q", got)
+		t.Errorf("got %q, want answers", got)
 	}
 	password, err := os.ReadFile(secret)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if p := strings.TrimSpace(string(password)); len(p) < 20 || strings.Contains(calls(), p) || strings.Contains(h.Detail, p) {
-		t.Errorf("the password has %d characters, or is visible", len(p))
+		t.Errorf("the password (%d characters) is too short, or appears in the arguments or in Detail", len(p))
 	}
 	if err := h.Close(); err != nil {
 		t.Fatal(err)
@@ -86,7 +86,7 @@ esac
 	log := calls()
 	for _, want := range []string{"run -d --name daybook-test-", "-p 127.0.0.1::5432", "--rm", "rm -f -v daybook-test-"} {
 		if !strings.Contains(log, want) {
-			t.Errorf("the engine was not asked for %q:\n%s", want, log)
+			t.Errorf("the engine's arguments lack %q:\n%s", want, log)
 		}
 	}
 }

@@ -7,31 +7,28 @@ import (
 	"os"
 )
 
-// The environment variables that name a server. Tests never look at RunVariable:
-// it may name a database that somebody needs.
+// These environment variables hold a server's URL. Tests never use RunVariable, because its database may hold real
+// data.
 const (
 	RunVariable  = "DAYBOOK_DATABASE_URL"
 	TestVariable = "DAYBOOK_TEST_DATABASE_URL"
 )
 
-// AnnouncedVariable is set to 1 for a program whose caller has found the server
-// and said so: it does not print a line of its own.
+// AnnouncedVariable suppresses the line that [ForRun] prints. A parent process that has already printed it sets the
+// variable to 1.
 const AnnouncedVariable = "DAYBOOK_SERVER_ANNOUNCED"
 
-// RunSources is where programs look for a server: the URL in
-// DAYBOOK_DATABASE_URL, the user's kept server, a container that is kept.
+// RunSources returns the sources that programs use: DAYBOOK_DATABASE_URL, the user's persistent server, and a
+// persistent container.
 func RunSources() []Source {
-	return []Source{FromEnv(RunVariable), Kept(KeptOptions{}), KeptContainer(KeptOptions{})}
+	return []Source{FromEnv(RunVariable), Kept(KeptOptions{}), PersistentContainer(KeptOptions{})}
 }
 
-// ForRun finds the database of a program that runs for a user: the one that
-// DAYBOOK_DATABASE_URL names, else the database "daybook" of the kept server,
-// which is started where needed and stays, else a kept container. It prints one
-// line to out that says which was taken and why the earlier ones were not.
+// ForRun finds the database for a command or example, using [RunSources]. It prints one line to out that describes the
+// chosen server and the skipped sources.
 //
-// The URL contains the password: do not print it. Call release when the program
-// is done; it never stops a kept server, so that the next command finds its data.
-// A *NoServerError names the remedies; the caller prints it and exits with 1.
+// Do not print the URL, which contains the password. Call release when the program is done. It leaves a persistent
+// server running for the next command. On a [*NoServerError], the caller should print the error and exit with status 1.
 func ForRun(ctx context.Context, out io.Writer) (url string, release func(), err error) {
 	found, err := Find(ctx, RunSources()...)
 	if err != nil {
@@ -40,6 +37,6 @@ func ForRun(ctx context.Context, out io.Writer) (url string, release func(), err
 	if os.Getenv(AnnouncedVariable) != "1" {
 		fmt.Fprintln(out, found)
 	}
-	// Nothing of a kept server is released, so nothing can fail.
+	// None of these sources has anything to release, so Close cannot fail.
 	return found.URL(), func() { _ = found.Close() }, nil
 }

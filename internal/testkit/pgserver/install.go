@@ -10,13 +10,12 @@ import (
 	"time"
 )
 
-// installPatience bounds the package manager.
-const installPatience = 10 * time.Minute
+// installTimeout limits the run of the package manager.
+const installTimeout = 10 * time.Minute
 
-// SystemPackages installs PostgreSQL by the system's package manager and then
-// opens next, which finds the new binaries. It prints the command to out before
-// it runs it, runs it as root or by passwordless sudo only, and lets no cluster
-// of the system be made or started. DAYBOOK_NO_INSTALL=1 forbids it.
+// SystemPackages returns a source that installs PostgreSQL with the system's package manager and then opens next. It
+// prints the command to out first, and needs root or passwordless sudo. It does not create or start a system cluster.
+// DAYBOOK_NO_INSTALL=1 disables it.
 func SystemPackages(out io.Writer, next Source) Source {
 	return installer{
 		out:      out,
@@ -37,13 +36,12 @@ type installer struct {
 	next     Source
 }
 
-// packageManager says how one system installs the server.
+// packageManager holds the shell script that installs the server on systems that have program.
 type packageManager struct{ program, script string }
 
 var packageManagers = []packageManager{
-	// The drop-in keeps the package from making and starting a cluster on 5432.
-	// It is a file of our own, so the user's settings stay as they are, and it
-	// is removed again.
+	// A temporary drop-in file stops the package from creating and starting a cluster on port 5432, without changing
+	// the user's own settings.
 	{"apt-get", `set -e
 d=/etc/postgresql-common/createcluster.d
 f=$d/zz-daybook.conf
@@ -65,21 +63,21 @@ func (i installer) source() Source {
 		if err != nil {
 			return Handle{}, err
 		}
-		fmt.Fprintf(i.out, "PostgreSQL is not installed; running:\n  %s\n(DAYBOOK_NO_INSTALL=1 forbids this)\n",
+		fmt.Fprintf(i.out, "PostgreSQL is not installed; running:\n  %s\n(set DAYBOOK_NO_INSTALL=1 to disable this)\n",
 			strings.ReplaceAll(strings.Join(argv, " "), "\n", "\n  "))
-		ctx, cancel := context.WithTimeout(ctx, installPatience)
+		ctx, cancel := context.WithTimeout(ctx, installTimeout)
 		defer cancel()
 		if err := i.run(ctx, i.out, argv...); err != nil {
-			return Handle{}, notHere("%s failed: %v", argv[0], err)
+			return Handle{}, unavailable("%s failed: %v", argv[0], err)
 		}
 		return i.next.Open(ctx)
 	}}
 }
 
-// command is what would be run, or why nothing may be.
+// command returns the install command, or an UnavailableError if installing is disabled or impossible.
 func (i installer) command(ctx context.Context) ([]string, error) {
 	if i.getenv("DAYBOOK_NO_INSTALL") == "1" {
-		return nil, notHere("forbidden by DAYBOOK_NO_INSTALL=1")
+		return nil, unavailable("disabled by DAYBOOK_NO_INSTALL=1")
 	}
 	var pm packageManager
 	for _, m := range packageManagers {
@@ -89,17 +87,17 @@ func (i installer) command(ctx context.Context) ([]string, error) {
 		}
 	}
 	if pm.program == "" {
-		return nil, notHere("none that is known here")
+		return nil, unavailable("no supported package manager was found")
 	}
 	argv := []string{"sh", "-c", pm.script}
 	if i.isRoot {
 		return argv, nil
 	}
 	if _, err := i.lookPath("sudo"); err != nil {
-		return nil, notHere("%s needs root, and sudo is not installed", pm.program)
+		return nil, unavailable("%s needs root, and sudo is not installed", pm.program)
 	}
 	if err := i.run(ctx, io.Discard, "sudo", "-n", "true"); err != nil {
-		return nil, notHere("%s needs root, and sudo asks for a password", pm.program)
+		return nil, unavailable("%s needs root, and sudo asks for a password", pm.program)
 	}
 	return append([]string{"sudo", "-n"}, argv...), nil
 }

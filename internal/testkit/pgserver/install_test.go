@@ -10,11 +10,11 @@ import (
 	"testing"
 )
 
-// fakeSystem records what would be run.
+// fakeSystem records commands instead of running them.
 type fakeSystem struct {
 	programs []string
 	env      map[string]string
-	fail     string // argv[0]+" "+argv[1] that fails
+	fail     string // commands with this prefix fail
 	ran      []string
 	out      strings.Builder
 }
@@ -33,7 +33,7 @@ func (f *fakeSystem) source(root bool) Source {
 		},
 		run: func(_ context.Context, _ io.Writer, argv ...string) error {
 			if f.out.Len() == 0 && argv[len(argv)-1] != "true" {
-				return errors.New("run before it was printed")
+				return errors.New("the command ran before it was printed")
 			}
 			line := strings.Join(argv, " ")
 			f.ran = append(f.ran, line)
@@ -42,7 +42,7 @@ func (f *fakeSystem) source(root bool) Source {
 			}
 			return nil
 		},
-		next: Source{Name: "own server", Open: func(context.Context) (Handle, error) { return Handle{Detail: "fresh"}, nil }},
+		next: Source{Name: "temporary server", Open: func(context.Context) (Handle, error) { return Handle{Detail: "fresh"}, nil }},
 	}.source()
 }
 
@@ -53,8 +53,8 @@ func TestInstallReasons(t *testing.T) {
 		root   bool
 		reason string
 	}{
-		"forbidden":         {fakeSystem{programs: []string{"apt-get"}, env: map[string]string{"DAYBOOK_NO_INSTALL": "1"}}, true, "forbidden by DAYBOOK_NO_INSTALL=1"},
-		"no manager":        {fakeSystem{}, true, "none that is known here"},
+		"forbidden":         {fakeSystem{programs: []string{"apt-get"}, env: map[string]string{"DAYBOOK_NO_INSTALL": "1"}}, true, "disabled by DAYBOOK_NO_INSTALL=1"},
+		"no manager":        {fakeSystem{}, true, "no supported package manager was found"},
 		"user without sudo": {fakeSystem{programs: []string{"dnf"}}, false, "dnf needs root, and sudo is not installed"},
 		"sudo asks":         {fakeSystem{programs: []string{"apk", "sudo"}, fail: "sudo -n true"}, false, "apk needs root, and sudo asks for a password"},
 		"install fails":     {fakeSystem{programs: []string{"apk"}, fail: "sh -c"}, true, "sh failed: exit status 100"},
@@ -62,8 +62,8 @@ func TestInstallReasons(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			_, err := c.system.source(c.root).Open(t.Context())
-			var no *NotHereError
-			if !errors.As(err, &no) || no.Reason != c.reason {
+			var unavailableErr *UnavailableError
+			if !errors.As(err, &unavailableErr) || unavailableErr.Reason != c.reason {
 				t.Errorf("got %v, want %q", err, c.reason)
 			}
 		})
@@ -75,19 +75,18 @@ func TestInstallPrintsRunsAndOpens(t *testing.T) {
 	f := fakeSystem{programs: []string{"sudo", "apt-get"}}
 	h, err := f.source(false).Open(t.Context())
 	if err != nil || h.Detail != "fresh" {
-		t.Fatalf("got %+v, %v", h, err)
+		t.Fatalf("Open = %+v, %v, want the handle of the next source", h, err)
 	}
 	if len(f.ran) != 2 || !strings.HasPrefix(f.ran[1], "sudo -n sh -c ") || !strings.Contains(f.ran[1], "apt-get install -y postgresql") {
-		t.Errorf("ran %q", f.ran)
+		t.Errorf("ran %q, want a sudo check and then apt-get under sudo", f.ran)
 	}
 	if !strings.Contains(f.out.String(), "apt-get install -y postgresql") {
 		t.Errorf("the command was not printed:\n%s", f.out.String())
 	}
 }
 
-// The Debian script, with a fake apt-get: the drop-in is there while the package
-// is installed, forbids the cluster, and is gone afterwards.
-func TestInstallOnDebianForbidsTheClusterAndCleansUp(t *testing.T) {
+// The Debian script's drop-in file must disable the default cluster during the installation, and be removed afterwards.
+func TestDebianInstallCreatesNoCluster(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
 	// The fake is a shell function. A new file can be busy (ETXTBSY) while another test forks, and the shell would
@@ -97,7 +96,7 @@ func TestInstallOnDebianForbidsTheClusterAndCleansUp(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", fake+script)
 	out, err := cmd.CombinedOutput()
 	if err != nil || string(out) != "create_main_cluster = false\n" {
-		t.Fatalf("got %q, %v", out, err)
+		t.Fatalf("the script printed %q (error %v), want the drop-in's contents", out, err)
 	}
 	left, err := os.ReadDir(root)
 	if err != nil || len(left) != 0 {

@@ -16,19 +16,19 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// keptDatabase is the database of the kept server that programs use.
-const keptDatabase = "daybook"
+// persistentDatabase is the database that programs use on the persistent server.
+const persistentDatabase = "daybook"
 
-// KeptOptions describe the kept server. The zero value is the one of this user.
+// PersistentOptions configures the persistent server. The zero value selects the current user's server.
 type KeptOptions struct {
-	// Dir holds its data, state and lock. Default: KeptDir.
+	// Dir holds the server's data, state file and lock file. Default: [PersistentDir].
 	Dir string
 }
 
-// KeptDir is the folder of this user's kept server: DAYBOOK_SERVER_DIR when that
-// is set, /var/lib/daybook-dev for root (whose home the server's user cannot
-// enter), else daybook/server in the user's cache folder.
-func KeptDir() (string, error) {
+// PersistentDir returns the directory of the current user's persistent server. DAYBOOK_SERVER_DIR overrides the
+// default, which is daybook/server in the user's cache directory. For root the default is /var/lib/daybook-dev, because
+// the server's user cannot enter root's home.
+func PersistentDir() (string, error) {
 	if dir := os.Getenv("DAYBOOK_SERVER_DIR"); dir != "" {
 		return filepath.Abs(dir)
 	}
@@ -37,156 +37,156 @@ func KeptDir() (string, error) {
 	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
-		return "", fmt.Errorf("no folder for the kept server: %w", noFolder(err))
+		return "", fmt.Errorf("find a directory for the persistent server: %w", withDirRemedy(err))
 	}
 	return filepath.Join(cache, "daybook", "server"), nil
 }
 
-// Kept takes the user's kept server, and makes or starts it where needed. It
-// stays when the program ends; see StopKept.
+// Persistent returns a source for the user's persistent server, which it creates and starts as needed. The server
+// outlives the program; see [StopPersistent].
 func Kept(opts KeptOptions) Source {
-	return Source{Name: "own kept server", Open: func(ctx context.Context) (Handle, error) {
-		k, err := openKept(opts)
+	return Source{Name: "persistent server", Open: func(ctx context.Context) (Handle, error) {
+		p, err := newPersistentServer(opts)
 		if err != nil {
 			return Handle{}, err
 		}
-		return k.open(ctx)
+		return p.open(ctx)
 	}}
 }
 
-// StopKept stops the kept server of a folder ("" means KeptDir) and returns when
-// it has ended; its data stays. It says whether one ran.
+// StopPersistent stops the persistent server in dir, waits for it to exit, and reports whether it was running. An empty
+// dir means [PersistentDir]. The server's data is retained.
 func StopKept(ctx context.Context, dir string) (bool, error) {
-	k, err := openKept(KeptOptions{Dir: dir})
+	p, err := newPersistentServer(KeptOptions{Dir: dir})
 	if err != nil {
 		return false, fmt.Errorf("pgserver: stop: %w", err)
 	}
-	if _, err := os.Stat(k.data()); err != nil {
-		return false, nil // never made: do not make its folder either
+	if _, err := os.Stat(p.data()); err != nil {
+		return false, nil // the server was never created, so there is no lock file to open
 	}
-	unlock, err := k.lock(ctx)
+	unlock, err := p.lock(ctx)
 	if err != nil {
 		return false, fmt.Errorf("pgserver: stop: %w", err)
 	}
 	defer unlock()
-	pid := k.running()
+	pid := p.runningPID()
 	if pid == 0 {
 		return false, nil
 	}
 	if err := stopFast(pid); err != nil {
 		return false, fmt.Errorf("pgserver: stop process %d: %w", pid, err)
 	}
-	if !waitGone(pid, startPatience) {
-		return false, fmt.Errorf("pgserver: stop process %d: it still runs after %s", pid, startPatience)
+	if !waitForExit(pid, startTimeout) {
+		return false, fmt.Errorf("pgserver: stop process %d: still running after %s", pid, startTimeout)
 	}
 	return true, nil
 }
 
-// kept is a kept server on disk, running or not.
-type kept struct {
+// persistentServer is the persistent server's directory. The server need not be running.
+type persistentServer struct {
 	dir string
 	as  account
 }
 
-// keptState is what commands share. It is written before the data folder gets
-// its name, so that there is no data folder without it.
-type keptState struct {
+// persistentState is the content of the state file that commands share. It is written before the data directory is
+// renamed into place, so a data directory always has a state file.
+type persistentState struct {
 	Port     int    `json:"port"`
 	Password string `json:"password"`
 }
 
-func openKept(opts KeptOptions) (*kept, error) {
+func newPersistentServer(opts KeptOptions) (*persistentServer, error) {
 	as, err := serverAccount()
 	if err != nil {
 		return nil, err
 	}
 	dir := opts.Dir
 	if dir == "" {
-		if dir, err = KeptDir(); err != nil {
+		if dir, err = PersistentDir(); err != nil {
 			return nil, err
 		}
 	}
-	return &kept{dir: dir, as: as}, nil
+	return &persistentServer{dir: dir, as: as}, nil
 }
 
-func (k *kept) home() string  { return filepath.Join(k.dir, "pg") } // belongs to the server's user
-func (k *kept) data() string  { return filepath.Join(k.home(), "data") }
-func (k *kept) log() string   { return filepath.Join(k.home(), "server.log") }
-func (k *kept) state() string { return filepath.Join(k.dir, "server.json") }
+func (p *persistentServer) home() string      { return filepath.Join(p.dir, "pg") } // owned by the server's user
+func (p *persistentServer) data() string      { return filepath.Join(p.home(), "data") }
+func (p *persistentServer) logPath() string   { return filepath.Join(p.home(), "server.log") }
+func (p *persistentServer) stateFile() string { return filepath.Join(p.dir, "server.json") }
 
-// open is the whole way to a server that answers, under the lock.
-func (k *kept) open(ctx context.Context) (Handle, error) {
+// open creates and starts the server if necessary, and waits until it accepts connections. It holds the lock meanwhile.
+func (p *persistentServer) open(ctx context.Context) (Handle, error) {
 	bins, err := FindBinaries(ctx)
 	if err != nil {
 		return Handle{}, err
 	}
-	if err := k.makeFolders(); err != nil {
+	if err := p.makeDirs(); err != nil {
 		return Handle{}, err
 	}
-	unlock, err := k.lock(ctx)
+	unlock, err := p.lock(ctx)
 	if err != nil {
 		return Handle{}, err
 	}
 	defer unlock()
 
-	state, err := k.makeData(ctx, bins[0])
+	state, err := p.ensureData(ctx, bins[0])
 	if err != nil {
 		return Handle{}, err
 	}
 	how := "found running"
-	if k.running() == 0 {
+	if p.runningPID() == 0 {
 		how = "started"
-		bin, err := k.matching(bins)
+		bin, err := p.matchingBinaries(bins)
 		if err != nil {
 			return Handle{}, err
 		}
-		if state, err = k.start(ctx, bin, state); err != nil {
+		if state, err = p.start(ctx, bin, state); err != nil {
 			return Handle{}, err
 		}
 	}
-	version, err := k.await(ctx, state)
+	version, err := p.await(ctx, state)
 	if err != nil {
-		return Handle{}, fmt.Errorf("port %d: %w; see %s", state.Port, redact(err, state.Password), k.log())
+		return Handle{}, fmt.Errorf("port %d: %w; see %s", state.Port, redact(err, state.Password), p.logPath())
 	}
-	if err := ensureDatabase(ctx, localURL(state.Port, state.Password, "postgres"), keptDatabase); err != nil {
+	if err := ensureDatabase(ctx, localURL(state.Port, state.Password, "postgres"), persistentDatabase); err != nil {
 		return Handle{}, err
 	}
 	return Handle{
-		URL:    localURL(state.Port, state.Password, keptDatabase),
-		Detail: fmt.Sprintf("%s, version %s at 127.0.0.1:%d, data in %s", how, version, state.Port, k.data()),
+		URL:    localURL(state.Port, state.Password, persistentDatabase),
+		Detail: fmt.Sprintf("%s, version %s at 127.0.0.1:%d, data in %s", how, version, state.Port, p.data()),
 	}, nil
 }
 
-// noFolder adds what helps when the folder of the kept server cannot be made or used.
-func noFolder(err error) error {
-	return fmt.Errorf("%w; set DAYBOOK_SERVER_DIR to a folder that you may write to, or %s", err, RunVariable)
+// withDirRemedy adds the remedy to an error about the persistent server's directory.
+func withDirRemedy(err error) error {
+	return fmt.Errorf("%w; set DAYBOOK_SERVER_DIR to a writable directory, or set %s", err, RunVariable)
 }
 
-func (k *kept) makeFolders() error {
+func (p *persistentServer) makeDirs() error {
 	mode := os.FileMode(0o700)
-	if k.as.drop {
-		mode = 0o711 // the server's user passes through, and lists nothing
+	if p.as.switchUser {
+		mode = 0o711 // the server's user can enter the directory, but not list it
 	}
-	if err := os.MkdirAll(k.dir, mode); err != nil {
-		return noFolder(err)
+	if err := os.MkdirAll(p.dir, mode); err != nil {
+		return withDirRemedy(err)
 	}
-	if err := k.as.canEnter(k.dir); err != nil {
-		return noFolder(err)
+	if err := p.as.checkAccess(p.dir); err != nil {
+		return withDirRemedy(err)
 	}
-	if err := os.MkdirAll(k.home(), 0o700); err != nil {
-		return noFolder(err)
+	if err := os.MkdirAll(p.home(), 0o700); err != nil {
+		return withDirRemedy(err)
 	}
-	if err := k.as.own(k.home()); err != nil {
-		return noFolder(err)
+	if err := p.as.chown(p.home()); err != nil {
+		return withDirRemedy(err)
 	}
 	return nil
 }
 
-// lock keeps other commands from looking or starting at the same time.
-func (k *kept) lock(ctx context.Context) (func(), error) {
-	f, err := os.OpenFile(filepath.Join(k.dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+// lock acquires the file lock that serializes commands, and returns a function that releases it.
+func (p *persistentServer) lock(ctx context.Context) (func(), error) {
+	f, err := os.OpenFile(filepath.Join(p.dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, noFolder(err)
+		return nil, withDirRemedy(err)
 	}
 	for !tryLock(f) {
 		if !backoff.Sleep(ctx, 20*time.Millisecond) {
@@ -196,66 +196,66 @@ func (k *kept) lock(ctx context.Context) (func(), error) {
 	return func() { _ = f.Close() }, nil
 }
 
-// running is the process id of the kept server, 0 when it does not run.
-func (k *kept) running() int {
-	if pid := readPID(k.data()); pid > 1 && alive(pid) && serves(pid, k.data()) {
+// runningPID returns the server's process ID, or 0 if it is not running.
+func (p *persistentServer) runningPID() int {
+	if pid := readPID(p.data()); pid > 1 && alive(pid) && servesDataDir(pid, p.data()) {
 		return pid
 	}
 	return 0
 }
 
-// makeData returns the state, after making the data folder at the first time.
-func (k *kept) makeData(ctx context.Context, bin Binaries) (keptState, error) {
-	if _, err := os.Stat(k.data()); err == nil {
-		return k.readState()
+// ensureData creates the data directory on first use, and returns the server's state.
+func (p *persistentServer) ensureData(ctx context.Context, bin Binaries) (persistentState, error) {
+	if _, err := os.Stat(p.data()); err == nil {
+		return p.readState()
 	} else if !os.IsNotExist(err) {
-		return keptState{}, err
+		return persistentState{}, err
 	}
 	port, err := freePort()
 	if err != nil {
-		return keptState{}, err
+		return persistentState{}, err
 	}
-	state := keptState{Port: port, Password: newPassword()}
-	unfinished := k.data() + ".new"
+	state := persistentState{Port: port, Password: newPassword()}
+	unfinished := p.data() + ".new"
 	if err := os.RemoveAll(unfinished); err != nil {
-		return keptState{}, err
+		return persistentState{}, err
 	}
-	if err := initdb(ctx, bin, k.as, unfinished, state.Password, true); err != nil {
-		return keptState{}, errors.Join(err, os.RemoveAll(unfinished))
+	if err := initdb(ctx, bin, p.as, unfinished, state.Password, true); err != nil {
+		return persistentState{}, errors.Join(err, os.RemoveAll(unfinished))
 	}
-	if err := k.writeState(state); err != nil {
-		return keptState{}, err
+	if err := p.writeState(state); err != nil {
+		return persistentState{}, err
 	}
-	return state, os.Rename(unfinished, k.data())
+	return state, os.Rename(unfinished, p.data())
 }
 
-func (k *kept) readState() (keptState, error) {
-	var state keptState
-	text, err := os.ReadFile(k.state())
+func (p *persistentServer) readState() (persistentState, error) {
+	var state persistentState
+	text, err := os.ReadFile(p.stateFile())
 	if err == nil {
 		err = json.Unmarshal(text, &state)
 	}
 	if err != nil {
-		return state, fmt.Errorf("the state of the server in %s cannot be read: %w; remove that folder to start anew (its data is lost)", k.dir, err)
+		return state, fmt.Errorf("read the state of the server in %s: %w; remove that directory to start over (this deletes its data)", p.dir, err)
 	}
 	return state, nil
 }
 
-func (k *kept) writeState(state keptState) error {
+func (p *persistentServer) writeState(state persistentState) error {
 	text, err := json.Marshal(state)
 	if err != nil {
 		return err
 	}
-	unfinished := k.state() + ".new"
+	unfinished := p.stateFile() + ".new"
 	if err := os.WriteFile(unfinished, text, 0o600); err != nil {
 		return err
 	}
-	return os.Rename(unfinished, k.state())
+	return os.Rename(unfinished, p.stateFile())
 }
 
-// matching picks the binaries that can read the data folder.
-func (k *kept) matching(bins []Binaries) (Binaries, error) {
-	text, err := os.ReadFile(filepath.Join(k.data(), "PG_VERSION"))
+// matchingBinaries returns the installation whose major version matches the data directory.
+func (p *persistentServer) matchingBinaries(bins []Binaries) (Binaries, error) {
+	text, err := os.ReadFile(filepath.Join(p.data(), "PG_VERSION"))
 	if err != nil {
 		return Binaries{}, err
 	}
@@ -265,17 +265,17 @@ func (k *kept) matching(bins []Binaries) (Binaries, error) {
 			return b, nil
 		}
 	}
-	return Binaries{}, fmt.Errorf("the data in %s is of version %d, of which no binaries are installed; install them, or remove %s to start anew (its data is lost)", k.data(), major, k.dir)
+	return Binaries{}, fmt.Errorf("the data in %s needs PostgreSQL %d, which is not installed; install it, or remove %s to start over (this deletes its data)", p.data(), major, p.dir)
 }
 
-// await connects until the server answers: another command may just have started
-// it, or it recovers.
-func (k *kept) await(ctx context.Context, state keptState) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, startPatience)
+// await waits until the server accepts connections, and returns its version. The server may still be starting or
+// recovering.
+func (p *persistentServer) await(ctx context.Context, state persistentState) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
 		version, err := pingOnce(ctx, localURL(state.Port, state.Password, "postgres"))
-		if err == nil || k.running() == 0 || !backoff.Sleep(ctx, 20*time.Millisecond) {
+		if err == nil || p.runningPID() == 0 || !backoff.Sleep(ctx, 20*time.Millisecond) {
 			return version, err
 		}
 	}

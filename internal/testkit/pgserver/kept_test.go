@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-func openKept(t *testing.T, dir string) pgserver.Handle {
+func openPersistent(t *testing.T, dir string) pgserver.Handle {
 	t.Helper()
 	h, err := pgserver.Kept(pgserver.KeptOptions{Dir: dir}).Open(t.Context())
 	if err != nil {
@@ -24,7 +24,7 @@ func openKept(t *testing.T, dir string) pgserver.Handle {
 	return h
 }
 
-func stopKept(t *testing.T, dir string) bool {
+func stopPersistent(t *testing.T, dir string) bool {
 	t.Helper()
 	ran, err := pgserver.StopKept(t.Context(), dir)
 	if err != nil {
@@ -33,31 +33,31 @@ func stopKept(t *testing.T, dir string) bool {
 	return ran
 }
 
-func TestKeptFolderThatCannotBeMade(t *testing.T) {
+func TestPersistentUnwritableDir(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	_, err := pgserver.Kept(pgserver.KeptOptions{Dir: filepath.Join(file, "kept")}).Open(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "set DAYBOOK_SERVER_DIR to a folder that you may write to, or DAYBOOK_DATABASE_URL") {
+	if err == nil || !strings.Contains(err.Error(), "set DAYBOOK_SERVER_DIR to a writable directory, or set DAYBOOK_DATABASE_URL") {
 		t.Errorf("got %v, want the remedy", err)
 	}
 }
 
-func TestKeptServerIsSharedAndKeepsItsData(t *testing.T) {
+func TestPersistentServerIsSharedAndDurable(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	dir := filepath.Join(openFolder(t), "kept")
-	if stopKept(t, dir) {
-		t.Error("a server that was never made was stopped")
+	dir := filepath.Join(accessibleDir(t), "kept")
+	if stopPersistent(t, dir) {
+		t.Error("StopPersistent reported a running server before one was created")
 	}
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
-		t.Errorf("stop made the folder: %v", err)
+		t.Errorf("StopPersistent created the directory: %v", err)
 	}
-	defer stopKept(t, dir)
+	defer stopPersistent(t, dir)
 
-	// Many commands at once at the first time: one server, one URL.
+	// Commands that start concurrently on first use must share one server.
 	const commands = 6
 	handles := make([]pgserver.Handle, commands)
 	var wg sync.WaitGroup
@@ -83,7 +83,7 @@ func TestKeptServerIsSharedAndKeepsItsData(t *testing.T) {
 			started++
 		}
 		if h.Close != nil {
-			t.Error("closing would stop a server that others use")
+			t.Error("the handle has a Close function, which could stop a shared server")
 		}
 	}
 	if started != 1 {
@@ -95,38 +95,38 @@ func TestKeptServerIsSharedAndKeepsItsData(t *testing.T) {
 		t.Fatal(err)
 	}
 	if password, _ := u.User.Password(); u.Path != "/daybook" || password == "" || strings.Contains(first.Detail, password) {
-		t.Errorf("path %q, or the password is missing or printed", u.Path)
+		t.Errorf("got path %q, want /daybook and a password that Detail does not show", u.Path)
 	}
 	if got := query(t, first.URL, "SHOW fsync"); got != "on" {
-		t.Errorf("fsync is %s", got)
+		t.Errorf("fsync is %s, want on", got)
 	}
 	exec(t, first.URL, `CREATE TABLE entries AS SELECT 'still here' AS text`)
 
-	if !stopKept(t, dir) || stopKept(t, dir) {
-		t.Error("the first stop must find it running, the second must not")
+	if !stopPersistent(t, dir) || stopPersistent(t, dir) {
+		t.Error("StopPersistent must return true the first time and false the second")
 	}
 
-	// Its port may be taken while it is down.
+	// Another program takes the port while the server is stopped.
 	l, err := net.Listen("tcp4", u.Host)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	second := openKept(t, dir)
+	second := openPersistent(t, dir)
 	if second.URL == first.URL {
-		t.Error("the port that another program has taken was not replaced")
+		t.Error("the server did not move to a free port")
 	}
 	if got := query(t, second.URL, `SELECT text FROM entries`); got != "still here" {
-		t.Errorf("reads %q", got)
+		t.Errorf("got %q, want the row from before the restart", got)
 	}
-	if third := openKept(t, dir); third.URL != second.URL || !strings.HasPrefix(third.Detail, "found running") {
-		t.Errorf("not found running: %s", third.Detail)
+	if third := openPersistent(t, dir); third.URL != second.URL || !strings.HasPrefix(third.Detail, "found running") {
+		t.Errorf("got %s, want the same server, already running", third.Detail)
 	}
 }
 
-func TestKeptServerOfAnotherVersion(t *testing.T) {
+func TestPersistentVersionMismatch(t *testing.T) {
 	t.Parallel()
-	dir := openFolder(t)
+	dir := accessibleDir(t)
 	data := filepath.Join(dir, "pg", "data")
 	if err := os.MkdirAll(data, 0o700); err != nil {
 		t.Fatal(err)
@@ -140,17 +140,17 @@ func TestKeptServerOfAnotherVersion(t *testing.T) {
 		}
 	}
 	_, err := pgserver.Kept(pgserver.KeptOptions{Dir: dir}).Open(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "of version 9, of which no binaries are installed") {
-		t.Errorf("got %v", err)
+	if err == nil || !strings.Contains(err.Error(), "needs PostgreSQL 9, which is not installed") {
+		t.Errorf("got %v, want an error that names the missing version", err)
 	}
 }
 
-func TestForRunPrintsOneLineAndFindsTheServerAgain(t *testing.T) {
+func TestForRunReusesServer(t *testing.T) {
 	testscale.Long(t)
-	dir := filepath.Join(openFolder(t), "kept")
+	dir := filepath.Join(accessibleDir(t), "kept")
 	t.Setenv("DAYBOOK_SERVER_DIR", dir)
 	t.Setenv(pgserver.RunVariable, "")
-	defer stopKept(t, dir)
+	defer stopPersistent(t, dir)
 	var out strings.Builder
 	first, release, err := pgserver.ForRun(t.Context(), &out)
 	if err != nil {
@@ -166,17 +166,17 @@ func TestForRunPrintsOneLineAndFindsTheServerAgain(t *testing.T) {
 		t.Error("the second program got another server")
 	}
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
-	if len(lines) != 2 || !strings.HasPrefix(lines[0], "PostgreSQL: own kept server, started") ||
-		!strings.HasPrefix(lines[1], "PostgreSQL: own kept server, found running") ||
-		!strings.Contains(lines[1], "; not DAYBOOK_DATABASE_URL: not set") {
-		t.Errorf("printed:\n%s", out.String())
+	if len(lines) != 2 || !strings.HasPrefix(lines[0], "PostgreSQL: persistent server, started") ||
+		!strings.HasPrefix(lines[1], "PostgreSQL: persistent server, found running") ||
+		!strings.Contains(lines[1], "; skipped DAYBOOK_DATABASE_URL: not set") {
+		t.Errorf("unexpected output:\n%s", out.String())
 	}
 
-	// The URL of a running server wins over the kept one.
+	// DAYBOOK_DATABASE_URL takes precedence over the persistent server.
 	t.Setenv(pgserver.RunVariable, first)
 	out.Reset()
 	if got, release, err := pgserver.ForRun(t.Context(), &out); err != nil || got != first {
-		t.Errorf("got %v", err)
+		t.Errorf("ForRun did not return the variable's URL (error %v)", err)
 	} else {
 		release()
 	}
@@ -186,6 +186,6 @@ func TestForRunPrintsOneLineAndFindsTheServerAgain(t *testing.T) {
 	}
 	password, _ := u.User.Password()
 	if !strings.HasPrefix(out.String(), "PostgreSQL: DAYBOOK_DATABASE_URL, version ") || strings.Contains(out.String(), password) {
-		t.Errorf("printed %q", out.String())
+		t.Errorf("printed %q, want the variable's name and no password", out.String())
 	}
 }

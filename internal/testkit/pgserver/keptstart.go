@@ -11,10 +11,10 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// start runs the kept server through pg_ctl, which detaches it and waits until
-// it is ready. A port that somebody else has taken meanwhile is replaced.
-func (k *kept) start(ctx context.Context, bin Binaries, state keptState) (keptState, error) {
-	deadline := time.Now().Add(startPatience)
+// start runs the server with pg_ctl, which detaches it and waits until it is ready. If another process has taken the
+// port, start chooses a new one.
+func (p *persistentServer) start(ctx context.Context, bin Binaries, state persistentState) (persistentState, error) {
+	deadline := time.Now().Add(startTimeout)
 	for {
 		if !portIsFree(state.Port) {
 			port, err := freePort()
@@ -22,35 +22,35 @@ func (k *kept) start(ctx context.Context, bin Binaries, state keptState) (keptSt
 				return state, err
 			}
 			state.Port = port
-			if err := k.writeState(state); err != nil {
+			if err := p.writeState(state); err != nil {
 				return state, err
 			}
 		}
-		err := k.pgctl(ctx, bin, state)
+		err := p.pgctl(ctx, bin, state)
 		if err == nil {
 			return state, nil
 		}
-		text, _ := os.ReadFile(k.log()) // an unreadable log is an empty one
-		early := &earlyExitError{how: err.Error(), log: string(text)}
-		if !early.leftovers() || time.Now().After(deadline) || !backoff.Sleep(ctx, 50*time.Millisecond) {
-			return state, early
+		text, _ := os.ReadFile(p.logPath()) // treat an unreadable log as empty
+		exitErr := &earlyExitError{status: err.Error(), log: string(text)}
+		if !exitErr.hasLeftovers() || time.Now().After(deadline) || !backoff.Sleep(ctx, 50*time.Millisecond) {
+			return state, exitErr
 		}
 	}
 }
 
-func (k *kept) pgctl(ctx context.Context, bin Binaries, state keptState) error {
-	if err := os.Remove(k.log()); err != nil && !os.IsNotExist(err) {
+func (p *persistentServer) pgctl(ctx context.Context, bin Binaries, state persistentState) error {
+	if err := os.Remove(p.logPath()); err != nil && !os.IsNotExist(err) {
 		return err
 	}
 	var options []string
-	for _, arg := range settings(state.Port, true, nil) {
-		options = append(options, shellQuote(arg)) // pg_ctl gives them to a shell
+	for _, arg := range serverArgs(state.Port, true, nil) {
+		options = append(options, shellQuote(arg)) // pg_ctl passes the options to a shell
 	}
 	cmd := exec.CommandContext(ctx, bin.path("pg_ctl"), "start", "-w", "-s",
-		"-t", fmt.Sprint(int(startPatience.Seconds())),
-		"-D", k.data(), "-l", k.log(), "-o", strings.Join(options, " "))
-	k.as.detach(cmd)
-	cmd.Dir, cmd.Env = k.home(), cleanEnv(k.home())
+		"-t", fmt.Sprint(int(startTimeout.Seconds())),
+		"-D", p.data(), "-l", p.logPath(), "-o", strings.Join(options, " "))
+	p.as.detach(cmd)
+	cmd.Dir, cmd.Env = p.home(), cleanEnv(p.home())
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("pg_ctl start: %w: %s", err, tail(out))
 	}

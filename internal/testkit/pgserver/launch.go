@@ -16,20 +16,20 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// initdb makes a data folder owned by the account, for a superuser with the
-// password. The folder that holds it must belong to the account.
+// initdb creates a data directory that the account owns, with the given superuser password. The account must own the
+// parent directory.
 func initdb(ctx context.Context, bin Binaries, as account, data, password string, sync bool) error {
 	dir := filepath.Dir(data)
 	file := filepath.Join(dir, "password")
-	kept, err := verifier(password)
+	stored, err := scramVerifier(password)
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(file, []byte(kept+"\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(stored+"\n"), 0o600); err != nil {
 		return err
 	}
 	defer os.Remove(file)
-	if err := as.own(file); err != nil {
+	if err := as.chown(file); err != nil {
 		return err
 	}
 	args := []string{
@@ -48,8 +48,8 @@ func initdb(ctx context.Context, bin Binaries, as account, data, password string
 	return nil
 }
 
-// settings are the command line of every own server.
-func settings(port int, fsync bool, more map[string]string) []string {
+// serverArgs returns the command-line settings of a local server. overrides takes precedence over the defaults.
+func serverArgs(port int, fsync bool, overrides map[string]string) []string {
 	all := map[string]string{
 		"listen_addresses":          "127.0.0.1",
 		"port":                      strconv.Itoa(port),
@@ -63,7 +63,7 @@ func settings(port int, fsync bool, more map[string]string) []string {
 		"timezone":                  "UTC",
 		"log_timezone":              "UTC",
 	}
-	maps.Copy(all, more)
+	maps.Copy(all, overrides)
 	var args []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		args = append(args, "-c", name+"="+all[name])
@@ -78,15 +78,15 @@ func onOff(on bool) string {
 	return "off"
 }
 
-// launch runs postgres and waits for the first connection.
+// launch starts postgres and waits until it accepts a connection.
 func (s *Server) launch(ctx context.Context) error {
-	log, err := os.OpenFile(s.log(), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	log, err := os.OpenFile(s.logPath(), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	args := append([]string{"-D", s.data()}, settings(s.port, s.opts.Fsync, s.opts.Settings)...)
-	cmd := exec.Command(s.bin.path("postgres"), args...) // outlives ctx: Close ends it
+	args := append([]string{"-D", s.data()}, serverArgs(s.port, s.opts.Fsync, s.opts.Settings)...)
+	cmd := exec.Command(s.bin.path("postgres"), args...) // the server must outlive ctx; Close stops it
 	s.as.detach(cmd)
 	cmd.Dir, cmd.Env = s.dir, cleanEnv(s.dir)
 	cmd.Stdout, cmd.Stderr = log, log
@@ -95,46 +95,46 @@ func (s *Server) launch(ctx context.Context) error {
 	}
 	s.pid = cmd.Process.Pid
 	s.watcher.watch(s.pid)
-	// From here on exited collects the process.
+	// tryReap waits for the process instead of cmd.Wait.
 	_ = cmd.Process.Release()
 
-	ctx, cancel := context.WithTimeout(ctx, startPatience)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
-		if done, how := exited(s.pid); done {
+		if done, status := tryReap(s.pid); done {
 			s.pid = 0
 			s.watcher.watch(0)
-			text, _ := os.ReadFile(s.log()) // an unreadable log is an empty one
-			return &earlyExitError{how: how, log: string(text)}
+			text, _ := os.ReadFile(s.logPath()) // treat an unreadable log as empty
+			return &earlyExitError{status: status, log: string(text)}
 		}
 		_, err := pingOnce(ctx, s.URL())
 		if err == nil {
 			return nil
 		}
 		if !backoff.Sleep(ctx, 10*time.Millisecond) {
-			stop := s.end(kill)
-			return fmt.Errorf("no connection to 127.0.0.1:%d: %w (%v)", s.port, redact(err, s.password), stop)
+			stop := s.stop(kill)
+			return fmt.Errorf("connect to 127.0.0.1:%d: %w (stopping the server: %v)", s.port, redact(err, s.password), stop)
 		}
 	}
 }
 
-// end sends a signal and collects the postmaster, by force when it lingers.
-func (s *Server) end(send func(int) error) error {
-	if done, _ := exited(s.pid); !done {
+// stop signals the postmaster and waits for it to exit. It kills a postmaster that takes more than 20 seconds.
+func (s *Server) stop(send func(int) error) error {
+	if done, _ := tryReap(s.pid); !done {
 		if err := send(s.pid); err != nil {
 			return fmt.Errorf("signal process %d: %w", s.pid, err)
 		}
 	}
-	forced := time.Now().Add(20 * time.Second)
+	killAt := time.Now().Add(20 * time.Second)
 	for {
-		if done, _ := exited(s.pid); done {
+		if done, _ := tryReap(s.pid); done {
 			break
 		}
-		if time.Now().After(forced) {
+		if time.Now().After(killAt) {
 			if err := kill(s.pid); err != nil {
 				return fmt.Errorf("kill process %d: %w", s.pid, err)
 			}
-			forced = time.Now().Add(time.Second)
+			killAt = time.Now().Add(time.Second)
 		}
 		backoff.Sleep(context.Background(), 2*time.Millisecond)
 	}
@@ -143,26 +143,26 @@ func (s *Server) end(send func(int) error) error {
 	return nil
 }
 
-// earlyExitError is a postgres that ended before it served. What it is judged by may stand anywhere in the log: processes of
-// a server that was killed write there too, until they are gone.
-type earlyExitError struct{ how, log string }
+// earlyExitError reports that postgres exited before it accepted connections. It holds the whole log, because backends
+// of a killed server may append many lines after the cause.
+type earlyExitError struct{ status, log string }
 
 func (e *earlyExitError) Error() string {
-	return fmt.Sprintf("postgres ended while starting (%s): %s", e.how, tail([]byte(e.log)))
+	return fmt.Sprintf("postgres exited during startup (%s): %s", e.status, tail([]byte(e.log)))
 }
 
 func (e *earlyExitError) portTaken() bool {
 	return strings.Contains(e.log, "could not bind") || strings.Contains(e.log, "could not create any TCP/IP sockets")
 }
 
-// leftovers says that processes of the server that was killed are still there.
-func (e *earlyExitError) leftovers() bool {
+// hasLeftovers reports whether processes of a killed server still hold the port, the shared memory or the PID file.
+func (e *earlyExitError) hasLeftovers() bool {
 	return e.portTaken() ||
 		strings.Contains(e.log, "pre-existing shared memory block") ||
 		strings.Contains(e.log, "postmaster.pid")
 }
 
-// tail is the end of an output in one line, for error texts.
+// tail joins the last five lines of out into one, for error messages.
 func tail(out []byte) string {
 	lines := strings.Split(string(bytes.TrimSpace(out)), "\n")
 	if len(lines) > 5 {
@@ -171,9 +171,9 @@ func tail(out []byte) string {
 	return strings.Join(lines, " | ")
 }
 
-// waitGone waits for the end of a process that is not ours to collect.
-func waitGone(pid int, patience time.Duration) bool {
-	for deadline := time.Now().Add(patience); alive(pid); {
+// waitForExit waits for a process that is not a child of this one, and reports whether it exited within timeout.
+func waitForExit(pid int, timeout time.Duration) bool {
+	for deadline := time.Now().Add(timeout); alive(pid); {
 		if time.Now().After(deadline) {
 			return false
 		}

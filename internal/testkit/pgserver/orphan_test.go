@@ -21,13 +21,13 @@ const ownerVariable = "DAYBOOK_TEST_OWNER_DIR"
 
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(ownerVariable); dir != "" {
-		os.Exit(ownAServer(dir))
+		os.Exit(runOwner(dir))
 	}
 	os.Exit(m.Run())
 }
 
-// ownAServer is the process that the test kills.
-func ownAServer(dir string) int {
+// runOwner is the child process, which starts a server and never closes it.
+func runOwner(dir string) int {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	s, err := pgserver.Start(ctx, pgserver.Options{Dir: dir})
@@ -36,7 +36,7 @@ func ownAServer(dir string) int {
 		return 1
 	}
 	fmt.Println("pid", s.PID())
-	_, _ = bufio.NewReader(os.Stdin).ReadString('\n') // until it is killed, or told to end without Close
+	_, _ = bufio.NewReader(os.Stdin).ReadString('\n') // block until killed, or until the test closes the input
 	return 0
 }
 
@@ -50,7 +50,7 @@ func TestServerDiesWithItsOwner(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			dir := openFolder(t)
+			dir := accessibleDir(t)
 			in, out, err := os.Pipe()
 			if err != nil {
 				t.Fatal(err)
@@ -75,7 +75,7 @@ func TestServerDiesWithItsOwner(t *testing.T) {
 				t.Fatalf("%q: %v", line, err)
 			}
 			if !running(pid) || len(entries(t, dir)) != 1 {
-				t.Fatalf("process %d runs: %v, folders %v", pid, running(pid), entries(t, dir))
+				t.Fatalf("process %d running: %v, directories %v; want it running in one directory", pid, running(pid), entries(t, dir))
 			}
 
 			if end == nil {
@@ -86,11 +86,11 @@ func TestServerDiesWithItsOwner(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_ = cmd.Wait() // it was killed: the exit code is no news
+			_ = cmd.Wait() // the exit status is irrelevant
 			deadline := time.Now().Add(30 * time.Second)
 			for running(pid) || len(entries(t, dir)) > 0 {
 				if time.Now().After(deadline) {
-					t.Fatalf("process %d runs: %v, folders %v", pid, running(pid), entries(t, dir))
+					t.Fatalf("process %d running: %v, directories %v; want both gone", pid, running(pid), entries(t, dir))
 				}
 				<-time.After(10 * time.Millisecond)
 			}
@@ -98,8 +98,7 @@ func TestServerDiesWithItsOwner(t *testing.T) {
 	}
 }
 
-// running says whether a process lives; one that is dead but not collected does
-// not.
+// running reports whether a process exists and is not a zombie.
 func running(pid int) bool {
 	if syscall.Kill(pid, 0) != nil {
 		return false

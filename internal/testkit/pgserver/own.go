@@ -2,10 +2,10 @@ package pgserver
 
 import "context"
 
-// Own starts a throw-away server from installed binaries. Closing the handle
-// ends it and removes its data.
+// Temporary returns a source that starts a temporary server from installed binaries. Closing the handle stops the
+// server and removes its data.
 func Own(opts Options) Source {
-	return Source{Name: "own server", Open: func(ctx context.Context) (Handle, error) {
+	return Source{Name: "temporary server", Open: func(ctx context.Context) (Handle, error) {
 		s, err := start(ctx, opts)
 		if err != nil {
 			return Handle{}, err

@@ -13,8 +13,8 @@ import (
 	"syscall"
 )
 
-// serverAccount says as whom servers run: as the caller, or, when that is root
-// (which initdb and postgres refuse), as postgres, else nobody.
+// serverAccount returns the account that runs servers, which is normally the caller's. PostgreSQL refuses to run as
+// root, so root uses "postgres" or else "nobody".
 func serverAccount() (account, error) {
 	if os.Geteuid() != 0 {
 		return account{uid: os.Geteuid(), gid: os.Getegid()}, nil
@@ -24,39 +24,38 @@ func serverAccount() (account, error) {
 		if err != nil {
 			continue
 		}
-		uid, err1 := strconv.ParseInt(u.Uid, 10, 64) // nobody is -2 on some systems
+		uid, err1 := strconv.ParseInt(u.Uid, 10, 64) // the ID can be -2
 		gid, err2 := strconv.ParseInt(u.Gid, 10, 64)
 		if err1 != nil || err2 != nil || uid == 0 {
 			continue
 		}
-		return account{uid: int(uint32(uid)), gid: int(uint32(gid)), drop: true}, nil
+		return account{uid: int(uint32(uid)), gid: int(uint32(gid)), switchUser: true}, nil
 	}
-	return account{}, notHere("PostgreSQL refuses to run as root, and there is neither a user postgres nor nobody")
+	return account{}, unavailable("PostgreSQL cannot run as root, and no unprivileged user was found; create a user named postgres")
 }
 
-// detach gives the command a session of its own, so that Ctrl-C in a terminal
-// does not reach it.
+// detach runs the command in a new session, so that Ctrl-C in a terminal does not reach it.
 func detach(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 }
 
 func (a account) detach(cmd *exec.Cmd) {
 	detach(cmd)
-	if a.drop {
+	if a.switchUser {
 		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: uint32(a.uid), Gid: uint32(a.gid)}
 	}
 }
 
-// exited collects a child that has ended, without waiting and without a
-// goroutine: leak detectors of the tests that use a server see none.
-func exited(pid int) (bool, string) {
+// tryReap reaps a child process if it has exited, and describes its exit status. It does not block, so a running server
+// needs no goroutine, which would trigger the leak detectors of tests.
+func tryReap(pid int) (bool, string) {
 	for {
 		var ws syscall.WaitStatus
 		got, err := syscall.Wait4(pid, &ws, syscall.WNOHANG, nil)
 		switch {
 		case errors.Is(err, syscall.EINTR):
 		case err != nil:
-			return true, "it was collected elsewhere"
+			return true, "already reaped"
 		case got == 0:
 			return false, ""
 		case ws.Signaled():
@@ -67,28 +66,28 @@ func exited(pid int) (bool, string) {
 	}
 }
 
-// alive says whether a process that need not be a child still runs.
+// alive reports whether a process is running. It need not be a child of this one.
 func alive(pid int) bool {
 	if err := syscall.Kill(pid, 0); err != nil && !errors.Is(err, syscall.EPERM) {
 		return false
 	}
-	// A dead process that nobody collects still answers.
+	// Signal 0 also succeeds for a zombie.
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		return !isProc()
+		return !hasProcFS()
 	}
 	rest := stat[bytes.LastIndexByte(stat, ')')+1:]
 	return !bytes.HasPrefix(rest, []byte(" Z"))
 }
 
-func isProc() bool {
+func hasProcFS() bool {
 	_, err := os.Stat("/proc/self/stat")
 	return err == nil
 }
 
-// serves says whether a process is the postgres of a data folder: a number in
-// an old pid file may belong to anybody by now.
-func serves(pid int, data string) bool {
+// servesDataDir reports whether a process is the postgres of a data directory. The ID in a stale PID file may have been
+// reused.
+func servesDataDir(pid int, data string) bool {
 	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if err != nil {
 		line, err = exec.Command("ps", "-o", "args=", "-p", strconv.Itoa(pid)).Output()
@@ -96,13 +95,12 @@ func serves(pid int, data string) bool {
 	return err == nil && bytes.Contains(line, []byte(data))
 }
 
-// Signals by what PostgreSQL makes of them.
-func stopAtOnce(pid int) error { return syscall.Kill(pid, syscall.SIGQUIT) }
-func stopFast(pid int) error   { return syscall.Kill(pid, syscall.SIGINT) }
-func kill(pid int) error       { return syscall.Kill(pid, syscall.SIGKILL) }
+// PostgreSQL treats SIGQUIT as an immediate shutdown, and SIGINT as a fast shutdown.
+func stopImmediate(pid int) error { return syscall.Kill(pid, syscall.SIGQUIT) }
+func stopFast(pid int) error      { return syscall.Kill(pid, syscall.SIGINT) }
+func kill(pid int) error          { return syscall.Kill(pid, syscall.SIGKILL) }
 
-// tryLock takes an exclusive lock that ends with the open file, thus also with
-// the process.
+// tryLock takes an exclusive lock on f without blocking. Closing the file or exiting releases it.
 func tryLock(f *os.File) bool {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
 }

@@ -12,50 +12,44 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// Options describe a throw-away server. The zero value is a fast server for
-// tests, from the preferred installation.
+// Options configures a temporary server. The zero value gives a fast server for tests, from the preferred installation.
 type Options struct {
 	// Binaries is the installation to use. Default: the first of FindBinaries.
 	Binaries Binaries
-	// Fsync makes commits survive the end of the machine; crash tests set it.
-	// Default: off.
+	// Fsync makes commits survive a crash of the machine, not only of the process. Crash tests set it. Default: off.
 	Fsync bool
-	// Settings are added to the command line of postgres, over the settings of
-	// this package, e.g. "wal_level": "logical". Default: none.
+	// Settings adds to or overrides this package's server settings, e.g. "wal_level": "logical".
 	Settings map[string]string
-	// Dir is the folder in which the server's folder is made. Default: the
-	// system's temporary folder, or another that the server's user can enter.
+	// Dir is the parent of the server's directory. Default: a temporary directory that the server's user can enter.
 	Dir string
 }
 
-// Server is a throw-away PostgreSQL server. It is safe for concurrent use; each
-// call holds the others back until it has ended.
+// Server is a temporary PostgreSQL server. It is safe for concurrent use; Kill, Restart and Close run one at a time.
 type Server struct {
 	bin      Binaries
 	as       account
 	opts     Options
-	dir      string // holds everything, gone after Close
+	dir      string // holds all files of the server; Close removes it
 	port     int
 	password string
 
-	mu      sync.Mutex
-	pid     int // 0: not running, as far as we know
-	owner   *os.File
-	watcher *watcher
-	closed  bool
+	mu        sync.Mutex
+	pid       int // 0 if the server is known not to be running
+	ownerLock *os.File
+	watcher   *watcher
+	closed    bool
 }
 
-// startPatience bounds one start, recovery after a crash included.
-const startPatience = 60 * time.Second
+// startTimeout limits one start, including crash recovery.
+const startTimeout = 60 * time.Second
 
-// Start makes a data folder and starts a server on it. It returns when a
-// connection has been made, a *NotHereError when there are no binaries, and
-// leaves nothing behind on any error. The server lives until Close or until the
-// end of this process; ctx bounds the start only.
+// Start creates a data directory, starts a server and waits until it accepts a connection. It returns an
+// [*UnavailableError] if no binaries are installed, and cleans up after any error. The server runs until Close is
+// called or this process exits; ctx limits only the start.
 func Start(ctx context.Context, opts Options) (*Server, error) {
 	s, err := start(ctx, opts)
-	var no *NotHereError
-	if err != nil && !errors.As(err, &no) {
+	var unavailableErr *UnavailableError
+	if err != nil && !errors.As(err, &unavailableErr) {
 		return nil, fmt.Errorf("pgserver: start: %w", err)
 	}
 	return s, err
@@ -82,13 +76,13 @@ func startAs(ctx context.Context, as account, opts Options) (_ *Server, err erro
 		if base, err = as.tempBase(); err != nil {
 			return nil, err
 		}
-	} else if err := as.canEnter(base); err != nil {
+	} else if err := as.checkAccess(base); err != nil {
 		return nil, err
 	}
 	sweep(base, as, time.Now())
 
 	s := &Server{bin: opts.Binaries, as: as, opts: opts, password: newPassword()}
-	if s.dir, err = os.MkdirTemp(base, folderPrefix); err != nil {
+	if s.dir, err = os.MkdirTemp(base, dirPrefix); err != nil {
 		return nil, err
 	}
 	if s.watcher, err = startWatcher(watcherScript, s.dir); err != nil {
@@ -101,13 +95,13 @@ func startAs(ctx context.Context, as account, opts Options) (_ *Server, err erro
 }
 
 func (s *Server) prepare(ctx context.Context) (err error) {
-	if s.owner, err = os.OpenFile(filepath.Join(s.dir, ownerFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
+	if s.ownerLock, err = os.OpenFile(filepath.Join(s.dir, ownerFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
 		return err
 	}
-	if !tryLock(s.owner) {
-		return fmt.Errorf("%s is locked by another process", s.owner.Name())
+	if !tryLock(s.ownerLock) {
+		return fmt.Errorf("%s is locked by another process", s.ownerLock.Name())
 	}
-	if err := s.as.own(s.dir); err != nil {
+	if err := s.as.chown(s.dir); err != nil {
 		return err
 	}
 	if err := initdb(ctx, s.bin, s.as, s.data(), s.password, s.opts.Fsync); err != nil {
@@ -118,53 +112,52 @@ func (s *Server) prepare(ctx context.Context) (err error) {
 			return err
 		}
 		err := s.launch(ctx)
-		var early *earlyExitError
-		if err == nil || !errors.As(err, &early) || !early.portTaken() || attempt == 5 {
+		var exitErr *earlyExitError
+		if err == nil || !errors.As(err, &exitErr) || !exitErr.portTaken() || attempt == 5 {
 			return err
 		}
 	}
 }
 
-// URL is the connection URL of the server's own database "postgres", as its
-// superuser, password included. It stays the same over Restart.
+// URL returns the superuser's connection URL for the database "postgres", including the password. Restart does not
+// change it.
 func (s *Server) URL() string { return localURL(s.port, s.password, "postgres") }
 
-// Version is the version of the server, e.g. "15.18".
+// Version returns the server's version, e.g. "15.18".
 func (s *Server) Version() string { return s.bin.Version }
 
-// Binaries is the installation of the server, which has its client programs too.
+// Binaries returns the server's installation, which also holds the client programs.
 func (s *Server) Binaries() Binaries { return s.bin }
 
-// Detail says in a few words what this server is, for people.
+// Detail describes the server for display.
 func (s *Server) Detail() string {
 	return fmt.Sprintf("version %s from %s at 127.0.0.1:%d", s.bin.Version, s.bin.Dir, s.port)
 }
 
-// PID is the process id of the postmaster, 0 while the server does not run.
+// PID returns the postmaster's process ID, or 0 if the server is not running.
 func (s *Server) PID() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.pid
 }
 
-// Kill ends the postmaster as kill -9 would, without a shutdown. Its other
-// processes end by themselves when they notice. The data folder stays, for
-// Restart.
+// Kill sends SIGKILL to the postmaster and waits for it to exit. The backends exit once they notice. The data directory
+// is retained for Restart.
 func (s *Server) Kill() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.pid == 0 {
 		return nil
 	}
-	if err := s.end(kill); err != nil {
+	if err := s.stop(kill); err != nil {
 		return fmt.Errorf("pgserver: kill: %w", err)
 	}
 	return nil
 }
 
-// Restart starts the server again on the same data folder and port, after Kill,
-// after a signal sent to PID, or, when it still runs, after a shutdown that does
-// not wait for clients. It returns when a connection has been made. ctx bounds it.
+// Restart starts the server again with the same data directory and port, and waits until it accepts a connection or ctx
+// ends. Call it after Kill or after signalling the process. If the server is still running, Restart first performs a
+// fast shutdown.
 func (s *Server) Restart(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -172,25 +165,25 @@ func (s *Server) Restart(ctx context.Context) error {
 		return errors.New("pgserver: restart: the server is closed")
 	}
 	if s.pid != 0 {
-		if err := s.end(stopFast); err != nil {
+		if err := s.stop(stopFast); err != nil {
 			return fmt.Errorf("pgserver: restart: %w", err)
 		}
 	}
-	deadline := time.Now().Add(startPatience)
+	deadline := time.Now().Add(startTimeout)
 	for {
 		err := s.launch(ctx)
-		var early *earlyExitError
+		var exitErr *earlyExitError
 		switch {
 		case err == nil:
 			return nil
-		case errors.As(err, &early) && early.leftovers() && time.Now().Before(deadline) && backoff.Sleep(ctx, 50*time.Millisecond):
+		case errors.As(err, &exitErr) && exitErr.hasLeftovers() && time.Now().Before(deadline) && backoff.Sleep(ctx, 50*time.Millisecond):
 		default:
 			return fmt.Errorf("pgserver: restart: %w", err)
 		}
 	}
 }
 
-// Close ends the server and removes its folder. A second call does nothing.
+// Close stops the server and removes its directory. Further calls do nothing.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -200,11 +193,11 @@ func (s *Server) Close() error {
 	s.closed = true
 	var errs []error
 	if s.pid != 0 {
-		errs = append(errs, s.end(stopAtOnce))
+		errs = append(errs, s.stop(stopImmediate))
 	}
 	errs = append(errs, removeAll(s.dir))
-	if s.owner != nil {
-		errs = append(errs, s.owner.Close())
+	if s.ownerLock != nil {
+		errs = append(errs, s.ownerLock.Close())
 	}
 	errs = append(errs, s.watcher.dismiss())
 	if err := errors.Join(errs...); err != nil {
@@ -213,11 +206,10 @@ func (s *Server) Close() error {
 	return nil
 }
 
-func (s *Server) data() string { return filepath.Join(s.dir, "data") }
-func (s *Server) log() string  { return filepath.Join(s.dir, "server.log") }
+func (s *Server) data() string    { return filepath.Join(s.dir, "data") }
+func (s *Server) logPath() string { return filepath.Join(s.dir, "server.log") }
 
-// removeAll tries again: processes of a killed server may still write while they
-// end.
+// removeAll is os.RemoveAll with retries, because backends of a killed server may still be writing files.
 func removeAll(dir string) error {
 	var err error
 	for range 50 {

@@ -59,8 +59,8 @@ func exec(t *testing.T, url, sql string) {
 	}
 }
 
-// openFolder is a temporary folder that the user of the server can enter.
-func openFolder(t *testing.T) string {
+// accessibleDir returns a temporary directory that the server's user can enter.
+func accessibleDir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	for _, d := range []string{dir, filepath.Dir(dir)} {
@@ -84,10 +84,10 @@ func entries(t *testing.T, dir string) []string {
 	return names
 }
 
-func TestServerKeepsCommitsOverKill(t *testing.T) {
+func TestCommitsSurviveKill(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	s := startIn(t, openFolder(t), pgserver.Options{Fsync: true})
+	s := startIn(t, accessibleDir(t), pgserver.Options{Fsync: true})
 	url, pid := s.URL(), s.PID()
 	exec(t, url, `CREATE TABLE kept AS SELECT 'yes' AS text`)
 
@@ -99,38 +99,38 @@ func TestServerKeepsCommitsOverKill(t *testing.T) {
 	}
 	if conn, err := pgx.Connect(t.Context(), url); err == nil {
 		conn.Close(t.Context())
-		t.Error("a killed server still answers")
+		t.Error("a killed server accepted a connection")
 	}
 	if err := s.Restart(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if s.URL() != url || s.PID() == pid || s.PID() == 0 {
-		t.Errorf("after Restart: same URL %v, pid %d, before %d", s.URL() == url, s.PID(), pid)
+		t.Errorf("after Restart: same URL: %v, PID %d, previous PID %d; want the same URL and a new PID", s.URL() == url, s.PID(), pid)
 	}
 	if got := query(t, url, `SELECT text FROM kept`); got != "yes" {
-		t.Errorf("kept row reads %q", got)
+		t.Errorf("got %q, want the committed row", got)
 	}
 
-	// A test may also send the signal itself.
+	// Restart also works after the test has signalled the process itself.
 	if err := syscall.Kill(s.PID(), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Restart(t.Context()); err != nil {
-		t.Fatalf("after a signal of the test's own: %v", err)
+		t.Fatalf("Restart after SIGKILL: %v", err)
 	}
-	// And a running server is simply restarted.
+	// Restart also works on a running server.
 	if err := s.Restart(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if got := query(t, url, `SELECT text FROM kept`); got != "yes" {
-		t.Errorf("kept row reads %q", got)
+		t.Errorf("got %q, want the committed row", got)
 	}
 }
 
 func TestServerSettings(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	s := startIn(t, openFolder(t), pgserver.Options{Settings: map[string]string{"wal_level": "logical", "max_connections": "50"}})
+	s := startIn(t, accessibleDir(t), pgserver.Options{Settings: map[string]string{"wal_level": "logical", "max_connections": "50"}})
 	for setting, want := range map[string]string{
 		"listen_addresses": "127.0.0.1", "unix_socket_directories": "", "fsync": "off",
 		"max_prepared_transactions": "100", "wal_level": "logical", "max_connections": "50",
@@ -140,14 +140,14 @@ func TestServerSettings(t *testing.T) {
 		}
 	}
 	if !strings.HasPrefix(query(t, s.URL(), "SHOW server_version"), s.Version()) {
-		t.Errorf("Version says %s", s.Version())
+		t.Errorf("Version() = %s, which does not match server_version", s.Version())
 	}
-	// The password is not there as such, nor made hard to guess at each connection's cost.
+	// The password is stored as a SCRAM verifier with one iteration, which keeps connecting cheap.
 	if got := query(t, s.URL(), "SELECT rolpassword FROM pg_authid WHERE rolname = current_user"); !strings.HasPrefix(got, "SCRAM-SHA-256$1:") {
-		t.Errorf("the server keeps %q", got)
+		t.Errorf("got stored password %q, want a SCRAM verifier with one iteration", got)
 	}
 	if got := query(t, s.URL(), "SELECT string_agg(DISTINCT auth_method, ' ') FROM pg_hba_file_rules"); got != "scram-sha-256" {
-		t.Errorf("it is asked for as %s", got)
+		t.Errorf("got authentication method %s, want scram-sha-256", got)
 	}
 	wrong := strings.Replace(s.URL(), "postgres:", "postgres:x", 2)
 	if conn, err := pgx.Connect(t.Context(), wrong); err == nil {
@@ -159,11 +159,11 @@ func TestServerSettings(t *testing.T) {
 func TestServerLeavesNothingBehind(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	dir := openFolder(t)
+	dir := accessibleDir(t)
 	s := startIn(t, dir, pgserver.Options{})
 	pid := s.PID()
 	if len(entries(t, dir)) != 1 {
-		t.Fatalf("running: %v", entries(t, dir))
+		t.Fatalf("got directories %v, want one while the server runs", entries(t, dir))
 	}
 	for range 2 {
 		if err := s.Close(); err != nil {
@@ -174,30 +174,30 @@ func TestServerLeavesNothingBehind(t *testing.T) {
 		t.Errorf("left behind: %v", left)
 	}
 	if err := syscall.Kill(pid, 0); !errors.Is(err, syscall.ESRCH) {
-		t.Errorf("process %d: %v", pid, err)
+		t.Errorf("signalling process %d returned %v, want ESRCH", pid, err)
 	}
 	if err := s.Restart(t.Context()); err == nil {
-		t.Error("a closed server restarts")
+		t.Error("Restart succeeded after Close")
 	}
 
 	// A start that fails cleans up too.
 	if _, err := pgserver.Start(t.Context(), pgserver.Options{Dir: dir, Settings: map[string]string{"no_such_setting": "1"}}); err == nil || !strings.Contains(err.Error(), "no_such_setting") {
-		t.Errorf("bad setting: %v", err)
+		t.Errorf("got %v, want an error that names the unknown setting", err)
 	}
 	if left := entries(t, dir); len(left) != 0 {
 		t.Errorf("a failed start left behind: %v", left)
 	}
 }
 
-func TestStartSweepsFoldersOfDeadOwners(t *testing.T) {
+func TestStartRemovesAbandonedDirs(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	dir := openFolder(t)
-	living := startIn(t, dir, pgserver.Options{})
-	lives := entries(t, dir)[0]
+	dir := accessibleDir(t)
+	liveServer := startIn(t, dir, pgserver.Options{})
+	liveDir := entries(t, dir)[0]
 
 	dead, young := filepath.Join(dir, "daybook-pg-dead"), filepath.Join(dir, "daybook-pg-young")
-	owner, err := os.Stat(filepath.Join(dir, lives))
+	owner, err := os.Stat(filepath.Join(dir, liveDir))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +211,7 @@ func TestStartSweepsFoldersOfDeadOwners(t *testing.T) {
 		}
 	}
 	hourAgo := time.Now().Add(-time.Hour)
-	for _, d := range []string{dead, filepath.Join(dir, lives)} {
+	for _, d := range []string{dead, filepath.Join(dir, liveDir)} {
 		if err := os.Chtimes(d, hourAgo, hourAgo); err != nil {
 			t.Fatal(err)
 		}
@@ -219,21 +219,22 @@ func TestStartSweepsFoldersOfDeadOwners(t *testing.T) {
 
 	startIn(t, dir, pgserver.Options{})
 	if _, err := os.Stat(dead); !os.IsNotExist(err) {
-		t.Errorf("the folder of a dead owner is still there: %v", err)
+		t.Errorf("the directory of a dead owner was not removed: %v", err)
 	}
 	if _, err := os.Stat(young); err != nil {
-		t.Errorf("a young folder was swept: %v", err)
+		t.Errorf("a recently created directory was removed: %v", err)
 	}
-	query(t, living.URL(), `SELECT 'answers'`)
+	query(t, liveServer.URL(), `SELECT 'answers'`)
 }
 
-// Not parallel: it looks at all goroutines. Tests that hunt leaks use servers.
+// Tests with leak detectors use servers, so a server must not start goroutines. This test inspects all goroutines and
+// cannot be parallel.
 func TestServerNeedsNoGoroutine(t *testing.T) {
 	testscale.Long(t)
 	before := goleak.IgnoreCurrent()
-	s := startIn(t, openFolder(t), pgserver.Options{})
+	s := startIn(t, accessibleDir(t), pgserver.Options{})
 	if err := goleak.Find(before); err != nil {
-		t.Errorf("while it runs: %v", err)
+		t.Errorf("while the server runs: %v", err)
 	}
 	if err := s.Restart(t.Context()); err != nil {
 		t.Fatal(err)

@@ -25,7 +25,7 @@ func (s *Server) Standby(ctx context.Context, opts Options) (*Server, error) {
 
 // cloneFrom replaces the data of s with a base backup of primary and starts s again.
 func (s *Server) cloneFrom(ctx context.Context, primary *Server) error {
-	if err := s.end(stopFast); err != nil {
+	if err := s.stop(stopFast); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(s.data()); err != nil {

@@ -12,19 +12,19 @@ import (
 )
 
 const (
-	folderPrefix = "daybook-pg-"
-	ownerFile    = "owner.lock" // locked as long as the folder's owner lives
+	dirPrefix = "daybook-pg-"
+	ownerFile = "owner.lock" // locked while the process that owns the directory is alive
 )
 
-// watcher is a shell that waits for the end of a pipe whose other end only this
-// process holds: whatever ends us closes it. It then ends the server and removes
-// its folder, which a process killed by SIGKILL cannot do itself.
+// watcher is a shell process that cleans up if this process dies, even by SIGKILL. It reads from a pipe that only this
+// process holds open. When the pipe closes, it stops the server and removes its directory.
 type watcher struct {
 	cmd  *exec.Cmd
 	pipe io.WriteCloser
 }
 
-// watcherScript reads a process id per line. $1 is the server's folder.
+// watcherScript reads one process ID per line, and stops the last one when its input ends. $1 is the server's
+// directory.
 const watcherScript = `
 trap '' HUP INT TERM QUIT
 pid=0
@@ -65,15 +65,15 @@ func startWatcherIn(shell, script string, args ...string) (*watcher, error) {
 	return &watcher{cmd: cmd, pipe: pipe}, nil
 }
 
-// watch names the process to end. A watcher that is gone is no reason to stop:
-// the next start sweeps.
+// watch sends the watcher the ID of the process to stop. Errors are ignored: if the watcher has died, the next start
+// cleans up instead.
 func (w *watcher) watch(pid int) {
 	if w != nil {
 		_, _ = fmt.Fprintln(w.pipe, pid)
 	}
 }
 
-// dismiss ends the watcher after everything was removed.
+// dismiss makes the watcher exit without cleaning up. Call it after removing the server.
 func (w *watcher) dismiss() error {
 	if w == nil {
 		return nil
@@ -82,18 +82,18 @@ func (w *watcher) dismiss() error {
 	if err := w.pipe.Close(); err != nil {
 		return err
 	}
-	// Its exit code says nothing that matters: there is nothing left to do.
+	// The cleanup is already done, so the exit status is irrelevant.
 	_ = w.cmd.Wait()
 	return nil
 }
 
-// sweep removes folders of owners that ended together with their watcher.
-// Failures are left for the next start.
+// sweep removes the servers whose owner and watcher have both died. It ignores errors, because the next start tries
+// again.
 func sweep(base string, as account, now time.Time) {
-	dirs, _ := filepath.Glob(filepath.Join(base, folderPrefix+"*"))
+	dirs, _ := filepath.Glob(filepath.Join(base, dirPrefix+"*"))
 	for _, dir := range dirs {
 		info, err := os.Lstat(dir)
-		// A young folder may belong to an owner that has not locked it yet.
+		// The owner of a new directory may not have locked it yet.
 		if err != nil || !info.IsDir() || ownerOf(info) != as.uid || now.Sub(info.ModTime()) < time.Minute {
 			continue
 		}
@@ -107,23 +107,22 @@ func sweepOne(dir string) {
 	case err == nil:
 		defer f.Close()
 		if !tryLock(f) {
-			return // its owner lives
+			return // the owner is alive
 		}
 	case !os.IsNotExist(err):
 		return
 	}
 	data := filepath.Join(dir, "data")
-	if pid := readPID(data); pid > 1 && alive(pid) && serves(pid, data) {
-		if stopAtOnce(pid) != nil {
+	if pid := readPID(data); pid > 1 && alive(pid) && servesDataDir(pid, data) {
+		if stopImmediate(pid) != nil {
 			return
 		}
-		waitGone(pid, 10*time.Second)
+		waitForExit(pid, 10*time.Second)
 	}
 	_ = removeAll(dir)
 }
 
-// readPID reads the process id that a running postmaster leaves in its data
-// folder, 0 without one.
+// readPID returns the process ID in a data directory's postmaster.pid, or 0 if there is none.
 func readPID(data string) int {
 	text, err := os.ReadFile(filepath.Join(data, "postmaster.pid"))
 	if err != nil {

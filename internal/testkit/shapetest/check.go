@@ -1,4 +1,5 @@
-// Package shapetest compares the shapes of stored types with a golden file. Its tests are in package daybook.
+// Package shapetest compares the shapes of stored types with a golden file. It is tested through the CheckShapes
+// functions that call it.
 package shapetest
 
 import (
@@ -22,7 +23,7 @@ const (
 // Check fails the test unless the file at path is up to date and scopes can read every shape in it.
 func Check(t testing.TB, path string, scopes ...shape.Scope) {
 	t.Helper()
-	update, _ := strconv.ParseBool(os.Getenv(updateVariable)) // any other value only checks
+	update, _ := strconv.ParseBool(os.Getenv(updateVariable)) // an invalid value means false
 	if err := check(path, update, scopes); err != nil {
 		t.Fatalf("%s: %v", path, err)
 	}
@@ -44,8 +45,8 @@ func check(path string, update bool, scopes []shape.Scope) error {
 	}
 	for _, s := range scopes {
 		for _, e := range s.Entries() {
-			now := record{s.Name, s.Partial, e}
-			next = append(slices.DeleteFunc(next, now.replaces), now)
+			current := record{s.Name, s.Partial, e}
+			next = append(slices.DeleteFunc(next, current.replaces), current)
 		}
 	}
 	if len(next) == 0 {
@@ -66,7 +67,7 @@ func compare(recorded []record, scopes []shape.Scope) (retained []record, proble
 	for _, r := range recorded {
 		i := slices.IndexFunc(scopes, func(s shape.Scope) bool { return s.Name == r.Scope })
 		switch {
-		case r.Consumer && (i < 0 || readsLess(scopes[i].Compare(r.Entry))):
+		case r.Consumer && (i < 0 || readsLess(scopes[i].Compare(r.Entry))): // a consumer no longer needs this record, so drop it
 		case i < 0:
 			problems = append(problems, strconv.Quote(r.Scope)+" is no longer registered: register it under this name while it has stored data")
 		default:
@@ -86,11 +87,12 @@ func compare(recorded []record, scopes []shape.Scope) (retained []record, proble
 	return retained, slices.Compact(problems)
 }
 
-// stoppedReading reports a change that only a consumer may make: it no longer needs a type or a field.
+// stoppedReading reports whether p is the removal of a type or field, which only a consumer may make.
 func stoppedReading(p shape.Problem) bool {
 	return p.Change == shape.Removed && !p.Renamed || p.Change == shape.Dropped && len(p.Candidates) == 0
 }
 
+// readsLess reports whether there are problems, and all of them only mean that a consumer reads less than before.
 func readsLess(problems []shape.Problem) bool {
 	return len(problems) > 0 && !slices.ContainsFunc(problems, func(p shape.Problem) bool { return !stoppedReading(p) })
 }

@@ -45,7 +45,7 @@ func read(path string) (records []record, err error) {
 	return records, nil
 }
 
-// write replaces the file in one step, because the shapes of earlier versions cannot be generated again.
+// write replaces the file atomically, because the shapes of earlier versions cannot be generated again.
 func write(path string, records []record) error {
 	slices.SortStableFunc(records, func(a, b record) int {
 		return cmp.Or(cmp.Compare(a.Scope, b.Scope), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Version, b.Version))
@@ -63,25 +63,26 @@ func write(path string, records []record) error {
 	return os.Rename(path+".tmp", path)
 }
 
-// replaces reports whether r says everything that old does. A field that is now read through an alias keeps the old
-// record in the file, so that removing the alias is caught.
+// replaces reports whether r contains every field of old. A field that is read through an alias leaves the old record
+// in the file, so that removing the alias is caught.
 func (r record) replaces(old record) bool {
 	return r.Scope == old.Scope && r.Name == old.Name && len(missing(lines(old), lines(r))) == 0
 }
 
-// diff lists the fields that differ, one per line. Layout, order and Go type names do not count.
+// diff lists the fields that differ, one per line. It ignores layout, order and Go type names.
 func diff(before, after []record) string {
 	var text strings.Builder
-	old, now := lines(before...), lines(after...)
-	for _, line := range missing(old, now) {
+	old, current := lines(before...), lines(after...)
+	for _, line := range missing(old, current) {
 		text.WriteString("  - " + line + "\n")
 	}
-	for _, line := range missing(now, old) {
+	for _, line := range missing(current, old) {
 		text.WriteString("  + " + line + "\n")
 	}
 	return text.String()
 }
 
+// missing returns the sorted keys of these that are not in from.
 func missing(these, from map[string]bool) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(these)), func(line string) bool { return from[line] })
 }
@@ -99,7 +100,7 @@ func lines(records ...record) map[string]bool {
 			} else if n.Elem != nil {
 				firstPath[n] = path
 				visit(n.Elem, path+"[]")
-				delete(firstPath, n) // the file repeats lists, and refers to structs
+				delete(firstPath, n) // the file spells out a list each time, but refers back to a struct
 			} else if n.Kind == shape.Struct {
 				firstPath[n] = path
 				for _, name := range slices.Sorted(maps.Keys(n.Fields)) {

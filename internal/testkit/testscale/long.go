@@ -8,9 +8,9 @@ type skipper interface {
 	Skip(args ...any)
 }
 
-// Long marks a test that takes a second or more at any size, such as a crash suite or one
-// that waits for real timeouts. `make torture` and a plain go test run it; under
-// -short, which `make test` sets, it is skipped. No other code may skip a test.
+// Long skips the test under -short, which `make test` sets. `make torture` and a plain go test run it. Call Long in
+// tests that take a second or more at any scale, such as crash tests and tests that wait for real timeouts. No other
+// code may skip a test.
 func Long(test skipper) {
 	test.Helper()
 	if flag.Lookup("test.short").Value.String() == "true" {

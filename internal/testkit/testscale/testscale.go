@@ -1,13 +1,8 @@
-// Package testscale sizes the long tests: torture, crash and load tests state
-// their full size in the code and multiply it by one factor at run time.
+// Package testscale scales long tests. Torture, crash and load tests state their full size in the code, and multiply it
+// by a common factor at run time:
 //
-//	rounds := testscale.N(10_000)                    // 1,000 in a plain go test
-//	run := testscale.Duration(30 * time.Second)      // 3 s
-//
-// The factor is DAYBOOK_TEST_SCALE, a number above 0; FULL=1 means 1, the full
-// size. Default: 0.1. Numbers never fall below 1, durations never below a tenth
-// of a second, so that a test always does something. A value that is no such
-// number panics: a test that silently ran at another size would prove nothing.
+//	rounds := testscale.N(10_000)               // 1,000 by default
+//	run := testscale.Duration(30 * time.Second) // 3 s by default
 //
 // All functions are safe for concurrent use.
 package testscale
@@ -21,30 +16,30 @@ import (
 )
 
 const (
-	variable     = "DAYBOOK_TEST_SCALE"
-	usual        = 0.1
-	leastTime    = 100 * time.Millisecond
-	fullVariable = "FULL"
+	scaleVariable = "DAYBOOK_TEST_SCALE"
+	defaultFactor = 0.1
+	minDuration   = 100 * time.Millisecond
+	fullVariable  = "FULL"
 )
 
-// Factor is the factor of this process.
+// Factor returns the value of DAYBOOK_TEST_SCALE. If that is unset, it returns 1 when FULL=1, and otherwise 0.1. It
+// panics unless the value is a positive number, so that tests never run at an unintended size.
 func Factor() float64 {
-	text := os.Getenv(variable)
+	text := os.Getenv(scaleVariable)
 	if text == "" {
 		if os.Getenv(fullVariable) == "1" {
 			return 1
 		}
-		return usual
+		return defaultFactor
 	}
 	f, err := strconv.ParseFloat(text, 64)
 	if err != nil || !(f > 0) || math.IsInf(f, 0) {
-		panic(fmt.Sprintf("testscale: %s is %q; want a number above 0, e.g. 0.1, or 1 for full size", variable, text))
+		panic(fmt.Sprintf("testscale: %s is %q; want a number above 0, e.g. 0.1, or 1 for full size", scaleVariable, text))
 	}
 	return f
 }
 
-// N is the number of rounds, events or writers for a full size of n: at least 1,
-// and n itself when n is below 1.
+// N scales a count, such as a number of rounds or writers. The result is at least 1, unless n is less than 1.
 func N(n int) int {
 	if n < 1 {
 		return n
@@ -52,8 +47,7 @@ func N(n int) int {
 	return max(1, int(math.Round(float64(n)*Factor())))
 }
 
-// Duration is how long to run for a full length of d: at least a tenth of a
-// second, and d itself when d is shorter than that.
+// Duration scales d. The result is at least 100 ms, or at least d if d is shorter.
 func Duration(d time.Duration) time.Duration {
-	return max(min(d, leastTime), time.Duration(float64(d)*Factor()))
+	return max(min(d, minDuration), time.Duration(float64(d)*Factor()))
 }

@@ -15,7 +15,7 @@ func TestScale(t *testing.T) {
 	}{
 		{"", "", 1000, 3 * time.Second},
 		{"", "1", 10_000, 30 * time.Second},
-		{"0.5", "1", 5000, 15 * time.Second}, // the number wins
+		{"0.5", "1", 5000, 15 * time.Second}, // DAYBOOK_TEST_SCALE overrides FULL
 		{"2", "", 20_000, time.Minute},
 		{"0.00001", "", 1, 100 * time.Millisecond},
 	} {
@@ -30,7 +30,7 @@ func TestScale(t *testing.T) {
 	}
 	t.Setenv("DAYBOOK_TEST_SCALE", "0.1")
 	if n, d := testscale.N(0), testscale.Duration(time.Millisecond); n != 0 || d != time.Millisecond {
-		t.Errorf("small values grow: %d, %s", n, d)
+		t.Errorf("got N(0) = %d and Duration(1ms) = %s, want them unchanged", n, d)
 	}
 }
 
@@ -40,7 +40,7 @@ func TestBadScalePanics(t *testing.T) {
 		func() {
 			defer func() {
 				if recover() == nil {
-					t.Errorf("%q is accepted", text)
+					t.Errorf("Factor accepted %q, want a panic", text)
 				}
 			}()
 			testscale.Factor()
