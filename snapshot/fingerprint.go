@@ -32,7 +32,10 @@ func writeShape(b *strings.Builder, t reflect.Type, seen map[reflect.Type]bool) 
 	switch t.Kind() {
 	case reflect.Struct:
 		b.WriteByte('{')
-		for f := range fields(t) {
+		for f := range t.Fields() {
+			if !f.IsExported() && !f.Anonymous { // codecs see only exported fields, including promoted ones
+				continue
+			}
 			fmt.Fprintf(b, "%s %q ", f.Name, f.Tag)
 			writeShape(b, f.Type, seen)
 			b.WriteByte(';')
@@ -49,17 +52,6 @@ func writeShape(b *strings.Builder, t reflect.Type, seen map[reflect.Type]bool) 
 	default:
 		b.WriteByte(':')
 		b.WriteString(t.Kind().String())
-	}
-}
-
-// fields yields the fields that a codec can see: exported ones, and embedded ones for the sake of what they promote.
-func fields(t reflect.Type) func(yield func(reflect.StructField) bool) {
-	return func(yield func(reflect.StructField) bool) {
-		for i := range t.NumField() {
-			if f := t.Field(i); (f.IsExported() || f.Anonymous) && !yield(f) {
-				return
-			}
-		}
 	}
 }
 

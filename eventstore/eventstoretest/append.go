@@ -2,6 +2,7 @@ package eventstoretest
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -140,14 +141,8 @@ func wantVersions(t *testing.T, result eventstore.AppendResult, want map[eventst
 
 func wantPayloads(t *testing.T, list []eventstore.RecordedEvent, want ...string) {
 	t.Helper()
-	got := payloads(list)
-	if len(got) != len(want) {
-		t.Fatalf("payloads %q, want %q", got, want)
-	}
-	for i := range want {
-		if got[i] != want[i] {
-			t.Fatalf("payloads %q, want %q", got, want)
-		}
+	if got := payloads(list); !slices.Equal(got, want) {
+		t.Fatalf("got payloads %q, want %q", got, want)
 	}
 }
 

@@ -63,9 +63,6 @@ func (s *Snapshots) Save(ctx context.Context, snap snapshot.Snapshot, keep int) 
 	if n := len(all); n > 0 && snap.Version <= all[n-1].Version {
 		return nil
 	}
-	if s.store.snapshots == nil {
-		s.store.snapshots = map[snapshotKey][]snapshot.Snapshot{}
-	}
 	all = append(all, snap)
 	// Clone, so that the removed snapshots can be garbage collected.
 	s.store.snapshots[key] = slices.Clone(all[max(0, len(all)-max(keep, 1)):])

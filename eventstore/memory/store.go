@@ -71,6 +71,7 @@ func New(config Config) *Store {
 		locks:      make(lockTable),
 		outcomes:   outcomeTable{retention: cmp.Or(config.KeepKeys, 24*time.Hour), secret: secret[:], byKey: make(map[string]*storedOutcome)},
 		heldKeys:   make(map[string]bool),
+		snapshots:  make(map[snapshotKey][]snapshot.Snapshot),
 	}
 	if s.clock == nil {
 		s.clock = time.Now

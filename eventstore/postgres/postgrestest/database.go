@@ -118,9 +118,8 @@ func withConn(ctx context.Context, url string, do func(*pgx.Conn) error) error {
 	if err != nil {
 		return err
 	}
-	err = do(conn)
-	_ = conn.Close(ctx)
-	return err
+	defer conn.Close(ctx)
+	return do(conn)
 }
 
 // withDatabase replaces the database in a connection string, which is a URL or a list of key=value pairs.

@@ -56,7 +56,7 @@ func pickBinaries(ctx context.Context, dirs []string, version func(context.Conte
 			continue
 		}
 		seen[real] = true
-		if missing := missingProgram(dir); missing != "" {
+		if !hasPrograms(dir) {
 			continue
 		}
 		text, err := version(ctx, filepath.Join(dir, "postgres"))
@@ -85,13 +85,13 @@ func pickBinaries(ctx context.Context, dirs []string, version func(context.Conte
 	return nil, unavailable("initdb, postgres and pg_ctl are not in PATH, pg_config's directory, /usr/lib/postgresql, Homebrew or Postgres.app")
 }
 
-func missingProgram(dir string) string {
+func hasPrograms(dir string) bool {
 	for _, p := range []string{"initdb", "postgres", "pg_ctl"} {
 		if _, err := exec.LookPath(filepath.Join(dir, p)); err != nil {
-			return p
+			return false
 		}
 	}
-	return ""
+	return true
 }
 
 func readVersion(ctx context.Context, postgres string) (string, error) {

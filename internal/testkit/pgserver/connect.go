@@ -81,9 +81,8 @@ func pingOnce(ctx context.Context, text string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	version := conn.PgConn().ParameterStatus("server_version")
-	_ = conn.Close(ctx)
-	return version, nil
+	defer conn.Close(ctx)
+	return conn.PgConn().ParameterStatus("server_version"), nil
 }
 
 // freePort returns an unused port. Another process may bind it before the server does, so callers must be able to
