@@ -8,6 +8,7 @@
 package testscale
 
 import (
+	"flag"
 	"fmt"
 	"math"
 	"os"
@@ -50,4 +51,20 @@ func N(n int) int {
 // Duration scales d. The result is at least 100 ms, or at least d if d is shorter.
 func Duration(d time.Duration) time.Duration {
 	return max(min(d, minDuration), time.Duration(float64(d)*Factor()))
+}
+
+// skipper is the part of testing.TB that Long uses. Programs import this package, so it does not import testing.
+type skipper interface {
+	Helper()
+	Skip(args ...any)
+}
+
+// Long skips the test under -short, which `make test` sets. `make torture` and a plain go test run it. Call Long in
+// tests that take a second or more at any scale, such as crash tests and tests that wait for real timeouts. No other
+// code may skip a test.
+func Long(test skipper) {
+	test.Helper()
+	if flag.Lookup("test.short").Value.String() == "true" {
+		test.Skip("long test: make torture runs it")
+	}
 }
