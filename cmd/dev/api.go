@@ -17,7 +17,7 @@ import (
 
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5"
 
-// checkAPI rejects changes that break programs written against the release.
+// checkAPI rejects changes that break programs written against the last release.
 func (d *dev) checkAPI(ctx context.Context) error {
 	released, err := os.MkdirTemp("", "daybook-release-")
 	if err != nil {

@@ -6,12 +6,12 @@ import (
 	"testing"
 )
 
-func TestInterruptingTheDemoIsNoError(t *testing.T) {
+func TestInterruptedDemoExitsWithZero(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	var out strings.Builder
 	if code := run(ctx, []string{"demo"}, &out, &out); code != 0 || out.Len() > 0 {
-		t.Errorf("exit code %d, output %q", code, out.String())
+		t.Errorf("got exit code %d and output %q, want 0 and none", code, out.String())
 	}
 }

@@ -49,27 +49,26 @@ func TestIntegrationArgs(t *testing.T) {
 	}
 }
 
-// A file is the same one wherever the program runs.
-func TestAbsolute(t *testing.T) {
+func TestAbsolutePaths(t *testing.T) {
 	t.Parallel()
 	here, err := os.Getwd()
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := absolute([]string{"-chaos", "-orders", "5", "main.go", "no-such.csv"})
+	got := absolutePaths([]string{"-chaos", "-orders", "5", "main.go", "no-such.csv"})
 	want := []string{"-chaos", "-orders", "5", filepath.Join(here, "main.go"), "no-such.csv"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-func TestTimeLimit(t *testing.T) {
+func TestPackageTimeout(t *testing.T) {
 	for _, c := range []struct{ full, scale, want string }{
 		{"", "", "18m"}, {"1", "", "60m"}, {"", "1", "60m"}, {"", "2.5", "60m"}, {"", "0.5", "18m"}, {"1", "0.1", "18m"},
 	} {
 		t.Setenv("FULL", c.full)
 		t.Setenv("DAYBOOK_TEST_SCALE", c.scale)
-		if got := timeLimit(); got != c.want {
+		if got := packageTimeout(); got != c.want {
 			t.Errorf("FULL=%s DAYBOOK_TEST_SCALE=%s: %s, want %s", c.full, c.scale, got, c.want)
 		}
 	}
@@ -91,14 +90,14 @@ func TestCgoWorks(t *testing.T) {
 	} {
 		ok, why := cgoWorks(c.enabled, c.cc, gcc)
 		if ok != c.ok || !strings.Contains(why, c.why) {
-			t.Errorf("CGO_ENABLED=%s CC=%q: %v, %q", c.enabled, c.cc, ok, why)
+			t.Errorf("CGO_ENABLED=%s CC=%q: got %v, %q", c.enabled, c.cc, ok, why)
 		}
 	}
 }
 
-func TestFuzzTargets(t *testing.T) {
+func TestParseFuzzTargets(t *testing.T) {
 	t.Parallel()
-	got := fuzzTargets("ok  \tm/a\t0.01s\nFuzzX\nFuzzY\nok  \tm/b\t0.02s\n?   \tm/c\t[no test files]\nFuzzZ\nok  \tm/d\t0.01s\n")
+	got := parseFuzzTargets("ok  \tm/a\t0.01s\nFuzzX\nFuzzY\nok  \tm/b\t0.02s\n?   \tm/c\t[no test files]\nFuzzZ\nok  \tm/d\t0.01s\n")
 	want := []fuzzTarget{{"m/b", "FuzzX"}, {"m/b", "FuzzY"}, {"m/d", "FuzzZ"}}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
@@ -127,7 +126,7 @@ func TestRunPrintsErrorsAndExits(t *testing.T) {
 	t.Parallel()
 	var out, errOut strings.Builder
 	if code := run(t.Context(), []string{"nonsense"}, &out, &errOut); code != 1 || !strings.Contains(errOut.String(), "nonsense") {
-		t.Errorf("exit code %d, %q", code, errOut.String())
+		t.Errorf("got exit code %d and %q, want 1 and the unknown command's name", code, errOut.String())
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

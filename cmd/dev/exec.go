@@ -13,24 +13,23 @@ import (
 	"time"
 )
 
-// stopPatience is how long a command may take to end after Ctrl-C.
-const stopPatience = 15 * time.Second
+// stopTimeout is how long a command may take to exit after Ctrl-C.
+const stopTimeout = 15 * time.Second
 
-// command runs a program in a folder of the repository, with more environment,
-// its output going where ours goes. When ctx ends, the program and all that it
-// started are interrupted, and killed when they do not end.
-func (d *dev) command(ctx context.Context, dir string, env []string, argv ...string) error {
+// execute runs a program in a directory of the repository, with additional environment variables, and passes its output
+// through. When ctx ends, the program and its children are interrupted, and killed if they do not exit in time.
+func (d *dev) execute(ctx context.Context, dir string, env []string, argv ...string) error {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Dir = filepath.Join(d.root, dir)
 	cmd.Env = append(os.Environ(), env...)
 	cmd.Stdout, cmd.Stderr = d.out, d.errOut
-	cmd.WaitDelay = stopPatience
-	group(cmd)
+	cmd.WaitDelay = stopTimeout
+	useProcessGroup(cmd)
 	err := cmd.Run()
 	if ctx.Err() != nil {
-		endGroup(cmd)
+		killProcessGroup(cmd)
 	}
-	return exitCode(argv, err)
+	return commandError(argv, err)
 }
 
 // output runs a program in dir and returns its trimmed standard output.
@@ -45,8 +44,8 @@ func (d *dev) output(ctx context.Context, dir string, argv ...string) (string, e
 	return string(bytes.TrimSpace(out)), nil
 }
 
-// exitCode turns the end of a command into ours.
-func exitCode(argv []string, err error) error {
+// commandError converts the error of a finished program, so that dev exits with the program's exit code.
+func commandError(argv []string, err error) error {
 	var exit *exec.ExitError
 	switch {
 	case err == nil:
@@ -60,16 +59,16 @@ func exitCode(argv []string, err error) error {
 	}
 }
 
-// moduleRoot is the folder of the main module, whatever folder we are called in.
+// moduleRoot returns the directory of the main module, from anywhere in the repository.
 func moduleRoot(ctx context.Context) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/daybook-go/daybook").Output()
 	if err != nil {
-		return "", errors.New("dev: must be called inside the Daybook repository")
+		return "", errors.New("dev: run this command inside the Daybook repository")
 	}
 	return string(bytes.TrimSpace(out)), nil
 }
 
-// modules lists the folders of all modules of the repository, "." first.
+// modules returns the directories of all modules in the repository, relative to root.
 func modules(root string) ([]string, error) {
 	var dirs []string
 	err := filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {

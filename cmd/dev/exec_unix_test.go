@@ -11,22 +11,22 @@ import (
 	"time"
 )
 
-func TestCommandPassesTheExitCodeOn(t *testing.T) {
+func TestExecuteReturnsExitCode(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	d := &dev{root: t.TempDir(), out: &out, errOut: &out}
 	var exit *exitError
-	err := d.command(t.Context(), ".", []string{"GREETING=hello"}, "sh", "-c", "echo $GREETING; exit 7")
+	err := d.execute(t.Context(), ".", []string{"GREETING=hello"}, "sh", "-c", "echo $GREETING; exit 7")
 	if !errors.As(err, &exit) || exit.code != 7 || out.String() != "hello\n" {
-		t.Errorf("got %v, %q", err, out.String())
+		t.Errorf("got %v, %q; want exit code 7 and hello", err, out.String())
 	}
-	if err := d.command(t.Context(), ".", nil, "no-such-program"); err == nil || errors.As(err, &exit) {
-		t.Errorf("a program that is not there: %v", err)
+	if err := d.execute(t.Context(), ".", nil, "no-such-program"); err == nil || errors.As(err, &exit) {
+		t.Errorf("missing program: got %v, want an error without an exit code", err)
 	}
 }
 
-// What the command started ends with it, though only we were interrupted.
-func TestCommandEndsTheWholeGroup(t *testing.T) {
+// Cancelling the context also ends the processes that the command started.
+func TestExecuteEndsChildProcesses(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -38,12 +38,12 @@ func TestCommandEndsTheWholeGroup(t *testing.T) {
 	d := &dev{root: t.TempDir(), out: w, errOut: w}
 	done := make(chan error, 1)
 	go func() {
-		done <- d.command(ctx, ".", nil, "sh", "-c", "sleep 600 & echo started; wait")
+		done <- d.execute(ctx, ".", nil, "sh", "-c", "sleep 600 & echo started; wait")
 		w.Close()
 	}()
 	buf := make([]byte, 8)
 	if n, err := r.Read(buf); err != nil || string(buf[:n]) != "started\n" {
-		t.Fatalf("read %q, %v", buf[:n], err)
+		t.Fatalf("read %q, %v; want started", buf[:n], err)
 	}
 	cancel()
 	select {
@@ -54,11 +54,11 @@ func TestCommandEndsTheWholeGroup(t *testing.T) {
 	case <-time.After(30 * time.Second):
 		t.Fatal("the command did not end")
 	}
-	// The pipe ends when the last process that holds it has ended.
+	// The pipe reaches EOF only when every process that holds it has exited.
 	if err := r.SetReadDeadline(time.Now().Add(30 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := r.Read(buf); n != 0 || !strings.Contains(err.Error(), "EOF") {
-		t.Errorf("something still runs: %d, %v", n, err)
+		t.Errorf("a child process is still running: read %d bytes, %v", n, err)
 	}
 }

@@ -12,20 +12,20 @@ import (
 )
 
 func (d *dev) fuzzCommand() *cobra.Command {
-	var each time.Duration
+	var perTarget time.Duration
 	cmd := &cobra.Command{
 		Use:   "fuzz",
-		Short: "Run every fuzz target for a while",
+		Short: "Run every fuzz target for a fixed time",
 		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return d.fuzz(cmd.Context(), each) },
+		RunE:  func(cmd *cobra.Command, _ []string) error { return d.fuzz(cmd.Context(), perTarget) },
 	}
-	cmd.Flags().DurationVar(&each, "time", 10*time.Second, "how long each target runs")
+	cmd.Flags().DurationVar(&perTarget, "time", 10*time.Second, "how long each target runs")
 	return cmd
 }
 
-func (d *dev) fuzz(ctx context.Context, each time.Duration) error {
-	if each <= 0 {
-		return fmt.Errorf("dev: fuzz: --time: %s is not above 0", each)
+func (d *dev) fuzz(ctx context.Context, perTarget time.Duration) error {
+	if perTarget <= 0 {
+		return fmt.Errorf("dev: fuzz: --time %s: must be above 0", perTarget)
 	}
 	cmd := exec.CommandContext(ctx, "go", "test", "-list", "^Fuzz", "./...")
 	cmd.Dir, cmd.Stderr = d.root, d.errOut
@@ -33,16 +33,16 @@ func (d *dev) fuzz(ctx context.Context, each time.Duration) error {
 	if err != nil {
 		return fmt.Errorf("dev: fuzz: list targets: %w", err)
 	}
-	targets := fuzzTargets(string(out))
+	targets := parseFuzzTargets(string(out))
 	if len(targets) == 0 {
-		return errors.New("dev: fuzz: there are no targets")
+		return errors.New("dev: fuzz: no fuzz targets found")
 	}
 	var failed []string
 	for _, t := range targets {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		err := d.command(ctx, ".", nil, "go", "test", "-run=^$", "-fuzz=^"+t.name+"$", "-fuzztime="+each.String(), t.pkg)
+		err := d.execute(ctx, ".", nil, "go", "test", "-run=^$", "-fuzz=^"+t.name+"$", "-fuzztime="+perTarget.String(), t.pkg)
 		if err != nil {
 			failed = append(failed, t.name)
 		}
@@ -57,9 +57,8 @@ func (d *dev) fuzz(ctx context.Context, each time.Duration) error {
 
 type fuzzTarget struct{ pkg, name string }
 
-// fuzzTargets reads what go test -list prints: the names, then a line with the
-// package that they are of.
-func fuzzTargets(list string) []fuzzTarget {
+// parseFuzzTargets parses the output of go test -list, in which each package's line follows the names of its targets.
+func parseFuzzTargets(list string) []fuzzTarget {
 	var targets []fuzzTarget
 	var names []string
 	for line := range strings.Lines(list) {

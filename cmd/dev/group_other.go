@@ -4,7 +4,6 @@ package main
 
 import "os/exec"
 
-// Without process groups the go command is ended, and what it started ends with
-// its console.
-func group(*exec.Cmd)    {}
-func endGroup(*exec.Cmd) {}
+// On systems without process groups, only the command itself is killed. Its children end with its console.
+func useProcessGroup(*exec.Cmd)  {}
+func killProcessGroup(*exec.Cmd) {}

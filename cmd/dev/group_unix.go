@@ -7,16 +7,15 @@ import (
 	"syscall"
 )
 
-// group makes the command the head of a process group of its own, so that an
-// interrupt reaches what it started as well, whoever got the signal first.
-func group(cmd *exec.Cmd) {
+// useProcessGroup gives cmd its own process group, so that cancelling it also interrupts its children.
+func useProcessGroup(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 }
 
-// endGroup ends what is left of the group.
-func endGroup(cmd *exec.Cmd) {
+// killProcessGroup kills the processes that remain in the group of cmd.
+func killProcessGroup(cmd *exec.Cmd) {
 	if cmd.Process != nil {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // nothing left is the usual case
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // usually fails, because the group is already empty
 	}
 }

@@ -66,7 +66,7 @@ func TestPackagesWithoutTestsAreNotCompiled(t *testing.T) {
 		"c/c_test.go": {Data: []byte("package c_test")},
 	})}
 	if err := d.runTests(t.Context(), nil, []string{"go", "list", "./..."}); err != nil || out.String() != "m/a\nm/c\n" {
-		t.Errorf("got %q, %v", &out, err)
+		t.Errorf("got %q, %v; want only m/a and m/c", &out, err)
 	}
 }
 

@@ -14,7 +14,7 @@ func (d *dev) integrationCommand() *cobra.Command {
 		Use:   "integration [-- ARGS]",
 		Short: "Run the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus; ARGS go to go test",
 		Long: `Run the tests with real brokers, PgBouncer, a standby server, Chromium and Prometheus.
-ARGS go to go test, packages included, named from the folder integration:
+ARGS go to go test. Package paths are relative to the directory integration:
 
   go run ./cmd/dev integration -- -v ./jetstream
 
@@ -23,8 +23,8 @@ apt-get install rabbitmq-server redis-server pgbouncer chromium prometheus). The
 start their own, on 127.0.0.1, and need no running service. RabbitMQ 4 and PostgreSQL 18
 come from conda-forge; see CONTRIBUTING.md. Without ARGS, "dev postgres18" runs afterwards.
 
-The database is found as for dev test. The race detector is off,
--race among ARGS turns it on. The size is a tenth; FULL=1 runs all of it.`,
+The database is chosen as for "dev test". Pass -race to use the race detector.
+Tests run at 10 % of their full size; FULL=1 runs them at full size.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return d.integration(cmd.Context(), args)
 		},
@@ -33,7 +33,7 @@ The database is found as for dev test. The race detector is off,
 
 func (d *dev) integration(ctx context.Context, args []string) error {
 	err := d.withTestServer(ctx, func(env []string) error {
-		return d.command(ctx, "integration", env, integrationArgs(args)...)
+		return d.execute(ctx, "integration", env, integrationArgs(args)...)
 	})
 	if len(args) > 0 || ctx.Err() != nil {
 		return err
@@ -44,7 +44,8 @@ func (d *dev) integration(ctx context.Context, args []string) error {
 	return err
 }
 
-// integrationArgs is the whole command. Two packages at once: their processes are many, and they measure lag.
+// integrationArgs returns the go test command line. Only two packages run at once, because each starts many processes
+// and measures lag.
 func integrationArgs(args []string) []string {
 	limit := "10m"
 	if testscale.Factor() >= 1 {

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// staticcheck is run at this version by the go command, which fetches it.
+// staticcheck is the pinned version that go run fetches.
 const staticcheck = "honnef.co/go/tools/cmd/staticcheck@v0.8.2"
 
 func (d *dev) lintCommand() *cobra.Command {
@@ -23,7 +23,7 @@ func (d *dev) lintCommand() *cobra.Command {
 	}
 }
 
-// lint runs every check, so that one run shows all faults.
+// lint runs every check, even after one has failed, so that one run shows all problems.
 func (d *dev) lint(ctx context.Context) error {
 	dirs, err := modules(d.root)
 	if err != nil {
@@ -36,7 +36,7 @@ func (d *dev) lint(ctx context.Context) error {
 			fmt.Fprintf(d.out, "lint: %s: %v\n", name, err)
 		}
 	}
-	check("gofmt", d.gofmt(ctx))
+	check("gofmt", d.checkFormat(ctx))
 	check("file sizes", d.checkFileSizes(ctx))
 	check("API compatibility", d.checkAPI(ctx))
 	for _, dir := range dirs {
@@ -49,7 +49,7 @@ func (d *dev) lint(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			check(fmt.Sprintf("%s in %s", strings.Join(argv, " "), dir), d.command(ctx, dir, nil, argv...))
+			check(fmt.Sprintf("%s in %s", strings.Join(argv, " "), dir), d.execute(ctx, dir, nil, argv...))
 		}
 	}
 	if failed > 0 {
@@ -60,8 +60,8 @@ func (d *dev) lint(ctx context.Context) error {
 	return nil
 }
 
-// gofmt names the files of the repository that are not formatted.
-func (d *dev) gofmt(ctx context.Context) error {
+// checkFormat returns an error that names the files that gofmt would change.
+func (d *dev) checkFormat(ctx context.Context) error {
 	cmd := exec.CommandContext(ctx, "gofmt", "-l", ".")
 	cmd.Dir = d.root
 	var out bytes.Buffer

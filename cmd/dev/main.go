@@ -1,23 +1,24 @@
-// Command dev runs, tests and checks Daybook. `make help` lists the same things
-// as make targets.
+// Command dev runs, tests and checks Daybook. "make help" lists the equivalent make targets.
 //
 //	go run ./cmd/dev run               import the example ledger and print its balances
 //	go run ./cmd/dev demo [ARGS]       serve the console on a live checkout with one stuck order
-//	go run ./cmd/dev checkout [ARGS]   let sagas bring orders to their ends, and add everything up
+//	go run ./cmd/dev checkout [ARGS]   process orders with sagas and check the totals
 //	go run ./cmd/dev orders            import a small order log, rebuild its read models and print the report
-//	go run ./cmd/dev test [-- ARGS]    the quick tests, ARGS go to go test
-//	go run ./cmd/dev torture [-- ARGS] all tests, with the race detector
-//	go run ./cmd/dev integration       the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus
-//	go run ./cmd/dev stop              stop the server that run keeps
-//	go run ./cmd/dev url               print its URL, for psql
-//	go run ./cmd/dev lint              gofmt, vet, staticcheck, tidy check, release guards
-//	go run ./cmd/dev fuzz              every fuzz target for a while
-//	go run ./cmd/dev figures [GROUP]   measure, and compare with the bounds
+//	go run ./cmd/dev test [-- ARGS]    run the quick tests; ARGS go to go test
+//	go run ./cmd/dev torture [-- ARGS] run all tests with the race detector
+//	go run ./cmd/dev integration       run the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus
+//	go run ./cmd/dev postgres18        run the tests of the store, projections and the CLI on PostgreSQL 18
+//	go run ./cmd/dev stop              stop the development server
+//	go run ./cmd/dev url               print the development database's URL, for psql
+//	go run ./cmd/dev lint              check format, vet, staticcheck, go.mod, file sizes and API compatibility
+//	go run ./cmd/dev fuzz              run every fuzz target for a fixed time
+//	go run ./cmd/dev figures [GROUP]   run the benchmarks and compare the results with their bounds
 //
-// run and test look for a PostgreSQL server and print which one they took; see
-// the package internal/testkit/pgserver for the order. The exit code is that of the
-// command that was run, 130 after Ctrl-C (0 for demo); go run itself ends with 1
-// whenever that is not 0, and prints it.
+// The examples and tests look for a PostgreSQL server and print the one they use. Package internal/testkit/pgserver
+// describes the search order.
+//
+// dev exits with the code of the program that it ran, or with 130 after Ctrl-C (0 for demo). go run prints any code
+// other than 0, and exits with 1 itself.
 package main
 
 import (
@@ -39,8 +40,7 @@ func main() {
 	os.Exit(code)
 }
 
-// exitError carries the exit code of a command that has already said what is
-// wrong.
+// exitError carries the exit code of a command that has already printed its error.
 type exitError struct{ code int }
 
 func (e *exitError) Error() string { return fmt.Sprintf("exit code %d", e.code) }
@@ -68,7 +68,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	cmd, err := root.ExecuteContextC(ctx)
 	var exit *exitError
 	switch {
-	case ctx.Err() != nil && cmd.Name() == "demo": // Ctrl-C is its normal end
+	case ctx.Err() != nil && cmd.Name() == "demo": // Ctrl-C is the normal way to end the demo
 		return 0
 	case ctx.Err() != nil:
 		return 130
@@ -82,8 +82,8 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	}
 }
 
-// dev is what the commands share.
+// dev holds the state that all commands share.
 type dev struct {
-	root        string // folder of the main module
+	root        string // directory of the main module
 	out, errOut io.Writer
 }

@@ -20,15 +20,15 @@ func (d *dev) runCommand() *cobra.Command {
 		Short: "Import the example ledger and print its balances",
 		Long: `Import the example ledger and print its balances.
 
-Each entry is stored, published by a relay on a Watermill channel, and taken
-from there by the read models; how long that takes is printed too.
+Each entry is stored, published by a relay on a Watermill channel, and applied
+to the read models from there. The time that this takes is printed too.
 
-The database is the one that DAYBOOK_DATABASE_URL names, else that of a server
-that is kept: it stays when the command ends, and the next command uses it
-again. "dev stop" stops it; its data stays.`,
+DAYBOOK_DATABASE_URL selects the database. Without it, the command starts a local
+development server, which keeps running for later commands. "dev stop" stops the
+server and keeps its data.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return d.onServer(cmd.Context(), []string{"go", "run", "./examples/ledger", "import", journal}) // which ends with the balances
+			return d.runExample(cmd.Context(), []string{"go", "run", "./examples/ledger", "import", journal}) // the import prints the balances
 		},
 	}
 }
@@ -37,9 +37,9 @@ func (d *dev) demoCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:                "demo [-port N] [-orders N]",
 		Short:              "Serve the console on a live checkout with one stuck order",
-		DisableFlagParsing: true, // the program has its own
+		DisableFlagParsing: true, // the example parses its own flags
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return d.onServer(cmd.Context(), append([]string{"go", "run", "./examples/demo"}, args...))
+			return d.runExample(cmd.Context(), append([]string{"go", "run", "./examples/demo"}, args...))
 		},
 	}
 }
@@ -47,15 +47,15 @@ func (d *dev) demoCommand() *cobra.Command {
 func (d *dev) checkoutCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "checkout [-orders N] [-seed N] [-chaos] [-v] [FILE]",
-		Short: "Let sagas bring orders to their ends, and add everything up",
-		Long: `Place orders, made up or those of a file, let a saga bring each to its end, and
-print how they ended and that every item and every cent is where it should be.
-With -chaos the workers are killed at random meanwhile.
+		Short: "Process orders with sagas and check the totals",
+		Long: `Place generated orders, or those in FILE, and process each with a saga. Then print
+the outcomes and check that all stock and money is accounted for. With -chaos,
+workers are killed at random during the run.
 
 The arguments are those of examples/checkout. The database is that of "dev run".`,
-		DisableFlagParsing: true, // the program has its own
+		DisableFlagParsing: true, // the example parses its own flags
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return d.onServer(cmd.Context(), append([]string{"go", "run", "./examples/checkout"}, absolute(args)...))
+			return d.runExample(cmd.Context(), append([]string{"go", "run", "./examples/checkout"}, absolutePaths(args)...))
 		},
 	}
 }
@@ -70,13 +70,14 @@ func (d *dev) ordersCommand() *cobra.Command {
 			orders := func(args ...string) []string {
 				return append([]string{"go", "run", "./examples/orders", "--schema", "orders_sample"}, args...)
 			}
-			return d.onServer(cmd.Context(), orders("import", "examples/orders/testdata/orders.csv"), orders("rebuild"), orders("report"))
+			return d.runExample(cmd.Context(), orders("import", "examples/orders/testdata/orders.csv"), orders("rebuild"), orders("report"))
 		},
 	}
 }
 
-// absolute makes the names of files mean the same in any folder.
-func absolute(args []string) []string {
+// absolutePaths makes the arguments that name existing files absolute, because the example runs in the repository's
+// root.
+func absolutePaths(args []string) []string {
 	args = slices.Clone(args)
 	for i, a := range args {
 		if _, err := os.Stat(a); err != nil {
@@ -89,8 +90,8 @@ func absolute(args []string) []string {
 	return args
 }
 
-// onServer runs an example on the server that is kept, and says which that is.
-func (d *dev) onServer(ctx context.Context, commands ...[]string) error {
+// runExample finds or starts the development server, prints which server it uses, and runs the commands against it.
+func (d *dev) runExample(ctx context.Context, commands ...[]string) error {
 	sources := append(pgserver.RunSources(),
 		pgserver.SystemPackages(d.out, pgserver.Kept(pgserver.KeptOptions{})))
 	found, err := pgserver.Find(ctx, sources...)
@@ -101,7 +102,7 @@ func (d *dev) onServer(ctx context.Context, commands ...[]string) error {
 	fmt.Fprintln(d.out, found)
 	env := []string{pgserver.RunVariable + "=" + found.URL(), pgserver.AnnouncedVariable + "=1"}
 	for _, argv := range commands {
-		if err := d.command(ctx, ".", env, argv...); err != nil {
+		if err := d.execute(ctx, ".", env, argv...); err != nil {
 			return err
 		}
 	}
@@ -111,7 +112,7 @@ func (d *dev) onServer(ctx context.Context, commands ...[]string) error {
 func (d *dev) stopCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "stop",
-		Short: "Stop the server that run keeps; its data stays",
+		Short: "Stop the development server and keep its data",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ran, err := pgserver.StopKept(cmd.Context(), "")
@@ -119,9 +120,9 @@ func (d *dev) stopCommand() *cobra.Command {
 			case err != nil:
 				return err
 			case ran:
-				fmt.Fprintln(d.out, "stopped; the data stays")
+				fmt.Fprintln(d.out, "stopped the development server; its data is kept")
 			default:
-				fmt.Fprintln(d.out, "no kept server runs")
+				fmt.Fprintln(d.out, "the development server is not running")
 			}
 			return nil
 		},
@@ -131,7 +132,7 @@ func (d *dev) stopCommand() *cobra.Command {
 func (d *dev) urlCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "url",
-		Short: "Print the URL of the database that run uses, password included, for psql: psql $(go run ./cmd/dev url)",
+		Short: "Print the development database's URL with its password, as in: psql $(go run ./cmd/dev url)",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			url, release, err := pgserver.ForRun(cmd.Context(), d.errOut)
@@ -148,10 +149,10 @@ func (d *dev) urlCommand() *cobra.Command {
 func (d *dev) figuresCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "figures [GROUP,...]",
-		Short: "Measure, and compare with the bounds; a list of groups or entries limits it",
+		Short: "Run the benchmarks, or the listed groups or entries, and compare the results with their bounds",
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return d.command(cmd.Context(), "bench", nil, append([]string{"go", "run", "."}, args...)...)
+			return d.execute(cmd.Context(), "bench", nil, append([]string{"go", "run", "."}, args...)...)
 		},
 	}
 }

@@ -24,9 +24,9 @@ func (d *dev) testCommand() *cobra.Command {
 
   go run ./cmd/dev test -- -run TestAppend ./eventstore/...
 
-The server is the one that DAYBOOK_TEST_DATABASE_URL names, else a throw-away
-server, which all packages share and which is gone afterwards, also after Ctrl-C.
-DAYBOOK_DATABASE_URL is never looked at.
+DAYBOOK_TEST_DATABASE_URL selects the server. Without it, all packages share a
+throw-away server, which is removed afterwards, even after Ctrl-C.
+DAYBOOK_DATABASE_URL is ignored.
 
 Tests run at 1 % of their full size, without the race detector. Long tests run
 only when -run selects them or FULL=1 is set; "dev torture" runs them all.`,
@@ -60,7 +60,7 @@ func (d *dev) quickTests(ctx context.Context, env, args []string) error {
 		env = append(env, "GOGC=off", "GOMEMLIMIT=1GiB")
 		args = append([]string{"-exec=env -u GOGC -u GOMEMLIMIT"}, quickArgs(args)...)
 	}
-	return d.runTests(ctx, env, testArgs(false, timeLimit(), args))
+	return d.runTests(ctx, env, testArgs(false, packageTimeout(), args))
 }
 
 // longPackages take far longer to compile than to test, so they count as long tests.
@@ -79,7 +79,7 @@ func (d *dev) runTests(ctx context.Context, env, argv []string) error {
 		})
 		argv = slices.Replace(argv, i, i+1, packages...)
 	}
-	return d.command(ctx, ".", env, argv...)
+	return d.execute(ctx, ".", env, argv...)
 }
 
 // quickArgs leaves vet to lint, and skips long tests unless the caller selects tests by name. Tests often wait, so the
@@ -95,9 +95,9 @@ func quickArgs(args []string) []string {
 }
 
 func (d *dev) torture(ctx context.Context, args []string) error {
-	race, why := raceDetector(ctx)
+	race, why := canUseRaceDetector(ctx)
 	err := d.withTestServer(ctx, func(env []string) error {
-		return d.runTests(ctx, env, testArgs(race, timeLimit(), args))
+		return d.runTests(ctx, env, testArgs(race, packageTimeout(), args))
 	})
 	if !race {
 		fmt.Fprintln(d.out, "NOTE: the tests ran WITHOUT the race detector:", why)
@@ -105,7 +105,7 @@ func (d *dev) torture(ctx context.Context, args []string) error {
 	return err
 }
 
-// withTestServer calls run with the environment of tests, while there is a server for them.
+// withTestServer finds or starts a test server, and calls run with the environment variables that point to it.
 func (d *dev) withTestServer(ctx context.Context, run func(env []string) error) (err error) {
 	own := pgserver.Own(pgserver.Options{Dir: memoryDir()})
 	found, err := pgserver.Find(ctx,
@@ -118,21 +118,22 @@ func (d *dev) withTestServer(ctx context.Context, run func(env []string) error) 
 	return run(testEnv(found))
 }
 
-// testEnv points tests at server. It empties the variable for programs, so that no test reaches a developer's database.
+// testEnv returns the variables that point tests at server. It clears DAYBOOK_DATABASE_URL, so that no test reaches a
+// developer's database.
 func testEnv(server *pgserver.Found) []string {
 	return []string{pgserver.TestVariable + "=" + server.URL(), pgserver.RunVariable + "="}
 }
 
-// timeLimit is how long the tests of a package may take.
-func timeLimit() string {
+// packageTimeout returns how long the tests of one package may take.
+func packageTimeout() string {
 	if testscale.Factor() >= 1 {
 		return "60m"
 	}
 	return "18m"
 }
 
-// testArgs is the whole command. What the caller says comes last, so it counts;
-// without packages all are tested.
+// testArgs returns the go test command line. args come last, so that they override the defaults. If they name no
+// package, all packages are tested.
 func testArgs(race bool, limit string, args []string) []string {
 	argv := []string{"go", "test"}
 	if race {
@@ -148,11 +149,11 @@ func testArgs(race bool, limit string, args []string) []string {
 	return append(argv, "./...")
 }
 
-// raceDetector says whether it can be used: it needs cgo and a C compiler.
-func raceDetector(ctx context.Context) (ok bool, why string) {
+// canUseRaceDetector reports whether cgo and a C compiler are available, which the race detector needs.
+func canUseRaceDetector(ctx context.Context) (ok bool, why string) {
 	out, err := exec.CommandContext(ctx, "go", "env", "CGO_ENABLED", "CC").Output()
 	if err != nil {
-		return false, "go env does not work: " + err.Error()
+		return false, "go env failed: " + err.Error()
 	}
 	enabled, cc, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
 	return cgoWorks(enabled, cc, func(p string) bool { _, err := exec.LookPath(p); return err == nil })
