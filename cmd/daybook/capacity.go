@@ -27,7 +27,7 @@ func capacityCommand(s *settings) *cobra.Command {
 	return cmd
 }
 
-// The range of a number in a flag.
+// minQuantity and maxQuantity bound the numbers that the flags accept.
 const minQuantity, maxQuantity = 1e-6, 1e12
 
 // quantities parses flags as exact fractions and collects the errors. With floats, 21 ÷ 0.7 would round up to 31.
@@ -40,7 +40,7 @@ func (q *quantities) text(name string) string {
 	return strings.TrimSpace(q.cmd.Flag(name).Value.String())
 }
 
-// optional returns nil if the flag was left out.
+// optional parses the flag if it was given, and returns nil otherwise.
 func (q *quantities) optional(name string, parse func(string) *big.Rat) *big.Rat {
 	if !q.cmd.Flags().Changed(name) {
 		return nil
@@ -48,12 +48,13 @@ func (q *quantities) optional(name string, parse func(string) *big.Rat) *big.Rat
 	return parse(name)
 }
 
+// reject records that the flag is missing or invalid, and returns nil.
 func (q *quantities) reject(name, remedy string) *big.Rat {
-	fault := "is required"
+	problem := "is required"
 	if q.cmd.Flags().Changed(name) {
-		fault = strconv.Quote(q.text(name))
+		problem = strconv.Quote(q.text(name))
 	}
-	q.err = errors.Join(q.err, fmt.Errorf("--%s %s: give %s", name, fault, remedy))
+	q.err = errors.Join(q.err, fmt.Errorf("--%s %s: give %s", name, problem, remedy))
 	return nil
 }
 
@@ -111,8 +112,8 @@ func toFloat(n *big.Rat) float64 {
 	return f
 }
 
-// drainSeconds is [retry.Drain] rounded up to seconds, or nil for never. Equal rates stay equal as floats, because each
-// is rounded only once.
+// drainSeconds returns the estimate of [retry.Drain] rounded up to seconds, or nil if the backlog never drains. Equal
+// rates stay equal as floats, because each is rounded only once.
 func drainSeconds(backlog int64, capacity, arrivals *big.Rat) (*int64, error) {
 	e := retry.Drain(max(backlog, 1), 1, toFloat(capacity), toFloat(arrivals)) // an overload is reported even without a backlog
 	switch {
@@ -126,8 +127,8 @@ func drainSeconds(backlog int64, capacity, arrivals *big.Rat) (*int64, error) {
 	return new(max(1, int64(math.Ceil(e.ETA.Round(10*time.Microsecond).Seconds())))), nil // Round removes the error of the division
 }
 
-// figure formats n with thousands separators, or with three significant digits below 100.
-func figure[N int64 | float64](n N) string {
+// formatNumber formats n with thousands separators, or with three significant digits below 100.
+func formatNumber[N int64 | float64](n N) string {
 	if n < 100 {
 		return fmt.Sprintf("%.3g", float64(n))
 	}
@@ -138,13 +139,13 @@ func figure[N int64 | float64](n N) string {
 	return text
 }
 
-func secondsText(seconds int64) string {
+func formatSeconds(seconds int64) string {
 	const hour, day = 3600, 86400
 	switch {
 	case seconds < hour:
-		return figure(seconds) + " s"
+		return formatNumber(seconds) + " s"
 	case seconds < 3*day:
-		return figure(float64(seconds)/hour) + " h"
+		return formatNumber(float64(seconds)/hour) + " h"
 	}
-	return figure(float64(seconds)/day) + " days"
+	return formatNumber(float64(seconds)/day) + " days"
 }

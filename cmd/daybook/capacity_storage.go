@@ -52,7 +52,7 @@ func planStorageCommand(s *settings) *cobra.Command {
 	cmd.Flags().String("replicas", "1", "`N` copies are stored, including the primary")
 	cmd.Flags().String("groups", "1", "`N` consumer groups each read every event")
 	cmd.Flags().String("replay-mbps", "", "a replay reads `N` megabytes (not megabits) per second")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
@@ -85,24 +85,24 @@ func estimateStorage(q *quantities) (e storageEstimate, err error) {
 }
 
 func printStorageEstimate(out io.Writer, e storageEstimate, _ time.Time) error {
-	printf(out, "Written   %s a day (%s/s)\n", bytesText(e.BytesPerDay), bytesText(e.WriteRate))
-	printf(out, "Stored    %s in all copies\n", bytesText(float64(e.StoredBytes)))
-	printf(out, "Read      %s/s by all groups\n", bytesText(e.ReadRate))
+	printf(out, "Written   %s a day (%s/s)\n", formatBytes(e.BytesPerDay), formatBytes(e.WriteRate))
+	printf(out, "Stored    %s in all copies\n", formatBytes(float64(e.StoredBytes)))
+	printf(out, "Read      %s/s by all groups\n", formatBytes(e.ReadRate))
 	if e.ReplaySeconds != nil {
 		catchUp := "never: a replay must be faster than the writes"
 		if e.CatchUpSeconds != nil {
-			catchUp = secondsText(*e.CatchUpSeconds) + " while writes continue"
+			catchUp = formatSeconds(*e.CatchUpSeconds) + " while writes continue"
 		}
-		printf(out, "Replay    %s for one copy\nCatch-up  %s\n", secondsText(*e.ReplaySeconds), catchUp)
+		printf(out, "Replay    %s for one copy\nCatch-up  %s\n", formatSeconds(*e.ReplaySeconds), catchUp)
 	}
 	_, err := printVerbatim(out, "\n"+storageAssumptions+"\n")
 	return err
 }
 
-func bytesText(n float64) string {
+func formatBytes(n float64) string {
 	units := []string{"B", "kB", "MB", "GB", "TB", "PB"}
 	for n >= 999.5 && len(units) > 1 {
 		n, units = n/1000, units[1:]
 	}
-	return figure(n) + " " + units[0]
+	return formatNumber(n) + " " + units[0]
 }

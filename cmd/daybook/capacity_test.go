@@ -41,7 +41,7 @@ func TestCapacityEstimates(t *testing.T) {
 		t.Run(args, func(t *testing.T) {
 			out, err := run(t, strings.Fields(args)...) // fails the test if it looks for a database
 			livetest.Check(t, err)
-			wantIn(t, out, want...)
+			wantContains(t, out, want...)
 		})
 	}
 }

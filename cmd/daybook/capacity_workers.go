@@ -21,7 +21,7 @@ type workerEstimate struct {
 	Capacity         float64 `json:"capacity_per_second"`
 	DrainSeconds     *int64  `json:"drain_seconds"`
 	Never            bool    `json:"never"`
-	// Missing is the number of further processes with which a backlog shrinks.
+	// Missing is the number of additional processes that are needed for a backlog to shrink.
 	Missing          int64 `json:"missing_processes"`
 	MissingForTarget int64 `json:"missing_for_target"`
 }
@@ -56,7 +56,7 @@ Without spare capacity the drain time is "never", or null in JSON. The exit code
 	cmd.Flags().String("slots", "1", "one process handles `N` messages at once")
 	cmd.Flags().String("backlog", "0", "`N` messages are waiting")
 	cmd.Flags().String("processes", "", "`N` processes run now (default: as many as needed)")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
@@ -88,27 +88,27 @@ func estimateWorkers(q *quantities) (e workerEstimate, err error) {
 }
 
 func printWorkerEstimate(out io.Writer, e workerEstimate, _ time.Time) error {
-	processes := func(n int64) string { return figureOf(n, "process", "processes") }
-	printf(out, "Load      %s\n", figureOf(e.BusySlots, "busy slot", "busy slots"))
-	printf(out, "Needed    %s in %s\n", figureOf(e.Slots, "slot", "slots"), processes(e.Processes))
+	processes := func(n int64) string { return formatQuantity(n, "process", "processes") }
+	printf(out, "Load      %s\n", formatQuantity(e.BusySlots, "busy slot", "busy slots"))
+	printf(out, "Needed    %s in %s\n", formatQuantity(e.Slots, "slot", "slots"), processes(e.Processes))
 	if e.MissingForTarget > 0 {
-		printf(out, "Running   %s; add %s to meet the target utilization\n", processes(*e.CurrentProcesses), figure(e.MissingForTarget))
+		printf(out, "Running   %s; add %s to meet the target utilization\n", processes(*e.CurrentProcesses), formatNumber(e.MissingForTarget))
 	} else if e.CurrentProcesses != nil {
 		printf(out, "Running   %s\n", processes(*e.CurrentProcesses))
 	}
-	printf(out, "Capacity  %s/s\n", figure(e.Capacity))
+	printf(out, "Capacity  %s/s\n", formatNumber(e.Capacity))
 	if e.Never {
-		printf(out, "Backlog   never drains: at least %s missing\n", figureOf(e.Missing, "worker process is", "worker processes are"))
+		printf(out, "Backlog   never drains: at least %s missing\n", formatQuantity(e.Missing, "worker process is", "worker processes are"))
 	} else if *e.DrainSeconds > 0 {
-		printf(out, "Backlog   drained in %s\n", secondsText(*e.DrainSeconds))
+		printf(out, "Backlog   drained in %s\n", formatSeconds(*e.DrainSeconds))
 	}
 	_, err := printVerbatim(out, "\n"+workerAssumptions+"\n")
 	return err
 }
 
-func figureOf[N int64 | float64](n N, singular, plural string) string {
-	if figure(n) == "1" {
+func formatQuantity[N int64 | float64](n N, singular, plural string) string {
+	if formatNumber(n) == "1" {
 		return "1 " + singular
 	}
-	return figure(n) + " " + plural
+	return formatNumber(n) + " " + plural
 }

@@ -31,7 +31,7 @@ func checkCommand(s *settings) *cobra.Command {
 		Long: `Read the whole log and compare it with the recorded version of each stream.
 Up to 100 defects are listed. Payloads are not decoded.
 
-The findings that applications have recorded follow: risks of wrong or lost
+Then list the findings that applications have recorded: risks of wrong or lost
 data, each with its remedy. With -o json they go to standard error, unless
 --findings is set.
 
@@ -49,7 +49,7 @@ With --findings: 1 if a finding is not accepted.`,
 		},
 	}
 	cmd.Flags().BoolVar(&onlyFindings, "findings", false, "list only the findings, without reading the log")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
@@ -67,7 +67,7 @@ func (s *settings) checkLog(ctx context.Context, pool *pgxpool.Pool, store *post
 		out = s.errOut // the JSON output is a list of defects
 	}
 	if findings, err := findingstore.ListWithErasures(ctx, pool, s.schema); err != nil {
-		printError(s.errOut, err) // a role may be allowed to read the log alone
+		printError(s.errOut, err) // the role may have access to the log only
 	} else if len(findings) > 0 {
 		if err := printFindings(out, findings, time.Now()); err != nil {
 			return err

@@ -10,13 +10,13 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-func TestCheckSaysThatPayloadsWereNotChecked(t *testing.T) {
+func TestCheckNotesUncheckedPayloads(t *testing.T) {
 	t.Parallel()
 	var out, notes strings.Builder
-	cmd := command(&settings{out: &out, errOut: &notes})
+	cmd := rootCommand(&settings{out: &out, errOut: &notes})
 	cmd.SetArgs([]string{"check", "--database", postgrestest.New(t).Config().ConnString()})
 	if err := cmd.ExecuteContext(t.Context()); err != nil || !strings.Contains(notes.String(), "payloads was not checked") {
-		t.Errorf("printed %q, error %v", notes.String(), err)
+		t.Errorf("got %q, %v; want a note that payloads were not checked", notes.String(), err)
 	}
 }
 
@@ -26,13 +26,13 @@ func TestCheckListsFindings(t *testing.T) {
 	pool := postgrestest.New(t)
 	check := func(args ...string) (string, string, error) {
 		var out, notes strings.Builder
-		cmd := command(&settings{out: &out, errOut: &notes})
+		cmd := rootCommand(&settings{out: &out, errOut: &notes})
 		cmd.SetArgs(append([]string{"check", "--database", pool.Config().ConnString()}, args...))
 		err := cmd.ExecuteContext(t.Context())
 		return out.String(), notes.String(), err
 	}
 	if out, _, err := check("--findings", "-o", "json"); err != nil || out != "[]\n" {
-		t.Errorf("without findings: printed %q, error %v", out, err)
+		t.Errorf("without findings: got %q, %v; want an empty list", out, err)
 	}
 	for _, accepted := range []bool{false, true} {
 		risk := finding.Finding{Code: "some-risk", Subject: "order", Cause: "a cause\x1b[2J", Remedy: "a remedy", Accepted: accepted}
@@ -41,13 +41,13 @@ func TestCheckListsFindings(t *testing.T) {
 		}
 		out, _, err := check()
 		if err != nil || !strings.Contains(out, "finding some-risk:order") || !strings.Contains(out, "a remedy") || strings.Contains(out, "\x1b") {
-			t.Errorf("printed %q, error %v", out, err)
+			t.Errorf("got %q, %v; want the sanitized finding and its remedy", out, err)
 		}
 		if out, notes, err := check("-o", "json"); err != nil || out != "[]\n" || !strings.Contains(notes, "some-risk") {
-			t.Errorf("as JSON: printed %q and %q, error %v", out, notes, err)
+			t.Errorf("as JSON: got stdout %q, stderr %q, %v; want the finding on stderr only", out, notes, err)
 		}
 		if out, _, err := check("--findings", "-o", "json"); (err == nil) != accepted || !strings.Contains(out, `"code": "some-risk"`) {
-			t.Errorf("accepted %t: printed %q, error %v", accepted, out, err)
+			t.Errorf("accepted %t: got %q, %v; want the finding, and an error unless it is accepted", accepted, out, err)
 		}
 	}
 }

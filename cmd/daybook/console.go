@@ -119,7 +119,7 @@ func checkListen(address string, authenticated bool) error {
 	return nil
 }
 
-// access returns the authorizer and its description.
+// access returns the console's authorizer, and a description of the access that it grants.
 func (f consoleFlags) access(password string, namedDatabase bool) (console.Authorizer, string) {
 	user, rights := console.User{Role: console.Viewer, Payloads: !f.hidePayloads}, "read-only"
 	switch {
@@ -142,7 +142,7 @@ func (f consoleFlags) serve(ctx context.Context, s *settings, pool *pgxpool.Pool
 	logs := slog.NewTextHandler(s.errOut, nil)
 	app := daybook.New(pool, daybook.Config{Schema: s.schema, Logger: slog.New(logs), Store: postgres.Config{SessionPooler: s.sessionPooler}})
 	defer app.Close()
-	authorize, access := f.access(password, s.named())
+	authorize, access := f.access(password, s.hasExplicitDatabase())
 	ui, err := console.New(app, console.Config{Authorize: authorize})
 	if err != nil {
 		return err
@@ -153,7 +153,7 @@ func (f consoleFlags) serve(ctx context.Context, s *settings, pool *pgxpool.Pool
 	if err != nil {
 		return fmt.Errorf("%w: choose another address with --listen", err)
 	}
-	printf(s.out, "Console:  http://%s/\nDatabase: %s\nAccess:   %s\n", listener.Addr().String(), s.where(pool), access)
+	printf(s.out, "Console:  http://%s/\nDatabase: %s\nAccess:   %s\n", listener.Addr().String(), s.describeDatabase(pool), access)
 	server := &http.Server{
 		Handler: ui, ErrorLog: slog.NewLogLogger(logs, slog.LevelWarn), MaxHeaderBytes: 64 << 10,
 		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 15 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute,

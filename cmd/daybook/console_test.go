@@ -22,13 +22,13 @@ func TestConsoleAddressNeedsAuthentication(t *testing.T) {
 		":8420": false, "0.0.0.0:8420": false, "[::]:8420": false, "192.0.2.1:80": false, "localhost.example:80": false,
 	} {
 		if err := checkListen(address, false); (err == nil) != loopback {
-			t.Errorf("%s without a password: %v", address, err)
+			t.Errorf("%s without a password: got %v, want an error unless it is a loopback address", address, err)
 		}
 		livetest.Check(t, checkListen(address, true))
 	}
 	for _, address := range []string{"", "8420", "localhost", "localhost:70000", "http://localhost:8420"} {
 		if err := checkListen(address, true); err == nil || !strings.Contains(err.Error(), "HOST:PORT") {
-			t.Errorf("%q: %v", address, err)
+			t.Errorf("%q: got %v, want an error that mentions HOST:PORT", address, err)
 		}
 	}
 }
@@ -75,7 +75,7 @@ func TestConsoleServesUntilInterrupted(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	var out livetest.LogBuffer
-	cmd := command(&settings{out: &out, errOut: &out})
+	cmd := rootCommand(&settings{out: &out, errOut: &out})
 	cmd.SetArgs([]string{"console", "--listen", "127.0.0.1:0", "--database", postgrestest.URL(pool)})
 	stop := livetest.Start(t, func(ctx context.Context) error { return cmd.ExecuteContext(ctx) })
 	address := regexp.MustCompile(`http://\S+/`)

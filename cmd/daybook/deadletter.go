@@ -16,15 +16,15 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// The program's exit codes besides 0 and 1.
+// The exit codes besides 0 (success) and 1 (failure).
 const (
-	exitRefused     = 2   // nothing was changed: against the order or the state, nothing selected, or not confirmed
-	exitPlan        = 3   // the plan that was waited for was stopped or cancelled, or something of it failed
-	exitStuck       = 3   // the saga that was asked about does not go on by itself
-	exitInterrupted = 130 // the wait was ended; the plan goes on
+	exitRefused     = 2   // nothing changed: the action was not allowed or not confirmed, or nothing was selected
+	exitPlanFailed  = 3   // the awaited plan was stopped or cancelled, or had failures
+	exitStuck       = 3   // the saga instance is stuck
+	exitInterrupted = 130 // the wait was interrupted; the operation continues
 )
 
-// exitError is an error with an exit code of its own.
+// exitError is an error that sets the program's exit code.
 type exitError struct {
 	code int
 	err  error
@@ -33,7 +33,7 @@ type exitError struct {
 func (e *exitError) Error() string { return e.err.Error() }
 func (e *exitError) Unwrap() error { return e.err }
 
-// exitCode is what the program ends with.
+// exitCode returns the program's exit code for the error of a command.
 func exitCode(err error) int {
 	var exit *exitError
 	switch {
@@ -48,7 +48,7 @@ func exitCode(err error) int {
 	return 1
 }
 
-func deadletterCommand(s *settings) *cobra.Command {
+func deadLetterCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "deadletter",
 		Short: "Inspect, redrive and discard dead letters",
@@ -62,20 +62,20 @@ application's workers run it, even after this command exits.
 Exit codes: 0 done, 1 failed, 2 refused or nothing selected, 3 the awaited plan
 was stopped, was cancelled or had failures, 130 the wait was interrupted.`,
 		Example: examples(`deadletter groups`, `deadletter redrive --consumer invoices --wait`),
-		Args:    unknownVerb,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // without it any argument would do
+		Args:    rejectUnknownCommand,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // cobra validates Args only if the command can run
 	}
-	cmd.AddCommand(listCommand(s), groupsCommand(s), showCommand(s), redriveCommand(s), discardCommand(s), undoCommand(s),
-		redrivePlansCommand(s), cancelCommand(s), deadStatusCommand(s))
-	group(cmd, "Inspect", "status", "groups", "list", "show")
-	group(cmd, "Resolve", "redrive", "discard", "undo")
-	group(cmd, "Follow redrives", "plans", "cancel")
+	cmd.AddCommand(deadLetterListCommand(s), deadLetterGroupsCommand(s), deadLetterShowCommand(s), redriveCommand(s), discardCommand(s), undoDiscardCommand(s),
+		redrivePlansCommand(s), cancelRedriveCommand(s), deadLetterStatusCommand(s))
+	groupCommands(cmd, "Inspect", "status", "groups", "list", "show")
+	groupCommands(cmd, "Resolve", "redrive", "discard", "undo")
+	groupCommands(cmd, "Follow redrives", "plans", "cancel")
 	return cmd
 }
 
-// withLetters runs f with the dead letters of the store. A change is never made in a database that nobody named.
-func (s *settings) withLetters(ctx context.Context, change bool, f func(*deadletter.Letters) error) error {
-	return s.withDatabase(ctx, change, func(pool *pgxpool.Pool) error {
+// withDeadLetters calls f with the store's dead-letter API. See withDatabase for requireExplicit.
+func (s *settings) withDeadLetters(ctx context.Context, requireExplicit bool, f func(*deadletter.Letters) error) error {
+	return s.withDatabase(ctx, requireExplicit, func(pool *pgxpool.Pool) error {
 		letters, err := deadletter.New(pool, deadletter.Config{Schema: s.schema})
 		if err != nil {
 			return err
@@ -84,8 +84,8 @@ func (s *settings) withLetters(ctx context.Context, change bool, f func(*deadlet
 	})
 }
 
-func listCommand(s *settings) *cobra.Command {
-	var sel selector
+func deadLetterListCommand(s *settings) *cobra.Command {
+	var sel deadLetterFilter
 	var pages paging
 	cmd := &cobra.Command{
 		Use:   "list",
@@ -100,24 +100,24 @@ operator acts.`,
 			if err := cmp.Or(err, pages.validate()); err != nil {
 				return err
 			}
-			return s.withLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
+			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				all, next, err := readPages(pages, func(after string, limit int) ([]deadletter.Letter, string, error) {
 					f.After, f.Limit = after, limit
 					page, err := letters.List(cmd.Context(), f)
 					return page.Letters, page.Next, err
 				})
-				return printResult(s, deadletter.Page{Letters: all, Next: next}, err, printLetters)
+				return printResult(s, deadletter.Page{Letters: all, Next: next}, err, printDeadLetters)
 			})
 		},
 	}
-	sel.flags(cmd, true)
-	pages.flags(cmd, "maximum number of dead letters")
-	s.outputFlag(cmd)
+	sel.addFlags(cmd, true)
+	pages.addFlags(cmd, "maximum number of dead letters")
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
-func groupsCommand(s *settings) *cobra.Command {
-	var sel selector
+func deadLetterGroupsCommand(s *settings) *cobra.Command {
+	var sel deadLetterFilter
 	var limit int
 	cmd := &cobra.Command{
 		Use:   "groups",
@@ -132,19 +132,19 @@ GROUP column to --group to list, redrive or discard that group.`,
 				return err
 			}
 			f.Limit = limit
-			return s.withLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
+			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				groups, err := letters.Groups(cmd.Context(), f)
 				return printResult(s, groups, err, printGroups)
 			})
 		},
 	}
-	sel.groupFlags(cmd)
+	sel.addCommonFlags(cmd)
 	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of groups")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
-func showCommand(s *settings) *cobra.Command {
+func deadLetterShowCommand(s *settings) *cobra.Command {
 	var raw string
 	cmd := &cobra.Command{
 		Use:   "show LETTER",
@@ -159,7 +159,7 @@ in base64.`,
 			if err != nil {
 				return err
 			}
-			return s.withLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
+			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				d, err := letters.Show(cmd.Context(), id)
 				switch {
 				case err != nil:
@@ -169,19 +169,20 @@ in base64.`,
 				case s.json:
 					return printJSON(s.out, detailJSON(d))
 				}
-				return printDetail(s.out, d, time.Now())
+				return printDeadLetter(s.out, d, time.Now())
 			})
 		},
 	}
 	cmd.Flags().StringVar(&raw, "raw", "", "write only the payload to a new `FILE`, or to standard output with -")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
-// writeRaw gives the file to its owner only.
+// writeRaw writes a payload to a new file that only its owner can read, or to standard output if name is "-". On a
+// terminal, an unprintable payload is shown as a hex dump.
 func (s *settings) writeRaw(name string, data []byte) error {
 	if name == "-" {
-		if f, ok := s.out.(*os.File); ok && isTerminal(f) && !printable(data) {
+		if f, ok := s.out.(*os.File); ok && isTerminal(f) && !isPrintable(data) {
 			return printPayload(s.out, data)
 		}
 		_, err := s.out.Write(data)
@@ -195,7 +196,7 @@ func (s *settings) writeRaw(name string, data []byte) error {
 	return errors.Join(err, file.Close())
 }
 
-func deadStatusCommand(s *settings) *cobra.Command {
+func deadLetterStatusCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Count blocked partition keys per consumer",
@@ -205,20 +206,20 @@ processing their backlog. QUEUED counts the messages behind the failed ones.`,
 		Example: examples(`deadletter status -o json`),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return s.withLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
+			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				status, err := letters.Status(cmd.Context())
-				return printResult(s, status, err, printDeadStatus)
+				return printResult(s, status, err, printBlockedKeys)
 			})
 		},
 	}
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
-func parseID(what, text string) (uuid.UUID, error) {
+func parseID(kind, text string) (uuid.UUID, error) {
 	id, err := uuid.Parse(text)
 	if err != nil {
-		return id, fmt.Errorf("%q is not a %s ID, which looks like 0190f5fe-7c00-7a00-8000-000000000000", text, what)
+		return id, fmt.Errorf("%q is not a %s ID, such as 0190f5fe-7c00-7a00-8000-000000000000", text, kind)
 	}
 	return id, nil
 }

@@ -13,8 +13,8 @@ import (
 )
 
 func redriveCommand(s *settings) *cobra.Command {
-	var sel selector
-	var act action
+	var sel deadLetterFilter
+	var act actionFlags
 	var rate float64
 	var canary, maxFailures int
 	var wait bool
@@ -41,10 +41,10 @@ needs confirmation. The application's workers must be running.`,
 			case maxFailures < 0:
 				return fmt.Errorf("--max-failures %d: must be at least 1, or 0 for no limit", maxFailures)
 			case maxFailures == 0:
-				maxFailures = -1 // any number
+				maxFailures = -1 // the API's value for no limit
 			}
-			return s.withLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
-				expect, done, err := s.preview(cmd.Context(), letters, "redrive", selection, act)
+			return s.withDeadLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
+				expect, done, err := s.previewDeadLetters(cmd.Context(), letters, "redrive", selection, act)
 				if err != nil || done {
 					return err
 				}
@@ -54,7 +54,7 @@ needs confirmation. The application's workers must be running.`,
 				if err != nil {
 					return err
 				}
-				printf(s.out, "plan %s: %s of %s v%d\n", plan.ID, counted(plan.Items, "dead letter"), clean(plan.Consumer, 200), plan.Version)
+				printf(s.out, "plan %s: %s of %s v%d\n", plan.ID, pluralize(plan.Items, "dead letter"), sanitize(plan.Consumer, 200), plan.Version)
 				if !wait {
 					return nil
 				}
@@ -62,30 +62,31 @@ needs confirmation. The application's workers must be running.`,
 			})
 		},
 	}
-	sel.flags(cmd, false)
-	act.flags(cmd, false)
-	act.wideFlags(cmd)
+	sel.addFlags(cmd, false)
+	act.addAuditFlags(cmd, false)
+	act.addBulkFlags(cmd)
 	cmd.Flags().Float64Var(&rate, "rate", 0, "partition keys to retry per second (default unlimited)")
 	cmd.Flags().IntVar(&canary, "canary", 0, "retry `N` dead letters first, and continue only if all succeed")
 	cmd.Flags().IntVar(&maxFailures, "max-failures", 1, "stop after `N` failures; 0 for no limit")
-	cmd.Flags().BoolVar(&wait, "wait", false, waitForRedrive)
+	cmd.Flags().BoolVar(&wait, "wait", false, redriveWaitUsage)
 	return cmd
 }
 
-// preview says what is selected, and asks. done says that no more was wanted.
-func (s *settings) preview(ctx context.Context, letters *deadletter.Letters, verb string, sel deadletter.Selection, act action) (expect int, done bool, err error) {
+// previewDeadLetters counts the selected dead letters and asks for confirmation if necessary. expect is the confirmed
+// count, or 0. For a dry run it prints the selection and sets done.
+func (s *settings) previewDeadLetters(ctx context.Context, letters *deadletter.Letters, verb string, sel deadletter.Selection, act actionFlags) (expect int, done bool, err error) {
 	p, err := letters.Preview(ctx, sel)
 	if err != nil {
 		return 0, false, err
 	}
-	text := fmt.Sprintf("%s of %s v%d, with %s queued behind", counted(p.Letters, "dead letter"), clean(p.Consumer, 200), p.Version, counted(p.Queued, "message"))
+	text := fmt.Sprintf("%s of %s v%d, with %s queued behind", pluralize(p.Letters, "dead letter"), sanitize(p.Consumer, 200), p.Version, pluralize(p.Queued, "message"))
 	if act.dryRun {
 		printf(s.out, "%s", text)
 		if p.NotFirst+p.Planned > 0 {
 			printf(s.out, "; %d are behind another dead letter, %d in running plans", p.NotFirst, p.Planned)
 		}
 		printLine(s.out)
-		if err := printLetters(s.out, deadletter.Page{Letters: p.Examples}, time.Now()); err != nil {
+		if err := printDeadLetters(s.out, deadletter.Page{Letters: p.Examples}, time.Now()); err != nil {
 			return 0, false, err
 		}
 		printLine(s.out, "nothing was changed")
@@ -98,11 +99,11 @@ func (s *settings) preview(ctx context.Context, letters *deadletter.Letters, ver
 func redrivePlans(letters *deadletter.Letters) planKind[deadletter.Plan] {
 	return planKind[deadletter.Plan]{
 		group: "deadletter", cancel: "cancel", read: letters.Plan, list: letters.Plans, ended: deadletter.Plan.Settled,
-		progress: progress, outcome: ending, print: printPlan, printList: printPlans,
+		progress: redriveProgress, outcome: redriveOutcome, print: printRedrive, printList: printRedrives,
 	}
 }
 
-func progress(p deadletter.Plan) string {
+func redriveProgress(p deadletter.Plan) string {
 	text := fmt.Sprintf("%s: %d of %d succeeded, %d failed", p.State, p.Succeeded, p.Items, p.Failed)
 	if p.Skipped > 0 {
 		text += fmt.Sprintf(", %d no longer open", p.Skipped)
@@ -122,28 +123,28 @@ func progress(p deadletter.Plan) string {
 	return text
 }
 
-// ending says what failed, and makes it the exit code.
-func ending(out io.Writer, p deadletter.Plan) error {
-	printFailures(out, p)
+// redriveOutcome prints the failures of a finished redrive, and returns an error unless all dead letters succeeded.
+func redriveOutcome(out io.Writer, p deadletter.Plan) error {
+	printRedriveFailures(out, p)
 	switch {
 	case p.State != "done":
 		was := "were"
 		if p.Left() == 1 {
 			was = "was"
 		}
-		return &exitError{exitPlan, fmt.Errorf("plan %s is %s, %s %s not tried", p.ID, p.State, counted(p.Left(), "dead letter"), was)}
+		return &exitError{exitPlanFailed, fmt.Errorf("plan %s is %s, %s %s not retried", p.ID, p.State, pluralize(p.Left(), "dead letter"), was)}
 	case p.Failed > 0:
-		return &exitError{exitPlan, fmt.Errorf("plan %s: %d of %s failed again", p.ID, p.Failed, counted(p.Items, "dead letter"))}
+		return &exitError{exitPlanFailed, fmt.Errorf("plan %s: %d of %s failed again", p.ID, p.Failed, pluralize(p.Items, "dead letter"))}
 	}
 	return nil
 }
 
 func discardCommand(s *settings) *cobra.Command {
-	var sel selector
-	var act action
+	var sel deadLetterFilter
+	var act actionFlags
 	cmd := &cobra.Command{
 		Use:   "discard [LETTER] --reason WHY",
-		Short: "Skip dead letters and unblock their keys",
+		Short: "Skip dead letters and unblock their partition keys",
 		Long: `Skip one dead letter, or all that the flags select. The consumer continues with
 the next message of each partition key. The events stay in the log.`,
 		Example: examples(`deadletter discard --consumer invoices --sequence order-807 --reason "test order"`),
@@ -156,8 +157,8 @@ the next message of each partition key. The events stay in the log.`,
 			if act.reason == "" && !act.dryRun {
 				return errors.New("--reason is missing: give a reason for the audit record")
 			}
-			return s.withLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
-				expect, done, err := s.preview(cmd.Context(), letters, "discard", selection, act)
+			return s.withDeadLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
+				expect, done, err := s.previewDeadLetters(cmd.Context(), letters, "discard", selection, act)
 				if err != nil || done {
 					return err
 				}
@@ -165,23 +166,23 @@ the next message of each partition key. The events stay in the log.`,
 				o.Expect = expect
 				d, err := letters.Discard(cmd.Context(), selection, o)
 				if n := len(d.Letters); n > 0 {
-					printf(s.out, "discarded %s; daybook deadletter undo restores one until a later message with its key is processed\n", counted(n, "dead letter"))
+					printf(s.out, "discarded %s; daybook deadletter undo can restore one until a later message with its partition key is processed\n", pluralize(n, "dead letter"))
 				}
 				if d.Left > 0 {
-					printf(s.out, "skipped %s that changed in the meantime\n", counted(d.Left, "dead letter"))
+					printf(s.out, "skipped %s that changed in the meantime\n", pluralize(d.Left, "dead letter"))
 				}
 				return err
 			})
 		},
 	}
-	sel.flags(cmd, false)
-	act.flags(cmd, true)
-	act.wideFlags(cmd)
+	sel.addFlags(cmd, false)
+	act.addAuditFlags(cmd, true)
+	act.addBulkFlags(cmd)
 	return cmd
 }
 
-func undoCommand(s *settings) *cobra.Command {
-	var act action
+func undoDiscardCommand(s *settings) *cobra.Command {
+	var act actionFlags
 	cmd := &cobra.Command{
 		Use:   "undo LETTER",
 		Short: "Restore a discarded dead letter",
@@ -194,7 +195,7 @@ refused once a later message with that key has been processed.`,
 			if err != nil {
 				return err
 			}
-			return s.withLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
+			return s.withDeadLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
 				if err := letters.Undo(cmd.Context(), id, act.options()); err != nil {
 					return err
 				}
@@ -203,11 +204,11 @@ refused once a later message with that key has been processed.`,
 			})
 		},
 	}
-	act.flags(cmd, false)
+	act.addAuditFlags(cmd, false)
 	return cmd
 }
 
-const waitForRedrive = "wait for the plan and its retries to finish; Ctrl-C leaves it running"
+const redriveWaitUsage = "wait for the plan and its retries to finish; Ctrl-C leaves it running"
 
 func redrivePlansCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
@@ -216,37 +217,37 @@ func redrivePlansCommand(s *settings) *cobra.Command {
 		Example: examples(`deadletter plans --running`, `deadletter plans 0190f5fe-7c00-7a00-8000-000000000000 --wait`),
 		Args:    cobra.MaximumNArgs(1),
 	}
-	return plansCommand(s, cmd, "consumer", waitForRedrive, s.withLetters, redrivePlans)
+	return plansCommand(s, cmd, "consumer", redriveWaitUsage, s.withDeadLetters, redrivePlans)
 }
 
-func printPlan(out io.Writer, p deadletter.Plan, _ time.Time) error {
-	printf(out, "plan %s of %s v%d: %s\nby %s at %s: %s\n%s\n", p.ID, clean(p.Consumer, 200), p.Version, clean(p.Selection, whole),
-		clean(p.Actor, 200), p.CreatedAt.Format(time.RFC3339), clean(orNone(p.Reason), whole), progress(p))
-	printFailures(out, p)
+func printRedrive(out io.Writer, p deadletter.Plan, _ time.Time) error {
+	printf(out, "plan %s of %s v%d: %s\nby %s at %s: %s\n%s\n", p.ID, sanitize(p.Consumer, 200), p.Version, sanitize(p.Selection, maxTextLength),
+		sanitize(p.Actor, 200), p.CreatedAt.Format(time.RFC3339), sanitize(orDash(p.Reason), maxTextLength), redriveProgress(p))
+	printRedriveFailures(out, p)
 	return nil
 }
 
-func printFailures(out io.Writer, p deadletter.Plan) {
+func printRedriveFailures(out io.Writer, p deadletter.Plan) {
 	for _, f := range p.Failures {
-		printf(out, "failed again: dead letter %s, key %s: %s\n", f.Letter, clean(f.Sequence, 200), clean(f.Error, 200))
+		printf(out, "failed again: dead letter %s, partition key %s: %s\n", f.Letter, sanitize(f.Sequence, 200), sanitize(f.Error, 200))
 	}
 }
 
-func printPlans(out io.Writer, plans []deadletter.Plan, now time.Time) error {
+func printRedrives(out io.Writer, plans []deadletter.Plan, now time.Time) error {
 	if len(plans) == 0 {
 		_, err := printLine(out, "no plans")
 		return err
 	}
-	w := newTable(out, "PLAN", "CONSUMER", "STATE", "LETTERS", "SUCCEEDED", "FAILED", "TRYING", "LEFT", "TIME LEFT", "CREATED", "BY", "SELECTION")
+	w := newTable(out, "PLAN", "CONSUMER", "STATE", "DEAD LETTERS", "SUCCEEDED", "FAILED", "RETRYING", "LEFT", "TIME LEFT", "CREATED", "BY", "SELECTION")
 	for _, p := range plans {
-		printf(w, "%s\t%s v%d\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\n", p.ID, clean(p.Consumer, 60), p.Version, p.State, p.Items, p.Succeeded, p.Failed,
-			p.Trying, p.Left(), orNone(p.ETA), ago(p.CreatedAt, now), clean(p.Actor, 60), clean(p.Selection, 80))
+		printf(w, "%s\t%s v%d\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\n", p.ID, sanitize(p.Consumer, 60), p.Version, p.State, p.Items, p.Succeeded, p.Failed,
+			p.Trying, p.Left(), orDash(p.ETA), formatAge(p.CreatedAt, now), sanitize(p.Actor, 60), sanitize(p.Selection, 80))
 	}
 	return w.Flush()
 }
 
-func cancelCommand(s *settings) *cobra.Command {
-	var act action
+func cancelRedriveCommand(s *settings) *cobra.Command {
+	var act actionFlags
 	cmd := &cobra.Command{
 		Use:   "cancel PLAN",
 		Short: "Cancel a running redrive",
@@ -259,7 +260,7 @@ letters are left unchanged.`,
 			if err != nil {
 				return err
 			}
-			return s.withLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
+			return s.withDeadLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
 				if err := letters.Cancel(cmd.Context(), id, act.options()); err != nil {
 					return err
 				}
@@ -267,11 +268,11 @@ letters are left unchanged.`,
 				if err != nil {
 					return err
 				}
-				_, err = printf(s.out, "%s\n", progress(plan))
+				_, err = printf(s.out, "%s\n", redriveProgress(plan))
 				return err
 			})
 		},
 	}
-	act.flags(cmd, false)
+	act.addAuditFlags(cmd, false)
 	return cmd
 }

@@ -21,33 +21,34 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
-func ago(t, now time.Time) string {
+// formatAge returns the time since t, such as "3h", or "in 3h" if t is in the future. A zero t gives "-".
+func formatAge(t, now time.Time) string {
 	if t.IsZero() {
 		return "-"
 	}
 	switch d := now.Sub(t); {
 	case d < 0:
-		return "in " + span(-d)
+		return "in " + formatDuration(-d)
 	default:
-		return span(d)
+		return formatDuration(d)
 	}
 }
 
-func span(d time.Duration) string { return overview.Span(d) }
+func formatDuration(d time.Duration) string { return overview.Span(d) }
 
-func printLetters(out io.Writer, page deadletter.Page, now time.Time) error {
+func printDeadLetters(out io.Writer, page deadletter.Page, now time.Time) error {
 	if len(page.Letters) == 0 && page.Next == "" {
 		_, err := printLine(out, "no dead letters")
 		return err
 	}
-	w := newTable(out, "LETTER", "CONSUMER", "KEY", "POSITION", "STATE", "KIND", "ATTEMPTS", "FAILED", "TYPE", "GROUP", "ERROR")
+	w := newTable(out, "DEAD LETTER", "CONSUMER", "PARTITION KEY", "POSITION", "STATE", "KIND", "ATTEMPTS", "LAST FAILED", "TYPE", "GROUP", "ERROR")
 	for _, l := range page.Letters {
 		sequence := l.Sequence
 		if l.Topic != "" {
 			sequence = l.Topic + " " + sequence
 		}
-		printf(w, "%s\t%s v%d\t%s\t%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", l.ID, clean(l.Consumer, 60), l.Version, clean(sequence, 60), l.Position,
-			l.State, l.Kind, l.Attempts, ago(l.LastFailedAt, now), clean(l.Type, 60), clean(l.Fingerprint, 16), clean(l.Error, 80))
+		printf(w, "%s\t%s v%d\t%s\t%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", l.ID, sanitize(l.Consumer, 60), l.Version, sanitize(sequence, 60), l.Position,
+			l.State, l.Kind, l.Attempts, formatAge(l.LastFailedAt, now), sanitize(l.Type, 60), sanitize(l.Fingerprint, 16), sanitize(l.Error, 80))
 	}
 	if err := w.Flush(); err != nil || page.Next == "" {
 		return err
@@ -61,12 +62,12 @@ func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error 
 		_, err := printLine(out, "no dead letters")
 		return err
 	}
-	w := newTable(out, "GROUP", "CONSUMER", "LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR")
+	w := newTable(out, "GROUP", "CONSUMER", "DEAD LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR")
 	more := false
 	for _, g := range groups {
 		more = more || g.More
-		printf(w, "%s\t%s v%d\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(g.Fingerprint, 16), clean(g.Consumer, 60), g.Version, count(g.Letters, g.More),
-			ago(g.Oldest, now), ago(g.Newest, now), clean(g.Type, 60), g.Example, clean(g.Error, 100))
+		printf(w, "%s\t%s v%d\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(g.Fingerprint, 16), sanitize(g.Consumer, 60), g.Version, formatCount(g.Letters, g.More),
+			formatAge(g.Oldest, now), formatAge(g.Newest, now), sanitize(g.Type, 60), g.Example, sanitize(g.Error, 100))
 	}
 	if err := w.Flush(); err != nil || !more {
 		return err
@@ -75,8 +76,8 @@ func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error 
 	return err
 }
 
-// count is a number; with more it is as far as was counted.
-func count(n int64, more bool) string {
+// formatCount formats n. If counting stopped at n, it marks n as a lower bound: "10,000+".
+func formatCount(n int64, more bool) string {
 	text := fmt.Sprint(n)
 	if !more {
 		return text
@@ -87,30 +88,30 @@ func count(n int64, more bool) string {
 	return text + "+"
 }
 
-func printDeadStatus(out io.Writer, status []deadletter.ConsumerStatus, now time.Time) error {
+func printBlockedKeys(out io.Writer, status []deadletter.ConsumerStatus, now time.Time) error {
 	if len(status) == 0 {
-		_, err := printLine(out, "no keys are blocked")
+		_, err := printLine(out, "no partition keys are blocked")
 		return err
 	}
 	w := newTable(out, "CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS")
 	for _, s := range status {
-		printf(w, "%s v%d\t%d\t%d\t%d\t%d\t%s\t%d\n", clean(s.Consumer, 60), s.Version, s.Retrying, s.Parked, s.Draining, s.Queued, ago(s.Oldest, now), s.Plans)
+		printf(w, "%s v%d\t%d\t%d\t%d\t%d\t%s\t%d\n", sanitize(s.Consumer, 60), s.Version, s.Retrying, s.Parked, s.Draining, s.Queued, formatAge(s.Oldest, now), s.Plans)
 	}
 	return w.Flush()
 }
 
-func printDetail(out io.Writer, d deadletter.Detail, now time.Time) error {
+func printDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) {
-		printf(w, "%s\t%s\n", name, clean(fmt.Sprintf(format, args...), whole))
+		printf(w, "%s\t%s\n", name, sanitize(fmt.Sprintf(format, args...), maxTextLength))
 	}
-	when := func(t time.Time) string { return t.Format(time.RFC3339) + " (" + ago(t, now) + ")" }
-	line("letter", "%s", d.ID)
+	when := func(t time.Time) string { return t.Format(time.RFC3339) + " (" + formatAge(t, now) + ")" }
+	line("dead letter", "%s", d.ID)
 	line("consumer", "%s v%d", d.Consumer, d.Version)
 	if d.Topic != "" {
 		line("topic", "%s", d.Topic)
 	}
-	line("key", "%s, partition %d", d.Sequence, d.Partition)
+	line("partition key", "%s, partition %d", d.Sequence, d.Partition)
 	line("state", "%s, %s", d.State, d.Kind)
 	line("attempts", "%d in total, %d in this round", d.Attempts, d.Round)
 	line("first failed", "%s", when(d.FirstFailedAt))
@@ -119,25 +120,25 @@ func printDetail(out io.Writer, d deadletter.Detail, now time.Time) error {
 	line("program", "%s", d.Program)
 	line("group", "%s", d.Fingerprint)
 	if !d.ClosedAt.IsZero() {
-		line("closed", "%s by %s", when(d.ClosedAt), orNone(d.ClosedBy))
-		line("reason", "%s", orNone(d.Reason))
+		line("closed", "%s by %s", when(d.ClosedAt), orDash(d.ClosedBy))
+		line("reason", "%s", orDash(d.Reason))
 	}
 	switch q := d.Waiting; {
 	case q == nil:
-		line("waiting", "nothing: the key is not blocked")
+		line("blocked", "no")
 	default:
-		line("waiting", "%s, %d queued, positions %s to %s, since %s", q.State, q.Queued, q.First, q.Last, when(q.Since))
+		line("blocked", "%s, %d queued, positions %s to %s, since %s", q.State, q.Queued, q.First, q.Last, when(q.Since))
 		if !q.DueAt.IsZero() {
-			line("due", "%s", when(q.DueAt))
+			line("next attempt", "%s", when(q.DueAt))
 		}
 	}
-	line("plan", "%s", idOrNone(d.Plan))
+	line("plan", "%s", idOrDash(d.Plan))
 	for i, text := range d.Errors {
-		line(title(i, "error"), "%s", text)
+		line(labelFirst(i, "error"), "%s", text)
 	}
 	if !slices.Equal(d.Errors, d.FirstErrors) {
 		for i, text := range d.FirstErrors {
-			line(title(i, "first error"), "%s", text)
+			line(labelFirst(i, "first error"), "%s", text)
 		}
 	}
 	for i, a := range d.Actions {
@@ -145,7 +146,7 @@ func printDetail(out io.Writer, d deadletter.Detail, now time.Time) error {
 		if a.Plan != (deadletter.Action{}).Plan {
 			plan = " in plan " + a.Plan.String()
 		}
-		line(title(i, "actions"), "%s %s by %s%s: %s", a.At.Format(time.RFC3339), a.What, a.Actor, plan, orNone(a.Reason))
+		line(labelFirst(i, "actions"), "%s %s by %s%s: %s", a.At.Format(time.RFC3339), a.What, a.Actor, plan, orDash(a.Reason))
 	}
 	m := d.Message
 	line("message", "%s, position %s, recorded %s", m.ID, m.Position, when(m.RecordedAt))
@@ -153,30 +154,31 @@ func printDetail(out io.Writer, d deadletter.Detail, now time.Time) error {
 	if d.Stream != "" {
 		line("stream", "%s version %d", d.Stream, m.Version)
 	}
-	for _, f := range fields(m.Metadata) {
+	for _, f := range metadataFields(m.Metadata) {
 		line(f[0], "%s", f[1])
 	}
 	if err := w.Flush(); err != nil {
 		return err
 	}
-	if payload := browse.PayloadJSON(m.ContentType, m.Data); !printable(m.Data) && !browse.Undecoded(payload) {
+	if payload := browse.PayloadJSON(m.ContentType, m.Data); !isPrintable(m.Data) && !browse.Undecoded(payload) {
 		_, err := printVerbatim(out, fmt.Sprintf("\n%d bytes:\n%s\n", len(m.Data), browse.Indent(payload)))
 		return err
 	}
 	return printPayload(out, m.Data)
 }
 
-func title(i int, text string) string {
+// labelFirst returns text as the label of the first row of a list, and "" for the other rows.
+func labelFirst(i int, text string) string {
 	if i > 0 {
 		return ""
 	}
 	return text
 }
 
-func orNone(text string) string { return cmp.Or(text, "-") }
+func orDash(text string) string { return cmp.Or(text, "-") }
 
-// fields are the parts of metadata that are set, headers in the order of their names.
-func fields(m eventstore.Metadata) [][2]string {
+// metadataFields returns the name and value of each field that is set. The headers come last, sorted by name.
+func metadataFields(m eventstore.Metadata) [][2]string {
 	var all [][2]string
 	for _, f := range [][2]string{{"tenant", m.Tenant}, {"correlation", m.CorrelationID}, {"causation", m.CausationID}, {"actor", m.Actor}} {
 		if f[1] != "" {
@@ -184,19 +186,19 @@ func fields(m eventstore.Metadata) [][2]string {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Headers)) {
-		all = append(all, [2]string{"header " + clean(name, whole), m.Headers[name]})
+		all = append(all, [2]string{"header " + sanitize(name, maxTextLength), m.Headers[name]})
 	}
 	return all
 }
 
-// mostShown bounds what is printed of a payload.
-const mostShown = 64 << 10
+// maxPayloadShown is the number of payload bytes that are printed at most.
+const maxPayloadShown = 64 << 10
 
-// printPayload prints text as it is, all else as a dump.
+// printPayload prints printable text unchanged, and any other data as a hex dump.
 func printPayload(out io.Writer, data []byte) error {
 	printf(out, "\n%d bytes:\n", len(data))
-	shown := data[:min(len(data), mostShown)]
-	if printable(data) {
+	shown := data[:min(len(data), maxPayloadShown)]
+	if isPrintable(data) {
 		for len(shown) < len(data) && !utf8.RuneStart(data[len(shown)]) {
 			shown = shown[:len(shown)-1]
 		}
@@ -212,14 +214,14 @@ func printPayload(out io.Writer, data []byte) error {
 	return nil
 }
 
-// printable: a terminal shows it and does nothing else.
-func printable(data []byte) bool {
+// isPrintable reports whether data is UTF-8 text that cannot control a terminal.
+func isPrintable(data []byte) bool {
 	return utf8.Valid(data) && !strings.ContainsFunc(strings.ReplaceAll(string(data), "\r\n", "\n"), func(r rune) bool {
 		return !unicode.IsPrint(r) && r != '\n' && r != '\t' || r == utf8.RuneError
 	})
 }
 
-// detailJSON is a letter with its message.
+// detailJSON returns the JSON form of a dead letter, including its message.
 func detailJSON(d deadletter.Detail) any {
 	return struct {
 		deadletter.Detail

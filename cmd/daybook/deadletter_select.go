@@ -16,14 +16,15 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// selector are the flags that select letters.
-type selector struct {
+// deadLetterFilter holds the flags that select dead letters.
+type deadLetterFilter struct {
 	consumer, topic, sequence, group, typ, state, kind, since, until string
 	version                                                          int
 }
 
-func (s *selector) groupFlags(cmd *cobra.Command) {
-	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return noneEmpty(cmd) }
+// addCommonFlags adds the filters that apply to groups as well as to single dead letters.
+func (s *deadLetterFilter) addCommonFlags(cmd *cobra.Command) {
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return rejectEmptyFilters(cmd) }
 	f := cmd.Flags()
 	f.StringVar(&s.consumer, "consumer", "", "filter by consumer `NAME`")
 	f.IntVar(&s.version, "version", 0, "filter by consumer version")
@@ -32,9 +33,9 @@ func (s *selector) groupFlags(cmd *cobra.Command) {
 	f.StringVar(&s.until, "until", "", "last failed before `TIME`")
 }
 
-// noneEmpty refuses a flag that is there without a value, as a script gives it whose variable is not set: it would select
-// everything else as well.
-func noneEmpty(cmd *cobra.Command) error {
+// rejectEmptyFilters rejects a filter flag whose value is empty. A script with an unset variable would otherwise select
+// everything.
+func rejectEmptyFilters(cmd *cobra.Command) error {
 	for _, name := range []string{"consumer", "group", "since", "until", "topic", "sequence", "type", "kind", "state", "reason-is", "step"} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == "" {
 			return fmt.Errorf("--%s is empty: give it a value, or leave it out", name)
@@ -43,21 +44,22 @@ func noneEmpty(cmd *cobra.Command) error {
 	return nil
 }
 
-func (s *selector) flags(cmd *cobra.Command, closed bool) {
-	s.groupFlags(cmd)
+// addFlags adds all filters. includeClosed says whether the command accepts the states of closed dead letters.
+func (s *deadLetterFilter) addFlags(cmd *cobra.Command, includeClosed bool) {
+	s.addCommonFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&s.topic, "topic", "", "filter by topic (relays and inboxes only)")
 	f.StringVar(&s.sequence, "sequence", "", "filter by partition `KEY`; requires --consumer")
 	f.StringVar(&s.typ, "type", "", "filter by message type")
 	f.StringVar(&s.kind, "kind", "", "filter by last failure: transient or permanent")
 	usage := "filter by state: parked (default), retrying, or open for both"
-	if closed {
+	if includeClosed {
 		usage = "filter by state: open (default), parked, retrying, closed, applied, discarded, behind or \"taken over\""
 	}
 	f.StringVar(&s.state, "state", "", usage)
 }
 
-func (s *selector) filter(now time.Time) (deadletter.Filter, error) {
+func (s *deadLetterFilter) filter(now time.Time) (deadletter.Filter, error) {
 	f := deadletter.Filter{
 		Consumer: s.consumer, Version: s.version, Topic: s.topic, Sequence: s.sequence, Fingerprint: s.group,
 		Type: s.typ, State: deadletter.State(s.state), Kind: s.kind,
@@ -82,21 +84,21 @@ func parseTime(flag, text string, now time.Time) (time.Time, error) {
 	return t, nil
 }
 
-// selection is the letter that is named, or what the flags say.
-func (s *selector) selection(args []string, now time.Time) (deadletter.Selection, error) {
+// selection returns the dead letter whose ID is in args, or else the dead letters that the flags select.
+func (s *deadLetterFilter) selection(args []string, now time.Time) (deadletter.Selection, error) {
 	f, err := s.filter(now)
 	if err != nil {
 		return deadletter.Selection{}, err
 	}
 	if len(args) == 1 {
-		if *s != (selector{}) {
+		if *s != (deadLetterFilter{}) {
 			return deadletter.Selection{}, errors.New("name a dead letter, or select with flags, not both")
 		}
 		id, err := parseID("dead letter", args[0])
 		return deadletter.One(id), err
 	}
 	switch {
-	case *s == (selector{}):
+	case *s == (deadLetterFilter{}):
 		return deadletter.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: name a dead letter, or give a filter such as --group or --consumer")}
 	case f == (deadletter.Filter{Consumer: f.Consumer, Version: f.Version, Topic: f.Topic, Sequence: f.Sequence}) && f.Sequence != "":
 		return deadletter.Sequence(f.Consumer, f.Version, f.Topic, f.Sequence), nil
@@ -104,31 +106,31 @@ func (s *selector) selection(args []string, now time.Time) (deadletter.Selection
 	return deadletter.Matching(f), nil
 }
 
-// action are the flags of what changes letters.
-type action struct {
+// actionFlags holds the flags of commands that change something.
+type actionFlags struct {
 	actor, reason string
 	yes, dryRun   bool
 }
 
-func (a *action) flags(cmd *cobra.Command, needed bool) {
+func (a *actionFlags) addAuditFlags(cmd *cobra.Command, reasonRequired bool) {
 	usage := "reason for the audit record"
-	if needed {
+	if reasonRequired {
 		usage += " (required)"
 	}
 	cmd.Flags().StringVar(&a.reason, "reason", "", usage)
 	cmd.Flags().StringVar(&a.actor, "actor", "", "name for the audit record (default user@host)")
 }
 
-func (a *action) wideFlags(cmd *cobra.Command) {
+func (a *actionFlags) addBulkFlags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&a.yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().BoolVar(&a.dryRun, "dry-run", false, "show the selection without changing anything")
 }
 
-func (a *action) options() deadletter.Options {
+func (a *actionFlags) options() deadletter.Options {
 	return deadletter.Options{Actor: cmp.Or(a.actor, whoami()), Reason: a.reason}
 }
 
-func (a *action) operator(s *settings, db admin.DB) admin.Operator {
+func (a *actionFlags) operator(s *settings, db admin.DB) admin.Operator {
 	return admin.Operator{DB: db, Actor: a.options().Actor, Reason: a.reason, Schema: s.schema}
 }
 
@@ -143,22 +145,22 @@ func whoami() string {
 	return name
 }
 
-// onTerminal reports whether somebody can be asked.
-func onTerminal() bool { return isTerminal(os.Stdin) }
+// stdinIsTerminal reports whether the program can ask the operator for confirmation.
+func stdinIsTerminal() bool { return isTerminal(os.Stdin) }
 
-// isTerminal tells a terminal from other devices: cron and systemd start programs with the null device.
+// isTerminal reports whether f is a terminal. A test for a character device would not do, because cron and systemd
+// start programs with the null device.
 func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
-// counted is a number of things.
-func counted[N int | int64](n N, thing string) string {
+// pluralize returns a count with its noun, such as "1 event" or "2 events".
+func pluralize[N int | int64](n N, noun string) string {
 	if n == 1 {
-		return "1 " + thing
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, thing)
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// idOrNone is the text of an id, or a dash.
-func idOrNone(id uuid.UUID) string {
+func idOrDash(id uuid.UUID) string {
 	if id == uuid.Nil {
 		return "-"
 	}

@@ -22,9 +22,9 @@ Exit codes: 0 the epoch matches this database, 1 it does not or the command
 failed.`,
 		Example: examples(`epoch -o json`),
 		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return s.epoch(cmd.Context(), 0) },
+		RunE:    func(cmd *cobra.Command, _ []string) error { return s.runEpoch(cmd.Context(), 0) },
 	}
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	cmd.AddCommand(
 		&cobra.Command{
 			Use:   "keep",
@@ -34,7 +34,7 @@ data was copied and nothing was written to the old database since. It cannot be
 undone.`,
 			Example: examples(`epoch keep --database postgres://localhost/shop`),
 			Args:    cobra.NoArgs,
-			RunE:    func(cmd *cobra.Command, _ []string) error { return s.epoch(cmd.Context(), postgres.EpochKeep) },
+			RunE:    func(cmd *cobra.Command, _ []string) error { return s.runEpoch(cmd.Context(), postgres.EpochKeep) },
 		},
 		&cobra.Command{
 			Use:   "new",
@@ -44,13 +44,14 @@ Old tokens are rejected. Rebuild every read model that is ahead of the log. This
 cannot be undone.`,
 			Example: examples(`epoch new --database postgres://localhost/shop`),
 			Args:    cobra.NoArgs,
-			RunE:    func(cmd *cobra.Command, _ []string) error { return s.epoch(cmd.Context(), postgres.EpochNew) },
+			RunE:    func(cmd *cobra.Command, _ []string) error { return s.runEpoch(cmd.Context(), postgres.EpochNew) },
 		},
 	)
 	return cmd
 }
 
-func (s *settings) epoch(ctx context.Context, action postgres.EpochAction) error {
+// runEpoch applies action, unless it is 0, and prints the epoch.
+func (s *settings) runEpoch(ctx context.Context, action postgres.EpochAction) error {
 	return s.withDatabase(ctx, action != 0, func(pool *pgxpool.Pool) (err error) {
 		var info postgres.EpochInfo
 		if action == 0 {

@@ -17,18 +17,18 @@ import (
 )
 
 const (
-	// exitPending reports that a key is destroyed, but copies may remain.
+	// exitPending means that the key is destroyed, but copies of the data may remain.
 	exitPending = 3
-	// exitNotErased reports a completed erasure that has found values which it cannot remove.
+	// exitNotErased means that the erasure is complete, except for values that it cannot remove.
 	exitNotErased = 4
 )
 
-func (s *settings) withErasures(ctx context.Context, named bool, f func(*erasure.Erasures) error) error {
-	return s.withDatabase(ctx, named, func(pool *pgxpool.Pool) error { return f(erasure.New(pool, s.schema)) })
+func (s *settings) withErasures(ctx context.Context, requireExplicit bool, f func(*erasure.Erasures) error) error {
+	return s.withDatabase(ctx, requireExplicit, func(pool *pgxpool.Pool) error { return f(erasure.New(pool, s.schema)) })
 }
 
 func forgetCommand(s *settings) *cobra.Command {
-	var act action
+	var act actionFlags
 	var noWait bool
 	cmd := &cobra.Command{
 		Use:   "forget SUBJECT",
@@ -42,7 +42,7 @@ Places that cannot be checked are listed as "Not checked".
 Exit codes: 0 done, 1 failed, 2 not confirmed, 3 the key is destroyed but copies
 may remain, 4 done except for values that were stored without encryption.`,
 		Example: examples(`forget customer-42 --reason "ticket 1093"`),
-		Args:    sagaArgs("SUBJECT"),
+		Args:    namedArgs("SUBJECT"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, request := cmd.Context(), erasure.Request{Subject: args[0], Actor: act.options().Actor, Reason: act.reason}
@@ -51,12 +51,12 @@ may remain, 4 done except for values that were stored without encryption.`,
 		}
 		return s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
 			e := erasure.New(pool, s.schema)
-			// The erasure itself reports a database error, with its remedy.
+			// An error is ignored here, because the erasure below reports it with a remedy.
 			if known, err := keyring.Knows(ctx, pool, s.schema, request.Subject); err == nil && !known {
 				printf(s.errOut, "Subject %q has no encrypted data: check its spelling. Once forgotten, this ID can never store personal data.\n", request.Subject)
 			}
 			if !act.yes {
-				if err := s.ask(ctx, fmt.Sprintf("Forget subject %q permanently", request.Subject), "forgetting cannot be undone", "confirm"); err != nil {
+				if err := s.askYesNo(ctx, fmt.Sprintf("Forget subject %q permanently", request.Subject), "forgetting cannot be undone", "confirm"); err != nil {
 					return err
 				}
 			}
@@ -71,7 +71,7 @@ may remain, 4 done except for values that were stored without encryption.`,
 				return &exitError{exitPending, err}
 			}
 			if err = printResult(s, status, err, printForgotten); err == nil && len(status.NotErased) > 0 {
-				return &exitError{exitNotErased, fmt.Errorf("personal values of subject %q remain: %s", status.Subject, clean(strings.Join(status.NotErased, "; "), 2000))}
+				return &exitError{exitNotErased, fmt.Errorf("personal values of subject %q remain: %s", status.Subject, sanitize(strings.Join(status.NotErased, "; "), 2000))}
 			}
 			return err
 		})
@@ -81,31 +81,31 @@ may remain, 4 done except for values that were stored without encryption.`,
 	f.StringVar(&act.actor, "actor", "", "name for the audit record (default user@host)")
 	f.BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
 	f.BoolVar(&noWait, "no-wait", false, "return once the key is destroyed")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
 func printStarted(w io.Writer, subject string, _ time.Time) error {
-	_, err := printf(w, "The key of subject %q is destroyed. `daybook erasure list` shows what is pending.\n", subject)
+	_, err := printf(w, "The key of subject %q is destroyed. `daybook erasure list` shows the pending work.\n", subject)
 	return err
 }
 
 func printForgotten(w io.Writer, s erasure.Status, _ time.Time) error {
 	if s.Unencrypted > 0 {
 		printf(w, "Not erased: %s, stored without encryption. Their personal values remain in the log, and may remain in read models.\n",
-			counted(int(s.Unencrypted), "event"))
+			pluralize(int(s.Unencrypted), "event"))
 	} else if s.Events == 0 {
 		printLine(w, "No event has personal fields of this subject: check its spelling.")
 	}
 	for _, place := range s.Unchecked {
-		printf(w, "Not checked: %s.\n", clean(place, 500))
+		printf(w, "Not checked: %s.\n", sanitize(place, 500))
 	}
 	var exceptions string
 	if len(s.NotErased)+len(s.Unchecked) > 0 {
 		exceptions = ", with the exceptions listed"
 	}
 	_, err := printf(w, "Subject %q is forgotten (%s)%s. Keep a new `daybook erasure export` apart from your backups.\n",
-		s.Subject, counted(int(s.Events), "event"), exceptions)
+		s.Subject, pluralize(int(s.Events), "event"), exceptions)
 	return err
 }
 
@@ -117,7 +117,7 @@ func erasureCommand(s *settings) *cobra.Command {
 brings destroyed keys back. Keep an export apart from your backups, and import
 it after a restore.`,
 		Example: examples(`erasure list`),
-		Args:    unknownVerb, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Args:    rejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	list := &cobra.Command{
 		Use:   "list",
@@ -131,7 +131,7 @@ erasure.`,
 			return s.withErasures(cmd.Context(), false, func(e *erasure.Erasures) error { return s.listErasures(cmd.Context(), e) })
 		},
 	}
-	s.outputFlag(list)
+	s.addOutputFlag(list)
 	export := &cobra.Command{
 		Use:   "export",
 		Short: "Print all erasures as JSON lines",
@@ -139,18 +139,18 @@ erasure.`,
 either format.`,
 		Example: examples(`erasure export > erasures.jsonl`),
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { // the development server's list must not replace a real one
+		RunE: func(cmd *cobra.Command, _ []string) error { // an export of the development server must not overwrite a real one
 			return s.withErasures(cmd.Context(), true, func(e *erasure.Erasures) error { return e.Export(cmd.Context(), s.out) })
 		},
 	}
-	s.outputFlag(export)
+	s.addOutputFlag(export)
 	cmd.AddCommand(list, export, &cobra.Command{
 		Use:   "import FILE",
 		Short: "Forget every subject of an export",
 		Long: `Forget every subject of an export, and redo the outdated erasures among them.
 Use - as FILE to read standard input.`,
 		Example: examples(`erasure import erasures.jsonl`),
-		Args:    sagaArgs("FILE"),
+		Args:    namedArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return s.withErasures(cmd.Context(), true, func(e *erasure.Erasures) error { return s.importErasures(cmd.Context(), e, args[0]) })
 		},
@@ -166,12 +166,12 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error 
 			state = "completed " + status.CompletedAt.Format(time.RFC3339)
 		}
 		if status.Unencrypted > 0 {
-			state += "; not erased: " + counted(int(status.Unencrypted), "unencrypted event")
+			state += "; not erased: " + pluralize(int(status.Unencrypted), "unencrypted event")
 		} else if len(status.NotErased) > 0 {
 			state += "; not erased"
 		}
 		if len(status.NotErased) > 0 {
-			state += ": " + clean(strings.Join(status.NotErased, ", "), 500)
+			state += ": " + sanitize(strings.Join(status.NotErased, ", "), 500)
 		}
 		var unchecked []string
 		for _, f := range status.Findings() {
@@ -182,13 +182,13 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error 
 			}
 		}
 		if len(unchecked) > 0 {
-			state += "; not checked: " + clean(strings.Join(unchecked, ", "), 500)
+			state += "; not checked: " + sanitize(strings.Join(unchecked, ", "), 500)
 		}
 		if err == nil && s.json {
 			err = printJSON(s.out, status)
 		} else if err == nil {
 			_, err = printf(w, "%s\t%s\t%s\t%s\t%d\t%s\n",
-				status.Subject, status.RequestedAt.Format(time.RFC3339), clean(status.Actor, 60), clean(status.Reason, 60), status.Events, state)
+				status.Subject, status.RequestedAt.Format(time.RFC3339), sanitize(status.Actor, 60), sanitize(status.Reason, 60), status.Events, state)
 		}
 		if err != nil {
 			return err
@@ -212,7 +212,7 @@ func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path
 	}
 	added, err := e.Import(ctx, in)
 	if err == nil {
-		_, err = printf(s.out, "%s added. The application's workers remove the copies; `daybook erasure list` shows what is pending.\n", counted(added, "erasure"))
+		_, err = printf(s.out, "%s added. The application's workers remove the copies; `daybook erasure list` shows the pending work.\n", pluralize(added, "erasure"))
 	}
 	return err
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// expecting returns a function that runs a command on the database at url, and checks its exit code and output.
-func expecting(t *testing.T, url string) func(code int, want string, args ...string) string {
+// commandChecker returns a function that runs a command on the database at url, and checks its exit code and output.
+func commandChecker(t *testing.T, url string) func(code int, want string, args ...string) string {
 	return func(code int, want string, args ...string) string {
 		t.Helper()
 		out, err := run(t, append(args, "--database", url)...)
@@ -23,7 +23,7 @@ func expecting(t *testing.T, url string) func(code int, want string, args ...str
 			out, got = err.Error(), exitCode(err)
 		}
 		if got != code || !strings.Contains(out, want) {
-			t.Errorf("%v: exit %d, %q, want %d, %q", args, got, out, code, want)
+			t.Errorf("%v: got exit code %d and %q, want %d and %q", args, got, out, code, want)
 		}
 		return out
 	}
@@ -33,7 +33,7 @@ func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
-	expect := expecting(t, postgrestest.URL(pool))
+	expect := commandChecker(t, postgrestest.URL(pool))
 	expect(1, "--reason is required", "forget", "7", "--yes")
 	expect(1, "SUBJECT is empty", "forget", "", "--reason=r", "--yes")
 	expect(1, "daybook migrate", "forget", "7", "--reason=r", "--yes", "--schema=other")
@@ -47,20 +47,20 @@ func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
 	}
 	livetest.Exec(t, pool, "UPDATE daybook.erasures SET leases_end = now()")
 	expect(0, "check its spelling", "forget", "7", "--reason=again", "--yes")
-	wantIn(t, expect(0, `"completed_at"`, "erasure", "list", "--json"), `"actor": "support"`, `"reason": "ticket`)
+	wantContains(t, expect(0, `"completed_at"`, "erasure", "list", "--json"), `"actor": "support"`, `"reason": "ticket`)
 	livetest.Exec(t, pool, "UPDATE daybook.erasures SET unencrypted = 2")
 	expect(exitNotErased, "without encryption (rows: 2)", "forget", "7", "--reason=again", "--yes")
 	expect(0, "not erased: 2 unencrypted events", "erasure", "list")
 }
 
-func TestForgetNamesWhatItCannotVouchFor(t *testing.T) {
+func TestForgetListsUncheckedPlaces(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	forget := func(code int, flags ...string) string {
 		t.Helper()
 		var out strings.Builder
-		cmd := command(&settings{out: &out, errOut: &out})
+		cmd := rootCommand(&settings{out: &out, errOut: &out})
 		cmd.SetArgs(append([]string{"forget", "ann", "--reason=r", "--yes", "--database", postgrestest.URL(pool)}, flags...))
 		if err := cmd.ExecuteContext(t.Context()); (err == nil) != (code == 0) || err != nil && exitCode(err) != code {
 			t.Errorf("%v: %v, want exit code %d", flags, err, code)
@@ -71,13 +71,13 @@ func TestForgetNamesWhatItCannotVouchFor(t *testing.T) {
 	livetest.Exec(t, pool, "INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('crm', 1, 'inbox')")
 	forget(0, "--no-wait")
 	livetest.Exec(t, pool, "UPDATE daybook.erasures SET leases_end = now()")
-	wantIn(t, forget(0), `Not checked: erasures do not reach the tables that the handler of inbox "crm" writes`, "with the exceptions listed")
+	wantContains(t, forget(0), `Not checked: erasures do not reach the tables that the handler of inbox "crm" writes`, "with the exceptions listed")
 	livetest.Exec(t, pool, "UPDATE daybook.erasures SET unencrypted = 2, not_erased = '{field Phone}'")
-	wantIn(t, forget(exitNotErased), "Not erased: 2 events")
-	wantIn(t, forget(exitNotErased, "--json"), `"not_erased": [`, `"field Phone"`, `"unchecked": [`)
-	expect := expecting(t, postgrestest.URL(pool))
+	wantContains(t, forget(exitNotErased), "Not erased: 2 events")
+	wantContains(t, forget(exitNotErased, "--json"), `"not_erased": [`, `"field Phone"`, `"unchecked": [`)
+	expect := commandChecker(t, postgrestest.URL(pool))
 	expect(0, "field Phone; not checked: crm", "erasure", "list")
-	wantIn(t, expect(0, "no defects", "check"), "finding erasure-incomplete", "finding erasure-unchecked:crm")
+	wantContains(t, expect(0, "no defects", "check"), "finding erasure-incomplete", "finding erasure-unchecked:crm")
 }
 
 func TestForgetWarnsOfAnUnknownSubjectBeforeConfirmation(t *testing.T) {
@@ -86,10 +86,10 @@ func TestForgetWarnsOfAnUnknownSubjectBeforeConfirmation(t *testing.T) {
 	livetest.Exec(t, pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('ann', 'key')")
 	for subject, warned := range map[string]bool{"ann": false, "Ann": true} {
 		var out strings.Builder
-		cmd := command(&settings{out: &out, errOut: &out})
+		cmd := rootCommand(&settings{out: &out, errOut: &out})
 		cmd.SetArgs([]string{"forget", subject, "--reason=r", "--database", postgrestest.URL(pool)})
 		if err := cmd.ExecuteContext(t.Context()); exitCode(err) != exitRefused || strings.Contains(out.String(), "check its spelling") != warned {
-			t.Errorf("%s: %v, output %q", subject, err, &out)
+			t.Errorf("%s: got %v and %q, want a refusal that warns only of an unknown subject", subject, err, &out)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestForgetWarnsOfAnUnknownSubjectBeforeConfirmation(t *testing.T) {
 func TestErasureImportIsAtomicAndRepeatable(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	expect, path := expecting(t, postgrestest.URL(postgrestest.New(t))), filepath.Join(t.TempDir(), "erasures.jsonl")
+	expect, path := commandChecker(t, postgrestest.URL(postgrestest.New(t))), filepath.Join(t.TempDir(), "erasures.jsonl")
 	const line = `{"subject":"Zoë","actor":"a","reason":"r","requested_at":"2025-01-02T03:04:05Z"}` + "\n"
 	wide, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(line)
 	livetest.Check(t, err)
@@ -117,13 +117,13 @@ func TestErasureImportIsAtomicAndRepeatable(t *testing.T) {
 		expect(c.code, c.want, "erasure", "import", path)
 	}
 	if out := expect(0, "", "erasure", "export"); out != line {
-		t.Errorf("exported %q", out)
+		t.Errorf("exported %q, want the imported line", out)
 	}
 }
 
 func TestKeysRotateToTheAddedKey(t *testing.T) {
 	t.Parallel()
-	expect, path := expecting(t, postgrestest.URL(postgrestest.New(t))), filepath.Join(t.TempDir(), "keyset.json")
+	expect, path := commandChecker(t, postgrestest.URL(postgrestest.New(t))), filepath.Join(t.TempDir(), "keyset.json")
 	expect(0, "Added a key", "keys", "add", path)
 	expect(0, "rewrapped", "keys", "rotate", path)
 	old, err := os.ReadFile(path)

@@ -8,10 +8,10 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// outputFlag adds -o and its alias --json to a command. Both set s.json, which printResult reads.
-func (s *settings) outputFlag(cmd *cobra.Command) { s.addOutput(cmd.Flags()) }
+// addOutputFlag adds -o and its alias --json to a command. Both set s.json, which printResult reads.
+func (s *settings) addOutputFlag(cmd *cobra.Command) { s.addOutputFlagTo(cmd.Flags()) }
 
-func (s *settings) addOutput(flags *pflag.FlagSet) {
+func (s *settings) addOutputFlagTo(flags *pflag.FlagSet) {
 	flags.VarP((*outputFormat)(&s.json), "output", "o", "output format: text or json")
 	flags.BoolVar(&s.json, "json", false, "same as -o json")
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// setUpHelp completes the root command, after all commands have been added.
+// setUpHelp sets the help of the root command. Call it after all commands have been added.
 func setUpHelp(root *cobra.Command) {
 	root.Short = "Inspect and operate a Daybook event store"
 	root.Long = root.Short + `.
@@ -16,21 +16,21 @@ Select the database with --database or DAYBOOK_DATABASE_URL. Without either,
 migrate and most read commands use the local development server. Every read
 command takes -o json.`
 	root.Example = examples("status", "saga why checkout 812", "deadletter groups")
-	group(root, "Inspect", "status", "console", "stream", "tail", "trace", "check")
-	group(root, "Operate", "projection", "saga", "deadletter", "retire")
-	group(root, "Protect personal data", "forget", "erasure", "keys")
-	group(root, "Set up", "migrate", "grants", "epoch", "plan")
+	groupCommands(root, "Inspect", "status", "console", "stream", "tail", "trace", "check")
+	groupCommands(root, "Operate", "projection", "saga", "deadletter", "retire")
+	groupCommands(root, "Protect personal data", "forget", "erasure", "keys")
+	groupCommands(root, "Set up", "migrate", "grants", "epoch", "plan")
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))
 	root.Version = readBuildVersion().String()
 	root.SetVersionTemplate("{{.Version}}\n")
-	root.SetFlagErrorFunc(unknownFlag)
+	root.SetFlagErrorFunc(explainFlagError)
 	for _, cmd := range root.Commands() {
 		cmd.SuggestionsMinimumDistance = 2
 	}
 }
 
-// group lists the named subcommands under a heading in their parent's help.
-func group(parent *cobra.Command, heading string, names ...string) {
+// groupCommands lists the named subcommands under a heading in their parent's help.
+func groupCommands(parent *cobra.Command, heading string, names ...string) {
 	parent.AddGroup(&cobra.Group{ID: heading, Title: heading + ":"})
 	for _, cmd := range parent.Commands() {
 		if slices.Contains(names, cmd.Name()) {
@@ -39,7 +39,7 @@ func group(parent *cobra.Command, heading string, names ...string) {
 	}
 }
 
-// examples formats command lines, given without the program's name.
+// examples formats command lines for the help, and puts the program's name before each.
 func examples(lines ...string) string { return "  daybook " + strings.Join(lines, "\n  daybook ") }
 
 func withHelp(cmd *cobra.Command, long string, lines ...string) *cobra.Command {

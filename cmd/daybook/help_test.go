@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// eachCommand visits cmd and all commands below it. A path omits the program's name.
+// eachCommand visits cmd and all commands below it. The path omits the program's name.
 func eachCommand(cmd *cobra.Command, visit func(path string, cmd *cobra.Command)) {
 	visit(strings.Join(strings.Fields(cmd.CommandPath())[1:], " "), cmd)
 	for _, child := range cmd.Commands() {
@@ -23,7 +23,7 @@ func eachCommand(cmd *cobra.Command, visit func(path string, cmd *cobra.Command)
 func TestEveryCommandHasHelpAndValidExamples(t *testing.T) {
 	t.Parallel()
 	redirection := regexp.MustCompile(` [|>#] .*`)
-	eachCommand(command(&settings{}), func(path string, cmd *cobra.Command) {
+	eachCommand(rootCommand(&settings{}), func(path string, cmd *cobra.Command) {
 		out, err := run(t, append(strings.Fields(path), "--help")...)
 		if err != nil || cmd.Short == "" || len(cmd.Short) > 70 || cmd.Long == "" || !strings.Contains(cmd.Example, cmd.CommandPath()) {
 			t.Errorf("%q needs a summary of up to 70 characters, a description and an example: %v\n%s", path, err, out)
@@ -38,7 +38,7 @@ func TestEveryCommandHasHelpAndValidExamples(t *testing.T) {
 		}
 		for line := range strings.SplitSeq(cmd.Example, "\n") {
 			_, args, _ := strings.Cut(redirection.ReplaceAllString(line, ""), "daybook ")
-			found, rest, err := command(&settings{}).Find(words(args))
+			found, rest, err := rootCommand(&settings{}).Find(shellWords(args))
 			if err == nil {
 				err = found.ParseFlags(rest)
 			}
@@ -57,7 +57,7 @@ func TestEveryReadCommandTakesOutputJSON(t *testing.T) {
 	t.Parallel()
 	others := []string{"console", "migrate", "epoch keep", "epoch new", "erasure import", "keys add", "keys rotate"}
 	s := &settings{}
-	eachCommand(command(s), func(path string, cmd *cobra.Command) {
+	eachCommand(rootCommand(s), func(path string, cmd *cobra.Command) {
 		if cmd.HasSubCommands() && path != "epoch" || cmd.Flag("actor") != nil || slices.Contains(others, path) {
 			return
 		}
@@ -68,7 +68,7 @@ func TestEveryReadCommandTakesOutputJSON(t *testing.T) {
 			}
 		}
 		if err := cmd.ParseFlags([]string{"-o", "yaml"}); err == nil || !strings.Contains(err.Error(), "use text or json") {
-			t.Errorf("%s -o yaml: %v", path, err)
+			t.Errorf("%s -o yaml: got %v, want an error that lists the formats", path, err)
 		}
 	})
 }
@@ -76,13 +76,13 @@ func TestEveryReadCommandTakesOutputJSON(t *testing.T) {
 func TestReadCommandsPrintOnlyJSON(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	d := newDesk(t)
-	out, err := run(t, d.on("pause", "checkout", "1", "--reason", "test")...)
+	d := newSagaFixture(t)
+	out, err := run(t, d.argv("pause", "checkout", "1", "--reason", "test")...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	plan := strings.TrimSuffix(strings.Fields(out)[1], ":")
-	if _, err := run(t, d.on("cancel-plan", plan, "--reason", "test")...); err != nil {
+	if _, err := run(t, d.argv("cancel-plan", plan, "--reason", "test")...); err != nil {
 		t.Fatal(err)
 	}
 	for _, line := range []string{
@@ -93,7 +93,7 @@ func TestReadCommandsPrintOnlyJSON(t *testing.T) {
 		out, err := run(t, append(strings.Fields(line), "-o", "json", "--database", d.url)...)
 		var value any
 		if code := exitCode(err); code != 0 && code != exitProblem || json.Unmarshal([]byte(out), &value) != nil || value == nil {
-			t.Errorf("%s: %v\n%s", line, err, out)
+			t.Errorf("%s: got %v, want only JSON:\n%s", line, err, out)
 		}
 	}
 }

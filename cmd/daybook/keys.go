@@ -16,7 +16,7 @@ func keysCommand(s *settings) *cobra.Command {
 To rotate: run "keys add", copy the file to every process, then run "keys
 rotate".`,
 		Example: examples(`keys add keyset.json`, `keys rotate keyset.json`),
-		Args:    unknownVerb, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Args:    rejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(&cobra.Command{
 		Use:   "add FILE",
@@ -24,7 +24,7 @@ rotate".`,
 		Long: `Create a keyset file, or add a new primary key to it. Back the file up apart
 from the database: personal data cannot be read without it.`,
 		Example: examples(`keys add keyset.json`),
-		Args:    sagaArgs("FILE"),
+		Args:    namedArgs("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if err := privacy.AddLocalKey(args[0]); err != nil {
 				return err
@@ -38,7 +38,7 @@ from the database: personal data cannot be read without it.`,
 		Long: `Rewrap the store's keys with the primary key of a keyset file. Copy the file to
 every process first. Events are not rewritten.`,
 		Example: examples(`keys rotate keyset.json`),
-		Args:    sagaArgs("FILE"),
+		Args:    namedArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return s.withDatabase(cmd.Context(), true, func(pool *pgxpool.Pool) error {
 				keys, err := privacy.Open(cmd.Context(), pool, privacy.Config{Schema: s.schema, KMS: privacy.LocalKeyset(args[0])})

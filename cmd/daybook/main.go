@@ -1,8 +1,9 @@
-// Command daybook installs and inspects the store in a PostgreSQL database.
+// Command daybook installs, inspects and operates a Daybook event store in PostgreSQL. Run "daybook --help" for the
+// list of commands.
 //
-// The database is the one that --database or DAYBOOK_DATABASE_URL names, else the development server that
-// `go run ./cmd/dev run` keeps on this machine. What cannot be undone (epoch keep, epoch new) and what changes dead letters,
-// sagas or projections never falls back to that.
+// The flag --database or the variable DAYBOOK_DATABASE_URL selects the database. Without either, migrate and most read
+// commands use the local development server that "go run ./cmd/dev run" starts. The other commands that change data
+// require an explicit database.
 package main
 
 import (
@@ -31,38 +32,38 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	s := &settings{in: os.Stdin, out: os.Stdout, errOut: os.Stderr, terminal: onTerminal, find: pgserver.ForRun}
-	if err := command(s).ExecuteContext(ctx); err != nil {
+	s := &settings{in: os.Stdin, out: os.Stdout, errOut: os.Stderr, interactive: stdinIsTerminal, findDevServer: pgserver.ForRun}
+	if err := rootCommand(s).ExecuteContext(ctx); err != nil {
 		printError(os.Stderr, err)
 		os.Exit(exitCode(err))
 	}
 }
 
-// settings are what every command needs to reach the database.
+// settings holds the global flags and the environment that all commands share.
 type settings struct {
 	url, schema string
-	json        bool // the flag --json
+	json        bool // set by -o json or --json
 	in          io.Reader
 	out, errOut io.Writer
-	// terminal reports whether somebody at in can be asked; nil for nobody.
-	terminal func() bool
+	// interactive reports whether in is a terminal. If it is nil, no confirmation can be asked for.
+	interactive func() bool
 	// pooler is set by withDatabase when the URL leads through a connection pooler.
 	pooler bool
 	// sessionPooler is the flag --session-pooler.
 	sessionPooler bool
-	// every is how often a plan that is followed is looked at. Default 1 s.
-	every time.Duration
-	// find finds the database that no flag or variable names: pgserver.ForRun.
-	find func(ctx context.Context, out io.Writer) (url string, release func(), err error)
+	// pollInterval is the time between two reads of an awaited plan. The default is 1 s.
+	pollInterval time.Duration
+	// findDevServer returns the URL of the development server, which is used if no database is given.
+	findDevServer func(ctx context.Context, out io.Writer) (url string, release func(), err error)
 }
 
-func command(s *settings) *cobra.Command {
+func rootCommand(s *settings) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "daybook",
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			if cmd.Flags().Changed("database") && s.url == "" { // as from a variable that is not set
+			if cmd.Flags().Changed("database") && s.url == "" { // usually an unset shell variable
 				return errors.New("--database is empty: give a URL, or leave the flag out for the development server")
 			}
 			return nil
@@ -74,25 +75,27 @@ func command(s *settings) *cobra.Command {
 	root.PersistentFlags().StringVar(&s.schema, "schema", pgsql.DefaultSchema, "PostgreSQL schema of the store")
 	root.PersistentFlags().BoolVar(&s.sessionPooler, "session-pooler", false, "the URL leads through a pooler in session mode")
 	root.AddCommand(streamCommand(s), tailCommand(s), traceCommand(s), versionCommand(s), capacityCommand(s))
-	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadletterCommand(s), sagaCommand(s),
+	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadLetterCommand(s), sagaCommand(s),
 		projectionCommand(s), forgetCommand(s), erasureCommand(s), keysCommand(s), consoleCommand(s), retireConsumerCommand(s))
 	setUpHelp(root)
 	return root
 }
 
-// named reports whether somebody said which database is meant.
-func (s *settings) named() bool { return s.url != "" || os.Getenv(pgserver.RunVariable) != "" }
+// hasExplicitDatabase reports whether the flag or the environment variable selects a database.
+func (s *settings) hasExplicitDatabase() bool {
+	return s.url != "" || os.Getenv(pgserver.RunVariable) != ""
+}
 
-// where names the database of pool for people, without user and password.
-func (s *settings) where(pool *pgxpool.Pool) string {
-	text := address(pool.Config())
-	if !s.named() {
+// describeDatabase names the database of pool for messages, without the user and password.
+func (s *settings) describeDatabase(pool *pgxpool.Pool) string {
+	text := databaseAddress(pool.Config())
+	if !s.hasExplicitDatabase() {
 		text += " (the local development server)"
 	}
 	return text
 }
 
-func address(cfg *pgxpool.Config) string {
+func databaseAddress(cfg *pgxpool.Config) string {
 	c := cfg.ConnConfig
 	return net.JoinHostPort(c.Host, strconv.Itoa(int(c.Port))) + "/" + c.Database
 }
@@ -100,9 +103,10 @@ func address(cfg *pgxpool.Config) string {
 // connectTimeout applies unless the URL sets connect_timeout.
 const connectTimeout = 10 * time.Second
 
-// withDatabase runs f with a pool. With change it refuses to fall back to the development server.
-func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpool.Pool) error) error {
-	if change && !s.named() {
+// withDatabase connects and calls f with the pool. Commands that change data set requireExplicit, which forbids the
+// fallback to the development server.
+func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f func(*pgxpool.Pool) error) error {
+	if requireExplicit && !s.hasExplicitDatabase() {
 		return errors.New("no database: give --database URL or set DAYBOOK_DATABASE_URL")
 	}
 	url, source := s.url, "--database"
@@ -110,7 +114,7 @@ func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpoo
 		url, source = os.Getenv(pgserver.RunVariable), pgserver.RunVariable
 	}
 	if url == "" {
-		found, release, err := s.find(ctx, s.errOut)
+		found, release, err := s.findDevServer(ctx, s.errOut)
 		if err != nil {
 			return err
 		}
@@ -119,7 +123,7 @@ func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpoo
 	}
 	cfg, err := pgxpool.ParseConfig(url)
 	if err != nil {
-		return errors.New("the database URL cannot be read; it looks like postgres://user:password@host:5432/name") // the cause may quote the password
+		return errors.New("invalid database URL: use the form postgres://user:password@host:5432/name") // the cause may quote the password
 	}
 	if cfg.ConnConfig.RuntimeParams["application_name"] == "" {
 		cfg.ConnConfig.RuntimeParams["application_name"] = "daybook"
@@ -128,8 +132,8 @@ func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpoo
 	if s.pooler, err = awaitServer(ctx, cfg); s.sessionPooler {
 		s.pooler = false
 	}
-	if failure, ok := errors.AsType[*pgconn.ConnectError](err); ok && s.named() {
-		return fmt.Errorf("cannot connect to %s: %w\ncheck that PostgreSQL is running and that %s is correct", address(cfg), failure.Unwrap(), source)
+	if failure, ok := errors.AsType[*pgconn.ConnectError](err); ok && s.hasExplicitDatabase() {
+		return fmt.Errorf("cannot connect to %s: %w\ncheck that PostgreSQL is running and that %s is correct", databaseAddress(cfg), failure.Unwrap(), source)
 	} else if err != nil {
 		return err
 	}
@@ -141,7 +145,7 @@ func (s *settings) withDatabase(ctx context.Context, change bool, f func(*pgxpoo
 	return f(pool)
 }
 
-// awaitServer is [postgres.AdaptToPooler] for a server that may still be starting.
+// awaitServer calls [postgres.AdaptToPooler], and retries until the connect timeout while the server is starting.
 func awaitServer(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err error) {
 	const cannotConnectNow = "57P03"
 	for end := time.Now().Add(cfg.ConnConfig.ConnectTimeout); ; {

@@ -24,19 +24,20 @@ import (
 
 func run(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	return runFinding(t, "", args...)
+	return runWithDevServer(t, "", args...)
 }
 
-// runFinding runs the program on a machine whose kept server has the URL kept.
-func runFinding(t *testing.T, kept string, args ...string) (string, error) {
+// runWithDevServer runs a command with devURL as the development server. If devURL is empty, looking for that server
+// fails the test.
+func runWithDevServer(t *testing.T, devURL string, args ...string) (string, error) {
 	t.Helper()
 	var out, errOut bytes.Buffer
-	cmd := command(&settings{out: &out, errOut: &errOut, find: func(context.Context, io.Writer) (string, func(), error) {
-		if kept == "" {
-			t.Errorf("%v looked for a server", args)
-			return "", nil, errors.New("no kept server")
+	cmd := rootCommand(&settings{out: &out, errOut: &errOut, findDevServer: func(context.Context, io.Writer) (string, func(), error) {
+		if devURL == "" {
+			t.Errorf("%v looked for the development server", args)
+			return "", nil, errors.New("no development server")
 		}
-		return kept, func() {}, nil
+		return devURL, func() {}, nil
 	}})
 	cmd.SetArgs(args)
 	err := cmd.ExecuteContext(context.Background())
@@ -48,37 +49,37 @@ func lastLine(text string) string {
 	return lines[len(lines)-1]
 }
 
-// newestVersion is the version of a schema that is up to date: there is a file for each.
+// newestVersion returns the current schema version, which is the number of migration files.
 func newestVersion(t *testing.T) string {
 	t.Helper()
 	files, err := filepath.Glob("../../eventstore/postgres/migrations/*.sql")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("%d migrations, %v", len(files), err)
+		t.Fatalf("found %d migrations: %v", len(files), err)
 	}
 	return strconv.Itoa(len(files))
 }
 
-func TestMigrateSaysWhereItDidWhat(t *testing.T) {
+func TestMigrateReportsDatabaseAndResult(t *testing.T) {
 	testscale.Long(t)
 	t.Setenv(pgserver.RunVariable, "")
 	cfg := postgrestest.Empty(t).Config().ConnConfig
 	url := fmt.Sprintf("postgres://%s:%s@%s:%d/%s", cfg.User, cfg.Password, cfg.Host, cfg.Port, cfg.Database)
 	in := fmt.Sprintf(", in %s:%d/%s", cfg.Host, cfg.Port, cfg.Database)
-	kept := in + " (the local development server)"
+	inDevServer := in + " (the local development server)"
 	newest := newestVersion(t)
 	for _, c := range []struct {
 		variable string
 		args     []string
 		want     string
 	}{
-		{"", []string{"migrate"}, `schema "daybook" installed, version ` + newest + kept},
-		{"", []string{"migrate"}, `schema "daybook" is up to date, version ` + newest + kept},
+		{"", []string{"migrate"}, `schema "daybook" installed, version ` + newest + inDevServer},
+		{"", []string{"migrate"}, `schema "daybook" is up to date, version ` + newest + inDevServer},
 		{"", []string{"migrate", "--database", url}, `schema "daybook" is up to date, version ` + newest + in},
 		{url, []string{"migrate"}, `schema "daybook" is up to date, version ` + newest + in},
 		{url, []string{"migrate", "--schema", "other"}, `schema "other" installed, version ` + newest + in},
 	} {
 		t.Setenv(pgserver.RunVariable, c.variable)
-		out, err := runFinding(t, url, c.args...)
+		out, err := runWithDevServer(t, url, c.args...)
 		if err != nil || lastLine(out) != c.want {
 			t.Errorf("%s: %v\n got %s\nwant %s", c.args, err, lastLine(out), c.want)
 		}
@@ -86,16 +87,16 @@ func TestMigrateSaysWhereItDidWhat(t *testing.T) {
 			t.Errorf("%s shows the password", c.args)
 		}
 	}
-	if out, err := runFinding(t, url, "migrate", "--database", ""); err == nil || !strings.Contains(err.Error(), "--database is empty") {
-		t.Errorf("an empty --database: %v, %s", err, out)
+	if out, err := runWithDevServer(t, url, "migrate", "--database", ""); err == nil || !strings.Contains(err.Error(), "--database is empty") {
+		t.Errorf("empty --database: got %v and %q, want an error", err, out)
 	}
-	if got, want := outcome(1, 3), "updated from version 1 to 3"; got != want {
+	if got, want := describeMigration(1, 3), "updated from version 1 to 3"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-// Settling the epoch of a database that nobody named would harm that one, and leave the moved one as it was.
-func TestEpochIsNeverSettledInADatabaseThatNobodyNamed(t *testing.T) {
+// A fallback would change the epoch of the development database, and leave the moved database unchanged.
+func TestEpochChangesRequireExplicitDatabase(t *testing.T) {
 	t.Setenv(pgserver.RunVariable, "")
 	pool := postgrestest.New(t)
 	url := postgrestest.URL(pool)
@@ -103,22 +104,22 @@ func TestEpochIsNeverSettledInADatabaseThatNobodyNamed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, what := range []string{"keep", "new"} {
+	for _, subcommand := range []string{"keep", "new"} {
 		const want = "no database: give --database URL or set DAYBOOK_DATABASE_URL"
-		if _, err := runFinding(t, url, "epoch", what); err == nil || err.Error() != want {
-			t.Errorf("epoch %s: %v, want %s", what, err, want)
+		if _, err := runWithDevServer(t, url, "epoch", subcommand); err == nil || err.Error() != want {
+			t.Errorf("epoch %s: got %v, want %s", subcommand, err, want)
 		}
 	}
-	if out, err := runFinding(t, url, "epoch"); err != nil || !strings.Contains(out, before.Epoch.String()) {
-		t.Errorf("epoch, which only shows, or the epoch changed: %v\n%s", err, out)
+	if out, err := runWithDevServer(t, url, "epoch"); err != nil || !strings.Contains(out, before.Epoch.String()) {
+		t.Errorf("epoch: got %v, want the unchanged epoch:\n%s", err, out)
 	}
 	t.Setenv(pgserver.RunVariable, url)
-	if out, err := runFinding(t, url, "epoch", "new"); err != nil || strings.Contains(out, before.Epoch.String()) {
-		t.Errorf("epoch new with the variable: %v\n%s", err, out)
+	if out, err := runWithDevServer(t, url, "epoch", "new"); err != nil || strings.Contains(out, before.Epoch.String()) {
+		t.Errorf("epoch new with the variable set: got %v, want a new epoch:\n%s", err, out)
 	}
 }
 
-func TestAnUnreachableDatabaseGetsAnOperatorsAdvice(t *testing.T) {
+func TestConnectErrorGivesRemedy(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	livetest.Check(t, err)
 	defer l.Close()
@@ -132,9 +133,9 @@ func TestAnUnreachableDatabaseGetsAnOperatorsAdvice(t *testing.T) {
 	for source, args := range map[string][]string{pgserver.RunVariable: {"status"}, "--database": {"status", "--database", url}} {
 		_, err := run(t, args...)
 		text := fmt.Sprint(err)
-		wantIn(t, text, "cannot connect to "+l.Addr().String()+"/shop", "check that PostgreSQL is running and that "+source+" is correct")
+		wantContains(t, text, "cannot connect to "+l.Addr().String()+"/shop", "check that PostgreSQL is running and that "+source+" is correct")
 		if exitCode(err) != 1 || strings.Contains(text, "unset") || strings.Contains(text, "pgserver") || strings.Contains(text, "secret") {
-			t.Errorf("exit code %d: %s", exitCode(err), text)
+			t.Errorf("got exit code %d and %q, want 1 and no password or development hint", exitCode(err), text)
 		}
 	}
 }
@@ -158,21 +159,21 @@ func TestCommandsWaitForAServerThatIsStarting(t *testing.T) {
 	}()
 	t.Setenv(pgserver.RunVariable, "postgres://ann@"+l.Addr().String()+"/shop?sslmode=disable")
 	_, err = run(t, "migrate")
-	wantIn(t, fmt.Sprint(err), "3D000")
+	wantContains(t, fmt.Sprint(err), "3D000")
 }
 
-func TestWithoutAStoreEveryCommandSaysSo(t *testing.T) {
+func TestCommandsReportMissingStore(t *testing.T) {
 	t.Parallel()
 	url := postgrestest.URL(postgrestest.Empty(t))
 	for _, args := range [][]string{{"status"}, {"check"}, {"epoch"}, {"epoch", "keep"}, {"epoch", "new"}} {
 		_, err := run(t, append(args, "--database", url)...)
 		if err == nil || !strings.Contains(err.Error(), `no Daybook store in schema "daybook"`) {
-			t.Errorf("%v: %v", args, err)
+			t.Errorf("%v: got %v, want an error about the missing store", args, err)
 		}
 	}
 }
 
-func TestStatusNamesTheHolderOfTheHead(t *testing.T) {
+func TestStatusNamesOpenAppend(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
 	pool := postgrestest.New(t)
@@ -193,7 +194,7 @@ func TestStatusNamesTheHolderOfTheHead(t *testing.T) {
 		}
 	}
 	if strings.Contains(out, "held by") {
-		t.Errorf("nobody holds the head:\n%s", out)
+		t.Errorf("status names a holder although no append is open:\n%s", out)
 	}
 
 	tx, err := pool.Begin(ctx)
@@ -215,7 +216,7 @@ func TestMigrateIsForwardOnly(t *testing.T) {
 	t.Parallel()
 	url := postgrestest.Empty(t).Config().ConnString()
 	if _, err := run(t, "status", "--database", url); err == nil || !strings.Contains(err.Error(), "run `daybook migrate`") {
-		t.Errorf("status before migrate: %v, want the command that helps", err)
+		t.Errorf("status before migrate: got %v, want advice to migrate", err)
 	}
 	for _, want := range []string{"installed", "up to date"} {
 		if out, err := run(t, "migrate", "--database", url); err != nil || !strings.Contains(out, want) {
@@ -226,11 +227,11 @@ func TestMigrateIsForwardOnly(t *testing.T) {
 		t.Errorf("migrate down: %v, want a refusal", err)
 	}
 	if out, err := run(t, "check", "--database", url); err != nil || out != "no defects\n" {
-		t.Errorf("check: %v %q", err, out)
+		t.Errorf("check: got %v and %q, want no defects", err, out)
 	}
 }
 
-func TestEpochSettlesAMovedStore(t *testing.T) {
+func TestEpochConfirmsMovedStore(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
 	pool := postgrestest.New(t)
@@ -244,14 +245,14 @@ func TestEpochSettlesAMovedStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out, err := run(t, "epoch", "keep", "--database", url); err != nil || !strings.Contains(out, before.Epoch.String()) {
-		t.Errorf("epoch keep: %v\n%s", err, out)
+		t.Errorf("epoch keep: got %v, want the same epoch:\n%s", err, out)
 	}
 	if out, err := run(t, "epoch", "new", "--database", url); err != nil || strings.Contains(out, before.Epoch.String()) {
 		t.Errorf("epoch new kept the epoch: %v\n%s", err, out)
 	}
 }
 
-func TestCheckFindsWhatWasInsertedByHand(t *testing.T) {
+func TestCheckFindsManuallyInsertedEvent(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	const insert = `INSERT INTO daybook.events (version, id, partition, stream_id, type, data)
@@ -259,6 +260,6 @@ func TestCheckFindsWhatWasInsertedByHand(t *testing.T) {
 	livetest.Exec(t, pool, insert)
 	out, err := run(t, "check", "--database", pool.Config().ConnString())
 	if err == nil || !strings.Contains(out, `stream "account-9": has events but no head`) {
-		t.Errorf("check: %v\n%s", err, out)
+		t.Errorf("check: got %v, want a defect:\n%s", err, out)
 	}
 }

@@ -25,7 +25,7 @@ one.`,
 		Example: examples(`migrate --database postgres://localhost/shop`, `migrate --print --from 8 > upgrade.sql`),
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return fmt.Errorf("migrate takes no %q: migrations go forward only; to go back, restore a backup", args[0])
+				return fmt.Errorf("migrate: unexpected argument %q: migrations go forward only; to go back, restore a backup", args[0])
 			}
 			return nil
 		},
@@ -58,7 +58,7 @@ one.`,
 					return err
 				}
 				_, err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
-					info.Epoch, info.Partitions, s.schema, outcome(before, after), s.where(pool))
+					info.Epoch, info.Partitions, s.schema, describeMigration(before, after), s.describeDatabase(pool))
 				if err == nil && indexCorrelations {
 					if err = postgres.IndexCorrelations(cmd.Context(), pool, s.schema); err == nil {
 						_, err = printf(s.out, "events are indexed by correlation ID\n")
@@ -84,8 +84,8 @@ one.`,
 	return cmd
 }
 
-// outcome says what a migration did.
-func outcome(before, after int) string {
+// describeMigration describes a migration from the schema version before to the version after.
+func describeMigration(before, after int) string {
 	switch {
 	case before == 0:
 		return fmt.Sprintf("installed, version %d", after)
@@ -120,7 +120,7 @@ does not connect to the database.`,
 			return err
 		},
 	}
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	cmd.Flags().StringVar(&role, "role", "", "database role of the application (required)")
 	return cmd
 }

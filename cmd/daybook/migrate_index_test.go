@@ -18,6 +18,6 @@ func TestMigrateIndexesEventsOnRequest(t *testing.T) {
 		}
 	}
 	if _, err := run(t, "migrate", "--print", "--index-events"); err == nil || !strings.Contains(err.Error(), "omit --print") {
-		t.Errorf("with --print: %v", err)
+		t.Errorf("with --print: got %v, want advice to omit it", err)
 	}
 }

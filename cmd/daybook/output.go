@@ -15,11 +15,13 @@ import (
 
 // All output goes through the functions of this file, so that stored text cannot control the terminal or forge a row.
 
-// whole is a length limit for text that should not be shortened.
-const whole = 10_000
+// maxTextLength is the length limit for text that should normally be printed in full.
+const maxTextLength = 10_000
 
-// clean replaces unprintable characters and shortens text to most characters.
-func clean(text string, most int) string { return safetext.Printable(safetext.Shorten(text, most)) }
+// sanitize replaces unprintable characters and shortens text to limit characters.
+func sanitize(text string, limit int) string {
+	return safetext.Printable(safetext.Shorten(text, limit))
+}
 
 // sanitized formats a value as usual and sanitizes the result.
 type sanitized struct{ value any }
@@ -61,10 +63,11 @@ func printResult[T any](s *settings, result T, err error, text func(io.Writer, T
 	return text(s.out, result, time.Now())
 }
 
-// printVerbatim is for generated SQL and for text that the caller has checked.
+// printVerbatim prints text without sanitizing it. Use it only for generated SQL and for text that is known to be
+// printable.
 func printVerbatim(w io.Writer, text string) (int, error) { return io.WriteString(w, text) }
 
-// printError indents continuation lines, so that quoted text cannot pass for a message of its own.
+// printError prints err and indents its continuation lines, so that quoted text cannot look like a separate message.
 func printError(w io.Writer, err error) {
 	prefix := "daybook: "
 	for line := range strings.SplitSeq(err.Error(), "\n") {
@@ -73,8 +76,8 @@ func printError(w io.Writer, err error) {
 	}
 }
 
-// printJSON also escapes the unprintable characters that JSON permits in strings, such as DEL, C1 and bidi controls.
-// The decoded values are unchanged.
+// printJSON prints v as indented JSON. It also escapes the unprintable characters that JSON permits in strings, such as
+// DEL, C1 and bidi controls. The decoded values are unchanged.
 func printJSON(w io.Writer, v any) error {
 	data, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {

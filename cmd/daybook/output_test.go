@@ -16,7 +16,7 @@ import (
 // controlText has C0, DEL, C1, bidi and tag characters, a line separator, and a forged row.
 const controlText = "é\x1b[2J\a\r\x7f\u009b\u202e\u2066\u2028\U000e0041\nforged\trow"
 
-func wantInert(t *testing.T, name, out string) {
+func wantSanitized(t *testing.T, name, out string) {
 	t.Helper()
 	if !strings.Contains(out, "forged") {
 		t.Errorf("%s does not show the text:\n%s", name, out)
@@ -30,20 +30,20 @@ func wantInert(t *testing.T, name, out string) {
 func TestStoredTextCannotControlTheTerminal(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	f := letters(t)
+	f := newDeadLetterFixture(t)
 	f.park(1, "order-1", "paid\rnot paid", controlText)
 	f.exec(`INSERT INTO daybook.consumers (consumer, version, kind, state, reason) VALUES ($1, 1, $1, 'stopped', $1)`, controlText)
 	f.exec(`UPDATE daybook.segments SET owner = $1, expires_at = now() + interval '1 hour'`, controlText)
-	d := newDesk(t)
+	d := newSagaFixture(t)
 	d.exec(`UPDATE daybook.sagas SET stuck = $1, stuck_step = $1, stuck_text = $1, awaits = $1 WHERE key = '2'`, controlText)
 	d.exec(`UPDATE daybook.saga_history SET text = $1, actor = $1, reason = $1`, controlText)
 	d.exec(`UPDATE daybook.timers SET does = $1`, controlText)
 
 	commands := [][]string{
-		{"status", "--database", f.url}, {"status", "--over", "1ms", "--database", f.url}, d.on("pause", "checkout", "2", "--dry-run"),
+		{"status", "--database", f.url}, {"status", "--over", "1ms", "--database", f.url}, d.argv("pause", "checkout", "2", "--dry-run"),
 	}
 	for _, args := range [][]string{
-		f.on("list"), f.on("show", f.ids[0].String()), d.on("list", "checkout"), d.on("why", "checkout", "1"), d.on("history", "checkout", "1"),
+		f.argv("list"), f.argv("show", f.ids[0].String()), d.argv("list", "checkout"), d.argv("why", "checkout", "1"), d.argv("history", "checkout", "1"),
 	} {
 		commands = append(commands, args, append(args, "--json"))
 	}
@@ -52,7 +52,7 @@ func TestStoredTextCannotControlTheTerminal(t *testing.T) {
 		if err != nil && exitCode(err) != exitStuck {
 			t.Errorf("%v: %v", args, err)
 		}
-		wantInert(t, strings.Join(args, " "), out)
+		wantSanitized(t, strings.Join(args, " "), out)
 	}
 }
 
@@ -60,7 +60,7 @@ func TestErrorsCannotControlTheTerminal(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	printError(&out, errors.New(controlText))
-	wantInert(t, "an error", out.String())
+	wantSanitized(t, "an error", out.String())
 }
 
 func TestEscapedJSONKeepsItsValues(t *testing.T) {
@@ -69,10 +69,10 @@ func TestEscapedJSONKeepsItsValues(t *testing.T) {
 	if err := printJSON(&out, map[string]string{controlText: controlText}); err != nil {
 		t.Fatal(err)
 	}
-	wantInert(t, "JSON", out.String())
+	wantSanitized(t, "JSON", out.String())
 	var got map[string]string
 	if err := json.Unmarshal([]byte(out.String()), &got); err != nil || got[controlText] != controlText {
-		t.Errorf("decoded %q, %v", got, err)
+		t.Errorf("decoded %q, %v; want the original text", got, err)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestCommandsPrintThroughTheSanitizer(t *testing.T) {
 	direct := regexp.MustCompile(`fmt\.(Fp|P)rint|cmd\.Print|io\.WriteString|json\.NewEncoder`)
 	files, err := filepath.Glob("*.go")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("%d files, %v", len(files), err)
+		t.Fatalf("found %d source files: %v", len(files), err)
 	}
 	for _, name := range files {
 		if name == "output.go" || strings.HasSuffix(name, "_test.go") {

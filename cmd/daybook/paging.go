@@ -14,7 +14,7 @@ type paging struct {
 	after string
 }
 
-func (p *paging) flags(cmd *cobra.Command, limitUsage string) {
+func (p *paging) addFlags(cmd *cobra.Command, limitUsage string) {
 	cmd.Flags().IntVar(&p.limit, "limit", bulk.DefaultLimit, limitUsage)
 	cmd.Flags().StringVar(&p.after, "after", "", "continue from the `CURSOR` that the previous page printed; use the same filters")
 }
@@ -26,7 +26,7 @@ func (p paging) validate() error {
 	return nil
 }
 
-// readPages joins pages until the limit or the end is reached, and returns the cursor that follows.
+// readPages reads pages until it has p.limit items or reaches the end. It returns the items and the next cursor.
 func readPages[T any](p paging, read func(after string, limit int) ([]T, string, error)) ([]T, string, error) {
 	all := []T{}
 	for {

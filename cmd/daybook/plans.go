@@ -20,7 +20,7 @@ import (
 type planKind[P any] struct {
 	group, cancel string // the command group, and its command that cancels a plan
 	read          func(context.Context, uuid.UUID) (P, error)
-	list          func(ctx context.Context, of string, running bool) ([]P, error)
+	list          func(ctx context.Context, owner string, running bool) ([]P, error)
 	ended         func(P) bool
 	progress      func(P) string
 	outcome       func(io.Writer, P) error // prints the failures of an ended plan and sets the exit code
@@ -35,7 +35,7 @@ func (k planKind[P]) wait(ctx context.Context, s *settings, id uuid.UUID, plan P
 		progress = s.errOut
 	}
 	plan, err := bulk.Watch[P]{
-		Every: s.every, Ended: k.ended, Progress: k.progress,
+		Every: s.pollInterval, Ended: k.ended, Progress: k.progress,
 		Read:   func(ctx context.Context) (P, error) { return k.read(ctx, id) },
 		Report: func(p P) { printLine(progress, k.progress(p)) },
 	}.Wait(ctx, plan)
@@ -51,14 +51,15 @@ func (k planKind[P]) wait(ctx context.Context, s *settings, id uuid.UUID, plan P
 		safetext.Command("daybook "+k.group+" plans %s", id), safetext.Command("daybook "+k.group+" "+k.cancel+" %s", id))}
 }
 
-// plansCommand completes cmd as "plans [PLAN]". The flag ownerFlag restricts the list. with connects to the API that kind adapts.
+// plansCommand turns cmd into the command "plans [PLAN]". ownerFlag names the flag that filters the list by consumer or
+// saga. connect opens the API that kind adapts.
 func plansCommand[API, P any](s *settings, cmd *cobra.Command, ownerFlag, waitUsage string,
-	with func(context.Context, bool, func(API) error) error, kind func(API) planKind[P],
+	connect func(context.Context, bool, func(API) error) error, kind func(API) planKind[P],
 ) *cobra.Command {
-	of := cmd.Flags().String(ownerFlag, "", "filter by "+ownerFlag)
+	owner := cmd.Flags().String(ownerFlag, "", "filter by "+ownerFlag)
 	running := cmd.Flags().Bool("running", false, "list only running plans")
 	wait := cmd.Flags().Bool("wait", false, waitUsage)
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	cmd.Use = "plans [PLAN]"
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
@@ -66,8 +67,8 @@ func plansCommand[API, P any](s *settings, cmd *cobra.Command, ownerFlag, waitUs
 			if *wait {
 				return errors.New("--wait needs a plan ID")
 			}
-			return with(ctx, false, func(api API) error {
-				plans, err := kind(api).list(ctx, *of, *running)
+			return connect(ctx, false, func(api API) error {
+				plans, err := kind(api).list(ctx, *owner, *running)
 				return printResult(s, plans, err, kind(api).printList)
 			})
 		}
@@ -75,7 +76,7 @@ func plansCommand[API, P any](s *settings, cmd *cobra.Command, ownerFlag, waitUs
 		if err != nil {
 			return err
 		}
-		return with(ctx, false, func(api API) error {
+		return connect(ctx, false, func(api API) error {
 			plan, err := kind(api).read(ctx, id)
 			if err == nil && *wait {
 				return kind(api).wait(ctx, s, id, plan)
@@ -88,16 +89,17 @@ func plansCommand[API, P any](s *settings, cmd *cobra.Command, ownerFlag, waitUs
 
 // confirm asks before more than one item is changed, and refuses without a terminal. It returns the number of items
 // that the user agreed to, or 0 if there was no need to ask.
-func (s *settings) confirm(ctx context.Context, act action, verb string, n int, item, selection string) (int, error) {
+func (s *settings) confirm(ctx context.Context, act actionFlags, verb string, n int, item, selection string) (int, error) {
 	if n <= 1 || act.yes {
 		return 0, nil
 	}
-	return n, s.ask(ctx, strings.ToUpper(verb[:1])+verb[1:]+" "+selection, counted(n, item)+" are selected", verb+" them all")
+	return n, s.askYesNo(ctx, strings.ToUpper(verb[:1])+verb[1:]+" "+selection, pluralize(n, item)+" are selected", verb+" them all")
 }
 
-// ask returns nil if the operator answers yes. Without a terminal, the error gives the reason for asking and the effect of --yes.
-func (s *settings) ask(ctx context.Context, question, reason, effect string) error {
-	if s.terminal == nil || !s.terminal() {
+// askYesNo returns nil if the operator answers yes. Without a terminal it returns an error that gives the reason for
+// asking and the effect of --yes.
+func (s *settings) askYesNo(ctx context.Context, question, reason, effect string) error {
+	if s.interactive == nil || !s.interactive() {
 		return &exitError{exitRefused, fmt.Errorf("%s, and there is no terminal to ask: give --yes to %s", reason, effect)}
 	}
 	printf(s.errOut, "%s? [y/N] ", question)

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-// exitDifferent reports that a verification has found differences.
+// exitDifferent means that a verification found differences.
 const exitDifferent = 3
 
 func projectionCommand(s *settings) *cobra.Command {
@@ -29,28 +29,28 @@ so they must be running.
 Exit codes: 0 done, 1 failed, 2 refused, 3 verify found differences, 130
 interrupted.`,
 		Example: examples(`projection list`, `projection rebuild balances`),
-		Args:    unknownVerb,
+		Args:    rejectUnknownCommand,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	s.addOutput(cmd.PersistentFlags())
+	s.addOutputFlagTo(cmd.PersistentFlags())
 	c := &projectionCLI{settings: s}
 	onVersion := func(f func(*admin.Projections, context.Context, string, int) error) projectionStep {
 		return func(ctx context.Context) error { return f(c.ops, ctx, c.name, c.version) }
 	}
 	rollback := func(ctx context.Context) error { return c.ops.Rollback(ctx, c.name) }
 	cmd.AddCommand(
-		c.verb("list", "List all projections and their versions", c.list),
-		c.verb("show NAME", "Show the versions of a projection, with progress, rate and ETA", c.show),
-		c.verb("history NAME", "List who changed a projection, when and why", c.history),
-		c.verb("pause NAME [VERSION]", "Pause all versions of a projection, or one", onVersion((*admin.Projections).Pause), c.show),
-		c.verb("resume NAME [VERSION]", "Resume paused or stopped versions", onVersion((*admin.Projections).Resume), c.show),
-		c.verb("drop NAME VERSION", "Delete an unused version and its tables", onVersion((*admin.Projections).Drop), c.showRemaining),
-		c.waitingVerb("switch NAME [VERSION]", "Activate a version once it has caught up", onVersion((*admin.Projections).Switch)),
-		c.waitingVerb("rollback NAME", "Let the previous version catch up, then activate it", rollback),
+		c.command("list", "List all projections and their versions", c.list),
+		c.command("show NAME", "Show the versions of a projection, with progress, rate and ETA", c.show),
+		c.command("history NAME", "List who changed a projection, when and why", c.history),
+		c.command("pause NAME [VERSION]", "Pause all versions of a projection, or one", onVersion((*admin.Projections).Pause), c.show),
+		c.command("resume NAME [VERSION]", "Resume paused or stopped versions", onVersion((*admin.Projections).Resume), c.show),
+		c.command("drop NAME VERSION", "Delete an unused version and its tables", onVersion((*admin.Projections).Drop), c.showRemaining),
+		c.waitingCommand("switch NAME [VERSION]", "Activate a version once it has caught up", onVersion((*admin.Projections).Switch)),
+		c.waitingCommand("rollback NAME", "Let the previous version catch up, then activate it", rollback),
 		c.rebuildCommand(), c.verifyCommand())
-	group(cmd, "Inspect", "list", "show", "history", "verify")
-	group(cmd, "Operate", "pause", "resume", "rebuild")
-	group(cmd, "Manage versions", "switch", "rollback", "drop")
+	groupCommands(cmd, "Inspect", "list", "show", "history", "verify")
+	groupCommands(cmd, "Operate", "pause", "resume", "rebuild")
+	groupCommands(cmd, "Manage versions", "switch", "rollback", "drop")
 	return cmd
 }
 
@@ -61,21 +61,21 @@ type projectionCLI struct {
 	name    string
 	version int
 	noWait  bool
-	by      action
+	audit   actionFlags
 }
 
 type projectionStep = func(context.Context) error
 
-// verb returns a command that connects and runs steps in order.
-func (c *projectionCLI) verb(use, short string, steps ...projectionStep) *cobra.Command {
+// command returns a subcommand that connects and runs steps in order.
+func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cobra.Command {
 	verb, operands, _ := strings.Cut(use, " ")
 	cmd := &cobra.Command{Use: use, Short: short, Args: cobra.NoArgs, Long: projectionHelp[verb].long, Example: projectionHelp[verb].example}
 	if operands != "" {
-		cmd.Args = sagaArgs(operands)
+		cmd.Args = namedArgs(operands)
 	}
 	readOnly := verb == "list" || verb == "show" || verb == "history"
 	if !readOnly {
-		c.by.flags(cmd, false)
+		c.audit.addAuditFlags(cmd, false)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if len(args) > 0 {
@@ -83,12 +83,12 @@ func (c *projectionCLI) verb(use, short string, steps ...projectionStep) *cobra.
 		}
 		if len(args) > 1 {
 			if c.version, err = strconv.Atoi(strings.TrimPrefix(args[1], "v")); err != nil || c.version < 1 {
-				return fmt.Errorf("VERSION %q: use a number from 1; %s", args[1], seeHelp(cmd))
+				return fmt.Errorf("VERSION %q: use a number from 1; %s", args[1], helpHint(cmd))
 			}
 		}
 		reads := readOnly || verb == "verify" && !cmd.Flags().Changed("repair")
 		err = c.withDatabase(cmd.Context(), !reads, func(pool *pgxpool.Pool) error {
-			c.ops = admin.New(pool, c.schema).As(c.by.options().Actor, c.by.reason)
+			c.ops = admin.New(pool, c.schema).As(c.audit.options().Actor, c.audit.reason)
 			for _, step := range steps {
 				if err := step(cmd.Context()); err != nil {
 					return err
@@ -107,8 +107,10 @@ func (c *projectionCLI) verb(use, short string, steps ...projectionStep) *cobra.
 	return cmd
 }
 
-func (c *projectionCLI) waitingVerb(use, short string, start projectionStep) *cobra.Command {
-	cmd := c.verb(use, short, start, c.wait, c.show)
+// waitingCommand returns a subcommand that starts an operation, waits for it unless --no-wait is set, and shows the
+// result.
+func (c *projectionCLI) waitingCommand(use, short string, start projectionStep) *cobra.Command {
+	cmd := c.command(use, short, start, c.wait, c.show)
 	cmd.Flags().BoolVar(&c.noWait, "no-wait", false, "return once the request is stored")
 	return cmd
 }
@@ -116,7 +118,7 @@ func (c *projectionCLI) waitingVerb(use, short string, start projectionStep) *co
 func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 	var rate int
 	var cancel bool
-	cmd = c.waitingVerb("rebuild NAME", "Rebuild a projection from the log", func(ctx context.Context) error {
+	cmd = c.waitingCommand("rebuild NAME", "Rebuild a projection from the log", func(ctx context.Context) error {
 		if cancel {
 			c.noWait = true
 			return c.ops.Cancel(ctx, c.name)
@@ -136,7 +138,7 @@ func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 
 func (c *projectionCLI) verifyCommand() *cobra.Command {
 	var keys []string
-	cmd := c.verb("verify NAME", "Recompute a view from its events and list the keys that differ", func(ctx context.Context) error {
+	cmd := c.command("verify NAME", "Recompute a view from its events and list the keys that differ", func(ctx context.Context) error {
 		for _, key := range keys {
 			if err := c.ops.Repair(ctx, c.name, key); err != nil {
 				return err
@@ -166,7 +168,7 @@ func (c *projectionCLI) show(ctx context.Context) error {
 	return printResult(c.settings, all, err, printProjections)
 }
 
-// showRemaining is show for a projection that may have lost its last version.
+// showRemaining is like show, but accepts that the projection's last version has been dropped.
 func (c *projectionCLI) showRemaining(ctx context.Context) error {
 	if err := c.show(ctx); !errors.Is(err, admin.ErrRefused) {
 		return err

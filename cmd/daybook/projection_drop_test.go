@@ -8,19 +8,19 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-func TestARemovedProjectionIsDroppedAndInstalledAfresh(t *testing.T) {
+func TestDropAndReinstallProjection(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for kind, install := range map[string]func(tills) projection.Definition{
-		"view": func(w tills) projection.Definition { return w.install(1) },
-		"window": func(w tills) projection.Definition {
+	for kind, install := range map[string]func(tillFixture) projection.Definition{
+		"view": func(w tillFixture) projection.Definition { return w.install(1) },
+		"window": func(w tillFixture) projection.Definition {
 			livetest.Check(w.t, projection.Install(w.t.Context(), w.pool, hourly()))
 			return hourly()
 		},
 	} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			w := newTills(t)
+			w := newTillFixture(t)
 			const drop = "projection drop tills 1"
 			build := func() {
 				runner, err := projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, install(w))
@@ -41,7 +41,7 @@ func TestARemovedProjectionIsDroppedAndInstalledAfresh(t *testing.T) {
 			livetest.Exec(t, w.pool, "UPDATE daybook.projection_versions SET seen_until = '-infinity'")
 			w.run("status", 0, "daybook "+drop)
 
-			tills{t, livetest.RuntimeRole(t, w.pool, "daybook"), w.store}.run(drop, 1, "role that owns its tables")
+			tillFixture{t, livetest.RuntimeRole(t, w.pool, "daybook"), w.store}.run(drop, 1, "role that owns its tables")
 			livetest.Exec(t, w.pool, "CREATE VIEW report AS SELECT * FROM readmodels.tills")
 			w.run(drop, exitRefused, "view report depends on")
 			livetest.Exec(t, w.pool, "DROP VIEW report")
@@ -66,7 +66,7 @@ func TestARemovedProjectionIsDroppedAndInstalledAfresh(t *testing.T) {
 
 func TestDropRefusesAnActiveVersionThatIsNeeded(t *testing.T) {
 	t.Parallel()
-	w := newTills(t)
+	w := newTillFixture(t)
 	w.install(1)
 	w.install(2)
 	w.run("projection pause tills", 0, "paused")

@@ -23,14 +23,14 @@ after the command returns. For an inline view, only a rebuild can be paused.`,
 		examples(`projection pause balances --reason "index maintenance"`),
 	},
 	"resume": {
-		`Resume a version that was paused or stopped after an error. Without VERSION,
+		`Resume a version that was paused, or that stopped after an error. Without VERSION,
 resume all except cancelled and replaced ones.`,
 		examples(`projection resume balances`),
 	},
 	"drop": {
 		`Delete a version with its checkpoints, dead letters and tables. This cannot be
 undone. It is refused while the version is deployed. The database role must own
-the tables. Those of a handler projection without Tables stay: drop them yourself.
+the tables. If a handler projection does not list its Tables, drop them yourself.
 
 To delete a projection that you removed from the application, pause it and drop
 each version, the active one last. That also drops its SQL views. An active

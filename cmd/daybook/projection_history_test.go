@@ -13,7 +13,7 @@ import (
 func TestProjectionHistoryRecordsOnlyChanges(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newTills(t)
+	w := newTillFixture(t)
 	w.install(1)
 	w.run("projection history tills -o json", 0, "[]")
 	w.run("projection history till", exitRefused, "no such projection")
@@ -26,19 +26,19 @@ func TestProjectionHistoryRecordsOnlyChanges(t *testing.T) {
 	var all []admin.Action
 	livetest.Check(t, json.Unmarshal([]byte(w.run("projection history tills -o json", 0, "")), &all))
 	if len(all) != 2 || all[0].Action != "resume" || all[0].Actor != whoami() || all[1].Actor != "ada" {
-		t.Fatalf("history: %+v", all)
+		t.Fatalf("got history %+v, want a resume and a pause with their actors", all)
 	}
-	wantIn(t, w.run("projection history tills", 0, "pause v1"), "audit�")
+	wantContains(t, w.run("projection history tills", 0, "pause v1"), "audit�")
 }
 
 func TestProjectionCommandsWorkWithoutTheHistoryTable(t *testing.T) {
 	t.Parallel()
-	w := newTills(t)
+	w := newTillFixture(t)
 	w.install(1)
 	_, err := w.pool.Exec(t.Context(), "DROP TABLE daybook.projection_actions")
 	livetest.Check(t, err)
-	w.change("pause tills", "1 active paused")
+	w.wantVersions("pause tills", "1 active paused")
 	w.run("projection resume tills --reason audit", exitRefused, "daybook migrate")
-	w.change("show tills", "1 active paused")
+	w.wantVersions("show tills", "1 active paused")
 	w.run("projection history tills", 0, "no actions")
 }

@@ -20,9 +20,9 @@ func printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
 		_, err := printLine(out, "no projections are installed")
 		return err
 	}
-	w := newTable(out, "NAME", "VERSION", "KIND", "ROLE", "STATE", "APPLIED", "RATE", "ETA", "SEGMENTS", "BLOCKED", "OWNERS", "REASON")
+	w := newTable(out, "NAME", "VERSION", "KIND", "ROLE", "STATE", "CHECKPOINT", "RATE", "ETA", "SEGMENTS", "BLOCKED", "OWNERS", "REASON")
 	for _, s := range all {
-		rate, eta := pace(s)
+		rate, eta := formatRateAndETA(s)
 		if s.Throttle > 0 && s.Role != "active" {
 			rate += fmt.Sprintf(" (limit %d)", s.Throttle)
 		}
@@ -72,7 +72,7 @@ func printProjectionHistory(out io.Writer, all []admin.Action, _ time.Time) erro
 	return w.Flush()
 }
 
-func pace(s admin.Status) (rate, eta string) {
+func formatRateAndETA(s admin.Status) (rate, eta string) {
 	if s.Rate <= 0 {
 		return "-", "-"
 	}
@@ -92,14 +92,14 @@ func printVerification(out io.Writer, r admin.Report, _ time.Time) error {
 	if more := r.Different - int64(len(r.Differences)); more > 0 {
 		printf(out, "and %d more\n", more)
 	}
-	_, err := printf(out, "%s in %s at position %d\n", counted(r.Different, "difference"), counted(r.Rows, "row"), r.Position)
+	_, err := printf(out, "%s in %s at position %d\n", pluralize(r.Different, "difference"), pluralize(r.Rows, "row"), r.Position)
 	return err
 }
 
 // progressBar redraws one line on a terminal. Elsewhere it prints a line for each state and each tenth of the work.
 type progressBar struct {
 	out     io.Writer
-	columns int // of the terminal, or 0
+	columns int // the terminal's width, or 0 if out is not a terminal
 	last    string
 }
 
@@ -115,7 +115,7 @@ func (b *progressBar) update(s admin.Status) {
 	const cells = 20
 	percent := int(100 * min(s.Applied, s.Head) / max(s.Head, 1))
 	line := fmt.Sprintf("[%-*s] %3d%% %s", cells, strings.Repeat("=", percent*cells/100), percent, s.State)
-	if rate, eta := pace(s); s.Rate > 0 {
+	if rate, eta := formatRateAndETA(s); s.Rate > 0 {
 		line += fmt.Sprintf(", %s, ETA %s", rate, eta)
 	}
 	step := fmt.Sprint(s.State, percent/10)

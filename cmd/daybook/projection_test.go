@@ -24,16 +24,16 @@ type credited struct{ Cents int64 }
 
 var creditEvents = eventstore.NewCatalog(eventstore.TypeOf[credited]("till.credited"))
 
-// tills is a store with 20 events of one cent, and the view "tills". Version N of the view multiplies by N.
-type tills struct {
+// tillFixture is a store with 20 events of one cent each, for the view "tills". Version N of the view multiplies by N.
+type tillFixture struct {
 	t     *testing.T
 	pool  *pgxpool.Pool
 	store *postgres.Store
 }
 
-func newTills(t *testing.T) tills {
+func newTillFixture(t *testing.T) tillFixture {
 	pool := postgrestest.New(t)
-	w := tills{t, pool, livetest.Store(t, pool, postgres.Config{})}
+	w := tillFixture{t, pool, livetest.Store(t, pool, postgres.Config{})}
 	for range 20 {
 		event, err := creditEvents.Encode(credited{1})
 		livetest.Check(t, err)
@@ -43,7 +43,7 @@ func newTills(t *testing.T) tills {
 	return w
 }
 
-func (w tills) install(version int) projection.Definition {
+func (w tillFixture) install(version int) projection.Definition {
 	v := projection.View[string, int64]{Name: "tills", Version: version, ManualSwitch: true, Events: creditEvents, Folds: []projection.Fold[string, int64]{
 		projection.On(projection.ByStream, func(sum int64, e projection.Event[credited]) int64 { return sum + e.Payload.Cents*int64(version) }),
 	}}
@@ -51,7 +51,7 @@ func (w tills) install(version int) projection.Definition {
 	return v
 }
 
-func (w tills) deploy(version int) {
+func (w tillFixture) deploy(version int) {
 	runner, err := projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, w.install(version))
 	livetest.Check(w.t, err)
 	livetest.Start(w.t, runner.Run)
@@ -59,7 +59,7 @@ func (w tills) deploy(version int) {
 }
 
 // run checks the exit code of a command, and that its output or error contains want.
-func (w tills) run(line string, code int, want string) string {
+func (w tillFixture) run(line string, code int, want string) string {
 	w.t.Helper()
 	cfg := w.pool.Config().ConnConfig
 	address := fmt.Sprintf("postgres://%s@%s:%d/%s", url.UserPassword(cfg.User, cfg.Password), cfg.Host, cfg.Port, cfg.Database)
@@ -70,8 +70,9 @@ func (w tills) run(line string, code int, want string) string {
 	return out
 }
 
-// change checks the versions that a projection command prints. Of the states it checks only "paused".
-func (w tills) change(line, want string) {
+// wantVersions runs a projection command and checks the versions and roles that it prints. The only state that it
+// checks is "paused".
+func (w tillFixture) wantVersions(line, want string) {
 	w.t.Helper()
 	var all []admin.Status
 	livetest.Check(w.t, json.Unmarshal([]byte(w.run("projection "+line+" -o json", 0, "")), &all))
@@ -86,7 +87,7 @@ func (w tills) change(line, want string) {
 	}
 }
 
-func (w tills) wantSum(want int) {
+func (w tillFixture) wantSum(want int) {
 	w.t.Helper()
 	if got := livetest.QueryValue[int](w.t, w.pool, "SELECT value FROM readmodels.tills"); got != want {
 		w.t.Fatalf("readers see %d, want %d", got, want)
@@ -96,7 +97,7 @@ func (w tills) wantSum(want int) {
 func TestProjectionRequestsAndRefusals(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newTills(t)
+	w := newTillFixture(t)
 	w.run("projection list -o json", 0, "[]")
 	w.install(1)
 	w.run("projection list", 0, "no worker  0 of 20")
@@ -113,13 +114,13 @@ func TestProjectionRequestsAndRefusals(t *testing.T) {
 		w.run("projection "+line, 1, want)
 	}
 	w.run("projection rebuild tills --rate 5 --no-wait", 0, "(limit 5)")
-	w.change("pause tills 1", "1 shadow paused, 1 active paused")
-	w.change("rebuild tills --cancel", "1 active paused")
+	w.wantVersions("pause tills 1", "1 shadow paused, 1 active paused")
+	w.wantVersions("rebuild tills --cancel", "1 active paused")
 	w.install(2)
-	w.change("rebuild tills --cancel", "1 active paused, 2 building paused")
-	w.change("resume tills", "1 active, 2 building paused")
-	w.change("switch tills 2 --no-wait", "1 active, 2 building")
-	w.change("drop tills 2", "1 active")
+	w.wantVersions("rebuild tills --cancel", "1 active paused, 2 building paused")
+	w.wantVersions("resume tills", "1 active, 2 building paused")
+	w.wantVersions("switch tills 2 --no-wait", "1 active, 2 building")
+	w.wantVersions("drop tills 2", "1 active")
 	if livetest.QueryValue[bool](t, w.pool, "SELECT to_regclass('readmodels.tills_v2') IS NOT NULL") {
 		t.Error("the dropped version still has its table")
 	}
@@ -128,29 +129,29 @@ func TestProjectionRequestsAndRefusals(t *testing.T) {
 	livetest.Check(t, ops.Rebuild(t.Context(), "tills"))
 	err := ops.Wait(t.Context(), "tills", func(admin.Status) { livetest.Check(t, ops.Cancel(t.Context(), "tills")) })
 	if err == nil || !strings.Contains(err.Error(), "cancelled") {
-		t.Errorf("waiting for a cancelled rebuild: %v", err)
+		t.Errorf("waiting for a cancelled rebuild: got %v, want an error that says so", err)
 	}
 }
 
 func TestProjectionSwitchAndRollback(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
-	w := newTills(t)
+	w := newTillFixture(t)
 	w.deploy(1)
 	w.deploy(2)
 	w.run("projection show tills", 0, "building  ready")
 	w.wantSum(20)
-	w.change("switch tills", "1 retired, 2 active")
+	w.wantVersions("switch tills", "1 retired, 2 active")
 	w.wantSum(40)
 	w.run("projection drop tills 1", exitRefused, "still deployed")
-	w.change("rollback tills", "1 active, 2 retired")
+	w.wantVersions("rollback tills", "1 active, 2 retired")
 	w.wantSum(20)
 	w.run("projection rollback tills", exitRefused, "no retired predecessor")
 }
 
 func TestVersionsShowTheSameEndOfTheLog(t *testing.T) {
 	t.Parallel()
-	w := newTills(t)
+	w := newTillFixture(t)
 	w.install(1)
 	w.install(2)
 	livetest.Exec(t, w.pool, "UPDATE daybook.segments SET floor = 21 WHERE version = 1") // past an enqueued message
@@ -161,21 +162,21 @@ func TestVersionsShowTheSameEndOfTheLog(t *testing.T) {
 func TestProjectionVerifyRepairAndRebuild(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
-	w := newTills(t)
+	w := newTillFixture(t)
 	w.deploy(1)
 	livetest.Exec(t, w.pool, "UPDATE readmodels.tills_v1 SET value = 21; INSERT INTO readmodels.tills_v1 VALUES (E'\\x1b[2J', 1)")
 	w.run("projection verify tills -o json", exitDifferent, `"different": 2`)
 	if out := w.run("projection verify tills --repair a", exitDifferent, "1 difference in 2 rows at position 20"); strings.Contains(out, "\x1b") {
 		t.Errorf("a key reached the terminal unescaped: %q", out)
 	}
-	w.change("rebuild tills", "1 active")
+	w.wantVersions("rebuild tills", "1 active")
 	w.run("projection verify tills", 0, "0 differences in 1 row")
 }
 
 func TestProjectionRebuildNamesAnUndecodableEvent(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
-	w := newTills(t)
+	w := newTillFixture(t)
 	w.deploy(1)
 	livetest.Exec(t, w.pool, `SET LOCAL session_replication_role = replica; UPDATE daybook.events SET data = '\xc1' WHERE position = 7`)
 	w.run("projection rebuild tills", 1, "position 7")

@@ -26,11 +26,11 @@ func hourly() projection.Definition {
 func TestProjectionShowDescribesAWindow(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newTills(t)
+	w := newTillFixture(t)
 	livetest.Check(t, projection.Install(t.Context(), w.pool, hourly()))
 	show := func(want string) {
 		t.Helper()
-		wantIn(t, strings.Join(strings.Fields(w.run("projection show tills", 0, "")), " "), "tills 1 window active", want)
+		wantContains(t, strings.Join(strings.Fields(w.run("projection show tills", 0, "")), " "), "tills 1 window active", want)
 	}
 	const definition = "WINDOWS WATERMARK LATE EVENTS 1 sliding 1h0m0s 1m0s, 1 segments "
 	w.run("projection list", 0, "window")

@@ -12,13 +12,13 @@ import (
 )
 
 func retireConsumerCommand(s *settings) *cobra.Command {
-	var act action
+	var act actionFlags
 	cmd := &cobra.Command{
 		Use:   "retire CONSUMER --reason WHY",
 		Short: "Stop reporting a removed inbox, relay or dispatcher",
 		Long: `Mark an inbox, relay or dispatcher as removed from the application, so that
 status, the console and the alerts no longer report it as a problem. Its
-checkpoints and dead letters stay, and a worker that returns clears the mark.
+checkpoints and dead letters stay. The mark is cleared if a worker runs it again.
 A relay or dispatcher is still reported while messages wait for it, and its
 checkpoint still holds back the cleanup of the outbox.
 
@@ -26,7 +26,7 @@ For other consumers, use "daybook projection drop" or "daybook saga retire".
 
 Exit codes: 0 done, 1 failed, 2 refused.`,
 		Example: examples(`retire stock --reason "renamed to inventory"`),
-		Args:    sagaArgs("CONSUMER"),
+		Args:    namedArgs("CONSUMER"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if act.reason == "" {
 				return errors.New("--reason is missing: say why the consumer was removed")
@@ -46,7 +46,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 			})
 		},
 	}
-	act.flags(cmd, true)
+	act.addAuditFlags(cmd, true)
 	return cmd
 }
 

@@ -10,17 +10,17 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-func TestARemovedConsumerIsRetiredUntilAWorkerReturns(t *testing.T) {
+func TestRetireLastsUntilWorkerReturns(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	f := letters(t, "{}")
+	f := newDeadLetterFixture(t, "{}")
 	want := func(code int, line, text string) {
 		t.Helper()
-		out, err := run(t, append(words(line), "--database", f.url)...)
+		out, err := run(t, append(shellWords(line), "--database", f.url)...)
 		if exitCode(err) != code {
 			t.Fatalf("%s: %v, want exit code %d\n%s", line, err, code, out)
 		}
-		wantIn(t, fmt.Sprint(out, err), text)
+		wantContains(t, fmt.Sprint(out, err), text)
 	}
 	const retire, status = "retire orders --actor ann --reason renamed", "status --fail-on warning"
 	want(1, "retire orders", "--reason is missing")

@@ -28,41 +28,41 @@ after this command exits.
 Exit codes: 0 done, 1 failed, 2 refused or nothing selected, 3 the instance is
 stuck or the awaited plan did not succeed, 130 the wait was interrupted.`,
 		Example: examples(`saga list checkout --stuck`, `saga why checkout 812`),
-		Args:    unknownVerb,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // without it any argument would do
+		Args:    rejectUnknownCommand,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // cobra validates Args only if the command can run
 	}
-	cmd.AddCommand(whyCommand(s), historyCommand(s), sagaListCommand(s),
-		retryCommand(s), answerCommand(s), sagaCancelCommand(s), markCommand(s), skipCommand(s), pauseCommand(s), resumeCommand(s),
-		sagaPlansCommand(s), cancelPlanCommand(s), withdrawCommand(s), retireCommand(s))
-	group(cmd, "Inspect", "why", "list", "history")
-	group(cmd, "Change instances", "retry", "answer", "cancel", "mark", "skip", "pause", "resume")
-	group(cmd, "Follow plans", "plans", "cancel-plan")
-	group(cmd, "Manage definitions", "withdraw", "retire")
+	cmd.AddCommand(sagaWhyCommand(s), sagaHistoryCommand(s), sagaListCommand(s),
+		sagaRetryCommand(s), sagaAnswerCommand(s), sagaCancelCommand(s), sagaMarkCommand(s), sagaSkipCommand(s), sagaPauseCommand(s), sagaResumeCommand(s),
+		sagaPlansCommand(s), sagaCancelPlanCommand(s), sagaWithdrawCommand(s), sagaRetireCommand(s))
+	groupCommands(cmd, "Inspect", "why", "list", "history")
+	groupCommands(cmd, "Change instances", "retry", "answer", "cancel", "mark", "skip", "pause", "resume")
+	groupCommands(cmd, "Follow plans", "plans", "cancel-plan")
+	groupCommands(cmd, "Manage definitions", "withdraw", "retire")
 	return cmd
 }
 
-func whyCommand(s *settings) *cobra.Command {
+func sagaWhyCommand(s *settings) *cobra.Command {
 	var run int
 	var overdue time.Duration
 	cmd := &cobra.Command{
 		Use:   "why SAGA KEY",
-		Short: "Explain what an instance is waiting for",
-		Long: `Explain what an instance is waiting for, and how to fix it if it is stuck. The
+		Short: "Explain why an instance is waiting or stuck",
+		Long: `Explain why an instance is waiting, and how to fix it if it is stuck. The
 output includes its steps, commands and timers; JSON adds its history. No worker
 needs to be running.
 
 Exit codes: 0 progressing or finished, 1 failed, 2 not found, 3 stuck.`,
 		Example: examples(`saga why checkout 812`, `saga why checkout 812 -o json`),
-		Args:    sagaArgs("SAGA KEY"),
+		Args:    namedArgs("SAGA KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if overdue <= 0 {
 				return fmt.Errorf("--overdue %v: must be above 0", overdue)
 			}
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
 				e, err := admin.Explain(cmd.Context(), db, args[0], args[1], admin.InSchema(s.schema), admin.OfRun(run), admin.OverdueAfter(overdue))
-				err = printResult(s, e, err, printWhy)
+				err = printResult(s, e, err, printExplanation)
 				if err == nil && e.Stuck {
-					return &exitError{exitStuck, fmt.Errorf("%s %q is stuck: %s", clean(e.Saga, 100), e.Key, e.Reason)}
+					return &exitError{exitStuck, fmt.Errorf("%s %q is stuck: %s", sanitize(e.Saga, 100), e.Key, e.Reason)}
 				}
 				return err
 			})
@@ -70,19 +70,19 @@ Exit codes: 0 progressing or finished, 1 failed, 2 not found, 3 stuck.`,
 	}
 	cmd.Flags().IntVar(&run, "run", 0, "run number, from 1 (default: the current or latest run)")
 	cmd.Flags().DurationVar(&overdue, "overdue", time.Hour, "when a reply counts as overdue, for steps without a deadline")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
-func historyCommand(s *settings) *cobra.Command {
+func sagaHistoryCommand(s *settings) *cobra.Command {
 	var run int
 	cmd := &cobra.Command{
 		Use:   "history SAGA KEY",
 		Short: "Show the timeline of an instance",
 		Long: `Show the last 500 entries in the timeline of an instance: events, commands,
-timers, retries and operator actions.` + sagaReads,
+timers, retries and operator actions.` + sagaReadHelp,
 		Example: examples(`saga history checkout 812`),
-		Args:    sagaArgs("SAGA KEY"),
+		Args:    namedArgs("SAGA KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
 				e, err := admin.Explain(cmd.Context(), db, args[0], args[1], admin.InSchema(s.schema), admin.OfRun(run))
@@ -97,22 +97,22 @@ timers, retries and operator actions.` + sagaReads,
 		},
 	}
 	cmd.Flags().IntVar(&run, "run", 0, "run number, from 1 (default: the current or latest run)")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
-// sagaFilter are the flags that select instances.
+// sagaFilter holds the flags that select saga instances.
 type sagaFilter struct {
-	stuck          bool
-	because, state string
-	older          time.Duration
+	stuck              bool
+	stuckReason, state string
+	older              time.Duration
 }
 
 func (f *sagaFilter) filter(cmd *cobra.Command, name string) (admin.Filter, error) {
-	if err := noneEmpty(cmd); err != nil {
+	if err := rejectEmptyFilters(cmd); err != nil {
 		return admin.Filter{}, err
 	}
-	return admin.Filter{Saga: name, Stuck: f.stuck, Reason: f.because, State: f.state, Older: f.older}, nil
+	return admin.Filter{Saga: name, Stuck: f.stuck, Reason: f.stuckReason, State: f.state, Older: f.older}, nil
 }
 
 func sagaListCommand(s *settings) *cobra.Command {
@@ -127,13 +127,13 @@ their last change.
 
 --stuck and --reason-is apply the rules of "daybook saga why". Instances that a
 worker recorded as stuck come first, then paused ones, then those delayed by a
-dead letter, timer, reply or consumer.` + sagaReads,
+dead letter, timer, reply or consumer.` + sagaReadHelp,
 		Example: examples(
 			`saga list checkout --stuck`,
 			`saga list checkout --reason-is retrying --older 10m`,
 			`saga list checkout --state compensating --limit 20`,
 		),
-		Args: sagaArgs("[SAGA]"),
+		Args: namedArgs("[SAGA]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
@@ -141,7 +141,7 @@ dead letter, timer, reply or consumer.` + sagaReads,
 					if err != nil {
 						return err
 					}
-					return fmt.Errorf("name the saga: daybook saga list SAGA; %s", thereAre(names))
+					return fmt.Errorf("SAGA is missing: use daybook saga list SAGA; %s", describeKnownSagas(names))
 				})
 			}
 			filter, err := f.filter(cmd, args[0])
@@ -169,7 +169,7 @@ dead letter, timer, reply or consumer.` + sagaReads,
 						return err
 					}
 					if !slices.Contains(names, filter.Saga) {
-						return &exitError{exitRefused, fmt.Errorf("no saga %q; %s", filter.Saga, thereAre(names))}
+						return &exitError{exitRefused, fmt.Errorf("no saga %q; %s", filter.Saga, describeKnownSagas(names))}
 					}
 				}
 				if s.json {
@@ -180,21 +180,19 @@ dead letter, timer, reply or consumer.` + sagaReads,
 		},
 	}
 	cmd.Flags().BoolVar(&f.stuck, "stuck", false, "list only stuck instances")
-	cmd.Flags().StringVar(&f.because, "reason-is", "", "filter by reason: dead_letter, reply_overdue, timer_overdue, compensation_failed, handler_missing, paused, outbox_blocked, retrying")
+	cmd.Flags().StringVar(&f.stuckReason, "reason-is", "", "filter by reason: dead_letter, reply_overdue, timer_overdue, compensation_failed, handler_missing, paused, outbox_blocked, retrying")
 	cmd.Flags().DurationVar(&overdue, "overdue", time.Hour, "when a reply counts as overdue, for steps without a deadline")
 	cmd.Flags().StringVar(&f.state, "state", "", "filter by state: running, compensating, completed or compensated")
 	cmd.Flags().DurationVar(&f.older, "older", 0, "only instances that have been unchanged or stuck for this long")
-	pages.flags(cmd, "maximum number of instances")
-	s.outputFlag(cmd)
+	pages.addFlags(cmd, "maximum number of instances")
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
-func thereAre(names []string) string {
-	switch len(names) {
-	case 0:
-		return "there are none in this store"
-	case 1:
-		return "there is " + clean(names[0], 100)
+// describeKnownSagas lists the store's sagas for an error message.
+func describeKnownSagas(names []string) string {
+	if len(names) == 0 {
+		return "this store has no sagas"
 	}
-	return "there are " + clean(strings.Join(names, ", "), whole)
+	return "known sagas: " + sanitize(strings.Join(names, ", "), maxTextLength)
 }

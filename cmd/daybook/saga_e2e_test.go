@@ -18,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// A parcel is booked and shipped. Its carrier may be closed, and then refuses it.
+// A parcel is booked and then shipped. Shipping is refused while its carrier is closed.
 type (
 	parcelOrdered struct{}
 	carrierClosed struct{ Closed bool }
@@ -67,9 +67,9 @@ func (d delivery) book() (string, bookParcel)     { return d.Parcel, bookParcel{
 func (d delivery) unbook() (string, unbookParcel) { return d.Parcel, unbookParcel{} }
 func (d delivery) ship() (string, shipParcel)     { return d.Parcel, shipParcel{} }
 
-func deliveries() saga.Definition { return deliveriesOf(1) }
+func deliveries() saga.Definition { return deliveriesVersion(1) }
 
-func deliveriesOf(version int) saga.Definition {
+func deliveriesVersion(version int) saga.Definition {
 	return saga.Define(saga.Process[delivery]{
 		Name: "delivery", Version: version, Events: parcelEvents,
 		Start: saga.StartOn(func(e saga.Event[parcelOrdered]) delivery { return delivery{Parcel: e.Stream.ID} }),
@@ -80,23 +80,23 @@ func deliveriesOf(version int) saga.Definition {
 	})
 }
 
-// depot is a store with a manager and a dispatcher in this process, and somebody at a terminal.
-type depot struct {
-	*desk
+// parcelFixture is a store with the delivery saga. Its manager and dispatcher can run in this process.
+type parcelFixture struct {
+	*sagaFixture
 	store *postgres.Store
 }
 
-func newDepot(t *testing.T) *depot {
+func newParcelFixture(t *testing.T) *parcelFixture {
 	t.Helper()
 	pool := postgrestest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
 	if err := saga.Install(t.Context(), pool, deliveries()); err != nil {
 		t.Fatal(err)
 	}
-	return &depot{desk: &desk{t: t, pool: pool, url: postgrestest.URL(pool)}, store: store}
+	return &parcelFixture{sagaFixture: &sagaFixture{t: t, pool: pool, url: postgrestest.URL(pool)}, store: store}
 }
 
-func (d *depot) bus() *bus.Bus {
+func (d *parcelFixture) bus() *bus.Bus {
 	b := bus.New(bus.Config{}, bus.Idempotent(d.store))
 	repository := aggregate.NewRepository(d.store, parcels)
 	bus.HandleAddressed(b, bus.TypeOf[bookParcel]("parcel.book"), repository, bookParcel.Decide)
@@ -105,8 +105,7 @@ func (d *depot) bus() *bus.Bus {
 	return b
 }
 
-// dispatch runs a dispatcher.
-func (d *depot) dispatch() (stop func()) {
+func (d *parcelFixture) startDispatcher() (stop func()) {
 	d.t.Helper()
 	dispatcher, err := commands.NewDispatcher(d.pool, commands.Local(d.store.Outbox()), d.bus(), commands.Config{Wake: d.store.Wake, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -115,8 +114,7 @@ func (d *depot) dispatch() (stop func()) {
 	return livetest.Start(d.t, dispatcher.Run)
 }
 
-// manage runs a manager.
-func (d *depot) manage() (stop func()) {
+func (d *parcelFixture) startManager() (stop func()) {
 	d.t.Helper()
 	manager, err := saga.NewManager(d.pool, d.store.Log(), commands.ForSagas(d.bus(), d.store.Outbox()),
 		saga.Config{Poll: 20 * time.Millisecond, Wake: d.store.Wake}, deliveries())
@@ -126,7 +124,7 @@ func (d *depot) manage() (stop func()) {
 	return livetest.Start(d.t, manager.Run)
 }
 
-func (d *depot) append(id string, events ...any) {
+func (d *parcelFixture) append(id string, events ...any) {
 	d.t.Helper()
 	var data []eventstore.EventData
 	for _, e := range events {
@@ -141,98 +139,98 @@ func (d *depot) append(id string, events ...any) {
 	}
 }
 
-// until waits for what an instance is said to be.
-func (d *depot) until(id, what string, is func(saga.Explanation) bool) saga.Explanation {
+// until waits until the explanation of an instance satisfies done, and returns it.
+func (d *parcelFixture) until(id, description string, done func(saga.Explanation) bool) saga.Explanation {
 	d.t.Helper()
 	var e saga.Explanation
-	livetest.Eventually(d.t, what, func() bool {
+	livetest.Eventually(d.t, description, func() bool {
 		var err error
 		e, err = saga.Explain(d.t.Context(), d.pool, "delivery", id)
 		if err != nil && !errors.Is(err, saga.ErrNoInstance) {
 			d.t.Fatal(err)
 		}
-		return err == nil && is(e)
+		return err == nil && done(e)
 	}, func() string { return e.Sentence })
 	return e
 }
 
-func over(e saga.Explanation) bool { return e.State == "completed" }
+func isCompleted(e saga.Explanation) bool { return e.State == "completed" }
 
-// Sagas get stuck, somebody asks why, mends the cause and tries again: they complete.
-func TestStuckSagasFromAFailureToTheirEnd(t *testing.T) {
+// Stuck sagas complete after an operator has removed the cause and retried them.
+func TestStuckSagasEndToEnd(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	d := newDepot(t)
-	d.dispatch()
-	stopped := d.manage()
+	d := newParcelFixture(t)
+	d.startDispatcher()
+	stopManager := d.startManager()
 	for _, id := range []string{"1", "2", "3"} {
 		d.append(id, carrierClosed{true}, parcelOrdered{})
 	}
 	d.append("4", parcelOrdered{})
-	d.until("4", "the one whose carrier is open completes", over)
+	d.until("4", "the saga with an open carrier completes", isCompleted)
 	for _, id := range []string{"1", "2", "3"} {
-		d.until(id, "the others are stuck", func(e saga.Explanation) bool { return e.Stuck })
+		d.until(id, "the other sagas are stuck", func(e saga.Explanation) bool { return e.Stuck })
 	}
 	out := d.wantError(exitStuck, `delivery "1" is stuck: dead_letter`, "why", "delivery", "1")
-	wantIn(t, out, `delivery "1" is stuck at ship since `, "the carrier is closed", "; parcel.ship to parcel-1 (ship) was sent at ", "and was refused at ", "\ndone         book\n", "daybook saga retry delivery 1 --step ship --reason WHY")
-	wantIn(t, d.run("list", "delivery", "--stuck"), "\n1    1", "\n2    1", "\n3    1", "dead_letter")
+	wantContains(t, out, `delivery "1" is stuck at ship since `, "the carrier is closed", "; parcel.ship to parcel-1 (ship) was sent at ", "and was refused at ", "\ndone         book\n", "daybook saga retry delivery 1 --step ship --reason WHY")
+	wantContains(t, d.run("list", "delivery", "--stuck"), "\n1    1", "\n2    1", "\n3    1", "dead_letter")
 
-	// Tried again without a change, it refuses again.
-	was := d.until("1", "it is stuck", func(e saga.Explanation) bool { return e.Stuck })
-	wantIn(t, d.run("retry", "delivery", "1", "--step", "ship", "--reason", "perhaps", "--wait"), "done: 1 of 1 done, 0 refused")
-	d.until("1", "it is stuck once more", func(e saga.Explanation) bool { return e.Stuck && len(e.Timeline) >= len(was.Timeline)+3 })
+	// A retry before the cause is removed is refused again.
+	before := d.until("1", "saga 1 is stuck", func(e saga.Explanation) bool { return e.Stuck })
+	wantContains(t, d.run("retry", "delivery", "1", "--step", "ship", "--reason", "perhaps", "--wait"), "done: 1 of 1 done, 0 refused")
+	d.until("1", "saga 1 is stuck again", func(e saga.Explanation) bool { return e.Stuck && len(e.Timeline) >= len(before.Timeline)+3 })
 
 	d.append("1", carrierClosed{false})
 	out = d.run("retry", "delivery", "1", "--step", "ship", "--reason", "the carrier is open", "--actor", "ann", "--wait")
-	wantIn(t, out, ": retry 1 instance of delivery\n", "done: 1 of 1 done, 0 refused")
-	e := d.until("1", "it completes", over)
+	wantContains(t, out, ": retry 1 instance of delivery\n", "done: 1 of 1 done, 0 refused")
+	e := d.until("1", "saga 1 completes", isCompleted)
 	if len(e.Actions) != 2 || e.Actions[1].Actor != "ann" || e.Actions[1].State != "done" || len(e.ToCome) != 0 {
-		t.Errorf("%+v", e)
+		t.Errorf("got %+v, want two actions, the last done by ann, and no remaining step", e)
 	}
-	wantIn(t, d.run("history", "delivery", "1"), "started", "stuck", "action", "ann", "the carrier is open", "completed")
+	wantContains(t, d.run("history", "delivery", "1"), "started", "stuck", "action", "ann", "the carrier is open", "completed")
 
-	// Many at once, by a plan that waits for a manager, and that it carries out when it is back.
-	stopped()
+	// A plan for several instances waits while no manager runs, and is executed when one starts.
+	stopManager()
 	d.append("2", carrierClosed{false})
-	livetest.Eventually(t, "nobody has the lease", func() bool {
+	livetest.Eventually(t, "the manager's lease ends", func() bool {
 		return livetest.QueryValue[bool](t, d.pool, `SELECT NOT EXISTS (SELECT FROM daybook.segments WHERE consumer = 'saga-delivery' AND expires_at > clock_timestamp())`)
 	})
 	out = d.run("retry", "delivery", "--all-stuck", "--reason", "the carrier is open", "--yes")
-	wantIn(t, out, ": retry 2 instances of delivery\n", "waiting: no process runs the manager of delivery")
-	d.manage()
-	d.until("2", "it completes", over)
-	d.until("3", "it is stuck again", func(e saga.Explanation) bool { return e.Stuck && len(e.Actions) == 1 && e.Actions[0].State == "done" })
+	wantContains(t, out, ": retry 2 instances of delivery\n", "waiting: no process runs the manager of delivery")
+	d.startManager()
+	d.until("2", "saga 2 completes", isCompleted)
+	d.until("3", "saga 3 is stuck again", func(e saga.Explanation) bool { return e.Stuck && len(e.Actions) == 1 && e.Actions[0].State == "done" })
 
-	// The last one is answered by hand: what was refused here has been done by telephone.
+	// The operator records the result of the last saga's step manually.
 	d.run("answer", "delivery", "3", "--step", "ship", "--reason", "by telephone", "--wait")
-	e = d.until("3", "it completes", over)
+	e = d.until("3", "saga 3 completes", isCompleted)
 	if n := len(e.Done); n != 2 || !e.Done[1].Marked {
-		t.Errorf("%+v", e.Done)
+		t.Errorf("got steps %+v, want two, the second marked manually", e.Done)
 	}
-	wantIn(t, d.run("why", "delivery", "3"), `delivery "3" was completed at `, "ship (manually)")
+	wantContains(t, d.run("why", "delivery", "3"), `delivery "3" was completed at `, "ship (manually)")
 	d.wantError(exitRefused, "has ended", "retry", "delivery", "3", "--reason", "x")
 }
 
-// What only the place of a command says: nobody carries commands out.
-func TestASagaIsPausedAndItsCommandWaits(t *testing.T) {
+// Without a dispatcher, "why" shows the command waiting in the outbox. A paused saga buffers the reply.
+func TestPausedSagaBuffersReply(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	d := newDepot(t)
-	d.manage()
+	d := newParcelFixture(t)
+	d.startManager()
 	d.append("1", parcelOrdered{})
-	d.until("1", "it has sent its command", func(e saga.Explanation) bool { return len(e.Commands) == 1 && e.Commands[0].Where == saga.WhereOutbox })
-	wantIn(t, d.run("why", "delivery", "1"), `delivery "1" has been waiting for an answer to book`, "is in the outbox at position", "waiting for the dispatcher", "\nnext         ship\n")
+	d.until("1", "the command is in the outbox", func(e saga.Explanation) bool { return len(e.Commands) == 1 && e.Commands[0].Where == saga.WhereOutbox })
+	wantContains(t, d.run("why", "delivery", "1"), `delivery "1" has been waiting for an answer to book`, "is in the outbox at position", "waiting for the dispatcher", "\nnext         ship\n")
 	d.run("pause", "delivery", "1", "--reason", "stocktaking", "--actor", "ann", "--wait")
-	wantIn(t, d.wantError(exitStuck, "paused", "why", "delivery", "1"), "was paused by ann: stocktaking", "daybook saga resume delivery 1 --reason WHY")
-	wantIn(t, d.run("list", "delivery", "--reason-is", "paused"), "\n1    1", "paused")
-	wantIn(t, d.wantError(exitPlan, "1 of 1 instance refused", "pause", "delivery", "1", "--reason", "x", "--wait"), "refused: 1 run 1: it is paused already")
+	wantContains(t, d.wantError(exitStuck, "paused", "why", "delivery", "1"), "was paused by ann: stocktaking", "daybook saga resume delivery 1 --reason WHY")
+	wantContains(t, d.run("list", "delivery", "--reason-is", "paused"), "\n1    1", "paused")
+	wantContains(t, d.wantError(exitPlanFailed, "1 of 1 instance refused", "pause", "delivery", "1", "--reason", "x", "--wait"), "refused: 1 run 1: it is paused already")
 
-	d.dispatch()
-	d.until("1", "what became of it is kept", func(e saga.Explanation) bool { return e.Held > 0 })
+	d.startDispatcher()
+	d.until("1", "the reply is buffered", func(e saga.Explanation) bool { return e.Held > 0 })
 	d.run("resume", "delivery", "1", "--shift", "--reason", "done", "--wait")
-	d.until("1", "it completes", over)
+	d.until("1", "the saga completes", isCompleted)
 	out, err := run(t, "status", "--database", d.url)
 	if err != nil || !strings.Contains(out, "SAGA ") || strings.Contains(out, "sagas are stuck") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("status: got %v, want a saga table without stuck sagas:\n%s", err, out)
 	}
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// sagaVerbs are the commands below saga.
-func sagaVerbs(t *testing.T) []*cobra.Command {
+// sagaSubcommands returns the subcommands of saga, except help.
+func sagaSubcommands(t *testing.T) []*cobra.Command {
 	t.Helper()
-	cmd, _, err := command(&settings{}).Find([]string{"saga"})
+	cmd, _, err := rootCommand(&settings{}).Find([]string{"saga"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,17 +25,17 @@ func sagaVerbs(t *testing.T) []*cobra.Command {
 	return verbs
 }
 
-// The help of each command says what it does, its flags, its exit codes, and shows how it is called; what it shows is right.
+// The help of each saga command has a description, all flags, the exit codes and valid examples.
 func TestHelpOfSagaCommands(t *testing.T) {
 	t.Parallel()
-	verbs := sagaVerbs(t)
+	verbs := sagaSubcommands(t)
 	if len(verbs) != 14 {
-		t.Errorf("%d commands", len(verbs))
+		t.Errorf("got %d commands, want 14", len(verbs))
 	}
 	for _, verb := range verbs {
 		for _, flag := range []string{"-h", "--help"} {
 			var out bytes.Buffer
-			cmd := command(&settings{})
+			cmd := rootCommand(&settings{})
 			cmd.SetOut(&out)
 			cmd.SetArgs([]string{"saga", verb.Name(), flag})
 			if err := cmd.Execute(); err != nil {
@@ -53,11 +53,11 @@ func TestHelpOfSagaCommands(t *testing.T) {
 			})
 		}
 		if len(strings.Split(verb.Long, "\n\n")[0]) < len(verb.Short)/2 {
-			t.Errorf("%s says little of itself: %s", verb.Name(), verb.Long)
+			t.Errorf("the description of %s is too short: %s", verb.Name(), verb.Long)
 		}
 		for line := range strings.Lines(verb.Example) {
-			words := words(strings.TrimSpace(line))
-			found, rest, err := command(&settings{}).Find(words[1:])
+			words := shellWords(strings.TrimSpace(line))
+			found, rest, err := rootCommand(&settings{}).Find(words[1:])
 			if err == nil {
 				err = found.ParseFlags(rest)
 			}
@@ -71,8 +71,8 @@ func TestHelpOfSagaCommands(t *testing.T) {
 	}
 }
 
-// words are those of a line in a shell.
-func words(line string) (all []string) {
+// shellWords splits a line into words as a shell does, with single and double quotes.
+func shellWords(line string) (all []string) {
 	quote := rune(0)
 	word := ""
 	for _, r := range line + " " {
@@ -93,8 +93,8 @@ func words(line string) (all []string) {
 	return all
 }
 
-// What is typed wrong is named, with what was meant perhaps, and where it says what there is.
-func TestWhatSagaCommandsDoNotKnow(t *testing.T) {
+// A usage error names the mistake, suggests a correction if there is one, and points to the help.
+func TestSagaUsageErrors(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"wyh checkout 812":                           "unknown command \"wyh\" for \"daybook saga\"; did you mean why? see `daybook saga --help`",
@@ -116,12 +116,12 @@ func TestWhatSagaCommandsDoNotKnow(t *testing.T) {
 	} {
 		_, err := run(t, append(append([]string{"saga"}, strings.Fields(line)...), "--database", "postgres://127.0.0.1:1/none")...)
 		if err == nil || err.Error() != want || exitCode(err) != 1 {
-			t.Errorf("%s: %v (exit %d), want %s", line, err, exitCode(err), want)
+			t.Errorf("%s: got %v (exit %d), want %s", line, err, exitCode(err), want)
 		}
 	}
 	for _, args := range [][]string{{"why", "", "812"}, {"why", "checkout", ""}, {"retry", "checkout", "812", "", "--reason", "x"}} {
 		if _, err := run(t, append([]string{"saga"}, args...)...); err == nil || !strings.Contains(err.Error(), " is empty; see `daybook saga ") {
-			t.Errorf("%q: %v", args, err)
+			t.Errorf("%q: got %v, want an error about the empty argument", args, err)
 		}
 	}
 }

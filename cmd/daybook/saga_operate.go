@@ -12,32 +12,33 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// sagaAction are the flags of what is decided for instances.
-type sagaAction struct {
-	action
+// sagaActionFlags holds the flags of the commands that change saga instances.
+type sagaActionFlags struct {
+	actionFlags
 	sagaFilter
 	step string
 	rate float64
 	wait bool
 }
 
-func (a *sagaAction) addFlags(cmd *cobra.Command, step string) {
-	a.flags(cmd, true)
-	a.wideFlags(cmd)
+// addFlags adds the flags to cmd. It adds --step only if stepUsage is not empty.
+func (a *sagaActionFlags) addFlags(cmd *cobra.Command, stepUsage string) {
+	a.addAuditFlags(cmd, true)
+	a.addBulkFlags(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&a.stuck, "all-stuck", false, "select all instances that a worker recorded as stuck; daybook saga list --stuck may show more")
-	f.StringVar(&a.because, "reason-is", "", "select by reason: dead_letter, reply_overdue, compensation_failed, handler_missing, paused")
+	f.StringVar(&a.stuckReason, "reason-is", "", "select by reason: dead_letter, reply_overdue, compensation_failed, handler_missing, paused")
 	f.StringVar(&a.state, "state", "", "select by state: running or compensating")
 	f.DurationVar(&a.older, "older", 0, "only instances that have been unchanged or stuck for this long")
 	f.Float64Var(&a.rate, "rate", 0, "instances to process per second (default unlimited)")
 	f.BoolVar(&a.wait, "wait", false, "wait for the plan to finish; Ctrl-C leaves it running")
-	if step != "" {
-		f.StringVar(&a.step, "step", "", step)
+	if stepUsage != "" {
+		f.StringVar(&a.step, "step", "", stepUsage)
 	}
 }
 
-// selection is what is named, or what the flags say.
-func (a *sagaAction) selection(cmd *cobra.Command, args []string) (admin.Selection, error) {
+// selection returns the instances whose keys are in args, or else the instances that the flags select.
+func (a *sagaActionFlags) selection(cmd *cobra.Command, args []string) (admin.Selection, error) {
 	f, err := a.filter(cmd, args[0])
 	switch {
 	case err != nil:
@@ -52,13 +53,16 @@ func (a *sagaAction) selection(cmd *cobra.Command, args []string) (admin.Selecti
 	return admin.Of(args[0], args[1:]...), nil
 }
 
-// decision makes a command of what an operator can do.
-func (s *settings) decision(use, short, step string, stepNeeded bool, more func(*cobra.Command), decide func(o admin.Operator, ctx context.Context, sel admin.Selection, step string) (admin.Plan, error)) *cobra.Command {
-	a := &sagaAction{}
+// sagaActionCommand returns a command that applies an operator action to the selected instances. addFlags adds the
+// action's own flags and may be nil. submit stores the plan.
+func (s *settings) sagaActionCommand(use, short, stepUsage string, stepRequired bool, addFlags func(*cobra.Command),
+	submit func(o admin.Operator, ctx context.Context, sel admin.Selection, step string) (admin.Plan, error),
+) *cobra.Command {
+	a := &sagaActionFlags{}
 	cmd := &cobra.Command{
 		Use:   use,
 		Short: short,
-		Args:  sagaArgs("SAGA [KEY…]"),
+		Args:  namedArgs("SAGA [KEY…]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			sel, err := a.selection(cmd, args)
 			switch {
@@ -66,26 +70,26 @@ func (s *settings) decision(use, short, step string, stepNeeded bool, more func(
 				return err
 			case a.reason == "" && !a.dryRun:
 				return errors.New("--reason is missing: give a reason for the audit record")
-			case stepNeeded && a.step == "":
+			case stepRequired && a.step == "":
 				return errors.New("--step is missing: name the step")
 			}
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				o := a.operator(s, db)
-				preview, expect, done, err := s.previewSagas(cmd.Context(), o, cmd.Name(), sel, a.action)
+				preview, expect, done, err := s.previewSagas(cmd.Context(), o, cmd.Name(), sel, a.actionFlags)
 				if err != nil || done {
 					return err
 				}
 				o.Rate, o.Expect = a.rate, expect
-				plan, err := decide(o, cmd.Context(), sel, a.step)
+				plan, err := submit(o, cmd.Context(), sel, a.step)
 				if err != nil {
 					return err
 				}
-				printf(s.out, "plan %s: %s %s of %s\n", plan.ID, plan.Action, counted(plan.Items, "instance"), clean(plan.Saga, 100))
+				printf(s.out, "plan %s: %s %s of %s\n", plan.ID, plan.Action, pluralize(plan.Items, "instance"), sanitize(plan.Saga, 100))
 				if out := preview.LeftOut(); out != "" {
 					printf(s.out, "left out: %s\n", out)
 				}
 				if plan.Waits != "" && !a.wait {
-					printf(s.out, "waiting: %s\n", clean(plan.Waits, 200))
+					printf(s.out, "waiting: %s\n", sanitize(plan.Waits, 200))
 				}
 				if !a.wait {
 					return nil
@@ -94,26 +98,27 @@ func (s *settings) decision(use, short, step string, stepNeeded bool, more func(
 			})
 		},
 	}
-	a.addFlags(cmd, step)
-	if more != nil {
-		more(cmd)
+	a.addFlags(cmd, stepUsage)
+	if addFlags != nil {
+		addFlags(cmd)
 	}
 	return cmd
 }
 
-// previewSagas says what is selected, and asks. done says that no more was wanted.
-func (s *settings) previewSagas(ctx context.Context, o admin.Operator, verb string, sel admin.Selection, act action) (p admin.Preview, expect int, done bool, err error) {
+// previewSagas counts the selected instances and asks for confirmation if necessary. expect is the confirmed count, or
+// 0. For a dry run it prints the selection and sets done.
+func (s *settings) previewSagas(ctx context.Context, o admin.Operator, verb string, sel admin.Selection, act actionFlags) (p admin.Preview, expect int, done bool, err error) {
 	if p, err = o.Preview(ctx, sel); err != nil {
 		return p, 0, false, err
 	}
-	text := fmt.Sprintf("%s of %s", counted(p.Instances, "instance"), clean(p.Saga, 100))
+	text := fmt.Sprintf("%s of %s", pluralize(p.Instances, "instance"), sanitize(p.Saga, 100))
 	if out := p.LeftOut(); out != "" {
 		text += "; left out: " + out
 	}
 	if act.dryRun {
 		printLine(s.out, text)
 		for _, i := range p.Examples {
-			printf(s.out, "  %s run %d, %s %s %s\n", clean(i.Key, 100), i.Run, i.State, i.Reason, clean(i.Step, 60))
+			printf(s.out, "  %s run %d, %s %s %s\n", sanitize(i.Key, 100), i.Run, i.State, i.Reason, sanitize(i.Step, 60))
 		}
 		printLine(s.out, "nothing was changed")
 		return p, 0, true, nil
@@ -122,21 +127,21 @@ func (s *settings) previewSagas(ctx context.Context, o admin.Operator, verb stri
 	return p, expect, false, err
 }
 
-func retryCommand(s *settings) *cobra.Command {
-	return withHelp(s.decision("retry SAGA [KEY…] --reason WHY", "Retry a step now",
+func sagaRetryCommand(s *settings) *cobra.Command {
+	return withHelp(s.sagaActionCommand("retry SAGA [KEY…] --reason WHY", "Retry a step now",
 		"step name (default: the stuck or pending step)", false, nil,
 		admin.Operator.Retry),
 		`Retry a step without waiting for its backoff. A pending command is resent with
 the same ID. A failed or stuck step starts a new attempt. Abandoned timers and
-failed buffered inputs are retried too.`+sagaDecides,
+failed buffered inputs are retried too.`+sagaActionHelp,
 		`saga retry checkout 812 --step take-payment --reason "the bank is back"`,
 		`saga retry checkout --all-stuck --rate 5 --reason "fixed in 1.4.2" --wait`)
 }
 
-func answerCommand(s *settings) *cobra.Command {
+func sagaAnswerCommand(s *settings) *cobra.Command {
 	var a admin.HandAnswer
 	var payload string
-	return withHelp(s.decision("answer SAGA [KEY…] --step STEP --reason WHY", "Record the result of a step manually", "step name (required)", true,
+	return withHelp(s.sagaActionCommand("answer SAGA [KEY…] --step STEP --reason WHY", "Record the result of a step manually", "step name (required)", true,
 		func(cmd *cobra.Command) {
 			cmd.Flags().BoolVar(&a.Refused, "refused", false, "record that the step had no effect; it is not retried")
 			cmd.Flags().StringVar(&a.Type, "event", "", "apply an event of this `TYPE` to the state")
@@ -150,55 +155,55 @@ func answerCommand(s *settings) *cobra.Command {
 		}),
 		`Record that a step succeeded, or with --refused that it definitely did not. Use
 it when you know the result but the reply never arrived. --event and --payload
-also apply an event to the instance's state.`+sagaDecides,
+also apply an event to the instance's state.`+sagaActionHelp,
 		`saga answer checkout 812 --step pay --reason "confirmed by the bank"`,
 		`saga answer checkout 812 --step pay --event paid --payload '{"id":7}' --reason T-42`)
 }
 
 func sagaCancelCommand(s *settings) *cobra.Command {
-	return withHelp(s.decision("cancel SAGA [KEY…] --reason WHY", "Cancel instances and compensate their steps", "", false, nil,
+	return withHelp(s.sagaActionCommand("cancel SAGA [KEY…] --reason WHY", "Cancel instances and compensate their steps", "", false, nil,
 		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Cancel(ctx, sel)
 		}),
 		`Cancel instances and compensate their completed steps in reverse order. An
 instance that has passed its pivot step refuses. A buffered input that fails is
-skipped.`+sagaDecides,
+skipped.`+sagaActionHelp,
 		`saga cancel checkout 812 --reason "requested by the customer"`)
 }
 
-func markCommand(s *settings) *cobra.Command {
-	return withHelp(s.decision("mark SAGA [KEY…] --step STEP --reason WHY", "Mark a step as compensated", "step name (required)", true, nil,
+func sagaMarkCommand(s *settings) *cobra.Command {
+	return withHelp(s.sagaActionCommand("mark SAGA [KEY…] --step STEP --reason WHY", "Mark a step as compensated", "step name (required)", true, nil,
 		admin.Operator.MarkUndone),
 		`Record that you have undone a step manually. Compensation continues with the
-next step.`+sagaDecides,
+next step.`+sagaActionHelp,
 		`saga mark checkout 812 --step take-payment --reason "refunded at the counter"`)
 }
 
-func skipCommand(s *settings) *cobra.Command {
-	return withHelp(s.decision("skip SAGA [KEY…] --reason WHY", "Skip a buffered input that keeps failing", "", false, nil,
+func sagaSkipCommand(s *settings) *cobra.Command {
+	return withHelp(s.sagaActionCommand("skip SAGA [KEY…] --reason WHY", "Skip a buffered input that keeps failing", "", false, nil,
 		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Skip(ctx, sel)
 		}),
 		`Skip a buffered input that keeps failing, and continue with the next one. Inputs
 are buffered while an instance is paused or its version is not deployed. A timer
-cannot be skipped, because the instance might never wake up again.`+sagaDecides,
+cannot be skipped, because the instance might never wake up again.`+sagaActionHelp,
 		`saga skip checkout 812 --reason "malformed receipt"`)
 }
 
-func pauseCommand(s *settings) *cobra.Command {
-	return withHelp(s.decision("pause SAGA [KEY…] --reason WHY", "Pause instances", "", false, nil,
+func sagaPauseCommand(s *settings) *cobra.Command {
+	return withHelp(s.sagaActionCommand("pause SAGA [KEY…] --reason WHY", "Pause instances", "", false, nil,
 		func(o admin.Operator, ctx context.Context, sel admin.Selection, _ string) (admin.Plan, error) {
 			return o.Pause(ctx, sel)
 		}),
 		`Pause instances. Their events and replies are buffered, and their timers have no
-effect until you resume them.`+sagaDecides,
+effect until you resume them.`+sagaActionHelp,
 		`saga pause checkout 812 --reason stocktaking`,
 		`saga pause checkout --state running --reason stocktaking --yes`)
 }
 
-func resumeCommand(s *settings) *cobra.Command {
+func sagaResumeCommand(s *settings) *cobra.Command {
 	var shift bool
-	return withHelp(s.decision("resume SAGA [KEY…] --reason WHY", "Resume paused instances", "", false,
+	return withHelp(s.sagaActionCommand("resume SAGA [KEY…] --reason WHY", "Resume paused instances", "", false,
 		func(cmd *cobra.Command) {
 			cmd.Flags().BoolVar(&shift, "shift", false, "postpone timers by the length of the pause")
 		},
@@ -206,7 +211,7 @@ func resumeCommand(s *settings) *cobra.Command {
 			return o.Resume(ctx, sel, shift)
 		}),
 		`Resume paused instances. Each first processes its buffered inputs in order.
-Timers that came due during the pause fire at once, unless you pass --shift.`+sagaDecides,
+Timers that came due during the pause fire at once, unless you pass --shift.`+sagaActionHelp,
 		`saga resume checkout 812 --reason "stock counted"`,
 		`saga resume checkout --reason-is paused --shift --reason "stock counted" --yes`)
 }

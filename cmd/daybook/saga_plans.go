@@ -27,14 +27,14 @@ or an instance refused, 130 the wait was interrupted.`,
 			`saga plans --saga checkout --running`,
 			`saga plans 0190f5fe-7c00-7a00-8000-000000000000 --wait`,
 		),
-		Args: sagaArgs("[PLAN]"),
+		Args: namedArgs("[PLAN]"),
 	}
 	plansCommand(s, cmd, "saga", "wait for the plan to finish; Ctrl-C leaves it running", s.withDatabase, s.sagaPlans)
 	return cmd
 }
 
-func cancelPlanCommand(s *settings) *cobra.Command {
-	var act action
+func sagaCancelPlanCommand(s *settings) *cobra.Command {
+	var act actionFlags
 	cmd := &cobra.Command{
 		Use:   "cancel-plan PLAN --reason WHY",
 		Short: "Cancel a running plan",
@@ -43,7 +43,7 @@ instances are left unchanged.
 
 Exit codes: 0 done, 1 failed, 2 the plan does not exist or has finished.`,
 		Example: examples(`saga cancel-plan 0190f5fe-7c00-7a00-8000-000000000000 --reason "too early"`),
-		Args:    sagaArgs("PLAN"),
+		Args:    namedArgs("PLAN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := parseID("plan", args[0])
 			if err != nil {
@@ -62,7 +62,7 @@ Exit codes: 0 done, 1 failed, 2 the plan does not exist or has finished.`,
 			})
 		},
 	}
-	act.flags(cmd, true)
+	act.addAuditFlags(cmd, true)
 	return cmd
 }
 
@@ -73,10 +73,10 @@ func (s *settings) sagaPlans(db *pgxpool.Pool) planKind[admin.Plan] {
 		read: func(ctx context.Context, id uuid.UUID) (admin.Plan, error) {
 			return admin.ReadPlan(ctx, db, id, schema)
 		},
-		list: func(ctx context.Context, of string, running bool) ([]admin.Plan, error) {
-			return admin.Plans(ctx, db, of, running, schema)
+		list: func(ctx context.Context, sagaName string, running bool) ([]admin.Plan, error) {
+			return admin.Plans(ctx, db, sagaName, running, schema)
 		},
-		progress: sagaProgress, outcome: sagaEnding, print: printSagaPlan, printList: printSagaPlans,
+		progress: sagaProgress, outcome: sagaOutcome, print: printSagaPlan, printList: printSagaPlans,
 	}
 }
 
@@ -86,40 +86,40 @@ func sagaProgress(p admin.Plan) string {
 		text += fmt.Sprintf(", %d left", p.Left())
 	}
 	if p.Waits != "" {
-		text += "; waiting: " + clean(p.Waits, 200)
+		text += "; waiting: " + sanitize(p.Waits, 200)
 	}
 	return text
 }
 
-// sagaEnding says what was refused, and makes it the exit code.
-func sagaEnding(out io.Writer, p admin.Plan) error {
+// sagaOutcome prints the refusals of a finished plan, and returns an error unless all instances accepted it.
+func sagaOutcome(out io.Writer, p admin.Plan) error {
 	printRefusals(out, p)
 	switch {
 	case p.State != "done":
-		return &exitError{exitPlan, fmt.Errorf("plan %s is %s, with %s left unchanged", p.ID, p.State, counted(p.Left(), "instance"))}
+		return &exitError{exitPlanFailed, fmt.Errorf("plan %s is %s, with %s left unchanged", p.ID, p.State, pluralize(p.Left(), "instance"))}
 	case p.Refused == 0 && p.Action == "retry":
 		printf(out, "the step was restarted; see its result with %s\n", safetext.Command("daybook saga why %s KEY", p.Saga))
 	case p.Refused > 0:
-		return &exitError{exitPlan, fmt.Errorf("plan %s: %d of %s refused", p.ID, p.Refused, counted(p.Items, "instance"))}
+		return &exitError{exitPlanFailed, fmt.Errorf("plan %s: %d of %s refused", p.ID, p.Refused, pluralize(p.Items, "instance"))}
 	}
 	return nil
 }
 
 func printRefusals(out io.Writer, p admin.Plan) {
 	for _, r := range p.Refusals {
-		printf(out, "refused: %s run %d: %s\n", clean(r.Key, 100), r.Run, clean(r.Result, 300))
+		printf(out, "refused: %s run %d: %s\n", sanitize(r.Key, 100), r.Run, sanitize(r.Result, 300))
 	}
 }
 
 func printSagaPlan(out io.Writer, p admin.Plan, _ time.Time) error {
-	what := p.Action
+	description := p.Action
 	if p.Step != "" {
-		what += " " + clean(p.Step, 100)
+		description += " " + sanitize(p.Step, 100)
 	}
-	printf(out, "plan %s: %s, %s\nby %s at %s: %s\n%s\n", p.ID, what, clean(p.Selection, whole),
-		clean(p.Actor, 200), p.CreatedAt.Format(time.RFC3339), clean(p.Reason, whole), sagaProgress(p))
+	printf(out, "plan %s: %s, %s\nby %s at %s: %s\n%s\n", p.ID, description, sanitize(p.Selection, maxTextLength),
+		sanitize(p.Actor, 200), p.CreatedAt.Format(time.RFC3339), sanitize(p.Reason, maxTextLength), sagaProgress(p))
 	if p.EndedBy != "" {
-		printf(out, "cancelled by %s at %s: %s\n", clean(p.EndedBy, 200), p.EndedAt.Format(time.RFC3339), clean(p.EndedWhy, whole))
+		printf(out, "cancelled by %s at %s: %s\n", sanitize(p.EndedBy, 200), p.EndedAt.Format(time.RFC3339), sanitize(p.EndedWhy, maxTextLength))
 	}
 	printRefusals(out, p)
 	return nil
@@ -130,10 +130,10 @@ func printSagaPlans(out io.Writer, plans []admin.Plan, now time.Time) error {
 		_, err := printLine(out, "no plans")
 		return err
 	}
-	w := newTable(out, "PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "CREATED", "BY", "REASON", "SELECTION", "WAITS")
+	w := newTable(out, "PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "CREATED", "BY", "REASON", "SELECTION", "WAIT REASON")
 	for _, p := range plans {
-		printf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", p.ID, clean(p.Saga, 60), p.Action, clean(orNone(p.Step), 60), p.State, p.Items,
-			p.Done, p.Refused, p.Left(), ago(p.CreatedAt, now), clean(p.Actor, 60), clean(p.Reason, 60), clean(p.Selection, 80), clean(orNone(p.Waits), 80))
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", p.ID, sanitize(p.Saga, 60), p.Action, sanitize(orDash(p.Step), 60), p.State, p.Items,
+			p.Done, p.Refused, p.Left(), formatAge(p.CreatedAt, now), sanitize(p.Actor, 60), sanitize(p.Reason, 60), sanitize(p.Selection, 80), sanitize(orDash(p.Waits), 80))
 	}
 	return w.Flush()
 }

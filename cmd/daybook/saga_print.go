@@ -12,27 +12,27 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-func printWhy(out io.Writer, e admin.Explanation, _ time.Time) error {
-	printLine(out, clean(e.Sentence, whole))
+func printExplanation(out io.Writer, e admin.Explanation, _ time.Time) error {
+	printLine(out, sanitize(e.Sentence, maxTextLength))
 	printLine(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) {
-		printf(w, "%s\t%s\n", name, clean(fmt.Sprintf(format, args...), whole))
+		printf(w, "%s\t%s\n", name, sanitize(fmt.Sprintf(format, args...), maxTextLength))
 	}
 	for i, p := range e.Problems {
 		if i > 0 {
-			line("and", "%s: %s", p.Reason, p.Text)
+			line("also", "%s: %s", p.Reason, p.Text)
 		}
-		line("to do", "%s", p.Remedy)
+		line("remedy", "%s", p.Remedy)
 		for _, c := range p.Commands {
 			line("", "  %s", c)
 		}
 	}
-	line("state", "%s, version %d, run %d of %d, started %s ago", e.State, e.Version, e.Run, e.Runs, ago(e.StartedAt, e.At))
+	line("state", "%s, version %d, run %d of %d, started %s ago", e.State, e.Version, e.Run, e.Runs, formatAge(e.StartedAt, e.At))
 	line("done", "%s", stepNames(e.Done))
-	line("now", "%s", stepNames(e.Now))
+	line("current", "%s", stepNames(e.Now))
 	if e.ToCome != nil {
-		line("next", "%s", orNone(strings.Join(e.ToCome, ", ")))
+		line("next", "%s", orDash(strings.Join(e.ToCome, ", ")))
 	} else {
 		line("next", "unknown without the saga's definition")
 	}
@@ -41,40 +41,40 @@ func printWhy(out io.Writer, e admin.Explanation, _ time.Time) error {
 		line("other", "%s", stepNames(e.Other))
 	}
 	if e.Held > 0 {
-		line("buffered", "%s", counted(e.Held, "input"))
+		line("buffered", "%s", pluralize(e.Held, "input"))
 	}
 	for i, t := range e.Timers {
-		text := fmt.Sprintf("%s %s (%s)", t.Name, t.DueAt.Format(time.RFC3339), due(t.DueAt, e.At))
+		text := fmt.Sprintf("%s %s (%s)", t.Name, t.DueAt.Format(time.RFC3339), formatDue(t.DueAt, e.At))
 		if t.Does != "" {
 			text += ": " + t.Does
 		}
 		if t.Error != "" {
-			text += fmt.Sprintf("; failed %s: %s", counted(t.Attempts, "time"), t.Error)
+			text += fmt.Sprintf("; failed %s: %s", pluralize(t.Attempts, "time"), t.Error)
 		}
-		line(title(i, "timers"), "%s", text)
+		line(labelFirst(i, "timers"), "%s", text)
 	}
 	for i, c := range e.Commands {
-		line(title(i, "commands"), "%s", commandLine(c, e.At))
+		line(labelFirst(i, "commands"), "%s", describeCommand(c, e.At))
 	}
 	for i, l := range e.Letters {
-		line(title(i, "dead letter"), "%s of %s v%d, %s: %s", l.ID, l.Consumer, l.Version, l.State, l.Error)
+		line(labelFirst(i, "dead letter"), "%s of %s v%d, %s: %s", l.ID, l.Consumer, l.Version, l.State, l.Error)
 	}
 	for i, a := range e.Actions {
 		text := fmt.Sprintf("%s %s %s by %s: %s; %s", a.At.Format(time.RFC3339), a.Action, a.Step, a.Actor, a.Reason, a.State)
 		if a.Result != "" {
 			text += ": " + a.Result
 		}
-		line(title(i, "actions"), "%s", strings.ReplaceAll(text, "  ", " "))
+		line(labelFirst(i, "actions"), "%s", strings.ReplaceAll(text, "  ", " "))
 	}
-	line("history", "%d lines: %s", e.Earlier+int64(len(e.Timeline)), safetext.Command("daybook saga history %s %s", e.Saga, e.Key))
+	line("history", "%d entries: %s", e.Earlier+int64(len(e.Timeline)), safetext.Command("daybook saga history %s %s", e.Saga, e.Key))
 	return w.Flush()
 }
 
-func due(t, now time.Time) string {
+func formatDue(t, now time.Time) string {
 	if t.After(now) {
-		return "in " + span(t.Sub(now))
+		return "in " + formatDuration(t.Sub(now))
 	}
-	return span(now.Sub(t)) + " ago"
+	return formatDuration(now.Sub(t)) + " ago"
 }
 
 func stepNames(steps []admin.StepInfo) string {
@@ -89,10 +89,10 @@ func stepNames(steps []admin.StepInfo) string {
 		}
 		names = append(names, name)
 	}
-	return orNone(strings.Join(names, ", "))
+	return orDash(strings.Join(names, ", "))
 }
 
-func commandLine(c admin.CommandInfo, now time.Time) string {
+func describeCommand(c admin.CommandInfo, now time.Time) string {
 	step := c.Step
 	if c.Direction != "do" {
 		step = c.Direction + " " + step
@@ -107,7 +107,7 @@ func commandLine(c admin.CommandInfo, now time.Time) string {
 	}
 	text += ", " + c.WhereText(now)
 	switch c.Where {
-	case admin.WhereDone, admin.WhereRefused, admin.WhereExpired, admin.WhereFailed: // it says so itself
+	case admin.WhereDone, admin.WhereRefused, admin.WhereExpired, admin.WhereFailed: // WhereText already gives the result
 	default:
 		if c.Closed {
 			text += "; its step has ended, so it will not run"
@@ -118,50 +118,51 @@ func commandLine(c admin.CommandInfo, now time.Time) string {
 
 func printTimeline(out io.Writer, e admin.Explanation) error {
 	if e.Earlier > 0 {
-		printf(out, "%s omitted\n", counted(e.Earlier, "earlier line"))
+		printf(out, "earlier entries omitted: %d\n", e.Earlier)
 	}
-	w := newTable(out, "AT", "WHAT", "STEP", "TEXT", "EVENT", "BY", "REASON")
+	w := newTable(out, "TIME", "KIND", "STEP", "TEXT", "EVENT", "BY", "REASON")
 	for _, h := range e.Timeline {
 		event := "-"
 		if h.Position != "" {
 			event = h.Position
 		}
-		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.At.Format(time.RFC3339Nano), clean(overview.EntryKind(h), 30), clean(orNone(h.Step), 60),
-			clean(orNone(overview.EntryText(h)), 200), event, clean(orNone(h.Actor), 60), clean(orNone(h.Reason), 200))
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.At.Format(time.RFC3339Nano), sanitize(overview.EntryKind(h), 30), sanitize(orDash(h.Step), 60),
+			sanitize(orDash(overview.EntryText(h)), 200), event, sanitize(orDash(h.Actor), 60), sanitize(orDash(h.Reason), 200))
 	}
 	return w.Flush()
 }
 
 func printSagas(out io.Writer, f admin.Filter, page admin.Page, now time.Time) error {
 	if len(page.Sagas) == 0 && page.Next == "" {
-		text := "no instances of " + clean(f.Saga, 100)
+		text := "no instances of " + sanitize(f.Saga, 100)
 		switch {
 		case f.After != "":
-			text = "no more instances of " + clean(f.Saga, 100)
+			text = "no more instances of " + sanitize(f.Saga, 100)
 		case f != admin.Filter{Saga: f.Saga}:
 			text += " match"
 		}
 		printLine(out, text)
-		return seeLetters(out, f)
+		return printDeadLetterHint(out, f)
 	}
-	w := newTable(out, "KEY", "RUN", "STATE", "REASON", "STEP", "FOR", "STARTED", "CHANGED", "AWAITS")
+	w := newTable(out, "KEY", "RUN", "STATE", "REASON", "STEP", "STUCK FOR", "STARTED", "CHANGED", "WAITING FOR")
 	for _, i := range page.Sagas {
 		i.Reason = strings.Join(i.Reasons, ", ")
-		printf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(i.Key, 80), i.Run, i.State, orNone(i.Reason), clean(orNone(i.Step), 60),
-			ago(i.StuckSince, now), ago(i.StartedAt, now), ago(i.ChangedAt, now), clean(orNone(i.Awaits), 80))
+		printf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(i.Key, 80), i.Run, i.State, orDash(i.Reason), sanitize(orDash(i.Step), 60),
+			formatAge(i.StuckSince, now), formatAge(i.StartedAt, now), formatAge(i.ChangedAt, now), sanitize(orDash(i.Awaits), 80))
 	}
 	if err := w.Flush(); err != nil {
 		return err
 	}
-	if err := seeLetters(out, f); err != nil || page.Next == "" {
+	if err := printDeadLetterHint(out, f); err != nil || page.Next == "" {
 		return err
 	}
 	_, err := printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
 	return err
 }
 
-// seeLetters says where the rest is: what should have begun an instance may be a dead letter.
-func seeLetters(out io.Writer, f admin.Filter) error {
+// printDeadLetterHint follows a list of stuck instances. An event that failed to start an instance is a dead letter,
+// and so is missing from that list.
+func printDeadLetterHint(out io.Writer, f admin.Filter) error {
 	if !f.Stuck {
 		return nil
 	}
@@ -169,8 +170,8 @@ func seeLetters(out io.Writer, f admin.Filter) error {
 	return err
 }
 
-// printCounts is the part of the status that is about sagas.
-func printCounts(out io.Writer, counts []overview.Saga, now time.Time) error {
+// printSagaCounts prints the saga table of the status command.
+func printSagaCounts(out io.Writer, counts []overview.Saga, now time.Time) error {
 	if len(counts) == 0 {
 		return nil
 	}
@@ -179,12 +180,12 @@ func printCounts(out io.Writer, counts []overview.Saga, now time.Time) error {
 	stuck := false
 	for _, c := range counts {
 		stuck = stuck || c.Stuck > 0
-		count := capped(c.Stuck)
+		count := formatCapped(c.Stuck)
 		if c.MoreStuck {
 			count = fmt.Sprintf("%d+", c.Stuck)
 		}
-		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", clean(c.Saga, 60), capped(c.Running), capped(c.Compensating), count, ago(c.StuckSince, now),
-			capped(c.Paused), capped(c.Timers), ago(c.OverdueSince, now))
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(c.Saga, 60), formatCapped(c.Running), formatCapped(c.Compensating), count, formatAge(c.StuckSince, now),
+			formatCapped(c.Paused), formatCapped(c.Timers), formatAge(c.OverdueSince, now))
 	}
 	if err := w.Flush(); err != nil || !stuck {
 		return err
@@ -193,8 +194,8 @@ func printCounts(out io.Writer, counts []overview.Saga, now time.Time) error {
 	return err
 }
 
-// capped is a number that is not counted further.
-func capped(n int) string {
+// formatCapped formats a count that stops at [admin.CountsCap], and marks the cap as a lower bound.
+func formatCapped(n int) string {
 	if n >= admin.CountsCap {
 		return fmt.Sprintf("%d+", admin.CountsCap)
 	}

@@ -10,20 +10,20 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-func TestAnIncompleteStuckCountIsALowerBound(t *testing.T) {
+func TestIncompleteStuckCountIsLowerBound(t *testing.T) {
 	var out strings.Builder
-	err := printCounts(&out, []overview.Saga{{Count: saga.Count{Saga: "checkout", Stuck: 20}, MoreStuck: true}}, time.Now())
+	err := printSagaCounts(&out, []overview.Saga{{Count: saga.Count{Saga: "checkout", Stuck: 20}, MoreStuck: true}}, time.Now())
 	if err != nil || !strings.Contains(out.String(), " 20+ ") {
-		t.Errorf("%v\n%s", err, &out)
+		t.Errorf("got %v, want the count 20+:\n%s", err, &out)
 	}
 }
 
 func TestStuckHintFollowsABlankLine(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	err := printCounts(&out, []overview.Saga{{Count: saga.Count{Saga: "checkout", Stuck: 1}}}, time.Now())
+	err := printSagaCounts(&out, []overview.Saga{{Count: saga.Count{Saga: "checkout", Stuck: 1}}}, time.Now())
 	if err != nil || !strings.Contains(out.String(), "\n\nsome sagas are stuck") {
-		t.Errorf("got %q, %v", out.String(), err)
+		t.Errorf("got %q, %v; want a blank line before the hint", out.String(), err)
 	}
 }
 
@@ -32,6 +32,6 @@ func TestHistoryShowsExhaustedAttemptsAsFailed(t *testing.T) {
 	var out strings.Builder
 	err := printTimeline(&out, admin.Explanation{Timeline: []admin.Entry{{Kind: "refused", Step: "ship", Text: "failed (attempts_exhausted): 503"}}})
 	if err != nil || !strings.Contains(out.String(), "failed  ship  503") {
-		t.Errorf("got %q, %v", out.String(), err)
+		t.Errorf("got %q, %v; want a failed entry", out.String(), err)
 	}
 }

@@ -24,37 +24,37 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// An errand does what its mode says: where it goes wrong, and how.
+// The mode of an errand says where and how it fails.
 type (
-	errandBegun struct{ Mode string }
-	errandTold  struct{ Errand string }
-	errandDone  struct{ Errand string }
+	errandStarted   struct{ Mode string }
+	errandConfirmed struct{ Errand string }
+	errandDone      struct{ Errand string }
 
 	doErrand   struct{ Step, Mode string }
 	errandStep struct{ Mode string }
 )
 
-var errandEvents = eventstore.NewCatalog(eventstore.TypeOf[errandBegun]("errand.begun"), eventstore.TypeOf[errandTold]("errand.told"),
+var errandEvents = eventstore.NewCatalog(eventstore.TypeOf[errandStarted]("errand.begun"), eventstore.TypeOf[errandConfirmed]("errand.told"),
 	eventstore.TypeOf[errandDone]("errand.done"))
 
-// broken makes definitions and handlers fail that their mode says may.
-type broken struct{ atomic.Bool }
+// faults makes definitions and handlers fail according to an errand's mode, while it is true.
+type faults struct{ atomic.Bool }
 
 func (e errandStep) sends(step string) func(errandStep) (string, doErrand) {
 	return func(e errandStep) (string, doErrand) { return "", doErrand{step, e.Mode} }
 }
 
-func (b *broken) panics(mode string, is ...string) {
+func (b *faults) panicIn(mode string, is ...string) {
 	if b.Load() && slices.Contains(is, mode) {
 		panic("broken")
 	}
 }
 
-func (b *broken) definitions() []saga.Definition {
+func (b *faults) definitions() []saga.Definition {
 	var e errandStep
-	start := saga.StartOn(func(e saga.Event[errandBegun]) errandStep { return errandStep{e.Payload.Mode} })
-	told := saga.OnKey(saga.KeyOf(func(e saga.Event[errandTold]) string { return e.Payload.Errand }), func(s errandStep, _ saga.Event[errandTold]) errandStep {
-		b.panics(s.Mode, "kept", "letter")
+	start := saga.StartOn(func(e saga.Event[errandStarted]) errandStep { return errandStep{e.Payload.Mode} })
+	confirmed := saga.OnKey(saga.KeyOf(func(e saga.Event[errandConfirmed]) string { return e.Payload.Errand }), func(s errandStep, _ saga.Event[errandConfirmed]) errandStep {
+		b.panicIn(s.Mode, "buffered", "event")
 		return s
 	})
 	retry := saga.Retry{Attempts: 2, Base: time.Hour, Cap: time.Hour}
@@ -63,9 +63,9 @@ func (b *broken) definitions() []saga.Definition {
 			Name: "errand", Version: 1, Events: errandEvents, Start: start, UndoRetry: retry, UndoDeadline: time.Hour,
 			Steps: []saga.Step[errandStep]{
 				{Name: "first", Send: saga.Send(e.sends("first")), Undo: saga.Send(func(s errandStep) (string, doErrand) {
-					b.panics(s.Mode, "timer")
+					b.panicIn(s.Mode, "timer")
 					return "", doErrand{"undo", s.Mode}
-				}), Succeeded: []saga.Answer[errandStep]{told}, Deadline: time.Hour},
+				}), Succeeded: []saga.Answer[errandStep]{confirmed}, Deadline: time.Hour},
 				{Name: "pay", Send: saga.Send(e.sends("pay")), Pivot: true},
 				{Name: "ship", Send: saga.Send(e.sends("ship")), Retry: retry},
 			},
@@ -74,13 +74,13 @@ func (b *broken) definitions() []saga.Definition {
 		saga.Define(saga.Process[errandStep]{
 			Name: "walk", Version: 1, Events: errandEvents, Start: start, UndoDeadline: 50 * time.Millisecond,
 			Steps: []saga.Step[errandStep]{{
-				Name: "go", Send: saga.Send(e.sends("go")), Undo: saga.Send(e.sends("back")), Succeeded: []saga.Answer[errandStep]{told},
+				Name: "go", Send: saga.Send(e.sends("go")), Undo: saga.Send(e.sends("back")), Succeeded: []saga.Answer[errandStep]{confirmed},
 			}},
 		}),
 		saga.Define(saga.Flow[errandStep]{
 			Name: "stroll", Version: 1, Events: errandEvents, Start: start,
 			Reactions: []saga.Reaction[errandStep]{
-				saga.React(func(s errandStep, _ saga.Event[errandBegun], fx *saga.Effects) errandStep {
+				saga.React(func(s errandStep, _ saga.Event[errandStarted], fx *saga.Effects) errandStep {
 					fx.Send("go", "", doErrand{"go", s.Mode})
 					return s
 				}),
@@ -90,10 +90,10 @@ func (b *broken) definitions() []saga.Definition {
 	}
 }
 
-// bus fails at the steps that the mode names, "refused:ship", "failed:pay".
-func (b *broken) bus(store *postgres.Store) *bus.Bus {
-	on := bus.New(bus.Config{}, bus.Idempotent(store))
-	bus.Handle(on, bus.TypeOf[doErrand]("errand.do", bus.WithoutKey()), func(ctx context.Context, c doErrand) (bus.Reply, error) {
+// bus returns a bus whose handler fails as the mode says, such as "refused:ship" or "failed:pay".
+func (b *faults) bus(store *postgres.Store) *bus.Bus {
+	commandBus := bus.New(bus.Config{}, bus.Idempotent(store))
+	bus.Handle(commandBus, bus.TypeOf[doErrand]("errand.do", bus.WithoutKey()), func(ctx context.Context, c doErrand) (bus.Reply, error) {
 		how, step, _ := strings.Cut(c.Mode, ":")
 		switch {
 		case step != c.Step || !b.Load():
@@ -101,31 +101,31 @@ func (b *broken) bus(store *postgres.Store) *bus.Bus {
 		case how == "refused":
 			return bus.Reply{}, &aggregate.RefusedError{Text: "closed"}
 		}
-		return bus.Reply{}, errors.New("away")
+		return bus.Reply{}, errors.New("unavailable")
 	})
-	return on
+	return commandBus
 }
 
-// Every command that is offered for what keeps a saga is one that is accepted, for every reason.
+// For each reason that delays a saga, every command that the explanation suggests is accepted.
 func TestRemediesAreAccepted(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
-	d := &depot{desk: &desk{t: t, pool: pool, url: postgrestest.URL(pool)}, store: store}
-	b := &broken{}
+	d := &parcelFixture{sagaFixture: &sagaFixture{t: t, pool: pool, url: postgrestest.URL(pool)}, store: store}
+	b := &faults{}
 	b.Store(true)
 	definitions := b.definitions()
 	if err := saga.Install(t.Context(), pool, definitions...); err != nil {
 		t.Fatal(err)
 	}
-	on := b.bus(store)
-	dispatcher, err := commands.NewDispatcher(pool, commands.Local(store.Outbox()), on, commands.Config{Wake: store.Wake, Attempts: 1, Logger: slog.New(slog.DiscardHandler)})
+	commandBus := b.bus(store)
+	dispatcher, err := commands.NewDispatcher(pool, commands.Local(store.Outbox()), commandBus, commands.Config{Wake: store.Wake, Attempts: 1, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	stopDispatcher := livetest.Start(t, dispatcher.Run)
-	manager, err := saga.NewManager(pool, store.Log(), commands.ForSagas(on, store.Outbox()), saga.Config{
+	manager, err := saga.NewManager(pool, store.Log(), commands.ForSagas(commandBus, store.Outbox()), saga.Config{
 		Poll: 10 * time.Millisecond, RetryBase: time.Millisecond, RetryCap: 2 * time.Millisecond, Attempts: 2, Wake: store.Wake, Logger: slog.New(slog.DiscardHandler),
 	}, definitions...)
 	if err != nil {
@@ -133,7 +133,7 @@ func TestRemediesAreAccepted(t *testing.T) {
 	}
 	livetest.Start(t, manager.Run)
 
-	tell := func(stream string, events ...any) {
+	appendEvents := func(stream string, events ...any) {
 		t.Helper()
 		for _, e := range events {
 			data, err := errandEvents.Encode(e)
@@ -145,103 +145,104 @@ func TestRemediesAreAccepted(t *testing.T) {
 			}
 		}
 	}
-	explain := func(of, key string) saga.Explanation {
+	explain := func(sagaName, key string) saga.Explanation {
 		t.Helper()
-		e, err := saga.Explain(t.Context(), pool, of, key, saga.OverdueAfter(time.Millisecond))
+		e, err := saga.Explain(t.Context(), pool, sagaName, key, saga.OverdueAfter(time.Millisecond))
 		if err != nil && !errors.Is(err, saga.ErrNoInstance) {
 			t.Fatal(err)
 		}
 		return e
 	}
-	until := func(of, key, what string, is func(saga.Explanation) bool) saga.Explanation {
+	until := func(sagaName, key, description string, is func(saga.Explanation) bool) saga.Explanation {
 		t.Helper()
 		var e saga.Explanation
-		livetest.Eventually(t, of+" "+key+" "+what, func() bool { e = explain(of, key); return is(e) }, func() string { return e.Sentence })
+		livetest.Eventually(t, sagaName+" "+key+" "+description, func() bool { e = explain(sagaName, key); return is(e) }, func() string { return e.Sentence })
 		return e
 	}
-	quickly := func(args ...string) {
+	runCommand := func(args ...string) {
 		t.Helper()
 		var out bytes.Buffer
-		cmd := command(&settings{out: &out, errOut: io.Discard, every: 5 * time.Millisecond})
+		cmd := rootCommand(&settings{out: &out, errOut: io.Discard, pollInterval: 5 * time.Millisecond})
 		cmd.SetArgs(append(args, "--database", d.url))
 		if err := cmd.ExecuteContext(t.Context()); err != nil {
 			t.Errorf("%s: %v\n%s", strings.Join(args, " "), err, out.String())
 		}
 	}
-	decide := func(args ...string) {
+	act := func(args ...string) {
 		t.Helper()
-		quickly(append([]string{"saga"}, append(args, "--reason", "x", "--wait")...)...)
+		runCommand(append([]string{"saga"}, append(args, "--reason", "x", "--wait")...)...)
 	}
-	waits := func(e saga.Explanation) bool { return len(e.Commands) > 0 && e.Commands[0].Where == saga.WhereDone }
+	commandDone := func(e saga.Explanation) bool { return len(e.Commands) > 0 && e.Commands[0].Where == saga.WhereDone }
 	for _, s := range []struct {
-		of, mode string
-		make     func(key string) // after it has begun
-		reason   string
-		offered  string // verbs, of the problem that counts
+		sagaName, mode string
+		provoke        func(key string) // runs after the instance has started
+		reason         string
+		suggested      string // the subcommands suggested for the first problem
 	}{
-		{"errand", "refused:ship", func(key string) { tell(key, errandTold{key}) }, saga.ReasonDeadLetter, "retry answer"},
-		{"errand", "failed:pay", func(key string) { tell(key, errandTold{key}) }, saga.ReasonDeadLetter, "retry answer"},
-		{"errand", "failed:ship", func(key string) { tell(key, errandTold{key}) }, saga.ReasonRetrying, "retry"},
-		{"errand", "refused:completed", func(key string) { tell(key, errandTold{key}) }, saga.ReasonDeadLetter, "retry answer"},
+		{"errand", "refused:ship", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonDeadLetter, "retry answer"},
+		{"errand", "failed:pay", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonDeadLetter, "retry answer"},
+		{"errand", "failed:ship", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonRetrying, "retry"},
+		{"errand", "refused:completed", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonDeadLetter, "retry answer"},
 		{"errand", "failed:completed", func(key string) {
-			tell(key, errandTold{key})
+			appendEvents(key, errandConfirmed{key})
 			// The pause of a final command cannot be configured. Extend it, so that no automatic retry overtakes the operator's.
 			livetest.Eventually(t, "its retry is postponed", func() bool {
 				return livetest.Exec(t, pool, `UPDATE daybook.timers SET due_at = now() + '1 hour', visible_at = now() + '1 hour', token = token + 1, owner = ''
 					WHERE name LIKE '%:' || $1 || ':%completed/retry'`, key) == 1
 			})
 		}, saga.ReasonRetrying, "retry"},
-		{"errand", "refused:compensated", func(key string) { decide("cancel", "errand", key) }, saga.ReasonDeadLetter, "retry answer"},
-		{"errand", "refused:undo", func(key string) { decide("cancel", "errand", key) }, saga.ReasonCompensationFailed, "retry mark"},
-		{"errand", "failed:undo", func(key string) { decide("cancel", "errand", key) }, saga.ReasonRetrying, "retry"},
-		{"errand", "paused", func(key string) { decide("pause", "errand", key) }, saga.ReasonPaused, "resume"},
+		{"errand", "refused:compensated", func(key string) { act("cancel", "errand", key) }, saga.ReasonDeadLetter, "retry answer"},
+		{"errand", "refused:undo", func(key string) { act("cancel", "errand", key) }, saga.ReasonCompensationFailed, "retry mark"},
+		{"errand", "failed:undo", func(key string) { act("cancel", "errand", key) }, saga.ReasonRetrying, "retry"},
+		{"errand", "paused", func(key string) { act("pause", "errand", key) }, saga.ReasonPaused, "resume"},
 		{"errand", "timer", func(key string) {
 			d.exec(`UPDATE daybook.timers SET due_at = now(), visible_at = now() WHERE name LIKE '%:' || $1 || ':%'`, key)
 		}, saga.ReasonDeadLetter, "retry cancel"},
-		{"errand", "kept", func(key string) {
-			decide("pause", "errand", key)
-			tell(key, errandTold{key}, errandTold{key})
-			until("errand", key, "keeps them", func(e saga.Explanation) bool { return e.Held == 2 })
-			decide("resume", "errand", key)
+		{"errand", "buffered", func(key string) {
+			act("pause", "errand", key)
+			appendEvents(key, errandConfirmed{key}, errandConfirmed{key})
+			until("errand", key, "buffers both events", func(e saga.Explanation) bool { return e.Held == 2 })
+			act("resume", "errand", key)
 		}, saga.ReasonDeadLetter, "retry skip cancel"},
-		{"errand", "letter", func(key string) { tell(key, errandTold{key}) }, saga.ReasonDeadLetter, "show redrive"},
-		{"walk", "no answer", func(key string) { until("walk", key, "waits", waits) }, saga.ReasonReplyOverdue, "retry answer"},
+		{"errand", "event", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonDeadLetter, "show redrive"},
+		{"walk", "no answer", func(key string) { until("walk", key, "waits", commandDone) }, saga.ReasonReplyOverdue, "retry answer"},
 		{"stroll", "refused:go", func(string) {}, saga.ReasonDeadLetter, "answer"},
-		{"walk", "no undo", func(key string) { // nobody carries it out
+		{"walk", "no undo", func(key string) { // no dispatcher executes the compensation
 			stopDispatcher()
-			decide("cancel", "walk", key)
+			act("cancel", "walk", key)
 		}, saga.ReasonReplyOverdue, "retry mark"},
 	} {
-		for n, verb := range strings.Fields(s.offered) {
-			key := strings.ReplaceAll(fmt.Sprint(s.of, "-", s.mode, "-", n), ":", "-")
+		for n, verb := range strings.Fields(s.suggested) {
+			key := strings.ReplaceAll(fmt.Sprint(s.sagaName, "-", s.mode, "-", n), ":", "-")
 			key = strings.ReplaceAll(key, " ", "-")
-			tell(key, errandBegun{s.mode})
-			until(s.of, key, "has begun", func(e saga.Explanation) bool { return e.Key != "" })
-			s.make(key)
-			e := until(s.of, key, "is where it should be", func(e saga.Explanation) bool {
+			appendEvents(key, errandStarted{s.mode})
+			until(s.sagaName, key, "has started", func(e saga.Explanation) bool { return e.Key != "" })
+			s.provoke(key)
+			e := until(s.sagaName, key, "has the expected problem", func(e saga.Explanation) bool {
 				return e.Reason == s.reason && (s.reason != saga.ReasonReplyOverdue || s.mode != "no undo" || strings.Contains(e.Text, "not confirmed"))
 			})
-			page, err := saga.List(t.Context(), pool, saga.Filter{Saga: s.of, Reason: s.reason}, saga.OverdueAfter(time.Millisecond))
+			page, err := saga.List(t.Context(), pool, saga.Filter{Saga: s.sagaName, Reason: s.reason}, saga.OverdueAfter(time.Millisecond))
 			if err != nil || !slices.ContainsFunc(page.Sagas, func(i saga.Summary) bool { return i.Key == key && i.Stuck == e.Stuck }) {
-				t.Errorf("%s %s: the list of %s lacks it, %v: %+v", s.of, s.mode, s.reason, err, page.Sagas)
+				t.Errorf("%s %s: the list for reason %s lacks the instance, %v: %+v", s.sagaName, s.mode, s.reason, err, page.Sagas)
 			}
 			var verbs []string
 			for _, c := range e.Problems[0].Commands {
 				verbs = append(verbs, strings.Fields(c)[2])
 			}
-			if got := strings.Join(verbs, " "); got != s.offered || e.Problems[0].Remedy == "" {
-				t.Errorf("%s %s: offered is %s, want %s; %s", s.of, s.mode, got, s.offered, e.Problems[0].Remedy)
+			if got := strings.Join(verbs, " "); got != s.suggested || e.Problems[0].Remedy == "" {
+				t.Errorf("%s %s: got suggestions %s, want %s; %s", s.sagaName, s.mode, got, s.suggested, e.Problems[0].Remedy)
 				continue
 			}
 			if slices.Contains(verbs, "retry") != (len(e.Retryable) > 0) || slices.Contains(verbs, "cancel") && !e.Cancelable {
-				t.Errorf("%s %s: offered is %s, but Retryable is %q and Cancelable %t", s.of, s.mode, s.offered, e.Retryable, e.Cancelable)
+				t.Errorf("%s %s: the suggestions are %s, but Retryable is %q and Cancelable %t", s.sagaName, s.mode, s.suggested, e.Retryable, e.Cancelable)
 			}
-			b.Store(s.mode == "kept") // the cause is removed; without it what was kept is taken before anybody decides
-			args := strings.Fields(strings.ReplaceAll(e.Problems[0].Commands[n], "WHY", "mended"))[1:]
+			// Remove the cause. A buffered input must keep failing, or it would succeed before the command runs.
+			b.Store(s.mode == "buffered")
+			args := strings.Fields(strings.ReplaceAll(e.Problems[0].Commands[n], "WHY", "fixed"))[1:]
 			if verb != "show" {
 				args = append(args, "--wait")
 			}
-			quickly(args...)
+			runCommand(args...)
 			b.Store(true)
 		}
 	}

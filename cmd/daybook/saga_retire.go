@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func retireCommand(s *settings) *cobra.Command {
-	var act action
+func sagaRetireCommand(s *settings) *cobra.Command {
+	var act actionFlags
 	cmd := &cobra.Command{
 		Use:   "retire SAGA --reason WHY",
 		Short: "Stop a saga or reactor permanently",
@@ -17,7 +17,7 @@ undone. It is refused while the saga has unfinished instances or dead letters.
 
 Exit codes: 0 done, 1 failed, 2 refused.`,
 		Example: examples(`saga retire reminder --reason "the feature was removed"`),
-		Args:    sagaArgs("SAGA"),
+		Args:    namedArgs("SAGA"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if act.reason == "" {
 				return errors.New("--reason is missing: give a reason for the audit record")
@@ -31,6 +31,6 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 			})
 		},
 	}
-	act.flags(cmd, true)
+	act.addAuditFlags(cmd, true)
 	return cmd
 }

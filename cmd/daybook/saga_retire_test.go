@@ -9,10 +9,10 @@ import (
 
 func TestRetireSaga(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
-	livetest.Check(t, saga.Install(t.Context(), d.pool, deliveriesOf(1)))
+	d := newParcelFixture(t)
+	livetest.Check(t, saga.Install(t.Context(), d.pool, deliveriesVersion(1)))
 	d.wantError(1, "--reason is missing", "retire", "delivery")
 	d.wantError(exitRefused, `no saga "none" is installed`, "retire", "none", "--reason", "x")
-	wantIn(t, d.run("retire", "delivery", "--reason", "removed", "--actor", "ann"), "delivery is retired")
-	wantIn(t, livetest.QueryValue[string](t, d.pool, "SELECT reason FROM daybook.consumers WHERE consumer = 'saga-delivery'"), "retired by ann: removed")
+	wantContains(t, d.run("retire", "delivery", "--reason", "removed", "--actor", "ann"), "delivery is retired")
+	wantContains(t, livetest.QueryValue[string](t, d.pool, "SELECT reason FROM daybook.consumers WHERE consumer = 'saga-delivery'"), "retired by ann: removed")
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func withdrawCommand(s *settings) *cobra.Command {
-	var act action
+func sagaWithdrawCommand(s *settings) *cobra.Command {
+	var act actionFlags
 	var newest int
 	cmd := &cobra.Command{
 		Use:   "withdraw SAGA --newest VERSION --reason WHY",
@@ -21,13 +21,13 @@ Afterwards, events that only the withdrawn version reads are skipped
 permanently. Instances that started on that version wait for a process that has
 it.
 
-First stop every process that has the newer version. Such a process makes its
-version the newest again, and logs that. The others allow one lease for this
-(Config.Lease, 10s by default) before they continue.
+First stop every process that has the newer version. Otherwise it makes its
+version the newest again, and logs that. To give it time to do so, the other
+processes wait for one lease (Config.Lease, 10s by default) before they continue.
 
 Exit codes: 0 done, 1 failed, 2 refused.`,
 		Example: examples(`saga withdraw checkout --newest 1 --reason "version 2 was rolled back"`),
-		Args:    sagaArgs("SAGA"),
+		Args:    namedArgs("SAGA"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case act.reason == "":
@@ -39,12 +39,12 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 				if err := act.operator(s, db).Withdraw(cmd.Context(), args[0], newest); err != nil {
 					return err
 				}
-				printf(s.out, "version %d is the newest of %s: its workers resume shortly, unless a newer version is still running\n", newest, clean(args[0], 100))
+				printf(s.out, "version %d is the newest of %s: its workers resume shortly, unless a newer version is still running\n", newest, sanitize(args[0], 100))
 				return nil
 			})
 		},
 	}
 	cmd.Flags().IntVar(&newest, "newest", 0, "`VERSION` that becomes the newest (required)")
-	act.flags(cmd, true)
+	act.addAuditFlags(cmd, true)
 	return cmd
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// printSchedules is the part of the status that is about schedules.
+// printSchedules prints the schedule section of the status command.
 func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
 	if s.Schedules == 0 {
 		return nil
 	}
-	if _, err := printf(out, "\nschedules   %d, %s late, %s failed on the last run\n", s.Schedules, ofThem(s.Late), ofThem(s.Failed)); err != nil || len(s.Troubled) == 0 {
+	if _, err := printf(out, "\nschedules   %d, %s late, %s failed on the last run\n", s.Schedules, countOrNone(s.Late), countOrNone(s.Failed)); err != nil || len(s.Troubled) == 0 {
 		return err
 	}
 	printLine(out)
@@ -21,12 +21,12 @@ func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
 	for _, t := range s.Troubled {
 		late, failed := "-", "-"
 		if t.Late > 0 {
-			late = span(t.Late)
+			late = formatDuration(t.Late)
 		}
 		if !t.Failed.IsZero() {
 			failed = t.Failed.Format(time.RFC3339)
 		}
-		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", clean(t.Job, 80), clean(orNone(t.Tenant), 80), late, orNone(whyLate(t, now)), failed, clean(orNone(t.Error), 200))
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(t.Job, 80), sanitize(orDash(t.Tenant), 80), late, orDash(whyLate(t, now)), failed, sanitize(orDash(t.Error), 200))
 	}
 	if err := w.Flush(); err != nil || s.More == 0 {
 		return err
@@ -35,8 +35,7 @@ func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
 	return err
 }
 
-// ofThem is how many of several things.
-func ofThem(n int) string {
+func countOrNone(n int) string {
 	if n == 0 {
 		return "none"
 	}
@@ -48,7 +47,7 @@ func whyLate(t schedule.Trouble, now time.Time) string {
 	case t.Late == 0:
 		return ""
 	case t.Orphaned:
-		return "no process has defined it for " + ago(t.Seen, now)
+		return "no process has defined it for " + formatAge(t.Seen, now)
 	case t.Open:
 		return "an earlier run is active"
 	default:

@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// paste runs a printed command in sh, where daybook is a function that prints its arguments, and returns them.
-func paste(t *testing.T, line string) []string {
+// runInShell runs a printed command in sh and returns the arguments that daybook would receive. It fails the test if
+// the command creates a file.
+func runInShell(t *testing.T, line string) []string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", `daybook() { printf '%s\000' "$@"; }; `+line)
 	cmd.Dir = t.TempDir()
@@ -21,7 +22,7 @@ func paste(t *testing.T, line string) []string {
 
 func TestPrintedCommandsFindTheirInstance(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newSagaFixture(t)
 	key := "2"
 	for _, next := range []string{"$(touch x)", "--help", "'\x1b; touch x #\n"} {
 		d.exec("UPDATE daybook.sagas SET key = $2 WHERE key = $1", key, next)
@@ -31,7 +32,7 @@ func TestPrintedCommandsFindTheirInstance(t *testing.T) {
 		for line := range strings.Lines(why) {
 			if at := strings.Index(line, "daybook saga "); at >= 0 {
 				pasted++
-				found, rest, err := command(&settings{}).Find(paste(t, line[at:]))
+				found, rest, err := rootCommand(&settings{}).Find(runInShell(t, line[at:]))
 				if err == nil {
 					err = found.ParseFlags(rest)
 				}

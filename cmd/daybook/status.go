@@ -17,17 +17,18 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/overview"
 )
 
-// exitProblem reports a problem that --fail-on selects.
+// exitProblem means that a problem matched --fail-on.
 const exitProblem = 3
 
 const statusHelp = `Show whether anything needs attention, each problem with its remedy, and the
 state of all consumers, sagas and schedules.
 
-LAG counts the events that a consumer has yet to pass, and OLDEST is the age of
-the first. A ~ marks an estimate. CATCH-UP is the time until the lag is gone at
-the current rates. To measure them, the command takes a second reading after one
-second if a running consumer is behind. BLOCKED counts the partition keys that
-wait behind a failed message, whether it is still retried or a dead letter.
+CHECKPOINT is the log position that a consumer has processed. LAG counts the
+events after it, and OLDEST is the age of the first. A ~ marks an estimate.
+CATCH-UP is the time until the lag is gone at the current rates. To measure them,
+the command takes a second reading after one second if a running consumer is
+behind. BLOCKED counts the partition keys that wait behind a failed message,
+whether it is still being retried or is parked.
 
 A problem is critical if processing has stopped or data may be inconsistent, and
 a warning if some work is late or waits for an operator. A missing worker is
@@ -59,7 +60,7 @@ func statusCommand(s *settings) *cobra.Command {
 	var f statusFlags
 	cmd := &cobra.Command{
 		Use:     "status",
-		Short:   "Show what needs attention, and the lag of each consumer",
+		Short:   "Show problems and the lag of each consumer",
 		Long:    statusHelp,
 		Example: examples("status", "status --segments --over 10s", "status --fail-on warning", "status --fail-on critical,dead_letters -o json"),
 		Args:    cobra.NoArgs,
@@ -85,11 +86,12 @@ func statusCommand(s *settings) *cobra.Command {
 	cmd.Flags().BoolVar(&f.segments, "segments", false, "show one row per segment; JSON always includes segments")
 	cmd.Flags().Func("fail-on", "exit with code 3 on any problem in this comma-separated `LIST`; warning includes critical. Values: "+
 		strings.Join(failConditions(), ", "), f.addFailOn)
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
-// measure takes a second reading after over, if that is positive. With auto, it takes one if an estimate is missing.
+// measure reads the status. If over is positive, it reads again after that time to estimate the rates. With auto, it
+// reads again after one second if a lagging consumer has no estimate.
 func measure(ctx context.Context, read func() (overview.Reading, error), over time.Duration, auto bool) (overview.Reading, error) {
 	first, err := read()
 	if auto && slices.ContainsFunc(first.Consumers, func(c overview.Consumer) bool { return c.Working() && c.Lag.Count > 0 && c.CatchUp == nil }) {
@@ -141,7 +143,7 @@ func (f *statusFlags) addFailOn(list string) error {
 	return nil
 }
 
-// failure returns the most urgent problem that --fail-on selects.
+// failure returns an error for the most urgent problem that matches --fail-on, or nil.
 func (f *statusFlags) failure(r overview.Reading) error {
 	for _, p := range r.Attention() {
 		for _, name := range f.failOn {

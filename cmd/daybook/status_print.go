@@ -20,10 +20,10 @@ func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {
 	if r.holder != nil {
 		printf(out, "held by     %s\n", r.holder)
 	}
-	return errors.Join(printConsumers(out, r.Reading, f.segments), printCounts(out, r.Sagas, r.At), printSchedules(out, r.Schedules.Summary, r.At))
+	return errors.Join(printConsumers(out, r.Reading, f.segments), printSagaCounts(out, r.Sagas, r.At), printSchedules(out, r.Schedules.Summary, r.At))
 }
 
-// printProblems starts with the verdict: the most urgent problem, or OK.
+// printProblems prints the problems, most urgent first, or OK if none needs attention.
 func printProblems(out io.Writer, r statusReport) {
 	if r.Status == overview.OK {
 		printf(out, "OK: %s\n", r.Summary)
@@ -31,7 +31,7 @@ func printProblems(out io.Writer, r statusReport) {
 	for _, p := range r.Problems {
 		printf(out, "%s: %s\n", strings.ToUpper(string(p.Severity)), p.Summary)
 		if p.Detail != "" {
-			printf(out, "  Detail: %s\n", clean(p.Detail, 300))
+			printf(out, "  Detail: %s\n", sanitize(p.Detail, 300))
 		}
 		printf(out, "  %s\n", p.Remedy)
 	}
@@ -42,7 +42,7 @@ func printConsumers(out io.Writer, r overview.Reading, segments bool) error {
 		_, err := printLine(out, "consumers   none")
 		return err
 	}
-	columns := []string{"CONSUMER", "VERSION", "KIND", "STATE", "APPLIED", "LAG", "OLDEST", "CATCH-UP", "BLOCKED", "OWNER", "REASON"}
+	columns := []string{"CONSUMER", "VERSION", "KIND", "STATE", "CHECKPOINT", "LAG", "OLDEST", "CATCH-UP", "BLOCKED", "OWNER", "REASON"}
 	if segments {
 		columns = slices.Insert(columns, 2, "SEGMENT")
 	}
@@ -54,7 +54,7 @@ func printConsumers(out io.Writer, r overview.Reading, segments bool) error {
 			version += " (shadow)"
 		}
 		if !segments {
-			rows = []overview.Segment{allSegments(c, r.At)}
+			rows = []overview.Segment{mergeSegments(c, r.At)}
 		}
 		for _, row := range rows {
 			printf(w, "%s\t%s\t", c.Name, version)
@@ -67,11 +67,11 @@ func printConsumers(out io.Writer, r overview.Reading, segments bool) error {
 	return w.Flush()
 }
 
-// allSegments describes a whole consumer as one segment.
-func allSegments(c overview.Consumer, now time.Time) overview.Segment {
+// mergeSegments summarizes all segments of a consumer as one table row.
+func mergeSegments(c overview.Consumer, now time.Time) overview.Segment {
 	all := overview.Segment{Checkpoint: c.Checkpoint, Lag: c.Lag, Owner: strings.Join(c.Owners, ""), NoWorkerSince: now.Add(-c.NoWorkerFor)}
 	if len(c.Owners) > 1 {
-		all.Owner = counted(len(c.Owners), "worker")
+		all.Owner = pluralize(len(c.Owners), "worker")
 	}
 	for _, s := range c.Segments {
 		all.BlockedKeys += s.BlockedKeys
@@ -86,8 +86,8 @@ func printSegment(w io.Writer, c overview.Consumer, s overview.Segment, now time
 		if c.Reason != registry.NeedsNewerCode {
 			c.Reason = "no worker is running"
 		}
-		c.Reason += fmt.Sprintf(" since %s (%s)", s.NoWorkerSince.Format(time.RFC3339), ago(s.NoWorkerSince, now))
-	case s.Owner != "": // another segment lacks its worker
+		c.Reason += fmt.Sprintf(" since %s (%s)", s.NoWorkerSince.Format(time.RFC3339), formatAge(s.NoWorkerSince, now))
+	case s.Owner != "": // this segment has a worker, and another one does not
 		c.State = overview.Running
 	}
 	lag, oldest := fmt.Sprint(s.Lag.Count), "-"
@@ -97,7 +97,7 @@ func printSegment(w io.Writer, c overview.Consumer, s overview.Segment, now time
 		lag = "~" + lag
 	}
 	if s.Lag.Count > 0 {
-		oldest = span(s.Lag.Age)
+		oldest = formatDuration(s.Lag.Age)
 	}
-	printf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%d\t%s\t%s\n", c.Kind, c.State, s.Checkpoint, lag, oldest, c.CatchUp, s.BlockedKeys, orNone(s.Owner), c.Reason)
+	printf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%d\t%s\t%s\n", c.Kind, c.State, s.Checkpoint, lag, oldest, c.CatchUp, s.BlockedKeys, orDash(s.Owner), c.Reason)
 }

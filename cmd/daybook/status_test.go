@@ -31,8 +31,7 @@ func balances(name string, inline bool) projection.View[string, balance] {
 	}
 }
 
-// consumerRow returns a consumer's row of the table that status prints, by the names of its columns. Columns end where
-// the next one's name begins.
+// consumerRow runs status and returns a consumer's row by column name. A column ends where the next heading begins.
 func consumerRow(t *testing.T, url, name string, flags ...string) map[string]string {
 	t.Helper()
 	out, err := run(t, append([]string{"status", "--database", url}, flags...)...)
@@ -94,7 +93,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 		tokens = append(tokens, result.Token)
 	}
 	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"VERSION": "3", "KIND": "projection", "STATE": "no worker",
-		"APPLIED": "0", "LAG": "10", "OWNER": "-"})
+		"CHECKPOINT": "0", "LAG": "10", "OWNER": "-"})
 
 	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, followed)
 	if err != nil {
@@ -104,39 +103,39 @@ func TestStatusShowsConsumers(t *testing.T) {
 		t.Fatal(err)
 	}
 	row := consumerRow(t, url, "balances")
-	wantRow(t, row, map[string]string{"STATE": "no worker", "APPLIED": "6", "LAG": "4", "OWNER": "-"})
+	wantRow(t, row, map[string]string{"STATE": "no worker", "CHECKPOINT": "6", "LAG": "4", "OWNER": "-"})
 	if !strings.HasSuffix(row["OLDEST"], "s") {
 		t.Errorf("OLDEST is %q, want the age of the event at position 7", row["OLDEST"])
 	}
-	// An inline projection is part of every append: there is nothing that it could be behind.
+	// An inline projection is updated in every append, so it never lags.
 	wantRow(t, consumerRow(t, url, "limits"), map[string]string{"VERSION": "3", "KIND": "inline", "STATE": "running",
-		"APPLIED": "10", "LAG": "0", "OLDEST": "-", "OWNER": "-", "REASON": ""})
+		"CHECKPOINT": "10", "LAG": "0", "OLDEST": "-", "OWNER": "-", "REASON": ""})
 
 	const pause = `UPDATE daybook.consumers SET state = 'paused', reason = $2, since = clock_timestamp() WHERE consumer = $1`
 	livetest.Exec(t, pool, pause, "balances", "the disk is being changed")
-	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"STATE": "paused", "APPLIED": "6", "LAG": "4",
+	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"STATE": "paused", "CHECKPOINT": "6", "LAG": "4",
 		"REASON": "the disk is being changed"})
 
-	// Who works on it now.
+	// OWNER names the worker that holds the lease.
 	const own = `UPDATE daybook.segments SET owner = 'host-1', expires_at = clock_timestamp() + interval '1 hour' WHERE consumer = $1`
 	if tag, err := pool.Exec(ctx, own, "balances"); err != nil || tag.RowsAffected() != 1 {
-		t.Fatalf("%v, %v", tag, err)
+		t.Fatalf("got %v, %v; want one updated segment", tag, err)
 	}
 	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"OWNER": "host-1"})
 }
 
 // Blocked keys are counted per consumer and per segment, and reported as a problem.
-func TestStatusShowsWhatIsSetAside(t *testing.T) {
+func TestStatusCountsBlockedKeys(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	f := letters(t, "x", "x", "x")
+	f := newDeadLetterFixture(t, "x", "x", "x")
 	f.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('quiet', 1, 'projection')`)
 	f.exec(`INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition) VALUES ('quiet', 1, 0, 0, 63), ('orders', 1, 1, 32, 63)`)
 	f.exec(`UPDATE daybook.segments SET last_partition = 31 WHERE consumer = 'orders' AND segment = 0`)
 	f.exec(`UPDATE daybook.parked SET partition = CASE sequence WHEN 'order-1' THEN 31 ELSE 32 END`)
 	out, err := run(t, "status", "--database", f.url)
 	if err != nil || !strings.Contains(out, "WARNING: Projection orders v1 has 3 dead letters.\n") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("got %v, want a warning of 3 dead letters:\n%s", err, out)
 	}
 	wantRow(t, consumerRow(t, f.url, "quiet"), map[string]string{"BLOCKED": "0"})
 	wantRow(t, consumerRow(t, f.url, "orders"), map[string]string{"BLOCKED": "3"})
@@ -145,7 +144,7 @@ func TestStatusShowsWhatIsSetAside(t *testing.T) {
 	wantRow(t, consumerRow(t, f.url, "orders", "--segments"), map[string]string{"SEGMENT": "1", "BLOCKED": "2"})
 	f.exec(`DELETE FROM daybook.parked`)
 	if out, err := run(t, "status", "--database", f.url); err != nil || strings.Contains(out, "dead letter") {
-		t.Errorf("with nothing: %v\n%s", err, out)
+		t.Errorf("got %v, want no mention of dead letters:\n%s", err, out)
 	}
 }
 
@@ -164,22 +163,22 @@ func TestStatusEstimatesTheTimeLeft(t *testing.T) {
 		livetest.Check(t, err)
 		var out strings.Builder
 		livetest.Check(t, printConsumers(&out, r, false))
-		wantIn(t, out.String(), "LAG     OLDEST  CATCH-UP", "~36000  1m      3m")
+		wantContains(t, out.String(), "LAG     OLDEST  CATCH-UP", "~36000  1m      3m")
 	})
 	pool := postgrestest.New(t)
 	url := pool.Config().ConnString()
 	if text, err := run(t, "status", "--database", url, "--over", "1ms"); err != nil || !strings.Contains(text, "consumers   none") {
-		t.Errorf("%s, %v", text, err)
+		t.Errorf("got %q, %v; want a status without consumers", text, err)
 	}
 	if _, err := run(t, "status", "--database", url, "--over=-1s"); err == nil || !strings.Contains(err.Error(), "--over") {
-		t.Errorf("%v", err)
+		t.Errorf("negative --over: got %v, want an error that names the flag", err)
 	}
 }
 
 func TestStatusFailOn(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	f := letters(t, "x")
+	f := newDeadLetterFixture(t, "x")
 	want := func(first string, codes map[string]int) {
 		t.Helper()
 		for flag, code := range codes {
@@ -199,7 +198,7 @@ func TestStatusFailOn(t *testing.T) {
 
 func TestStatusNamesAShadowByItsVersion(t *testing.T) {
 	t.Parallel()
-	f := letters(t)
+	f := newDeadLetterFixture(t)
 	f.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('balances', -3, 'projection')`)
 	wantRow(t, consumerRow(t, f.url, "balances"), map[string]string{"VERSION": "3 (shadow)"})
 }

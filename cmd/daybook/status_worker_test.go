@@ -14,7 +14,7 @@ import (
 func TestStatusReportsMissingWorkers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	f := letters(t)
+	f := newDeadLetterFixture(t)
 	for _, kind := range []string{"projection", "relay", "inbox", "saga", "dispatcher"} {
 		f.exec(`UPDATE daybook.consumers SET kind = $1, since = '2020-01-01T00:00:00Z'`, kind)
 		for _, c := range []struct{ segment, state, reason string }{
@@ -26,7 +26,7 @@ func TestStatusReportsMissingWorkers(t *testing.T) {
 			f.exec(`UPDATE daybook.segments SET ` + c.segment)
 			row := consumerRow(t, f.url, "orders")
 			if reason, _, _ := strings.Cut(row["REASON"], " ("); row["STATE"] != c.state || reason != c.reason || (row["LAG"] == "-") != (c.state == "no worker" || kind == "inbox") {
-				t.Errorf("%s with %s: %q", kind, c.segment, row)
+				t.Errorf("%s with %s: wrong state, reason or lag in %q", kind, c.segment, row)
 			}
 		}
 	}
@@ -34,7 +34,7 @@ func TestStatusReportsMissingWorkers(t *testing.T) {
 
 func TestStatusKnowsWhenAnIdleWorkerShutDown(t *testing.T) {
 	t.Parallel()
-	f, view := letters(t), balances("balances", false)
+	f, view := newDeadLetterFixture(t), balances("balances", false)
 	if err := projection.Install(t.Context(), f.pool, view); err != nil {
 		t.Fatal(err)
 	}

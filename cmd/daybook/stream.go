@@ -23,7 +23,8 @@ const (
 	maxBrowseLimit = 10_000
 )
 
-// withReader needs only the SELECT privilege, so it also works on a standby or a restored copy.
+// withReader validates limit and calls f with a reader of the log. The reader needs only the SELECT privilege, so it
+// also works on a standby or a restored copy.
 func (s *settings) withReader(ctx context.Context, limit int, f func(browse.Reader) error) error {
 	if limit < 1 || limit > maxBrowseLimit {
 		return fmt.Errorf("--limit %d: give a number from 1 to %d", limit, maxBrowseLimit)
@@ -63,7 +64,7 @@ func streamListCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
 		Short:   "List streams with their last event",
-		Long:    "Lists streams in the byte order of their IDs. Filters are case-sensitive.",
+		Long:    "List streams in the byte order of their IDs. Filters are case-sensitive.",
 		Example: "  daybook stream list --category order\n  daybook stream list --prefix order-8 -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -74,9 +75,9 @@ func streamListCommand(s *settings) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&filter.Category, "category", "", "only streams of this `CATEGORY`")
-	cmd.Flags().StringVar(&filter.Prefix, "prefix", "", "only IDs that start with `TEXT`; with --category, keys")
-	p.flags(cmd, "maximum number of streams")
-	s.outputFlag(cmd)
+	cmd.Flags().StringVar(&filter.Prefix, "prefix", "", "only IDs that start with `TEXT`; with --category, only keys that do")
+	p.addFlags(cmd, "maximum number of streams")
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
@@ -107,7 +108,7 @@ func streamShowCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show STREAM",
 		Short: "Show a stream's events, payloads and metadata",
-		Long: `Shows the events of a stream as they are stored, oldest first. Upcasters do not run.
+		Long: `Show the events of a stream as they are stored, oldest first. Upcasters do not run.
 A schema version above 1 follows the type: order.paid (schema 2).
 
 Payloads print as JSON. Personal fields print as "[encrypted]". Bytes print as a string if they are
@@ -135,7 +136,7 @@ A page ends at --limit events or 4 MiB. The exit code is 2 if the stream has no 
 	}
 	cmd.Flags().Int64Var(&after, "after", 0, "start after this `VERSION`")
 	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of events")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
@@ -159,7 +160,7 @@ func printStream(out io.Writer, s streamEvents, _ time.Time) error {
 	return err
 }
 
-// typeLabel is the event's type, with its schema version if that is above 1.
+// typeLabel returns the event's type, with its schema version if that is above 1.
 func typeLabel(e browse.Event) string {
 	if e.SchemaVersion > 1 {
 		return fmt.Sprintf("%s (schema %d)", e.Type, e.SchemaVersion)

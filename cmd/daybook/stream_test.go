@@ -77,7 +77,7 @@ func TestTextOutputMarksSchemaVersionsAboveOne(t *testing.T) {
 	for _, args := range []string{"stream show order-1", "tail --follow=false --after 0", "trace request"} {
 		out, err := run(t, append(strings.Fields(args), "--database="+postgrestest.URL(pool))...)
 		if err != nil || strings.Count(out, "order.paid") != 2 || strings.Count(out, "schema") != 1 || !strings.Contains(out, "order.paid (schema 2)") {
-			t.Errorf("%s: %v\n%s", args, err, out)
+			t.Errorf("%s: got %v, want only the second event marked with its schema version:\n%s", args, err, out)
 		}
 	}
 }
@@ -89,7 +89,7 @@ func TestEventsCannotControlTheTerminal(t *testing.T) {
 		for _, format := range []string{"text", "json"} {
 			out, err := run(t, append(args, database, "-o", format)...)
 			livetest.Check(t, err)
-			wantInert(t, args[0], out)
+			wantSanitized(t, args[0], out)
 		}
 	}
 }
@@ -110,12 +110,12 @@ func TestTailPrintsJSONLinesUntilInterrupted(t *testing.T) {
 	database := storeWithEvents(t, "812", controlText)
 	ctx, cancel := context.WithCancel(t.Context())
 	out := &interruptingWriter{cancel: cancel}
-	cmd := command(&settings{out: out, errOut: io.Discard})
+	cmd := rootCommand(&settings{out: out, errOut: io.Discard})
 	cmd.SetArgs([]string{"tail", "-n", "1", "-o", "json", database})
 	livetest.Check(t, cmd.ExecuteContext(ctx))
 	var e browse.Event
 	if err := json.Unmarshal([]byte(out.text), &e); err != nil || e.Version != 3 || e.Actor != controlText || strings.Count(out.text, "\n") != 1 {
-		t.Errorf("%v: %s", err, out.text)
+		t.Errorf("got %v and %s, want the last event as one JSON line", err, out.text)
 	}
 }
 
@@ -123,14 +123,14 @@ func TestVersionNeedsNoDatabase(t *testing.T) {
 	for format, want := range map[string]string{"text": "daybook ", "json": `"version": "`} {
 		out, err := run(t, "version", "-o", format)
 		livetest.Check(t, err)
-		wantIn(t, out, want, runtime.Version())
+		wantContains(t, out, want, runtime.Version())
 	}
 }
 
 func TestDeadLetterPayloadPrintsAsJSON(t *testing.T) {
 	t.Parallel()
-	f := letters(t, "\x81\xa5Cents\x05")
+	f := newDeadLetterFixture(t, "\x81\xa5Cents\x05")
 	f.exec(`UPDATE daybook.letters SET content_type = 'application/msgpack'`)
-	wantIn(t, f.run("show", f.ids[0].String()), `"Cents": 5`)
-	wantIn(t, f.run("show", f.ids[0].String(), "--json"), `"Cents": 5`, `"data": "gaVDZW50cwU="`)
+	wantContains(t, f.run("show", f.ids[0].String()), `"Cents": 5`)
+	wantContains(t, f.run("show", f.ids[0].String(), "--json"), `"Cents": 5`, `"data": "gaVDZW50cwU="`)
 }

@@ -18,7 +18,7 @@ func tailCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "tail",
 		Short: "Print the newest events and wait for more",
-		Long: `Prints the newest events, then each new event until you press Ctrl-C.
+		Long: `Print the newest events, then each new event until you press Ctrl-C.
 
 Each line has the position, time, stream, version, type and the start of the payload.
 With -o json, each line is one complete event. Personal fields print as "[encrypted]".
@@ -58,7 +58,7 @@ the position to resume after.
 	cmd.Flags().Int64Var(&after, "after", 0, "start after this `POSITION` instead")
 	cmd.Flags().BoolVarP(&query.Follow, "follow", "f", true, "wait for new events")
 	cmd.MarkFlagsMutuallyExclusive("last", "after")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
@@ -87,6 +87,6 @@ func (s *settings) printEventLine(e browse.Event) error {
 		}
 		return err
 	}
-	_, err := printf(s.out, "%s  %s  %s v%d  %s  %s\n", e.Position, e.RecordedAt.Format(eventTime), e.Stream, e.Version, typeLabel(e), clean(string(e.Payload), 200))
+	_, err := printf(s.out, "%s  %s  %s v%d  %s  %s\n", e.Position, e.RecordedAt.Format(eventTime), e.Stream, e.Version, typeLabel(e), sanitize(string(e.Payload), 200))
 	return err
 }

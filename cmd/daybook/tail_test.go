@@ -24,7 +24,7 @@ func TestTailHintsAtAFilterWithoutMatches(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var out strings.Builder
 		errOut := &interruptingWriter{cancel: cancel}
-		cmd := command(&settings{out: &out, errOut: errOut})
+		cmd := rootCommand(&settings{out: &out, errOut: errOut})
 		cmd.SetArgs(append(strings.Fields("tail "+args), database))
 		livetest.Check(t, cmd.ExecuteContext(ctx))
 		if strings.Count(errOut.text, "Check the spelling") != hints || hints > 0 && out.Len() > 0 {

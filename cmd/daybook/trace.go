@@ -17,7 +17,7 @@ func traceCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "trace CORRELATION",
 		Short: "Show the events and commands of one request as a tree",
-		Long: `Shows the sagas, events and asynchronous commands of a correlation ID, each below its cause.
+		Long: `Show the sagas, events and asynchronous commands of a correlation ID, each below its cause.
 "daybook stream show" prints correlation IDs. For an event without one, give the event's ID.
 A saga is listed if it sent one of the commands or has the key of one of the streams.
 
@@ -44,7 +44,7 @@ The exit code is 2 if nothing in the whole log has the ID.`,
 	cmd.Flags().Int64Var(&query.From, "from", 0, "first `POSITION` to search")
 	cmd.Flags().Int64Var(&query.Scan, "scan", 2_000_000, "positions to search without the index")
 	cmd.Flags().IntVar(&query.Limit, "limit", 500, "maximum number of events, and of commands")
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
 
@@ -59,7 +59,7 @@ func printTrace(out io.Writer, t browse.Trace, _ time.Time) error {
 	for _, n := range t.Nodes {
 		name, source, detail := n.Type, "to "+n.Target, "-"
 		if e := n.Event; e != nil {
-			name, source, detail = typeLabel(*e), fmt.Sprintf("%s v%d", e.Stream, e.Version), clean(string(e.Payload), 60)
+			name, source, detail = typeLabel(*e), fmt.Sprintf("%s v%d", e.Stream, e.Version), sanitize(string(e.Payload), 60)
 		} else if s := n.Step; s != nil {
 			source, detail = withDetail(s.Saga, s.Label()), withDetail(s.State, cmp.Or(s.Reason, n.Note))
 		}
@@ -78,5 +78,5 @@ func printTrace(out io.Writer, t browse.Trace, _ time.Time) error {
 }
 
 func withDetail(text, detail string) string {
-	return strings.TrimSuffix(text+": "+clean(detail, 200), ": ")
+	return strings.TrimSuffix(text+": "+sanitize(detail, 200), ": ")
 }

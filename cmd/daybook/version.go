@@ -24,14 +24,14 @@ func readBuildVersion() buildVersion {
 	return v
 }
 
-// String is the output of version and --version.
+// String returns the output of version and --version.
 func (v buildVersion) String() string { return "daybook " + v.Version + " " + v.Go + " " + v.Platform }
 
 func versionCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "version",
 		Short:   "Print the version of this program",
-		Long:    "Prints the Daybook version, the Go version and the platform. It needs no database.\n\"daybook status\" shows the version of a store's schema.",
+		Long:    "Print the Daybook version, the Go version and the platform. It needs no database.\n\"daybook status\" shows the version of a store's schema.",
 		Example: "  daybook version -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
@@ -41,6 +41,6 @@ func versionCommand(s *settings) *cobra.Command {
 			})
 		},
 	}
-	s.outputFlag(cmd)
+	s.addOutputFlag(cmd)
 	return cmd
 }
