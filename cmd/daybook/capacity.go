@@ -127,18 +127,6 @@ func drainSeconds(backlog int64, capacity, arrivals *big.Rat) (*int64, error) {
 	return new(max(1, int64(math.Ceil(e.ETA.Round(10*time.Microsecond).Seconds())))), nil // Round removes the error of the division
 }
 
-// formatNumber formats n with thousands separators, or with three significant digits below 100.
-func formatNumber[N int64 | float64](n N) string {
-	if n < 100 {
-		return fmt.Sprintf("%.3g", float64(n))
-	}
-	text := fmt.Sprintf("%.0f", float64(n))
-	for i := len(text) - 3; i > 0; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
-}
-
 func formatSeconds(seconds int64) string {
 	const hour, day = 3600, 86400
 	switch {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -16,25 +15,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
-
-// formatAge returns the time since t, such as "3h", or "in 3h" if t is in the future. A zero t gives "-".
-func formatAge(t, now time.Time) string {
-	if t.IsZero() {
-		return "-"
-	}
-	switch d := now.Sub(t); {
-	case d < 0:
-		return "in " + formatDuration(-d)
-	default:
-		return formatDuration(d)
-	}
-}
-
-func formatDuration(d time.Duration) string { return overview.Span(d) }
 
 func printDeadLetters(out io.Writer, page deadletter.Page, now time.Time) error {
 	if len(page.Letters) == 0 && page.Next == "" {
@@ -74,18 +57,6 @@ func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error 
 	}
 	_, err := printLine(out, "+: counting stopped at this number")
 	return err
-}
-
-// formatCount formats n. If counting stopped at n, it marks n as a lower bound: "10,000+".
-func formatCount(n int64, more bool) string {
-	text := fmt.Sprint(n)
-	if !more {
-		return text
-	}
-	for i := len(text) - 3; i > 0; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text + "+"
 }
 
 func printBlockedKeys(out io.Writer, status []deadletter.ConsumerStatus, now time.Time) error {
@@ -166,16 +137,6 @@ func printDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 	}
 	return printPayload(out, m.Data)
 }
-
-// labelFirst returns text as the label of the first row of a list, and "" for the other rows.
-func labelFirst(i int, text string) string {
-	if i > 0 {
-		return ""
-	}
-	return text
-}
-
-func orDash(text string) string { return cmp.Or(text, "-") }
 
 // metadataFields returns the name and value of each field that is set. The headers come last, sorted by name.
 func metadataFields(m eventstore.Metadata) [][2]string {

@@ -1,37 +1,82 @@
 package main
 
 import (
-	"errors"
-	"strings"
+	"cmp"
+	"fmt"
+	"time"
 
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/ops/overview"
 )
 
-// addOutputFlag adds -o and its alias --json to a command. Both set s.json, which printResult reads.
-func (s *settings) addOutputFlag(cmd *cobra.Command) { s.addOutputFlagTo(cmd.Flags()) }
-
-func (s *settings) addOutputFlagTo(flags *pflag.FlagSet) {
-	flags.VarP((*outputFormat)(&s.json), "output", "o", "output format: text or json")
-	flags.BoolVar(&s.json, "json", false, "same as -o json")
+// formatAge returns the time since t, such as "3h", or "in 3h" if t is in the future. A zero t gives "-".
+func formatAge(t, now time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	switch d := now.Sub(t); {
+	case d < 0:
+		return "in " + formatDuration(-d)
+	default:
+		return formatDuration(d)
+	}
 }
 
-// outputFormat is the value of -o. It is true for JSON.
-type outputFormat bool
+func formatDuration(d time.Duration) string { return overview.Span(d) }
 
-func (*outputFormat) Type() string { return "FORMAT" }
-
-func (f *outputFormat) String() string {
-	if *f {
-		return "json"
+func formatDue(t, now time.Time) string {
+	if t.After(now) {
+		return "in " + formatDuration(t.Sub(now))
 	}
-	return "text"
+	return formatDuration(now.Sub(t)) + " ago"
 }
 
-func (f *outputFormat) Set(value string) error {
-	if value = strings.ToLower(value); value != "json" && value != "text" {
-		return errors.New("use text or json")
+// formatNumber formats n with thousands separators, or with three significant digits below 100.
+func formatNumber[N int64 | float64](n N) string {
+	if n < 100 {
+		return fmt.Sprintf("%.3g", float64(n))
 	}
-	*f = value == "json"
-	return nil
+	text := fmt.Sprintf("%.0f", float64(n))
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+// formatCount formats n. If counting stopped at n, it marks n as a lower bound: "10,000+".
+func formatCount(n int64, more bool) string {
+	text := fmt.Sprint(n)
+	if !more {
+		return text
+	}
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text + "+"
+}
+
+// pluralize returns a count with its noun, such as "1 event" or "2 events".
+func pluralize[N int | int64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+func orDash(text string) string { return cmp.Or(text, "-") }
+
+func idOrDash(id uuid.UUID) string {
+	if id == uuid.Nil {
+		return "-"
+	}
+	return id.String()
+}
+
+// labelFirst returns text as the label of the first row of a list, and "" for the other rows.
+func labelFirst(i int, text string) string {
+	if i > 0 {
+		return ""
+	}
+	return text
 }

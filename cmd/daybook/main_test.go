@@ -1,11 +1,8 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"path/filepath"
 	"strconv"
@@ -21,33 +18,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
-
-func run(t *testing.T, args ...string) (string, error) {
-	t.Helper()
-	return runWithDevServer(t, "", args...)
-}
-
-// runWithDevServer runs a command with devURL as the development server. If devURL is empty, looking for that server
-// fails the test.
-func runWithDevServer(t *testing.T, devURL string, args ...string) (string, error) {
-	t.Helper()
-	var out, errOut bytes.Buffer
-	cmd := rootCommand(&settings{out: &out, errOut: &errOut, findDevServer: func(context.Context, io.Writer) (string, func(), error) {
-		if devURL == "" {
-			t.Errorf("%v looked for the development server", args)
-			return "", nil, errors.New("no development server")
-		}
-		return devURL, func() {}, nil
-	}})
-	cmd.SetArgs(args)
-	err := cmd.ExecuteContext(context.Background())
-	return out.String(), err
-}
-
-func lastLine(text string) string {
-	lines := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
-	return lines[len(lines)-1]
-}
 
 // newestVersion returns the current schema version, which is the number of migration files.
 func newestVersion(t *testing.T) string {

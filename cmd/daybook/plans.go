@@ -1,12 +1,10 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -86,36 +84,3 @@ func plansCommand[API, P any](s *settings, cmd *cobra.Command, ownerFlag, waitUs
 	}
 	return cmd
 }
-
-// confirm asks before more than one item is changed, and refuses without a terminal. It returns the number of items
-// that the user agreed to, or 0 if there was no need to ask.
-func (s *settings) confirm(ctx context.Context, act actionFlags, verb string, n int, item, selection string) (int, error) {
-	if n <= 1 || act.yes {
-		return 0, nil
-	}
-	return n, s.askYesNo(ctx, strings.ToUpper(verb[:1])+verb[1:]+" "+selection, pluralize(n, item)+" are selected", verb+" them all")
-}
-
-// askYesNo returns nil if the operator answers yes. Without a terminal it returns an error that gives the reason for
-// asking and the effect of --yes.
-func (s *settings) askYesNo(ctx context.Context, question, reason, effect string) error {
-	if s.interactive == nil || !s.interactive() {
-		return &exitError{exitRefused, fmt.Errorf("%s, and there is no terminal to ask: give --yes to %s", reason, effect)}
-	}
-	printf(s.errOut, "%s? [y/N] ", question)
-	answer := make(chan string, 1)
-	go func() { // a read from a terminal cannot be cancelled
-		text, _ := bufio.NewReader(s.in).ReadString('\n') // end of input means no
-		answer <- strings.ToLower(strings.TrimSpace(text))
-	}()
-	select {
-	case <-ctx.Done():
-	case text := <-answer:
-		if text == "y" || text == "yes" {
-			return nil
-		}
-	}
-	return &exitError{exitRefused, errNotConfirmed}
-}
-
-var errNotConfirmed = errors.New("not confirmed, nothing was changed: answer y, or give --yes")

@@ -196,3 +196,16 @@ func describeKnownSagas(names []string) string {
 	}
 	return "known sagas: " + sanitize(strings.Join(names, ", "), maxTextLength)
 }
+
+// These paragraphs end the help of the saga commands that read instances, and of those that change them.
+const (
+	sagaReadHelp   = "\n\nExit codes: 0 done, 1 failed, 2 not found."
+	sagaActionHelp = `
+
+Name instances by key, or select them with --all-stuck, --reason-is or --state.
+More than one needs confirmation. The command stores a plan, which the
+application's workers run. An instance that refuses the action stays unchanged.
+
+Exit codes: 0 done, 1 failed, 2 refused or nothing selected. With --wait: 3 the
+plan was cancelled or an instance refused, 130 the wait was interrupted.`
+)

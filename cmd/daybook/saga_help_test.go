@@ -71,28 +71,6 @@ func TestHelpOfSagaCommands(t *testing.T) {
 	}
 }
 
-// shellWords splits a line into words as a shell does, with single and double quotes.
-func shellWords(line string) (all []string) {
-	quote := rune(0)
-	word := ""
-	for _, r := range line + " " {
-		switch {
-		case r == quote:
-			quote = 0
-		case quote == 0 && (r == '"' || r == '\''):
-			quote = r
-		case r == ' ' && quote == 0:
-			if word != "" {
-				all = append(all, word)
-			}
-			word = ""
-		default:
-			word += string(r)
-		}
-	}
-	return all
-}
-
 // A usage error names the mistake, suggests a correction if there is one, and points to the help.
 func TestSagaUsageErrors(t *testing.T) {
 	t.Parallel()

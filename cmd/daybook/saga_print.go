@@ -70,13 +70,6 @@ func printExplanation(out io.Writer, e admin.Explanation, _ time.Time) error {
 	return w.Flush()
 }
 
-func formatDue(t, now time.Time) string {
-	if t.After(now) {
-		return "in " + formatDuration(t.Sub(now))
-	}
-	return formatDuration(now.Sub(t)) + " ago"
-}
-
 func stepNames(steps []admin.StepInfo) string {
 	var names []string
 	for _, s := range steps {

@@ -30,3 +30,13 @@ func TestWithdrawSagaVersion(t *testing.T) {
 	livetest.Exec(t, d.pool, "UPDATE daybook.saga_names SET newest_since = newest_since - interval '1 minute'") // skips the grace period for newer processes
 	d.until("1", "the saga completes", isCompleted)
 }
+
+func TestRetireSaga(t *testing.T) {
+	t.Parallel()
+	d := newParcelFixture(t)
+	livetest.Check(t, saga.Install(t.Context(), d.pool, deliveriesVersion(1)))
+	d.wantError(1, "--reason is missing", "retire", "delivery")
+	d.wantError(exitRefused, `no saga "none" is installed`, "retire", "none", "--reason", "x")
+	wantContains(t, d.run("retire", "delivery", "--reason", "removed", "--actor", "ann"), "delivery is retired")
+	wantContains(t, livetest.QueryValue[string](t, d.pool, "SELECT reason FROM daybook.consumers WHERE consumer = 'saga-delivery'"), "retired by ann: removed")
+}

@@ -5,22 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-)
-
-// These paragraphs end the help of the saga commands that read instances, and of those that change them.
-const (
-	sagaReadHelp   = "\n\nExit codes: 0 done, 1 failed, 2 not found."
-	sagaActionHelp = `
-
-Name instances by key, or select them with --all-stuck, --reason-is or --state.
-More than one needs confirmation. The command stores a plan, which the
-application's workers run. An instance that refuses the action stays unchanged.
-
-Exit codes: 0 done, 1 failed, 2 refused or nothing selected. With --wait: 3 the
-plan was cancelled or an instance refused, 130 the wait was interrupted.`
 )
 
 // helpHint returns the pointer to the help that ends a usage error.
@@ -112,4 +101,37 @@ func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("%s; did you mean %s? %s", text, strings.Join(similar, " or "), helpHint(cmd))
 	}
 	return fmt.Errorf("%s; %s", text, helpHint(cmd))
+}
+
+// rejectEmptyFilters rejects a filter flag whose value is empty. A script with an unset variable would otherwise select
+// everything.
+func rejectEmptyFilters(cmd *cobra.Command) error {
+	for _, name := range []string{"consumer", "group", "since", "until", "topic", "sequence", "type", "kind", "state", "reason-is", "step"} {
+		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == "" {
+			return fmt.Errorf("--%s is empty: give it a value, or leave it out", name)
+		}
+	}
+	return nil
+}
+
+func parseTime(flag, text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if ago, err := time.ParseDuration(text); err == nil && ago >= 0 {
+		return now.Add(-ago), nil
+	}
+	t, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return t, fmt.Errorf("%s %q: give a time like 2006-01-02T15:04:05Z, or an age like 2h30m", flag, text)
+	}
+	return t, nil
+}
+
+func parseID(kind, text string) (uuid.UUID, error) {
+	id, err := uuid.Parse(text)
+	if err != nil {
+		return id, fmt.Errorf("%q is not a %s ID, such as 0190f5fe-7c00-7a00-8000-000000000000", text, kind)
+	}
+	return id, nil
 }
