@@ -17,6 +17,8 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
+const reasonMissing = "--reason is missing: give a reason for the audit record"
+
 // actionFlags holds the flags of commands that change something.
 type actionFlags struct {
 	actor, reason string

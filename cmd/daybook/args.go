@@ -17,31 +17,31 @@ func helpHint(cmd *cobra.Command) string { return fmt.Sprintf("see `%s --help`",
 
 // explainFlagError adds a pointer to the help to a flag error. For an unknown flag it also suggests similar ones.
 func explainFlagError(cmd *cobra.Command, err error) error {
-	var unknown *pflag.NotExistError
-	if !errors.As(err, &unknown) {
-		return fmt.Errorf("%w; %s", err, helpHint(cmd))
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		if similar := similarFlags(cmd, unknown.GetSpecifiedName()); len(similar) > 0 {
+			return fmt.Errorf("%w; did you mean %s? %s", err, strings.Join(similar, " or "), helpHint(cmd))
+		}
 	}
-	name := unknown.GetSpecifiedName()
-	var similar []string
+	return fmt.Errorf("%w; %s", err, helpHint(cmd))
+}
+
+// similarFlags returns the flags of cmd that are closest to name, within two edits. A prefix counts as one edit.
+func similarFlags(cmd *cobra.Command, name string) (similar []string) {
 	minDistance := 2
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		d := editDistance(name, f.Name)
 		if strings.HasPrefix(f.Name, name) {
 			d = 1
 		}
-		switch {
-		case f.Hidden || len(name) < 2 || d > minDistance:
-		case d < minDistance:
-			similar, minDistance = nil, d
-			fallthrough
-		default:
-			similar = append(similar, "--"+f.Name)
+		if f.Hidden || len(name) < 2 || d > minDistance {
+			return
 		}
+		if d < minDistance {
+			similar, minDistance = nil, d
+		}
+		similar = append(similar, "--"+f.Name)
 	})
-	if len(similar) > 0 {
-		return fmt.Errorf("%w; did you mean %s? %s", err, strings.Join(similar, " or "), helpHint(cmd))
-	}
-	return fmt.Errorf("%w; %s", err, helpHint(cmd))
+	return similar
 }
 
 // editDistance returns the Levenshtein distance between a and b, in bytes.

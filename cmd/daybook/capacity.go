@@ -21,7 +21,7 @@ func capacityCommand(s *settings) *cobra.Command {
 		Long:    "Estimates capacity from the figures that you give. It needs no database.",
 		Example: examples("plan workers --rate 2000 --duration 150ms --slots 20", "plan storage --rate 20000 --bytes 1000 --days 7"),
 		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		RunE:    showHelp,
 	}
 	cmd.AddCommand(planWorkersCommand(s), planStorageCommand(s))
 	return cmd

@@ -28,7 +28,7 @@ Exit codes: 0 done, 1 failed, 2 refused or nothing selected, 3 the awaited plan
 was stopped, was cancelled or had failures, 130 the wait was interrupted.`,
 		Example: examples(`deadletter groups`, `deadletter redrive --consumer invoices --wait`),
 		Args:    rejectUnknownCommand,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // cobra validates Args only if the command can run
+		RunE:    showHelp,
 	}
 	cmd.AddCommand(deadLetterListCommand(s), deadLetterGroupsCommand(s), deadLetterShowCommand(s), redriveCommand(s), discardCommand(s), undoDiscardCommand(s),
 		redrivePlansCommand(s), cancelRedriveCommand(s), deadLetterStatusCommand(s))

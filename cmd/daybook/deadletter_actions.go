@@ -155,7 +155,7 @@ the next message of each partition key. The events stay in the log.`,
 				return err
 			}
 			if act.reason == "" && !act.dryRun {
-				return errors.New("--reason is missing: give a reason for the audit record")
+				return errors.New(reasonMissing)
 			}
 			return s.withDeadLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
 				expect, done, err := s.previewDeadLetters(cmd.Context(), letters, "discard", selection, act)

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -72,10 +71,7 @@ func printBlockedKeys(out io.Writer, status []deadletter.ConsumerStatus, now tim
 }
 
 func printDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	line := func(name, format string, args ...any) {
-		printf(w, "%s\t%s\n", name, sanitize(fmt.Sprintf(format, args...), maxTextLength))
-	}
+	w, line := newFieldList(out)
 	when := func(t time.Time) string { return t.Format(time.RFC3339) + " (" + formatAge(t, now) + ")" }
 	line("dead letter", "%s", d.ID)
 	line("consumer", "%s v%d", d.Consumer, d.Version)
@@ -94,10 +90,9 @@ func printDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 		line("closed", "%s by %s", when(d.ClosedAt), orDash(d.ClosedBy))
 		line("reason", "%s", orDash(d.Reason))
 	}
-	switch q := d.Waiting; {
-	case q == nil:
+	if q := d.Waiting; q == nil {
 		line("blocked", "no")
-	default:
+	} else {
 		line("blocked", "%s, %d queued, positions %s to %s, since %s", q.State, q.Queued, q.First, q.Last, when(q.Since))
 		if !q.DueAt.IsZero() {
 			line("next attempt", "%s", when(q.DueAt))

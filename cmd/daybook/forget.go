@@ -117,7 +117,7 @@ func erasureCommand(s *settings) *cobra.Command {
 brings destroyed keys back. Keep an export apart from your backups, and import
 it after a restore.`,
 		Example: examples(`erasure list`),
-		Args:    rejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Args:    rejectUnknownCommand, RunE: showHelp,
 	}
 	list := &cobra.Command{
 		Use:   "list",

@@ -12,24 +12,21 @@ import (
 
 // formatAge returns the time since t, such as "3h", or "in 3h" if t is in the future. A zero t gives "-".
 func formatAge(t, now time.Time) string {
-	if t.IsZero() {
+	switch {
+	case t.IsZero():
 		return "-"
+	case t.After(now):
+		return "in " + overview.Span(t.Sub(now))
 	}
-	switch d := now.Sub(t); {
-	case d < 0:
-		return "in " + formatDuration(-d)
-	default:
-		return formatDuration(d)
-	}
+	return overview.Span(now.Sub(t))
 }
 
-func formatDuration(d time.Duration) string { return overview.Span(d) }
-
+// formatDue returns a due time relative to now, such as "in 9m" or "9m ago".
 func formatDue(t, now time.Time) string {
 	if t.After(now) {
-		return "in " + formatDuration(t.Sub(now))
+		return "in " + overview.Span(t.Sub(now))
 	}
-	return formatDuration(now.Sub(t)) + " ago"
+	return overview.Span(now.Sub(t)) + " ago"
 }
 
 // formatNumber formats n with thousands separators, or with three significant digits below 100.
@@ -46,14 +43,10 @@ func formatNumber[N int64 | float64](n N) string {
 
 // formatCount formats n. If counting stopped at n, it marks n as a lower bound: "10,000+".
 func formatCount(n int64, more bool) string {
-	text := fmt.Sprint(n)
-	if !more {
-		return text
+	if more {
+		return formatNumber(n) + "+"
 	}
-	for i := len(text) - 3; i > 0; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text + "+"
+	return fmt.Sprint(n)
 }
 
 // pluralize returns a count with its noun, such as "1 event" or "2 events".

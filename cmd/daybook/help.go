@@ -39,6 +39,9 @@ func groupCommands(parent *cobra.Command, heading string, names ...string) {
 	}
 }
 
+// showHelp is the RunE of a command group. Without a RunE, cobra would not validate the group's arguments.
+func showHelp(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+
 // examples formats command lines for the help, and puts the program's name before each.
 func examples(lines ...string) string { return "  daybook " + strings.Join(lines, "\n  daybook ") }
 

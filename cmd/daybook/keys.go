@@ -16,7 +16,7 @@ func keysCommand(s *settings) *cobra.Command {
 To rotate: run "keys add", copy the file to every process, then run "keys
 rotate".`,
 		Example: examples(`keys add keyset.json`, `keys rotate keyset.json`),
-		Args:    rejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Args:    rejectUnknownCommand, RunE: showHelp,
 	}
 	cmd.AddCommand(&cobra.Command{
 		Use:   "add FILE",

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -42,36 +43,7 @@ one.`,
 				return err
 			}
 			return s.withDatabase(cmd.Context(), false, func(pool *pgxpool.Pool) error {
-				before, err := postgres.SchemaVersion(cmd.Context(), pool, s.schema)
-				if err != nil {
-					return err
-				}
-				if err := postgres.Migrate(cmd.Context(), pool, cfg); err != nil {
-					return err
-				}
-				after, err := postgres.SchemaVersion(cmd.Context(), pool, s.schema)
-				if err != nil {
-					return err
-				}
-				info, err := postgres.ReadEpoch(cmd.Context(), pool, s.schema)
-				if err != nil {
-					return err
-				}
-				_, err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
-					info.Epoch, info.Partitions, s.schema, describeMigration(before, after), s.describeDatabase(pool))
-				if err == nil && indexCorrelations {
-					if err = postgres.IndexCorrelations(cmd.Context(), pool, s.schema); err == nil {
-						_, err = printf(s.out, "events are indexed by correlation ID\n")
-					}
-				}
-				if err != nil || !indexEvents {
-					return err
-				}
-				if err := postgres.IndexEvents(cmd.Context(), pool, s.schema); err != nil {
-					return err
-				}
-				_, err = printf(s.out, "events are indexed by type and category\n")
-				return err
+				return s.migrate(cmd.Context(), pool, cfg, indexCorrelations, indexEvents)
 			})
 		},
 	}
@@ -82,6 +54,37 @@ one.`,
 	cmd.Flags().IntVar(&cfg.Partitions, "partitions", 0, "number of log partitions in a new store; cannot be changed later (default 64)")
 	cmd.Flags().Int64Var(&cfg.RangeSize, "range-size", 0, "log positions per table partition in a new store (default 10000000)")
 	return cmd
+}
+
+func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres.MigrateConfig, indexCorrelations, indexEvents bool) error {
+	before, err := postgres.SchemaVersion(ctx, pool, s.schema)
+	if err != nil {
+		return err
+	}
+	if err := postgres.Migrate(ctx, pool, cfg); err != nil {
+		return err
+	}
+	after, err := postgres.SchemaVersion(ctx, pool, s.schema)
+	if err != nil {
+		return err
+	}
+	info, err := postgres.ReadEpoch(ctx, pool, s.schema)
+	if err != nil {
+		return err
+	}
+	_, err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
+		info.Epoch, info.Partitions, s.schema, describeMigration(before, after), s.describeDatabase(pool))
+	if err == nil && indexCorrelations {
+		if err = postgres.IndexCorrelations(ctx, pool, s.schema); err == nil {
+			_, err = printLine(s.out, "events are indexed by correlation ID")
+		}
+	}
+	if err == nil && indexEvents {
+		if err = postgres.IndexEvents(ctx, pool, s.schema); err == nil {
+			_, err = printLine(s.out, "events are indexed by type and category")
+		}
+	}
+	return err
 }
 
 // describeMigration describes a migration from the schema version before to the version after.

@@ -56,6 +56,14 @@ func newTable(out io.Writer, columns ...string) *tabwriter.Writer {
 	return w
 }
 
+// newFieldList starts a list of labelled values, and returns the function that adds a line. The caller flushes the list.
+func newFieldList(out io.Writer) (*tabwriter.Writer, func(label, format string, args ...any)) {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	return w, func(label, format string, args ...any) {
+		printf(w, "%s\t%s\n", label, sanitize(fmt.Sprintf(format, args...), maxTextLength))
+	}
+}
+
 // printResult prints the result of a successful call as JSON or as text, and returns the error of a failed one.
 func printResult[T any](s *settings, result T, err error, text func(io.Writer, T, time.Time) error) error {
 	switch {

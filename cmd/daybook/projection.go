@@ -30,7 +30,7 @@ Exit codes: 0 done, 1 failed, 2 refused, 3 verify found differences, 130
 interrupted.`,
 		Example: examples(`projection list`, `projection rebuild balances`),
 		Args:    rejectUnknownCommand,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		RunE:    showHelp,
 	}
 	s.addOutputFlagTo(cmd.PersistentFlags())
 	c := &projectionCLI{settings: s}

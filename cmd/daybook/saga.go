@@ -29,7 +29,7 @@ Exit codes: 0 done, 1 failed, 2 refused or nothing selected, 3 the instance is
 stuck or the awaited plan did not succeed, 130 the wait was interrupted.`,
 		Example: examples(`saga list checkout --stuck`, `saga why checkout 812`),
 		Args:    rejectUnknownCommand,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() }, // cobra validates Args only if the command can run
+		RunE:    showHelp,
 	}
 	cmd.AddCommand(sagaWhyCommand(s), sagaHistoryCommand(s), sagaListCommand(s),
 		sagaRetryCommand(s), sagaAnswerCommand(s), sagaCancelCommand(s), sagaMarkCommand(s), sagaSkipCommand(s), sagaPauseCommand(s), sagaResumeCommand(s),

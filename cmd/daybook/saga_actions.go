@@ -69,7 +69,7 @@ func (s *settings) sagaActionCommand(use, short, stepUsage string, stepRequired 
 			case err != nil:
 				return err
 			case a.reason == "" && !a.dryRun:
-				return errors.New("--reason is missing: give a reason for the audit record")
+				return errors.New(reasonMissing)
 			case stepRequired && a.step == "":
 				return errors.New("--step is missing: name the step")
 			}

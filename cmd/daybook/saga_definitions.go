@@ -31,7 +31,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case act.reason == "":
-				return errors.New("--reason is missing: give a reason for the audit record")
+				return errors.New(reasonMissing)
 			case newest < 1:
 				return errors.New("--newest is missing: give the deployed version, from 1")
 			}
@@ -62,7 +62,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 		Args:    namedArgs("SAGA"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if act.reason == "" {
-				return errors.New("--reason is missing: give a reason for the audit record")
+				return errors.New(reasonMissing)
 			}
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				if err := act.operator(s, db).Retire(cmd.Context(), args[0]); err != nil {

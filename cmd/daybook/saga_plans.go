@@ -29,8 +29,7 @@ or an instance refused, 130 the wait was interrupted.`,
 		),
 		Args: namedArgs("[PLAN]"),
 	}
-	plansCommand(s, cmd, "saga", "wait for the plan to finish; Ctrl-C leaves it running", s.withDatabase, s.sagaPlans)
-	return cmd
+	return plansCommand(s, cmd, "saga", "wait for the plan to finish; Ctrl-C leaves it running", s.withDatabase, s.sagaPlans)
 }
 
 func sagaCancelPlanCommand(s *settings) *cobra.Command {
@@ -50,7 +49,7 @@ Exit codes: 0 done, 1 failed, 2 the plan does not exist or has finished.`,
 				return err
 			}
 			if act.reason == "" {
-				return errors.New("--reason is missing: give a reason for the audit record")
+				return errors.New(reasonMissing)
 			}
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				plan, err := act.operator(s, db).CancelPlan(cmd.Context(), id)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/overview"
@@ -15,10 +14,7 @@ import (
 func printExplanation(out io.Writer, e admin.Explanation, _ time.Time) error {
 	printLine(out, sanitize(e.Sentence, maxTextLength))
 	printLine(out)
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	line := func(name, format string, args ...any) {
-		printf(w, "%s\t%s\n", name, sanitize(fmt.Sprintf(format, args...), maxTextLength))
-	}
+	w, line := newFieldList(out)
 	for i, p := range e.Problems {
 		if i > 0 {
 			line("also", "%s: %s", p.Reason, p.Text)
@@ -115,12 +111,8 @@ func printTimeline(out io.Writer, e admin.Explanation) error {
 	}
 	w := newTable(out, "TIME", "KIND", "STEP", "TEXT", "EVENT", "BY", "REASON")
 	for _, h := range e.Timeline {
-		event := "-"
-		if h.Position != "" {
-			event = h.Position
-		}
 		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.At.Format(time.RFC3339Nano), sanitize(overview.EntryKind(h), 30), sanitize(orDash(h.Step), 60),
-			sanitize(orDash(overview.EntryText(h)), 200), event, sanitize(orDash(h.Actor), 60), sanitize(orDash(h.Reason), 200))
+			sanitize(orDash(overview.EntryText(h)), 200), orDash(h.Position), sanitize(orDash(h.Actor), 60), sanitize(orDash(h.Reason), 200))
 	}
 	return w.Flush()
 }

@@ -97,7 +97,7 @@ func printSegment(w io.Writer, c overview.Consumer, s overview.Segment, now time
 		lag = "~" + lag
 	}
 	if s.Lag.Count > 0 {
-		oldest = formatDuration(s.Lag.Age)
+		oldest = overview.Span(s.Lag.Age)
 	}
 	printf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%d\t%s\t%s\n", c.Kind, c.State, s.Checkpoint, lag, oldest, c.CatchUp, s.BlockedKeys, orDash(s.Owner), c.Reason)
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
@@ -21,7 +22,7 @@ func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
 	for _, t := range s.Troubled {
 		late, failed := "-", "-"
 		if t.Late > 0 {
-			late = formatDuration(t.Late)
+			late = overview.Span(t.Late)
 		}
 		if !t.Failed.IsZero() {
 			failed = t.Failed.Format(time.RFC3339)

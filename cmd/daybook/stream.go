@@ -47,7 +47,7 @@ func streamCommand(s *settings) *cobra.Command {
 		Long:    "A stream holds the events of one entity. Its ID is a category, a dash and a key: order-812.",
 		Example: "  daybook stream list --category order\n  daybook stream show order-812",
 		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		RunE:    showHelp,
 	}
 	cmd.AddCommand(streamListCommand(s), streamShowCommand(s))
 	return cmd
