@@ -1,17 +1,18 @@
-// Package integration tests the broker packages below outbox against running brokers. It is a separate module so that
+// Package integration tests the broker packages below outbox against running brokers. It is a separate module, so that
 // Daybook does not depend on broker servers.
 //
-// Each directory tests one broker, also while relays, consumers and the broker are killed:
+// Each of these directories tests one broker, including a run in which relays, consumers and the broker are killed:
 //
-//	jetstream    NATS JetStream, also as three nodes of which one is lost
+//	jetstream    NATS JetStream, also as a three-node cluster that loses a node
 //	rabbitmq     RabbitMQ with quorum queues
-//	kafka        the Kafka protocol, spoken by a fake
+//	kafka        an in-process fake of a Kafka cluster
 //	redisstream  Redis streams
-//	sqlqueue     tables of another PostgreSQL, by watermill-sql
-//	gochannel    Watermill's channel within one process
+//	sqlqueue     watermill-sql tables in another PostgreSQL server
+//	gochannel    Watermill's in-process channel
 //
-// Package brokertest is what they have in common. docs/reference/brokers.md says what each broker can and cannot promise.
+// Package brokertest holds the crash test that they share. docs/reference/brokers.md lists each broker's guarantees.
+// The directories pgbouncer, failover and demo test Daybook behind a pooler, across a failover, and in a browser.
 //
-//	go run ./cmd/dev integration           a tenth of the size
-//	FULL=1 go run ./cmd/dev integration    all of it
+//	go run ./cmd/dev integration           run at a tenth of the full size
+//	FULL=1 go run ./cmd/dev integration    run at full size
 package integration

@@ -8,9 +8,9 @@ import (
 	"github.com/daybook-go/daybook/integration"
 )
 
-// What the broker would not take is refused before it gets there.
+// Limit rejects an oversized message before it reaches the broker.
 func ExampleLimit() {
-	broker := integration.Limit(&taken{}, 1<<20)
+	broker := integration.Limit(&countingPublisher{}, 1<<20)
 	fmt.Println(broker.Publish("orders", message.NewMessage("1", make([]byte, 1000))))
 	fmt.Println(broker.Publish("orders", message.NewMessage("2", make([]byte, 2<<20))))
 	// Output:

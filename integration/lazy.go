@@ -8,14 +8,14 @@ import (
 	"github.com/daybook-go/daybook/internal/broker"
 )
 
-// Publisher connects at the first Publish, and tries again with each that follows until it succeeds. Most clients
-// connect when they are made: a relay that is started while the broker is away would not start.
+// Publisher returns a publisher that calls open at the first Publish, and again at each later one until open succeeds.
+// Most clients connect in their constructor, which would keep a relay from starting while the broker is unavailable.
 func Publisher(open func() (message.Publisher, error)) message.Publisher {
 	return &publisher{broker.Lazy[message.Publisher]{Open: func(context.Context) (message.Publisher, error) { return open() }}}
 }
 
-// Subscriber connects at the first Subscribe, likewise. A runner that is started while the broker is away then goes on
-// from the store.
+// Subscriber returns a subscriber that calls open at the first Subscribe, and again at each later one until open
+// succeeds. A runner that starts while the broker is unavailable then reads from the store.
 func Subscriber(open func() (message.Subscriber, error)) message.Subscriber {
 	return &subscriber{broker.Lazy[message.Subscriber]{Open: func(context.Context) (message.Subscriber, error) { return open() }}}
 }

@@ -11,20 +11,20 @@ import (
 	"github.com/daybook-go/daybook/integration/brokertest"
 )
 
-var errAway = errors.New("the broker is away")
+var errUnavailable = errors.New("the broker is unavailable")
 
 func TestPublisherConnectsLate(t *testing.T) {
 	t.Parallel()
-	broker, opened := &taken{}, 0
+	broker, opened := &countingPublisher{}, 0
 	p := integration.Publisher(func() (message.Publisher, error) {
 		if opened++; opened < 3 {
-			return nil, errAway
+			return nil, errUnavailable
 		}
 		return broker, nil
 	})
-	for i, want := range []error{errAway, errAway, nil, nil} {
+	for i, want := range []error{errUnavailable, errUnavailable, nil, nil} {
 		if err := p.Publish("t", brokertest.Message(1)); !errors.Is(err, want) {
-			t.Errorf("publish %d: %v, want %v", i, err, want)
+			t.Errorf("publish %d: got %v, want %v", i, err, want)
 		}
 	}
 	if opened != 3 || broker.n != 2 {
@@ -34,34 +34,36 @@ func TestPublisherConnectsLate(t *testing.T) {
 		t.Error(err)
 	}
 	if err := p.Publish("t", brokertest.Message(1)); err == nil {
-		t.Error("a closed publisher publishes")
+		t.Error("Publish succeeded after Close")
 	}
 }
 
-// silent counts how often it is closed.
-type silent struct{ closed int }
+// closeCounter is a subscriber that counts the calls of Close.
+type closeCounter struct{ closed int }
 
-func (*silent) Subscribe(context.Context, string) (<-chan *message.Message, error) { return nil, nil }
-func (s *silent) Close() error                                                     { s.closed++; return nil }
+func (*closeCounter) Subscribe(context.Context, string) (<-chan *message.Message, error) {
+	return nil, nil
+}
+func (s *closeCounter) Close() error { s.closed++; return nil }
 
 func TestSubscriberConnectsLate(t *testing.T) {
 	t.Parallel()
-	inner, away := &silent{}, true
+	inner, unavailable := &closeCounter{}, true
 	open := func() (message.Subscriber, error) {
-		if away {
-			return nil, errAway
+		if unavailable {
+			return nil, errUnavailable
 		}
 		return inner, nil
 	}
 	unused := integration.Subscriber(open)
-	if err := unused.Close(); err != nil { // has nothing to close
+	if err := unused.Close(); err != nil { // it has never connected
 		t.Error(err)
 	}
 	s := integration.Subscriber(open)
-	if _, err := s.Subscribe(t.Context(), "t"); !errors.Is(err, errAway) {
-		t.Errorf("%v, want %v", err, errAway)
+	if _, err := s.Subscribe(t.Context(), "t"); !errors.Is(err, errUnavailable) {
+		t.Errorf("got %v, want %v", err, errUnavailable)
 	}
-	away = false
+	unavailable = false
 	if _, err := s.Subscribe(t.Context(), "t"); err != nil {
 		t.Error(err)
 	}

@@ -8,11 +8,11 @@ import (
 	"github.com/daybook-go/daybook/internal/broker"
 )
 
-// TooLargeError is a message that [Limit] has refused.
+// TooLargeError reports a message that [Limit] has rejected.
 type TooLargeError struct {
 	Topic    string
-	ID       string // of the message
-	Size, Of int    // bytes: of the message, and the greatest that is let through
+	ID       string // the message's ID
+	Size, Of int    // the message's size and the limit, in bytes
 }
 
 // Error names the message and the sizes.
@@ -20,21 +20,22 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("integration: publish on %q: message %s has %d bytes, and %d are allowed", e.Topic, e.ID, e.Size, e.Of)
 }
 
-// Limit refuses messages that a broker would not take for their size, with a [*TooLargeError]. It is for brokers that
-// answer such a message by closing the connection, which looks as if they were away: no classifier can tell. The size is
-// that of payload and metadata; leave some room for how the client packs them. Limit(p, max) is as safe for concurrent
-// use as p.
-func Limit(p message.Publisher, bytes int) message.Publisher { return limited{p, bytes} }
+// Limit returns a publisher that rejects messages larger than maxBytes with a [*TooLargeError]. Use it for a broker
+// that closes the connection on an oversized message, which a classifier cannot distinguish from an outage.
+//
+// The size counts the payload and the metadata, so leave room for the client's encoding. The result is safe for
+// concurrent use if p is.
+func Limit(p message.Publisher, maxBytes int) message.Publisher { return limited{p, maxBytes} }
 
 type limited struct {
 	message.Publisher
-	bytes int
+	maxBytes int
 }
 
 func (l limited) Publish(topic string, messages ...*message.Message) error {
 	for _, m := range messages {
-		if size := broker.Size(m); size > l.bytes {
-			return &TooLargeError{Topic: topic, ID: m.UUID, Size: size, Of: l.bytes}
+		if size := broker.Size(m); size > l.maxBytes {
+			return &TooLargeError{Topic: topic, ID: m.UUID, Size: size, Of: l.maxBytes}
 		}
 	}
 	return l.Publisher.Publish(topic, messages...)

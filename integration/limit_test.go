@@ -10,18 +10,18 @@ import (
 	"github.com/daybook-go/daybook/integration/brokertest"
 )
 
-// taken counts what was published.
-type taken struct{ n int }
+// countingPublisher accepts and counts all messages.
+type countingPublisher struct{ n int }
 
-func (p *taken) Publish(_ string, messages ...*message.Message) error {
+func (p *countingPublisher) Publish(_ string, messages ...*message.Message) error {
 	p.n += len(messages)
 	return nil
 }
-func (p *taken) Close() error { return nil }
+func (p *countingPublisher) Close() error { return nil }
 
 func TestLimit(t *testing.T) {
 	t.Parallel()
-	p := &taken{}
+	p := &countingPublisher{}
 	l := integration.Limit(p, 1000)
 	small, large := brokertest.Message(500), brokertest.Message(500)
 	large.Metadata["note"] = string(brokertest.Message(600).Payload)
@@ -31,7 +31,7 @@ func TestLimit(t *testing.T) {
 	err := l.Publish("t", small, large)
 	var refused *integration.TooLargeError
 	if !errors.As(err, &refused) || refused.ID != large.UUID || refused.Topic != "t" || refused.Of != 1000 || refused.Size < 1100 {
-		t.Errorf("%v, want the second message to be refused", err)
+		t.Errorf("got %v, want the second message to be refused", err)
 	}
 	if p.n != 1 {
 		t.Errorf("%d messages were published, want 1", p.n)

@@ -10,54 +10,57 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Topic is what the test publishes on.
+// Topic is the topic on which [Torture] publishes.
 const Topic = "counted"
 
-// Clients connect to a broker at an address. They are called in several processes; a function whose broker is away
-// returns an error, and is called again when something is to be published or received. All but Publisher and Subscriber may be left out.
+// Clients holds the functions that connect to a broker at an address. They are called in several processes. If the
+// broker is unavailable, a function returns an error and is called again at the next publish or subscribe. Only
+// Publisher and Subscriber are required.
 type Clients struct {
-	// Publisher is a relay's. Publish returns when the broker has confirmed.
+	// Publisher connects a relay's publisher. Its Publish must return only after the broker has confirmed the message.
 	Publisher func(address string) (message.Publisher, error)
-	// Subscriber is a follower's, which wants what is published from now on. The name is that of one runner in one
-	// process, and the same when the process was killed and started again.
+	// Subscriber connects a subscriber that receives the messages published from now on. The name identifies one runner
+	// in one process, and stays the same when that process is killed and restarted.
 	Subscriber func(address, name string) (message.Subscriber, error)
-	// Witness gets every message from before the first was published, whatever happens to the broker.
+	// Witness connects a subscriber that must receive every message published after it subscribed, even across broker
+	// restarts. The test uses it to check that the broker loses nothing.
 	Witness func(address string) (message.Subscriber, error)
-	// Classify is given to relays.
+	// Classify classifies publish errors for the relays.
 	Classify eventstore.Classifier
-	// Serve runs a broker that is written in Go, until it is killed, with its data in a folder; see [Serve].
-	Serve func(address, folder string) error
-	// InProcess: relays and consumers run in the test's process, since the broker is there. They end when their context
-	// does, instead of by SIGKILL.
+	// Serve runs a broker that is written in Go until its process is killed. The broker stores its data in dir. See
+	// [Serve].
+	Serve func(address, dir string) error
+	// InProcess runs the relays and consumers in the test's process, for a broker that exists only there. They are then
+	// stopped by cancelling their contexts instead of by SIGKILL.
 	InProcess bool
 }
 
 // Server is a broker that can be restarted.
 type Server interface {
-	// Address is what Clients are given.
+	// Address returns the address that is passed to the functions of [Clients].
 	Address() string
-	// Restart ends the broker without warning, and starts it again with its data.
+	// Restart kills the broker and starts it again with its data.
 	Restart() error
 }
 
-// Killer is a server that can be ended for good.
+// Killer is a server that can be killed without a restart.
 type Killer interface{ Kill() }
 
-// Connect calls open until it succeeds, or ctx ends.
+// Connect calls open until it succeeds or ctx ends.
 func Connect[C any](ctx context.Context, open func() (C, error)) (C, error) {
 	for {
 		c, err := open()
 		if err == nil {
 			return c, nil
 		}
-		if !pause(ctx, 50*time.Millisecond) {
+		if !sleep(ctx, 50*time.Millisecond) {
 			return c, fmt.Errorf("connect: %w: %w", ctx.Err(), err)
 		}
 	}
 }
 
-// pause returns false when ctx ended first.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

@@ -1,34 +1,34 @@
-// Package brokertest is a torture test for message brokers: relays, consumer and broker are killed again and again, and
-// the read models must come out exact.
+// Package brokertest is a crash test for message brokers. It repeatedly kills the relays, the consumer and the broker
+// while events are appended, and then checks that the read models are exact.
 //
-//	var clients = brokertest.Clients{Publisher: …, Subscriber: …, Witness: …}
+//	var clients = brokertest.Clients{Publisher: …, Subscriber: …, Witness: …, Serve: …}
 //
 //	func TestMain(m *testing.M) { brokertest.Main(m, clients) }
 //
-//	func TestTorture(t *testing.T) { brokertest.Torture(t, clients, brokertest.Serve(t)) }
+//	func TestTorture(t *testing.T) { brokertest.Torture(t, clients, brokertest.Serve(t, ready)) }
 //
-// Relays, the consumer, and brokers that are written in Go run in processes of their own: this test binary, started
-// again. They are ended by SIGKILL. Each ends by itself when the test's process has ended, however that came.
+// The relays, the consumer and a broker that is written in Go each run in a child process, which is the test binary
+// started again. The test kills them with SIGKILL. A child also exits when the test's process ends for any reason.
 //
-// # What is checked
+// # Checks
 //
-//   - Two read models, one that falls back on the log (CatchUp) and one that has the outbox only, have applied every
-//     event exactly once: the count of each stream is right.
-//   - Each stream was applied in order: every event is the successor of the one before it. What is not is recorded.
-//   - A plain subscriber of the broker has got every message: the broker lost nothing that it had confirmed. This is not
-//     what the read models depend on.
-//   - After the broker's last restart, the consumer gets its messages from the broker again, and not from the store only.
+//   - Two read models have applied every event exactly once. One can catch up from the log, and the other uses only the
+//     outbox.
+//   - Each stream was applied in order.
+//   - A plain subscriber has received every message, so the broker lost nothing that it confirmed. The read models do
+//     not depend on this.
+//   - After the broker's last restart, the consumer receives messages from the broker again, and not only from the
+//     store.
 //
-// It reports how long events took from their append until they were applied, and how often the broker repeated or
-// shuffled.
+// The test also logs the latency from append to apply, and how many messages the broker duplicated or reordered.
 //
-// # Caveats
+// # Limits
 //
-// It needs a unix-like system. That processes are killed does not prove what happens when a machine loses power: what
-// the kernel had taken from a broker that was killed is still written.
+// The package needs a Unix-like system. Killing a process does not simulate a power loss: the kernel still writes the
+// data that it had accepted from the broker.
 //
-// # Errors
+// # Failures
 //
-// Every failure is one of the test, by Errorf or Fatalf. Output of processes is in files of the test's folder, and the
-// end of each is logged when the test has failed.
+// Failures are reported through the test's Errorf or Fatalf. Each child process writes its output to a file in the
+// test's temporary directory. If the test fails, the end of each file is logged.
 package brokertest

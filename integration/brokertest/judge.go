@@ -15,46 +15,46 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// applied waits until both read models have seen as many events as were appended, or more.
-func (w *torture) applied() {
+// awaitApplied waits until both read models have applied at least as many events as were appended.
+func (w *torture) awaitApplied() {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.t.Context(), afterwards)
+	ctx, cancel := context.WithTimeout(w.t.Context(), catchUpTimeout)
 	defer cancel()
 	for _, m := range models {
 		for {
-			n, err := ask[int](ctx, w, m, "SELECT coalesce(sum(count), 0)::bigint FROM readmodels.{model}_seen")
+			n, err := queryModel[int](ctx, w, m, "SELECT coalesce(sum(count), 0)::bigint FROM readmodels.{model}_seen")
 			if err == nil && n >= w.appended {
 				break
 			}
-			if !pause(ctx, 20*time.Millisecond) {
-				w.t.Fatalf("%s has applied %d of %d events within %v", m.name, n, w.appended, afterwards)
+			if !sleep(ctx, 20*time.Millisecond) {
+				w.t.Fatalf("%s has applied %d of %d events within %v", m.name, n, w.appended, catchUpTimeout)
 			}
 		}
 	}
 }
 
-// judge checks everything, and reports.
-func (w *torture) judge() {
+// verify runs the final checks and logs the latencies.
+func (w *torture) verify() {
 	w.t.Helper()
 	ctx := w.t.Context()
 	for _, m := range models {
-		w.exact(ctx, m)
-		took, err := ask[string](ctx, w, m, tookSQL)
+		w.verifyModel(ctx, m)
+		latency, err := queryModel[string](ctx, w, m, latencySQL)
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		w.t.Logf("%s: from append to applied %s", m.name, took)
+		w.t.Logf("%s: latency from append to apply: %s", m.name, latency)
 	}
-	w.refusals()
-	w.witness.judge(w.t, w.appended)
+	w.verifyPublishErrors()
+	w.witness.verify(w.t, w.appended)
 }
 
-// exact compares the read model with what was appended.
-func (w *torture) exact(ctx context.Context, m model) {
+// verifyModel compares a read model with the appended events.
+func (w *torture) verifyModel(ctx context.Context, m model) {
 	w.t.Helper()
-	wrong, err := ask[int](ctx, w, m, "SELECT count(*) FROM readmodels.{model}_wrong")
+	wrong, err := queryModel[int](ctx, w, m, "SELECT count(*) FROM readmodels.{model}_wrong")
 	if err != nil || wrong > 0 {
-		w.t.Errorf("%s: %d events were applied out of order, %v", m.name, wrong, err)
+		w.t.Errorf("%s: %d events were applied out of order (error %v)", m.name, wrong, err)
 	}
 	rows, err := w.pool.Query(ctx, m.sql("SELECT stream, count, last FROM readmodels.{model}_seen"))
 	if err != nil {
@@ -74,22 +74,22 @@ func (w *torture) exact(ctx context.Context, m model) {
 	}
 	faults := 0
 	for i, n := range w.versions {
-		if s := got[key(i)]; (s.Count != n || s.Last != n) && faults < 10 {
+		if s := got[streamKey(i)]; (s.Count != n || s.Last != n) && faults < 10 {
 			faults++
-			w.t.Errorf("%s: stream %s was applied %d times up to version %d, want %d", m.name, key(i), s.Count, s.Last, n)
+			w.t.Errorf("%s: stream %s has %d applied events and is at version %d, want %d for both", m.name, streamKey(i), s.Count, s.Last, n)
 		}
 	}
 	if len(all) > len(w.versions) {
-		w.t.Errorf("%s: %d streams, want %d", m.name, len(all), len(w.versions))
+		w.t.Errorf("%s: got %d streams, want %d", m.name, len(all), len(w.versions))
 	}
 }
 
-// refusals counts what relays have written down; see judged.
-func (w *torture) refusals() {
+// verifyPublishErrors counts the errors that errorLoggingPublisher wrote to the relays' logs. None may be permanent.
+func (w *torture) verifyPublishErrors() {
 	w.t.Helper()
 	counts := map[string]int{}
 	for i := range relays {
-		text, err := os.ReadFile(w.log(fmt.Sprint("relay", i)))
+		text, err := os.ReadFile(w.logPath(fmt.Sprint("relay", i)))
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -98,19 +98,19 @@ func (w *torture) refusals() {
 			if !ok {
 				continue
 			}
-			kind, said, _ := strings.Cut(strings.TrimSpace(rest), " ")
+			kind, errorText, _ := strings.Cut(strings.TrimSpace(rest), " ")
 			if counts[kind]++; kind == eventstore.Permanent.String() && counts[kind] == 1 {
-				w.t.Errorf("a message was taken for one that is refused for its own sake: %s", said)
+				w.t.Errorf("a publish error was classified as permanent, although every message is valid: %s", errorText)
 			}
 		}
 	}
-	w.t.Logf("what Publish refused: %v", counts)
+	w.t.Logf("publish errors by kind: %v", counts)
 }
 
-// stats is the last that the consumer has written down of each read model.
-func (w *torture) stats() map[string]outbox.Stats {
+// readStats returns the latest subscription statistics of each read model, from the consumer's log.
+func (w *torture) readStats() map[string]outbox.Stats {
 	w.t.Helper()
-	text, err := os.ReadFile(w.log("consumer"))
+	text, err := os.ReadFile(w.logPath("consumer"))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -125,31 +125,31 @@ func (w *torture) stats() map[string]outbox.Stats {
 	return all
 }
 
-// calmRounds is how often is appended once more when the consumer has not received all that was: it may have found the
-// broker again in the middle.
+// calmRounds limits the rounds of appends without faults. A round is repeated if the consumer did not receive all its
+// messages from the broker, because the consumer may have reconnected in the middle of it.
 const calmRounds = 3
 
-// fed waits until the consumer that is left, which has outlived the broker's last restart, has received from the broker
-// what was appended since the stats before.
-func (w *torture) fed(before map[string]outbox.Stats, events int64, last bool) bool {
+// awaitReceived waits until each read model has received the given number of messages from the broker since the
+// statistics before, and reports whether all have. A timeout fails the test only in the last round.
+func (w *torture) awaitReceived(before map[string]outbox.Stats, events int64, lastRound bool) bool {
 	w.t.Helper()
-	limit := patience / calmRounds
+	limit := waitTimeout / calmRounds
 	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
 	defer cancel()
 	all := true
 	for _, m := range models {
 		for {
-			s := w.stats()[m.name]
+			s := w.readStats()[m.name]
 			if got := s.Received - before[m.name].Received; got >= events {
-				w.t.Logf("%s: the last consumer received %d messages (repeated %d, refused %d), filled %d in from the outbox, overruns %d, silences %d",
+				w.t.Logf("%s: the last consumer received %d messages (%d duplicates, %d refused), read %d from the outbox, overruns %d, silences %d",
 					m.name, s.Received, s.Repeated, s.Refused, s.Filled, s.Overruns, s.Silences)
 				break
-			} else if !pause(ctx, sayEvery) {
+			} else if !sleep(ctx, statsInterval) {
 				all = false
 				text := fmt.Sprintf("%s: the last consumer has received %d of %d messages from the broker within %v, although it has applied them",
 					m.name, got, events, limit)
-				if last {
-					w.t.Error(text + ": it did not find it again")
+				if lastRound {
+					w.t.Error(text + ": it did not reconnect to the broker")
 				} else {
 					w.t.Log(text)
 				}
@@ -160,41 +160,41 @@ func (w *torture) fed(before map[string]outbox.Stats, events int64, last bool) b
 	return all
 }
 
-// published waits until a relay has published everything.
-func (w *torture) published() {
+// awaitPublished waits until the relays have published every message.
+func (w *torture) awaitPublished() {
 	w.t.Helper()
-	relay, err := outbox.NewRelay(w.pool, w.store.Outbox(), nobody{}, outbox.Config{}) // to ask only
+	relay, err := outbox.NewRelay(w.pool, w.store.Outbox(), unusedPublisher{}, outbox.Config{}) // used only to read the lag
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(w.t.Context(), afterwards)
+	ctx, cancel := context.WithTimeout(w.t.Context(), catchUpTimeout)
 	defer cancel()
 	for {
 		lag, err := relay.Lag(ctx)
 		if err == nil && lag.Behind == 0 {
 			return
 		}
-		if !pause(ctx, 20*time.Millisecond) {
-			w.t.Fatalf("the relays are not done within %v: %+v, %v", afterwards, lag, err)
+		if !sleep(ctx, 20*time.Millisecond) {
+			w.t.Fatalf("the relays did not finish within %v: %+v, %v", catchUpTimeout, lag, err)
 		}
 	}
 }
 
-// nobody is the publisher of a relay that does not run.
-type nobody struct{}
+// unusedPublisher is the publisher of a relay that never runs.
+type unusedPublisher struct{}
 
-func (nobody) Publish(string, ...*message.Message) error {
+func (unusedPublisher) Publish(string, ...*message.Message) error {
 	return errors.New("brokertest: this relay does not run")
 }
-func (nobody) Close() error { return nil }
+func (unusedPublisher) Close() error { return nil }
 
-func ask[T any](ctx context.Context, w *torture, m model, sql string) (v T, err error) {
+func queryModel[T any](ctx context.Context, w *torture, m model, sql string) (v T, err error) {
 	err = w.pool.QueryRow(ctx, m.sql(sql)).Scan(&v)
 	return v, err
 }
 
-// tail is the end of a file, for the log of a test that failed.
-func tail(path string) string {
+// logTail returns the last 30 lines of a file, for the log of a failed test.
+func logTail(path string) string {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err.Error()
@@ -203,7 +203,7 @@ func tail(path string) string {
 	return strings.Join(lines[max(0, len(lines)-30):], "\n")
 }
 
-const tookSQL = `
+const latencySQL = `
 SELECT format('p50 %s ms, p99 %s ms, max %s ms', round((percentile_cont(0.5) WITHIN GROUP (ORDER BY ms))::numeric, 1),
               round((percentile_cont(0.99) WITHIN GROUP (ORDER BY ms))::numeric), round(max(ms)::numeric))
   FROM readmodels.{model}_took`

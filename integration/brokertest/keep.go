@@ -10,12 +10,13 @@ import (
 	"syscall"
 )
 
-// keeper ends the process group $1 when its standard input ends, with this process. A line tells it to leave instead.
-const keeper = `read -r line || kill -9 -- "-$1" 2>/dev/null`
+// watchdogScript kills the process group $1 when its standard input is closed, which happens when this process dies. If
+// it reads a line first, it exits without killing.
+const watchdogScript = `read -r line || kill -9 -- "-$1" 2>/dev/null`
 
-// keep runs a foreign command, which does not look at its standard input, as the head of a process group of its own. A
-// shell beside it ends the group when this process dies.
-func keep(cmd *exec.Cmd, log string) (*running, error) {
+// startExternal starts a program that does not watch its standard input, in its own process group. A watchdog shell
+// kills the group if this process dies.
+func startExternal(cmd *exec.Cmd, log string) (*process, error) {
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
@@ -27,25 +28,25 @@ func keep(cmd *exec.Cmd, log string) (*running, error) {
 		return nil, err
 	}
 	group := cmd.Process.Pid
-	end := sync.OnceFunc(func() {
-		_ = syscall.Kill(-group, syscall.SIGKILL) // nothing left is as good
+	killGroup := sync.OnceFunc(func() {
+		_ = syscall.Kill(-group, syscall.SIGKILL) // fails if the group is already empty
 		_ = cmd.Wait()
 	})
-	watch := exec.Command("/bin/sh", "-c", keeper, "sh", strconv.Itoa(group))
-	watch.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a Ctrl-C must not end it first
-	in, err := watch.StdinPipe()
+	watchdog := exec.Command("/bin/sh", "-c", watchdogScript, "sh", strconv.Itoa(group))
+	watchdog.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not kill the watchdog first
+	in, err := watchdog.StdinPipe()
 	if err == nil {
-		err = watch.Start()
+		err = watchdog.Start()
 	}
 	if err != nil {
-		end()
+		killGroup()
 		return nil, err
 	}
-	p := &running{log: log}
+	p := &process{log: log}
 	p.kill = sync.OnceFunc(func() {
-		end()
-		_, _ = in.Write([]byte("\n")) // a keeper that has died is not needed any more
-		_ = watch.Wait()
+		killGroup()
+		_, _ = in.Write([]byte("\n")) // fails if the watchdog has already exited
+		_ = watchdog.Wait()
 	})
 	p.stop = func() error { p.kill(); return nil }
 	return p, nil

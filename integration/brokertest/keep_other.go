@@ -7,6 +7,6 @@ import (
 	"os/exec"
 )
 
-func keep(*exec.Cmd, string) (*running, error) {
+func startExternal(*exec.Cmd, string) (*process, error) {
 	return nil, errors.New("brokertest: starting a broker needs Unix")
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// counted is the only event: N is its version, so that the content is checked too.
+// counted is the only event type. N repeats the event's version, so that the payload is checked too.
 type counted struct {
 	Key string `msgpack:"k"`
 	N   int64  `msgpack:"n"`
@@ -24,8 +24,8 @@ var (
 	catalog     = eventstore.NewCatalog(countedType)
 )
 
-// model is a read model: per stream how many events it has seen and the last, what came out of order, and how long each
-// event took. Nothing is unique that could hide an event that is applied twice.
+// model is a read model that records each stream's event count and last version, any event that arrived out of order,
+// and the latency of each event. No unique constraint can hide an event that is applied twice.
 type model struct {
 	name    string
 	catchUp bool
@@ -44,7 +44,7 @@ func (m model) projection() projection.Projection {
 		},
 		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[counted]) error {
 			if e.Payload.Key != e.Stream.ID || e.Payload.N != int64(e.Version) {
-				return fmt.Errorf("the payload of %s at %d says %+v", e.Stream, e.Version, e.Payload)
+				return fmt.Errorf("stream %s, version %d: unexpected payload %+v", e.Stream, e.Version, e.Payload)
 			}
 			_, err := tx.Exec(ctx, m.sql(applySQL), e.Stream.ID, int64(e.Version), e.RecordedAt)
 			return err

@@ -15,12 +15,13 @@ import (
 	"time"
 )
 
-// variable holds the role of this process as JSON; empty in the test itself.
-const variable = "DAYBOOK_INTEGRATION_ROLE"
+// roleVariable holds the role of a child process as JSON. It is empty in the test's own process.
+const roleVariable = "DAYBOOK_INTEGRATION_ROLE"
 
-// Main runs the tests of a package, or the role for which this process was started.
+// Main runs the package's tests or, in a child process, the role that the process was started for. Call it from
+// TestMain.
 func Main(m *testing.M, c Clients) {
-	text := os.Getenv(variable)
+	text := os.Getenv(roleVariable)
 	if text == "" {
 		os.Exit(m.Run())
 	}
@@ -30,27 +31,27 @@ func Main(m *testing.M, c Clients) {
 		os.Exit(2)
 	}
 	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin) // ends with the test
+		_, _ = io.Copy(io.Discard, os.Stdin) // returns when the test's process ends
 		os.Exit(4)
 	}()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	if err := play(ctx, c, r, os.Stdout); err != nil {
+	if err := runRole(ctx, c, r, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stdout, "failed:", err)
 		os.Exit(3)
 	}
 	os.Exit(0)
 }
 
-// running is a process, or what stands for one in this process.
-type running struct {
+// process is a child process, or a goroutine that replaces one if [Clients.InProcess] is set.
+type process struct {
 	log  string
 	kill func()
-	stop func() error // asks for the end, and waits for it
+	stop func() error // requests a graceful shutdown and waits for it
 }
 
-// start runs a role of this program in a process of its own.
-func start(r role, log string) (*running, error) {
+// startChild runs a role in a child process of the test binary.
+func startChild(r role, log string) (*process, error) {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return nil, err
@@ -60,12 +61,12 @@ func start(r role, log string) (*running, error) {
 		return nil, err
 	}
 	cmd := exec.Command(exe, "-test.run=^$")
-	cmd.Env = append(os.Environ(), variable+"="+string(text))
+	cmd.Env = append(os.Environ(), roleVariable+"="+string(text))
 	return launch(cmd, log)
 }
 
-// launch runs a command that ends when its standard input does.
-func launch(cmd *exec.Cmd, log string) (*running, error) {
+// launch starts a command that exits when its standard input is closed.
+func launch(cmd *exec.Cmd, log string) (*process, error) {
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
@@ -82,34 +83,34 @@ func launch(cmd *exec.Cmd, log string) (*running, error) {
 	ended := make(chan error, 1)
 	go func() {
 		err := cmd.Wait()
-		_ = in.Close() // Wait has closed it
+		_ = in.Close() // Wait has already closed it
 		ended <- err
 	}()
-	p := &running{log: log}
+	p := &process{log: log}
 	p.kill = sync.OnceFunc(func() {
-		_ = cmd.Process.Kill() // an ended process needs no end
+		_ = cmd.Process.Kill() // fails if the process has already exited
 		<-ended
 	})
 	p.stop = func() error {
 		if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			return err
 		}
-		timer := time.NewTimer(patience)
+		timer := time.NewTimer(waitTimeout)
 		defer timer.Stop()
 		select {
 		case err := <-ended:
-			ended <- nil // for kill
+			ended <- nil // kill also receives from this channel
 			return err
 		case <-timer.C:
 			p.kill()
-			return fmt.Errorf("it did not end within %v", patience)
+			return fmt.Errorf("the process did not exit within %v", waitTimeout)
 		}
 	}
 	return p, nil
 }
 
-// startHere runs a role in this process.
-func (c Clients) startHere(r role, log string) (*running, error) {
+// startInProcess runs a role in a goroutine of this process.
+func (c Clients) startInProcess(r role, log string) (*process, error) {
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
@@ -117,18 +118,18 @@ func (c Clients) startHere(r role, log string) (*running, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() {
-		err := play(ctx, c, r, out)
+		err := runRole(ctx, c, r, out)
 		if err != nil {
 			_, _ = fmt.Fprintln(out, "failed:", err)
 		}
 		ended <- errors.Join(err, out.Close())
 	}()
-	p := &running{log: log}
+	p := &process{log: log}
 	stop := sync.OnceValue(func() error {
 		cancel()
 		return <-ended
 	})
-	p.kill = func() { _ = stop() } // what it says is in its log
+	p.kill = func() { _ = stop() } // the role's error is in its log
 	p.stop = stop
 	return p, nil
 }

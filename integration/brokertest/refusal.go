@@ -12,15 +12,15 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// Message is one with a payload of so many bytes, and the headers that brokers look at.
-func Message(bytesLong int) *message.Message {
-	m := message.NewMessage(uuid.NewString(), bytes.Repeat([]byte("x"), bytesLong))
+// Message returns a message with a payload of size bytes and the headers that brokers inspect.
+func Message(size int) *message.Message {
+	m := message.NewMessage(uuid.NewString(), bytes.Repeat([]byte("x"), size))
 	m.Metadata[outbox.HeaderKind] = "message"
 	m.Metadata[outbox.HeaderPartition] = "7"
 	return m
 }
 
-// Taken publishes a message that the broker takes.
+// Taken publishes m and fails the test unless the broker accepts it.
 func Taken(t testing.TB, p message.Publisher, topic string, m *message.Message) {
 	t.Helper()
 	if err := p.Publish(topic, m); err != nil {
@@ -28,8 +28,8 @@ func Taken(t testing.TB, p message.Publisher, topic string, m *message.Message) 
 	}
 }
 
-// Refused publishes a message that the real client of a broker must refuse, with an error that contains a text, and
-// checks what a classifier makes of it.
+// Refused publishes m and fails the test unless Publish returns an error that contains text and that classify
+// classifies as want.
 func Refused(t testing.TB, p message.Publisher, topic string, m *message.Message, text string, classify eventstore.Classifier, want eventstore.FailureKind) {
 	t.Helper()
 	err := p.Publish(topic, m)

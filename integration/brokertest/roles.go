@@ -19,22 +19,22 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// lease is short, so that a tenth of the size sees many takeovers.
+// lease is short, so that even a scaled-down run sees many takeovers.
 const lease = time.Second
 
-// role is what a process is told.
+// role tells a child process which component to run.
 type role struct {
 	Kind     string // "relay", "consumer" or "broker"
 	Name     string
 	Database string // URL
 	Broker   string // address
-	Folder   string // of a broker's data
+	Dir      string // a broker's data directory
 }
 
-// play runs a role until ctx ends.
-func play(ctx context.Context, c Clients, r role, out io.Writer) error {
+// runRole runs a role until ctx ends.
+func runRole(ctx context.Context, c Clients, r role, out io.Writer) error {
 	if r.Kind == "broker" {
-		return c.Serve(r.Broker, r.Folder)
+		return c.Serve(r.Broker, r.Dir)
 	}
 	cfg, err := pgxpool.ParseConfig(r.Database)
 	if err != nil {
@@ -56,10 +56,10 @@ func play(ctx context.Context, c Clients, r role, out io.Writer) error {
 	log := slog.New(slog.NewTextHandler(out, nil)).With("name", r.Name)
 	switch r.Kind {
 	case "relay":
-		g.Go(func() error { return relay(ctx, c, r, pool, store, log, out) })
+		g.Go(func() error { return runRelay(ctx, c, r, pool, store, log, out) })
 	case "consumer":
 		for _, m := range models {
-			g.Go(func() error { return consume(ctx, c, r, m, pool, store, log, out) })
+			g.Go(func() error { return runConsumer(ctx, c, r, m, pool, store, log, out) })
 		}
 	default:
 		return fmt.Errorf("role %q is unknown", r.Kind)
@@ -67,9 +67,9 @@ func play(ctx context.Context, c Clients, r role, out io.Writer) error {
 	return g.Wait()
 }
 
-func relay(ctx context.Context, c Clients, r role, pool *pgxpool.Pool, store *postgres.Store, log *slog.Logger, out io.Writer) error {
+func runRelay(ctx context.Context, c Clients, r role, pool *pgxpool.Pool, store *postgres.Store, log *slog.Logger, out io.Writer) error {
 	publisher := integration.Publisher(func() (message.Publisher, error) { return c.Publisher(r.Broker) })
-	relay, err := outbox.NewRelay(pool, store.Outbox(), judged{publisher, c.Classify, out}, outbox.Config{
+	relay, err := outbox.NewRelay(pool, store.Outbox(), errorLoggingPublisher{publisher, c.Classify, out}, outbox.Config{
 		Lease: lease, Logger: log, Classify: c.Classify,
 	})
 	if err != nil {
@@ -78,7 +78,7 @@ func relay(ctx context.Context, c Clients, r role, pool *pgxpool.Pool, store *po
 	return errors.Join(relay.Run(ctx), publisher.Close())
 }
 
-func consume(ctx context.Context, c Clients, r role, m model, pool *pgxpool.Pool, store *postgres.Store, log *slog.Logger, out io.Writer) error {
+func runConsumer(ctx context.Context, c Clients, r role, m model, pool *pgxpool.Pool, store *postgres.Store, log *slog.Logger, out io.Writer) error {
 	name := r.Name + "-" + m.name
 	subscriber := integration.Subscriber(func() (message.Subscriber, error) { return c.Subscriber(r.Broker, name) })
 	cfg := outbox.SubscriptionConfig{Topic: Topic, Group: "brokertest", Logger: log}
@@ -93,33 +93,34 @@ func consume(ctx context.Context, c Clients, r role, m model, pool *pgxpool.Pool
 	if err != nil {
 		return err
 	}
-	said := make(chan struct{})
+	statsDone := make(chan struct{})
 	go func() {
-		defer close(said)
-		for say(m, stream.Stats(), out); pause(ctx, sayEvery); {
-			say(m, stream.Stats(), out)
+		defer close(statsDone)
+		for writeStats(m, stream.Stats(), out); sleep(ctx, statsInterval); {
+			writeStats(m, stream.Stats(), out)
 		}
 	}()
 	err = runner.Run(ctx)
-	<-said
+	<-statsDone
 	return errors.Join(err, subscriber.Close())
 }
 
-// sayEvery is how often a consumer writes down what it has received.
-const sayEvery = 100 * time.Millisecond
+// statsInterval is how often a consumer writes its subscription statistics to its log.
+const statsInterval = 100 * time.Millisecond
 
-func say(m model, s outbox.Stats, out io.Writer) {
+func writeStats(m model, s outbox.Stats, out io.Writer) {
 	_, _ = fmt.Fprintf(out, "stats %s %d %d %d %d %d %d\n", m.name, s.Received, s.Repeated, s.Filled, s.Overruns, s.Refused, s.Silences)
 }
 
-// judged writes down what the classifier says of each error. No message of this test is refused for its own sake.
-type judged struct {
+// errorLoggingPublisher logs each publish error with its classification. Every message of this test is valid, so no
+// error should be permanent.
+type errorLoggingPublisher struct {
 	message.Publisher
 	classify eventstore.Classifier
 	out      io.Writer
 }
 
-func (p judged) Publish(topic string, messages ...*message.Message) error {
+func (p errorLoggingPublisher) Publish(topic string, messages ...*message.Message) error {
 	err := p.Publisher.Publish(topic, messages...)
 	if err != nil && p.classify != nil && messages[0].Context().Err() == nil {
 		_, _ = fmt.Fprintf(p.out, "refused %s %v\n", p.classify(err), err)

@@ -11,14 +11,14 @@ import (
 	"time"
 )
 
-// These bound every wait for one thing; none is expected to come near its bound. A broker may take long to start on a
-// machine that has other work.
+// These timeouts bound a single wait, and are far above the expected times. A broker can be slow to start on a busy
+// machine.
 const (
-	patience      = 60 * time.Second
-	startPatience = 3 * time.Minute
+	waitTimeout  = 60 * time.Second
+	startTimeout = 3 * time.Minute
 )
 
-// FreeAddress is one of 127.0.0.1 that nobody listens on.
+// FreeAddress returns an address on 127.0.0.1 whose port is not in use.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -29,57 +29,57 @@ func FreeAddress(t testing.TB) string {
 	return l.Addr().String()
 }
 
-// server is a broker in a process of its own.
+// server is a broker in a child process.
 type server struct {
 	address string
-	start   func() (*running, error)
+	start   func() (*process, error)
 	ready   func(ctx context.Context) error
-	now     *running
+	current *process
 }
 
 func (s *server) Address() string { return s.address }
 
-// Kill ends the broker for good.
-func (s *server) Kill() { s.now.kill() }
+// Kill kills the broker without restarting it.
+func (s *server) Kill() { s.current.kill() }
 
 func (s *server) Restart() error {
-	s.now.kill()
+	s.current.kill()
 	return s.open()
 }
 
 func (s *server) open() (err error) {
-	if s.now, err = s.start(); err != nil {
+	if s.current, err = s.start(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), startPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	_, err = Connect(ctx, func() (struct{}, error) { return struct{}{}, s.ready(ctx) })
 	if err != nil {
-		return fmt.Errorf("the broker does not answer: %w; its log ends with:\n%s", err, tail(s.now.log))
+		return fmt.Errorf("the broker does not answer: %w; its log ends with:\n%s", err, logTail(s.current.log))
 	}
 	return nil
 }
 
-// Serve starts the broker of [Clients.Serve] in a process of its own, on 127.0.0.1, with a folder that lives as long as
-// the test. It returns when ready does not fail any more.
+// Serve starts the broker of [Clients.Serve] in a child process on 127.0.0.1, with a temporary data directory. It
+// returns once ready succeeds.
 func Serve(t testing.TB, ready func(ctx context.Context, address string) error) Server {
 	t.Helper()
-	folder := t.TempDir()
-	r := role{Kind: "broker", Name: "broker", Broker: FreeAddress(t), Folder: filepath.Join(folder, "data")}
+	dir := t.TempDir()
+	r := role{Kind: "broker", Name: "broker", Broker: FreeAddress(t), Dir: filepath.Join(dir, "data")}
 	return serve(t, &server{
 		address: r.Broker,
-		start:   func() (*running, error) { return start(r, filepath.Join(folder, "broker.log")) },
+		start:   func() (*process, error) { return startChild(r, filepath.Join(dir, "broker.log")) },
 		ready:   func(ctx context.Context) error { return ready(ctx, r.Broker) },
 	})
 }
 
-// ServeCommand starts an installed broker the same way. command is called for each start; folder is where its log goes.
-// The process, and all that it has started, is killed at the end of the test or of the test's process.
-func ServeCommand(t testing.TB, folder, address string, command func() *exec.Cmd, ready func(ctx context.Context, address string) error) Server {
+// ServeCommand is like [Serve] for an installed broker. It calls command for each start, and writes the broker's log to
+// dir. The process and its children are killed when the test or the test's process ends.
+func ServeCommand(t testing.TB, dir, address string, command func() *exec.Cmd, ready func(ctx context.Context, address string) error) Server {
 	t.Helper()
 	return serve(t, &server{
 		address: address,
-		start:   func() (*running, error) { return keep(command(), filepath.Join(folder, "broker.log")) },
+		start:   func() (*process, error) { return startExternal(command(), filepath.Join(dir, "broker.log")) },
 		ready:   func(ctx context.Context) error { return ready(ctx, address) },
 	})
 }
@@ -87,12 +87,12 @@ func ServeCommand(t testing.TB, folder, address string, command func() *exec.Cmd
 func serve(t testing.TB, s *server) Server {
 	t.Helper()
 	t.Cleanup(func() {
-		if s.now == nil {
+		if s.current == nil {
 			return
 		}
-		s.now.kill()
+		s.current.kill()
 		if t.Failed() {
-			t.Logf("the broker's log ends with:\n%s", tail(s.now.log))
+			t.Logf("the broker's log ends with:\n%s", logTail(s.current.log))
 		}
 	})
 	if err := s.open(); err != nil {
@@ -101,21 +101,21 @@ func serve(t testing.TB, s *server) Server {
 	return s
 }
 
-// Installed returns the path of a program, in PATH or one of the folders. Without it the test fails, and says what to
-// install.
-func Installed(t testing.TB, program, remedy string, folders ...string) string {
+// Installed returns the path of a program in PATH or in one of dirs. If there is none, it fails the test with remedy,
+// which should say how to install the program.
+func Installed(t testing.TB, program, remedy string, dirs ...string) string {
 	t.Helper()
-	for _, candidate := range append([]string{program}, inFolders(program, folders)...) {
+	for _, candidate := range append([]string{program}, pathsIn(program, dirs)...) {
 		if path, err := exec.LookPath(candidate); err == nil {
 			return path
 		}
 	}
-	t.Fatalf("%s is not installed (looked in PATH and %s): %s", program, strings.Join(folders, ", "), remedy)
+	t.Fatalf("%s is not installed (looked in PATH and %s): %s", program, strings.Join(dirs, ", "), remedy)
 	return ""
 }
 
-func inFolders(program string, folders []string) (paths []string) {
-	for _, f := range folders {
+func pathsIn(program string, dirs []string) (paths []string) {
+	for _, f := range dirs {
 		paths = append(paths, filepath.Join(f, program))
 	}
 	return paths

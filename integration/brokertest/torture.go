@@ -19,60 +19,63 @@ import (
 )
 
 const (
-	streams    = 1000
-	fullSize   = 100_000
-	perSecond  = 1000 // appended, at most
-	relays     = 4
-	fullCalm   = 1000 // appended after everything was killed, on one more stream each
-	restarts   = 2
-	oneAppend  = 5                      // streams
-	relayKills = 600 * time.Millisecond // on average
+	streams           = 1000
+	fullFaultEvents   = 100_000 // events appended during the faults, at full scale
+	fullCalmEvents    = 1000    // events appended after the faults, at full scale
+	appendRate        = 1000    // maximum events per second
+	eventsPerAppend   = 5
+	relays            = 4
+	restarts          = 2                      // of the broker
+	relayKillInterval = 600 * time.Millisecond // mean
 )
 
-// followKills is how long a consumer lives on average: so that one dies in a short storm, too.
-var followKills = map[bool]time.Duration{true: 3 * time.Second, false: 1500 * time.Millisecond}[testscale.Factor() >= 1]
+// consumerKillInterval is the mean lifetime of a consumer. It is shorter in a scaled-down run, so that at least one
+// consumer is killed.
+var consumerKillInterval = map[bool]time.Duration{true: 3 * time.Second, false: 1500 * time.Millisecond}[testscale.Factor() >= 1]
 
-// small is half of what the scale makes of a full number, when that is not all of it. In the five seconds that a tenth takes
-// then, about eight relays die, the consumer at least once, and the broker twice.
-func small(full int) int {
+// scaledCount scales a full-size count, and halves it in a scaled-down run. At a tenth of the size the faults then last
+// five seconds, in which about eight relays are killed, the consumer at least once, and the broker twice.
+func scaledCount(full int) int {
 	if testscale.Factor() >= 1 {
 		return testscale.N(full)
 	}
 	return max(1, testscale.N(full)/2)
 }
 
-// calmEvents keep the pace of the storm.
-func calmEvents() int { return max(200, small(fullCalm)) }
+// calmEvents returns the number of events in one round of appends without faults.
+func calmEvents() int { return max(200, scaledCount(fullCalmEvents)) }
 
-// afterwards bounds what is left when all is appended.
-var afterwards = max(3*time.Minute, testscale.Duration(10*time.Minute))
+// catchUpTimeout bounds the wait for the relays and the consumer after the last append.
+var catchUpTimeout = max(3*time.Minute, testscale.Duration(10*time.Minute))
 
-// torture is one run.
+// torture is the state of one run of [Torture].
 type torture struct {
 	t       *testing.T
 	clients Clients
 	server  Server
 	pool    *pgxpool.Pool
 	store   *postgres.Store
-	folder  string
+	dir     string
 	random  *rand.Rand
 
 	witness  *witness
-	mu       sync.Mutex // of running
-	running  map[string]*running
+	mu       sync.Mutex // guards running
+	running  map[string]*process
 	versions [streams]int64
 	appended int
 }
 
-// Torture appends events to 1,000 streams (100,000 at full size, 5,000 at a tenth; see testscale) while four relays and a consumer are
-// killed at random and the broker is restarted twice, and checks what is said at the top of this page. It takes about
-// a second for 1,000 events, and as long as the broker's restarts.
+// Torture appends events to 1,000 streams while four relays and a consumer are killed at random and the broker is
+// restarted twice. It then runs the checks that the package documentation lists.
+//
+// It appends 5,000 events by default, and 100,000 with FULL=1. It takes about a second per 1,000 events, plus the time
+// of the broker's restarts.
 func Torture(t *testing.T, c Clients, s Server) {
 	t.Helper()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	w := &torture{
-		t: t, clients: c, server: s, folder: t.TempDir(), random: rand.New(rand.NewPCG(seed, 1)), running: map[string]*running{},
+		t: t, clients: c, server: s, dir: t.TempDir(), random: rand.New(rand.NewPCG(seed, 1)), running: map[string]*process{},
 	}
 	w.pool = postgrestest.New(t)
 	var err error
@@ -86,39 +89,39 @@ func Torture(t *testing.T, c Clients, s Server) {
 			t.Fatal(err)
 		}
 	}
-	t.Cleanup(w.end)
+	t.Cleanup(w.killAll)
 
-	w.witness = watch(t, c, s.Address())
+	w.witness = startWitness(t, c, s.Address())
 	w.start("consumer", "consumer")
 	for i := range relays {
 		w.start("relay", fmt.Sprint("relay", i))
 	}
 	began := time.Now()
-	w.storm()
-	stormed := time.Since(began)
-	w.applied()
-	w.published()
-	t.Logf("%d events appended within %v, all published and applied within %v", w.appended, stormed.Round(time.Millisecond),
+	w.appendWithFaults()
+	appendTime := time.Since(began)
+	w.awaitApplied()
+	w.awaitPublished()
+	t.Logf("%d events appended within %v, all published and applied within %v", w.appended, appendTime.Round(time.Millisecond),
 		time.Since(began).Round(time.Millisecond))
 	for round := 1; ; round++ {
-		before := w.stats()
-		w.calm()
-		w.applied()
-		w.published()
-		if w.fed(before, int64(calmEvents()), round == calmRounds) || round == calmRounds {
+		before := w.readStats()
+		w.appendWithoutFaults()
+		w.awaitApplied()
+		w.awaitPublished()
+		if w.awaitReceived(before, int64(calmEvents()), round == calmRounds) || round == calmRounds {
 			break
 		}
 	}
 	if err := w.running["consumer"].stop(); err != nil {
-		t.Errorf("the consumer: %v", err)
+		t.Errorf("stop the consumer: %v", err)
 	}
-	w.judge()
+	w.verify()
 }
 
-// storm appends while everything is killed. The last restart of the broker comes after the last end of the consumer, so
-// that the consumer which is left must find the broker again.
-func (w *torture) storm() {
-	order := make([]int, 0, small(fullSize))
+// appendWithFaults appends events while the relays, the consumer and the broker are killed. The broker's last restart
+// follows the consumer's last kill, so that the surviving consumer must reconnect.
+func (w *torture) appendWithFaults() {
+	order := make([]int, 0, scaledCount(fullFaultEvents))
 	for i := range cap(order) {
 		order = append(order, i%streams)
 	}
@@ -127,39 +130,39 @@ func (w *torture) storm() {
 	var killing sync.WaitGroup
 	defer killing.Wait()
 	ctx, stop := context.WithCancel(w.t.Context())
-	defer stop() // before that wait
-	relayChance, consumerChance := rand.New(rand.NewPCG(w.random.Uint64(), 2)), rand.New(rand.NewPCG(w.random.Uint64(), 3))
+	defer stop() // must run before killing.Wait
+	relayRand, consumerRand := rand.New(rand.NewPCG(w.random.Uint64(), 2)), rand.New(rand.NewPCG(w.random.Uint64(), 3))
 	killing.Go(func() {
-		for pause(ctx, relayKills/2+time.Duration(relayChance.Int64N(int64(relayKills)))) {
-			name := fmt.Sprint("relay", relayChance.IntN(relays))
+		for sleep(ctx, relayKillInterval/2+time.Duration(relayRand.Int64N(int64(relayKillInterval)))) {
+			name := fmt.Sprint("relay", relayRand.IntN(relays))
 			w.kill(name)
 			w.start("relay", name)
 		}
 	})
-	consumers, spare := context.WithCancel(ctx)
-	defer spare()
+	consumerCtx, stopKillingConsumer := context.WithCancel(ctx)
+	defer stopKillingConsumer()
 	var consumerDone sync.WaitGroup
 	consumerDone.Go(func() {
-		for pause(consumers, followKills/2+time.Duration(consumerChance.Int64N(int64(followKills)))) {
+		for sleep(consumerCtx, consumerKillInterval/2+time.Duration(consumerRand.Int64N(int64(consumerKillInterval)))) {
 			w.kill("consumer")
 			w.start("consumer", "consumer")
 		}
 	})
 	restarted := make(chan error, restarts)
 	var restarting sync.WaitGroup
-	for i, from := 0, time.Now(); i < len(order); i += oneAppend {
+	for i, from := 0, time.Now(); i < len(order); i += eventsPerAppend {
 		for r := range restarts {
-			if at := (r + 1) * len(order) / (restarts + 1) / oneAppend * oneAppend; i == at {
+			if at := (r + 1) * len(order) / (restarts + 1) / eventsPerAppend * eventsPerAppend; i == at {
 				restarting.Wait()
 				if r == restarts-1 {
-					spare()
+					stopKillingConsumer()
 					consumerDone.Wait()
 				}
 				restarting.Go(func() { restarted <- w.server.Restart() })
 			}
 		}
-		w.append(order[i:min(i+oneAppend, len(order))])
-		pause(ctx, time.Until(from.Add(time.Duration(i)*time.Second/perSecond)))
+		w.append(order[i:min(i+eventsPerAppend, len(order))])
+		sleep(ctx, time.Until(from.Add(time.Duration(i)*time.Second/appendRate)))
 	}
 	restarting.Wait()
 	for range restarts {
@@ -169,29 +172,29 @@ func (w *torture) storm() {
 	}
 }
 
-// calm appends while nothing is killed.
-func (w *torture) calm() {
+// appendWithoutFaults appends one round of events while nothing is killed.
+func (w *torture) appendWithoutFaults() {
 	from := time.Now()
-	for i := 0; i < calmEvents(); i += oneAppend {
-		var some []int
-		for j := range oneAppend {
-			some = append(some, (i+j)%streams)
+	for i := 0; i < calmEvents(); i += eventsPerAppend {
+		var indexes []int
+		for j := range eventsPerAppend {
+			indexes = append(indexes, (i+j)%streams)
 		}
-		w.append(some)
-		pause(w.t.Context(), time.Until(from.Add(time.Duration(i)*time.Second/perSecond)))
+		w.append(indexes)
+		sleep(w.t.Context(), time.Until(from.Add(time.Duration(i)*time.Second/appendRate)))
 	}
 }
 
-// append adds an event to each of the streams, in one append. A stream may be named twice.
-func (w *torture) append(some []int) {
+// append adds one event to each of the given streams, in a single append. A stream may be listed twice.
+func (w *torture) append(indexes []int) {
 	events := map[int][]eventstore.EventData{}
 	before := map[int]int64{}
-	for _, s := range some {
+	for _, s := range indexes {
 		if _, known := before[s]; !known {
 			before[s] = w.versions[s]
 		}
 		w.versions[s]++
-		data, err := catalog.Encode(counted{Key: key(s), N: w.versions[s]})
+		data, err := catalog.Encode(counted{Key: streamKey(s), N: w.versions[s]})
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -203,23 +206,23 @@ func (w *torture) append(some []int) {
 		if before[s] > 0 {
 			expected = eventstore.Exactly(eventstore.Version(before[s]))
 		}
-		writes = append(writes, eventstore.To(eventstore.NewStreamID(category, key(s)), expected, list...))
+		writes = append(writes, eventstore.To(eventstore.NewStreamID(category, streamKey(s)), expected, list...))
 	}
 	if _, err := w.store.Append(w.t.Context(), writes...); err != nil {
 		w.t.Fatal(err)
 	}
-	w.appended += len(some)
+	w.appended += len(indexes)
 }
 
-func key(stream int) string { return fmt.Sprintf("%04d", stream) }
+func streamKey(stream int) string { return fmt.Sprintf("%04d", stream) }
 
 func (w *torture) start(kind, name string) {
 	r := role{Kind: kind, Name: name, Database: w.pool.Config().ConnString(), Broker: w.server.Address()}
-	run := start
+	run := startChild
 	if w.clients.InProcess {
-		run = w.clients.startHere
+		run = w.clients.startInProcess
 	}
-	p, err := run(r, w.log(name))
+	p, err := run(r, w.logPath(name))
 	if err != nil {
 		w.t.Errorf("start %s: %v", name, err)
 		return
@@ -229,7 +232,7 @@ func (w *torture) start(kind, name string) {
 	w.mu.Unlock()
 }
 
-func (w *torture) log(name string) string { return filepath.Join(w.folder, name+".log") }
+func (w *torture) logPath(name string) string { return filepath.Join(w.dir, name+".log") }
 
 func (w *torture) kill(name string) {
 	w.mu.Lock()
@@ -240,12 +243,12 @@ func (w *torture) kill(name string) {
 	}
 }
 
-// end leaves no process behind.
-func (w *torture) end() {
+// killAll kills every process, and logs the end of its output if the test has failed.
+func (w *torture) killAll() {
 	for name, p := range w.running {
 		p.kill()
 		if w.t.Failed() {
-			w.t.Logf("%s ends with:\n%s", name, tail(p.log))
+			w.t.Logf("the log of %s ends with:\n%s", name, logTail(p.log))
 		}
 	}
 }

@@ -12,31 +12,31 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// witness is a plain subscriber: what others than a Subscription get from the broker.
+// witness is a plain subscriber. It shows what the broker delivers without the repairs of an outbox.Subscription.
 type witness struct {
-	mu       sync.Mutex
-	versions map[string]map[string]bool // by stream: the versions that came
-	events   int                        // that came for the first time
-	repeats  int
-	shuffled int // came for the first time behind a later one of its stream
-	skipped  int // stand for messages that a relay has set aside
-	refused  int // are no relay's
+	mu         sync.Mutex
+	versions   map[string]map[string]bool // the received versions of each stream
+	events     int                        // distinct events
+	duplicates int
+	reordered  int // events that first arrived out of their stream's order
+	skipped    int // placeholders for messages that a relay has blocked
+	foreign    int // messages that did not come from a relay
 }
 
-// watch subscribes the witness; nil when the broker has none.
-func watch(t *testing.T, c Clients, address string) *witness {
+// startWitness subscribes a witness. It returns nil if [Clients.Witness] is not set.
+func startWitness(t *testing.T, c Clients, address string) *witness {
 	t.Helper()
 	if c.Witness == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	subscriber, err := Connect(ctx, func() (message.Subscriber, error) { return c.Witness(address) })
 	if err != nil {
 		t.Fatal(err)
 	}
-	following, stop := context.WithCancel(context.Background())
-	messages, err := Connect(ctx, func() (<-chan *message.Message, error) { return subscriber.Subscribe(following, Topic) })
+	subscribeCtx, stop := context.WithCancel(context.Background())
+	messages, err := Connect(ctx, func() (<-chan *message.Message, error) { return subscriber.Subscribe(subscribeCtx, Topic) })
 	if err != nil {
 		stop()
 		t.Fatal(err)
@@ -44,13 +44,13 @@ func watch(t *testing.T, c Clients, address string) *witness {
 	w := &witness{versions: map[string]map[string]bool{}}
 	var done sync.WaitGroup
 	done.Go(func() {
-		for following.Err() == nil {
+		for subscribeCtx.Err() == nil {
 			for m := range messages {
-				w.see(m)
+				w.record(m)
 				m.Ack()
 			}
-			// A subscriber may end with its connection. It goes on where it was, by what the broker keeps for it.
-			messages, err = Connect(following, func() (<-chan *message.Message, error) { return subscriber.Subscribe(following, Topic) })
+			// A subscription may end when its connection breaks. The broker stores the position at which it resumes.
+			messages, err = Connect(subscribeCtx, func() (<-chan *message.Message, error) { return subscriber.Subscribe(subscribeCtx, Topic) })
 			if err != nil {
 				return
 			}
@@ -58,7 +58,7 @@ func watch(t *testing.T, c Clients, address string) *witness {
 	})
 	t.Cleanup(func() {
 		stop()
-		done.Wait() // clients do not expect to be closed while somebody subscribes
+		done.Wait() // clients must not be closed during a Subscribe
 		if err := subscriber.Close(); err != nil {
 			t.Errorf("close the witness: %v", err)
 		}
@@ -66,7 +66,7 @@ func watch(t *testing.T, c Clients, address string) *witness {
 	return w
 }
 
-func (w *witness) see(m *message.Message) {
+func (w *witness) record(m *message.Message) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch m.Metadata[outbox.HeaderKind] {
@@ -77,7 +77,7 @@ func (w *witness) see(m *message.Message) {
 		w.skipped++
 		return
 	default:
-		w.refused++
+		w.foreign++
 		return
 	}
 	stream, version := m.Metadata[outbox.HeaderSubject], m.Metadata[outbox.HeaderStreamVersion]
@@ -85,24 +85,24 @@ func (w *witness) see(m *message.Message) {
 		w.versions[stream] = map[string]bool{}
 	}
 	if w.versions[stream][version] {
-		w.repeats++
+		w.duplicates++
 		return
 	}
 	w.versions[stream][version] = true
 	w.events++
 	if strconv.Itoa(len(w.versions[stream])) != version {
-		w.shuffled++
+		w.reordered++
 	}
 }
 
-// judge waits until every event has come.
-func (w *witness) judge(t *testing.T, want int) {
+// verify waits until the witness has received want events, and checks that no message was blocked.
+func (w *witness) verify(t *testing.T, want int) {
 	t.Helper()
 	if w == nil {
-		t.Log("a plain subscriber was not watched: this broker keeps nothing for one")
+		t.Log("the plain subscriber is not checked, because Clients.Witness is not set")
 		return
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for {
 		w.mu.Lock()
@@ -111,15 +111,15 @@ func (w *witness) judge(t *testing.T, want int) {
 		if events >= want {
 			break
 		}
-		if !pause(ctx, 20*time.Millisecond) {
-			t.Errorf("a plain subscriber got %d of %d events within %v: the broker lost what it had confirmed", events, want, patience)
+		if !sleep(ctx, 20*time.Millisecond) {
+			t.Errorf("a plain subscriber got %d of %d events within %v: the broker lost confirmed messages", events, want, waitTimeout)
 			break
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.skipped > 0 {
-		t.Errorf("relays have set aside %d messages, want none: the broker was away, it refused no message for its own sake", w.skipped)
+		t.Errorf("the relays blocked %d messages, want none: the broker was only unavailable, and every message is valid", w.skipped)
 	}
-	t.Logf("a plain subscriber got %d events, %d repeats, %d out of order at first sight, %d that are no relay's", w.events, w.repeats, w.shuffled, w.refused)
+	t.Logf("a plain subscriber got %d events, %d duplicates, %d out of order, %d foreign messages", w.events, w.duplicates, w.reordered, w.foreign)
 }

@@ -115,7 +115,7 @@ func TestConsole(t *testing.T) {
 	b.screenshot("overview-stale")
 }
 
-// visitPages inspects the pages that the actions do not lead through.
+// visitPages inspects the pages that the actions of TestConsole do not visit.
 func visitPages(b *browser) {
 	for _, page := range []struct{ name, path, want string }{
 		{"streams", "streams", "order-801"},

@@ -20,7 +20,7 @@ import (
 type cluster struct {
 	t       *testing.T
 	primary atomic.Pointer[pgserver.Server]
-	pool    *pgxpool.Pool // of a role without DDL rights on the store
+	pool    *pgxpool.Pool // connects as a role without DDL rights on the store
 }
 
 func newCluster(t *testing.T) *cluster {

@@ -19,9 +19,11 @@ import (
 	"github.com/daybook-go/daybook/outbox/jetstream"
 )
 
-// MakeStream makes the stream of a topic, on as many servers as replicas says, or adapts the one that is there. It
-// belongs where you migrate: a topic without a stream is not published. Stream and subject are named like the topic.
-// Where NATS forbids that name, as it does a stream name with a dot, a readable prefix with a hash is used.
+// MakeStream creates the stream of a topic with the given number of replicas, or updates the existing stream. Call it
+// together with your migrations, because a topic without a stream cannot be published.
+//
+// The stream and its subject are named after the topic. If NATS forbids that name, such as a stream name with a dot, a
+// readable prefix with a hash is used.
 func MakeStream(ctx context.Context, url, topic string, replicas int) error {
 	conn, err := nats.Connect(url)
 	if err != nil {
@@ -33,9 +35,9 @@ func MakeStream(ctx context.Context, url, topic string, replicas int) error {
 		return fmt.Errorf("jetstream: make stream %q: %w", topic, err)
 	}
 	cfg := &nats.StreamConfig{
-		Name: broker.NATSName(topic), Subjects: []string{broker.NATSSubject(topic)}, // one subject, one stream: one order for all partitions
+		Name: broker.NATSName(topic), Subjects: []string{broker.NATSSubject(topic)}, // a single subject orders all partitions
 		Storage: nats.FileStorage, Replicas: replicas,
-		Retention: nats.LimitsPolicy, MaxAge: 24 * time.Hour, // the outbox keeps what followers lack
+		Retention: nats.LimitsPolicy, MaxAge: 24 * time.Hour, // subscribers read older messages from the outbox
 	}
 	if _, err = js.AddStream(cfg); errors.Is(err, nats.ErrStreamNameAlreadyInUse) {
 		_, err = js.UpdateStream(cfg)
@@ -71,7 +73,7 @@ func (p publisher) Publish(topic string, messages ...*message.Message) error {
 	return err
 }
 
-// NoStreamError says that JetStream answers, and has no stream for a topic.
+// NoStreamError reports that JetStream is reachable but has no stream for a topic.
 type NoStreamError struct {
 	Topic string
 	Err   error
@@ -82,10 +84,10 @@ func (e *NoStreamError) Error() string {
 	return fmt.Sprintf("jetstream: publish on %q: no stream takes this subject: make one: %v", e.Topic, e.Err)
 }
 
-// Unwrap returns what the client said.
+// Unwrap returns the client's error.
 func (e *NoStreamError) Unwrap() error { return e.Err }
 
-// Subscriber is a Watermill subscriber with a connection of its own.
+// Subscriber is a Watermill subscriber with its own connection.
 type Subscriber struct{ message.Subscriber }
 
 // NewSubscriber connects a subscriber that receives the messages published from now on.

@@ -16,22 +16,22 @@ import (
 	"github.com/daybook-go/daybook/integration/brokertest"
 )
 
-// cluster is three nodes in this process. Its first restart is the loss of a node for good, the one that leads the stream;
-// its second takes one of the two that are left away and brings it back, so that there is no majority in between.
+// cluster is three NATS nodes in this process. The first Restart permanently stops the stream's leader. The second
+// restarts one of the two remaining nodes, so that the cluster briefly has no majority.
 type cluster struct {
 	t       *testing.T
 	opts    []*server.Options
 	nodes   []*Server
-	lost    string // name
+	lost    string // the name of the permanently stopped node
 	address string
 }
 
-const clusterPatience = 30 * time.Second
+const clusterTimeout = 30 * time.Second
 
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := &cluster{t: t}
-	folder := t.TempDir()
+	dir := t.TempDir()
 	var routes []*url.URL
 	var ports []int
 	for range 3 {
@@ -50,7 +50,7 @@ func newCluster(t *testing.T) *cluster {
 	for i, port := range ports {
 		name := fmt.Sprint("node", i)
 		opts := &server.Options{
-			ServerName: name, StoreDir: filepath.Join(folder, name), Routes: routes,
+			ServerName: name, StoreDir: filepath.Join(dir, name), Routes: routes,
 			Cluster: server.ClusterOpts{Name: "daybook", Host: "127.0.0.1", Port: port},
 		}
 		address := brokertest.FreeAddress(t)
@@ -81,12 +81,12 @@ func newCluster(t *testing.T) *cluster {
 	return c
 }
 
-func (c *cluster) eventually(what string, try func() error) {
+func (c *cluster) eventually(description string, try func() error) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), clusterPatience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), clusterTimeout)
 	defer cancel()
 	if _, err := brokertest.Connect(ctx, func() (struct{}, error) { return struct{}{}, try() }); err != nil {
-		c.t.Fatalf("%s: %v", what, err)
+		c.t.Fatalf("%s: %v", description, err)
 	}
 }
 
@@ -104,17 +104,17 @@ func (c *cluster) Restart() error {
 		c.nodes[i].Close()
 		if c.lost == "" {
 			c.lost = leader
-			c.t.Logf("%s, which led the stream, is lost for good", leader)
+			c.t.Logf("the stream's leader %s is stopped permanently", leader)
 			return nil
 		}
-		c.t.Logf("%s is taken away too, and comes back", o.ServerName)
+		c.t.Logf("%s is restarted", o.ServerName)
 		c.nodes[i], err = start(o)
 		return err
 	}
 	return errors.New("there is no node to restart")
 }
 
-// leader is the node that leads the stream.
+// leader returns the name of the node that leads the stream.
 func (c *cluster) leader() (name string, err error) {
 	conn, err := nats.Connect("nats://" + c.address)
 	if err != nil {
@@ -125,7 +125,7 @@ func (c *cluster) leader() (name string, err error) {
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), clusterPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)
 	defer cancel()
 	return brokertest.Connect(ctx, func() (string, error) {
 		info, err := js.StreamInfo(brokertest.Topic, nats.Context(ctx))
@@ -139,7 +139,7 @@ func (c *cluster) leader() (name string, err error) {
 	})
 }
 
-// A node is lost for good in the middle of everything, and no message with it.
+// No message is lost when a node fails permanently during the crash test.
 func TestTortureCluster(t *testing.T) {
 	brokertest.Torture(t, clients, newCluster(t))
 }

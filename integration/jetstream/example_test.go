@@ -10,17 +10,17 @@ import (
 	"github.com/daybook-go/daybook/integration/jetstream"
 )
 
-// A broker within the process, for measurements and tests.
+// Open runs a broker in this process, for benchmarks and tests.
 func ExampleOpen() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	folder, err := os.MkdirTemp("", "jetstream")
+	dir, err := os.MkdirTemp("", "jetstream")
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	defer os.RemoveAll(folder)
-	broker, err := jetstream.Open(ctx, folder, "orders")
+	defer os.RemoveAll(dir)
+	broker, err := jetstream.Open(ctx, dir, "orders")
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -38,7 +38,7 @@ func ExampleOpen() {
 		fmt.Println(err)
 		return
 	}
-	if err := broker.Publisher.Publish("orders", message.NewMessage("1", []byte("placed"))); err != nil { // outbox.NewRelay does
+	if err := broker.Publisher.Publish("orders", message.NewMessage("1", []byte("placed"))); err != nil { // normally called by a relay
 		fmt.Println(err)
 		return
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// site is a server with the user "app", who has all rights, and with restricted users.
-type site struct {
+// securedServer is a server with the user "app", who has all rights, and with restricted users.
+type securedServer struct {
 	host string
 	conn *nats.Conn
 	js   nats.JetStreamContext
 }
 
-// newSite takes the subjects that each restricted user may publish to.
-func newSite(t *testing.T, restricted map[string][]string) site {
+// newSecuredServer starts a server. restricted maps each restricted user to the subjects that it may publish to.
+func newSecuredServer(t *testing.T, restricted map[string][]string) securedServer {
 	users := []*server.User{{Username: "app", Password: "secret"}}
 	for name, subjects := range restricted {
 		users = append(users, &server.User{Username: name, Password: "secret", Permissions: &server.Permissions{
@@ -29,7 +29,7 @@ func newSite(t *testing.T, restricted map[string][]string) site {
 	running, err := start(&server.Options{Port: server.RANDOM_PORT, StoreDir: t.TempDir(), Users: users})
 	livetest.Check(t, err)
 	t.Cleanup(running.Close)
-	s := site{host: running.inner.Addr().String()}
+	s := securedServer{host: running.inner.Addr().String()}
 	s.conn, err = nats.Connect(s.url("app"))
 	livetest.Check(t, err)
 	t.Cleanup(s.conn.Close)
@@ -38,11 +38,11 @@ func newSite(t *testing.T, restricted map[string][]string) site {
 	return s
 }
 
-func (s site) url(user string) string { return "nats://" + user + ":secret@" + s.host }
+func (s securedServer) url(user string) string { return "nats://" + user + ":secret@" + s.host }
 
 func TestFaults(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, map[string][]string{"consumer": {"$JS.API.STREAM.INFO.*", "$JS.API.CONSUMER.>", "$JS.ACK.>"}})
+	s := newSecuredServer(t, map[string][]string{"consumer": {"$JS.API.STREAM.INFO.*", "$JS.API.CONSUMER.>", "$JS.ACK.>"}})
 	adaptertest.Faults(t, adaptertest.Server{
 		Open: defaults, URL: s.url("app"), AckTimeout: 10 * time.Second,
 		Consumer: func(*testing.T, string, string) string { return s.url("consumer") },

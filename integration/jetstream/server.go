@@ -13,20 +13,22 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// startPatience bounds the start of a server.
-const startPatience = 30 * time.Second
+// startTimeout bounds the start of a server.
+const startTimeout = 30 * time.Second
 
 // Server is a NATS server with JetStream in this process. It is safe for concurrent use.
 type Server struct{ inner *server.Server }
 
-// Start starts a server in this process, which keeps its streams in a folder and listens on 127.0.0.1; the port 0 is any
-// free one. With syncAlways each message is on the disk before it is confirmed, as it must be where a single server is
-// all there is; without, the system may write it up to two minutes later, which only the loss of the machine shows.
-func Start(folder string, port int, syncAlways bool) (*Server, error) {
-	return start(&server.Options{Port: anyPort(port), StoreDir: folder, SyncAlways: syncAlways})
+// Start starts a server in this process that listens on 127.0.0.1 and stores its streams in dir. Port 0 picks a free
+// port.
+//
+// With syncAlways, each message is on disk before it is confirmed, which a server without replicas needs. Without it,
+// the write may follow up to two minutes later, so a machine failure can lose confirmed messages.
+func Start(dir string, port int, syncAlways bool) (*Server, error) {
+	return start(&server.Options{Port: anyPort(port), StoreDir: dir, SyncAlways: syncAlways})
 }
 
-// start adds what all servers have. Signals are the program's.
+// start starts a server with opts and the options that all servers share. It leaves signal handling to the program.
 func start(opts *server.Options) (*Server, error) {
 	opts.Host, opts.JetStream, opts.NoSigs, opts.NoLog = "127.0.0.1", true, true, true
 	inner, err := server.NewServer(opts)
@@ -34,9 +36,9 @@ func start(opts *server.Options) (*Server, error) {
 		return nil, fmt.Errorf("jetstream: start: %w", err)
 	}
 	inner.Start()
-	if !inner.ReadyForConnections(startPatience) {
+	if !inner.ReadyForConnections(startTimeout) {
 		inner.Shutdown()
-		return nil, fmt.Errorf("jetstream: start: no answer within %v", startPatience)
+		return nil, fmt.Errorf("jetstream: start: no answer within %v", startTimeout)
 	}
 	return &Server{inner}, nil
 }
@@ -48,17 +50,17 @@ func anyPort(port int) int {
 	return port
 }
 
-// URL is what clients connect to.
+// URL returns the URL that clients connect to.
 func (s *Server) URL() string { return s.inner.ClientURL() }
 
-// Close stops the server and waits for its end. Its folder stays.
+// Close stops the server and waits until it has shut down. The data directory remains.
 func (s *Server) Close() {
 	s.inner.Shutdown()
 	s.inner.WaitForShutdown()
 }
 
 // serve runs a server at an address until the process is killed.
-func serve(address, folder string) error {
+func serve(address, dir string) error {
 	_, text, err := net.SplitHostPort(address)
 	if err != nil {
 		return err
@@ -67,7 +69,7 @@ func serve(address, folder string) error {
 	if err != nil {
 		return err
 	}
-	s, err := Start(folder, port, false)
+	s, err := Start(dir, port, false)
 	if err != nil {
 		return err
 	}
@@ -75,17 +77,17 @@ func serve(address, folder string) error {
 	return errors.New("jetstream: the server has ended")
 }
 
-// Broker is a server in this process, for measurements and for tests that need a broker rather than a broken one.
+// Broker is an in-process server with a connected publisher, for benchmarks and for tests that inject no faults.
 type Broker struct {
 	*Server
-	// Publisher is a relay's.
+	// Publisher is the publisher for a relay.
 	Publisher message.Publisher
 }
 
-// Open starts a server in this process, with a stream for each topic, and connects a publisher. Close it when relay and
-// runners have ended.
-func Open(ctx context.Context, folder string, topics ...string) (_ *Broker, err error) {
-	s, err := Start(folder, 0, false)
+// Open starts a server in this process, creates a stream for each topic, and connects a publisher. Close the broker
+// after the relay and the runners have stopped.
+func Open(ctx context.Context, dir string, topics ...string) (_ *Broker, err error) {
+	s, err := Start(dir, 0, false)
 	if err != nil {
 		return nil, err
 	}
@@ -106,17 +108,17 @@ func Open(ctx context.Context, folder string, topics ...string) (_ *Broker, err 
 	return &Broker{s, publisher}, nil
 }
 
-// Subscriber connects a follower that gets what is published from now on. The caller closes it.
+// Subscriber connects a subscriber that receives the messages published from now on. The caller must close it.
 func (b *Broker) Subscriber() (*Subscriber, error) { return NewSubscriber(b.URL()) }
 
-// Close closes the publisher, which must not publish any more, and the server.
+// Close closes the publisher and the server. No Publish may be running.
 func (b *Broker) Close() error {
 	err := b.Publisher.Close()
 	b.Server.Close()
 	return err
 }
 
-// ready asks a server whether JetStream answers.
+// ready returns nil if JetStream responds at url.
 func ready(ctx context.Context, url string) error {
 	conn, err := nats.Connect(url)
 	if err != nil {

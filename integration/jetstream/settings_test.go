@@ -18,7 +18,7 @@ import (
 
 func TestStreamSettings(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, nil)
+	s := newSecuredServer(t, nil)
 	b := defaults.Broker(t, s.url("app"))
 	for i, c := range []struct {
 		cfg     nats.StreamConfig
@@ -48,7 +48,7 @@ func TestStreamSettings(t *testing.T) {
 }
 
 // provision creates a stream and its durable "stock", as an administrator does.
-func (s site) provision(t *testing.T, topic string, cfg nats.ConsumerConfig) {
+func (s securedServer) provision(t *testing.T, topic string, cfg nats.ConsumerConfig) {
 	_, err := s.js.AddStream(&nats.StreamConfig{Name: topic})
 	livetest.Check(t, err)
 	cfg.Durable, cfg.AckPolicy = "stock", nats.AckExplicitPolicy
@@ -59,7 +59,7 @@ func (s site) provision(t *testing.T, topic string, cfg nats.ConsumerConfig) {
 func TestExistingDurables(t *testing.T) {
 	t.Parallel()
 	read := []string{"$JS.API.CONSUMER.INFO.*.stock", "$JS.API.CONSUMER.MSG.NEXT.*.stock", "$JS.ACK.>"}
-	s := newSite(t, map[string][]string{"blind": read, "reader": append(read, "$JS.API.STREAM.INFO.*")})
+	s := newSecuredServer(t, map[string][]string{"blind": read, "reader": append(read, "$JS.API.STREAM.INFO.*")})
 	t.Run("a delivery limit is removed", func(t *testing.T) {
 		t.Parallel()
 		s.provision(t, "limited", nats.ConsumerConfig{MaxDeliver: 3})
@@ -69,7 +69,7 @@ func TestExistingDurables(t *testing.T) {
 		t.Parallel()
 		s.provision(t, "fixed", nats.ConsumerConfig{MaxDeliver: 3})
 		if _, err := defaults.Broker(t, s.url("reader")).Durable("stock").Subscribe(t.Context(), "fixed"); err == nil || !strings.Contains(err.Error(), "MaxDeliver 3") {
-			t.Errorf("Subscribe returned %v", err)
+			t.Errorf("Subscribe returned %v, want an error that names MaxDeliver", err)
 		}
 	})
 	for _, user := range []string{"reader", "blind"} {
@@ -86,7 +86,7 @@ func TestExistingDurables(t *testing.T) {
 // The prefetched messages wait for longer than AckWait.
 func TestSlowSubscriberReceivesEachMessageOnce(t *testing.T) {
 	t.Parallel()
-	b := defaults.Broker(t, newSite(t, nil).url("app"))
+	b := defaults.Broker(t, newSecuredServer(t, nil).url("app"))
 	var sent []*message.Message
 	for range 60 {
 		sent = append(sent, adaptertest.Send(t, b, "slow"))
@@ -95,7 +95,7 @@ func TestSlowSubscriberReceivesEachMessageOnce(t *testing.T) {
 	for i, msg := range sent {
 		got := adaptertest.Expect(t, messages, msg)
 		if i < 26 {
-			time.Sleep(500 * time.Millisecond) // the handler
+			time.Sleep(500 * time.Millisecond) // simulates a slow handler
 		}
 		got.Ack()
 	}
@@ -105,10 +105,10 @@ func TestSlowSubscriberReceivesEachMessageOnce(t *testing.T) {
 // Heartbeats and a full prefetch arrive while the subscriber is busy.
 func TestBusySubscriberMissesNothing(t *testing.T) {
 	t.Parallel()
-	b := defaults.Broker(t, newSite(t, nil).url("app"))
+	b := defaults.Broker(t, newSecuredServer(t, nil).url("app"))
 	messages := adaptertest.Subscribe(t, b, "busy")
 	first := adaptertest.Expect(t, messages, adaptertest.Send(t, b, "busy"))
-	time.Sleep(3500 * time.Millisecond) // the handler
+	time.Sleep(3500 * time.Millisecond) // simulates a busy handler
 	var sent []*message.Message
 	for range 1200 {
 		sent = append(sent, adaptertest.Send(t, b, "busy"))
@@ -121,8 +121,8 @@ func TestBusySubscriberMissesNothing(t *testing.T) {
 
 func TestPublishEndsWhenTheSocketIsFull(t *testing.T) {
 	t.Parallel()
-	s, p := newSite(t, nil), adaptertest.NewProxy(t)
-	b := defaults.Broker(t, site{host: p.Address(s.host)}.url("app"))
+	s, p := newSecuredServer(t, nil), adaptertest.NewProxy(t)
+	b := defaults.Broker(t, securedServer{host: p.Address(s.host)}.url("app"))
 	adaptertest.Send(t, b, "full")
 	p.Freeze()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -135,7 +135,7 @@ func TestPublishEndsWhenTheSocketIsFull(t *testing.T) {
 		g.Go(func() error { return b.Publish("full", msg) })
 	}
 	if err := g.Wait(); err == nil || time.Since(start) > 20*time.Second {
-		t.Errorf("Publish returned %v after %v", err, time.Since(start))
+		t.Errorf("Publish returned %v after %v, want a prompt error", err, time.Since(start))
 	}
 	p.Thaw()
 	livetest.Eventually(t, "publishing works again", func() bool { return b.Publish("full", brokertest.Message(1)) == nil })

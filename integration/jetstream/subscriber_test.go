@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// Subscriptions end at any moment while messages arrive, as those of runners do.
+// A subscription can be cancelled at any moment while messages arrive, as happens when a runner stops.
 func TestSubscriberEndsUnderLoad(t *testing.T) {
 	t.Parallel()
 	b, err := Open(t.Context(), t.TempDir(), "busy")
@@ -48,12 +48,12 @@ func TestSubscriberEndsUnderLoad(t *testing.T) {
 		for range 1 + round%5 {
 			m := <-messages
 			if m == nil {
-				t.Fatal("the subscription ended by itself")
+				t.Fatal("the subscription ended before it was cancelled")
 			}
 			m.Ack()
 		}
 		cancel()
-		for m := range messages { // ends
+		for m := range messages { // the channel must be closed
 			m.Nack()
 		}
 		if err := s.Close(); err != nil {

@@ -22,13 +22,13 @@ import (
 	"github.com/daybook-go/daybook/outbox/kafka"
 )
 
-// secured is a cluster of three nodes with SASL and ACLs. Its users are admin, reader, writer and groupless.
-type secured struct {
+// securedCluster is a cluster of three nodes with SASL and ACLs. Its users are admin, reader, writer and groupless.
+type securedCluster struct {
 	*kfake.Cluster
 	t *testing.T
 }
 
-func startSecured(t *testing.T, options ...kfake.Opt) secured {
+func startSecured(t *testing.T, options ...kfake.Opt) securedCluster {
 	allow := func(resource kmsg.ACLResourceType, operation kmsg.ACLOperation) kfake.ACL {
 		return kfake.ACL{Resource: resource, Name: "*", Pattern: kmsg.ACLResourcePatternTypeLiteral, Operation: operation, Allow: true}
 	}
@@ -40,26 +40,28 @@ func startSecured(t *testing.T, options ...kfake.Opt) secured {
 		kfake.User("PLAIN", "groupless", "secret", readTopics))...)
 	livetest.Check(t, err)
 	t.Cleanup(cluster.Close)
-	return secured{cluster, t}
+	return securedCluster{cluster, t}
 }
 
-func (c secured) url(user string) string { return "kafka://" + user + ":secret@" + c.ListenAddrs()[0] }
+func (c securedCluster) url(user string) string {
+	return "kafka://" + user + ":secret@" + c.ListenAddrs()[0]
+}
 
 // shortPolls lets a subscription end sooner.
 func shortPolls(s *sarama.Config) { s.Consumer.MaxWaitTime = 20 * time.Millisecond }
 
-var quick = adaptertest.With(kafka.New, kafka.Config{Configure: shortPolls})
+var withShortPolls = adaptertest.With(kafka.New, kafka.Config{Configure: shortPolls})
 
-func (c secured) as(user string) outbox.Broker { return quick.Broker(c.t, c.url(user)) }
+func (c securedCluster) as(user string) outbox.Broker { return withShortPolls.Broker(c.t, c.url(user)) }
 
-func (c secured) settings() *sarama.Config {
+func (c securedCluster) settings() *sarama.Config {
 	s := sarama.NewConfig()
 	s.Net.SASL.Enable, s.Net.SASL.User, s.Net.SASL.Password = true, "admin", "secret"
 	s.Producer.Return.Successes = true
 	return s
 }
 
-func (c secured) setPolicy(topic, policy string) {
+func (c securedCluster) setPolicy(topic, policy string) {
 	admin, err := sarama.NewClusterAdmin(c.ListenAddrs(), c.settings())
 	livetest.Check(c.t, err)
 	defer admin.Close()
@@ -71,7 +73,7 @@ func TestFaults(t *testing.T) {
 	t.Parallel()
 	c := startSecured(t)
 	adaptertest.Faults(t, adaptertest.Server{
-		Open: quick, URL: c.url("admin"),
+		Open: withShortPolls, URL: c.url("admin"),
 		Consumer: func(*testing.T, string, string) string { return c.url("reader") },
 		Foreign: func(t *testing.T, topic string) int {
 			p, err := sarama.NewSyncProducer(c.ListenAddrs(), c.settings())

@@ -22,8 +22,8 @@ var (
 
 const partitions = 8
 
-// serve is a fake of one broker, which keeps topics and messages in a folder.
-func serve(address, folder string) error {
+// serve runs a fake Kafka broker that stores its topics and messages in dir.
+func serve(address, dir string) error {
 	_, text, err := net.SplitHostPort(address)
 	if err != nil {
 		return err
@@ -32,11 +32,11 @@ func serve(address, folder string) error {
 	if err != nil {
 		return err
 	}
-	_, err = kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(port), kfake.DataDir(folder), kfake.SyncWrites(), kfake.SeedTopics(partitions, brokertest.Topic))
+	_, err = kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(port), kfake.DataDir(dir), kfake.SyncWrites(), kfake.SeedTopics(partitions, brokertest.Topic))
 	if err != nil {
 		return err
 	}
-	select {} // until it is killed
+	select {} // until the process is killed
 }
 
 func ready(_ context.Context, address string) error {

@@ -148,7 +148,7 @@ func testViews(s service) {
 	}
 }
 
-// recorder is the body of a handler.
+// recorder is the body of a handler, shared by the tests of projections and inboxes.
 type recorder func(ctx context.Context, tx pgx.Tx, stream eventstore.StreamID, version eventstore.Version) error
 
 func testProjection(s service) {
@@ -182,8 +182,8 @@ func testInbox(s service) {
 	})
 }
 
-// testDeadLetters parks two of three streams, then discards one dead letter and redrives the other. name is that of the
-// consumer, its table and the streams' category.
+// testDeadLetters parks two of three streams, then discards one dead letter and redrives the other. name is used for
+// the consumer, its table and the streams' category.
 func testDeadLetters(s service, name string, start func(recorder)) {
 	_, err := s.pool.Exec(s.Context(), "CREATE TABLE "+name+" (n serial, id text NOT NULL, version int)")
 	check(s.T, err)

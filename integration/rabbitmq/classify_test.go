@@ -76,13 +76,13 @@ func TestClassify(t *testing.T) {
 	brokertest.Refused(t, bare, "plain", brokertest.Message(200_000), "delivery not confirmed", Classify, eventstore.Environment)
 
 	full := 0
-	for range 10 { // a quorum queue refuses a little later than at its limit
+	for range 10 { // a quorum queue accepts a few messages beyond its limit
 		if err := p.Publish("full", brokertest.Message(10)); err != nil {
 			full++
 		}
 	}
 	if full == 0 {
-		t.Error("the queue takes more than it may")
+		t.Error("the full queue rejected no message")
 	}
 	brokertest.Refused(t, p, "full", brokertest.Message(10), "delivery not confirmed", Classify, eventstore.Environment)
 	brokertest.Refused(t, bare, "plain", tooLarge, "", Classify, eventstore.Environment) // without the header check

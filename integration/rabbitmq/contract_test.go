@@ -20,16 +20,16 @@ import (
 )
 
 func TestContract(t *testing.T) {
-	t.Run("system", func(t *testing.T) { t.Parallel(); contract(t, system) })
-	t.Run("version 4", func(t *testing.T) { t.Parallel(); contract(t, version4) })
+	t.Run("system", func(t *testing.T) { t.Parallel(); runContract(t, system) })
+	t.Run("version 4", func(t *testing.T) { t.Parallel(); runContract(t, version4) })
 }
 
-// contract runs all its tests on one server, because a start takes seconds.
-func contract(t *testing.T, installed installation) {
+// runContract runs all its tests on one server, because a start takes seconds.
+func runContract(t *testing.T, installed installation) {
 	cert, key, clientTLS := adaptertest.TLSFiles(t)
 	address := brokertest.FreeAddress(t)
-	s := installed.serve(t, users(t)+fmt.Sprintf("max_message_size = 100000\nlisteners.ssl.1 = %s\nssl_options.certfile = %s\nssl_options.keyfile = %s\n", address, cert, key))
-	livetest.Eventually(t, "the TLS listener opens", func() bool { // after the plain one
+	s := installed.serve(t, defineUsers(t)+fmt.Sprintf("max_message_size = 100000\nlisteners.ssl.1 = %s\nssl_options.certfile = %s\nssl_options.keyfile = %s\n", address, cert, key))
+	livetest.Eventually(t, "the TLS listener opens", func() bool { // it opens after the plain listener
 		conn, err := net.Dial("tcp", address)
 		return err == nil && conn.Close() == nil
 	})

@@ -18,8 +18,9 @@ import (
 	"github.com/daybook-go/daybook/outbox/rabbitmq"
 )
 
-// users returns the setting that creates the tests' users. The names of their topics have no dot.
-func users(t *testing.T) string {
+// defineUsers returns the server setting that creates the tests' users. Their permissions assume topic names without
+// dots.
+func defineUsers(t *testing.T) string {
 	const own = `^(fault|rights)[a-z]*\.`
 	definitions := map[string][]map[string]string{"vhosts": {{"name": "/"}}}
 	for name, rights := range map[string][3]string{ // configure, write, read
@@ -148,7 +149,7 @@ func (n node) rights(t *testing.T) {
 	t.Run("the history ends without a marker", func(t *testing.T) {
 		b := defaults.Broker(t, n.as("consumer"))
 		for topic, earlier := range map[string]int{"rightsempty": 0, "rightsfull": 250} {
-			adaptertest.Subscribe(t, admin, topic) // creates it
+			adaptertest.Subscribe(t, admin, topic) // creates the topic
 			var sent []*message.Message
 			for range earlier {
 				sent = append(sent, adaptertest.Send(t, admin, topic))

@@ -24,18 +24,18 @@ import (
 
 const remedy = "apt-get install --no-install-recommends rabbitmq-server (its service is not needed, and need not run)"
 
-// folders are where Debian puts what is not in PATH.
-var folders = []string{"/usr/lib/rabbitmq/bin", "/usr/sbin", "/usr/local/sbin", "/opt/homebrew/sbin"}
+// searchDirs are the directories outside PATH in which package managers install the programs.
+var searchDirs = []string{"/usr/lib/rabbitmq/bin", "/usr/sbin", "/usr/local/sbin", "/opt/homebrew/sbin"}
 
 // installation locates the programs of one version.
 type installation func(*testing.T) (server, epmd string)
 
 func system(t *testing.T) (server, epmd string) {
-	// The script of the distribution insists on the user rabbitmq; the one below it does not.
-	return brokertest.Installed(t, "/usr/lib/rabbitmq/bin/rabbitmq-server", remedy, folders...), brokertest.Installed(t, "epmd", remedy)
+	// Debian's wrapper script requires the user rabbitmq, so the test runs the script behind it.
+	return brokertest.Installed(t, "/usr/lib/rabbitmq/bin/rabbitmq-server", remedy, searchDirs...), brokertest.Installed(t, "epmd", remedy)
 }
 
-// version4 is in the conda environment that DAYBOOK_RABBITMQ4 names.
+// version4 locates RabbitMQ 4 in the conda environment that DAYBOOK_RABBITMQ4 names.
 func version4(t *testing.T) (server, epmd string) {
 	prefix := cmp.Or(os.Getenv("DAYBOOK_RABBITMQ4"), "/opt/daybook-test/rabbitmq-4")
 	server = filepath.Join(prefix, "lib", "rabbitmq", "sbin", "rabbitmq-server")
@@ -51,12 +51,12 @@ func serve(t *testing.T, settings string) node {
 	return installation(system).serve(t, settings)
 }
 
-// serve starts a node with all its files in a folder of the test. It listens on 127.0.0.1 only: the broker itself, the
-// port between nodes, and the name server of Erlang, which is one of its own too.
+// serve starts a node with all its files in a temporary directory, and a private Erlang port mapper (epmd). The broker,
+// the inter-node port and epmd listen only on 127.0.0.1.
 func (locate installation) serve(t *testing.T, settings string) node {
 	t.Helper()
-	program, names := locate(t)
-	folder := t.TempDir()
+	program, epmdPath := locate(t)
+	dir := t.TempDir()
 	port := func() string {
 		_, p, err := net.SplitHostPort(brokertest.FreeAddress(t))
 		if err != nil {
@@ -64,35 +64,35 @@ func (locate installation) serve(t *testing.T, settings string) node {
 		}
 		return p
 	}
-	namesPort, nodePort, between := port(), port(), port()
+	epmdPort, nodePort, distPort := port(), port(), port()
 	write := func(name, text string) string {
-		path := filepath.Join(folder, name)
+		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		return path
 	}
 	env := append(os.Environ(),
-		"PATH="+filepath.Dir(names)+string(os.PathListSeparator)+os.Getenv("PATH"), // for the matching erl
-		"HOME="+folder, // for the cookie
-		"ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT="+namesPort,
+		"PATH="+filepath.Dir(epmdPath)+string(os.PathListSeparator)+os.Getenv("PATH"), // for the matching erl
+		"HOME="+dir, // for the cookie
+		"ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT="+epmdPort,
 		"RABBITMQ_NODENAME=daybook"+nodePort+"@localhost",
-		"RABBITMQ_NODE_IP_ADDRESS=127.0.0.1", "RABBITMQ_NODE_PORT="+nodePort, "RABBITMQ_DIST_PORT="+between,
-		"RABBITMQ_MNESIA_BASE="+filepath.Join(folder, "mnesia"),
-		"RABBITMQ_LOG_BASE="+filepath.Join(folder, "log"), "RABBITMQ_LOGS=-",
-		"RABBITMQ_PID_FILE="+filepath.Join(folder, "pid"),
-		"RABBITMQ_GENERATED_CONFIG_DIR="+filepath.Join(folder, "generated"), "RABBITMQ_SCHEMA_DIR="+filepath.Join(folder, "schema"),
+		"RABBITMQ_NODE_IP_ADDRESS=127.0.0.1", "RABBITMQ_NODE_PORT="+nodePort, "RABBITMQ_DIST_PORT="+distPort,
+		"RABBITMQ_MNESIA_BASE="+filepath.Join(dir, "mnesia"),
+		"RABBITMQ_LOG_BASE="+filepath.Join(dir, "log"), "RABBITMQ_LOGS=-",
+		"RABBITMQ_PID_FILE="+filepath.Join(dir, "pid"),
+		"RABBITMQ_GENERATED_CONFIG_DIR="+filepath.Join(dir, "generated"), "RABBITMQ_SCHEMA_DIR="+filepath.Join(dir, "schema"),
 		"RABBITMQ_ENABLED_PLUGINS_FILE="+write("enabled_plugins", "[].\n"),
 		"RABBITMQ_CONF_ENV_FILE="+write("env.conf", ""),
 		"RABBITMQ_CONFIG_FILE="+write("rabbitmq.conf", "disk_free_limit.absolute = 50MB\nlog.console.level = warning\n"+settings),
-		"RABBITMQ_ADVANCED_CONFIG_FILE="+filepath.Join(folder, "advanced.config"),
-		// Idle schedulers must not spin on a machine that has other work.
-		"RABBITMQ_ALLOW_INPUT=1", // no shell stays between us and the node
+		"RABBITMQ_ADVANCED_CONFIG_FILE="+filepath.Join(dir, "advanced.config"),
+		"RABBITMQ_ALLOW_INPUT=1", // makes the start script exec the node, so that no shell remains in between
+		// Idle schedulers must not spin on a busy machine.
 		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-noinput -kernel inet_dist_use_interface {127,0,0,1} +S 2:2 +sbwt none +sbwtdcpu none +sbwtdio none",
 	)
-	namesAt := "127.0.0.1:" + namesPort
-	brokertest.ServeCommand(t, t.TempDir(), namesAt, func() *exec.Cmd {
-		return exec.Command(names, "-address", "127.0.0.1", "-port", namesPort)
+	epmdAddress := "127.0.0.1:" + epmdPort
+	brokertest.ServeCommand(t, t.TempDir(), epmdAddress, func() *exec.Cmd {
+		return exec.Command(epmdPath, "-address", "127.0.0.1", "-port", epmdPort)
 	}, func(ctx context.Context, address string) error {
 		var d net.Dialer
 		conn, err := d.DialContext(ctx, "tcp", address)
@@ -101,9 +101,9 @@ func (locate installation) serve(t *testing.T, settings string) node {
 		}
 		return conn.Close()
 	})
-	server := brokertest.ServeCommand(t, folder, fmt.Sprintf("amqp://guest:guest@127.0.0.1:%s/", nodePort), func() *exec.Cmd {
+	server := brokertest.ServeCommand(t, dir, fmt.Sprintf("amqp://guest:guest@127.0.0.1:%s/", nodePort), func() *exec.Cmd {
 		cmd := exec.Command(program)
-		cmd.Dir, cmd.Env = folder, env
+		cmd.Dir, cmd.Env = dir, env
 		return cmd
 	}, func(_ context.Context, url string) error {
 		conn, err := amqp091.Dial(url)
@@ -112,7 +112,7 @@ func (locate installation) serve(t *testing.T, settings string) node {
 		}
 		return conn.Close()
 	})
-	return node{server, filepath.Join(folder, "pid")}
+	return node{server, filepath.Join(dir, "pid")}
 }
 
 type node struct {

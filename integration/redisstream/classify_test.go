@@ -31,7 +31,7 @@ func TestClassify(t *testing.T) {
 	}
 	brokertest.Refused(t, p, "other", brokertest.Message(10), "WRONGTYPE", Classify, eventstore.Permanent)
 
-	// Without Limit: the server closes the connection, as if it were away.
+	// Without Limit, the server closes the connection, which looks like an outage.
 	bare, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: client}, nil)
 	if err != nil {
 		t.Fatal(err)

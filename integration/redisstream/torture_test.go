@@ -20,7 +20,7 @@ var (
 
 func TestMain(m *testing.M) { brokertest.Main(m, clients) }
 
-// serve starts a server that writes each command to the disk before it answers.
+// serve starts a server that writes each command to disk before it answers.
 func serve(t *testing.T, settings ...string) brokertest.Server {
 	t.Helper()
 	program := brokertest.Installed(t, "redis-server", "apt-get install redis-server")

@@ -70,6 +70,6 @@ func TestClassify(t *testing.T) {
 	if err := s.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment) // its connection breaks
-	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment) // and there is no new one
+	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment) // the open connection breaks
+	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment) // a new connection is refused
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook/outbox/sqlqueue"
 )
 
-// cluster is a server of its own, with a superuser's pool.
+// cluster is a separate PostgreSQL server with a superuser's pool.
 type cluster struct {
 	server
 	pool *pgxpool.Pool
@@ -70,7 +70,7 @@ SELECT n, CASE WHEN n > 1 THEN '\x00ff'::bytea END, metadata, pg_current_xact_id
 	})
 }
 
-func TestWaitingSubscriberHoldsUpNoOther(t *testing.T) {
+func TestWaitingSubscriberBlocksNoOther(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	b := c.broker()
@@ -132,18 +132,18 @@ ALTER DATABASE postgres SET synchronous_commit = off;
 CREATE TABLE commits (mode text);
 CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN INSERT INTO commits VALUES (current_setting('synchronous_commit')); RETURN NULL; END $$;
 CREATE CONSTRAINT TRIGGER record AFTER INSERT ON watermill_orders INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION record()`)
-	careless := adaptertest.With(sqlqueue.New, sqlqueue.Config{AllowDataLoss: true})
+	lossy := adaptertest.With(sqlqueue.New, sqlqueue.Config{AllowDataLoss: true})
 	adaptertest.Send(t, defaults.Broker(t, c.producer("orders")), "orders")
-	adaptertest.Send(t, careless.Broker(t, c.URL()), "orders")
+	adaptertest.Send(t, lossy.Broker(t, c.URL()), "orders")
 	if got := fmt.Sprint(livetest.QueryColumn[string](t, c.pool, "SELECT mode FROM commits")); got != "[local off]" {
-		t.Errorf("synchronous_commit was %s", got)
+		t.Errorf("synchronous_commit was %s, want [local off]", got)
 	}
 
 	livetest.Exec(t, c.pool, "ALTER TABLE watermill_orders SET UNLOGGED")
 	b := c.broker()
 	adaptertest.RoundTrip(t, b, "orders")
 	refusesSubscribe(t, b.Durable("stock"), "orders", "is unlogged")
-	adaptertest.RoundTrip(t, careless.Broker(t, c.URL()), "orders")
+	adaptertest.RoundTrip(t, lossy.Broker(t, c.URL()), "orders")
 	if got := audit(t, b, "orders"); !strings.Contains(got, "is unlogged") || !strings.Contains(got, "fsync=off") {
 		t.Errorf("findings: %q", got)
 	}

@@ -30,19 +30,19 @@ func (c cluster) overtake(other cluster) {
 // dump copies the tables of a topic to another cluster with pg_dump.
 func (c cluster) dump(topic string, to cluster) {
 	run := func(input []byte, program string, args ...string) []byte {
-		var complaints bytes.Buffer
+		var stderr bytes.Buffer
 		cmd := exec.CommandContext(c.t.Context(), filepath.Join(c.Binaries().Dir, program), args...)
-		cmd.Stdin, cmd.Stderr = bytes.NewReader(input), &complaints
+		cmd.Stdin, cmd.Stderr = bytes.NewReader(input), &stderr
 		output, err := cmd.Output()
 		if err != nil {
-			c.t.Fatalf("%s: %v: %s", program, err, &complaints)
+			c.t.Fatalf("%s: %v: %s", program, err, &stderr)
 		}
 		return output
 	}
 	run(run(nil, "pg_dump", "-Fc", "-t", "watermill_"+topic, "-t", "watermill_offsets_"+topic, c.URL()), "pg_restore", "-d", to.URL())
 }
 
-// expectInOrder allows no duplicates.
+// expectInOrder checks that s receives exactly the wanted messages in order, and then closes s.
 func expectInOrder(t *testing.T, s message.Subscriber, topic string, want ...[]*message.Message) {
 	t.Helper()
 	messages := adaptertest.Subscribe(t, s, topic)
@@ -55,7 +55,7 @@ func expectInOrder(t *testing.T, s message.Subscriber, topic string, want ...[]*
 func TestMove(t *testing.T) {
 	t.Parallel()
 	from, to := start(t), start(t)
-	// prepare leaves a topic whose group "stock" has read the first of two lots.
+	// prepare fills a topic with two batches, of which the group "stock" has read the first.
 	prepare := func(t *testing.T, topic string) (read, unread []*message.Message) {
 		from.overtake(to)
 		b := defaults.Broker(t, from.URL())
@@ -89,7 +89,7 @@ func TestMove(t *testing.T) {
 		to.overtake(from)
 		from.dump("higher", to)
 		later := send(t, defaults.Broker(t, to.producer("higher")), "higher", 10)
-		complete(t, to.consumer("higher"), "higher", read, unread, later) // neither user could renumber
+		complete(t, to.consumer("higher"), "higher", read, unread, later) // neither user has the right to renumber
 	})
 	t.Run("written to before renumbering, until the counter has passed", func(t *testing.T) {
 		read, unread := prepare(t, "passed")

@@ -18,7 +18,8 @@ var (
 
 func TestMain(m *testing.M) { brokertest.Main(m, clients) }
 
-// server is separate, so that killing it leaves the store running.
+// server is the broker's PostgreSQL server. It is separate from the store's, so that killing it leaves the store
+// running.
 type server struct{ *pgserver.Server }
 
 func serve(t *testing.T) server {

@@ -34,7 +34,7 @@ func TestHandlersWriteInTheTransactionOfTheirMessage(t *testing.T) {
 		write(second, "b").Ack()
 		livetest.Until(t, c.pool, "the last write is committed", "SELECT EXISTS (SELECT FROM "+topic+" WHERE attempt = 'b')")
 		if got := fmt.Sprint(livetest.QueryColumn[string](t, c.pool, "SELECT attempt FROM "+topic+" ORDER BY 1")); got != "[a b]" {
-			t.Errorf("%s: committed %s", topic, got)
+			t.Errorf("%s: committed %s, want [a b]", topic, got)
 		}
 	}
 	if !livetest.QueryValue[bool](t, c.pool, `SELECT offset_acked = (SELECT max("offset") FROM watermill_durable) FROM watermill_offsets_durable`) {

@@ -38,7 +38,7 @@ func (open Open) Broker(t *testing.T, url string) outbox.Broker {
 }
 
 // Clients returns the clients for brokertest.Torture.
-func (open Open) Clients(classify eventstore.Classifier, serve func(address, folder string) error) brokertest.Clients {
+func (open Open) Clients(classify eventstore.Classifier, serve func(address, dir string) error) brokertest.Clients {
 	return brokertest.Clients{
 		Publisher:  func(url string) (message.Publisher, error) { return open(url) },
 		Subscriber: func(url, _ string) (message.Subscriber, error) { return open(url) },

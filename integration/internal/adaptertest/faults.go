@@ -18,7 +18,7 @@ import (
 // Server is a running broker on which [Faults] checks an adapter.
 type Server struct {
 	Open Open
-	// URL has all rights. The server requires its password.
+	// URL connects as a user with all rights. The server must require its password.
 	URL string
 	// Consumer returns the URL of a user with only the rights to consume an existing topic, both plainly and under the
 	// durable name.
@@ -155,10 +155,11 @@ func (s Server) consumerRights(t *testing.T) {
 	brokertest.Refused(t, b, topic, forbidden, "", b.Classify, eventstore.Environment)
 }
 
-// promptly bounds a call whose context has ended. It is well below the timeouts of the adapters and their clients.
-const promptly = 10 * time.Second
+// returnTimeout bounds a call whose context has ended. It is well below the timeouts of the adapters and their clients.
+const returnTimeout = 10 * time.Second
 
-// background starts a call. The returned function fails the test unless the call returns promptly.
+// background starts a call in a goroutine. The returned function fails the test unless the call returns within
+// returnTimeout.
 func background(t *testing.T, name string, call func() error) (wait func() error) {
 	done := make(chan error, 1)
 	go func() { done <- call() }()
@@ -167,14 +168,14 @@ func background(t *testing.T, name string, call func() error) (wait func() error
 		select {
 		case err := <-done:
 			return err
-		case <-time.After(promptly):
-			t.Fatalf("%s still blocks after %v", name, promptly)
+		case <-time.After(returnTimeout):
+			t.Fatalf("%s still blocks after %v", name, returnTimeout)
 			return nil
 		}
 	}
 }
 
-// drain returns when the subscription ends.
+// drain rejects messages until the subscription ends. If err is not nil, it returns err at once.
 func drain(messages <-chan *message.Message, err error) error {
 	if err == nil {
 		for msg := range messages {

@@ -55,7 +55,7 @@ func (p *pipeline) publish(n int) {
 	p.store.Wake()
 }
 
-// expect waits until the inbox has applied all messages and has stored that many dead letters.
+// expect waits until the inbox has applied all messages and has stored the given number of dead letters.
 func (p *pipeline) expect(deadLetters int) {
 	p.t.Helper()
 	const format = "%d applied, %d dead letters"
