@@ -9,14 +9,12 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/kafka"
@@ -122,19 +120,12 @@ func TestCloseLeavesNothingBehindOnAFrozenCluster(t *testing.T) {
 	livetest.Eventually(t, "the clients end", func() bool { return !strings.Contains(stacks(), "IBM/sarama") }, stacks)
 }
 
-func refusesSubscribe(t *testing.T, s message.Subscriber, topic, text string) {
-	t.Helper()
-	if _, err := s.Subscribe(t.Context(), topic); err == nil || !strings.Contains(err.Error(), text) {
-		t.Errorf("Subscribe returned %v, want an error with %q", err, text)
-	}
-}
-
 func TestMissingRightsAreNamed(t *testing.T) {
 	t.Parallel()
 	c := startSecured(t, kfake.SeedTopics(1, "orders"))
-	refusesSubscribe(t, c.as("writer"), "orders", `grant Read on topic "orders"`)
-	refusesSubscribe(t, c.as("groupless").Durable("stock"), "orders", `grant Read on group "orders.stock"`)
-	refusesSubscribe(t, c.as("reader"), "missing", `create topic "missing"`)
+	adaptertest.ExpectSubscribeError(t, c.as("writer"), "orders", `grant Read on topic "orders"`)
+	adaptertest.ExpectSubscribeError(t, c.as("groupless").Durable("stock"), "orders", `grant Read on group "orders.stock"`)
+	adaptertest.ExpectSubscribeError(t, c.as("reader"), "missing", `create topic "missing"`)
 	adaptertest.Expect(t, adaptertest.Subscribe(t, c.as("groupless"), "orders"), adaptertest.Send(t, c.as("writer"), "orders")).Ack()
 }
 
@@ -145,7 +136,7 @@ func TestCompactedTopicIsRefused(t *testing.T) {
 		topic, b := fmt.Sprint("orders", i), c.as("admin")
 		livetest.Check(t, c.CreateTopic(topic, 1, map[string]string{"cleanup.policy": policy}))
 		brokertest.Refused(t, b, topic, brokertest.Message(1), "cleanup.policy="+policy, b.Classify, eventstore.Environment)
-		refusesSubscribe(t, b.Durable("stock"), topic, "cleanup.policy="+policy)
+		adaptertest.ExpectSubscribeError(t, b.Durable("stock"), topic, "cleanup.policy="+policy)
 		adaptertest.RoundTrip(t, adaptertest.With(kafka.New, kafka.Config{AllowDataLoss: true}).Broker(t, c.url("admin")), topic)
 
 		c.setPolicy(topic, "delete")
@@ -160,7 +151,7 @@ func TestShortRetentionIsRefused(t *testing.T) {
 	livetest.Check(t, c.CreateTopic("hour", 1, map[string]string{"retention.ms": "3600000"}))
 	b := c.as("admin")
 	brokertest.Refused(t, b, "second", brokertest.Message(1), "retention.ms=1000", b.Classify, eventstore.Environment)
-	refusesSubscribe(t, b.Durable("stock"), "second", "retention.ms=1000")
+	adaptertest.ExpectSubscribeError(t, b.Durable("stock"), "second", "retention.ms=1000")
 	adaptertest.ExpectAll(t, adaptertest.Subscribe(t, b.Durable("stock"), "hour"), adaptertest.Send(t, b, "hour"))
 }
 
@@ -180,7 +171,7 @@ func TestSubscriberStopsAtCompactedRecords(t *testing.T) {
 	c := startSecured(t)
 	livetest.Check(t, c.CreateTopic("orders", 1, map[string]string{"cleanup.policy": "compact"}))
 	writer, reader := c.as("writer"), c.as("reader")
-	if got := audit(t, reader, "orders"); !strings.Contains(got, "settings cannot be read") {
+	if got := adaptertest.Audit(t, reader, "orders"); !strings.Contains(got, "settings cannot be read") {
 		t.Errorf("findings: %q", got)
 	}
 	survivor := brokertest.Message(1)
@@ -195,7 +186,7 @@ func TestSubscriberStopsAtCompactedRecords(t *testing.T) {
 	if got := <-messages; got != nil {
 		t.Fatalf("received %s from behind the gap", got.UUID)
 	}
-	refusesSubscribe(t, reader.Durable("stock"), "orders", `topic "orders" is compacted: partition 0 lacks the offsets 1 to`)
+	adaptertest.ExpectSubscribeError(t, reader.Durable("stock"), "orders", `topic "orders" is compacted: partition 0 lacks the offsets 1 to`)
 }
 
 func TestTransactionMarkersAreNotCompaction(t *testing.T) {
@@ -214,31 +205,15 @@ func TestTransactionMarkersAreNotCompaction(t *testing.T) {
 	adaptertest.ExpectAll(t, adaptertest.Subscribe(t, c.as("reader").Durable("stock"), "orders"), after)
 }
 
-func audit(t *testing.T, b outbox.Broker, topic string) string {
-	t.Helper()
-	findings, err := b.Durable("stock").(interface {
-		Audit(context.Context, string) ([]finding.Finding, error)
-	}).Audit(t.Context(), topic)
-	livetest.Check(t, err)
-	var causes []string
-	for _, f := range findings {
-		if f.Code == "" || f.Subject != topic || f.Remedy == "" {
-			t.Errorf("incomplete finding %+v", f)
-		}
-		causes = append(causes, f.Cause)
-	}
-	return strings.Join(causes, "\n")
-}
-
 func TestAudit(t *testing.T) {
 	t.Parallel()
 	c := startSecured(t)
 	livetest.Check(t, c.CreateTopic("safe", 1, map[string]string{"min.insync.replicas": "2"}))
 	livetest.Check(t, c.CreateTopic("lossy", 1, map[string]string{"retention.ms": "60000", "retention.bytes": "1000", "cleanup.policy": "compact"}))
-	if got := audit(t, c.as("admin"), "safe") + audit(t, c.as("admin"), "missing"); got != "" {
+	if got := adaptertest.Audit(t, c.as("admin"), "safe") + adaptertest.Audit(t, c.as("admin"), "missing"); got != "" {
 		t.Errorf("unexpected findings: %s", got)
 	}
-	got := audit(t, c.as("admin"), "lossy")
+	got := adaptertest.Audit(t, c.as("admin"), "lossy")
 	for _, want := range []string{"retention.ms=60000", "retention.bytes=1000", "cleanup.policy=compact", "only one server"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the findings lack %q:\n%s", want, got)
@@ -259,7 +234,7 @@ func TestDeletedUnreadMessagesAreReported(t *testing.T) {
 	last := adaptertest.Send(t, writer, "orders")
 	livetest.Check(t, c.DeleteRecords("orders", 0, 3))
 	adaptertest.Expect(t, adaptertest.Subscribe(t, reader.Durable("stock"), "orders"), last).Ack()
-	if got := audit(t, reader, "orders"); !strings.Contains(got, "deleted the offsets 1 to 2") {
+	if got := adaptertest.Audit(t, reader, "orders"); !strings.Contains(got, "deleted the offsets 1 to 2") {
 		t.Errorf("findings: %q", got)
 	}
 }

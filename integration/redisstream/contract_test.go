@@ -35,7 +35,7 @@ func TestSubscriptionEndsWhenTheServerLosesItsData(t *testing.T) {
 	case <-time.After(livetest.Timeout):
 		t.Fatal("the subscription outlived its consumer group")
 	}
-	if got := audit(t, b, "orders"); !strings.Contains(got, `has lost group "stock"`) || !strings.Contains(got, "appendonly no") {
+	if got := adaptertest.Audit(t, b, "orders"); !strings.Contains(got, `has lost group "stock"`) || !strings.Contains(got, "appendonly no") {
 		t.Errorf("findings: %q", got)
 	}
 	msg := adaptertest.Send(t, b, "orders")

@@ -1,19 +1,16 @@
 package redisstream
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/redisstream"
@@ -50,13 +47,6 @@ func (a admin) length(stream string) int64 {
 	n, err := a.XLen(a.t.Context(), stream).Result()
 	livetest.Check(a.t, err)
 	return n
-}
-
-func send(t *testing.T, b outbox.Broker, topic string, n int) (sent []*message.Message) {
-	for range n {
-		sent = append(sent, adaptertest.Send(t, b, topic))
-	}
-	return sent
 }
 
 func TestFaults(t *testing.T) {
@@ -101,13 +91,13 @@ func TestTrimKeepsUnreadMessages(t *testing.T) {
 	t.Parallel()
 	a := start(t, "--appendonly", "no")
 	b := a.broker(redisstream.Config{MaxLen: 100})
-	send(t, b, "nobody", 501)
+	adaptertest.SendN(t, b, "nobody", 501)
 	if n := a.length("nobody"); n < 100 || n > 200 {
 		t.Errorf("a stream without groups has %d entries, want about 100", n)
 	}
 
 	messages := adaptertest.Subscribe(t, b.Durable("stock"), "orders")
-	sent := send(t, b, "orders", 500)
+	sent := adaptertest.SendN(t, b, "orders", 500)
 	if n := a.length("orders"); n != 500 {
 		t.Errorf("%d of 500 unread entries remain", n)
 	}
@@ -135,13 +125,13 @@ func TestTrimmedUnreadMessagesAreReported(t *testing.T) {
 	stock := b.Durable("stock")
 	adaptertest.ExpectAll(t, adaptertest.Subscribe(t, stock, "orders"), adaptertest.Send(t, b, "orders"))
 	livetest.Check(t, stock.Close())
-	if got := audit(t, b, "orders"); got != "" {
+	if got := adaptertest.Audit(t, b, "orders"); got != "" {
 		t.Errorf("unexpected findings: %s", got)
 	}
-	sent := send(t, blind, "orders", 301)
+	sent := adaptertest.SendN(t, blind, "orders", 301)
 	lost := 301 - a.length("orders")
 	adaptertest.ExpectAll(t, adaptertest.Subscribe(t, b.Durable("stock"), "orders"), sent[lost:]...)
-	if got := audit(t, b, "orders"); !strings.Contains(got, fmt.Sprint(lost, " entries were trimmed")) {
+	if got := adaptertest.Audit(t, b, "orders"); !strings.Contains(got, fmt.Sprint(lost, " entries were trimmed")) {
 		t.Errorf("%d entries are lost, and the findings are %q", lost, got)
 	}
 }
@@ -158,8 +148,8 @@ func TestSettingsThatDeleteStreamsAreRefused(t *testing.T) {
 		if !strings.Contains(log.String(), text) {
 			t.Errorf("the publisher logged %q", log.String())
 		}
-		refusesSubscribe(t, b.Durable("stock"), "orders", text)
-		if got := audit(t, b, "orders"); !strings.Contains(got, text) || !strings.Contains(got, "appendfsync everysec") {
+		adaptertest.ExpectSubscribeError(t, b.Durable("stock"), "orders", text)
+		if got := adaptertest.Audit(t, b, "orders"); !strings.Contains(got, text) || !strings.Contains(got, "appendfsync everysec") {
 			t.Errorf("findings: %q", got)
 		}
 		adaptertest.RoundTrip(t, a.broker(redisstream.Config{AllowDataLoss: true}), "orders")
@@ -177,12 +167,12 @@ func TestMissingRightsAreNamed(t *testing.T) {
 	t.Parallel()
 	a := start(t)
 	a.do("XGROUP", "CREATE", "orders", "stock", "0", "MKSTREAM")
-	refusesSubscribe(t, defaults.Broker(t, a.user("noack", "+@all", "-xack")).Durable("stock"), "orders", "allow XREADGROUP, XACK")
-	if got := audit(t, defaults.Broker(t, a.user("noinfo", "+@all", "-@dangerous")), "orders"); !strings.Contains(got, "cannot be read") {
+	adaptertest.ExpectSubscribeError(t, defaults.Broker(t, a.user("noack", "+@all", "-xack")).Durable("stock"), "orders", "allow XREADGROUP, XACK")
+	if got := adaptertest.Audit(t, defaults.Broker(t, a.user("noinfo", "+@all", "-@dangerous")), "orders"); !strings.Contains(got, "cannot be read") {
 		t.Errorf("findings: %q", got)
 	}
-	refusesSubscribe(t, defaults.Broker(t, a.user("noread", "+@all", "-xread")), "orders", "xread")
-	refusesSubscribe(t, defaults.Broker(t, a.user("nogroup", "+@all", "-xgroup")).Durable("billing"), "orders", `create group "billing"`)
+	adaptertest.ExpectSubscribeError(t, defaults.Broker(t, a.user("noread", "+@all", "-xread")), "orders", "xread")
+	adaptertest.ExpectSubscribeError(t, defaults.Broker(t, a.user("nogroup", "+@all", "-xgroup")).Durable("billing"), "orders", `create group "billing"`)
 }
 
 func TestFullServerCanBeConsumed(t *testing.T) {
@@ -190,30 +180,7 @@ func TestFullServerCanBeConsumed(t *testing.T) {
 	a := start(t)
 	a.do("XGROUP", "CREATE", "orders", "stock", "0", "MKSTREAM")
 	b := a.broker(redisstream.Config{})
-	sent := send(t, b, "orders", 3)
+	sent := adaptertest.SendN(t, b, "orders", 3)
 	a.do("CONFIG", "SET", "maxmemory", "1")
 	adaptertest.ExpectAll(t, adaptertest.Subscribe(t, b.Durable("stock"), "orders"), sent...)
-}
-
-func refusesSubscribe(t *testing.T, s message.Subscriber, topic, text string) {
-	t.Helper()
-	if _, err := s.Subscribe(t.Context(), topic); err == nil || !strings.Contains(err.Error(), text) {
-		t.Errorf("Subscribe returned %v, want an error with %q", err, text)
-	}
-}
-
-func audit(t *testing.T, b outbox.Broker, topic string) string {
-	t.Helper()
-	findings, err := b.Durable("stock").(interface {
-		Audit(context.Context, string) ([]finding.Finding, error)
-	}).Audit(t.Context(), topic)
-	livetest.Check(t, err)
-	var causes []string
-	for _, f := range findings {
-		if f.Code == "" || f.Subject != topic || f.Remedy == "" {
-			t.Errorf("incomplete finding %+v", f)
-		}
-		causes = append(causes, f.Cause)
-	}
-	return strings.Join(causes, "\n")
 }

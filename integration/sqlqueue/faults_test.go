@@ -1,7 +1,6 @@
 package sqlqueue
 
 import (
-	"context"
 	"fmt"
 	"net/url"
 	"strings"
@@ -12,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/sqlqueue"
@@ -101,7 +99,7 @@ func TestMembersShareMessages(t *testing.T) {
 	b := start(t).broker()
 	one, other := adaptertest.Subscribe(t, b.Durable("stock"), "orders"), adaptertest.Subscribe(t, b.Durable("stock"), "orders")
 	for range 5 {
-		for _, want := range send(t, b, "orders", 30) {
+		for _, want := range adaptertest.SendN(t, b, "orders", 30) {
 			var got *message.Message
 			select {
 			case got = <-one:
@@ -114,13 +112,6 @@ func TestMembersShareMessages(t *testing.T) {
 			got.Ack()
 		}
 	}
-}
-
-func send(t *testing.T, b outbox.Broker, topic string, n int) (sent []*message.Message) {
-	for range n {
-		sent = append(sent, adaptertest.Send(t, b, topic))
-	}
-	return sent
 }
 
 func TestSettingsThatLoseMessages(t *testing.T) {
@@ -142,9 +133,9 @@ CREATE CONSTRAINT TRIGGER record AFTER INSERT ON watermill_orders INITIALLY DEFE
 	livetest.Exec(t, c.pool, "ALTER TABLE watermill_orders SET UNLOGGED")
 	b := c.broker()
 	adaptertest.RoundTrip(t, b, "orders")
-	refusesSubscribe(t, b.Durable("stock"), "orders", "is unlogged")
+	adaptertest.ExpectSubscribeError(t, b.Durable("stock"), "orders", "is unlogged")
 	adaptertest.RoundTrip(t, lossy.Broker(t, c.URL()), "orders")
-	if got := audit(t, b, "orders"); !strings.Contains(got, "is unlogged") || !strings.Contains(got, "fsync=off") {
+	if got := adaptertest.Audit(t, b, "orders"); !strings.Contains(got, "is unlogged") || !strings.Contains(got, "fsync=off") {
 		t.Errorf("findings: %q", got)
 	}
 }
@@ -153,31 +144,8 @@ func TestMissingRightsAreNamed(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	livetest.Check(t, MakeTable(c.URL(), "orders"))
-	refusesSubscribe(t, defaults.Broker(t, c.producer("orders")), "orders", "permission denied")
+	adaptertest.ExpectSubscribeError(t, defaults.Broker(t, c.producer("orders")), "orders", "permission denied")
 	watcher := defaults.Broker(t, c.user("watcher", "SELECT ON watermill_orders"))
-	refusesSubscribe(t, watcher.Durable("stock"), "orders", `UPDATE on "watermill_offsets_orders"`)
+	adaptertest.ExpectSubscribeError(t, watcher.Durable("stock"), "orders", `UPDATE on "watermill_offsets_orders"`)
 	adaptertest.Expect(t, adaptertest.Subscribe(t, watcher, "orders"), adaptertest.Send(t, c.broker(), "orders")).Ack()
-}
-
-func refusesSubscribe(t *testing.T, s message.Subscriber, topic, text string) {
-	t.Helper()
-	if _, err := s.Subscribe(t.Context(), topic); err == nil || !strings.Contains(err.Error(), text) {
-		t.Errorf("Subscribe returned %v, want an error with %q", err, text)
-	}
-}
-
-func audit(t *testing.T, b outbox.Broker, topic string) string {
-	t.Helper()
-	findings, err := b.Durable("stock").(interface {
-		Audit(context.Context, string) ([]finding.Finding, error)
-	}).Audit(t.Context(), topic)
-	livetest.Check(t, err)
-	var causes []string
-	for _, f := range findings {
-		if f.Code == "" || f.Subject != topic || f.Remedy == "" {
-			t.Errorf("incomplete finding %+v", f)
-		}
-		causes = append(causes, f.Cause)
-	}
-	return strings.Join(causes, "\n")
 }

@@ -59,7 +59,7 @@ func TestMove(t *testing.T) {
 	prepare := func(t *testing.T, topic string) (read, unread []*message.Message) {
 		from.overtake(to)
 		b := defaults.Broker(t, from.URL())
-		read = send(t, b, topic, 5)
+		read = adaptertest.SendN(t, b, topic, 5)
 		stock := b.Durable("stock")
 		messages := adaptertest.Subscribe(t, stock, topic)
 		for _, msg := range read {
@@ -68,7 +68,7 @@ func TestMove(t *testing.T) {
 		livetest.Until(t, from.pool, "the acknowledgements are stored", fmt.Sprintf(
 			`SELECT EXISTS (SELECT FROM watermill_offsets_%s WHERE offset_acked = (SELECT max("offset") FROM watermill_%[1]s))`, topic))
 		livetest.Check(t, stock.Close())
-		return read, send(t, b, topic, 5)
+		return read, adaptertest.SendN(t, b, topic, 5)
 	}
 	complete := func(t *testing.T, url, topic string, read, unread, later []*message.Message) {
 		t.Helper()
@@ -81,32 +81,32 @@ func TestMove(t *testing.T) {
 	t.Run("to a lower counter", func(t *testing.T) {
 		read, unread := prepare(t, "lower")
 		from.dump("lower", to)
-		later := send(t, defaults.Broker(t, to.URL()), "lower", 10)
+		later := adaptertest.SendN(t, defaults.Broker(t, to.URL()), "lower", 10)
 		complete(t, to.consumer("lower"), "lower", read, unread, later)
 	})
 	t.Run("to a higher counter", func(t *testing.T) {
 		read, unread := prepare(t, "higher")
 		to.overtake(from)
 		from.dump("higher", to)
-		later := send(t, defaults.Broker(t, to.producer("higher")), "higher", 10)
+		later := adaptertest.SendN(t, defaults.Broker(t, to.producer("higher")), "higher", 10)
 		complete(t, to.consumer("higher"), "higher", read, unread, later) // neither user has the right to renumber
 	})
 	t.Run("written to before renumbering, until the counter has passed", func(t *testing.T) {
 		read, unread := prepare(t, "passed")
 		from.dump("passed", to)
 		blind := defaults.Broker(t, to.producer("passed"))
-		later := send(t, blind, "passed", 5)
+		later := adaptertest.SendN(t, blind, "passed", 5)
 		to.overtake(from)
-		later = append(later, send(t, blind, "passed", 5)...)
+		later = append(later, adaptertest.SendN(t, blind, "passed", 5)...)
 		livetest.Exec(t, to.pool, "VACUUM (FULL, FREEZE) watermill_passed, watermill_offsets_passed")
-		refusesSubscribe(t, defaults.Broker(t, to.consumer("passed")).Durable("stock"), "passed", "another cluster")
+		adaptertest.ExpectSubscribeError(t, defaults.Broker(t, to.consumer("passed")).Durable("stock"), "passed", "another cluster")
 		complete(t, to.URL(), "passed", read, unread, later)
 	})
 	t.Run("with all messages deleted", func(t *testing.T) {
 		prepare(t, "empty")
 		livetest.Exec(t, from.pool, "DELETE FROM watermill_empty")
 		from.dump("empty", to)
-		complete(t, to.URL(), "empty", nil, nil, send(t, defaults.Broker(t, to.URL()), "empty", 10))
+		complete(t, to.URL(), "empty", nil, nil, adaptertest.SendN(t, defaults.Broker(t, to.URL()), "empty", 10))
 	})
 	t.Run("with the read messages deleted", func(t *testing.T) {
 		_, unread := prepare(t, "pruned")
@@ -114,23 +114,23 @@ func TestMove(t *testing.T) {
  WHERE (transaction_id, "offset") <= ALL (SELECT last_processed_transaction_id, offset_acked FROM watermill_offsets_pruned)`
 		livetest.Exec(t, from.pool, prune)
 		from.dump("pruned", to)
-		complete(t, to.URL(), "pruned", nil, unread, send(t, defaults.Broker(t, to.URL()), "pruned", 10))
+		complete(t, to.URL(), "pruned", nil, unread, adaptertest.SendN(t, defaults.Broker(t, to.URL()), "pruned", 10))
 	})
 	t.Run("without the sequence, as by logical replication", func(t *testing.T) {
 		prepare(t, "reset")
 		livetest.Exec(t, from.pool, "TRUNCATE watermill_reset RESTART IDENTITY")
 		from.dump("reset", to)
-		complete(t, to.URL(), "reset", nil, nil, send(t, defaults.Broker(t, to.producer("reset")), "reset", 10))
+		complete(t, to.URL(), "reset", nil, nil, adaptertest.SendN(t, defaults.Broker(t, to.producer("reset")), "reset", 10))
 	})
 	t.Run("twice", func(t *testing.T) {
 		read, unread := prepare(t, "twice")
 		from.dump("twice", to)
 		to.overtake(from)
-		unread = append(unread, send(t, defaults.Broker(t, to.URL()), "twice", 3)...)
+		unread = append(unread, adaptertest.SendN(t, defaults.Broker(t, to.URL()), "twice", 3)...)
 		livetest.Exec(t, from.pool, "DROP TABLE watermill_twice, watermill_offsets_twice")
 		to.dump("twice", from)
 		b := defaults.Broker(t, from.URL())
-		later := send(t, b, "twice", 3)
+		later := adaptertest.SendN(t, b, "twice", 3)
 		expectInOrder(t, b.Durable("stock"), "twice", unread, later)
 		expectInOrder(t, b.Durable("new"), "twice", read, unread, later)
 	})
@@ -139,7 +139,7 @@ func TestMove(t *testing.T) {
 		from.dump("denied", to)
 		b := defaults.Broker(t, to.user("appender", "SELECT, INSERT ON watermill_denied", "USAGE ON watermill_denied_offset_seq"))
 		brokertest.Refused(t, b, "denied", brokertest.Message(1), "SELECT and UPDATE", b.Classify, eventstore.Environment)
-		refusesSubscribe(t, b, "denied", "another cluster")
+		adaptertest.ExpectSubscribeError(t, b, "denied", "another cluster")
 	})
 	t.Run("under running subscribers", func(t *testing.T) {
 		_, unread := prepare(t, "live")

@@ -68,6 +68,15 @@ func Send(t *testing.T, p message.Publisher, topic string) *message.Message {
 	return msg
 }
 
+// SendN publishes n new messages.
+func SendN(t *testing.T, b outbox.Broker, topic string, n int) (sent []*message.Message) {
+	t.Helper()
+	for range n {
+		sent = append(sent, Send(t, b, topic))
+	}
+	return sent
+}
+
 // Subscribe subscribes until the test ends.
 func Subscribe(t *testing.T, s message.Subscriber, topic string) <-chan *message.Message {
 	t.Helper()

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -38,4 +39,30 @@ func ExpectSetting(t *testing.T, b outbox.Broker, topic, setting string, refused
 		t.Errorf("Subscribe returned %v, want an error with %q", err, setting)
 	}
 	RoundTrip(t, b, topic) // a subscription repairs losses from the outbox
+}
+
+// ExpectSubscribeError checks that Subscribe fails with an error that contains text.
+func ExpectSubscribeError(t *testing.T, s message.Subscriber, topic, text string) {
+	t.Helper()
+	if _, err := s.Subscribe(t.Context(), topic); err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("Subscribe returned %v, want an error with %q", err, text)
+	}
+}
+
+// Audit returns the causes of the findings of the durable "stock" on a topic, one per line. It fails the test if a finding
+// is incomplete.
+func Audit(t *testing.T, b outbox.Broker, topic string) string {
+	t.Helper()
+	findings, err := b.Durable("stock").(interface {
+		Audit(context.Context, string) ([]finding.Finding, error)
+	}).Audit(t.Context(), topic)
+	check(t, err)
+	var causes []string
+	for _, f := range findings {
+		if f.Code == "" || f.Subject != topic || f.Remedy == "" {
+			t.Errorf("incomplete finding %+v", f)
+		}
+		causes = append(causes, f.Cause)
+	}
+	return strings.Join(causes, "\n")
 }
