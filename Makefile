@@ -11,7 +11,7 @@ demo: ## serve the console on a live checkout with one stuck order; ARGS="-port 
 	go build -o bin/ ./cmd/dev
 	bin/dev demo $(ARGS)
 
-run-checkout: ## let sagas bring 2,000 orders to their ends; ARGS="-chaos -seed 7 -orders 500", or a file
+run-checkout: ## process 2,000 orders with sagas and check the totals; ARGS="-chaos -seed 7 -orders 500", or a file
 	go run ./cmd/dev checkout $(ARGS)
 
 run-orders: ## import a small order log, rebuild its read models and print the report
@@ -38,10 +38,10 @@ lint: ## gofmt, build, vet, staticcheck, go.mod, file sizes and API compatibilit
 fuzz: ## every fuzz target for TIME (default 10s)
 	go run ./cmd/dev fuzz --time $(or $(TIME),10s)
 
-figures: ## measure and compare with the bounds; ONLY=peers,relays/free limits it
+figures: ## run the benchmarks and compare the results with their bounds; ONLY=peers,relays/free limits it
 	go run ./cmd/dev figures $(ONLY)
 
-stop: ## stop the server that run keeps; its data stays
+stop: ## stop the development server and keep its data
 	go run ./cmd/dev stop
 
 help: ## this list

@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// helpHint returns the pointer to the help that ends a usage error.
+// helpHint returns the "see --help" advice that ends a usage error.
 func helpHint(cmd *cobra.Command) string { return fmt.Sprintf("see `%s --help`", cmd.CommandPath()) }
 
-// explainFlagError adds a pointer to the help to a flag error. For an unknown flag it also suggests similar ones.
+// explainFlagError appends the help hint to a flag error. For an unknown flag it also suggests similar flags.
 func explainFlagError(cmd *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
 		if similar := similarFlags(cmd, unknown.GetSpecifiedName()); len(similar) > 0 {
@@ -131,7 +131,7 @@ func parseTime(flag, text string, now time.Time) (time.Time, error) {
 func parseID(kind, text string) (uuid.UUID, error) {
 	id, err := uuid.Parse(text)
 	if err != nil {
-		return id, fmt.Errorf("%q is not a %s ID, such as 0190f5fe-7c00-7a00-8000-000000000000", text, kind)
+		return id, fmt.Errorf("%q is not a %s ID: give a UUID such as 0190f5fe-7c00-7a00-8000-000000000000", text, kind)
 	}
 	return id, nil
 }

@@ -124,7 +124,7 @@ func drainSeconds(backlog int64, capacity, arrivals *big.Rat) (*int64, error) {
 	case e.ETA == math.MaxInt64:
 		return nil, errors.New("would take more than 292 years")
 	}
-	return new(max(1, int64(math.Ceil(e.ETA.Round(10*time.Microsecond).Seconds())))), nil // Round removes the error of the division
+	return new(max(1, int64(math.Ceil(e.ETA.Round(10*time.Microsecond).Seconds())))), nil // Round removes floating-point error
 }
 
 func formatSeconds(seconds int64) string {

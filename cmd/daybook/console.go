@@ -25,7 +25,7 @@ import (
 
 const (
 	passwordVariable = "DAYBOOK_CONSOLE_PASSWORD"
-	// The minimum makes guessing impractical, because attempts are not limited.
+	// The minimum length makes guessing impractical, which matters because sign-in attempts are not rate-limited.
 	minPasswordBytes, maxPasswordBytes = 12, 1024
 	// consoleDrainTime exceeds the console's request timeout, so that a running action finishes.
 	consoleDrainTime = 12 * time.Second
@@ -138,7 +138,7 @@ func (f consoleFlags) access(password string, namedDatabase bool) (console.Autho
 }
 
 func (f consoleFlags) serve(ctx context.Context, s *settings, pool *pgxpool.Pool, password string) error {
-	pool.Close() // the console needs only its settings, and pool_min_conns would hold connections
+	pool.Close() // the console uses only the pool's configuration, and pool_min_conns would keep connections open
 	logs := slog.NewTextHandler(s.errOut, nil)
 	app := daybook.New(pool, daybook.Config{Schema: s.schema, Logger: slog.New(logs), Store: postgres.Config{SessionPooler: s.sessionPooler}})
 	defer app.Close()

@@ -32,7 +32,7 @@ var (
 	errInvalidOrder = errors.New("the order is invalid")
 )
 
-// ordersProjection records the events that it applies, in order. It fails on the events listed in the table failing.
+// ordersProjection records the events that it applies, in order. It fails on the events listed in readmodels.failing.
 func ordersProjection() projection.Projection {
 	return projection.Projection{
 		Name: "orders", Version: 1, Events: orderEvents,

@@ -60,14 +60,14 @@ func (s *deadLetterFilter) selection(args []string, now time.Time) (deadletter.S
 	}
 	if len(args) == 1 {
 		if *s != (deadLetterFilter{}) {
-			return deadletter.Selection{}, errors.New("name a dead letter, or select with flags, not both")
+			return deadletter.Selection{}, errors.New("give a dead letter ID or select with flags, not both")
 		}
 		id, err := parseID("dead letter", args[0])
 		return deadletter.One(id), err
 	}
 	switch {
 	case *s == (deadLetterFilter{}):
-		return deadletter.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: name a dead letter, or give a filter such as --group or --consumer")}
+		return deadletter.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: give a dead letter ID, or a filter such as --group or --consumer")}
 	case f == (deadletter.Filter{Consumer: f.Consumer, Version: f.Version, Topic: f.Topic, Sequence: f.Sequence}) && f.Sequence != "":
 		return deadletter.Sequence(f.Consumer, f.Version, f.Topic, f.Sequence), nil
 	}

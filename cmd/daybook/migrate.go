@@ -87,7 +87,7 @@ func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres
 	return err
 }
 
-// describeMigration describes a migration from the schema version before to the version after.
+// describeMigration returns the message for a migration, given the schema versions before and after it.
 func describeMigration(before, after int) string {
 	switch {
 	case before == 0:

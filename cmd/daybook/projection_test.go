@@ -154,7 +154,7 @@ func TestVersionsShowTheSameEndOfTheLog(t *testing.T) {
 	w := newTillFixture(t)
 	w.install(1)
 	w.install(2)
-	livetest.Exec(t, w.pool, "UPDATE daybook.segments SET floor = 21 WHERE version = 1") // past an enqueued message
+	livetest.Exec(t, w.pool, "UPDATE daybook.segments SET floor = 21 WHERE version = 1") // an enqueued message can move a checkpoint past the last event
 	w.run("projection show tills", 0, " 21 of 21")
 	w.run("projection show tills", 0, " 0 of 21")
 }

@@ -197,7 +197,8 @@ func describeKnownSagas(names []string) string {
 	return "known sagas: " + sanitize(strings.Join(names, ", "), maxTextLength)
 }
 
-// These paragraphs end the help of the saga commands that read instances, and of those that change them.
+// sagaReadHelp ends the help of the commands that read instances, and sagaActionHelp that of the commands that change
+// them.
 const (
 	sagaReadHelp   = "\n\nExit codes: 0 done, 1 failed, 2 not found."
 	sagaActionHelp = `

@@ -44,11 +44,11 @@ func (a *sagaActionFlags) selection(cmd *cobra.Command, args []string) (admin.Se
 	case err != nil:
 		return admin.Selection{}, err
 	case a.sagaFilter == (sagaFilter{}) && len(args) == 1:
-		return admin.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: name keys, or give --all-stuck, --reason-is or --state")}
+		return admin.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: give instance keys, or use --all-stuck, --reason-is or --state")}
 	case len(args) == 1:
 		return admin.Matching(f), nil
 	case a.sagaFilter != (sagaFilter{}):
-		return admin.Selection{}, errors.New("name keys, or select with flags, not both")
+		return admin.Selection{}, errors.New("give instance keys or select with flags, not both")
 	}
 	return admin.Of(args[0], args[1:]...), nil
 }

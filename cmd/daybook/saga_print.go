@@ -145,8 +145,8 @@ func printSagas(out io.Writer, f admin.Filter, page admin.Page, now time.Time) e
 	return err
 }
 
-// printDeadLetterHint follows a list of stuck instances. An event that failed to start an instance is a dead letter,
-// and so is missing from that list.
+// printDeadLetterHint ends a list of stuck instances with a pointer to the dead letters. An event that failed to start
+// an instance appears only there.
 func printDeadLetterHint(out io.Writer, f admin.Filter) error {
 	if !f.Stuck {
 		return nil

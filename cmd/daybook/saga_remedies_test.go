@@ -34,18 +34,18 @@ type (
 	errandStep struct{ Mode string }
 )
 
-var errandEvents = eventstore.NewCatalog(eventstore.TypeOf[errandStarted]("errand.begun"), eventstore.TypeOf[errandConfirmed]("errand.told"),
+var errandEvents = eventstore.NewCatalog(eventstore.TypeOf[errandStarted]("errand.started"), eventstore.TypeOf[errandConfirmed]("errand.confirmed"),
 	eventstore.TypeOf[errandDone]("errand.done"))
 
-// faults makes definitions and handlers fail according to an errand's mode, while it is true.
+// faults makes definitions and handlers fail as an errand's mode says. Storing false switches the faults off.
 type faults struct{ atomic.Bool }
 
 func (e errandStep) sends(step string) func(errandStep) (string, doErrand) {
 	return func(e errandStep) (string, doErrand) { return "", doErrand{step, e.Mode} }
 }
 
-func (b *faults) panicIn(mode string, is ...string) {
-	if b.Load() && slices.Contains(is, mode) {
+func (b *faults) panicIn(mode string, failing ...string) {
+	if b.Load() && slices.Contains(failing, mode) {
 		panic("broken")
 	}
 }
@@ -185,7 +185,8 @@ func TestRemediesAreAccepted(t *testing.T) {
 		{"errand", "refused:completed", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonDeadLetter, "retry answer"},
 		{"errand", "failed:completed", func(key string) {
 			appendEvents(key, errandConfirmed{key})
-			// The pause of a final command cannot be configured. Extend it, so that no automatic retry overtakes the operator's.
+			// The backoff of a final command cannot be configured. Extend it, so that no automatic retry runs before
+			// the operator's.
 			livetest.Eventually(t, "its retry is postponed", func() bool {
 				return livetest.Exec(t, pool, `UPDATE daybook.timers SET due_at = now() + '1 hour', visible_at = now() + '1 hour', token = token + 1, owner = ''
 					WHERE name LIKE '%:' || $1 || ':%completed/retry'`, key) == 1

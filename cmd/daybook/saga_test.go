@@ -242,11 +242,11 @@ func TestSagaWhyExplainsFinishedInstance(t *testing.T) {
 	t.Parallel()
 	d := newSagaFixture(t)
 	d.exec(`UPDATE daybook.sagas SET state = 'compensated', progress = '{"steps":[{"name":"stock","state":"undone"},
-		{"name":"pay","state":"refused","text":"failed (attempts_exhausted): the bank is away"},{"name":"compensated","state":"done"}]}' WHERE key = '4'`)
+		{"name":"pay","state":"refused","text":"failed (attempts_exhausted): the bank is down"},{"name":"compensated","state":"done"}]}' WHERE key = '4'`)
 	d.exec(`INSERT INTO daybook.saga_commands (command, saga, key, run, step, direction, intent, type, target, content_type, data, closed)
 		VALUES (gen_random_uuid(), 'checkout', '4', 1, 'pay', 'do', 1, 'TakePayment', '42', '', '', true)`)
-	wantContains(t, d.run("why", "checkout", "4"), "because pay was given up (attempts_exhausted: the bank is away)", "\ndone         -\n", "\ncompensated  stock\n",
-		"\nother        pay (given up: attempts_exhausted: the bank is away)\n", "; its step has ended, so it will not run (")
+	wantContains(t, d.run("why", "checkout", "4"), "because pay was given up (attempts_exhausted: the bank is down)", "\ndone         -\n", "\ncompensated  stock\n",
+		"\nother        pay (given up: attempts_exhausted: the bank is down)\n", "; its step has ended, so it will not run (")
 }
 
 func TestSagaChangesRequireExplicitDatabase(t *testing.T) {

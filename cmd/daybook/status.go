@@ -46,7 +46,7 @@ type statusReport struct {
 	overview.Reading
 
 	epoch  postgres.EpochInfo
-	holder *postgres.Blocker // the oldest open append, even if it hides no event yet
+	holder *postgres.Blocker // the oldest open append transaction, even if it delays no event yet
 }
 
 // statusFlags are the flags of status.

@@ -47,7 +47,7 @@ func (d *dev) compareAPI(ctx context.Context, old, current string) error {
 		if _, err := d.output(ctx, old, "go", "run", apidiff, mode, "-allow-internal", "-w", api, from); err != nil {
 			return nil, err
 		}
-		// apidiff exits with 0 whatever it finds.
+		// apidiff exits with 0 even if it finds incompatible changes.
 		report, err := d.output(ctx, current, "go", "run", apidiff, mode, "-allow-internal", "-incompatible", api, to)
 		return parseChanges(report, from, to), err
 	}
@@ -58,9 +58,9 @@ func (d *dev) compareAPI(ctx context.Context, old, current string) error {
 	changes = slices.DeleteFunc(changes, func(c apiChange) bool {
 		return internalChange.MatchString(c.line) && !exposedType.MatchString(c.line)
 	})
-	moved := map[string]string{}  // old qualified name to new
-	reported := map[string]bool{} // old qualified names
-	moves := map[[2]string]bool{} // old and new package
+	moved := map[string]string{}  // maps a type's old qualified name to its new one
+	reported := map[string]bool{} // the old qualified names that apidiff reported
+	moves := map[[2]string]bool{} // the pairs of old and new package
 	for _, c := range changes {
 		reported[c.oldPkg+"."+c.name] = true
 		if pkg, ok := strings.CutSuffix(c.to, "."+c.name); ok && c.from == c.name && c.object == c.name {

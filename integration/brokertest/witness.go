@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// witness is a plain subscriber. It shows what the broker delivers without the repairs of an outbox.Subscription.
+// witness is a plain subscriber. It sees the broker's deliveries without the repairs of an outbox.Subscription.
 type witness struct {
 	mu         sync.Mutex
 	versions   map[string]map[string]bool // the received versions of each stream

@@ -48,7 +48,7 @@ func TestClassify(t *testing.T) {
 	brokertest.Taken(t, p, "plain", brokertest.Message(5000))
 	brokertest.Refused(t, p, "plain", brokertest.Message(200_000), nats.ErrMaxPayload.Error(), Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "small", brokertest.Message(5000), "message size exceeds maximum allowed", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "nobody", brokertest.Message(10), "no stream takes this subject", Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "missing", brokertest.Message(10), "no stream takes this subject", Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "two words", brokertest.Message(10), "no stream takes this subject", Classify, eventstore.Permanent)
 	headers := brokertest.Message(10)
 	headers.Metadata["large"] = strings.Repeat("x", 70_000)

@@ -48,7 +48,7 @@ func TestClassify(t *testing.T) {
 	brokertest.Taken(t, p, "plain", brokertest.Message(5000))
 	brokertest.Refused(t, p, "plain", brokertest.Message(20_000), sarama.ErrMessageSizeTooLarge.Error(), Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "plain", brokertest.Message(2<<20), "MaxMessageBytes", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "nobody", brokertest.Message(10), sarama.ErrUnknownTopicOrPartition.Error(), Classify, eventstore.Transient)
+	brokertest.Refused(t, p, "missing", brokertest.Message(10), sarama.ErrUnknownTopicOrPartition.Error(), Classify, eventstore.Transient)
 	brokertest.Taken(t, p, "plain", brokertest.Message(10))
 	cluster.Close()
 	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment)

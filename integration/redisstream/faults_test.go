@@ -91,8 +91,8 @@ func TestTrimKeepsUnreadMessages(t *testing.T) {
 	t.Parallel()
 	a := start(t, "--appendonly", "no")
 	b := a.broker(redisstream.Config{MaxLen: 100})
-	adaptertest.SendN(t, b, "nobody", 501)
-	if n := a.length("nobody"); n < 100 || n > 200 {
+	adaptertest.SendN(t, b, "groupless", 501)
+	if n := a.length("groupless"); n < 100 || n > 200 {
 		t.Errorf("a stream without groups has %d entries, want about 100", n)
 	}
 

@@ -42,7 +42,7 @@ func TestClassify(t *testing.T) {
 	long := brokertest.Message(10)
 	long.UUID = strings.Repeat("x", 100)
 	brokertest.Refused(t, p, "plain", long, "22001", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "nobody", brokertest.Message(10), "42P01", Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "missing", brokertest.Message(10), "42P01", Classify, eventstore.Permanent)
 	brokertest.Refused(t, p, "two words", brokertest.Message(10), "42P01", Classify, eventstore.Permanent)
 
 	misconfigured := pool.Config().ConnConfig
