@@ -9,12 +9,12 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// Event is what can happen to an account: one of the types below.
+// Event is a fact about an account: Deposited or Withdrawn.
 //
 //sumtype:decl
 type Event interface{ accountEvent() }
 
-// Deposited and Withdrawn are the facts that are stored.
+// Deposited and Withdrawn are the stored events.
 type (
 	Deposited struct{ Amount int64 }
 	Withdrawn struct{ Amount int64 }
@@ -23,12 +23,12 @@ type (
 func (Deposited) accountEvent() {}
 func (Withdrawn) accountEvent() {}
 
-// Account is the state that decisions are made on. It is never stored: it is folded from the events.
+// Account is the state that commands decide on. It is not stored: loading an account applies its events.
 type Account struct{ Balance int64 }
 
 // region readme-domain
 
-// Evolve folds what happened into the state.
+// Evolve applies one event to the state.
 func (a Account) Evolve(e Event) Account {
 	switch e := e.(type) {
 	case Deposited:
@@ -39,7 +39,7 @@ func (a Account) Evolve(e Event) Account {
 	return a
 }
 
-// Withdraw takes money, if there is enough.
+// Withdraw returns a decision that withdraws amount, or fails with ErrRejected if the balance is too low.
 func Withdraw(amount int64) func(Account) ([]Event, error) {
 	return func(a Account) ([]Event, error) {
 		if amount > a.Balance {
@@ -49,16 +49,16 @@ func Withdraw(amount int64) func(Account) ([]Event, error) {
 	}
 }
 
-// Type names the category of streams and the events in them.
+// Type defines the aggregate: its stream category and the stored names of its events.
 var Type = aggregate.Define("account", Account.Evolve, eventstore.NewCatalog(
 	eventstore.TypeOf[Deposited]("account.deposited"), eventstore.TypeOf[Withdrawn]("account.withdrawn")))
 
 // endregion
 
-// ErrRejected is the domain's own error. It comes back from Handle as it is.
+// ErrRejected refuses a withdrawal. Handle returns the errors of a decision unchanged.
 var ErrRejected = errors.New("rejected")
 
-// Deposit adds money to an account.
+// Deposit returns a decision that adds amount to the account.
 func Deposit(amount int64) func(Account) ([]Event, error) {
 	return func(Account) ([]Event, error) { return []Event{Deposited{amount}}, nil }
 }
@@ -78,7 +78,8 @@ type Line struct {
 	Version int64
 }
 
-// Withdrawals is a read model that somebody wished for later: it is built from the log as if it had always been there.
+// Withdrawals is a read model with a row per withdrawal. The program installs it late, to show that a new read model is
+// built from the existing events.
 var Withdrawals = projection.View[Line, int64]{
 	Name: "account_withdrawals", Version: 1, Events: Type.Catalog(),
 	Folds: []projection.Fold[Line, int64]{

@@ -1,9 +1,8 @@
-// Command account is the smallest account there is: the program of the README.
+// Account deposits and withdraws money. It shows a read model catching up, and a second one built from history.
 //
-//	go run ./examples/account
+//	DAYBOOK_DATABASE_URL=$(go run ./cmd/dev url) go run ./examples/account
 //
-// It uses the database that DAYBOOK_DATABASE_URL names, else the server that is kept on this machine, and a fresh
-// account at every run.
+// Each run uses a new account.
 package main
 
 import (
@@ -49,7 +48,7 @@ func start(ctx context.Context) error {
 	return run(ctx, pool, uuid.NewString(), os.Stdout)
 }
 
-func run(ctx context.Context, pool *pgxpool.Pool, ada string, out io.Writer) error {
+func run(ctx context.Context, pool *pgxpool.Pool, accountID string, out io.Writer) error {
 	app := daybook.New(pool, daybook.Config{Strict: true})
 	defer app.Close()
 	accounts := daybook.Aggregate(app, Type)
@@ -64,7 +63,7 @@ func run(ctx context.Context, pool *pgxpool.Pool, ada string, out io.Writer) err
 	// region readme-run
 	var tokens []eventstore.Token
 	for _, decide := range []func(Account) ([]Event, error){Deposit(100), Withdraw(30), Withdraw(500), Withdraw(15)} {
-		result, err := accounts.Handle(ctx, ada, decide) // loads, decides, appends at the version it saw
+		result, err := accounts.Handle(ctx, accountID, decide) // loads the state, decides and appends
 		switch {
 		case errors.Is(err, ErrRejected):
 			fmt.Fprintln(out, err) // nothing was written
@@ -76,12 +75,12 @@ func run(ctx context.Context, pool *pgxpool.Pool, ada string, out io.Writer) err
 		}
 	}
 	for _, n := range []int{1, 3} {
-		// The read model lags: here it is shown as it is once #n has reached it.
+		// A read model lags behind the log. Apply the events up to version n, and compare it with the aggregate.
 		if err := catchUp(ctx, pool, store, tokens[n-1], Balances); err != nil {
 			return err
 		}
-		read, err := Balances.Get(ctx, pool, ada, projection.AtLeast(tokens[n-1])) // waits for the token
-		written, loadErr := accounts.Load(ctx, ada)
+		read, err := Balances.Get(ctx, pool, accountID, projection.AtLeast(tokens[n-1])) // waits for the token
+		written, loadErr := accounts.Load(ctx, accountID)
 		if err := errors.Join(err, loadErr); err != nil {
 			return err
 		}
@@ -98,13 +97,13 @@ func run(ctx context.Context, pool *pgxpool.Pool, ada string, out io.Writer) err
 		if err != nil {
 			return err
 		}
-		if row.Key.Account == ada {
+		if row.Key.Account == accountID {
 			lines = append(lines, fmt.Sprintf("#%d %d", row.Key.Version, row.State))
 		}
 	}
 	fmt.Fprintln(out, "withdrawals", strings.Join(lines, ", "))
 
-	account, err := accounts.Load(ctx, ada)
+	account, err := accounts.Load(ctx, accountID)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
-const printed = `#1, balance 100
+const wantOutput = `#1, balance 100
 #2, balance 70
 rejected, balance 70
 #3, balance 55
@@ -22,25 +22,25 @@ withdrawals #2 30, #3 15
 state {balance 55, version 3}
 `
 
-func TestProgramPrintsWhatTheREADMESays(t *testing.T) {
+func TestRunOutput(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	pool := postgrestest.New(t)
-	for range 2 { // a second run uses another account of the same database
+	for range 2 { // the second run uses another account in the same database
 		out.Reset()
 		if err := run(t.Context(), pool, uuid.NewString(), &out); err != nil {
 			t.Fatal(err)
 		}
-		if out.String() != printed {
-			t.Errorf("the program printed\n%s\nwant\n%s", out.String(), printed)
+		if out.String() != wantOutput {
+			t.Errorf("got output\n%s\nwant\n%s", out.String(), wantOutput)
 		}
 	}
 	readme, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(string(readme), printed) {
-		t.Errorf("README.md does not show the output of its program:\n%s", printed)
+	if !strings.Contains(string(readme), wantOutput) {
+		t.Errorf("README.md does not show the output of its program:\n%s", wantOutput)
 	}
 }
 

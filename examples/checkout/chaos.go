@@ -14,13 +14,15 @@ import (
 )
 
 const (
-	// processes is how many workers there are under -chaos.
-	processes = 2
-	// lives is the longest time that a worker lives; the shortest is a tenth of it.
-	lives = 12 * time.Second
+	// chaosWorkers is the number of worker processes under -chaos.
+	chaosWorkers = 2
+	// maxLifetime is the longest time before a worker is killed. The shortest is a tenth of it.
+	maxLifetime = 12 * time.Second
+	// shutdownTimeout is how long a worker may take to stop at the end of the run.
+	shutdownTimeout = 10 * time.Second
 )
 
-// chaos has workers that are processes, and kills them.
+// chaos runs the workers as child processes and kills them at random.
 type chaos struct {
 	program     *program
 	databaseURL string
@@ -33,31 +35,31 @@ type chaos struct {
 	killed int
 }
 
-// run keeps the workers going until ctx ends, and then ends them. Each is killed, as kill -9 does, when its time has come,
-// and another takes its place.
+// run kills each worker with SIGKILL after a random lifetime, and starts a replacement. When ctx ends, it stops the
+// workers gracefully.
 func (c *chaos) run(ctx context.Context) error {
 	path, err := c.program.executable()
 	if err != nil {
 		return err
 	}
-	errs := make([]error, processes)
-	var all sync.WaitGroup
-	for i := range processes {
-		chance := rand.New(rand.NewPCG(uint64(c.seed), uint64(i)))
-		all.Go(func() {
-			longest := lives / 4 // at first, so that a short run has deaths too
+	errs := make([]error, chaosWorkers)
+	var wg sync.WaitGroup
+	for i := range chaosWorkers {
+		rng := rand.New(rand.NewPCG(uint64(c.seed), uint64(i)))
+		wg.Go(func() {
+			longest := maxLifetime / 4 // the first lifetime is short, so that short runs have kills too
 			for ctx.Err() == nil && errs[i] == nil {
-				errs[i] = c.life(ctx, path, lives/10+time.Duration(chance.Int64N(int64(longest-lives/10))))
-				longest = lives
+				errs[i] = c.runWorker(ctx, path, maxLifetime/10+time.Duration(rng.Int64N(int64(longest-maxLifetime/10))))
+				longest = maxLifetime
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	return errors.Join(errs...)
 }
 
-// life runs a worker for some time.
-func (c *chaos) life(ctx context.Context, path string, lasts time.Duration) error {
+// runWorker runs one worker process until its lifetime has passed or ctx ends.
+func (c *chaos) runWorker(ctx context.Context, path string, lifetime time.Duration) error {
 	cmd := exec.Command(path, workCommand, c.providerURL)
 	cmd.Env = append(os.Environ(), pgserver.RunVariable+"="+c.databaseURL)
 	cmd.Env = append(cmd.Env, c.program.env...)
@@ -67,49 +69,46 @@ func (c *chaos) life(ctx context.Context, path string, lasts time.Duration) erro
 	if c.broker {
 		cmd.Env = append(cmd.Env, brokerVariable+"=1")
 	}
-	cmd.Stderr = c.program.notes
-	stdin, err := cmd.StdinPipe() // its end tells the worker to end, also when this process dies
+	cmd.Stderr = c.program.stderr
+	stdin, err := cmd.StdinPipe() // the worker stops when the pipe closes, even if this process dies
 	if err != nil {
 		return err
 	}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	end := time.NewTimer(lasts)
-	defer end.Stop()
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	killTimer := time.NewTimer(lifetime)
+	defer killTimer.Stop()
 	select {
-	case err := <-ended:
+	case err := <-exited:
 		if ctx.Err() != nil {
 			return nil
 		}
-		return fmt.Errorf("a worker has ended by itself: %w", err)
-	case <-end.C:
-		_ = cmd.Process.Kill() // it may have ended just now
-		<-ended
+		return fmt.Errorf("worker exited unexpectedly: %w", err)
+	case <-killTimer.C:
+		_ = cmd.Process.Kill() // fails only if the worker has just exited
+		<-exited
 		c.mu.Lock()
 		c.killed++
 		c.mu.Unlock()
 		return nil
 	case <-ctx.Done():
 	}
-	_ = stdin.Close() // the worker may have ended
-	grace := time.NewTimer(shutdown)
+	_ = stdin.Close() // fails only if the worker has just exited
+	grace := time.NewTimer(shutdownTimeout)
 	defer grace.Stop()
 	select {
-	case <-ended:
+	case <-exited:
 	case <-grace.C:
 		_ = cmd.Process.Kill()
-		<-ended
+		<-exited
 	}
 	return nil
 }
 
-// shutdown is how long a worker may take to end when it is told to.
-const shutdown = 10 * time.Second
-
-// kills is how many workers were killed.
+// kills returns the number of workers killed so far.
 func (c *chaos) kills() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

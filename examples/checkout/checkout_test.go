@@ -17,15 +17,15 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// many is how many orders a test places: 2,000 at full size.
-func many() int {
+// orderCount returns the number of orders that a test places: 2,000 at full size.
+func orderCount() int {
 	if testscale.Factor() >= 1 {
 		return 2000
 	}
 	return 60
 }
 
-// What the program prints of 60 orders, up to the explanation, in a first run and in a second one on the same database.
+// The expected output for 60 orders, up to the audit line, of a first and a second run on one database.
 const (
 	outcomesOf60 = `outcome                                  orders    items          money
 confirmed                                    53      130       3,911.16
@@ -49,20 +49,20 @@ money  7,822.32 held by the provider = 7,822.32 taken less refunded = 7,822.32 o
 `
 )
 
-// What an order goes through that no carrier takes, as the program prints it. How often the provider is asked before it has
-// the money depends on how busy the machine is.
+// The expected explanation of an order that has no carrier. The timeline may have more entries than wantTimeline,
+// because the number of payment attempts depends on the load of the machine.
 var (
-	explanation = regexp.MustCompile(`checkout "(\d+-\d+)" was compensated at \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ, after \S+, because hand-over was refused \(shipping\.refused\); undone: \S+, \S+\.\n`)
-	line        = regexp.MustCompile(`^  \d\d:\d\d:\d\d\.\d{3}  (\S+( again)?)( +(\S+)( .*)?)?$`)
-	mustSay     = []string{
+	explanationPattern = regexp.MustCompile(`checkout "(\d+-\d+)" was compensated at \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ, after \S+, because hand-over was refused \(shipping\.refused\); undone: \S+, \S+\.\n`)
+	timelinePattern    = regexp.MustCompile(`^  \d\d:\d\d:\d\d\.\d{3}  (\S+( again)?)( +(\S+)( .*)?)?$`)
+	wantTimeline       = []string{
 		"started", "sent reserve-stock", "answered reserve-stock", "sent take-payment", "answered take-payment", "sent hand-over",
 		"refused hand-over", "undo take-payment", "undone take-payment", "undo reserve-stock", "undone reserve-stock", "sent compensated",
 		"answered compensated", "compensated",
 	}
 )
 
-// ends are the orders of a run and how they ended, by their places in it.
-func (s shell) ends(t *testing.T, run int) map[string]string {
+// outcomes describes each order of a run and its final status. The key is the order's position in the run.
+func (s cli) byPosition(t *testing.T, run int) map[string]string {
 	t.Helper()
 	store, err := postgres.New(t.Context(), s.pool, postgres.Config{})
 	if err != nil {
@@ -73,37 +73,37 @@ func (s shell) ends(t *testing.T, run int) map[string]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ends := map[string]string{}
+	byPosition := map[string]string{}
 	for id, o := range books.Orders {
-		if place, ok := strings.CutPrefix(id, strconv.Itoa(run)+"-"); ok {
-			ends[place] = fmt.Sprintf("%+v: %s %s", o.Placed, o.Status, o.Reason)
+		if position, ok := strings.CutPrefix(id, strconv.Itoa(run)+"-"); ok {
+			byPosition[position] = fmt.Sprintf("%+v: %s %s", o.Placed, o.Status, o.Reason)
 		}
 	}
-	return ends
+	return byPosition
 }
 
-// Every order ends, with and without workers that are killed, and it is the same end.
+// Every order finishes, and has the same outcome whether or not workers are killed.
 func TestOutcomesAreTheSameUnderChaos(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.Empty(t) // the program installs what it needs
-	s := shell{url: postgrestest.URL(pool), pool: pool}
-	orders := many()
-	first := s.must(t, "-orders", strconv.Itoa(orders))
-	second := s.must(t, "-chaos", "-orders", strconv.Itoa(orders))
-	if killed := regexp.MustCompile(`(?m)^[1-9]\d* workers were killed meanwhile$`); !killed.MatchString(second.notes) {
-		t.Errorf("no worker was killed:\n%s", second.notes)
+	pool := postgrestest.Empty(t) // the program runs the migrations
+	s := cli{url: postgrestest.URL(pool), pool: pool}
+	orders := orderCount()
+	first := s.mustRun(t, "-orders", strconv.Itoa(orders))
+	second := s.mustRun(t, "-chaos", "-orders", strconv.Itoa(orders))
+	if killed := regexp.MustCompile(`(?m)^[1-9]\d* workers were killed$`); !killed.MatchString(second.stderr) {
+		t.Errorf("no worker was killed:\n%s", second.stderr)
 	}
-	quiet, chaotic := s.ends(t, 1), s.ends(t, 2)
+	quiet, chaotic := s.byPosition(t, 1), s.byPosition(t, 2)
 	if len(quiet) != orders || !maps.Equal(quiet, chaotic) {
-		t.Errorf("of %d orders %d and %d ended", orders, len(quiet), len(chaotic))
-		for place, end := range quiet {
-			if chaotic[place] != end {
-				t.Errorf("order %s:\n%s\n%s", place, end, chaotic[place])
+		t.Errorf("want %d equal outcomes; got %d without chaos and %d with it", orders, len(quiet), len(chaotic))
+		for position, outcome := range quiet {
+			if chaotic[position] != outcome {
+				t.Errorf("order %s:\nwithout chaos: %s\nwith chaos:    %s", position, outcome, chaotic[position])
 			}
 		}
 	}
-	for run, out := range []string{first.out, second.out} {
+	for run, out := range []string{first.stdout, second.stdout} {
 		checkOutput(t, run+1, orders, out)
 	}
 }
@@ -114,78 +114,79 @@ func checkOutput(t *testing.T, run, orders int, out string) {
 	if want := map[int]string{1: firstOf60, 2: secondOf60}[run]; orders == 60 && top != want {
 		t.Errorf("run %d printed\n%s\nwant\n%s", run, top, want)
 	}
-	says := regexp.MustCompile(fmt.Sprintf(`^%s orders, 13 kinds of items, [\d,]+ charges: nothing is missing, nothing is there twice\n\n`, grouped(int64(run*orders))))
-	if !found || !says.MatchString(rest) {
-		t.Errorf("run %d: the audit says\n%s", run, rest)
+	auditPattern := regexp.MustCompile(fmt.Sprintf(`^%s orders, 13 kinds of items, [\d,]+ charges: nothing is missing or duplicated\n\n`, formatInt(int64(run*orders))))
+	if !found || !auditPattern.MatchString(rest) {
+		t.Errorf("run %d: unexpected audit line:\n%s", run, rest)
 	}
-	rest = says.ReplaceAllString(rest, "")
-	sentence := explanation.FindStringIndex(rest)
+	rest = auditPattern.ReplaceAllString(rest, "")
+	sentence := explanationPattern.FindStringIndex(rest)
 	if sentence == nil || sentence[0] != 0 {
-		t.Fatalf("run %d: the explanation is\n%s", run, rest)
+		t.Fatalf("run %d: unexpected explanation:\n%s", run, rest)
 	}
-	story, diagram, _ := strings.Cut(rest[sentence[1]:], "\n\n")
-	checkStory(t, story)
-	if want := aboutDiagram + "\n\n" + strings.TrimSpace(checkout.Definition.Diagram()) + "\n"; diagram != want {
-		t.Errorf("run %d: the diagram is\n%s\nwant\n%s", run, diagram, want)
+	timeline, diagram, _ := strings.Cut(rest[sentence[1]:], "\n\n")
+	checkTimeline(t, timeline)
+	if want := diagramHeading + "\n\n" + strings.TrimSpace(checkout.Definition.Diagram()) + "\n"; diagram != want {
+		t.Errorf("run %d: got diagram\n%s\nwant\n%s", run, diagram, want)
 	}
 }
 
-func checkStory(t *testing.T, story string) {
+func checkTimeline(t *testing.T, timeline string) {
 	t.Helper()
-	left := slices.Clone(mustSay)
-	for text := range strings.Lines(story) {
-		m := line.FindStringSubmatch(strings.TrimSuffix(text, "\n"))
+	missing := slices.Clone(wantTimeline)
+	for text := range strings.Lines(timeline) {
+		m := timelinePattern.FindStringSubmatch(strings.TrimSuffix(text, "\n"))
 		if m == nil {
-			t.Errorf("the line %q has another form", text)
+			t.Errorf("timeline entry %q has an unexpected format", text)
 			continue
 		}
-		said := strings.TrimSpace(m[1] + " " + m[4])
-		if len(left) > 0 && (said == left[0] || m[1] == left[0]) {
-			left = left[1:]
+		entry := strings.TrimSpace(m[1] + " " + m[4])
+		if len(missing) > 0 && (entry == missing[0] || m[1] == missing[0]) {
+			missing = missing[1:]
 		}
 	}
-	if len(left) > 0 {
-		t.Errorf("the story misses %q:\n%s", left, story)
+	if len(missing) > 0 {
+		t.Errorf("the timeline lacks %q:\n%s", missing, timeline)
 	}
 }
 
-// What is interrupted goes on with the next run. And a cent that the provider gave back to somebody is found.
-func TestGoesOnAfterAnInterrupt(t *testing.T) {
+// The next run finishes the orders of an interrupted run. Its audit finds a cent that was refunded at the provider
+// only.
+func TestResumesAfterInterrupt(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	s := newShell(t)
+	s := newCLI(t)
 	const placed = 8
-	cmd, out, notes := s.command(t.Context(), "-orders", strconv.Itoa(placed))
+	cmd, out, stderr := s.command(t.Context(), "-orders", strconv.Itoa(placed))
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	s.until(t, "order.placed", placed)
-	s.until(t, "payment.taken", 1)
+	s.waitForEvents(t, "order.placed", placed)
+	s.waitForEvents(t, "payment.taken", 1)
 	if err := cmd.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
-	if err := cmd.Wait(); err == nil || !strings.Contains(notes.String(), "interrupted; the next run goes on") {
-		t.Fatalf("interrupted, it ended with %v:\n%s\n%s", err, out, notes)
+	if err := cmd.Wait(); err == nil || !strings.Contains(stderr.String(), "interrupted; the next run resumes") {
+		t.Fatalf("got %v, want a failure that reports the interrupt:\n%s\n%s", err, out, stderr)
 	}
-	const steal = "UPDATE payment_provider.charges SET refunded = refunded + 1 WHERE charge = (SELECT min(charge) FROM payment_provider.webhooks JOIN payment_provider.charges USING (charge))"
-	if _, err := s.pool.Exec(t.Context(), steal); err != nil {
+	const refundOneCent = "UPDATE payment_provider.charges SET refunded = refunded + 1 WHERE charge = (SELECT min(charge) FROM payment_provider.webhooks JOIN payment_provider.charges USING (charge))"
+	if _, err := s.pool.Exec(t.Context(), refundOneCent); err != nil {
 		t.Fatal(err)
 	}
-	r := s.run(t, orders(t, "ann,sold-out,1,895,visa,DE"))
-	// Of everything that was under way nothing else is wrong.
-	if r.code != 1 || !strings.Contains(r.notes, "the audit found 1 fault\norder 1-000") || !strings.Contains(r.notes, "cents refunded, as the shop knows it, is 0, and must be 1") {
-		t.Errorf("with a cent less it ended with %d, and said\n%s", r.code, r.notes)
+	r := s.run(t, writeOrders(t, "ann,sold-out,1,895,visa,DE"))
+	// The refunded cent must be the only fault.
+	if r.code != 1 || !strings.Contains(r.stderr, "the audit found 1 fault\norder 1-000") || !strings.Contains(r.stderr, "cents refunded in the shop's records: got 0, want 1") {
+		t.Errorf("got exit code %d, want 1 and a fault about the refunded cent; stderr:\n%s", r.code, r.stderr)
 	}
-	if !strings.HasPrefix(r.out, "run 2: 1 order\n\noutcome") || strings.Contains(r.out, "audit") {
-		t.Errorf("it printed\n%s", r.out)
+	if !strings.HasPrefix(r.stdout, "run 2: 1 order\n\noutcome") || strings.Contains(r.stdout, "audit") {
+		t.Errorf("want the outcomes of run 2 and no audit line, got\n%s", r.stdout)
 	}
-	ends := s.ends(t, 1)
-	for place, end := range ends {
-		if !strings.HasSuffix(end, ": confirmed ") {
-			t.Errorf("order %s: %s", place, end)
+	byPosition := s.byPosition(t, 1)
+	for position, outcome := range byPosition {
+		if !strings.HasSuffix(outcome, ": confirmed ") {
+			t.Errorf("order %s: got %s, want confirmed", position, outcome)
 		}
 	}
-	if len(ends) != placed {
-		t.Errorf("%d orders of the first run are there", len(ends))
+	if len(byPosition) != placed {
+		t.Errorf("got %d orders from the first run, want %d", len(byPosition), placed)
 	}
 }

@@ -1,26 +1,24 @@
-// Checkout places orders and lets a saga bring each to its end: stock reserved, payment taken, parcel handed over, customer
-// told; or all of it undone. It prints how they ended, adds up every item and every cent, and explains one order that was
-// not to be.
+// Checkout is a reference application for sagas. It places orders, and a saga takes each through stock reservation,
+// payment, shipping and notification, or compensates the completed steps. The program prints the outcomes, audits stock
+// and money, and explains one cancelled order.
 //
-//	go run ./examples/checkout                     2,000 orders, made up
+//	go run ./examples/checkout                     2,000 generated orders
 //	go run ./examples/checkout -orders 100 -seed 7
 //	go run ./examples/checkout orders.csv          or a .json file
-//	go run ./examples/checkout -chaos              while it runs, workers are killed at random
-//	go run ./examples/checkout -broker             commands take the way over relay and broker too
+//	go run ./examples/checkout -chaos              kill workers at random
+//	go run ./examples/checkout -broker             send commands through the broker too
 //
-// The payment provider is a service of its own, over HTTP: it declines, does not answer, answers late and twice. The sagas
-// follow what is published: a relay sends every event to a Watermill channel, and they take it from there.
+// The simulated payment provider is an HTTP service that declines, times out, and answers late or twice. A relay
+// publishes every event to a Watermill channel, and the sagas subscribe to it.
 //
-// It is made of small packages, each to be read by itself:
+// This package wires together the following packages, each of which can be read alone:
 //
 //	order, stock, payment, shipping    the aggregates
 //	checkout                           the saga
-//	shop                               carries out its commands, and receives webhooks
-//	provider                           the payment provider
-//	basket                             the orders that are placed
-//	audit                              adds everything up
-//
-// This package puts them together.
+//	shop                               command handlers and the webhook endpoint
+//	provider                           the payment provider and its client
+//	basket                             generates or reads the orders
+//	audit                              reconciles stock and money
 package main
 
 import (
@@ -32,49 +30,48 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
-	"time"
 
 	"github.com/daybook-go/daybook/examples/checkout/basket"
 	"github.com/daybook-go/daybook/examples/checkout/order"
 )
 
 func main() {
-	p := program{out: os.Stdout, notes: os.Stderr, executable: os.Executable}
+	p := program{stdout: os.Stdout, stderr: os.Stderr, executable: os.Executable}
 	os.Exit(p.run(context.Background(), os.Args[1:]))
 }
 
-// program is one call of the command line.
+// program is one invocation of the command.
 type program struct {
-	out   io.Writer // results
-	notes io.Writer // progress, notes and errors
-	// executable is the file of this program, for workers that are processes of their own.
+	stdout io.Writer // results
+	stderr io.Writer // progress and errors
+	// executable returns the path of this program, which -chaos starts as its workers.
 	executable func() (string, error)
-	// env is added to theirs.
+	// env is added to the environment of those workers.
 	env []string
 }
 
-// settings are what the command line says.
+// settings holds the flags and the file argument.
 type settings struct {
-	orders  int
-	seed    int64
-	chaos   bool
-	broker  bool
-	verbose bool
-	file    string
+	orderCount int
+	seed       int64
+	chaos      bool
+	broker     bool
+	verbose    bool
+	file       string
 }
 
 const usage = `usage: checkout [-orders N] [-seed N] [-chaos] [-broker] [-v] [FILE]
 
-It places N orders, or those of a .csv or .json file, and lets each be brought to
-its end. State lives in the PostgreSQL database that DAYBOOK_DATABASE_URL names,
-else in that of a server which is started for you and kept; every run goes on
-where the last has ended.
+Checkout places N generated orders, or those of a .csv or .json file, and runs a
+saga for each. DAYBOOK_DATABASE_URL names the database. Without it, a local
+server is started and left running. Each run also finishes the orders of earlier
+runs that were interrupted.
 `
 
-// worker, as the first argument, makes the program one of the processes that -chaos kills.
+// workCommand, as the first argument, runs the program as one of the workers that -chaos starts.
 const workCommand = "work"
 
-// run returns the exit code: 0; 1 with the error in the notes; 2 when the command line is wrong.
+// run executes the command and returns its exit code: 0 on success, 1 on failure and 2 for invalid arguments.
 func (p *program) run(ctx context.Context, args []string) int {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -86,17 +83,17 @@ func (p *program) run(ctx context.Context, args []string) int {
 		if s, err = p.parse(args); errors.Is(err, flag.ErrHelp) {
 			return 0
 		} else if err != nil {
-			fmt.Fprintf(p.notes, "checkout: %v\n\n%s", err, usage)
+			fmt.Fprintf(p.stderr, "checkout: %v\n\n%s", err, usage)
 			return 2
 		}
 		err = p.checkout(ctx, s)
 	}
 	if err != nil && ctx.Err() != nil {
-		fmt.Fprintln(p.notes, "checkout: interrupted; the next run goes on with what is under way")
+		fmt.Fprintln(p.stderr, "checkout: interrupted; the next run resumes the unfinished orders")
 		return 1
 	}
 	if err != nil {
-		fmt.Fprintln(p.notes, "checkout:", err)
+		fmt.Fprintln(p.stderr, "checkout:", err)
 		return 1
 	}
 	return 0
@@ -105,35 +102,32 @@ func (p *program) run(ctx context.Context, args []string) int {
 func (p *program) parse(args []string) (s settings, err error) {
 	flags := flag.NewFlagSet("checkout", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
-	flags.IntVar(&s.orders, "orders", 2000, "how many `orders` are made up")
-	flags.Int64Var(&s.seed, "seed", 1, "what chance begins with: the same `number` gives the same orders, and the same fates")
-	flags.BoolVar(&s.chaos, "chaos", false, "let the workers be processes, and kill them at random")
-	flags.BoolVar(&s.broker, "broker", false, "let commands be published, and taken from the broker, as events are")
-	flags.BoolVar(&s.verbose, "v", false, "print what the workers log")
+	flags.IntVar(&s.orderCount, "orders", 2000, "number of `orders` to generate")
+	flags.Int64Var(&s.seed, "seed", 1, "random seed: the same `number` gives the same orders and outcomes")
+	flags.BoolVar(&s.chaos, "chaos", false, "run the workers as child processes and kill them at random")
+	flags.BoolVar(&s.broker, "broker", false, "send commands through the broker, like events")
+	flags.BoolVar(&s.verbose, "v", false, "print the workers' logs")
 	err = flags.Parse(args)
 	if errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintf(p.out, "%s\n", usage)
-		flags.SetOutput(p.out)
+		fmt.Fprintf(p.stdout, "%s\n", usage)
+		flags.SetOutput(p.stdout)
 		flags.PrintDefaults()
 	}
 	switch {
 	case err != nil:
 	case flags.NArg() > 1:
-		err = fmt.Errorf("name one file, not %d", flags.NArg())
-	case s.orders < 1 || s.orders > 100_000:
-		err = fmt.Errorf("-orders %d: place between 1 and 100,000", s.orders)
+		err = fmt.Errorf("got %d arguments: pass at most one file, after the flags", flags.NArg())
+	case s.orderCount < 1 || s.orderCount > 100_000:
+		err = fmt.Errorf("-orders %d is out of range: use 1 to 100,000", s.orderCount)
 	}
 	s.file = flags.Arg(0)
 	return s, err
 }
 
-// places are the orders to be placed.
-func (s settings) places() ([]order.Place, error) {
+// loadOrders reads the orders from the file, or generates them if there is none.
+func (s settings) loadOrders() ([]order.Place, error) {
 	if s.file == "" {
-		return basket.Generate(s.orders, uint64(s.seed)), nil
+		return basket.Generate(s.orderCount, uint64(s.seed)), nil
 	}
 	return basket.Read(s.file)
 }
-
-// patience is how long nothing may happen to orders that are under way before that is an error.
-const patience = 2 * time.Minute

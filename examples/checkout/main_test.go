@@ -16,76 +16,76 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 
-// asProgram makes this test binary be the program, workers included, so that it can kill them.
-const asProgram = "CHECKOUT_TEST_PROGRAM"
+// runAsProgramVariable makes the test binary run as the checkout program, so that tests can start and kill processes.
+const runAsProgramVariable = "CHECKOUT_TEST_PROGRAM"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(asProgram) == "" {
+	if os.Getenv(runAsProgramVariable) == "" {
 		os.Exit(m.Run())
 	}
-	p := program{out: os.Stdout, notes: os.Stderr, executable: os.Executable}
+	p := program{stdout: os.Stdout, stderr: os.Stderr, executable: os.Executable}
 	os.Exit(p.run(context.Background(), os.Args[1:]))
 }
 
-// limit bounds one run of the program.
-const limit = 10 * time.Minute
+// runTimeout bounds one run of the program.
+const runTimeout = 10 * time.Minute
 
-// shell runs the program as a process of its own on one database.
-type shell struct {
+// cli runs the program as a child process on one database.
+type cli struct {
 	url  string
 	pool *pgxpool.Pool
 }
 
-// newShell gives the program a database in which the store is installed.
-func newShell(t *testing.T) shell {
+// newCLI returns a cli on a new, migrated database.
+func newCLI(t *testing.T) cli {
 	t.Helper()
 	pool := postgrestest.New(t)
-	return shell{url: postgrestest.URL(pool), pool: pool}
+	return cli{url: postgrestest.URL(pool), pool: pool}
 }
 
-// result is what a run left behind.
+// result is the exit code and output of a run.
 type result struct {
-	code       int
-	out, notes string
+	code           int
+	stdout, stderr string
 }
 
-func (s shell) command(ctx context.Context, args ...string) (cmd *exec.Cmd, out, notes *bytes.Buffer) {
-	out, notes = new(bytes.Buffer), new(bytes.Buffer)
+func (s cli) command(ctx context.Context, args ...string) (cmd *exec.Cmd, stdout, stderr *bytes.Buffer) {
+	stdout, stderr = new(bytes.Buffer), new(bytes.Buffer)
 	cmd = exec.CommandContext(ctx, os.Args[0], args...)
-	cmd.Env = append(os.Environ(), asProgram+"=1", pgserver.RunVariable+"="+s.url)
-	// With the race detector a program sleeps for a second before it ends, unless it is told not to.
+	cmd.Env = append(os.Environ(), runAsProgramVariable+"=1", pgserver.RunVariable+"="+s.url)
+	// By default, a program built with the race detector sleeps for a second before it exits.
 	cmd.Env = append(cmd.Env, "GORACE="+os.Getenv("GORACE")+" atexit_sleep_ms=0")
-	cmd.Stdout, cmd.Stderr = out, notes
-	// A program that hangs says where.
+	cmd.Stdout, cmd.Stderr = stdout, stderr
+	// SIGQUIT makes a hung program print its goroutine stacks.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 	cmd.WaitDelay = 10 * time.Second
-	return cmd, out, notes
+	return cmd, stdout, stderr
 }
 
-// run waits for the end of the program, however it ends.
-func (s shell) run(t *testing.T, args ...string) result {
+// run runs the program and returns its result, even if the exit code is not 0.
+func (s cli) run(t *testing.T, args ...string) result {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(t.Context(), runTimeout)
 	defer cancel()
-	cmd, out, notes := s.command(ctx, args...)
+	cmd, stdout, stderr := s.command(ctx, args...)
 	err := cmd.Run()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		t.Fatalf("checkout %v: %v", args, err)
 	}
 	if ctx.Err() != nil {
-		t.Fatalf("checkout %v does not end:\n%s", args, notes)
+		t.Fatalf("checkout %v timed out:\n%s", args, stderr)
 	}
-	return result{code: cmd.ProcessState.ExitCode(), out: out.String(), notes: notes.String()}
+	return result{code: cmd.ProcessState.ExitCode(), stdout: stdout.String(), stderr: stderr.String()}
 }
 
-// must is run for what has to succeed.
-func (s shell) must(t *testing.T, args ...string) result {
+// mustRun runs the program, and fails the test unless the exit code is 0.
+func (s cli) mustRun(t *testing.T, args ...string) result {
 	t.Helper()
 	r := s.run(t, args...)
-	t.Logf("checkout %v noted\n%s", args, r.notes)
+	t.Logf("checkout %v: stderr:\n%s", args, r.stderr)
 	if r.code != 0 {
-		t.Fatalf("checkout %v ended with %d, and printed\n%s", args, r.code, r.out)
+		t.Fatalf("checkout %v: got exit code %d, want 0; stdout:\n%s", args, r.code, r.stdout)
 	}
 	return r
 }

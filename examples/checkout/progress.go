@@ -13,92 +13,93 @@ import (
 )
 
 const (
-	// lookEvery is how often is looked how far everything is.
-	lookEvery = 200 * time.Millisecond
-	// tellEvery is how often that is told.
-	tellEvery = 5 * time.Second
-	// stuckFor is how long nothing but stuck orders may be left before that is told; some may be helped by a late answer.
-	stuckFor = 5 * time.Second
+	// pollInterval is how often progress is read.
+	pollInterval = 200 * time.Millisecond
+	// progressInterval is how often progress is printed.
+	progressInterval = 5 * time.Second
+	// stuckTimeout is how long a run waits when only stuck orders remain. A late reply may still resolve them.
+	stuckTimeout = 5 * time.Second
+	// stallTimeout is how long a run waits without any progress before it fails.
+	stallTimeout = 2 * time.Minute
 )
 
-// sight is what is under way at one moment.
-type sight struct {
-	orders, compensating, stuck int    // sagas of orders
-	others                      int    // sagas beside them, of this program
-	untold                      int    // webhooks
-	head                        string // of the log
+// progress describes the unfinished work at one moment.
+type progress struct {
+	orders, compensating, stuck int    // checkout sagas; orders includes the other two
+	others                      int    // instances of this program's other sagas
+	webhooks                    int    // webhooks not yet delivered
+	head                        string // token of the log's head
 }
 
-func (s sight) left() int { return s.orders + s.others }
+func (p progress) activeSagas() int { return p.orders + p.others }
 
-// String is for people who wait.
-func (s sight) String() string {
-	text := fmt.Sprintf("%s under way, %d of them being undone, %d stuck", count(s.orders, "order"), s.compensating, s.stuck)
-	if s.others > 0 {
-		text += "; beside them " + count(s.others, "other saga")
+// String returns the line that is printed while the run waits.
+func (p progress) String() string {
+	text := fmt.Sprintf("%s in progress (%d compensating, %d stuck)", pluralize(p.orders, "order"), p.compensating, p.stuck)
+	if p.others > 0 {
+		text += "; " + pluralize(p.others, "other saga")
 	}
-	if s.untold > 0 {
-		text += "; " + count(s.untold, "webhook") + " not taken"
+	if p.webhooks > 0 {
+		text += "; " + pluralize(p.webhooks, "webhook") + " pending"
 	}
 	return text
 }
 
-func (r *running) look(ctx context.Context) (s sight, err error) {
+func (r *checkoutRun) readProgress(ctx context.Context) (p progress, err error) {
 	counts, err := saga.Counts(ctx, r.pool)
 	if err != nil {
-		return s, err
+		return p, err
 	}
-	s.add(counts)
-	if s.untold, err = r.provider.Untold(ctx); err != nil {
-		return s, err
+	p.addCounts(counts)
+	if p.webhooks, err = r.provider.Untold(ctx); err != nil {
+		return p, err
 	}
 	head, err := r.store.HeadToken(ctx)
-	s.head = head.String()
-	return s, err
+	p.head = head.String()
+	return p, err
 }
 
-// add counts what is of this program: other programs may have sagas in the same store.
-func (s *sight) add(counts []saga.Count) {
+// addCounts adds the counts of this program's sagas. Other programs may have sagas in the same store.
+func (p *progress) addCounts(counts []saga.Count) {
 	for _, c := range counts {
-		switch under := c.Running + c.Compensating; {
+		switch active := c.Running + c.Compensating; {
 		case c.Saga == checkout.Definition.Name():
-			s.orders, s.compensating, s.stuck = under, c.Compensating, c.Stuck
+			p.orders, p.compensating, p.stuck = active, c.Compensating, c.Stuck
 		case slices.ContainsFunc(checkout.All(), func(d saga.Definition) bool { return d.Name() == c.Saga }):
-			s.others += under
+			p.others += active
 		}
 	}
 }
 
-// settled waits until every order has ended and nothing is under way any more, of this run and of those before, and returns
-// the books as they are then.
-func (r *running) settled(ctx context.Context) (*audit.Books, error) {
-	tick := time.NewTicker(lookEvery)
+// waitSettled waits until the orders of this run and all earlier runs have finished, and returns the books.
+func (r *checkoutRun) waitSettled(ctx context.Context) (*audit.Books, error) {
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	var before sight
-	changed, told := time.Now(), time.Now()
+	var previous progress
+	changed, printed := time.Now(), time.Now()
 	for {
-		now, err := r.look(ctx)
+		current, err := r.readProgress(ctx)
 		if err != nil {
 			return nil, err
 		}
-		still := now == before
-		if !still {
-			before, changed = now, time.Now()
+		unchanged := current == previous
+		if !unchanged {
+			previous, changed = current, time.Now()
 		}
-		// What is still for a moment may have ended: then the books say so.
-		if still && now.left() == 0 && now.untold == 0 {
+		// Reading the books scans the whole log, so do it only when everything appears to have finished.
+		if unchanged && current.activeSagas() == 0 && current.webhooks == 0 {
 			books, err := audit.Read(ctx, r.store)
 			if err != nil || books.Open() == 0 && books.Reserved() == 0 {
 				return books, err
 			}
 		}
-		rests := time.Since(changed)
-		if rests > patience || rests > stuckFor && now.stuck > 0 && now.stuck == now.orders {
-			return nil, r.unsettled(ctx, now)
+		idle := time.Since(changed)
+		if idle > stallTimeout || idle > stuckTimeout && current.stuck > 0 && current.stuck == current.orders {
+			return nil, r.reportStall(ctx, current)
 		}
-		if time.Since(told) > tellEvery {
-			told = time.Now()
-			fmt.Fprintln(r.notes, now)
+		if time.Since(printed) > progressInterval {
+			printed = time.Now()
+			fmt.Fprintln(r.stderr, current)
 		}
 		select {
 		case <-tick.C:
@@ -108,23 +109,23 @@ func (r *running) settled(ctx context.Context) (*audit.Books, error) {
 	}
 }
 
-// explained is how many orders are explained that have not ended.
-const explained = 5
+// maxExplained is the number of unfinished instances that reportStall explains per saga and state.
+const maxExplained = 5
 
-// unsettled prints what has ended, and returns what has not, and why.
-func (r *running) unsettled(ctx context.Context, now sight) error {
+// reportStall prints the outcomes so far, and returns an error that explains the unfinished sagas.
+func (r *checkoutRun) reportStall(ctx context.Context, current progress) error {
 	books, err := audit.Read(ctx, r.store)
 	if err != nil {
 		return err
 	}
-	if _, err := r.outcomes(ctx, books); err != nil {
+	if _, err := r.reportOutcomes(ctx, books); err != nil {
 		return err
 	}
 	var text strings.Builder
-	fmt.Fprintf(&text, "not all has ended: %s", now)
+	fmt.Fprintf(&text, "orders did not finish: %s", current)
 	for _, d := range checkout.All() {
 		for _, state := range []string{"running", "compensating"} {
-			page, err := saga.List(ctx, r.pool, saga.Filter{Saga: d.Name(), State: state, Limit: explained})
+			page, err := saga.List(ctx, r.pool, saga.Filter{Saga: d.Name(), State: state, Limit: maxExplained})
 			if err != nil {
 				return err
 			}

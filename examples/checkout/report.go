@@ -17,8 +17,8 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// outcomes are the ways in which orders end, in the order in which they are printed.
-var outcomes = []struct{ why, text string }{
+// outcomes lists the cancellation reasons in print order. The empty reason means confirmed.
+var outcomes = []struct{ reason, text string }{
 	{"", "confirmed"},
 	{checkout.OutOfStock, "cancelled: " + checkout.OutOfStock},
 	{checkout.Declined, "cancelled: " + checkout.Declined},
@@ -27,53 +27,53 @@ var outcomes = []struct{ why, text string }{
 	{checkout.NotPaid, "cancelled: " + checkout.NotPaid},
 }
 
-// report prints how the orders of this run ended and that everything of all runs adds up, or returns what does not; then it
-// explains an order that was cancelled, and draws the saga.
-func (r *running) report(ctx context.Context, books *audit.Books) error {
+// report prints the outcomes of this run and audits all runs. If the audit passes, it explains one cancelled order and
+// prints the saga's diagram. Otherwise it returns the faults as an error.
+func (r *checkoutRun) report(ctx context.Context, books *audit.Books) error {
 	bookings, err := r.provider.Bookings(ctx)
 	if err != nil {
 		return err
 	}
-	prefix := r.prefix()
-	stuck, err := r.outcomes(ctx, books)
+	prefix := r.orderIDPrefix()
+	stuck, err := r.reportOutcomes(ctx, books)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(r.out, "\nall runs, %s so far: %s\n\n", grouped(r.number), count(len(books.Orders), "order"))
-	printTotals(r.out, books, bookings)
-	if stuck > 0 { // since all had ended
-		return fmt.Errorf("%s got stuck", count(stuck, "order"))
+	fmt.Fprintf(r.stdout, "\nall runs, %s so far: %s\n\n", formatInt(r.number), pluralize(len(books.Orders), "order"))
+	printTotals(r.stdout, books, bookings)
+	if stuck > 0 { // unexpected: waitSettled saw all sagas finish
+		return fmt.Errorf("%s got stuck", pluralize(stuck, "order"))
 	}
 	if faults := append(books.Faults(bookings), books.Surprises(prefix)...); len(faults) > 0 {
-		return wrong(faults)
+		return auditError(faults)
 	}
-	fmt.Fprintf(r.out, "audit  %s, %s of items, %s: nothing is missing, nothing is there twice\n",
-		count(len(books.Orders), "order"), count(len(books.Items), "kind"), count(len(bookings), "charge"))
-	if err := r.explain(ctx, books, prefix); err != nil {
+	fmt.Fprintf(r.stdout, "audit  %s, %s of items, %s: nothing is missing or duplicated\n",
+		pluralize(len(books.Orders), "order"), pluralize(len(books.Items), "kind"), pluralize(len(bookings), "charge"))
+	if err := r.explainCancelledOrder(ctx, books, prefix); err != nil {
 		return err
 	}
-	fmt.Fprintf(r.out, "\n%s\n\n%s\n", aboutDiagram, strings.TrimSpace(checkout.Definition.Diagram()))
+	fmt.Fprintf(r.stdout, "\n%s\n\n%s\n", diagramHeading, strings.TrimSpace(checkout.Definition.Diagram()))
 	return nil
 }
 
-const aboutDiagram = "the saga that every order went through, in the language of Mermaid (https://mermaid.live draws it, and so does GitHub):"
+const diagramHeading = "the checkout saga as a Mermaid diagram (GitHub and https://mermaid.live render it):"
 
-// prefix is what the ids of this run's orders begin with, which are the keys of their sagas too.
-func (r *running) prefix() string { return fmt.Sprintf("%d-", r.number) }
+// orderIDPrefix returns the prefix of this run's order IDs. An order's ID is also the key of its saga.
+func (r *checkoutRun) orderIDPrefix() string { return fmt.Sprintf("%d-", r.number) }
 
-// outcomes prints how many orders of this run ended in which way, and how many are stuck, which it returns.
-func (r *running) outcomes(ctx context.Context, books *audit.Books) (int, error) {
-	stuck, err := r.stuck(ctx, books)
+// reportOutcomes prints the outcome table of this run and returns the number of stuck orders.
+func (r *checkoutRun) reportOutcomes(ctx context.Context, books *audit.Books) (int, error) {
+	stuck, err := r.sumStuckOrders(ctx, books)
 	if err != nil {
 		return 0, err
 	}
-	fmt.Fprintf(r.out, "run %d: %s\n\n", r.number, count(len(r.places), "order"))
-	printOutcomes(r.out, books.Outcomes(r.prefix()), stuck)
+	fmt.Fprintf(r.stdout, "run %d: %s\n\n", r.number, pluralize(len(r.orders), "order"))
+	printOutcomes(r.stdout, books.Outcomes(r.orderIDPrefix()), stuck)
 	return stuck.Orders, nil
 }
 
-// stuck are the orders of this run whose sagas do not go on by themselves.
-func (r *running) stuck(ctx context.Context, books *audit.Books) (sum audit.Outcome, err error) {
+// sumStuckOrders sums the orders of this run whose sagas need an operator.
+func (r *checkoutRun) sumStuckOrders(ctx context.Context, books *audit.Books) (sum audit.Outcome, err error) {
 	f := saga.Filter{Saga: checkout.Definition.Name(), Stuck: true}
 	for {
 		page, err := saga.List(ctx, r.pool, f)
@@ -81,7 +81,7 @@ func (r *running) stuck(ctx context.Context, books *audit.Books) (sum audit.Outc
 			return sum, err
 		}
 		for _, s := range page.Sagas {
-			if !strings.HasPrefix(s.Key, r.prefix()) {
+			if !strings.HasPrefix(s.Key, r.orderIDPrefix()) {
 				continue
 			}
 			o := books.Orders[s.Key]
@@ -99,11 +99,11 @@ func printOutcomes(out io.Writer, sums map[string]audit.Outcome, stuck audit.Out
 	const line = "%-38s %8s %8s %14s\n"
 	fmt.Fprintf(out, line, "outcome", "orders", "items", "money")
 	for _, o := range outcomes {
-		if sum := sums[o.why]; sum.Orders > 0 {
-			fmt.Fprintf(out, line, o.text, grouped(int64(sum.Orders)), grouped(int64(sum.Items)), money(sum.Cents))
+		if sum := sums[o.reason]; sum.Orders > 0 {
+			fmt.Fprintf(out, line, o.text, formatInt(int64(sum.Orders)), formatInt(int64(sum.Items)), formatCents(sum.Cents))
 		}
 	}
-	fmt.Fprintf(out, line, "stuck", grouped(int64(stuck.Orders)), grouped(int64(stuck.Items)), money(stuck.Cents))
+	fmt.Fprintf(out, line, "stuck", formatInt(int64(stuck.Orders)), formatInt(int64(stuck.Items)), formatCents(stuck.Cents))
 }
 
 func printTotals(out io.Writer, books *audit.Books, bookings []provider.Booking) {
@@ -113,29 +113,29 @@ func printTotals(out io.Writer, books *audit.Books, bookings []provider.Booking)
 		held += b.Cents - b.Refunded
 	}
 	fmt.Fprintf(out, "stock  %s received = %s available + %s reserved + %s shipped\n",
-		grouped(t.Received), grouped(t.Available), grouped(t.Reserved), grouped(t.Shipped))
+		formatInt(t.Received), formatInt(t.Available), formatInt(t.Reserved), formatInt(t.Shipped))
 	fmt.Fprintf(out, "money  %s held by the provider = %s taken less refunded = %s of confirmed orders\n",
-		money(held), money(t.Taken-t.Refunded), money(t.Confirmed))
+		formatCents(held), formatCents(t.Taken-t.Refunded), formatCents(t.Confirmed))
 }
 
-// shown is how many faults are printed.
-const shown = 20
+// maxFaultsShown limits the faults that auditError lists.
+const maxFaultsShown = 20
 
-func wrong(faults []string) error {
-	text := "the audit found " + count(len(faults), "fault")
-	if len(faults) > shown {
-		text += fmt.Sprintf(", the first %d of which are", shown)
-		faults = faults[:shown]
+func auditError(faults []string) error {
+	text := "the audit found " + pluralize(len(faults), "fault")
+	if len(faults) > maxFaultsShown {
+		text += fmt.Sprintf("; the first %d are:", maxFaultsShown)
+		faults = faults[:maxFaultsShown]
 	}
 	return errors.New(text + "\n" + strings.Join(faults, "\n"))
 }
 
-// explain tells the story of one order that was cancelled, if possible of one of which everything had to be undone.
-func (r *running) explain(ctx context.Context, books *audit.Books, prefix string) error {
+// explainCancelledOrder prints the timeline of one cancelled order. It prefers the order with the most compensations.
+func (r *checkoutRun) explainCancelledOrder(ctx context.Context, books *audit.Books, prefix string) error {
 	id := ""
-	for _, why := range []string{checkout.NoCarrier, checkout.NoAnswer, checkout.Declined, checkout.OutOfStock} {
+	for _, reason := range []string{checkout.NoCarrier, checkout.NoAnswer, checkout.Declined, checkout.OutOfStock} {
 		for _, candidate := range slices.Sorted(maps.Keys(books.Orders)) {
-			if o := books.Orders[candidate]; id == "" && strings.HasPrefix(candidate, prefix) && basket.Expect(o.Placed) == why {
+			if o := books.Orders[candidate]; id == "" && strings.HasPrefix(candidate, prefix) && basket.Expect(o.Placed) == reason {
 				id = candidate
 			}
 		}
@@ -147,26 +147,26 @@ func (r *running) explain(ctx context.Context, books *audit.Books, prefix string
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(r.out, "\n%s\n", e.Sentence)
+	fmt.Fprintf(r.stdout, "\n%s\n", e.Sentence)
 	for _, entry := range e.Timeline {
 		line := fmt.Sprintf("%s  %-11s  %-13s  %s", entry.At.UTC().Format("15:04:05.000"), entry.Kind, entry.Step, entry.Text)
-		fmt.Fprintf(r.out, "  %s\n", strings.TrimSpace(line))
+		fmt.Fprintf(r.stdout, "  %s\n", strings.TrimSpace(line))
 	}
 	return nil
 }
 
-// count is a number of things.
-func count(n int, thing string) string {
+// pluralize formats n with a regular noun: "1 order", "2,000 orders".
+func pluralize(n int, noun string) string {
 	if n != 1 {
-		thing += "s"
+		noun += "s"
 	}
-	return grouped(int64(n)) + " " + thing
+	return formatInt(int64(n)) + " " + noun
 }
 
-// grouped is a number with a comma between thousands.
-func grouped(n int64) string {
+// formatInt formats n with commas as thousands separators.
+func formatInt(n int64) string {
 	if n < 0 {
-		return "-" + grouped(-n)
+		return "-" + formatInt(-n)
 	}
 	text := strconv.FormatInt(n, 10)
 	for i := len(text) - 3; i > 0; i -= 3 {
@@ -175,10 +175,10 @@ func grouped(n int64) string {
 	return text
 }
 
-// money is an amount of cents.
-func money(cents int64) string {
+// formatCents formats an amount with two decimals: 123456 becomes "1,234.56".
+func formatCents(cents int64) string {
 	if cents < 0 {
-		return "-" + money(-cents)
+		return "-" + formatCents(-cents)
 	}
-	return fmt.Sprintf("%s.%02d", grouped(cents/100), cents%100)
+	return fmt.Sprintf("%s.%02d", formatInt(cents/100), cents%100)
 }

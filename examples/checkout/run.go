@@ -26,21 +26,22 @@ import (
 )
 
 const (
-	// writers is how many customers order at the same time.
+	// writers is the number of orders placed concurrently.
 	writers = 8
-	// connections are for the payment provider and the progress reports. The App has its own.
+	// connections is the minimum size of the pool for the payment provider and the progress reports. The App opens its
+	// own connections.
 	connections = 16
-	// gatewayTimeout is when the provider reports that a silent card got no answer.
+	// gatewayTimeout is how long the provider waits before it answers a silent card with status 504.
 	gatewayTimeout = 750 * time.Millisecond
 )
 
-// checkout is a run of the program.
+// checkout starts the shop and the payment provider, processes the orders and prints the report.
 func (p *program) checkout(ctx context.Context, s settings) error {
-	places, err := s.places()
+	orders, err := s.loadOrders()
 	if err != nil {
 		return err
 	}
-	url, release, err := pgserver.ForRun(ctx, p.notes)
+	url, release, err := pgserver.ForRun(ctx, p.stderr)
 	if err != nil {
 		return err
 	}
@@ -51,24 +52,24 @@ func (p *program) checkout(ctx context.Context, s settings) error {
 	}
 	defer pool.Close()
 
-	shopPort, err := net.Listen("tcp", "127.0.0.1:0")
+	shopListener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	defer shopPort.Close()
-	providerPort, err := net.Listen("tcp", "127.0.0.1:0")
+	defer shopListener.Close()
+	providerListener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	defer providerPort.Close()
+	defer providerListener.Close()
 
-	r := &running{program: p, settings: s, pool: pool, places: places}
+	r := &checkoutRun{program: p, settings: s, pool: pool, orders: orders}
 	role, logger := daybook.Workers, p.logger(s.verbose)
 	if s.chaos { // the workers are child processes
 		role = daybook.API
-		r.chaos = &chaos{program: p, databaseURL: url, providerURL: urlOf(providerPort), seed: s.seed, verbose: s.verbose, broker: s.broker}
+		r.chaos = &chaos{program: p, databaseURL: url, providerURL: urlOf(providerListener), seed: s.seed, verbose: s.verbose, broker: s.broker}
 	}
-	svc := newService(pool, role, urlOf(providerPort), s.broker, logger)
+	svc := newService(pool, role, urlOf(providerListener), s.broker, logger)
 	defer svc.close()
 	r.shop = svc.shop
 	if err := svc.app.Migrate(ctx); err != nil { // in production, a deployment step
@@ -82,19 +83,19 @@ func (p *program) checkout(ctx context.Context, s settings) error {
 	webhooks := http.NewServeMux()
 	webhooks.Handle("POST "+shop.WebhookPath, r.shop.Webhooks(secret))
 	r.provider, err = provider.Open(ctx, pool, provider.Config{
-		Webhook: urlOf(shopPort) + shop.WebhookPath, Secret: secret, Seed: s.seed, GatewayTimeout: gatewayTimeout, Logger: logger,
+		Webhook: urlOf(shopListener) + shop.WebhookPath, Secret: secret, Seed: s.seed, GatewayTimeout: gatewayTimeout, Logger: logger,
 	})
 	if err != nil {
 		return err
 	}
 	// The provider outlives the App: if it stopped first, an interrupt would fail the payments in flight.
-	stopProvider, stopWebhooks := serve(providerPort, r.provider.Handler()), serve(shopPort, webhooks)
+	stopProvider, stopWebhooks := serve(providerListener, r.provider.Handler()), serve(shopListener, webhooks)
 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	tasks := []daybook.Task{r.provider.Run, func(ctx context.Context) error {
 		defer stop()
-		return r.orders(ctx)
+		return r.processOrders(ctx)
 	}}
 	if s.chaos {
 		tasks = append(tasks, r.chaos.run)
@@ -102,24 +103,24 @@ func (p *program) checkout(ctx context.Context, s settings) error {
 	err = svc.app.Run(ctx, tasks...)
 	if s.broker && !s.chaos {
 		stats := svc.commandStats()
-		fmt.Fprintf(p.notes, "of the topic of commands %s came through the broker, heads included, and %d had to be read\n",
-			count(int(stats.Received), "message"), stats.Filled)
+		fmt.Fprintf(p.stderr, "command topic: %s from the broker (including head messages), %d read from the outbox\n",
+			pluralize(int(stats.Received), "message"), stats.Filled)
 	}
 	return errors.Join(err, stopWebhooks(), stopProvider())
 }
 
-// running is what a run has in its hands.
-type running struct {
+// checkoutRun holds the state of one run of the program.
+type checkoutRun struct {
 	*program
 	settings
 	pool     *pgxpool.Pool
 	store    *postgres.Store
 	shop     *shop.Shop
 	provider *provider.Provider
-	places   []order.Place
+	orders   []order.Place
 
-	number int64  // of this run
-	chaos  *chaos // nil without
+	number int64  // counts the runs on this database, from 1
+	chaos  *chaos // nil without -chaos
 }
 
 func urlOf(l net.Listener) string { return "http://" + l.Addr().String() }
@@ -138,53 +139,53 @@ func serve(l net.Listener, h http.Handler) (stop func() error) {
 	}
 }
 
-// orders places them, waits for their ends, and says what they were.
-func (r *running) orders(ctx context.Context) error {
-	if err := r.begin(ctx); err != nil {
+// processOrders places the orders, waits for their sagas to finish and prints the report.
+func (r *checkoutRun) processOrders(ctx context.Context) error {
+	if err := r.recordStart(ctx); err != nil {
 		return err
 	}
 	began := time.Now()
-	if err := r.fill(ctx); err != nil {
+	if err := r.receiveStock(ctx); err != nil {
 		return err
 	}
-	if err := r.place(ctx); err != nil {
+	if err := r.placeOrders(ctx); err != nil {
 		return err
 	}
 	placed := time.Now()
-	books, err := r.settled(ctx)
+	books, err := r.waitSettled(ctx)
 	if err != nil {
 		return err
 	}
 	took := time.Since(began)
-	fmt.Fprintf(r.notes, "placed in %s, all ended after %s, %.0f orders/s\n",
-		placed.Sub(began).Round(time.Millisecond), took.Round(time.Millisecond), float64(len(r.places))/took.Seconds())
+	fmt.Fprintf(r.stderr, "placed in %s, all finished after %s, %.0f orders/s\n",
+		placed.Sub(began).Round(time.Millisecond), took.Round(time.Millisecond), float64(len(r.orders))/took.Seconds())
 	if r.chaos != nil {
-		fmt.Fprintf(r.notes, "%d workers were killed meanwhile\n", r.chaos.kills())
+		fmt.Fprintf(r.stderr, "%d workers were killed\n", r.chaos.kills())
 	}
 	return r.report(ctx, books)
 }
 
-// Begun is a run of the program, of which the store keeps account too.
+// Begun is the event that records the start of a run.
 type Begun struct {
 	Orders int
 	Seed   int64
 }
 
-var runs = aggregate.Define("checkout_run", func(n int, _ Begun) int { return n + 1 },
+var runType = aggregate.Define("checkout_run", func(n int, _ Begun) int { return n + 1 },
 	eventstore.NewCatalog(eventstore.TypeOf[Begun]("checkout.run-begun")))
 
-// begin numbers this run, so that its orders have numbers of their own.
-func (r *running) begin(ctx context.Context) error {
-	result, err := aggregate.NewRepository(r.store, runs).Handle(ctx, "all", func(int) ([]Begun, error) {
-		return []Begun{{Orders: len(r.places), Seed: r.seed}}, nil
+// recordStart appends a Begun event. Its version is the number of this run, which makes the order IDs unique.
+func (r *checkoutRun) recordStart(ctx context.Context) error {
+	result, err := aggregate.NewRepository(r.store, runType).Handle(ctx, "all", func(int) ([]Begun, error) {
+		return []Begun{{Orders: len(r.orders), Seed: r.seed}}, nil
 	})
 	r.number = int64(result.Version)
 	return err
 }
 
-// fill lets the warehouse receive what the orders need.
-func (r *running) fill(ctx context.Context) error {
-	for sku, quantity := range basket.Needs(r.places) {
+// receiveStock adds the stock that the orders need.
+func (r *checkoutRun) receiveStock(ctx context.Context) error {
+	for sku, quantity := range basket.Needs(r.orders) {
 		if _, err := r.shop.Items.Handle(ctx, sku, stock.Receive{Quantity: quantity}.Decide); err != nil {
 			return err
 		}
@@ -192,11 +193,11 @@ func (r *running) fill(ctx context.Context) error {
 	return nil
 }
 
-// place places all orders.
-func (r *running) place(ctx context.Context) error {
+// placeOrders places the orders concurrently, and stops at the first error.
+func (r *checkoutRun) placeOrders(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(writers)
-	for i, p := range r.places {
+	for i, p := range r.orders {
 		if ctx.Err() != nil {
 			break
 		}

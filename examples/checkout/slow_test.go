@@ -9,11 +9,11 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// A provider that needs longer than gatewayTimeout for every charge, as on a busy machine, changes no outcome.
+// The outcomes stay the same if every charge takes longer than gatewayTimeout, as it may on a busy machine.
 func TestSlowProviderChangesNoOutcome(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	s := newShell(t)
+	s := newCLI(t)
 	if _, err := provider.Open(t.Context(), s.pool, provider.Config{}); err != nil {
 		t.Fatal(err)
 	}
@@ -23,8 +23,8 @@ CREATE TRIGGER slow BEFORE INSERT ON payment_provider.charges FOR EACH ROW WHEN 
 	if _, err := s.pool.Exec(t.Context(), slow); err != nil {
 		t.Fatal(err)
 	}
-	s.must(t, orders(t, "ann,cup,1,895,visa,DE", "bob,cup,1,895,declined,DE"))
-	if ends := s.ends(t, 1); !strings.HasSuffix(ends["0001"], "confirmed ") || !strings.HasSuffix(ends["0002"], checkout.Declined) {
-		t.Errorf("the orders ended as %q", ends)
+	s.mustRun(t, writeOrders(t, "ann,cup,1,895,visa,DE", "bob,cup,1,895,declined,DE"))
+	if got := s.byPosition(t, 1); !strings.HasSuffix(got["0001"], "confirmed ") || !strings.HasSuffix(got["0002"], checkout.Declined) {
+		t.Errorf("got outcomes %q, want one confirmed and one declined", got)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// orders writes a file of orders.
-func orders(t *testing.T, rows ...string) (path string) {
+// writeOrders writes a CSV file with the given rows and returns its path.
+func writeOrders(t *testing.T, rows ...string) (path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "orders.csv")
 	text := "account,sku,quantity,cents,card,country\n" + strings.Join(rows, "\n") + "\n"
@@ -25,12 +25,13 @@ func orders(t *testing.T, rows ...string) (path string) {
 	return path
 }
 
-// An order that is stuck is counted, apart from those that ended, and the program fails and says where it stands.
+// A stuck order has its own row in the outcome table. The program fails and explains the order.
 func TestStuckIsCounted(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	s := newShell(t)
-	// Whichever attempt takes the money of the second order, a cent of it was given back before, and so the refund is refused.
+	s := newCLI(t)
+	// Record a refund of one cent for each possible charge of the second order. The real refund then has a different
+	// amount, so the payment aggregate refuses it.
 	store, err := postgres.New(t.Context(), s.pool, postgres.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -43,15 +44,15 @@ func TestStuckIsCounted(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r := s.run(t, orders(t, "ann,cup,1,895,visa,DE", "bob,cup,2,1790,visa,AQ"))
+	r := s.run(t, writeOrders(t, "ann,cup,1,895,visa,DE", "bob,cup,2,1790,visa,AQ"))
 	want := "confirmed                                     1        1           8.95\n" +
 		"stuck                                         1        2          17.90\n"
-	if r.code != 1 || !strings.HasSuffix(r.out, want) {
-		t.Errorf("it ended with %d, and printed\n%s", r.code, r.out)
+	if r.code != 1 || !strings.HasSuffix(r.stdout, want) {
+		t.Errorf("got exit code %d and output\n%s\nwant 1 and the suffix\n%s", r.code, r.stdout, want)
 	}
-	for _, says := range []string{"not all has ended: 1 order under way, 1 of them being undone, 1 stuck", `checkout "1-0002"`} {
-		if !strings.Contains(r.notes, says) {
-			t.Errorf("it does not say %q, but\n%s", says, r.notes)
+	for _, wantText := range []string{"orders did not finish: 1 order in progress (1 compensating, 1 stuck)", `checkout "1-0002"`} {
+		if !strings.Contains(r.stderr, wantText) {
+			t.Errorf("stderr lacks %q:\n%s", wantText, r.stderr)
 		}
 	}
 }

@@ -23,24 +23,24 @@ import (
 const (
 	// topic is where every event is published, unchanged.
 	topic = "checkout"
-	// lease is how long the work of a process that was killed waits for the next one. It is short because people watch.
+	// lease is how long the work of a killed process waits for another process. It is short to keep -chaos runs quick.
 	lease = 2 * time.Second
-	// silence is how long the sagas wait for the channel before they ask the store: the channel is within this process, and
-	// silent when another one publishes.
-	silence = 250 * time.Millisecond
+	// brokerSilence is how long a subscription waits for the broker before it reads the outbox. The broker is in this
+	// process, so it delivers nothing while another process runs the relay.
+	brokerSilence = 250 * time.Millisecond
 	// clientTimeout is how long a handler waits for the payment provider. It must far exceed a slow answer: repeated
 	// timeouts cancel a good order.
 	clientTimeout = 30 * time.Second
-	// attempts is how often it asks before nobody knows what became of the money.
-	attempts = 2
-	// atOnce is how many commands are carried out at the same time: most of their time is waiting for the provider.
-	atOnce = 64
-	// batch is how many are carried out before the next are read: one that waits for the provider keeps those waiting.
-	batch = 1000
+	// commandAttempts is how often the dispatcher tries a command before it reports an unknown outcome to the saga.
+	commandAttempts = 2
+	// commandWorkers is the number of commands that run concurrently. They mostly wait for the provider.
+	commandWorkers = 64
+	// commandBatchSize is large because one command that waits for the provider delays the next batch.
+	commandBatchSize = 1000
 )
 
-// service is the shop's App. Any number of processes may run one: each part is active in one of them, and the others take
-// over when it dies.
+// service is the shop's App. Any number of processes may run one. Each worker is active in one process, and another
+// process takes over if that one dies.
 type service struct {
 	app    *daybook.App
 	shop   *shop.Shop
@@ -55,7 +55,7 @@ type service struct {
 func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, commandsOverBroker bool, logger *slog.Logger) *service {
 	app := daybook.New(pool, daybook.Config{
 		Strict: true, Roles: []daybook.Role{role}, Lease: lease, Logger: logger,
-		Commands: commands.Config{Workers: atOnce, BatchSize: batch, Attempts: attempts},
+		Commands: commands.Config{Workers: commandWorkers, BatchSize: commandBatchSize, Attempts: commandAttempts},
 	})
 	s := &service{app: app, client: provider.NewClient(providerURL, clientTimeout)}
 	s.shop = shop.Register(app, s.client)
@@ -64,9 +64,9 @@ func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, comma
 	// The rest is optional: without a broker, sagas and commands run on PostgreSQL alone.
 	s.broker = gochannel.NewGoChannel(gochannel.Config{OutputChannelBuffer: 64, BlockPublishUntilSubscriberAck: true}, nil)
 	app.Publish(topic, s.broker)
-	app.Subscribe(s.broker, outbox.SubscriptionConfig{Topic: topic, Group: "sagas", Silence: silence})
+	app.Subscribe(s.broker, outbox.SubscriptionConfig{Topic: topic, Group: "sagas", Silence: brokerSilence})
 	if commandsOverBroker {
-		s.commandStats = app.Subscribe(s.broker, outbox.SubscriptionConfig{Topic: commands.Topic, Group: "dispatcher", Silence: silence})
+		s.commandStats = app.Subscribe(s.broker, outbox.SubscriptionConfig{Topic: commands.Topic, Group: "dispatcher", Silence: brokerSilence})
 	}
 	return s
 }
@@ -75,16 +75,16 @@ func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, comma
 
 func (s *service) close() {
 	s.app.Close()
-	_ = s.broker.Close() // the store has all its messages
+	_ = s.broker.Close() // the store has a copy of every message
 	s.client.Close()
 }
 
-// work is the program as a worker, until its standard input ends: that of a process whose parent has died does.
+// work runs the program as a worker until its standard input closes, which also happens when the parent process dies.
 func (p *program) work(ctx context.Context, providerURL string) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin) // however it ends
+		_, _ = io.Copy(io.Discard, os.Stdin) // a read error also stops the worker
 		stop()
 	}()
 	pool, err := database.Connect(ctx, os.Getenv(pgserver.RunVariable), nil)
@@ -97,17 +97,18 @@ func (p *program) work(ctx context.Context, providerURL string) error {
 	return s.app.Run(ctx)
 }
 
-// What tells a worker that it shall print what it logs, and that commands come from the broker.
+// These environment variables pass -v and -broker to the worker processes.
 const (
 	verboseVariable = "CHECKOUT_VERBOSE"
 	brokerVariable  = "CHECKOUT_BROKER"
 )
 
-// logger prints faults, or all that changes. That the provider does not answer is no news here.
+// logger returns a logger for errors, or for informational messages too if verbose is set. Warnings are hidden by
+// default, because provider timeouts are expected.
 func (p *program) logger(verbose bool) *slog.Logger {
 	level := slog.LevelError
 	if verbose {
 		level = slog.LevelInfo
 	}
-	return slog.New(slog.NewTextHandler(p.notes, &slog.HandlerOptions{Level: level}))
+	return slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: level}))
 }

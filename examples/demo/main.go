@@ -39,8 +39,8 @@ var (
 	port   = flag.Uint("port", 8420, "port on 127.0.0.1; a free one is used if it is 0 or busy")
 	orders = flag.Uint("orders", 5000, "number of live orders, about one per second")
 	roles  = flag.String("roles", "api,workers", "roles of this process: api, workers, projections, sagas, messaging")
-	join   = flag.String("join", "", "work on the `schema` of another demo, without resetting it or placing orders")
-	lease  = flag.Duration("lease", 10*time.Second, "time until a silent worker counts as dead")
+	join   = flag.String("join", "", "run workers on the `schema` of another demo, without resetting it or placing orders")
+	lease  = flag.Duration("lease", 10*time.Second, "time after which an unresponsive worker is replaced")
 )
 
 func main() {

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/console"
 )
 
-// localUser admits requests from this machine whose Host header names it. A real service checks its own login instead.
+// localUser admits local requests whose Host header is a loopback name. A real service checks its own login instead.
 var localUser = console.Loopback(console.User{Name: "demo", Role: console.Operator, Payloads: true})
 
 func routes(ui http.Handler) http.Handler {

@@ -32,7 +32,7 @@ type traffic struct {
 	status projection.View[string, order.Status]
 }
 
-// run places the initial orders, then live ones at a rate that swings between 0.4 and 1.6 per second.
+// run places the initial orders at once. It then places the live orders, at 0.4 to 1.6 per second.
 func (t traffic) run(ctx context.Context, live uint) error {
 	baskets := basket.Generate(100, 1) // nine of them are compensated
 	for sku, quantity := range basket.Needs(baskets) {
@@ -52,7 +52,7 @@ func (t traffic) run(ctx context.Context, live uint) error {
 		}
 		id := fmt.Sprint(firstOrder + n)
 		if err := t.place(ctx, id, baskets[n%100]); err != nil && ctx.Err() == nil {
-			fmt.Fprintf(os.Stderr, "order %s: %v\n", id, err) // the demo outlasts a database outage
+			fmt.Fprintf(os.Stderr, "order %s: %v\n", id, err) // the demo keeps running during a database outage
 		}
 	}
 	fmt.Println("All orders are placed. The console stays open.")

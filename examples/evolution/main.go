@@ -1,9 +1,9 @@
-// Command evolution stores events, has an unsafe rename refused, declares it, rebuilds a view and forgets a customer.
+// Evolution stores events, shows that an undeclared field rename is refused, declares the rename, rebuilds a view and
+// erases a customer's personal data.
 //
-//	go run ./examples/evolution
+//	DAYBOOK_DATABASE_URL=$(go run ./cmd/dev url) go run ./examples/evolution
 //
-// DAYBOOK_DATABASE_URL names the database. Without it, a local server is started. Each run creates its own schemas and
-// keyset, and removes them at the end.
+// Each run creates its own schemas and keyset, and removes them at the end.
 package main
 
 import (
@@ -50,6 +50,7 @@ func start() error {
 	return run(ctx, pool, os.Stdout)
 }
 
+// demo runs three successive releases of an application on one store.
 type demo struct {
 	pool *pgxpool.Pool
 	cfg  daybook.Config

@@ -15,14 +15,14 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
-// ledger is the service that publishes.
+// ledger is the publishing service. It uses the domain of the ledger example.
 type ledger struct {
 	app  *daybook.App
 	book *book.Book
 }
 
-// Posting is what the ledger tells others of a posting: its public form, which stays as it is when the ledger's own events
-// change.
+// Posting is the message that the ledger publishes. It is a public contract, and stays the same when the ledger's own
+// events change.
 type Posting struct {
 	Entry   string `json:"entry"`
 	Account string `json:"account"`
@@ -32,12 +32,12 @@ type Posting struct {
 
 func openLedger(ctx context.Context, pool *pgxpool.Pool, publisher message.Publisher) (*ledger, error) {
 	app := daybook.New(pool, daybook.Config{Strict: true})
-	app.PublishRoute(eventstore.Route{Topic: topic, Categories: []string{"account"}, Types: []string{"account.posted"}, Map: public}, publisher)
+	app.PublishRoute(eventstore.Route{Topic: topic, Categories: []string{"account"}, Types: []string{"account.posted"}, Map: toPublicPosting}, publisher)
 	return &ledger{app: app, book: book.New(app.Store(), app.Store(), slog.New(slog.DiscardHandler))}, app.Migrate(ctx)
 }
 
-// public makes the message that is published in place of an event, in the append's own transaction.
-func public(stream eventstore.StreamID, e eventstore.EventData) (eventstore.EventData, error) {
+// toPublicPosting converts an event to the message that is published. It runs in the transaction of the append.
+func toPublicPosting(stream eventstore.StreamID, e eventstore.EventData) (eventstore.EventData, error) {
 	event, err := account.Events.Decode(eventstore.RecordedEvent{EventData: e, Stream: stream})
 	if err != nil {
 		return eventstore.EventData{}, err
@@ -47,12 +47,12 @@ func public(stream eventstore.StreamID, e eventstore.EventData) (eventstore.Even
 	return eventstore.EventData{Type: "ledger.posting", ContentType: "application/json", Data: data}, err
 }
 
-func (l *ledger) post(ctx context.Context, key string, m move) error {
+func (l *ledger) post(ctx context.Context, key string, m transfer) error {
 	amount, err := journal.ParseAmount(m.amount)
 	if err != nil {
 		return err
 	}
-	_, err = l.book.Post(ctx, key, journal.Entry{Date: today, Description: m.what, Postings: []journal.Posting{
+	_, err = l.book.Post(ctx, key, journal.Entry{Date: entryDate, Description: m.description, Postings: []journal.Posting{
 		{Account: m.from, Amount: amount.Neg(), Commodity: "EUR"},
 		{Account: m.to, Amount: amount, Commodity: "EUR"},
 	}}, book.OpeningAccounts())

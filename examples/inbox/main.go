@@ -1,14 +1,12 @@
-// Inbox is two services that share a broker and nothing else: a ledger, which publishes what is posted to its accounts, and
-// a notifier, which has no access to the ledger's store and notes the large postings in a database of its own.
+// Inbox runs two services that share only a broker. A ledger publishes the postings to its accounts. A notifier, which
+// cannot read the ledger's store, records the large postings in its own database.
 //
-//	go run ./examples/inbox
+//	DAYBOOK_DATABASE_URL=$(go run ./cmd/dev url) go run ./examples/inbox
 //
-// The ledger's database is the one that DAYBOOK_DATABASE_URL names, else that of a server which is kept on this machine.
-// The notifier's is the one that NOTIFIER_DATABASE_URL names; without it, it is the same one, and the notifier has a schema
-// of its own there.
+// DAYBOOK_DATABASE_URL names the ledger's database, and NOTIFIER_DATABASE_URL the notifier's. Without the latter, the
+// notifier uses its own schema in the ledger's database.
 //
-//	notifier.go  the service that follows: what to copy
-//	ledger.go    the one that publishes
+// Start with notifier.go, the consumer. The publisher is in ledger.go.
 package main
 
 import (
@@ -29,7 +27,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 
-// topic is what the ledger publishes for others.
+// topic carries the ledger's postings.
 const topic = "ledger.postings"
 
 func main() {
@@ -47,64 +45,64 @@ func start(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	books, err := database.Connect(ctx, url, nil)
+	ledgerPool, err := database.Connect(ctx, url, nil)
 	if err != nil {
 		return err
 	}
-	defer books.Close()
-	notices, err := database.Connect(ctx, cmp.Or(os.Getenv("NOTIFIER_DATABASE_URL"), url), nil)
+	defer ledgerPool.Close()
+	notifierPool, err := database.Connect(ctx, cmp.Or(os.Getenv("NOTIFIER_DATABASE_URL"), url), nil)
 	if err != nil {
 		return err
 	}
-	defer notices.Close()
-	return run(ctx, books, notices, os.Stdout)
+	defer notifierPool.Close()
+	return run(ctx, ledgerPool, notifierPool, os.Stdout)
 }
 
-// run posts some entries, and ends when the notifier has seen the last of them.
-func run(ctx context.Context, books, notices *pgxpool.Pool, out io.Writer) error {
-	// Any broker that Watermill has would do; this one lives as long as the program.
+// run posts the entries, and returns when the notifier has processed all of them.
+func run(ctx context.Context, ledgerPool, notifierPool *pgxpool.Pool, out io.Writer) error {
+	// Any Watermill broker works. This one is in memory.
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-	defer func() { _ = broker.Close() }() // it has no error to give
+	defer func() { _ = broker.Close() }() // closing a GoChannel cannot fail
 
-	l, err := openLedger(ctx, books, broker)
+	l, err := openLedger(ctx, ledgerPool, broker)
 	if err != nil {
 		return err
 	}
-	n, err := newNotifier(ctx, notices, broker)
+	n, err := newNotifier(ctx, notifierPool, broker)
 	if err != nil {
 		return err
 	}
 
 	return n.app.Run(ctx, func(ctx context.Context) error {
-		if err := n.ready(ctx); err != nil { // a channel keeps nothing for who comes later, as other brokers do
+		if err := n.waitSubscribed(ctx); err != nil { // a GoChannel drops messages that have no subscriber
 			return err
 		}
-		before, err := n.seen(ctx)
+		before, err := n.countPostings(ctx)
 		if err != nil {
 			return err
 		}
 		return l.app.Run(ctx, func(ctx context.Context) error {
-			run := uuid.NewString() // entries of this run
+			runID := uuid.NewString() // prefixes the keys of this run's entries
 			for i, e := range entries {
-				if err := l.post(ctx, fmt.Sprint(run, "-", i), e); err != nil {
+				if err := l.post(ctx, fmt.Sprint(runID, "-", i), e); err != nil {
 					return err
 				}
 			}
-			return n.print(ctx, run, before+2*len(entries), out)
+			return n.printNotices(ctx, runID, before+2*len(entries), out)
 		})
 	})
 }
 
-// entries are from, to, amount and what for.
-var entries = []move{
+// entries are the transfers that each run posts. Each has two postings.
+var entries = []transfer{
 	{"equity:opening", "assets:bank", "2500", "opening balance"},
 	{"assets:bank", "expenses:rent", "950.00", "rent"},
 	{"assets:bank", "expenses:food", "31.40", "groceries"},
-	{"assets:bank", "assets:savings", "1200", "put aside"},
+	{"assets:bank", "assets:savings", "1200", "monthly savings"},
 	{"assets:bank", "expenses:food", "8.60", "lunch"},
 }
 
-type move struct{ from, to, amount, what string }
+type transfer struct{ from, to, amount, description string }
 
-// today is the day of all entries.
-var today = journal.Date{Year: 2026, Month: time.January, Day: 5}
+// entryDate is the date of all entries.
+var entryDate = journal.Date{Year: 2026, Month: time.January, Day: 5}

@@ -13,41 +13,41 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const printed = `assets:bank 2500: opening balance
+const wantOutput = `assets:bank 2500: opening balance
 expenses:rent 950.00: rent
-assets:savings 1200: put aside
+assets:savings 1200: monthly savings
 running: ready true, 0 gaps, in time true
 `
 
-// Two databases, and twice: the second run goes on where the first has ended.
-func TestRun(t *testing.T) {
+// The program runs twice, to check that the inbox resumes from its checkpoint.
+func TestRunInTwoDatabases(t *testing.T) {
 	t.Parallel()
-	books, notices := postgrestest.New(t), postgrestest.Empty(t)
+	ledgerPool, notifierPool := postgrestest.New(t), postgrestest.Empty(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for range 2 {
 		var out bytes.Buffer
-		if err := run(ctx, books, notices, &out); err != nil {
+		if err := run(ctx, ledgerPool, notifierPool, &out); err != nil {
 			t.Fatal(err)
 		}
-		if out.String() != printed {
-			t.Errorf("printed\n%s\nwant\n%s", out.String(), printed)
+		if out.String() != wantOutput {
+			t.Errorf("got output\n%s\nwant\n%s", out.String(), wantOutput)
 		}
 	}
 	var seen int
-	if err := notices.QueryRow(ctx, "SELECT sum(postings) FROM notifier.seen").Scan(&seen); err != nil || seen != 2*2*len(entries) {
-		t.Errorf("%d postings were seen: %v", seen, err)
+	if err := notifierPool.QueryRow(ctx, "SELECT sum(postings) FROM notifier.seen").Scan(&seen); err != nil || seen != 2*2*len(entries) {
+		t.Errorf("got %d postings, %v; want %d", seen, err, 2*2*len(entries))
 	}
 }
 
-// The ledger and the notifier in one database, each in a schema of its own.
+// The ledger and the notifier share a database, and use separate schemas.
 func TestRunInOneDatabase(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var out bytes.Buffer
-	if err := run(ctx, pool, pool, &out); err != nil || out.String() != printed {
-		t.Errorf("printed\n%s\n%v", out.String(), err)
+	if err := run(ctx, pool, pool, &out); err != nil || out.String() != wantOutput {
+		t.Errorf("got error %v and output\n%s\nwant\n%s", err, out.String(), wantOutput)
 	}
 }

@@ -16,13 +16,13 @@ import (
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 
-// schema is where the notifier keeps what Daybook needs to know how far it is; its own tables are in there too.
+// schema holds the inbox's checkpoints and the notifier's own tables.
 const schema = "notifier"
 
-// large is the amount from which on a posting is noted.
-var large = decimal.MustParse("900")
+// largeAmount is the smallest amount that gets a notice.
+var largeAmount = decimal.MustParse("900")
 
-// notifier notes large postings. It has a broker and a database of its own, and nothing of the ledger.
+// notifier records large postings. It needs only the broker and its own database.
 type notifier struct {
 	pool  *pgxpool.Pool
 	app   *daybook.App
@@ -31,23 +31,23 @@ type notifier struct {
 
 func newNotifier(ctx context.Context, pool *pgxpool.Pool, subscriber message.Subscriber) (*notifier, error) {
 	n := &notifier{pool: pool, app: daybook.New(pool, daybook.Config{Strict: true, Schema: schema})}
-	n.inbox = n.app.Inbox(subscriber, inbox.Config{Name: "notices", Topic: topic}, n.posting)
+	n.inbox = n.app.Inbox(subscriber, inbox.Config{Name: "notices", Topic: topic}, n.handlePosting)
 	if err := n.app.Migrate(ctx); err != nil {
 		return nil, err
 	}
-	_, err := pool.Exec(ctx, tables)
+	_, err := pool.Exec(ctx, tablesSQL)
 	return n, err
 }
 
-const tables = `
+const tablesSQL = `
 CREATE TABLE IF NOT EXISTS notifier.notices (
   entry text, account text, amount numeric NOT NULL, what text NOT NULL, seen timestamptz NOT NULL DEFAULT now(),
   PRIMARY KEY (entry, account));
 CREATE TABLE IF NOT EXISTS notifier.seen (account text PRIMARY KEY, postings bigint NOT NULL)`
 
-// posting is the handler: it runs in the transaction that also moves the inbox, so that each posting counts once, however
-// often the broker brings it. An error sets aside the postings of this account, and no others.
-func (n *notifier) posting(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+// handlePosting counts a posting, and records a notice if it is large. It runs in the transaction that advances the
+// inbox's checkpoint, so a redelivered posting counts once. An error blocks only the postings of the same account.
+func (n *notifier) handlePosting(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 	var p Posting
 	if err := json.Unmarshal(m.Data, &p); err != nil {
 		return err
@@ -57,40 +57,41 @@ func (n *notifier) posting(ctx context.Context, tx pgx.Tx, m inbox.Message) erro
 		return err
 	}
 	amount, err := decimal.Parse(p.Amount)
-	if err != nil || amount.Less(large) {
+	if err != nil || amount.Less(largeAmount) {
 		return err
 	}
 	_, err = tx.Exec(ctx, "INSERT INTO notifier.notices (entry, account, amount, what) VALUES ($1, $2, $3, $4)", p.Entry, p.Account, p.Amount, p.What)
 	return err
 }
 
-// ready waits until the inbox has subscribed.
-func (n *notifier) ready(ctx context.Context) error {
-	return eventually(ctx, func() (bool, error) { return n.inbox.Lag().Subscribed, nil })
+// waitSubscribed waits until the inbox has subscribed.
+func (n *notifier) waitSubscribed(ctx context.Context) error {
+	return pollUntil(ctx, func() (bool, error) { return n.inbox.Lag().Subscribed, nil })
 }
 
-// seen is how many postings there were, of all times.
-func (n *notifier) seen(ctx context.Context) (postings int, err error) {
+// countPostings returns the number of postings processed in all runs.
+func (n *notifier) countPostings(ctx context.Context) (postings int, err error) {
 	err = n.pool.QueryRow(ctx, "SELECT coalesce(sum(postings), 0) FROM notifier.seen").Scan(&postings)
 	return postings, err
 }
 
-// print waits until so many postings were seen, and shows what was noted of a run and how far behind the notifier is.
-func (n *notifier) print(ctx context.Context, run string, postings int, out io.Writer) error {
-	err := eventually(ctx, func() (bool, error) {
-		seen, err := n.seen(ctx)
+// printNotices waits until the given number of postings has been processed. It then prints the notices of one run and
+// the health of the inbox.
+func (n *notifier) printNotices(ctx context.Context, runID string, postings int, out io.Writer) error {
+	err := pollUntil(ctx, func() (bool, error) {
+		seen, err := n.countPostings(ctx)
 		return seen >= postings, err
 	})
 	if err != nil {
 		return err
 	}
-	rows, err := n.pool.Query(ctx, "SELECT account, amount::text, what FROM notifier.notices WHERE starts_with(entry, $1) ORDER BY entry, account", run)
+	rows, err := n.pool.Query(ctx, "SELECT account, amount::text, what FROM notifier.notices WHERE starts_with(entry, $1) ORDER BY entry, account", runID)
 	if err != nil {
 		return err
 	}
-	var account, amount, what string
-	if _, err := pgx.ForEachRow(rows, []any{&account, &amount, &what}, func() error {
-		_, err := fmt.Fprintf(out, "%s %s: %s\n", account, amount, what)
+	var account, amount, description string
+	if _, err := pgx.ForEachRow(rows, []any{&account, &amount, &description}, func() error {
+		_, err := fmt.Fprintf(out, "%s %s: %s\n", account, amount, description)
 		return err
 	}); err != nil {
 		return err
@@ -100,12 +101,12 @@ func (n *notifier) print(ctx context.Context, run string, postings int, out io.W
 	return err
 }
 
-// eventually asks until the answer is yes.
-func eventually(ctx context.Context, is func() (bool, error)) error {
+// pollUntil calls condition until it returns true or an error, or ctx ends.
+func pollUntil(ctx context.Context, condition func() (bool, error)) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if yes, err := is(); err != nil || yes {
+		if done, err := condition(); err != nil || done {
 			return err
 		}
 		select {

@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Activity is the log's name for a command.
+// Activity is the name of a command in the order log.
 type Activity string
 
 const (
@@ -28,11 +28,11 @@ const (
 	deliverPackage Activity = "package delivered"
 )
 
-// Step is the part of every event that identifies its row in the log.
+// Step is embedded in every event, and identifies the row of the order log that the event came from.
 type Step struct {
 	ID       string
 	Activity Activity
-	// At is when it happened. The event's RecordedAt is the time of the import.
+	// At is the row's timestamp. The event's RecordedAt is the time of the import.
 	At time.Time
 	// Digest is a hash of the row's values.
 	Digest string
@@ -105,8 +105,8 @@ var (
 // Object is the state of an order, an item or a package.
 type Object struct {
 	Steps    []Step
-	Order    string   // of an item
-	Contents Contents // of a package
+	Order    string   // an item's order
+	Contents Contents // a package's contents
 }
 
 // Evolve applies one event to the state.
@@ -121,7 +121,8 @@ func (o Object) Evolve(e Event) Object {
 	return o
 }
 
-// record returns a decision that emits e if the activities in after precede it.
+// record returns a decision that emits e. The decision fails if e conflicts with an imported event, or if an activity
+// in after has not happened by the time of e.
 func record(e Event, after ...Activity) func(Object) ([]Event, error) {
 	next := e.step()
 	return func(o Object) ([]Event, error) {

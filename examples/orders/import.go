@@ -13,7 +13,7 @@ import (
 // batchSize is the number of commands in one transaction.
 const batchSize = 50
 
-// command is one row of the log.
+// command is one row of the order log.
 type command struct {
 	Step
 	line   int

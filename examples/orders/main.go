@@ -1,5 +1,5 @@
-// Orders replays an order log as commands on orders, items and packages, and reports from read models that can be
-// rebuilt while they are in use.
+// Orders is a reference application for read models. It replays an order log as commands on orders, items and packages,
+// and reports from read models that can be rebuilt while they are in use.
 //
 //	go run ./examples/orders import examples/orders/testdata/orders.csv
 //	go run ./examples/orders rebuild
@@ -39,7 +39,7 @@ func main() {
 	}
 }
 
-// program is one call of the command line.
+// program is one invocation of the command.
 type program struct {
 	schema, before, output string // flags
 
@@ -85,7 +85,7 @@ func (p *program) run(cmd *cobra.Command, task func(context.Context, *shop) erro
 	defer pool.Close()
 	s := newShop(pool, daybook.Config{
 		Schema: cmp.Or(p.schema, defaultSchema), Roles: []daybook.Role{daybook.Projections}, Observer: p.observer,
-		Lease:  3 * time.Second, // the wait of the next command if this one is killed
+		Lease:  3 * time.Second, // how long the next command waits if this one is killed
 		Logger: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	if err := s.app.Migrate(ctx); err != nil { // in production, a deployment step

@@ -71,7 +71,7 @@ func (c cli) killAt(point, command string) {
 	p.Wait()
 }
 
-// checkReports compares the reports with the expected states that lie next to the log, except the omitted ones.
+// checkReports compares the reports with those in the log's -expected.json file, except the entries named in omit.
 func (c cli) checkReports(log string, omit ...string) {
 	c.t.Helper()
 	data, err := os.ReadFile(strings.TrimSuffix(log, ".csv") + "-expected.json")
@@ -107,7 +107,7 @@ func wantText(t *testing.T, got any, want string) {
 	}
 }
 
-func TestRepeatedImportDoublesNothing(t *testing.T) {
+func TestImportIsIdempotent(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	c := cli{t, postgrestest.New(t)}
@@ -170,7 +170,8 @@ func largestLog() string {
 	return sample
 }
 
-// The whole acceptance log is slow under the race detector. Its first quarter reaches past the earlier expected state.
+// Importing the whole acceptance log is slow under the race detector. Its first quarter is enough for the expected
+// report that uses --before.
 func TestReportOnTheStartOfTheLog(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

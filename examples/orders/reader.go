@@ -25,7 +25,7 @@ const (
 	maxItems = 150       // per row, so that a batch fits into one append
 )
 
-// kind is an object type of the log.
+// kind is an object type of the order log.
 type kind string
 
 const (
@@ -43,7 +43,7 @@ var targets = map[Activity]kind{
 	createPackage: packageKind, sendPackage: packageKind, failDelivery: packageKind, deliverPackage: packageKind,
 }
 
-// readLog returns the rows of an order log by time. Rows with the same time keep their order.
+// readLog returns the rows of an order log, sorted by time. Rows with the same time keep their order.
 func readLog(src io.Reader) ([]command, error) {
 	columns := []string{idColumn, activityColumn, timeColumn, itemKind.column(), orderKind.column(), packageKind.column(), priceColumn}
 	rows, err := table.Open(src, table.Format{Required: columns, Remedy: "export CSV with the columns " + strings.Join(columns, ", ")})

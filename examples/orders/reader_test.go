@@ -12,7 +12,7 @@ const (
 	placed = `1.0,place order,2025-03-01 09:00:00.000Z,"['a','b']",['7'], ,1250.5` + "\n"
 )
 
-func TestSpellingsOfOneRow(t *testing.T) {
+func TestEquivalentRowsHaveSameDigest(t *testing.T) {
 	for _, row := range []string{
 		placed,
 		`1, Place  Order ,2025-03-01T10:00:00+01:00,"[""b"", ""a""]",7,,"1,250.50"`,
@@ -25,7 +25,7 @@ func TestSpellingsOfOneRow(t *testing.T) {
 		livetest.Check(t, err)
 		// Digests are stored, so this value must not change.
 		if got := commands[0]; got.Digest != "da3e8d3a7412d0eab766b0fe185d912d" {
-			t.Errorf("%s: read as %+v", row, got)
+			t.Errorf("%s: got %+v, which has the wrong digest", row, got)
 		}
 	}
 }

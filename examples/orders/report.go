@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// report sums up the events whose time passes include. It first waits until the views have processed the whole log.
+// report sums the events whose time satisfies include. It first waits until the views have processed the whole log.
 func (s *shop) report(ctx context.Context, include func(time.Time) bool) (map[string]any, error) {
 	head, err := s.head(ctx)
 	if err != nil {

@@ -52,7 +52,7 @@ func (c cli) checkRevenue(lines string, flags ...string) {
 	}
 }
 
-func TestRevenueOfOrdersImportedWithoutTheWindows(t *testing.T) {
+func TestRevenueIncludesEarlierImports(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	log, wantTotal := largestLog(), 4_631_233_45

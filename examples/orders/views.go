@@ -44,7 +44,7 @@ func ordersView(storeSchema, schema string) projection.View[string, orderRow] {
 	}
 }
 
-// activityKey addresses the number of events of one activity at one instant.
+// activityKey is the key of a row that counts the events of one activity at one instant.
 type activityKey struct {
 	At       time.Time
 	Activity Activity
@@ -60,6 +60,7 @@ func activityView(storeSchema, schema string) projection.View[activityKey, int] 
 	}
 }
 
+// count returns a fold that counts the events of type E.
 func count[E Event]() projection.Fold[activityKey, int] {
 	key := func(e projection.Event[E]) activityKey {
 		s := e.Payload.step()

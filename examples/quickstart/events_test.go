@@ -26,7 +26,7 @@ func TestRenamedEventReadsOldData(t *testing.T) {
 	last := aggregate.Define("account", func(_, e MoneyReceived) MoneyReceived { return e }, catalog)
 	got, err := aggregate.NewRepository(store, last).Load(t.Context(), "ada")
 	if err != nil || got.State != (MoneyReceived{Amount: 100}) {
-		t.Errorf("%+v, %v; want amount 100", got.State, err)
+		t.Errorf("got %+v, %v; want amount 100", got.State, err)
 	}
 }
 
@@ -65,6 +65,6 @@ func TestTwoVersionsOfAnEvent(t *testing.T) {
 		return []Event{DepositedV2{map[string]int64{"EUR": 5}}}, nil
 	})
 	if err != nil || result.State.Balance != 105 {
-		t.Errorf("%+v, %v; want 105", result.State, err)
+		t.Errorf("got %+v, %v; want 105", result.State, err)
 	}
 }

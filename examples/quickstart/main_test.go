@@ -41,8 +41,8 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// afterRun runs the program on an empty database, which leaves 100 cents in account "ada".
-func afterRun(t *testing.T) (*pgxpool.Pool, *postgres.Store) {
+// runOnEmptyDatabase runs the program on an empty database, which leaves 100 cents in account "ada".
+func runOnEmptyDatabase(t *testing.T) (*pgxpool.Pool, *postgres.Store) {
 	t.Helper()
 	pool := postgrestest.Empty(t)
 	check(t, run(t.Context(), pool))
@@ -65,10 +65,10 @@ func readBalance(r *http.Request, pool *pgxpool.Pool, timeout time.Duration) (Ba
 func TestQuickstart(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	pool, store := afterRun(t)
+	pool, store := runOnEmptyDatabase(t)
 	result, err := aggregate.NewRepository(store, AccountType).Handle(ctx, "ada", Withdraw{Cents: 30}.Decide)
 	if err != nil || result.State.Balance != 70 || result.Version != 2 {
-		t.Fatalf("%+v, %v; want 70 at version 2", result, err)
+		t.Fatalf("got %+v, %v; want 70 at version 2", result, err)
 	}
 
 	request := httptest.NewRequestWithContext(ctx, http.MethodGet, "/balances/ada", nil)
@@ -85,7 +85,7 @@ func TestQuickstart(t *testing.T) {
 	rows, err := Balances.Replay(store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}))
 	// endregion
 	if err != nil || rows["ada"].Cents != 70 {
-		t.Errorf("replay: %v, %v", rows, err)
+		t.Errorf("replay: got %v, %v; want 70 for ada", rows, err)
 	}
 }
 
@@ -108,7 +108,7 @@ func TestIdempotencyKey(t *testing.T) {
 	}
 	var reused *eventstore.ReusedKeyError
 	if _, err := send("rent", Withdraw{Cents: 41}, []byte("41")); !errors.As(err, &reused) {
-		t.Errorf("another request under the key: %v", err)
+		t.Errorf("key reused for another request: got %v, want a ReusedKeyError", err)
 	}
 }
 

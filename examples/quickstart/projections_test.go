@@ -35,7 +35,7 @@ func TestHandlerTablesHoldEachEventOnce(t *testing.T) {
 		},
 	}
 	// endregion
-	pool, store := afterRun(t)
+	pool, store := runOnEmptyDatabase(t)
 	for ; deposits.Version <= 2; deposits.Version++ {
 		check(t, build(t.Context(), pool, store, deposits))
 		if got := livetest.QueryValue[int64](t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits"); got != 100 {

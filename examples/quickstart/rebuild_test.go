@@ -32,11 +32,11 @@ func build(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, next 
 
 // endregion
 
-// A switchover by hand: a reader of its own SQL view sees complete data after each one.
+// The test switches versions manually. A reader of the SQL view sees complete data after every step.
 func TestRebuildBesideTheOldVersion(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	pool, store := afterRun(t)
+	pool, store := runOnEmptyDatabase(t)
 	next := Balances
 	next.Version = 2
 	exec := func(sql string) func() { return func() { livetest.Exec(t, pool, sql) } }
@@ -70,7 +70,7 @@ func TestHandlerProjection(t *testing.T) {
 			}),
 		},
 	}
-	pool, store := afterRun(t)
+	pool, store := runOnEmptyDatabase(t)
 	check(t, build(t.Context(), pool, store, deposits))
 	deposits.Version = 2
 	if err := build(t.Context(), pool, store, deposits); err == nil {

@@ -17,17 +17,17 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 )
 
-// Books are all aggregates, by id.
+// Books holds the state of every aggregate, by ID.
 type Books struct {
 	Orders    map[string]order.Order
 	Items     map[string]stock.Item
 	Payments  map[string]payment.Payment
 	Shipments map[string]shipping.Parcel
-	// Sent is what has left the warehouse, by order.
+	// Sent is the quantity that has left the warehouse, by order ID.
 	Sent map[string]int64
 }
 
-// Read folds every aggregate from the log.
+// Read builds the state of every aggregate from the log. It fails if the store does, or if an event cannot be decoded.
 func Read(ctx context.Context, log eventstore.AllReader) (*Books, error) {
 	b := &Books{
 		Orders: map[string]order.Order{}, Items: map[string]stock.Item{}, Payments: map[string]payment.Payment{},
@@ -58,7 +58,7 @@ func Read(ctx context.Context, log eventstore.AllReader) (*Books, error) {
 	return b, nil
 }
 
-// Open is how many orders are neither confirmed nor cancelled.
+// Open returns the number of orders that are neither confirmed nor cancelled.
 func (b *Books) Open() (n int) {
 	for _, o := range b.Orders {
 		if o.Status == order.StatusOpen || o.Status == order.StatusSent {
@@ -68,23 +68,23 @@ func (b *Books) Open() (n int) {
 	return n
 }
 
-// Surprises are orders whose ids begin with a prefix, and that ended otherwise than what is in them says; none when all
-// ended as they must.
+// Surprises describes each order whose outcome differs from [basket.Expect]. It checks only the orders whose IDs begin
+// with prefix.
 func (b *Books) Surprises(prefix string) []string {
 	f := &faults{}
 	for _, id := range slices.Sorted(maps.Keys(b.Orders)) {
 		if o := b.Orders[id]; strings.HasPrefix(id, prefix) && o.Reason != basket.Expect(o.Placed) {
 			want := "confirmed"
-			if why := basket.Expect(o.Placed); why != "" {
-				want = fmt.Sprintf("cancelled %q", why)
+			if reason := basket.Expect(o.Placed); reason != "" {
+				want = fmt.Sprintf("cancelled %q", reason)
 			}
-			f.add("order %s is %s %q, and must be %s", id, o.Status, o.Reason, want)
+			f.add("order %s is %s %q, want %s", id, o.Status, o.Reason, want)
 		}
 	}
 	return f.texts
 }
 
-// Reserved is how many items are put aside.
+// Reserved returns the total quantity that is reserved.
 func (b *Books) Reserved() (n int64) {
 	for _, i := range b.Items {
 		for _, quantity := range i.Reserved {
@@ -94,15 +94,16 @@ func (b *Books) Reserved() (n int64) {
 	return n
 }
 
-// Faults are what does not add up, in words; none when all does.
+// Faults describes each inconsistency among the aggregates, or between them and the provider's bookings. Call it when
+// all orders have finished: open orders and reservations count as faults.
 func (b *Books) Faults(bookings []provider.Booking) []string {
 	f := &faults{}
-	b.items(f)
+	b.checkItems(f)
 	for _, id := range slices.Sorted(maps.Keys(b.Orders)) {
-		b.order(f, id, b.Orders[id])
+		b.checkOrder(f, id, b.Orders[id])
 	}
-	b.money(f, bookings)
-	b.strangers(f)
+	b.checkCharges(f, bookings)
+	b.checkOrphans(f)
 	return f.texts
 }
 
@@ -112,83 +113,84 @@ func (f *faults) add(format string, args ...any) {
 	f.texts = append(f.texts, fmt.Sprintf(format, args...))
 }
 
-func (f *faults) same(what string, have, want int64) {
-	if have != want {
-		f.add("%s is %d, and must be %d", what, have, want)
+func (f *faults) checkEqual(label string, got, want int64) {
+	if got != want {
+		f.add("%s: got %d, want %d", label, got, want)
 	}
 }
 
-func (b *Books) items(f *faults) {
+func (b *Books) checkItems(f *faults) {
 	for _, sku := range slices.Sorted(maps.Keys(b.Items)) {
 		i := b.Items[sku]
 		var reserved int64
 		for _, quantity := range i.Reserved {
 			reserved += quantity
 		}
-		f.same("item "+sku+": available, reserved and shipped", i.Available+reserved+i.Shipped, i.Received)
-		f.same("item "+sku+": reserved", reserved, 0)
+		f.checkEqual("item "+sku+": available, reserved and shipped", i.Available+reserved+i.Shipped, i.Received)
+		f.checkEqual("item "+sku+": reserved", reserved, 0)
 		if i.Available < 0 {
 			f.add("item %s: available is %d", sku, i.Available)
 		}
 	}
 }
 
-// order checks that everything was done for a confirmed order, and nothing is left of a cancelled one.
-func (b *Books) order(f *faults, id string, o order.Order) {
+// checkOrder checks that a confirmed order was paid, shipped, invoiced and mailed once, and that a cancelled order has
+// no remaining effect.
+func (b *Books) checkOrder(f *faults, id string, o order.Order) {
 	name := "order " + id
 	if o.Status != order.StatusConfirmed && o.Status != order.StatusCancelled {
 		f.add("%s is %s", name, o.Status)
 		return
 	}
-	var one, cents, quantity int64
+	var wantCount, cents, quantity int64
 	if o.Status == order.StatusConfirmed {
-		one, cents, quantity = 1, o.Cents, o.Quantity
+		wantCount, cents, quantity = 1, o.Cents, o.Quantity
 	}
 	parcel := b.Shipments[id].HandedOver
 	var parcels int64
 	if parcel != nil {
 		parcels = 1
 		if parcel.SKU != o.SKU || parcel.Quantity != o.Quantity {
-			f.add("%s: the parcel has %d %s, and must have %d %s", name, parcel.Quantity, parcel.SKU, o.Quantity, o.SKU)
+			f.add("%s: the parcel has %d %s, want %d %s", name, parcel.Quantity, parcel.SKU, o.Quantity, o.SKU)
 		}
 	}
-	f.same(name+": parcels", parcels, one)
-	f.same(name+": items shipped", b.Sent[id], quantity)
-	f.same(name+": invoices", int64(o.Invoices), one)
-	f.same(name+": mails", int64(o.Mails), one)
-	f.same(name+": cents held", b.Payments[id].Held(), cents)
+	f.checkEqual(name+": parcels", parcels, wantCount)
+	f.checkEqual(name+": items shipped", b.Sent[id], quantity)
+	f.checkEqual(name+": invoices", int64(o.Invoices), wantCount)
+	f.checkEqual(name+": mails", int64(o.Mails), wantCount)
+	f.checkEqual(name+": cents held", b.Payments[id].Held(), cents)
 }
 
-// money compares what the shop knows of each charge with the provider's books.
-func (b *Books) money(f *faults, bookings []provider.Booking) {
+// checkCharges compares the shop's record of each charge with the provider's.
+func (b *Books) checkCharges(f *faults, bookings []provider.Booking) {
 	known := map[string]bool{}
 	for _, booking := range bookings {
 		known[booking.Charge] = true
 		c := b.Payments[booking.Order].Charges[booking.Charge]
 		name := fmt.Sprintf("order %s: charge %s", booking.Order, booking.Charge)
-		f.same(name+": cents taken, as the shop knows it,", c.Taken, booking.Cents)
-		f.same(name+": cents refunded, as the shop knows it,", c.Refunded, booking.Refunded)
+		f.checkEqual(name+": cents taken in the shop's records", c.Taken, booking.Cents)
+		f.checkEqual(name+": cents refunded in the shop's records", c.Refunded, booking.Refunded)
 	}
 	for _, id := range slices.Sorted(maps.Keys(b.Payments)) {
 		for _, charge := range slices.Sorted(maps.Keys(b.Payments[id].Charges)) {
 			if !known[charge] {
-				f.add("order %s: the provider does not know charge %s", id, charge)
+				f.add("order %s: the provider has no charge %s", id, charge)
 			}
 		}
 	}
 }
 
-// strangers are payments, parcels and items of orders that nobody has placed.
-func (b *Books) strangers(f *faults) {
-	placed := func(what string, ids []string) {
+// checkOrphans finds payments, parcels and shipped items whose order was never placed.
+func (b *Books) checkOrphans(f *faults) {
+	checkPlaced := func(kind string, ids []string) {
 		slices.Sort(ids)
 		for _, id := range ids {
 			if b.Orders[id].Status == "" {
-				f.add("order %s was never placed, and has %s", id, what)
+				f.add("order %s was never placed, but has %s", id, kind)
 			}
 		}
 	}
-	placed("a payment", slices.Collect(maps.Keys(b.Payments)))
-	placed("a parcel", slices.Collect(maps.Keys(b.Shipments)))
-	placed("items", slices.Collect(maps.Keys(b.Sent)))
+	checkPlaced("a payment", slices.Collect(maps.Keys(b.Payments)))
+	checkPlaced("a parcel", slices.Collect(maps.Keys(b.Shipments)))
+	checkPlaced("items", slices.Collect(maps.Keys(b.Sent)))
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 )
 
-// history is what has happened; a test changes one thing of it.
+// history holds the events of each stream and the provider's bookings.
 type history struct {
 	orders    map[string][]order.Event
 	items     map[string][]stock.Event
@@ -25,8 +25,9 @@ type history struct {
 	bookings  []provider.Booking
 }
 
-// right is a history in which everything adds up: order 1 was confirmed at the second try to charge, order 2 was cancelled.
-func right() history {
+// consistentHistory returns a history without faults. Order 1 was confirmed after a second charge, and order 2 was
+// cancelled.
+func consistentHistory() history {
 	one := order.Placed{Account: "ann", SKU: "cup", Quantity: 2, Cents: 900, Card: "visa", Country: "DE"}
 	two := order.Placed{Account: "bob", SKU: "cup", Quantity: 1, Cents: 450, Card: "visa", Country: shipping.NoCarrier}
 	return history{
@@ -58,10 +59,10 @@ func right() history {
 func (h history) books(t *testing.T) *audit.Books {
 	t.Helper()
 	store := memory.New(memory.Config{})
-	put(t, aggregate.NewRepository(store, order.Type), h.orders)
-	put(t, aggregate.NewRepository(store, stock.Type), h.items)
-	put(t, aggregate.NewRepository(store, payment.Type), h.payments)
-	put(t, aggregate.NewRepository(store, shipping.Type), h.shipments)
+	appendStreams(t, aggregate.NewRepository(store, order.Type), h.orders)
+	appendStreams(t, aggregate.NewRepository(store, stock.Type), h.items)
+	appendStreams(t, aggregate.NewRepository(store, payment.Type), h.payments)
+	appendStreams(t, aggregate.NewRepository(store, shipping.Type), h.shipments)
 	books, err := audit.Read(context.Background(), store)
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +70,7 @@ func (h history) books(t *testing.T) *audit.Books {
 	return books
 }
 
-func put[S, E any](t *testing.T, r *aggregate.Repository[S, E], streams map[string][]E) {
+func appendStreams[S, E any](t *testing.T, r *aggregate.Repository[S, E], streams map[string][]E) {
 	t.Helper()
 	for id, events := range streams {
 		if _, err := r.Handle(t.Context(), id, func(S) ([]E, error) { return events, nil }); err != nil {
@@ -78,65 +79,65 @@ func put[S, E any](t *testing.T, r *aggregate.Repository[S, E], streams map[stri
 	}
 }
 
-func TestRight(t *testing.T) {
+func TestConsistentHistoryHasNoFaults(t *testing.T) {
 	t.Parallel()
-	h := right()
+	h := consistentHistory()
 	books := h.books(t)
 	if faults := append(books.Faults(h.bookings), books.Surprises("")...); len(faults) > 0 {
-		t.Errorf("faults: %q", faults)
+		t.Errorf("got faults %q, want none", faults)
 	}
 	want := audit.Totals{Received: 5, Available: 3, Shipped: 2, Taken: 2250, Refunded: 1350, Confirmed: 900}
 	if got := books.Totals(); got != want {
-		t.Errorf("%+v, want %+v", got, want)
+		t.Errorf("got totals %+v, want %+v", got, want)
 	}
 	outcomes := books.Outcomes("")
 	if len(outcomes) != 2 || outcomes[""] != (audit.Outcome{Orders: 1, Items: 2, Cents: 900}) || outcomes[checkout.NoCarrier] != (audit.Outcome{Orders: 1, Items: 1, Cents: 450}) {
-		t.Errorf("outcomes: %+v", outcomes)
+		t.Errorf("got outcomes %+v, want one confirmed order and one without a carrier", outcomes)
 	}
 	if outcomes := books.Outcomes("2"); len(outcomes) != 1 || books.Open() != 0 || books.Reserved() != 0 {
-		t.Errorf("of order 2: %+v; open %d, reserved %d", outcomes, books.Open(), books.Reserved())
+		t.Errorf("got outcomes %+v for order 2, %d open, %d reserved; want one outcome, 0, 0", outcomes, books.Open(), books.Reserved())
 	}
 }
 
-// One cent or one item too many or too few, anywhere, is found and named.
-func TestWrong(t *testing.T) {
+// The audit reports a difference of one cent or one item, wherever it occurs.
+func TestAuditFindsEachFault(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		spoil func(*history)
-		says  string
+		corrupt func(*history)
+		want    string
 	}{
-		"a cent at the provider":       {func(h *history) { h.bookings[1].Cents++ }, "order 1: charge b: cents taken"},
-		"a cent given back":            {func(h *history) { h.bookings[2].Refunded-- }, "order 2: charge c: cents refunded"},
-		"a charge that nobody told of": {func(h *history) { h.bookings = append(h.bookings, provider.Booking{Charge: "d", Order: "1", Cents: 1}) }, "order 1: charge d"},
-		"a charge that was not":        {func(h *history) { h.bookings = h.bookings[:2] }, "order 2: the provider does not know charge c"},
-		"paid twice":                   {func(h *history) { h.payments["1"] = append(h.payments["1"], payment.Taken{Charge: "d", Cents: 900}) }, "order 1: cents held is 1800"},
-		"not refunded":                 {func(h *history) { h.payments["2"] = h.payments["2"][1:] }, "order 2: cents held is 450"},
-		"shipped one less":             {func(h *history) { h.items["cup"][3] = stock.Shipped{Order: "1", Quantity: 1} }, "order 1: items shipped is 1"},
-		"lost one":                     {func(h *history) { h.items["cup"][4] = stock.Released{Order: "2"} }, "item cup: available, reserved and shipped is 4"},
-		"still reserved":               {func(h *history) { h.items["cup"] = h.items["cup"][:4] }, "item cup: reserved is 1"},
-		"sold more than there is":      {func(h *history) { h.items["cup"][0] = stock.Received{Quantity: 1} }, "item cup: available is -1"},
+		"provider took a cent more":      {func(h *history) { h.bookings[1].Cents++ }, "order 1: charge b: cents taken"},
+		"provider refunded a cent less":  {func(h *history) { h.bookings[2].Refunded-- }, "order 2: charge c: cents refunded"},
+		"charge unknown to the shop":     {func(h *history) { h.bookings = append(h.bookings, provider.Booking{Charge: "d", Order: "1", Cents: 1}) }, "order 1: charge d"},
+		"charge unknown to the provider": {func(h *history) { h.bookings = h.bookings[:2] }, "order 2: the provider has no charge c"},
+		"paid twice":                     {func(h *history) { h.payments["1"] = append(h.payments["1"], payment.Taken{Charge: "d", Cents: 900}) }, "order 1: cents held: got 1800"},
+		"not refunded":                   {func(h *history) { h.payments["2"] = h.payments["2"][1:] }, "order 2: cents held: got 450"},
+		"shipped one less":               {func(h *history) { h.items["cup"][3] = stock.Shipped{Order: "1", Quantity: 1} }, "order 1: items shipped: got 1"},
+		"item lost":                      {func(h *history) { h.items["cup"][4] = stock.Released{Order: "2"} }, "item cup: available, reserved and shipped: got 4"},
+		"still reserved":                 {func(h *history) { h.items["cup"] = h.items["cup"][:4] }, "item cup: reserved: got 1"},
+		"oversold":                       {func(h *history) { h.items["cup"][0] = stock.Received{Quantity: 1} }, "item cup: available is -1"},
 		"shipped, though cancelled": {func(h *history) {
 			h.shipments["2"] = []shipping.Event{shipping.HandedOver{Order: "2", SKU: "cup", Quantity: 1}}
-		}, "order 2: parcels is 1"},
-		"another parcel": {func(h *history) {
+		}, "order 2: parcels: got 1"},
+		"wrong item in the parcel": {func(h *history) {
 			h.shipments["1"] = []shipping.Event{shipping.HandedOver{Order: "1", SKU: "jar", Quantity: 2}}
 		}, "the parcel has 2 jar"},
-		"two invoices":               {func(h *history) { h.orders["1"] = append(h.orders["1"], order.Invoiced{}) }, "order 1: invoices is 2"},
-		"no mail":                    {func(h *history) { h.orders["1"][3] = order.Invoiced{} }, "order 1: mails is 0"},
-		"still open":                 {func(h *history) { h.orders["2"] = h.orders["2"][:1] }, "order 2 is open"},
-		"never placed":               {func(h *history) { delete(h.orders, "2") }, "order 2 was never placed, and has a payment"},
-		"for another reason":         {func(h *history) { h.orders["2"][1] = order.Cancelled{Reason: checkout.Declined} }, `must be cancelled "no carrier"`},
-		"confirmed, and must not be": {func(h *history) { h.orders["2"][1] = order.Confirmed{} }, `order 2 is confirmed ""`},
-		"cancelled, and must not be": {func(h *history) { h.orders["1"][4] = order.Cancelled{Reason: checkout.NotPaid} }, `order 1 is cancelled "not paid"`},
+		"two invoices":              {func(h *history) { h.orders["1"] = append(h.orders["1"], order.Invoiced{}) }, "order 1: invoices: got 2"},
+		"no mail":                   {func(h *history) { h.orders["1"][3] = order.Invoiced{} }, "order 1: mails: got 0"},
+		"still open":                {func(h *history) { h.orders["2"] = h.orders["2"][:1] }, "order 2 is open"},
+		"never placed":              {func(h *history) { delete(h.orders, "2") }, "order 2 was never placed, but has a payment"},
+		"wrong cancellation reason": {func(h *history) { h.orders["2"][1] = order.Cancelled{Reason: checkout.Declined} }, `want cancelled "no carrier"`},
+		"wrongly confirmed":         {func(h *history) { h.orders["2"][1] = order.Confirmed{} }, `order 2 is confirmed ""`},
+		"wrongly cancelled":         {func(h *history) { h.orders["1"][4] = order.Cancelled{Reason: checkout.NotPaid} }, `order 1 is cancelled "not paid"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := right()
-			c.spoil(&h)
+			h := consistentHistory()
+			c.corrupt(&h)
 			books := h.books(t)
 			faults := strings.Join(append(books.Faults(h.bookings), books.Surprises("")...), "\n")
-			if !strings.Contains(faults, c.says) {
-				t.Errorf("%q is not among the faults:\n%s", c.says, faults)
+			if !strings.Contains(faults, c.want) {
+				t.Errorf("%q is not among the faults:\n%s", c.want, faults)
 			}
 		})
 	}

@@ -1,19 +1,9 @@
-// Package audit adds up everything that a shop has ever done: it folds every aggregate from the log, and compares them with
-// one another and with the books of the payment provider.
+// Package audit reconciles a shop's stock and money. It builds every aggregate from the event log, and compares the
+// aggregates with each other and with the payment provider's records.
 //
 //	books, err := audit.Read(ctx, store)
-//	bookings, err := provider.Bookings(ctx)
-//	faults := books.Faults(bookings) // none: nothing is missing, nothing is there twice
+//	bookings, err := paymentProvider.Bookings(ctx)
+//	faults := books.Faults(bookings) // empty if everything matches
 //
-// # Guarantees
-//
-// One cent, one item, one parcel, one invoice or one mail too many or too few is a fault.
-//
-// # Caveats
-//
-// It is for when nothing is under way: an order that is still open, and what is reserved for it, are faults too.
-//
-// # Errors
-//
-// Read returns those of the store, and of an event that cannot be read.
+// A difference of one cent, item, parcel, invoice or mail is a fault.
 package audit

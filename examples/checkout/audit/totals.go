@@ -6,14 +6,14 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/order"
 )
 
-// Totals are the sums over orders, items and payments.
+// Totals holds the sums over all orders, items and payments.
 type Totals struct {
 	Received, Available, Reserved, Shipped int64 // items
 	Taken, Refunded                        int64 // cents
 	Confirmed                              int64 // cents of confirmed orders
 }
 
-// Totals adds everything up.
+// Totals sums the stock and money of all aggregates.
 func (b *Books) Totals() (t Totals) {
 	for _, i := range b.Items {
 		t.Received += i.Received
@@ -35,14 +35,14 @@ func (b *Books) Totals() (t Totals) {
 	return t
 }
 
-// Outcome is how many orders ended in the same way.
+// Outcome sums the orders that finished in the same way.
 type Outcome struct {
 	Orders, Items int
 	Cents         int64
 }
 
-// Outcomes are those of the orders whose ids begin with a prefix, by the reason for which they were cancelled; "" are those
-// that were confirmed.
+// Outcomes sums the finished orders whose IDs begin with prefix. The key is the cancellation reason, or "" for
+// confirmed orders.
 func (b *Books) Outcomes(prefix string) map[string]Outcome {
 	outcomes := map[string]Outcome{}
 	for id, o := range b.Orders {

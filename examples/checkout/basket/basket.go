@@ -13,7 +13,7 @@ import (
 // SoldOut is an item that the warehouse never receives.
 const SoldOut = "sold-out"
 
-// items and what one of each costs, in cents.
+// items lists the products and their unit prices.
 var items = []struct {
 	sku   string
 	cents int64
@@ -24,10 +24,10 @@ var items = []struct {
 
 var countries = []string{"DE", "FR", "PL", "DK", "NL", "AT"}
 
-// shares are how many of 100 orders end otherwise than confirmed, and what they have in them that makes them.
-var shares = []struct {
+// failureShares lists the percentage of orders that fail in each way, and the change that causes the failure.
+var failureShares = []struct {
 	percent int
-	spoil   func(*order.Place)
+	inject  func(*order.Place)
 }{
 	{5, func(p *order.Place) { p.Card = provider.CardDeclined }},
 	{3, func(p *order.Place) { p.SKU = SoldOut }},
@@ -35,30 +35,34 @@ var shares = []struct {
 	{1, func(p *order.Place) { p.Country = shipping.NoCarrier }},
 }
 
-// Generate makes up n orders.
+// Generate returns n random orders. The same n and seed give the same orders.
+//
+// Of 100 orders, 5 have a declined card, 3 ask for a sold-out item, 2 have a card that times out, and 1 goes to a
+// country without a carrier. Each share is rounded to the nearest whole order.
 func Generate(n int, seed uint64) []order.Place {
-	chance := rand.New(rand.NewPCG(seed, 0))
+	rng := rand.New(rand.NewPCG(seed, 0))
 	orders := make([]order.Place, n)
 	for i := range orders {
-		item, quantity := items[chance.IntN(len(items))], 1+chance.Int64N(4)
+		item, quantity := items[rng.IntN(len(items))], 1+rng.Int64N(4)
 		orders[i] = order.Place{
-			Account: fmt.Sprintf("customer-%02d", chance.IntN(50)), SKU: item.sku, Quantity: quantity, Cents: quantity * item.cents,
-			Card: "visa", Country: countries[chance.IntN(len(countries))],
+			Account: fmt.Sprintf("customer-%02d", rng.IntN(50)), SKU: item.sku, Quantity: quantity, Cents: quantity * item.cents,
+			Card: "visa", Country: countries[rng.IntN(len(countries))],
 		}
 	}
-	places := chance.Perm(n)
-	for _, share := range shares {
-		many := (n*share.percent + 50) / 100
-		for _, i := range places[:many] {
-			share.spoil(&orders[i])
+	indexes := rng.Perm(n)
+	for _, share := range failureShares {
+		count := (n*share.percent + 50) / 100
+		for _, i := range indexes[:count] {
+			share.inject(&orders[i])
 		}
-		places = places[many:]
+		indexes = indexes[count:]
 	}
 	return orders
 }
 
-// Expect is why an order is cancelled, or empty when it is confirmed: whatever happens on the way, this is how it ends.
-func Expect(p order.Placed) (why string) {
+// Expect returns the reason for which an order will be cancelled, or "" if it will be confirmed. The outcome depends
+// only on the order's contents, not on timing or crashes.
+func Expect(p order.Placed) (reason string) {
 	byCard := map[string]string{provider.CardDeclined: checkout.Declined, provider.CardSilent: checkout.NoAnswer}
 	switch {
 	case p.SKU == SoldOut:
@@ -69,7 +73,7 @@ func Expect(p order.Placed) (why string) {
 	return byCard[p.Card]
 }
 
-// Needs are how many of each item the warehouse must have for all orders; what is sold out is not among them.
+// Needs returns the quantity of each SKU that the orders need, except [SoldOut].
 func Needs(orders []order.Place) map[string]int64 {
 	needs := make(map[string]int64)
 	for _, p := range orders {
@@ -80,10 +84,10 @@ func Needs(orders []order.Place) map[string]int64 {
 	return needs
 }
 
-// ID is the number of an order: that of the run, and its place in it from 0.
-func ID(run int64, place int) string { return fmt.Sprintf("%d-%04d", run, place+1) }
+// ID returns the ID of the order with a zero-based index in a run. The first order of run 3 is "3-0001".
+func ID(run int64, index int) string { return fmt.Sprintf("%d-%04d", run, index+1) }
 
-// RowError is a row of a file that is no order.
+// RowError reports an invalid row of an order file.
 type RowError struct {
 	File string
 	Row  int // from 1; a header does not count
@@ -95,8 +99,8 @@ func (e *RowError) Error() string { return fmt.Sprintf("basket: %s: row %d: %v",
 // Unwrap returns the cause.
 func (e *RowError) Unwrap() error { return e.Err }
 
-// checked lets an order be placed as the aggregate would, so that a file is refused before anything of it is.
-func checked(p order.Place) error {
+// validate applies the order aggregate's rules, so that an invalid file is rejected before any order is placed.
+func validate(p order.Place) error {
 	_, err := p.Decide(order.Order{})
 	return err
 }

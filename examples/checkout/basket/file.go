@@ -20,7 +20,7 @@ func Read(path string) ([]order.Place, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer file.Close() // it was only read
+	defer file.Close() // read-only, so Close cannot lose data
 	f := &orderFile{name: filepath.Base(path)}
 	switch strings.ToLower(filepath.Ext(path)) {
 	case ".csv", ".tsv", ".txt": // Excel names tab-separated files .txt
@@ -34,7 +34,7 @@ func Read(path string) ([]order.Place, error) {
 		return nil, err
 	}
 	if len(f.orders) == 0 {
-		return nil, f.fileError(errors.New("there is no order in it"))
+		return nil, f.fileError(errors.New("the file has no orders"))
 	}
 	return f.orders, nil
 }
@@ -43,7 +43,7 @@ func Read(path string) ([]order.Place, error) {
 type orderFile struct {
 	name            string
 	orders          []order.Place
-	quantity, cents int64 // totals
+	quantity, cents int64 // column totals, to detect overflow
 }
 
 func (f *orderFile) fileError(err error) error { return fmt.Errorf("basket: %s: %w", f.name, err) }

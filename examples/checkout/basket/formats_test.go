@@ -14,7 +14,7 @@ const (
 	jsonOrder = `[{"account":"zo\u00eb","sku":"jar","quantity":3,"cents":3450,"card":"declined","country":"AQ"}]`
 )
 
-func TestReadSavedForms(t *testing.T) {
+func TestReadAcceptsSpreadsheetFormats(t *testing.T) {
 	t.Parallel()
 	want := []order.Place{{Account: "zoë", SKU: "jar", Quantity: 3, Cents: 3450, Card: "declined", Country: "AQ"}}
 	for name, text := range map[string]string{
@@ -24,16 +24,16 @@ func TestReadSavedForms(t *testing.T) {
 		"utf16.json": "\xff\xfe" + strings.Join(strings.Split(jsonOrder, ""), "\x00") + "\x00",
 		"loose.json": strings.NewReplacer(`"sku":"jar"`, `"SKU":" jar"`, ":3,", `:"3",`, "3450", "3450.0").Replace(jsonOrder),
 	} {
-		if got, err := basket.Read(file(t, name, text)); err != nil || !slices.Equal(got, want) {
-			t.Errorf("%s: %+v, %v", name, got, err)
+		if got, err := basket.Read(writeFile(t, name, text)); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: got %+v, %v; want %+v", name, got, err, want)
 		}
 	}
 }
 
-func TestReadRefusesTheWholeFile(t *testing.T) {
+func TestReadReturnsNoOrdersOnError(t *testing.T) {
 	t.Parallel()
 	const good = csvHeader + "ann,cup,1,895,visa,DE\n"
-	for name, c := range map[string]struct{ text, says string }{
+	for name, c := range map[string]struct{ text, want string }{
 		"latin1.csv":    {good + "zo\xeb,cup,1,895,visa,DE", "save the file as UTF-8"},
 		"escape.csv":    {good + "ann,\x1b[2J,1,895,visa,DE", `row 2: line 3, column "sku", value "\x1b[2J"`},
 		"thousands.csv": {good + "ann,cup,1.000,895,visa,DE", "ambiguous"},
@@ -47,9 +47,9 @@ func TestReadRefusesTheWholeFile(t *testing.T) {
 		"escape.json":   {strings.Replace(jsonOrder, "jar", `\u001b[2J`, 1), "control character"},
 		"twice.json":    {strings.Replace(jsonOrder, "{", `{"Cents":1,`, 1), "twice"},
 	} {
-		got, err := basket.Read(file(t, name, c.text))
-		if got != nil || err == nil || !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: %+v, %v; want %q", name, got, err, c.says)
+		got, err := basket.Read(writeFile(t, name, c.text))
+		if got != nil || err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), name) {
+			t.Errorf("%s: got %+v, %v; want %q", name, got, err, c.want)
 		}
 	}
 }

@@ -18,7 +18,7 @@ func (f *orderFile) readJSON(r io.Reader) error {
 		return f.fileError(err)
 	}
 	malformed := func(err error) error {
-		return f.fileError(fmt.Errorf("%w: it must be one array of objects with the names %s", err, strings.Join(columns, ", ")))
+		return f.fileError(fmt.Errorf("%w: the file must be one array of objects with the fields %s", err, strings.Join(columns, ", ")))
 	}
 	decoder := json.NewDecoder(text)
 	switch first, err := decoder.Token(); {
@@ -38,7 +38,7 @@ func (f *orderFile) readJSON(r io.Reader) error {
 		if reason, remedy := text.Check(string(object)); reason != "" {
 			return f.rowError(errors.New(reason + ": " + remedy))
 		}
-		fields, err := members(object)
+		fields, err := parseObject(object)
 		if err != nil {
 			return malformed(fmt.Errorf("order %d: %w", len(f.orders)+1, err))
 		}
@@ -64,8 +64,8 @@ func (r jsonRecord) Invalid(column, reason, remedy string) error {
 	return fmt.Errorf("%s \"%s\": %s: %s", column, table.Show(r[column]), reason, remedy)
 }
 
-// members reads an object by token, because decoding it whole would hide duplicate names.
-func members(object json.RawMessage) (jsonRecord, error) {
+// parseObject reads an object token by token, because decoding it whole would hide duplicate names.
+func parseObject(object json.RawMessage) (jsonRecord, error) {
 	decoder := json.NewDecoder(bytes.NewReader(object))
 	decoder.UseNumber()
 	if first, err := decoder.Token(); err != nil || first != json.Delim('{') {

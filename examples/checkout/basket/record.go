@@ -37,13 +37,13 @@ func (f *orderFile) add(r record) (err error) {
 		Card:    normalize(r.Get("card"), provider.CardDeclined, provider.CardSilent),
 		Country: normalize(r.Get("country"), shipping.NoCarrier),
 	}
-	if p.Quantity, err = integer(r, "quantity", f.quantity); err != nil {
+	if p.Quantity, err = parseInteger(r, "quantity", f.quantity); err != nil {
 		return err
 	}
-	if p.Cents, err = integer(r, "cents", f.cents); err != nil {
+	if p.Cents, err = parseInteger(r, "cents", f.cents); err != nil {
 		return err
 	}
-	if err := checked(p); err != nil {
+	if err := validate(p); err != nil {
 		return err
 	}
 	if stock.Type.Stream(p.SKU).Validate() != nil {
@@ -65,8 +65,8 @@ func normalize(field string, keywords ...string) string {
 	return strings.Clone(norm.NFC.String(field))
 }
 
-// integer reads a whole number that can be added to the column's total. An empty field is zero.
-func integer(r record, column string, total int64) (int64, error) {
+// parseInteger reads a whole number, and checks that adding it to total does not overflow. An empty field is zero.
+func parseInteger(r record, column string, total int64) (int64, error) {
 	if strings.TrimSpace(r.Get(column)) == "" {
 		return 0, nil
 	}

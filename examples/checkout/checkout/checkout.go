@@ -11,11 +11,12 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// Events are those of all aggregates that take part.
+// Events is the catalog of all aggregates that take part in a checkout.
 var Events = eventstore.Join(order.Events, stock.Events, payment.Events, shipping.Events)
 
-// The events that say of themselves which order they are about. Where they also say which command brought them about, as
-// the shop sees to for payments, that counts: a late answer to a charge that was undone is not taken for the next one's.
+// paid and cancelled extract the order ID, which is the saga's key, from an event. If the event also has a command's ID
+// as its causation ID, as the shop's payment events do, that ID takes precedence. A late webhook for a refunded charge
+// is therefore not attributed to the next attempt.
 var (
 	paid      = saga.KeyOf(func(e saga.Event[payment.Taken]) string { return e.Payload.Order })
 	cancelled = saga.KeyOf(func(e saga.Event[order.Cancelled]) string { return e.Stream.ID })
@@ -73,19 +74,20 @@ var Definition = saga.Define(saga.Process[State]{
 
 // endregion
 
-// CancelUnpaid cancels what is not paid in time. The deadlines of the saga have passed by then, so what it meets is an order
-// that nobody works on.
+// CancelUnpaid cancels an order that is neither paid nor cancelled after 15 minutes. The saga's deadlines are shorter,
+// so this affects only orders that no saga is processing.
 var CancelUnpaid = saga.After("cancel-unpaid", 15*time.Minute, Events,
 	saga.When(func(e saga.Event[order.Placed]) (string, order.Cancel) {
 		return e.Stream.ID, order.Cancel{Order: e.Stream.ID, Reason: NotPaid}
 	}),
 	saga.Unless(paid, cancelled))
 
-// TakeOut lets what was handed over leave the warehouse. Nobody waits for it, so it is no step.
+// TakeOut removes the items of a handed-over parcel from stock. It is a reactor and not a step, because the saga does
+// not wait for it.
 var TakeOut = saga.NewReactor("take-out", Events,
 	saga.When(func(e saga.Event[shipping.HandedOver]) (string, stock.TakeOut) {
 		return e.Payload.SKU, stock.TakeOut{SKU: e.Payload.SKU, Order: e.Payload.Order}
 	}))
 
-// All are the definitions that a manager runs.
+// All returns the definitions to pass to App.Sagas or [saga.NewManager].
 func All() []saga.Definition { return []saga.Definition{Definition, CancelUnpaid, TakeOut} }

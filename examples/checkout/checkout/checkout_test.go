@@ -26,7 +26,7 @@ var (
 	taken    = payment.Taken{Order: id, Charge: "c1", Receipt: "r1", Cents: 9000}
 )
 
-// given is an order that was placed, and for which some things have happened since.
+// given returns a scenario in which the order was placed and the events followed.
 func given(t *testing.T, events ...any) *sagatest.Scenario {
 	t.Helper()
 	return sagatest.For(t, checkout.Definition).In("order-" + id).Given(append([]any{placed}, events...)...)
@@ -34,16 +34,16 @@ func given(t *testing.T, events ...any) *sagatest.Scenario {
 
 func TestDefinitionsAreValid(t *testing.T) {
 	t.Parallel()
-	var faults []error
+	var errs []error
 	for _, d := range checkout.All() {
-		faults = append(faults, d.Validate())
+		errs = append(errs, d.Validate())
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestEverythingWorks(t *testing.T) {
+func TestOrderIsConfirmed(t *testing.T) {
 	t.Parallel()
 	sagatest.For(t, checkout.Definition).In("order-"+id).
 		When(placed).ThenSendsTo("kettle", reserve).
@@ -56,7 +56,7 @@ func TestEverythingWorks(t *testing.T) {
 		ThenState(checkout.State{Order: id, Wanted: placed, Receipt: "r1"})
 }
 
-func cancel(why string) order.Cancel { return order.Cancel{Order: id, Reason: why} }
+func cancel(reason string) order.Cancel { return order.Cancel{Order: id, Reason: reason} }
 
 func TestOutOfStock(t *testing.T) {
 	t.Parallel()
@@ -81,8 +81,8 @@ func TestNoCarrier(t *testing.T) {
 		ThenCompensated()
 }
 
-// What is sent to undo, and to whom.
-func TestUndo(t *testing.T) {
+// Each compensation sends the right command to the right aggregate.
+func TestCompensationCommands(t *testing.T) {
 	t.Parallel()
 	given(t, reserved, taken).
 		When(shipping.Refused{Order: id, Reason: "too far"}).ThenSendsTo(id, payment.Refund{Order: id}).
@@ -91,8 +91,8 @@ func TestUndo(t *testing.T) {
 		WhenReply("compensated", saga.ReplyDone).ThenCompensated()
 }
 
-// The order was cancelled by somebody before the parcel was handed over.
-func TestCancelledMeanwhile(t *testing.T) {
+// The order is cancelled outside the saga before the parcel is handed over.
+func TestOrderCancelledBeforeHandOver(t *testing.T) {
 	t.Parallel()
 	given(t, reserved, taken).
 		WhenReply("hand-over", saga.ReplyRefused, "order: cancelled already").ThenCompensates("take-payment", "reserve-stock").
@@ -100,8 +100,8 @@ func TestCancelledMeanwhile(t *testing.T) {
 		ThenCompensated()
 }
 
-// The provider is busy, which means that nothing was taken; it is asked again in its own time.
-func TestBusyThenTaken(t *testing.T) {
+// A busy provider has charged nothing, so the saga retries after a backoff and without a refund.
+func TestBusyProviderIsRetried(t *testing.T) {
 	t.Parallel()
 	given(t, reserved).
 		When(payment.Postponed{Charge: "c1", Reason: "busy"}).ThenNothing().
@@ -109,7 +109,7 @@ func TestBusyThenTaken(t *testing.T) {
 		WhenKeyed(taken).ThenSends(parcel)
 }
 
-func TestBusyTooOften(t *testing.T) {
+func TestBusyProviderExhaustsRetries(t *testing.T) {
 	t.Parallel()
 	busy := payment.Postponed{Charge: "c1", Reason: "busy"}
 	given(t, reserved).
@@ -121,8 +121,8 @@ func TestBusyTooOften(t *testing.T) {
 
 // region no answer
 
-// The provider does not answer: whatever it did is undone, before it is asked again.
-func TestNoAnswer(t *testing.T) {
+// If the provider does not answer, the saga refunds the charge before it retries.
+func TestNoAnswerRefundsBeforeRetry(t *testing.T) {
 	t.Parallel()
 	refund := payment.Refund{Order: id}
 	s := given(t, reserved)
@@ -138,7 +138,7 @@ func TestNoAnswer(t *testing.T) {
 
 // endregion
 
-// The webhook of a charge that was undone is not taken for that of the next one: it is undone once more.
+// A late webhook for a refunded charge triggers another refund. It does not complete the next attempt.
 func TestLateWebhook(t *testing.T) {
 	t.Parallel()
 	given(t, reserved).
@@ -148,7 +148,7 @@ func TestLateWebhook(t *testing.T) {
 		WhenCausedByAttempt("take-payment", 1, taken).ThenSends(payment.Refund{Order: id}).ThenRunning()
 }
 
-// The webhook that never comes.
+// The payment's deadline passes before the webhook arrives. The late webhook repeats the refund.
 func TestPaymentIsLate(t *testing.T) {
 	t.Parallel()
 	given(t, reserved).
@@ -159,12 +159,12 @@ func TestPaymentIsLate(t *testing.T) {
 		ThenCompensated()
 }
 
-// Behind the hand-over nothing goes back.
-func TestTellsForEver(t *testing.T) {
+// After the hand-over, the saga retries failed steps and never compensates.
+func TestMailIsRetriedForever(t *testing.T) {
 	t.Parallel()
 	s := given(t, reserved, taken, shipping.HandedOver(parcel))
 	for range 20 {
-		s.WhenReply("mail", saga.ReplyFailed, "the mail server is away").ThenNothing().
+		s.WhenReply("mail", saga.ReplyFailed, "the mail server is unavailable").ThenNothing().
 			After(time.Minute).ThenSends(order.TellCustomer{Order: id})
 	}
 	s.ThenRunning()

@@ -1,21 +1,16 @@
-// Package checkout is the saga of an order: stock is reserved, the payment taken, the parcel handed over, and the customer
-// told; or what was done of it is undone. It is a value that knows no database; see package saga for what runs it.
+// Package checkout defines the saga of an order. The saga reserves stock, takes the payment, hands the parcel to the
+// carrier and notifies the customer. If a step before the notification fails, it compensates the earlier steps.
 //
-//	manager, err := saga.NewManager(pool, source, sender, saga.Config{}, checkout.All()...)
+// The package also defines [CancelUnpaid], a delayed command, and [TakeOut], a stateless reactor. All three are plain
+// values that can be tested without a database. An App runs them:
 //
-// Beside it are two smaller ones: [CancelUnpaid], a command that is sent later, and [TakeOut], which has no memory at all.
+//	app.Sagas(checkout.All()...)
 //
 // # Guarantees
 //
-//   - An order is confirmed when it is paid and handed over, and cancelled when it holds no stock and no money; or the saga
-//     is stuck and says where.
-//   - Behind the hand-over to the carrier nothing is undone any more.
+//   - An order is confirmed only when it is paid and handed over, and cancelled only when it holds no stock and no
+//     money. If the saga can reach neither outcome, it is reported as stuck at the failing step.
+//   - The hand-over is the pivot: after it, steps are retried and never compensated.
 //
-// # Caveats
-//
-// Names of sagas and steps are stored with each instance. Whoever changes the steps raises the version.
-//
-// # Errors
-//
-// There are none of its own.
+// The names of the saga and its steps are stored with each instance. Raise the version when you change the steps.
 package checkout

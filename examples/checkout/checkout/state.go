@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// The reasons why orders are cancelled.
+// The reasons for which an order is cancelled.
 const (
 	OutOfStock = "out of stock"
 	Declined   = "card declined"
@@ -19,17 +19,17 @@ const (
 	NotPaid    = "not paid"
 )
 
-// State is what the saga of an order remembers.
+// State is the stored state of one order's saga.
 type State struct {
 	Order   string
 	Wanted  order.Placed
 	Receipt string
-	Why     string // it is cancelled
+	Why     string // the cancellation reason
 }
 
 func begin(e saga.Event[order.Placed]) State { return State{Order: e.Stream.ID, Wanted: e.Payload} }
 
-// What it sends, and to whom.
+// These methods return the target aggregate's ID and the command of each step.
 
 func (s State) reserve() (string, stock.Reserve) {
 	return s.Wanted.SKU, stock.Reserve{SKU: s.Wanted.SKU, Order: s.Order, Quantity: s.Wanted.Quantity}
@@ -56,11 +56,11 @@ func (s State) mail() (string, order.TellCustomer) {
 func (s State) confirm() (string, order.Confirm) { return s.Order, order.Confirm{Order: s.Order} }
 
 func (s State) cancel() (string, order.Cancel) {
-	// Without any answer there is no reason from anybody.
+	// Why is empty if no event gave a reason, as after a timeout.
 	return s.Order, order.Cancel{Order: s.Order, Reason: cmp.Or(s.Why, NoAnswer)}
 }
 
-// What it is answered.
+// These methods apply the events that answer a step.
 
 func (s State) reserved(saga.Event[stock.Reserved]) State { return s }
 

@@ -6,22 +6,22 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-// Send says that the carrier has the order. It is decided together with the parcel.
+// Send marks an order as sent. The shop decides it in the same transaction as the parcel's hand-over.
 type Send struct{}
 
-// Confirm says that everything was done.
+// Confirm completes an order that was sent.
 type Confirm struct{ Order string }
 
-// Cancel ends an order that was not sent.
+// Cancel cancels an order that was not sent.
 type Cancel struct{ Order, Reason string }
 
-// Invoice writes the invoice.
+// Invoice issues the order's invoice.
 type Invoice struct{ Order string }
 
-// TellCustomer sends the mail.
+// TellCustomer sends the confirmation mail.
 type TellCustomer struct{ Order string }
 
-// The commands and the names under which they are sent.
+// The command types, with their names on the bus.
 var (
 	ConfirmType      = bus.TypeOf[Confirm]("order.confirm")
 	CancelType       = bus.TypeOf[Cancel]("order.cancel")
@@ -29,7 +29,7 @@ var (
 	TellCustomerType = bus.TypeOf[TellCustomer]("order.tell-customer")
 )
 
-// Decide sends the order.
+// Decide marks an open order as sent.
 func (c Send) Decide(o Order) ([]Event, error) {
 	switch o.Status {
 	case StatusOpen:
@@ -37,10 +37,10 @@ func (c Send) Decide(o Order) ([]Event, error) {
 	case StatusSent, StatusConfirmed:
 		return nil, ErrSent
 	}
-	return nil, o.gone()
+	return nil, o.inactiveError()
 }
 
-// Decide confirms the order. Again is a success without an event.
+// Decide confirms a sent order. Repeating the command succeeds without an event.
 func (c Confirm) Decide(o Order) ([]Event, error) {
 	switch o.Status {
 	case StatusOpen:
@@ -50,10 +50,10 @@ func (c Confirm) Decide(o Order) ([]Event, error) {
 	case StatusConfirmed:
 		return nil, nil
 	}
-	return nil, o.gone()
+	return nil, o.inactiveError()
 }
 
-// Decide cancels the order. Again is a success without an event: the first reason stays.
+// Decide cancels an open order. Repeating the command succeeds without an event, and keeps the first reason.
 func (c Cancel) Decide(o Order) ([]Event, error) {
 	switch o.Status {
 	case StatusOpen:
@@ -63,18 +63,18 @@ func (c Cancel) Decide(o Order) ([]Event, error) {
 	case StatusCancelled:
 		return nil, nil
 	}
-	return nil, o.gone()
+	return nil, o.inactiveError()
 }
 
-// gone is why nothing more is done with an order that is cancelled or was never there.
-func (o Order) gone() error {
+// inactiveError returns the error for a command on an order that is cancelled or was never placed.
+func (o Order) inactiveError() error {
 	if o.Status == StatusCancelled {
 		return fmt.Errorf("%w: %s", ErrCancelled, o.Reason)
 	}
 	return ErrNotPlaced
 }
 
-// Decide writes the invoice once.
+// Decide issues the invoice, unless the order already has one.
 func (c Invoice) Decide(o Order) ([]Event, error) {
 	switch {
 	case o.Status == "":
@@ -85,7 +85,7 @@ func (c Invoice) Decide(o Order) ([]Event, error) {
 	return []Event{Invoiced{Number: "R-" + c.Order}}, nil
 }
 
-// Decide tells the customer once.
+// Decide records the mail, unless it was already sent.
 func (c TellCustomer) Decide(o Order) ([]Event, error) {
 	switch {
 	case o.Status == "":

@@ -8,44 +8,44 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// The rules of an order.
+// The errors with which an order refuses a command.
 var (
-	ErrInvalid   = errors.New("order: incomplete")
-	ErrPlaced    = errors.New("order: placed before, with other contents")
+	ErrInvalid   = errors.New("order: incomplete") // the account, SKU, quantity or price is missing
+	ErrPlaced    = errors.New("order: already placed with different contents")
 	ErrNotPlaced = errors.New("order: not placed")
-	ErrNotSent   = errors.New("order: not sent")
-	ErrSent      = errors.New("order: sent already")
-	ErrCancelled = errors.New("order: cancelled already")
+	ErrNotSent   = errors.New("order: not sent")          // only a sent order can be confirmed
+	ErrSent      = errors.New("order: sent already")      // a sent order cannot be cancelled or sent again
+	ErrCancelled = errors.New("order: cancelled already") // a cancelled order cannot be sent or confirmed
 )
 
-// Event is what can happen to an order.
+// Event is a fact about an order.
 //
 //sumtype:decl
 type Event interface{ orderEvent() }
 
-// Placed: the customer wants it.
+// Placed records a customer's order.
 type Placed struct {
-	Account  string // of the customer
-	SKU      string // what is ordered
+	Account  string // the customer's account
+	SKU      string // the ordered item
 	Quantity int64
-	Cents    int64 // the price of all of it
+	Cents    int64 // the total price
 	Card     string
-	Country  string // where it goes
+	Country  string // the destination
 }
 
-// Sent: the carrier has it, and it can no longer be cancelled.
+// Sent records that the carrier has the parcel. The order can no longer be cancelled.
 type Sent struct{}
 
-// Confirmed: everything was done.
+// Confirmed records that all steps of the checkout have completed.
 type Confirmed struct{}
 
-// Cancelled: nothing of it will happen.
+// Cancelled records that the order will not be fulfilled.
 type Cancelled struct{ Reason string }
 
-// Invoiced: the invoice was written.
+// Invoiced records that the invoice was issued.
 type Invoiced struct{ Number string }
 
-// CustomerTold: the customer got a mail.
+// CustomerTold records that the confirmation mail was sent.
 type CustomerTold struct{ Account string }
 
 func (Placed) orderEvent()       {}
@@ -55,7 +55,7 @@ func (Cancelled) orderEvent()    {}
 func (Invoiced) orderEvent()     {}
 func (CustomerTold) orderEvent() {}
 
-// Events are the events of an order and the names under which they are stored.
+// Events maps the order's event types to their stored names.
 var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[Placed]("order.placed"),
 	eventstore.TypeOf[Sent]("order.sent"),
@@ -64,7 +64,7 @@ var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[Invoiced]("order.invoiced"),
 	eventstore.TypeOf[CustomerTold]("order.customer-told"))
 
-// Type is the kind of aggregate; an order's id is its number.
+// Type defines the order aggregate.
 var Type = aggregate.Define("order", Order.Evolve, Events,
 	aggregate.Refuses("incomplete", ErrInvalid),
 	aggregate.Refuses("other-contents", ErrPlaced),
@@ -73,10 +73,10 @@ var Type = aggregate.Define("order", Order.Evolve, Events,
 	aggregate.Refuses("sent", ErrSent),
 	aggregate.Refuses("cancelled", ErrCancelled))
 
-// Status is how far an order is.
+// Status is the stage that an order has reached.
 type Status string
 
-// The statuses. An order without events has the empty one.
+// The statuses of an order. An order that was never placed has the empty status.
 const (
 	StatusOpen      Status = "open"
 	StatusSent      Status = "sent"
@@ -84,16 +84,16 @@ const (
 	StatusCancelled Status = "cancelled"
 )
 
-// Order is the state that decisions are made on.
+// Order is the state that commands decide on.
 type Order struct {
 	Placed
 	Status   Status
-	Reason   string // why it was cancelled
+	Reason   string // the cancellation reason
 	Invoices int
 	Mails    int
 }
 
-// Evolve folds an event into the state.
+// Evolve applies one event to the state.
 func (o Order) Evolve(e Event) Order {
 	switch e := e.(type) {
 	case Placed:
@@ -112,19 +112,19 @@ func (o Order) Evolve(e Event) Order {
 	return o
 }
 
-// Place orders something.
+// Place creates an order.
 type Place Placed
 
-// Decide places the order. Placing the same again is a success without an event.
+// Decide places the order. Repeating the command with the same contents succeeds without an event.
 func (c Place) Decide(o Order) ([]Event, error) {
 	switch {
 	case c.Account == "" || c.SKU == "" || c.Quantity < 1 || c.Cents < 1:
-		return nil, fmt.Errorf("%w: account %q, item %q, quantity %d, price %d: the first two must not be empty, the others be at least 1",
+		return nil, fmt.Errorf("%w: account %q, item %q, quantity %d, price %d: account and item must not be empty, and quantity and price must be at least 1",
 			ErrInvalid, c.Account, c.SKU, c.Quantity, c.Cents)
 	case o.Status == "":
 		return []Event{Placed(c)}, nil
 	case o.Placed != Placed(c):
-		return nil, fmt.Errorf("%w: take another number", ErrPlaced)
+		return nil, fmt.Errorf("%w: use a new order ID", ErrPlaced)
 	}
 	return nil, nil
 }

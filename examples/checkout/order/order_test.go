@@ -19,16 +19,16 @@ func TestPlace(t *testing.T) {
 		When(other.Decide).ThenError(order.ErrPlaced)
 }
 
-func TestPlaceIsComplete(t *testing.T) {
+func TestPlaceRequiresAllFields(t *testing.T) {
 	t.Parallel()
-	for name, spoil := range map[string]func(*order.Place){
+	for name, clearField := range map[string]func(*order.Place){
 		"account":  func(p *order.Place) { p.Account = "" },
 		"item":     func(p *order.Place) { p.SKU = "" },
 		"quantity": func(p *order.Place) { p.Quantity = 0 },
 		"price":    func(p *order.Place) { p.Cents = 0 },
 	} {
 		c := order.Place(kettle)
-		spoil(&c)
+		clearField(&c)
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			aggregatetest.For(t, order.Type).When(c.Decide).ThenError(order.ErrInvalid)
@@ -59,7 +59,7 @@ func TestCancelled(t *testing.T) {
 		When(order.Confirm{Order: "7"}.Decide).ThenError(order.ErrCancelled)
 }
 
-func TestToldOnce(t *testing.T) {
+func TestInvoiceAndMailAreIdempotent(t *testing.T) {
 	t.Parallel()
 	aggregatetest.For(t, order.Type).Given(kettle).
 		When(order.Invoice{Order: "7"}.Decide).Then(order.Invoiced{Number: "R-7"}).
@@ -69,7 +69,7 @@ func TestToldOnce(t *testing.T) {
 		ThenState(order.Order{Placed: kettle, Status: order.StatusOpen, Invoices: 1, Mails: 1})
 }
 
-func TestNothingWithoutAnOrder(t *testing.T) {
+func TestCommandsRequirePlacedOrder(t *testing.T) {
 	t.Parallel()
 	none := aggregatetest.For(t, order.Type)
 	none.When(order.Send{}.Decide).ThenError(order.ErrNotPlaced)

@@ -9,36 +9,36 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// The rules of a payment.
+// The errors with which a payment refuses a command.
 var (
-	ErrAmount = errors.New("payment: another amount than before")
+	ErrAmount = errors.New("payment: amount differs from the recorded amount")
 	ErrVoid   = errors.New("payment: refunded before it was taken")
 )
 
-// Event is what can happen to a payment.
+// Event is a fact about a payment.
 //
 //sumtype:decl
 type Event interface{ paymentEvent() }
 
-// Requested: the provider has accepted to try. Whether it works is told by webhook.
+// Requested records that the provider accepted a charge. A webhook reports when the money is taken.
 type Requested struct {
 	Charge string
 	Cents  int64
 }
 
-// Taken: the provider has the money.
+// Taken records that the provider took the money.
 type Taken struct {
 	Order, Charge, Receipt string
 	Cents                  int64
 }
 
-// Declined: the provider will not take the money from this card.
+// Declined records that the provider declined the card.
 type Declined struct{ Charge, Reason string }
 
-// Postponed: the provider has not tried, and may be asked again.
+// Postponed records that the provider was busy and did not attempt the charge. A new charge may succeed.
 type Postponed struct{ Charge, Reason string }
 
-// Refunded: the customer has the money back.
+// Refunded records that the provider refunded a charge.
 type Refunded struct {
 	Charge string
 	Cents  int64
@@ -50,7 +50,7 @@ func (Declined) paymentEvent()  {}
 func (Postponed) paymentEvent() {}
 func (Refunded) paymentEvent()  {}
 
-// Events are the events of a payment and the names under which they are stored.
+// Events maps the payment's event types to their stored names.
 var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[Requested]("payment.requested"),
 	eventstore.TypeOf[Taken]("payment.taken"),
@@ -58,23 +58,23 @@ var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[Postponed]("payment.postponed"),
 	eventstore.TypeOf[Refunded]("payment.refunded"))
 
-// Type is the kind of aggregate; a payment's id is the number of its order.
+// Type defines the payment aggregate. A payment has the ID of its order.
 var Type = aggregate.Define("payment", Payment.Evolve, Events,
 	aggregate.Refuses("amount", ErrAmount),
 	aggregate.Refuses("void", ErrVoid))
 
-// Payment is the state that decisions are made on.
+// Payment is the state that commands decide on.
 type Payment struct {
-	// Charges are by the id of the command that asked for them.
+	// Charges is keyed by the ID of the command that requested the charge.
 	Charges map[string]Charge
 }
 
-// Charge is one try to take the money.
+// Charge is one attempt to take the money.
 type Charge struct {
-	Taken, Refunded int64 // cents; the order in which one hears of them is open
+	Taken, Refunded int64 // in cents; either may be recorded first
 }
 
-// Held is what the provider holds for the order, in cents.
+// Held returns the amount that was taken and not refunded.
 func (p Payment) Held() (cents int64) {
 	for _, c := range p.Charges {
 		cents += c.Taken - c.Refunded
@@ -82,21 +82,21 @@ func (p Payment) Held() (cents int64) {
 	return cents
 }
 
-// Evolve folds an event into the state.
+// Evolve applies one event to the state.
 func (p Payment) Evolve(e Event) Payment {
 	switch e := e.(type) {
 	case Requested:
 	case Taken:
-		p = p.with(e.Charge, func(c *Charge) { c.Taken = e.Cents })
+		p = p.updateCharge(e.Charge, func(c *Charge) { c.Taken = e.Cents })
 	case Declined:
 	case Postponed:
 	case Refunded:
-		p = p.with(e.Charge, func(c *Charge) { c.Refunded = e.Cents })
+		p = p.updateCharge(e.Charge, func(c *Charge) { c.Refunded = e.Cents })
 	}
 	return p
 }
 
-func (p Payment) with(id string, change func(*Charge)) Payment {
+func (p Payment) updateCharge(id string, change func(*Charge)) Payment {
 	if p.Charges == nil {
 		p.Charges = make(map[string]Charge)
 	}
@@ -106,70 +106,72 @@ func (p Payment) with(id string, change func(*Charge)) Payment {
 	return p
 }
 
-// Take asks the provider for the money.
+// Take asks the provider to charge a card.
 type Take struct {
 	Order, Account, Card string
 	Cents                int64
 }
 
-// Refund gives back what the command took that it undoes, whether or not it took anything.
+// Refund compensates a Take. It succeeds whether or not that command took any money.
 type Refund struct{ Order string }
 
-// The commands that are sent, and the names under which they are. Their handlers speak to the provider.
+// The command types, with their names on the bus. Their handlers call the provider.
 var (
 	TakeType   = bus.TypeOf[Take]("payment.take")
 	RefundType = bus.TypeOf[Refund]("payment.refund")
 )
 
-// Request notes that the provider has accepted to try.
+// Request records that the provider accepted a charge.
 type Request Requested
 
-// Decline notes that the provider will not.
+// Decline records that the provider declined a charge.
 type Decline Declined
 
-// Postpone notes that the provider has not tried.
+// Postpone records that the provider did not attempt a charge.
 type Postpone Postponed
 
-// Settle notes that the provider has the money.
+// Settle records that the provider took the money.
 type Settle Taken
 
-// GiveBack notes that the customer has the money back. Zero cents: there was nothing to give back.
+// GiveBack records a refund. Zero cents means that there was nothing to refund.
 type GiveBack Refunded
 
-// Abandon notes nothing: the provider refuses to take what was refunded before.
+// Abandon refuses a Take whose refund reached the provider first.
 type Abandon struct{}
 
-// Decide notes it.
+// Decide returns a Requested event.
 func (c Request) Decide(Payment) ([]Event, error) { return []Event{Requested(c)}, nil }
 
-// Decide notes it.
+// Decide returns a Declined event.
 func (c Decline) Decide(Payment) ([]Event, error) { return []Event{Declined(c)}, nil }
 
-// Decide notes it.
+// Decide returns a Postponed event.
 func (c Postpone) Decide(Payment) ([]Event, error) { return []Event{Postponed(c)}, nil }
 
-// Decide notes it once.
+// Decide returns a Taken event, unless the charge already has one. It fails with [ErrAmount] if the amounts differ.
 func (c Settle) Decide(p Payment) ([]Event, error) {
-	return once(p.Charges[c.Charge].Taken, c.Cents, Taken(c))
+	return recordOnce(p.Charges[c.Charge].Taken, c.Cents, Taken(c))
 }
 
-// Decide notes it once.
+// Decide returns a Refunded event, unless the amount is zero or the charge already has one. It fails with [ErrAmount]
+// if the amounts differ.
 func (c GiveBack) Decide(p Payment) ([]Event, error) {
 	if c.Cents == 0 {
 		return nil, nil
 	}
-	return once(p.Charges[c.Charge].Refunded, c.Cents, Refunded(c))
+	return recordOnce(p.Charges[c.Charge].Refunded, c.Cents, Refunded(c))
 }
 
-// Decide refuses.
+// Decide always returns [ErrVoid].
 func (Abandon) Decide(Payment) ([]Event, error) { return nil, ErrVoid }
 
-func once(before, cents int64, e Event) ([]Event, error) {
-	switch before {
+// recordOnce returns e if no amount is recorded yet, and no event if the recorded amount equals cents.
+func recordOnce(recorded, cents int64, e Event) ([]Event, error) {
+	switch recorded {
 	case 0:
 		return []Event{e}, nil
 	case cents:
 		return nil, nil
 	}
-	return nil, fmt.Errorf("%w: %d cents, then %d", ErrAmount, before, cents)
+	return nil, fmt.Errorf("%w: recorded %d cents, got %d", ErrAmount, recorded, cents)
 }

@@ -29,22 +29,22 @@ func TestRefundedOnce(t *testing.T) {
 		When(payment.GiveBack(refunded).Decide).Then(refunded).
 		When(payment.GiveBack(refunded).Decide).Then()
 	if held := s.State().Held(); held != 0 {
-		t.Errorf("%d cents are held", held)
+		t.Errorf("Held() = %d, want 0", held)
 	}
 }
 
-// The provider may tell late that it took what it has given back since.
-func TestRefundedBeforeItIsTold(t *testing.T) {
+// The webhook of a charge may arrive after its refund.
+func TestRefundBeforeWebhook(t *testing.T) {
 	t.Parallel()
 	s := aggregatetest.For(t, payment.Type).
 		When(payment.GiveBack(refunded).Decide).Then(refunded).
 		When(payment.Settle(taken).Decide).Then(taken)
 	if held := s.State().Held(); held != 0 {
-		t.Errorf("%d cents are held", held)
+		t.Errorf("Held() = %d, want 0", held)
 	}
 }
 
-func TestNothingToGiveBack(t *testing.T) {
+func TestUnpaidChargesChangeNoState(t *testing.T) {
 	t.Parallel()
 	aggregatetest.For(t, payment.Type).
 		When(payment.GiveBack{Charge: "c1"}.Decide).Then().

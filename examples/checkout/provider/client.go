@@ -10,47 +10,47 @@ import (
 	"time"
 )
 
-// ErrVoid: the charge was refunded before it came, and takes nothing.
-var ErrVoid = errors.New("provider: the charge was refunded before it came")
+// ErrVoid means that the charge's refund arrived first, so the provider took no money.
+var ErrVoid = errors.New("provider: the charge was refunded before it arrived")
 
-// StatusError is an answer that is none.
+// StatusError is an unexpected HTTP response. With status 500 or above, the outcome of the request is unknown.
 type StatusError struct {
 	Status int
 	Reason string
 }
 
 func (e *StatusError) Error() string {
-	return fmt.Sprintf("provider: answer %d: %s", e.Status, e.Reason)
+	return fmt.Sprintf("provider: status %d: %s", e.Status, e.Reason)
 }
 
-// Answer says what the provider makes of a charge, by the end of the request.
+// Answer is the provider's immediate response to a charge.
 type Answer string
 
-// The answers.
+// The answers to a charge.
 const (
-	Pending  Answer = "pending"  // a webhook tells when it was taken
-	Declined Answer = "declined" // for good
-	Busy     Answer = "busy"     // it was not tried
+	Pending  Answer = "pending"  // accepted; a webhook reports when the money is taken
+	Declined Answer = "declined" // refused permanently
+	Busy     Answer = "busy"     // not attempted; retry with a new key
 )
 
-// Client asks a provider. It is safe for concurrent use.
+// Client calls a provider over HTTP. It is safe for concurrent use.
 type Client struct {
 	url  string
 	http *http.Client
 }
 
-// NewClient makes a client that waits for an answer as long as patience.
-func NewClient(url string, patience time.Duration) *Client {
+// NewClient returns a client for the provider at url. Each request fails after timeout.
+func NewClient(url string, timeout time.Duration) *Client {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConnsPerHost = 64 // the default of 2 makes a new connection for nearly every request
-	return &Client{url: url, http: &http.Client{Timeout: patience, Transport: transport}}
+	return &Client{url: url, http: &http.Client{Timeout: timeout, Transport: transport}}
 }
 
-// Close closes the connections that rest.
+// Close closes the idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Charge asks for money under a key. An error that is neither ErrVoid nor a *StatusError below 500 says nothing about what
-// became of it.
+// Charge requests a charge with an idempotency key. After [ErrVoid] or a [*StatusError] below 500, the request took no
+// money. After any other error the outcome is unknown: retry with the same key, or refund the charge.
 func (c *Client) Charge(ctx context.Context, key string, charge Charge) (Answer, error) {
 	status, reason, err := c.post(ctx, "/charges", key, charge, nil)
 	switch {
@@ -68,7 +68,8 @@ func (c *Client) Charge(ctx context.Context, key string, charge Charge) (Answer,
 	return "", &StatusError{Status: status, Reason: reason}
 }
 
-// Refund gives back what was taken under the key of a charge, if anything was, and keeps it from taking anything later.
+// Refund refunds the charge whose idempotency key is charge; key is the refund's own idempotency key. If the provider
+// has not received the charge yet, it refuses the charge later.
 func (c *Client) Refund(ctx context.Context, key, charge string) (Refund, error) {
 	var refund Refund
 	status, reason, err := c.post(ctx, "/refunds", key, refundRequest{Charge: charge}, &refund)
@@ -81,7 +82,7 @@ func (c *Client) Refund(ctx context.Context, key, charge string) (Refund, error)
 	return refund, nil
 }
 
-func (c *Client) post(ctx context.Context, path, key string, request, answer any) (status int, reason string, err error) {
+func (c *Client) post(ctx context.Context, path, key string, request, result any) (status int, reason string, err error) {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return 0, "", err
@@ -98,12 +99,12 @@ func (c *Client) post(ctx context.Context, path, key string, request, answer any
 	}
 	defer response.Body.Close()
 	if response.StatusCode/100 == 2 {
-		if answer == nil {
+		if result == nil {
 			return response.StatusCode, "", nil
 		}
-		return response.StatusCode, "", json.NewDecoder(response.Body).Decode(answer)
+		return response.StatusCode, "", json.NewDecoder(response.Body).Decode(result)
 	}
-	var p problem
-	_ = json.NewDecoder(response.Body).Decode(&p) // the status says enough
+	var p errorBody
+	_ = json.NewDecoder(response.Body).Decode(&p) // the reason is optional
 	return response.StatusCode, p.Reason, nil
 }

@@ -1,5 +1,5 @@
-// Package provider is a payment provider, as a service of its own over HTTP, with whom a shop has what one has with such
-// services: it declines, it does not answer, it answers late, and twice.
+// Package provider simulates a payment provider as an HTTP service, and contains its client. Like a real provider, the
+// service declines cards, times out, and sends webhooks late or twice.
 //
 //	p, err := provider.Open(ctx, pool, provider.Config{Webhook: "http://127.0.0.1:8080/webhooks/payments"})
 //	server := &http.Server{Handler: p.Handler()}
@@ -9,28 +9,26 @@
 //	answer, err := client.Charge(ctx, key, provider.Charge{Order: "812", Account: "ann", Card: "visa", Cents: 9000})
 //	refund, err := client.Refund(ctx, "undo:"+key, key)
 //
-// Its accounts are in tables of its own, in the schema payment_provider: it outlives the program that it is a part of.
+// The provider stores its records in the schema payment_provider, so they survive a restart of the program.
 //
 // # Guarantees
 //
-//   - A charge is known by the key under which it was asked for. The same key again gets the same answer, and takes nothing.
-//   - Whoever refunds a charge that is not known has seen to it that it never will be: it is refused when it comes later.
-//   - A charge is refunded once, however many refunds are asked for.
-//   - That money was taken is told by a webhook, until it is acknowledged: at least once, and not in order.
+//   - A charge is identified by its idempotency key. Repeating the key gives the same outcome and takes no more money.
+//   - If a refund arrives before its charge, the charge is refused with [ErrVoid].
+//   - A charge is refunded at most once, however many refunds are requested.
+//   - A webhook reports that money was taken. Webhooks are retried until acknowledged, so they arrive at least once,
+//     in any order.
 //
-// # What it does to whom
+// # Simulated faults
 //
-// What becomes of a charge is said by the card, as with the test cards of real providers, and the rest by chance: by a hash
-// of the order and [Config].Seed, so that it is the same in every run.
+// The card selects the outcome, like the test cards of real providers:
 //
-//	card "declined"    it is declined
-//	card "silent"      nobody answers; half of the time the money was taken all the same, and the webhook comes after the refund
-//	any other          it is taken, but one in ten is told to come back, under another key, at first; some webhooks come twice,
-//	                   late, or before the answer, and a few answers never come, although the money was taken
+//   - [CardDeclined] is declined.
+//   - [CardSilent] always times out. For half of the orders the money is taken anyway, and the webhook is sent only
+//     after the refund.
+//   - Any other card is charged. For one order in ten the provider is busy at first, and the charge must be retried
+//     with a new key. Some webhooks arrive twice, late or before the response. A few requests time out although the
+//     money was taken.
 //
-// # Errors
-//
-//	ErrVoid       the charge was refunded before it came
-//	*StatusError  any other answer that is none; with status 500 or above the result is unknown
-//	others        there was no answer: nobody knows what became of it; ask again under the same key, or refund
+// A hash of the order ID and Config.Seed selects the affected orders, so the faults are reproducible.
 package provider

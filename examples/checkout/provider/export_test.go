@@ -2,10 +2,10 @@ package provider
 
 import "context"
 
-// ChanceOf is what the provider makes of an order and a seed.
-var ChanceOf = chanceOf
+// Percentile lets tests pick an order that gets a particular script.
+var Percentile = percentile
 
-// Book books a charge without an answer.
+// Book stores a charge without an HTTP request, and returns its outcome.
 func Book(p *Provider, ctx context.Context, key string, c Charge) (string, error) {
 	b, err := p.charge(ctx, key, c)
 	return b.outcome, err

@@ -12,42 +12,42 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// KeyHeader is the header with the key of a request.
+// KeyHeader is the HTTP header that carries a request's idempotency key.
 const KeyHeader = "Idempotency-Key"
 
 const defaultGatewayTimeout = 10 * time.Second
 
-// Config of a [Provider]. The zero value works, but for the webhook.
+// Config configures a [Provider]. Only Webhook is required.
 type Config struct {
-	// Webhook is the URL to which is sent what was taken.
+	// Webhook is the URL that is notified when money is taken.
 	Webhook string
 	// Secret signs the webhooks; see [Verify].
 	Secret string
-	// Seed is what chance begins with.
+	// Seed determines which orders get simulated faults.
 	Seed int64
-	// GatewayTimeout is how long a charge whose answer is lost waits before it gets status 504. Default: 10 s.
+	// GatewayTimeout is how long a simulated timeout lasts before the response with status 504. Default: 10 s.
 	GatewayTimeout time.Duration
-	// Logger gets a line for each webhook that was not taken. Default: none.
+	// Logger receives a warning for each failed webhook delivery. Default: no logging.
 	Logger *slog.Logger
 }
 
-// Provider is the service. It is safe for concurrent use, but Run only once at a time.
+// Provider is the payment service. It is safe for concurrent use, but only one call of Run may be active.
 type Provider struct {
 	pool *pgxpool.Pool
 	cfg  Config
 	wake chan struct{}
 }
 
-// Open makes the tables that are missing. pool stays the caller's.
+// Open creates any missing tables and returns a Provider. The caller closes pool.
 func Open(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Provider, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	p := &Provider{pool: pool, cfg: cfg, wake: make(chan struct{}, 1)}
-	return p, p.install(ctx)
+	return p, p.createTables(ctx)
 }
 
-// Charge is what is to be taken from whom. Its names are those of the interface.
+// Charge is the body of a charge request.
 type Charge struct {
 	Order   string `json:"order"`
 	Account string `json:"account"`
@@ -55,101 +55,101 @@ type Charge struct {
 	Cents   int64  `json:"cents"`
 }
 
-// refundRequest names a charge by its key.
+// refundRequest is the body of a refund request. It identifies the charge by its idempotency key.
 type refundRequest struct {
 	Charge string `json:"charge"`
 }
 
-// Refund is what was given back: zero cents when nothing had been taken.
+// Refund is the response to a refund request. Cents is zero if the charge took no money.
 type Refund struct {
 	Charge string `json:"charge"`
 	Cents  int64  `json:"cents"`
 }
 
-// problem is the answer to a request that did not work.
-type problem struct {
+// errorBody is the response to a failed request.
+type errorBody struct {
 	Reason string `json:"reason"`
 }
 
-// Handler answers POST /charges and POST /refunds. A lost answer becomes status 504 after Config.GatewayTimeout.
+// Handler returns the handler for POST /charges and POST /refunds.
 func (p *Provider) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /charges", handle(p.answerCharge))
-	mux.HandleFunc("POST /refunds", handle(p.answerRefund))
+	mux.HandleFunc("POST /charges", handle(p.serveCharge))
+	mux.HandleFunc("POST /refunds", handle(p.serveRefund))
 	return mux
 }
 
-// handle reads a request, and writes what it is answered with.
-func handle[R any](answer func(ctx context.Context, key string, request R) (status int, body any, err error)) http.HandlerFunc {
+// handle returns a handler that decodes a JSON request, calls serve and encodes the response.
+func handle[R any](serve func(ctx context.Context, key string, request R) (status int, body any, err error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var request R
 		key := r.Header.Get(KeyHeader)
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16)).Decode(&request); err != nil || key == "" {
-			write(w, http.StatusBadRequest, problem{"send JSON, and a key in the header " + KeyHeader})
+			writeJSON(w, http.StatusBadRequest, errorBody{"send a JSON body and an idempotency key in the header " + KeyHeader})
 			return
 		}
-		status, body, err := answer(r.Context(), key, request)
+		status, body, err := serve(r.Context(), key, request)
 		if err != nil {
-			status, body = http.StatusInternalServerError, problem{"the provider's books are closed; ask again"}
+			status, body = http.StatusInternalServerError, errorBody{"database error; retry with the same key"}
 		}
-		write(w, status, body)
+		writeJSON(w, status, body)
 	}
 }
 
-func write(w http.ResponseWriter, status int, body any) {
+func writeJSON(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(body) // the client may have gone
+	_ = json.NewEncoder(w).Encode(body) // the client may have disconnected
 }
 
-func (p *Provider) answerCharge(ctx context.Context, key string, c Charge) (int, any, error) {
+func (p *Provider) serveCharge(ctx context.Context, key string, c Charge) (int, any, error) {
 	if c.Order == "" || c.Cents < 1 {
-		return http.StatusBadRequest, problem{"name the order, and at least one cent"}, nil
+		return http.StatusBadRequest, errorBody{"order must not be empty, and cents must be at least 1"}, nil
 	}
-	booked, err := p.charge(ctx, key, c)
+	result, err := p.charge(ctx, key, c)
 	switch {
-	case errors.Is(err, errOther):
-		return http.StatusUnprocessableEntity, problem{"the key is that of another request"}, nil
+	case errors.Is(err, errKeyReused):
+		return http.StatusUnprocessableEntity, errorBody{"the idempotency key was used for a different request"}, nil
 	case err != nil:
 		return 0, nil, err
 	}
-	if booked.first && booked.fresh && booked.outcome == taken {
-		p.deliver(ctx, booked.webhook) // once more by Run, if it is not taken
+	if result.beforeResponse && result.created && result.outcome == taken {
+		p.deliver(ctx, result.webhook) // Run retries a failed delivery
 	} else {
 		p.notify()
 	}
-	if booked.held && (booked.fresh || c.Card == CardSilent) && booked.outcome != void {
-		hold(ctx, cmp.Or(p.cfg.GatewayTimeout, defaultGatewayTimeout))
-		return http.StatusGatewayTimeout, problem{"the bank did not answer; ask again under the same key, or refund"}, nil
+	if result.timesOut && (result.created || c.Card == CardSilent) && result.outcome != void {
+		sleep(ctx, cmp.Or(p.cfg.GatewayTimeout, defaultGatewayTimeout))
+		return http.StatusGatewayTimeout, errorBody{"the bank did not answer; retry with the same key, or refund"}, nil
 	}
-	switch booked.outcome {
+	switch result.outcome {
 	case declined:
-		return http.StatusPaymentRequired, problem{"the card was declined"}, nil
+		return http.StatusPaymentRequired, errorBody{"the card was declined"}, nil
 	case busy:
-		return http.StatusServiceUnavailable, problem{"not tried: come back under another key"}, nil
+		return http.StatusServiceUnavailable, errorBody{"the charge was not attempted; retry with a new key"}, nil
 	case void:
-		return http.StatusConflict, problem{"refunded before it came"}, nil
+		return http.StatusConflict, errorBody{"the charge was refunded before it arrived"}, nil
 	}
 	return http.StatusAccepted, struct{}{}, nil
 }
 
-func hold(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
-	case <-ctx.Done(): // the client has gone
+	case <-ctx.Done(): // the client disconnected
 	case <-timer.C:
 	}
 }
 
-func (p *Provider) answerRefund(ctx context.Context, key string, r refundRequest) (int, any, error) {
+func (p *Provider) serveRefund(ctx context.Context, key string, r refundRequest) (int, any, error) {
 	if r.Charge == "" {
-		return http.StatusBadRequest, problem{"name the charge by its key"}, nil
+		return http.StatusBadRequest, errorBody{"charge must be the idempotency key of a charge"}, nil
 	}
 	refund, err := p.refund(ctx, key, r.Charge)
 	switch {
-	case errors.Is(err, errOther):
-		return http.StatusUnprocessableEntity, problem{"the key is that of another request"}, nil
+	case errors.Is(err, errKeyReused):
+		return http.StatusUnprocessableEntity, errorBody{"the idempotency key was used for a different request"}, nil
 	case err != nil:
 		return 0, nil, err
 	}
@@ -157,9 +157,10 @@ func (p *Provider) answerRefund(ctx context.Context, key string, r refundRequest
 	return http.StatusOK, refund, nil
 }
 
+// notify wakes Run to deliver the webhooks that are due.
 func (p *Provider) notify() {
 	select {
 	case p.wake <- struct{}{}:
-	default: // it will look anyway
+	default: // a wake-up is already pending
 	}
 }

@@ -19,26 +19,26 @@ import (
 
 const (
 	secret = "s3cret"
-	// patience is that of a client that is to get an answer.
-	patience = 30 * time.Second
+	// clientTimeout is long enough that every response arrives.
+	clientTimeout = 30 * time.Second
 )
 
-// world is a provider and a shop that notes its webhooks.
-type world struct {
+// fixture runs a provider, and a fake shop that records its webhooks.
+type fixture struct {
 	*provider.Provider
 	client *provider.Client
 	url    string
 
-	mu   sync.Mutex
-	seen map[string][]provider.Webhook // by charge
-	grew chan struct{}
-	away bool // the shop takes no webhook
+	mu          sync.Mutex
+	seen        map[string][]provider.Webhook // by charge
+	received    chan struct{}
+	unavailable bool // the shop answers webhooks with status 503
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &world{seen: map[string][]provider.Webhook{}, grew: make(chan struct{}, 1000)}
-	shop := httptest.NewServer(http.HandlerFunc(w.webhook))
+	w := &fixture{seen: map[string][]provider.Webhook{}, received: make(chan struct{}, 1000)}
+	shop := httptest.NewServer(http.HandlerFunc(w.receiveWebhook))
 	t.Cleanup(shop.Close)
 	var err error
 	w.Provider, err = provider.Open(t.Context(), postgrestest.Empty(t), provider.Config{Webhook: shop.URL, Secret: secret, Seed: 1})
@@ -47,7 +47,7 @@ func newWorld(t *testing.T) *world {
 	}
 	server := httptest.NewServer(w.Handler())
 	t.Cleanup(server.Close)
-	w.url, w.client = server.URL, provider.NewClient(server.URL, patience)
+	w.url, w.client = server.URL, provider.NewClient(server.URL, clientTimeout)
 	t.Cleanup(w.client.Close)
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -61,7 +61,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) webhook(rw http.ResponseWriter, r *http.Request) {
+func (w *fixture) receiveWebhook(rw http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	var hook provider.Webhook
 	if err != nil || !provider.Verify(secret, body, r.Header.Get(provider.SignatureHeader)) || json.Unmarshal(body, &hook) != nil {
@@ -70,52 +70,52 @@ func (w *world) webhook(rw http.ResponseWriter, r *http.Request) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.away {
+	if w.unavailable {
 		rw.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
 	w.seen[hook.Charge] = append(w.seen[hook.Charge], hook)
-	w.grew <- struct{}{}
+	w.received <- struct{}{}
 }
 
-// told waits for so many webhooks of a charge, and for the provider to have no more of any.
-func (w *world) told(t *testing.T, charge string, n int) {
+// waitForWebhooks waits until the provider has delivered all webhooks, and checks that n of them were for charge.
+func (w *fixture) waitForWebhooks(t *testing.T, charge string, n int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), clientTimeout)
 	defer cancel()
-	look := time.NewTicker(5 * time.Millisecond)
-	defer look.Stop()
+	tick := time.NewTicker(5 * time.Millisecond)
+	defer tick.Stop()
 	for {
 		left, err := w.Untold(ctx)
 		w.mu.Lock()
 		seen := w.seen[charge]
 		w.mu.Unlock()
 		if err != nil {
-			t.Fatalf("%d of %d webhooks came: %v", len(seen), n, err)
+			t.Fatalf("received %d of %d webhooks: %v", len(seen), n, err)
 		}
 		if left == 0 {
 			if len(seen) != n {
-				t.Fatalf("webhooks of %s: %+v, want %d", charge, seen, n)
+				t.Fatalf("charge %s: got webhooks %+v, want %d", charge, seen, n)
 			}
 			return
 		}
 		select {
-		case <-look.C:
-		case <-w.grew:
+		case <-tick.C:
+		case <-w.received:
 		}
 	}
 }
 
-// order is the first whose chance is between two numbers.
-func order(t *testing.T, from, to uint64) string {
+// orderWithPercentile returns an order ID whose percentile is in [from, to).
+func orderWithPercentile(t *testing.T, from, to uint64) string {
 	t.Helper()
 	for i := range 10_000 {
 		name := fmt.Sprint("order-", i)
-		if c := provider.ChanceOf(name, 1); c >= from && c < to {
+		if c := provider.Percentile(name, 1); c >= from && c < to {
 			return name
 		}
 	}
-	t.Fatal("no order has such luck")
+	t.Fatal("no order has a percentile in the range")
 	return ""
 }
 
@@ -123,8 +123,8 @@ func charge(order, card string) provider.Charge {
 	return provider.Charge{Order: order, Account: "ann", Card: card, Cents: 500}
 }
 
-// books checks what the provider holds, before and after refunds.
-func (w *world) books(t *testing.T, taken, refunded int64) {
+// checkTotals checks the total cents that the provider has taken and refunded.
+func (w *fixture) checkTotals(t *testing.T, taken, refunded int64) {
 	t.Helper()
 	bookings, err := w.Bookings(t.Context())
 	if err != nil {
@@ -135,36 +135,36 @@ func (w *world) books(t *testing.T, taken, refunded int64) {
 		refunded -= b.Refunded
 	}
 	if taken != 0 || refunded != 0 {
-		t.Errorf("the books are %d and %d cents short: %+v", taken, refunded, bookings)
+		t.Errorf("bookings lack %d cents taken and %d cents refunded: %+v", taken, refunded, bookings)
 	}
 }
 
 func TestChargedOncePerKey(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	name := order(t, 60, 100)
+	w := newFixture(t)
+	name := orderWithPercentile(t, 60, 100)
 	for range 3 {
 		if answer, err := w.client.Charge(t.Context(), "k1", charge(name, "visa")); answer != provider.Pending || err != nil {
-			t.Fatalf("%q, %v", answer, err)
+			t.Fatalf("got %q, %v; want pending", answer, err)
 		}
 	}
-	w.told(t, "k1", 1)
+	w.waitForWebhooks(t, "k1", 1)
 	if hook := w.seen["k1"][0]; hook.Order != name || hook.Cents != 500 || hook.Receipt == "" {
-		t.Errorf("the webhook says %+v", hook)
+		t.Errorf("got webhook %+v, want the order, 500 cents and a receipt", hook)
 	}
 	other := charge(name, "visa")
 	other.Cents++
 	var status *provider.StatusError
 	if _, err := w.client.Charge(t.Context(), "k1", other); !errors.As(err, &status) || status.Status != http.StatusUnprocessableEntity {
-		t.Errorf("another charge under the key: %v", err)
+		t.Errorf("key reused for another charge: got %v, want status 422", err)
 	}
-	w.books(t, 500, 0)
+	w.checkTotals(t, 500, 0)
 }
 
 func TestRefundedOncePerCharge(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	name := order(t, 60, 100)
+	w := newFixture(t)
+	name := orderWithPercentile(t, 60, 100)
 	for _, key := range []string{"k1", "k2"} {
 		if _, err := w.client.Charge(t.Context(), key, charge(name, "visa")); err != nil {
 			t.Fatal(err)
@@ -172,56 +172,56 @@ func TestRefundedOncePerCharge(t *testing.T) {
 	}
 	for _, key := range []string{"undo:k1", "undo:k1", "again"} {
 		if refund, err := w.client.Refund(t.Context(), key, "k1"); refund != (provider.Refund{Charge: "k1", Cents: 500}) || err != nil {
-			t.Errorf("%s: %+v, %v", key, refund, err)
+			t.Errorf("key %s: got %+v, %v; want 500 cents", key, refund, err)
 		}
 	}
 	var status *provider.StatusError
 	if _, err := w.client.Refund(t.Context(), "undo:k1", "k2"); !errors.As(err, &status) || status.Status != http.StatusUnprocessableEntity {
-		t.Errorf("another refund under the key: %v", err)
+		t.Errorf("key reused for another refund: got %v, want status 422", err)
 	}
-	w.books(t, 1000, 500)
+	w.checkTotals(t, 1000, 500)
 }
 
-// A refund that overtakes its charge.
+// A refund that arrives before its charge makes the charge void.
 func TestRefundOfAnUnknownCharge(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for range 2 {
 		if refund, err := w.client.Refund(t.Context(), "undo:k1", "k1"); refund != (provider.Refund{Charge: "k1"}) || err != nil {
-			t.Fatalf("%+v, %v", refund, err)
+			t.Fatalf("got %+v, %v; want a refund of 0 cents", refund, err)
 		}
 	}
 	for range 2 {
-		if _, err := w.client.Charge(t.Context(), "k1", charge(order(t, 60, 100), "visa")); !errors.Is(err, provider.ErrVoid) {
-			t.Errorf("the charge that comes later: %v", err)
+		if _, err := w.client.Charge(t.Context(), "k1", charge(orderWithPercentile(t, 60, 100), "visa")); !errors.Is(err, provider.ErrVoid) {
+			t.Errorf("charge after its refund: got %v, want ErrVoid", err)
 		}
 	}
-	w.told(t, "k1", 0)
-	w.books(t, 0, 0)
+	w.waitForWebhooks(t, "k1", 0)
+	w.checkTotals(t, 0, 0)
 }
 
 func TestDeclinedAndBusy(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	rush := charge(order(t, 0, 10), "visa")
+	w := newFixture(t)
+	busyCharge := charge(orderWithPercentile(t, 0, 10), "visa")
 	for range 2 {
 		if answer, err := w.client.Charge(t.Context(), "d", charge("x", provider.CardDeclined)); answer != provider.Declined || err != nil {
-			t.Errorf("a declined card: %q, %v", answer, err)
+			t.Errorf("declined card: got %q, %v; want declined", answer, err)
 		}
-		if answer, err := w.client.Charge(t.Context(), "b1", rush); answer != provider.Busy || err != nil {
-			t.Errorf("in a rush: %q, %v", answer, err)
+		if answer, err := w.client.Charge(t.Context(), "b1", busyCharge); answer != provider.Busy || err != nil {
+			t.Errorf("first charge: got %q, %v; want busy", answer, err)
 		}
 	}
-	if answer, err := w.client.Charge(t.Context(), "b2", rush); answer != provider.Pending || err != nil {
-		t.Errorf("under another key: %q, %v", answer, err)
+	if answer, err := w.client.Charge(t.Context(), "b2", busyCharge); answer != provider.Pending || err != nil {
+		t.Errorf("retry with a new key: got %q, %v; want pending", answer, err)
 	}
 	for _, key := range []string{"d", "b1"} {
 		if refund, err := w.client.Refund(t.Context(), "undo:"+key, key); refund.Cents != 0 || err != nil {
-			t.Errorf("the refund of %s: %+v, %v", key, refund, err)
+			t.Errorf("refund of %s: got %+v, %v; want 0 cents", key, refund, err)
 		}
 	}
-	w.told(t, "b2", 2) // as chance has it
-	w.books(t, 500, 0)
+	w.waitForWebhooks(t, "b2", 2) // the script for this percentile sends two copies
+	w.checkTotals(t, 500, 0)
 }
 
 func TestWebhooks(t *testing.T) {
@@ -232,140 +232,141 @@ func TestWebhooks(t *testing.T) {
 	}{"twice": {10, 25, 2}, "before the answer": {25, 40, 1}, "late": {40, 50, 1}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
-			if answer, err := w.client.Charge(t.Context(), "k1", charge(order(t, c.from, c.to), "visa")); answer != provider.Pending || err != nil {
-				t.Fatalf("%q, %v", answer, err)
+			w := newFixture(t)
+			if answer, err := w.client.Charge(t.Context(), "k1", charge(orderWithPercentile(t, c.from, c.to), "visa")); answer != provider.Pending || err != nil {
+				t.Fatalf("got %q, %v; want pending", answer, err)
 			}
-			if seen := len(w.grew); c.from == 25 && seen != 1 {
-				t.Errorf("%d webhooks came before the answer", seen)
+			if seen := len(w.received); c.from == 25 && seen != 1 {
+				t.Errorf("got %d webhooks before the response, want 1", seen)
 			}
-			w.told(t, "k1", c.copies)
+			w.waitForWebhooks(t, "k1", c.copies)
 		})
 	}
 }
 
-// A webhook comes again until it is taken.
-func TestWebhookNotTaken(t *testing.T) {
+// A webhook is sent again until the shop acknowledges it.
+func TestWebhookIsRetried(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.away = true
-	if _, err := w.client.Charge(t.Context(), "k1", charge(order(t, 25, 40), "visa")); err != nil {
+	w := newFixture(t)
+	w.unavailable = true
+	if _, err := w.client.Charge(t.Context(), "k1", charge(orderWithPercentile(t, 25, 40), "visa")); err != nil {
 		t.Fatal(err)
 	}
 	if left, err := w.Untold(t.Context()); left != 1 || err != nil {
-		t.Errorf("%d webhooks are left: %v", left, err)
+		t.Errorf("got %d pending webhooks, %v; want 1", left, err)
 	}
 	w.mu.Lock()
-	w.away = false
+	w.unavailable = false
 	w.mu.Unlock()
-	w.told(t, "k1", 1)
+	w.waitForWebhooks(t, "k1", 1)
 }
 
-// Who does not wait for long does not learn what became of the charge. Repeating tells, unless the card is silent for good.
+// A client that times out does not learn the outcome of its charge. A retry returns the outcome, unless the card is
+// silent.
 func TestNoAnswer(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	hasty := provider.NewClient(w.url, 50*time.Millisecond)
-	t.Cleanup(hasty.Close)
-	held := charge(order(t, 50, 52), "visa")
+	w := newFixture(t)
+	shortTimeoutClient := provider.NewClient(w.url, 50*time.Millisecond)
+	t.Cleanup(shortTimeoutClient.Close)
+	held := charge(orderWithPercentile(t, 50, 52), "visa")
 	var status *provider.StatusError
-	if _, err := hasty.Charge(t.Context(), "held", held); err == nil || errors.As(err, &status) {
-		t.Errorf("at first: %v", err)
+	if _, err := shortTimeoutClient.Charge(t.Context(), "held", held); err == nil || errors.As(err, &status) {
+		t.Errorf("first request: got %v, want a timeout", err)
 	}
-	// The first answer is held; a busy machine may not have begun with it.
+	// On a busy machine the first request may not have arrived. This one then gets the simulated timeout.
 	if answer, err := w.client.Charge(t.Context(), "held", held); answer != provider.Pending && err == nil {
-		t.Errorf("repeated: %q, %v", answer, err)
+		t.Errorf("retry: got %q, %v; want pending", answer, err)
 	}
-	w.told(t, "held", 1)
+	w.waitForWebhooks(t, "held", 1)
 
-	for i, silent := range []provider.Charge{charge(evenOrder(t, 0), provider.CardSilent), charge(evenOrder(t, 1), provider.CardSilent)} {
+	for i, silent := range []provider.Charge{charge(orderWithParity(t, 0), provider.CardSilent), charge(orderWithParity(t, 1), provider.CardSilent)} {
 		key := fmt.Sprint("silent", i)
-		// Until it is in the books for sure.
+		// Store the charge directly, because a request that times out may never arrive.
 		_, err := provider.Book(w.Provider, t.Context(), key, silent)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if _, err := hasty.Charge(t.Context(), key, silent); err == nil || errors.As(err, &status) {
-				t.Errorf("a silent card: %v", err)
+			if _, err := shortTimeoutClient.Charge(t.Context(), key, silent); err == nil || errors.As(err, &status) {
+				t.Errorf("silent card: got %v, want a timeout", err)
 			}
 		}
-		w.told(t, key, 0)
+		w.waitForWebhooks(t, key, 0)
 		refund, err := w.client.Refund(t.Context(), "undo:"+key, key)
 		if want := int64(500 * i); refund.Cents != want || err != nil {
-			t.Errorf("the refund of %s: %+v, %v; want %d cents", key, refund, err, want)
+			t.Errorf("refund of %s: got %+v, %v; want %d cents", key, refund, err, want)
 		}
-		w.told(t, key, i) // what was taken is told now
+		w.waitForWebhooks(t, key, i) // the refund releases the webhook if money was taken
 	}
-	w.books(t, 1000, 500)
+	w.checkTotals(t, 1000, 500)
 }
 
-// evenOrder is an order whose chance is even, or odd.
-func evenOrder(t *testing.T, rest uint64) string {
+// orderWithParity returns an order ID whose percentile is even (0) or odd (1).
+func orderWithParity(t *testing.T, parity uint64) string {
 	t.Helper()
 	for i := range 1000 {
-		if name := fmt.Sprint("silent-", i); provider.ChanceOf(name, 1)%2 == rest {
+		if name := fmt.Sprint("silent-", i); provider.Percentile(name, 1)%2 == parity {
 			return name
 		}
 	}
-	t.Fatal("no order has such luck")
+	t.Fatal("no order has a percentile with that parity")
 	return ""
 }
 
-// Charges and refunds of one key at the same time: what is taken is given back, or nothing is ever taken.
-func TestChargeAndRefundAtOnce(t *testing.T) {
+// When a charge races with its refund, either the money is refunded or it is never taken.
+func TestConcurrentChargeAndRefund(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	name := order(t, 60, 100)
-	var all sync.WaitGroup
+	w := newFixture(t)
+	name := orderWithPercentile(t, 60, 100)
+	var wg sync.WaitGroup
 	for i := range 20 {
 		key := fmt.Sprint("k", i)
-		all.Go(func() {
+		wg.Go(func() {
 			if _, err := w.client.Charge(t.Context(), key, charge(name, "visa")); err != nil && !errors.Is(err, provider.ErrVoid) {
 				t.Error(err)
 			}
 		})
-		all.Go(func() {
+		wg.Go(func() {
 			if _, err := w.client.Refund(t.Context(), "undo:"+key, key); err != nil {
 				t.Error(err)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	bookings, err := w.Bookings(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, b := range bookings {
 		if b.Cents != b.Refunded {
-			t.Errorf("%+v was not given back", b)
+			t.Errorf("%+v was not refunded", b)
 		}
 	}
-	t.Logf("%d of 20 charges came first", len(bookings))
+	t.Logf("%d of 20 charges arrived before their refund", len(bookings))
 }
 
 func TestRequestsAreChecked(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	var status *provider.StatusError
 	for name, err := range map[string]error{
-		"no key":    second(w.client.Charge(t.Context(), "", charge("x", "visa"))),
-		"no order":  second(w.client.Charge(t.Context(), "k", charge("", "visa"))),
-		"no charge": second(w.client.Refund(t.Context(), "k", "")),
+		"no key":    errorOf(w.client.Charge(t.Context(), "", charge("x", "visa"))),
+		"no order":  errorOf(w.client.Charge(t.Context(), "k", charge("", "visa"))),
+		"no charge": errorOf(w.client.Refund(t.Context(), "k", "")),
 	} {
 		if !errors.As(err, &status) || status.Status != http.StatusBadRequest || status.Reason == "" {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want status 400 with a reason", name, err)
 		}
 	}
 }
 
-func second[T any](_ T, err error) error { return err }
+func errorOf[T any](_ T, err error) error { return err }
 
 func TestSignature(t *testing.T) {
 	t.Parallel()
 	body := []byte(`{"charge":"k1"}`)
 	if s := provider.Sign(secret, body); !provider.Verify(secret, body, s) || provider.Verify("other", body, s) || provider.Verify(secret, body[1:], s) {
-		t.Errorf("the signature %s proves nothing", s)
+		t.Errorf("signature %s must verify with its own secret and body, and with no others", s)
 	}
 }

@@ -6,60 +6,60 @@ import (
 	"time"
 )
 
-// Cards with which a charge does not simply work.
+// The test cards that make a charge fail.
 const (
 	CardDeclined = "declined"
 	CardSilent   = "silent"
 )
 
-// script is what happens to the charge of an order.
+// script describes how the provider treats a charge.
 type script struct {
-	outcome string
-	held    bool // the answer never comes, for the key's first request, or, of a silent card, for any
-	// Of the webhook:
-	copies int
-	first  bool          // it comes before the answer
-	late   time.Duration // how long it takes
+	outcome  string
+	timesOut bool // the first request for the key gets status 504; with a silent card, every request does
+
+	copies         int           // number of times the webhook is delivered
+	beforeResponse bool          // the webhook is delivered before the HTTP response
+	delay          time.Duration // time until Run delivers the webhook
 }
 
 // The outcomes of charges.
 const (
 	taken    = "taken"
 	declined = "declined"
-	busy     = "busy" // not tried; may be tried again under another key
+	busy     = "busy" // not attempted; a charge with a new key may succeed
 	lost     = "lost" // the card is silent, and nothing was taken
-	void     = "void" // refunded before it came
+	void     = "void" // the refund arrived before the charge
 )
 
-// scriptFor decides by the card, and for the rest by a hash of the order and a seed. again: it is not the first charge of
-// the order.
-func scriptFor(c Charge, seed int64, again bool) script {
-	chance := chanceOf(c.Order, seed)
+// scriptFor chooses a script by the card and by the order's percentile. isRetry is true if the order has an earlier
+// charge.
+func scriptFor(c Charge, seed int64, isRetry bool) script {
+	roll := percentile(c.Order, seed)
 	switch {
 	case c.Card == CardDeclined:
 		return script{outcome: declined}
-	case c.Card == CardSilent && chance%2 == 0:
-		return script{outcome: lost, held: true}
+	case c.Card == CardSilent && roll%2 == 0:
+		return script{outcome: lost, timesOut: true}
 	case c.Card == CardSilent:
-		return script{outcome: taken, held: true} // the webhook comes after the refund
-	case chance < 10 && !again:
+		return script{outcome: taken, timesOut: true} // the webhook comes after the refund
+	case roll < 10 && !isRetry:
 		return script{outcome: busy}
-	case chance < 25:
+	case roll < 25:
 		return script{outcome: taken, copies: 2}
-	case chance < 40:
-		return script{outcome: taken, copies: 1, first: true, late: time.Second} // by Run only if it is not taken
-	case chance < 50:
-		return script{outcome: taken, copies: 1, late: 300 * time.Millisecond}
-	case chance < 52:
-		return script{outcome: taken, copies: 1, held: true}
+	case roll < 40:
+		return script{outcome: taken, copies: 1, beforeResponse: true, delay: time.Second} // the delay keeps Run from sending it too
+	case roll < 50:
+		return script{outcome: taken, copies: 1, delay: 300 * time.Millisecond}
+	case roll < 52:
+		return script{outcome: taken, copies: 1, timesOut: true}
 	}
 	return script{outcome: taken, copies: 1}
 }
 
-// chanceOf is from 0 to 99.
-func chanceOf(order string, seed int64) uint64 {
+// percentile hashes an order ID and a seed to a number from 0 to 99.
+func percentile(order string, seed int64) uint64 {
 	h := fnv.New64a()
-	_ = binary.Write(h, binary.BigEndian, seed) // a hash takes everything
+	_ = binary.Write(h, binary.BigEndian, seed) // writing to a hash cannot fail
 	_, _ = h.Write([]byte(order))
 	sum := h.Sum64()
 	return (sum ^ sum>>32) % 100

@@ -19,19 +19,16 @@ import (
 const SignatureHeader = "Webhook-Signature"
 
 const (
-	// lookEvery is how often is looked for webhooks that are due.
-	lookEvery = 100 * time.Millisecond
-	// atOnce is how many are sent at the same time.
-	atOnce = 16
-	// webhookPatience is how long the receiver may take.
-	webhookPatience = 10 * time.Second
+	pollInterval          = 100 * time.Millisecond // between queries for due webhooks
+	maxConcurrentWebhooks = 16
+	webhookTimeout        = 10 * time.Second // for one delivery
 )
 
-// Webhook tells that money was taken.
+// Webhook is the body of a notification that money was taken.
 type Webhook struct {
-	// ID is that of the webhook; copies have the same.
+	// ID identifies the webhook. Duplicates have the same ID.
 	ID int64 `json:"id"`
-	// Charge is the key under which the charge was asked for.
+	// Charge is the idempotency key of the charge.
 	Charge  string `json:"charge"`
 	Order   string `json:"order"`
 	Receipt string `json:"receipt"`
@@ -45,22 +42,22 @@ func Sign(secret string, body []byte) string {
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-// Verify reports whether a webhook is from whoever knows the secret.
+// Verify reports whether signature is the signature of body under secret.
 func Verify(secret string, body []byte, signature string) bool {
 	return hmac.Equal([]byte(Sign(secret, body)), []byte(signature))
 }
 
-// Run sends webhooks until ctx ends; then it returns nil. Its only other errors are those of the database.
+// Run delivers webhooks until ctx ends, and then returns nil. It returns an error only if a database query fails.
 func (p *Provider) Run(ctx context.Context) error {
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
 	for {
 		if err := p.deliverDue(ctx); err != nil && ctx.Err() == nil {
 			return fmt.Errorf("provider: webhooks: %w", err)
 		}
 		select {
 		case <-p.wake:
-		case <-look.C:
+		case <-tick.C:
 		case <-ctx.Done():
 			return nil
 		}
@@ -79,31 +76,31 @@ func (p *Provider) deliverDue(ctx context.Context) error {
 			return err
 		}
 		var g errgroup.Group
-		g.SetLimit(atOnce)
+		g.SetLimit(maxConcurrentWebhooks)
 		for _, webhook := range due {
 			g.Go(func() error { p.deliver(ctx, webhook); return nil })
 		}
-		_ = g.Wait() // what was not taken is due again
+		_ = g.Wait() // deliver reschedules its own failures
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
 }
 
-// deliver sends a webhook once, and notes whether it was taken.
+// deliver sends a webhook once and records the result. A failed delivery is rescheduled with exponential backoff.
 func (p *Provider) deliver(ctx context.Context, webhook int64) {
 	err := p.send(ctx, webhook)
 	if ctx.Err() != nil {
-		return // it is due again
+		return // the webhook stays due
 	}
-	note := "UPDATE payment_provider.webhooks SET copies = copies - 1, tries = 0 WHERE webhook = $1 AND copies > 0"
+	update := "UPDATE payment_provider.webhooks SET copies = copies - 1, tries = 0 WHERE webhook = $1 AND copies > 0"
 	if err != nil {
-		p.cfg.Logger.Warn("webhook not taken", "webhook", webhook, "error", err)
-		note = `UPDATE payment_provider.webhooks SET tries = tries + 1, due_at = clock_timestamp() + least(power(2, tries) * interval '50 ms', interval '5 s')
+		p.cfg.Logger.Warn("webhook delivery failed; it will be retried", "webhook", webhook, "error", err)
+		update = `UPDATE payment_provider.webhooks SET tries = tries + 1, due_at = clock_timestamp() + least(power(2, tries) * interval '50 ms', interval '5 s')
 			WHERE webhook = $1`
 	}
-	if _, err := p.pool.Exec(ctx, note, webhook); err != nil {
-		p.cfg.Logger.Warn("webhook not noted", "webhook", webhook, "error", err) // it is sent again
+	if _, err := p.pool.Exec(ctx, update, webhook); err != nil {
+		p.cfg.Logger.Warn("recording a webhook delivery failed; it will be sent again", "webhook", webhook, "error", err)
 	}
 }
 
@@ -118,7 +115,7 @@ func (p *Provider) send(ctx context.Context, webhook int64) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, webhookPatience)
+	ctx, cancel := context.WithTimeout(ctx, webhookTimeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, p.cfg.Webhook, bytes.NewReader(body))
 	if err != nil {
@@ -126,18 +123,18 @@ func (p *Provider) send(ctx context.Context, webhook int64) error {
 	}
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set(SignatureHeader, Sign(p.cfg.Secret, body))
-	answer, err := http.DefaultClient.Do(r)
+	response, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode/100 != 2 {
-		return fmt.Errorf("it was answered with %d", answer.StatusCode)
+	defer response.Body.Close()
+	if response.StatusCode/100 != 2 {
+		return fmt.Errorf("the receiver returned status %d", response.StatusCode)
 	}
 	return nil
 }
 
-// Untold is how many webhooks are still to be sent.
+// Untold returns the number of webhooks that are still to be delivered.
 func (p *Provider) Untold(ctx context.Context) (n int, err error) {
 	err = p.pool.QueryRow(ctx, "SELECT count(*) FROM payment_provider.webhooks WHERE copies > 0").Scan(&n)
 	return n, err

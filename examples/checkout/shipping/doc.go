@@ -1,14 +1,8 @@
-// Package shipping is the parcel of an order: a carrier takes it, or does not.
+// Package shipping is the aggregate for an order's parcel, which a carrier accepts or refuses.
 //
-//	shipments := aggregate.NewRepository(store, shipping.Type)
+//	shipments := daybook.Aggregate(app, shipping.Type)
 //	_, err := shipments.Handle(ctx, "812", shipping.HandOver{Order: "812", SKU: "kettle", Quantity: 2, Country: "DE"}.Decide)
 //
-// # Guarantees
-//
-//   - A parcel is handed over at most once.
-//   - That no carrier goes to a country is the event [Refused], an answer and no error.
-//
-// # Errors
-//
-//	ErrHandedOver    the parcel is on its way already
+// A parcel is handed over at most once. If no carrier serves the country, the command succeeds with a [Refused] event,
+// to which the saga reacts.
 package shipping

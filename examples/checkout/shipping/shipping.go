@@ -9,45 +9,45 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// ErrHandedOver is the rule of a parcel.
+// ErrHandedOver refuses a second hand-over of a parcel.
 var ErrHandedOver = errors.New("shipping: handed over already")
 
-// NoCarrier is a country that no carrier goes to.
+// NoCarrier is the code of a country that no carrier serves.
 const NoCarrier = "AQ"
 
-// Event is what can happen to a parcel.
+// Event is a fact about a parcel.
 //
 //sumtype:decl
 type Event interface{ shippingEvent() }
 
-// HandedOver: the carrier has the parcel.
+// HandedOver records that the carrier has the parcel.
 type HandedOver struct {
 	Order, SKU string
 	Quantity   int64
 	Country    string
 }
 
-// Refused: no carrier takes it.
+// Refused records that no carrier accepts the parcel.
 type Refused struct{ Order, Reason string }
 
 func (HandedOver) shippingEvent() {}
 func (Refused) shippingEvent()    {}
 
-// Events are the events of a parcel and the names under which they are stored.
+// Events maps the parcel's event types to their stored names.
 var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[HandedOver]("shipping.handed-over"),
 	eventstore.TypeOf[Refused]("shipping.refused"))
 
-// Type is the kind of aggregate; a parcel's id is the number of its order.
+// Type defines the parcel aggregate. A parcel has the ID of its order.
 var Type = aggregate.Define("shipping", Parcel.Evolve, Events, aggregate.Refuses("handed-over", ErrHandedOver))
 
-// Parcel is the state that decisions are made on.
+// Parcel is the state that commands decide on.
 type Parcel struct {
-	HandedOver *HandedOver // nil until it is
+	HandedOver *HandedOver // nil before the hand-over
 	Refusals   int
 }
 
-// Evolve folds an event into the state.
+// Evolve applies one event to the state.
 func (p Parcel) Evolve(e Event) Parcel {
 	switch e := e.(type) {
 	case HandedOver:
@@ -61,10 +61,10 @@ func (p Parcel) Evolve(e Event) Parcel {
 // HandOver gives a parcel to the carrier.
 type HandOver HandedOver
 
-// HandOverType is the name under which the command is sent.
+// HandOverType is the command type, with its name on the bus.
 var HandOverType = bus.TypeOf[HandOver]("shipping.hand-over")
 
-// Decide hands the parcel over, or says that no carrier takes it.
+// Decide returns a HandedOver event, or a Refused event if no carrier serves the country.
 func (c HandOver) Decide(p Parcel) ([]Event, error) {
 	switch {
 	case p.HandedOver != nil:

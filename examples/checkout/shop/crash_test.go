@@ -27,31 +27,31 @@ import (
 )
 
 const (
-	// number is an order whose webhook the provider sends twice.
-	number = "1-0002"
-	shelf  = 5 // items of each kind
-	// settles bounds how long the books may take to agree when the saga has ended: webhooks may still be under way.
-	settles = 20 * time.Second
+	// orderID is an order whose webhook the provider sends twice.
+	orderID      = "1-0002"
+	initialStock = 5 // items of each kind
+	// settleTimeout bounds the wait for a clean audit after the saga has finished. Webhooks may still be pending then.
+	settleTimeout = 20 * time.Second
 )
 
-// town has a shop and a payment provider for each world of a crash test.
-type town struct {
+// crashFixture runs a shop and a payment provider for each sagatest.World of a crash test.
+type crashFixture struct {
 	t *testing.T
 
 	mu    sync.Mutex
-	shops map[*pgxpool.Pool]*open
+	shops map[*pgxpool.Pool]*runningShop
 }
 
-// open is a shop that is open.
-type open struct {
+// runningShop is a shop with its provider and their HTTP servers.
+type runningShop struct {
 	*shop.Shop
 	provider *provider.Provider
 	close    func()
 }
 
-func newTown(t *testing.T) *town {
-	c := &town{t: t, shops: map[*pgxpool.Pool]*open{}}
-	t.Cleanup(func() { // those of runs that failed
+func newCrashFixture(t *testing.T) *crashFixture {
+	c := &crashFixture{t: t, shops: map[*pgxpool.Pool]*runningShop{}}
+	t.Cleanup(func() { // check has already closed the shops of successful runs
 		for _, o := range c.shops {
 			o.close()
 		}
@@ -59,14 +59,14 @@ func newTown(t *testing.T) *town {
 	return c
 }
 
-// in is the shop of a world; its processes, and those that come after them, have one provider.
-func (c *town) in(w sagatest.World) *open {
+// shopFor returns the shop of w, and starts it on first use. The shop and its provider survive simulated crashes.
+func (c *crashFixture) shopFor(w sagatest.World) *runningShop {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if o := c.shops[w.Pool]; o != nil {
 		return o
 	}
-	o := &open{}
+	o := &runningShop{}
 	hooks := httptest.NewServer(nil)
 	ctx, stop := context.WithCancel(context.Background())
 	var err error
@@ -74,8 +74,8 @@ func (c *town) in(w sagatest.World) *open {
 	if err != nil {
 		c.t.Error(err)
 	}
-	counter := httptest.NewServer(o.provider.Handler())
-	client := provider.NewClient(counter.URL, 10*time.Second)
+	providerServer := httptest.NewServer(o.provider.Handler())
+	client := provider.NewClient(providerServer.URL, 10*time.Second)
 	o.Shop = shop.New(w.Store, w.Store.Snapshots(), client)
 	hooks.Config.Handler = o.afterRequest(o.Webhooks(secret))
 	var running sync.WaitGroup
@@ -87,7 +87,7 @@ func (c *town) in(w sagatest.World) *open {
 	o.close = sync.OnceFunc(func() {
 		stop()
 		running.Wait()
-		counter.Close()
+		providerServer.Close()
 		hooks.Close()
 		client.Close()
 	})
@@ -95,11 +95,12 @@ func (c *town) in(w sagatest.World) *open {
 	return o
 }
 
-// afterRequest refuses webhooks until the payment's request is stored; the provider sends them again. A webhook that overtakes
-// the request lets the saga refund first, and a repeated take then stores no request: correct, but not the same in every run.
-func (o *open) afterRequest(next http.Handler) http.Handler {
+// afterRequest rejects webhooks until the Requested event is stored; the provider retries them. Otherwise a webhook
+// could let the saga refund first, and a repeated Take would store no Requested event. That is correct, but the test
+// needs the same events in every run.
+func (o *runningShop) afterRequest(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if p, err := o.Payments.Load(r.Context(), number); err != nil || !p.Exists() {
+		if p, err := o.Payments.Load(r.Context(), orderID); err != nil || !p.Exists() {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}
@@ -107,33 +108,32 @@ func (o *open) afterRequest(next http.Handler) http.Handler {
 	})
 }
 
-func (c *town) bus(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
-	return c.in(w).Bus(slog.New(slog.DiscardHandler), middleware...)
+func (c *crashFixture) bus(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
+	return c.shopFor(w).Bus(slog.New(slog.DiscardHandler), middleware...)
 }
 
-// places lets an order be placed, with stock on the shelf.
-func (c *town) places(p order.Place) func(context.Context, sagatest.World) error {
+// placeOrder returns a function that adds stock and places the order.
+func (c *crashFixture) placeOrder(p order.Place) func(context.Context, sagatest.World) error {
 	return func(ctx context.Context, w sagatest.World) error {
-		o := c.in(w)
-		if _, err := o.Items.Handle(ctx, p.SKU, stock.Receive{Quantity: shelf}.Decide); err != nil {
+		o := c.shopFor(w)
+		if _, err := o.Items.Handle(ctx, p.SKU, stock.Receive{Quantity: initialStock}.Decide); err != nil {
 			return err
 		}
-		_, err := o.Orders.Handle(ctx, number, p.Decide)
+		_, err := o.Orders.Handle(ctx, orderID, p.Decide)
 		return err
 	}
 }
 
-// check waits for the last webhook, and then until stock and money add up: what is confirmed is paid and taken out, of what
-// is cancelled nothing is left.
-func (c *town) check(ctx context.Context, w sagatest.World, ended sagatest.State) error {
-	o := c.in(w)
+// check waits until all webhooks are delivered and the audit passes. On timeout it returns the last faults.
+func (c *crashFixture) check(ctx context.Context, w sagatest.World, ended sagatest.State) error {
+	o := c.shopFor(w)
 	defer o.close()
-	ctx, cancel := context.WithTimeout(ctx, settles)
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
 	for last := ""; ; {
-		fault, err := o.fault(ctx, w, ended)
+		fault, err := o.describeFaults(ctx, w, ended)
 		switch {
 		case err != nil && ctx.Err() != nil && last != "":
 			return errors.New(last)
@@ -142,18 +142,18 @@ func (c *town) check(ctx context.Context, w sagatest.World, ended sagatest.State
 		}
 		last = fault
 		select {
-		case <-look.C:
+		case <-tick.C:
 		case <-ctx.Done():
 			return errors.New(fault)
 		}
 	}
 }
 
-// fault is what does not add up, or is under way.
-func (o *open) fault(ctx context.Context, w sagatest.World, ended sagatest.State) (string, error) {
-	untold, err := o.provider.Untold(ctx)
-	if err != nil || untold > 0 {
-		return fmt.Sprintf("%d webhooks are still to be sent", untold), err
+// describeFaults describes the pending webhooks or the audit's faults. It returns "" if there are none.
+func (o *runningShop) describeFaults(ctx context.Context, w sagatest.World, ended sagatest.State) (string, error) {
+	pending, err := o.provider.Untold(ctx)
+	if err != nil || pending > 0 {
+		return fmt.Sprintf("%d webhooks are still to be sent", pending), err
 	}
 	bookings, err := o.provider.Bookings(ctx)
 	if err != nil {
@@ -164,23 +164,23 @@ func (o *open) fault(ctx context.Context, w sagatest.World, ended sagatest.State
 		return "", err
 	}
 	if ended == "completed" {
-		if err := takeOut(books); err != nil {
+		if err := applyTakeOut(books); err != nil {
 			return err.Error(), nil
 		}
 	}
 	faults := books.Faults(bookings)
 	want := map[sagatest.State]order.Status{"completed": order.StatusConfirmed, "compensated": order.StatusCancelled}[ended]
-	if got := books.Orders[number].Status; got != want {
-		faults = append(faults, fmt.Sprintf("the order is %s, and the saga %s", got, ended))
+	if got := books.Orders[orderID].Status; got != want {
+		faults = append(faults, fmt.Sprintf("the order is %s, but the saga is %s", got, ended))
 	}
 	return strings.Join(faults, "\n"), nil
 }
 
-// takeOut enters in the books what a reactor would do beside the saga, which does not run here.
-func takeOut(books *audit.Books) error {
+// applyTakeOut updates the books as the TakeOut reactor would. The crash test does not run that reactor.
+func applyTakeOut(books *audit.Books) error {
 	item := books.Items["cup"]
-	books.Sent[number] += item.Reserved[number]
-	events, err := stock.TakeOut{SKU: "cup", Order: number}.Decide(item)
+	books.Sent[orderID] += item.Reserved[orderID]
+	events, err := stock.TakeOut{SKU: "cup", Order: orderID}.Decide(item)
 	for _, e := range events {
 		item = item.Evolve(e)
 	}
@@ -188,7 +188,7 @@ func takeOut(books *audit.Books) error {
 	return err
 }
 
-// Whatever happens while an order is brought to its end, it is the same end, and every item and cent is accounted for.
+// An order has the same outcome wherever a crash occurs, and stock and money balance afterwards.
 func TestCrashEverywhere(t *testing.T) {
 	testscale.Long(t)
 	happy := order.Place{Account: "ann", SKU: "cup", Quantity: 2, Cents: 1790, Card: "visa", Country: "DE"}
@@ -197,17 +197,17 @@ func TestCrashEverywhere(t *testing.T) {
 		change(&p)
 		return p
 	}
-	// That one does most, and undoes all of it.
+	// An order without a carrier runs the most steps and compensates all of them.
 	orders := map[string]order.Place{"no carrier": with(func(p *order.Place) { p.Country = shipping.NoCarrier })}
 	if testscale.Factor() >= 1 {
 		orders["confirmed"] = happy
 		orders["declined"] = with(func(p *order.Place) { p.Card = provider.CardDeclined })
-		orders["out of stock"] = with(func(p *order.Place) { p.Quantity = shelf + 1 })
+		orders["out of stock"] = with(func(p *order.Place) { p.Quantity = initialStock + 1 })
 	}
 	for name, p := range orders {
 		t.Run(name, func(t *testing.T) {
-			c := newTown(t)
-			sagatest.CrashEverywhere(t, checkout.Definition, sagatest.Crashes{Bus: c.bus, Start: c.places(p), Check: c.check})
+			c := newCrashFixture(t)
+			sagatest.CrashEverywhere(t, checkout.Definition, sagatest.Crashes{Bus: c.bus, Start: c.placeOrder(p), Check: c.check})
 		})
 	}
 }

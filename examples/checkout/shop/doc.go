@@ -1,22 +1,16 @@
-// Package shop carries out the commands of a checkout: most by letting an aggregate decide, those about money by asking the
-// payment provider first. It also receives the provider's webhooks.
+// Package shop handles the commands of the checkout saga and receives the payment provider's webhooks. Most commands
+// go directly to an aggregate. The payment commands call the provider first.
 //
-//	s := shop.Register(app, provider.NewClient(url, time.Second))
+//	s := shop.Register(app, provider.NewClient(url, 30*time.Second))
 //	http.Handle("POST "+shop.WebhookPath, s.Webhooks(secret))
 //
 // # Guarantees
 //
-//   - A command takes effect once, however often it is carried out. What it asks the provider for is asked under its own id;
-//     what undoes it asks under "undo:" and the id that it undoes. So several undos of one payment are one refund.
-//   - A webhook takes effect once. What it brings about says by its causation id which command asked for the charge, so the
-//     saga knows to which of several attempts it is the answer.
+//   - A command takes effect once, even if it is executed again. A charge uses the command's ID as its idempotency key.
+//     A refund uses "undo:" followed by that ID, so repeated compensations make one refund.
+//   - A webhook takes effect once. Its event has the charging command's ID as its causation ID, so the saga can match
+//     the event to the right attempt.
 //
-// # Caveats
-//
-// That the provider did not answer is a failure that may pass: the dispatcher asks again under the same id, and gives up
-// after a few times. Then nobody knows what became of the money, and it is for the saga to undo.
-//
-// # Errors
-//
-// Those of the aggregates, and of package provider.
+// A provider timeout is a transient error. The dispatcher retries the command with the same ID a few times, and then
+// gives up. The outcome of the charge is then unknown, so the saga refunds it.
 package shop

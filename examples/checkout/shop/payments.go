@@ -16,28 +16,29 @@ import (
 
 // region payments
 
-// take asks the provider for money, and notes the answer. It may run more than once: the provider knows the key.
+// take charges the card and records the provider's answer. It may run more than once, so the command's ID is the
+// idempotency key.
 func (s *Shop) take(ctx context.Context, c payment.Take) (bus.Reply, error) {
-	command, _ := bus.CommandFrom(ctx) // it is there in every handler
+	command, _ := bus.CommandFrom(ctx) // always set in a handler
 	charge := command.ID.String()
 	answer, err := s.provider.Charge(ctx, charge, provider.Charge{Order: c.Order, Account: c.Account, Card: c.Card, Cents: c.Cents})
 	switch {
 	case errors.Is(err, provider.ErrVoid):
-		return s.note(ctx, c.Order, payment.Abandon{}.Decide)
-	case err != nil: // nobody knows whether anything was taken
+		return s.record(ctx, c.Order, payment.Abandon{}.Decide)
+	case err != nil: // the outcome of the charge is unknown
 		return bus.Reply{}, aggregate.Transient(err)
 	}
 	switch answer {
 	case provider.Declined:
-		return s.note(ctx, c.Order, payment.Decline{Charge: charge, Reason: "the card was declined"}.Decide)
+		return s.record(ctx, c.Order, payment.Decline{Charge: charge, Reason: "the card was declined"}.Decide)
 	case provider.Busy:
-		return s.note(ctx, c.Order, payment.Postpone{Charge: charge, Reason: "the provider is busy"}.Decide)
+		return s.record(ctx, c.Order, payment.Postpone{Charge: charge, Reason: "the provider is busy"}.Decide)
 	}
-	return s.note(ctx, c.Order, payment.Request{Charge: charge, Cents: c.Cents}.Decide)
+	return s.record(ctx, c.Order, payment.Request{Charge: charge, Cents: c.Cents}.Decide)
 }
 
-// refund gives back what the command took that this one undoes. Nothing may have been taken, or nothing yet: the provider
-// sees to it that it never is.
+// refund refunds the charge of the command that it compensates. If that charge has not reached the provider yet, the
+// provider refuses it later.
 func (s *Shop) refund(ctx context.Context, c payment.Refund) (bus.Reply, error) {
 	command, _ := bus.CommandFrom(ctx)
 	charge := command.Undoes.String()
@@ -45,29 +46,30 @@ func (s *Shop) refund(ctx context.Context, c payment.Refund) (bus.Reply, error) 
 	if err != nil {
 		return bus.Reply{}, aggregate.Transient(err)
 	}
-	return s.note(ctx, c.Order, payment.GiveBack{Charge: charge, Cents: refund.Cents}.Decide)
+	return s.record(ctx, c.Order, payment.GiveBack{Charge: charge, Cents: refund.Cents}.Decide)
 }
 
 // endregion
 
-func (s *Shop) note(ctx context.Context, order string, decide func(payment.Payment) ([]payment.Event, error)) (bus.Reply, error) {
+// record executes a decision on the payment of an order.
+func (s *Shop) record(ctx context.Context, order string, decide func(payment.Payment) ([]payment.Event, error)) (bus.Reply, error) {
 	result, err := s.Payments.Handle(ctx, order, decide)
 	return bus.Reply{
 		Stream: payment.Type.Stream(order), Version: result.Version, Token: result.Token, Repeated: result.Repeated, Attempts: result.Attempts,
 	}, err
 }
 
-// WebhookPath is where the provider tells what was taken.
+// WebhookPath is the URL path that receives the provider's webhooks.
 const WebhookPath = "/webhooks/payments"
 
-// maxWebhook is more than any webhook has.
-const maxWebhook = 1 << 16
+// maxWebhookBytes limits the size of a webhook's body.
+const maxWebhookBytes = 1 << 16
 
-// Webhooks receives the provider's webhooks, which the secret signs. One that cannot be stored now is answered with 503, so
-// that it comes again.
+// Webhooks returns a handler that records the provider's webhooks, which must be signed with secret. If a webhook
+// cannot be stored, the handler responds with status 503, and the provider sends it again.
 func (s *Shop) Webhooks(secret string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxWebhook))
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxWebhookBytes))
 		if err != nil || !provider.Verify(secret, body, r.Header.Get(provider.SignatureHeader)) {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
@@ -88,8 +90,8 @@ func (s *Shop) Webhooks(secret string) http.Handler {
 	})
 }
 
-// settle notes what was taken. The charge has the id of the command that asked for it, which makes the event the answer to
-// that command, and to no other attempt.
+// settle records that money was taken. The charge's key is the ID of the Take command. Using it as the causation ID
+// lets the saga match the event to that attempt.
 func (s *Shop) settle(ctx context.Context, hook provider.Webhook) error {
 	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{CausationID: hook.Charge, Actor: "payment provider"})
 	_, err := s.Payments.Handle(ctx, hook.Order, payment.Settle{

@@ -17,16 +17,16 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// Store is what a shop needs of an event store; *postgres.Store has it.
+// Store is the part of an event store that a Shop needs. *postgres.Store implements it.
 type Store interface {
 	aggregate.Store
 	eventstore.OnceAppender
 }
 
-// snapshotsEvery is for items, whose streams have an event or two of each order.
-const snapshotsEvery = 100
+// snapshotInterval is the number of events between an item's snapshots. Its stream grows with every order.
+const snapshotInterval = 100
 
-// Shop is safe for concurrent use. It has nothing to close.
+// Shop holds the repositories and command handlers of the checkout. It is safe for concurrent use.
 type Shop struct {
 	store     Store
 	provider  *provider.Client
@@ -41,7 +41,7 @@ func Register(app *daybook.App, client *provider.Client) *Shop {
 	s := &Shop{
 		store: app.Store(), provider: client,
 		Orders:    daybook.Aggregate(app, order.Type),
-		Items:     daybook.Aggregate(app, stock.Type, app.Snapshots(snapshot.Every(snapshotsEvery))),
+		Items:     daybook.Aggregate(app, stock.Type, app.Snapshots(snapshot.Every(snapshotInterval))),
 		Payments:  daybook.Aggregate(app, payment.Type),
 		Shipments: daybook.Aggregate(app, shipping.Type),
 	}
@@ -54,7 +54,7 @@ func New(store Store, snapshots snapshot.Store, client *provider.Client) *Shop {
 	return &Shop{
 		store: store, provider: client,
 		Orders:    aggregate.NewRepository(store, order.Type),
-		Items:     aggregate.NewRepository(store, stock.Type, aggregate.WithSnapshots(snapshots, snapshot.Every(snapshotsEvery))),
+		Items:     aggregate.NewRepository(store, stock.Type, aggregate.WithSnapshots(snapshots, snapshot.Every(snapshotInterval))),
 		Payments:  aggregate.NewRepository(store, payment.Type),
 		Shipments: aggregate.NewRepository(store, shipping.Type),
 	}
@@ -62,8 +62,8 @@ func New(store Store, snapshots snapshot.Store, client *provider.Client) *Shop {
 
 // region bus
 
-// Bus returns a bus that carries out the commands of a checkout, each once. The outer middleware, if there is any, goes
-// around all else.
+// Bus returns a bus that executes the checkout's commands idempotently, for use without an App. The outer middleware
+// wraps the bus's own.
 func (s *Shop) Bus(logger *slog.Logger, outer ...bus.Middleware) *bus.Bus {
 	middleware := slices.Concat(outer, []bus.Middleware{bus.Retry(aggregate.Retry{}), bus.Idempotent(s.store)})
 	b := bus.New(bus.Config{Logger: logger}, middleware...)
@@ -82,14 +82,15 @@ func (s *Shop) registerCommands(b *bus.Bus) {
 	bus.HandleAggregate(b, stock.ReleaseType, s.Items, func(c stock.Release) string { return c.SKU }, stock.Release.Decide)
 	bus.HandleAggregate(b, stock.TakeOutType, s.Items, func(c stock.TakeOut) string { return c.SKU }, stock.TakeOut.Decide)
 
-	bus.Handle(b, shipping.HandOverType, s.handOver) // it changes the order too
-	bus.Handle(b, payment.TakeType, s.take)          // they ask the provider
+	bus.Handle(b, shipping.HandOverType, s.handOver) // also changes the order
+	bus.Handle(b, payment.TakeType, s.take)          // take and refund call the provider
 	bus.Handle(b, payment.RefundType, s.refund)
 }
 
 // endregion
 
-// handOver gives the parcel to the carrier, and the order can no longer be cancelled; or it does neither.
+// handOver hands the parcel to the carrier and marks the order as sent, in one transaction. A cancelled order therefore
+// never ships.
 func (s *Shop) handOver(ctx context.Context, c shipping.HandOver) (bus.Reply, error) {
 	receipt, err := aggregate.Transact(ctx, s.store, func(w *aggregate.Work) error {
 		shipment := s.Shipments.In(w, c.Order)
@@ -108,5 +109,5 @@ func (s *Shop) handOver(ctx context.Context, c shipping.HandOver) (bus.Reply, er
 	}, err
 }
 
-// Drain waits for snapshots that are due; they can do without.
+// Drain waits for pending snapshots. It ignores errors, because snapshots are only an optimization.
 func (s *Shop) Drain(ctx context.Context) { _ = s.Items.Snapshots().Drain(ctx) }

@@ -29,8 +29,8 @@ import (
 
 const secret = "s3cret"
 
-// world is a shop on a store in memory, and a provider that answers as it is told.
-type world struct {
+// fixture is a shop on an in-memory store, with a fake provider that returns status and body.
+type fixture struct {
 	*shop.Shop
 	bus    *bus.Bus
 	store  *memory.Store
@@ -38,12 +38,12 @@ type world struct {
 	body   string
 
 	mu   sync.Mutex
-	keys []string // of the requests that came
+	keys []string // path and idempotency key of each request
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &world{store: memory.New(memory.Config{}), status: http.StatusAccepted, body: "{}"}
+	w := &fixture{store: memory.New(memory.Config{}), status: http.StatusAccepted, body: "{}"}
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.mu.Lock()
@@ -60,8 +60,8 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// events are those of a stream.
-func (w *world) events(t *testing.T, stream eventstore.StreamID) (types []string, last eventstore.RecordedEvent) {
+// events returns the event types of a stream, and its last event.
+func (w *fixture) events(t *testing.T, stream eventstore.StreamID) (types []string, last eventstore.RecordedEvent) {
 	t.Helper()
 	for e, err := range w.store.ReadStream(t.Context(), stream, eventstore.Range{}) {
 		if err != nil {
@@ -72,7 +72,7 @@ func (w *world) events(t *testing.T, stream eventstore.StreamID) (types []string
 	return types, last
 }
 
-func (w *world) payments(t *testing.T) []string {
+func (w *fixture) paymentEvents(t *testing.T) []string {
 	t.Helper()
 	types, _ := w.events(t, payment.Type.Stream("7"))
 	return types
@@ -80,13 +80,13 @@ func (w *world) payments(t *testing.T) []string {
 
 var take = payment.Take{Order: "7", Account: "ann", Card: "visa", Cents: 500}
 
-// A command that is carried out again asks under the same key, and is noted once.
-func TestTakeUnderItsOwnID(t *testing.T) {
+// A repeated command sends the same idempotency key and stores one event.
+func TestTakeUsesCommandIDAsKey(t *testing.T) {
 	t.Parallel()
 	for status, want := range map[int]string{
 		http.StatusAccepted: "payment.requested", http.StatusPaymentRequired: "payment.declined", http.StatusServiceUnavailable: "payment.postponed",
 	} {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.status = status
 		id := uuid.New()
 		for range 2 {
@@ -94,46 +94,46 @@ func TestTakeUnderItsOwnID(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := w.payments(t); !slices.Equal(got, []string{want}) {
-			t.Errorf("answered with %d it is noted as %q", status, got)
+		if got := w.paymentEvents(t); !slices.Equal(got, []string{want}) {
+			t.Errorf("status %d: got events %q, want %q", status, got, want)
 		}
 		for _, key := range w.keys {
 			if key != "/charges "+id.String() {
-				t.Errorf("asked for %q", key)
+				t.Errorf("got request %q, want a charge with key %s", key, id)
 			}
 		}
 	}
 }
 
-// That there is no answer is no outcome: the same command may be carried out again.
+// A provider error is not stored as the command's result, so the command can be retried.
 func TestNoAnswerIsTransient(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.status = http.StatusInternalServerError
 	id := uuid.New()
 	if _, err := w.bus.Send(t.Context(), take, bus.WithID(id)); !aggregate.IsTransient(err) {
-		t.Fatalf("the error is %v", err)
+		t.Fatalf("got %v, want a transient error", err)
 	}
 	w.status = http.StatusAccepted
-	if _, err := w.bus.Send(t.Context(), take, bus.WithID(id)); err != nil || len(w.payments(t)) != 1 {
-		t.Errorf("afterwards: %v, %q", err, w.payments(t))
+	if _, err := w.bus.Send(t.Context(), take, bus.WithID(id)); err != nil || len(w.paymentEvents(t)) != 1 {
+		t.Errorf("retry: got %v and events %q, want one event", err, w.paymentEvents(t))
 	}
 }
 
-func TestChargeThatWasRefundedBefore(t *testing.T) {
+func TestTakeAfterRefundIsRefused(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.status = http.StatusConflict
 	reply, err := w.bus.Send(t.Context(), take)
-	if !errors.Is(err, payment.ErrVoid) || !reply.Refused || len(w.payments(t)) != 0 {
-		t.Errorf("%+v, %v, %q", reply, err, w.payments(t))
+	if !errors.Is(err, payment.ErrVoid) || !reply.Refused || len(w.paymentEvents(t)) != 0 {
+		t.Errorf("got %+v, %v and events %q; want ErrVoid as a refusal and no events", reply, err, w.paymentEvents(t))
 	}
 }
 
-// Several undos of one command ask under one key.
-func TestRefundUnderWhatItUndoes(t *testing.T) {
+// All compensations of one command send the same idempotency key.
+func TestRefundKeyNamesUndoneCommand(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.status, w.body = http.StatusOK, `{"cents":500}`
 	undone := uuid.New()
 	for range 2 {
@@ -142,10 +142,10 @@ func TestRefundUnderWhatItUndoes(t *testing.T) {
 		}
 	}
 	if want := "/refunds undo:" + undone.String(); !slices.Equal(w.keys, []string{want, want}) {
-		t.Errorf("asked for %q", w.keys)
+		t.Errorf("got requests %q, want %q twice", w.keys, want)
 	}
-	if got := w.payments(t); !slices.Equal(got, []string{"payment.refunded"}) {
-		t.Errorf("noted: %q", got)
+	if got := w.paymentEvents(t); !slices.Equal(got, []string{"payment.refunded"}) {
+		t.Errorf("got events %q, want one refund", got)
 	}
 	w.body = `{"cents":0}`
 	if _, err := w.bus.Send(t.Context(), payment.Refund{Order: "8"}, bus.Undoes(uuid.New())); err != nil {
@@ -153,45 +153,45 @@ func TestRefundUnderWhatItUndoes(t *testing.T) {
 	}
 }
 
-func (w *world) hook(hook provider.Webhook, sign string) int {
+func (w *fixture) postWebhook(hook provider.Webhook, signingSecret string) int {
 	body, err := json.Marshal(hook)
 	if err != nil {
 		panic(err)
 	}
 	r := httptest.NewRequest(http.MethodPost, shop.WebhookPath, bytes.NewReader(body))
-	r.Header.Set(provider.SignatureHeader, provider.Sign(sign, body))
+	r.Header.Set(provider.SignatureHeader, provider.Sign(signingSecret, body))
 	rw := httptest.NewRecorder()
 	w.Webhooks(secret).ServeHTTP(rw, r)
 	return rw.Code
 }
 
-// A webhook counts once, and says by its causation which command it answers.
+// A repeated webhook stores one event, whose causation ID is the ID of the Take command.
 func TestWebhook(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	hook := provider.Webhook{ID: 1, Charge: uuid.NewString(), Order: "7", Receipt: "r1", Cents: 500}
-	if code := w.hook(hook, "another secret"); code != http.StatusUnauthorized || len(w.payments(t)) != 0 {
-		t.Errorf("from a stranger: %d", code)
+	if code := w.postWebhook(hook, "another secret"); code != http.StatusUnauthorized || len(w.paymentEvents(t)) != 0 {
+		t.Errorf("wrong signature: got status %d, want 401 and no event", code)
 	}
 	for range 2 {
-		if code := w.hook(hook, secret); code != http.StatusNoContent {
-			t.Errorf("it is answered with %d", code)
+		if code := w.postWebhook(hook, secret); code != http.StatusNoContent {
+			t.Errorf("got status %d, want 204", code)
 		}
 	}
 	types, last := w.events(t, payment.Type.Stream("7"))
 	if !slices.Equal(types, []string{"payment.taken"}) || last.Metadata.CausationID != hook.Charge {
-		t.Errorf("noted: %q, caused by %q", types, last.Metadata.CausationID)
+		t.Errorf("got events %q caused by %q, want one payment.taken caused by the charge", types, last.Metadata.CausationID)
 	}
 	hook.Cents++
-	if code := w.hook(hook, secret); code != http.StatusUnprocessableEntity {
-		t.Errorf("another amount is answered with %d", code)
+	if code := w.postWebhook(hook, secret); code != http.StatusUnprocessableEntity {
+		t.Errorf("different amount: got status %d, want 422", code)
 	}
 }
 
 // The parcel and the order change together, or not at all.
 func TestHandOver(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for _, id := range []string{"7", "8", "9"} {
 		if _, err := w.Orders.Handle(t.Context(), id, order.Place{Account: "ann", SKU: "cup", Quantity: 1, Cents: 500}.Decide); err != nil {
 			t.Fatal(err)
@@ -211,7 +211,7 @@ func TestHandOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := send("9", "DE"); !errors.Is(err, order.ErrCancelled) {
-		t.Errorf("a cancelled order: %v", err)
+		t.Errorf("cancelled order: got %v, want ErrCancelled", err)
 	}
 	for id, want := range map[string][]string{"7": {"order.placed", "order.sent"}, "8": {"order.placed"}, "9": {"order.placed", "order.cancelled"}} {
 		if got, _ := w.events(t, order.Type.Stream(id)); !slices.Equal(got, want) {
@@ -225,21 +225,21 @@ func TestHandOver(t *testing.T) {
 	}
 }
 
-// Everything that the sagas send has a handler.
+// Every command that the sagas send has a handler.
 func TestBusKnowsAllCommands(t *testing.T) {
 	t.Parallel()
 	want := []string{
 		"order.cancel", "order.confirm", "order.invoice", "order.tell-customer", "payment.refund", "payment.take",
 		"shipping.hand-over", "stock.release", "stock.reserve", "stock.take-out",
 	}
-	if got := newWorld(t).bus.Types(); !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
+	if got := newFixture(t).bus.Types(); !slices.Equal(got, want) {
+		t.Errorf("got commands %q, want %q", got, want)
 	}
 }
 
-func TestStockByCommand(t *testing.T) {
+func TestStockCommands(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	if _, err := w.Items.Handle(t.Context(), "cup", stock.Receive{Quantity: 3}.Decide); err != nil {
 		t.Fatal(err)
 	}
@@ -253,6 +253,6 @@ func TestStockByCommand(t *testing.T) {
 	}
 	want := []string{"stock.received", "stock.reserved", "stock.rejected", "stock.reserved", "stock.released", "stock.shipped"}
 	if got, _ := w.events(t, stock.Type.Stream("cup")); !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("got events %q, want %q", got, want)
 	}
 }

@@ -1,20 +1,13 @@
-// Package stock is one item of the warehouse: how many are there, and for which orders some are put aside.
+// Package stock is the aggregate for one item in the warehouse: its available quantity and its reservations.
 //
-//	items := aggregate.NewRepository(store, stock.Type, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(100)))
+//	items := daybook.Aggregate(app, stock.Type, app.Snapshots(snapshot.Every(100)))
 //	_, err := items.Handle(ctx, "kettle", stock.Reserve{SKU: "kettle", Order: "812", Quantity: 2}.Decide)
+//
+// An item's stream grows with every order for it, so use snapshots.
 //
 // # Guarantees
 //
-//   - What was received is always the sum of what is available, reserved and shipped.
-//   - Nothing is reserved that is not available: that there is not enough is the event [Rejected], an answer and no error.
-//
-// # Caveats
-//
-// An item sees all the orders for it, so its stream grows long: keep snapshots.
-//
-// # Errors
-//
-//	ErrQuantity       a quantity must be at least 1
-//	ErrReserved       the order has a reservation already
-//	ErrNotReserved    the order has none
+//   - The received quantity always equals the sum of the available, reserved and shipped quantities.
+//   - Only available units are reserved. If there are too few, the command succeeds with a [Rejected] event, to which
+//     the saga reacts.
 package stock

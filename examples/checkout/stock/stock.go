@@ -9,40 +9,40 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// The rules of an item.
+// The errors with which an item refuses a command.
 var (
 	ErrQuantity    = errors.New("stock: a quantity must be at least 1")
-	ErrReserved    = errors.New("stock: reserved already")
-	ErrNotReserved = errors.New("stock: not reserved")
+	ErrReserved    = errors.New("stock: reserved already") // the order already has a reservation
+	ErrNotReserved = errors.New("stock: not reserved")     // the order has no reservation
 )
 
-// Event is what can happen to an item.
+// Event is a fact about an item.
 //
 //sumtype:decl
 type Event interface{ stockEvent() }
 
-// Received: a delivery came in.
+// Received records a delivery to the warehouse.
 type Received struct{ Quantity int64 }
 
-// Reserved: some are put aside for an order.
+// Reserved records that a quantity is reserved for an order.
 type Reserved struct {
 	Order    string
 	Quantity int64
 }
 
-// Rejected: there are not enough for an order.
+// Rejected records that too few units were available for an order.
 type Rejected struct {
 	Order               string
 	Quantity, Available int64
 }
 
-// Released: what was put aside is available again.
+// Released records that a reserved quantity is available again.
 type Released struct {
 	Order    string
 	Quantity int64
 }
 
-// Shipped: what was put aside has left the warehouse.
+// Shipped records that a reserved quantity has left the warehouse.
 type Shipped struct {
 	Order    string
 	Quantity int64
@@ -54,7 +54,7 @@ func (Rejected) stockEvent() {}
 func (Released) stockEvent() {}
 func (Shipped) stockEvent()  {}
 
-// Events are the events of an item and the names under which they are stored.
+// Events maps the item's event types to their stored names.
 var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[Received]("stock.received"),
 	eventstore.TypeOf[Reserved]("stock.reserved"),
@@ -62,22 +62,22 @@ var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[Released]("stock.released"),
 	eventstore.TypeOf[Shipped]("stock.shipped"))
 
-// Type is the kind of aggregate; an item's id is its SKU.
+// Type defines the item aggregate. An item's ID is its SKU.
 var Type = aggregate.Define("stock", Item.Evolve, Events,
 	aggregate.Refuses("quantity", ErrQuantity),
 	aggregate.Refuses("reserved", ErrReserved),
 	aggregate.Refuses("not-reserved", ErrNotReserved))
 
-// Item is the state that decisions are made on.
+// Item is the state that commands decide on.
 type Item struct {
-	Received  int64 // of all times
+	Received  int64 // running total
 	Available int64
-	Shipped   int64 // of all times
-	// Reserved is by order.
+	Shipped   int64 // running total
+	// Reserved holds the reserved quantity by order ID.
 	Reserved map[string]int64
 }
 
-// Evolve folds an event into the state.
+// Evolve applies one event to the state.
 func (i Item) Evolve(e Event) Item {
 	switch e := e.(type) {
 	case Received:
@@ -100,29 +100,29 @@ func (i Item) Evolve(e Event) Item {
 	return i
 }
 
-// Receive takes a delivery in.
+// Receive adds a delivery to the stock.
 type Receive struct{ Quantity int64 }
 
-// Reserve puts some aside for an order.
+// Reserve reserves a quantity for an order.
 type Reserve struct {
 	SKU, Order string
 	Quantity   int64
 }
 
-// Release makes available again what is put aside for an order, if anything is.
+// Release cancels an order's reservation, if it has one.
 type Release struct{ SKU, Order string }
 
-// TakeOut lets what is put aside leave the warehouse.
+// TakeOut removes an order's reserved quantity from the warehouse.
 type TakeOut struct{ SKU, Order string }
 
-// The commands that are sent, and the names under which they are.
+// The command types, with their names on the bus.
 var (
 	ReserveType = bus.TypeOf[Reserve]("stock.reserve")
 	ReleaseType = bus.TypeOf[Release]("stock.release")
 	TakeOutType = bus.TypeOf[TakeOut]("stock.take-out")
 )
 
-// Decide takes the delivery in.
+// Decide returns a Received event.
 func (c Receive) Decide(Item) ([]Event, error) {
 	if c.Quantity < 1 {
 		return nil, fmt.Errorf("%w, not %d", ErrQuantity, c.Quantity)
@@ -130,7 +130,7 @@ func (c Receive) Decide(Item) ([]Event, error) {
 	return []Event{Received(c)}, nil
 }
 
-// Decide reserves, or says that there are not enough.
+// Decide returns a Reserved event, or a Rejected event if too few units are available.
 func (c Reserve) Decide(i Item) ([]Event, error) {
 	switch {
 	case c.Quantity < 1:
@@ -143,7 +143,7 @@ func (c Reserve) Decide(i Item) ([]Event, error) {
 	return []Event{Reserved{Order: c.Order, Quantity: c.Quantity}}, nil
 }
 
-// Decide releases. Nothing reserved is a success without an event.
+// Decide returns a Released event. Without a reservation it succeeds without an event.
 func (c Release) Decide(i Item) ([]Event, error) {
 	quantity, reserved := i.Reserved[c.Order]
 	if !reserved {
@@ -152,7 +152,7 @@ func (c Release) Decide(i Item) ([]Event, error) {
 	return []Event{Released{Order: c.Order, Quantity: quantity}}, nil
 }
 
-// Decide takes out what is reserved.
+// Decide returns a Shipped event. Without a reservation it fails with [ErrNotReserved].
 func (c TakeOut) Decide(i Item) ([]Event, error) {
 	quantity, reserved := i.Reserved[c.Order]
 	if !reserved {

@@ -14,7 +14,7 @@ import (
 func Connect(ctx context.Context, url string, configure func(*pgxpool.Config)) (*pgxpool.Pool, error) {
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil {
-		return nil, fmt.Errorf("the database's URL: %w", err)
+		return nil, fmt.Errorf("database: parse URL: %w", err)
 	}
 	if configure != nil {
 		configure(config)

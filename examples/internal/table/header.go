@@ -22,7 +22,7 @@ func findHeader(start []byte, columns []string) (offset int, separator byte) {
 			for _, candidate := range []byte(",;\t") {
 				fields, found := firstRecord(start[at:], candidate), 0
 				for _, column := range columns {
-					found += min(1, len(matches(fields, column)))
+					found += min(1, len(matchingFields(fields, column)))
 				}
 				if found > best {
 					best, offset, separator = found, at, candidate
@@ -38,21 +38,21 @@ func findHeader(start []byte, columns []string) (offset int, separator byte) {
 }
 
 func firstRecord(text []byte, separator byte) []string {
-	r := csv.NewReader(&unpad{src: bytes.NewReader(text), separator: separator})
+	r := csv.NewReader(&paddingTrimmer{src: bytes.NewReader(text), separator: separator})
 	r.Comma = rune(separator)
 	fields, _ := r.Read() // a title need not be valid CSV
 	return fields
 }
 
-// checkTitle refuses data above the header, which sorting a whole sheet leaves there. A line counts as data if it has
-// a number, and a value for more than half of the columns.
+// checkTitle rejects data rows above the header, which can result from sorting a whole sheet. A line counts as data if
+// it contains a number and has values for more than half of the columns.
 func checkTitle(title []byte, separator byte, columns int) error {
 	for i, line := range bytes.Split(title, []byte("\n")) {
 		fields := firstRecord(line, separator)
 		if len(fields) < columns {
 			continue
 		}
-		values := slices.DeleteFunc(fields, func(s string) bool { return !filled(s) })
+		values := slices.DeleteFunc(fields, func(s string) bool { return !hasText(s) })
 		if 2*len(values) > columns && slices.ContainsFunc(values, func(s string) bool { _, ok := ParseNumber(s); return ok }) {
 			return &Error{Line: i + 1, Value: Show(string(line)), Reason: "a data row is above the header", Remedy: "move the header above all data"}
 		}
@@ -60,8 +60,8 @@ func checkTitle(title []byte, separator byte, columns int) error {
 	return nil
 }
 
-// matches returns the indexes of the header fields that name a column. Exact matches take precedence.
-func matches(header []string, column string) []int {
+// matchingFields returns the indexes of the header fields that name a column. Exact matches take precedence.
+func matchingFields(header []string, column string) []int {
 	var exact, folded []int
 	for i, name := range header {
 		if name == column {
@@ -86,4 +86,4 @@ func FoldName(name string) string {
 	}, name)
 }
 
-func filled(field string) bool { return strings.TrimSpace(field) != "" }
+func hasText(field string) bool { return strings.TrimSpace(field) != "" }

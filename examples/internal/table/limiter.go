@@ -6,19 +6,18 @@ import (
 )
 
 const (
-	// MaxField is the longest field in bytes, quotes included.
+	// MaxField is the maximum length of a field in bytes, including quotes.
 	MaxField = 64 << 10
-	// MaxRow is the longest row in bytes, all its lines together.
+	// MaxRow is the maximum length of a row in bytes. A row may span several lines.
 	MaxRow = 256 << 10
 )
 
 var errLimit = errors.New("table: limit reached")
 
-// guard stands before the CSV parser, which reads a row of any length into
-// memory, and ends the input where a field or a row grows past its limit. It
-// follows quotes only, which is all it takes: in well-formed CSV an odd number
-// of them means "inside a field", and the parser refuses any other.
-type guard struct {
+// sizeLimiter is a reader that fails when a field or a row exceeds its limit. Without it, the CSV parser would read a
+// row of any length into memory. Counting quotes is enough to find the end of a field: in well-formed CSV an odd count
+// means "inside a quoted field", and the parser rejects malformed CSV.
+type sizeLimiter struct {
 	src       io.Reader
 	separator byte
 
@@ -31,39 +30,39 @@ type guard struct {
 	quoted    bool   // inside quotes
 	last      byte   // the byte read last
 
-	over  string // the limit that was reached
-	eof   bool
-	cause error // the source's own error
+	exceeded string // "field" or "row" once a limit is exceeded
+	eof      bool
+	srcErr   error // the error from src, other than io.EOF
 }
 
-func newGuard(src io.Reader, separator byte) *guard {
-	return &guard{src: src, separator: separator, line: 1, fieldLine: 1, head: make([]byte, 0, shownBytes+1)}
+func newSizeLimiter(src io.Reader, separator byte) *sizeLimiter {
+	return &sizeLimiter{src: src, separator: separator, line: 1, fieldLine: 1, head: make([]byte, 0, shownBytes+1)}
 }
 
-func (g *guard) Read(p []byte) (int, error) {
+func (g *sizeLimiter) Read(p []byte) (int, error) {
 	switch {
-	case g.over != "":
+	case g.exceeded != "":
 		return 0, errLimit
 	case g.eof:
 		return 0, io.EOF
-	case g.cause != nil:
-		return 0, g.cause
+	case g.srcErr != nil:
+		return 0, g.srcErr
 	}
 	n, err := g.src.Read(p)
 	for i, c := range p[:n] {
-		if g.next(c); g.over != "" {
+		if g.scanByte(c); g.exceeded != "" {
 			return i, errLimit
 		}
 	}
 	if err == io.EOF {
 		g.eof = true
 	} else if err != nil {
-		g.cause = err
+		g.srcErr = err
 	}
 	return n, err
 }
 
-func (g *guard) next(c byte) {
+func (g *sizeLimiter) scanByte(c byte) {
 	g.last = c
 	if c == '"' {
 		g.quoted = !g.quoted
@@ -87,14 +86,14 @@ func (g *guard) next(c byte) {
 	}
 	switch {
 	case g.fieldSize > MaxField:
-		g.over = "field"
+		g.exceeded = "field"
 	case g.rowSize > MaxRow:
-		g.over = "row"
+		g.exceeded = "row"
 	}
 }
 
-// lastLine is the number of the last line that has any byte.
-func (g *guard) lastLine() int {
+// lastLine returns the number of the last line read. A final newline does not start a new line.
+func (g *sizeLimiter) lastLine() int {
 	if g.last == '\n' {
 		return g.line - 1
 	}

@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// Number is a decimal number as a field spells it.
+// Number is a decimal number parsed from a field.
 type Number struct {
 	// Plain has only digits, an optional minus sign and an optional decimal point.
 	Plain string
-	// Mark is the decimal mark that the spelling uses or implies: '.', ',' or 0 for none.
+	// Mark is the decimal mark that the field uses or implies: '.', ',' or 0 for none.
 	Mark byte
 	// Ambiguous reports that the mark could also separate thousands, as in 1,250. Plain treats it as a decimal mark.
 	Ambiguous bool
@@ -19,7 +19,8 @@ type Number struct {
 
 var (
 	ungrouped = regexp.MustCompile(`^(\d*)(?:([.,])(\d+))?$`)
-	// grouped has the submatches of ungrouped. Commas may also form Indian groups, as in 12,34,567.
+	// grouped matches digit groups, and has the same submatches as ungrouped. Commas may also form Indian groups, as in
+	// 12,34,567.
 	grouped    = regexp.MustCompile(`^([1-9]\d{0,2}(?:(?:\.\d{3})+|(?:,\d{3})+|(?:,\d\d)+,\d{3}|(?:[\p{Zs}'’]\d{3})+))(?:([.,])(\d+))?$`)
 	scientific = regexp.MustCompile(`^(\d+)(?:([.,])(\d+))?[eE]([-+]?\d{1,2}|[-+]0\d\d)$`)
 	ambiguous  = regexp.MustCompile(`^[1-9]\d{0,2}[.,]\d{3}$`)
@@ -55,8 +56,8 @@ func ParseNumber(field string) (Number, bool) {
 	return n, true
 }
 
-// generalDigits is the longest whole number that a spreadsheet saves in full by default. It rounds a longer one to a few
-// digits and an exponent.
+// generalDigits is the length of the longest whole number that a spreadsheet saves in full by default. A longer number
+// is rounded to a few digits and an exponent.
 const generalDigits = 11
 
 // expand moves the decimal mark of a mantissa by its exponent.

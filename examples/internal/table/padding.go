@@ -5,19 +5,19 @@ import (
 	"io"
 )
 
-// unpad drops the spaces around a quoted field, which the CSV parser would refuse.
-type unpad struct {
+// paddingTrimmer is a reader that drops the spaces around a quoted field, which the CSV parser would reject.
+type paddingTrimmer struct {
 	src       io.Reader
 	separator byte
 	out       bytes.Buffer
-	err       error // follows out
+	err       error // returned once out is empty
 
 	inField, quoted bool
 	closed          bool // the last byte written is a closing quote
-	spaces          int  // read, and dropped if they turn out to be padding
+	spaces          int  // number of spaces held back until it is clear whether they are padding
 }
 
-func (u *unpad) Read(p []byte) (int, error) {
+func (u *paddingTrimmer) Read(p []byte) (int, error) {
 	for u.out.Len() == 0 && len(p) > 0 {
 		if u.err != nil {
 			return 0, u.err
@@ -25,13 +25,13 @@ func (u *unpad) Read(p []byte) (int, error) {
 		var n int
 		n, u.err = u.src.Read(p)
 		for _, c := range p[:n] {
-			u.next(c)
+			u.scanByte(c)
 		}
 	}
 	return u.out.Read(p)
 }
 
-func (u *unpad) next(c byte) {
+func (u *paddingTrimmer) scanByte(c byte) {
 	if c == ' ' && (!u.inField || u.closed) && u.spaces < MaxField {
 		u.spaces++
 		return

@@ -21,7 +21,7 @@ type Format struct {
 // Reader reads the rows below the header.
 type Reader struct {
 	text    *Text
-	guard   *guard
+	limiter *sizeLimiter
 	csv     *csv.Reader
 	header  []string
 	columns map[string]int
@@ -39,12 +39,12 @@ func Open(src io.Reader, f Format) (*Reader, error) {
 	}
 	offset, separator := findHeader(start, f.Required)
 	title := start[:offset]
-	// Empty lines replace the title, so line numbers stay those of the file.
+	// Replace the title with empty lines, so that line numbers match the file.
 	blank := bytes.Repeat([]byte("\n"), bytes.Count(title, []byte("\n")))
 	r := &Reader{text: text, columns: make(map[string]int)}
 	rows := io.MultiReader(bytes.NewReader(blank), bytes.NewReader(start[offset:]), text)
-	r.guard = newGuard(&unpad{src: rows, separator: separator}, separator)
-	r.csv = csv.NewReader(r.guard)
+	r.limiter = newSizeLimiter(&paddingTrimmer{src: rows, separator: separator}, separator)
+	r.csv = csv.NewReader(r.limiter)
 	r.csv.Comma, r.csv.FieldsPerRecord = rune(separator), -1
 	if err := r.readHeader(f); err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func Open(src io.Reader, f Format) (*Reader, error) {
 }
 
 func (r *Reader) readHeader(f Format) error {
-	header, err := r.record()
+	header, err := r.readRecord()
 	if err == io.EOF {
 		return &Error{Line: 1, Reason: "the file is empty", Remedy: f.Remedy}
 	}
@@ -65,7 +65,7 @@ func (r *Reader) readHeader(f Format) error {
 	}
 	r.header = header
 	for i, column := range slices.Concat(f.Required, f.Optional) {
-		switch at := matches(header, column); {
+		switch at := matchingFields(header, column); {
 		case len(at) == 1:
 			r.columns[column] = at[0]
 		case len(at) > 1:
@@ -78,7 +78,7 @@ func (r *Reader) readHeader(f Format) error {
 }
 
 // Separator returns the byte between fields.
-func (r *Reader) Separator() byte { return r.guard.separator }
+func (r *Reader) Separator() byte { return r.limiter.separator }
 
 // Row is one data row. It stays valid after later reads.
 type Row struct {
@@ -110,14 +110,14 @@ func (r Row) Invalid(column, reason, remedy string) error {
 	return &Error{Line: r.cells[column].line, Column: column, Value: Show(r.Get(column)), Reason: reason, Remedy: remedy}
 }
 
-// Read returns the next row, or io.EOF itself after the last. It must not be called again after an error.
+// Read returns the next row, or an unwrapped io.EOF after the last. It must not be called again after an error.
 func (r *Reader) Read() (Row, error) {
-	fields, err := r.record()
+	fields, err := r.readRecord()
 	if err != nil {
 		return Row{}, err
 	}
 	if len(fields) != len(r.header) {
-		return Row{}, r.wrongLength(len(fields))
+		return Row{}, r.fieldCountError(len(fields))
 	}
 	row := Row{Line: r.line(0), cells: make(map[string]cell, len(r.columns))}
 	for _, field := range fields {
@@ -133,8 +133,8 @@ func (r *Reader) Read() (Row, error) {
 	return row, nil
 }
 
-// record returns the next record that is not blank. Ignored columns are checked too: invalid text means a damaged file.
-func (r *Reader) record() ([]string, error) {
+// readRecord returns the next record that is not blank. Ignored columns are checked too: invalid text means a damaged file.
+func (r *Reader) readRecord() ([]string, error) {
 	for {
 		fields, err := r.csv.Read()
 		if err != nil {
@@ -145,39 +145,39 @@ func (r *Reader) record() ([]string, error) {
 				return nil, &Error{Line: r.line(i), Column: r.columnName(i), Value: Show(field), Reason: reason, Remedy: remedy}
 			}
 		}
-		if slices.ContainsFunc(fields, filled) {
+		if slices.ContainsFunc(fields, hasText) {
 			return fields, nil
 		}
 	}
 }
 
-func (r *Reader) wrongLength(have int) error {
+func (r *Reader) fieldCountError(have int) error {
 	e := &Error{
 		Line:   r.line(0),
 		Reason: fmt.Sprintf("wrong number of fields: the row has %d fields and the header %d", have, len(r.header)),
 		Remedy: fmt.Sprintf("give the row as many fields as the header, and put a field that contains %q in quotes", r.csv.Comma),
 	}
-	if _, err := r.record(); err == io.EOF && have < len(r.header) {
+	if _, err := r.readRecord(); err == io.EOF && have < len(r.header) {
 		e.Remedy = "the file seems cut off in its last row, or has a footer: complete or remove that row"
 	}
 	return e
 }
 
-// translate turns an error of the CSV parser or the guard into an *Error. Other errors pass through.
+// translate turns an error of the CSV parser or the size limiter into an *Error. It returns other errors unchanged.
 func (r *Reader) translate(err error) error {
 	const shorten = "shorten it, or look for a missing quote"
-	g := r.guard
+	g := r.limiter
 	inField := func(reason, remedy string) error {
 		return &Error{Line: g.fieldLine, Column: r.columnName(g.field), Value: Show(string(g.head)), Reason: reason, Remedy: remedy}
 	}
 	var parse *csv.ParseError
 	switch {
-	case g.cause != nil && errors.Is(err, g.cause):
+	case g.srcErr != nil && errors.Is(err, g.srcErr):
 		return err
-	// The limits exceed the parser's read-ahead, so its error is about the row that the guard cut.
-	case g.over == "row":
+	// The limits exceed the parser's read-ahead, so the parser's error concerns the row that the limiter cut off.
+	case g.exceeded == "row":
 		return &Error{Line: g.line, Reason: fmt.Sprintf("the row is longer than %d KiB", MaxRow>>10), Remedy: shorten}
-	case g.over == "field":
+	case g.exceeded == "field":
 		return inField(fmt.Sprintf("the field is longer than %d KiB", MaxField>>10), shorten)
 	case !errors.As(err, &parse):
 		return err

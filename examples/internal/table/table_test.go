@@ -39,7 +39,7 @@ const (
 	plain = "name,unit-price\n" + body
 )
 
-func TestSavedFormsReadTheSame(t *testing.T) {
+func TestEquivalentFormatsReadTheSame(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		text string
@@ -111,7 +111,7 @@ func TestParseNumber(t *testing.T) {
 	}
 }
 
-func TestTextBesideQuotesIsNoPadding(t *testing.T) {
+func TestTextBesideQuotesIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, field := range []string{`"a" "b"`, `"a" b`, `a "b"`} {
 		if got, _, err := read("name,unit-price\n" + field + ",2\n"); len(got) > 0 || !strings.Contains(err.Error(), "quote") {

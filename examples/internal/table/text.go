@@ -17,7 +17,7 @@ type Text struct {
 	afterCR bool
 }
 
-// Decode detects the encoding of r. Pass the text that is read to [Text.Check] to find invalid bytes.
+// Decode detects the encoding of r and returns its text. Reading does not validate the text; use [Text.Check].
 func Decode(r io.Reader) (*Text, error) {
 	src := bufio.NewReader(r)
 	start, err := src.Peek(4)
