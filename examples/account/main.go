@@ -20,8 +20,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/examples/internal/database"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -35,17 +33,28 @@ func main() {
 }
 
 func start(ctx context.Context) error {
-	url, release, err := pgserver.ForRun(ctx, os.Stderr)
-	if err != nil {
-		return err
+	url := os.Getenv("DAYBOOK_DATABASE_URL")
+	if url == "" {
+		return errors.New("set DAYBOOK_DATABASE_URL to a PostgreSQL URL; in a clone of Daybook: export DAYBOOK_DATABASE_URL=$(go run ./cmd/dev url)")
 	}
-	defer release()
-	pool, err := database.Connect(ctx, url, nil)
+	pool, err := connect(ctx, url)
 	if err != nil {
 		return err
 	}
 	defer pool.Close()
 	return run(ctx, pool, uuid.NewString(), os.Stdout)
+}
+
+// connect returns a pool that works on a direct connection and behind a pooler such as PgBouncer.
+func connect(ctx context.Context, url string) (*pgxpool.Pool, error) {
+	config, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := postgres.AdaptToPooler(ctx, config); err != nil {
+		return nil, err
+	}
+	return pgxpool.NewWithConfig(ctx, config)
 }
 
 func run(ctx context.Context, pool *pgxpool.Pool, accountID string, out io.Writer) error {

@@ -2,8 +2,6 @@ package main
 
 import (
 	"bytes"
-	"os"
-	"strings"
 	"testing"
 
 	"github.com/google/uuid"
@@ -34,13 +32,6 @@ func TestRunOutput(t *testing.T) {
 		if out.String() != wantOutput {
 			t.Errorf("got output\n%s\nwant\n%s", out.String(), wantOutput)
 		}
-	}
-	readme, err := os.ReadFile("../../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(string(readme), wantOutput) {
-		t.Errorf("README.md does not show the output of its program:\n%s", wantOutput)
 	}
 }
 

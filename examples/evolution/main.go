@@ -20,9 +20,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/examples/internal/database"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
@@ -37,17 +36,28 @@ func start() error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	slog.SetLogLoggerLevel(slog.LevelWarn)
-	url, release, err := pgserver.ForRun(ctx, os.Stderr)
-	if err != nil {
-		return err
+	url := os.Getenv("DAYBOOK_DATABASE_URL")
+	if url == "" {
+		return errors.New("set DAYBOOK_DATABASE_URL to a PostgreSQL URL; in a clone of Daybook: export DAYBOOK_DATABASE_URL=$(go run ./cmd/dev url)")
 	}
-	defer release()
-	pool, err := database.Connect(ctx, url, nil)
+	pool, err := connect(ctx, url)
 	if err != nil {
 		return err
 	}
 	defer pool.Close()
 	return run(ctx, pool, os.Stdout)
+}
+
+// connect returns a pool that works on a direct connection and behind a pooler such as PgBouncer.
+func connect(ctx context.Context, url string) (*pgxpool.Pool, error) {
+	config, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := postgres.AdaptToPooler(ctx, config); err != nil {
+		return nil, err
+	}
+	return pgxpool.NewWithConfig(ctx, config)
 }
 
 // demo runs three successive releases of an application on one store.

@@ -7,8 +7,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // region golden
@@ -22,11 +20,12 @@ func TestShapes(t *testing.T) {
 // endregion
 
 func TestTotalSurvivesRenameAndErasure(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
 	var out strings.Builder
 	pool := postgrestest.New(t)
-	livetest.Check(t, run(t.Context(), pool, &out))
+	if err := run(t.Context(), pool, &out); err != nil {
+		t.Fatal(err)
+	}
 	for _, want := range []string{
 		"version 1\ntotal 4700, paid by ada@example.com, bob@example.com\n",
 		`eventstore.RenameField(1, "Amount", "Sum")`,
@@ -37,7 +36,12 @@ func TestTotalSurvivesRenameAndErasure(t *testing.T) {
 			t.Errorf("the output lacks %q:\n%s", want, &out)
 		}
 	}
-	if left := livetest.QueryColumn[string](t, pool, "SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'evolution%'"); len(left) > 0 {
+	var left []string
+	const leftSQL = "SELECT array_agg(nspname::text) FROM pg_namespace WHERE nspname LIKE 'evolution%'"
+	if err := pool.QueryRow(t.Context(), leftSQL).Scan(&left); err != nil {
+		t.Fatal(err)
+	}
+	if len(left) > 0 {
 		t.Errorf("schemas %q were not removed", left)
 	}
 }

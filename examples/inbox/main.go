@@ -12,6 +12,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -22,9 +23,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/examples/internal/database"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 
 // topic carries the ledger's postings.
@@ -40,22 +40,33 @@ func main() {
 }
 
 func start(ctx context.Context) error {
-	url, release, err := pgserver.ForRun(ctx, os.Stderr)
-	if err != nil {
-		return err
+	url := os.Getenv("DAYBOOK_DATABASE_URL")
+	if url == "" {
+		return errors.New("set DAYBOOK_DATABASE_URL to a PostgreSQL URL; in a clone of Daybook: export DAYBOOK_DATABASE_URL=$(go run ./cmd/dev url)")
 	}
-	defer release()
-	ledgerPool, err := database.Connect(ctx, url, nil)
+	ledgerPool, err := connect(ctx, url)
 	if err != nil {
 		return err
 	}
 	defer ledgerPool.Close()
-	notifierPool, err := database.Connect(ctx, cmp.Or(os.Getenv("NOTIFIER_DATABASE_URL"), url), nil)
+	notifierPool, err := connect(ctx, cmp.Or(os.Getenv("NOTIFIER_DATABASE_URL"), url))
 	if err != nil {
 		return err
 	}
 	defer notifierPool.Close()
 	return run(ctx, ledgerPool, notifierPool, os.Stdout)
+}
+
+// connect returns a pool that works on a direct connection and behind a pooler such as PgBouncer.
+func connect(ctx context.Context, url string) (*pgxpool.Pool, error) {
+	config, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := postgres.AdaptToPooler(ctx, config); err != nil {
+		return nil, err
+	}
+	return pgxpool.NewWithConfig(ctx, config)
 }
 
 // run posts the entries, and returns when the notifier has processed all of them.

@@ -11,16 +11,17 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/projection"
 )
 
 func main() {
 	url := os.Getenv("DAYBOOK_DATABASE_URL")
 	if url == "" {
-		log.Fatal("set DAYBOOK_DATABASE_URL to the URL of a PostgreSQL database")
+		log.Fatal("set DAYBOOK_DATABASE_URL to a PostgreSQL URL; in a clone of Daybook: export DAYBOOK_DATABASE_URL=$(go run ./cmd/dev url)")
 	}
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, url)
+	pool, err := connect(ctx, url)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -28,6 +29,18 @@ func main() {
 	if err := run(ctx, pool); err != nil {
 		log.Fatal(err)
 	}
+}
+
+// connect returns a pool that works on a direct connection and behind a pooler such as PgBouncer.
+func connect(ctx context.Context, url string) (*pgxpool.Pool, error) {
+	config, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := postgres.AdaptToPooler(ctx, config); err != nil {
+		return nil, err
+	}
+	return pgxpool.NewWithConfig(ctx, config)
 }
 
 // region run

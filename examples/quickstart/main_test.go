@@ -1,10 +1,11 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -16,40 +17,33 @@ import (
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/projectiontest"
 )
 
-func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
-		return errors.Join(run(ctx, pool), run(ctx, pool))
-	})
-	// Output:
-	// withdrawal: insufficient funds
-	// balance: 100
-	// withdrawal: insufficient funds
-	// balance: 200
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// runOnEmptyDatabase runs the program on an empty database, which leaves 100 cents in account "ada".
-func runOnEmptyDatabase(t *testing.T) (*pgxpool.Pool, *postgres.Store) {
-	t.Helper()
-	pool := postgrestest.Empty(t)
-	check(t, run(t.Context(), pool))
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
+// The test replaces os.Stdout, so it must not run in parallel.
+func TestRunOutput(t *testing.T) {
+	pool := postgrestest.New(t)
+	out, err := os.Create(filepath.Join(t.TempDir(), "stdout"))
 	check(t, err)
-	t.Cleanup(func() { store.Close() })
-	return pool, store
+	defer out.Close()
+	stdout := os.Stdout
+	os.Stdout = out
+	err = errors.Join(run(t.Context(), pool), run(t.Context(), pool))
+	os.Stdout = stdout
+	check(t, err)
+
+	const want = `withdrawal: insufficient funds
+balance: 100
+withdrawal: insufficient funds
+balance: 200
+`
+	got, err := os.ReadFile(out.Name())
+	check(t, err)
+	if string(got) != want {
+		t.Errorf("got output\n%s\nwant\n%s", got, want)
+	}
 }
 
 func readBalance(r *http.Request, pool *pgxpool.Pool, timeout time.Duration) (Balance, error) {
@@ -76,7 +70,7 @@ func TestQuickstart(t *testing.T) {
 	request.Header.Set("Consistency-Token", result.Token.String())
 	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
 	check(t, err)
-	defer livetest.Start(t, runner.Run)()
+	defer startWorker(t, runner.Run)()
 	if row, err := readBalance(request, pool, time.Minute); err != nil || row.Cents != 70 {
 		t.Errorf("row %+v, %v; want 70", row, err)
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
 )
@@ -38,7 +37,7 @@ func TestHandlerTablesHoldEachEventOnce(t *testing.T) {
 	pool, store := runOnEmptyDatabase(t)
 	for ; deposits.Version <= 2; deposits.Version++ {
 		check(t, build(t.Context(), pool, store, deposits))
-		if got := livetest.QueryValue[int64](t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits"); got != 100 {
+		if got := queryInt(t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits"); got != 100 {
 			t.Errorf("version %d: sum %d, want 100", deposits.Version, got)
 		}
 	}
@@ -76,7 +75,7 @@ func TestRebuildRestoresADamagedRow(t *testing.T) {
 	defer db.Close()
 	token, cursor := reply.Token, ""
 	check(t, waitForBalances(ctx, db, token))
-	livetest.Exec(t, pool, "UPDATE readmodels.balance_v1 SET cents = 99")
+	execSQL(t, pool, "UPDATE readmodels.balance_v1 SET cents = 99")
 	check(t, rebuildBalances(ctx, pool))
 
 	// region find

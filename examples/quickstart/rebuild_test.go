@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -39,7 +38,7 @@ func TestRebuildBesideTheOldVersion(t *testing.T) {
 	pool, store := runOnEmptyDatabase(t)
 	next := Balances
 	next.Version = 2
-	exec := func(sql string) func() { return func() { livetest.Exec(t, pool, sql) } }
+	exec := func(sql string) func() { return func() { execSQL(t, pool, sql) } }
 	for i, step := range []func(){
 		exec("CREATE VIEW readmodels.balance_live AS SELECT key, cents FROM readmodels.balance_v1"),
 		func() { check(t, projection.Install(ctx, pool, next)) },
@@ -49,7 +48,7 @@ func TestRebuildBesideTheOldVersion(t *testing.T) {
 		exec("DELETE FROM daybook.consumers WHERE consumer = 'balance' AND version = 1"),
 	} {
 		step()
-		if got := livetest.QueryValue[int64](t, pool, "SELECT cents FROM readmodels.balance_live"); got != 100 {
+		if got := queryInt(t, pool, "SELECT cents FROM readmodels.balance_live"); got != 100 {
 			t.Fatalf("step %d: balance %d, want 100", i+1, got)
 		}
 	}
@@ -76,7 +75,7 @@ func TestHandlerProjection(t *testing.T) {
 	if err := build(t.Context(), pool, store, deposits); err == nil {
 		t.Error("version 2 was built on the table of version 1")
 	}
-	if got := livetest.QueryValue[int64](t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits_v1"); got != 100 {
+	if got := queryInt(t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits_v1"); got != 100 {
 		t.Errorf("sum %d, want 100", got)
 	}
 }
