@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
@@ -31,8 +32,7 @@ type chaos struct {
 	verbose     bool
 	broker      bool
 
-	mu     sync.Mutex
-	killed int
+	killed atomic.Int64 // workers killed so far
 }
 
 // run kills each worker with SIGKILL after a random lifetime, and starts a replacement. When ctx ends, it stops the
@@ -62,7 +62,6 @@ func (c *chaos) run(ctx context.Context) error {
 func (c *chaos) runWorker(ctx context.Context, path string, lifetime time.Duration) error {
 	cmd := exec.Command(path, workCommand, c.providerURL)
 	cmd.Env = append(os.Environ(), pgserver.RunVariable+"="+c.databaseURL)
-	cmd.Env = append(cmd.Env, c.program.env...)
 	if c.verbose {
 		cmd.Env = append(cmd.Env, verboseVariable+"=1")
 	}
@@ -79,38 +78,25 @@ func (c *chaos) runWorker(ctx context.Context, path string, lifetime time.Durati
 	}
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
-	killTimer := time.NewTimer(lifetime)
-	defer killTimer.Stop()
 	select {
 	case err := <-exited:
 		if ctx.Err() != nil {
 			return nil
 		}
 		return fmt.Errorf("worker exited unexpectedly: %w", err)
-	case <-killTimer.C:
+	case <-time.After(lifetime):
 		_ = cmd.Process.Kill() // fails only if the worker has just exited
 		<-exited
-		c.mu.Lock()
-		c.killed++
-		c.mu.Unlock()
+		c.killed.Add(1)
 		return nil
 	case <-ctx.Done():
 	}
 	_ = stdin.Close() // fails only if the worker has just exited
-	grace := time.NewTimer(shutdownTimeout)
-	defer grace.Stop()
 	select {
 	case <-exited:
-	case <-grace.C:
+	case <-time.After(shutdownTimeout):
 		_ = cmd.Process.Kill()
 		<-exited
 	}
 	return nil
-}
-
-// kills returns the number of workers killed so far.
-func (c *chaos) kills() int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.killed
 }

@@ -46,8 +46,6 @@ type program struct {
 	stderr io.Writer // progress and errors
 	// executable returns the path of this program, which -chaos starts as its workers.
 	executable func() (string, error)
-	// env is added to the environment of those workers.
-	env []string
 }
 
 // settings holds the flags and the file argument.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -138,5 +139,5 @@ func (r *checkoutRun) reportStall(ctx context.Context, current progress) error {
 			}
 		}
 	}
-	return fmt.Errorf("%s", text.String())
+	return errors.New(text.String())
 }

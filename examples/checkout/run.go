@@ -160,7 +160,7 @@ func (r *checkoutRun) processOrders(ctx context.Context) error {
 	fmt.Fprintf(r.stderr, "placed in %s, all finished after %s, %.0f orders/s\n",
 		placed.Sub(began).Round(time.Millisecond), took.Round(time.Millisecond), float64(len(r.orders))/took.Seconds())
 	if r.chaos != nil {
-		fmt.Fprintf(r.stderr, "%d workers were killed\n", r.chaos.kills())
+		fmt.Fprintf(r.stderr, "%d workers were killed\n", r.chaos.killed.Load())
 	}
 	return r.report(ctx, books)
 }

@@ -85,11 +85,9 @@ func (p Payment) Held() (cents int64) {
 // Evolve applies one event to the state.
 func (p Payment) Evolve(e Event) Payment {
 	switch e := e.(type) {
-	case Requested:
+	case Requested, Declined, Postponed: // no money moves
 	case Taken:
 		p = p.updateCharge(e.Charge, func(c *Charge) { c.Taken = e.Cents })
-	case Declined:
-	case Postponed:
 	case Refunded:
 		p = p.updateCharge(e.Charge, func(c *Charge) { c.Refunded = e.Cents })
 	}

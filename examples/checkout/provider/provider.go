@@ -134,11 +134,9 @@ func (p *Provider) serveCharge(ctx context.Context, key string, c Charge) (int, 
 }
 
 func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
 	case <-ctx.Done(): // the client disconnected
-	case <-timer.C:
+	case <-time.After(d):
 	}
 }
 
