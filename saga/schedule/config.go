@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	defaultLease   = 30 * time.Second
-	defaultPoll    = time.Second
-	defaultRefresh = time.Minute
-	defaultKeep    = 30 * 24 * time.Hour
-	defaultWorkers = 8
-	maxWorkers     = 1000
-	defaultMargin  = 5 * time.Second // for writing down that an attempt begins, which is no part of its Timeout
+	defaultLease        = 30 * time.Second
+	defaultPoll         = time.Second
+	defaultRefresh      = time.Minute
+	defaultKeep         = 30 * 24 * time.Hour
+	defaultWorkers      = 8
+	maxWorkers          = 1000
+	defaultBeginTimeout = 5 * time.Second // for writing down that an attempt begins, which is no part of its Timeout
 )
 
 // Config of a [Runner]. The zero value works.
@@ -38,8 +38,8 @@ type Config struct {
 	// Logger gets a line per change of state, for each firing that fails for good, and for what is stuck. Default: none.
 	Logger *slog.Logger
 
-	probe  func(place string)
-	margin time.Duration
+	probe        func(place string)
+	beginTimeout time.Duration
 }
 
 // The places that Config.probe is told.
@@ -74,7 +74,7 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	c.margin = cmp.Or(c.margin, defaultMargin)
+	c.beginTimeout = cmp.Or(c.beginTimeout, defaultBeginTimeout)
 	if c.probe == nil {
 		c.probe = func(string) {}
 	}

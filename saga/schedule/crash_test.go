@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// secondly has an effect for each slot, once, by the database's own clock.
-func secondly(pool *pgxpool.Pool) Job {
+// everySecondJob has an effect for each slot, once, by the database's own clock.
+func everySecondJob(pool *pgxpool.Pool) Job {
 	return Job{Name: "secondly", Cron: "* * * * * *", Missed: All, Attempts: 20, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: func(ctx context.Context, f Firing) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, `INSERT INTO effects (slot) VALUES ($1)`, f.Slot); err != nil {
@@ -32,7 +32,7 @@ func childConfig() Config {
 func child(ctx context.Context, c livetest.Worker) error {
 	cfg := childConfig()
 	cfg.probe = livetest.SignalAt(c.At)
-	r, err := NewRunner(c.Pool, cfg, secondly(c.Pool))
+	r, err := NewRunner(c.Pool, cfg, everySecondJob(c.Pool))
 	if err != nil {
 		return err
 	}
@@ -40,24 +40,24 @@ func child(ctx context.Context, c livetest.Worker) error {
 }
 
 // A process is killed at each place; the slots that came are all there, each with one effect.
-func TestKilled(t *testing.T) {
+func TestSlotsTakeEffectOnceDespiteKills(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.exec(`CREATE TABLE effects (slot timestamptz)`)
 	for _, place := range []string{probeDecided, probeBegun, probeRan, probeEnded} {
 		p := livetest.Spawn(t, livetest.Child{DB: w.pool, At: place + ":2:kill"})
 		p.WaitForLine("at " + place)
 		p.Wait()
 	}
-	stop := w.start(w.runner(childConfig(), secondly(w.pool)))
+	stop := w.start(w.runner(childConfig(), everySecondJob(w.pool)))
 	w.eventually("all that was due has ended", func() bool {
-		return ask[bool](w, `SELECT count(*) > 8 AND bool_and(state = 'done') AND max(slot) > clock_timestamp() - interval '1.5 seconds' FROM daybook.schedule_firings`)
+		return queryValue[bool](w, `SELECT count(*) > 8 AND bool_and(state = 'done') AND max(slot) > clock_timestamp() - interval '1.5 seconds' FROM daybook.schedule_firings`)
 	})
 	stop()
 	w.exec(`DELETE FROM daybook.schedule_firings WHERE ended_at IS NULL`) // one that began as the runner ended
-	if got := ask[bool](w, `SELECT count(*) = count(DISTINCT e.slot) AND count(*) = (SELECT count(*) FROM daybook.schedule_firings)
+	if got := queryValue[bool](w, `SELECT count(*) = count(DISTINCT e.slot) AND count(*) = (SELECT count(*) FROM daybook.schedule_firings)
 	  AND count(*) = 1 + extract(epoch FROM max(e.slot) - min(e.slot)) FROM effects e`); !got {
-		t.Errorf("not every second has one effect:\n%s", ask[string](w, `SELECT string_agg(slot::text, ' ' ORDER BY slot) FROM effects`))
+		t.Errorf("not every second has one effect:\n%s", queryValue[string](w, `SELECT string_agg(slot::text, ' ' ORDER BY slot) FROM effects`))
 	}
 }

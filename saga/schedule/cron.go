@@ -11,15 +11,15 @@ import (
 	"github.com/adhocore/gronx"
 )
 
-// field is a part of a cron expression and what it may hold.
-type field struct {
+// cronField is a part of a cron expression and what it may hold.
+type cronField struct {
 	name     string
 	min, max int
 	names    []string // of months and weekdays; the first stands for min
 	special  *regexp.Regexp
 }
 
-var cronFields = [...]field{
+var cronFields = [...]cronField{
 	{name: "second", min: 0, max: 59},
 	{name: "minute", min: 0, max: 59},
 	{name: "hour", min: 0, max: 23},
@@ -31,8 +31,8 @@ var cronFields = [...]field{
 // cron is an expression that was read, with its six fields as numbers.
 type cron struct {
 	expr string
-	// steady expressions have a star in front of the minute or of the hour: they go by absolute time when clocks change.
-	steady bool
+	// absolute expressions have a star in front of the minute or of the hour: they go by absolute time when clocks change.
+	absolute bool
 	// hashed ones have an H for the minute.
 	hashed bool
 }
@@ -47,21 +47,21 @@ func parseCron(text string) (cron, error) {
 	if len(parts) != 6 {
 		return cron{}, fmt.Errorf("has %d fields: write minute, hour, day of the month, month and weekday, e.g. 30 2 * * *, with the second in front if need be", len(parts))
 	}
-	c := cron{steady: parts[1][0] == '*' || parts[2][0] == '*', hashed: parts[1] == "H"}
+	c := cron{absolute: parts[1][0] == '*' || parts[2][0] == '*', hashed: parts[1] == "H"}
 	for i, f := range cronFields {
 		if i == 1 && c.hashed {
 			continue
 		}
 		items := strings.Split(parts[i], ",")
 		for n, item := range items {
-			read, err := f.read(item)
-			if err == nil && read == "*" && len(items) > 1 {
+			parsed, err := f.parsed(item)
+			if err == nil && parsed == "*" && len(items) > 1 {
 				err = fmt.Errorf("has a * in a list: write * alone")
 			}
 			if err != nil {
 				return cron{}, fmt.Errorf("has %q for the %s, which %w", parts[i], f.name, err)
 			}
-			items[n] = read
+			items[n] = parsed
 		}
 		parts[i] = strings.Join(items, ",")
 	}
@@ -69,12 +69,12 @@ func parseCron(text string) (cron, error) {
 	return c, nil
 }
 
-// read checks one item of a list, and writes names as numbers.
-func (f field) read(item string) (string, error) {
+// parsed checks one item of a list, and writes names as numbers.
+func (f cronField) parsed(item string) (string, error) {
 	if f.special != nil {
 		plain := item
 		if n := len(f.names); n > 0 && len(item) > 3 {
-			if v, ok := f.named(item[:3]); ok {
+			if v, ok := f.lookupName(item[:3]); ok {
 				plain = strconv.Itoa(v) + item[3:]
 			}
 		}
@@ -84,7 +84,7 @@ func (f field) read(item string) (string, error) {
 	}
 	span, step, stepped := strings.Cut(item, "/")
 	if stepped {
-		if n, err := digits(step); err != nil || n < 1 || n > f.max {
+		if n, err := parseDigits(step); err != nil || n < 1 || n > f.max {
 			return "", fmt.Errorf("has the step %q: write a number from 1 to %d; what is further apart needs a field further to the right", step, f.max)
 		}
 		step = "/" + step
@@ -93,17 +93,17 @@ func (f field) read(item string) (string, error) {
 		return span + step, nil
 	}
 	from, to, ranged := strings.Cut(span, "-")
-	first, err := f.value(from)
+	first, err := f.parseValue(from)
 	if err != nil {
 		return "", err
 	}
 	if !ranged {
-		if stepped && first > f.last() {
+		if stepped && first > f.lastDistinct() {
 			return "", fmt.Errorf("begins with 7: write 0 for Sunday")
 		}
 		return strconv.Itoa(first) + step, nil
 	}
-	last, err := f.value(to)
+	last, err := f.parseValue(to)
 	if err != nil {
 		return "", err
 	}
@@ -113,26 +113,26 @@ func (f field) read(item string) (string, error) {
 	return strconv.Itoa(first) + "-" + strconv.Itoa(last) + step, nil
 }
 
-// last is the greatest value that has no other name.
-func (f field) last() int {
+// lastDistinct is the greatest value that has no other name.
+func (f cronField) lastDistinct() int {
 	if n := len(f.names); n > 0 {
 		return f.min + n - 1
 	}
 	return f.max
 }
 
-func (f field) value(text string) (int, error) {
-	if v, ok := f.named(text); ok {
+func (f cronField) parseValue(text string) (int, error) {
+	if v, ok := f.lookupName(text); ok {
 		return v, nil
 	}
-	v, err := digits(text)
+	v, err := parseDigits(text)
 	if err != nil || v < f.min || v > f.max {
 		return 0, fmt.Errorf("has %q: write a number from %d to %d", text, f.min, f.max)
 	}
 	return v, nil
 }
 
-func (f field) named(text string) (int, bool) {
+func (f cronField) lookupName(text string) (int, bool) {
 	for i, name := range f.names {
 		if name == text {
 			return f.min + i, true
@@ -141,8 +141,8 @@ func (f field) named(text string) (int, bool) {
 	return 0, false
 }
 
-// digits refuses signs, which [strconv.Atoi] takes.
-func digits(text string) (int, error) {
+// parseDigits refuses signs, which [strconv.Atoi] takes.
+func parseDigits(text string) (int, error) {
 	for _, r := range text {
 		if r < '0' || r > '9' {
 			return 0, strconv.ErrSyntax
@@ -151,8 +151,8 @@ func digits(text string) (int, error) {
 	return strconv.Atoi(text)
 }
 
-// of gives the expression of one tenant.
-func (c cron) of(job, tenant string) cron {
+// forTenant gives the expression of one tenant.
+func (c cron) forTenant(job, tenant string) cron {
 	if c.hashed {
 		parts := strings.Fields(c.expr)
 		parts[1] = strconv.Itoa(hashMinute(job, tenant))
@@ -168,9 +168,9 @@ func hashMinute(job, tenant string) int {
 	return int(h.Sum64() % 60)
 }
 
-// after is the first time of the calendar behind wall that fits. The calendar has no zone: wall times are written as
+// nextAfter is the first time of the calendar behind wall that fits. The calendar has no zone: wall times are written as
 // UTC, because gronx does not know which of two equal wall times comes first, or that one is missing.
-func (c cron) after(wall time.Time) (time.Time, error) {
+func (c cron) nextAfter(wall time.Time) (time.Time, error) {
 	next, err := gronx.NextTickAfter(c.expr, wall, false)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("schedule: %q has no occurrence after %s: %w", c.expr, wall.Format(time.DateTime), err)

@@ -39,13 +39,13 @@ func TestDecide(t *testing.T) {
 		{Once, Allow, 0, 20000 * time.Minute, false, "missed 1000 next 1000 again 1000"},
 		{All, Allow, 0, 20000 * time.Minute, false, "run 100 next 100 again 100"},
 	} {
-		r := row{missed: test.missed, overlap: test.overlap, tooLate: test.tooLate, next: second0}
-		d, err := r.decide(c, second0.Add(test.now), test.open)
+		r := scheduleRow{missed: test.missed, overlap: test.overlap, tooLate: test.tooLate, next: epoch}
+		d, err := r.decide(c, epoch.Add(test.now), test.open)
 		if err != nil {
 			t.Fatal(err)
 		}
 		minutes := func(t time.Time) string {
-			after := t.Sub(second0)
+			after := t.Sub(epoch)
 			if after%time.Minute != 0 {
 				return after.String()
 			}
@@ -68,7 +68,7 @@ func TestDecide(t *testing.T) {
 		var missed []time.Time
 		for _, m := range d.missed {
 			missed = append(missed, m.slot)
-			if m.why == "" {
+			if m.reason == "" {
 				t.Error("missed without a reason")
 			}
 		}
@@ -77,16 +77,16 @@ func TestDecide(t *testing.T) {
 		if d.replace {
 			text = append(text, "replace")
 		}
-		text = append(text, "next", minutes(d.next), "again", minutes(d.again))
+		text = append(text, "next", minutes(d.next), "again", minutes(d.recheckAt))
 		if got := strings.Join(text, " "); got != test.want {
 			t.Errorf("%s, %s, too late %v, at %v, open %v:\n got %s\nwant %s", test.missed, test.overlap, test.tooLate, test.now, test.open, got, test.want)
 		}
 	}
 }
 
-func TestJobsThatAreRefused(t *testing.T) {
+func TestNewRunnerRejectsInvalidJobs(t *testing.T) {
 	t.Parallel()
-	run := (&calls{}).run
+	run := (&callLog{}).run
 	for want, j := range map[string]Job{
 		`job "report": field Zone: "Europe/Berlyn": is not known: use a name of the IANA database`: {Name: "report", Cron: "0 2 * * *", Zone: "Europe/Berlyn", Run: run},
 		`Zone: "Local": is another on each machine: name one`:                                      {Name: "report", Cron: "0 2 * * *", Zone: "Local", Run: run},

@@ -15,8 +15,8 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// during runs a runner while f works.
-func during(ctx context.Context, r *schedule.Runner, f func() error) error {
+// withRunner runs a runner while f works.
+func withRunner(ctx context.Context, r *schedule.Runner, f func() error) error {
 	running, stop := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() { ended <- r.Run(running) }()
@@ -25,9 +25,9 @@ func during(ctx context.Context, r *schedule.Runner, f func() error) error {
 	return errors.Join(err, <-ended)
 }
 
-// until looks again and again.
-func until(ctx context.Context, is func() bool) error {
-	for !is() {
+// waitUntil looks again and again.
+func waitUntil(ctx context.Context, cond func() bool) error {
+	for !cond() {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -58,8 +58,8 @@ func Example() {
 		}
 		// endregion
 		var now atomic.Pointer[time.Time] // programs leave Clock out: the database's clock counts
-		sleep := func(until time.Time) { now.Store(&until) }
-		sleep(time.Date(2027, 3, 26, 12, 0, 0, 0, time.UTC))
+		setClock := func(until time.Time) { now.Store(&until) }
+		setClock(time.Date(2027, 3, 26, 12, 0, 0, 0, time.UTC))
 		cfg := schedule.Config{Clock: func() time.Time { return *now.Load() }, Poll: 20 * time.Millisecond}
 
 		runner, err := schedule.NewRunner(pool, cfg, nightlyReport)
@@ -67,23 +67,23 @@ func Example() {
 			return err
 		}
 		reports := func(n int) error {
-			return until(ctx, func() bool {
+			return waitUntil(ctx, func() bool {
 				list, err := schedule.History(ctx, pool, "nightly-report")
 				return err == nil && len(list) == n && list[0].State == "done"
 			})
 		}
-		err = during(ctx, runner, func() error {
-			if err := until(ctx, func() bool { list, err := schedule.List(ctx, pool); return err == nil && len(list) == 1 }); err != nil {
+		err = withRunner(ctx, runner, func() error {
+			if err := waitUntil(ctx, func() bool { list, err := schedule.List(ctx, pool); return err == nil && len(list) == 1 }); err != nil {
 				return err
 			}
-			sleep(time.Date(2027, 3, 27, 1, 30, 0, 0, time.UTC))
+			setClock(time.Date(2027, 3, 27, 1, 30, 0, 0, time.UTC))
 			return reports(1)
 		})
 		if err != nil {
 			return err
 		}
-		sleep(time.Date(2027, 3, 30, 6, 0, 0, 0, time.UTC))
-		if err := during(ctx, runner, func() error { return reports(4) }); err != nil {
+		setClock(time.Date(2027, 3, 30, 6, 0, 0, 0, time.UTC))
+		if err := withRunner(ctx, runner, func() error { return reports(4) }); err != nil {
 			return err
 		}
 		list, err := schedule.History(ctx, pool, "nightly-report")
@@ -131,12 +131,12 @@ func ExampleFiring_Save() {
 		if err != nil {
 			return err
 		}
-		return during(ctx, runner, func() error {
-			if err := until(ctx, func() bool { list, err := schedule.List(ctx, pool); return err == nil && len(list) == 1 }); err != nil {
+		return withRunner(ctx, runner, func() error {
+			if err := waitUntil(ctx, func() bool { list, err := schedule.List(ctx, pool); return err == nil && len(list) == 1 }); err != nil {
 				return err
 			}
 			tick(time.Second)
-			return until(ctx, func() bool {
+			return waitUntil(ctx, func() bool {
 				tick(100 * time.Microsecond)
 				list, err := schedule.History(ctx, pool, "letters")
 				return err == nil && len(list) > 0 && list[0].State == "done"

@@ -12,12 +12,12 @@ import (
 )
 
 // A job that fails is tried again within its slot, and has failed then; the next slot goes on. A panic is a failure.
-func TestAJobThatFails(t *testing.T) {
+func TestFailingJobIsRetried(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	var seen calls
+	w := newFixture(t)
+	var seen callLog
 	w.start(w.runner(w.config(), Job{Name: "bad", Cron: "* * * * *", Attempts: 3, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: func(_ context.Context, f Firing) error {
-		seen.note(f)
+		seen.record(f)
 		switch {
 		case f.Slot == at(time.Minute) && f.Attempt == 2:
 			panic("secret")
@@ -28,12 +28,12 @@ func TestAJobThatFails(t *testing.T) {
 		}
 		return nil
 	}}))
-	w.registered(1)
+	w.waitForSchedules(1)
 	for n := range 3 {
-		w.clock.to(at(time.Duration(n+1) * time.Minute))
+		w.clock.set(at(time.Duration(n+1) * time.Minute))
 		w.eventually("the slot ends", func() bool {
 			w.clock.step(time.Millisecond)
-			return ask[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE ended_at IS NOT NULL`) == n+1
+			return queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE ended_at IS NOT NULL`) == n+1
 		})
 	}
 	if got := seen.text(); got != "bad@60#1 bad@60#2 bad@60#3 bad@120#1 bad@120#2 bad@180#1" {
@@ -49,7 +49,7 @@ func TestAJobThatFails(t *testing.T) {
 	if r := list[1]; r.State != "done" || r.Attempts != 2 || r.Failures != 1 {
 		t.Errorf("the second: %+v", r)
 	}
-	if n := ask[int](w, `SELECT count(*) FROM daybook.timers WHERE queue LIKE 'schedule:%'`); n != 0 {
+	if n := queryValue[int](w, `SELECT count(*) FROM daybook.timers WHERE queue LIKE 'schedule:%'`); n != 0 {
 		t.Errorf("%d timers are left", n)
 	}
 }
@@ -57,14 +57,14 @@ func TestAJobThatFails(t *testing.T) {
 // An attempt that takes too long has failed, and says so.
 func TestTimeout(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.start(w.runner(w.config(), Job{Name: "slow", Cron: "* * * * *", Attempts: 1, Timeout: 30 * time.Millisecond, Run: func(ctx context.Context, _ Firing) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}}))
-	w.registered(1)
+	w.waitForSchedules(1)
 	w.clock.step(time.Minute)
-	w.settled()
+	w.waitUntilIdle()
 	list, err := History(t.Context(), w.pool, "slow")
 	if err != nil || len(list) != 1 || list[0].State != "failed" || !strings.HasPrefix(list[0].Error, "it took longer than Timeout, 30ms") {
 		t.Errorf("%+v, %v", list, err)
@@ -75,7 +75,7 @@ func TestTimeout(t *testing.T) {
 func TestShutdown(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	began := make(chan Firing, 2)
 	var again atomic.Bool
 	r := w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Attempts: 1, Run: func(ctx context.Context, f Firing) error {
@@ -90,11 +90,11 @@ func TestShutdown(t *testing.T) {
 		return ctx.Err()
 	}})
 	stop := w.start(r)
-	w.registered(1)
+	w.waitForSchedules(1)
 	w.clock.step(time.Minute)
 	receive(t, "it begins", began)
 	w.eventually("it saves", func() bool {
-		return ask[string](w, `SELECT encode(progress, 'escape') FROM daybook.schedule_firings`) == "half"
+		return queryValue[string](w, `SELECT encode(progress, 'escape') FROM daybook.schedule_firings`) == "half"
 	})
 	since := time.Now()
 	stop()
@@ -107,29 +107,29 @@ func TestShutdown(t *testing.T) {
 	if f.Attempt != 2 || string(f.Progress()) != "half" {
 		t.Errorf("%+v with %q", f, f.Progress())
 	}
-	w.settled()
+	w.waitUntilIdle()
 	if list, err := History(t.Context(), w.pool, "long"); err != nil || len(list) != 1 || list[0].State != "done" || list[0].Failures != 0 {
 		t.Errorf("%+v, %v", list, err)
 	}
 }
 
 // A firing that waited for a worker for too long is not begun any more.
-func TestTooLateForAWorker(t *testing.T) {
+func TestWaitingFiringBecomesTooLate(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	var seen calls
+	w := newFixture(t)
+	var seen callLog
 	job := Job{Name: "late", Cron: "0 2 * * *", TooLate: time.Hour, Run: seen.run}
 	stop := w.start(w.runner(w.config(), job, Job{Name: "other", Cron: "0 2 * * *", Run: seen.run}))
-	w.registered(2)
+	w.waitForSchedules(2)
 	stop()
 	stop = w.start(w.runner(w.config(), Job{Name: "other", Cron: "0 2 * * *", Run: seen.run}))
 	w.exec(`UPDATE daybook.schedules SET seen_at = $1`, at(2*time.Hour))
-	w.clock.to(at(2 * time.Hour))
-	w.eventually("it waits", func() bool { return w.told("late") == "7200:waiting" && w.told("other") == "7200:done" })
+	w.clock.set(at(2 * time.Hour))
+	w.eventually("it waits", func() bool { return w.slotStates("late") == "7200:waiting" && w.slotStates("other") == "7200:done" })
 	stop()
-	w.clock.to(at(4 * time.Hour))
+	w.clock.set(at(4 * time.Hour))
 	w.start(w.runner(w.config(), job))
-	w.settled()
+	w.waitUntilIdle()
 	list, err := History(t.Context(), w.pool, "late")
 	if err != nil || len(list) != 1 || list[0].State != "missed" || list[0].Error != "too late to start: it was due 2h0m0s before" || list[0].Attempts != 0 || !list[0].StartedAt.IsZero() {
 		t.Errorf("%+v, %v", list, err)
@@ -140,28 +140,28 @@ func TestTooLateForAWorker(t *testing.T) {
 }
 
 // Another expression counts from now on; a job that nobody knows stays, and goes on when somebody does.
-func TestChangedAndOrphaned(t *testing.T) {
+func TestChangedAndOrphanedJob(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	var seen calls
+	w := newFixture(t)
+	var seen callLog
 	daily := Job{Name: "report", Cron: "0 2 * * *", Run: seen.run}
 	stop := w.start(w.runner(w.config(), daily, Job{Name: "other", Cron: "0 0 1 1 *", Run: seen.run}))
-	w.registered(2)
+	w.waitForSchedules(2)
 	stop()
-	w.clock.to(at(time.Hour))
+	w.clock.set(at(time.Hour))
 	daily.Cron = "30 * * * *"
 	stop = w.start(w.runner(w.config(), daily))
 	w.eventually("the new slot", func() bool {
-		return ask[bool](w, `SELECT next_slot = $1 FROM daybook.schedules WHERE job = 'report'`, at(90*time.Minute))
+		return queryValue[bool](w, `SELECT next_slot = $1 FROM daybook.schedules WHERE job = 'report'`, at(90*time.Minute))
 	})
-	w.clock.to(at(90 * time.Minute))
-	w.settled()
+	w.clock.set(at(90 * time.Minute))
+	w.waitUntilIdle()
 	stop()
 	// The job is gone from the code, and others look at what is due.
-	w.clock.to(at(3 * time.Hour))
+	w.clock.set(at(3 * time.Hour))
 	stop = w.start(w.runner(w.config(), Job{Name: "other", Cron: "0 0 1 1 *", Run: seen.run}))
 	w.eventually("nobody looks at it any more", func() bool {
-		return !ask[bool](w, `SELECT EXISTS (SELECT FROM daybook.timers WHERE queue = 'schedules' AND name = 'report/')`)
+		return !queryValue[bool](w, `SELECT EXISTS (SELECT FROM daybook.timers WHERE queue = 'schedules' AND name = 'report/')`)
 	})
 	stop()
 	w.exec(`UPDATE daybook.schedules SET seen_at = clock_timestamp() - interval '6 minutes' WHERE job = 'report'`)
@@ -171,8 +171,8 @@ func TestChangedAndOrphaned(t *testing.T) {
 		t.Errorf("%+v, %v", list, err)
 	}
 	w.start(w.runner(w.config(), daily))
-	w.settled()
-	if got := w.told("report"); got != "5400:done 9000:done" {
+	w.waitUntilIdle()
+	if got := w.slotStates("report"); got != "5400:done 9000:done" {
 		t.Errorf("report: %s", got)
 	}
 }
@@ -180,8 +180,8 @@ func TestChangedAndOrphaned(t *testing.T) {
 // Tenants come and go.
 func TestTenants(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	var seen calls
+	w := newFixture(t)
+	var seen callLog
 	var list atomic.Pointer[[]string]
 	list.Store(&[]string{"ada", ""})
 	w.start(w.runner(w.config(), Job{Name: "bill", Cron: "0 * * * *", Run: seen.run, Tenants: func(context.Context) ([]string, error) {
@@ -190,18 +190,18 @@ func TestTenants(t *testing.T) {
 		}
 		return nil, errors.New("the directory is away")
 	}}))
-	w.registered(1)
+	w.waitForSchedules(1)
 	list.Store(&[]string{"ada", "grace@home"})
-	w.registered(2)
+	w.waitForSchedules(2)
 	list.Store(nil)
-	w.clock.to(at(time.Hour))
-	w.settled()
+	w.clock.set(at(time.Hour))
+	w.waitUntilIdle()
 	list.Store(&[]string{"grace@home"})
 	w.eventually("only one is known", func() bool {
 		w.clock.step(time.Minute)
-		return ask[bool](w, `SELECT max(seen_at) - min(seen_at) > interval '6 minutes' FROM daybook.schedules`)
+		return queryValue[bool](w, `SELECT max(seen_at) - min(seen_at) > interval '6 minutes' FROM daybook.schedules`)
 	})
-	w.clock.to(at(3 * time.Hour))
+	w.clock.set(at(3 * time.Hour))
 	w.eventually("the slot of the one that stays", func() bool { return strings.Contains(seen.text(), "billgrace@home@10800") })
 	for _, got := range seen.all() {
 		if strings.HasPrefix(got, "billada") && got != "billada@3600#1" {
@@ -214,12 +214,12 @@ func TestTenants(t *testing.T) {
 }
 
 // A store that is not there is said; nobody waits for it.
-func TestWithoutStore(t *testing.T) {
+func TestRunFailsWithoutSchema(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	cfg := w.config()
 	cfg.Schema = "elsewhere"
-	r := w.runner(cfg, Job{Name: "report", Cron: "0 2 * * *", Run: (&calls{}).run})
+	r := w.runner(cfg, Job{Name: "report", Cron: "0 2 * * *", Run: (&callLog{}).run})
 	if err := r.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "migrate it") {
 		t.Errorf("Run: %v", err)
 	}
@@ -229,7 +229,7 @@ func TestWithoutStore(t *testing.T) {
 }
 
 // The zero Firing is for tests of jobs.
-func TestAFiringForTests(t *testing.T) {
+func TestZeroFiringDoesNothing(t *testing.T) {
 	t.Parallel()
 	var f Firing
 	if err := errors.Join(f.Save(t.Context(), nil), f.SaveTx(t.Context(), nil, nil), f.Finish(t.Context(), nil)); err != nil || f.Progress() != nil {
@@ -238,28 +238,28 @@ func TestAFiringForTests(t *testing.T) {
 }
 
 // What ended long ago is removed, in pages.
-func TestClean(t *testing.T) {
+func TestOldFiringsAreDeleted(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.exec(`INSERT INTO daybook.schedule_firings (job, tenant, slot, state, ended_at)
-	 SELECT 'old', '', $1::timestamptz - i * interval '1 hour', 'done', $1::timestamptz - i * interval '1 hour' FROM generate_series(0, 2500) i`, second0)
-	w.exec(`INSERT INTO daybook.schedule_firings (job, tenant, slot, state) VALUES ('old', 'open', $1, 'waiting')`, second0.AddDate(-1, 0, 0))
+	 SELECT 'old', '', $1::timestamptz - i * interval '1 hour', 'done', $1::timestamptz - i * interval '1 hour' FROM generate_series(0, 2500) i`, epoch)
+	w.exec(`INSERT INTO daybook.schedule_firings (job, tenant, slot, state) VALUES ('old', 'open', $1, 'waiting')`, epoch.AddDate(-1, 0, 0))
 	cfg := w.config()
 	cfg.Keep = 10*time.Hour + time.Minute
 	w.start(w.runner(cfg))
-	w.eventually("old ones are removed", func() bool { return ask[int](w, `SELECT count(*) FROM daybook.schedule_firings`) == 12 })
+	w.eventually("old ones are removed", func() bool { return queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings`) == 12 })
 }
 
 // A firing that kills its process again and again has failed at last, and is not begun any more.
-func TestAJobThatKillsItsProcess(t *testing.T) {
+func TestCrashesUseUpAttempts(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	var seen calls
+	w := newFixture(t)
+	var seen callLog
 	job := Job{Name: "deadly", Cron: "0 2 * * *", Attempts: 3, Run: seen.run}
-	w.exec(`INSERT INTO daybook.schedule_firings (job, tenant, slot, state, attempt, failures, token, owner, started_at) VALUES ('deadly', '', $1, 'running', 3, 2, 7, 'gone', $1)`, second0)
-	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('schedule:deadly', $2, $1, $1)`, second0, nameOf("", second0))
+	w.exec(`INSERT INTO daybook.schedule_firings (job, tenant, slot, state, attempt, failures, token, owner, started_at) VALUES ('deadly', '', $1, 'running', 3, 2, 7, 'gone', $1)`, epoch)
+	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('schedule:deadly', $2, $1, $1)`, epoch, firingTimerName("", epoch))
 	w.start(w.runner(w.config(), job))
-	w.eventually("it has failed", func() bool { return w.told("deadly") == "0:failed" })
+	w.eventually("it has failed", func() bool { return w.slotStates("deadly") == "0:failed" })
 	list, err := History(t.Context(), w.pool, "deadly")
 	if err != nil || list[0].Attempts != 3 || list[0].Failures != 3 || list[0].Error != "its process ended, or was silent for the lease, in attempt 3; 3 of 3 failed" || len(seen.all()) > 0 {
 		t.Errorf("%+v, %v, %s", list, err, seen.text())

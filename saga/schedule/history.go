@@ -32,9 +32,9 @@ type Record struct {
 }
 
 // Option changes what [History], [List] and [Summarize] read.
-type Option func(*reading)
+type Option func(*readOptions)
 
-type reading struct {
+type readOptions struct {
 	schema string
 	tenant *string
 	limit  int
@@ -43,22 +43,22 @@ type reading struct {
 }
 
 // InSchema names the PostgreSQL schema of the store. Default "daybook".
-func InSchema(schema string) Option { return func(r *reading) { r.schema = schema } }
+func InSchema(schema string) Option { return func(r *readOptions) { r.schema = schema } }
 
 // OfTenant reads one tenant only. Default: all.
-func OfTenant(tenant string) Option { return func(r *reading) { r.tenant = &tenant } }
+func OfTenant(tenant string) Option { return func(r *readOptions) { r.tenant = &tenant } }
 
 // AtMost is how many are returned. Default 100.
-func AtMost(n int) Option { return func(r *reading) { r.limit = n } }
+func AtMost(n int) Option { return func(r *readOptions) { r.limit = n } }
 
 // From makes [List] start at the schedule of job and tenant, or at the next one. Use it for paging.
-func From(job, tenant string) Option { return func(r *reading) { r.from = key{job, tenant} } }
+func From(job, tenant string) Option { return func(r *readOptions) { r.from = key{job, tenant} } }
 
 // Before makes [History] return only earlier slots. Use it with [OfTenant] for paging.
-func Before(slot time.Time) Option { return func(r *reading) { r.before = &slot } }
+func Before(slot time.Time) Option { return func(r *readOptions) { r.before = &slot } }
 
-func readingOf(options []Option) reading {
-	r := reading{schema: pgsql.DefaultSchema, limit: 100}
+func applyOptions(options []Option) readOptions {
+	r := readOptions{schema: pgsql.DefaultSchema, limit: 100}
 	for _, o := range options {
 		o(&r)
 	}
@@ -68,15 +68,15 @@ func readingOf(options []Option) reading {
 // History returns what became of the slots of a job, the latest first: those that were missed, too. Firings that ended
 // longer ago than Config.Keep are gone.
 func History(ctx context.Context, db DB, job string, options ...Option) ([]Record, error) {
-	o := readingOf(options)
+	o := applyOptions(options)
 	rows, err := db.Query(ctx, pgsql.Expand(historySQL, o.schema), job, o.tenant, o.limit, o.before)
 	if err != nil {
 		return nil, fmt.Errorf("schedule: history of %s: %w", job, err)
 	}
-	list, err := pgx.CollectRows(rows, func(line pgx.CollectableRow) (Record, error) {
+	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (Record, error) {
 		r := Record{Job: job}
 		var started, ended *time.Time
-		err := line.Scan(&r.Tenant, &r.Slot, &r.State, &r.Attempts, &r.Failures, &r.Error, &r.Owner, &started, &ended)
+		err := row.Scan(&r.Tenant, &r.Slot, &r.State, &r.Attempts, &r.Failures, &r.Error, &r.Owner, &started, &ended)
 		r.Slot, r.StartedAt, r.EndedAt = r.Slot.UTC(), utc(started), utc(ended)
 		return r, err
 	})
@@ -107,15 +107,15 @@ type Schedule struct {
 
 // List returns the schedules of the store, by job and tenant.
 func List(ctx context.Context, db DB, options ...Option) ([]Schedule, error) {
-	o := readingOf(options)
-	rows, err := db.Query(ctx, pgsql.Expand(listSQL, o.schema), o.tenant, o.limit, forgotten, o.from.job, o.from.tenant)
+	o := applyOptions(options)
+	rows, err := db.Query(ctx, pgsql.Expand(listSQL, o.schema), o.tenant, o.limit, orphanAfter, o.from.job, o.from.tenant)
 	if err != nil {
 		return nil, fmt.Errorf("schedule: list: %w", err)
 	}
-	list, err := pgx.CollectRows(rows, func(line pgx.CollectableRow) (Schedule, error) {
+	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (Schedule, error) {
 		var s Schedule
 		var last *time.Time
-		err := line.Scan(&s.Job, &s.Tenant, &s.Cron, &s.Zone, &s.Missed, &s.Overlap, &s.Next, &s.Overdue, &last, &s.Seen, &s.Orphaned, &s.Open)
+		err := row.Scan(&s.Job, &s.Tenant, &s.Cron, &s.Zone, &s.Missed, &s.Overlap, &s.Next, &s.Overdue, &last, &s.Seen, &s.Orphaned, &s.Open)
 		s.Next, s.Last, s.Seen = s.Next.UTC(), utc(last), s.Seen.UTC()
 		return s, err
 	})

@@ -41,8 +41,8 @@ const (
 const (
 	skipGrace      = time.Minute
 	defaultTimeout = time.Hour
-	maxTenant      = 500
-	maxName        = 100
+	maxTenantBytes = 500
+	maxNameBytes   = 100
 )
 
 // Job is what recurs. It is a value; its functions must be safe for concurrent use.
@@ -83,45 +83,45 @@ type Job struct {
 	Run func(ctx context.Context, f Firing) error
 }
 
-// job is a Job that was checked, with its defaults.
-type job struct {
+// checkedJob is a Job that was checked, with its defaults.
+type checkedJob struct {
 	Job
 	calendar calendar
 	policy   retry.Policy
 }
 
-func (j Job) check() (job, error) {
+func (j Job) check() (checkedJob, error) {
 	f := service.ConfigErrors{Prefix: fmt.Sprintf("schedule: job %q: ", j.Name)}
-	if j.Name == "" || len(j.Name) > maxName || strings.ContainsFunc(j.Name, notInName) {
-		f.Addf("Name: is not a name of up to %d letters, digits, dashes, dots and underscores: give it one", maxName)
+	if j.Name == "" || len(j.Name) > maxNameBytes || strings.ContainsFunc(j.Name, isInvalidNameRune) {
+		f.Addf("Name: is not a name of up to %d letters, digits, dashes, dots and underscores: give it one", maxNameBytes)
 	}
-	made := job{Job: j, policy: retry.Policy{Attempts: j.Attempts, Base: j.RetryBase, Cap: j.RetryCap}}
-	made.Zone, made.Missed, made.Overlap = cmp.Or(j.Zone, "UTC"), cmp.Or(j.Missed, Once), cmp.Or(j.Overlap, Forbid)
-	made.Timeout, made.Workers = cmp.Or(j.Timeout, defaultTimeout), cmp.Or(j.Workers, defaultWorkers)
+	checked := checkedJob{Job: j, policy: retry.Policy{Attempts: j.Attempts, Base: j.RetryBase, Cap: j.RetryCap}}
+	checked.Zone, checked.Missed, checked.Overlap = cmp.Or(j.Zone, "UTC"), cmp.Or(j.Missed, Once), cmp.Or(j.Overlap, Forbid)
+	checked.Timeout, checked.Workers = cmp.Or(j.Timeout, defaultTimeout), cmp.Or(j.Workers, defaultWorkers)
 	var err error
-	if made.calendar, err = calendarFor(j.Cron, made.Zone); err != nil {
+	if checked.calendar, err = parseCalendar(j.Cron, checked.Zone); err != nil {
 		f.Addf("%w", err)
-	} else if _, err := made.calendar.of(j.Name, "").next(anyTime); err != nil {
+	} else if _, err := checked.calendar.forTenant(j.Name, "").next(validationStart); err != nil {
 		f.Addf("Cron: %q: never comes: write a day that exists", j.Cron)
 	}
-	f.Require(made.Missed == Once || made.Missed == Skip || made.Missed == All, "Missed: %q: is not known: use Once, Skip or All", j.Missed)
-	f.Require(made.Overlap == Forbid || made.Overlap == Allow || made.Overlap == Replace, "Overlap: %q: is not known: use Forbid, Allow or Replace", j.Overlap)
-	if made.Missed == All && made.Overlap == Replace {
+	f.Require(checked.Missed == Once || checked.Missed == Skip || checked.Missed == All, "Missed: %q: is not known: use Once, Skip or All", j.Missed)
+	f.Require(checked.Overlap == Forbid || checked.Overlap == Allow || checked.Overlap == Replace, "Overlap: %q: is not known: use Forbid, Allow or Replace", j.Overlap)
+	if checked.Missed == All && checked.Overlap == Replace {
 		f.Addf("Overlap: %q: contradicts Missed %q, as each of the slots would replace the one before: use Once, or Forbid", Replace, All)
 	}
 	f.Require(j.TooLate >= 0, "TooLate: %v: must not be negative: leave it out for no limit", j.TooLate)
 	f.Require(j.Timeout >= 0, "Timeout: %v: must be above 0, or 0 for %v", j.Timeout, defaultTimeout)
 	service.InRange(&f, "Workers", j.Workers, 1, maxWorkers, defaultWorkers)
-	err = made.policy.Validate()
+	err = checked.policy.Validate()
 	f.Require(err == nil, "Attempts, RetryBase, RetryCap: %w", err)
 	f.Require(j.Run != nil, "Run: is nil: say what the job does")
-	return made, f.Err()
+	return checked, f.Err()
 }
 
-// anyTime is where expressions are tried.
-var anyTime = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+// validationStart is where expressions are tried.
+var validationStart = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-func notInName(r rune) bool {
+func isInvalidNameRune(r rune) bool {
 	return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '.' || r == '_')
 }
 
@@ -129,16 +129,16 @@ func checkTenant(tenant string) error {
 	switch {
 	case tenant == "":
 		return errors.New("a tenant is empty: leave Tenants out for a job without tenants")
-	case len(tenant) > maxTenant:
-		return fmt.Errorf("the tenant %.50q… has %d bytes: use at most %d", tenant, len(tenant), maxTenant)
+	case len(tenant) > maxTenantBytes:
+		return fmt.Errorf("the tenant %.50q… has %d bytes: use at most %d", tenant, len(tenant), maxTenantBytes)
 	case !safetext.Valid(tenant):
 		return fmt.Errorf("the tenant %q is not valid UTF-8 without NUL: use text", tenant)
 	}
 	return nil
 }
 
-// calendarFor reads an expression and loads a zone.
-func calendarFor(expression, zone string) (calendar, error) {
+// parseCalendar reads an expression and loads a zone.
+func parseCalendar(expression, zone string) (calendar, error) {
 	c, err := parseCron(expression)
 	if err != nil {
 		return calendar{}, fmt.Errorf("field Cron: %q: %w", expression, err)

@@ -12,7 +12,7 @@ import (
 
 func TestJobErrorIsNoOutage(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	var jobs []Job
 	for name, err := range map[string]error{
 		"eof": io.EOF, "net": &net.DNSError{Err: "no such host"}, "canceled": context.Canceled, "other": &pgconn.PgError{Code: "57P01"},
@@ -20,9 +20,9 @@ func TestJobErrorIsNoOutage(t *testing.T) {
 		jobs = append(jobs, Job{Name: name, Cron: "* * * * *", Attempts: 1, Run: func(context.Context, Firing) error { return err }})
 	}
 	w.start(w.runner(w.config(), jobs...))
-	w.registered(len(jobs))
-	w.clock.to(at(time.Minute))
+	w.waitForSchedules(len(jobs))
+	w.clock.set(at(time.Minute))
 	w.eventually("every job has failed", func() bool {
-		return ask[int](w, "SELECT count(*) FROM daybook.schedule_firings WHERE state = 'failed'") == len(jobs)
+		return queryValue[int](w, "SELECT count(*) FROM daybook.schedule_firings WHERE state = 'failed'") == len(jobs)
 	})
 }

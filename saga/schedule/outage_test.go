@@ -12,7 +12,7 @@ import (
 func TestOutageBeyondTheLeaseUsesNoAttempt(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.exec(`CREATE TABLE full_disk ();
 CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
   IF EXISTS (SELECT FROM public.full_disk) THEN RAISE 'no space' USING ERRCODE = '53100'; END IF;
@@ -36,22 +36,22 @@ CREATE TRIGGER too_late BEFORE UPDATE ON daybook.timers FOR EACH ROW
 		return err
 	}})
 	w.start(r)
-	w.registered(1)
+	w.waitForSchedules(1)
 	w.clock.step(time.Minute)
 	if receive(t, "it saves", saved) == nil {
 		t.Fatal("the disk is not full")
 	}
-	w.eventually("the firing waits", func() bool { return r.jobs[0].runs.Status().Held == 1 })
+	w.eventually("the firing waits", func() bool { return r.jobs[0].firings.Status().Held == 1 })
 	w.clock.step(w.config().Lease + time.Minute)
 	w.eventually("the lease is lost", func() bool {
-		s := r.jobs[0].runs.Status()
+		s := r.jobs[0].firings.Status()
 		return s.Lost == 1 && s.State == "waiting"
 	})
 	w.exec(`DELETE FROM full_disk`)
 	w.eventually("the firing ends", func() bool {
-		return ask[bool](w, `SELECT ended_at IS NOT NULL FROM daybook.schedule_firings ORDER BY slot LIMIT 1`)
+		return queryValue[bool](w, `SELECT ended_at IS NOT NULL FROM daybook.schedule_firings ORDER BY slot LIMIT 1`)
 	})
-	if got := ask[string](w, `SELECT state || ' ' || failures FROM daybook.schedule_firings ORDER BY slot LIMIT 1`); got != "done 0" {
+	if got := queryValue[string](w, `SELECT state || ' ' || failures FROM daybook.schedule_firings ORDER BY slot LIMIT 1`); got != "done 0" {
 		t.Errorf("state and failures: %s", got)
 	}
 }

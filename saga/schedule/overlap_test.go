@@ -11,20 +11,20 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// long is a job that runs until it is told to end, or until its context ends.
-type long struct {
-	calls
+// blockingJob is a job that runs until it is told to end, or until its context ends.
+type blockingJob struct {
+	callLog
 	began chan Firing
 	end   chan struct{}
 	ended chan error
 }
 
-func newLong() *long {
-	return &long{began: make(chan Firing, 100), end: make(chan struct{}), ended: make(chan error, 100)}
+func newBlockingJob() *blockingJob {
+	return &blockingJob{began: make(chan Firing, 100), end: make(chan struct{}), ended: make(chan error, 100)}
 }
 
-func (l *long) run(ctx context.Context, f Firing) error {
-	l.note(f)
+func (l *blockingJob) run(ctx context.Context, f Firing) error {
+	l.record(f)
 	l.began <- f
 	select {
 	case <-l.end:
@@ -44,24 +44,24 @@ func TestOverlapForbid(t *testing.T) {
 		Skip: "60:done 120:missed 180:missed 240:done",
 		All:  "60:done 120:done 180:done 240:done",
 	} {
-		w := newWorld(t)
-		l := newLong()
+		w := newFixture(t)
+		l := newBlockingJob()
 		w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Missed: missed, Run: l.run}))
-		w.registered(1)
+		w.waitForSchedules(1)
 		w.clock.step(60 * time.Second)
 		receive(t, "the first begins", l.began)
 		for range 3 {
 			w.clock.step(60 * time.Second)
 			w.eventually("it is looked at, and left", func() bool {
-				return ask[bool](w, `SELECT due_at > $1 FROM daybook.timers WHERE queue = 'schedules'`, w.clock.time())
+				return queryValue[bool](w, `SELECT due_at > $1 FROM daybook.timers WHERE queue = 'schedules'`, w.clock.time())
 			})
 		}
 		if got := l.text(); got != "long@60#1" {
 			t.Errorf("%s: beside it: %s", missed, got)
 		}
 		close(l.end)
-		w.settled()
-		if got := w.told("long"); got != want {
+		w.waitUntilIdle()
+		if got := w.slotStates("long"); got != want {
 			t.Errorf("%s: %s, want %s", missed, got, want)
 		}
 	}
@@ -69,10 +69,10 @@ func TestOverlapForbid(t *testing.T) {
 
 func TestOverlapAllow(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	l := newLong()
+	w := newFixture(t)
+	l := newBlockingJob()
 	w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Overlap: Allow, Run: l.run}))
-	w.registered(1)
+	w.waitForSchedules(1)
 	for n := range 3 {
 		w.clock.step(60 * time.Second)
 		f := receive(t, "the next begins", l.began)
@@ -80,12 +80,12 @@ func TestOverlapAllow(t *testing.T) {
 			t.Errorf("begun is %s, want %s", f.Slot, want)
 		}
 	}
-	if n := ask[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE state = 'running'`); n != 3 {
+	if n := queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE state = 'running'`); n != 3 {
 		t.Errorf("%d run side by side", n)
 	}
 	close(l.end)
-	w.settled()
-	if got := w.told("long"); got != "60:done 120:done 180:done" {
+	w.waitUntilIdle()
+	if got := w.slotStates("long"); got != "60:done 120:done 180:done" {
 		t.Errorf("allow: %s", got)
 	}
 }
@@ -93,19 +93,19 @@ func TestOverlapAllow(t *testing.T) {
 // The later slot takes the rights from the earlier, whose context ends and whose writes are refused; and begins then.
 func TestOverlapReplace(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	l := newLong()
+	w := newFixture(t)
+	l := newBlockingJob()
 	w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Overlap: Replace, Run: l.run}))
-	w.registered(1)
+	w.waitForSchedules(1)
 	w.clock.step(60 * time.Second)
 	first := receive(t, "the first begins", l.began)
 	if err := first.Save(t.Context(), []byte("early")); err != nil {
 		t.Fatal(err)
 	}
 	w.clock.step(60 * time.Second)
-	fault := receive(t, "the context of the first ends", l.ended)
-	if !errors.Is(fault, ErrLost) || strings.Count(fault.Error(), ErrLost.Error()) != 2 {
-		t.Errorf("saving late, and the cause: %v", fault)
+	lateErr := receive(t, "the context of the first ends", l.ended)
+	if !errors.Is(lateErr, ErrLost) || strings.Count(lateErr.Error(), ErrLost.Error()) != 2 {
+		t.Errorf("saving late, and the cause: %v", lateErr)
 	}
 	second := receive(t, "the second begins without the clock going on, as the first has returned", l.began)
 	if second.Slot != at(120*time.Second) || second.Attempt != 1 || second.Progress() != nil {
@@ -120,16 +120,16 @@ func TestOverlapReplace(t *testing.T) {
 		t.Errorf("finishing late: %v", err)
 	}
 	close(l.end)
-	w.settled()
-	if got := w.told("long"); got != "60:replaced 120:done" {
+	w.waitUntilIdle()
+	if got := w.slotStates("long"); got != "60:replaced 120:done" {
 		t.Errorf("replace: %s", got)
 	}
 }
 
 // An earlier firing that does not return delays the later by five seconds, no more.
-func TestReplaceWithoutReturn(t *testing.T) {
+func TestReplaceHungFiring(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	release, began := make(chan struct{}), make(chan Firing, 10)
 	w.start(w.runner(w.config(), Job{Name: "deaf", Cron: "* * * * *", Overlap: Replace, Run: func(_ context.Context, f Firing) error {
 		if began <- f; f.Slot == at(time.Minute) {
@@ -137,18 +137,18 @@ func TestReplaceWithoutReturn(t *testing.T) {
 		}
 		return nil
 	}}))
-	w.registered(1)
+	w.waitForSchedules(1)
 	w.clock.step(60 * time.Second)
 	receive(t, "the first begins", began)
 	w.clock.step(60 * time.Second)
-	w.eventually("the second waits", func() bool { return w.told("deaf") == "60:replaced 120:waiting" })
+	w.eventually("the second waits", func() bool { return w.slotStates("deaf") == "60:replaced 120:waiting" })
 	w.clock.step(replaceGrace)
 	if f := receive(t, "the second begins", began); f.Slot != at(2*time.Minute) {
 		t.Errorf("then came %s", f.Slot)
 	}
-	w.settled()
+	w.waitUntilIdle()
 	close(release)
-	if got := w.told("deaf"); got != "60:replaced 120:done" {
+	if got := w.slotStates("deaf"); got != "60:replaced 120:done" {
 		t.Errorf("replace: %s", got)
 	}
 }
@@ -156,9 +156,9 @@ func TestReplaceWithoutReturn(t *testing.T) {
 // A process freezes in the middle; another goes on from what it has saved, and what the first does later is refused.
 func TestTakeoverWithProgress(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.exec(`CREATE TABLE effects (job text, step int)`)
-	frozen := &steps{now: second0}
+	frozen := &fakeClock{now: epoch}
 	thaw, done := make(chan struct{}), make(chan error, 2)
 	step := func(ctx context.Context, f Firing, n int) error {
 		tx, err := w.pool.Begin(ctx)
@@ -205,18 +205,18 @@ func TestTakeoverWithProgress(t *testing.T) {
 	cfg := w.config()
 	cfg.Lease, cfg.Clock = 30*time.Second, frozen.time
 	w.start(w.runner(cfg, Job{Name: "report", Cron: "* * * * *", Run: work(3)}))
-	w.registered(1)
+	w.waitForSchedules(1)
 	frozen.step(60 * time.Second)
 	receive(t, "the first stands still", done)
 	cfg.Clock = w.clock.time
-	w.clock.to(at(85 * time.Second))
-	var second calls
+	w.clock.set(at(85 * time.Second))
+	var second callLog
 	w.start(w.runner(cfg, Job{Name: "report", Cron: "* * * * *", Run: func(ctx context.Context, f Firing) error {
-		second.note(f)
+		second.record(f)
 		return work(0)(ctx, f)
 	}}))
-	w.clock.to(at(91 * time.Second))
-	w.eventually("the second finishes", func() bool { return w.told("report") == "60:done" })
+	w.clock.set(at(91 * time.Second))
+	w.eventually("the second finishes", func() bool { return w.slotStates("report") == "60:done" })
 	close(thaw)
 	if err := receive(t, "the first goes on", done); !errors.Is(err, ErrLost) {
 		t.Errorf("the first: %v", err)
@@ -224,7 +224,7 @@ func TestTakeoverWithProgress(t *testing.T) {
 	if got := second.text(); got != "report@60#2" {
 		t.Errorf("the second carried out %s", got)
 	}
-	if got := ask[string](w, `SELECT string_agg(step::text, ' ' ORDER BY step) FROM effects`); got != "1 2 3 4 5" {
+	if got := queryValue[string](w, `SELECT string_agg(step::text, ' ' ORDER BY step) FROM effects`); got != "1 2 3 4 5" {
 		t.Errorf("effects %s", got)
 	}
 	list, err := History(t.Context(), w.pool, "report")

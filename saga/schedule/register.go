@@ -13,54 +13,54 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// known is a schedule that this process defines.
-type known struct {
+// localSchedule is a schedule that this process defines.
+type localSchedule struct {
 	key
 	job *worker
 }
 
-// chunk is how many schedules one transaction defines.
-const chunk = 1000
+// schedulesPerTx is how many schedules one transaction defines.
+const schedulesPerTx = 1000
 
 // refresh asks for tenants, and sees to it that each schedule has a row and a timer. Definitions are written by the first
 // one only, so that processes that differ do not take turns.
 func (r *Runner) refresh(ctx context.Context, first bool) error {
-	var faults []error
-	for list := range slices.Chunk(r.mine(ctx), chunk) {
+	var errs []error
+	for list := range slices.Chunk(r.localSchedules(ctx), schedulesPerTx) {
 		need := list
 		if !first {
 			var err error
-			if need, err = r.lacking(ctx, list); err != nil {
-				faults = append(faults, err)
+			if need, err = r.markSeen(ctx, list); err != nil {
+				errs = append(errs, err)
 				continue
 			}
 		}
-		faults = append(faults, r.define(ctx, need, first))
+		errs = append(errs, r.define(ctx, need, first))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// mine lists the schedules of the jobs. Tenants that cannot be asked for stay what they were.
-func (r *Runner) mine(ctx context.Context) []known {
-	var all []known
+// localSchedules lists the schedules of the jobs. Tenants that cannot be asked for stay what they were.
+func (r *Runner) localSchedules(ctx context.Context) []localSchedule {
+	var all []localSchedule
 	for _, w := range r.jobs {
 		if w.Tenants == nil {
-			all = append(all, known{key{w.Name, ""}, w})
+			all = append(all, localSchedule{key{w.Name, ""}, w})
 			continue
 		}
-		w.ask(ctx, r)
+		w.refreshTenants(ctx, r)
 		w.mu.Lock()
 		for tenant := range w.tenants {
-			all = append(all, known{key{w.Name, tenant}, w})
+			all = append(all, localSchedule{key{w.Name, tenant}, w})
 		}
 		w.mu.Unlock()
 	}
-	slices.SortFunc(all, func(a, b known) int { return a.compare(b.key) })
+	slices.SortFunc(all, func(a, b localSchedule) int { return a.compare(b.key) })
 	return all
 }
 
-// ask asks for the tenants of a job. One that cannot be a tenant is left out, and said.
-func (w *worker) ask(ctx context.Context, r *Runner) {
+// refreshTenants asks for the tenants of a job. One that cannot be a tenant is left out, and said.
+func (w *worker) refreshTenants(ctx context.Context, r *Runner) {
 	tenants, err := w.Job.Tenants(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
@@ -81,23 +81,23 @@ func (w *worker) ask(ctx context.Context, r *Runner) {
 	w.tenants = set
 }
 
-// lacking says that schedules are known, and returns those that have no row or no timer that is due in time.
-func (r *Runner) lacking(ctx context.Context, list []known) ([]known, error) {
+// markSeen says that schedules are known, and returns those that have no row or no timer that is due in time.
+func (r *Runner) markSeen(ctx context.Context, list []localSchedule) ([]localSchedule, error) {
 	jobs, tenants := columns(list)
 	now := r.cfg.now()
 	if _, err := r.life.DB(r.pool).Exec(ctx, r.sql(seenSQL), jobs, tenants, now); err != nil {
 		return nil, fmt.Errorf("schedule: say what is known: %w", err)
 	}
-	rows, err := r.life.DB(r.pool).Query(ctx, r.sql(lackingSQL), jobs, tenants, ticks)
+	rows, err := r.life.DB(r.pool).Query(ctx, r.sql(needRepairSQL), jobs, tenants, tickQueue)
 	if err != nil {
 		return nil, fmt.Errorf("schedule: look for timers: %w", err)
 	}
-	places, err := pgx.CollectRows(rows, pgx.RowTo[int])
+	ordinals, err := pgx.CollectRows(rows, pgx.RowTo[int])
 	if err != nil {
 		return nil, fmt.Errorf("schedule: look for timers: %w", err)
 	}
-	need := make([]known, len(places))
-	for i, n := range places {
+	need := make([]localSchedule, len(ordinals))
+	for i, n := range ordinals {
 		need[i] = list[n-1]
 	}
 	return need, nil
@@ -105,12 +105,12 @@ func (r *Runner) lacking(ctx context.Context, list []known) ([]known, error) {
 
 // define writes rows and timers. The first slot of what is new, or has another calendar, is the first from now on, and
 // behind the last one that was decided.
-func (r *Runner) define(ctx context.Context, list []known, redefine bool) error {
+func (r *Runner) define(ctx context.Context, list []localSchedule, redefine bool) error {
 	if len(list) == 0 {
 		return nil
 	}
 	jobs, tenants := columns(list)
-	err := pgx.BeginTxFunc(ctx, r.life.DB(r.pool), retried, func(tx pgx.Tx) error {
+	err := pgx.BeginTxFunc(ctx, r.life.DB(r.pool), shortLockTx, func(tx pgx.Tx) error {
 		// One at a time: of two that add a schedule at once, the timer of one must not be later than the row of the other.
 		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, pgsql.LockKey("daybook schedules\x00"+r.cfg.Schema)); err != nil {
 			return err
@@ -122,27 +122,27 @@ func (r *Runner) define(ctx context.Context, list []known, redefine bool) error 
 		b := &pgx.Batch{}
 		var settings []timers.Setting
 		for _, k := range list {
-			want := row{
+			want := scheduleRow{
 				job: k.job.Name, tenant: k.tenant, expression: k.job.Cron, zone: k.job.calendar.zone.String(),
 				missed: k.job.Missed, overlap: k.job.Overlap, tooLate: k.job.TooLate,
 			}
-			had, there := stored[k.key]
-			want.next = had.next
-			if there && !redefine {
-				settings = append(settings, tickOf(k.job.Name, k.tenant, had.next))
+			old, exists := stored[k.key]
+			want.next = old.next
+			if exists && !redefine {
+				settings = append(settings, tickTimer(k.job.Name, k.tenant, old.next))
 				continue
 			}
-			if !there || had.expression != want.expression || had.zone != want.zone {
+			if !exists || old.expression != want.expression || old.zone != want.zone {
 				from := now
-				if had.last != nil && had.last.After(from) {
-					from = *had.last
+				if old.last != nil && old.last.After(from) {
+					from = *old.last
 				}
-				if want.next, err = k.job.calendar.of(k.job.Name, k.tenant).next(from); err != nil {
+				if want.next, err = k.job.calendar.forTenant(k.job.Name, k.tenant).next(from); err != nil {
 					return err
 				}
 			}
 			b.Queue(r.sql(defineSQL), want.job, want.tenant, want.expression, want.zone, string(want.missed), string(want.overlap), want.tooLate, want.next, now)
-			settings = append(settings, tickOf(k.job.Name, k.tenant, want.next))
+			settings = append(settings, tickTimer(k.job.Name, k.tenant, want.next))
 		}
 		timers.Set(b, r.cfg.Schema, r.cfg.now(), settings)
 		return send(ctx, tx, b)
@@ -155,13 +155,13 @@ func (r *Runner) define(ctx context.Context, list []known, redefine bool) error 
 }
 
 // lockRows locks schedules, in order, and reads them, and then the time.
-func (r *Runner) lockRows(ctx context.Context, tx pgx.Tx, jobs, tenants []string) (map[key]row, time.Time, error) {
+func (r *Runner) lockRows(ctx context.Context, tx pgx.Tx, jobs, tenants []string) (map[key]scheduleRow, time.Time, error) {
 	rows, err := tx.Query(ctx, r.sql(lockSQL), jobs, tenants)
 	if err != nil {
 		return nil, time.Time{}, err
 	}
-	all := map[key]row{}
-	var s row
+	all := map[key]scheduleRow{}
+	var s scheduleRow
 	_, err = pgx.ForEachRow(rows, []any{&s.job, &s.tenant, &s.expression, &s.zone, &s.missed, &s.overlap, &s.tooLate, &s.next, &s.last, &s.seen}, func() error {
 		s.next = s.next.UTC()
 		all[key{s.job, s.tenant}] = s
@@ -196,7 +196,7 @@ old AS MATERIALIZED (
    WHERE s.seen_at < n.now - interval '50 seconds' ORDER BY s.job, s.tenant FOR UPDATE OF s SKIP LOCKED)
 UPDATE {schema}.schedules s SET seen_at = old.now FROM old WHERE s.job = old.job AND s.tenant = old.tenant`
 
-	lackingSQL = `
+	needRepairSQL = `
 SELECT k.nth::int FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS k(job, tenant, nth)
   LEFT JOIN {schema}.schedules s ON s.job = k.job AND s.tenant = k.tenant
   LEFT JOIN {schema}.timers t ON t.queue = $3 AND t.name = k.job || '/' || k.tenant

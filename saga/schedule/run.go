@@ -20,60 +20,60 @@ import (
 
 // The states of a firing, as they are stored.
 const (
-	waiting  = "waiting"
-	running  = "running"
-	retrying = "retrying"
-	done     = "done"
-	failed   = "failed"
-	missed   = "missed"
+	stateWaiting = "waiting"
+	stateRunning = "running"
+	retrying     = "retrying"
+	stateDone    = "done"
+	stateFailed  = "failed"
+	stateMissed  = "missed"
 )
 
-// carryOut makes one attempt at a firing. An error is of the database: the firing is left to the next attempt.
-func (r *Runner) carryOut(ctx context.Context, w *worker, t timers.Timer) error {
-	tenant, slot, err := slotOf(t.Name)
+// execute makes one attempt at a firing. An error is of the database: the firing is left to the next attempt.
+func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
+	tenant, slot, err := parseFiringTimerName(t.Name)
 	if err != nil {
 		return err
 	}
-	a := &run{r: r, job: w, timer: t, key: key{w.Name, tenant}, slot: slot}
+	e := &execution{runner: r, job: w, timer: t, key: key{w.Name, tenant}, slot: slot}
 	conns := r.conns.Load()
-	early, began := conns.Latency.WithTimeout(ctx, r.cfg.margin)
-	attempt, err := a.begin(early)
-	began()
+	beginCtx, cancelBegin := conns.Latency.WithTimeout(ctx, r.cfg.beginTimeout)
+	attempt, err := e.begin(beginCtx)
+	cancelBegin()
 	if err != nil || attempt == 0 {
-		return waitFor(err)
+		return timeoutAsOutage(err)
 	}
 	r.cfg.probe(probeBegun)
-	timed, expire := context.WithTimeout(ctx, w.Timeout)
-	defer expire()
-	inner, cancel := context.WithCancelCause(timed)
+	timeoutCtx, cancelTimeout := context.WithTimeout(ctx, w.Timeout)
+	defer cancelTimeout()
+	jobCtx, cancel := context.WithCancelCause(timeoutCtx)
 	defer cancel(nil)
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
-		a.watch(inner, cancel)
+		e.watchOwnership(jobCtx, cancel)
 	}()
-	fault := a.safely(inner, Firing{w.Name, tenant, slot, attempt, a})
-	lost, expired := context.Cause(inner), timed.Err() != nil
+	jobErr := e.callJob(jobCtx, Firing{w.Name, tenant, slot, attempt, e})
+	cause, expired := context.Cause(jobCtx), timeoutCtx.Err() != nil
 	cancel(nil)
 	<-watched
 	r.cfg.probe(probeRan)
 	// What became of it is written down also when the call's own time is over.
-	late, end := conns.Latency.WithTimeout(context.WithoutCancel(ctx), r.cfg.Lease/2)
-	defer end()
+	writeCtx, cancelWrite := conns.Latency.WithTimeout(context.WithoutCancel(ctx), r.cfg.Lease/2)
+	defer cancelWrite()
 	switch {
-	case errors.Is(lost, ErrLost):
-		err = a.hasten(late)
-	case fault == nil:
-		err = a.patiently(late, func() error {
-			return r.inTx(late, func(tx pgx.Tx) error { return a.end(late, tx, done, "", a.failures) })
+	case errors.Is(cause, ErrLost):
+		err = e.startReplacement(writeCtx)
+	case jobErr == nil:
+		err = e.retryWrite(writeCtx, func() error {
+			return r.inTx(writeCtx, func(tx pgx.Tx) error { return e.end(writeCtx, tx, stateDone, "", e.failures) })
 		})
-	case (*r.stop.Load()).Err() != nil:
-		return fault // the timer runner releases the firing; see queueInterrupted
+	case (*r.runCtx.Load()).Err() != nil:
+		return jobErr // the timer runner releases the firing; see queueInterrupted
 	default:
-		if expired && errors.Is(fault, context.DeadlineExceeded) {
-			fault = fmt.Errorf("it took longer than Timeout, %v: %w", w.Timeout, fault)
+		if expired && errors.Is(jobErr, context.DeadlineExceeded) {
+			jobErr = fmt.Errorf("it took longer than Timeout, %v: %w", w.Timeout, jobErr)
 		}
-		err = a.failed(late, conns, fault)
+		err = e.handleFailure(writeCtx, conns, jobErr)
 	}
 	if errors.Is(err, ErrLost) || timers.Lost(err) { // also when the job itself has finished it
 		err = nil
@@ -82,12 +82,12 @@ func (r *Runner) carryOut(ctx context.Context, w *worker, t timers.Timer) error 
 		r.cfg.probe(probeEnded)
 		r.ticks.Wake()
 	}
-	return waitFor(err)
+	return timeoutAsOutage(err)
 }
 
-// waitFor makes the timer runner wait for a database that did not answer in time. If it released the timer instead, the
+// timeoutAsOutage makes the timer runner wait for a database that did not answer in time. If it released the timer instead, the
 // next attempt would count the running firing as a crash.
-func waitFor(err error) error {
+func timeoutAsOutage(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return outage.Mark(err)
 	}
@@ -96,62 +96,62 @@ func waitFor(err error) error {
 
 // failed records a failed attempt, unless an outage of the store's database has caused it. It returns that as an error,
 // for which the timer runner calls the job again without counting a failure.
-func (a *run) failed(ctx context.Context, conns *service.Pool, fault error) error {
-	if conns.ConfirmOutage(ctx, fault) {
-		return outage.Mark(fault)
+func (e *execution) handleFailure(ctx context.Context, conns *service.Pool, jobErr error) error {
+	if conns.ConfirmOutage(ctx, jobErr) {
+		return outage.Mark(jobErr)
 	}
-	if pgsql.IsOutage(fault) { // if this write fails too, the job's error was of the same database
-		return a.fail(ctx, fault)
+	if pgsql.IsOutage(jobErr) { // if this write fails too, the job's error was of the same database
+		return e.recordFailure(ctx, jobErr)
 	}
-	return a.patiently(ctx, func() error { return a.fail(ctx, fault) })
+	return e.retryWrite(ctx, func() error { return e.recordFailure(ctx, jobErr) })
 }
 
 // begin writes down that an attempt begins, and returns its number; 0 when there is nothing to do.
-func (a *run) begin(ctx context.Context) (attempt int, err error) {
-	var over string
-	err = a.r.inTx(ctx, func(tx pgx.Tx) error {
-		attempt, over = 0, ""
-		if err := a.hold(ctx, tx); err != nil {
+func (e *execution) begin(ctx context.Context) (attempt int, err error) {
+	var crashReason string
+	err = e.runner.inTx(ctx, func(tx pgx.Tx) error {
+		attempt, crashReason = 0, ""
+		if err := e.lockTimer(ctx, tx); err != nil {
 			return err
 		}
 		var state string
 		var token int64
 		var owner string
-		var s row
+		var s scheduleRow
 		var now time.Time
-		err := tx.QueryRow(ctx, a.r.sql(firingSQL), a.key.job, a.key.tenant, a.slot, a.r.cfg.now()).
-			Scan(&state, &attempt, &a.failures, &token, &owner, &a.progress, &s.missed, &s.tooLate, &now)
+		err := tx.QueryRow(ctx, e.runner.sql(firingSQL), e.key.job, e.key.tenant, e.slot, e.runner.cfg.now()).
+			Scan(&state, &attempt, &e.failures, &token, &owner, &e.progress, &s.missed, &s.tooLate, &now)
 		if errors.Is(err, pgx.ErrNoRows) { // it has ended, or was removed by hand
 			attempt = 0
 			b := &pgx.Batch{}
-			timers.Finish(b, a.r.cfg.Schema, []timers.Timer{a.timer})
+			timers.Finish(b, e.runner.cfg.Schema, []timers.Timer{e.timer})
 			return send(ctx, tx, b)
 		} else if err != nil {
 			return err
 		}
-		if len(a.progress) == 0 {
-			a.progress = nil
+		if len(e.progress) == 0 {
+			e.progress = nil
 		}
-		if state == running && (token != a.timer.Token || owner != a.r.owner) && !a.job.runs.ExpiredInOutage(a.timer) {
-			a.failures++ // its process died with it, or was silent
+		if state == stateRunning && (token != e.timer.Token || owner != e.runner.owner) && !e.job.firings.ExpiredInOutage(e.timer) {
+			e.failures++ // its process died with it, or was silent
 		}
 		attempt++
-		tooOld := attempt == 1 && s.late(now.Sub(a.slot))
-		spent := a.failures > 0 && a.job.policy.Spent(a.failures)
+		tooOld := attempt == 1 && s.isTooLate(now.Sub(e.slot))
+		exhausted := e.failures > 0 && e.job.policy.Spent(e.failures)
 		number := attempt
-		if tooOld || spent {
+		if tooOld || exhausted {
 			number, attempt = attempt-1, 0
 		}
-		_, err = tx.Exec(ctx, a.r.sql(beginSQL), a.key.job, a.key.tenant, a.slot, number, a.failures, a.timer.Token, a.r.owner, now)
+		_, err = tx.Exec(ctx, e.runner.sql(beginSQL), e.key.job, e.key.tenant, e.slot, number, e.failures, e.timer.Token, e.runner.owner, now)
 		if err != nil {
 			return err
 		}
 		if tooOld {
-			return a.end(ctx, tx, missed, tooLate(now.Sub(a.slot)), 0)
+			return e.end(ctx, tx, stateMissed, tooLateReason(now.Sub(e.slot)), 0)
 		}
-		if spent {
-			over = fmt.Sprintf("its process ended, or was silent for the lease, in attempt %d; %d of %d failed", number, a.failures, a.job.policy.WithDefaults().Attempts)
-			return a.end(ctx, tx, failed, over, a.failures)
+		if exhausted {
+			crashReason = fmt.Sprintf("its process ended, or was silent for the lease, in attempt %d; %d of %d failed", number, e.failures, e.job.policy.WithDefaults().Attempts)
+			return e.end(ctx, tx, stateFailed, crashReason, e.failures)
 		}
 		return nil
 	})
@@ -159,20 +159,20 @@ func (a *run) begin(ctx context.Context) (attempt int, err error) {
 		return 0, nil
 	}
 	if err == nil && attempt == 0 {
-		a.r.ticks.Wake()
+		e.runner.ticks.Wake()
 	}
-	if err == nil && over != "" {
-		a.r.cfg.Logger.Error("a firing has failed", "job", a.key.job, "tenant", a.key.tenant, "slot", a.slot, "error", over)
+	if err == nil && crashReason != "" {
+		e.runner.cfg.Logger.Error("a firing has failed", "job", e.key.job, "tenant", e.key.tenant, "slot", e.slot, "error", crashReason)
 	}
 	return attempt, err
 }
 
 // watch ends the context of the job when the firing is somebody else's.
-func (a *run) watch(ctx context.Context, cancel context.CancelCauseFunc) {
-	for backoff.Sleep(ctx, a.r.cfg.Poll) {
-		var mine bool
-		err := a.r.work.Load().QueryRow(ctx, a.r.sql(mineSQL), a.key.job, a.key.tenant, a.slot, a.timer.Token).Scan(&mine)
-		if err == nil && !mine {
+func (e *execution) watchOwnership(ctx context.Context, cancel context.CancelCauseFunc) {
+	for backoff.Sleep(ctx, e.runner.cfg.Poll) {
+		var owned bool
+		err := e.runner.workPool.Load().QueryRow(ctx, e.runner.sql(isOwnedSQL), e.key.job, e.key.tenant, e.slot, e.timer.Token).Scan(&owned)
+		if err == nil && !owned {
 			cancel(ErrLost)
 			return
 		}
@@ -180,56 +180,56 @@ func (a *run) watch(ctx context.Context, cancel context.CancelCauseFunc) {
 }
 
 // safely makes an error of a panic.
-func (a *run) safely(ctx context.Context, f Firing) (err error) {
+func (e *execution) callJob(ctx context.Context, f Firing) (err error) {
 	ctx, span := instrument.From(ctx).StartJob(ctx, f.Job, f.Attempt)
 	defer span.End(&err)
 	defer func() {
 		if value := recover(); value != nil {
 			err = fmt.Errorf("the job %w: %s", instrument.ErrPanic, safetext.DescribePanic(value))
-			a.r.cfg.Logger.Error("a job panicked", "job", f.Job, "tenant", f.Tenant, "slot", f.Slot, "panic", safetext.DescribePanic(value), "stack", safetext.PanicStack())
+			e.runner.cfg.Logger.Error("a job panicked", "job", f.Job, "tenant", f.Tenant, "slot", f.Slot, "panic", safetext.DescribePanic(value), "stack", safetext.PanicStack())
 		}
 	}()
-	return a.job.Run(ctx, f)
+	return e.job.Run(ctx, f)
 }
 
 // patiently writes down what became of an attempt; a database that is away for a moment does not make it run again.
-func (a *run) patiently(ctx context.Context, write func() error) error {
+func (e *execution) retryWrite(ctx context.Context, write func() error) error {
 	var delay backoff.Exponential
 	for {
 		err := write()
-		if err == nil || errors.Is(err, ErrLost) || timers.Lost(err) || (*a.r.stop.Load()).Err() != nil || !delay.Sleep(ctx) {
+		if err == nil || errors.Is(err, ErrLost) || timers.Lost(err) || (*e.runner.runCtx.Load()).Err() != nil || !delay.Sleep(ctx) {
 			return err
 		}
 	}
 }
 
 // fail writes down that an attempt has failed, and when the next one is.
-func (a *run) fail(ctx context.Context, fault error) error {
-	text := retry.Text(fault.Error())
-	failures := a.failures + 1
-	if a.job.policy.Spent(failures) {
-		err := a.r.inTx(ctx, func(tx pgx.Tx) error {
-			return a.end(ctx, tx, failed, text, failures)
+func (e *execution) recordFailure(ctx context.Context, jobErr error) error {
+	text := retry.Text(jobErr.Error())
+	failures := e.failures + 1
+	if e.job.policy.Spent(failures) {
+		err := e.runner.inTx(ctx, func(tx pgx.Tx) error {
+			return e.end(ctx, tx, stateFailed, text, failures)
 		})
 		if err == nil {
-			a.r.cfg.Logger.Error("a firing has failed", "job", a.key.job, "tenant", a.key.tenant, "slot", a.slot, "failures", failures, "error", text)
+			e.runner.cfg.Logger.Error("a firing has failed", "job", e.key.job, "tenant", e.key.tenant, "slot", e.slot, "failures", failures, "error", text)
 		}
 		return err
 	}
-	delay := a.job.policy.Delay(failures, nil)
-	err := a.r.inTx(ctx, func(tx pgx.Tx) error {
-		if err := a.hold(ctx, tx); err != nil {
+	delay := e.job.policy.Delay(failures, nil)
+	err := e.runner.inTx(ctx, func(tx pgx.Tx) error {
+		if err := e.lockTimer(ctx, tx); err != nil {
 			return err
 		}
-		if err := a.update(ctx, tx, retrySQL, text, failures); err != nil {
+		if err := e.update(ctx, tx, retrySQL, text, failures); err != nil {
 			return err
 		}
 		b := &pgx.Batch{}
-		timers.Retry(b, a.r.cfg.Schema, a.r.cfg.now(), []timers.Failure{{Timer: a.timer, After: delay, Err: fault}})
+		timers.Retry(b, e.runner.cfg.Schema, e.runner.cfg.now(), []timers.Failure{{Timer: e.timer, After: delay, Err: jobErr}})
 		return send(ctx, tx, b)
 	})
-	if err == nil && delay < 2*a.r.cfg.Poll {
-		a.job.runs.Wake()
+	if err == nil && delay < 2*e.runner.cfg.Poll {
+		e.job.firings.Wake()
 	}
 	return err
 }
@@ -238,37 +238,37 @@ func (a *run) fail(ctx context.Context, fault error) error {
 // It waits for a job's transaction that is still rolling back, because the release would skip the locked timer.
 func (r *Runner) queueInterrupted(b *pgx.Batch, job string, released []timers.Timer) {
 	for _, t := range released {
-		if tenant, slot, err := slotOf(t.Name); err == nil {
-			b.Queue(r.sql(backSQL), job, tenant, slot, t.Token)
+		if tenant, slot, err := parseFiringTimerName(t.Name); err == nil {
+			b.Queue(r.sql(interruptSQL), job, tenant, slot, t.Token)
 		}
 	}
 }
 
 // hasten lets the firing that has replaced this one begin: this one has returned.
-func (a *run) hasten(ctx context.Context) error {
-	err := a.r.inTx(ctx, func(tx pgx.Tx) error {
+func (e *execution) startReplacement(ctx context.Context) error {
+	err := e.runner.inTx(ctx, func(tx pgx.Tx) error {
 		var slot time.Time
-		if err := tx.QueryRow(ctx, a.r.sql(behindSQL), a.key.job, a.key.tenant, a.slot).Scan(&slot); err != nil {
+		if err := tx.QueryRow(ctx, e.runner.sql(replacementSQL), e.key.job, e.key.tenant, e.slot).Scan(&slot); err != nil {
 			return err
 		}
 		b := &pgx.Batch{}
-		name := nameOf(a.key.tenant, slot)
-		timers.Set(b, a.r.cfg.Schema, a.r.cfg.now(), []timers.Setting{{Queue: queueOf(a.key.job), Name: name, Does: fmt.Sprintf("runs %s for %s", title(a.key.job, a.key.tenant), slot.UTC().Format(slotForm))}})
+		name := firingTimerName(e.key.tenant, slot)
+		timers.Set(b, e.runner.cfg.Schema, e.runner.cfg.now(), []timers.Setting{{Queue: firingQueue(e.key.job), Name: name, Does: fmt.Sprintf("runs %s for %s", displayName(e.key.job, e.key.tenant), slot.UTC().Format(slotLayout))}})
 		if err := send(ctx, tx, b); err != nil {
 			return err
 		}
 		// With its timer locked nobody begins it; somebody may have before.
-		var still bool
-		if err := tx.QueryRow(ctx, a.r.sql(stillSQL), a.key.job, a.key.tenant, slot).Scan(&still); err != nil {
+		var stillWaiting bool
+		if err := tx.QueryRow(ctx, e.runner.sql(isWaitingSQL), e.key.job, e.key.tenant, slot).Scan(&stillWaiting); err != nil {
 			return err
 		}
-		if !still {
+		if !stillWaiting {
 			return pgx.ErrNoRows
 		}
 		return nil
 	})
 	if err == nil {
-		a.job.runs.Wake()
+		e.job.firings.Wake()
 	} else if errors.Is(err, pgx.ErrNoRows) {
 		err = nil
 	}
@@ -285,20 +285,20 @@ SELECT f.state, f.attempt, f.failures, f.token, f.owner, f.progress, coalesce(s.
 UPDATE {schema}.schedule_firings SET state = 'running', attempt = $4, failures = $5, token = $6, owner = $7, started_at = CASE WHEN $4::int > 0 THEN coalesce(started_at, $8) END
  WHERE job = $1 AND tenant = $2 AND slot = $3`
 
-	mineSQL = `SELECT EXISTS (SELECT FROM {schema}.schedule_firings
+	isOwnedSQL = `SELECT EXISTS (SELECT FROM {schema}.schedule_firings
  WHERE job = $1 AND tenant = $2 AND slot = $3 AND token = $4 AND (state = 'running' OR state = 'done'))`
 
 	retrySQL = `
 UPDATE {schema}.schedule_firings SET state = 'retrying', error = $5, failures = $6
  WHERE job = $1 AND tenant = $2 AND slot = $3 AND token = $4 AND state = 'running'`
 
-	backSQL = `
+	interruptSQL = `
 UPDATE {schema}.schedule_firings SET state = 'waiting'
  WHERE job = $1 AND tenant = $2 AND slot = $3 AND token = $4 AND state = 'running'`
 
-	behindSQL = `
+	replacementSQL = `
 SELECT slot FROM {schema}.schedule_firings
  WHERE job = $1 AND tenant = $2 AND slot > $3 AND state = 'waiting' AND attempt = 0 AND ended_at IS NULL ORDER BY slot LIMIT 1`
 
-	stillSQL = `SELECT state = 'waiting' FROM {schema}.schedule_firings WHERE job = $1 AND tenant = $2 AND slot = $3 FOR UPDATE`
+	isWaitingSQL = `SELECT state = 'waiting' FROM {schema}.schedule_firings WHERE job = $1 AND tenant = $2 AND slot = $3 FOR UPDATE`
 )

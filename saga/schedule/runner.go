@@ -18,22 +18,22 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// forgotten is how long nobody has known a job until it is an orphan.
-const forgotten = 5 * time.Minute
+// orphanAfter is how long nobody has known a job until it is an orphan.
+const orphanAfter = 5 * time.Minute
 
 // Runner carries out the firings of its jobs, and decides what is due of all jobs of the store. Any number of processes
 // run the same jobs, or some of them. It is made by [NewRunner]. It is safe for concurrent use, but Run only once at a time.
 type Runner struct {
-	pool   *pgxpool.Pool
-	cfg    Config
-	owner  string
-	jobs   []*worker
-	byName map[string]*worker
-	ticks  *timers.Runner
-	life   service.Lifecycle
-	work   atomic.Pointer[pgxpool.Pool]    // for firings
-	conns  atomic.Pointer[service.Pool]    // of the latest Run
-	stop   atomic.Pointer[context.Context] // of the Run that is under way
+	pool     *pgxpool.Pool
+	cfg      Config
+	owner    string
+	jobs     []*worker
+	byName   map[string]*worker
+	ticks    *timers.Runner
+	life     service.Lifecycle
+	workPool atomic.Pointer[pgxpool.Pool]    // for firings
+	conns    atomic.Pointer[service.Pool]    // of the latest Run
+	runCtx   atomic.Pointer[context.Context] // of the Run that is under way
 
 	mu        sync.Mutex
 	calendars map[[2]string]calendar // of expression and zone
@@ -41,15 +41,15 @@ type Runner struct {
 
 // worker is a job with what runs its firings.
 type worker struct {
-	job
-	runs *timers.Runner
+	checkedJob
+	firings *timers.Runner
 
 	mu      sync.Mutex
 	tenants map[string]bool // nil: not asked yet, or none; see knows
 }
 
-// knows says whether the job is this process's for a tenant.
-func (w *worker) knows(tenant string) bool {
+// hasTenant says whether the job is this process's for a tenant.
+func (w *worker) hasTenant(tenant string) bool {
 	if w.Tenants == nil {
 		return tenant == ""
 	}
@@ -64,38 +64,38 @@ func (w *worker) knows(tenant string) bool {
 // pool is of the store's database. All running components made from it share one bounded set of connections, opened with
 // its settings. The runner holds none while a job runs.
 func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
-	faults := []error{cfg.validate()}
+	errs := []error{cfg.validate()}
 	if pool == nil {
-		faults = append(faults, errors.New("schedule: pool is nil: pass the pool of the store's database"))
+		errs = append(errs, errors.New("schedule: pool is nil: pass the pool of the store's database"))
 	}
 	cfg = cfg.withDefaults()
 	r := &Runner{pool: pool, cfg: cfg, owner: service.OwnerName(), byName: map[string]*worker{}, calendars: map[[2]string]calendar{}}
 	for _, j := range jobs {
-		made, err := j.check()
-		faults = append(faults, err)
+		checked, err := j.check()
+		errs = append(errs, err)
 		if r.byName[j.Name] != nil {
-			faults = append(faults, fmt.Errorf("schedule: job %q: Name: is that of another job too: give each its own", j.Name))
+			errs = append(errs, fmt.Errorf("schedule: job %q: Name: is that of another job too: give each its own", j.Name))
 		}
-		w := &worker{job: made}
+		w := &worker{checkedJob: checked}
 		r.jobs, r.byName[j.Name] = append(r.jobs, w), w
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
 	var err error
 	shared := timers.Config{Schema: cfg.Schema, Owner: r.owner, Lease: cfg.Lease, Poll: cfg.Poll, Clock: cfg.Clock, Logger: cfg.Logger}
-	looks := shared
-	looks.Queue, looks.Retry = ticks, retry.Policy{Base: cfg.Poll}
-	if r.ticks, err = timers.NewRunner(looks, r.decideDue); err != nil {
+	tickConfig := shared
+	tickConfig.Queue, tickConfig.Retry = tickQueue, retry.Policy{Base: cfg.Poll}
+	if r.ticks, err = timers.NewRunner(tickConfig, r.decideDue); err != nil {
 		return nil, fmt.Errorf("schedule: %w", err)
 	}
 	for _, w := range r.jobs {
-		runs := shared
-		runs.Queue, runs.Group, runs.Batch, runs.Workers, runs.Timeout = queueOf(w.Name), 1, w.Workers, w.Workers, w.Timeout+cfg.margin
-		runs.Retry = retry.Policy{Base: cfg.Poll} // of faults of the database; what the job fails of has its own
-		runs.OnShutdown = func(b *pgx.Batch, released []timers.Timer) { r.queueInterrupted(b, w.Name, released) }
-		fire := func(ctx context.Context, due []timers.Timer) error { return r.carryOut(ctx, w, due[0]) }
-		if w.runs, err = timers.NewRunner(runs, fire); err != nil {
+		firingConfig := shared
+		firingConfig.Queue, firingConfig.Group, firingConfig.Batch, firingConfig.Workers, firingConfig.Timeout = firingQueue(w.Name), 1, w.Workers, w.Workers, w.Timeout+cfg.beginTimeout
+		firingConfig.Retry = retry.Policy{Base: cfg.Poll} // of faults of the database; what the job fails of has its own
+		firingConfig.OnShutdown = func(b *pgx.Batch, released []timers.Timer) { r.queueInterrupted(b, w.Name, released) }
+		fire := func(ctx context.Context, due []timers.Timer) error { return r.execute(ctx, w, due[0]) }
+		if w.firings, err = timers.NewRunner(firingConfig, fire); err != nil {
 			return nil, fmt.Errorf("schedule: %w", err)
 		}
 	}
@@ -111,18 +111,18 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 // that differ, the one that began to run last counts.
 func (r *Runner) Run(ctx context.Context) error {
 	return r.life.Run(ctx, "schedule: run: the runner", r.pool, r.register, func(pool *service.Pool) error {
-		r.stop.Store(&ctx)
-		r.work.Store(pool.Work)
+		r.runCtx.Store(&ctx)
+		r.workPool.Store(pool.Work)
 		r.conns.Store(pool)
-		defer r.work.Store(r.pool) // for jobs that outlive Run
-		var all sync.WaitGroup
+		defer r.workPool.Store(r.pool) // for jobs that outlive Run
+		var wg sync.WaitGroup
 		errs := make([]error, len(r.jobs)+1)
-		all.Go(func() { errs[0] = r.ticks.RunShared(ctx, pool) })
+		wg.Go(func() { errs[0] = r.ticks.RunShared(ctx, pool) })
 		for i, w := range r.jobs {
-			all.Go(func() { errs[i+1] = w.runs.RunShared(ctx, pool) })
+			wg.Go(func() { errs[i+1] = w.firings.RunShared(ctx, pool) })
 		}
-		r.tend(ctx)
-		all.Wait()
+		r.maintain(ctx)
+		wg.Wait()
 		if err := errors.Join(errs...); err != nil {
 			return fmt.Errorf("schedule: %w", err)
 		}
@@ -143,8 +143,8 @@ func (r *Runner) register(ctx context.Context, _ *pgxpool.Pool) error {
 	return eventstore.ErrBusy
 }
 
-// tend asks for tenants, says that the jobs are known, and removes old firings.
-func (r *Runner) tend(ctx context.Context) {
+// maintain asks for tenants, says that the jobs are known, and removes old firings.
+func (r *Runner) maintain(ctx context.Context) {
 	var cleaned time.Time
 	service.Periodic{
 		Every: r.cfg.Refresh, Delayed: true, Logger: r.cfg.Logger,
@@ -154,13 +154,13 @@ func (r *Runner) tend(ctx context.Context) {
 				return err
 			}
 			cleaned = time.Now()
-			return r.clean(ctx)
+			return r.deleteOldFirings(ctx)
 		},
 	}.Run(ctx)
 }
 
-// clean removes firings that ended long ago, a few at a time.
-func (r *Runner) clean(ctx context.Context) error {
+// deleteOldFirings removes firings that ended long ago, a few at a time.
+func (r *Runner) deleteOldFirings(ctx context.Context) error {
 	for ctx.Err() == nil {
 		tag, err := r.life.DB(r.pool).Exec(ctx, r.sql(cleanSQL), pgx.QueryExecModeExec, r.cfg.now(), r.cfg.Keep)
 		if err != nil || tag.RowsAffected() == 0 {
@@ -176,15 +176,15 @@ DELETE FROM {schema}.schedule_firings f USING (
    WHERE ended_at < coalesce($1::timestamptz, clock_timestamp()) - $2::interval ORDER BY ended_at LIMIT 1000) AS old
  WHERE f.job = old.job AND f.tenant = old.tenant AND f.slot = old.slot`
 
-// calendarOf reads what a row says; the last ones are kept.
-func (r *Runner) calendarOf(expression, zone string) (calendar, error) {
+// cachedCalendar reads what a row says; the last ones are kept.
+func (r *Runner) cachedCalendar(expression, zone string) (calendar, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	k := [2]string{expression, zone}
 	if c, ok := r.calendars[k]; ok {
 		return c, nil
 	}
-	c, err := calendarFor(expression, zone)
+	c, err := parseCalendar(expression, zone)
 	if err != nil {
 		return calendar{}, err
 	}
@@ -202,9 +202,9 @@ func (r *Runner) Health(ctx context.Context) eventstore.Health {
 	h := r.ticks.Health(ctx)
 	h.Component, h.Parts = "schedules", nil
 	for _, w := range r.jobs {
-		part := w.runs.Health(ctx)
+		part := w.firings.Health(ctx)
 		part.Component = "job " + w.Name
-		if hung := w.runs.Status().Hung; len(hung) > 0 {
+		if hung := w.firings.Status().Hung; len(hung) > 0 {
 			part.State, part.Since = "stuck", hung[0].Since
 			if h.State == string(timers.Running) {
 				h.State, h.Since, h.Reason = part.State, part.Since, part.Component+": "+part.Reason

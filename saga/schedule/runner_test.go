@@ -17,21 +17,21 @@ import (
 func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	from, to := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), time.Date(2029, 1, 1, 0, 0, 0, 0, time.UTC)
-	w.clock.to(from)
+	w.clock.set(from)
 	const expr = "30 2 * * *"
 	zone, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
 		t.Fatal(err)
 	}
-	slots := walk([]string{expr}, zone, from, to, time.Minute)[0]
-	none := (&calls{}).run
+	slots := referenceSlots([]string{expr}, zone, from, to, time.Minute)[0]
+	none := (&callLog{}).run
 	job := func(name string, missed Missed, tooLate time.Duration) Job {
 		return Job{Name: name, Cron: expr, Zone: zone.String(), Missed: missed, TooLate: tooLate, Overlap: Allow, Run: none}
 	}
 	w.start(w.runner(w.config(), job("once", Once, 0), job("skip", Skip, 0), job("all", All, 0), job("late", All, 30*time.Hour)))
-	w.registered(4)
+	w.waitForSchedules(4)
 
 	want := map[string][]string{}
 	note := func(job string, slot time.Time, ran bool) {
@@ -39,7 +39,7 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 		if ran {
 			state = "done"
 		}
-		want[job] = append(want[job], slot.Format(slotForm)+" "+state)
+		want[job] = append(want[job], slot.Format(slotLayout)+" "+state)
 	}
 	for n := 0; n < len(slots); {
 		month := slots[n].Month()
@@ -57,7 +57,7 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 			late = 2 * time.Hour
 		}
 		now := last.Add(late)
-		w.clock.to(now)
+		w.clock.set(now)
 		for i, slot := range slots[n : n+k] {
 			latest := i == k-1
 			note("once", slot, latest)
@@ -66,7 +66,7 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 			note("late", slot, now.Sub(slot) <= 30*time.Hour)
 		}
 		n += k
-		w.settled()
+		w.waitUntilIdle()
 	}
 	for name, lines := range want {
 		list, err := History(t.Context(), w.pool, name, AtMost(1000))
@@ -76,7 +76,7 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 		slices.Reverse(list)
 		var got []string
 		for _, r := range list {
-			got = append(got, r.Slot.Format(slotForm)+" "+r.State)
+			got = append(got, r.Slot.Format(slotLayout)+" "+r.State)
 		}
 		if !slices.Equal(got, lines) {
 			t.Errorf("%s: %d slots, want %d\n got %v\nwant %v", name, len(got), len(lines), got, lines)
@@ -85,27 +85,27 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 }
 
 // Nodes whose clocks are five seconds behind and ahead: each slot once, as the next one follows from the one before.
-func TestNodesWithWrongClocks(t *testing.T) {
+func TestSlotsFireOnceWithSkewedClocks(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	var seen calls
+	w := newFixture(t)
+	var seen callLog
 	job := Job{Name: "minutely", Cron: "* * * * *", Run: seen.run}
-	w.clock.to(at(30 * time.Second))
+	w.clock.set(at(30 * time.Second))
 	for _, off := range []time.Duration{-5 * time.Second, 0, 5 * time.Second} {
 		cfg := w.config()
-		cfg.Clock = w.clock.off(off)
+		cfg.Clock = w.clock.skewed(off)
 		w.start(w.runner(cfg, job))
 	}
-	w.registered(1)
+	w.waitForSchedules(1)
 	for range 120 { // ten minutes
 		w.clock.step(5 * time.Second)
-		due := int(w.clock.time().Add(5*time.Second).Sub(second0) / time.Minute)
+		due := int(w.clock.time().Add(5*time.Second).Sub(epoch) / time.Minute)
 		w.eventually("the node whose clock is ahead fires", func() bool {
-			return ask[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE state = 'done'`) >= due
+			return queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE state = 'done'`) >= due
 		})
 	}
-	w.settled()
+	w.waitUntilIdle()
 	var want []string
 	for n := range 10 {
 		want = append(want, fmt.Sprintf("minutely@%d#1", 60*(n+1)))
@@ -116,17 +116,17 @@ func TestNodesWithWrongClocks(t *testing.T) {
 }
 
 // A runner that is ended and run again five times fires once a second, and leaves nothing behind.
-func TestRunAgain(t *testing.T) { // not beside others, whose goroutines would count
-	w := newWorld(t)
-	var seen calls
+func TestRunnerRestarts(t *testing.T) { // not beside others, whose goroutines would count
+	w := newFixture(t)
+	var seen callLog
 	r := w.runner(w.config(), Job{Name: "secondly", Cron: "* * * * * *", Run: seen.run})
 	goroutinesEnd := livetest.Goroutines(t)
 	for range 6 {
 		stop := w.start(r)
-		w.registered(1)
+		w.waitForSchedules(1)
 		for range 5 {
 			w.clock.step(time.Second)
-			w.settled()
+			w.waitUntilIdle()
 		}
 		stop()
 		goroutinesEnd()
@@ -142,26 +142,26 @@ func TestRunAgain(t *testing.T) { // not beside others, whose goroutines would c
 }
 
 // An old program that does not know a new job decides about it, and never carries it out; the new one runs it on time.
-func TestARollingDeploy(t *testing.T) {
+func TestRollingDeploy(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	var old, fresh calls
+	w := newFixture(t)
+	var old, fresh callLog
 	known := Job{Name: "known", Cron: "* * * * *", Run: old.run}
 	w.start(w.runner(w.config(), known))
-	w.registered(1)
+	w.waitForSchedules(1)
 	deployed := []Job{{Name: "known", Cron: "* * * * *", Run: fresh.run}, {Name: "added", Cron: "* * * * *", Run: fresh.run}}
 	stop := w.start(w.runner(w.config(), deployed...))
-	w.registered(2)
+	w.waitForSchedules(2)
 	w.clock.step(61 * time.Second)
-	w.settled()
+	w.waitUntilIdle()
 	stop() // its processes are away for a moment
 	w.clock.step(60 * time.Second)
 	w.eventually("the slot is written down by a process that does not know the job", func() bool {
-		return ask[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE job = 'added' AND state = 'waiting'`) == 1
+		return queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE job = 'added' AND state = 'waiting'`) == 1
 	})
 	w.start(w.runner(w.config(), deployed...))
-	w.settled()
-	if got := w.told("added"); got != "60:done 120:done" {
+	w.waitUntilIdle()
+	if got := w.slotStates("added"); got != "60:done 120:done" {
 		t.Errorf("the new job: %s", got)
 	}
 	if strings.Contains(old.text(), "added") {
@@ -170,22 +170,22 @@ func TestARollingDeploy(t *testing.T) {
 }
 
 // One job hangs for ever; a hundred others run, and it is reported.
-func TestAHungJob(t *testing.T) {
+func TestHungJobDoesNotBlockOthers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	release := make(chan struct{})
 	hung := Job{Name: "hung", Cron: "* * * * *", Timeout: 20 * time.Millisecond, Run: func(context.Context, Firing) error {
 		<-release
 		return nil
 	}}
-	var seen calls
-	others := Job{Name: "other", Cron: "* * * * *", Tenants: some(100), Run: seen.run}
+	var seen callLog
+	others := Job{Name: "other", Cron: "* * * * *", Tenants: numberedTenants(100), Run: seen.run}
 	cfg := w.config()
-	cfg.margin = 2 * time.Second
+	cfg.beginTimeout = 2 * time.Second
 	r := w.runner(cfg, hung, others)
 	stop := w.start(r)
-	w.registered(101)
+	w.waitForSchedules(101)
 	w.clock.step(time.Minute)
 	w.eventually("the others run", func() bool { return len(seen.all()) == 100 })
 	w.eventually("the hung one is reported", func() bool {
@@ -194,18 +194,18 @@ func TestAHungJob(t *testing.T) {
 	})
 	w.clock.step(time.Minute)
 	w.eventually("the others run again", func() bool { return len(seen.all()) == 200 })
-	if n := ask[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE job = 'hung'`); n != 1 {
+	if n := queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE job = 'hung'`); n != 1 {
 		t.Errorf("%d firings of the hung job", n)
 	}
 	close(release)
-	w.settled()
+	w.waitUntilIdle()
 	stop()
 	if h := r.Health(context.Background()); h.Ready || h.Reason != "call Run" {
 		t.Errorf("health after the end: %+v", h)
 	}
 }
 
-func some(n int) func(context.Context) ([]string, error) {
+func numberedTenants(n int) func(context.Context) ([]string, error) {
 	return func(context.Context) ([]string, error) {
 		var list []string
 		for i := range n {
@@ -219,21 +219,21 @@ func some(n int) func(context.Context) ([]string, error) {
 func TestFiveRunners(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	var seen calls
+	w := newFixture(t)
+	var seen callLog
 	for range 5 {
-		w.start(w.runner(w.config(), Job{Name: "one", Cron: "30 2 * * *", Run: seen.run}, Job{Name: "each", Cron: "H 3 * * *", Tenants: some(50), Run: seen.run}))
+		w.start(w.runner(w.config(), Job{Name: "one", Cron: "30 2 * * *", Run: seen.run}, Job{Name: "each", Cron: "H 3 * * *", Tenants: numberedTenants(50), Run: seen.run}))
 	}
-	w.registered(51)
-	w.clock.to(at(2*time.Hour + 30*time.Minute))
-	w.settled()
+	w.waitForSchedules(51)
+	w.clock.set(at(2*time.Hour + 30*time.Minute))
+	w.waitUntilIdle()
 	if got := seen.text(); got != "one@9000#1" {
 		t.Errorf("five runners: %s", got)
 	}
 	for minute := range 60 {
-		w.clock.to(at(3*time.Hour + time.Duration(minute)*time.Minute))
+		w.clock.set(at(3*time.Hour + time.Duration(minute)*time.Minute))
 		if minute%10 == 9 {
-			w.settled()
+			w.waitUntilIdle()
 		}
 	}
 	got := seen.all()[1:]

@@ -12,8 +12,10 @@ type calendar struct {
 	zone *time.Location
 }
 
-// of gives the calendar of one tenant.
-func (c calendar) of(job, tenant string) calendar { return calendar{c.cron.of(job, tenant), c.zone} }
+// forTenant gives the calendar of one tenant.
+func (c calendar) forTenant(job, tenant string) calendar {
+	return calendar{c.cron.forTenant(job, tenant), c.zone}
+}
 
 // next is the first slot after an instant, in UTC. It depends on nothing else, so that all processes find the same.
 //
@@ -25,39 +27,39 @@ func (c calendar) next(after time.Time) (time.Time, error) {
 	begin, end := zoneBounds(at)
 	offset := offsetAt(at)
 	wall := at.UTC().Add(offset)
-	if !c.cron.steady && !begin.IsZero() {
+	if !c.cron.absolute && !begin.IsZero() {
 		// What the clock shows a second time is over: before the change it was shown up to here.
-		if shown := begin.UTC().Add(offsetAt(begin.Add(-1)) - time.Second); wall.Before(shown) {
-			wall = shown
+		if repeatedUntil := begin.UTC().Add(offsetAt(begin.Add(-1)) - time.Second); wall.Before(repeatedUntil) {
+			wall = repeatedUntil
 		}
 	}
-	fits, err := c.cron.after(wall)
+	match, err := c.cron.nextAfter(wall)
 	if err != nil {
 		return time.Time{}, err
 	}
-	for range maxChanges {
-		slot := fits.Add(-offset)
+	for range maxZonePeriods {
+		slot := match.Add(-offset)
 		if end.IsZero() || slot.Before(end) {
 			return slot, nil
 		}
 		change := end.In(c.zone)
 		offset = offsetAt(change)
-		switch now := change.UTC().Add(offset); {
-		case !c.cron.steady && fits.Before(now):
+		switch wallAfter := change.UTC().Add(offset); {
+		case !c.cron.absolute && match.Before(wallAfter):
 			return change.UTC(), nil
-		case c.cron.steady && (fits.Before(now) || !now.After(wall)): // in the gap, or shown again
-			if fits, err = c.cron.after(now.Add(-time.Second)); err != nil {
+		case c.cron.absolute && (match.Before(wallAfter) || !wallAfter.After(wall)): // in the gap, or shown again
+			if match, err = c.cron.nextAfter(wallAfter.Add(-time.Second)); err != nil {
 				return time.Time{}, err
 			}
 		}
 		_, end = zoneBounds(change)
 	}
 	return time.Time{}, fmt.Errorf("schedule: %q in %s has no slot after %s within %d changes of the clocks",
-		c.cron.expr, c.zone, after.UTC().Format(time.RFC3339), maxChanges)
+		c.cron.expr, c.zone, after.UTC().Format(time.RFC3339), maxZonePeriods)
 }
 
-// maxChanges covers 100 years: two clock changes a year, and up to two period ends at New Year; see zoneBounds.
-const maxChanges = 400
+// maxZonePeriods covers 100 years: two clock changes a year, and up to two period ends at New Year; see zoneBounds.
+const maxZonePeriods = 400
 
 // zoneBounds is t.ZoneBounds with an end that is zero or after t. Where Go computes transitions from a rule, it ends the
 // last period of a year after 365 days, which on 31 December of a leap year is in the past.

@@ -12,18 +12,18 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// judge is another reading of an expression with plain fields: which values each of them has.
-type judge struct {
-	has           [6][64]bool
-	union, steady bool
+// referenceCron is another reading of an expression with plain fields: which values each of them has.
+type referenceCron struct {
+	has             [6][64]bool
+	union, absolute bool
 }
 
-func judgeOf(expr string) *judge {
+func parseReference(expr string) *referenceCron {
 	parts := strings.Fields(expr)
 	if len(parts) == 5 {
 		parts = append([]string{"0"}, parts...)
 	}
-	j := &judge{union: parts[3][0] != '*' && parts[5][0] != '*', steady: parts[1][0] == '*' || parts[2][0] == '*'}
+	j := &referenceCron{union: parts[3][0] != '*' && parts[5][0] != '*', absolute: parts[1][0] == '*' || parts[2][0] == '*'}
 	for i, high := range [...]int{59, 59, 23, 31, 12, 7} {
 		low := 0
 		if i == 3 || i == 4 {
@@ -58,24 +58,24 @@ func judgeOf(expr string) *judge {
 	return j
 }
 
-func (j *judge) fits(wall time.Time) bool {
+func (j *referenceCron) matches(wall time.Time) bool {
 	hour, minute, second := wall.Clock()
 	if !j.has[1][minute] || !j.has[2][hour] || !j.has[0][second] {
 		return false
 	}
 	_, month, day := wall.Date()
-	of, on := j.has[3][day], j.has[5][wall.Weekday()]
-	return j.has[4][month] && (j.union && (of || on) || of && on)
+	dayMatches, weekdayMatches := j.has[3][day], j.has[5][wall.Weekday()]
+	return j.has[4][month] && (j.union && (dayMatches || weekdayMatches) || dayMatches && weekdayMatches)
 }
 
-// walk goes through every instant of [from, to), a step at a time, and says what is due by the rule as people read it.
+// referenceSlots goes through every instant of [from, to), a step at a time, and says what is due by the rule as people read it.
 // An instant whose wall time was shown an hour before is no news to a fixed expression; and of the wall times that the
 // clock leaves out, one that fits makes the first instant after them due.
-func walk(exprs []string, zone *time.Location, from, to time.Time, step time.Duration) [][]time.Time {
+func referenceSlots(exprs []string, zone *time.Location, from, to time.Time, step time.Duration) [][]time.Time {
 	due := make([][]time.Time, len(exprs))
-	judges := make([]*judge, len(exprs))
+	refs := make([]*referenceCron, len(exprs))
 	for i, expr := range exprs {
-		judges[i] = judgeOf(expr)
+		refs[i] = parseReference(expr)
 	}
 	asUTC := func(t time.Time) time.Time {
 		l := t.In(zone)
@@ -85,18 +85,18 @@ func walk(exprs []string, zone *time.Location, from, to time.Time, step time.Dur
 	latest := before // what the clock has shown at most
 	for t := from; t.Before(to); t = t.Add(step) {
 		wall := asUTC(t)
-		for i, j := range judges {
-			if j.steady {
-				if j.fits(wall) {
+		for i, j := range refs {
+			if j.absolute {
+				if j.matches(wall) {
 					due[i] = append(due[i], t)
 				}
 				continue
 			}
-			is := false
+			matched := false
 			for w := latest.Add(step); !w.After(wall); w = w.Add(step) { // more than one when some were left out
-				is = is || j.fits(w)
+				matched = matched || j.matches(w)
 			}
-			if is {
+			if matched {
 				due[i] = append(due[i], t)
 			}
 		}
@@ -138,7 +138,7 @@ func slotsOf(t testing.TB, c calendar, from, to time.Time) []time.Time {
 	}
 }
 
-func differ(t testing.TB, what string, got, want []time.Time) {
+func checkSlots(t testing.TB, what string, got, want []time.Time) {
 	t.Helper()
 	for i := range max(len(got), len(want)) {
 		if i >= len(got) || i >= len(want) || !got[i].Equal(want[i]) {
@@ -149,7 +149,7 @@ func differ(t testing.TB, what string, got, want []time.Time) {
 	}
 }
 
-var someExprs = []string{
+var sampleExprs = []string{
 	"30 2 * * *", "0 2 * * *", "15 2,3 * * *", "0,30 1-3 * * *", "59 1 * * *", "0 3 * * *", "45 1 * * *", "0 0 * * *", "30 2 * * 0",
 	"0 12 29 2 *", "30 2 31 3,10 *", "10 4 1 * 1", "5/20 2 * * 0-3", "20 2 1-7/2 3,4,10,11 7", "0 0 */10 * *", "30 1 * * */2",
 	"0 * * * *", "45 * * * *", "*/40 * * * *", "*/20 2 * * *", "*/7 1-3 * 3,4,10,11 *", "30 */3 * * *",
@@ -165,9 +165,9 @@ func TestTwoYearsOfSlots(t *testing.T) {
 	day := func(year, month, day int) time.Time {
 		return time.Date(year, time.Month(month), day, 0, 0, 0, 0, time.UTC)
 	}
-	stretches := [][2]time.Time{{day(2027, 1, 1), day(2029, 1, 1)}}
+	periods := [][2]time.Time{{day(2027, 1, 1), day(2029, 1, 1)}}
 	if testscale.Factor() < 1 {
-		stretches = [][2]time.Time{
+		periods = [][2]time.Time{
 			{day(2028, 2, 27), day(2028, 3, 14)}, {day(2028, 3, 25), day(2028, 4, 4)}, {day(2028, 9, 30), day(2028, 10, 3)}, {day(2028, 10, 28), day(2028, 11, 7)},
 		}
 	}
@@ -178,9 +178,9 @@ func TestTwoYearsOfSlots(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, s := range stretches {
-				for i, want := range walk(someExprs, l, s[0], s[1], time.Minute) {
-					differ(t, someExprs[i], slotsOf(t, calendarOf(t, someExprs[i], zone), s[0], s[1]), want)
+			for _, s := range periods {
+				for i, want := range referenceSlots(sampleExprs, l, s[0], s[1], time.Minute) {
+					checkSlots(t, sampleExprs[i], slotsOf(t, calendarOf(t, sampleExprs[i], zone), s[0], s[1]), want)
 				}
 			}
 		})
@@ -209,15 +209,15 @@ func TestSlotsWithSeconds(t *testing.T) {
 			if testscale.Factor() < 1 { // an hour and a bit on both sides
 				from, to = change.UTC().Add(-70*time.Minute), change.UTC().Add(70*time.Minute)
 			}
-			for i, want := range walk(exprs, l, from, to, time.Second) {
-				differ(t, fmt.Sprint(zone, day, exprs[i]), slotsOf(t, calendarOf(t, exprs[i], zone), from, to), want)
+			for i, want := range referenceSlots(exprs, l, from, to, time.Second) {
+				checkSlots(t, fmt.Sprint(zone, day, exprs[i]), slotsOf(t, calendarOf(t, exprs[i], zone), from, to), want)
 			}
 		}
 	}
 }
 
 // The days that people ask about, in words of the wall clock.
-func TestChangesOfTheClocks(t *testing.T) {
+func TestDaylightSavingTransitions(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ expr, zone, from, to, want string }{
 		{"30 2 * * *", "Europe/Berlin", "2027-03-27T12:00:00Z", "2027-03-29T12:00:00Z", "2027-03-28T03:00:00+02:00 2027-03-29T02:30:00+02:00"},
@@ -267,7 +267,7 @@ func TestNextFromAnywhere(t *testing.T) {
 	}
 }
 
-func TestDaysThatPeopleName(t *testing.T) {
+func TestSpecialDayExpressions(t *testing.T) {
 	t.Parallel()
 	from, to := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), time.Date(2027, 7, 1, 0, 0, 0, 0, time.UTC)
 	for expr, want := range map[string]string{
@@ -288,7 +288,7 @@ func TestDaysThatPeopleName(t *testing.T) {
 	}
 }
 
-func TestExpressionsThatAreRefused(t *testing.T) {
+func TestParseCronRejectsInvalidExpressions(t *testing.T) {
 	t.Parallel()
 	for _, expr := range []string{
 		"", "* * * *", "* * * * * * *", "60 * * * *", "* 24 * * *", "* * 0 * *", "* * 32 * *", "* * * 13 *", "* * * * 8", "5,99 * * * *",
@@ -306,7 +306,7 @@ func TestExpressionsThatAreRefused(t *testing.T) {
 }
 
 // 6,000 tenants: 100 on each minute, give or take five standard deviations.
-func TestTheMinuteOfATenant(t *testing.T) {
+func TestHashedMinuteIsUniformAndStable(t *testing.T) {
 	t.Parallel()
 	for _, job := range []string{"report", "nightly-report"} {
 		for _, form := range []string{"tenant-%d", "%08d", "%d.example.org"} {
@@ -326,14 +326,14 @@ func TestTheMinuteOfATenant(t *testing.T) {
 		t.Fatal(err)
 	}
 	for tenant, want := range map[string]string{"ada": "0 15 2 * * *", "grace": "0 3 2 * * *", "": "0 57 2 * * *"} {
-		if got := c.of("nightly-report", tenant).expr; got != want {
+		if got := c.forTenant("nightly-report", tenant).expr; got != want {
 			t.Errorf("%q is at %q, want %q: minutes never change", tenant, got, want)
 		}
 	}
 }
 
-// someField makes a field with values from low to high.
-func someField(r *rand.Rand, low, high int) string {
+// randomField makes a field with values from low to high.
+func randomField(r *rand.Rand, low, high int) string {
 	var list []string
 	for range 1 + r.IntN(4)/3 {
 		a, b := low+r.IntN(high-low+1), low+r.IntN(high-low+1)
@@ -346,12 +346,12 @@ func someField(r *rand.Rand, low, high int) string {
 }
 
 // Any expression, over three days somewhere in six years.
-func TestAnyExpression(t *testing.T) {
+func TestRandomExpressionsMatchReference(t *testing.T) {
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	r := rand.New(rand.NewPCG(seed, 0))
 	for tried := 0; tried < testscale.N(1000); {
-		expr := strings.Join([]string{someField(r, 0, 59), someField(r, 0, 23), someField(r, 1, 31), someField(r, 1, 12), someField(r, 0, 7)}, " ")
+		expr := strings.Join([]string{randomField(r, 0, 59), randomField(r, 0, 23), randomField(r, 1, 31), randomField(r, 1, 12), randomField(r, 0, 7)}, " ")
 		c, err := parseCron(expr)
 		if err != nil {
 			continue
@@ -364,13 +364,13 @@ func TestAnyExpression(t *testing.T) {
 			continue // a day that never comes
 		}
 		to := from.Add(72 * time.Hour)
-		differ(t, fmt.Sprintf("%s in %s from %s, seed %d", expr, zone, from, seed), slotsOf(t, cal, from, to), walk([]string{c.expr}, cal.zone, from, to, time.Minute)[0])
+		checkSlots(t, fmt.Sprintf("%s in %s from %s, seed %d", expr, zone, from, seed), slotsOf(t, cal, from, to), referenceSlots([]string{c.expr}, cal.zone, from, to, time.Minute)[0])
 	}
 }
 
 // FuzzSlots holds the search by stretches to the walk through all minutes.
 func FuzzSlots(f *testing.F) {
-	for i, expr := range someExprs {
+	for i, expr := range sampleExprs {
 		f.Add(expr, i, int64(1_800_000_000+i*3_000_000))
 	}
 	f.Fuzz(func(t *testing.T, expr string, zone int, at int64) {
@@ -387,6 +387,6 @@ func FuzzSlots(f *testing.F) {
 		if _, err := (calendar{c, l}).next(from); err != nil {
 			return // no occurrence
 		}
-		differ(t, expr, slotsOf(t, calendar{c, l}, from, to), walk([]string{c.expr}, l, from, to, time.Minute)[0])
+		checkSlots(t, expr, slotsOf(t, calendar{c, l}, from, to), referenceSlots([]string{c.expr}, l, from, to, time.Minute)[0])
 	})
 }

@@ -42,8 +42,8 @@ type Trouble struct {
 // Summarize counts the schedules of the store, and returns those that somebody should look at.
 func Summarize(ctx context.Context, db DB, options ...Option) (Summary, error) {
 	var s Summary
-	o := readingOf(options)
-	rows, err := db.Query(ctx, pgsql.Expand(summarySQL, o.schema), o.tenant, o.limit, forgotten, lateAfter)
+	o := applyOptions(options)
+	rows, err := db.Query(ctx, pgsql.Expand(summarySQL, o.schema), o.tenant, o.limit, orphanAfter, lateAfter)
 	if err != nil {
 		return s, fmt.Errorf("schedule: summary: %w", err)
 	}

@@ -15,7 +15,7 @@ import (
 // text is what a summary says of one schedule.
 func (t Trouble) text() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s late %t", title(t.Job, t.Tenant), t.Late > 0)
+	fmt.Fprintf(&b, "%s late %t", displayName(t.Job, t.Tenant), t.Late > 0)
 	if t.Open {
 		b.WriteString(" open")
 	}
@@ -23,7 +23,7 @@ func (t Trouble) text() string {
 		b.WriteString(" orphaned")
 	}
 	if !t.Failed.IsZero() {
-		fmt.Fprintf(&b, " failed %s: %s", t.Failed.Format(slotForm), t.Error)
+		fmt.Fprintf(&b, " failed %s: %s", t.Failed.Format(slotLayout), t.Error)
 	}
 	return b.String()
 }
@@ -40,7 +40,7 @@ func summary(t *testing.T, db DB, options ...Option) Summary {
 // Late is what is due, or was decided, and has not begun; failed, whose last slot that was carried out failed for good.
 func TestSummarize(t *testing.T) {
 	t.Parallel()
-	w := &world{t, postgrestest.New(t), &steps{now: second0}}
+	w := &fixture{t, postgrestest.New(t), &fakeClock{now: epoch}}
 	if s := summary(t, w.pool); s.Schedules != 0 || s.Late != 0 || s.Failed != 0 || s.More != 0 || s.Troubled != nil {
 		t.Errorf("without schedules: %+v", s)
 	}
@@ -104,16 +104,16 @@ func TestSummarize(t *testing.T) {
 }
 
 // What a runner makes of a job that fails and of one that goes well. By the database's clock all of it is to come.
-func TestSummarizeARunner(t *testing.T) {
+func TestSummarizeReportsFailedJob(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	job := func(name string, err error) Job {
 		return Job{Name: name, Cron: "* * * * * *", Zone: "UTC", Attempts: 1, Run: func(context.Context, Firing) error { return err }}
 	}
 	w.start(w.runner(w.config(), job("good", nil), job("bad", errors.New("no"))))
-	w.registered(2)
+	w.waitForSchedules(2)
 	w.clock.step(2 * time.Second)
-	w.settled()
+	w.waitUntilIdle()
 	if s := summary(t, w.pool); s.Schedules != 2 || s.Late != 0 || s.Failed != 1 || len(s.Troubled) != 1 || s.Troubled[0].Job != "bad" || s.Troubled[0].Error != "no" {
 		t.Errorf("after a failure: %+v", s)
 	}

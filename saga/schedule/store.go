@@ -16,37 +16,39 @@ import (
 // Locks are taken in one order: schedules, timers of firings, firings, timers that tell when to look. Only deciding and
 // defining lock schedules.
 
-// ticks is the queue of the timers that tell when to look at a schedule. Any process does, whatever jobs it knows.
-const ticks = "schedules"
+// tickQueue is the queue of the timers that tell when to look at a schedule. Any process does, whatever jobs it knows.
+const tickQueue = "schedules"
 
-// queueOf is the queue of the firings of a job, which only processes that know it claim.
-func queueOf(job string) string { return "schedule:" + job }
+// firingQueue is the queue of the firings of a job, which only processes that know it claim.
+func firingQueue(job string) string { return "schedule:" + job }
 
-func tickOf(job, tenant string, due time.Time) timers.Setting {
-	return timers.Setting{Queue: ticks, Name: job + "/" + tenant, From: due, Does: fmt.Sprintf("decides about %s", title(job, tenant))}
+func tickTimer(job, tenant string, due time.Time) timers.Setting {
+	return timers.Setting{Queue: tickQueue, Name: job + "/" + tenant, From: due, Does: fmt.Sprintf("decides about %s", displayName(job, tenant))}
 }
 
-// keyOf is the schedule of a tick: names of jobs have no slash.
-func keyOf(tick string) key {
+// parseTickName is the schedule of a tick: names of jobs have no slash.
+func parseTickName(tick string) key {
 	job, tenant, _ := strings.Cut(tick, "/")
 	return key{job, tenant}
 }
 
-const slotForm = "2006-01-02T15:04:05Z"
+const slotLayout = "2006-01-02T15:04:05Z"
 
-func nameOf(tenant string, slot time.Time) string { return tenant + "@" + slot.UTC().Format(slotForm) }
+func firingTimerName(tenant string, slot time.Time) string {
+	return tenant + "@" + slot.UTC().Format(slotLayout)
+}
 
-// slotOf is the reverse of nameOf.
-func slotOf(name string) (tenant string, slot time.Time, err error) {
+// parseFiringTimerName is the reverse of firingTimerName.
+func parseFiringTimerName(name string) (tenant string, slot time.Time, err error) {
 	at := strings.LastIndexByte(name, '@')
 	if at < 0 {
 		return "", time.Time{}, fmt.Errorf("schedule: the timer %q is of no firing", name)
 	}
-	slot, err = time.Parse(slotForm, name[at+1:])
+	slot, err = time.Parse(slotLayout, name[at+1:])
 	return name[:at], slot, err
 }
 
-func title(job, tenant string) string {
+func displayName(job, tenant string) string {
 	if tenant == "" {
 		return job
 	}
@@ -70,15 +72,15 @@ func columns[K interface{ parts() (job, tenant string) }](keys []K) (jobs, tenan
 	return jobs, tenants
 }
 
-// briefly is what a short transaction begins with: what it locks, others need, so the server ends it when this process
+// beginShortTxSQL is what a short transaction begins with: what it locks, others need, so the server ends it when this process
 // stands still, and plans that were made for empty tables are not kept, nor compiled because they look dear.
-const briefly = `BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = 10000; SET LOCAL enable_seqscan = off; SET LOCAL jit = off`
+const beginShortTxSQL = `BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = 10000; SET LOCAL enable_seqscan = off; SET LOCAL jit = off`
 
-// retried begins a transaction that is repeated after a lock timeout. Waiting longer would block a shared connection.
-var retried = pgx.TxOptions{BeginQuery: briefly + `; SET LOCAL lock_timeout = 500`}
+// shortLockTx begins a transaction that is repeated after a lock timeout. Waiting longer would block a shared connection.
+var shortLockTx = pgx.TxOptions{BeginQuery: beginShortTxSQL + `; SET LOCAL lock_timeout = 500`}
 
 func (r *Runner) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
-	return pgx.BeginTxFunc(ctx, r.work.Load(), pgx.TxOptions{BeginQuery: briefly}, f)
+	return pgx.BeginTxFunc(ctx, r.workPool.Load(), pgx.TxOptions{BeginQuery: beginShortTxSQL}, f)
 }
 
 func (r *Runner) sql(text string) string { return pgsql.Expand(text, r.cfg.Schema) }

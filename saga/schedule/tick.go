@@ -14,8 +14,8 @@ import (
 // replaceGrace is how long a firing that is replaced has to return before the next one begins.
 const replaceGrace = 5 * time.Second
 
-// begun is a firing that was written down.
-type begun struct {
+// newFiring is a firing that was written down.
+type newFiring struct {
 	key
 	slot time.Time
 }
@@ -25,41 +25,41 @@ type begun struct {
 func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 	keys := make([]key, len(due))
 	for i, t := range due {
-		keys[i] = keyOf(t.Name)
+		keys[i] = parseTickName(t.Name)
 	}
 	jobs, tenants := columns(keys)
-	var started []begun
+	var started []newFiring
 	var soonest time.Duration
-	err := pgx.BeginTxFunc(ctx, r.work.Load(), retried, func(tx pgx.Tx) error {
+	err := pgx.BeginTxFunc(ctx, r.workPool.Load(), shortLockTx, func(tx pgx.Tx) error {
 		started = nil
 		rows, now, err := r.lockRows(ctx, tx, jobs, tenants)
 		if err != nil {
 			return err
 		}
-		open, err := r.openOf(ctx, tx, jobs, tenants)
+		open, err := r.openSlots(ctx, tx, jobs, tenants)
 		if err != nil {
 			return err
 		}
 		t := &tick{r: r, now: now, decided: map[key]decision{}}
 		for i, k := range keys {
-			row, there := rows[k]
-			if !there || r.orphaned(row, now) {
-				t.gone = append(t.gone, due[i])
+			row, exists := rows[k]
+			if !exists || r.isOrphaned(row, now) {
+				t.obsolete = append(t.obsolete, due[i])
 				continue
 			}
-			c, err := r.calendarOf(row.expression, row.zone)
+			c, err := r.cachedCalendar(row.expression, row.zone)
 			if err != nil {
-				return fmt.Errorf("schedule: %s: as it is stored: %w", title(k.job, k.tenant), err)
+				return fmt.Errorf("schedule: %s: as it is stored: %w", displayName(k.job, k.tenant), err)
 			}
-			d, err := row.decide(c.of(k.job, k.tenant), now, len(open[k]) > 0)
+			d, err := row.decide(c.forTenant(k.job, k.tenant), now, len(open[k]) > 0)
 			if err != nil {
 				return err
 			}
 			t.decided[k] = d
-			if d.waits {
-				t.waits = append(t.waits, due[i])
+			if d.blocked {
+				t.blocked = append(t.blocked, due[i])
 			}
-			if wait := d.again.Sub(now); len(t.decided) == 1 || wait < soonest {
+			if wait := d.recheckAt.Sub(now); len(t.decided) == 1 || wait < soonest {
 				soonest = wait
 			}
 		}
@@ -73,7 +73,7 @@ func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 	}
 	for _, f := range started {
 		if w := r.byName[f.job]; w != nil {
-			w.runs.Wake()
+			w.firings.Wake()
 		}
 	}
 	if soonest < 2*r.cfg.Poll {
@@ -82,14 +82,14 @@ func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 	return nil
 }
 
-// orphaned says whether nobody knows the schedule any more. Its row stays, and has a timer again as soon as somebody does.
-func (r *Runner) orphaned(s row, now time.Time) bool {
+// isOrphaned says whether nobody knows the schedule any more. Its row stays, and has a timer again as soon as somebody does.
+func (r *Runner) isOrphaned(s scheduleRow, now time.Time) bool {
 	w := r.byName[s.job]
-	return (w == nil || !w.knows(s.tenant)) && now.Sub(s.seen) > forgotten
+	return (w == nil || !w.hasTenant(s.tenant)) && now.Sub(s.seen) > orphanAfter
 }
 
-// openOf returns the slots that have not come to an end.
-func (r *Runner) openOf(ctx context.Context, tx pgx.Tx, jobs, tenants []string) (map[key][]time.Time, error) {
+// openSlots returns the slots that have not come to an end.
+func (r *Runner) openSlots(ctx context.Context, tx pgx.Tx, jobs, tenants []string) (map[key][]time.Time, error) {
 	rows, err := tx.Query(ctx, r.sql(openSQL), jobs, tenants)
 	if err != nil {
 		return nil, err
@@ -106,14 +106,14 @@ func (r *Runner) openOf(ctx context.Context, tx pgx.Tx, jobs, tenants []string) 
 
 // tick collects what is written for the schedules of one transaction.
 type tick struct {
-	r       *Runner
-	now     time.Time
-	decided map[key]decision
-	gone    []timers.Timer // of schedules that nobody looks at any more
-	waits   []timers.Timer // of schedules that wait for a firing
+	r        *Runner
+	now      time.Time
+	decided  map[key]decision
+	obsolete []timers.Timer // of schedules that nobody looks at any more
+	blocked  []timers.Timer // of schedules that wait for a firing
 }
 
-func (t *tick) write(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) ([]begun, error) {
+func (t *tick) write(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) ([]newFiring, error) {
 	if err := t.replace(ctx, tx, open); err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func (t *tick) write(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) (
 	b := &pgx.Batch{}
 	var settings []timers.Setting
 	for _, f := range started {
-		s := timers.Setting{Queue: queueOf(f.job), Name: nameOf(f.tenant, f.slot), From: t.now, Does: fmt.Sprintf("runs %s for %s", title(f.job, f.tenant), f.slot.Format(slotForm))}
+		s := timers.Setting{Queue: firingQueue(f.job), Name: firingTimerName(f.tenant, f.slot), From: t.now, Does: fmt.Sprintf("runs %s for %s", displayName(f.job, f.tenant), f.slot.Format(slotLayout))}
 		if t.decided[f.key].replace {
 			s.After = replaceGrace
 		}
@@ -141,38 +141,38 @@ func (t *tick) write(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) (
 
 // rearm sets when to look again. What waits for a firing has been set anew by its end, if that came first.
 func (t *tick) rearm(ctx context.Context, tx pgx.Tx) error {
-	held, err := timers.Held(ctx, tx, t.r.cfg.Schema, append(t.waits, t.gone...))
+	held, err := timers.Held(ctx, tx, t.r.cfg.Schema, append(t.blocked, t.obsolete...))
 	if err != nil {
 		return err
 	}
-	still := map[key]timers.Timer{}
+	owned := map[key]timers.Timer{}
 	for _, timer := range held {
-		still[keyOf(timer.Name)] = timer
+		owned[parseTickName(timer.Name)] = timer
 	}
 	b := &pgx.Batch{}
 	var settings []timers.Setting
 	var keys []key
 	var next, last []time.Time
 	for k, d := range t.decided {
-		if _, ok := still[k]; ok || !d.waits {
-			settings = append(settings, tickOf(k.job, k.tenant, d.again))
+		if _, ok := owned[k]; ok || !d.blocked {
+			settings = append(settings, tickTimer(k.job, k.tenant, d.recheckAt))
 		}
 		if !d.last.IsZero() {
 			keys, next, last = append(keys, k), append(next, d.next), append(last, d.last)
 		}
 	}
 	jobs, tenants := columns(keys)
-	b.Queue(t.r.sql(nextSQL), jobs, tenants, next, last)
+	b.Queue(t.r.sql(advanceSQL), jobs, tenants, next, last)
 	if len(settings) > 0 {
 		timers.Set(b, t.r.cfg.Schema, &t.now, settings)
 	}
-	var over []timers.Timer
-	for _, timer := range t.gone {
-		if held, ok := still[keyOf(timer.Name)]; ok {
-			over = append(over, held)
+	var finished []timers.Timer
+	for _, timer := range t.obsolete {
+		if held, ok := owned[parseTickName(timer.Name)]; ok {
+			finished = append(finished, held)
 		}
 	}
-	timers.Finish(b, t.r.cfg.Schema, over)
+	timers.Finish(b, t.r.cfg.Schema, finished)
 	return send(ctx, tx, b)
 }
 
@@ -190,9 +190,9 @@ func (t *tick) replace(ctx context.Context, tx pgx.Tx, open map[key][]time.Time)
 	for _, k := range keys {
 		var names []string
 		for _, slot := range open[k] {
-			names = append(names, nameOf(k.tenant, slot))
+			names = append(names, firingTimerName(k.tenant, slot))
 		}
-		timers.Cancel(b, t.r.cfg.Schema, queueOf(k.job), names)
+		timers.Cancel(b, t.r.cfg.Schema, firingQueue(k.job), names)
 	}
 	if len(keys) > 0 {
 		jobs, tenants := columns(keys)
@@ -203,31 +203,31 @@ func (t *tick) replace(ctx context.Context, tx pgx.Tx, open map[key][]time.Time)
 
 // insert writes the slots down, and returns those that are to be run. A slot that is there already has been decided: by a
 // clock that went back, or by somebody who changed the row by hand.
-func (t *tick) insert(ctx context.Context, tx pgx.Tx) ([]begun, error) {
+func (t *tick) insert(ctx context.Context, tx pgx.Tx) ([]newFiring, error) {
 	var keys []key
 	var slots []time.Time
-	var whys []string
+	var reasons []string
 	for k, d := range t.decided {
 		for _, m := range d.missed {
-			keys, slots, whys = append(keys, k), append(slots, m.slot), append(whys, m.why)
+			keys, slots, reasons = append(keys, k), append(slots, m.slot), append(reasons, m.reason)
 		}
 		for _, slot := range d.start {
-			keys, slots, whys = append(keys, k), append(slots, slot), append(whys, "")
+			keys, slots, reasons = append(keys, k), append(slots, slot), append(reasons, "")
 		}
 	}
 	if len(keys) == 0 {
 		return nil, nil
 	}
 	jobs, tenants := columns(keys)
-	rows, err := tx.Query(ctx, t.r.sql(insertSQL), jobs, tenants, slots, whys, t.now)
+	rows, err := tx.Query(ctx, t.r.sql(insertSQL), jobs, tenants, slots, reasons, t.now)
 	if err != nil {
 		return nil, err
 	}
-	var started []begun
-	var f begun
+	var started []newFiring
+	var f newFiring
 	var state string
 	_, err = pgx.ForEachRow(rows, []any{&f.job, &f.tenant, &f.slot, &state}, func() error {
-		if f.slot = f.slot.UTC(); state == waiting {
+		if f.slot = f.slot.UTC(); state == stateWaiting {
 			started = append(started, f)
 		}
 		return nil
@@ -252,7 +252,7 @@ SELECT job, tenant, slot, CASE why WHEN '' THEN 'waiting' ELSE 'missed' END, why
  ORDER BY job, tenant, slot
 ON CONFLICT DO NOTHING RETURNING job, tenant, slot, state`
 
-	nextSQL = `
+	advanceSQL = `
 UPDATE {schema}.schedules s SET next_slot = d.next, last_slot = d.last
   FROM unnest($1::text[], $2::text[], $3::timestamptz[], $4::timestamptz[]) AS d(job, tenant, next, last) WHERE s.job = d.job AND s.tenant = d.tenant`
 )

@@ -16,61 +16,61 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// patience bounds every wait of these tests; none is expected to come near it.
-const patience = 60 * time.Second
+// testTimeout bounds every wait of these tests; none is expected to come near it.
+const testTimeout = 60 * time.Second
 
 func TestMain(m *testing.M) {
 	livetest.RunChild(child)
 	goleak.VerifyTestMain(m)
 }
 
-// steps is a clock that goes on when it is told to.
-type steps struct {
+// fakeClock is a clock that goes on when it is told to.
+type fakeClock struct {
 	mu  sync.Mutex
 	now time.Time
 }
 
-func (s *steps) time() time.Time {
+func (s *fakeClock) time() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.now
 }
 
-func (s *steps) to(t time.Time) {
+func (s *fakeClock) set(t time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.now = t
 }
 
-func (s *steps) step(d time.Duration) { s.to(s.time().Add(d)) }
+func (s *fakeClock) step(d time.Duration) { s.set(s.time().Add(d)) }
 
-// off is the clock of a node that is wrong by d.
-func (s *steps) off(d time.Duration) func() time.Time {
+// skewed is the clock of a node that is wrong by d.
+func (s *fakeClock) skewed(d time.Duration) func() time.Time {
 	return func() time.Time { return s.time().Add(d) }
 }
 
-// world is a store in a database of its own, with a stepped clock.
-type world struct {
+// fixture is a store in a database of its own, with a stepped clock.
+type fixture struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
-	clock *steps
+	clock *fakeClock
 }
 
-var second0 = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+var epoch = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
-func at(d time.Duration) time.Time { return second0.Add(d) }
+func at(d time.Duration) time.Time { return epoch.Add(d) }
 
-func newWorld(t testing.TB) *world {
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	return &world{t, postgrestest.New(t, postgrestest.WithMaxConns(24)), &steps{now: second0}}
+	return &fixture{t, postgrestest.New(t, postgrestest.WithMaxConns(24)), &fakeClock{now: epoch}}
 }
 
 // config looks often. Its lease is longer than what tests step.
-func (w *world) config() Config {
+func (w *fixture) config() Config {
 	return Config{Clock: w.clock.time, Poll: 10 * time.Millisecond, Lease: 24 * time.Hour, Refresh: 20 * time.Millisecond}
 }
 
-func (w *world) runner(cfg Config, jobs ...Job) *Runner {
+func (w *fixture) runner(cfg Config, jobs ...Job) *Runner {
 	w.t.Helper()
 	r, err := NewRunner(w.pool, cfg, jobs...)
 	if err != nil {
@@ -80,29 +80,29 @@ func (w *world) runner(cfg Config, jobs ...Job) *Runner {
 }
 
 // start runs r until stop is called, or the test ends.
-func (w *world) start(r *Runner) (stop func()) {
+func (w *fixture) start(r *Runner) (stop func()) {
 	w.t.Helper()
 	return livetest.Start(w.t, r.Run)
 }
 
-// registered waits until the store knows n schedules.
-func (w *world) registered(n int) {
+// waitForSchedules waits until the store knows n schedules.
+func (w *fixture) waitForSchedules(n int) {
 	w.t.Helper()
 	w.eventually(fmt.Sprint(n, " schedules"), func() bool {
-		return ask[int](w, `SELECT count(*) FROM daybook.schedules`) == n
+		return queryValue[int](w, `SELECT count(*) FROM daybook.schedules`) == n
 	})
 }
 
-// settled waits until all that is due by the clock has been decided and has ended.
-func (w *world) settled() {
+// waitUntilIdle waits until all that is due by the clock has been decided and has ended.
+func (w *fixture) waitUntilIdle() {
 	w.t.Helper()
 	w.eventually("all that is due has ended", func() bool {
-		return ask[bool](w, `SELECT NOT EXISTS (SELECT FROM daybook.schedules WHERE next_slot <= $1) AND NOT EXISTS (SELECT FROM daybook.schedule_firings WHERE ended_at IS NULL)`, w.clock.time())
+		return queryValue[bool](w, `SELECT NOT EXISTS (SELECT FROM daybook.schedules WHERE next_slot <= $1) AND NOT EXISTS (SELECT FROM daybook.schedule_firings WHERE ended_at IS NULL)`, w.clock.time())
 	})
 }
 
-// told returns what became of a job's slots, the first one first, each as seconds since second0 and its state.
-func (w *world) told(job string) string {
+// slotStates returns what became of a job's slots, the first one first, each as seconds since second0 and its state.
+func (w *fixture) slotStates(job string) string {
 	w.t.Helper()
 	list, err := History(context.Background(), w.pool, job, AtMost(10_000))
 	if err != nil {
@@ -111,55 +111,55 @@ func (w *world) told(job string) string {
 	slices.Reverse(list)
 	var text []string
 	for _, r := range list {
-		text = append(text, fmt.Sprintf("%g:%s", r.Slot.Sub(second0).Seconds(), r.State))
+		text = append(text, fmt.Sprintf("%g:%s", r.Slot.Sub(epoch).Seconds(), r.State))
 	}
 	return strings.Join(text, " ")
 }
 
-func (w *world) eventually(what string, is func() bool) {
+func (w *fixture) eventually(what string, cond func() bool) {
 	w.t.Helper()
-	livetest.Eventually(w.t, what, is, func() string { return "it is " + w.clock.time().Format(time.TimeOnly) }, w.state)
+	livetest.Eventually(w.t, what, cond, func() string { return "it is " + w.clock.time().Format(time.TimeOnly) }, w.dumpTables)
 }
 
-// state is for the texts of failures.
-func (w *world) state() string {
-	return ask[string](w, `SELECT concat_ws(E'\n', (SELECT string_agg(s::text, E'\n') FROM daybook.schedules s),
+// dumpTables is for the texts of failures.
+func (w *fixture) dumpTables() string {
+	return queryValue[string](w, `SELECT concat_ws(E'\n', (SELECT string_agg(s::text, E'\n') FROM daybook.schedules s),
 	 (SELECT string_agg(f::text, E'\n') FROM (SELECT * FROM daybook.schedule_firings ORDER BY slot DESC LIMIT 20) f),
 	 (SELECT string_agg(t::text, E'\n') FROM (SELECT * FROM daybook.timers ORDER BY queue, name LIMIT 20) t))`)
 }
 
-func ask[T any](w *world, sql string, args ...any) T {
+func queryValue[T any](w *fixture, sql string, args ...any) T {
 	w.t.Helper()
 	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
-func (w *world) exec(sql string, args ...any) {
+func (w *fixture) exec(sql string, args ...any) {
 	w.t.Helper()
 	livetest.Exec(w.t, w.pool, sql, args...)
 }
 
-// calls notes what jobs were called for.
-type calls struct {
+// callLog notes what jobs were called for.
+type callLog struct {
 	mu   sync.Mutex
 	list []string
 }
 
-func (c *calls) note(f Firing) {
+func (c *callLog) record(f Firing) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.list = append(c.list, fmt.Sprintf("%s%s@%g#%d", f.Job, f.Tenant, f.Slot.Sub(second0).Seconds(), f.Attempt))
+	c.list = append(c.list, fmt.Sprintf("%s%s@%g#%d", f.Job, f.Tenant, f.Slot.Sub(epoch).Seconds(), f.Attempt))
 }
 
-func (c *calls) all() []string {
+func (c *callLog) all() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.list)
 }
 
-func (c *calls) text() string { return strings.Join(c.all(), " ") }
+func (c *callLog) text() string { return strings.Join(c.all(), " ") }
 
-func (c *calls) run(_ context.Context, f Firing) error {
-	c.note(f)
+func (c *callLog) run(_ context.Context, f Firing) error {
+	c.record(f)
 	return nil
 }
 
@@ -168,8 +168,8 @@ func receive[T any](t testing.TB, what string, c <-chan T) T {
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(patience):
-		t.Fatalf("%s: not within %v", what, patience)
+	case <-time.After(testTimeout):
+		t.Fatalf("%s: not within %v", what, testTimeout)
 		panic("unreachable")
 	}
 }

@@ -13,11 +13,11 @@ const (
 	defaultShare = 0.2
 	defaultFloor = 10
 
-	window  = 10 * time.Second
-	buckets = 40
-	span    = window / buckets
-	// full keeps sums of buckets far from overflow.
-	full = int64(1) << 40
+	window      = 10 * time.Second
+	buckets     = 40
+	bucketWidth = window / buckets
+	// maxCount keeps sums of buckets far from overflow.
+	maxCount = int64(1) << 40
 )
 
 // BudgetConfig says how many retries a [Budget] lets through. The zero value works.
@@ -39,14 +39,14 @@ func (c BudgetConfig) WithDefaults() BudgetConfig {
 
 // Validate joins all faults.
 func (c BudgetConfig) Validate() error {
-	var faults []error
+	var errs []error
 	if !(c.Share >= 0) || math.IsInf(c.Share, 0) {
-		faults = append(faults, fmt.Errorf("BudgetConfig.Share: %v: must be a number above 0, or 0 for %v", c.Share, defaultShare))
+		errs = append(errs, fmt.Errorf("BudgetConfig.Share: %v: must be a number above 0, or 0 for %v", c.Share, defaultShare))
 	}
 	if c.Floor < 0 {
-		faults = append(faults, fmt.Errorf("BudgetConfig.Floor: %d: must be at least 1, or 0 for %d", c.Floor, defaultFloor))
+		errs = append(errs, fmt.Errorf("BudgetConfig.Floor: %d: must be at least 1, or 0 for %d", c.Floor, defaultFloor))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Budget keeps the retries of one handler a small part of its work, so that what fails cannot crowd out what does not.
@@ -54,13 +54,13 @@ func (c BudgetConfig) Validate() error {
 type Budget struct {
 	mu     sync.Mutex
 	config BudgetConfig
-	clock  steady
+	clock  monotonicClock
 	// Both rings end with the bucket of the present, newest. Retries are counted over one bucket more, so over 10 s at
 	// least, and first attempts over 10 s at most.
-	newest  int64
-	first   [buckets + 1]int64
-	retries [buckets + 1]int64
-	next    time.Duration // when the next retry that does not fit is to ask again
+	newest      int64
+	first       [buckets + 1]int64
+	retries     [buckets + 1]int64
+	nextRetryAt time.Duration // when the next retry that does not fit is to ask again
 }
 
 // NewBudget returns the faults of the configuration, if it has any.
@@ -78,7 +78,7 @@ func (b *Budget) First(now time.Time, n int) {
 	defer b.mu.Unlock()
 	b.advance(now)
 	if i := b.newest % (buckets + 1); n > 0 {
-		b.first[i] = min(b.first[i]+min(int64(n), full), full)
+		b.first[i] = min(b.first[i]+min(int64(n), maxCount), maxCount)
 	}
 }
 
@@ -101,23 +101,23 @@ func (b *Budget) Retry(now time.Time) (ok bool, wait time.Duration) {
 		return true, 0
 	}
 	pace := window / time.Duration(b.allowed(first))
-	at := max(t+b.fits(t, first, retries), b.next)
+	at := max(t+b.timeUntilRoom(t, first, retries), b.nextRetryAt)
 	if at-t > window {
 		return false, window
 	}
-	b.next = at + max(pace, 1)
+	b.nextRetryAt = at + max(pace, 1)
 	return false, at - t
 }
 
-// fits says after what time there is room for one more, if nothing happens in between.
-func (b *Budget) fits(t time.Duration, first, retries int64) time.Duration {
+// timeUntilRoom says after what time there is room for one more, if nothing happens in between.
+func (b *Budget) timeUntilRoom(t time.Duration, first, retries int64) time.Duration {
 	for k := int64(1); ; k++ { // ends with the last bucket, when no retry is counted
 		retries -= b.retries[(b.newest+k)%(buckets+1)]
 		if k < buckets+1 {
 			first -= b.first[(b.newest+k+1)%(buckets+1)]
 		}
 		if retries < b.allowed(first) || k == buckets+1 {
-			return time.Duration(b.newest+k)*span - t
+			return time.Duration(b.newest+k)*bucketWidth - t
 		}
 	}
 }
@@ -125,14 +125,14 @@ func (b *Budget) fits(t time.Duration, first, retries int64) time.Duration {
 // allowed is how many retries there may be for so many first attempts.
 func (b *Budget) allowed(first int64) int64 {
 	c := b.config.WithDefaults()
-	floor := min(int64(c.Floor), full) * int64(window/time.Second)
-	return max(floor, int64(min(c.Share*float64(first), float64(full*buckets))))
+	floor := min(int64(c.Floor), maxCount) * int64(window/time.Second)
+	return max(floor, int64(min(c.Share*float64(first), float64(maxCount*buckets))))
 }
 
 // advance empties the buckets that time has passed.
 func (b *Budget) advance(now time.Time) time.Duration {
-	t := b.clock.at(now)
-	bucket := int64(t / span)
+	t := b.clock.elapsed(now)
+	bucket := int64(t / bucketWidth)
 	for range min(bucket-b.newest, buckets+1) {
 		b.newest++
 		b.first[b.newest%(buckets+1)], b.retries[b.newest%(buckets+1)] = 0, 0

@@ -22,8 +22,8 @@ func newBudget(t *testing.T, config retry.BudgetConfig) *retry.Budget {
 	return budget
 }
 
-// let is how many retries in a row fit.
-func let(budget *retry.Budget, now time.Time, asked int) int {
+// countAllowed is how many retries in a row fit.
+func countAllowed(budget *retry.Budget, now time.Time, asked int) int {
 	n := 0
 	for range asked {
 		if ok, _ := budget.Retry(now); ok {
@@ -33,20 +33,20 @@ func let(budget *retry.Budget, now time.Time, asked int) int {
 	return n
 }
 
-func TestBudgetOfAnIdleConsumer(t *testing.T) {
+func TestIdleBudgetAllowsFloor(t *testing.T) {
 	t.Parallel()
 	var budget retry.Budget
-	if got := let(&budget, start, 150); got != 100 {
+	if got := countAllowed(&budget, start, 150); got != 100 {
 		t.Errorf("%d retries at once, want 10 a second over 10 s", got)
 	}
 	ok, wait := budget.Retry(start)
 	if ok || wait <= 0 || wait > 10*time.Second {
 		t.Errorf("the next: %v, %v", ok, wait)
 	}
-	if got := let(&budget, start.Add(9999*time.Millisecond), 150); got != 0 {
+	if got := countAllowed(&budget, start.Add(9999*time.Millisecond), 150); got != 0 {
 		t.Errorf("%d more before 10 s are over", got)
 	}
-	if got := let(&budget, start.Add(10*time.Second+250*time.Millisecond), 150); got != 100 {
+	if got := countAllowed(&budget, start.Add(10*time.Second+250*time.Millisecond), 150); got != 100 {
 		t.Errorf("%d when they are over", got)
 	}
 }
@@ -69,13 +69,13 @@ func TestBudgetIsAShareOfFirstAttempts(t *testing.T) {
 	} {
 		budget := newBudget(t, c.config)
 		budget.First(start, c.first)
-		if got := let(budget, start, 5000); got != c.want {
+		if got := countAllowed(budget, start, 5000); got != c.want {
 			t.Errorf("%+v, %d first attempts: %d retries, want %d", c.config, c.first, got, c.want)
 		}
 	}
 	budget := newBudget(t, retry.BudgetConfig{})
 	budget.First(start, 10_000)
-	if got := let(budget, start.Add(10*time.Second), 5000); got != 100 {
+	if got := countAllowed(budget, start.Add(10*time.Second), 5000); got != 100 {
 		t.Errorf("after 10 s without work: %d retries, want the floor", got)
 	}
 }
@@ -93,7 +93,7 @@ func TestBudgetHoldsOverEveryWindow(t *testing.T) {
 		budget := newBudget(t, retry.BudgetConfig{})
 		var window []event // of the last 10 s, and what it has in all
 		first, retries := 0, 0
-		now, putOff, fit := start, 0, 0
+		now, postponed, allowed := start, 0, 0
 		for range 20_000 {
 			now = now.Add(time.Duration(random.ExpFloat64() * float64(5*time.Millisecond)))
 			if random.IntN(3000) == 0 {
@@ -107,13 +107,13 @@ func TestBudgetHoldsOverEveryWindow(t *testing.T) {
 			}
 			ok, wait := budget.Retry(now)
 			if !ok {
-				putOff++
+				postponed++
 				if wait <= 0 || wait > 10*time.Second {
 					t.Fatalf("seed %d: put off by %v", seed, wait)
 				}
 				continue
 			}
-			fit++
+			allowed++
 			window, retries = append(window, event{now, 0, 1}), retries+1
 			for ; now.Sub(window[0].at) >= 10*time.Second; window = window[1:] {
 				first, retries = first-window[0].first, retries-window[0].retry
@@ -122,8 +122,8 @@ func TestBudgetHoldsOverEveryWindow(t *testing.T) {
 				t.Fatalf("seed %d: %d retries and %d first attempts in 10 s", seed, retries, first)
 			}
 		}
-		if putOff == 0 || fit < 1000 {
-			t.Errorf("seed %d: %d fit and %d did not: nothing is shown", seed, fit, putOff)
+		if postponed == 0 || allowed < 1000 {
+			t.Errorf("seed %d: %d fit and %d did not: nothing is shown", seed, allowed, postponed)
 		}
 	}
 }
@@ -132,7 +132,7 @@ func TestBudgetHoldsOverEveryWindow(t *testing.T) {
 func TestBudgetSpreadsWaits(t *testing.T) {
 	t.Parallel()
 	var budget retry.Budget
-	let(&budget, start, 100)
+	countAllowed(&budget, start, 100)
 	last := time.Duration(0)
 	for i := range 500 {
 		ok, wait := budget.Retry(start)
@@ -153,8 +153,8 @@ func TestBudgetWaitIsLongEnough(t *testing.T) {
 	t.Parallel()
 	for _, used := range []time.Duration{0, 100 * time.Millisecond, 3 * time.Second, 9 * time.Second} {
 		var budget retry.Budget
-		let(&budget, start, 60)
-		let(&budget, start.Add(used), 40)
+		countAllowed(&budget, start, 60)
+		countAllowed(&budget, start.Add(used), 40)
 		now := start.Add(9500 * time.Millisecond)
 		ok, wait := budget.Retry(now)
 		if ok {
@@ -167,12 +167,12 @@ func TestBudgetWaitIsLongEnough(t *testing.T) {
 }
 
 // The wait takes into account that the first attempts grow old too.
-func TestBudgetWaitsForWhatIsLeftOfTheShare(t *testing.T) {
+func TestBudgetWaitAccountsForExpiringAttempts(t *testing.T) {
 	t.Parallel()
 	var budget retry.Budget
 	budget.First(start, 10_000)
-	let(&budget, start, 1000)
-	let(&budget, start.Add(5*time.Second), 1000)
+	countAllowed(&budget, start, 1000)
+	countAllowed(&budget, start.Add(5*time.Second), 1000)
 	now := start.Add(9 * time.Second)
 	ok, wait := budget.Retry(now)
 	if again, _ := budget.Retry(now.Add(wait)); ok || !again || wait < 6*time.Second || wait > 6500*time.Millisecond {
@@ -180,29 +180,29 @@ func TestBudgetWaitsForWhatIsLeftOfTheShare(t *testing.T) {
 	}
 }
 
-func TestBudgetClocksThatJump(t *testing.T) {
+func TestBudgetSurvivesClockJumps(t *testing.T) {
 	t.Parallel()
 	for name, jump := range map[string]time.Duration{
 		"an hour back": -time.Hour, "ten years back": -87_600 * time.Hour, "two seconds back": -2 * time.Second,
 	} {
 		var budget retry.Budget
-		if got := let(&budget, start, 100); got != 100 {
+		if got := countAllowed(&budget, start, 100); got != 100 {
 			t.Fatal(got)
 		}
 		back := start.Add(jump)
-		if got := let(&budget, back, 10); got != 0 {
+		if got := countAllowed(&budget, back, 10); got != 0 {
 			t.Errorf("%s: %d more", name, got)
 		}
-		if got := let(&budget, back.Add(10*time.Second), 10); got != 0 {
+		if got := countAllowed(&budget, back.Add(10*time.Second), 10); got != 0 {
 			t.Errorf("%s: %d more within 10 s of the jump", name, got)
 		}
-		if got := let(&budget, back.Add(10*time.Second+250*time.Millisecond), 150); got != 100 {
+		if got := countAllowed(&budget, back.Add(10*time.Second+250*time.Millisecond), 150); got != 100 {
 			t.Errorf("%s: %d after 10 s; the budget never fills again", name, got)
 		}
 	}
 	// Goroutines that come in another order than they read the clock do not make the time run faster.
 	var budget retry.Budget
-	let(&budget, start, 100)
+	countAllowed(&budget, start, 100)
 	for i := range 5000 {
 		at := start.Add(time.Duration(i) * time.Millisecond)
 		if ok, _ := budget.Retry(at); ok {
@@ -211,13 +211,13 @@ func TestBudgetClocksThatJump(t *testing.T) {
 		budget.First(at.Add(-500*time.Millisecond), 0)
 	}
 	var ahead retry.Budget
-	let(&ahead, start, 100)
-	if got := let(&ahead, start.Add(time.Duration(math.MaxInt64)), 150); got != 100 {
+	countAllowed(&ahead, start, 100)
+	if got := countAllowed(&ahead, start.Add(time.Duration(math.MaxInt64)), 150); got != 100 {
 		t.Errorf("%d after a jump of 292 years", got)
 	}
 }
 
-func TestBudgetOfManyWorkers(t *testing.T) {
+func TestBudgetSharedByWorkers(t *testing.T) {
 	t.Parallel()
 	var budget retry.Budget
 	var group sync.WaitGroup
@@ -237,7 +237,7 @@ func TestBudgetOfManyWorkers(t *testing.T) {
 	for _, n := range counts {
 		sum += n
 	}
-	if sum += let(&budget, start, 500); sum != 160 {
+	if sum += countAllowed(&budget, start, 500); sum != 160 {
 		t.Errorf("%d retries, want a fifth of 800", sum)
 	}
 }

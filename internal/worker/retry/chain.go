@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	maxTexts = 20
-	maxText  = 1000 // bytes
+	maxTexts     = 20
+	maxTextBytes = 1000 // bytes
 	// maxErrors ends the walk through errors that wrap themselves.
 	maxErrors = 200
 )
@@ -19,7 +19,7 @@ const (
 func Chain(err error) []string {
 	var texts []string
 	walk(err, func(err error, _ bool) {
-		text := safetext.Truncate(textOf(err), maxText)
+		text := safetext.Truncate(safeText(err), maxTextBytes)
 		switch n := len(texts); {
 		case n > 0 && texts[n-1] == text:
 		case n < maxTexts:
@@ -31,14 +31,14 @@ func Chain(err error) []string {
 	return texts
 }
 
-// maxReason is what a text may be that stands for itself, in bytes.
-const maxReason = 10_000
+// maxStoredBytes is what a text may be that stands for itself, in bytes.
+const maxStoredBytes = 10_000
 
 // Text makes a text what PostgreSQL stores: valid UTF-8 without NUL, of at most 10,000 bytes.
-func Text(text string) string { return safetext.Truncate(text, maxReason) }
+func Text(text string) string { return safetext.Truncate(text, maxStoredBytes) }
 
 // walk visits err and what it wraps, outermost first. last says that an error wraps nothing.
-func walk(err error, visit func(err error, last bool)) {
+func walk(err error, visit func(err error, innermost bool)) {
 	left := maxErrors
 	var step func(error)
 	step = func(err error) {
@@ -46,7 +46,7 @@ func walk(err error, visit func(err error, last bool)) {
 			return
 		}
 		left--
-		wrapped := wrappedBy(err)
+		wrapped := safeUnwrap(err)
 		visit(err, len(wrapped) == 0)
 		for _, w := range wrapped {
 			step(w)
@@ -55,9 +55,9 @@ func walk(err error, visit func(err error, last bool)) {
 	step(err)
 }
 
-// wrappedBy, textOf and stateOf call methods that users wrote, of values that may be nil pointers. A failure is written
+// safeUnwrap, safeText and safeSQLState call methods that users wrote, of values that may be nil pointers. A failure is written
 // down also when it cannot describe itself.
-func wrappedBy(err error) (wrapped []error) {
+func safeUnwrap(err error) (wrapped []error) {
 	defer func() {
 		if recover() != nil {
 			wrapped = nil
@@ -78,7 +78,7 @@ func wrappedBy(err error) (wrapped []error) {
 	return wrapped
 }
 
-func textOf(err error) (text string) {
+func safeText(err error) (text string) {
 	defer func() {
 		if recover() != nil {
 			text = fmt.Sprintf("(a %T that cannot say what it is)", err)
@@ -87,7 +87,7 @@ func textOf(err error) (text string) {
 	return err.Error()
 }
 
-func stateOf(err error) (state string) {
+func safeSQLState(err error) (state string) {
 	defer func() {
 		if recover() != nil {
 			state = ""

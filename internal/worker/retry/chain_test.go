@@ -13,31 +13,31 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
-// broken is an error whose methods cannot be called.
-type broken struct{ text string }
+// panickyError is an error whose methods cannot be called.
+type panickyError struct{ text string }
 
-func (b *broken) Error() string    { return b.text }
-func (b *broken) Unwrap() error    { return errors.New(b.text) }
-func (b *broken) SQLState() string { return b.text }
+func (b *panickyError) Error() string    { return b.text }
+func (b *panickyError) Unwrap() error    { return errors.New(b.text) }
+func (b *panickyError) SQLState() string { return b.text }
 
-// loop wraps itself.
-type loop struct{}
+// cyclicError wraps itself.
+type cyclicError struct{}
 
-func (loop) Error() string { return "loop" }
-func (l loop) Unwrap() error {
+func (cyclicError) Error() string { return "loop" }
+func (l cyclicError) Unwrap() error {
 	return fmt.Errorf("around: %w", l)
 }
 
-// holes wraps nothing beside something.
-type holes struct{}
+// sparseJoinError wraps nothing beside something.
+type sparseJoinError struct{}
 
-func (holes) Error() string   { return "holes" }
-func (holes) Unwrap() []error { return []error{nil, io.EOF, nil} }
+func (sparseJoinError) Error() string   { return "holes" }
+func (sparseJoinError) Unwrap() []error { return []error{nil, io.EOF, nil} }
 
-type nothing struct{}
+type leafError struct{}
 
-func (nothing) Error() string { return "nothing" }
-func (nothing) Unwrap() error { return nil }
+func (leafError) Error() string { return "nothing" }
+func (leafError) Unwrap() error { return nil }
 
 func TestChain(t *testing.T) {
 	t.Parallel()
@@ -54,10 +54,10 @@ func TestChain(t *testing.T) {
 		"two verbs":     {fmt.Errorf("%w: %w", io.EOF, cause), []string{"EOF: cause", "EOF", "cause"}},
 		"same text":     {fmt.Errorf("%w", fmt.Errorf("%w", cause)), []string{"cause"}},
 		"same again":    {errors.Join(errors.Join(cause, cause), cause), []string{"cause\ncause\ncause", "cause\ncause", "cause"}},
-		"holes":         {holes{}, []string{"holes", "EOF"}},
-		"wraps nothing": {nothing{}, []string{"nothing"}},
+		"holes":         {sparseJoinError{}, []string{"holes", "EOF"}},
+		"wraps nothing": {leafError{}, []string{"nothing"}},
 		"empty":         {errors.New(""), []string{""}},
-		"nil pointer": {fmt.Errorf("%w", (*broken)(nil)),
+		"nil pointer": {fmt.Errorf("%w", (*panickyError)(nil)),
 			[]string{"<nil>", "(a *retry_test.broken that cannot say what it is)"}},
 		"not UTF-8": {errors.New("a\xff\xfe\x00b"), []string{"a\ufffd\ufffdb"}},
 	} {
@@ -91,7 +91,7 @@ func TestChainIsBounded(t *testing.T) {
 		wide[i] = fmt.Errorf("row %d", i)
 	}
 	for name, err := range map[string]error{
-		"loop":   loop{},
+		"loop":   cyclicError{},
 		"wide":   errors.Join(wide...),
 		"text":   fmt.Errorf("x: %w", errors.New(strings.Repeat("é", 1<<20))),
 		"odd":    errors.New("a" + strings.Repeat("é", 1000)),

@@ -15,7 +15,7 @@ func ExamplePolicy() {
 	for failed := 1; !policy.Spent(failed); failed++ {
 		fmt.Println(failed, "failed: again after", policy.Delay(failed, half))
 	}
-	fmt.Println("at most", policy.Worst(), "together")
+	fmt.Println("at most", policy.MaxTotalDelay(), "together")
 	// Output:
 	// 1 failed: again after 500ms
 	// 2 failed: again after 1s

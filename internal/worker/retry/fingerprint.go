@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// maxMasked bounds how much of an error's text a fingerprint looks at, in bytes.
-const maxMasked = 4096
+// maxHashedBytes bounds how much of an error's text a fingerprint looks at, in bytes.
+const maxHashedBytes = 4096
 
 // Fingerprint groups failures of one cause: 16 hexadecimal digits made of the handler, the kind, the types of err and of
 // everything that it wraps, their SQLSTATEs (of what has a method SQLState() string), and the texts of the innermost
@@ -25,18 +25,18 @@ const maxMasked = 4096
 // It is stored: a change of what goes into it splits the groups that there are.
 func Fingerprint(handler string, kind eventstore.FailureKind, err error) string {
 	var types, states, texts []string
-	once := func(list *[]string, s string) {
+	addUnique := func(list *[]string, s string) {
 		if !slices.Contains(*list, s) {
 			*list = append(*list, s)
 		}
 	}
-	walk(err, func(err error, last bool) {
-		once(&types, fmt.Sprintf("%T", err))
-		if state := stateOf(err); state != "" {
-			once(&states, state)
+	walk(err, func(err error, innermost bool) {
+		addUnique(&types, fmt.Sprintf("%T", err))
+		if state := safeSQLState(err); state != "" {
+			addUnique(&states, state)
 		}
-		if last && len(texts) < maxTexts {
-			once(&texts, mask(safetext.Truncate(textOf(err), maxMasked)))
+		if innermost && len(texts) < maxTexts {
+			addUnique(&texts, mask(safetext.Truncate(safeText(err), maxHashedBytes)))
 		}
 	})
 	hash := sha256.New()
@@ -54,7 +54,7 @@ func Fingerprint(handler string, kind eventstore.FailureKind, err error) string 
 }
 
 const (
-	masked     = '#'
+	maskChar   = '#'
 	separators = " ,.:;-+_/\t\n"
 )
 
@@ -62,7 +62,7 @@ const (
 func mask(text string) string {
 	out := make([]byte, 0, len(text))
 	last := -1 // where the last # is in out
-	put := func() {
+	putMask := func() {
 		if last >= 0 && strings.Trim(string(out[last+1:]), separators) == "" {
 			out = out[:last+1] // one for a list, a time, a number with its fraction
 			return
@@ -71,52 +71,52 @@ func mask(text string) string {
 			out = out[:n-1] // a sign
 		}
 		last = len(out)
-		out = append(out, masked)
+		out = append(out, maskChar)
 	}
-	before := ' '                // the rune before text
-	var open [utf8.RuneSelf]bool // quotes that end nowhere: they are not looked for again
+	prev := ' '                      // the rune before text
+	var unclosed [utf8.RuneSelf]bool // quotes that end nowhere: they are not looked for again
 	for len(text) > 0 {
 		r, size := utf8.DecodeRuneInString(text)
 		switch {
-		case r == '"' || (r == '\'' || r == '`') && !wordy(before) && !open[r]:
-			if n := quoted(text, byte(r)); n > 0 {
-				put()
+		case r == '"' || (r == '\'' || r == '`') && !isWordRune(prev) && !unclosed[r]:
+			if n := quotedLen(text, byte(r)); n > 0 {
+				putMask()
 				size, r = n, ' '
 			} else {
-				open[r] = true
+				unclosed[r] = true
 				out = append(out, text[:size]...)
 			}
-		case wordy(r):
-			size = word(text)
-			if varies(text[:size]) {
-				put()
+		case isWordRune(r):
+			size = wordLen(text)
+			if isVariable(text[:size]) {
+				putMask()
 			} else {
 				out = append(out, text[:size]...)
 			}
 		default:
 			out = append(out, text[:size]...)
 		}
-		before, text = r, text[size:]
+		prev, text = r, text[size:]
 	}
 	return string(out)
 }
 
-func wordy(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
+func isWordRune(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
 
-// word is the length of the UUID or the word that text begins with.
-func word(text string) int {
+// wordLen is the length of the UUID or the word that text begins with.
+func wordLen(text string) int {
 	if isUUID(text) {
 		return 36
 	}
-	if end := strings.IndexFunc(text, func(r rune) bool { return !wordy(r) }); end >= 0 {
+	if end := strings.IndexFunc(text, func(r rune) bool { return !isWordRune(r) }); end >= 0 {
 		return end
 	}
 	return len(text)
 }
 
-// varies: a word with a digit is a number, a duration, an identifier. Eight or more letters that are all hexadecimal
+// isVariable: a word with a digit is a number, a duration, an identifier. Eight or more letters that are all hexadecimal
 // digits are no word of any text.
-func varies(word string) bool {
+func isVariable(word string) bool {
 	if strings.ContainsFunc(word, unicode.IsDigit) || isUUID(word) {
 		return true
 	}
@@ -138,18 +138,18 @@ func isUUID(text string) bool {
 		}
 	}
 	after, _ := utf8.DecodeRuneInString(text[36:])
-	return len(text) == 36 || !wordy(after)
+	return len(text) == 36 || !isWordRune(after)
 }
 
-// quoted is the length of the quoted string that text begins with, 0 when it ends nowhere. A double quote that ends
+// quotedLen is the length of the quoted string that text begins with, 0 when it ends nowhere. A double quote that ends
 // nowhere was cut off: it goes to the end. A single one at the end of a word is an apostrophe.
-func quoted(text string, quote byte) int {
+func quotedLen(text string, quote byte) int {
 	for i := 1; i < len(text); i++ {
 		switch {
 		case text[i] == '\\' && quote != '`':
 			i++
 		case text[i] == quote:
-			if after, _ := utf8.DecodeRuneInString(text[i+1:]); quote == '"' || i+1 == len(text) || !wordy(after) {
+			if after, _ := utf8.DecodeRuneInString(text[i+1:]); quote == '"' || i+1 == len(text) || !isWordRune(after) {
 				return i + 1
 			}
 		}

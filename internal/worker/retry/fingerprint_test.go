@@ -18,13 +18,13 @@ type pgError struct{ code, text string }
 func (e *pgError) Error() string    { return e.text }
 func (e *pgError) SQLState() string { return e.code }
 
-type refused struct{ reason string }
+type valueError struct{ reason string }
 
-func (r refused) Error() string { return r.reason }
+func (r valueError) Error() string { return r.reason }
 
-func of(err error) string { return retry.Fingerprint("balances", eventstore.Transient, err) }
+func fingerprintOf(err error) string { return retry.Fingerprint("balances", eventstore.Transient, err) }
 
-func TestFingerprintIgnoresWhatDiffersFromMessageToMessage(t *testing.T) {
+func TestFingerprintIgnoresVariableValues(t *testing.T) {
 	t.Parallel()
 	for _, same := range [][]string{
 		{"account 17 is closed", "account 4711 is closed", "account 0 is closed", "account -3 is closed", "account 1,234.50 is closed", "account 1e-9 is closed"},
@@ -43,7 +43,7 @@ func TestFingerprintIgnoresWhatDiffersFromMessageToMessage(t *testing.T) {
 		{`bad value "` + strings.Repeat("x", 10_000) + `"`, `bad value "` + strings.Repeat("y", 20_000) + `"`},
 	} {
 		for _, text := range same[1:] {
-			if of(errors.New(same[0])) != of(errors.New(text)) {
+			if fingerprintOf(errors.New(same[0])) != fingerprintOf(errors.New(text)) {
 				t.Errorf("%.60q and %.60q differ", same[0], text)
 			}
 		}
@@ -51,12 +51,12 @@ func TestFingerprintIgnoresWhatDiffersFromMessageToMessage(t *testing.T) {
 	// What wraps the cause may name the message too.
 	for i := range 100 {
 		err := fmt.Errorf("event %d of stream account-%x: %w", i, i*7919, &pgError{"23505", fmt.Sprintf("duplicate key (id)=(%d)", i)})
-		if got, want := of(err), of(fmt.Errorf("event: %w", &pgError{"23505", "duplicate key (id)=(0)"})); got != want {
+		if got, want := fingerprintOf(err), fingerprintOf(fmt.Errorf("event: %w", &pgError{"23505", "duplicate key (id)=(0)"})); got != want {
 			t.Fatalf("%v: %s, want %s", err, got, want)
 		}
 	}
-	one := errors.Join(refused{"row 1"}, refused{"row 2"})
-	if of(one) != of(errors.Join(refused{"row 3"}, refused{"row 4"}, refused{"row 5"})) {
+	one := errors.Join(valueError{"row 1"}, valueError{"row 2"})
+	if fingerprintOf(one) != fingerprintOf(errors.Join(valueError{"row 3"}, valueError{"row 4"}, valueError{"row 5"})) {
 		t.Error("it matters how many rows have the same fault")
 	}
 }
@@ -74,8 +74,8 @@ func TestFingerprintTellsCausesApart(t *testing.T) {
 		seen[fingerprint] = name
 	}
 	closed := errors.New("account 1 is closed")
-	add("nothing", of(nil))
-	add("text", of(closed))
+	add("nothing", fingerprintOf(nil))
+	add("text", fingerprintOf(closed))
 	add("handler", retry.Fingerprint("balance", eventstore.Transient, closed))
 	add("kind", retry.Fingerprint("balances", eventstore.Permanent, closed))
 	add("handler and kind are apart", retry.Fingerprint("balancestransient", 99, closed))
@@ -83,23 +83,23 @@ func TestFingerprintTellsCausesApart(t *testing.T) {
 		"", "account 1 is open", "account is closed", "account 1 is 2 closed", "account can't be closed", "account don't be closed",
 		"the users' account", "the clients' account", "facade", "accede", "a - b", "a b",
 	} {
-		add(text, of(errors.New(text)))
+		add(text, fingerprintOf(errors.New(text)))
 	}
-	add("type", of(refused{"account 1 is closed"}))
-	add("pointer", of(&refused{"account 1 is closed"}))
-	add("wrapped", of(fmt.Errorf("x: %w", closed)))
-	add("wrapped type", of(fmt.Errorf("x: %w", refused{"account 1 is closed"})))
-	add("path", of(&fs.PathError{Op: "open", Path: "a", Err: closed}))
-	add("23505", of(&pgError{"23505", "no"}))
-	add("23503", of(&pgError{"23503", "no"}))
-	add("no state", of(&pgError{"", "no"}))
-	add("wrapped 23505", of(fmt.Errorf("x: %w", &pgError{"23505", "no"})))
-	add("wrapped 23503", of(fmt.Errorf("x: %w", &pgError{"23503", "no"})))
-	add("cause beside a sentinel", of(fmt.Errorf("%w: %w", io.EOF, closed)))
-	add("other cause beside it", of(fmt.Errorf("%w: %w", io.EOF, context.Canceled)))
-	add("quotes", of(errors.New(strings.Repeat(" 'x", 2000))))
-	add("broken", of((*broken)(nil)))
-	add("loop", of(loop{}))
+	add("type", fingerprintOf(valueError{"account 1 is closed"}))
+	add("pointer", fingerprintOf(&valueError{"account 1 is closed"}))
+	add("wrapped", fingerprintOf(fmt.Errorf("x: %w", closed)))
+	add("wrapped type", fingerprintOf(fmt.Errorf("x: %w", valueError{"account 1 is closed"})))
+	add("path", fingerprintOf(&fs.PathError{Op: "open", Path: "a", Err: closed}))
+	add("23505", fingerprintOf(&pgError{"23505", "no"}))
+	add("23503", fingerprintOf(&pgError{"23503", "no"}))
+	add("no state", fingerprintOf(&pgError{"", "no"}))
+	add("wrapped 23505", fingerprintOf(fmt.Errorf("x: %w", &pgError{"23505", "no"})))
+	add("wrapped 23503", fingerprintOf(fmt.Errorf("x: %w", &pgError{"23503", "no"})))
+	add("cause beside a sentinel", fingerprintOf(fmt.Errorf("%w: %w", io.EOF, closed)))
+	add("other cause beside it", fingerprintOf(fmt.Errorf("%w: %w", io.EOF, context.Canceled)))
+	add("quotes", fingerprintOf(errors.New(strings.Repeat(" 'x", 2000))))
+	add("broken", fingerprintOf((*panickyError)(nil)))
+	add("loop", fingerprintOf(cyclicError{}))
 }
 
 // The fingerprint is stored: this one must stay.

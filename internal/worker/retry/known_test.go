@@ -18,62 +18,62 @@ import (
 const (
 	seeds    = 20
 	messages = 1000
-	// tenth lets a retry come for every second message and the budget's floor still be twice what is needed, so what is
+	// arrivalGap lets a retry come for every second message and the budget's floor still be twice what is needed, so what is
 	// measured are the pauses.
-	tenth = 100 * time.Millisecond
+	arrivalGap = 100 * time.Millisecond
 )
 
-// thousand is one run of 1,000 messages, each a sequence of its own.
-func thousand(t *testing.T, seed uint64, change func(*worker)) *worker {
+// simulate is one run of 1,000 messages, each a sequence of its own.
+func simulate(t *testing.T, seed uint64, change func(*worker)) *worker {
 	t.Helper()
 	w := newWorker(seed)
 	if change != nil {
 		change(w)
 	}
-	w.arrive(load(messages, messages, tenth)...)
+	w.arrive(makeMessages(messages, messages, arrivalGap)...)
 	if err := w.run(start.Add(100 * 24 * time.Hour)); err != nil {
 		t.Fatal(err)
 	}
 	return w
 }
 
-// known holds runs against the known answers; the tolerances are those of twenty. A run alone has 1.50 ± 0.024 attempts a message (one standard
+// checkStatistics holds runs against the known answers; the tolerances are those of twenty. A run alone has 1.50 ± 0.024 attempts a message (one standard
 // deviation; the share of poison is exact), so one in twenty fair runs is off by more than 0.05; twenty together are off
 // by 0.0054, and 0.05 is nine deviations. The shares of twenty runs, in deviations: 68.6 ± 2 is 6, 20.6 ± 1.7 is 6,
 // 6.2 ± 1.1 is 6, 1.85 ± 0.6 is 6, 0.56 ± 0.35 is 6, 2.24 ± 0.25 is 7. The 99th percentile is near 4.4 s ± 0.15 s. Each run
 // alone is held against six deviations of its own size by [retrytest.Tally.Check].
-func known(t *testing.T, runs uint64, classified bool, change func(*worker)) error {
+func checkStatistics(t *testing.T, runs uint64, classified bool, change func(*worker)) error {
 	t.Helper()
 	var all retrytest.Tally
-	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
+	var errs []error
+	addf := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	for seed := range runs {
-		w := thousand(t, seed, change)
+		w := simulate(t, seed, change)
 		if err := w.tally.Check(retry.Policy{}, classified, 0); err != nil {
-			fault("seed %d: %w", seed, err)
+			addf("seed %d: %w", seed, err)
 		}
 		if n := w.tally.Messages(); n != messages {
-			fault("seed %d: %d messages ended", seed, n)
+			addf("seed %d: %d messages ended", seed, n)
 		}
-		if w.putOff > 0 {
-			fault("seed %d: the budget put %d off", seed, w.putOff)
+		if w.postponed > 0 {
+			addf("seed %d: the budget put %d off", seed, w.postponed)
 		}
 		if p50, longest := w.tally.Delay(0.5), w.tally.Longest(); p50 != 0 || longest > 15*time.Second {
-			fault("seed %d: p50 %v, longest %v", seed, p50, longest)
+			addf("seed %d: p50 %v, longest %v", seed, p50, longest)
 		}
-		add(&all, w, int(seed)*messages)
+		addToTally(&all, w, int(seed)*messages)
 		for m := range messages { // the same, message by message
 			attempts, delivered := retrytest.Outcome(seed, m, 5, classified)
-			got := w.sequences[m]
+			got := w.keys[m]
 			if got.attempts[m] != attempts || got.parked == delivered {
-				fault("seed %d, message %d: %d attempts, parked %v; want %d, delivered %v", seed, m, got.attempts[m], got.parked, attempts, delivered)
+				addf("seed %d, message %d: %d attempts, parked %v; want %d, delivered %v", seed, m, got.attempts[m], got.parked, attempts, delivered)
 				break
 			}
 		}
 	}
 	near := func(what string, got, want, tolerance float64) {
 		if math.Abs(got-want) > tolerance {
-			fault("%s: %.4f, want %.4f ± %.4f", what, got, want, tolerance)
+			addf("%s: %.4f, want %.4f ± %.4f", what, got, want, tolerance)
 		}
 	}
 	near("succeed at attempt 1", all.Succeeded(1), 0.686, 0.02)
@@ -88,20 +88,20 @@ func known(t *testing.T, runs uint64, classified bool, change func(*worker)) err
 	}
 	near("attempts per message", all.PerMessage(), perMessage, 0.05)
 	if p99 := all.Delay(0.99); p99 < 3*time.Second || p99 > 8*time.Second {
-		fault("p99 of the extra delay: %v", p99)
+		addf("p99 of the extra delay: %v", p99)
 	}
 	t.Logf("%.2f %.2f %.2f %.2f %.2f %% at attempt 1 to 5, %.2f %% parked, %.4f attempts, p99 %v, longest %v",
 		100*all.Succeeded(1), 100*all.Succeeded(2), 100*all.Succeeded(3), 100*all.Succeeded(4), 100*all.Succeeded(5),
 		100*all.ParkedShare(), all.PerMessage(), all.Delay(0.99), all.Longest())
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// add counts the messages of a run, with numbers of their own.
-func add(all *retrytest.Tally, w *worker, offset int) {
-	for _, seq := range w.sequences {
-		last := w.last(seq)
+// addToTally counts the messages of a run, with numbers of their own.
+func addToTally(all *retrytest.Tally, w *worker, offset int) {
+	for _, kq := range w.keys {
+		last := w.lastAttempt(kq)
 		extra := last.at.Sub(last.message.arrives)
-		if seq.parked {
+		if kq.parked {
 			all.Parked(offset+last.message.id, last.number, extra)
 		} else {
 			all.Delivered(offset+last.message.id, last.number, extra)
@@ -109,42 +109,42 @@ func add(all *retrytest.Tally, w *worker, offset int) {
 	}
 }
 
-// last is the last attempt at the only message of a sequence.
-func (w *worker) last(seq *sequence) attempt {
-	if w.lasts == nil {
-		w.lasts = map[int]attempt{}
+// lastAttempt is the last attempt at the only message of a sequence.
+func (w *worker) lastAttempt(kq *keyQueue) attempt {
+	if w.lastAttempts == nil {
+		w.lastAttempts = map[int]attempt{}
 		for _, a := range w.log {
-			w.lasts[a.message.id] = a
+			w.lastAttempts[a.message.id] = a
 		}
 	}
-	for id := range seq.attempts {
-		return w.lasts[id]
+	for id := range kq.attempts {
+		return w.lastAttempts[id]
 	}
 	return attempt{}
 }
 
-func TestKnownAnswers(t *testing.T) {
+func TestRetryStatistics(t *testing.T) {
 	t.Parallel()
-	if err := known(t, seeds, false, nil); err != nil {
+	if err := checkStatistics(t, seeds, false, nil); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestKnownAnswersWithPoisonClassified(t *testing.T) {
+func TestRetryStatisticsWithPermanentErrors(t *testing.T) {
 	t.Parallel()
-	if err := known(t, seeds, true, func(w *worker) { w.classify = retrytest.Classify }); err != nil {
+	if err := checkStatistics(t, seeds, true, func(w *worker) { w.classify = retrytest.Classify }); err != nil {
 		t.Error(err)
 	}
 }
 
 // Each wrong component is found by the same checks, in fewer runs too.
-func TestKnownAnswersFindWrongComponents(t *testing.T) {
+func TestRetryStatisticsDetectDefects(t *testing.T) {
 	t.Parallel()
 	runs := uint64(testscale.N(seeds))
 	for _, c := range []struct {
-		name, says string
-		classified bool
-		change     func(*worker)
+		name, wantText string
+		classified     bool
+		change         func(*worker)
 	}{
 		{"no jitter", "mean extra delay", false, func(w *worker) { w.random = func(message, int) float64 { return 1 } }},
 		{"half jitter", "mean extra delay", false, func(w *worker) {
@@ -162,42 +162,42 @@ func TestKnownAnswersFindWrongComponents(t *testing.T) {
 		}},
 		{"waits in place", "p50 ", false, func(w *worker) { w.blocking = true }},
 	} {
-		if err := known(t, runs, c.classified, c.change); err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", c.name, err, c.says)
+		if err := checkStatistics(t, runs, c.classified, c.change); err == nil || !strings.Contains(err.Error(), c.wantText) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.wantText)
 		}
 	}
 }
 
 // What was only unlucky goes through after a redrive, which is a round of five attempts more: 0.24 % of those in a
 // round are unlucky again. Of about 48 in twenty runs, 3 rounds leave one behind once in a million fair sets of runs.
-func TestRedriveHelpsTheUnlucky(t *testing.T) {
+func TestRedriveDeliversFlakyMessages(t *testing.T) {
 	t.Parallel()
-	unlucky := 0
+	flaky := 0
 	for seed := range uint64(seeds) {
-		w := thousand(t, seed, nil)
-		unlucky += len(w.parked) - messages/retrytest.PoisonOneIn
+		w := simulate(t, seed, nil)
+		flaky += len(w.parked) - messages/retrytest.PoisonOneIn
 		for range 3 {
 			w.redrive()
 			if err := w.run(w.now.Add(time.Hour)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		for _, seq := range w.parked {
-			if m := seq.queue[0].id; !retrytest.Poison(seed, m) {
-				t.Errorf("seed %d: message %d is parked after %d attempts", seed, m, seq.attempts[m])
+		for _, kq := range w.parked {
+			if m := kq.queue[0].id; !retrytest.Poison(seed, m) {
+				t.Errorf("seed %d: message %d is parked after %d attempts", seed, m, kq.attempts[m])
 			}
 		}
 		if len(w.parked) != messages/retrytest.PoisonOneIn {
 			t.Errorf("seed %d: %d parked after the redrives, of which 20 are poison", seed, len(w.parked))
 		}
 	}
-	if unlucky < 10 { // of 48 ± 7
-		t.Errorf("%d were only unlucky: nothing is shown", unlucky)
+	if flaky < 10 { // of 48 ± 7
+		t.Errorf("%d were only unlucky: nothing is shown", flaky)
 	}
 }
 
-// alone says whether each key's attempts are at the very times that they are at when there is no other key.
-func alone(t *testing.T, seed uint64, change func(*worker)) error {
+// checkKeysIndependent says whether each key's attempts are at the very times that they are at when there is no other key.
+func checkKeysIndependent(t *testing.T, seed uint64, change func(*worker)) error {
 	t.Helper()
 	const keys = 100
 	run := func(load []message) []attempt {
@@ -211,14 +211,14 @@ func alone(t *testing.T, seed uint64, change func(*worker)) error {
 		}
 		return w.log
 	}
-	all := load(messages, keys, tenth)
+	all := makeMessages(messages, keys, arrivalGap)
 	together := run(all)
-	if err := inOrder(together); err != nil {
+	if err := checkOrder(together); err != nil {
 		return err
 	}
 	for key := range keys {
-		of := func(a attempt) bool { return a.message.key != key }
-		mine := slices.DeleteFunc(slices.Clone(together), of)
+		otherKey := func(a attempt) bool { return a.message.key != key }
+		mine := slices.DeleteFunc(slices.Clone(together), otherKey)
 		single := run(slices.DeleteFunc(slices.Clone(all), func(m message) bool { return m.key != key }))
 		if !slices.Equal(mine, single) {
 			return fmt.Errorf("seed %d: key %d is tried %d times beside the others and %d times alone, or at other times", seed, key, len(mine), len(single))
@@ -227,14 +227,14 @@ func alone(t *testing.T, seed uint64, change func(*worker)) error {
 	return nil
 }
 
-func TestNoWaitHoldsAnotherKey(t *testing.T) {
+func TestRetryDelayDoesNotBlockOtherKeys(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(5) {
-		if err := alone(t, seed, nil); err != nil {
+		if err := checkKeysIndependent(t, seed, nil); err != nil {
 			t.Error(err)
 		}
 	}
-	if err := alone(t, 1, func(w *worker) { w.blocking = true }); err == nil {
+	if err := checkKeysIndependent(t, 1, func(w *worker) { w.blocking = true }); err == nil {
 		t.Error("a worker that waits in place is not found out")
 	}
 }
@@ -242,13 +242,13 @@ func TestNoWaitHoldsAnotherKey(t *testing.T) {
 // One receive every 30 s for the four days that a broker keeps a message, against the limit.
 func TestPoisonCostsFiveAttempts(t *testing.T) {
 	t.Parallel()
-	const kept = 4 * 24 * time.Hour
+	const retention = 4 * 24 * time.Hour
 	receives := func(change func(*worker)) int {
 		w := newWorker(1)
 		w.handle = func(message, int, time.Time) error { return retrytest.ErrPoison }
 		change(w)
 		w.arrive(message{arrives: start})
-		if err := w.run(start.Add(kept)); err != nil {
+		if err := w.run(start.Add(retention)); err != nil {
 			t.Fatal(err)
 		}
 		return len(w.log)
@@ -270,21 +270,21 @@ func TestPoisonCostsFiveAttempts(t *testing.T) {
 
 // 1,000 messages in five seconds ask for some 500 retries, and a fifth of 1,000 are allowed in 10 s. What is put off
 // comes later; it is not given up earlier, and no first attempt waits for it.
-func TestBudgetPutsOffAndUsesUpNoAttempt(t *testing.T) {
+func TestPostponedRetryUsesNoAttempt(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(5) {
 		w := newWorker(seed)
-		w.arrive(load(messages, messages, 5*time.Millisecond)...)
+		w.arrive(makeMessages(messages, messages, 5*time.Millisecond)...)
 		if err := w.run(start.Add(24 * time.Hour)); err != nil {
 			t.Fatal(err)
 		}
-		if w.putOff == 0 {
+		if w.postponed == 0 {
 			t.Errorf("seed %d: nothing was put off", seed)
 		}
 		for m := range messages {
 			attempts, delivered := retrytest.Outcome(seed, m, 5, false)
-			if seq := w.sequences[m]; seq.attempts[m] != attempts || seq.parked == delivered {
-				t.Fatalf("seed %d, message %d: %d attempts, parked %v; want %d, delivered %v", seed, m, seq.attempts[m], seq.parked, attempts, delivered)
+			if kq := w.keys[m]; kq.attempts[m] != attempts || kq.parked == delivered {
+				t.Fatalf("seed %d, message %d: %d attempts, parked %v; want %d, delivered %v", seed, m, kq.attempts[m], kq.parked, attempts, delivered)
 			}
 		}
 		for i, a := range w.log {
@@ -306,51 +306,51 @@ func TestBudgetPutsOffAndUsesUpNoAttempt(t *testing.T) {
 				t.Fatalf("seed %d: %d retries for %d first attempts in 10 s", seed, retries, first)
 			}
 		}
-		t.Logf("seed %d: %d times put off, longest extra delay %v", seed, w.putOff, w.tally.Longest())
+		t.Logf("seed %d: %d times put off, longest extra delay %v", seed, w.postponed, w.tally.Longest())
 	}
 }
 
 // What all need is away for half an hour. Nobody loses an attempt, one at a time finds out, and all goes on within a
 // pause, 5 s, of its return.
-func TestOutageUsesUpNoAttempt(t *testing.T) {
+func TestOutageUsesNoAttempt(t *testing.T) {
 	t.Parallel()
-	away := errors.New("away")
-	gone, back := start.Add(30*time.Second), start.Add(30*time.Minute)
+	errOutage := errors.New("away")
+	outageStart, outageEnd := start.Add(30*time.Second), start.Add(30*time.Minute)
 	for seed := range uint64(5) {
 		w := newWorker(seed)
 		probes := 0
 		handle := w.handle
 		w.handle = func(m message, attempt int, now time.Time) error {
-			if now.Before(gone) || !now.Before(back) {
+			if now.Before(outageStart) || !now.Before(outageEnd) {
 				return handle(m, attempt, now)
 			}
 			probes++
-			return away
+			return errOutage
 		}
 		w.classify = func(err error) eventstore.FailureKind {
-			if errors.Is(err, away) {
+			if errors.Is(err, errOutage) {
 				return eventstore.Environment
 			}
 			return eventstore.Transient
 		}
 		w.budget, _ = retry.NewBudget(retry.BudgetConfig{Share: 2})
-		w.arrive(load(messages, messages, tenth)...)
+		w.arrive(makeMessages(messages, messages, arrivalGap)...)
 		if err := w.run(start.Add(24 * time.Hour)); err != nil {
 			t.Fatal(err)
 		}
 		for m := range messages {
 			attempts, delivered := retrytest.Outcome(seed, m, 5, false)
-			if seq := w.sequences[m]; seq == nil || seq.attempts[m] != attempts || seq.parked == delivered {
-				t.Fatalf("seed %d, message %d: %+v; want %d, delivered %v", seed, m, seq, attempts, delivered)
+			if kq := w.keys[m]; kq == nil || kq.attempts[m] != attempts || kq.parked == delivered {
+				t.Fatalf("seed %d, message %d: %+v; want %d, delivered %v", seed, m, kq, attempts, delivered)
 			}
 		}
 		// 29.5 minutes of pauses of 3.75 s, and the seven shorter ones at the beginning: 478, with a standard deviation of 4.2.
 		if probes < 448 || probes > 508 {
 			t.Errorf("seed %d: %d attempts while all was away", seed, probes)
 		}
-		first := slices.IndexFunc(w.log, func(a attempt) bool { return !a.at.Before(back) })
-		if late := w.log[first].at.Sub(back); late > 5*time.Second || w.deferred > 5*time.Second {
-			t.Errorf("seed %d: goes on %v after the return, longest pause %v", seed, late, w.deferred)
+		first := slices.IndexFunc(w.log, func(a attempt) bool { return !a.at.Before(outageEnd) })
+		if late := w.log[first].at.Sub(outageEnd); late > 5*time.Second || w.longestOutageDelay > 5*time.Second {
+			t.Errorf("seed %d: goes on %v after the return, longest pause %v", seed, late, w.longestOutageDelay)
 		}
 	}
 }

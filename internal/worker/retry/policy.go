@@ -37,21 +37,21 @@ func (p Policy) WithDefaults() Policy {
 // Validate joins all faults. The other methods of a policy that is refused return pauses that are never negative, and
 // promise nothing else.
 func (p Policy) Validate() error {
-	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
+	var errs []error
+	addf := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if p.Attempts < 0 {
-		fault("Policy.Attempts: %d: must be at least 1, or 0 for %d", p.Attempts, defaultAttempts)
+		addf("Policy.Attempts: %d: must be at least 1, or 0 for %d", p.Attempts, defaultAttempts)
 	}
 	if p.Base < 0 {
-		fault("Policy.Base: %v: must be above 0, or 0 for %v", p.Base, defaultBase)
+		addf("Policy.Base: %v: must be above 0, or 0 for %v", p.Base, defaultBase)
 	}
 	if p.Cap < 0 {
-		fault("Policy.Cap: %v: must be above 0, or 0 for %v", p.Cap, defaultCap)
+		addf("Policy.Cap: %v: must be above 0, or 0 for %v", p.Cap, defaultCap)
 	}
-	if full := p.WithDefaults(); full.Base > 0 && full.Cap > 0 && full.Cap < full.Base {
-		fault("Policy.Cap: %v is below Policy.Base, %v: set Cap to at least Base, or Base to at most Cap", full.Cap, full.Base)
+	if effective := p.WithDefaults(); effective.Base > 0 && effective.Cap > 0 && effective.Cap < effective.Base {
+		addf("Policy.Cap: %v is below Policy.Base, %v: set Cap to at least Base, or Base to at most Cap", effective.Cap, effective.Base)
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Spent says whether a message that has failed so often is to be parked.
@@ -61,16 +61,16 @@ func (p Policy) Spent(failed int) bool { return failed >= p.WithDefaults().Attem
 // what failed together does not come back together. 0 for no failed attempt. random returns numbers in [0, 1), e.g.
 // [math/rand/v2.Float64], which nil stands for.
 func (p Policy) Delay(failed int, random func() float64) time.Duration {
-	return below(p.WithDefaults().bound(failed), random)
+	return jitter(p.WithDefaults().maxDelay(failed), random)
 }
 
-// Worst is the sum of the greatest pauses between the first attempt and the last: 15 s by default. A sum that is no
+// MaxTotalDelay is the sum of the greatest pauses between the first attempt and the last: 15 s by default. A sum that is no
 // [time.Duration] is the greatest one.
-func (p Policy) Worst() time.Duration {
+func (p Policy) MaxTotalDelay() time.Duration {
 	p = p.WithDefaults()
 	var sum time.Duration
 	for failed := 1; failed < p.Attempts; failed++ {
-		bound := p.bound(failed)
+		bound := p.maxDelay(failed)
 		pauses := time.Duration(1)
 		if bound == p.Cap || bound <= 0 { // so are all that follow
 			pauses = time.Duration(p.Attempts - failed)
@@ -86,8 +86,8 @@ func (p Policy) Worst() time.Duration {
 	return sum
 }
 
-// bound is the upper bound of the pause. p has its defaults.
-func (p Policy) bound(failed int) time.Duration {
+// maxDelay is the upper bound of the pause. p has its defaults.
+func (p Policy) maxDelay(failed int) time.Duration {
 	if failed < 1 || p.Base <= 0 || p.Cap <= 0 {
 		return 0
 	}
@@ -101,8 +101,8 @@ func (p Policy) bound(failed int) time.Duration {
 	return bound
 }
 
-// below is a random pause in [0, bound).
-func below(bound time.Duration, random func() float64) time.Duration {
+// jitter is a random pause in [0, bound).
+func jitter(bound time.Duration, random func() float64) time.Duration {
 	if bound <= 0 {
 		return 0
 	}

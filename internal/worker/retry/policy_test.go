@@ -21,7 +21,7 @@ func TestPolicyDefaults(t *testing.T) {
 	}
 }
 
-func TestPolicyWorst(t *testing.T) {
+func TestPolicyMaxTotalDelay(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		policy retry.Policy
@@ -39,7 +39,7 @@ func TestPolicyWorst(t *testing.T) {
 		{retry.Policy{Attempts: 90, Base: 1, Cap: math.MaxInt64}, math.MaxInt64},
 		{retry.Policy{Attempts: math.MaxInt, Base: -1}, 0},
 	} {
-		if got := c.policy.Worst(); got != c.want {
+		if got := c.policy.MaxTotalDelay(); got != c.want {
 			t.Errorf("%+v: %v, want %v", c.policy, got, c.want)
 		}
 	}
@@ -101,7 +101,7 @@ func TestPolicyDelayIsUniform(t *testing.T) {
 	}
 }
 
-func TestPolicySpent(t *testing.T) {
+func TestPolicyExhausted(t *testing.T) {
 	t.Parallel()
 	for failed, want := range map[int]bool{0: false, 4: false, 5: true, 6: true} {
 		if got := (retry.Policy{}).Spent(failed); got != want {

@@ -2,26 +2,26 @@ package retry
 
 import "time"
 
-// slack is what goroutines may differ that read the clock one after the other, and call in another order. A clock that
+// maxReorder is what goroutines may differ that read the clock one after the other, and call in another order. A clock that
 // is further back has been set.
-const slack = time.Second
+const maxReorder = time.Second
 
-// steady turns what a clock says into a time that never goes back. The zero value is ready.
-type steady struct {
-	origin time.Time
-	last   time.Duration
-	shift  time.Duration
-	begun  bool
+// monotonicClock turns what a clock says into a time that never goes back. The zero value is ready.
+type monotonicClock struct {
+	origin  time.Time
+	last    time.Duration
+	shift   time.Duration
+	started bool
 }
 
-// at is the time since the first call. A clock that was set back goes on from where it had been.
-func (s *steady) at(now time.Time) time.Duration {
-	if !s.begun {
-		s.begun, s.origin = true, now
+// elapsed is the time since the first call. A clock that was set back goes on from where it had been.
+func (s *monotonicClock) elapsed(now time.Time) time.Duration {
+	if !s.started {
+		s.started, s.origin = true, now
 	}
 	t := now.Sub(s.origin) + s.shift
 	if back := s.last - t; back > 0 {
-		if back > slack {
+		if back > maxReorder {
 			s.shift += back
 		}
 		return s.last

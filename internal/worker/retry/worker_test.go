@@ -23,17 +23,17 @@ type worker struct {
 	random   func(m message, failed int) float64
 	blocking bool // wrong on purpose: waits in place
 
-	now       time.Time
-	ready     queue
-	sequences map[int]*sequence
-	order     int
+	now   time.Time
+	ready taskHeap
+	keys  map[int]*keyQueue
+	order int
 
-	tally    *retrytest.Tally
-	log      []attempt
-	putOff   int
-	parked   []*sequence
-	deferred time.Duration // the longest pause during an outage
-	lasts    map[int]attempt
+	tally              *retrytest.Tally
+	log                []attempt
+	postponed          int
+	parked             []*keyQueue
+	longestOutageDelay time.Duration // the longest pause during an outage
+	lastAttempts       map[int]attempt
 }
 
 type message struct {
@@ -49,30 +49,30 @@ type attempt struct {
 	first   bool
 }
 
-// sequence has its messages in order. Only its head is tried; failed belongs to the head.
-type sequence struct {
+// keyQueue has its messages in order. Only its head is tried; failed belongs to the head.
+type keyQueue struct {
 	queue    []message
 	failed   int
 	attempts map[int]int // of each message, over redrives too
 	parked   bool
 }
 
-type turn struct {
-	due   time.Time
-	order int
-	seq   *sequence
-	new   *message
+type task struct {
+	due     time.Time
+	order   int
+	kq      *keyQueue
+	arrival *message
 }
 
-type queue []turn
+type taskHeap []task
 
-func (q queue) Len() int { return len(q) }
-func (q queue) Less(i, j int) bool {
+func (q taskHeap) Len() int { return len(q) }
+func (q taskHeap) Less(i, j int) bool {
 	return q[i].due.Before(q[j].due) || q[i].due.Equal(q[j].due) && q[i].order < q[j].order
 }
-func (q queue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
-func (q *queue) Push(x any)   { *q = append(*q, x.(turn)) }
-func (q *queue) Pop() any {
+func (q taskHeap) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
+func (q *taskHeap) Push(x any)   { *q = append(*q, x.(task)) }
+func (q *taskHeap) Pop() any {
 	last := (*q)[len(*q)-1]
 	*q = (*q)[:len(*q)-1]
 	return last
@@ -80,21 +80,21 @@ func (q *queue) Pop() any {
 
 func newWorker(seed uint64) *worker {
 	return &worker{
-		budget: new(retry.Budget), now: start, sequences: map[int]*sequence{}, tally: new(retrytest.Tally),
+		budget: new(retry.Budget), now: start, keys: map[int]*keyQueue{}, tally: new(retrytest.Tally),
 		classify: func(error) eventstore.FailureKind { return eventstore.Transient },
 		handle:   func(m message, attempt int, _ time.Time) error { return retrytest.Fate(seed, m.id, attempt) },
-		random:   func(m message, failed int) float64 { return retrytest.Chance(seed+1e6, m.id, failed) },
+		random:   func(m message, failed int) float64 { return retrytest.Random(seed+1e6, m.id, failed) },
 	}
 }
 
-func (w *worker) at(due time.Time, seq *sequence, m *message) {
+func (w *worker) schedule(due time.Time, kq *keyQueue, m *message) {
 	w.order++
-	heap.Push(&w.ready, turn{due, w.order, seq, m})
+	heap.Push(&w.ready, task{due, w.order, kq, m})
 }
 
 func (w *worker) arrive(messages ...message) {
 	for _, m := range messages {
-		w.at(m.arrives, nil, &m)
+		w.schedule(m.arrives, nil, &m)
 	}
 }
 
@@ -107,87 +107,87 @@ func (w *worker) run(end time.Time) error {
 		if due := w.ready[0].due; due.After(w.now) {
 			w.now = due
 		}
-		next := heap.Pop(&w.ready).(turn)
-		if next.new == nil {
-			w.try(next.seq)
+		next := heap.Pop(&w.ready).(task)
+		if next.arrival == nil {
+			w.try(next.kq)
 			continue
 		}
-		seq := w.sequences[next.new.key]
-		if seq == nil {
-			seq = &sequence{attempts: map[int]int{}}
-			w.sequences[next.new.key] = seq
+		kq := w.keys[next.arrival.key]
+		if kq == nil {
+			kq = &keyQueue{attempts: map[int]int{}}
+			w.keys[next.arrival.key] = kq
 		}
-		seq.queue = append(seq.queue, *next.new)
-		if len(seq.queue) == 1 && !seq.parked {
-			w.at(w.now, seq, nil)
+		kq.queue = append(kq.queue, *next.arrival)
+		if len(kq.queue) == 1 && !kq.parked {
+			w.schedule(w.now, kq, nil)
 		}
 	}
 	return errors.New("a million steps and no end")
 }
 
 // try makes the next attempt at the head of a sequence, or puts it off.
-func (w *worker) try(seq *sequence) {
-	m := seq.queue[0]
-	if seq.failed == 0 {
+func (w *worker) try(kq *keyQueue) {
+	m := kq.queue[0]
+	if kq.failed == 0 {
 		w.budget.First(w.now, 1)
 	} else if ok, wait := w.budget.Retry(w.now); !ok {
-		w.putOff++
-		w.at(w.now.Add(wait), seq, nil)
+		w.postponed++
+		w.schedule(w.now.Add(wait), kq, nil)
 		return
 	}
-	number := seq.attempts[m.id] + 1
-	w.log = append(w.log, attempt{m, number, w.now, seq.failed == 0})
+	number := kq.attempts[m.id] + 1
+	w.log = append(w.log, attempt{m, number, w.now, kq.failed == 0})
 	err := w.handle(m, number, w.now)
 	kind := eventstore.Transient
 	if err != nil {
 		kind = w.classify(err)
 	}
 	if err != nil && kind == eventstore.Environment {
-		w.at(w.now, seq, nil)
+		w.schedule(w.now, kq, nil)
 		wait := w.outage.Next()
-		w.now, w.deferred = w.now.Add(wait), max(w.deferred, wait)
+		w.now, w.longestOutageDelay = w.now.Add(wait), max(w.longestOutageDelay, wait)
 		return
 	}
 	w.outage.Reset()
-	seq.attempts[m.id] = number
+	kq.attempts[m.id] = number
 	if err == nil {
-		w.tally.Delivered(m.id, seq.failed+1, w.now.Sub(m.arrives))
-		seq.queue, seq.failed = seq.queue[1:], 0
-		if len(seq.queue) > 0 {
-			w.at(w.now, seq, nil)
+		w.tally.Delivered(m.id, kq.failed+1, w.now.Sub(m.arrives))
+		kq.queue, kq.failed = kq.queue[1:], 0
+		if len(kq.queue) > 0 {
+			w.schedule(w.now, kq, nil)
 		}
 		return
 	}
-	seq.failed++
-	if kind == eventstore.Permanent || w.policy.Spent(seq.failed) {
-		w.tally.Parked(m.id, seq.failed, w.now.Sub(m.arrives))
-		seq.parked = true
-		w.parked = append(w.parked, seq)
+	kq.failed++
+	if kind == eventstore.Permanent || w.policy.Spent(kq.failed) {
+		w.tally.Parked(m.id, kq.failed, w.now.Sub(m.arrives))
+		kq.parked = true
+		w.parked = append(w.parked, kq)
 		return
 	}
-	pause := w.policy.Delay(seq.failed, func() float64 { return w.random(m, seq.failed) })
+	pause := w.policy.Delay(kq.failed, func() float64 { return w.random(m, kq.failed) })
 	if w.blocking {
 		w.now = w.now.Add(pause)
 		pause = 0
 	}
-	w.at(w.now.Add(pause), seq, nil)
+	w.schedule(w.now.Add(pause), kq, nil)
 }
 
 // redrive gives what is parked a round of attempts more, and counts in a new tally, as if all had just arrived.
 func (w *worker) redrive() {
 	parked := w.parked
 	w.parked, w.tally = nil, new(retrytest.Tally)
-	for _, seq := range parked {
-		seq.parked, seq.failed = false, 0
-		for i := range seq.queue {
-			seq.queue[i].arrives = w.now
+	for _, kq := range parked {
+		kq.parked, kq.failed = false, 0
+		for i := range kq.queue {
+			kq.queue[i].arrives = w.now
 		}
-		w.at(w.now, seq, nil)
+		w.schedule(w.now, kq, nil)
 	}
 }
 
-// load is n messages over the keys, one after the other with the gap between them.
-func load(n, keys int, gap time.Duration) []message {
+// makeMessages is n messages over the keys, one after the other with the gap between them.
+func makeMessages(n, keys int, gap time.Duration) []message {
 	messages := make([]message, n)
 	for i := range messages {
 		messages[i] = message{i, i % keys, start.Add(time.Duration(i) * gap)}
@@ -195,8 +195,8 @@ func load(n, keys int, gap time.Duration) []message {
 	return messages
 }
 
-// inOrder says whether every key's messages reached the handler in order, none before its predecessor was done.
-func inOrder(log []attempt) error {
+// checkOrder says whether every key's messages reached the handler in order, none before its predecessor was done.
+func checkOrder(log []attempt) error {
 	last := map[int]int{}
 	for _, a := range log {
 		if before, ok := last[a.message.key]; ok && a.message.id < before {

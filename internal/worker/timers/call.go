@@ -17,13 +17,13 @@ import (
 const (
 	// maxHung is how many calls that ignore the ends of their contexts a process bears, beyond Config.Workers.
 	maxHung = 16
-	// hangs is how long after its context a call may end before it hangs.
-	hangs = time.Second
+	// hangGrace is how long after its context a call may end before it hangs.
+	hangGrace = time.Second
 )
 
 // call is one call of the handler.
 type call struct {
-	in        *run
+	session   *session
 	entries   []*entry
 	began     time.Time
 	hung      bool
@@ -46,13 +46,13 @@ func (c *call) names() []string {
 	return list
 }
 
-// call begins a call. The caller has the lock.
-func (r *Runner) call(group []*entry) {
-	c := &call{in: r.run, entries: group, began: time.Now()}
+// startCall begins a call. The caller has the lock.
+func (r *Runner) startCall(group []*entry) {
+	c := &call{session: r.session, entries: group, began: time.Now()}
 	r.calls[c] = struct{}{}
 	go func() {
 		result := make(chan error, 1)
-		err := r.guard.Call(c.in.work, c, c.in.latency.Extend(r.cfg.Timeout), func(ctx context.Context) (err error) {
+		err := r.guard.Call(c.session.workCtx, c, c.session.latency.Extend(r.cfg.Timeout), func(ctx context.Context) (err error) {
 			err = service.ErrAbandoned // the result of an abandoned call that panics
 			defer func() { result <- err }()
 			return r.handle(ctx, timersOf(c.entries))
@@ -61,20 +61,20 @@ func (r *Runner) call(group []*entry) {
 			r.log.Error("a handler of timers panicked", "panic", p.Kind, "stack", p.Stack)
 			err = fmt.Errorf("timers: %w", err)
 		} else if errors.Is(err, service.ErrAbandoned) {
-			r.hangs(c)
+			r.markHung(c)
 			err = <-result
 		}
 		if err == nil {
 			r.cfg.Probe(ProbeHandled)
 		}
-		r.ended(c, err)
+		r.finishCall(c, err)
 	}()
 }
 
-// hangs notes that a call ignores the end of its context.
-func (r *Runner) hangs(c *call) {
+// markHung notes that a call ignores the end of its context.
+func (r *Runner) markHung(c *call) {
 	r.mu.Lock()
-	if c.abandoned || c.in.work.Err() != nil {
+	if c.abandoned || c.session.workCtx.Err() != nil {
 		r.mu.Unlock()
 		return
 	}
@@ -82,20 +82,20 @@ func (r *Runner) hangs(c *call) {
 	c.hung = true
 	if several { // one of them is to blame: each is handled alone from now on
 		c.abandoned = true
-		r.drop(len(c.entries))
+		r.untrack(len(c.entries))
 	}
-	tell(r.moved)
+	notify(r.wakeDispatch)
 	r.mu.Unlock()
-	r.log.Error("a handler of timers hangs: it ignores the end of its context", "timers", shortly(c.names()), "since", c.began)
+	r.log.Error("a handler of timers hangs: it ignores the end of its context", "timers", formatNames(c.names()), "since", c.began)
 	if several {
-		r.giveUp(c, errHung, 0)
+		r.retryLater(c, errHung, 0)
 	}
 }
 
 var errHung = errors.New("the handler did not return")
 
-// ended notes how a call ended, and decides what becomes of its timers.
-func (r *Runner) ended(c *call, err error) {
+// finishCall notes how a call ended, and decides what becomes of its timers.
+func (r *Runner) finishCall(c *call, err error) {
 	failed := false
 	r.mu.Lock()
 	now := r.now()
@@ -103,25 +103,25 @@ func (r *Runner) ended(c *call, err error) {
 	case c.abandoned: // they are not this call's any more
 	case err == nil:
 		r.status.Fired += int64(len(c.entries))
-		r.drop(len(c.entries))
-	case c.in.ctx.Err() != nil:
-		r.hold(c.entries...) // to be given back
-	case away(err):
-		if r.lines.allows(time.Now()) {
-			r.log.Warn("timers that are due wait for the database", "timers", shortly(c.names()), "error", err.Error())
+		r.untrack(len(c.entries))
+	case c.session.ctx.Err() != nil:
+		r.requeue(c.entries...) // to be given back
+	case isOutage(err):
+		if r.logLimit.allow(time.Now()) {
+			r.log.Warn("timers that are due wait for the database", "timers", formatNames(c.names()), "error", err.Error())
 		}
 		for _, e := range c.entries {
-			e.fire = now.Add(e.outage.Next())
+			e.fireAt = now.Add(e.outage.Next())
 		}
-		r.hold(c.entries...)
+		r.requeue(c.entries...)
 	case len(c.entries) > 1:
 		for _, e := range c.entries {
 			e.alone = true
 		}
-		r.hold(c.entries...)
+		r.requeue(c.entries...)
 	case Lost(err):
 		r.status.Lost++
-		r.drop(1)
+		r.untrack(1)
 	default:
 		r.status.Failed++
 		failed = true
@@ -129,40 +129,40 @@ func (r *Runner) ended(c *call, err error) {
 	r.mu.Unlock()
 	if failed {
 		attempts := c.entries[0].Attempts + 1
-		if r.lines.allows(time.Now()) {
+		if r.logLimit.allow(time.Now()) {
 			r.log.Warn("a timer failed", "timer", c.entries[0].Name, "attempts", attempts, "error", err.Error())
 		}
-		r.giveUp(c, err, r.cfg.Retry.Delay(attempts, nil))
+		r.retryLater(c, err, r.cfg.Retry.Delay(attempts, nil))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if failed && !c.abandoned {
-		r.drop(1)
+		r.untrack(1)
 	}
 	delete(r.calls, c)
-	tell(r.moved)
+	notify(r.wakeDispatch)
 }
 
-// hold puts entries back into the heap.
-func (r *Runner) hold(entries ...*entry) {
+// requeue puts entries back into the heap.
+func (r *Runner) requeue(entries ...*entry) {
 	for _, e := range entries {
 		heap.Push(&r.held, e)
 	}
 }
 
-// giveUp gives timers back with one attempt more. If that fails they come again when their leases pass.
-func (r *Runner) giveUp(c *call, cause error, after time.Duration) {
+// retryLater gives timers back with one attempt more. If that fails they come again when their leases pass.
+func (r *Runner) retryLater(c *call, cause error, after time.Duration) {
 	failures := make([]Failure, len(c.entries))
 	for i, e := range c.entries {
 		failures[i] = Failure{Timer: e.Timer, After: after, Err: cause}
 	}
-	ctx, cancel := c.in.latency.WithTimeout(c.in.work, r.cfg.Lease/3)
+	ctx, cancel := c.session.latency.WithTimeout(c.session.workCtx, r.cfg.Lease/3)
 	defer cancel()
 	b := &pgx.Batch{}
-	b.Queue(indexesSQL)
-	Retry(b, r.cfg.Schema, r.param(), failures)
-	if err := r.sendBetweenRenewals(ctx, c.in.leases, b); err != nil {
-		r.away(c.in, err)
+	b.Queue(forceIndexSQL)
+	Retry(b, r.cfg.Schema, r.sqlNow(), failures)
+	if err := r.sendBetweenRenewals(ctx, c.session.leases, b); err != nil {
+		r.recordDBError(c.session, err)
 		return
 	}
 	if after < r.cfg.Ahead {
@@ -177,9 +177,9 @@ type failedError struct{ error }
 
 func (e failedError) Unwrap() error { return e.error }
 
-// away reports whether err says that a database cannot be reached, is not up or is busy: what waiting mends, and no timer
+// isOutage reports whether err says that a database cannot be reached, is not up or is busy: what waiting mends, and no timer
 // is to blame for.
-func away(err error) bool {
+func isOutage(err error) bool {
 	if _, failed := errors.AsType[failedError](err); failed {
 		return false
 	}

@@ -29,26 +29,26 @@ type ClaimRequest struct {
 // none is waited for. A timer whose lease has passed is taken over, under the next token. It is one transaction, unless db
 // is one: then the caller commits, and settings of the planner stay for the rest of it.
 func Claim(ctx context.Context, db DB, request ClaimRequest) ([]Timer, error) {
-	return claim(ctx, db, request, from{})
+	return claim(ctx, db, request, scanStart{})
 }
 
-// from is where a claim begins. Rows that were removed are visited by each claim until no snapshot can see them any more,
+// scanStart is where a claim begins. Rows that were removed are visited by each claim until no snapshot can see them any more,
 // which a backup may keep from happening for hours: who claims often leaves them out. The zero value leaves nothing out.
-type from struct {
-	behind *Timer         // leaves out what was visible before it, it too
-	recent *time.Duration // leaves out what has been visible for longer
+type scanStart struct {
+	after  *Timer         // leaves out what was visible before it, it too
+	within *time.Duration // leaves out what has been visible for longer
 }
 
-func claim(ctx context.Context, db DB, request ClaimRequest, begin from) ([]Timer, error) {
+func claim(ctx context.Context, db DB, request ClaimRequest, start scanStart) ([]Timer, error) {
 	var since *time.Time
 	var id int64
-	if begin.behind != nil {
-		since, id = &begin.behind.Visible, begin.behind.ID
+	if start.after != nil {
+		since, id = &start.after.Visible, start.after.ID
 	}
 	b := &pgx.Batch{}
-	b.Queue(inOrderSQL)
-	query := b.Queue(pgsql.Expand(claimSQL, request.Schema), request.Queue, micros(request.Now), request.Ahead.Truncate(time.Microsecond), request.Limit,
-		request.Owner, request.Lease.Truncate(time.Microsecond), since, id, begin.recent)
+	b.Queue(forceIndexOrderSQL)
+	query := b.Queue(pgsql.Expand(claimSQL, request.Schema), request.Queue, truncateMicros(request.Now), request.Ahead.Truncate(time.Microsecond), request.Limit,
+		request.Owner, request.Lease.Truncate(time.Microsecond), since, id, start.within)
 	var claimed []Timer
 	query.Query(func(rows pgx.Rows) (err error) {
 		claimed, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (Timer, error) {
@@ -61,12 +61,12 @@ func claim(ctx context.Context, db DB, request ClaimRequest, begin from) ([]Time
 	if err := db.SendBatch(ctx, b).Close(); err != nil {
 		return nil, fmt.Errorf("timers: claim of %q: %w", request.Queue, err)
 	}
-	slices.SortFunc(claimed, earlier)
+	slices.SortFunc(claimed, compareClaimOrder)
 	return claimed, nil
 }
 
-// earlier is the order in which timers are claimed.
-func earlier(a, b Timer) int {
+// compareClaimOrder is the order in which timers are claimed.
+func compareClaimOrder(a, b Timer) int {
 	return cmp.Or(a.Visible.Compare(b.Visible), cmp.Compare(a.ID, b.ID))
 }
 
@@ -74,27 +74,27 @@ func earlier(a, b Timer) int {
 // transaction has locked, such as the one that handles them, are held without being renewed: nobody can claim them before
 // that transaction ends.
 func Renew(ctx context.Context, db DB, schema string, now *time.Time, lease time.Duration, timers []Timer) ([]Timer, error) {
-	return still(ctx, "renew", timers, func(k keys) (pgx.Rows, error) {
-		return db.Query(ctx, pgsql.Expand(renewSQL, schema), k.queues, k.names, k.ids, k.tokens, micros(now), lease.Truncate(time.Microsecond))
+	return queryOwned(ctx, "renew", timers, func(k keyColumns) (pgx.Rows, error) {
+		return db.Query(ctx, pgsql.Expand(renewSQL, schema), k.queues, k.names, k.ids, k.tokens, truncateMicros(now), lease.Truncate(time.Microsecond))
 	})
 }
 
 // Held locks timers in the order of queues and names, and returns those that still are the caller's: neither cancelled, nor
 // set anew, nor taken over. Until the transaction ends they stay so, and [Finish] cannot fail because of them.
 func Held(ctx context.Context, tx pgx.Tx, schema string, timers []Timer) ([]Timer, error) {
-	return still(ctx, "lock", timers, func(k keys) (pgx.Rows, error) {
-		return tx.Query(ctx, pgsql.Expand(heldSQL, schema), k.queues, k.names, k.ids, k.tokens)
+	return queryOwned(ctx, "lock", timers, func(k keyColumns) (pgx.Rows, error) {
+		return tx.Query(ctx, pgsql.Expand(lockOwnedSQL, schema), k.queues, k.names, k.ids, k.tokens)
 	})
 }
 
-// still returns the timers whose places the query returns, each with the end of its lease.
-func still(ctx context.Context, what string, timers []Timer, query func(keys) (pgx.Rows, error)) ([]Timer, error) {
+// queryOwned returns the timers whose places the query returns, each with the end of its lease.
+func queryOwned(ctx context.Context, op string, timers []Timer, query func(keyColumns) (pgx.Rows, error)) ([]Timer, error) {
 	if len(timers) == 0 {
 		return nil, ctx.Err()
 	}
-	rows, err := query(keysOf(timers))
+	rows, err := query(keyColumnsOf(timers))
 	if err != nil {
-		return nil, fmt.Errorf("timers: %s: %w", what, err)
+		return nil, fmt.Errorf("timers: %s: %w", op, err)
 	}
 	held := make([]Timer, 0, len(timers))
 	var nth int
@@ -106,19 +106,19 @@ func still(ctx context.Context, what string, timers []Timer, query func(keys) (p
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("timers: %s: %w", what, err)
+		return nil, fmt.Errorf("timers: %s: %w", op, err)
 	}
 	return held, nil
 }
 
-// keys are what timers are found by, as the statements take them.
-type keys struct {
+// keyColumns are what timers are found by, as the statements take them.
+type keyColumns struct {
 	queues, names []string
 	ids, tokens   []int64
 }
 
-func keysOf(timers []Timer) keys {
-	k := keys{make([]string, len(timers)), make([]string, len(timers)), make([]int64, len(timers)), make([]int64, len(timers))}
+func keyColumnsOf(timers []Timer) keyColumns {
+	k := keyColumns{make([]string, len(timers)), make([]string, len(timers)), make([]int64, len(timers)), make([]int64, len(timers))}
 	for i, t := range timers {
 		k.queues[i], k.names[i], k.ids[i], k.tokens[i] = t.Queue, t.Name, t.ID, t.Token
 	}
@@ -128,11 +128,11 @@ func keysOf(timers []Timer) keys {
 const (
 	// Plans that were made while the table was empty must not read it whole when it has grown, and none is compiled because
 	// what is off makes it look dear (jit).
-	indexesSQL = `SELECT set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`
+	forceIndexSQL = `SELECT set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`
 
 	// What is due is read in the order of the index, and no further than the limit, however few the planner believes there
 	// are; and it is put together with what was claimed by a hash.
-	inOrderSQL = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('enable_nestloop', 'off', true),
+	forceIndexOrderSQL = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('enable_nestloop', 'off', true),
   set_config('jit', 'off', true)`
 
 	// The clock is read once, in a subquery: a volatile function would keep the index from ending the scan. Leases are not
@@ -169,7 +169,7 @@ renewed AS (
   RETURNING free.nth, t.visible_at)
 SELECT k.nth, coalesce(r.visible_at, k.visible_at) FROM k LEFT JOIN renewed r ON r.nth = k.nth ORDER BY k.nth`
 
-	heldSQL = `
+	lockOwnedSQL = `
 SELECT k.nth::int, t.visible_at
   FROM unnest($1::text[], $2::text[], $3::bigint[], $4::bigint[]) WITH ORDINALITY AS k(queue, name, id, token, nth)
   JOIN {schema}.timers t ON t.queue = k.queue AND t.name = k.name AND t.id = k.id AND t.token = k.token

@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-func TestConfigNamesAllFaults(t *testing.T) {
+func TestConfigReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	handle := func(context.Context, []timers.Timer) error { return nil }
 	for _, good := range []timers.Config{{Queue: "q"}, {Queue: "q", Lease: 100 * time.Millisecond}, {Queue: "q", Ahead: -1, Poll: time.Hour, Batch: 1, Group: 1, Workers: 1}} {
@@ -38,17 +38,17 @@ func TestConfigNamesAllFaults(t *testing.T) {
 func TestRunnerWaitsForTheDatabase(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
-	execute(t, pool, firedSQL)
+	execute(t, pool, createFiredSQL)
 	execute(t, pool, `ALTER TABLE daybook.timers RENAME TO gone`)
-	r := run(t, pool, timers.Config{}, effects(pool, ""))
-	eventually(t, "it says that it waits", func() bool { return value[bool](t, pool, `SELECT true`) && r.Status().State == timers.Waiting })
+	r := startRunner(t, pool, timers.Config{}, recordFirings(pool, ""))
+	eventually(t, "it says that it waits", func() bool { return queryValue[bool](t, pool, `SELECT true`) && r.Status().State == timers.Waiting })
 	if h := r.Health(t.Context()); h.Ready || !strings.Contains(h.Reason, "timers") || h.State != "waiting" || h.Since.IsZero() {
 		t.Errorf("%+v", h)
 	}
 	execute(t, pool, `ALTER TABLE daybook.gone RENAME TO timers`)
 	set(t, pool, nil, timers.Setting{Name: "x"})
 	eventually(t, "it has fired", func() bool { return count(t, pool, "fired") == 1 })
-	eventually(t, "it is ready", func() bool { return value[bool](t, pool, `SELECT true`) && r.Health(t.Context()).Ready })
+	eventually(t, "it is ready", func() bool { return queryValue[bool](t, pool, `SELECT true`) && r.Health(t.Context()).Ready })
 	if err := r.stop(); err != nil {
 		t.Error(err)
 	}

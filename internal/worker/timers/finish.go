@@ -20,7 +20,7 @@ func Lost(err error) bool { return pgsql.Is(err, CodeLost) }
 // any more the statement fails, and with it the transaction; see [Lost]. A lease that has passed is none the worse as long
 // as nobody has taken the timer over.
 func Finish(b *pgx.Batch, schema string, timers []Timer) *pgx.QueuedQuery {
-	k := keysOf(timers)
+	k := keyColumnsOf(timers)
 	return b.Queue(pgsql.Expand(finishSQL, schema), k.queues, k.names, k.ids, k.tokens)
 }
 
@@ -44,14 +44,14 @@ func Retry(b *pgx.Batch, schema string, now *time.Time, failures []Failure) *pgx
 			texts[i] = retry.Text(f.Err.Error())
 		}
 	}
-	k := keysOf(list)
-	return b.Queue(pgsql.Expand(retrySQL, schema), k.queues, k.names, k.ids, k.tokens, micros(now), after, texts)
+	k := keyColumnsOf(list)
+	return b.Queue(pgsql.Expand(retrySQL, schema), k.queues, k.names, k.ids, k.tokens, truncateMicros(now), after, texts)
 }
 
 // Release queues one statement that gives timers back as they were before the claim: whoever claims next has them, under
 // a token of its own. Timers that are not the caller's any more, or that a transaction has locked, are left as they are.
 func Release(b *pgx.Batch, schema string, timers []Timer) *pgx.QueuedQuery {
-	k := keysOf(timers)
+	k := keyColumnsOf(timers)
 	visible := make([]time.Time, len(timers))
 	for i, t := range timers {
 		visible[i] = t.Visible

@@ -13,13 +13,13 @@ import (
 )
 
 // A claims at 0, renews at 10 and freezes. B finds nothing before 40, and takes over at 41. What A brings at 55 is refused.
-func leaseKnownAnswer(t *testing.T, pool *pgxpool.Pool) {
+func testLeaseTimeline(t *testing.T, pool *pgxpool.Pool) {
 	const lease = 30 * time.Second
 	set(t, pool, at(0), timers.Setting{Name: "nightly-report"})
 	want := func(when float64, got []timers.Timer, texts ...string) {
 		t.Helper()
-		if !slices.Equal(told(got), texts) && len(got)+len(texts) > 0 {
-			t.Fatalf("at %g: %v, want %v", when, told(got), texts)
+		if !slices.Equal(describe(got), texts) && len(got)+len(texts) > 0 {
+			t.Fatalf("at %g: %v, want %v", when, describe(got), texts)
 		}
 	}
 	byA := claim(t, pool, "A", at(0), lease)
@@ -40,7 +40,7 @@ func leaseKnownAnswer(t *testing.T, pool *pgxpool.Pool) {
 	byB = claim(t, pool, "B", at(41), lease)
 	want(41, byB, "nightly-report token 2 until 71")
 	if lost, err := timers.Renew(t.Context(), pool, schema, at(45), lease, byA); err != nil || len(lost) != 0 {
-		t.Fatalf("A renews at 45: %v, %v", told(lost), err)
+		t.Fatalf("A renews at 45: %v, %v", describe(lost), err)
 	}
 	if err := finish(pool, byB...); err != nil { // at 50
 		t.Fatal(err)
@@ -58,25 +58,25 @@ func leaseKnownAnswer(t *testing.T, pool *pgxpool.Pool) {
 	if err := tx.Commit(t.Context()); err == nil {
 		t.Error("a transaction with the effects of a timer that is somebody else's committed")
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM effects`); n != 0 {
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM effects`); n != 0 {
 		t.Errorf("%d effects", n)
 	}
 }
 
 // Renewed at 100 under token 7, silent until 145: taken over under token 8, and the first one is refused, also before
 // the second has finished.
-func takeoverKnownAnswer(t *testing.T, pool *pgxpool.Pool) {
+func testTakeover(t *testing.T, pool *pgxpool.Pool) {
 	const lease = 30 * time.Second
 	set(t, pool, at(70), timers.Setting{Name: "nightly-report"})
 	execute(t, pool, `UPDATE daybook.timers SET token = 6`)
 	byA := claim(t, pool, "A", at(80), lease)
 	renewed, err := timers.Renew(t.Context(), pool, schema, at(100), lease, byA)
-	if err != nil || !slices.Equal(told(renewed), []string{"nightly-report token 7 until 130"}) {
-		t.Fatalf("at 100: %v, %v", told(renewed), err)
+	if err != nil || !slices.Equal(describe(renewed), []string{"nightly-report token 7 until 130"}) {
+		t.Fatalf("at 100: %v, %v", describe(renewed), err)
 	}
 	byB := claim(t, pool, "B", at(145), lease)
-	if !slices.Equal(told(byB), []string{"nightly-report token 8 until 175"}) {
-		t.Fatalf("at 145: %v", told(byB))
+	if !slices.Equal(describe(byB), []string{"nightly-report token 8 until 175"}) {
+		t.Fatalf("at 145: %v", describe(byB))
 	}
 	if err := finish(pool, byA...); !timers.Lost(err) {
 		t.Errorf("A finishes: %v", err)
@@ -87,7 +87,7 @@ func takeoverKnownAnswer(t *testing.T, pool *pgxpool.Pool) {
 }
 
 // Due at 40, 900, 3600 and 86400, polled at 30, 60, 1000 and 4000.
-func pollingKnownAnswer(t *testing.T, pool *pgxpool.Pool) {
+func testPollingDelay(t *testing.T, pool *pgxpool.Pool) {
 	for _, s := range []time.Duration{40, 900, 3600, 86400} {
 		set(t, pool, at(0), timers.Setting{Name: s.String(), After: s * time.Second})
 	}
@@ -107,12 +107,12 @@ func pollingKnownAnswer(t *testing.T, pool *pgxpool.Pool) {
 			t.Fatal(err)
 		}
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.timers`); n != 1 {
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers`); n != 1 {
 		t.Errorf("%d left, want one", n)
 	}
 }
 
-func heldLeavesOutWhatIsGone(t *testing.T, pool *pgxpool.Pool) {
+func testLockOmitsLostTimers(t *testing.T, pool *pgxpool.Pool) {
 	const lease = 30 * time.Second
 	for _, name := range []string{"e-stays", "d-cancelled", "c-set-anew", "b-taken-over", "a-stays"} {
 		set(t, pool, at(0), timers.Setting{Name: name, Payload: []byte(name), Does: "does " + name})
@@ -127,7 +127,7 @@ func heldLeavesOutWhatIsGone(t *testing.T, pool *pgxpool.Pool) {
 		if err != nil {
 			return err
 		}
-		if texts := told(held); !slices.Equal(texts, []string{"a-stays token 1 until 31", "e-stays token 1 until 31"}) {
+		if texts := describe(held); !slices.Equal(texts, []string{"a-stays token 1 until 31", "e-stays token 1 until 31"}) {
 			t.Errorf("held are %v", texts)
 		}
 		if held[0].Does != "does a-stays" || string(held[0].Payload) != "a-stays" {
@@ -138,7 +138,7 @@ func heldLeavesOutWhatIsGone(t *testing.T, pool *pgxpool.Pool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.timers`); n != 2 {
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers`); n != 2 {
 		t.Errorf("%d left, want the one set anew and the one taken over", n)
 	}
 }

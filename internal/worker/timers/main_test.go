@@ -19,18 +19,18 @@ func TestMain(m *testing.M) {
 
 // child runs in the process of the crash test. Its handler writes its effect and never commits.
 func child(ctx context.Context, c livetest.Worker) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, testTimeout)
 	defer cancel()
 	runner, err := timers.NewRunner(timers.Config{Queue: queue, Lease: crashLease}, func(ctx context.Context, due []timers.Timer) error {
 		tx, err := c.Pool.Begin(ctx)
 		if err != nil {
 			return err
 		}
-		if err := write(ctx, tx, "killed", due); err != nil {
+		if err := recordAndFinish(ctx, tx, "killed", due); err != nil {
 			return err
 		}
 		fmt.Println("handling")
-		<-time.After(patience)
+		<-time.After(testTimeout)
 		return nil
 	})
 	if err != nil {

@@ -19,22 +19,22 @@ import (
 
 var (
 	// What a node of a plan returned, and what it left out.
-	scanned = regexp.MustCompile(`Index (?:Only )?Scan using (\S+) on .*actual .*rows=(\d+) loops=(\d+)`)
-	removed = regexp.MustCompile(`Rows Removed by Filter: (\d+)`)
-	buffers = regexp.MustCompile(`(?m)Buffers: shared (?:hit=(\d+))?(?: ?read=(\d+))?`)
+	scanPattern    = regexp.MustCompile(`Index (?:Only )?Scan using (\S+) on .*actual .*rows=(\d+) loops=(\d+)`)
+	filterPattern  = regexp.MustCompile(`Rows Removed by Filter: (\d+)`)
+	buffersPattern = regexp.MustCompile(`(?m)Buffers: shared (?:hit=(\d+))?(?: ?read=(\d+))?`)
 )
 
-// plan explains a statement in a transaction that is rolled back.
-func plan(t testing.TB, pool *pgxpool.Pool, options, sql string, args ...any) string {
+// explain explains a statement in a transaction that is rolled back.
+func explain(t testing.TB, pool *pgxpool.Pool, options, sql string, args ...any) string {
 	t.Helper()
 	tx, err := pool.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = tx.Rollback(context.Background()) }()
-	settings := timers.IndexesSQL
+	settings := timers.ForceIndexSQL
 	if sql == timers.Statements(schema)["claim"] {
-		settings = timers.InOrderSQL
+		settings = timers.ForceIndexOrderSQL
 	}
 	execute(t, tx, settings)
 	execute(t, tx, `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`)
@@ -42,12 +42,12 @@ func plan(t testing.TB, pool *pgxpool.Pool, options, sql string, args ...any) st
 	return strings.Join(lines, "\n")
 }
 
-// read is how many rows the scans of an index touched.
-func read(t testing.TB, plan, index string) int {
+// rowsScanned is how many rows the scans of an index touched.
+func rowsScanned(t testing.TB, plan, index string) int {
 	t.Helper()
 	n, found := 0, false
 	for _, node := range strings.Split(plan, "->") {
-		m := scanned.FindStringSubmatch(node)
+		m := scanPattern.FindStringSubmatch(node)
 		if m == nil || m[1] != index {
 			continue
 		}
@@ -55,7 +55,7 @@ func read(t testing.TB, plan, index string) int {
 		rows, _ := strconv.Atoi(m[2])
 		loops, _ := strconv.Atoi(m[3])
 		n += rows * loops
-		if m := removed.FindStringSubmatch(node); m != nil {
+		if m := filterPattern.FindStringSubmatch(node); m != nil {
 			more, _ := strconv.Atoi(m[1])
 			n += more
 		}
@@ -66,10 +66,10 @@ func read(t testing.TB, plan, index string) int {
 	return n
 }
 
-// pages is how many pages a plan touched in all.
-func pages(t testing.TB, plan string) int {
+// pagesTouched is how many pages a plan touched in all.
+func pagesTouched(t testing.TB, plan string) int {
 	t.Helper()
-	m := buffers.FindStringSubmatch(plan)
+	m := buffersPattern.FindStringSubmatch(plan)
 	if m == nil {
 		t.Fatalf("no buffers:\n%s", plan)
 	}
@@ -105,7 +105,7 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 			execute(t, pool, `VACUUM ANALYZE`)
 		}
 		for name, sql := range timers.Statements(schema) {
-			p := plan(t, pool, "", sql, args[name]...)
+			p := explain(t, pool, "", sql, args[name]...)
 			if strings.Contains(p, "Seq Scan on timers") {
 				t.Errorf("%s scans the table (%s):\n%s", name, state, p)
 			}
@@ -128,8 +128,8 @@ func TestIdleTimersCostNothing(t *testing.T) {
 	if testscale.Factor() >= 1 {
 		n = 1_000_000
 	}
-	setMany(t, pool, queue, "idle-", n, fmt.Sprintf("'%s'::timestamptz + i * interval '1 second'", second0.Add(time.Hour).Format(time.RFC3339)))
-	setMany(t, pool, queue, "due-", 10, fmt.Sprintf("'%s'::timestamptz", second0.Format(time.RFC3339)))
+	setMany(t, pool, queue, "idle-", n, fmt.Sprintf("'%s'::timestamptz + i * interval '1 second'", epoch.Add(time.Hour).Format(time.RFC3339)))
+	setMany(t, pool, queue, "due-", 10, fmt.Sprintf("'%s'::timestamptz", epoch.Format(time.RFC3339)))
 	for _, analysed := range []bool{false, true} {
 		if analysed {
 			execute(t, pool, `VACUUM ANALYZE daybook.timers`)
@@ -139,25 +139,25 @@ func TestIdleTimersCostNothing(t *testing.T) {
 			if due == 0 {
 				now = at(-1)
 			}
-			p := plan(t, pool, "(ANALYZE, BUFFERS)", timers.Statements(schema)["claim"], claimArgs(now, 500)...)
-			if got := read(t, p, "timers_visible"); got > due+1 {
+			p := explain(t, pool, "(ANALYZE, BUFFERS)", timers.Statements(schema)["claim"], claimArgs(now, 500)...)
+			if got := rowsScanned(t, p, "timers_visible"); got > due+1 {
 				t.Errorf("%d due: %d rows are read:\n%s", due, got, p)
 			}
 			if strings.Contains(p, "Seq Scan on timers") {
 				t.Errorf("%d due: the table is read whole:\n%s", due, p)
 			}
-			if got := pages(t, p); got > 60+20*due {
+			if got := pagesTouched(t, p); got > 60+20*due {
 				t.Errorf("%d due: %d pages:\n%s", due, got, p)
 			}
 		}
 	}
-	begun := time.Now()
+	began := time.Now()
 	list := claim(t, pool, "A", at(1), time.Minute)
-	t.Logf("%d of %d claimed in %s", len(list), n, time.Since(begun))
+	t.Logf("%d of %d claimed in %s", len(list), n, time.Since(began))
 	if len(list) != 10 {
 		t.Errorf("%d were claimed", len(list))
 	}
-	if took := time.Since(begun); took > 500*time.Millisecond { // 20 ms is what is wanted of a machine that does nothing else
+	if took := time.Since(began); took > 500*time.Millisecond { // 20 ms is what is wanted of a machine that does nothing else
 		t.Errorf("the claim took %s", took)
 	}
 }
@@ -169,20 +169,20 @@ func TestRemovedTimersCostNothing(t *testing.T) {
 	pool := newPool(t)
 	n := testscale.N(200_000)
 	herd := func(prefix string) { // due over 1,000 seconds
-		setMany(t, pool, queue, prefix, n, fmt.Sprintf("'%s'::timestamptz + i %% 1000 * interval '1 second'", second0.Format(time.RFC3339)))
+		setMany(t, pool, queue, prefix, n, fmt.Sprintf("'%s'::timestamptz + i %% 1000 * interval '1 second'", epoch.Format(time.RFC3339)))
 		setMany(t, pool, queue, "live-"+prefix, 10, fmt.Sprintf("'%s'::timestamptz", at(1990).Format(time.RFC3339)))
 	}
-	look := func(args []any) (rows, visited int, text string) {
-		text = plan(t, pool, "(ANALYZE, BUFFERS)", timers.Statements(schema)["claim"], args...)
-		return read(t, text, "timers_visible"), pages(t, text), text
+	explainClaim := func(args []any) (rows, visited int, text string) {
+		text = explain(t, pool, "(ANALYZE, BUFFERS)", timers.Statements(schema)["claim"], args...)
+		return rowsScanned(t, text, "timers_visible"), pagesTouched(t, text), text
 	}
 	herd("a-")
 	execute(t, pool, `DELETE FROM daybook.timers WHERE name LIKE 'a-%'`)
-	_, first, _ := look(claimArgs(at(2000), 500))
+	_, first, _ := explainClaim(claimArgs(at(2000), 500))
 	var next int
 	eventually(t, "what was removed costs no more", func() bool { // the server notes it when nobody can see it any more
 		var rows int
-		if rows, next, _ = look(claimArgs(at(2000), 500)); rows != 10 {
+		if rows, next, _ = explainClaim(claimArgs(at(2000), 500)); rows != 10 {
 			t.Fatalf("%d rows are read", rows)
 		}
 		return next < 100+n/100 // the index's own pages, of some 160 entries each
@@ -194,32 +194,32 @@ func TestRemovedTimersCostNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := value[int](t, old, `SELECT count(*) FROM daybook.timers`); got != n+10 {
+	if got := queryValue[int](t, old, `SELECT count(*) FROM daybook.timers`); got != n+10 {
 		t.Fatalf("%d timers", got)
 	}
 	execute(t, pool, `DELETE FROM daybook.timers WHERE name LIKE 'b-%'`)
-	_, _, _ = look(claimArgs(at(2000), 500)) // the first one also notes that they were removed
-	_, whole, _ := look(claimArgs(at(2000), 500))
+	_, _, _ = explainClaim(claimArgs(at(2000), 500)) // the first one also notes that they were removed
+	_, fullScan, _ := explainClaim(claimArgs(at(2000), 500))
 	recent := claimArgs(at(2000), 500)
 	recent[8] = 11 * time.Second
-	if rows, visited, text := look(recent); rows != 10 || visited > 500 || whole < n/500 {
-		t.Errorf("%d rows, %d pages of what is recent, %d of all:\n%s", rows, visited, whole, text)
+	if rows, visited, text := explainClaim(recent); rows != 10 || visited > 500 || fullScan < n/500 {
+		t.Errorf("%d rows, %d pages of what is recent, %d of all:\n%s", rows, visited, fullScan, text)
 	}
-	behind := claimArgs(at(2000), 500)
-	behind[6], behind[7] = at(999), value[int64](t, pool, `SELECT min(id) - 1 FROM daybook.timers`)
-	if rows, visited, text := look(behind); rows != 10 || visited > 500 {
-		t.Errorf("%d rows, %d pages behind the last, %d of all:\n%s", rows, visited, whole, text)
+	after := claimArgs(at(2000), 500)
+	after[6], after[7] = at(999), queryValue[int64](t, pool, `SELECT min(id) - 1 FROM daybook.timers`)
+	if rows, visited, text := explainClaim(after); rows != 10 || visited > 500 {
+		t.Errorf("%d rows, %d pages behind the last, %d of all:\n%s", rows, visited, fullScan, text)
 	}
 	request := timers.ClaimRequest{Schema: schema, Queue: queue, Owner: "A", Now: at(2000), Limit: 5, Lease: time.Minute}
-	list, err := timers.ClaimBehind(t.Context(), pool, request, &timers.Timer{Visible: *at(1990), ID: value[int64](t, pool, `SELECT id FROM daybook.timers WHERE name = 'live-b-3'`)})
+	list, err := timers.ClaimAfter(t.Context(), pool, request, &timers.Timer{Visible: *at(1990), ID: queryValue[int64](t, pool, `SELECT id FROM daybook.timers WHERE name = 'live-b-3'`)})
 	if err != nil || len(list) != 5 || list[0].Name != "live-b-4" {
-		t.Errorf("behind one: %v, %v", told(list), err)
+		t.Errorf("behind one: %v, %v", describe(list), err)
 	}
 	if list, err = timers.ClaimRecent(t.Context(), pool, request, 5*time.Second); err != nil || len(list) != 0 {
-		t.Errorf("recent: %v, %v", told(list), err)
+		t.Errorf("recent: %v, %v", describe(list), err)
 	}
 	if list, err = timers.ClaimRecent(t.Context(), pool, request, 11*time.Second); err != nil || len(list) != 5 {
-		t.Errorf("recent: %v, %v", told(list), err)
+		t.Errorf("recent: %v, %v", describe(list), err)
 	}
 	if err := old.Rollback(t.Context()); err != nil {
 		t.Fatal(err)

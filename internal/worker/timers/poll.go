@@ -9,83 +9,83 @@ import (
 )
 
 const (
-	// wakes is the least time between claims that wake-ups bring about.
-	wakes = 10 * time.Millisecond
+	// minClaimInterval is the least time between claims that wake-ups bring about.
+	minClaimInterval = 10 * time.Millisecond
 	// When a claim that leaves nothing out took longer than dear, most claims look at what became visible recently, and
-	// those that leave nothing out take at most a costShare-th of the time.
-	dear      = 50 * time.Millisecond
-	costShare = 20
-	recently  = 10 * time.Second
+	// those that leave nothing out take at most a fullScanRatio-th of the time.
+	slowClaim     = 50 * time.Millisecond
+	fullScanRatio = 20
+	recentWindow  = 10 * time.Second
 )
 
-// claims claims what is due as long as there is room, at once after a full batch, else when it is time.
-func (r *Runner) claims(ctx context.Context, in *run) {
-	var begin from
-	var whole time.Time    // when a claim last left nothing out
-	var cost time.Duration // what that took
-	var pauses backoff.Exponential
+// claimLoop claims what is due as long as there is room, at once after a full batch, else when it is time.
+func (r *Runner) claimLoop(ctx context.Context, s *session) {
+	var start scanStart
+	var lastFullScan time.Time     // when a claim last left nothing out
+	var fullScanTook time.Duration // what that took
+	var delay backoff.Exponential
 	for ctx.Err() == nil {
-		limit := r.free()
+		limit := r.claimLimit()
 		if limit == 0 {
 			select {
 			case <-ctx.Done():
-			case <-r.room:
+			case <-r.hasRoom:
 			}
 			continue
 		}
-		begun := time.Now()
-		if begin == (from{}) || begun.Sub(whole) >= max(r.cfg.Poll, costShare*cost) {
-			begin, whole = from{}, begun // also what came into what was left out
+		began := time.Now()
+		if start == (scanStart{}) || began.Sub(lastFullScan) >= max(r.cfg.Poll, fullScanRatio*fullScanTook) {
+			start, lastFullScan = scanStart{}, began // also what came into what was left out
 		}
-		list, err := r.claim(in, limit, begin)
+		list, err := r.claim(s, limit, start)
 		if err != nil {
-			r.away(in, err)
-			begin = from{}
-			pauses.Sleep(ctx)
+			r.recordDBError(s, err)
+			start = scanStart{}
+			delay.Sleep(ctx)
 			continue
 		}
-		pauses.Reset()
-		if whole == begun {
-			cost = time.Since(begun)
+		delay.Reset()
+		if lastFullScan == began {
+			fullScanTook = time.Since(began)
 		}
-		if begin = (from{}); len(list) == limit {
-			begin.behind = &list[len(list)-1]
+		if start = (scanStart{}); len(list) == limit {
+			start.after = &list[len(list)-1]
 			continue
 		}
-		if cost > dear {
-			recent := recently + r.cfg.Poll
-			begin.recent = &recent
+		if fullScanTook > slowClaim {
+			recent := recentWindow + r.cfg.Poll
+			start.within = &recent
 		}
 		wait := r.cfg.Poll - r.cfg.Poll/10 + rand.N(r.cfg.Poll/10+1)
-		backoff.SleepOrWake(ctx, wait-time.Since(begun), r.woken)
-		backoff.Sleep(ctx, min(wakes, wait)-time.Since(begun))
+		backoff.SleepOrWake(ctx, wait-time.Since(began), r.wakeClaim)
+		backoff.Sleep(ctx, min(minClaimInterval, wait)-time.Since(began))
 	}
 }
 
-// free is how many may be claimed, 0 while most of the room is taken: small claims would cost as much as large ones.
-func (r *Runner) free() int {
+// claimLimit is how many may be claimed, 0 while most of the room is taken: small claims would cost as much as large ones.
+func (r *Runner) claimLimit() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	free := min(2*r.cfg.Batch-r.total, r.cfg.Batch)
+	free := min(2*r.cfg.Batch-r.tracked, r.cfg.Batch)
 	if 2*free < r.cfg.Batch {
 		return 0
 	}
 	return free
 }
 
-func (r *Runner) claim(in *run, limit int, begin from) ([]Timer, error) {
-	ctx, cancel := in.latency.WithTimeout(in.work, r.cfg.Lease)
+func (r *Runner) claim(s *session, limit int, start scanStart) ([]Timer, error) {
+	ctx, cancel := s.latency.WithTimeout(s.workCtx, r.cfg.Lease)
 	defer cancel()
 	sent := r.now()
-	list, err := claim(ctx, in.claims, ClaimRequest{
-		Schema: r.cfg.Schema, Queue: r.cfg.Queue, Owner: r.cfg.Owner, Now: r.param(), Ahead: r.cfg.Ahead, Limit: limit, Lease: r.cfg.Lease,
-	}, begin)
+	list, err := claim(ctx, s.claims, ClaimRequest{
+		Schema: r.cfg.Schema, Queue: r.cfg.Queue, Owner: r.cfg.Owner, Now: r.sqlNow(), Ahead: r.cfg.Ahead, Limit: limit, Lease: r.cfg.Lease,
+	}, start)
 	if err != nil {
 		return nil, err
 	}
 	if len(list) > 0 {
 		r.cfg.Probe(ProbeClaimed)
 	}
-	r.add(list, sent)
+	r.track(list, sent)
 	return list, nil
 }

@@ -27,10 +27,10 @@ type Range struct{ First, End string }
 func Named(name string) Range { return Range{name, name + "\x01"} }
 
 // Prefix selects the names that begin with prefix.
-func Prefix(prefix string) Range { return Range{prefix, behind(prefix)} }
+func Prefix(prefix string) Range { return Range{prefix, prefixEnd(prefix)} }
 
-// behind is the least name behind all that begin with the prefix, by bytes. UTF-8 orders as its code points do.
-func behind(prefix string) string {
+// prefixEnd is the least name behind all that begin with the prefix, by bytes. UTF-8 orders as its code points do.
+func prefixEnd(prefix string) string {
 	for prefix != "" {
 		r, size := utf8.DecodeLastRuneInString(prefix)
 		prefix = prefix[:len(prefix)-size]

@@ -9,7 +9,7 @@ import (
 // Release returns timers that a handler has not processed to the queue, without counting an attempt.
 func (r *Runner) Release(ctx context.Context, db DB, list []Timer) error {
 	b := &pgx.Batch{}
-	b.Queue(indexesSQL)
+	b.Queue(forceIndexSQL)
 	Release(b, r.cfg.Schema, list)
 	return r.sendBetweenRenewals(ctx, db, b)
 }
@@ -18,8 +18,8 @@ func (r *Runner) Release(ctx context.Context, db DB, list []Timer) error {
 // renewal they would do nothing, and the timers would stay leased with no handler until the lease expires.
 func (r *Runner) sendBetweenRenewals(ctx context.Context, db DB, b *pgx.Batch) error {
 	select {
-	case r.leaseWrite <- struct{}{}:
-		defer func() { <-r.leaseWrite }()
+	case r.leaseLock <- struct{}{}:
+		defer func() { <-r.leaseLock }()
 		return db.SendBatch(ctx, b).Close()
 	case <-ctx.Done():
 		return ctx.Err()

@@ -25,11 +25,11 @@ func TestReleaseDuringRenewalIsNotLost(t *testing.T) {
 	execute(t, gate, `SELECT pg_advisory_xact_lock(1)`)
 	setMany(t, pool, queue, "t", 1, "'2030-01-01Z'::timestamptz")
 
-	ctx, stop := context.WithTimeout(t.Context(), patience)
+	ctx, stop := context.WithTimeout(t.Context(), testTimeout)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	clock, calls := &steps{now: second0}, make(chan []timers.Timer, 2)
+	clock, calls := &fakeClock{now: epoch}, make(chan []timers.Timer, 2)
 	cfg := timers.Config{Schema: schema, Queue: queue, Lease: 10 * time.Minute, Poll: 10 * time.Millisecond, Workers: 2, Clock: clock.time}
 	r, err := timers.NewRunner(cfg, func(_ context.Context, due []timers.Timer) error {
 		calls <- due
@@ -47,7 +47,7 @@ func TestReleaseDuringRenewalIsNotLost(t *testing.T) {
 	due := next()
 	clock.step(5 * time.Minute)
 	livetest.Eventually(t, "the renewal holds the row", func() bool {
-		return value[bool](t, pool, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory')`)
+		return queryValue[bool](t, pool, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory')`)
 	})
 
 	brief, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
@@ -58,7 +58,7 @@ func TestReleaseDuringRenewalIsNotLost(t *testing.T) {
 	if err := errors.Join(gate.Rollback(ctx), r.Release(ctx, pool, due)); err != nil {
 		t.Fatal(err)
 	}
-	if again := next()[0]; !again.Visible.Equal(second0) || again.Attempts != 0 {
+	if again := next()[0]; !again.Visible.Equal(epoch) || again.Attempts != 0 {
 		t.Errorf("claimed again as %+v, want it unchanged", again)
 	}
 }

@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// grace is how long calls may go on after the runner was asked to end; then their contexts end. With lastWrite and
-	// lastWait it stays below two seconds. All three are extended by the latency of the database.
-	grace     = time.Second
-	lastWait  = 400 * time.Millisecond
-	lastWrite = 400 * time.Millisecond
+	// shutdownGrace is how long calls may go on after the runner was asked to end; then their contexts end. With releaseTimeout and
+	// cancelWait it stays below two seconds. All three are extended by the latency of the database.
+	shutdownGrace  = time.Second
+	cancelWait     = 400 * time.Millisecond
+	releaseTimeout = 400 * time.Millisecond
 
-	lastWriteWithClock = 10 * time.Second
+	releaseTimeoutWithClock = 10 * time.Second
 )
 
 // Handler handles timers that are due. It finishes them, all in one transaction with their effects; see [Held] and
@@ -41,29 +41,29 @@ type Runner struct {
 	guard   service.Guard[*call]
 	running atomic.Bool
 
-	woken chan struct{} // there may be something to claim
-	moved chan struct{} // there may be something to hand out
-	room  chan struct{} // there may be room for more
+	wakeClaim    chan struct{} // there may be something to claim
+	wakeDispatch chan struct{} // there may be something to hand out
+	hasRoom      chan struct{} // there may be room for more
 
-	leaseWrite chan struct{} // a lock: held while leases are renewed or released
+	leaseLock chan struct{} // a lock: held while leases are renewed or released
 
-	mu     sync.Mutex
-	run    *run
-	held   queued
-	calls  map[*call]struct{}
-	total  int // in the hands of this process: held, and in calls that have not been given up
-	status Status
-	lines  lines
+	mu       sync.Mutex
+	session  *session
+	held     entryHeap
+	calls    map[*call]struct{}
+	tracked  int // in the hands of this process: held, and in calls that have not been given up
+	status   Status
+	logLimit logLimiter
 
 	failedAt time.Time // of the runner's last statement that failed
 }
 
-// run is what Run was called with. A call of the handler that outlives it keeps it.
-type run struct {
+// session is what Run was called with. A call of the handler that outlives it keeps it.
+type session struct {
 	claims, leases DB
 	latency        *pgsql.Latency  // extends all timeouts; may be nil
 	ctx            context.Context // of Run
-	work           context.Context // of calls and of statements; ends after that of Run
+	workCtx        context.Context // of calls and of statements; ends after that of Run
 }
 
 // NewRunner checks the configuration; it touches no database.
@@ -78,8 +78,8 @@ func NewRunner(cfg Config, handle Handler) (*Runner, error) {
 	cfg = cfg.withDefaults()
 	return &Runner{
 		cfg: cfg, handle: handle, log: cfg.Logger.With("queue", cfg.Queue), calls: map[*call]struct{}{},
-		woken: make(chan struct{}, 1), moved: make(chan struct{}, 1), room: make(chan struct{}, 1),
-		leaseWrite: make(chan struct{}, 1), guard: service.Guard[*call]{Linger: min(hangs, cfg.Timeout)},
+		wakeClaim: make(chan struct{}, 1), wakeDispatch: make(chan struct{}, 1), hasRoom: make(chan struct{}, 1),
+		leaseLock: make(chan struct{}, 1), guard: service.Guard[*call]{Linger: min(hangGrace, cfg.Timeout)},
 		status: Status{State: Stopped, Reason: "call Run"},
 	}, nil
 }
@@ -87,7 +87,7 @@ func NewRunner(cfg Config, handle Handler) (*Runner, error) {
 // Wake makes the runner look for due timers at once. Call it after a transaction that has set a timer that is due sooner
 // than Config.Poll from now. It never blocks; many wake-ups are as good as one. Nothing depends on it: Config.Poll bounds
 // how late a timer is.
-func (r *Runner) Wake() { tell(r.woken) }
+func (r *Runner) Wake() { notify(r.wakeClaim) }
 
 // NeedsWake reports whether a new timer that is due after d could be late without [Runner.Wake]. With Config.Clock any
 // timer could, because that clock may jump.
@@ -110,38 +110,38 @@ func (r *Runner) runOn(ctx context.Context, claims, leases DB, latency *pgsql.La
 		return errors.New("timers: run: the runner runs already: make another, or call Run once")
 	}
 	defer r.running.Store(false)
-	work, end := context.WithCancel(context.WithoutCancel(ctx))
-	defer end()
-	in := &run{claims, leases, latency, ctx, work}
+	workCtx, cancelWork := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancelWork()
+	s := &session{claims, leases, latency, ctx, workCtx}
 	r.mu.Lock()
-	r.run = in
-	r.status.become(Running, "")
+	r.session = s
+	r.status.setState(Running, "")
 	r.mu.Unlock()
-	var all sync.WaitGroup
-	all.Go(func() { r.claims(ctx, in) })
-	all.Go(func() { r.handsOut(ctx) })
-	all.Go(func() { r.renews(ctx, in) })
+	var wg sync.WaitGroup
+	wg.Go(func() { r.claimLoop(ctx, s) })
+	wg.Go(func() { r.dispatchLoop(ctx) })
+	wg.Go(func() { r.renewLoop(ctx, s) })
 	<-ctx.Done()
-	graceEnd := time.Now().Add(latency.Extend(grace))
-	cut := time.AfterFunc(time.Until(graceEnd), end)
-	defer cut.Stop()
-	all.Wait() // a claim that is under way ends with work at the latest
-	r.release(in, r.takeHeld(), nil)
-	r.await(time.Until(graceEnd))
-	end()
-	r.await(latency.Extend(lastWait))
-	return r.close(in)
+	graceEnd := time.Now().Add(latency.Extend(shutdownGrace))
+	graceTimer := time.AfterFunc(time.Until(graceEnd), cancelWork)
+	defer graceTimer.Stop()
+	wg.Wait() // a claim that is under way ends with work at the latest
+	r.release(s, r.takeHeld(), nil)
+	r.waitForCalls(time.Until(graceEnd))
+	cancelWork()
+	r.waitForCalls(latency.Extend(cancelWait))
+	return r.shutDown(s)
 }
 
-// await waits until no call is running, for at most timeout.
-func (r *Runner) await(timeout time.Duration) {
+// waitForCalls waits until no call is running, for at most timeout.
+func (r *Runner) waitForCalls(timeout time.Duration) {
 	for end := time.Now().Add(timeout); r.Status().Handling > 0 && time.Now().Before(end); {
-		backoff.SleepOrWake(context.Background(), time.Until(end), r.moved)
+		backoff.SleepOrWake(context.Background(), time.Until(end), r.wakeDispatch)
 	}
 }
 
-// close gives back what is left, also what calls have that do not return: they cannot finish it any more.
-func (r *Runner) close(in *run) error {
+// shutDown gives back what is left, also what calls have that do not return: they cannot finish it any more.
+func (r *Runner) shutDown(s *session) error {
 	left := r.takeHeld()
 	r.mu.Lock()
 	var hanging []string
@@ -151,10 +151,10 @@ func (r *Runner) close(in *run) error {
 		hung = append(hung, timersOf(c.entries)...)
 		c.abandoned = true
 	}
-	r.total = 0
-	r.status.become(Stopped, "call Run")
+	r.tracked = 0
+	r.status.setState(Stopped, "call Run")
 	r.mu.Unlock()
-	r.release(in, left, hung)
+	r.release(s, left, hung)
 	if len(hanging) > 0 {
 		return &ShutdownError{Timers: hanging}
 	}
@@ -169,7 +169,7 @@ func (r *Runner) takeHeld() []Timer {
 	for _, e := range r.held {
 		if !e.lost {
 			list = append(list, e.Timer)
-			r.total--
+			r.tracked--
 		}
 	}
 	r.held = nil
@@ -177,24 +177,24 @@ func (r *Runner) takeHeld() []Timer {
 }
 
 // release returns timers to the queue at shutdown: those without a call, and those whose calls still run.
-func (r *Runner) release(in *run, idle, hung []Timer) {
+func (r *Runner) release(s *session, idle, hung []Timer) {
 	all := slices.Concat(idle, hung)
 	if len(all) == 0 {
 		return
 	}
-	timeout := lastWrite
+	timeout := releaseTimeout
 	if r.cfg.Clock != nil { // it may stand still, and then the leases never expire
-		timeout = lastWriteWithClock
+		timeout = releaseTimeoutWithClock
 	}
-	ctx, cancel := in.latency.WithTimeout(context.WithoutCancel(in.work), timeout)
+	ctx, cancel := s.latency.WithTimeout(context.WithoutCancel(s.workCtx), timeout)
 	defer cancel()
 	b := &pgx.Batch{}
-	b.Queue(indexesSQL)
+	b.Queue(forceIndexSQL)
 	if r.cfg.OnShutdown != nil {
 		r.cfg.OnShutdown(b, idle)
 	}
 	Release(b, r.cfg.Schema, all)
-	if err := r.sendBetweenRenewals(ctx, in.leases, b); err != nil {
+	if err := r.sendBetweenRenewals(ctx, s.leases, b); err != nil {
 		r.log.Warn("releasing timers failed; their leases will expire", "timers", len(all), "error", err.Error())
 	}
 }
@@ -215,8 +215,8 @@ func (r *Runner) now() time.Time {
 	return time.Now()
 }
 
-// param is what statements are given for it.
-func (r *Runner) param() *time.Time {
+// sqlNow is what statements are given for it.
+func (r *Runner) sqlNow() *time.Time {
 	if r.cfg.Clock == nil {
 		return nil
 	}
@@ -224,22 +224,22 @@ func (r *Runner) param() *time.Time {
 	return &now
 }
 
-// away notes that the database did not answer, or refused.
-func (r *Runner) away(in *run, err error) {
-	if in.work.Err() != nil {
+// recordDBError notes that the database did not answer, or refused.
+func (r *Runner) recordDBError(s *session, err error) {
+	if s.workCtx.Err() != nil {
 		return
 	}
 	r.mu.Lock()
 	r.failedAt = time.Now()
-	changed := r.status.become(Waiting, err.Error())
+	changed := r.status.setState(Waiting, err.Error())
 	r.mu.Unlock()
 	if changed {
 		r.log.Warn("timers wait for the database", "reason", err.Error())
 	}
 }
 
-// tell leaves a word for whoever waits.
-func tell(c chan struct{}) {
+// notify leaves a word for whoever waits.
+func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:

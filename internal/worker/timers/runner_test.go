@@ -21,22 +21,22 @@ import (
 )
 
 // fired are the effects of timers, as rows: in the transaction that finishes them.
-const firedSQL = `CREATE TABLE fired (name text, late double precision, runner text)`
+const createFiredSQL = `CREATE TABLE fired (name text, late double precision, runner text)`
 
-// effects is a handler that writes a row for each timer that it still holds.
-func effects(pool *pgxpool.Pool, runner string) timers.Handler {
+// recordFirings is a handler that writes a row for each timer that it still holds.
+func recordFirings(pool *pgxpool.Pool, runner string) timers.Handler {
 	return func(ctx context.Context, due []timers.Timer) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 			held, err := timers.Held(ctx, tx, schema, due)
 			if err != nil {
 				return err
 			}
-			return write(ctx, tx, runner, held)
+			return recordAndFinish(ctx, tx, runner, held)
 		})
 	}
 }
 
-func write(ctx context.Context, tx pgx.Tx, runner string, held []timers.Timer) error {
+func recordAndFinish(ctx context.Context, tx pgx.Tx, runner string, held []timers.Timer) error {
 	b := &pgx.Batch{}
 	names := make([]string, len(held))
 	dues := make([]time.Time, len(held))
@@ -48,13 +48,13 @@ func write(ctx context.Context, tx pgx.Tx, runner string, held []timers.Timer) e
 	return tx.SendBatch(ctx, b).Close()
 }
 
-// running is a runner at work. Its end is waited for when the test ends, or by stop.
-type running struct {
+// testRunner is a runner at work. Its end is waited for when the test ends, or by stop.
+type testRunner struct {
 	*timers.Runner
 	stop func() error
 }
 
-func run(t testing.TB, db timers.DB, cfg timers.Config, handle timers.Handler) running {
+func startRunner(t testing.TB, db timers.DB, cfg timers.Config, handle timers.Handler) testRunner {
 	t.Helper()
 	if cfg.Queue == "" {
 		cfg.Queue = queue
@@ -68,22 +68,22 @@ func run(t testing.TB, db timers.DB, cfg timers.Config, handle timers.Handler) r
 	go func() { done <- runner.Run(ctx, db) }()
 	stop := sync.OnceValue(func() error {
 		cancel()
-		begun := time.Now()
+		began := time.Now()
 		err := <-done
-		if took := time.Since(begun); took > 2*time.Second {
+		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("Run returned %s after its context ended", took)
 		}
 		return err
 	})
 	t.Cleanup(func() { _ = stop() })
-	return running{runner, stop}
+	return testRunner{runner, stop}
 }
 
 var eventually = livetest.Eventually
 
 func count(t testing.TB, pool *pgxpool.Pool, table string) int {
 	t.Helper()
-	return value[int](t, pool, `SELECT count(*) FROM `+table)
+	return queryValue[int](t, pool, `SELECT count(*) FROM `+table)
 }
 
 // R-ST07: five runners and 1,000 timers that are due within a second: each has its effect once, on time.
@@ -91,25 +91,25 @@ func TestFiveRunnersFireEachOnce(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := newPool(t)
-	execute(t, pool, firedSQL)
+	execute(t, pool, createFiredSQL)
 	const n = 1000
 	var settings []timers.Setting
 	for i := range n {
 		settings = append(settings, timers.Setting{Name: fmt.Sprint(i), After: time.Second, Spread: time.Second})
 	}
 	set(t, pool, nil, settings...)
-	var runners []running
+	var runners []testRunner
 	for i := range 5 {
-		runners = append(runners, run(t, pool, timers.Config{Batch: 50, Group: 10, Workers: 1}, effects(pool, fmt.Sprint(i))))
+		runners = append(runners, startRunner(t, pool, timers.Config{Batch: 50, Group: 10, Workers: 1}, recordFirings(pool, fmt.Sprint(i))))
 	}
 	eventually(t, "all timers are gone", func() bool { return count(t, pool, "daybook.timers") == 0 })
-	if all, names := count(t, pool, "fired"), value[int](t, pool, `SELECT count(DISTINCT name) FROM fired`); all != n || names != n {
+	if all, names := count(t, pool, "fired"), queryValue[int](t, pool, `SELECT count(DISTINCT name) FROM fired`); all != n || names != n {
 		t.Errorf("%d effects of %d timers, want %d of each", all, names, n)
 	}
-	if early := value[int](t, pool, `SELECT count(*) FROM fired WHERE late < 0`); early != 0 {
+	if early := queryValue[int](t, pool, `SELECT count(*) FROM fired WHERE late < 0`); early != 0 {
 		t.Errorf("%d were early", early)
 	}
-	t.Logf("by %d runners, at most %.3f s late", value[int](t, pool, `SELECT count(DISTINCT runner) FROM fired`), value[float64](t, pool, `SELECT max(late) FROM fired`))
+	t.Logf("by %d runners, at most %.3f s late", queryValue[int](t, pool, `SELECT count(DISTINCT runner) FROM fired`), queryValue[float64](t, pool, `SELECT max(late) FROM fired`))
 	var total int64
 	for _, r := range runners {
 		total += r.Status().Fired
@@ -123,24 +123,24 @@ func TestFiveRunnersFireEachOnce(t *testing.T) {
 }
 
 // R-LB06: one handler that hangs for ever, alone or in a group, and 100 others that are due.
-func TestHungHandlerStopsNoOthers(t *testing.T) {
+func TestHungHandlerDoesNotBlockOthers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, group := range []int{1, 200} {
 		t.Run(fmt.Sprint("groups of ", group), func(t *testing.T) {
 			t.Parallel()
 			pool := newPool(t)
-			execute(t, pool, firedSQL)
+			execute(t, pool, createFiredSQL)
 			var settings []timers.Setting
 			for i := range 100 {
 				settings = append(settings, timers.Setting{Name: fmt.Sprint(i)})
 			}
 			set(t, pool, nil, append(settings, timers.Setting{Name: "50-hangs"})...)
-			for_ever := make(chan struct{})
-			ok := effects(pool, "")
-			r := run(t, pool, timers.Config{Group: group, Workers: 1, Timeout: 100 * time.Millisecond, Lease: time.Second}, func(ctx context.Context, due []timers.Timer) error {
+			unblock := make(chan struct{})
+			ok := recordFirings(pool, "")
+			r := startRunner(t, pool, timers.Config{Group: group, Workers: 1, Timeout: 100 * time.Millisecond, Lease: time.Second}, func(ctx context.Context, due []timers.Timer) error {
 				if slices.ContainsFunc(due, func(x timers.Timer) bool { return x.Name == "50-hangs" }) {
-					<-for_ever
+					<-unblock
 					return errors.New("late")
 				}
 				return ok(ctx, due)
@@ -156,16 +156,18 @@ func TestHungHandlerStopsNoOthers(t *testing.T) {
 			// What is set later fires as well, and the lease of the hung one goes on.
 			set(t, pool, nil, timers.Setting{Name: "later"})
 			eventually(t, "a later one has fired", func() bool { return count(t, pool, "fired") == 101 })
-			first := value[time.Time](t, pool, `SELECT visible_at FROM daybook.timers`)
-			eventually(t, "its lease goes on", func() bool { return value[time.Time](t, pool, `SELECT visible_at FROM daybook.timers`).After(first) })
+			first := queryValue[time.Time](t, pool, `SELECT visible_at FROM daybook.timers`)
+			eventually(t, "its lease goes on", func() bool {
+				return queryValue[time.Time](t, pool, `SELECT visible_at FROM daybook.timers`).After(first)
+			})
 			var late *timers.ShutdownError
 			if err := r.stop(); !errors.As(err, &late) || !slices.Contains(late.Timers, "50-hangs") {
 				t.Errorf("Run returned %v", err)
 			}
-			if owner := value[string](t, pool, `SELECT owner FROM daybook.timers`); owner != "" {
+			if owner := queryValue[string](t, pool, `SELECT owner FROM daybook.timers`); owner != "" {
 				t.Errorf("the hung one was not given back: it is owned by %q", owner)
 			}
-			close(for_ever)
+			close(unblock)
 		})
 	}
 }
@@ -175,54 +177,54 @@ func TestRunnerHoldsUntilDue(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := newPool(t)
-	execute(t, pool, firedSQL)
-	run(t, pool, timers.Config{Ahead: 10 * time.Second}, effects(pool, ""))
+	execute(t, pool, createFiredSQL)
+	startRunner(t, pool, timers.Config{Ahead: 10 * time.Second}, recordFirings(pool, ""))
 	set(t, pool, nil, timers.Setting{Name: "soon", After: 1500 * time.Millisecond}, timers.Setting{Name: "now"})
 	eventually(t, "both have fired", func() bool { return count(t, pool, "fired") == 2 })
-	late := value[float64](t, pool, `SELECT late FROM fired WHERE name = 'soon'`)
+	late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'soon'`)
 	if late < 0 || late > 0.75 {
 		t.Errorf("%f s late, although it was claimed before it was due", late)
 	}
 }
 
 // R-ST11: nothing wakes the runner of an idle system but its poll; a timer in 2 s and a retry in 3 s.
-func TestIdleRunnerNeedsNoNews(t *testing.T) {
+func TestIdleRunnerPollsWithoutWake(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := newPool(t)
-	execute(t, pool, firedSQL)
+	execute(t, pool, createFiredSQL)
 	set(t, pool, nil, timers.Setting{Name: "fails"})
-	ok := effects(pool, "")
-	run(t, pool, timers.Config{Poll: 200 * time.Millisecond, Ahead: -1, Retry: retry.Policy{Base: 2 * time.Second}}, func(ctx context.Context, due []timers.Timer) error {
+	ok := recordFirings(pool, "")
+	startRunner(t, pool, timers.Config{Poll: 200 * time.Millisecond, Ahead: -1, Retry: retry.Policy{Base: 2 * time.Second}}, func(ctx context.Context, due []timers.Timer) error {
 		if due[0].Name == "fails" && due[0].Attempts == 0 {
 			return errors.New("not the first time")
 		}
 		return ok(ctx, due)
 	})
 	eventually(t, "the first has failed", func() bool {
-		return value[int](t, pool, `SELECT attempts FROM daybook.timers WHERE name = 'fails'`) == 1
+		return queryValue[int](t, pool, `SELECT attempts FROM daybook.timers WHERE name = 'fails'`) == 1
 	})
 	set(t, pool, nil, timers.Setting{Name: "idle", After: 2 * time.Second})
 	eventually(t, "both have fired", func() bool { return count(t, pool, "fired") == 2 })
-	if late := value[float64](t, pool, `SELECT late FROM fired WHERE name = 'idle'`); late < 0 || late > 1.2 {
+	if late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'idle'`); late < 0 || late > 1.2 {
 		t.Errorf("%f s late, with a poll of 200 ms", late)
 	}
 }
 
 // R-ST04: one of many always fails. The others have their effects, and it comes again, alone, with pauses that grow.
-func TestFailingTimerFailsNoOthers(t *testing.T) {
+func TestFailingTimerIsIsolated(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
-	execute(t, pool, firedSQL)
+	execute(t, pool, createFiredSQL)
 	var settings []timers.Setting
 	for i := range 20 {
 		settings = append(settings, timers.Setting{Name: fmt.Sprint(i)})
 	}
 	set(t, pool, nil, append(settings, timers.Setting{Name: "10-panics"}, timers.Setting{Name: "10-fails"})...)
-	ok := effects(pool, "")
+	ok := recordFirings(pool, "")
 	var mu sync.Mutex
 	var attempts []int
-	r := run(t, pool, timers.Config{Poll: 10 * time.Millisecond, Retry: retry.Policy{Base: time.Millisecond, Cap: 2 * time.Millisecond}}, func(ctx context.Context, due []timers.Timer) error {
+	r := startRunner(t, pool, timers.Config{Poll: 10 * time.Millisecond, Retry: retry.Policy{Base: time.Millisecond, Cap: 2 * time.Millisecond}}, func(ctx context.Context, due []timers.Timer) error {
 		for _, x := range due {
 			switch x.Name {
 			case "10-panics":
@@ -254,43 +256,43 @@ func TestFailingTimerFailsNoOthers(t *testing.T) {
 }
 
 // A handler sleeps through its lease as a process that is stopped would: another has taken over, and its finish is refused.
-func TestFrozenHandlerIsRefused(t *testing.T) {
+func TestFrozenHandlerIsFenced(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
-	execute(t, pool, firedSQL)
-	clock := &steps{now: second0}
+	execute(t, pool, createFiredSQL)
+	clock := &fakeClock{now: epoch}
 	set(t, pool, at(0), timers.Setting{Name: "x"})
 	began, thaw, refused := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 	// Its renewals are by its clock, which stands still: to them no time passes.
-	run(t, pool, timers.Config{Owner: "A", Clock: func() time.Time { return second0 }}, func(ctx context.Context, due []timers.Timer) error {
+	startRunner(t, pool, timers.Config{Owner: "A", Clock: func() time.Time { return epoch }}, func(ctx context.Context, due []timers.Timer) error {
 		close(began)
 		<-thaw
-		err := pgx.BeginFunc(context.WithoutCancel(ctx), pool, func(tx pgx.Tx) error { return write(context.Background(), tx, "A", due) })
+		err := pgx.BeginFunc(context.WithoutCancel(ctx), pool, func(tx pgx.Tx) error { return recordAndFinish(context.Background(), tx, "A", due) })
 		refused <- err
 		return err
 	})
 	<-began
 	clock.step(31 * time.Second)
-	run(t, pool, timers.Config{Owner: "B", Clock: clock.time, Poll: 10 * time.Millisecond}, effects(pool, "B"))
+	startRunner(t, pool, timers.Config{Owner: "B", Clock: clock.time, Poll: 10 * time.Millisecond}, recordFirings(pool, "B"))
 	eventually(t, "B has it", func() bool { return count(t, pool, "fired") == 1 })
 	close(thaw)
 	if err := <-refused; !timers.Lost(err) {
 		t.Errorf("A commits: %v", err)
 	}
-	if by := value[string](t, pool, `SELECT string_agg(runner, ',') FROM fired`); by != "B" {
+	if by := queryValue[string](t, pool, `SELECT string_agg(runner, ',') FROM fired`); by != "B" {
 		t.Errorf("effects by %s", by)
 	}
 }
 
 // What is held is given back at the end, and another runner has it at once.
-func TestShutdownGivesBack(t *testing.T) {
+func TestShutdownReleasesTimers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := newPool(t)
-	execute(t, pool, firedSQL)
+	execute(t, pool, createFiredSQL)
 	set(t, pool, nil, timers.Setting{Name: "held", After: time.Minute}, timers.Setting{Name: "slow"})
-	before := value[time.Time](t, pool, `SELECT visible_at FROM daybook.timers WHERE name = 'held'`)
-	r := run(t, pool, timers.Config{Lease: 5 * time.Minute, Ahead: 2 * time.Minute}, func(ctx context.Context, _ []timers.Timer) error {
+	before := queryValue[time.Time](t, pool, `SELECT visible_at FROM daybook.timers WHERE name = 'held'`)
+	r := startRunner(t, pool, timers.Config{Lease: 5 * time.Minute, Ahead: 2 * time.Minute}, func(ctx context.Context, _ []timers.Timer) error {
 		<-ctx.Done()
 		return ctx.Err()
 	})
@@ -298,21 +300,21 @@ func TestShutdownGivesBack(t *testing.T) {
 	if err := r.stop(); err != nil {
 		t.Fatal(err)
 	}
-	if after := value[time.Time](t, pool, `SELECT visible_at FROM daybook.timers WHERE name = 'held'`); !after.Equal(before) {
+	if after := queryValue[time.Time](t, pool, `SELECT visible_at FROM daybook.timers WHERE name = 'held'`); !after.Equal(before) {
 		t.Errorf("visible at %s, before the claim at %s", after, before)
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE owner = '' AND attempts = 0`); n != 2 {
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE owner = '' AND attempts = 0`); n != 2 {
 		t.Errorf("%d were given back", n)
 	}
-	run(t, pool, timers.Config{}, effects(pool, "B"))
+	startRunner(t, pool, timers.Config{}, recordFirings(pool, "B"))
 	eventually(t, "another has it", func() bool { return count(t, pool, "fired") == 1 })
 }
 
 // A herd that is due at one moment drains at full rate, none twice, and a timer of another queue is on time meanwhile.
-func TestHerdStarvesNoOtherQueue(t *testing.T) {
+func TestHerdDoesNotStarveOtherQueue(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMaxConns(8))
-	execute(t, pool, firedSQL)
+	execute(t, pool, createFiredSQL)
 	n := max(testscale.N(100_000)/2, 5000)
 	if testscale.Factor() >= 1 {
 		n = 100_000
@@ -320,16 +322,16 @@ func TestHerdStarvesNoOtherQueue(t *testing.T) {
 	setMany(t, pool, queue, "herd-", n, "'2030-01-01'::timestamptz - interval '10 years'")
 	set(t, pool, nil, timers.Setting{Queue: "other", Name: "other", After: 300 * time.Millisecond})
 	for range 2 {
-		run(t, pool, timers.Config{Workers: 2}, effects(pool, "herd"))
+		startRunner(t, pool, timers.Config{Workers: 2}, recordFirings(pool, "herd"))
 	}
-	run(t, pool, timers.Config{Queue: "other"}, effects(pool, "other"))
-	begun := time.Now()
-	eventually(t, "the herd is gone", func() bool { return !value[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.timers)`) })
-	t.Logf("%d in %s", n, time.Since(begun))
-	if all, names := count(t, pool, "fired"), value[int](t, pool, `SELECT count(DISTINCT name) FROM fired`); all != n+1 || names != n+1 {
+	startRunner(t, pool, timers.Config{Queue: "other"}, recordFirings(pool, "other"))
+	began := time.Now()
+	eventually(t, "the herd is gone", func() bool { return !queryValue[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.timers)`) })
+	t.Logf("%d in %s", n, time.Since(began))
+	if all, names := count(t, pool, "fired"), queryValue[int](t, pool, `SELECT count(DISTINCT name) FROM fired`); all != n+1 || names != n+1 {
 		t.Errorf("%d effects of %d timers, want %d of each", all, names, n+1)
 	}
-	if late := value[float64](t, pool, `SELECT late FROM fired WHERE name = 'other'`); late > 1 {
+	if late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'other'`); late > 1 {
 		t.Errorf("the other queue's timer was %f s late", late)
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 func namesOf(t testing.TB, pool *pgxpool.Pool) string {
 	t.Helper()
-	return value[string](t, pool, `SELECT coalesce(string_agg(queue || '/' || name, ' ' ORDER BY queue, name), '') FROM daybook.timers`)
+	return queryValue[string](t, pool, `SELECT coalesce(string_agg(queue || '/' || name, ' ' ORDER BY queue, name), '') FROM daybook.timers`)
 }
 
 // affected sends a statement and returns its tag's count.
@@ -41,19 +41,19 @@ func TestStatements(t *testing.T) {
 		name string
 		test func(*testing.T, *pgxpool.Pool)
 	}{
-		{"lease known answer", leaseKnownAnswer},
-		{"takeover known answer", takeoverKnownAnswer},
-		{"polling known answer", pollingKnownAnswer},
-		{"held leaves out what is gone", heldLeavesOutWhatIsGone},
-		{"cancel is idempotent", cancelIsIdempotent},
-		{"cancel waits for a handler", cancelWaitsForAHandler},
-		{"setting anew replaces", settingAnewReplaces},
-		{"same name is another timer", sameNameIsAnotherTimer},
-		{"prefixes", prefixes},
-		{"pause, resume and revive", pauseResumeRevive},
-		{"times are cut off", timesAreCutOff},
-		{"spread", spread},
-		{"ahead cuts no lease", aheadCutsNoLease},
+		{"lease known answer", testLeaseTimeline},
+		{"takeover known answer", testTakeover},
+		{"polling known answer", testPollingDelay},
+		{"held leaves out what is gone", testLockOmitsLostTimers},
+		{"cancel is idempotent", testCancelIsIdempotent},
+		{"cancel waits for a handler", testCancelWaitsForHandler},
+		{"setting anew replaces", testSetReplacesTimer},
+		{"same name is another timer", testReusedNameFencesOldClaim},
+		{"prefixes", testCancelByPrefix},
+		{"pause, resume and revive", testPauseResumeRevive},
+		{"times are cut off", testTimesAreTruncated},
+		{"spread", testSpread},
+		{"ahead cuts no lease", testAheadRespectsLeases},
 	} {
 		execute(t, pool, `DELETE FROM daybook.timers`)
 		t.Run(c.name, func(t *testing.T) { c.test(t, pool) })
@@ -61,7 +61,7 @@ func TestStatements(t *testing.T) {
 }
 
 // R-ST05: an unknown name, a name twice, a timer that is being handled: no error, and the number tells.
-func cancelIsIdempotent(t *testing.T, pool *pgxpool.Pool) {
+func testCancelIsIdempotent(t *testing.T, pool *pgxpool.Pool) {
 	cancel := func(names ...string) int64 {
 		return affected(t, pool, func(b *pgx.Batch) *pgx.QueuedQuery { return timers.Cancel(b, schema, queue, names) })
 	}
@@ -91,7 +91,7 @@ func cancelIsIdempotent(t *testing.T, pool *pgxpool.Pool) {
 }
 
 // A transaction that finishes a timer has it locked: who cancels meanwhile waits, and finds nothing.
-func cancelWaitsForAHandler(t *testing.T, pool *pgxpool.Pool) {
+func testCancelWaitsForHandler(t *testing.T, pool *pgxpool.Pool) {
 	set(t, pool, at(0), timers.Setting{Name: "a"})
 	claimed := claim(t, pool, "A", at(1), time.Minute)
 	tx, err := pool.Begin(t.Context())
@@ -113,7 +113,7 @@ func cancelWaitsForAHandler(t *testing.T, pool *pgxpool.Pool) {
 		gone <- affected(t, pool, func(b *pgx.Batch) *pgx.QueuedQuery { return timers.Cancel(b, schema, queue, []string{"a"}) })
 	}()
 	eventually(t, "the canceller waits", func() bool {
-		return value[bool](t, pool, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE 'DELETE%timers%' AND datname = current_database())`)
+		return queryValue[bool](t, pool, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE 'DELETE%timers%' AND datname = current_database())`)
 	})
 	if err := finish(tx, claimed...); err != nil {
 		t.Fatal(err)
@@ -127,9 +127,9 @@ func cancelWaitsForAHandler(t *testing.T, pool *pgxpool.Pool) {
 }
 
 // R-ST06: set twice in one statement, one transaction and two, and once in one that rolls back. It fires once, at the last time.
-func settingAnewReplaces(t *testing.T, pool *pgxpool.Pool) {
+func testSetReplacesTimer(t *testing.T, pool *pgxpool.Pool) {
 	due := func() float64 {
-		return value[time.Time](t, pool, `SELECT due_at FROM daybook.timers`).Sub(second0).Seconds()
+		return queryValue[time.Time](t, pool, `SELECT due_at FROM daybook.timers`).Sub(epoch).Seconds()
 	}
 	set(t, pool, at(0), timers.Setting{Name: "reminder", After: 2 * time.Second}, timers.Setting{Name: "reminder", After: 4 * time.Second})
 	if due() != 4 {
@@ -156,7 +156,7 @@ func settingAnewReplaces(t *testing.T, pool *pgxpool.Pool) {
 	}
 	set(t, pool, at(1), timers.Setting{Name: "reminder", After: 6 * time.Second, Does: "reminds", Payload: []byte{1}})
 	old := claim(t, pool, "A", at(8), time.Minute)
-	if len(old) != 1 || old[0].Due.Sub(second0) != 7*time.Second || old[0].Does != "reminds" || len(old[0].Payload) != 1 {
+	if len(old) != 1 || old[0].Due.Sub(epoch) != 7*time.Second || old[0].Does != "reminds" || len(old[0].Payload) != 1 {
 		t.Fatalf("claimed %+v", old)
 	}
 	set(t, pool, at(9), timers.Setting{Name: "reminder", After: time.Second})
@@ -177,7 +177,7 @@ func settingAnewReplaces(t *testing.T, pool *pgxpool.Pool) {
 
 // Cancelled and set again while it is handled: the token of the new one is that of the old one, and fences all the same. And
 // who finishes a timer may set the next of its name in the same transaction.
-func sameNameIsAnotherTimer(t *testing.T, pool *pgxpool.Pool) {
+func testReusedNameFencesOldClaim(t *testing.T, pool *pgxpool.Pool) {
 	set(t, pool, at(0), timers.Setting{Name: "x"})
 	old := claim(t, pool, "A", at(1), time.Minute)
 	send(t, pool, func(b *pgx.Batch) {
@@ -195,12 +195,12 @@ func sameNameIsAnotherTimer(t *testing.T, pool *pgxpool.Pool) {
 		timers.Finish(b, schema, next)
 		timers.Set(b, schema, nil, []timers.Setting{{Queue: queue, Name: "x", From: next[0].Due, After: time.Minute}})
 	})
-	if due := value[time.Time](t, pool, `SELECT due_at FROM daybook.timers`); !due.Equal(next[0].Due.Add(time.Minute)) {
+	if due := queryValue[time.Time](t, pool, `SELECT due_at FROM daybook.timers`); !due.Equal(next[0].Due.Add(time.Minute)) {
 		t.Errorf("the next is due at %s, the last was at %s", due, next[0].Due)
 	}
 }
 
-func prefixes(t *testing.T, pool *pgxpool.Pool) {
+func testCancelByPrefix(t *testing.T, pool *pgxpool.Pool) {
 	all := []string{"4", "42", "42/", "42/a", "42/%", "42/_", "42/\u00e9", "42/\U0010FFFD", "420", "43", "42퟿", "42\ue000", "é/1", "ê/1"}
 	for _, c := range []struct{ prefix string }{{"42/"}, {"42"}, {"4"}, {"42/%"}, {"42퟿"}, {"é/"}, {"é"}, {""}, {"nothing"}, {"42/\U0010FFFD"}} {
 		execute(t, pool, `DELETE FROM daybook.timers`)
@@ -218,7 +218,7 @@ func prefixes(t *testing.T, pool *pgxpool.Pool) {
 		}); n != int64(want) {
 			t.Errorf("%q: %d were cancelled, want %d", c.prefix, n, want)
 		}
-		if n := value[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE queue = $1 AND starts_with(name, $2)`, queue, c.prefix); n != 0 {
+		if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE queue = $1 AND starts_with(name, $2)`, queue, c.prefix); n != 0 {
 			t.Errorf("%q: %d are left", c.prefix, n)
 		}
 		if n := count(t, pool, "daybook.timers"); n != len(all)-want+1 {
@@ -228,7 +228,7 @@ func prefixes(t *testing.T, pool *pgxpool.Pool) {
 }
 
 // R-PG05: what is below a microsecond is cut off, not rounded: the last instant of a day stays in it.
-func timesAreCutOff(t *testing.T, pool *pgxpool.Pool) {
+func testTimesAreTruncated(t *testing.T, pool *pgxpool.Pool) {
 	last := time.Date(2030, 12, 31, 23, 59, 59, 999_999_900, time.UTC)
 	set(t, pool, nil, timers.Setting{Name: "last", From: last})
 	set(t, pool, nil, timers.Setting{Name: "after", From: last.Add(-time.Second), After: time.Second + 99})
@@ -238,62 +238,62 @@ func timesAreCutOff(t *testing.T, pool *pgxpool.Pool) {
 			t.Errorf("%s is due at %s, claimed at %s until %s", x.Name, x.Due, x.ClaimedAt, x.LeasedUntil)
 		}
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE owner = 'A'`); n != 3 {
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE owner = 'A'`); n != 3 {
 		t.Errorf("%d were claimed", n)
 	}
 }
 
 // A herd that is set for one moment comes spread over the time, evenly, each at its place.
-func spread(t *testing.T, pool *pgxpool.Pool) {
+func testSpread(t *testing.T, pool *pgxpool.Pool) {
 	const n, spread = 6000, time.Minute
 	var settings []timers.Setting
 	for i := range n {
 		settings = append(settings, timers.Setting{Name: fmt.Sprintf("tenant-%d", i), Spread: spread})
 	}
 	set(t, pool, at(0), settings...)
-	for minute, got := range map[string]int{
-		"before": value[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE due_at < $1`, at(0)),
-		"after":  value[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE due_at >= $1`, at(60)),
+	for when, got := range map[string]int{
+		"before": queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE due_at < $1`, at(0)),
+		"after":  queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE due_at >= $1`, at(60)),
 	} {
 		if got != 0 {
-			t.Errorf("%d %s", got, minute)
+			t.Errorf("%d %s", got, when)
 		}
 	}
 	// 100 a second on average; six standard deviations are 60.
-	least := value[int](t, pool, `SELECT min(n) FROM (SELECT count(d.due_at) AS n FROM generate_series(0, 59) s LEFT JOIN daybook.timers d
+	least := queryValue[int](t, pool, `SELECT min(n) FROM (SELECT count(d.due_at) AS n FROM generate_series(0, 59) s LEFT JOIN daybook.timers d
 		ON floor(extract(epoch FROM d.due_at - $1)) = s GROUP BY s) x`, at(0))
-	most := value[int](t, pool, `SELECT max(n) FROM (SELECT count(*) AS n FROM daybook.timers GROUP BY floor(extract(epoch FROM due_at - $1))) x`, at(0))
+	most := queryValue[int](t, pool, `SELECT max(n) FROM (SELECT count(*) AS n FROM daybook.timers GROUP BY floor(extract(epoch FROM due_at - $1))) x`, at(0))
 	if least < 40 || most > 160 {
 		t.Errorf("between %d and %d a second", least, most)
 	}
-	before := value[time.Time](t, pool, `SELECT due_at FROM daybook.timers WHERE name = 'tenant-7'`)
+	before := queryValue[time.Time](t, pool, `SELECT due_at FROM daybook.timers WHERE name = 'tenant-7'`)
 	set(t, pool, at(60), settings[7])
-	if after := value[time.Time](t, pool, `SELECT due_at FROM daybook.timers WHERE name = 'tenant-7'`); after.Sub(before) != time.Minute {
+	if after := queryValue[time.Time](t, pool, `SELECT due_at FROM daybook.timers WHERE name = 'tenant-7'`); after.Sub(before) != time.Minute {
 		t.Errorf("set a minute later it comes %s later", after.Sub(before))
 	}
 }
 
 // A timer is claimed ahead, a lease is not.
-func aheadCutsNoLease(t *testing.T, pool *pgxpool.Pool) {
+func testAheadRespectsLeases(t *testing.T, pool *pgxpool.Pool) {
 	set(t, pool, at(0), timers.Setting{Name: "a"}, timers.Setting{Name: "b", After: 30 * time.Second})
 	mine := claim(t, pool, "A", at(0), 30*time.Second)
 	ahead, err := timers.Claim(t.Context(), pool, timers.ClaimRequest{Schema: schema, Queue: queue, Owner: "B", Now: at(29), Ahead: 5 * time.Second, Limit: 10, Lease: time.Minute})
-	if err != nil || !slices.Equal(told(ahead), []string{"b token 1 until 89"}) {
-		t.Fatalf("claimed %v, %v", told(ahead), err)
+	if err != nil || !slices.Equal(describe(ahead), []string{"b token 1 until 89"}) {
+		t.Fatalf("claimed %v, %v", describe(ahead), err)
 	}
 	send(t, pool, func(b *pgx.Batch) { timers.Release(b, schema, append(ahead, mine...)) })
 	if err := finish(pool, ahead...); !timers.Lost(err) {
 		t.Errorf("what was given back is finished: %v", err)
 	}
-	if list := claim(t, pool, "C", at(29), time.Minute); !slices.Equal(told(list), []string{"a token 3 until 89"}) {
-		t.Errorf("given back: %v", told(list))
+	if list := claim(t, pool, "C", at(29), time.Minute); !slices.Equal(describe(list), []string{"a token 3 until 89"}) {
+		t.Errorf("given back: %v", describe(list))
 	}
-	if list := claim(t, pool, "C", at(30), time.Minute); !slices.Equal(told(list), []string{"b token 3 until 90"}) {
-		t.Errorf("given back: %v", told(list))
+	if list := claim(t, pool, "C", at(30), time.Minute); !slices.Equal(describe(list), []string{"b token 3 until 90"}) {
+		t.Errorf("given back: %v", describe(list))
 	}
 }
 
-func pauseResumeRevive(t *testing.T, pool *pgxpool.Pool) {
+func testPauseResumeRevive(t *testing.T, pool *pgxpool.Pool) {
 	set(t, pool, at(0), timers.Setting{Name: "i/claimed", After: 10 * time.Second}, timers.Setting{Name: "i/exhausted", After: 11 * time.Second},
 		timers.Setting{Name: "i/waits", After: 20 * time.Second}, timers.Setting{Name: "j", After: 20 * time.Second})
 	claimed, instance := claim(t, pool, "A", at(12), time.Minute), timers.Prefix("i/")
@@ -307,7 +307,7 @@ func pauseResumeRevive(t *testing.T, pool *pgxpool.Pool) {
 	onlyDue := func(now *time.Time, want string) {
 		t.Helper()
 		if got := claim(t, pool, "A", now, time.Hour); len(got) != 1 || got[0].Name != want || got[0].Attempts != 0 {
-			t.Errorf("claimed %v, want %s", told(got), want)
+			t.Errorf("claimed %v, want %s", describe(got), want)
 		}
 	}
 	onlyDue(at(100), "j")

@@ -41,8 +41,8 @@ type Hung struct {
 	Since  time.Time
 }
 
-// become reports whether the state changed.
-func (s *Status) become(state State, reason string) bool {
+// setState reports whether the state changed.
+func (s *Status) setState(state State, reason string) bool {
 	old := s.State
 	if old != state {
 		s.Since = time.Now()
@@ -78,7 +78,7 @@ func (r *Runner) Health(context.Context) eventstore.Health {
 	h := eventstore.Health{Component: "timers " + r.cfg.Queue, Ready: s.State == Running, State: string(s.State), Reason: s.Reason, Since: s.Since}
 	if n := len(s.Hung); n > 0 {
 		h.Reason = fmt.Sprintf("%d handlers ignore the end of their contexts, the first since %s, of %s: find out what they wait for, or restart the process",
-			n, s.Hung[0].Since.UTC().Format(time.RFC3339), shortly(s.Hung[0].Timers))
+			n, s.Hung[0].Since.UTC().Format(time.RFC3339), formatNames(s.Hung[0].Timers))
 		h.Ready = h.Ready && n < r.cfg.Workers+maxHung
 	}
 	return h
@@ -89,26 +89,26 @@ type ShutdownError struct{ Timers []string }
 
 // Error names the first few timers.
 func (e *ShutdownError) Error() string {
-	return fmt.Sprintf("timers: run: handlers have not returned in time, of %s", shortly(e.Timers))
+	return fmt.Sprintf("timers: run: handlers have not returned in time, of %s", formatNames(e.Timers))
 }
 
-// shortly names the first few.
-func shortly(names []string) string {
-	const few = 5
-	text := make([]string, 0, few)
-	for _, name := range names[:min(few, len(names))] {
+// formatNames names the first few.
+func formatNames(names []string) string {
+	const maxNames = 5
+	text := make([]string, 0, maxNames)
+	for _, name := range names[:min(maxNames, len(names))] {
 		text = append(text, fmt.Sprintf("%q", name))
 	}
-	if len(names) > few {
-		text = append(text, fmt.Sprintf("and %d more", len(names)-few))
+	if len(names) > maxNames {
+		text = append(text, fmt.Sprintf("and %d more", len(names)-maxNames))
 	}
 	return strings.Join(text, ", ")
 }
 
-// lines lets one line a second through. It is safe for concurrent use.
-type lines struct{ next atomic.Int64 }
+// logLimiter lets one line a second through. It is safe for concurrent use.
+type logLimiter struct{ next atomic.Int64 }
 
-func (l *lines) allows(now time.Time) bool {
+func (l *logLimiter) allow(now time.Time) bool {
 	next := l.next.Load()
 	return now.UnixNano() >= next && l.next.CompareAndSwap(next, now.Add(time.Second).UnixNano())
 }

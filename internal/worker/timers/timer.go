@@ -63,20 +63,20 @@ func Set(b *pgx.Batch, schema string, now *time.Time, settings []Setting) *pgx.Q
 			continue
 		}
 		queues, names = append(queues, s.Queue), append(names, s.Name)
-		after = append(after, (s.After.Truncate(time.Microsecond) + s.place()).Truncate(time.Microsecond))
+		after = append(after, (s.After.Truncate(time.Microsecond) + s.spreadOffset()).Truncate(time.Microsecond))
 		if s.From.IsZero() {
 			from = append(from, nil)
 		} else {
-			from = append(from, micros(&s.From))
+			from = append(from, truncateMicros(&s.From))
 		}
 		does = append(does, s.Does)
 		payloads = append(payloads, s.Payload)
 	}
-	return b.Queue(pgsql.Expand(setSQL, schema), micros(now), queues, names, after, from, does, payloads)
+	return b.Queue(pgsql.Expand(setSQL, schema), truncateMicros(now), queues, names, after, from, does, payloads)
 }
 
-// place is where in its spread the timer comes.
-func (s Setting) place() time.Duration {
+// spreadOffset is where in its spread the timer comes.
+func (s Setting) spreadOffset() time.Duration {
 	if s.Spread <= 0 {
 		return 0
 	}
@@ -102,13 +102,13 @@ func Cancel(b *pgx.Batch, schema, queue string, names []string) *pgx.QueuedQuery
 	return b.Queue(pgsql.Expand(cancelSQL, schema), queue, names)
 }
 
-// micros cuts a time off as PostgreSQL stores it; rounding could make it another day.
-func micros(t *time.Time) *time.Time {
+// truncateMicros cuts a time off as PostgreSQL stores it; rounding could make it another day.
+func truncateMicros(t *time.Time) *time.Time {
 	if t == nil {
 		return nil
 	}
-	cut := t.Truncate(time.Microsecond)
-	return &cut
+	truncated := t.Truncate(time.Microsecond)
+	return &truncated
 }
 
 const (

@@ -18,31 +18,31 @@ import (
 const (
 	schema = "daybook"
 	queue  = "tested"
-	// patience bounds every wait; none is expected to come near it.
-	patience = 60 * time.Second
+	// testTimeout bounds every wait; none is expected to come near it.
+	testTimeout = 60 * time.Second
 )
 
-// second0 is the time 0 of stepped clocks.
-var second0 = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+// epoch is the time 0 of stepped clocks.
+var epoch = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func at(seconds float64) *time.Time {
-	t := second0.Add(time.Duration(seconds * float64(time.Second)))
+	t := epoch.Add(time.Duration(seconds * float64(time.Second)))
 	return &t
 }
 
-// steps is a clock that goes on when it is told to.
-type steps struct {
+// fakeClock is a clock that goes on when it is told to.
+type fakeClock struct {
 	mu  sync.Mutex
 	now time.Time
 }
 
-func (s *steps) time() time.Time {
+func (s *fakeClock) time() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.now
 }
 
-func (s *steps) step(d time.Duration) {
+func (s *fakeClock) step(d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.now = s.now.Add(d)
@@ -96,16 +96,16 @@ func execute(t testing.TB, db timers.DB, sql string, args ...any) {
 	send(t, db, func(b *pgx.Batch) { b.Queue(sql, args...) })
 }
 
-func value[T any](t testing.TB, db timers.DB, sql string, args ...any) T {
+func queryValue[T any](t testing.TB, db timers.DB, sql string, args ...any) T {
 	t.Helper()
 	return livetest.QueryValue[T](t, db, sql, args...)
 }
 
 // names of timers, each with its token and its due time in seconds since second0.
-func told(list []timers.Timer) []string {
+func describe(list []timers.Timer) []string {
 	texts := []string{}
 	for _, x := range list {
-		texts = append(texts, fmt.Sprintf("%s token %d until %g", x.Name, x.Token, x.LeasedUntil.Sub(second0).Seconds()))
+		texts = append(texts, fmt.Sprintf("%s token %d until %g", x.Name, x.Token, x.LeasedUntil.Sub(epoch).Seconds()))
 	}
 	return texts
 }

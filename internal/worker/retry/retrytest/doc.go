@@ -26,5 +26,5 @@
 // # Errors
 //
 //	ErrPoison    the message always fails; Classify calls it permanent
-//	ErrUnlucky   this attempt fails; Classify calls it transient
+//	ErrFlaky   this attempt fails; Classify calls it transient
 package retrytest

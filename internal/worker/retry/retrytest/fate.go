@@ -11,26 +11,26 @@ import (
 const (
 	// PoisonOneIn is how many messages there are for each that always fails.
 	PoisonOneIn = 50
-	// UnluckyShare is the probability that an attempt at any other message fails.
-	UnluckyShare = 0.3
+	// FlakyRate is the probability that an attempt at any other message fails.
+	FlakyRate = 0.3
 )
 
 var (
 	// ErrPoison: the message fails at every attempt.
 	ErrPoison = errors.New("retrytest: poison")
-	// ErrUnlucky: the attempt fails, another may not.
-	ErrUnlucky = errors.New("retrytest: unlucky")
+	// ErrFlaky: the attempt fails, another may not.
+	ErrFlaky = errors.New("retrytest: unlucky")
 )
 
-// Fate is what the handler of a message returns at an attempt: nil, or an error that is [ErrPoison] or [ErrUnlucky] and
+// Fate is what the handler of a message returns at an attempt: nil, or an error that is [ErrPoison] or [ErrFlaky] and
 // names the message and the attempt. Messages are counted from 0, attempts from 1. Attempts after a redrive go on
 // counting.
 func Fate(seed uint64, message, attempt int) error {
 	if Poison(seed, message) {
 		return fmt.Errorf("message %d, attempt %d: %w", message, attempt, ErrPoison)
 	}
-	if Chance(seed, message, attempt) < UnluckyShare {
-		return fmt.Errorf("message %d, attempt %d: %w", message, attempt, ErrUnlucky)
+	if Random(seed, message, attempt) < FlakyRate {
+		return fmt.Errorf("message %d, attempt %d: %w", message, attempt, ErrFlaky)
 	}
 	return nil
 }
@@ -38,7 +38,7 @@ func Fate(seed uint64, message, attempt int) error {
 // Poison says whether the message always fails.
 func Poison(seed uint64, message int) bool {
 	block := message / PoisonOneIn
-	return message%PoisonOneIn == int(Chance(seed^0x9d5c, block, 0)*PoisonOneIn)
+	return message%PoisonOneIn == int(Random(seed^0x9d5c, block, 0)*PoisonOneIn)
 }
 
 // Outcome is what must come of a message that is tried up to limit times: the attempts made, and whether the last of
@@ -63,9 +63,9 @@ func Classify(err error) eventstore.FailureKind {
 	return eventstore.Transient
 }
 
-// Chance is a number in [0, 1) that depends on its arguments alone, uniform over each of them. It serves as the random
+// Random is a number in [0, 1) that depends on its arguments alone, uniform over each of them. It serves as the random
 // function of a [retry.Policy] where two runs are to be compared.
-func Chance(seed uint64, message, n int) float64 {
+func Random(seed uint64, message, n int) float64 {
 	h := mix(mix(mix(seed)^uint64(message)) ^ uint64(n))
 	return float64(h>>11) / (1 << 53)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry/retrytest"
 )
 
-func TestFateDependsOnItsArgumentsAlone(t *testing.T) {
+func TestHandleIsDeterministic(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(5) {
 		poison := 0
@@ -37,14 +37,14 @@ func TestFateDependsOnItsArgumentsAlone(t *testing.T) {
 }
 
 // Chance is split into 16 parts along each argument. A part has 6,250 ± 77 of 100,000; six times that is allowed.
-func TestChanceIsUniform(t *testing.T) {
+func TestRandomIsUniform(t *testing.T) {
 	t.Parallel()
 	for name, chance := range map[string]func(int) float64{
-		"seed":    func(i int) float64 { return retrytest.Chance(uint64(i), 3, 1) },
-		"message": func(i int) float64 { return retrytest.Chance(7, i, 1) },
-		"attempt": func(i int) float64 { return retrytest.Chance(7, 3, i) },
-		"pairs":   func(i int) float64 { return math.Mod(retrytest.Chance(7, i, 1)+retrytest.Chance(7, i, 2), 1) },
-		"seeds":   func(i int) float64 { return math.Mod(retrytest.Chance(7, i, 1)+retrytest.Chance(8, i, 1), 1) },
+		"seed":    func(i int) float64 { return retrytest.Random(uint64(i), 3, 1) },
+		"message": func(i int) float64 { return retrytest.Random(7, i, 1) },
+		"attempt": func(i int) float64 { return retrytest.Random(7, 3, i) },
+		"pairs":   func(i int) float64 { return math.Mod(retrytest.Random(7, i, 1)+retrytest.Random(7, i, 2), 1) },
+		"seeds":   func(i int) float64 { return math.Mod(retrytest.Random(7, i, 1)+retrytest.Random(8, i, 1), 1) },
 	} {
 		var parts [16]int
 		for i := range 100_000 {
@@ -67,13 +67,13 @@ func TestClassify(t *testing.T) {
 	if got := retrytest.Classify(errors.Join(retrytest.ErrPoison)); got != eventstore.Permanent {
 		t.Errorf("poison is %v", got)
 	}
-	if got := retrytest.Classify(retrytest.ErrUnlucky); got != eventstore.Transient {
+	if got := retrytest.Classify(retrytest.ErrFlaky); got != eventstore.Transient {
 		t.Errorf("unlucky is %v", got)
 	}
 }
 
 // A tally that is filled as a fair run fills it is accepted; one wrong thing, and it says what.
-func TestCheckSaysWhatIsWrong(t *testing.T) {
+func TestCheckReportsDefects(t *testing.T) {
 	t.Parallel()
 	fill := func(limit int, delay func(failed int, random float64) time.Duration) *retrytest.Tally {
 		tally := new(retrytest.Tally)
@@ -81,7 +81,7 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 			attempts, delivered := retrytest.Outcome(4, m, limit, false)
 			var extra time.Duration
 			for failed := 1; failed < attempts; failed++ {
-				extra += delay(failed, retrytest.Chance(5, m, failed))
+				extra += delay(failed, retrytest.Random(5, m, failed))
 			}
 			if delivered {
 				tally.Delivered(m, attempts, extra)
@@ -100,9 +100,9 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 	}
 	fair.Parked(3, 1, 0)
 	for _, wrong := range []struct {
-		name, says string
-		tally      *retrytest.Tally
-		classified bool
+		name, wantText string
+		tally          *retrytest.Tally
+		classified     bool
 	}{
 		{"nothing", "no message", new(retrytest.Tally), false},
 		{"ended twice", "message 3 ended twice", fair, false},
@@ -116,8 +116,8 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 		{"not classified", "parked at the first attempt: 0.0000", fill(5, right), true},
 		{"given up early", "another number of attempts than 5", fill(4, right), false},
 	} {
-		if err := wrong.tally.Check(retry.Policy{}, wrong.classified, 0); err == nil || !strings.Contains(err.Error(), wrong.says) {
-			t.Errorf("%s: %v, want %q", wrong.name, err, wrong.says)
+		if err := wrong.tally.Check(retry.Policy{}, wrong.classified, 0); err == nil || !strings.Contains(err.Error(), wrong.wantText) {
+			t.Errorf("%s: %v, want %q", wrong.name, err, wrong.wantText)
 		}
 	}
 }
