@@ -16,28 +16,28 @@ const (
 	window      = 10 * time.Second
 	buckets     = 40
 	bucketWidth = window / buckets
-	// maxCount keeps sums of buckets far from overflow.
+	// maxCount caps a bucket, so that sums of buckets cannot overflow.
 	maxCount = int64(1) << 40
 )
 
-// BudgetConfig says how many retries a [Budget] lets through. The zero value works.
+// BudgetConfig configures a [Budget]. The zero value is valid.
 type BudgetConfig struct {
-	// Share is how many retries there may be for each first attempt over 10 s: a handler whose every attempt fails costs
-	// at most this much more than one that works. 1 and above are allowed. Default 0.2.
+	// Share is the number of retries allowed per first attempt, over 10 s. It bounds the extra load of a handler that
+	// always fails. It may exceed 1. Default 0.2.
 	Share float64
-	// Floor is how many retries a second there may always be, counted over 10 s. It lets a consumer retry to which
-	// nothing new comes. Default 10.
+	// Floor is the number of retries per second that is always allowed, averaged over 10 s. It lets a consumer retry
+	// when no new messages arrive. Default 10.
 	Floor int
 }
 
-// WithDefaults puts the defaults where nothing is set.
+// WithDefaults returns c with defaults in its unset fields.
 func (c BudgetConfig) WithDefaults() BudgetConfig {
 	c.Share = cmp.Or(c.Share, defaultShare)
 	c.Floor = cmp.Or(c.Floor, defaultFloor)
 	return c
 }
 
-// Validate joins all faults.
+// Validate returns all errors in c, joined.
 func (c BudgetConfig) Validate() error {
 	var errs []error
 	if !(c.Share >= 0) || math.IsInf(c.Share, 0) {
@@ -49,21 +49,24 @@ func (c BudgetConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Budget keeps the retries of one handler a small part of its work, so that what fails cannot crowd out what does not.
-// The zero value has the defaults of [BudgetConfig]. It is safe for concurrent use: all workers of a handler share it.
+// Budget limits a handler's retries to a share of its first attempts in a sliding window of 10 s, so that failing
+// messages cannot crowd out healthy ones. The workers of a handler share one Budget per process. It uses constant
+// memory. The zero value has the defaults of [BudgetConfig].
+//
+// A clock that jumps back stalls the window for at most a second. A clock that jumps ahead empties it.
 type Budget struct {
 	mu     sync.Mutex
 	config BudgetConfig
 	clock  monotonicClock
-	// Both rings end with the bucket of the present, newest. Retries are counted over one bucket more, so over 10 s at
-	// least, and first attempts over 10 s at most.
+	// first and retries are ring buffers whose current bucket is newest. Retries are summed over one extra bucket, so
+	// they cover at least 10 s and first attempts at most 10 s.
 	newest      int64
 	first       [buckets + 1]int64
 	retries     [buckets + 1]int64
-	nextRetryAt time.Duration // when the next retry that does not fit is to ask again
+	nextRetryAt time.Duration // the earliest time to assign to the next postponed retry
 }
 
-// NewBudget returns the faults of the configuration, if it has any.
+// NewBudget validates config and returns a Budget.
 func NewBudget(config BudgetConfig) (*Budget, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
@@ -71,8 +74,7 @@ func NewBudget(config BudgetConfig) (*Budget, error) {
 	return &Budget{config: config}, nil
 }
 
-// First tells of n first attempts that are being made. Attempts that are made again because the environment was away
-// are first attempts.
+// RecordFirstAttempts counts n first attempts. An attempt that is repeated after an outage counts as a first attempt.
 func (b *Budget) First(now time.Time, n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -82,9 +84,9 @@ func (b *Budget) First(now time.Time, n int) {
 	}
 }
 
-// Retry asks for one retry. When it is true the retry is counted, and has to be made now. When it is false nothing is
-// counted, and the retry is put off: ask again after wait, which is above 0 and at most 10 s. The waits of many are
-// spread at the pace at which the budget lets retries through.
+// AllowRetry reports whether a retry may run now, and counts it if so. Otherwise the caller postpones the retry, which
+// uses no attempt, and asks again after wait, which is positive and at most 10 s. Waits are staggered at the rate that
+// the budget allows, but postponed retries have no order.
 func (b *Budget) Retry(now time.Time) (ok bool, wait time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -92,7 +94,7 @@ func (b *Budget) Retry(now time.Time) (ok bool, wait time.Duration) {
 	var first, retries int64
 	for i := range int64(buckets + 1) {
 		retries += b.retries[i]
-		if i != (b.newest+1)%(buckets+1) { // the oldest
+		if i != (b.newest+1)%(buckets+1) { // skip the oldest bucket
 			first += b.first[i]
 		}
 	}
@@ -109,9 +111,9 @@ func (b *Budget) Retry(now time.Time) (ok bool, wait time.Duration) {
 	return false, at - t
 }
 
-// timeUntilRoom says after what time there is room for one more, if nothing happens in between.
+// timeUntilRoom returns how long after t another retry will be allowed, if no more attempts are counted.
 func (b *Budget) timeUntilRoom(t time.Duration, first, retries int64) time.Duration {
-	for k := int64(1); ; k++ { // ends with the last bucket, when no retry is counted
+	for k := int64(1); ; k++ { // ends at the latest when all buckets have expired
 		retries -= b.retries[(b.newest+k)%(buckets+1)]
 		if k < buckets+1 {
 			first -= b.first[(b.newest+k+1)%(buckets+1)]
@@ -122,14 +124,14 @@ func (b *Budget) timeUntilRoom(t time.Duration, first, retries int64) time.Durat
 	}
 }
 
-// allowed is how many retries there may be for so many first attempts.
+// allowed returns the number of retries allowed for a number of first attempts.
 func (b *Budget) allowed(first int64) int64 {
 	c := b.config.WithDefaults()
 	floor := min(int64(c.Floor), maxCount) * int64(window/time.Second)
 	return max(floor, int64(min(c.Share*float64(first), float64(maxCount*buckets))))
 }
 
-// advance empties the buckets that time has passed.
+// advance clears the buckets that have expired, and returns now as a monotonic time.
 func (b *Budget) advance(now time.Time) time.Duration {
 	t := b.clock.elapsed(now)
 	bucket := int64(t / bucketWidth)

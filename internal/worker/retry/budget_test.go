@@ -22,7 +22,7 @@ func newBudget(t *testing.T, config retry.BudgetConfig) *retry.Budget {
 	return budget
 }
 
-// countAllowed is how many retries in a row fit.
+// countAllowed asks for a number of retries and returns how many the budget allows.
 func countAllowed(budget *retry.Budget, now time.Time, asked int) int {
 	n := 0
 	for range asked {
@@ -41,13 +41,13 @@ func TestIdleBudgetAllowsFloor(t *testing.T) {
 	}
 	ok, wait := budget.Retry(start)
 	if ok || wait <= 0 || wait > 10*time.Second {
-		t.Errorf("the next: %v, %v", ok, wait)
+		t.Errorf("retry over budget: got %v, %v, want false and a wait of up to 10 s", ok, wait)
 	}
 	if got := countAllowed(&budget, start.Add(9999*time.Millisecond), 150); got != 0 {
-		t.Errorf("%d more before 10 s are over", got)
+		t.Errorf("got %d more retries within 10 s, want 0", got)
 	}
 	if got := countAllowed(&budget, start.Add(10*time.Second+250*time.Millisecond), 150); got != 100 {
-		t.Errorf("%d when they are over", got)
+		t.Errorf("got %d retries after 10 s, want 100", got)
 	}
 }
 
@@ -80,8 +80,7 @@ func TestBudgetIsAShareOfFirstAttempts(t *testing.T) {
 	}
 }
 
-// Whatever comes: when a retry fits, the 10 s that end with it have at most the share of their first attempts, or the
-// floor; and a wait that is kept, with nothing else going on, is long enough.
+// Under random load, the retries in any 10 s never exceed the share of first attempts or the floor.
 func TestBudgetHoldsOverEveryWindow(t *testing.T) {
 	t.Parallel()
 	type event struct {
@@ -91,7 +90,7 @@ func TestBudgetHoldsOverEveryWindow(t *testing.T) {
 	for seed := range uint64(8) {
 		random := rand.New(rand.NewPCG(seed, 2))
 		budget := newBudget(t, retry.BudgetConfig{})
-		var window []event // of the last 10 s, and what it has in all
+		var window []event // the last 10 s; first and retries are its totals
 		first, retries := 0, 0
 		now, postponed, allowed := start, 0, 0
 		for range 20_000 {
@@ -109,7 +108,7 @@ func TestBudgetHoldsOverEveryWindow(t *testing.T) {
 			if !ok {
 				postponed++
 				if wait <= 0 || wait > 10*time.Second {
-					t.Fatalf("seed %d: put off by %v", seed, wait)
+					t.Fatalf("seed %d: got a wait of %v, want up to 10 s", seed, wait)
 				}
 				continue
 			}
@@ -123,12 +122,12 @@ func TestBudgetHoldsOverEveryWindow(t *testing.T) {
 			}
 		}
 		if postponed == 0 || allowed < 1000 {
-			t.Errorf("seed %d: %d fit and %d did not: nothing is shown", seed, allowed, postponed)
+			t.Errorf("seed %d: %d retries allowed and %d postponed, too few to test the budget", seed, allowed, postponed)
 		}
 	}
 }
 
-// What many are told to wait is spread at the pace of the budget, not one moment for all.
+// Postponed retries get staggered waits, so that they do not all return at once.
 func TestBudgetSpreadsWaits(t *testing.T) {
 	t.Parallel()
 	var budget retry.Budget
@@ -137,15 +136,15 @@ func TestBudgetSpreadsWaits(t *testing.T) {
 	for i := range 500 {
 		ok, wait := budget.Retry(start)
 		if ok || wait <= 0 || wait > 10*time.Second {
-			t.Fatalf("%d: %v, %v", i, ok, wait)
+			t.Fatalf("retry %d: got %v, %v, want false and a wait of up to 10 s", i, ok, wait)
 		}
 		if wait < 10*time.Second && wait-last < 100*time.Millisecond {
-			t.Fatalf("%d: %v, and %v before: less than a tenth of a second", i, wait, last)
+			t.Fatalf("retry %d: got a wait of %v after %v, want them 100 ms apart", i, wait, last)
 		}
 		last = wait
 	}
 	if ok, _ := budget.Retry(start.Add(10*time.Second + 250*time.Millisecond)); !ok {
-		t.Error("those that wait keep out one that fits")
+		t.Error("postponed retries blocked a retry that was within the budget")
 	}
 }
 
@@ -158,15 +157,15 @@ func TestBudgetWaitIsLongEnough(t *testing.T) {
 		now := start.Add(9500 * time.Millisecond)
 		ok, wait := budget.Retry(now)
 		if ok {
-			t.Fatalf("used at %v: fits", used)
+			t.Fatalf("used at %v: a retry over budget was allowed", used)
 		}
 		if ok, _ := budget.Retry(now.Add(wait)); !ok || wait > 750*time.Millisecond {
-			t.Errorf("used at %v: after %v: %v", used, wait, ok)
+			t.Errorf("used at %v: after waiting %v got %v, want true within 750 ms", used, wait, ok)
 		}
 	}
 }
 
-// The wait takes into account that the first attempts grow old too.
+// First attempts leave the window too, which lowers the number of allowed retries.
 func TestBudgetWaitAccountsForExpiringAttempts(t *testing.T) {
 	t.Parallel()
 	var budget retry.Budget
@@ -176,7 +175,7 @@ func TestBudgetWaitAccountsForExpiringAttempts(t *testing.T) {
 	now := start.Add(9 * time.Second)
 	ok, wait := budget.Retry(now)
 	if again, _ := budget.Retry(now.Add(wait)); ok || !again || wait < 6*time.Second || wait > 6500*time.Millisecond {
-		t.Errorf("%v, and after %v %v: want 5 s + 10 s, when what was retried after 5 s is forgotten", ok, wait, again)
+		t.Errorf("got %v, and after %v got %v, want false, then true once the retries of second 5 expire", ok, wait, again)
 	}
 }
 
@@ -191,29 +190,29 @@ func TestBudgetSurvivesClockJumps(t *testing.T) {
 		}
 		back := start.Add(jump)
 		if got := countAllowed(&budget, back, 10); got != 0 {
-			t.Errorf("%s: %d more", name, got)
+			t.Errorf("%s: got %d more retries, want 0", name, got)
 		}
 		if got := countAllowed(&budget, back.Add(10*time.Second), 10); got != 0 {
-			t.Errorf("%s: %d more within 10 s of the jump", name, got)
+			t.Errorf("%s: got %d more retries within 10 s of the jump, want 0", name, got)
 		}
 		if got := countAllowed(&budget, back.Add(10*time.Second+250*time.Millisecond), 150); got != 100 {
-			t.Errorf("%s: %d after 10 s; the budget never fills again", name, got)
+			t.Errorf("%s: got %d retries after 10 s, want 100", name, got)
 		}
 	}
-	// Goroutines that come in another order than they read the clock do not make the time run faster.
+	// Timestamps that arrive out of order do not speed up the window.
 	var budget retry.Budget
 	countAllowed(&budget, start, 100)
 	for i := range 5000 {
 		at := start.Add(time.Duration(i) * time.Millisecond)
 		if ok, _ := budget.Retry(at); ok {
-			t.Fatalf("fits after %v", at.Sub(start))
+			t.Fatalf("a retry was allowed after only %v", at.Sub(start))
 		}
 		budget.First(at.Add(-500*time.Millisecond), 0)
 	}
 	var ahead retry.Budget
 	countAllowed(&ahead, start, 100)
 	if got := countAllowed(&ahead, start.Add(time.Duration(math.MaxInt64)), 150); got != 100 {
-		t.Errorf("%d after a jump of 292 years", got)
+		t.Errorf("got %d retries after a jump of 292 years, want 100", got)
 	}
 }
 
@@ -245,15 +244,15 @@ func TestBudgetSharedByWorkers(t *testing.T) {
 func TestBudgetConfig(t *testing.T) {
 	t.Parallel()
 	if got, want := (retry.BudgetConfig{}).WithDefaults(), (retry.BudgetConfig{Share: 0.2, Floor: 10}); got != want {
-		t.Errorf("%+v, want %+v", got, want)
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 	want := "BudgetConfig.Share: -1: must be a number above 0, or 0 for 0.2\nBudgetConfig.Floor: -3: must be at least 1, or 0 for 10"
 	if budget, err := retry.NewBudget(retry.BudgetConfig{Share: -1, Floor: -3}); budget != nil || err == nil || err.Error() != want {
-		t.Errorf("%v, %v", budget, err)
+		t.Errorf("got %v, %v, want errors for Share and Floor", budget, err)
 	}
 	for _, share := range []float64{math.NaN(), math.Inf(1)} {
 		if err := (retry.BudgetConfig{Share: share}).Validate(); err == nil || !strings.Contains(err.Error(), "BudgetConfig.Share") {
-			t.Errorf("%v: %v", share, err)
+			t.Errorf("Share %v: got %v, want an error for the field", share, err)
 		}
 	}
 }

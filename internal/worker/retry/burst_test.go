@@ -10,28 +10,28 @@ import (
 )
 
 const (
-	tick       = 10 * time.Millisecond // in which a worker of 100/s handles one message
-	normalRate = 300.0                 // arriving in a second
-	surgeRate  = 1500.0                // in each of the ten seconds from second 10 on
+	tick       = 10 * time.Millisecond // a worker handles one message per tick
+	normalRate = 300.0                 // arrivals per second
+	surgeRate  = 1500.0                // arrivals per second during the surge
 	surgeStart = 10 * time.Second
 	surgeEnd   = 20 * time.Second
 )
 
-// burstResult is what a queue showed: seconds are counted from 0, and the surge fills those from 10 to 19.
+// burstResult describes the queue during a simulated surge.
 type burstResult struct {
-	peak    int           // greatest depth at the end of a tick
-	longest time.Duration // of any message in the queue
-	empty   int           // the first second, from the end of the surge on, in which the queue was empty
-	// estimate is what Drain said at the end of the surge.
+	peak    int           // maximum depth at the end of a tick
+	longest time.Duration // maximum time that a message waited
+	empty   int           // the first second after the surge in which the queue was empty
+	// estimate is Drain's result at the end of the surge.
 	estimate retry.Estimate
 }
 
-// simulateBurst runs the workers until the queue is empty, for ten minutes at most. arrive says how many come in a tick, given
-// how many do on average.
+// simulateBurst runs workers until the queue is empty, for at most ten simulated minutes. arrive returns the number of
+// arrivals in a tick, given their mean.
 func simulateBurst(t *testing.T, workers int, arrive func(mean float64) int) burstResult {
 	t.Helper()
 	var b burstResult
-	var waiting []time.Duration // when each came
+	var waiting []time.Duration // arrival times
 	for at := time.Duration(0); at < 10*time.Minute; at += tick {
 		if at == surgeEnd {
 			b.estimate = retry.Drain(int64(len(waiting)), workers, 100, normalRate)
@@ -53,12 +53,11 @@ func simulateBurst(t *testing.T, workers int, arrive func(mean float64) int) bur
 			return b
 		}
 	}
-	t.Fatalf("%d workers: never empty", workers)
+	t.Fatalf("%d workers: the queue never emptied", workers)
 	return b
 }
 
-// Steady arrivals: the depth is exact, and so are the seconds. The estimate counts from the end of the surge, so that the
-// queue is empty at the end of the second before 20 + ETA.
+// With steady arrivals the results are exact. The estimate counts from the end of the surge, at second 20.
 func TestDrainPredictsSteadyBurst(t *testing.T) {
 	t.Parallel()
 	steady := func(mean float64) int { return int(math.Round(mean)) }
@@ -76,16 +75,18 @@ func TestDrainPredictsSteadyBurst(t *testing.T) {
 		}
 	}
 	if e := retry.Drain(11_000, 3, 100, normalRate); !e.Never || e.MissingWorkers != 1 {
-		t.Errorf("3 workers: %+v", e)
+		t.Errorf("3 workers: got %+v, want never with one worker missing", e)
 	}
 }
 
-// Random arrivals, independent of each other. The 15,000 of the surge have a standard deviation of 122 and the 3,000
-// before it are handled as they come, so depths are within six times that, 740, of the known ones, with 60 for what is
-// in the queue when the surge begins; waits within 740 divided by what the workers handle, rounded up. The end of
-// four workers has the deviation of what comes in 120 s, 219, divided by the 100/s by which the queue shrinks: 2.2 s, six
-// times is 13; eight workers have 139 and 500/s: 0.3 s, 2. Sixteen have a load of 15 in 16, and a queue longer than 200
-// has less than a millionth of probability; 200 take 1,600/s an eighth of a second to handle.
+// Arrivals are Poisson, and tolerances are six standard deviations (σ).
+//
+//   - Depth: the surge's 15,000 messages have σ = 122, which gives 740, plus 60 for messages queued before it.
+//   - Wait: 740 divided by the throughput, rounded up.
+//   - End: with 4 workers, 120 s of arrivals have σ = 219 and the queue shrinks by 100/s, which gives 13 s. With 8
+//     workers, 139 and 500/s give 2 s.
+//   - With 16 workers the load is 15/16. The depth exceeds 200, or 1/8 s of work, with a probability below one in a
+//     million.
 func TestDrainPredictsRandomBurst(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(8) {
@@ -113,7 +114,7 @@ func TestDrainPredictsRandomBurst(t *testing.T) {
 					seed, c.workers, got, c.peak, c.depth, c.longest, c.wait, c.empty, c.end)
 			}
 			if predicted := surgeEnd.Seconds() + got.estimate.ETA.Seconds(); outside(predicted, float64(got.empty)+1, float64(c.end)+1) {
-				t.Errorf("seed %d, %d workers: empty in second %d, promised for %.0f", seed, c.workers, got.empty, predicted)
+				t.Errorf("seed %d, %d workers: empty in second %d, predicted %.0f", seed, c.workers, got.empty, predicted)
 			}
 		}
 	}

@@ -13,9 +13,9 @@ const (
 	maxErrors = 200
 )
 
-// Chain returns the texts of err and of everything that it wraps, joined errors as well, outermost first: at most 20, each
-// of at most 1,000 bytes, valid UTF-8 without NUL, and none twice in a row. Of a longer chain it has the beginning and
-// the innermost. It is nil for nil.
+// Chain returns the texts of err and of all errors that it wraps or joins, outermost first, without consecutive
+// duplicates. It returns at most 20 texts: of a longer chain, the first 19 and the last. Each is valid UTF-8 without
+// NUL, and at most 1,000 bytes long. Nothing is redacted. Chain(nil) is nil.
 func Chain(err error) []string {
 	var texts []string
 	walk(err, func(err error, _ bool) {
@@ -31,13 +31,12 @@ func Chain(err error) []string {
 	return texts
 }
 
-// maxStoredBytes is what a text may be that stands for itself, in bytes.
 const maxStoredBytes = 10_000
 
-// Text makes a text what PostgreSQL stores: valid UTF-8 without NUL, of at most 10,000 bytes.
+// StorableText makes text safe to store in PostgreSQL: valid UTF-8 without NUL, and at most 10,000 bytes long.
 func Text(text string) string { return safetext.Truncate(text, maxStoredBytes) }
 
-// walk visits err and what it wraps, outermost first. last says that an error wraps nothing.
+// walk visits err and the errors that it wraps, outermost first. An innermost error is one that wraps nothing.
 func walk(err error, visit func(err error, innermost bool)) {
 	left := maxErrors
 	var step func(error)
@@ -55,8 +54,8 @@ func walk(err error, visit func(err error, innermost bool)) {
 	step(err)
 }
 
-// safeUnwrap, safeText and safeSQLState call methods that users wrote, of values that may be nil pointers. A failure is written
-// down also when it cannot describe itself.
+// safeUnwrap, safeText and safeSQLState call methods of user errors, which may be nil pointers. They recover from
+// panics, so that the failure can still be recorded.
 func safeUnwrap(err error) (wrapped []error) {
 	defer func() {
 		if recover() != nil {
@@ -81,6 +80,7 @@ func safeUnwrap(err error) (wrapped []error) {
 func safeText(err error) (text string) {
 	defer func() {
 		if recover() != nil {
+			// Fingerprint hashes this text, so it must not change.
 			text = fmt.Sprintf("(a %T that cannot say what it is)", err)
 		}
 	}()
@@ -93,7 +93,7 @@ func safeSQLState(err error) (state string) {
 			state = ""
 		}
 	}()
-	if e, ok := err.(interface{ SQLState() string }); ok { //nolint:errorlint // of this error, not of one that it wraps
+	if e, ok := err.(interface{ SQLState() string }); ok { //nolint:errorlint // walk visits the wrapped errors
 		return e.SQLState()
 	}
 	return ""

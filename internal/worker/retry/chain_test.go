@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
-// panickyError is an error whose methods cannot be called.
+// panickyError is an error whose methods panic on a nil pointer.
 type panickyError struct{ text string }
 
 func (b *panickyError) Error() string    { return b.text }
@@ -28,7 +28,7 @@ func (l cyclicError) Unwrap() error {
 	return fmt.Errorf("around: %w", l)
 }
 
-// sparseJoinError wraps nothing beside something.
+// sparseJoinError joins an error with nil errors.
 type sparseJoinError struct{}
 
 func (sparseJoinError) Error() string   { return "holes" }
@@ -54,16 +54,16 @@ func TestChain(t *testing.T) {
 		"two verbs":     {fmt.Errorf("%w: %w", io.EOF, cause), []string{"EOF: cause", "EOF", "cause"}},
 		"same text":     {fmt.Errorf("%w", fmt.Errorf("%w", cause)), []string{"cause"}},
 		"same again":    {errors.Join(errors.Join(cause, cause), cause), []string{"cause\ncause\ncause", "cause\ncause", "cause"}},
-		"holes":         {sparseJoinError{}, []string{"holes", "EOF"}},
+		"nil in a join": {sparseJoinError{}, []string{"holes", "EOF"}},
 		"wraps nothing": {leafError{}, []string{"nothing"}},
 		"empty":         {errors.New(""), []string{""}},
 		"nil pointer": {fmt.Errorf("%w", (*panickyError)(nil)),
-			[]string{"<nil>", "(a *retry_test.broken that cannot say what it is)"}},
+			[]string{"<nil>", "(a *retry_test.panickyError that cannot say what it is)"}},
 		"not UTF-8": {errors.New("a\xff\xfe\x00b"), []string{"a\ufffd\ufffdb"}},
 	} {
 		got := retry.Chain(c.err)
 		if !slices.Equal(got, c.want) {
-			t.Errorf("%s: %q, want %q", name, got, c.want)
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestChainIsBounded(t *testing.T) {
 	}
 	got := retry.Chain(long)
 	if len(got) != 20 || !strings.HasPrefix(got[0], "49: 48:") || !strings.HasPrefix(got[18], "31: ") || got[19] != "innermost" {
-		t.Errorf("%d texts: %q … %q", len(got), got[0], got[len(got)-1])
+		t.Errorf("got %d texts, %q … %q, want the 19 outermost and the innermost", len(got), got[0], got[len(got)-1])
 	}
 	rows := make([]error, 18)
 	for i := range rows {
@@ -84,7 +84,7 @@ func TestChainIsBounded(t *testing.T) {
 	}
 	got = retry.Chain(errors.Join(append(rows, errors.New("the 20th"), errors.New("row 17"))...))
 	if len(got) != 20 || got[18] != "row 17" || got[19] != "the 20th" {
-		t.Errorf("%d texts, which end with %q", len(got), got[len(got)-2:])
+		t.Errorf("got %d texts that end with %q, want 20 without a repeat", len(got), got[len(got)-2:])
 	}
 	wide := make([]error, 100_000)
 	for i := range wide {
@@ -103,19 +103,19 @@ func TestChainIsBounded(t *testing.T) {
 	} {
 		texts := retry.Chain(err)
 		if len(texts) == 0 || len(texts) > 20 {
-			t.Errorf("%s: %d texts", name, len(texts))
+			t.Errorf("%s: got %d texts, want 1 to 20", name, len(texts))
 		}
 		for i, text := range texts {
 			if len(text) > 1000 || !utf8.ValidString(text) || strings.ContainsRune(text, 0) || i > 0 && texts[i-1] == text {
-				t.Errorf("%s: text %d of %d bytes: %.60q", name, i, len(text), text)
+				t.Errorf("%s: text %d (%d bytes) is too long, invalid or repeated: %.60q", name, i, len(text), text)
 			}
 		}
 	}
 	if got := retry.Chain(errors.New(strings.Repeat("x", 1000)))[0]; got != strings.Repeat("x", 1000) {
-		t.Errorf("a text of the greatest length was cut: %d", len(got))
+		t.Errorf("a text of 1,000 bytes was truncated to %d", len(got))
 	}
 	if got := retry.Chain(errors.New(strings.Repeat("x", 1001)))[0]; got != strings.Repeat("x", 997)+"…" {
-		t.Errorf("a longer text: %d bytes, ends with %q", len(got), got[len(got)-4:])
+		t.Errorf("a text of 1,001 bytes: got %d bytes ending in %q, want 1,000 ending in an ellipsis", len(got), got[len(got)-4:])
 	}
 }
 
@@ -132,15 +132,15 @@ func FuzzChain(f *testing.F) {
 		}
 		texts := retry.Chain(err)
 		if len(texts) == 0 || len(texts) > 20 {
-			t.Fatalf("%d texts", len(texts))
+			t.Fatalf("got %d texts, want 1 to 20", len(texts))
 		}
 		for i, s := range texts {
 			if len(s) > 1000 || !utf8.ValidString(s) || strings.ContainsRune(s, 0) || i > 0 && texts[i-1] == s {
-				t.Fatalf("text %d: %q", i, s)
+				t.Fatalf("text %d is too long, invalid or repeated: %q", i, s)
 			}
 		}
 		if a, b := retry.Fingerprint("h", 0, err), retry.Fingerprint("h", 0, err); a != b || len(a) != 16 {
-			t.Fatalf("%q and %q", a, b)
+			t.Fatalf("got fingerprints %q and %q, want the same 16 digits", a, b)
 		}
 	})
 }

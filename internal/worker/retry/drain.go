@@ -6,20 +6,20 @@ import (
 	"time"
 )
 
-// Estimate says when a backlog will be gone, if all goes on as it does. It is a value.
+// Estimate predicts when a backlog will be cleared at the current rates.
 type Estimate struct {
-	// ETA is how long it takes. It is 0 when nothing waits, and when it is never.
+	// ETA is the time until the backlog is empty. It is 0 if there is no backlog, or if Never is set.
 	ETA time.Duration
-	// Never: as much comes as is handled, or more. Exactly as much is never too: the backlog stays what it is.
+	// Never means that messages arrive at least as fast as they are handled.
 	Never bool
-	// MissingWorkers is how many more workers there have to be at least so that the backlog shrinks. 0 when it does, and when no
-	// number would be enough because a worker handles nothing.
+	// MissingWorkers is the minimum number of extra workers that would make the backlog shrink. It is 0 if the backlog
+	// already shrinks, or if no number of workers would be enough.
 	MissingWorkers int
 }
 
-// Drain estimates backlog ÷ (workers · each − arrivals). each is how many messages one worker handles in a second, and
-// arrivals is how many come in a second, all workers together. A rate that is no number, or below 0, counts as 0.
-// Nothing that waits is gone at once, whatever comes.
+// Drain estimates the time to clear a backlog as backlog ÷ (workers × perWorker − arrivals). perWorker is one worker's
+// throughput and arrivals is the total arrival rate, both in messages per second. A negative or NaN rate counts as 0.
+// An empty backlog always yields the zero Estimate.
 func Drain(backlog int64, workers int, perWorker, arrivals float64) Estimate {
 	if backlog <= 0 {
 		return Estimate{}
@@ -32,7 +32,7 @@ func Drain(backlog int64, workers int, perWorker, arrivals float64) Estimate {
 		return Estimate{Never: true}
 	}
 	enough := math.Floor(arrivals/perWorker) + 1
-	switch { // the quotient is rounded, and so are the products
+	switch { // correct for floating-point rounding
 	case enough*perWorker <= arrivals:
 		enough++
 	case (enough-1)*perWorker > arrivals:
@@ -45,8 +45,7 @@ func Drain(backlog int64, workers int, perWorker, arrivals float64) Estimate {
 	return Estimate{Never: true, MissingWorkers: max(int(missing), 1)}
 }
 
-// String is the estimate as people read it: "180 s", "25 min", "30 h", "4 d", rounded up, or
-// "never, 2 workers short".
+// String formats the estimate, rounded up: "180 s", "25 min", "30 h", "4 d" or "never, 2 workers short".
 func (e Estimate) String() string {
 	switch {
 	case e.Never && e.MissingWorkers == 0:
@@ -73,7 +72,7 @@ func (e Estimate) String() string {
 
 func ceilDiv(d, unit time.Duration) int64 {
 	n := int64(d / unit)
-	if d%unit > time.Millisecond { // less comes from dividing
+	if d%unit > time.Millisecond { // a smaller remainder is a rounding error
 		n++
 	}
 	if n == 0 && d > 0 {

@@ -47,13 +47,13 @@ func TestDrain(t *testing.T) {
 	} {
 		got := retry.Drain(c.backlog, c.workers, c.each, c.arrivals)
 		if got != c.want || got.String() != c.wantText {
-			t.Errorf("%d behind, %d workers of %v/s, %v/s arriving: %+v %q, want %+v %q",
+			t.Errorf("%d behind, %d workers of %v/s, %v/s arriving: got %+v %q, want %+v %q",
 				c.backlog, c.workers, c.each, c.arrivals, got, got, c.want, c.wantText)
 		}
 	}
 }
 
-// So many more do, and one fewer does not, also for rates that no float has exactly.
+// Adding MissingWorkers is enough and one fewer is not, even for rates that floats cannot represent exactly.
 func TestDrainMissingWorkersIsMinimal(t *testing.T) {
 	t.Parallel()
 	for _, each := range []float64{0.1, 0.3, 1.0 / 3, 7, 99.9, 1e6} {
@@ -64,10 +64,10 @@ func TestDrainMissingWorkersIsMinimal(t *testing.T) {
 					continue
 				}
 				if retry.Drain(1000, workers+e.MissingWorkers, each, arrivals).Never {
-					t.Errorf("%d workers of %v for %v: %d more do not do", workers, each, arrivals, e.MissingWorkers)
+					t.Errorf("%d workers of %v for %v: %d more workers are not enough", workers, each, arrivals, e.MissingWorkers)
 				}
 				if !retry.Drain(1000, workers+e.MissingWorkers-1, each, arrivals).Never {
-					t.Errorf("%d workers of %v for %v: fewer than %d do", workers, each, arrivals, e.MissingWorkers)
+					t.Errorf("%d workers of %v for %v: fewer than %d more workers are enough", workers, each, arrivals, e.MissingWorkers)
 				}
 			}
 		}

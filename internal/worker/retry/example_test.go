@@ -11,17 +11,17 @@ import (
 
 func ExamplePolicy() {
 	policy := retry.Policy{}
-	half := func() float64 { return 0.5 } // rand.Float64 in a program
+	half := func() float64 { return 0.5 } // real callers pass nil or rand.Float64
 	for failed := 1; !policy.Spent(failed); failed++ {
-		fmt.Println(failed, "failed: again after", policy.Delay(failed, half))
+		fmt.Println(failed, "failed: retry after", policy.Delay(failed, half))
 	}
-	fmt.Println("at most", policy.MaxTotalDelay(), "together")
+	fmt.Println("at most", policy.MaxTotalDelay(), "in total")
 	// Output:
-	// 1 failed: again after 500ms
-	// 2 failed: again after 1s
-	// 3 failed: again after 2s
-	// 4 failed: again after 4s
-	// at most 15s together
+	// 1 failed: retry after 500ms
+	// 2 failed: retry after 1s
+	// 3 failed: retry after 2s
+	// 4 failed: retry after 4s
+	// at most 15s in total
 }
 
 func ExampleBudget() {
@@ -36,12 +36,12 @@ func ExampleBudget() {
 	for {
 		ok, wait := budget.Retry(now)
 		if !ok {
-			fmt.Println(retries, "retries for 60 first attempts, the next asks again after", wait)
+			fmt.Println(retries, "retries for 60 first attempts; the next is postponed by", wait)
 			return
 		}
 		retries++
 	}
-	// Output: 12 retries for 60 first attempts, the next asks again after 10s
+	// Output: 12 retries for 60 first attempts; the next is postponed by 10s
 }
 
 func ExampleDrain() {

@@ -14,15 +14,17 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// maxHashedBytes bounds how much of an error's text a fingerprint looks at, in bytes.
+// maxHashedBytes limits how much of an error's text goes into a fingerprint.
 const maxHashedBytes = 4096
 
-// Fingerprint groups failures of one cause: 16 hexadecimal digits made of the handler, the kind, the types of err and of
-// everything that it wraps, their SQLSTATEs (of what has a method SQLState() string), and the texts of the innermost
-// errors without what differs from message to message: quoted strings, UUIDs, numbers, hexadecimal digits and other words
-// with a digit in them. How often a type or a text occurs does not matter, nor how many such values follow each other.
+// Fingerprint returns 16 hexadecimal digits that group failures with the same cause. It hashes the handler, the kind,
+// the type names and SQLSTATEs in err's chain, and the texts of the innermost errors. The texts of wrapping errors are
+// ignored, and so are repeated types and texts.
 //
-// It is stored: a change of what goes into it splits the groups that there are.
+// Values that vary between messages are masked first: quoted strings, UUIDs, hexadecimal strings and words with a
+// digit.
+//
+// Fingerprints are stored, so any change to the computation splits existing dead-letter groups.
 func Fingerprint(handler string, kind eventstore.FailureKind, err error) string {
 	var types, states, texts []string
 	addUnique := func(list *[]string, s string) {
@@ -58,23 +60,23 @@ const (
 	separators = " ,.:;-+_/\t\n"
 )
 
-// mask puts one # for values that differ from message to message.
+// mask replaces each run of variable values in text with one #.
 func mask(text string) string {
 	out := make([]byte, 0, len(text))
-	last := -1 // where the last # is in out
+	last := -1 // index of the last # in out
 	putMask := func() {
 		if last >= 0 && strings.Trim(string(out[last+1:]), separators) == "" {
-			out = out[:last+1] // one for a list, a time, a number with its fraction
+			out = out[:last+1] // a list, time or decimal number becomes a single #
 			return
 		}
 		if n := len(out); n > 0 && (out[n-1] == '-' || out[n-1] == '+') && (n == 1 || strings.IndexByte(separators+"(=[<>", out[n-2]) >= 0) {
-			out = out[:n-1] // a sign
+			out = out[:n-1] // drop the sign
 		}
 		last = len(out)
 		out = append(out, maskChar)
 	}
 	prev := ' '                      // the rune before text
-	var unclosed [utf8.RuneSelf]bool // quotes that end nowhere: they are not looked for again
+	var unclosed [utf8.RuneSelf]bool // quote characters that have no closing match, to avoid searching again
 	for len(text) > 0 {
 		r, size := utf8.DecodeRuneInString(text)
 		switch {
@@ -103,7 +105,7 @@ func mask(text string) string {
 
 func isWordRune(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
 
-// wordLen is the length of the UUID or the word that text begins with.
+// wordLen returns the length of the UUID or word at the start of text.
 func wordLen(text string) int {
 	if isUUID(text) {
 		return 36
@@ -114,8 +116,8 @@ func wordLen(text string) int {
 	return len(text)
 }
 
-// isVariable: a word with a digit is a number, a duration, an identifier. Eight or more letters that are all hexadecimal
-// digits are no word of any text.
+// isVariable reports whether word looks like a value. A word with a digit is a number, duration or identifier. So is a
+// run of eight or more hexadecimal letters.
 func isVariable(word string) bool {
 	if strings.ContainsFunc(word, unicode.IsDigit) || isUUID(word) {
 		return true
@@ -141,8 +143,8 @@ func isUUID(text string) bool {
 	return len(text) == 36 || !isWordRune(after)
 }
 
-// quotedLen is the length of the quoted string that text begins with, 0 when it ends nowhere. A double quote that ends
-// nowhere was cut off: it goes to the end. A single one at the end of a word is an apostrophe.
+// quotedLen returns the length of the quoted string at the start of text, or 0 if it is not closed. An unclosed double
+// quote is taken to be truncated, and extends to the end. A single quote before a letter or digit is an apostrophe.
 func quotedLen(text string, quote byte) int {
 	for i := 1; i < len(text); i++ {
 		switch {

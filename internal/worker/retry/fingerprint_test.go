@@ -44,11 +44,11 @@ func TestFingerprintIgnoresVariableValues(t *testing.T) {
 	} {
 		for _, text := range same[1:] {
 			if fingerprintOf(errors.New(same[0])) != fingerprintOf(errors.New(text)) {
-				t.Errorf("%.60q and %.60q differ", same[0], text)
+				t.Errorf("%.60q and %.60q have different fingerprints", same[0], text)
 			}
 		}
 	}
-	// What wraps the cause may name the message too.
+	// The text of a wrapping error is ignored.
 	for i := range 100 {
 		err := fmt.Errorf("event %d of stream account-%x: %w", i, i*7919, &pgError{"23505", fmt.Sprintf("duplicate key (id)=(%d)", i)})
 		if got, want := fingerprintOf(err), fingerprintOf(fmt.Errorf("event: %w", &pgError{"23505", "duplicate key (id)=(0)"})); got != want {
@@ -57,16 +57,16 @@ func TestFingerprintIgnoresVariableValues(t *testing.T) {
 	}
 	one := errors.Join(valueError{"row 1"}, valueError{"row 2"})
 	if fingerprintOf(one) != fingerprintOf(errors.Join(valueError{"row 3"}, valueError{"row 4"}, valueError{"row 5"})) {
-		t.Error("it matters how many rows have the same fault")
+		t.Error("the fingerprint depends on the number of joined errors with the same cause")
 	}
 }
 
-func TestFingerprintTellsCausesApart(t *testing.T) {
+func TestFingerprintDistinguishesCauses(t *testing.T) {
 	t.Parallel()
 	seen := map[string]string{}
 	add := func(name, fingerprint string) {
 		if len(fingerprint) != 16 || strings.Trim(fingerprint, "0123456789abcdef") != "" {
-			t.Errorf("%s: %q", name, fingerprint)
+			t.Errorf("%s: got %q, want 16 hexadecimal digits", name, fingerprint)
 		}
 		if other, ok := seen[fingerprint]; ok {
 			t.Errorf("%s and %s share %s", name, other, fingerprint)
@@ -78,7 +78,7 @@ func TestFingerprintTellsCausesApart(t *testing.T) {
 	add("text", fingerprintOf(closed))
 	add("handler", retry.Fingerprint("balance", eventstore.Transient, closed))
 	add("kind", retry.Fingerprint("balances", eventstore.Permanent, closed))
-	add("handler and kind are apart", retry.Fingerprint("balancestransient", 99, closed))
+	add("handler and kind are not concatenated", retry.Fingerprint("balancestransient", 99, closed))
 	for _, text := range []string{
 		"", "account 1 is open", "account is closed", "account 1 is 2 closed", "account can't be closed", "account don't be closed",
 		"the users' account", "the clients' account", "facade", "accede", "a - b", "a b",
@@ -102,11 +102,11 @@ func TestFingerprintTellsCausesApart(t *testing.T) {
 	add("loop", fingerprintOf(cyclicError{}))
 }
 
-// The fingerprint is stored: this one must stay.
+// Fingerprints are stored, so this value must never change.
 func TestFingerprintStaysTheSame(t *testing.T) {
 	t.Parallel()
 	err := fmt.Errorf("event 7: %w", &pgError{"23505", `duplicate key value violates unique constraint "accounts_pkey"`})
 	if got := retry.Fingerprint("balances", eventstore.Permanent, err); got != "ef0f0bdb6b209485" {
-		t.Errorf("%s", got)
+		t.Errorf("got %s, want ef0f0bdb6b209485", got)
 	}
 }

@@ -18,12 +18,12 @@ import (
 const (
 	seeds    = 20
 	messages = 1000
-	// arrivalGap lets a retry come for every second message and the budget's floor still be twice what is needed, so what is
-	// measured are the pauses.
+	// At this interval between messages, retries need only half of the budget's floor. The tests therefore measure the
+	// policy's delays alone.
 	arrivalGap = 100 * time.Millisecond
 )
 
-// simulate is one run of 1,000 messages, each a sequence of its own.
+// simulate runs 1,000 messages, each with its own key. change, if set, adjusts the worker first.
 func simulate(t *testing.T, seed uint64, change func(*worker)) *worker {
 	t.Helper()
 	w := newWorker(seed)
@@ -37,11 +37,11 @@ func simulate(t *testing.T, seed uint64, change func(*worker)) *worker {
 	return w
 }
 
-// checkStatistics holds runs against the known answers; the tolerances are those of twenty. A run alone has 1.50 ± 0.024 attempts a message (one standard
-// deviation; the share of poison is exact), so one in twenty fair runs is off by more than 0.05; twenty together are off
-// by 0.0054, and 0.05 is nine deviations. The shares of twenty runs, in deviations: 68.6 ± 2 is 6, 20.6 ± 1.7 is 6,
-// 6.2 ± 1.1 is 6, 1.85 ± 0.6 is 6, 0.56 ± 0.35 is 6, 2.24 ± 0.25 is 7. The 99th percentile is near 4.4 s ± 0.15 s. Each run
-// alone is held against six deviations of its own size by [retrytest.Tally.Check].
+// checkStatistics compares simulated runs with the expected statistics. [retrytest.Tally.Check] checks each run, and
+// the tolerances here apply to the total of twenty runs.
+//
+// One run has 1.50 attempts per message with a standard deviation (σ) of 0.024. Twenty runs have σ = 0.0054, so 0.05 is
+// 9σ. The tolerances of the shares are 6σ, and 7σ for parked messages. The 99th percentile is about 4.4 s ± 0.15 s.
 func checkStatistics(t *testing.T, runs uint64, classified bool, change func(*worker)) error {
 	t.Helper()
 	var all retrytest.Tally
@@ -53,16 +53,16 @@ func checkStatistics(t *testing.T, runs uint64, classified bool, change func(*wo
 			addf("seed %d: %w", seed, err)
 		}
 		if n := w.tally.Messages(); n != messages {
-			addf("seed %d: %d messages ended", seed, n)
+			addf("seed %d: only %d messages finished", seed, n)
 		}
 		if w.postponed > 0 {
-			addf("seed %d: the budget put %d off", seed, w.postponed)
+			addf("seed %d: the budget postponed %d retries", seed, w.postponed)
 		}
 		if p50, longest := w.tally.Delay(0.5), w.tally.Longest(); p50 != 0 || longest > 15*time.Second {
 			addf("seed %d: p50 %v, longest %v", seed, p50, longest)
 		}
 		addToTally(&all, w, int(seed)*messages)
-		for m := range messages { // the same, message by message
+		for m := range messages { // each message must match its predicted outcome
 			attempts, delivered := retrytest.Outcome(seed, m, 5, classified)
 			got := w.keys[m]
 			if got.attempts[m] != attempts || got.parked == delivered {
@@ -96,7 +96,7 @@ func checkStatistics(t *testing.T, runs uint64, classified bool, change func(*wo
 	return errors.Join(errs...)
 }
 
-// addToTally counts the messages of a run, with numbers of their own.
+// addToTally adds the results of a run to all. offset keeps the message IDs of different runs apart.
 func addToTally(all *retrytest.Tally, w *worker, offset int) {
 	for _, kq := range w.keys {
 		last := w.lastAttempt(kq)
@@ -109,7 +109,7 @@ func addToTally(all *retrytest.Tally, w *worker, offset int) {
 	}
 }
 
-// lastAttempt is the last attempt at the only message of a sequence.
+// lastAttempt returns the last attempt at the only message of a key.
 func (w *worker) lastAttempt(kq *keyQueue) attempt {
 	if w.lastAttempts == nil {
 		w.lastAttempts = map[int]attempt{}
@@ -137,7 +137,7 @@ func TestRetryStatisticsWithPermanentErrors(t *testing.T) {
 	}
 }
 
-// Each wrong component is found by the same checks, in fewer runs too.
+// The statistical checks detect each deliberate defect, even with fewer runs.
 func TestRetryStatisticsDetectDefects(t *testing.T) {
 	t.Parallel()
 	runs := uint64(testscale.N(seeds))
@@ -153,14 +153,14 @@ func TestRetryStatisticsDetectDefects(t *testing.T) {
 		}},
 		{"no pause", "p99 of the extra delay: ", false, func(w *worker) { w.random = func(message, int) float64 { return 0 } }},
 		{"no growth", "p99 of the extra delay: ", false, func(w *worker) { w.policy.Cap = time.Second }},
-		{"no limit to speak of", "attempts per message", false, func(w *worker) { w.policy.Attempts = 50 }},
-		{"one attempt more", "another number of attempts than 5", false, func(w *worker) { w.policy.Attempts = 6 }},
+		{"far too many attempts", "attempts per message", false, func(w *worker) { w.policy.Attempts = 50 }},
+		{"one attempt more", "a number of attempts other than 5", false, func(w *worker) { w.policy.Attempts = 6 }},
 		{"one attempt less", "succeed at attempt 5: 0.0000", false, func(w *worker) { w.policy.Attempts = 4 }},
 		{"nothing is permanent", "parked at the first attempt: 0.0000", true, nil},
-		{"too small a budget", "the budget put", false, func(w *worker) {
+		{"too small a budget", "the budget postponed", false, func(w *worker) {
 			w.budget, _ = retry.NewBudget(retry.BudgetConfig{Floor: 3})
 		}},
-		{"waits in place", "p50 ", false, func(w *worker) { w.blocking = true }},
+		{"blocks during delays", "p50 ", false, func(w *worker) { w.blocking = true }},
 	} {
 		if err := checkStatistics(t, runs, c.classified, c.change); err == nil || !strings.Contains(err.Error(), c.wantText) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.wantText)
@@ -168,8 +168,8 @@ func TestRetryStatisticsDetectDefects(t *testing.T) {
 	}
 }
 
-// What was only unlucky goes through after a redrive, which is a round of five attempts more: 0.24 % of those in a
-// round are unlucky again. Of about 48 in twenty runs, 3 rounds leave one behind once in a million fair sets of runs.
+// A redrive grants five more attempts, which all fail for 0.24 % of flaky messages. About 48 are parked in twenty runs,
+// so three redrives leave one behind with a probability of one in a million.
 func TestRedriveDeliversFlakyMessages(t *testing.T) {
 	t.Parallel()
 	flaky := 0
@@ -191,12 +191,12 @@ func TestRedriveDeliversFlakyMessages(t *testing.T) {
 			t.Errorf("seed %d: %d parked after the redrives, of which 20 are poison", seed, len(w.parked))
 		}
 	}
-	if flaky < 10 { // of 48 ± 7
-		t.Errorf("%d were only unlucky: nothing is shown", flaky)
+	if flaky < 10 { // expected: 48 ± 7
+		t.Errorf("only %d flaky messages were parked, too few to test redrives", flaky)
 	}
 }
 
-// checkKeysIndependent says whether each key's attempts are at the very times that they are at when there is no other key.
+// checkKeysIndependent verifies that each key's attempts happen at the same times with and without the other keys.
 func checkKeysIndependent(t *testing.T, seed uint64, change func(*worker)) error {
 	t.Helper()
 	const keys = 100
@@ -235,11 +235,11 @@ func TestRetryDelayDoesNotBlockOtherKeys(t *testing.T) {
 		}
 	}
 	if err := checkKeysIndependent(t, 1, func(w *worker) { w.blocking = true }); err == nil {
-		t.Error("a worker that waits in place is not found out")
+		t.Error("the check missed a worker that blocks during delays")
 	}
 }
 
-// One receive every 30 s for the four days that a broker keeps a message, against the limit.
+// Without an attempt limit, a poison message is redelivered every 30 s for a broker's four days of retention.
 func TestPoisonCostsFiveAttempts(t *testing.T) {
 	t.Parallel()
 	const retention = 4 * 24 * time.Hour
@@ -253,23 +253,23 @@ func TestPoisonCostsFiveAttempts(t *testing.T) {
 		}
 		return len(w.log)
 	}
-	visible := func(w *worker) { // what is not acknowledged is seen again after 30 s, without end
+	visible := func(w *worker) { // models a visibility timeout of 30 s
 		w.policy = retry.Policy{Attempts: math.MaxInt, Base: 30*time.Second + 1, Cap: 30*time.Second + 1}
 		w.random = func(message, int) float64 { return 1 }
 	}
 	if got := receives(visible); got != 11_520 {
-		t.Errorf("without a limit: %d receives", got)
+		t.Errorf("without a limit: got %d attempts, want 11,520", got)
 	}
 	if got := receives(func(*worker) {}); got != 5 {
-		t.Errorf("with the limit: %d", got)
+		t.Errorf("with the limit: got %d attempts, want 5", got)
 	}
 	if got := receives(func(w *worker) { w.classify = retrytest.Classify }); got != 1 {
-		t.Errorf("classified: %d", got)
+		t.Errorf("classified as permanent: got %d attempts, want 1", got)
 	}
 }
 
-// 1,000 messages in five seconds ask for some 500 retries, and a fifth of 1,000 are allowed in 10 s. What is put off
-// comes later; it is not given up earlier, and no first attempt waits for it.
+// 1,000 messages in five seconds need about 500 retries, but the budget allows only 200 in 10 s. Postponed retries use
+// no attempt, and do not delay first attempts.
 func TestPostponedRetryUsesNoAttempt(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(5) {
@@ -279,7 +279,7 @@ func TestPostponedRetryUsesNoAttempt(t *testing.T) {
 			t.Fatal(err)
 		}
 		if w.postponed == 0 {
-			t.Errorf("seed %d: nothing was put off", seed)
+			t.Errorf("seed %d: no retry was postponed", seed)
 		}
 		for m := range messages {
 			attempts, delivered := retrytest.Outcome(seed, m, 5, false)
@@ -306,12 +306,12 @@ func TestPostponedRetryUsesNoAttempt(t *testing.T) {
 				t.Fatalf("seed %d: %d retries for %d first attempts in 10 s", seed, retries, first)
 			}
 		}
-		t.Logf("seed %d: %d times put off, longest extra delay %v", seed, w.postponed, w.tally.Longest())
+		t.Logf("seed %d: %d retries postponed, longest extra delay %v", seed, w.postponed, w.tally.Longest())
 	}
 }
 
-// What all need is away for half an hour. Nobody loses an attempt, one at a time finds out, and all goes on within a
-// pause, 5 s, of its return.
+// A shared dependency is down for half an hour. No message loses an attempt, one message at a time probes the
+// dependency, and work resumes within 5 s of its recovery.
 func TestOutageUsesNoAttempt(t *testing.T) {
 	t.Parallel()
 	errOutage := errors.New("away")
@@ -344,13 +344,13 @@ func TestOutageUsesNoAttempt(t *testing.T) {
 				t.Fatalf("seed %d, message %d: %+v; want %d, delivered %v", seed, m, kq, attempts, delivered)
 			}
 		}
-		// 29.5 minutes of pauses of 3.75 s, and the seven shorter ones at the beginning: 478, with a standard deviation of 4.2.
+		// 29.5 minutes of delays that average 3.75 s, plus seven shorter ones at the start, give 478 probes ± 4.2.
 		if probes < 448 || probes > 508 {
-			t.Errorf("seed %d: %d attempts while all was away", seed, probes)
+			t.Errorf("seed %d: got %d probes during the outage, want 448 to 508", seed, probes)
 		}
 		first := slices.IndexFunc(w.log, func(a attempt) bool { return !a.at.Before(outageEnd) })
 		if late := w.log[first].at.Sub(outageEnd); late > 5*time.Second || w.longestOutageDelay > 5*time.Second {
-			t.Errorf("seed %d: goes on %v after the return, longest pause %v", seed, late, w.longestOutageDelay)
+			t.Errorf("seed %d: resumed %v after the outage with a longest delay of %v, want at most 5 s", seed, late, w.longestOutageDelay)
 		}
 	}
 }

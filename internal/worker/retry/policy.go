@@ -15,18 +15,17 @@ const (
 	defaultCap      = 60 * time.Second
 )
 
-// Policy says how often a message is tried, and how long the pauses are. The zero value works. It is a value: use it
-// from many goroutines.
+// Policy sets how often a message is attempted and the delays between attempts. The zero value is valid.
 type Policy struct {
-	// Attempts is how often one message is tried before it is parked, the first time included. Default 5.
+	// Attempts is the number of attempts, including the first, before a message is parked. Default 5.
 	Attempts int
-	// Base is the upper bound of the first pause; each pause has twice the bound of the one before. Default 1 s.
+	// Base is the upper bound of the first delay. The bound doubles after each attempt. Default 1 s.
 	Base time.Duration
-	// Cap is the upper bound of every pause. Default 60 s.
+	// Cap is the upper bound of every delay. Default 60 s.
 	Cap time.Duration
 }
 
-// WithDefaults puts the defaults where nothing is set.
+// WithDefaults returns p with defaults in its unset fields.
 func (p Policy) WithDefaults() Policy {
 	p.Attempts = cmp.Or(p.Attempts, defaultAttempts)
 	p.Base = cmp.Or(p.Base, defaultBase)
@@ -34,8 +33,7 @@ func (p Policy) WithDefaults() Policy {
 	return p
 }
 
-// Validate joins all faults. The other methods of a policy that is refused return pauses that are never negative, and
-// promise nothing else.
+// Validate returns all errors in p, joined. An invalid policy guarantees only that its delays are not negative.
 func (p Policy) Validate() error {
 	var errs []error
 	addf := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -54,25 +52,25 @@ func (p Policy) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Spent says whether a message that has failed so often is to be parked.
+// Exhausted reports whether a message with this many failed attempts must be parked.
 func (p Policy) Spent(failed int) bool { return failed >= p.WithDefaults().Attempts }
 
-// Delay is the pause after the given number of failed attempts: uniform in [0, min(Cap, Base·2^(failed-1))), so that
-// what failed together does not come back together. 0 for no failed attempt. random returns numbers in [0, 1), e.g.
-// [math/rand/v2.Float64], which nil stands for.
+// Delay returns the delay after the given number of failed attempts, or 0 if none failed. It is uniform in [0, min(Cap,
+// Base·2^(failed-1))), so that messages that failed together are not retried together. random returns numbers in [0,
+// 1); nil means [math/rand/v2.Float64].
 func (p Policy) Delay(failed int, random func() float64) time.Duration {
 	return jitter(p.WithDefaults().maxDelay(failed), random)
 }
 
-// MaxTotalDelay is the sum of the greatest pauses between the first attempt and the last: 15 s by default. A sum that is no
-// [time.Duration] is the greatest one.
+// MaxTotalDelay returns the upper bound of the sum of a message's delays: 15 s by default. It saturates instead of
+// overflowing. A [Budget] can postpone retries beyond it.
 func (p Policy) MaxTotalDelay() time.Duration {
 	p = p.WithDefaults()
 	var sum time.Duration
 	for failed := 1; failed < p.Attempts; failed++ {
 		bound := p.maxDelay(failed)
 		pauses := time.Duration(1)
-		if bound == p.Cap || bound <= 0 { // so are all that follow
+		if bound == p.Cap || bound <= 0 { // all later bounds are the same
 			pauses = time.Duration(p.Attempts - failed)
 		}
 		if bound > 0 && pauses > (math.MaxInt64-sum)/bound {
@@ -86,7 +84,7 @@ func (p Policy) MaxTotalDelay() time.Duration {
 	return sum
 }
 
-// maxDelay is the upper bound of the pause. p has its defaults.
+// maxDelay returns the upper bound of one delay. p must have its defaults set.
 func (p Policy) maxDelay(failed int) time.Duration {
 	if failed < 1 || p.Base <= 0 || p.Cap <= 0 {
 		return 0
@@ -101,7 +99,7 @@ func (p Policy) maxDelay(failed int) time.Duration {
 	return bound
 }
 
-// jitter is a random pause in [0, bound).
+// jitter returns a random delay in [0, bound).
 func jitter(bound time.Duration, random func() float64) time.Duration {
 	if bound <= 0 {
 		return 0
@@ -110,10 +108,10 @@ func jitter(bound time.Duration, random func() float64) time.Duration {
 		random = rand.Float64
 	}
 	r := random()
-	if !(r > 0) { // also what is no number
+	if !(r > 0) { // also true for NaN
 		return 0
 	}
-	if r >= 1 { // such a product may be no duration
+	if r >= 1 { // the product could overflow
 		return bound - 1
 	}
 	return time.Duration(r * float64(bound))

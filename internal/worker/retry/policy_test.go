@@ -45,7 +45,7 @@ func TestPolicyMaxTotalDelay(t *testing.T) {
 	}
 }
 
-// The bounds are met by the ends of what random may return; for any count, and for what it may not return.
+// Delay stays within its bounds for any attempt count and any random value, even an invalid one.
 func TestPolicyDelayBounds(t *testing.T) {
 	t.Parallel()
 	constant := func(r float64) func() float64 { return func() float64 { return r } }
@@ -58,27 +58,27 @@ func TestPolicyDelayBounds(t *testing.T) {
 		most := max(bound-1, 0)
 		for r, want := range map[float64]time.Duration{0: 0, 0.5: bound / 2, almost: most, 1: most, 7: most, math.Inf(1): most, -1: 0, math.NaN(): 0} {
 			if got := (retry.Policy{}).Delay(failed, constant(r)); got != want {
-				t.Errorf("after %d with %v: %v, want %v", failed, r, got, want)
+				t.Errorf("after %d failures with random value %v: got %v, want %v", failed, r, got, want)
 			}
 		}
 	}
 	huge := retry.Policy{Base: 1, Cap: math.MaxInt64}
 	for failed := range 200 {
 		if got := huge.Delay(failed, constant(almost)); got < 0 || failed > 0 && failed < 63 && got >= 1<<(failed-1) {
-			t.Errorf("after %d: %v", failed, got)
+			t.Errorf("after %d failures: delay %v is out of bounds", failed, got)
 		}
 		if got := huge.Delay(failed, constant(almost)); failed > 63 && got < math.MaxInt64-2000 {
-			t.Errorf("after %d: %v, far from the greatest", failed, got)
+			t.Errorf("after %d failures: got %v, want nearly the maximum duration", failed, got)
 		}
 	}
 	for _, wrong := range []retry.Policy{{Base: -1}, {Cap: -1}, {Base: math.MinInt64, Cap: math.MinInt64}} {
 		if got := wrong.Delay(1<<30, nil); got != 0 {
-			t.Errorf("%+v: %v", wrong, got)
+			t.Errorf("%+v: got delay %v, want 0", wrong, got)
 		}
 	}
 }
 
-// Full jitter: a sixteenth of 16,000 pauses in each sixteenth of the bound, give or take six standard deviations (31).
+// Each sixteenth of the range gets 1,000 of 16,000 delays, within six standard deviations of 31.
 func TestPolicyDelayIsUniform(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(4) {
@@ -91,13 +91,13 @@ func TestPolicyDelayIsUniform(t *testing.T) {
 			}
 			for i, n := range parts {
 				if n < 1000-190 || n > 1000+190 {
-					t.Errorf("seed %d, after %d: part %d has %d of 16,000", seed, failed, i, n)
+					t.Errorf("seed %d, after %d failures: bucket %d has %d delays, want about 1,000", seed, failed, i, n)
 				}
 			}
 		}
 	}
 	if a, b := (retry.Policy{}).Delay(4, nil), (retry.Policy{}).Delay(4, nil); a == b {
-		t.Errorf("without a source twice %v", a)
+		t.Errorf("the default random source gave the delay %v twice", a)
 	}
 }
 
@@ -105,11 +105,11 @@ func TestPolicyExhausted(t *testing.T) {
 	t.Parallel()
 	for failed, want := range map[int]bool{0: false, 4: false, 5: true, 6: true} {
 		if got := (retry.Policy{}).Spent(failed); got != want {
-			t.Errorf("%d: %v", failed, got)
+			t.Errorf("Exhausted(%d) = %v", failed, got)
 		}
 	}
 	if !(retry.Policy{Attempts: 1}).Spent(1) {
-		t.Error("a single attempt is not the last")
+		t.Error("a policy of one attempt is not exhausted after one failure")
 	}
 }
 
@@ -133,7 +133,7 @@ func TestPolicyValidate(t *testing.T) {
 		{retry.Policy{Cap: time.Millisecond}, []string{"Policy.Cap: 1ms is below Policy.Base, 1s: set Cap to at least Base, or Base to at most Cap"}},
 	} {
 		if err := c.policy.Validate(); err == nil || err.Error() != strings.Join(c.want, "\n") {
-			t.Errorf("%+v: %v", c.policy, err)
+			t.Errorf("%+v: unexpected result %v", c.policy, err)
 		}
 	}
 }

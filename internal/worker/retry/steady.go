@@ -2,11 +2,11 @@ package retry
 
 import "time"
 
-// maxReorder is what goroutines may differ that read the clock one after the other, and call in another order. A clock that
-// is further back has been set.
+// maxReorder is how far apart timestamps can be when goroutines deliver them out of order. A larger step back means
+// that the clock was reset.
 const maxReorder = time.Second
 
-// monotonicClock turns what a clock says into a time that never goes back. The zero value is ready.
+// monotonicClock converts timestamps into an elapsed time that never decreases. The zero value is ready to use.
 type monotonicClock struct {
 	origin  time.Time
 	last    time.Duration
@@ -14,7 +14,7 @@ type monotonicClock struct {
 	started bool
 }
 
-// elapsed is the time since the first call. A clock that was set back goes on from where it had been.
+// elapsed returns the time since its first call. If the clock is set back, it continues from the last value.
 func (s *monotonicClock) elapsed(now time.Time) time.Duration {
 	if !s.started {
 		s.started, s.origin = true, now

@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry/retrytest"
 )
 
-// worker is a consumer with a stepped clock that treats failures as consumers do. Handling takes no time, so whatever a
-// message waits is a decision of the components.
+// worker simulates a consumer's failure handling on a fake clock. Handling takes no time, so every delay comes from the
+// policy, the budget or an outage.
 type worker struct {
 	policy   retry.Policy
 	budget   *retry.Budget
@@ -21,7 +21,7 @@ type worker struct {
 	classify eventstore.Classifier
 	handle   func(m message, attempt int, now time.Time) error
 	random   func(m message, failed int) float64
-	blocking bool // wrong on purpose: waits in place
+	blocking bool // a deliberate defect: the whole worker sleeps during a retry delay
 
 	now   time.Time
 	ready taskHeap
@@ -32,7 +32,7 @@ type worker struct {
 	log                []attempt
 	postponed          int
 	parked             []*keyQueue
-	longestOutageDelay time.Duration // the longest pause during an outage
+	longestOutageDelay time.Duration
 	lastAttempts       map[int]attempt
 }
 
@@ -41,7 +41,7 @@ type message struct {
 	arrives time.Time
 }
 
-// attempt is a line of the log: what reached the handler.
+// attempt records one call of the handler.
 type attempt struct {
 	message message
 	number  int
@@ -49,11 +49,11 @@ type attempt struct {
 	first   bool
 }
 
-// keyQueue has its messages in order. Only its head is tried; failed belongs to the head.
+// keyQueue holds the messages of one key in order. Only the first is attempted, and failed counts its failures.
 type keyQueue struct {
 	queue    []message
 	failed   int
-	attempts map[int]int // of each message, over redrives too
+	attempts map[int]int // by message ID, including redrives
 	parked   bool
 }
 
@@ -98,7 +98,7 @@ func (w *worker) arrive(messages ...message) {
 	}
 }
 
-// run goes on until nothing is left to do before the end, and for at most a million steps.
+// run processes the tasks that are due before end, for at most a million steps.
 func (w *worker) run(end time.Time) error {
 	for range 1_000_000 {
 		if len(w.ready) == 0 || !w.ready[0].due.Before(end) {
@@ -122,10 +122,10 @@ func (w *worker) run(end time.Time) error {
 			w.schedule(w.now, kq, nil)
 		}
 	}
-	return errors.New("a million steps and no end")
+	return errors.New("the simulation did not finish in a million steps")
 }
 
-// try makes the next attempt at the head of a sequence, or puts it off.
+// try attempts the first message of a key, unless the budget postpones it.
 func (w *worker) try(kq *keyQueue) {
 	m := kq.queue[0]
 	if kq.failed == 0 {
@@ -173,7 +173,7 @@ func (w *worker) try(kq *keyQueue) {
 	w.schedule(w.now.Add(pause), kq, nil)
 }
 
-// redrive gives what is parked a round of attempts more, and counts in a new tally, as if all had just arrived.
+// redrive gives parked messages a new round of attempts and starts a new tally, as if they had just arrived.
 func (w *worker) redrive() {
 	parked := w.parked
 	w.parked, w.tally = nil, new(retrytest.Tally)
@@ -186,7 +186,7 @@ func (w *worker) redrive() {
 	}
 }
 
-// makeMessages is n messages over the keys, one after the other with the gap between them.
+// makeMessages returns n messages that arrive gap apart, assigned to keys in rotation.
 func makeMessages(n, keys int, gap time.Duration) []message {
 	messages := make([]message, n)
 	for i := range messages {
@@ -195,7 +195,7 @@ func makeMessages(n, keys int, gap time.Duration) []message {
 	return messages
 }
 
-// checkOrder says whether every key's messages reached the handler in order, none before its predecessor was done.
+// checkOrder verifies that the messages of each key reached the handler in order.
 func checkOrder(log []attempt) error {
 	last := map[int]int{}
 	for _, a := range log {

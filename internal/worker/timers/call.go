@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// maxHung is how many calls that ignore the ends of their contexts a process bears, beyond Config.Workers.
+	// maxHung is the number of hung calls that do not count toward Config.Workers.
 	maxHung = 16
-	// hangGrace is how long after its context a call may end before it hangs.
+	// hangGrace is how long a call may run after its context ends before it counts as hung.
 	hangGrace = time.Second
 )
 
@@ -27,7 +27,7 @@ type call struct {
 	entries   []*entry
 	began     time.Time
 	hung      bool
-	abandoned bool // its timers were given back: how it ends does not matter
+	abandoned bool // its timers were released, so its result is ignored
 }
 
 func timersOf(entries []*entry) []Timer {
@@ -46,7 +46,7 @@ func (c *call) names() []string {
 	return list
 }
 
-// startCall begins a call. The caller has the lock.
+// startCall calls the handler in a new goroutine. The caller holds r.mu.
 func (r *Runner) startCall(group []*entry) {
 	c := &call{session: r.session, entries: group, began: time.Now()}
 	r.calls[c] = struct{}{}
@@ -58,7 +58,7 @@ func (r *Runner) startCall(group []*entry) {
 			return r.handle(ctx, timersOf(c.entries))
 		})
 		if p, ok := errors.AsType[*service.PanicError](err); ok {
-			r.log.Error("a handler of timers panicked", "panic", p.Kind, "stack", p.Stack)
+			r.log.Error("timer handler panicked", "panic", p.Kind, "stack", p.Stack)
 			err = fmt.Errorf("timers: %w", err)
 		} else if errors.Is(err, service.ErrAbandoned) {
 			r.markHung(c)
@@ -71,7 +71,7 @@ func (r *Runner) startCall(group []*entry) {
 	}()
 }
 
-// markHung notes that a call ignores the end of its context.
+// markHung records that a call keeps running although its context has ended.
 func (r *Runner) markHung(c *call) {
 	r.mu.Lock()
 	if c.abandoned || c.session.workCtx.Err() != nil {
@@ -80,13 +80,13 @@ func (r *Runner) markHung(c *call) {
 	}
 	several := len(c.entries) > 1
 	c.hung = true
-	if several { // one of them is to blame: each is handled alone from now on
+	if several { // retry the timers one by one, to find the one that hangs
 		c.abandoned = true
 		r.untrack(len(c.entries))
 	}
 	notify(r.wakeDispatch)
 	r.mu.Unlock()
-	r.log.Error("a handler of timers hangs: it ignores the end of its context", "timers", formatNames(c.names()), "since", c.began)
+	r.log.Error("timer handler ignores cancellation; find out why it blocks, or restart the process", "timers", formatNames(c.names()), "since", c.began)
 	if several {
 		r.retryLater(c, errHung, 0)
 	}
@@ -94,21 +94,21 @@ func (r *Runner) markHung(c *call) {
 
 var errHung = errors.New("the handler did not return")
 
-// finishCall notes how a call ended, and decides what becomes of its timers.
+// finishCall records the result of a call, and drops, requeues or retries its timers.
 func (r *Runner) finishCall(c *call, err error) {
 	failed := false
 	r.mu.Lock()
 	now := r.now()
 	switch {
-	case c.abandoned: // they are not this call's any more
+	case c.abandoned: // its timers were already released
 	case err == nil:
 		r.status.Fired += int64(len(c.entries))
 		r.untrack(len(c.entries))
 	case c.session.ctx.Err() != nil:
-		r.requeue(c.entries...) // to be given back
+		r.requeue(c.entries...) // the shutdown releases them
 	case isOutage(err):
 		if r.logLimit.allow(time.Now()) {
-			r.log.Warn("timers that are due wait for the database", "timers", formatNames(c.names()), "error", err.Error())
+			r.log.Warn("due timers are waiting for the database", "timers", formatNames(c.names()), "error", err.Error())
 		}
 		for _, e := range c.entries {
 			e.fireAt = now.Add(e.outage.Next())
@@ -130,7 +130,7 @@ func (r *Runner) finishCall(c *call, err error) {
 	if failed {
 		attempts := c.entries[0].Attempts + 1
 		if r.logLimit.allow(time.Now()) {
-			r.log.Warn("a timer failed", "timer", c.entries[0].Name, "attempts", attempts, "error", err.Error())
+			r.log.Warn("timer failed; it will be retried", "timer", c.entries[0].Name, "attempts", attempts, "error", err.Error())
 		}
 		r.retryLater(c, err, r.cfg.Retry.Delay(attempts, nil))
 	}
@@ -143,14 +143,15 @@ func (r *Runner) finishCall(c *call, err error) {
 	notify(r.wakeDispatch)
 }
 
-// requeue puts entries back into the heap.
+// requeue puts entries back into the heap. The caller holds r.mu.
 func (r *Runner) requeue(entries ...*entry) {
 	for _, e := range entries {
 		heap.Push(&r.held, e)
 	}
 }
 
-// retryLater gives timers back with one attempt more. If that fails they come again when their leases pass.
+// retryLater releases the timers of a call and counts a failed attempt. If that write fails, the timers are claimed
+// again when their leases expire.
 func (r *Runner) retryLater(c *call, cause error, after time.Duration) {
 	failures := make([]Failure, len(c.entries))
 	for i, e := range c.entries {
@@ -170,20 +171,20 @@ func (r *Runner) retryLater(c *call, cause error, after time.Duration) {
 	}
 }
 
-// Failed marks an error of user code. It counts as an attempt even if it looks like a database outage.
+// MarkFailed marks err as an error of user code. It counts as an attempt even if it looks like a database outage.
 func Failed(err error) error { return failedError{err} }
 
 type failedError struct{ error }
 
 func (e failedError) Unwrap() error { return e.error }
 
-// isOutage reports whether err says that a database cannot be reached, is not up or is busy: what waiting mends, and no timer
-// is to blame for.
+// isOutage reports whether err means that the database is unreachable or busy. Such an error is not the timer's fault,
+// so it uses no attempt.
 func isOutage(err error) bool {
 	if _, failed := errors.AsType[failedError](err); failed {
 		return false
 	}
-	if errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) { // so says a handler that knows better
+	if errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) { // the handler has classified the error itself
 		return true
 	}
 	return pgsql.IsOutage(err) || pgsql.IsContention(err) || !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && service.Unavailable(err)

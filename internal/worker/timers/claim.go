@@ -12,31 +12,32 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// ClaimRequest says what to claim.
+// ClaimRequest holds the arguments of [Claim].
 type ClaimRequest struct {
 	Schema, Queue string
-	// Owner says for people who claims. It must not be empty.
+	// Owner identifies the claiming process to operators. It must not be empty.
 	Owner string
-	// Now is what is compared with due times, and what the lease is counted from. Nil: the database's clock.
+	// Now is compared with due times, and starts the lease. Nil means the database's clock.
 	Now *time.Time
-	// Ahead claims what is due so much later too. The caller keeps it until it is due. A lease is never cut short by it.
+	// Ahead includes timers that become due within this duration; the caller holds them until then. It never takes over
+	// a lease early.
 	Ahead time.Duration
 	Limit int
 	Lease time.Duration
 }
 
-// Claim takes timers that are due, the first due first, at most Limit. Of timers that others claim or finish at the moment
-// none is waited for. A timer whose lease has passed is taken over, under the next token. It is one transaction, unless db
-// is one: then the caller commits, and settings of the planner stay for the rest of it.
+// Claim leases up to request.Limit due timers, earliest first. It skips timers that other transactions have locked, and
+// takes over those whose leases have expired. If db is a transaction, the caller commits it, and Claim's planner
+// settings last until then.
 func Claim(ctx context.Context, db DB, request ClaimRequest) ([]Timer, error) {
 	return claim(ctx, db, request, scanStart{})
 }
 
-// scanStart is where a claim begins. Rows that were removed are visited by each claim until no snapshot can see them any more,
-// which a backup may keep from happening for hours: who claims often leaves them out. The zero value leaves nothing out.
+// scanStart narrows the index scan of a claim. A full scan visits deleted rows for as long as any snapshot can see
+// them, which can be hours during a backup. The zero value requests a full scan.
 type scanStart struct {
-	after  *Timer         // leaves out what was visible before it, it too
-	within *time.Duration // leaves out what has been visible for longer
+	after  *Timer         // skip this timer and all that precede it in claim order
+	within *time.Duration // skip timers that have been visible for longer than this
 }
 
 func claim(ctx context.Context, db DB, request ClaimRequest, start scanStart) ([]Timer, error) {
@@ -65,29 +66,27 @@ func claim(ctx context.Context, db DB, request ClaimRequest, start scanStart) ([
 	return claimed, nil
 }
 
-// compareClaimOrder is the order in which timers are claimed.
 func compareClaimOrder(a, b Timer) int {
 	return cmp.Or(a.Visible.Compare(b.Visible), cmp.Compare(a.ID, b.ID))
 }
 
-// Renew makes the leases of timers last from now on, and returns those that are still held, with the new ends. Timers that a
-// transaction has locked, such as the one that handles them, are held without being renewed: nobody can claim them before
-// that transaction ends.
+// Renew extends the leases of timers, and returns those that the caller still owns, with their new expiry. A timer that
+// a transaction has locked is returned but not renewed, because it cannot be claimed until that transaction ends.
 func Renew(ctx context.Context, db DB, schema string, now *time.Time, lease time.Duration, timers []Timer) ([]Timer, error) {
 	return queryOwned(ctx, "renew", timers, func(k keyColumns) (pgx.Rows, error) {
 		return db.Query(ctx, pgsql.Expand(renewSQL, schema), k.queues, k.names, k.ids, k.tokens, truncateMicros(now), lease.Truncate(time.Microsecond))
 	})
 }
 
-// Held locks timers in the order of queues and names, and returns those that still are the caller's: neither cancelled, nor
-// set anew, nor taken over. Until the transaction ends they stay so, and [Finish] cannot fail because of them.
+// LockOwned locks timers in order of queue and name, and returns those that have not been cancelled, replaced or taken
+// over. The caller owns them until tx ends, so [Finish] will accept them.
 func Held(ctx context.Context, tx pgx.Tx, schema string, timers []Timer) ([]Timer, error) {
 	return queryOwned(ctx, "lock", timers, func(k keyColumns) (pgx.Rows, error) {
 		return tx.Query(ctx, pgsql.Expand(lockOwnedSQL, schema), k.queues, k.names, k.ids, k.tokens)
 	})
 }
 
-// queryOwned returns the timers whose places the query returns, each with the end of its lease.
+// queryOwned returns the timers that query selects. Each row holds a 1-based index into timers and the lease's expiry.
 func queryOwned(ctx context.Context, op string, timers []Timer, query func(keyColumns) (pgx.Rows, error)) ([]Timer, error) {
 	if len(timers) == 0 {
 		return nil, ctx.Err()
@@ -111,7 +110,7 @@ func queryOwned(ctx context.Context, op string, timers []Timer, query func(keyCo
 	return held, nil
 }
 
-// keyColumns are what timers are found by, as the statements take them.
+// keyColumns identifies claimed timers as parallel arrays, for unnest.
 type keyColumns struct {
 	queues, names []string
 	ids, tokens   []int64
@@ -126,18 +125,17 @@ func keyColumnsOf(timers []Timer) keyColumns {
 }
 
 const (
-	// Plans that were made while the table was empty must not read it whole when it has grown, and none is compiled because
-	// what is off makes it look dear (jit).
+	// forceIndexSQL keeps a plan that was cached while the table was empty from scanning the grown table. It also turns
+	// off JIT compilation, which the inflated cost of a disabled plan would trigger.
 	forceIndexSQL = `SELECT set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`
 
-	// What is due is read in the order of the index, and no further than the limit, however few the planner believes there
-	// are; and it is put together with what was claimed by a hash.
+	// forceIndexOrderSQL makes a claim read due timers in index order and stop at the limit, whatever the row estimates
+	// are. It also forces a hash join with the claimed rows.
 	forceIndexOrderSQL = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('enable_nestloop', 'off', true),
   set_config('jit', 'off', true)`
 
-	// The clock is read once, in a subquery: a volatile function would keep the index from ending the scan. Leases are not
-	// claimed ahead of their ends. Rows that another transaction has changed since the statement began are left out by the
-	// update, and come with the next claim.
+	// claimSQL reads the clock once, in a subquery, because a volatile function cannot bound an index scan. The update
+	// skips rows that changed after the statement began; the next claim finds them.
 	claimSQL = `
 WITH n AS MATERIALIZED (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now),
 due AS MATERIALIZED (
@@ -153,7 +151,7 @@ claimed AS (
 SELECT c.name, c.id, c.due_at, due.visible_at, c.token, (SELECT now FROM n), c.visible_at, c.attempts, c.does, c.payload
   FROM claimed c JOIN due ON due.id = c.id`
 
-	// What is locked by others is left out of the update: a lock that is waited for would let the other leases pass.
+	// renewSQL skips locked rows, because the other leases could expire while it waited.
 	renewSQL = `
 WITH k AS MATERIALIZED (
   SELECT k.nth::int AS nth, t.queue, t.name, t.visible_at

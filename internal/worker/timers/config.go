@@ -24,58 +24,56 @@ const (
 	maxWorkers     = 1000
 )
 
-// Config of a [Runner]. Only Queue must be set.
+// Config configures a [Runner]. Only Queue is required.
 type Config struct {
-	// Schema has the tables. Default "daybook".
+	// Schema is the PostgreSQL schema of the store. Default "daybook".
 	Schema string
-	// Queue is whose timers are run. Each queue has runners of its own, in as many processes as you like.
+	// Queue names the queue to run. Any number of processes may run the same queue.
 	Queue string
-	// Owner says for people who claims. Default: host, process and a random part.
+	// Owner identifies the process to operators. Default: host name, process ID and a random suffix.
 	Owner string
-	// Lease is how long a silent process keeps its timers from the others. Default 30 s.
+	// Lease is how long the timers of an unresponsive process wait for another one. Default 30 s.
 	Lease time.Duration
-	// Poll is how long a timer can be due before an idle runner sees it, when nobody calls Wake. Default 1 s.
+	// Poll is how often an idle runner looks for due timers. Default 1 s.
 	Poll time.Duration
-	// Ahead is how long before they are due timers are claimed. They are held in memory until then, to be on time.
-	// Default: Poll and a quarter. Below 0: not ahead.
+	// Ahead is how early timers are claimed. They wait in memory, so that they fire on time. Default 1.25 × Poll, at
+	// most half of Lease. A negative value turns it off.
 	Ahead time.Duration
-	// Batch is the greatest number of timers of one claim; at most twice as many are in the hands of a process. Default 500.
+	// Batch is the maximum number of timers per claim. A runner holds at most twice as many. Default 500.
 	Batch int
-	// Group is the greatest number of timers of one call of the handler. When a call fails, its timers are handled alone, so
-	// that one of them does not fail the others. A call that hangs keeps its group waiting for Timeout. Default 100.
+	// Group is the maximum number of timers per handler call. If a call fails, its timers are retried one by one to
+	// isolate the failure. A hung call delays its group for Timeout. Default 100.
 	Group int
-	// Workers is how many calls run at once. Each may need a connection; the pool must have one more for claims. Default 4.
+	// Workers limits concurrent calls. The pool needs a connection for each, and one for claims. Default 4.
 	Workers int
-	// Timeout is when the context of a call ends. One that does not return soon after hangs: it is reported, and another
-	// takes its place, up to 16 times. Its timer stays its own as long as the process lives; those of a larger group are
-	// given back. Default: Lease.
+	// Timeout limits the context of a call. A call that does not return soon afterwards is reported as hung, and the
+	// first 16 hung calls free their workers. A hung call keeps a single timer leased while the process lives, but
+	// releases a group of several. Default: Lease.
 	Timeout time.Duration
-	// Retry has the pauses between attempts at a timer that fails. Attempts are not counted here: a handler that wants to give
-	// up looks at [Timer].Attempts, and finishes the timer.
+	// Retry sets the delays between attempts of a failing timer. The runner ignores its attempt limit. To give up, a
+	// handler checks [Timer].Attempts and finishes the timer.
 	Retry retry.Policy
-	// OnShutdown queues the first statements of the transaction that releases timers when Run ends. It gets those for
-	// which no call is running. Default: none.
+	// OnShutdown, if set, queues the first statements of the transaction that releases timers when Run ends. It
+	// receives the timers for which no call is running.
 	OnShutdown func(b *pgx.Batch, released []Timer)
-	// Clock is asked for the time in place of the database: for tests. Default: none.
+	// Clock, if set, replaces the database's clock in tests.
 	Clock func() time.Time
-	// Logger gets a line per change of state, for what hangs, and for timers that fail, at most one a second. Default: none.
+	// Logger receives state changes, hung calls and, at most once a second, failed timers. Default: none.
 	Logger *slog.Logger
-	// Probe, for tests, is called with the name of each place where a crash would hurt most. Default: none.
-	Probe func(place string)
+	// Probe, if set, is called at the points where crash tests kill the process.
+	Probe func(point string)
 }
 
-// The places that Config.Probe is told.
+// The points passed to Config.Probe.
 const (
-	// ProbeClaimed: timers are claimed, and nothing is handled.
-	ProbeClaimed = "claimed"
-	// ProbeHandled: the handler has returned without an error, and the runner has not noted it.
-	ProbeHandled = "handled"
+	ProbeClaimed = "claimed" // after a claim, before the handler is called
+	ProbeHandled = "handled" // after the handler succeeded, before the runner records that
 )
 
-// Validate joins all faults.
+// Validate returns all errors in c, joined.
 func (c Config) Validate() error {
 	var f service.ConfigErrors
-	f.Require(c.Queue != "", "Config.Queue: is empty: name the queue whose timers are run")
+	f.Require(c.Queue != "", "Config.Queue: is empty: name the queue to run")
 	service.InRange(&f, "Config.Lease", c.Lease, minLease, maxLease, defaultLease)
 	service.InRange(&f, "Config.Poll", c.Poll, minPoll, maxLease, defaultPoll)
 	full := c.withDefaults()

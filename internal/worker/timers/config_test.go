@@ -22,7 +22,7 @@ func TestConfigReportsAllErrors(t *testing.T) {
 		Lease: time.Millisecond, Poll: -1, Ahead: time.Hour, Batch: -1, Group: 1 << 20, Workers: -1, Timeout: -1, Retry: retry.Policy{Base: -1},
 	}, nil)
 	if err == nil {
-		t.Fatal("no fault")
+		t.Fatal("NewRunner accepted an invalid Config")
 	}
 	for _, field := range []string{"Queue", "Lease", "Poll", "Ahead", "Batch", "Group", "Workers", "Timeout", "Retry"} {
 		if strings.Count(err.Error(), "Config."+field+": ") != 1 {
@@ -30,29 +30,29 @@ func TestConfigReportsAllErrors(t *testing.T) {
 		}
 	}
 	if !strings.Contains(err.Error(), "the handler is nil") {
-		t.Errorf("no word about the handler: %v", err)
+		t.Errorf("got %v, want an error about the nil handler", err)
 	}
 }
 
-// A store without the table: the runner waits and says so. What is there later is run.
+// While the table is missing, the runner reports that it waits. It recovers when the table returns.
 func TestRunnerWaitsForTheDatabase(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
 	execute(t, pool, createFiredSQL)
 	execute(t, pool, `ALTER TABLE daybook.timers RENAME TO gone`)
 	r := startRunner(t, pool, timers.Config{}, recordFirings(pool, ""))
-	eventually(t, "it says that it waits", func() bool { return queryValue[bool](t, pool, `SELECT true`) && r.Status().State == timers.Waiting })
+	eventually(t, "the runner is waiting", func() bool { return queryValue[bool](t, pool, `SELECT true`) && r.Status().State == timers.Waiting })
 	if h := r.Health(t.Context()); h.Ready || !strings.Contains(h.Reason, "timers") || h.State != "waiting" || h.Since.IsZero() {
-		t.Errorf("%+v", h)
+		t.Errorf("got health %+v, want waiting and not ready", h)
 	}
 	execute(t, pool, `ALTER TABLE daybook.gone RENAME TO timers`)
 	set(t, pool, nil, timers.Setting{Name: "x"})
-	eventually(t, "it has fired", func() bool { return count(t, pool, "fired") == 1 })
-	eventually(t, "it is ready", func() bool { return queryValue[bool](t, pool, `SELECT true`) && r.Health(t.Context()).Ready })
+	eventually(t, "the timer has fired", func() bool { return count(t, pool, "fired") == 1 })
+	eventually(t, "the runner is ready", func() bool { return queryValue[bool](t, pool, `SELECT true`) && r.Health(t.Context()).Ready })
 	if err := r.stop(); err != nil {
 		t.Error(err)
 	}
 	if h := r.Health(t.Context()); h.Ready || h.State != "not running" || h.Reason == "" {
-		t.Errorf("at the end: %+v", h)
+		t.Errorf("after Run: got health %+v, want not running", h)
 	}
 }

@@ -20,8 +20,8 @@ import (
 
 const crashLease = 2 * time.Second
 
-// R-ST03: a process is killed in its handler, whose effect is not committed. Another handles the timer when the lease has
-// passed, and it has its effect once.
+// A process is killed in its handler, before the commit. Another runner takes over when the lease expires, and the
+// effect happens once.
 func TestTakeoverAfterKillInHandler(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -33,21 +33,20 @@ func TestTakeoverAfterKillInHandler(t *testing.T) {
 	p.Kill()
 	p.Wait()
 	if n := count(t, pool, "fired"); n != 0 {
-		t.Fatalf("%d effects of a transaction that was not committed", n)
+		t.Fatalf("got %d effects from an uncommitted transaction, want 0", n)
 	}
 	until := queryValue[time.Time](t, pool, `SELECT visible_at FROM daybook.timers`)
 	startRunner(t, pool, timers.Config{Poll: 50 * time.Millisecond}, recordFirings(pool, "next"))
-	eventually(t, "another has handled it", func() bool { return count(t, pool, "fired") == 1 })
+	eventually(t, "the second runner has fired the timer", func() bool { return count(t, pool, "fired") == 1 })
 	if now := queryValue[time.Time](t, pool, `SELECT clock_timestamp()`); now.Before(until) {
 		t.Errorf("taken over at %s, within the lease, which ends at %s", now, until)
 	}
 	if by := queryValue[string](t, pool, `SELECT string_agg(runner, ',') FROM fired`); by != "next" {
-		t.Errorf("effects by %s", by)
+		t.Errorf("got effects by %s, want only by next", by)
 	}
 }
 
-// R-ST11: all connections are cut again and again while timers fire. Nothing is lost and nothing happens twice, and what
-// the database's end did to a call is no failure of its timers.
+// Connections are terminated repeatedly while timers fire. Every timer still takes effect exactly once.
 func TestTimersFireOnceDespiteBrokenConnections(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -74,7 +73,7 @@ func TestTimersFireOnceDespiteBrokenConnections(t *testing.T) {
 	}
 	defer conn.Release()
 	cuts := 0
-	eventually(t, "all have fired", func() bool {
+	eventually(t, "all timers have fired", func() bool {
 		if cuts < 20 {
 			cuts += min(1, queryValue[int](t, conn, `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
 				WHERE datname = current_database() AND pid <> pg_backend_pid() AND backend_type = 'client backend' AND random() < 0.3`))
@@ -82,10 +81,10 @@ func TestTimersFireOnceDespiteBrokenConnections(t *testing.T) {
 		return !queryValue[bool](t, conn, `SELECT EXISTS (SELECT FROM daybook.timers)`)
 	})
 	if all := queryValue[int](t, conn, `SELECT count(*) FROM fired`); all != n || queryValue[int](t, conn, `SELECT count(DISTINCT name) FROM fired`) != n {
-		t.Errorf("%d effects of %d timers", all, n)
+		t.Errorf("got %d effects, want one for each of %d timers", all, n)
 	}
 	if cuts < 5 {
-		t.Errorf("only %d cuts", cuts)
+		t.Errorf("terminated connections %d times, want at least 5", cuts)
 	}
 	for _, r := range runners {
 		if err := r.stop(); err != nil {
@@ -95,8 +94,8 @@ func TestTimersFireOnceDespiteBrokenConnections(t *testing.T) {
 	}
 }
 
-// R-ST08: three runners whose clocks are 5 s apart, one timer a minute for ten minutes. The next time is that of the
-// occurrence that fired and a minute, and there are ten.
+// Three runners with clocks 5 s apart run a timer that recurs every minute. Each due time follows from the previous
+// one, so the timer fires exactly ten times in ten minutes.
 func TestRecurringTimerWithSkewedClocks(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
@@ -135,7 +134,7 @@ func TestRecurringTimerWithSkewedClocks(t *testing.T) {
 	}
 }
 
-// R-RL07: a runner that is stopped and run again five times has nothing of before in its memory.
+// A runner that is restarted five times carries no timers over from one run to the next.
 func TestRunnerRestarts(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
@@ -153,17 +152,17 @@ func TestRunnerRestarts(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		eventually(t, "it has fired, and the others are held", func() bool { return count(t, pool, "fired") == i+1 && runner.Status().Held == i+1 })
+		eventually(t, "the due timer has fired and the later ones are held", func() bool { return count(t, pool, "fired") == i+1 && runner.Status().Held == i+1 })
 		if err := runner.Run(ctx, pool); err == nil {
-			t.Error("it runs twice at once")
+			t.Error("a second concurrent Run succeeded")
 		}
 		cancel()
 		done.Wait()
 		if s := runner.Status(); s.Held != 0 || s.Handling != 0 || s.State != timers.Stopped {
-			t.Errorf("%+v", s)
+			t.Errorf("got status %+v, want stopped with no timers", s)
 		}
 	}
 	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE owner = '' AND visible_at = due_at`); n != 5 {
-		t.Errorf("%d were given back as they were", n)
+		t.Errorf("got %d timers released unchanged, want 5", n)
 	}
 }

@@ -1,48 +1,26 @@
-// Package timers keeps what is due at a time as rows, and hands it to whoever has claimed it. It does not know what timers
-// are for.
+// Package timers stores durable timers in PostgreSQL and calls a handler when they are due. Sagas and schedules use it.
 //
-//	b := &pgx.Batch{}
-//	timers.Set(b, "daybook", nil, []timers.Setting{{Queue: "reminders", Name: "42", After: 15 * time.Minute}})
-//	…                                                     // sent and committed with whatever the timer belongs to
+// [Set] adds timers in the caller's transaction. A [Runner] claims the due timers of one queue. Its handler locks them
+// with [LockOwned], and deletes them with [Finish] in the transaction that holds their effects.
 //
-//	runner, err := timers.NewRunner(timers.Config{Queue: "reminders"}, func(ctx context.Context, due []timers.Timer) error {
-//		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-//			held, err := timers.Held(ctx, tx, "daybook", due) // without those that were cancelled meanwhile
-//			…                                             // what the timers do
-//			timers.Finish(b, "daybook", held)
-//			…                                             // sent in tx
-//		})
-//	})
-//	…
-//	err = runner.Run(ctx, pool)
+// # Invariants
 //
-// # Guarantees
+//   - A timer is handled at least once, even after crashes, and never before it is due. Effects in the transaction of
+//     [Finish] happen exactly once. Timers with the same due time have no defined order.
+//   - A claim has a lease and a fencing token. Claiming, replacing, pausing, resuming and releasing a timer change its
+//     token, and cancelling deletes its row. [Finish] then fails for the old claim, even if the name is used again.
+//   - A claim never waits for a lock and reads only due rows. Later timers and other queues cost it nothing.
+//   - Due times are compared with the database's clock, or with the time passed to the statement. The process's clock
+//     only measures durations.
+//   - Setting, cancelling and releasing timers are idempotent.
 //
-//   - A timer that is set is handled at least once, not before it is due by the database's clock, whatever dies. What its
-//     handler does in the transaction of [Finish] happens once.
-//   - A timer is claimed under a lease, with a token. Claiming, setting anew, cancelling, shifting and giving back all change
-//     the token, or remove the row: [Finish] with an old one fails, and the transaction with it. Tokens of a name are not
-//     mistaken for those of a timer that was set under it before.
-//   - Claims wait for nobody, and read what is due and nothing behind it. Timers of other queues and of later times cost
-//     them nothing.
-//   - Times are compared by one clock: the database's, or the one that the statement is given. The clock of the process
-//     is used for differences only.
-//   - Cancelling, giving back and setting are harmless to repeat.
+// # Rules for callers
 //
-// # Caveats
-//
-//   - Functions that take a batch queue exactly one statement each, and the caller commits. Statements that write several
-//     timers lock them in the order of queues and names.
-//   - A handler must hold no row of timers locked for long while it waits for something else: nobody can take over before
-//     its transaction ends. Set idle_in_transaction_session_timeout in it.
-//   - A timer that sets the next of its name finishes first, and then sets, in one transaction: setting it replaces the row.
-//   - Statements of others that want what is due write queue || ” = $1, and compare visible_at with a subquery when it is the
-//     clock: see the index in the migration. Those that look by name write queue = $1.
-//   - Two timers that are due at one moment have no order.
-//   - A name must not begin with U+10FFFF.
-//
-// # Errors
-//
-//	Lost(err)   a timer is not the caller's any more; the transaction must be rolled back
-//	all others  of the database or of the connection, wrapped
+//   - Functions that take a batch only queue statements; the caller sends and commits them. A statement that writes
+//     several timers locks them in order of queue and name.
+//   - A locked timer cannot be taken over, so a handler must keep its transaction short and set
+//     idle_in_transaction_session_timeout.
+//   - A recurring timer calls [Finish] and then [Set] in one transaction. In the other order, Set fences the claim.
+//   - SQL that looks for due timers must use the expressions of the index timers_visible and read the clock in a
+//     subquery, as claimSQL does. SQL that looks up a name compares the plain queue column.
 package timers

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// A reminder is set, and handled when it is due, in one transaction with its effect.
+// This example sets a reminder, and finishes it in one transaction with its effect.
 func ExampleRunner() {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
 		b := &pgx.Batch{}
@@ -27,7 +27,7 @@ func ExampleRunner() {
 		ctx, stop := context.WithCancel(ctx)
 		runner, err := timers.NewRunner(timers.Config{Queue: "reminders"}, func(ctx context.Context, due []timers.Timer) error {
 			return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-				held, err := timers.Held(ctx, tx, "daybook", due) // without those that were cancelled meanwhile
+				held, err := timers.Held(ctx, tx, "daybook", due) // omits timers that were cancelled after the claim
 				if err != nil {
 					return err
 				}
@@ -36,7 +36,7 @@ func ExampleRunner() {
 				}
 				b := &pgx.Batch{}
 				timers.Finish(b, "daybook", held)
-				b.Queue(`SELECT 1`) // what the reminders do
+				b.Queue(`SELECT 1`) // the effects of the reminders go here
 				defer stop()
 				return tx.SendBatch(ctx, b).Close()
 			})

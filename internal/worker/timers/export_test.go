@@ -7,13 +7,13 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// The settings that runners send statements with, and claims.
+// The planner settings that precede the runner's statements.
 const (
 	ForceIndexSQL      = forceIndexSQL
 	ForceIndexOrderSQL = forceIndexOrderSQL
 )
 
-// Statements are all that the package sends, in a schema.
+// Statements returns the package's SQL statements for schema, by name.
 func Statements(schema string) map[string]string {
 	texts := map[string]string{
 		"set": setSQL, "cancel": cancelSQL, "pause": pauseSQL, "resume": resumeSQL, "claim": claimSQL, "renew": renewSQL,
@@ -25,12 +25,12 @@ func Statements(schema string) map[string]string {
 	return texts
 }
 
-// ClaimAfter claims what is behind a timer, as a runner does after a full batch.
+// ClaimAfter claims the timers that follow after, as a runner does after a full batch.
 func ClaimAfter(ctx context.Context, db DB, request ClaimRequest, after *Timer) ([]Timer, error) {
 	return claim(ctx, db, request, scanStart{after: after})
 }
 
-// ClaimRecent claims what became visible since, as a runner does while claims of all are dear.
+// ClaimRecent claims the timers that became visible within since, as a runner does while full scans are slow.
 func ClaimRecent(ctx context.Context, db DB, request ClaimRequest, since time.Duration) ([]Timer, error) {
 	return claim(ctx, db, request, scanStart{within: &since})
 }

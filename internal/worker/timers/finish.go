@@ -9,31 +9,29 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
-// CodeLost is the SQLSTATE of a [Finish] that is refused.
+// CodeLost is the SQLSTATE with which [Finish] rejects a stale claim.
 const CodeLost = "DB007"
 
-// Lost reports whether err says that a timer is not the caller's any more: it was taken over, set anew or cancelled. The
-// transaction has failed as a whole, and [Held] tells which ones are left.
+// IsLost reports whether err means that a timer was taken over, replaced or cancelled. The whole transaction has then
+// failed and must be rolled back. [LockOwned] finds the timers that the caller still owns.
 func Lost(err error) bool { return pgsql.Is(err, CodeLost) }
 
-// Finish queues one statement that removes timers, in the transaction that has their effects. When any is not the caller's
-// any more the statement fails, and with it the transaction; see [Lost]. A lease that has passed is none the worse as long
-// as nobody has taken the timer over.
+// Finish queues a statement that deletes timers. Send it in the transaction that holds their effects. It fails if the
+// caller has lost any of them; see [IsLost]. An expired lease does no harm until the timer is taken over.
 func Finish(b *pgx.Batch, schema string, timers []Timer) *pgx.QueuedQuery {
 	k := keyColumnsOf(timers)
 	return b.Queue(pgsql.Expand(finishSQL, schema), k.queues, k.names, k.ids, k.tokens)
 }
 
-// Failure is a timer whose handling has failed.
+// Failure is a timer whose handler has failed.
 type Failure struct {
 	Timer
-	After time.Duration // how long it is not to be tried again
-	Err   error         // its text is kept; nil: none
+	After time.Duration // the delay before the next attempt
+	Err   error         // its text is stored; may be nil
 }
 
-// Retry queues one statement that gives timers back, visible after a pause each, with one attempt more. They cannot be
-// finished after it, by a handler that is late. Timers that are not the caller's any more, or that another transaction has
-// locked, are left as they are; the tag of the result says how many were not.
+// Retry queues a statement that releases timers, counts a failed attempt and delays the next one. A late handler can no
+// longer finish them. It skips timers that are lost or locked; the command tag counts the others.
 func Retry(b *pgx.Batch, schema string, now *time.Time, failures []Failure) *pgx.QueuedQuery {
 	list := make([]Timer, len(failures))
 	after, texts := make([]time.Duration, len(failures)), make([]string, len(failures))
@@ -48,8 +46,8 @@ func Retry(b *pgx.Batch, schema string, now *time.Time, failures []Failure) *pgx
 	return b.Queue(pgsql.Expand(retrySQL, schema), k.queues, k.names, k.ids, k.tokens, truncateMicros(now), after, texts)
 }
 
-// Release queues one statement that gives timers back as they were before the claim: whoever claims next has them, under
-// a token of its own. Timers that are not the caller's any more, or that a transaction has locked, are left as they are.
+// Release queues a statement that undoes the claim of timers, so that any runner can claim them with a new token. It
+// skips timers that are lost or locked.
 func Release(b *pgx.Batch, schema string, timers []Timer) *pgx.QueuedQuery {
 	k := keyColumnsOf(timers)
 	visible := make([]time.Time, len(timers))

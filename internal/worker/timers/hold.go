@@ -8,17 +8,17 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// entry is a timer in the hands of this process.
+// entry is a timer that this process has claimed. Its times are on the clock of Runner.now.
 type entry struct {
 	Timer
-	fireAt   time.Time           // by Runner.now
-	leaseEnd time.Time           // when the lease passes, by Runner.now, and rather too soon
-	alone    bool                // to be handled without others
-	lost     bool                // not this process's any more, and still in the heap
+	fireAt   time.Time
+	leaseEnd time.Time           // never later than the expiry in the database
+	alone    bool                // handle it in a call of its own
+	lost     bool                // this process no longer owns it, but it may still be in the heap
 	outage   backoff.Exponential // delays while the database is unavailable
 }
 
-// entryHeap is a heap, the first to fire on top.
+// entryHeap is a min-heap of entries, ordered by fireAt.
 type entryHeap []*entry
 
 func (q entryHeap) Len() int { return len(q) }
@@ -35,14 +35,14 @@ func (q *entryHeap) Pop() any {
 	return e
 }
 
-// track holds what was claimed by a statement that was sent at the given time. How long is a difference of two times of the
-// database, counted from when its answer came: that the clocks differ does not matter.
+// track adds the result of a claim to the heap; sent is when the claim was sent. Each timer's delay is a difference of
+// two database times, so clock skew between process and database does not matter.
 func (r *Runner) track(list []Timer, sent time.Time) {
 	received := r.now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.status.setState(Running, "") {
-		r.log.Info("timers are claimed again")
+		r.log.Info("database is available again; claiming timers")
 	}
 	for _, t := range list {
 		e := &entry{Timer: t, fireAt: t.Visible, leaseEnd: t.LeasedUntil, alone: t.Attempts > 0}
@@ -57,14 +57,14 @@ func (r *Runner) track(list []Timer, sent time.Time) {
 	}
 }
 
-// dispatchLoop hands timers to the handler when they are due and a worker is free.
+// dispatchLoop calls the handler whenever timers are due and a worker is free.
 func (r *Runner) dispatchLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		backoff.SleepOrWake(ctx, r.dispatch(), r.wakeDispatch)
 	}
 }
 
-// dispatch begins as many calls as it can, and returns how long there is nothing to do.
+// dispatch starts as many calls as it can, and returns how long to sleep.
 func (r *Runner) dispatch() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -92,7 +92,8 @@ func (r *Runner) hasFreeWorker() bool {
 	return len(r.calls)-min(hung, maxHung) < r.cfg.Workers
 }
 
-// popDueGroup takes the next group from the heap. Timers whose leases have passed are left to whoever claims them.
+// popDueGroup removes the next group of due timers from the heap. It drops timers whose leases have expired, which any
+// runner may claim again. The caller holds r.mu.
 func (r *Runner) popDueGroup(now time.Time) (group []*entry) {
 	for len(r.held) > 0 && len(group) < r.cfg.Group && !r.held[0].fireAt.After(now) {
 		if len(group) > 0 && r.held[0].alone {
@@ -113,22 +114,22 @@ func (r *Runner) popDueGroup(now time.Time) (group []*entry) {
 	return group
 }
 
-// markLost notes that a timer is not this process's any more.
+// markLost records that this process has lost a timer. The caller holds r.mu.
 func (r *Runner) markLost(e *entry) {
 	e.lost = true
 	r.status.Lost++
 	r.untrack(1)
 }
 
-// untrack notes that timers have left the hands of this process.
+// untrack frees the capacity of n timers. The caller holds r.mu.
 func (r *Runner) untrack(n int) {
 	r.tracked -= n
-	if 2*r.tracked <= 3*r.cfg.Batch { // free is not 0
+	if 2*r.tracked <= 3*r.cfg.Batch { // claimLimit is now positive
 		notify(r.hasRoom)
 	}
 }
 
-// renewLoop keeps the leases of what is held and handled.
+// renewLoop renews the leases of timers that are in the heap or in a call.
 func (r *Runner) renewLoop(ctx context.Context, s *session) {
 	wait := r.cfg.Lease / 6
 	if r.cfg.Clock != nil {
@@ -139,7 +140,7 @@ func (r *Runner) renewLoop(ctx context.Context, s *session) {
 	}
 }
 
-// renew renews leases of which a third has passed.
+// renew extends every lease of which at least a third has elapsed.
 func (r *Runner) renew(s *session) {
 	entries := r.dueForRenewal()
 	if len(entries) == 0 {
@@ -175,7 +176,7 @@ func (r *Runner) renew(s *session) {
 	for _, e := range entries {
 		if end, ok := until[e.ID]; ok {
 			e.leaseEnd = end
-		} else if inHeap[e] && !e.lost { // what a call has may be finished meanwhile, and its handler finds out
+		} else if inHeap[e] && !e.lost { // a timer in a call may just have been finished; its handler detects a loss
 			r.markLost(e)
 		}
 	}

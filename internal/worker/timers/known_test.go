@@ -12,14 +12,15 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// A claims at 0, renews at 10 and freezes. B finds nothing before 40, and takes over at 41. What A brings at 55 is refused.
+// A claims at second 0, renews at 10 and freezes. B can claim nothing before 40, and takes over at 41. A's Finish at 55
+// is rejected.
 func testLeaseTimeline(t *testing.T, pool *pgxpool.Pool) {
 	const lease = 30 * time.Second
 	set(t, pool, at(0), timers.Setting{Name: "nightly-report"})
 	want := func(when float64, got []timers.Timer, texts ...string) {
 		t.Helper()
 		if !slices.Equal(describe(got), texts) && len(got)+len(texts) > 0 {
-			t.Fatalf("at %g: %v, want %v", when, describe(got), texts)
+			t.Fatalf("at %g: got %v, want %v", when, describe(got), texts)
 		}
 	}
 	byA := claim(t, pool, "A", at(0), lease)
@@ -40,7 +41,7 @@ func testLeaseTimeline(t *testing.T, pool *pgxpool.Pool) {
 	byB = claim(t, pool, "B", at(41), lease)
 	want(41, byB, "nightly-report token 2 until 71")
 	if lost, err := timers.Renew(t.Context(), pool, schema, at(45), lease, byA); err != nil || len(lost) != 0 {
-		t.Fatalf("A renews at 45: %v, %v", describe(lost), err)
+		t.Fatalf("A renews at 45: got %v, %v, want no timers", describe(lost), err)
 	}
 	if err := finish(pool, byB...); err != nil { // at 50
 		t.Fatal(err)
@@ -53,18 +54,18 @@ func testLeaseTimeline(t *testing.T, pool *pgxpool.Pool) {
 	execute(t, tx, `INSERT INTO effects VALUES ('nightly-report')`)
 	err = finish(tx, byA...) // at 55
 	if !timers.Lost(err) || !strings.Contains(err.Error(), "1 of 1 timers") {
-		t.Errorf("A finishes at 55: %v", err)
+		t.Errorf("A finishes at 55: got %v, want a lost timer", err)
 	}
 	if err := tx.Commit(t.Context()); err == nil {
-		t.Error("a transaction with the effects of a timer that is somebody else's committed")
+		t.Error("the effects of a lost timer were committed")
 	}
 	if n := queryValue[int](t, pool, `SELECT count(*) FROM effects`); n != 0 {
-		t.Errorf("%d effects", n)
+		t.Errorf("got %d effects, want 0", n)
 	}
 }
 
-// Renewed at 100 under token 7, silent until 145: taken over under token 8, and the first one is refused, also before
-// the second has finished.
+// A renews at second 100 with token 7 and then freezes. B takes over at 145 with token 8. A's Finish is rejected even
+// before B has finished.
 func testTakeover(t *testing.T, pool *pgxpool.Pool) {
 	const lease = 30 * time.Second
 	set(t, pool, at(70), timers.Setting{Name: "nightly-report"})
@@ -72,21 +73,21 @@ func testTakeover(t *testing.T, pool *pgxpool.Pool) {
 	byA := claim(t, pool, "A", at(80), lease)
 	renewed, err := timers.Renew(t.Context(), pool, schema, at(100), lease, byA)
 	if err != nil || !slices.Equal(describe(renewed), []string{"nightly-report token 7 until 130"}) {
-		t.Fatalf("at 100: %v, %v", describe(renewed), err)
+		t.Fatalf("renewal at 100: got %v, %v, want token 7 until 130", describe(renewed), err)
 	}
 	byB := claim(t, pool, "B", at(145), lease)
 	if !slices.Equal(describe(byB), []string{"nightly-report token 8 until 175"}) {
-		t.Fatalf("at 145: %v", describe(byB))
+		t.Fatalf("claim at 145: got %v, want token 8 until 175", describe(byB))
 	}
 	if err := finish(pool, byA...); !timers.Lost(err) {
-		t.Errorf("A finishes: %v", err)
+		t.Errorf("A finishes: got %v, want a lost timer", err)
 	}
 	if err := finish(pool, byB...); err != nil {
 		t.Errorf("B finishes: %v", err)
 	}
 }
 
-// Due at 40, 900, 3600 and 86400, polled at 30, 60, 1000 and 4000.
+// Timers are due at seconds 40, 900, 3600 and 86400. Each is late by the time until the next poll.
 func testPollingDelay(t *testing.T, pool *pgxpool.Pool) {
 	for _, s := range []time.Duration{40, 900, 3600, 86400} {
 		set(t, pool, at(0), timers.Setting{Name: s.String(), After: s * time.Second})
@@ -101,14 +102,14 @@ func testPollingDelay(t *testing.T, pool *pgxpool.Pool) {
 			late = append(late, x.ClaimedAt.Sub(x.Due))
 		}
 		if !slices.Equal(late, poll.late) {
-			t.Errorf("at %g: %v late, want %v", poll.at, late, poll.late)
+			t.Errorf("at %g: got delays %v, want %v", poll.at, late, poll.late)
 		}
 		if err := finish(pool, fired...); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers`); n != 1 {
-		t.Errorf("%d left, want one", n)
+		t.Errorf("got %d remaining timers, want 1", n)
 	}
 }
 
@@ -128,10 +129,10 @@ func testLockOmitsLostTimers(t *testing.T, pool *pgxpool.Pool) {
 			return err
 		}
 		if texts := describe(held); !slices.Equal(texts, []string{"a-stays token 1 until 31", "e-stays token 1 until 31"}) {
-			t.Errorf("held are %v", texts)
+			t.Errorf("got %v, want a-stays and e-stays", texts)
 		}
 		if held[0].Does != "does a-stays" || string(held[0].Payload) != "a-stays" {
-			t.Errorf("held is %+v", held[0])
+			t.Errorf("got %+v, want the description and payload of a-stays", held[0])
 		}
 		return finish(tx, held...)
 	})
@@ -139,6 +140,6 @@ func testLockOmitsLostTimers(t *testing.T, pool *pgxpool.Pool) {
 		t.Fatal(err)
 	}
 	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers`); n != 2 {
-		t.Errorf("%d left, want the one set anew and the one taken over", n)
+		t.Errorf("got %d remaining timers, want 2: one replaced and one taken over", n)
 	}
 }

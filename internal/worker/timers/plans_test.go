@@ -18,13 +18,13 @@ import (
 )
 
 var (
-	// What a node of a plan returned, and what it left out.
+	// These patterns extract row and page counts from the output of EXPLAIN ANALYZE.
 	scanPattern    = regexp.MustCompile(`Index (?:Only )?Scan using (\S+) on .*actual .*rows=(\d+) loops=(\d+)`)
 	filterPattern  = regexp.MustCompile(`Rows Removed by Filter: (\d+)`)
 	buffersPattern = regexp.MustCompile(`(?m)Buffers: shared (?:hit=(\d+))?(?: ?read=(\d+))?`)
 )
 
-// explain explains a statement in a transaction that is rolled back.
+// explain returns the generic plan of a statement. It rolls back any changes.
 func explain(t testing.TB, pool *pgxpool.Pool, options, sql string, args ...any) string {
 	t.Helper()
 	tx, err := pool.Begin(t.Context())
@@ -42,7 +42,7 @@ func explain(t testing.TB, pool *pgxpool.Pool, options, sql string, args ...any)
 	return strings.Join(lines, "\n")
 }
 
-// rowsScanned is how many rows the scans of an index touched.
+// rowsScanned returns how many rows a plan read through an index.
 func rowsScanned(t testing.TB, plan, index string) int {
 	t.Helper()
 	n, found := 0, false
@@ -66,7 +66,7 @@ func rowsScanned(t testing.TB, plan, index string) int {
 	return n
 }
 
-// pagesTouched is how many pages a plan touched in all.
+// pagesTouched returns the total number of pages that a plan touched.
 func pagesTouched(t testing.TB, plan string) int {
 	t.Helper()
 	m := buffersPattern.FindStringSubmatch(plan)
@@ -82,8 +82,7 @@ func claimArgs(now *time.Time, limit int) []any {
 	return []any{queue, now, time.Duration(0), limit, "A", time.Minute, nil, int64(0), nil}
 }
 
-// Every statement finds its rows by an index, also when the table was analysed while it was empty, and with a plan that was
-// made for any arguments.
+// The generic plan of every statement uses an index, even if the table was analysed while empty.
 func TestStatementsUseTheirIndexes(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
@@ -93,7 +92,7 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 		"claim": claimArgs(nil, 10), "renew": {texts, texts, ids, ids, nil, time.Minute}, "held": {texts, texts, ids, ids}, "finish": {texts, texts, ids, ids},
 		"retry": {texts, texts, ids, ids, nil, spans, texts}, "release": {texts, texts, ids, ids, times}, "revive": {"q", "a", "b", nil},
 	}
-	// The planner believes that the queue is small, or that there are no timers: it looks nothing up by name in the other index.
+	// In each state the planner expects few rows. Lookups by name must still use the primary key.
 	for _, state := range []string{"never analysed", "analysed while empty", "analysed with another queue", "analysed with a timer of the queue"} {
 		switch state {
 		case "analysed with another queue":
@@ -114,13 +113,13 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 				want, other = other, want
 			}
 			if name != "set" && name != "finish" && (!strings.Contains(p, want) || strings.Contains(p, other)) {
-				t.Errorf("%s uses another index than %s (%s):\n%s", name, want, state, p)
+				t.Errorf("%s does not use only the index %s (%s):\n%s", name, want, state, p)
 			}
 		}
 	}
 }
 
-// R-LB02: a million timers in the future, ten due. A tick reads the ten, by the index, in less than 20 ms.
+// With a million future timers and ten due ones, a claim reads only the ten, through the index.
 func TestIdleTimersCostNothing(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
@@ -141,13 +140,13 @@ func TestIdleTimersCostNothing(t *testing.T) {
 			}
 			p := explain(t, pool, "(ANALYZE, BUFFERS)", timers.Statements(schema)["claim"], claimArgs(now, 500)...)
 			if got := rowsScanned(t, p, "timers_visible"); got > due+1 {
-				t.Errorf("%d due: %d rows are read:\n%s", due, got, p)
+				t.Errorf("%d due: the claim read %d rows:\n%s", due, got, p)
 			}
 			if strings.Contains(p, "Seq Scan on timers") {
-				t.Errorf("%d due: the table is read whole:\n%s", due, p)
+				t.Errorf("%d due: the claim scans the table:\n%s", due, p)
 			}
 			if got := pagesTouched(t, p); got > 60+20*due {
-				t.Errorf("%d due: %d pages:\n%s", due, got, p)
+				t.Errorf("%d due: the claim touched %d pages:\n%s", due, got, p)
 			}
 		}
 	}
@@ -155,15 +154,15 @@ func TestIdleTimersCostNothing(t *testing.T) {
 	list := claim(t, pool, "A", at(1), time.Minute)
 	t.Logf("%d of %d claimed in %s", len(list), n, time.Since(began))
 	if len(list) != 10 {
-		t.Errorf("%d were claimed", len(list))
+		t.Errorf("claimed %d timers, want 10", len(list))
 	}
-	if took := time.Since(began); took > 500*time.Millisecond { // 20 ms is what is wanted of a machine that does nothing else
+	if took := time.Since(began); took > 500*time.Millisecond { // the target on an idle machine is 20 ms
 		t.Errorf("the claim took %s", took)
 	}
 }
 
-// Many that were due have just been removed. The first claim may visit what is left of them, those after it do not; and as
-// long as a snapshot keeps them, claims that go on behind the last one, or look at what is recent, do not either.
+// After a mass deletion, only the first claim visits the dead rows. While an old snapshot retains them, claims that
+// start after a given timer or read only recent timers skip them too.
 func TestRemovedTimersCostNothing(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
@@ -180,12 +179,12 @@ func TestRemovedTimersCostNothing(t *testing.T) {
 	execute(t, pool, `DELETE FROM daybook.timers WHERE name LIKE 'a-%'`)
 	_, first, _ := explainClaim(claimArgs(at(2000), 500))
 	var next int
-	eventually(t, "what was removed costs no more", func() bool { // the server notes it when nobody can see it any more
+	eventually(t, "claims skip the dead rows", func() bool { // PostgreSQL marks index entries dead once no snapshot sees them
 		var rows int
 		if rows, next, _ = explainClaim(claimArgs(at(2000), 500)); rows != 10 {
-			t.Fatalf("%d rows are read", rows)
+			t.Fatalf("the claim read %d rows, want 10", rows)
 		}
-		return next < 100+n/100 // the index's own pages, of some 160 entries each
+		return next < 100+n/100 // only index pages, which hold about 160 entries each
 	})
 	t.Logf("%d pages after %d removals, %d the first time", next, n, first)
 	execute(t, pool, `DELETE FROM daybook.timers`)
@@ -195,31 +194,31 @@ func TestRemovedTimersCostNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := queryValue[int](t, old, `SELECT count(*) FROM daybook.timers`); got != n+10 {
-		t.Fatalf("%d timers", got)
+		t.Fatalf("the snapshot sees %d timers, want all", got)
 	}
 	execute(t, pool, `DELETE FROM daybook.timers WHERE name LIKE 'b-%'`)
-	_, _, _ = explainClaim(claimArgs(at(2000), 500)) // the first one also notes that they were removed
+	_, _, _ = explainClaim(claimArgs(at(2000), 500)) // the first scan also sets hint bits
 	_, fullScan, _ := explainClaim(claimArgs(at(2000), 500))
 	recent := claimArgs(at(2000), 500)
 	recent[8] = 11 * time.Second
 	if rows, visited, text := explainClaim(recent); rows != 10 || visited > 500 || fullScan < n/500 {
-		t.Errorf("%d rows, %d pages of what is recent, %d of all:\n%s", rows, visited, fullScan, text)
+		t.Errorf("a scan of recent timers read %d rows and %d pages, a full scan %d pages:\n%s", rows, visited, fullScan, text)
 	}
 	after := claimArgs(at(2000), 500)
 	after[6], after[7] = at(999), queryValue[int64](t, pool, `SELECT min(id) - 1 FROM daybook.timers`)
 	if rows, visited, text := explainClaim(after); rows != 10 || visited > 500 {
-		t.Errorf("%d rows, %d pages behind the last, %d of all:\n%s", rows, visited, fullScan, text)
+		t.Errorf("a continued scan read %d rows and %d pages, a full scan %d pages:\n%s", rows, visited, fullScan, text)
 	}
 	request := timers.ClaimRequest{Schema: schema, Queue: queue, Owner: "A", Now: at(2000), Limit: 5, Lease: time.Minute}
 	list, err := timers.ClaimAfter(t.Context(), pool, request, &timers.Timer{Visible: *at(1990), ID: queryValue[int64](t, pool, `SELECT id FROM daybook.timers WHERE name = 'live-b-3'`)})
 	if err != nil || len(list) != 5 || list[0].Name != "live-b-4" {
-		t.Errorf("behind one: %v, %v", describe(list), err)
+		t.Errorf("ClaimAfter: got %v, %v, want 5 timers from live-b-4", describe(list), err)
 	}
 	if list, err = timers.ClaimRecent(t.Context(), pool, request, 5*time.Second); err != nil || len(list) != 0 {
-		t.Errorf("recent: %v, %v", describe(list), err)
+		t.Errorf("ClaimRecent within 5 s: got %v, %v, want none", describe(list), err)
 	}
 	if list, err = timers.ClaimRecent(t.Context(), pool, request, 11*time.Second); err != nil || len(list) != 5 {
-		t.Errorf("recent: %v, %v", describe(list), err)
+		t.Errorf("ClaimRecent within 11 s: got %v, %v, want 5 timers", describe(list), err)
 	}
 	if err := old.Rollback(t.Context()); err != nil {
 		t.Fatal(err)

@@ -9,20 +9,21 @@ import (
 )
 
 const (
-	// minClaimInterval is the least time between claims that wake-ups bring about.
+	// minClaimInterval is the minimum time between claims that [Runner.Wake] triggers.
 	minClaimInterval = 10 * time.Millisecond
-	// When a claim that leaves nothing out took longer than dear, most claims look at what became visible recently, and
-	// those that leave nothing out take at most a fullScanRatio-th of the time.
+	// If a full scan takes longer than slowClaim, most claims read only the timers that became visible within
+	// recentWindow. Full scans then take at most 1/fullScanRatio of the time.
 	slowClaim     = 50 * time.Millisecond
 	fullScanRatio = 20
 	recentWindow  = 10 * time.Second
 )
 
-// claimLoop claims what is due as long as there is room, at once after a full batch, else when it is time.
+// claimLoop claims due timers while the runner has room. After a full batch it continues at once; otherwise it waits
+// for the next poll or wake-up.
 func (r *Runner) claimLoop(ctx context.Context, s *session) {
 	var start scanStart
-	var lastFullScan time.Time     // when a claim last left nothing out
-	var fullScanTook time.Duration // what that took
+	var lastFullScan time.Time
+	var fullScanTook time.Duration
 	var delay backoff.Exponential
 	for ctx.Err() == nil {
 		limit := r.claimLimit()
@@ -35,7 +36,7 @@ func (r *Runner) claimLoop(ctx context.Context, s *session) {
 		}
 		began := time.Now()
 		if start == (scanStart{}) || began.Sub(lastFullScan) >= max(r.cfg.Poll, fullScanRatio*fullScanTook) {
-			start, lastFullScan = scanStart{}, began // also what came into what was left out
+			start, lastFullScan = scanStart{}, began // also finds timers that were added to the skipped range
 		}
 		list, err := r.claim(s, limit, start)
 		if err != nil {
@@ -62,7 +63,8 @@ func (r *Runner) claimLoop(ctx context.Context, s *session) {
 	}
 }
 
-// claimLimit is how many may be claimed, 0 while most of the room is taken: small claims would cost as much as large ones.
+// claimLimit returns how many timers to claim. It returns 0 until there is room for half a batch, because a small claim
+// costs as much as a large one.
 func (r *Runner) claimLimit() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -16,7 +16,8 @@ import (
 const (
 	// Never is the delay of a timer that has used up its attempts. [Revive] makes it due again.
 	Never = 250 * 365 * 24 * time.Hour
-	// PausedOffset is added to the due time of a paused timer. It is stored, and tells such a timer from an exhausted one.
+	// PausedOffset is added to the due time of a paused timer. The sum is stored, and distinguishes a paused timer from
+	// an exhausted one.
 	PausedOffset = 260 * 365 * 24 * time.Hour
 )
 
@@ -29,7 +30,8 @@ func Named(name string) Range { return Range{name, name + "\x01"} }
 // Prefix selects the names that begin with prefix.
 func Prefix(prefix string) Range { return Range{prefix, prefixEnd(prefix)} }
 
-// prefixEnd is the least name behind all that begin with the prefix, by bytes. UTF-8 orders as its code points do.
+// prefixEnd returns the smallest name above all names that begin with prefix. Names compare by bytes, which in UTF-8 is
+// the order of code points.
 func prefixEnd(prefix string) string {
 	for prefix != "" {
 		r, size := utf8.DecodeLastRuneInString(prefix)
@@ -37,12 +39,12 @@ func prefixEnd(prefix string) string {
 		if r == utf8.MaxRune {
 			continue
 		}
-		if r++; r >= 0xD800 && r <= 0xDFFF { // no characters
+		if r++; r >= 0xD800 && r <= 0xDFFF { // surrogates are invalid in UTF-8
 			r = 0xE000
 		}
 		return prefix + string(r)
 	}
-	return strings.Repeat(string(utf8.MaxRune), 8) // no name begins so: these are no characters
+	return strings.Repeat(string(utf8.MaxRune), 8) // no name may begin with U+10FFFF
 }
 
 // CancelRanges queues the removal of timers, like [Cancel]. It sorts ranges, so that rows are locked in name order.
@@ -78,7 +80,7 @@ const (
 SELECT FROM unnest($2::text[], $3::text[]) AS u(first, behind)
  CROSS JOIN LATERAL (SELECT FROM {schema}.timers x WHERE x.queue = $1 AND x.name >= u.first AND x.name < u.behind ORDER BY x.name FOR UPDATE OF x) t`
 
-	// An array of names would not limit the scan in every plan.
+	// cancelRangesSQL deletes by ctid, because an array of names would not bound the index scan in every plan.
 	cancelRangesSQL = `
 DELETE FROM {schema}.timers WHERE ctid = ANY (ARRAY(
   SELECT t.at FROM unnest($2::text[], $3::text[]) AS u(first, behind)

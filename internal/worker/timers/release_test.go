@@ -14,7 +14,8 @@ import (
 func TestReleaseDuringRenewalIsNotLost(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
-	// A renewal keeps the token. The trigger holds it, with its row lock, until the gate's transaction ends.
+	// Only a renewal keeps the token. The trigger blocks the renewal, with its row locked, until the gate transaction
+	// ends.
 	execute(t, pool, `CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END'`)
 	execute(t, pool, `CREATE TRIGGER hold BEFORE UPDATE ON daybook.timers FOR EACH ROW WHEN (OLD.token = NEW.token) EXECUTE FUNCTION hold()`)
 	gate, err := pool.Begin(t.Context())

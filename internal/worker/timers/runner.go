@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// shutdownGrace is how long calls may go on after the runner was asked to end; then their contexts end. With releaseTimeout and
-	// cancelWait it stays below two seconds. All three are extended by the latency of the database.
+	// At shutdown, calls get shutdownGrace to finish, and cancelWait to return after their contexts end. With
+	// releaseTimeout, the total stays below two seconds. The database's latency extends all three.
 	shutdownGrace  = time.Second
 	cancelWait     = 400 * time.Millisecond
 	releaseTimeout = 400 * time.Millisecond
@@ -27,13 +27,13 @@ const (
 	releaseTimeoutWithClock = 10 * time.Second
 )
 
-// Handler handles timers that are due. It finishes them, all in one transaction with their effects; see [Held] and
-// [Finish]. ctx ends when the call has taken Config.Timeout, and a second after the runner was asked to end. Timers whose
-// handler returns nil without having finished them come again when their leases pass. A panic is an error.
+// Handler handles due timers. It must finish them in one transaction with their effects; see [LockOwned] and [Finish].
+// ctx ends after Config.Timeout, or one second after shutdown begins. If the handler returns nil without finishing a
+// timer, the timer fires again when its lease expires. A panic counts as an error.
 type Handler func(ctx context.Context, due []Timer) error
 
-// Runner claims the timers of one queue and hands them to a handler when they are due. It is made by [NewRunner]. It is
-// safe for concurrent use, but Run only once at a time.
+// Runner claims the timers of one queue and passes them to a handler when they are due. It is safe for concurrent use,
+// but only one Run may be active at a time.
 type Runner struct {
 	cfg     Config
 	handle  Handler
@@ -41,9 +41,9 @@ type Runner struct {
 	guard   service.Guard[*call]
 	running atomic.Bool
 
-	wakeClaim    chan struct{} // there may be something to claim
-	wakeDispatch chan struct{} // there may be something to hand out
-	hasRoom      chan struct{} // there may be room for more
+	wakeClaim    chan struct{} // there may be timers to claim
+	wakeDispatch chan struct{} // the heap or the set of calls has changed
+	hasRoom      chan struct{} // claimLimit may have become positive
 
 	leaseLock chan struct{} // a lock: held while leases are renewed or released
 
@@ -51,22 +51,22 @@ type Runner struct {
 	session  *session
 	held     entryHeap
 	calls    map[*call]struct{}
-	tracked  int // in the hands of this process: held, and in calls that have not been given up
+	tracked  int // timers in held and in calls, except lost and released ones
 	status   Status
 	logLimit logLimiter
 
-	failedAt time.Time // of the runner's last statement that failed
+	failedAt time.Time // when a statement of the runner last failed
 }
 
-// session is what Run was called with. A call of the handler that outlives it keeps it.
+// session holds the connections and contexts of one Run. A handler call that outlives Run keeps its session.
 type session struct {
 	claims, leases DB
 	latency        *pgsql.Latency  // extends all timeouts; may be nil
-	ctx            context.Context // of Run
-	workCtx        context.Context // of calls and of statements; ends after that of Run
+	ctx            context.Context // passed to Run
+	workCtx        context.Context // for calls and statements; ends shutdownGrace after ctx
 }
 
-// NewRunner checks the configuration; it touches no database.
+// NewRunner validates cfg and returns a Runner. It does not access the database.
 func NewRunner(cfg Config, handle Handler) (*Runner, error) {
 	err := cfg.Validate()
 	if handle == nil {
@@ -84,9 +84,8 @@ func NewRunner(cfg Config, handle Handler) (*Runner, error) {
 	}, nil
 }
 
-// Wake makes the runner look for due timers at once. Call it after a transaction that has set a timer that is due sooner
-// than Config.Poll from now. It never blocks; many wake-ups are as good as one. Nothing depends on it: Config.Poll bounds
-// how late a timer is.
+// Wake makes the runner look for due timers at once. Call it after committing a timer that is due within Config.Poll.
+// It never blocks, and repeated calls coalesce. Without it, a timer is late by at most Config.Poll.
 func (r *Runner) Wake() { notify(r.wakeClaim) }
 
 // NeedsWake reports whether a new timer that is due after d could be late without [Runner.Wake]. With Config.Clock any
@@ -95,9 +94,10 @@ func (r *Runner) NeedsWake(d time.Duration) bool {
 	return r.cfg.Clock != nil || d <= r.cfg.Poll+r.cfg.Ahead
 }
 
-// Run claims and handles timers until ctx ends, and then returns within two seconds: calls have one second to end, then
-// their contexts end; timers that are held are given back. A database that is away is waited for. The error is nil or a
-// [*ShutdownError]. db is a pool.
+// Run claims and handles timers on the pool db until ctx ends. It waits out database outages.
+//
+// Shutdown takes at most two seconds: calls get one second before their contexts end, and unfinished timers are
+// released. The error is a [*ShutdownError] if a call has not returned by then.
 func (r *Runner) Run(ctx context.Context, db DB) error { return r.runOn(ctx, db, db, nil) }
 
 // RunShared is [Runner.Run] on the reserved connections of pool.
@@ -107,7 +107,7 @@ func (r *Runner) RunShared(ctx context.Context, pool *service.Pool) error {
 
 func (r *Runner) runOn(ctx context.Context, claims, leases DB, latency *pgsql.Latency) error {
 	if !r.running.CompareAndSwap(false, true) {
-		return errors.New("timers: run: the runner runs already: make another, or call Run once")
+		return errors.New("timers: run: the runner is already running: call Run once, or create another runner")
 	}
 	defer r.running.Store(false)
 	workCtx, cancelWork := context.WithCancel(context.WithoutCancel(ctx))
@@ -125,7 +125,7 @@ func (r *Runner) runOn(ctx context.Context, claims, leases DB, latency *pgsql.La
 	graceEnd := time.Now().Add(latency.Extend(shutdownGrace))
 	graceTimer := time.AfterFunc(time.Until(graceEnd), cancelWork)
 	defer graceTimer.Stop()
-	wg.Wait() // a claim that is under way ends with work at the latest
+	wg.Wait() // a claim in progress ends with workCtx at the latest
 	r.release(s, r.takeHeld(), nil)
 	r.waitForCalls(time.Until(graceEnd))
 	cancelWork()
@@ -140,7 +140,7 @@ func (r *Runner) waitForCalls(timeout time.Duration) {
 	}
 }
 
-// shutDown gives back what is left, also what calls have that do not return: they cannot finish it any more.
+// shutDown releases the remaining timers. That includes the timers of hung calls, which can then no longer finish them.
 func (r *Runner) shutDown(s *session) error {
 	left := r.takeHeld()
 	r.mu.Lock()
@@ -161,7 +161,7 @@ func (r *Runner) shutDown(s *session) error {
 	return nil
 }
 
-// takeHeld empties what waits in memory.
+// takeHeld empties the heap and returns the timers that the runner still owns.
 func (r *Runner) takeHeld() []Timer {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -183,7 +183,7 @@ func (r *Runner) release(s *session, idle, hung []Timer) {
 		return
 	}
 	timeout := releaseTimeout
-	if r.cfg.Clock != nil { // it may stand still, and then the leases never expire
+	if r.cfg.Clock != nil { // a test clock may be frozen, and then the leases never expire
 		timeout = releaseTimeoutWithClock
 	}
 	ctx, cancel := s.latency.WithTimeout(context.WithoutCancel(s.workCtx), timeout)
@@ -207,7 +207,7 @@ func (r *Runner) ExpiredInOutage(t Timer) bool {
 	return !r.failedAt.IsZero() && time.Since(r.failedAt) <= t.ClaimedAt.Sub(t.Visible)+r.cfg.Lease
 }
 
-// now is the clock that is asked. The process's own is used for differences only.
+// now returns the time of Config.Clock, or else of the process, which is used only to measure durations.
 func (r *Runner) now() time.Time {
 	if r.cfg.Clock != nil {
 		return r.cfg.Clock()
@@ -215,7 +215,7 @@ func (r *Runner) now() time.Time {
 	return time.Now()
 }
 
-// sqlNow is what statements are given for it.
+// sqlNow returns the time to pass to statements. Nil selects the database's clock.
 func (r *Runner) sqlNow() *time.Time {
 	if r.cfg.Clock == nil {
 		return nil
@@ -224,7 +224,7 @@ func (r *Runner) sqlNow() *time.Time {
 	return &now
 }
 
-// recordDBError notes that the database did not answer, or refused.
+// recordDBError puts the runner into the Waiting state after one of its statements failed.
 func (r *Runner) recordDBError(s *session, err error) {
 	if s.workCtx.Err() != nil {
 		return
@@ -234,11 +234,11 @@ func (r *Runner) recordDBError(s *session, err error) {
 	changed := r.status.setState(Waiting, err.Error())
 	r.mu.Unlock()
 	if changed {
-		r.log.Warn("timers wait for the database", "reason", err.Error())
+		r.log.Warn("timers are waiting for the database", "reason", err.Error())
 	}
 }
 
-// notify leaves a word for whoever waits.
+// notify signals c without blocking.
 func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

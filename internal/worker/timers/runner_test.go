@@ -20,10 +20,10 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// fired are the effects of timers, as rows: in the transaction that finishes them.
+// createFiredSQL creates the table in which handlers record their effects.
 const createFiredSQL = `CREATE TABLE fired (name text, late double precision, runner text)`
 
-// recordFirings is a handler that writes a row for each timer that it still holds.
+// recordFirings returns a handler that inserts a row for each timer that it still owns.
 func recordFirings(pool *pgxpool.Pool, runner string) timers.Handler {
 	return func(ctx context.Context, due []timers.Timer) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
@@ -48,7 +48,7 @@ func recordAndFinish(ctx context.Context, tx pgx.Tx, runner string, held []timer
 	return tx.SendBatch(ctx, b).Close()
 }
 
-// testRunner is a runner at work. Its end is waited for when the test ends, or by stop.
+// testRunner is a started runner. stop ends it and waits; the test's cleanup does so too.
 type testRunner struct {
 	*timers.Runner
 	stop func() error
@@ -86,7 +86,7 @@ func count(t testing.TB, pool *pgxpool.Pool, table string) int {
 	return queryValue[int](t, pool, `SELECT count(*) FROM `+table)
 }
 
-// R-ST07: five runners and 1,000 timers that are due within a second: each has its effect once, on time.
+// Five runners share 1,000 timers that are due within one second. Each timer takes effect once, and never early.
 func TestFiveRunnersFireEachOnce(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -104,10 +104,10 @@ func TestFiveRunnersFireEachOnce(t *testing.T) {
 	}
 	eventually(t, "all timers are gone", func() bool { return count(t, pool, "daybook.timers") == 0 })
 	if all, names := count(t, pool, "fired"), queryValue[int](t, pool, `SELECT count(DISTINCT name) FROM fired`); all != n || names != n {
-		t.Errorf("%d effects of %d timers, want %d of each", all, names, n)
+		t.Errorf("got %d effects of %d timers, want %d of each", all, names, n)
 	}
 	if early := queryValue[int](t, pool, `SELECT count(*) FROM fired WHERE late < 0`); early != 0 {
-		t.Errorf("%d were early", early)
+		t.Errorf("%d timers fired early", early)
 	}
 	t.Logf("by %d runners, at most %.3f s late", queryValue[int](t, pool, `SELECT count(DISTINCT runner) FROM fired`), queryValue[float64](t, pool, `SELECT max(late) FROM fired`))
 	var total int64
@@ -118,11 +118,11 @@ func TestFiveRunnersFireEachOnce(t *testing.T) {
 		}
 	}
 	if total != n {
-		t.Errorf("the runners say %d", total)
+		t.Errorf("the runners report %d fired timers, want 1000", total)
 	}
 }
 
-// R-LB06: one handler that hangs for ever, alone or in a group, and 100 others that are due.
+// The handler hangs on one timer, alone or in a group. The 100 other timers still fire.
 func TestHungHandlerDoesNotBlockOthers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -145,34 +145,34 @@ func TestHungHandlerDoesNotBlockOthers(t *testing.T) {
 				}
 				return ok(ctx, due)
 			})
-			eventually(t, "the others have fired", func() bool { return count(t, pool, "fired") == 100 })
-			eventually(t, "the hung one is reported alone", func() bool {
+			eventually(t, "the other timers have fired", func() bool { return count(t, pool, "fired") == 100 })
+			eventually(t, "the hung timer is isolated and reported", func() bool {
 				hung := r.Status().Hung
 				return len(hung) > 0 && slices.ContainsFunc(hung, func(h timers.Hung) bool { return slices.Equal(h.Timers, []string{"50-hangs"}) })
 			})
-			if h := r.Health(t.Context()); !h.Ready || !strings.Contains(h.Reason, "ignore the end of their contexts") {
-				t.Errorf("health: %+v", h)
+			if h := r.Health(t.Context()); !h.Ready || !strings.Contains(h.Reason, "ignore cancellation") {
+				t.Errorf("got health %+v, want ready with a hung handler", h)
 			}
-			// What is set later fires as well, and the lease of the hung one goes on.
+			// Later timers fire too, and the hung timer's lease is renewed.
 			set(t, pool, nil, timers.Setting{Name: "later"})
-			eventually(t, "a later one has fired", func() bool { return count(t, pool, "fired") == 101 })
+			eventually(t, "a later timer has fired", func() bool { return count(t, pool, "fired") == 101 })
 			first := queryValue[time.Time](t, pool, `SELECT visible_at FROM daybook.timers`)
-			eventually(t, "its lease goes on", func() bool {
+			eventually(t, "the hung timer's lease is renewed", func() bool {
 				return queryValue[time.Time](t, pool, `SELECT visible_at FROM daybook.timers`).After(first)
 			})
 			var late *timers.ShutdownError
 			if err := r.stop(); !errors.As(err, &late) || !slices.Contains(late.Timers, "50-hangs") {
-				t.Errorf("Run returned %v", err)
+				t.Errorf("Run returned %v, want a ShutdownError for 50-hangs", err)
 			}
 			if owner := queryValue[string](t, pool, `SELECT owner FROM daybook.timers`); owner != "" {
-				t.Errorf("the hung one was not given back: it is owned by %q", owner)
+				t.Errorf("the hung timer is owned by %q, want it released", owner)
 			}
 			close(unblock)
 		})
 	}
 }
 
-// R-ST08, R-ST09: how long is left is what the database says, as no statement and no wait has a time of the process in it.
+// A timer that is claimed early waits in memory until it is due by the database's clock.
 func TestRunnerHoldsUntilDue(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -180,14 +180,14 @@ func TestRunnerHoldsUntilDue(t *testing.T) {
 	execute(t, pool, createFiredSQL)
 	startRunner(t, pool, timers.Config{Ahead: 10 * time.Second}, recordFirings(pool, ""))
 	set(t, pool, nil, timers.Setting{Name: "soon", After: 1500 * time.Millisecond}, timers.Setting{Name: "now"})
-	eventually(t, "both have fired", func() bool { return count(t, pool, "fired") == 2 })
+	eventually(t, "both timers have fired", func() bool { return count(t, pool, "fired") == 2 })
 	late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'soon'`)
 	if late < 0 || late > 0.75 {
-		t.Errorf("%f s late, although it was claimed before it was due", late)
+		t.Errorf("fired %f s late, want between 0 and 0.75 s", late)
 	}
 }
 
-// R-ST11: nothing wakes the runner of an idle system but its poll; a timer in 2 s and a retry in 3 s.
+// Polling alone finds both a new timer and a retry.
 func TestIdleRunnerPollsWithoutWake(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -201,17 +201,17 @@ func TestIdleRunnerPollsWithoutWake(t *testing.T) {
 		}
 		return ok(ctx, due)
 	})
-	eventually(t, "the first has failed", func() bool {
+	eventually(t, "the first attempt has failed", func() bool {
 		return queryValue[int](t, pool, `SELECT attempts FROM daybook.timers WHERE name = 'fails'`) == 1
 	})
 	set(t, pool, nil, timers.Setting{Name: "idle", After: 2 * time.Second})
-	eventually(t, "both have fired", func() bool { return count(t, pool, "fired") == 2 })
+	eventually(t, "both timers have fired", func() bool { return count(t, pool, "fired") == 2 })
 	if late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'idle'`); late < 0 || late > 1.2 {
-		t.Errorf("%f s late, with a poll of 200 ms", late)
+		t.Errorf("fired %f s late, want between 0 and 1.2 s", late)
 	}
 }
 
-// R-ST04: one of many always fails. The others have their effects, and it comes again, alone, with pauses that grow.
+// Two timers of a group fail repeatedly. They are retried one by one, and the other timers take effect.
 func TestFailingTimerIsIsolated(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
@@ -244,18 +244,18 @@ func TestFailingTimerIsIsolated(t *testing.T) {
 		}
 		return ok(ctx, due)
 	})
-	eventually(t, "all have fired", func() bool { return count(t, pool, "fired") == 22 && r.Status().Fired >= 22 })
+	eventually(t, "all timers have fired", func() bool { return count(t, pool, "fired") == 22 && r.Status().Fired >= 22 })
 	mu.Lock()
 	defer mu.Unlock()
 	if !slices.Equal(attempts, []int{0, 1, 2, 3, 4}) {
-		t.Errorf("the failing one was tried with %v failed attempts", attempts)
+		t.Errorf("got Attempts %v for the failing timer, want 0 to 4", attempts)
 	}
 	if s := r.Status(); s.Failed != 6 || s.Fired != 22 {
-		t.Errorf("%+v", s)
+		t.Errorf("got status %+v, want 6 failed and 22 fired", s)
 	}
 }
 
-// A handler sleeps through its lease as a process that is stopped would: another has taken over, and its finish is refused.
+// A handler outlasts its lease, as in a suspended process. Another runner takes over, and the late Finish is rejected.
 func TestFrozenHandlerIsFenced(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
@@ -263,7 +263,7 @@ func TestFrozenHandlerIsFenced(t *testing.T) {
 	clock := &fakeClock{now: epoch}
 	set(t, pool, at(0), timers.Setting{Name: "x"})
 	began, thaw, refused := make(chan struct{}), make(chan struct{}), make(chan error, 1)
-	// Its renewals are by its clock, which stands still: to them no time passes.
+	// A's clock is frozen, so A never renews its lease.
 	startRunner(t, pool, timers.Config{Owner: "A", Clock: func() time.Time { return epoch }}, func(ctx context.Context, due []timers.Timer) error {
 		close(began)
 		<-thaw
@@ -274,17 +274,17 @@ func TestFrozenHandlerIsFenced(t *testing.T) {
 	<-began
 	clock.step(31 * time.Second)
 	startRunner(t, pool, timers.Config{Owner: "B", Clock: clock.time, Poll: 10 * time.Millisecond}, recordFirings(pool, "B"))
-	eventually(t, "B has it", func() bool { return count(t, pool, "fired") == 1 })
+	eventually(t, "B has fired the timer", func() bool { return count(t, pool, "fired") == 1 })
 	close(thaw)
 	if err := <-refused; !timers.Lost(err) {
-		t.Errorf("A commits: %v", err)
+		t.Errorf("A commits: got %v, want a lost timer", err)
 	}
 	if by := queryValue[string](t, pool, `SELECT string_agg(runner, ',') FROM fired`); by != "B" {
-		t.Errorf("effects by %s", by)
+		t.Errorf("got effects by %s, want only by B", by)
 	}
 }
 
-// What is held is given back at the end, and another runner has it at once.
+// A runner releases its timers at shutdown, so another runner can claim them at once.
 func TestShutdownReleasesTimers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -296,21 +296,21 @@ func TestShutdownReleasesTimers(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	eventually(t, "one is held, one handled", func() bool { s := r.Status(); return s.Held == 1 && s.Handling == 1 })
+	eventually(t, "one timer is held and one is in a call", func() bool { s := r.Status(); return s.Held == 1 && s.Handling == 1 })
 	if err := r.stop(); err != nil {
 		t.Fatal(err)
 	}
 	if after := queryValue[time.Time](t, pool, `SELECT visible_at FROM daybook.timers WHERE name = 'held'`); !after.Equal(before) {
-		t.Errorf("visible at %s, before the claim at %s", after, before)
+		t.Errorf("visible at %s, want %s as before the claim", after, before)
 	}
 	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.timers WHERE owner = '' AND attempts = 0`); n != 2 {
-		t.Errorf("%d were given back", n)
+		t.Errorf("got %d released timers, want 2", n)
 	}
 	startRunner(t, pool, timers.Config{}, recordFirings(pool, "B"))
-	eventually(t, "another has it", func() bool { return count(t, pool, "fired") == 1 })
+	eventually(t, "the second runner has fired the timer", func() bool { return count(t, pool, "fired") == 1 })
 }
 
-// A herd that is due at one moment drains at full rate, none twice, and a timer of another queue is on time meanwhile.
+// Many timers are due at the same moment. Each fires once, and a timer of another queue stays on time.
 func TestHerdDoesNotStarveOtherQueue(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMaxConns(8))
@@ -326,10 +326,10 @@ func TestHerdDoesNotStarveOtherQueue(t *testing.T) {
 	}
 	startRunner(t, pool, timers.Config{Queue: "other"}, recordFirings(pool, "other"))
 	began := time.Now()
-	eventually(t, "the herd is gone", func() bool { return !queryValue[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.timers)`) })
+	eventually(t, "all timers are finished", func() bool { return !queryValue[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.timers)`) })
 	t.Logf("%d in %s", n, time.Since(began))
 	if all, names := count(t, pool, "fired"), queryValue[int](t, pool, `SELECT count(DISTINCT name) FROM fired`); all != n+1 || names != n+1 {
-		t.Errorf("%d effects of %d timers, want %d of each", all, names, n+1)
+		t.Errorf("got %d effects of %d timers, want %d of each", all, names, n+1)
 	}
 	if late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'other'`); late > 1 {
 		t.Errorf("the other queue's timer was %f s late", late)

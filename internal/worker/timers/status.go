@@ -11,37 +11,37 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// State is what a runner does.
+// State is the state of a [Runner].
 type State string
 
 // The states of a runner.
 const (
 	Stopped State = "not running"
 	Running State = "running"
-	Waiting State = "waiting" // for the database; Reason says why
+	Waiting State = "waiting" // for the database; see Status.Reason
 )
 
-// Status is what a runner does, as this process knows it.
+// Status describes a [Runner] in this process.
 type Status struct {
 	State  State
 	Reason string
 	Since  time.Time
-	// Held are claimed and not yet due, or wait for a worker; Handling are in calls of the handler.
+	// Held counts claimed timers that wait for their due time or a worker. Handling counts timers in handler calls.
 	Held, Handling int
-	// Hung are the calls that ignore the ends of their contexts, the oldest first.
+	// Hung lists the calls that ignore cancellation, oldest first.
 	Hung []Hung
-	// Since the runner was made: timers whose handler returned nil, attempts at single timers that failed, and timers that
-	// others took before this process handled them.
+	// Fired counts timers whose handler returned nil, Failed counts failed attempts of single timers, and Lost counts
+	// claims that ended before the timer was handled. All count from the creation of the runner.
 	Fired, Failed, Lost int64
 }
 
-// Hung is a call of the handler that ignores the end of its context.
+// Hung is a handler call that keeps running although its context has ended.
 type Hung struct {
 	Timers []string // their names
 	Since  time.Time
 }
 
-// setState reports whether the state changed.
+// setState sets the state, and reports whether the change is worth logging. The start of a runner is not.
 func (s *Status) setState(state State, reason string) bool {
 	old := s.State
 	if old != state {
@@ -51,7 +51,7 @@ func (s *Status) setState(state State, reason string) bool {
 	return old != state && old != Stopped
 }
 
-// Status returns what the runner does. It touches no database.
+// Status returns the runner's status. It does not access the database.
 func (r *Runner) Status() Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -71,28 +71,29 @@ func (r *Runner) Status() Status {
 	return s
 }
 
-// Health says how the runner does, as this process knows it; it touches no database. It is not ready while it waits for the
-// database, and when so many handlers hang that nothing else can run. One that hangs is a reason, no more.
+// Health reports the runner's health without accessing the database. A running runner is ready unless it waits for the
+// database or hung calls occupy all workers. Fewer hung calls only show in the reason.
 func (r *Runner) Health(context.Context) eventstore.Health {
 	s := r.Status()
 	h := eventstore.Health{Component: "timers " + r.cfg.Queue, Ready: s.State == Running, State: string(s.State), Reason: s.Reason, Since: s.Since}
 	if n := len(s.Hung); n > 0 {
-		h.Reason = fmt.Sprintf("%d handlers ignore the end of their contexts, the first since %s, of %s: find out what they wait for, or restart the process",
+		h.Reason = fmt.Sprintf("%d handlers ignore cancellation, the oldest since %s, for timers %s: find out why they block, or restart the process",
 			n, s.Hung[0].Since.UTC().Format(time.RFC3339), formatNames(s.Hung[0].Timers))
 		h.Ready = h.Ready && n < r.cfg.Workers+maxHung
 	}
 	return h
 }
 
-// ShutdownError says that handlers have not returned. Their timers were given back, so that they cannot finish them.
+// ShutdownError names the timers whose handlers did not return in time. The timers were released, so those handlers
+// cannot finish them.
 type ShutdownError struct{ Timers []string }
 
 // Error names the first few timers.
 func (e *ShutdownError) Error() string {
-	return fmt.Sprintf("timers: run: handlers have not returned in time, of %s", formatNames(e.Timers))
+	return fmt.Sprintf("timers: run: the handlers of %s did not return in time", formatNames(e.Timers))
 }
 
-// formatNames names the first few.
+// formatNames quotes the first few names and counts the rest.
 func formatNames(names []string) string {
 	const maxNames = 5
 	text := make([]string, 0, maxNames)
@@ -105,7 +106,7 @@ func formatNames(names []string) string {
 	return strings.Join(text, ", ")
 }
 
-// logLimiter lets one line a second through. It is safe for concurrent use.
+// logLimiter allows one log line per second. It is safe for concurrent use.
 type logLimiter struct{ next atomic.Int64 }
 
 func (l *logLimiter) allow(now time.Time) bool {

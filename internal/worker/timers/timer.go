@@ -10,35 +10,37 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Timer is a timer as it was claimed.
+// Timer is a claimed timer.
 type Timer struct {
 	Queue, Name string
-	// ID is the row's: a timer that is set under the name of one that is gone has another.
+	// ID identifies the row. A timer that reuses the name of a deleted one has a new ID.
 	ID int64
-	// Due is what it was set to. Visible is when it could be claimed: Due, or the end of a pause, or of a lease that passed.
+	// Due is the time that was set. Visible is when the timer became claimable: Due, the end of a retry delay, or the
+	// expiry of a lease.
 	Due, Visible time.Time
-	// Token fences: who finishes the timer must know it.
+	// Token is the claim's fencing token, which [Finish] checks.
 	Token int64
-	// ClaimedAt is the database's time of the claim, or the one that the claim was given.
+	// ClaimedAt is the database's time of the claim, or ClaimRequest.Now.
 	ClaimedAt   time.Time
 	LeasedUntil time.Time
-	Attempts    int    // how many have failed, as [Retry] counts them
-	Does        string // for people
+	Attempts    int    // failed attempts, as counted by [Retry]
+	Does        string // for operators
 	Payload     []byte
 }
 
-// Setting is a timer to be set.
+// Setting describes a timer for [Set].
 type Setting struct {
-	// Queue and Name identify it; together at most 2,000 bytes, valid UTF-8 without NUL.
+	// Queue and Name identify the timer. They must be valid UTF-8 without NUL, and at most 2,000 bytes together. Name
+	// must not begin with U+10FFFF.
 	Queue, Name string
-	// After is counted from From; it may be negative. What is below a microsecond is cut off, of both.
+	// After is the delay from From, and may be negative. Both are truncated to microseconds.
 	After time.Duration
-	// From is a time of the database's clock. Zero: the time of the statement.
+	// From is a time on the database's clock. Zero means the time of the statement.
 	From time.Time
-	// Spread puts the due time up to so much later. A hash of queue and name picks the place, so that what is set for one
-	// moment comes evenly over the time, and what is set again comes at the same place.
+	// Spread adds a delay of up to this duration, so that timers set for the same moment fire evenly over it. The delay
+	// is a hash of queue and name, so a timer always gets the same one.
 	Spread time.Duration
-	// Does says what it will do, for people.
+	// Description tells operators what the timer does.
 	Does    string
 	Payload []byte
 }
@@ -46,9 +48,9 @@ type Setting struct {
 // DB is a pool, a connection or a transaction.
 type DB = pgsql.DB
 
-// Set queues one statement that sets timers. One of the same queue and name is replaced, with its attempts: a claim of it
-// that is under way cannot finish any more. Of two settings with one name the last counts. Tell a [Runner.Wake] of the
-// process when the transaction is committed and the timer is due soon.
+// Set queues a statement that creates timers. It replaces a timer of the same queue and name, resets its attempts and
+// fences its current claim. If settings repeats a name, the last one wins. If a timer is due soon, call [Runner.Wake]
+// after the commit.
 func Set(b *pgx.Batch, schema string, now *time.Time, settings []Setting) *pgx.QueuedQuery {
 	last := make(map[[2]string]int, len(settings))
 	for i, s := range settings {
@@ -75,7 +77,7 @@ func Set(b *pgx.Batch, schema string, now *time.Time, settings []Setting) *pgx.Q
 	return b.Queue(pgsql.Expand(setSQL, schema), truncateMicros(now), queues, names, after, from, does, payloads)
 }
 
-// spreadOffset is where in its spread the timer comes.
+// spreadOffset returns the timer's delay within Spread.
 func (s Setting) spreadOffset() time.Duration {
 	if s.Spread <= 0 {
 		return 0
@@ -84,7 +86,7 @@ func (s Setting) spreadOffset() time.Duration {
 	h.Write([]byte(s.Queue))
 	h.Write([]byte{0})
 	h.Write([]byte(s.Name))
-	x := h.Sum64() // its high bits hardly depend on the last bytes
+	x := h.Sum64() // mix it, because the high bits of FNV hardly depend on the last bytes
 	x ^= x >> 32
 	x *= 0xd6e8feb86659fd93
 	x ^= x >> 32
@@ -92,9 +94,8 @@ func (s Setting) spreadOffset() time.Duration {
 	return time.Duration(high)
 }
 
-// Cancel queues one statement that removes timers by their names. Names that are not set are harmless: the tag of the
-// result says how many were there. A claim of one that is under way cannot finish any more; one that is being finished by
-// another transaction is waited for.
+// Cancel queues a statement that deletes timers by name, which fences their claims. It ignores unknown names; the
+// command tag counts the deleted timers. It waits for a transaction that is finishing one of them.
 func Cancel(b *pgx.Batch, schema, queue string, names []string) *pgx.QueuedQuery {
 	if names == nil {
 		names = []string{}
@@ -102,7 +103,7 @@ func Cancel(b *pgx.Batch, schema, queue string, names []string) *pgx.QueuedQuery
 	return b.Queue(pgsql.Expand(cancelSQL, schema), queue, names)
 }
 
-// truncateMicros cuts a time off as PostgreSQL stores it; rounding could make it another day.
+// truncateMicros truncates t to PostgreSQL's precision. Rounding could move it to the next day.
 func truncateMicros(t *time.Time) *time.Time {
 	if t == nil {
 		return nil

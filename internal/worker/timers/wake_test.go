@@ -14,6 +14,6 @@ func TestOnlyNearTimersNeedAWakeUp(t *testing.T) {
 		}
 	}
 	if r.cfg.Clock = time.Now; !r.NeedsWake(time.Hour) {
-		t.Error("no wake-up with a clock that may jump")
+		t.Error("NeedsWake with Config.Clock = false, want true")
 	}
 }

@@ -18,11 +18,11 @@ import (
 const (
 	schema = "daybook"
 	queue  = "tested"
-	// testTimeout bounds every wait; none is expected to come near it.
+	// testTimeout bounds every wait. A passing test stays far below it.
 	testTimeout = 60 * time.Second
 )
 
-// epoch is the time 0 of stepped clocks.
+// epoch is second 0 of the fake clocks.
 var epoch = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func at(seconds float64) *time.Time {
@@ -30,7 +30,7 @@ func at(seconds float64) *time.Time {
 	return &t
 }
 
-// fakeClock is a clock that goes on when it is told to.
+// fakeClock is a clock that moves only when the test steps it.
 type fakeClock struct {
 	mu  sync.Mutex
 	now time.Time
@@ -48,7 +48,7 @@ func (s *fakeClock) step(d time.Duration) {
 	s.now = s.now.Add(d)
 }
 
-// send sends what is queued, as one transaction.
+// send sends the statements that queue adds to a batch, as one transaction.
 func send(t testing.TB, db timers.DB, queue func(b *pgx.Batch)) {
 	t.Helper()
 	b := &pgx.Batch{}
@@ -68,7 +68,7 @@ func set(t testing.TB, db timers.DB, now *time.Time, settings ...timers.Setting)
 	send(t, db, func(b *pgx.Batch) { timers.Set(b, schema, now, settings) })
 }
 
-// setMany sets n timers of the queue at once, all due at one time.
+// setMany inserts n timers. due is an SQL expression, which may use the timer's number i.
 func setMany(t testing.TB, db timers.DB, queue, prefix string, n int, due string) {
 	t.Helper()
 	send(t, db, func(b *pgx.Batch) {
@@ -101,7 +101,7 @@ func queryValue[T any](t testing.TB, db timers.DB, sql string, args ...any) T {
 	return livetest.QueryValue[T](t, db, sql, args...)
 }
 
-// names of timers, each with its token and its due time in seconds since second0.
+// describe formats each timer's name, token and lease expiry in seconds since epoch.
 func describe(list []timers.Timer) []string {
 	texts := []string{}
 	for _, x := range list {

@@ -1,30 +1,10 @@
-// Package retrytest has the load that retries are tried with, and counts what came of it: one message in fifty always
-// fails, three in ten of the other attempts do.
+// Package retrytest provides a deterministic workload for testing retries, and checks the statistics of a run.
 //
-//	handle := func(m int) error { attempt[m]++; return retrytest.Fate(seed, m, attempt[m]) }
-//	…
-//	var tally retrytest.Tally
-//	tally.Delivered(m, attempts, extra)      // or tally.Parked
-//	if err := tally.Check(retry.Policy{}, false, slack); err != nil {
-//		t.Error(err)
-//	}
+// Exactly one message in each block of fifty is poison and always fails. An attempt at any other message fails with
+// probability 0.3. The result of [Handle] depends only on the seed, the message and the attempt, so [Outcome] can
+// predict it regardless of order and restarts. A [Tally] collects the actual results.
 //
-// # Guarantees
-//
-//   - What happens to a message depends on the seed, its number and the number of the attempt alone, so not on what
-//     handles it, in which order, or how often it was restarted. [Outcome] says beforehand what must come of each.
-//   - Of every fifty messages, counted from 0, exactly one always fails.
-//   - [Tally.Check] refuses a fair run less than once in a million.
-//
-// # Caveats
-//
-//   - With the load as it is there is a retry for every second message: a [retry.Budget] with its defaults puts retries
-//     off when more than about 20 messages a second arrive, and then messages wait longer than [retry.Policy.Worst]. To
-//     measure pauses, let fewer arrive or give the budget a share of 2.
-//   - [Tally.Check] judges messages of which none waits behind another of its sequence.
-//
-// # Errors
-//
-//	ErrPoison    the message always fails; Classify calls it permanent
-//	ErrFlaky   this attempt fails; Classify calls it transient
+// The workload needs about one retry for every two messages. Above roughly 20 messages a second, a default
+// [retry.Budget] postpones retries, and delays exceed [retry.Policy.MaxTotalDelay]. To measure delays, send fewer
+// messages or give the budget a share of 2.
 package retrytest

@@ -9,22 +9,21 @@ import (
 )
 
 const (
-	// PoisonOneIn is how many messages there are for each that always fails.
+	// PoisonOneIn is the number of messages per poison message.
 	PoisonOneIn = 50
 	// FlakyRate is the probability that an attempt at any other message fails.
 	FlakyRate = 0.3
 )
 
 var (
-	// ErrPoison: the message fails at every attempt.
+	// ErrPoison is the error of a message that fails at every attempt.
 	ErrPoison = errors.New("retrytest: poison")
-	// ErrFlaky: the attempt fails, another may not.
-	ErrFlaky = errors.New("retrytest: unlucky")
+	// ErrFlaky is the error of an attempt that may succeed when retried.
+	ErrFlaky = errors.New("retrytest: flaky")
 )
 
-// Fate is what the handler of a message returns at an attempt: nil, or an error that is [ErrPoison] or [ErrFlaky] and
-// names the message and the attempt. Messages are counted from 0, attempts from 1. Attempts after a redrive go on
-// counting.
+// Handle returns the result of an attempt at a message: nil, or an error that wraps [ErrPoison] or [ErrFlaky]. Messages
+// are numbered from 0 and attempts from 1. Attempt numbers continue across a redrive.
 func Fate(seed uint64, message, attempt int) error {
 	if Poison(seed, message) {
 		return fmt.Errorf("message %d, attempt %d: %w", message, attempt, ErrPoison)
@@ -35,14 +34,14 @@ func Fate(seed uint64, message, attempt int) error {
 	return nil
 }
 
-// Poison says whether the message always fails.
+// IsPoison reports whether the message always fails.
 func Poison(seed uint64, message int) bool {
 	block := message / PoisonOneIn
 	return message%PoisonOneIn == int(Random(seed^0x9d5c, block, 0)*PoisonOneIn)
 }
 
-// Outcome is what must come of a message that is tried up to limit times: the attempts made, and whether the last of
-// them succeeded. classified says that poison is given up at its first attempt, as [Classify] makes it.
+// Outcome predicts the number of attempts at a message, up to limit, and whether the last one succeeds. If classified
+// is set, a poison message is parked after its first attempt, as with [Classify].
 func Outcome(seed uint64, message, limit int, classified bool) (attempts int, delivered bool) {
 	for attempts = 1; ; attempts++ {
 		err := Fate(seed, message, attempts)
@@ -55,7 +54,7 @@ func Outcome(seed uint64, message, limit int, classified bool) (attempts int, de
 	}
 }
 
-// Classify knows poison: permanent. All else is transient.
+// Classify treats [ErrPoison] as permanent and all other errors as transient.
 func Classify(err error) eventstore.FailureKind {
 	if errors.Is(err, ErrPoison) {
 		return eventstore.Permanent
@@ -63,14 +62,14 @@ func Classify(err error) eventstore.FailureKind {
 	return eventstore.Transient
 }
 
-// Random is a number in [0, 1) that depends on its arguments alone, uniform over each of them. It serves as the random
-// function of a [retry.Policy] where two runs are to be compared.
+// Random returns a uniform number in [0, 1) that depends only on its arguments. Use it for the jitter of a
+// [retry.Policy] to make runs comparable.
 func Random(seed uint64, message, n int) float64 {
 	h := mix(mix(mix(seed)^uint64(message)) ^ uint64(n))
 	return float64(h>>11) / (1 << 53)
 }
 
-// mix spreads every bit over all: a product with an odd constant and shifts, twice.
+// mix is a multiply-xorshift hash.
 func mix(h uint64) uint64 {
 	h += math.MaxUint64 / 3 * 2
 	for range 2 {

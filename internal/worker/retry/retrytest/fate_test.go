@@ -31,12 +31,12 @@ func TestHandleIsDeterministic(t *testing.T) {
 			}
 		}
 		if poison != 20 {
-			t.Errorf("seed %d: %d of 1,000 are poison", seed, poison)
+			t.Errorf("seed %d: got %d poison messages in 1,000, want 20", seed, poison)
 		}
 	}
 }
 
-// Chance is split into 16 parts along each argument. A part has 6,250 ± 77 of 100,000; six times that is allowed.
+// Each of 16 buckets should get 6,250 of 100,000 values, within six standard deviations of 77.
 func TestRandomIsUniform(t *testing.T) {
 	t.Parallel()
 	for name, chance := range map[string]func(int) float64{
@@ -50,13 +50,13 @@ func TestRandomIsUniform(t *testing.T) {
 		for i := range 100_000 {
 			r := chance(i)
 			if !(r >= 0 && r < 1) {
-				t.Fatalf("%s: %v", name, r)
+				t.Fatalf("%s: got %v, want a number in [0, 1)", name, r)
 			}
 			parts[int(r*16)]++
 		}
 		for i, n := range parts {
 			if n < 6250-460 || n > 6250+460 {
-				t.Errorf("%s: part %d has %d of 100,000", name, i, n)
+				t.Errorf("%s: bucket %d has %d values, want about 6,250", name, i, n)
 			}
 		}
 	}
@@ -65,14 +65,14 @@ func TestRandomIsUniform(t *testing.T) {
 func TestClassify(t *testing.T) {
 	t.Parallel()
 	if got := retrytest.Classify(errors.Join(retrytest.ErrPoison)); got != eventstore.Permanent {
-		t.Errorf("poison is %v", got)
+		t.Errorf("Classify(ErrPoison) = %v, want permanent", got)
 	}
 	if got := retrytest.Classify(retrytest.ErrFlaky); got != eventstore.Transient {
-		t.Errorf("unlucky is %v", got)
+		t.Errorf("Classify(ErrFlaky) = %v, want transient", got)
 	}
 }
 
-// A tally that is filled as a fair run fills it is accepted; one wrong thing, and it says what.
+// Check accepts the tally of a correct run, and names the defect of each incorrect one.
 func TestCheckReportsDefects(t *testing.T) {
 	t.Parallel()
 	fill := func(limit int, delay func(failed int, random float64) time.Duration) *retrytest.Tally {
@@ -96,7 +96,7 @@ func TestCheckReportsDefects(t *testing.T) {
 	}
 	fair := fill(5, right)
 	if err := fair.Check(retry.Policy{}, false, 0); err != nil {
-		t.Errorf("a fair run: %v", err)
+		t.Errorf("a correct run: %v", err)
 	}
 	fair.Parked(3, 1, 0)
 	for _, wrong := range []struct {
@@ -106,15 +106,15 @@ func TestCheckReportsDefects(t *testing.T) {
 	}{
 		{"nothing", "no message", new(retrytest.Tally), false},
 		{"ended twice", "message 3 ended twice", fair, false},
-		{"no jitter", "mean extra delay in seconds of what ended at attempt 2: 1.0000", fill(5, func(failed int, _ float64) time.Duration { return time.Second << (failed - 1) }), false},
-		{"no pause", "mean extra delay in seconds of what ended at attempt 2: 0.0000", fill(5, func(int, float64) time.Duration { return 0 }), false},
+		{"no jitter", "mean extra delay in seconds of messages that ended at attempt 2: 1.0000", fill(5, func(failed int, _ float64) time.Duration { return time.Second << (failed - 1) }), false},
+		{"no pause", "mean extra delay in seconds of messages that ended at attempt 2: 0.0000", fill(5, func(int, float64) time.Duration { return 0 }), false},
 		{"no growth", "ended at attempt 3", fill(5, func(_ int, random float64) time.Duration { return right(1, random) }), false},
 		{"too long", "longest extra delay: 25s", fill(5, func(int, float64) time.Duration { return 25 * time.Second / 4 }), false},
 		{"before it began", "before they began", fill(5, func(int, float64) time.Duration { return -time.Second }), false},
 		{"one attempt", "succeeded at attempt 2: 0.0000", fill(1, right), false},
 		{"100 attempts", "attempts per message", fill(100, right), false},
 		{"not classified", "parked at the first attempt: 0.0000", fill(5, right), true},
-		{"given up early", "another number of attempts than 5", fill(4, right), false},
+		{"given up early", "a number of attempts other than 5", fill(4, right), false},
 	} {
 		if err := wrong.tally.Check(retry.Policy{}, wrong.classified, 0); err == nil || !strings.Contains(err.Error(), wrong.wantText) {
 			t.Errorf("%s: %v, want %q", wrong.name, err, wrong.wantText)

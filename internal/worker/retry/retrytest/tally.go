@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
-// Tally counts what became of the messages of a load. The zero value is ready. It is safe for concurrent use.
+// Tally collects the final result of each message. The zero value is ready to use. It is safe for concurrent use.
 type Tally struct {
 	mu      sync.Mutex
 	results map[int]result
@@ -24,13 +24,12 @@ type result struct {
 	extra     time.Duration
 }
 
-// Delivered tells that a message succeeded at the attempt with this number, and how much later that was than it would
-// have been at the first attempt.
+// Delivered records that a message succeeded after the given number of attempts, extra after its first attempt.
 func (t *Tally) Delivered(message, attempts int, extra time.Duration) {
 	t.add(message, result{attempts, true, extra})
 }
 
-// Parked tells that a message was given up after so many attempts, and how much later than its first.
+// Parked records that a message was parked after the given number of attempts, extra after its first attempt.
 func (t *Tally) Parked(message, attempts int, extra time.Duration) {
 	t.add(message, result{attempts, false, extra})
 }
@@ -48,22 +47,22 @@ func (t *Tally) add(message int, e result) {
 	t.results[message] = e
 }
 
-// Messages is how many have ended.
+// Messages returns the number of recorded messages.
 func (t *Tally) Messages() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.results)
 }
 
-// Succeeded is the share of all messages that were delivered at the attempt with this number.
+// Succeeded returns the share of messages that were delivered at the given attempt.
 func (t *Tally) Succeeded(attempt int) float64 {
 	return t.share(func(e result) bool { return e.delivered && e.attempts == attempt })
 }
 
-// ParkedShare is the share of all messages that were given up.
+// ParkedShare returns the share of messages that were parked.
 func (t *Tally) ParkedShare() float64 { return t.share(func(e result) bool { return !e.delivered }) }
 
-// PerMessage is the number of attempts divided by the number of messages.
+// PerMessage returns the mean number of attempts per message.
 func (t *Tally) PerMessage() float64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -74,7 +73,7 @@ func (t *Tally) PerMessage() float64 {
 	return float64(sum) / float64(max(len(t.results), 1))
 }
 
-// Delay is the extra delay that the share q of the delivered messages did not exceed: 0.5 is the median, 1 the longest.
+// Delay returns the q-quantile of the extra delays of delivered messages: 0.5 is the median, and 1 the maximum.
 func (t *Tally) Delay(q float64) time.Duration {
 	delays := t.delays(func(e result) bool { return e.delivered })
 	if len(delays) == 0 {
@@ -85,15 +84,17 @@ func (t *Tally) Delay(q float64) time.Duration {
 	return delays[min(max(i, 0), len(delays)-1)]
 }
 
-// Longest is the longest extra delay of any message, delivered or parked.
+// Longest returns the longest extra delay of any message, delivered or parked.
 func (t *Tally) Longest() time.Duration {
 	return slices.Max(append(t.delays(func(result) bool { return true }), 0))
 }
 
-// Check compares with what the load and the policy make certain: the share of each attempt, of what is parked, the
-// attempts per message, no message above [retry.Policy.Worst], and pauses that are on average half their bounds. Each
-// average may be off by six standard deviations of a fair run of this size, counts by three messages more, and each
-// message may be late by slack. All faults are joined. classified says that poison is given up at its first attempt.
+// Check compares the tally with the statistics that the workload and policy predict, and returns all mismatches,
+// joined. It checks the share delivered at each attempt, the share parked, the attempts per message, and the mean and
+// maximum delays. No message may have waited behind another of its key. For classified, see [Outcome].
+//
+// A mean may be off by six standard deviations, a count by three more messages, and a delay by slack. A correct run
+// fails less than once in a million.
 func (t *Tally) Check(policy retry.Policy, classified bool, slack time.Duration) error {
 	policy = policy.WithDefaults()
 	n := float64(t.Messages())
@@ -112,7 +113,7 @@ func (t *Tally) Check(policy retry.Policy, classified bool, slack time.Duration)
 	share := func(name string, got, p, certain float64) {
 		near(name, got, p+certain, (6*math.Sqrt(n*p*(1-p))+3)/n)
 	}
-	left, mean, square := 1.0, 0.0, 0.0 // left: the share of the healthy that come to this attempt
+	left, mean, square := 1.0, 0.0, 0.0 // left is the share of healthy messages that reach attempt k
 	for k := 1; k <= policy.Attempts && left > 1e-12; k++ {
 		share(fmt.Sprintf("succeeded at attempt %d", k), t.Succeeded(k), healthy*left*(1-FlakyRate), 0)
 		mean += left
@@ -127,7 +128,7 @@ func (t *Tally) Check(policy retry.Policy, classified bool, slack time.Duration)
 	first := func(e result) bool { return !e.delivered && e.attempts == 1 && policy.Attempts > 1 }
 	share("parked at the first attempt", t.share(first), 0, early)
 	if other := len(t.delays(func(e result) bool { return !e.delivered && !first(e) && e.attempts != policy.Attempts })); other > 0 {
-		errs = append(errs, fmt.Errorf("%d messages were parked after another number of attempts than %d", other, policy.Attempts))
+		errs = append(errs, fmt.Errorf("%d messages were parked after a number of attempts other than %d", other, policy.Attempts))
 	}
 	near("attempts per message", t.PerMessage(), healthy*mean+(1-healthy)*poison,
 		(6*math.Sqrt(n*healthy*(square-mean*mean))+3*float64(policy.Attempts))/n)
@@ -138,8 +139,7 @@ func (t *Tally) Check(policy retry.Policy, classified bool, slack time.Duration)
 	if before := t.delays(func(e result) bool { return e.extra < 0 }); len(before) > 0 {
 		errs = append(errs, fmt.Errorf("%d messages ended before they began", len(before)))
 	}
-	half := 0.0 // of the bounds of the pauses before attempt k, and the sum of their squares
-	squares := 0.0
+	half, squares := 0.0, 0.0 // half the sum of the delay bounds before attempt k, and the sum of their squares
 	for k := 1; k <= policy.Attempts && k <= 63; k++ {
 		if k > 1 {
 			bound := (retry.Policy{Attempts: k, Base: policy.Base, Cap: policy.Cap}.MaxTotalDelay() -
@@ -155,7 +155,7 @@ func (t *Tally) Check(policy retry.Policy, classified bool, slack time.Duration)
 			sum += d.Seconds()
 		}
 		tolerance := 6*math.Sqrt(squares/12/float64(len(delays))) + slack.Seconds()/2
-		near(fmt.Sprintf("mean extra delay in seconds of what ended at attempt %d", k), sum/float64(len(delays)), half+slack.Seconds()/2, tolerance)
+		near(fmt.Sprintf("mean extra delay in seconds of messages that ended at attempt %d", k), sum/float64(len(delays)), half+slack.Seconds()/2, tolerance)
 	}
 	return errors.Join(errs...)
 }
