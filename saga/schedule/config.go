@@ -17,37 +17,37 @@ const (
 	defaultKeep         = 30 * 24 * time.Hour
 	defaultWorkers      = 8
 	maxWorkers          = 1000
-	defaultBeginTimeout = 5 * time.Second // for writing down that an attempt begins, which is no part of its Timeout
+	defaultBeginTimeout = 5 * time.Second // for recording the start of an attempt; not part of Job.Timeout
 )
 
-// Config of a [Runner]. The zero value works.
+// Config configures a [Runner]. The zero value is valid.
 type Config struct {
 	// Schema is the PostgreSQL schema of the store. Default "daybook".
 	Schema string
-	// Lease is how long a process that fell silent keeps its firings from the others. Default 30 s.
+	// Lease is how long the firings of an unresponsive process wait for another one. Default 30 s.
 	Lease time.Duration
-	// Poll is how long a firing can wait before an idle process sees it, and about how soon a run learns that its firing was
-	// taken from it. Default 1 s.
+	// Poll is how often an idle process looks for due firings, and how often a running attempt checks that it still
+	// owns its firing. Default 1 s.
 	Poll time.Duration
-	// Refresh is how often jobs are asked for their tenants, and a process says that it knows its jobs. Default 1 min.
+	// Refresh is how often the runner calls Job.Tenants and records that its jobs are still defined. Default 1 min.
 	Refresh time.Duration
-	// Keep is how long firings that have ended are kept for [History]. Default 30 days.
+	// Keep is how long finished firings are retained for [History]. Default 30 days.
 	Keep time.Duration
-	// Clock is asked for the time in place of the database: for tests. Default: none.
+	// Clock, if set, replaces the database's clock in tests.
 	Clock func() time.Time
-	// Logger gets a line per change of state, for each firing that fails for good, and for what is stuck. Default: none.
+	// Logger receives state changes, firings that have used up their attempts, and stuck jobs. Default: none.
 	Logger *slog.Logger
 
-	probe        func(place string)
+	probe        func(point string)
 	beginTimeout time.Duration
 }
 
-// The places that Config.probe is told.
+// The points passed to Config.probe, at which crash tests kill the process.
 const (
-	probeDecided = "decided" // what is due was written down, and is not committed
-	probeBegun   = "begun"   // a firing is running, and its job has not been called
-	probeRan     = "ran"     // the job has returned, and nothing is written down
-	probeEnded   = "ended"   // the end of a firing is committed
+	probeDecided = "decided" // the due slots are written but not committed
+	probeBegun   = "begun"   // the firing is marked as running, but the job has not been called
+	probeRan     = "ran"     // the job has returned, but its result is not stored
+	probeEnded   = "ended"   // the result is committed
 )
 
 func (c Config) validate() error {
@@ -81,7 +81,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// now is what statements are given for the time: nil is the database's.
+// now returns the time to pass to statements. Nil selects the database's clock.
 func (c Config) now() *time.Time {
 	if c.Clock == nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// everySecondJob has an effect for each slot, once, by the database's own clock.
+// everySecondJob returns a job that inserts one row per slot, in the transaction of Finish.
 func everySecondJob(pool *pgxpool.Pool) Job {
 	return Job{Name: "secondly", Cron: "* * * * * *", Missed: All, Attempts: 20, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: func(ctx context.Context, f Firing) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
@@ -39,7 +39,7 @@ func child(ctx context.Context, c livetest.Worker) error {
 	return r.Run(ctx)
 }
 
-// A process is killed at each place; the slots that came are all there, each with one effect.
+// A process is killed at each probe point. Afterwards, every slot has a firing and exactly one effect.
 func TestSlotsTakeEffectOnceDespiteKills(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -51,11 +51,11 @@ func TestSlotsTakeEffectOnceDespiteKills(t *testing.T) {
 		p.Wait()
 	}
 	stop := w.start(w.runner(childConfig(), everySecondJob(w.pool)))
-	w.eventually("all that was due has ended", func() bool {
+	w.eventually("all due firings are done", func() bool {
 		return queryValue[bool](w, `SELECT count(*) > 8 AND bool_and(state = 'done') AND max(slot) > clock_timestamp() - interval '1.5 seconds' FROM daybook.schedule_firings`)
 	})
 	stop()
-	w.exec(`DELETE FROM daybook.schedule_firings WHERE ended_at IS NULL`) // one that began as the runner ended
+	w.exec(`DELETE FROM daybook.schedule_firings WHERE ended_at IS NULL`) // a firing may have started during shutdown
 	if got := queryValue[bool](w, `SELECT count(*) = count(DISTINCT e.slot) AND count(*) = (SELECT count(*) FROM daybook.schedule_firings)
 	  AND count(*) = 1 + extract(epoch FROM max(e.slot) - min(e.slot)) FROM effects e`); !got {
 		t.Errorf("not every second has one effect:\n%s", queryValue[string](w, `SELECT string_agg(slot::text, ' ' ORDER BY slot) FROM effects`))

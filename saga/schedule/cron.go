@@ -11,11 +11,11 @@ import (
 	"github.com/adhocore/gronx"
 )
 
-// cronField is a part of a cron expression and what it may hold.
+// cronField describes the valid values of one field of a cron expression.
 type cronField struct {
 	name     string
 	min, max int
-	names    []string // of months and weekdays; the first stands for min
+	names    []string // month or weekday names, starting at min
 	special  *regexp.Regexp
 }
 
@@ -28,24 +28,24 @@ var cronFields = [...]cronField{
 	{name: "weekday", min: 0, max: 7, names: strings.Fields("SUN MON TUE WED THU FRI SAT"), special: regexp.MustCompile(`^[0-7](L|#[1-5])$`)},
 }
 
-// cron is an expression that was read, with its six fields as numbers.
+// cron is a parsed expression, normalized to six fields without names.
 type cron struct {
 	expr string
-	// absolute expressions have a star in front of the minute or of the hour: they go by absolute time when clocks change.
+	// absolute is set if the minute or hour starts with a star. Such an expression keeps its pace when clocks change.
 	absolute bool
-	// hashed ones have an H for the minute.
+	// hashed is set if the minute is H.
 	hashed bool
 }
 
-// parseCron reads an expression of five fields, or of six with the seconds in front. It is strict where gronx is not:
-// gronx finds some faults only when the clock comes to them.
+// parseCron parses an expression of five fields, or of six with the second first. It validates more strictly than
+// gronx, which finds some errors only when it evaluates the affected time.
 func parseCron(text string) (cron, error) {
 	parts := strings.Fields(strings.ToUpper(text))
 	if len(parts) == 5 {
 		parts = append([]string{"0"}, parts...)
 	}
 	if len(parts) != 6 {
-		return cron{}, fmt.Errorf("has %d fields: write minute, hour, day of the month, month and weekday, e.g. 30 2 * * *, with the second in front if need be", len(parts))
+		return cron{}, fmt.Errorf("has %d fields: write minute, hour, day of the month, month and weekday, e.g. 30 2 * * *, optionally preceded by the second", len(parts))
 	}
 	c := cron{absolute: parts[1][0] == '*' || parts[2][0] == '*', hashed: parts[1] == "H"}
 	for i, f := range cronFields {
@@ -69,7 +69,7 @@ func parseCron(text string) (cron, error) {
 	return c, nil
 }
 
-// parsed checks one item of a list, and writes names as numbers.
+// parseItem validates one item of a comma-separated list, and replaces names with numbers.
 func (f cronField) parsed(item string) (string, error) {
 	if f.special != nil {
 		plain := item
@@ -85,7 +85,7 @@ func (f cronField) parsed(item string) (string, error) {
 	span, step, stepped := strings.Cut(item, "/")
 	if stepped {
 		if n, err := parseDigits(step); err != nil || n < 1 || n > f.max {
-			return "", fmt.Errorf("has the step %q: write a number from 1 to %d; what is further apart needs a field further to the right", step, f.max)
+			return "", fmt.Errorf("has the step %q: write a number from 1 to %d; for a longer interval, use the field of a larger unit", step, f.max)
 		}
 		step = "/" + step
 	}
@@ -113,7 +113,7 @@ func (f cronField) parsed(item string) (string, error) {
 	return strconv.Itoa(first) + "-" + strconv.Itoa(last) + step, nil
 }
 
-// lastDistinct is the greatest value that has no other name.
+// lastDistinct returns the largest value that is not an alias. Weekday 7 is an alias of 0.
 func (f cronField) lastDistinct() int {
 	if n := len(f.names); n > 0 {
 		return f.min + n - 1
@@ -141,7 +141,7 @@ func (f cronField) lookupName(text string) (int, bool) {
 	return 0, false
 }
 
-// parseDigits refuses signs, which [strconv.Atoi] takes.
+// parseDigits is [strconv.Atoi], but rejects signs.
 func parseDigits(text string) (int, error) {
 	for _, r := range text {
 		if r < '0' || r > '9' {
@@ -151,7 +151,7 @@ func parseDigits(text string) (int, error) {
 	return strconv.Atoi(text)
 }
 
-// forTenant gives the expression of one tenant.
+// forTenant replaces an H with the minute of the job and tenant.
 func (c cron) forTenant(job, tenant string) cron {
 	if c.hashed {
 		parts := strings.Fields(c.expr)
@@ -161,15 +161,15 @@ func (c cron) forTenant(job, tenant string) cron {
 	return c
 }
 
-// hashMinute never changes: a tenant keeps its minute.
+// hashMinute returns the minute for H. The hash must never change, so that tenants keep their minutes.
 func hashMinute(job, tenant string) int {
 	h := fnv.New64a()
 	h.Write([]byte(job + "\x00" + tenant))
 	return int(h.Sum64() % 60)
 }
 
-// nextAfter is the first time of the calendar behind wall that fits. The calendar has no zone: wall times are written as
-// UTC, because gronx does not know which of two equal wall times comes first, or that one is missing.
+// nextAfter returns the first matching wall-clock time after wall. Wall-clock times are represented in UTC, because
+// gronx does not handle the times that a zone repeats or skips.
 func (c cron) nextAfter(wall time.Time) (time.Time, error) {
 	next, err := gronx.NextTickAfter(c.expr, wall, false)
 	if err != nil {

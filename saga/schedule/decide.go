@@ -6,16 +6,15 @@ import (
 )
 
 const (
-	// maxSlotsPerDecision is how many slots one decision looks at. What is left is decided next.
-	maxSlotsPerDecision = 1000
-	// maxStartsPerDecision is how many firings one decision begins.
+	// These limits bound one decision. The next decision handles the remaining slots.
+	maxSlotsPerDecision  = 1000
 	maxStartsPerDecision = 100
-	// blockedRecheck is how soon a schedule is looked at again whose firing forbids another. Its end does so at once; this is for
-	// when nobody saw it.
+	// blockedRecheck is how often a schedule is checked while an open firing blocks it. This is a fallback, because the
+	// end of the firing triggers a check at once.
 	blockedRecheck = time.Second
 )
 
-// scheduleRow is a schedule as it stands.
+// scheduleRow is a row of the schedules table.
 type scheduleRow struct {
 	job, tenant      string
 	expression, zone string
@@ -23,19 +22,19 @@ type scheduleRow struct {
 	overlap          Overlap
 	tooLate          time.Duration
 	next             time.Time
-	last             *time.Time // the last that was decided
+	last             *time.Time // the last slot that was started or missed
 	seen             time.Time
 }
 
-// decision is what becomes of the slots that are due.
+// decision says which due slots of a schedule start and which are missed.
 type decision struct {
 	missed    []missedSlot
 	start     []time.Time
-	replace   bool      // what is open
-	blocked   bool      // for what is open
-	last      time.Time // the last slot that is decided now; zero: none
+	replace   bool      // cancel the open firings
+	blocked   bool      // wait for the open firings
+	last      time.Time // the last slot in missed or start; zero if there is none
 	next      time.Time // the first slot that is undecided
-	recheckAt time.Time // when to look again
+	recheckAt time.Time
 }
 
 type missedSlot struct {
@@ -43,8 +42,8 @@ type missedSlot struct {
 	reason string
 }
 
-// decide is pure: it depends on nothing but the row, the time, and whether firings of it are open. The next slot follows
-// from the last one, never from the time.
+// decide applies the schedule's policies to the slots that are due at now. open says whether the schedule has an
+// unfinished firing. decide is a pure function, and derives each slot from the previous one, never from now.
 func (r scheduleRow) decide(c calendar, now time.Time, open bool) (decision, error) {
 	d := decision{next: r.next, recheckAt: r.next}
 	if r.next.After(now) {
@@ -56,7 +55,7 @@ func (r scheduleRow) decide(c calendar, now time.Time, open bool) (decision, err
 	}
 	for n := 0; !d.next.After(now); n++ {
 		if r.overlap == Forbid && len(d.start) > 0 {
-			break // the next one waits for its end
+			break // the next slot must wait for this firing
 		}
 		if n == maxSlotsPerDecision || len(d.start) == maxStartsPerDecision {
 			break
@@ -81,7 +80,7 @@ func (r scheduleRow) decide(c calendar, now time.Time, open bool) (decision, err
 	return d, nil
 }
 
-// isTooLate says whether a slot that is so old may not begin any more.
+// isTooLate reports whether a slot that is overdue by the given duration may no longer start.
 func (r scheduleRow) isTooLate(by time.Duration) bool {
 	limit := r.tooLate
 	if limit == 0 && r.missed == Skip {
@@ -91,5 +90,5 @@ func (r scheduleRow) isTooLate(by time.Duration) bool {
 }
 
 func tooLateReason(by time.Duration) string {
-	return fmt.Sprintf("too late to start: it was due %v before", by.Round(time.Second))
+	return fmt.Sprintf("too late to start: overdue by %v", by.Round(time.Second))
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// After an outage of five slots of a job of every minute: what begins, what is missed, and what comes next.
+// A job is due every minute. In most cases, five of its slots are overdue.
 func TestDecide(t *testing.T) {
 	t.Parallel()
 	c := calendarOf(t, "* * * * *", "UTC")
@@ -69,7 +69,7 @@ func TestDecide(t *testing.T) {
 		for _, m := range d.missed {
 			missed = append(missed, m.slot)
 			if m.reason == "" {
-				t.Error("missed without a reason")
+				t.Error("a missed slot has no reason")
 			}
 		}
 		list("missed", missed)
@@ -89,11 +89,11 @@ func TestNewRunnerRejectsInvalidJobs(t *testing.T) {
 	run := (&callLog{}).run
 	for want, j := range map[string]Job{
 		`job "report": field Zone: "Europe/Berlyn": is not known: use a name of the IANA database`: {Name: "report", Cron: "0 2 * * *", Zone: "Europe/Berlyn", Run: run},
-		`Zone: "Local": is another on each machine: name one`:                                      {Name: "report", Cron: "0 2 * * *", Zone: "Local", Run: run},
+		`Zone: "Local": differs between machines: name a zone`:                                     {Name: "report", Cron: "0 2 * * *", Zone: "Local", Run: run},
 		`Cron: "0 25 * * *": has "25" for the hour, which has "25": write a number from 0 to 23`:   {Name: "report", Cron: "0 25 * * *", Run: run},
 		`Cron: "0 2 * *": has 4 fields: write minute, hour`:                                        {Name: "report", Cron: "0 2 * *", Run: run},
-		`Cron: "0 2 30 2 *": never comes: write a day that exists`:                                 {Name: "report", Cron: "0 2 30 2 *", Run: run},
-		`Name: is not a name`:                        {Name: "nightly/report", Cron: "0 2 * * *", Run: run},
+		`Cron: "0 2 30 2 *": never matches: write a day that exists`:                               {Name: "report", Cron: "0 2 30 2 *", Run: run},
+		`Name: is invalid`:                           {Name: "nightly/report", Cron: "0 2 * * *", Run: run},
 		`Missed: "twice": is not known`:              {Name: "report", Cron: "0 2 * * *", Missed: "twice", Run: run},
 		`Overlap: "sometimes": is not known`:         {Name: "report", Cron: "0 2 * * *", Overlap: "sometimes", Run: run},
 		`Overlap: "replace": contradicts Missed`:     {Name: "report", Cron: "0 2 * * *", Overlap: Replace, Missed: All, Run: run},
@@ -101,10 +101,10 @@ func TestNewRunnerRejectsInvalidJobs(t *testing.T) {
 		`Timeout: -1s: must be above 0`:              {Name: "report", Cron: "0 2 * * *", Timeout: -time.Second, Run: run},
 		`Workers: -1: must be between 1 and 1000`:    {Name: "report", Cron: "0 2 * * *", Workers: -1, Run: run},
 		`Attempts: -1`:                               {Name: "report", Cron: "0 2 * * *", Attempts: -1, Run: run},
-		`Run: is nil: say what the job does`:         {Name: "report", Cron: "0 2 * * *"},
+		`Run: is nil: set the function to run`:       {Name: "report", Cron: "0 2 * * *"},
 		`Config.Poll: 1m0s: must be at most half of`: {Name: "report", Cron: "0 2 * * *", Run: run},
 		`pool is nil: pass the pool`:                 {Name: "report", Cron: "0 2 * * *", Run: run},
-		`job "report": Name: is that of another job`: {Name: "report", Cron: "0 2 * * *", Run: run},
+		`job "report": Name: is used by another job`: {Name: "report", Cron: "0 2 * * *", Run: run},
 	} {
 		jobs := []Job{j}
 		if strings.Contains(want, "another job") {

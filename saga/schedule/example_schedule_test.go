@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// withRunner runs a runner while f works.
+// withRunner runs r until f returns.
 func withRunner(ctx context.Context, r *schedule.Runner, f func() error) error {
 	running, stop := context.WithCancel(ctx)
 	ended := make(chan error, 1)
@@ -25,7 +25,7 @@ func withRunner(ctx context.Context, r *schedule.Runner, f func() error) error {
 	return errors.Join(err, <-ended)
 }
 
-// waitUntil looks again and again.
+// waitUntil polls until cond is true or ctx ends.
 func waitUntil(ctx context.Context, cond func() bool) error {
 	for !cond() {
 		select {
@@ -37,8 +37,8 @@ func waitUntil(ctx context.Context, cond func() bool) error {
 	return nil
 }
 
-// A report for every night. Its rows and the end of the firing are one transaction, so that each night has one report,
-// whatever dies. The program was away for three nights, and makes the report of the last of them.
+// This example writes a nightly report in the transaction that finishes the firing, so a crash cannot duplicate it.
+// After three nights of downtime, only the latest night's report is written.
 func Example() {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
 		if _, err := pool.Exec(ctx, "CREATE TABLE reports (night date PRIMARY KEY)"); err != nil {
@@ -57,7 +57,7 @@ func Example() {
 			},
 		}
 		// endregion
-		var now atomic.Pointer[time.Time] // programs leave Clock out: the database's clock counts
+		var now atomic.Pointer[time.Time] // a fake clock; production code leaves Config.Clock unset
 		setClock := func(until time.Time) { now.Store(&until) }
 		setClock(time.Date(2027, 3, 26, 12, 0, 0, 0, time.UTC))
 		cfg := schedule.Config{Clock: func() time.Time { return *now.Load() }, Poll: 20 * time.Millisecond}
@@ -100,7 +100,7 @@ func Example() {
 	// Sat 27 Mar 02:30 CET: done
 }
 
-// A long job records how far it is. When it fails in the middle, or its process dies, the next attempt goes on from there.
+// A long job saves its progress. If it fails or its process crashes, the next attempt resumes from there.
 func ExampleFiring_Save() {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
 		letters := schedule.Job{
@@ -122,7 +122,7 @@ func ExampleFiring_Save() {
 				return nil
 			},
 		}
-		var now atomic.Pointer[time.Time] // one slot, for the example
+		var now atomic.Pointer[time.Time] // a fake clock, so that only one slot becomes due
 		tick := func(d time.Duration) { later := now.Load().Add(d); now.Store(&later) }
 		start := time.Date(2027, 3, 26, 12, 0, 0, 0, time.UTC)
 		now.Store(&start)

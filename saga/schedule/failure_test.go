@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// A job that fails is tried again within its slot, and has failed then; the next slot goes on. A panic is a failure.
+// A failing firing is retried until it has no attempts left, and later slots still run. A panic counts as a failure.
 func TestFailingJobIsRetried(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -37,24 +37,24 @@ func TestFailingJobIsRetried(t *testing.T) {
 		})
 	}
 	if got := seen.text(); got != "bad@60#1 bad@60#2 bad@60#3 bad@120#1 bad@120#2 bad@180#1" {
-		t.Errorf("called for %s", got)
+		t.Errorf("got calls %s, want three, two and one attempts", got)
 	}
 	list, err := History(t.Context(), w.pool, "bad")
 	if err != nil || len(list) != 3 {
-		t.Fatalf("%+v, %v", list, err)
+		t.Fatalf("History: got %+v, %v, want 3 records", list, err)
 	}
 	if r := list[2]; r.State != "failed" || r.Attempts != 3 || r.Failures != 3 || r.Error != "the printer is on fire" || r.StartedAt.IsZero() || r.EndedAt.IsZero() || r.Owner == "" {
-		t.Errorf("the first: %+v", r)
+		t.Errorf("first slot: got %+v, want failed after 3 attempts", r)
 	}
 	if r := list[1]; r.State != "done" || r.Attempts != 2 || r.Failures != 1 {
-		t.Errorf("the second: %+v", r)
+		t.Errorf("second slot: got %+v, want done after 2 attempts", r)
 	}
 	if n := queryValue[int](w, `SELECT count(*) FROM daybook.timers WHERE queue LIKE 'schedule:%'`); n != 0 {
-		t.Errorf("%d timers are left", n)
+		t.Errorf("got %d remaining firing timers, want 0", n)
 	}
 }
 
-// An attempt that takes too long has failed, and says so.
+// An attempt that exceeds Timeout fails with an error that names the timeout.
 func TestTimeout(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -66,12 +66,12 @@ func TestTimeout(t *testing.T) {
 	w.clock.step(time.Minute)
 	w.waitUntilIdle()
 	list, err := History(t.Context(), w.pool, "slow")
-	if err != nil || len(list) != 1 || list[0].State != "failed" || !strings.HasPrefix(list[0].Error, "it took longer than Timeout, 30ms") {
-		t.Errorf("%+v, %v", list, err)
+	if err != nil || len(list) != 1 || list[0].State != "failed" || !strings.HasPrefix(list[0].Error, "the attempt exceeded its Timeout of 30ms") {
+		t.Errorf("History: got %+v, %v, want one firing that timed out", list, err)
 	}
 }
 
-// A runner that ends gives back what it cannot end; that is no failure, and the next one goes on with the progress.
+// A shutdown releases unfinished firings without counting a failure. The next run resumes from the saved progress.
 func TestShutdown(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -92,8 +92,8 @@ func TestShutdown(t *testing.T) {
 	stop := w.start(r)
 	w.waitForSchedules(1)
 	w.clock.step(time.Minute)
-	receive(t, "it begins", began)
-	w.eventually("it saves", func() bool {
+	receive(t, "the job starts", began)
+	w.eventually("the progress is saved", func() bool {
 		return queryValue[string](w, `SELECT encode(progress, 'escape') FROM daybook.schedule_firings`) == "half"
 	})
 	since := time.Now()
@@ -103,17 +103,17 @@ func TestShutdown(t *testing.T) {
 	}
 	again.Store(true)
 	w.start(r)
-	f := receive(t, "it goes on", began)
+	f := receive(t, "the job resumes", began)
 	if f.Attempt != 2 || string(f.Progress()) != "half" {
-		t.Errorf("%+v with %q", f, f.Progress())
+		t.Errorf("got %+v with progress %q, want attempt 2 with the saved progress", f, f.Progress())
 	}
 	w.waitUntilIdle()
 	if list, err := History(t.Context(), w.pool, "long"); err != nil || len(list) != 1 || list[0].State != "done" || list[0].Failures != 0 {
-		t.Errorf("%+v, %v", list, err)
+		t.Errorf("History: got %+v, %v, want one firing done without failures", list, err)
 	}
 }
 
-// A firing that waited for a worker for too long is not begun any more.
+// A firing that waits for a worker for longer than TooLate is recorded as missed.
 func TestWaitingFiringBecomesTooLate(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -125,21 +125,21 @@ func TestWaitingFiringBecomesTooLate(t *testing.T) {
 	stop = w.start(w.runner(w.config(), Job{Name: "other", Cron: "0 2 * * *", Run: seen.run}))
 	w.exec(`UPDATE daybook.schedules SET seen_at = $1`, at(2*time.Hour))
 	w.clock.set(at(2 * time.Hour))
-	w.eventually("it waits", func() bool { return w.slotStates("late") == "7200:waiting" && w.slotStates("other") == "7200:done" })
+	w.eventually("the firing waits for a worker", func() bool { return w.slotStates("late") == "7200:waiting" && w.slotStates("other") == "7200:done" })
 	stop()
 	w.clock.set(at(4 * time.Hour))
 	w.start(w.runner(w.config(), job))
 	w.waitUntilIdle()
 	list, err := History(t.Context(), w.pool, "late")
-	if err != nil || len(list) != 1 || list[0].State != "missed" || list[0].Error != "too late to start: it was due 2h0m0s before" || list[0].Attempts != 0 || !list[0].StartedAt.IsZero() {
-		t.Errorf("%+v, %v", list, err)
+	if err != nil || len(list) != 1 || list[0].State != "missed" || list[0].Error != "too late to start: overdue by 2h0m0s" || list[0].Attempts != 0 || !list[0].StartedAt.IsZero() {
+		t.Errorf("History: got %+v, %v, want one missed firing", list, err)
 	}
 	if got := seen.text(); got != "other@7200#1" {
-		t.Errorf("called for %s", got)
+		t.Errorf("got calls %s, want only other@7200#1", got)
 	}
 }
 
-// Another expression counts from now on; a job that nobody knows stays, and goes on when somebody does.
+// A changed expression applies at once. An orphaned schedule keeps its state, and resumes when its job returns.
 func TestChangedAndOrphanedJob(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -151,16 +151,16 @@ func TestChangedAndOrphanedJob(t *testing.T) {
 	w.clock.set(at(time.Hour))
 	daily.Cron = "30 * * * *"
 	stop = w.start(w.runner(w.config(), daily))
-	w.eventually("the new slot", func() bool {
+	w.eventually("the next slot follows the new expression", func() bool {
 		return queryValue[bool](w, `SELECT next_slot = $1 FROM daybook.schedules WHERE job = 'report'`, at(90*time.Minute))
 	})
 	w.clock.set(at(90 * time.Minute))
 	w.waitUntilIdle()
 	stop()
-	// The job is gone from the code, and others look at what is due.
+	// The job is removed from the code, while a runner for another job keeps handling ticks.
 	w.clock.set(at(3 * time.Hour))
 	stop = w.start(w.runner(w.config(), Job{Name: "other", Cron: "0 0 1 1 *", Run: seen.run}))
-	w.eventually("nobody looks at it any more", func() bool {
+	w.eventually("the orphaned schedule's tick is deleted", func() bool {
 		return !queryValue[bool](w, `SELECT EXISTS (SELECT FROM daybook.timers WHERE queue = 'schedules' AND name = 'report/')`)
 	})
 	stop()
@@ -168,16 +168,16 @@ func TestChangedAndOrphanedJob(t *testing.T) {
 	list, err := List(t.Context(), w.pool)
 	if err != nil || len(list) != 2 || list[0].Orphaned || !list[1].Orphaned || list[1].Job != "report" || list[1].Cron != "30 * * * *" ||
 		!list[1].Next.Equal(at(150*time.Minute)) || !list[1].Last.Equal(at(90*time.Minute)) || list[1].Open != 0 {
-		t.Errorf("%+v, %v", list, err)
+		t.Errorf("List: got %+v, %v, want report orphaned with its state intact", list, err)
 	}
 	w.start(w.runner(w.config(), daily))
 	w.waitUntilIdle()
 	if got := w.slotStates("report"); got != "5400:done 9000:done" {
-		t.Errorf("report: %s", got)
+		t.Errorf("got slots %s, want 5400 and 9000 done", got)
 	}
 }
 
-// Tenants come and go.
+// Tenants can be added and removed. An invalid tenant or a failing Tenants function affects no other tenant.
 func TestTenants(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -197,23 +197,23 @@ func TestTenants(t *testing.T) {
 	w.clock.set(at(time.Hour))
 	w.waitUntilIdle()
 	list.Store(&[]string{"grace@home"})
-	w.eventually("only one is known", func() bool {
+	w.eventually("the removed tenant is orphaned", func() bool {
 		w.clock.step(time.Minute)
 		return queryValue[bool](w, `SELECT max(seen_at) - min(seen_at) > interval '6 minutes' FROM daybook.schedules`)
 	})
 	w.clock.set(at(3 * time.Hour))
-	w.eventually("the slot of the one that stays", func() bool { return strings.Contains(seen.text(), "billgrace@home@10800") })
+	w.eventually("the remaining tenant fires", func() bool { return strings.Contains(seen.text(), "billgrace@home@10800") })
 	for _, got := range seen.all() {
 		if strings.HasPrefix(got, "billada") && got != "billada@3600#1" {
-			t.Errorf("%s, after it was gone", got)
+			t.Errorf("got call %s for a removed tenant", got)
 		}
 	}
 	if all, err := History(t.Context(), w.pool, "bill", OfTenant("ada"), InSchema("daybook"), AtMost(5)); err != nil || len(all) != 1 {
-		t.Errorf("%+v, %v", all, err)
+		t.Errorf("History: got %+v, %v, want one record", all, err)
 	}
 }
 
-// A store that is not there is said; nobody waits for it.
+// Run reports a missing schema instead of waiting for it.
 func TestRunFailsWithoutSchema(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -221,23 +221,23 @@ func TestRunFailsWithoutSchema(t *testing.T) {
 	cfg.Schema = "elsewhere"
 	r := w.runner(cfg, Job{Name: "report", Cron: "0 2 * * *", Run: (&callLog{}).run})
 	if err := r.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "migrate it") {
-		t.Errorf("Run: %v", err)
+		t.Errorf("Run: got %v, want advice to migrate", err)
 	}
 	if h := r.Health(t.Context()); h.Ready || h.Component != "schedules" {
-		t.Errorf("%+v", h)
+		t.Errorf("got health %+v, want not ready", h)
 	}
 }
 
-// The zero Firing is for tests of jobs.
+// Users pass the zero Firing when they test their jobs.
 func TestZeroFiringDoesNothing(t *testing.T) {
 	t.Parallel()
 	var f Firing
 	if err := errors.Join(f.Save(t.Context(), nil), f.SaveTx(t.Context(), nil, nil), f.Finish(t.Context(), nil)); err != nil || f.Progress() != nil {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want no error and no progress", err)
 	}
 }
 
-// What ended long ago is removed, in pages.
+// Firings older than Keep are deleted, even if that takes several batches.
 func TestOldFiringsAreDeleted(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -247,10 +247,10 @@ func TestOldFiringsAreDeleted(t *testing.T) {
 	cfg := w.config()
 	cfg.Keep = 10*time.Hour + time.Minute
 	w.start(w.runner(cfg))
-	w.eventually("old ones are removed", func() bool { return queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings`) == 12 })
+	w.eventually("old firings are deleted", func() bool { return queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings`) == 12 })
 }
 
-// A firing that kills its process again and again has failed at last, and is not begun any more.
+// A firing that keeps crashing its process fails when it has no attempts left, and does not start again.
 func TestCrashesUseUpAttempts(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -259,9 +259,9 @@ func TestCrashesUseUpAttempts(t *testing.T) {
 	w.exec(`INSERT INTO daybook.schedule_firings (job, tenant, slot, state, attempt, failures, token, owner, started_at) VALUES ('deadly', '', $1, 'running', 3, 2, 7, 'gone', $1)`, epoch)
 	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('schedule:deadly', $2, $1, $1)`, epoch, firingTimerName("", epoch))
 	w.start(w.runner(w.config(), job))
-	w.eventually("it has failed", func() bool { return w.slotStates("deadly") == "0:failed" })
+	w.eventually("the firing has failed", func() bool { return w.slotStates("deadly") == "0:failed" })
 	list, err := History(t.Context(), w.pool, "deadly")
-	if err != nil || list[0].Attempts != 3 || list[0].Failures != 3 || list[0].Error != "its process ended, or was silent for the lease, in attempt 3; 3 of 3 failed" || len(seen.all()) > 0 {
-		t.Errorf("%+v, %v, %s", list, err, seen.text())
+	if err != nil || list[0].Attempts != 3 || list[0].Failures != 3 || list[0].Error != "the process crashed or lost its lease during attempt 3; 3 of 3 attempts failed" || len(seen.all()) > 0 {
+		t.Errorf("got %+v, %v and calls %q, want 3 failures and no calls", list, err, seen.text())
 	}
 }

@@ -14,25 +14,25 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// ErrLost says that a firing is not the caller's any more: another process has taken it over, a later slot has replaced it,
-// or it has ended. Nothing was written; in a transaction, roll it back. Return it, or any error, from Job.Run.
+// ErrLost means that the caller no longer owns a firing: another process has taken it over, a later slot has replaced
+// it, or it has ended. The call wrote nothing. Roll back any open transaction, and return an error from Job.Run.
 var ErrLost = errors.New("schedule: the firing was taken over, replaced or has ended")
 
-// Firing is one slot of a job, in the hands of the one who carries it out. Its methods are safe for concurrent use, also with
-// other firings. The zero value, for tests of a job, saves and finishes nothing, without an error.
+// Firing is the execution of one slot, as passed to Job.Run. Its methods are safe for concurrent use. To test a job,
+// construct a Firing yourself; its methods then do nothing and return nil.
 type Firing struct {
 	Job string
 	// Tenant is empty for a job without tenants.
 	Tenant string
-	// Slot is the time that the calendar says, in UTC. It is the same in each attempt.
+	// Slot is the scheduled time, in UTC. It is the same in every attempt.
 	Slot time.Time
-	// Attempt counts from 1 how often the firing was begun, by whatever process.
+	// Attempt is the number of this attempt, counted from 1 across all processes.
 	Attempt int
 
 	exec *execution
 }
 
-// execution is an attempt at a firing.
+// execution is one attempt at a firing.
 type execution struct {
 	runner *Runner
 	job    *worker
@@ -46,8 +46,8 @@ type execution struct {
 	progress []byte
 }
 
-// Progress returns what was saved last, in this attempt or an earlier one; nil when nothing was. A transaction of
-// [Firing.SaveTx] that was rolled back counts only within the attempt.
+// Progress returns the last saved progress of this attempt or an earlier one, or nil if there is none. If a transaction
+// of [Firing.SaveTx] rolls back, this attempt still sees its progress, but later attempts do not.
 func (f Firing) Progress() []byte {
 	if f.exec == nil {
 		return nil
@@ -57,8 +57,8 @@ func (f Firing) Progress() []byte {
 	return bytes.Clone(f.exec.progress)
 }
 
-// Save records how far the job is, for whoever goes on after this attempt. It commits. The error is [ErrLost] when the
-// firing is somebody else's now.
+// Save commits the job's progress, so that a later attempt can resume from it. It returns an error that wraps [ErrLost]
+// if the caller no longer owns the firing.
 func (f Firing) Save(ctx context.Context, progress []byte) error {
 	if f.exec == nil {
 		return nil
@@ -67,9 +67,9 @@ func (f Firing) Save(ctx context.Context, progress []byte) error {
 	return f.wrapError("save progress", err)
 }
 
-// SaveTx is Save within a transaction on the store's database: progress and what the transaction does commit together, or
-// not at all, so that a step that is recorded is not done twice. The caller commits. Nobody takes over the firing before
-// the transaction ends, so keep it short.
+// SaveTx is like [Firing.Save], but writes in tx, a transaction on the store's database. The progress commits
+// atomically with the transaction's other writes, so a recorded step is never repeated. The caller commits tx. Keep it
+// short, because the firing cannot be taken over until it ends.
 func (f Firing) SaveTx(ctx context.Context, tx pgx.Tx, progress []byte) error {
 	if f.exec == nil {
 		return nil
@@ -77,10 +77,11 @@ func (f Firing) SaveTx(ctx context.Context, tx pgx.Tx, progress []byte) error {
 	return f.wrapError("save progress", f.exec.save(ctx, tx, progress))
 }
 
-// Finish ends the firing within a transaction on the store's database: what the transaction does has its effect once, for
-// this slot, whatever dies. The caller commits, and then returns nil from Job.Run. It is the last call in the transaction;
-// [ErrLost] means that it must be rolled back. When the transaction is not committed the firing has not ended: return an
-// error to have it tried again.
+// Finish marks the firing as done in tx, a transaction on the store's database. The transaction's writes then take
+// effect exactly once for this slot, even after a crash.
+//
+// Call Finish last in the transaction, commit, and return nil from Job.Run. If Finish returns [ErrLost], roll back. If
+// the transaction does not commit, the firing is not finished; return an error to have it retried.
 func (f Firing) Finish(ctx context.Context, tx pgx.Tx) error {
 	if f.exec == nil {
 		return nil
@@ -114,7 +115,7 @@ func (e *execution) save(ctx context.Context, tx pgx.Tx, progress []byte) error 
 	return nil
 }
 
-// hold locks the timer, which nobody can claim then.
+// lockTimer locks the firing's timer, which prevents a takeover until tx ends.
 func (e *execution) lockTimer(ctx context.Context, tx pgx.Tx) error {
 	held, err := timers.Held(ctx, tx, e.runner.cfg.Schema, []timers.Timer{e.timer})
 	if err == nil && len(held) == 0 {
@@ -123,7 +124,7 @@ func (e *execution) lockTimer(ctx context.Context, tx pgx.Tx) error {
 	return err
 }
 
-// update changes the row of the firing, as long as it is this attempt's.
+// update runs sql on the firing's row. It returns ErrLost if this attempt no longer owns the row.
 func (e *execution) update(ctx context.Context, tx pgx.Tx, sql string, args ...any) error {
 	tag, err := tx.Exec(ctx, e.runner.sql(sql), append([]any{e.key.job, e.key.tenant, e.slot, e.timer.Token}, args...)...)
 	if err == nil && tag.RowsAffected() == 0 {
@@ -132,7 +133,8 @@ func (e *execution) update(ctx context.Context, tx pgx.Tx, sql string, args ...a
 	return err
 }
 
-// end removes the timer and writes down how it ended. A later slot that had to wait is looked at as soon as tx commits.
+// end deletes the firing's timer and stores its final state. If a later slot was waiting for this firing, end makes the
+// schedule's tick due at once.
 func (e *execution) end(ctx context.Context, tx pgx.Tx, state, text string, failures int) error {
 	if err := e.lockTimer(ctx, tx); err != nil {
 		return err

@@ -15,23 +15,23 @@ type DB interface {
 	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
 }
 
-// Record is what became of a slot.
+// Record describes the firing of one slot.
 type Record struct {
 	Job, Tenant string
 	Slot        time.Time
-	// State is "waiting" for a process, "running", "retrying" after a pause; "done", "failed" for good, "missed" without having
-	// begun, or "replaced" by a later slot.
+	// State is "waiting" (for a process), "running" or "retrying" while the firing is open. Its final state is "done",
+	// "failed" (no attempts left), "missed" (never started) or "replaced" (by a later slot).
 	State string
-	// Attempts is how often it was begun, Failures how many of them failed or ended with their process.
+	// Attempts counts the started attempts. Failures counts those that failed or whose process crashed.
 	Attempts, Failures int
-	// Error is of the last attempt that failed, or says why the slot was missed.
+	// Error is the error of the last failed attempt, or the reason why the slot was missed or replaced.
 	Error string
-	// Owner is the process of the last attempt.
+	// Owner identifies the process that ran the last attempt.
 	Owner              string
-	StartedAt, EndedAt time.Time // zero: not yet, or never
+	StartedAt, EndedAt time.Time // zero if the firing has not started, or has not ended
 }
 
-// Option changes what [History], [List] and [Summarize] read.
+// Option configures [History], [List] and [Summarize].
 type Option func(*readOptions)
 
 type readOptions struct {
@@ -45,10 +45,10 @@ type readOptions struct {
 // InSchema names the PostgreSQL schema of the store. Default "daybook".
 func InSchema(schema string) Option { return func(r *readOptions) { r.schema = schema } }
 
-// OfTenant reads one tenant only. Default: all.
+// OfTenant restricts the result to one tenant. Default: all tenants.
 func OfTenant(tenant string) Option { return func(r *readOptions) { r.tenant = &tenant } }
 
-// AtMost is how many are returned. Default 100.
+// AtMost limits the number of results. Default 100.
 func AtMost(n int) Option { return func(r *readOptions) { r.limit = n } }
 
 // From makes [List] start at the schedule of job and tenant, or at the next one. Use it for paging.
@@ -65,8 +65,8 @@ func applyOptions(options []Option) readOptions {
 	return r
 }
 
-// History returns what became of the slots of a job, the latest first: those that were missed, too. Firings that ended
-// longer ago than Config.Keep are gone.
+// History returns the firings of a job, latest slot first, including missed slots. Firings are deleted when Config.Keep
+// has passed since their end.
 func History(ctx context.Context, db DB, job string, options ...Option) ([]Record, error) {
 	o := applyOptions(options)
 	rows, err := db.Query(ctx, pgsql.Expand(historySQL, o.schema), job, o.tenant, o.limit, o.before)
@@ -86,26 +86,27 @@ func History(ctx context.Context, db DB, job string, options ...Option) ([]Recor
 	return list, nil
 }
 
-// Schedule is a job, or the job of a tenant, as it stands.
+// Schedule is the stored state of a job, or of one tenant of a job.
 type Schedule struct {
 	Job, Tenant string
-	Cron, Zone  string // as they were written
+	Cron, Zone  string // as defined in the Job
 	Missed      Missed
 	Overlap     Overlap
-	// Next is the slot that comes next. Overdue is how long it has been due without a decision, by the database's clock: it
-	// waits for an earlier one, or nobody runs.
+	// Next is the next slot. Overdue is how long it has been due, by the database's clock. A slot is overdue while it
+	// waits for an earlier firing, or while no runner is active.
 	Next    time.Time
 	Overdue time.Duration
-	// Open is how many firings wait, run or are tried again; Last is the last slot decided about, zero when there was none.
+	// Open counts the firings that are waiting, running or retrying. Last is the latest slot that has a firing, or
+	// zero.
 	Open int
 	Last time.Time
-	// Seen is when a process said last that it knows the job. Orphaned are those that none has known for five minutes: they
-	// stay as they are, do not fire, and go on where they were when a process knows them again.
+	// Seen is when a process last recorded that it defines the job. Orphaned is set if that was over five minutes ago.
+	// An orphaned schedule keeps its state and does not fire. It resumes when a process defines the job again.
 	Seen     time.Time
 	Orphaned bool
 }
 
-// List returns the schedules of the store, by job and tenant.
+// List returns the store's schedules, ordered by job and tenant.
 func List(ctx context.Context, db DB, options ...Option) ([]Schedule, error) {
 	o := applyOptions(options)
 	rows, err := db.Query(ctx, pgsql.Expand(listSQL, o.schema), o.tenant, o.limit, orphanAfter, o.from.job, o.from.tenant)

@@ -13,28 +13,30 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// Missed says what becomes of slots that could not begin when they were due: no process ran, or an earlier firing did.
+// Missed is the policy for slots that could not start on time, because no process was running or an earlier firing had
+// not ended.
 type Missed string
 
 const (
-	// Once runs the latest of them, however late. It is the default.
+	// Once runs only the latest overdue slot, however late, unless Job.TooLate is set. It is the default.
 	Once Missed = "once"
-	// Skip runs the latest of them when it is not older than TooLate, a minute by default, and else none.
+	// Skip runs the latest overdue slot only if it is at most Job.TooLate old, by default one minute.
 	Skip Missed = "skip"
-	// All runs all of them, in order.
+	// All runs every overdue slot, in order.
 	All Missed = "all"
 )
 
-// Overlap says what a slot does that is due while an earlier firing of the same job and tenant has not ended.
+// Overlap is the policy for a slot that is due while an earlier firing of the same job and tenant is still open.
 type Overlap string
 
 const (
-	// Forbid lets it wait; when that firing has ended, [Missed] decides about what waited. It is the default.
+	// Forbid makes the slot wait, and applies [Missed] within a second of the earlier firing's end. Two firings can run
+	// at once only if a process freezes for longer than its lease. It is the default.
 	Forbid Overlap = "forbid"
-	// Allow begins it beside the other.
+	// Allow runs the firings concurrently.
 	Allow Overlap = "allow"
-	// Replace takes the rights from the earlier firing, ends its context, and begins the later one when the earlier has
-	// returned, or five seconds later.
+	// Replace cancels the earlier firing's context and rejects its saves and its finish. The new firing starts when the
+	// earlier one returns, or after five seconds.
 	Replace Overlap = "replace"
 )
 
@@ -45,45 +47,64 @@ const (
 	maxNameBytes   = 100
 )
 
-// Job is what recurs. It is a value; its functions must be safe for concurrent use.
+// Job defines a recurring task. Its functions must be safe for concurrent use.
+//
+// # Daylight saving time
+//
+// As in most cron implementations, a daily job runs once a day and an hourly job once an hour:
+//
+//   - A skipped time fires at the first instant after the gap, such as 03:00 for 02:30. All times in the gap and that
+//     instant share one firing.
+//   - A repeated time fires at its first occurrence.
+//   - If the minute or hour starts with a star, the job instead fires whenever the wall clock matches. "*/15 * * * *"
+//     thus keeps its pace, but "*/15 2 * * *" does not fire on the short day and fires eight times on the long one.
+//     Write "0,15,30,45 2 * * *" to avoid that.
 type Job struct {
-	// Name identifies the job for ever: up to 100 letters, digits, dashes, dots and underscores.
+	// Name permanently identifies the job in all processes. It has up to 100 letters, digits, dashes, dots and
+	// underscores.
 	Name string
-	// Cron has the fields minute, hour, day of the month, month and weekday, with the second in front if there are six:
-	// numbers, lists, ranges, steps as in */15 or 8-18/2, JAN to DEC, SUN to SAT, L for the last day of the month, 15W for the
-	// weekday next to a day, 5L and FRIL for the last Friday, 1#2 for the second Monday. When both the day of the month and the weekday
-	// are restricted, one of them is enough. H for the minute is one that a hash of job and tenant picks, so that tenants
-	// come evenly over the hour, each at the same minute for ever.
+	// Cron has the fields minute, hour, day of the month, month and weekday. An optional sixth field, in front, is the
+	// second. If both day fields are restricted, either may match. A field can hold:
+	//
+	//   - numbers, lists, ranges and steps, such as 1,15 or */15 or 8-18/2
+	//   - the names JAN to DEC and SUN to SAT
+	//   - L for the last day of the month, or 15W for the weekday nearest the 15th
+	//   - 5L or FRIL for the last Friday, or 1#2 for the second Monday
+	//   - H as the minute, to spread tenants over the hour. The minute never changes: it is the 64-bit FNV-1a hash of
+	//     the job name, a zero byte and the tenant, modulo 60.
 	Cron string
-	// Zone is the name of a time zone: "Europe/Berlin". Default "UTC".
+	// Zone is an IANA time zone, such as "Europe/Berlin". The package embeds [time/tzdata] for systems without zone
+	// data. Default "UTC".
 	Zone string
-	// Missed says what becomes of slots that could not begin in time. Default [Once].
+	// Missed is the policy for slots that could not start on time. Default [Once].
 	Missed Missed
-	// TooLate is how old a slot may be when it begins. An older one is recorded as missed, and not run. Default: no limit,
-	// with [Skip] a minute.
+	// TooLate is the maximum delay with which a slot may start. A slot that is later is recorded as missed. Default: no
+	// limit, or one minute with [Skip].
 	TooLate time.Duration
-	// Overlap says what a slot does while an earlier firing goes on. Default [Forbid].
+	// Overlap is the policy for a slot that is due while an earlier firing is open. Default [Forbid].
 	Overlap Overlap
-	// Tenants, when set, returns the tenants; the job fires for each of them. It is asked every Config.Refresh. A tenant that
-	// is no longer returned, to any process, ends to fire a little later; what it has stays.
+	// Tenants, if set, returns the tenants for which the job fires. It is called every Config.Refresh. A tenant stops
+	// firing about five minutes after it was last returned in any process. Its schedule and history remain.
 	Tenants func(ctx context.Context) ([]string, error)
-	// Attempts is how often a firing is tried before it has failed for good. An attempt whose process died counts; one that
-	// met an outage of the store's database does not. Default 5.
+	// Attempts is the number of attempts after which a firing has failed. An attempt whose process crashed counts, but
+	// one that failed because the store's database was unavailable does not. Default 5.
 	Attempts int
-	// RetryBase and RetryCap bound the pauses between attempts: each is random between nothing and a bound, which is RetryBase
-	// at first and doubles up to RetryCap. Default 1 s and 60 s.
+	// RetryBase and RetryCap bound the random delay between attempts. The bound starts at RetryBase and doubles up to
+	// RetryCap. Default 1 s and 60 s.
 	RetryBase, RetryCap time.Duration
-	// Timeout is how long an attempt may take. Then its context ends, and it has failed. One that does not return is
-	// reported as stuck; it keeps its firing, so that no other begins beside it unless Overlap says so. Default 1 h.
+	// Timeout limits the context of an attempt. An attempt that ignores cancellation is reported as stuck. It keeps its
+	// firing open, so Overlap applies to later slots. Default 1 h.
 	Timeout time.Duration
-	// Workers is how many firings one process carries out at once. Default 8.
+	// Workers limits how many firings of the job one process runs at once. Hung firings delay other tenants only when
+	// they occupy all workers. Default 8.
 	Workers int
-	// Run does the job. It is called at least once for each slot that is run; see [Firing.Finish] for once. ctx ends when the
-	// attempt has taken Timeout, when another has taken over the firing, and when the runner ends. A panic is an error.
+	// Run does the job's work. A failed or crashed attempt is repeated; use [Firing.Finish] or [Firing.SaveTx] for
+	// writes that must happen exactly once. Run must return when ctx ends, which happens after Timeout, when the firing
+	// is taken over or replaced, and at shutdown. A panic counts as an error.
 	Run func(ctx context.Context, f Firing) error
 }
 
-// checkedJob is a Job that was checked, with its defaults.
+// checkedJob is a validated Job with its defaults applied.
 type checkedJob struct {
 	Job
 	calendar calendar
@@ -93,7 +114,7 @@ type checkedJob struct {
 func (j Job) check() (checkedJob, error) {
 	f := service.ConfigErrors{Prefix: fmt.Sprintf("schedule: job %q: ", j.Name)}
 	if j.Name == "" || len(j.Name) > maxNameBytes || strings.ContainsFunc(j.Name, isInvalidNameRune) {
-		f.Addf("Name: is not a name of up to %d letters, digits, dashes, dots and underscores: give it one", maxNameBytes)
+		f.Addf("Name: is invalid: use 1 to %d letters, digits, dashes, dots and underscores", maxNameBytes)
 	}
 	checked := checkedJob{Job: j, policy: retry.Policy{Attempts: j.Attempts, Base: j.RetryBase, Cap: j.RetryCap}}
 	checked.Zone, checked.Missed, checked.Overlap = cmp.Or(j.Zone, "UTC"), cmp.Or(j.Missed, Once), cmp.Or(j.Overlap, Forbid)
@@ -102,23 +123,23 @@ func (j Job) check() (checkedJob, error) {
 	if checked.calendar, err = parseCalendar(j.Cron, checked.Zone); err != nil {
 		f.Addf("%w", err)
 	} else if _, err := checked.calendar.forTenant(j.Name, "").next(validationStart); err != nil {
-		f.Addf("Cron: %q: never comes: write a day that exists", j.Cron)
+		f.Addf("Cron: %q: never matches: write a day that exists", j.Cron)
 	}
 	f.Require(checked.Missed == Once || checked.Missed == Skip || checked.Missed == All, "Missed: %q: is not known: use Once, Skip or All", j.Missed)
 	f.Require(checked.Overlap == Forbid || checked.Overlap == Allow || checked.Overlap == Replace, "Overlap: %q: is not known: use Forbid, Allow or Replace", j.Overlap)
 	if checked.Missed == All && checked.Overlap == Replace {
-		f.Addf("Overlap: %q: contradicts Missed %q, as each of the slots would replace the one before: use Once, or Forbid", Replace, All)
+		f.Addf("Overlap: %q: contradicts Missed %q, because each overdue slot would replace the previous one: use Once or Forbid", Replace, All)
 	}
 	f.Require(j.TooLate >= 0, "TooLate: %v: must not be negative: leave it out for no limit", j.TooLate)
 	f.Require(j.Timeout >= 0, "Timeout: %v: must be above 0, or 0 for %v", j.Timeout, defaultTimeout)
 	service.InRange(&f, "Workers", j.Workers, 1, maxWorkers, defaultWorkers)
 	err = checked.policy.Validate()
 	f.Require(err == nil, "Attempts, RetryBase, RetryCap: %w", err)
-	f.Require(j.Run != nil, "Run: is nil: say what the job does")
+	f.Require(j.Run != nil, "Run: is nil: set the function to run")
 	return checked, f.Err()
 }
 
-// validationStart is where expressions are tried.
+// validationStart is an arbitrary time from which check searches for a first slot.
 var validationStart = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func isInvalidNameRune(r rune) bool {
@@ -137,14 +158,14 @@ func checkTenant(tenant string) error {
 	return nil
 }
 
-// parseCalendar reads an expression and loads a zone.
+// parseCalendar parses a cron expression and loads its time zone.
 func parseCalendar(expression, zone string) (calendar, error) {
 	c, err := parseCron(expression)
 	if err != nil {
 		return calendar{}, fmt.Errorf("field Cron: %q: %w", expression, err)
 	}
 	if zone == "Local" {
-		return calendar{}, fmt.Errorf("field Zone: %q: is another on each machine: name one, e.g. Europe/Berlin", zone)
+		return calendar{}, fmt.Errorf("field Zone: %q: differs between machines: name a zone, e.g. Europe/Berlin", zone)
 	}
 	l, err := time.LoadLocation(zone)
 	if err != nil {

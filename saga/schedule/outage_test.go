@@ -20,7 +20,8 @@ CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
 END $$;
 CREATE TRIGGER no_space BEFORE UPDATE ON daybook.timers FOR EACH ROW EXECUTE FUNCTION no_space();
 CREATE TRIGGER no_space BEFORE UPDATE ON daybook.schedule_firings FOR EACH ROW EXECUTE FUNCTION no_space()`)
-	// A renewal that is still on its way when the outage ends would extend the lost lease, on a clock that stands still.
+	// Reject renewals too. One that is in flight when the outage ends would extend the lost lease, because the clock is
+	// frozen.
 	w.exec(`CREATE FUNCTION too_late() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'no space' USING ERRCODE = '53100'; END $$;
 CREATE TRIGGER too_late BEFORE UPDATE ON daybook.timers FOR EACH ROW
   WHEN (OLD.queue = 'schedule:job' AND NEW.token = OLD.token AND NEW.visible_at > OLD.visible_at) EXECUTE FUNCTION too_late()`)
@@ -38,8 +39,8 @@ CREATE TRIGGER too_late BEFORE UPDATE ON daybook.timers FOR EACH ROW
 	w.start(r)
 	w.waitForSchedules(1)
 	w.clock.step(time.Minute)
-	if receive(t, "it saves", saved) == nil {
-		t.Fatal("the disk is not full")
+	if receive(t, "Save returns", saved) == nil {
+		t.Fatal("Save succeeded although the disk is full")
 	}
 	w.eventually("the firing waits", func() bool { return r.jobs[0].firings.Status().Held == 1 })
 	w.clock.step(w.config().Lease + time.Minute)
@@ -52,6 +53,6 @@ CREATE TRIGGER too_late BEFORE UPDATE ON daybook.timers FOR EACH ROW
 		return queryValue[bool](w, `SELECT ended_at IS NOT NULL FROM daybook.schedule_firings ORDER BY slot LIMIT 1`)
 	})
 	if got := queryValue[string](w, `SELECT state || ' ' || failures FROM daybook.schedule_firings ORDER BY slot LIMIT 1`); got != "done 0" {
-		t.Errorf("state and failures: %s", got)
+		t.Errorf("got state and failures %q, want done 0", got)
 	}
 }

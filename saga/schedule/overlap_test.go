@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// blockingJob is a job that runs until it is told to end, or until its context ends.
+// blockingJob runs until end is closed or its context ends.
 type blockingJob struct {
 	callLog
 	began chan Firing
@@ -35,7 +35,7 @@ func (l *blockingJob) run(ctx context.Context, f Firing) error {
 	}
 }
 
-// A job that runs longer than three slots waits for its end; then the policy decides about those that waited.
+// Three slots wait for a long firing. When it ends, the Missed policy applies to them.
 func TestOverlapForbid(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -49,15 +49,15 @@ func TestOverlapForbid(t *testing.T) {
 		w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Missed: missed, Run: l.run}))
 		w.waitForSchedules(1)
 		w.clock.step(60 * time.Second)
-		receive(t, "the first begins", l.began)
+		receive(t, "the first firing starts", l.began)
 		for range 3 {
 			w.clock.step(60 * time.Second)
-			w.eventually("it is looked at, and left", func() bool {
+			w.eventually("the tick is postponed", func() bool {
 				return queryValue[bool](w, `SELECT due_at > $1 FROM daybook.timers WHERE queue = 'schedules'`, w.clock.time())
 			})
 		}
 		if got := l.text(); got != "long@60#1" {
-			t.Errorf("%s: beside it: %s", missed, got)
+			t.Errorf("%s: got calls %s, want only the first", missed, got)
 		}
 		close(l.end)
 		w.waitUntilIdle()
@@ -75,22 +75,22 @@ func TestOverlapAllow(t *testing.T) {
 	w.waitForSchedules(1)
 	for n := range 3 {
 		w.clock.step(60 * time.Second)
-		f := receive(t, "the next begins", l.began)
+		f := receive(t, "the next firing starts", l.began)
 		if want := at(time.Duration(n+1) * time.Minute); !f.Slot.Equal(want) {
-			t.Errorf("begun is %s, want %s", f.Slot, want)
+			t.Errorf("started slot %s, want %s", f.Slot, want)
 		}
 	}
 	if n := queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE state = 'running'`); n != 3 {
-		t.Errorf("%d run side by side", n)
+		t.Errorf("got %d running firings, want 3", n)
 	}
 	close(l.end)
 	w.waitUntilIdle()
 	if got := w.slotStates("long"); got != "60:done 120:done 180:done" {
-		t.Errorf("allow: %s", got)
+		t.Errorf("got slots %s, want all three done", got)
 	}
 }
 
-// The later slot takes the rights from the earlier, whose context ends and whose writes are refused; and begins then.
+// A later slot cancels the earlier firing and rejects its writes. It starts as soon as the earlier firing returns.
 func TestOverlapReplace(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -98,18 +98,18 @@ func TestOverlapReplace(t *testing.T) {
 	w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Overlap: Replace, Run: l.run}))
 	w.waitForSchedules(1)
 	w.clock.step(60 * time.Second)
-	first := receive(t, "the first begins", l.began)
+	first := receive(t, "the first firing starts", l.began)
 	if err := first.Save(t.Context(), []byte("early")); err != nil {
 		t.Fatal(err)
 	}
 	w.clock.step(60 * time.Second)
-	lateErr := receive(t, "the context of the first ends", l.ended)
+	lateErr := receive(t, "the first firing is cancelled", l.ended)
 	if !errors.Is(lateErr, ErrLost) || strings.Count(lateErr.Error(), ErrLost.Error()) != 2 {
-		t.Errorf("saving late, and the cause: %v", lateErr)
+		t.Errorf("got %v, want ErrLost from both Save and context.Cause", lateErr)
 	}
-	second := receive(t, "the second begins without the clock going on, as the first has returned", l.began)
+	second := receive(t, "the second firing starts without waiting for replaceGrace", l.began)
 	if second.Slot != at(120*time.Second) || second.Attempt != 1 || second.Progress() != nil {
-		t.Errorf("the second is %+v with %q", second, second.Progress())
+		t.Errorf("second firing: got %+v with progress %q, want a first attempt without progress", second, second.Progress())
 	}
 	tx, err := w.pool.Begin(t.Context())
 	if err != nil {
@@ -117,16 +117,16 @@ func TestOverlapReplace(t *testing.T) {
 	}
 	defer func() { _ = tx.Rollback(context.Background()) }()
 	if err := first.Finish(t.Context(), tx); !errors.Is(err, ErrLost) || !strings.Contains(err.Error(), "long for 2030-01-01T00:01:00Z") {
-		t.Errorf("finishing late: %v", err)
+		t.Errorf("Finish of the replaced firing: got %v, want ErrLost with job and slot", err)
 	}
 	close(l.end)
 	w.waitUntilIdle()
 	if got := w.slotStates("long"); got != "60:replaced 120:done" {
-		t.Errorf("replace: %s", got)
+		t.Errorf("got slots %s, want one replaced and one done", got)
 	}
 }
 
-// An earlier firing that does not return delays the later by five seconds, no more.
+// A replaced firing that does not return delays its replacement by only five seconds.
 func TestReplaceHungFiring(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -139,21 +139,22 @@ func TestReplaceHungFiring(t *testing.T) {
 	}}))
 	w.waitForSchedules(1)
 	w.clock.step(60 * time.Second)
-	receive(t, "the first begins", began)
+	receive(t, "the first firing starts", began)
 	w.clock.step(60 * time.Second)
-	w.eventually("the second waits", func() bool { return w.slotStates("deaf") == "60:replaced 120:waiting" })
+	w.eventually("the second firing waits", func() bool { return w.slotStates("deaf") == "60:replaced 120:waiting" })
 	w.clock.step(replaceGrace)
-	if f := receive(t, "the second begins", began); f.Slot != at(2*time.Minute) {
-		t.Errorf("then came %s", f.Slot)
+	if f := receive(t, "the second firing starts", began); f.Slot != at(2*time.Minute) {
+		t.Errorf("started slot %s, want the second", f.Slot)
 	}
 	w.waitUntilIdle()
 	close(release)
 	if got := w.slotStates("deaf"); got != "60:replaced 120:done" {
-		t.Errorf("replace: %s", got)
+		t.Errorf("got slots %s, want one replaced and one done", got)
 	}
 }
 
-// A process freezes in the middle; another goes on from what it has saved, and what the first does later is refused.
+// A process freezes during a firing. Another resumes from the saved progress, and the first one's later writes are
+// rejected.
 func TestTakeoverWithProgress(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -176,7 +177,7 @@ func TestTakeoverWithProgress(t *testing.T) {
 	}
 	work := func(stopAt int) func(context.Context, Firing) error {
 		return func(ctx context.Context, f Firing) error {
-			ctx = context.WithoutCancel(ctx) // deaf
+			ctx = context.WithoutCancel(ctx) // ignore cancellation
 			var n int
 			if saved := f.Progress(); saved != nil {
 				_, _ = fmt.Sscan(string(saved), &n)
@@ -207,7 +208,7 @@ func TestTakeoverWithProgress(t *testing.T) {
 	w.start(w.runner(cfg, Job{Name: "report", Cron: "* * * * *", Run: work(3)}))
 	w.waitForSchedules(1)
 	frozen.step(60 * time.Second)
-	receive(t, "the first stands still", done)
+	receive(t, "the first process freezes", done)
 	cfg.Clock = w.clock.time
 	w.clock.set(at(85 * time.Second))
 	var second callLog
@@ -216,19 +217,19 @@ func TestTakeoverWithProgress(t *testing.T) {
 		return work(0)(ctx, f)
 	}}))
 	w.clock.set(at(91 * time.Second))
-	w.eventually("the second finishes", func() bool { return w.slotStates("report") == "60:done" })
+	w.eventually("the second process finishes", func() bool { return w.slotStates("report") == "60:done" })
 	close(thaw)
-	if err := receive(t, "the first goes on", done); !errors.Is(err, ErrLost) {
-		t.Errorf("the first: %v", err)
+	if err := receive(t, "the first process resumes", done); !errors.Is(err, ErrLost) {
+		t.Errorf("first process: got %v, want ErrLost", err)
 	}
 	if got := second.text(); got != "report@60#2" {
-		t.Errorf("the second carried out %s", got)
+		t.Errorf("second process: got calls %s, want report@60#2", got)
 	}
 	if got := queryValue[string](w, `SELECT string_agg(step::text, ' ' ORDER BY step) FROM effects`); got != "1 2 3 4 5" {
-		t.Errorf("effects %s", got)
+		t.Errorf("got effects %s, want steps 1 to 5 once each", got)
 	}
 	list, err := History(t.Context(), w.pool, "report")
 	if err != nil || len(list) != 1 || list[0].Attempts != 2 || list[0].Failures != 1 {
-		t.Errorf("history %+v, %v", list, err)
+		t.Errorf("History: got %+v, %v, want 2 attempts and 1 failure", list, err)
 	}
 }

@@ -19,11 +19,10 @@ type localSchedule struct {
 	job *worker
 }
 
-// schedulesPerTx is how many schedules one transaction defines.
 const schedulesPerTx = 1000
 
-// refresh asks for tenants, and sees to it that each schedule has a row and a timer. Definitions are written by the first
-// one only, so that processes that differ do not take turns.
+// refresh reloads the tenants, and ensures that each local schedule has a row and a tick. Only the first refresh
+// overwrites stored definitions, so that processes with different definitions do not keep overwriting each other.
 func (r *Runner) refresh(ctx context.Context, first bool) error {
 	var errs []error
 	for list := range slices.Chunk(r.localSchedules(ctx), schedulesPerTx) {
@@ -40,7 +39,7 @@ func (r *Runner) refresh(ctx context.Context, first bool) error {
 	return errors.Join(errs...)
 }
 
-// localSchedules lists the schedules of the jobs. Tenants that cannot be asked for stay what they were.
+// localSchedules reloads the tenants and returns this process's schedules, sorted by key.
 func (r *Runner) localSchedules(ctx context.Context) []localSchedule {
 	var all []localSchedule
 	for _, w := range r.jobs {
@@ -59,19 +58,19 @@ func (r *Runner) localSchedules(ctx context.Context) []localSchedule {
 	return all
 }
 
-// refreshTenants asks for the tenants of a job. One that cannot be a tenant is left out, and said.
+// refreshTenants calls Job.Tenants, and logs and skips invalid tenants. If the call fails, the previous tenants remain.
 func (w *worker) refreshTenants(ctx context.Context, r *Runner) {
 	tenants, err := w.Job.Tenants(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
-			r.cfg.Logger.Warn("tenants cannot be asked for; those known stay", "job", w.Name, "error", err.Error())
+			r.cfg.Logger.Warn("listing tenants failed; keeping the previous list", "job", w.Name, "error", err.Error())
 		}
 		return
 	}
 	set := make(map[string]bool, len(tenants))
 	for _, tenant := range tenants {
 		if err := checkTenant(tenant); err != nil {
-			r.cfg.Logger.Error("a tenant is left out", "job", w.Name, "error", err.Error())
+			r.cfg.Logger.Error("skipping an invalid tenant", "job", w.Name, "error", err.Error())
 			continue
 		}
 		set[tenant] = true
@@ -81,20 +80,21 @@ func (w *worker) refreshTenants(ctx context.Context, r *Runner) {
 	w.tenants = set
 }
 
-// markSeen says that schedules are known, and returns those that have no row or no timer that is due in time.
+// markSeen records that the schedules are still defined. It returns those that need repair, because the row or the tick
+// is missing, or the tick is set too late.
 func (r *Runner) markSeen(ctx context.Context, list []localSchedule) ([]localSchedule, error) {
 	jobs, tenants := columns(list)
 	now := r.cfg.now()
 	if _, err := r.life.DB(r.pool).Exec(ctx, r.sql(seenSQL), jobs, tenants, now); err != nil {
-		return nil, fmt.Errorf("schedule: say what is known: %w", err)
+		return nil, fmt.Errorf("schedule: mark schedules as seen: %w", err)
 	}
 	rows, err := r.life.DB(r.pool).Query(ctx, r.sql(needRepairSQL), jobs, tenants, tickQueue)
 	if err != nil {
-		return nil, fmt.Errorf("schedule: look for timers: %w", err)
+		return nil, fmt.Errorf("schedule: find missing timers: %w", err)
 	}
 	ordinals, err := pgx.CollectRows(rows, pgx.RowTo[int])
 	if err != nil {
-		return nil, fmt.Errorf("schedule: look for timers: %w", err)
+		return nil, fmt.Errorf("schedule: find missing timers: %w", err)
 	}
 	need := make([]localSchedule, len(ordinals))
 	for i, n := range ordinals {
@@ -103,15 +103,16 @@ func (r *Runner) markSeen(ctx context.Context, list []localSchedule) ([]localSch
 	return need, nil
 }
 
-// define writes rows and timers. The first slot of what is new, or has another calendar, is the first from now on, and
-// behind the last one that was decided.
+// define writes the rows and ticks of schedules. It overwrites existing rows only if redefine is set. A schedule that
+// is new, or whose expression or zone has changed, starts at its first slot after both now and its last decided slot.
 func (r *Runner) define(ctx context.Context, list []localSchedule, redefine bool) error {
 	if len(list) == 0 {
 		return nil
 	}
 	jobs, tenants := columns(list)
 	err := pgx.BeginTxFunc(ctx, r.life.DB(r.pool), shortLockTx, func(tx pgx.Tx) error {
-		// One at a time: of two that add a schedule at once, the timer of one must not be later than the row of the other.
+		// Serialize definitions. Otherwise, if two processes add a schedule at once, one could set a tick that is later
+		// than the slot that the other stored.
 		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, pgsql.LockKey("daybook schedules\x00"+r.cfg.Schema)); err != nil {
 			return err
 		}
@@ -154,7 +155,7 @@ func (r *Runner) define(ctx context.Context, list []localSchedule, redefine bool
 	return nil
 }
 
-// lockRows locks schedules, in order, and reads them, and then the time.
+// lockRows locks schedules in key order. It returns their rows and the time after it acquired the locks.
 func (r *Runner) lockRows(ctx context.Context, tx pgx.Tx, jobs, tenants []string) (map[key]scheduleRow, time.Time, error) {
 	rows, err := tx.Query(ctx, r.sql(lockSQL), jobs, tenants)
 	if err != nil {
@@ -188,7 +189,7 @@ ON CONFLICT (job, tenant) DO UPDATE SET expression = excluded.expression, zone =
        too_late = excluded.too_late, seen_at = greatest(s.seen_at, excluded.seen_at),
        next_slot = CASE WHEN s.expression = excluded.expression AND s.zone = excluded.zone THEN s.next_slot ELSE excluded.next_slot END`
 
-	// What is locked is being decided about, and seen next time.
+	// seenSQL skips rows that a decision has locked. The next refresh updates them.
 	seenSQL = `
 WITH n AS MATERIALIZED (SELECT coalesce($3::timestamptz, clock_timestamp()) AS now),
 old AS MATERIALIZED (

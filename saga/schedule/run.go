@@ -18,17 +18,17 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// The states of a firing, as they are stored.
+// The stored states of a firing. SQL also sets "retrying" and "replaced".
 const (
 	stateWaiting = "waiting"
 	stateRunning = "running"
-	retrying     = "retrying"
 	stateDone    = "done"
 	stateFailed  = "failed"
 	stateMissed  = "missed"
 )
 
-// execute makes one attempt at a firing. An error is of the database: the firing is left to the next attempt.
+// execute makes one attempt at a firing, and stores the job's result. If it returns an error, such as a database
+// failure, the firing stays open and the timer runner retries or releases it.
 func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 	tenant, slot, err := parseFiringTimerName(t.Name)
 	if err != nil {
@@ -57,7 +57,7 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 	cancel(nil)
 	<-watched
 	r.cfg.probe(probeRan)
-	// What became of it is written down also when the call's own time is over.
+	// Store the result even if ctx has expired.
 	writeCtx, cancelWrite := conns.Latency.WithTimeout(context.WithoutCancel(ctx), r.cfg.Lease/2)
 	defer cancelWrite()
 	switch {
@@ -71,11 +71,11 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 		return jobErr // the timer runner releases the firing; see queueInterrupted
 	default:
 		if expired && errors.Is(jobErr, context.DeadlineExceeded) {
-			jobErr = fmt.Errorf("it took longer than Timeout, %v: %w", w.Timeout, jobErr)
+			jobErr = fmt.Errorf("the attempt exceeded its Timeout of %v: %w", w.Timeout, jobErr)
 		}
 		err = e.handleFailure(writeCtx, conns, jobErr)
 	}
-	if errors.Is(err, ErrLost) || timers.Lost(err) { // also when the job itself has finished it
+	if errors.Is(err, ErrLost) || timers.Lost(err) { // includes a job that called Finish itself
 		err = nil
 	}
 	if err == nil {
@@ -85,8 +85,8 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 	return timeoutAsOutage(err)
 }
 
-// timeoutAsOutage makes the timer runner wait for a database that did not answer in time. If it released the timer instead, the
-// next attempt would count the running firing as a crash.
+// timeoutAsOutage marks a database timeout as an outage, so that the timer runner keeps the timer and waits. If the
+// runner released the timer instead, the next attempt would count the running firing as a crash.
 func timeoutAsOutage(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return outage.Mark(err)
@@ -94,19 +94,20 @@ func timeoutAsOutage(err error) error {
 	return err
 }
 
-// failed records a failed attempt, unless an outage of the store's database has caused it. It returns that as an error,
-// for which the timer runner calls the job again without counting a failure.
+// handleFailure records a failed attempt, unless an outage of the store's database caused it. In that case it returns
+// an outage error, and the timer runner calls the job again without counting a failure.
 func (e *execution) handleFailure(ctx context.Context, conns *service.Pool, jobErr error) error {
 	if conns.ConfirmOutage(ctx, jobErr) {
 		return outage.Mark(jobErr)
 	}
-	if pgsql.IsOutage(jobErr) { // if this write fails too, the job's error was of the same database
+	if pgsql.IsOutage(jobErr) { // write only once: if that fails too, the job's error came from the same database
 		return e.recordFailure(ctx, jobErr)
 	}
 	return e.retryWrite(ctx, func() error { return e.recordFailure(ctx, jobErr) })
 }
 
-// begin writes down that an attempt begins, and returns its number; 0 when there is nothing to do.
+// begin records the start of an attempt and returns its number. It returns 0 if the job must not run, because the
+// firing has ended, is lost, is too late or has no attempts left.
 func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 	var crashReason string
 	err = e.runner.inTx(ctx, func(tx pgx.Tx) error {
@@ -121,7 +122,7 @@ func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 		var now time.Time
 		err := tx.QueryRow(ctx, e.runner.sql(firingSQL), e.key.job, e.key.tenant, e.slot, e.runner.cfg.now()).
 			Scan(&state, &attempt, &e.failures, &token, &owner, &e.progress, &s.missed, &s.tooLate, &now)
-		if errors.Is(err, pgx.ErrNoRows) { // it has ended, or was removed by hand
+		if errors.Is(err, pgx.ErrNoRows) { // the firing has ended, or was deleted manually
 			attempt = 0
 			b := &pgx.Batch{}
 			timers.Finish(b, e.runner.cfg.Schema, []timers.Timer{e.timer})
@@ -133,7 +134,7 @@ func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 			e.progress = nil
 		}
 		if state == stateRunning && (token != e.timer.Token || owner != e.runner.owner) && !e.job.firings.ExpiredInOutage(e.timer) {
-			e.failures++ // its process died with it, or was silent
+			e.failures++ // the previous attempt's process crashed or froze
 		}
 		attempt++
 		tooOld := attempt == 1 && s.isTooLate(now.Sub(e.slot))
@@ -150,7 +151,7 @@ func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 			return e.end(ctx, tx, stateMissed, tooLateReason(now.Sub(e.slot)), 0)
 		}
 		if exhausted {
-			crashReason = fmt.Sprintf("its process ended, or was silent for the lease, in attempt %d; %d of %d failed", number, e.failures, e.job.policy.WithDefaults().Attempts)
+			crashReason = fmt.Sprintf("the process crashed or lost its lease during attempt %d; %d of %d attempts failed", number, e.failures, e.job.policy.WithDefaults().Attempts)
 			return e.end(ctx, tx, stateFailed, crashReason, e.failures)
 		}
 		return nil
@@ -162,12 +163,12 @@ func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 		e.runner.ticks.Wake()
 	}
 	if err == nil && crashReason != "" {
-		e.runner.cfg.Logger.Error("a firing has failed", "job", e.key.job, "tenant", e.key.tenant, "slot", e.slot, "error", crashReason)
+		e.runner.cfg.Logger.Error("scheduled job failed and has no attempts left", "job", e.key.job, "tenant", e.key.tenant, "slot", e.slot, "error", crashReason)
 	}
 	return attempt, err
 }
 
-// watch ends the context of the job when the firing is somebody else's.
+// watchOwnership cancels the job's context with ErrLost when the firing is taken over or replaced.
 func (e *execution) watchOwnership(ctx context.Context, cancel context.CancelCauseFunc) {
 	for backoff.Sleep(ctx, e.runner.cfg.Poll) {
 		var owned bool
@@ -179,20 +180,20 @@ func (e *execution) watchOwnership(ctx context.Context, cancel context.CancelCau
 	}
 }
 
-// safely makes an error of a panic.
+// callJob calls Job.Run in a trace span, and converts a panic into an error.
 func (e *execution) callJob(ctx context.Context, f Firing) (err error) {
 	ctx, span := instrument.From(ctx).StartJob(ctx, f.Job, f.Attempt)
 	defer span.End(&err)
 	defer func() {
 		if value := recover(); value != nil {
 			err = fmt.Errorf("the job %w: %s", instrument.ErrPanic, safetext.DescribePanic(value))
-			e.runner.cfg.Logger.Error("a job panicked", "job", f.Job, "tenant", f.Tenant, "slot", f.Slot, "panic", safetext.DescribePanic(value), "stack", safetext.PanicStack())
+			e.runner.cfg.Logger.Error("scheduled job panicked", "job", f.Job, "tenant", f.Tenant, "slot", f.Slot, "panic", safetext.DescribePanic(value), "stack", safetext.PanicStack())
 		}
 	}()
 	return e.job.Run(ctx, f)
 }
 
-// patiently writes down what became of an attempt; a database that is away for a moment does not make it run again.
+// retryWrite retries the write of an attempt's result, so that a brief outage does not make the job run again.
 func (e *execution) retryWrite(ctx context.Context, write func() error) error {
 	var delay backoff.Exponential
 	for {
@@ -203,7 +204,7 @@ func (e *execution) retryWrite(ctx context.Context, write func() error) error {
 	}
 }
 
-// fail writes down that an attempt has failed, and when the next one is.
+// recordFailure stores a failed attempt. It schedules a retry, or ends the firing if no attempts are left.
 func (e *execution) recordFailure(ctx context.Context, jobErr error) error {
 	text := retry.Text(jobErr.Error())
 	failures := e.failures + 1
@@ -212,7 +213,7 @@ func (e *execution) recordFailure(ctx context.Context, jobErr error) error {
 			return e.end(ctx, tx, stateFailed, text, failures)
 		})
 		if err == nil {
-			e.runner.cfg.Logger.Error("a firing has failed", "job", e.key.job, "tenant", e.key.tenant, "slot", e.slot, "failures", failures, "error", text)
+			e.runner.cfg.Logger.Error("scheduled job failed and has no attempts left", "job", e.key.job, "tenant", e.key.tenant, "slot", e.slot, "failures", failures, "error", text)
 		}
 		return err
 	}
@@ -244,7 +245,7 @@ func (r *Runner) queueInterrupted(b *pgx.Batch, job string, released []timers.Ti
 	}
 }
 
-// hasten lets the firing that has replaced this one begin: this one has returned.
+// startReplacement starts the firing that replaced this one, without waiting for the rest of replaceGrace.
 func (e *execution) startReplacement(ctx context.Context) error {
 	err := e.runner.inTx(ctx, func(tx pgx.Tx) error {
 		var slot time.Time
@@ -257,7 +258,7 @@ func (e *execution) startReplacement(ctx context.Context) error {
 		if err := send(ctx, tx, b); err != nil {
 			return err
 		}
-		// With its timer locked nobody begins it; somebody may have before.
+		// The timer is now locked, so the firing cannot start. Roll back if it has started already.
 		var stillWaiting bool
 		if err := tx.QueryRow(ctx, e.runner.sql(isWaitingSQL), e.key.job, e.key.tenant, slot).Scan(&stillWaiting); err != nil {
 			return err

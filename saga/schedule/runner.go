@@ -18,11 +18,14 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// orphanAfter is how long nobody has known a job until it is an orphan.
+// orphanAfter is how long a schedule keeps firing after the last process that defines it has stopped.
 const orphanAfter = 5 * time.Minute
 
-// Runner carries out the firings of its jobs, and decides what is due of all jobs of the store. Any number of processes
-// run the same jobs, or some of them. It is made by [NewRunner]. It is safe for concurrent use, but Run only once at a time.
+// Runner runs the firings of its jobs. It also creates the due firings of all jobs in the store, including those that
+// only other processes define. Any number of processes may run all or some of the jobs. With a healthy database, a
+// firing starts within a few milliseconds of its slot.
+//
+// A Runner is safe for concurrent use, but only one Run may be active at a time.
 type Runner struct {
 	pool     *pgxpool.Pool
 	cfg      Config
@@ -32,23 +35,23 @@ type Runner struct {
 	ticks    *timers.Runner
 	life     service.Lifecycle
 	workPool atomic.Pointer[pgxpool.Pool]    // for firings
-	conns    atomic.Pointer[service.Pool]    // of the latest Run
-	runCtx   atomic.Pointer[context.Context] // of the Run that is under way
+	conns    atomic.Pointer[service.Pool]    // the connections of the latest Run
+	runCtx   atomic.Pointer[context.Context] // the context of the latest Run
 
 	mu        sync.Mutex
-	calendars map[[2]string]calendar // of expression and zone
+	calendars map[[2]string]calendar // cached by expression and zone
 }
 
-// worker is a job with what runs its firings.
+// worker holds a job, the timer runner for its firings, and its current tenants.
 type worker struct {
 	checkedJob
 	firings *timers.Runner
 
 	mu      sync.Mutex
-	tenants map[string]bool // nil: not asked yet, or none; see knows
+	tenants map[string]bool // the last result of Job.Tenants
 }
 
-// hasTenant says whether the job is this process's for a tenant.
+// hasTenant reports whether this process defines the job for tenant.
 func (w *worker) hasTenant(tenant string) bool {
 	if w.Tenants == nil {
 		return tenant == ""
@@ -58,11 +61,11 @@ func (w *worker) hasTenant(tenant string) bool {
 	return w.tenants[tenant]
 }
 
-// NewRunner checks the jobs; it touches no database. The error names all faults, each with job, field, value and remedy:
-// an expression that cannot be read or never comes, a zone that is not known.
+// NewRunner validates cfg and jobs and returns a Runner. It does not access the database. The error lists every
+// problem, such as an invalid cron expression or an unknown zone, with its job, field, value and remedy.
 //
-// pool is of the store's database. All running components made from it share one bounded set of connections, opened with
-// its settings. The runner holds none while a job runs.
+// pool must connect to the store's database. All running components created from it share one bounded set of
+// connections, opened with its settings. The runner holds no connection while a job runs.
 func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 	errs := []error{cfg.validate()}
 	if pool == nil {
@@ -74,7 +77,7 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 		checked, err := j.check()
 		errs = append(errs, err)
 		if r.byName[j.Name] != nil {
-			errs = append(errs, fmt.Errorf("schedule: job %q: Name: is that of another job too: give each its own", j.Name))
+			errs = append(errs, fmt.Errorf("schedule: job %q: Name: is used by another job: give each job a unique name", j.Name))
 		}
 		w := &worker{checkedJob: checked}
 		r.jobs, r.byName[j.Name] = append(r.jobs, w), w
@@ -92,7 +95,7 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 	for _, w := range r.jobs {
 		firingConfig := shared
 		firingConfig.Queue, firingConfig.Group, firingConfig.Batch, firingConfig.Workers, firingConfig.Timeout = firingQueue(w.Name), 1, w.Workers, w.Workers, w.Timeout+cfg.beginTimeout
-		firingConfig.Retry = retry.Policy{Base: cfg.Poll} // of faults of the database; what the job fails of has its own
+		firingConfig.Retry = retry.Policy{Base: cfg.Poll} // for database errors; job errors use the job's policy
 		firingConfig.OnShutdown = func(b *pgx.Batch, released []timers.Timer) { r.queueInterrupted(b, w.Name, released) }
 		fire := func(ctx context.Context, due []timers.Timer) error { return r.execute(ctx, w, due[0]) }
 		if w.firings, err = timers.NewRunner(firingConfig, fire); err != nil {
@@ -102,13 +105,16 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 	return r, nil
 }
 
-// Run registers the jobs and carries out their firings until ctx ends; then it returns within two seconds. The contexts
-// of jobs that are at work end a second after ctx: a firing that does not come to its end is given back with its progress, and
-// goes on elsewhere at once. A slow database extends these times, and an unavailable one is waited for. The error is nil,
-// one of the store that is not there, or names firings whose jobs have not returned.
+// Run registers the jobs and runs their firings until ctx ends. It waits out database outages.
 //
-// A job that the store knows with another Cron or Zone has its next slot by the new ones, from now on; of several programs
-// that differ, the one that began to run last counts.
+// If processes define a job differently, as during a rolling deployment, the last one to start wins. A changed Cron or
+// Zone applies from that moment.
+//
+// Shutdown takes at most two seconds, or longer if the database is slow. The contexts of running jobs end one second
+// after ctx. Unfinished firings are released with their progress, and another process resumes them at once.
+//
+// Run returns an error if the store is not migrated or not accessible to the role, or if jobs did not return at
+// shutdown.
 func (r *Runner) Run(ctx context.Context) error {
 	return r.life.Run(ctx, "schedule: run: the runner", r.pool, r.register, func(pool *service.Pool) error {
 		r.runCtx.Store(&ctx)
@@ -137,18 +143,18 @@ func (r *Runner) register(ctx context.Context, _ *pgxpool.Pool) error {
 		return err
 	}
 	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, "42703") {
-		return fmt.Errorf("schedule: run: the store is not there, too old, or not granted to the role: migrate it, and grant what its grants file lists: %w", err)
+		return fmt.Errorf("schedule: run: the store is missing, outdated or not accessible to the role: migrate it, and grant the privileges in its grants file: %w", err)
 	}
-	r.cfg.Logger.Warn("schedules cannot be registered; trying again", "error", err.Error())
+	r.cfg.Logger.Warn("registering schedules failed; retrying", "error", err.Error())
 	return eventstore.ErrBusy
 }
 
-// maintain asks for tenants, says that the jobs are known, and removes old firings.
+// maintain refreshes the schedules periodically and deletes old firings hourly, until ctx ends.
 func (r *Runner) maintain(ctx context.Context) {
 	var cleaned time.Time
 	service.Periodic{
 		Every: r.cfg.Refresh, Delayed: true, Logger: r.cfg.Logger,
-		Failed: "schedules cannot be looked after; trying again", Recovered: "schedule maintenance recovered",
+		Failed: "schedule maintenance failed; retrying", Recovered: "schedule maintenance recovered",
 		Do: func(ctx context.Context) error {
 			if err := r.refresh(ctx, false); err != nil || time.Since(cleaned) < time.Hour {
 				return err
@@ -159,7 +165,7 @@ func (r *Runner) maintain(ctx context.Context) {
 	}.Run(ctx)
 }
 
-// deleteOldFirings removes firings that ended long ago, a few at a time.
+// deleteOldFirings deletes, in batches, the firings that ended more than Config.Keep ago.
 func (r *Runner) deleteOldFirings(ctx context.Context) error {
 	for ctx.Err() == nil {
 		tag, err := r.life.DB(r.pool).Exec(ctx, r.sql(cleanSQL), pgx.QueryExecModeExec, r.cfg.now(), r.cfg.Keep)
@@ -176,7 +182,7 @@ DELETE FROM {schema}.schedule_firings f USING (
    WHERE ended_at < coalesce($1::timestamptz, clock_timestamp()) - $2::interval ORDER BY ended_at LIMIT 1000) AS old
  WHERE f.job = old.job AND f.tenant = old.tenant AND f.slot = old.slot`
 
-// cachedCalendar reads what a row says; the last ones are kept.
+// cachedCalendar is parseCalendar with a bounded cache.
 func (r *Runner) cachedCalendar(expression, zone string) (calendar, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -195,9 +201,9 @@ func (r *Runner) cachedCalendar(expression, zone string) (calendar, error) {
 	return c, nil
 }
 
-// Health says how the jobs of this runner are doing, as this process knows it; it touches no database. Not ready is a runner
-// that does not run or waits for the database. A job with a run that ignores the end of its context is in state "stuck", in
-// its part and in the whole; all others go on, so that it is ready. Whether slots are overdue because nobody runs, [List] says.
+// Health reports the health of the runner, with one part per job. It does not access the database. The runner is not
+// ready while it is stopped or waits for the database. If a job ignores cancellation, its part and the whole have the
+// state "stuck", but the runner stays ready because other jobs continue. Use [List] to find overdue slots.
 func (r *Runner) Health(ctx context.Context) eventstore.Health {
 	h := r.ticks.Health(ctx)
 	h.Component, h.Parts = "schedules", nil

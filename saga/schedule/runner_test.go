@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// Two years of a daily job of Berlin, with outages, under every policy: what ran and what was missed, by slot. The expected
-// slots are those of a walk through every minute. At the usual scale the quiet months are one outage each.
+// A daily job in Berlin runs for two years, with downtime, under every Missed policy. referenceSlots supplies the
+// expected slots. At the default test scale, each month without a clock change is one period of downtime.
 func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -84,7 +84,7 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 	}
 }
 
-// Nodes whose clocks are five seconds behind and ahead: each slot once, as the next one follows from the one before.
+// Three processes have clocks five seconds apart. Each slot fires once, because it is derived from the previous slot.
 func TestSlotsFireOnceWithSkewedClocks(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -115,8 +115,8 @@ func TestSlotsFireOnceWithSkewedClocks(t *testing.T) {
 	}
 }
 
-// A runner that is ended and run again five times fires once a second, and leaves nothing behind.
-func TestRunnerRestarts(t *testing.T) { // not beside others, whose goroutines would count
+// A runner that is restarted five times fires every slot once and leaks no goroutines.
+func TestRunnerRestarts(t *testing.T) { // not parallel, because it counts goroutines
 	w := newFixture(t)
 	var seen callLog
 	r := w.runner(w.config(), Job{Name: "secondly", Cron: "* * * * * *", Run: seen.run})
@@ -137,11 +137,11 @@ func TestRunnerRestarts(t *testing.T) { // not beside others, whose goroutines w
 		}
 	}
 	if n := len(seen.all()); n != 30 {
-		t.Errorf("%d firings in 30 s", n)
+		t.Errorf("got %d firings in 30 s, want 30", n)
 	}
 }
 
-// An old program that does not know a new job decides about it, and never carries it out; the new one runs it on time.
+// An old program creates the firings of a job that it does not define, but never runs them. The new program does.
 func TestRollingDeploy(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -154,22 +154,22 @@ func TestRollingDeploy(t *testing.T) {
 	w.waitForSchedules(2)
 	w.clock.step(61 * time.Second)
 	w.waitUntilIdle()
-	stop() // its processes are away for a moment
+	stop() // the new program is briefly down
 	w.clock.step(60 * time.Second)
-	w.eventually("the slot is written down by a process that does not know the job", func() bool {
+	w.eventually("the old program creates the new job's firing", func() bool {
 		return queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE job = 'added' AND state = 'waiting'`) == 1
 	})
 	w.start(w.runner(w.config(), deployed...))
 	w.waitUntilIdle()
 	if got := w.slotStates("added"); got != "60:done 120:done" {
-		t.Errorf("the new job: %s", got)
+		t.Errorf("new job: got slots %s, want both done", got)
 	}
 	if strings.Contains(old.text(), "added") {
 		t.Errorf("the old program ran %s", old.text())
 	}
 }
 
-// One job hangs for ever; a hundred others run, and it is reported.
+// A hung job is reported as stuck, while another job keeps firing for 100 tenants.
 func TestHungJobDoesNotBlockOthers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -187,21 +187,21 @@ func TestHungJobDoesNotBlockOthers(t *testing.T) {
 	stop := w.start(r)
 	w.waitForSchedules(101)
 	w.clock.step(time.Minute)
-	w.eventually("the others run", func() bool { return len(seen.all()) == 100 })
-	w.eventually("the hung one is reported", func() bool {
+	w.eventually("the other job fires for all tenants", func() bool { return len(seen.all()) == 100 })
+	w.eventually("the hung job is reported", func() bool {
 		h := r.Health(context.Background())
 		return h.Ready && h.State == "stuck" && strings.Contains(h.Reason, "job hung") && h.Parts[0].State == "stuck" && h.Parts[1].State == "running"
 	})
 	w.clock.step(time.Minute)
-	w.eventually("the others run again", func() bool { return len(seen.all()) == 200 })
+	w.eventually("the other job fires again", func() bool { return len(seen.all()) == 200 })
 	if n := queryValue[int](w, `SELECT count(*) FROM daybook.schedule_firings WHERE job = 'hung'`); n != 1 {
-		t.Errorf("%d firings of the hung job", n)
+		t.Errorf("got %d firings of the hung job, want 1", n)
 	}
 	close(release)
 	w.waitUntilIdle()
 	stop()
 	if h := r.Health(context.Background()); h.Ready || h.Reason != "call Run" {
-		t.Errorf("health after the end: %+v", h)
+		t.Errorf("after Run: got health %+v, want not ready", h)
 	}
 }
 
@@ -215,7 +215,7 @@ func numberedTenants(n int) func(context.Context) ([]string, error) {
 	}
 }
 
-// Five runners, one slot: one effect. So for fifty tenants, each at its own minute.
+// With five runners, each slot fires once. That includes fifty tenants with hashed minutes.
 func TestFiveRunners(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -228,7 +228,7 @@ func TestFiveRunners(t *testing.T) {
 	w.clock.set(at(2*time.Hour + 30*time.Minute))
 	w.waitUntilIdle()
 	if got := seen.text(); got != "one@9000#1" {
-		t.Errorf("five runners: %s", got)
+		t.Errorf("got calls %s, want one@9000#1", got)
 	}
 	for minute := range 60 {
 		w.clock.set(at(3*time.Hour + time.Duration(minute)*time.Minute))

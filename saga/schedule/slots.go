@@ -3,32 +3,32 @@ package schedule
 import (
 	"fmt"
 	"time"
-	_ "time/tzdata" // so that zones are known wherever the program runs
+	_ "time/tzdata" // for systems without zone data
 )
 
-// calendar gives the slots of an expression in a zone. It is a value, and safe for concurrent use.
+// calendar computes the slots of an expression in a time zone. It is immutable.
 type calendar struct {
 	cron cron
 	zone *time.Location
 }
 
-// forTenant gives the calendar of one tenant.
+// forTenant returns the calendar of one tenant.
 func (c calendar) forTenant(job, tenant string) calendar {
 	return calendar{c.cron.forTenant(job, tenant), c.zone}
 }
 
-// next is the first slot after an instant, in UTC. It depends on nothing else, so that all processes find the same.
+// next returns the first slot after the given instant, in UTC. It is a pure function, so all processes agree.
 //
-// Between two changes of the clocks wall time is UTC and a constant, so that the calendar is searched stretch by
-// stretch. A steady expression is due at each instant at which the wall clock fits. Any other is due once for each time
-// of the calendar: the first of two instants, and the end of the gap when there is none.
+// Between two clock changes, wall-clock time is UTC plus a constant, so next searches one such period at a time. An
+// absolute expression fires whenever the wall clock matches. Any other fires once per matching wall-clock time: at the
+// first occurrence of a repeated time, and at the end of the gap for a skipped time.
 func (c calendar) next(after time.Time) (time.Time, error) {
 	at := after.In(c.zone)
 	begin, end := zoneBounds(at)
 	offset := offsetAt(at)
 	wall := at.UTC().Add(offset)
 	if !c.cron.absolute && !begin.IsZero() {
-		// What the clock shows a second time is over: before the change it was shown up to here.
+		// Skip the wall-clock times that already occurred before the clocks went back.
 		if repeatedUntil := begin.UTC().Add(offsetAt(begin.Add(-1)) - time.Second); wall.Before(repeatedUntil) {
 			wall = repeatedUntil
 		}
@@ -47,7 +47,7 @@ func (c calendar) next(after time.Time) (time.Time, error) {
 		switch wallAfter := change.UTC().Add(offset); {
 		case !c.cron.absolute && match.Before(wallAfter):
 			return change.UTC(), nil
-		case c.cron.absolute && (match.Before(wallAfter) || !wallAfter.After(wall)): // in the gap, or shown again
+		case c.cron.absolute && (match.Before(wallAfter) || !wallAfter.After(wall)): // the match was skipped, or earlier times repeat
 			if match, err = c.cron.nextAfter(wallAfter.Add(-time.Second)); err != nil {
 				return time.Time{}, err
 			}
@@ -58,7 +58,7 @@ func (c calendar) next(after time.Time) (time.Time, error) {
 		c.cron.expr, c.zone, after.UTC().Format(time.RFC3339), maxZonePeriods)
 }
 
-// maxZonePeriods covers 100 years: two clock changes a year, and up to two period ends at New Year; see zoneBounds.
+// maxZonePeriods covers 100 years. A year has two clock changes and up to two period ends at New Year; see zoneBounds.
 const maxZonePeriods = 400
 
 // zoneBounds is t.ZoneBounds with an end that is zero or after t. Where Go computes transitions from a rule, it ends the

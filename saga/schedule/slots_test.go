@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// referenceCron is another reading of an expression with plain fields: which values each of them has.
+// referenceCron is an independent implementation of cron expressions with numeric fields.
 type referenceCron struct {
 	has             [6][64]bool
 	union, absolute bool
@@ -68,9 +68,8 @@ func (j *referenceCron) matches(wall time.Time) bool {
 	return j.has[4][month] && (j.union && (dayMatches || weekdayMatches) || dayMatches && weekdayMatches)
 }
 
-// referenceSlots goes through every instant of [from, to), a step at a time, and says what is due by the rule as people read it.
-// An instant whose wall time was shown an hour before is no news to a fixed expression; and of the wall times that the
-// clock leaves out, one that fits makes the first instant after them due.
+// referenceSlots finds the slots of each expression by testing every step in [from, to). Unless an expression is
+// absolute, a repeated wall-clock time matches only once, and a skipped one matches at the end of the gap.
 func referenceSlots(exprs []string, zone *time.Location, from, to time.Time, step time.Duration) [][]time.Time {
 	due := make([][]time.Time, len(exprs))
 	refs := make([]*referenceCron, len(exprs))
@@ -82,7 +81,7 @@ func referenceSlots(exprs []string, zone *time.Location, from, to time.Time, ste
 		return time.Date(l.Year(), l.Month(), l.Day(), l.Hour(), l.Minute(), l.Second(), 0, time.UTC)
 	}
 	before := asUTC(from.Add(-step))
-	latest := before // what the clock has shown at most
+	latest := before // the latest wall-clock time so far
 	for t := from; t.Before(to); t = t.Add(step) {
 		wall := asUTC(t)
 		for i, j := range refs {
@@ -93,7 +92,7 @@ func referenceSlots(exprs []string, zone *time.Location, from, to time.Time, ste
 				continue
 			}
 			matched := false
-			for w := latest.Add(step); !w.After(wall); w = w.Add(step) { // more than one when some were left out
+			for w := latest.Add(step); !w.After(wall); w = w.Add(step) { // several steps if the clock jumped ahead
 				matched = matched || j.matches(w)
 			}
 			if matched {
@@ -142,7 +141,7 @@ func checkSlots(t testing.TB, what string, got, want []time.Time) {
 	t.Helper()
 	for i := range max(len(got), len(want)) {
 		if i >= len(got) || i >= len(want) || !got[i].Equal(want[i]) {
-			t.Errorf("%s: %d slots, want %d; from %d on\n got %v\nwant %v", what, len(got), len(want), i,
+			t.Errorf("%s: %d slots, want %d; first difference at index %d\n got %v\nwant %v", what, len(got), len(want), i,
 				got[min(i, len(got)):min(i+3, len(got))], want[min(i, len(want)):min(i+3, len(want))])
 			return
 		}
@@ -157,8 +156,8 @@ var sampleExprs = []string{
 
 var zones = []string{"Europe/Berlin", "America/New_York", "Australia/Lord_Howe"}
 
-// Two years, each minute of them looked at by the other way. At the usual scale it is the days around the changes of the
-// clocks, of the year with a 29 February.
+// Two years of slots match the reference. The default test scale covers only the leap day and the clock changes of
+// 2028.
 func TestTwoYearsOfSlots(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -187,7 +186,7 @@ func TestTwoYearsOfSlots(t *testing.T) {
 	}
 }
 
-// Seconds, around the changes.
+// Expressions with seconds match the reference around clock changes.
 func TestSlotsWithSeconds(t *testing.T) {
 	t.Parallel()
 	exprs := []string{"*/15 30 2 * * *", "* 59 1 * * *", "30 0 3 * * *", "*/10 * * * * *", "7 */20 2 * * *", "0 0 * * * *"}
@@ -206,7 +205,7 @@ func TestSlotsWithSeconds(t *testing.T) {
 			}
 			_, change := midnight.In(l).ZoneBounds()
 			from, to := change.UTC().Add(-2*time.Hour), change.UTC().Add(3*time.Hour)
-			if testscale.Factor() < 1 { // an hour and a bit on both sides
+			if testscale.Factor() < 1 { // just over an hour on each side
 				from, to = change.UTC().Add(-70*time.Minute), change.UTC().Add(70*time.Minute)
 			}
 			for i, want := range referenceSlots(exprs, l, from, to, time.Second) {
@@ -216,7 +215,7 @@ func TestSlotsWithSeconds(t *testing.T) {
 	}
 }
 
-// The days that people ask about, in words of the wall clock.
+// These cases spell out the slots around daylight saving transitions.
 func TestDaylightSavingTransitions(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ expr, zone, from, to, want string }{
@@ -226,7 +225,7 @@ func TestDaylightSavingTransitions(t *testing.T) {
 		{"30 1 * * *", "America/New_York", "2027-11-06T12:00:00Z", "2027-11-08T12:00:00Z", "2027-11-07T01:30:00-04:00 2027-11-08T01:30:00-05:00"},
 		{"10 2 * * *", "Australia/Lord_Howe", "2027-10-02T00:00:00Z", "2027-10-04T00:00:00Z", "2027-10-03T02:30:00+11:00 2027-10-04T02:10:00+11:00"},
 		{"45 1 * * *", "Australia/Lord_Howe", "2027-04-03T00:00:00Z", "2027-04-05T00:00:00Z", "2027-04-04T01:45:00+11:00 2027-04-05T01:45:00+10:30"},
-		// Both times that are missing, and the first that is not, are one firing.
+		// The two skipped times and the first time after the gap share one firing.
 		{"0,30 2,3 * * *", "Europe/Berlin", "2027-03-27T12:00:00Z", "2027-03-28T12:00:00Z", "2027-03-28T03:00:00+02:00 2027-03-28T03:30:00+02:00"},
 		{"0 * * * *", "Europe/Berlin", "2027-03-28T00:00:00Z", "2027-03-28T03:00:00Z", "2027-03-28T01:00:00+01:00 2027-03-28T03:00:00+02:00 2027-03-28T04:00:00+02:00"},
 		{"0 * * * *", "Europe/Berlin", "2027-10-31T00:00:00Z", "2027-10-31T03:00:00Z", "2027-10-31T02:00:00+02:00 2027-10-31T02:00:00+01:00 2027-10-31T03:00:00+01:00"},
@@ -245,7 +244,7 @@ func TestDaylightSavingTransitions(t *testing.T) {
 	}
 }
 
-// The slot after any instant does not depend on how one came there: it is the first of the list behind it.
+// From any instant, next returns the following slot of the same series.
 func TestNextFromAnywhere(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(7, 11))
@@ -297,15 +296,15 @@ func TestParseCronRejectsInvalidExpressions(t *testing.T) {
 		"7,, * * * *", "* H * * *", "H/5 * * * *", "* * * * 7/2", "1 2 3 4 5 2030",
 	} {
 		if c, err := parseCron(expr); err == nil {
-			t.Errorf("%q is read as %q", expr, c.expr)
+			t.Errorf("%q was parsed as %q, want an error", expr, c.expr)
 		}
 	}
 	if _, err := calendarOf(t, "0 0 31 2 *", "UTC").next(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)); err == nil {
-		t.Error("31 February comes")
+		t.Error("next found a slot on 31 February")
 	}
 }
 
-// 6,000 tenants: 100 on each minute, give or take five standard deviations.
+// Of 6,000 tenants, each minute gets 100, within five standard deviations.
 func TestHashedMinuteIsUniformAndStable(t *testing.T) {
 	t.Parallel()
 	for _, job := range []string{"report", "nightly-report"} {
@@ -332,7 +331,7 @@ func TestHashedMinuteIsUniformAndStable(t *testing.T) {
 	}
 }
 
-// randomField makes a field with values from low to high.
+// randomField returns a random cron field with values from low to high.
 func randomField(r *rand.Rand, low, high int) string {
 	var list []string
 	for range 1 + r.IntN(4)/3 {
@@ -345,7 +344,7 @@ func randomField(r *rand.Rand, low, high int) string {
 	return strings.Join(list, ",")
 }
 
-// Any expression, over three days somewhere in six years.
+// Random expressions match the reference over three days, chosen at random from six years.
 func TestRandomExpressionsMatchReference(t *testing.T) {
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
@@ -361,14 +360,14 @@ func TestRandomExpressionsMatchReference(t *testing.T) {
 		cal := calendarOf(t, expr, zone)
 		from := time.Unix(1_700_000_000+r.Int64N(200_000_000), 0).UTC().Truncate(time.Minute)
 		if _, err := cal.next(from); err != nil {
-			continue // a day that never comes
+			continue // the date does not exist
 		}
 		to := from.Add(72 * time.Hour)
 		checkSlots(t, fmt.Sprintf("%s in %s from %s, seed %d", expr, zone, from, seed), slotsOf(t, cal, from, to), referenceSlots([]string{c.expr}, cal.zone, from, to, time.Minute)[0])
 	}
 }
 
-// FuzzSlots holds the search by stretches to the walk through all minutes.
+// FuzzSlots compares calendar.next with referenceSlots.
 func FuzzSlots(f *testing.F) {
 	for i, expr := range sampleExprs {
 		f.Add(expr, i, int64(1_800_000_000+i*3_000_000))

@@ -10,36 +10,36 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// lateAfter is how long a slot may be due until its schedule is late: processes look at the latest after a poll.
+// lateAfter is how long a slot may be overdue before its schedule counts as late. A healthy runner needs at most one
+// poll.
 const lateAfter = 30 * time.Second
 
-// Summary is how the schedules of a store are doing.
+// Summary describes the health of a store's schedules.
 type Summary struct {
-	// Schedules is how many there are, Late and Failed how many of them are late and how many have failed the last time.
+	// Schedules counts all schedules, Late those that are late, and Failed those whose last firing failed.
 	Schedules, Late, Failed int
-	// Troubled are those that are late or have failed, the latest first; AtMost bounds them, and More is how many it left out.
+	// Troubled lists the late and failed schedules, most overdue first. More counts those that [AtMost] left out.
 	Troubled []Trouble
 	More     int
 }
 
-// Trouble is a schedule that is late, or whose last firing failed for good.
+// Trouble describes a schedule that is late, or whose last firing failed with no attempts left.
 type Trouble struct {
 	Job, Tenant string
-	// Late is how long a slot has been due that has not begun, by the database's clock; zero when that is less than 30 seconds.
-	// Nobody has decided about it, or no process that knows the job was free for it.
+	// Late is how long a slot has been overdue without starting, by the database's clock, or zero up to 30 seconds.
+	// Either the slot has no firing yet, or no process that defines the job has a free worker.
 	Late time.Duration
-	// Open says that an earlier firing has begun and not ended, which with Forbid is what the slot waits for.
+	// Open reports whether an earlier firing has started and not ended. With [Forbid], the slot waits for that firing.
 	Open bool
-	// Seen is when a process said last that it knows the job; Orphaned, that this is longer ago than five minutes: it does not
-	// fire.
+	// Seen and Orphaned are as in [Schedule].
 	Seen     time.Time
 	Orphaned bool
-	// Failed is the last slot that was carried out, when it failed for good, and Error why; zero when it did not.
+	// Failed is the slot of the last completed firing if it failed, and Error is its error. Otherwise both are zero.
 	Failed time.Time
 	Error  string
 }
 
-// Summarize counts the schedules of the store, and returns those that somebody should look at.
+// Summarize counts the store's schedules, and lists those that need an operator's attention.
 func Summarize(ctx context.Context, db DB, options ...Option) (Summary, error) {
 	var s Summary
 	o := applyOptions(options)
@@ -48,7 +48,7 @@ func Summarize(ctx context.Context, db DB, options ...Option) (Summary, error) {
 		return s, fmt.Errorf("schedule: summary: %w", err)
 	}
 	var t Trouble
-	var job *string // NULL in the one row that is there when nothing is wrong
+	var job *string // NULL in the single row that is returned if no schedule is troubled
 	var seen, failed *time.Time
 	var all int
 	columns := []any{&s.Schedules, &s.Late, &s.Failed, &all, &job, &t.Tenant, &t.Late, &t.Open, &seen, &t.Orphaned, &failed, &t.Error}

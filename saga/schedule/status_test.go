@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
-// text is what a summary says of one schedule.
+// text formats a Trouble for comparison.
 func (t Trouble) text() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s late %t", displayName(t.Job, t.Tenant), t.Late > 0)
@@ -37,14 +37,14 @@ func summary(t *testing.T, db DB, options ...Option) Summary {
 	return s
 }
 
-// Late is what is due, or was decided, and has not begun; failed, whose last slot that was carried out failed for good.
+// A schedule is late if a due slot has not started. It is failed if its last completed firing failed.
 func TestSummarize(t *testing.T) {
 	t.Parallel()
 	w := &fixture{t, postgrestest.New(t), &fakeClock{now: epoch}}
 	if s := summary(t, w.pool); s.Schedules != 0 || s.Late != 0 || s.Failed != 0 || s.More != 0 || s.Troubled != nil {
 		t.Errorf("without schedules: %+v", s)
 	}
-	// Of each: when its next slot is, and when it was seen, from now.
+	// The values are next_slot and seen_at, relative to now.
 	for name, c := range map[string][2]string{
 		"well": {"1 hour", "0"}, "soon": {"-20 seconds", "0"}, "due": {"-1 hour", "0"}, "long": {"-2 hours", "0"}, "gone": {"-3 hours", "-6 minutes"},
 		"waits": {"1 hour", "0"}, "broke": {"1 hour", "0"}, "mended": {"1 hour", "0"}, "missed": {"1 hour", "0"}, "removed": {"1 hour", "-1 day"},
@@ -85,10 +85,10 @@ func TestSummarize(t *testing.T) {
 		t.Errorf("%d, %d late, %d failed, %d more:\n%s\nwant\n%s", s.Schedules, s.Late, s.Failed, s.More, strings.Join(texts(s), "\n"), strings.Join(want, "\n"))
 	}
 	if late := s.Troubled[2].Late; late < time.Hour || late > 2*time.Hour {
-		t.Errorf("what has been due for an hour is late by %v", late)
+		t.Errorf("got Late %v, want about an hour", late)
 	}
 	if seen := s.Troubled[0].Seen; time.Since(seen) < 5*time.Minute || time.Since(seen) > time.Hour {
-		t.Errorf("what was seen six minutes ago was seen %v ago", time.Since(seen))
+		t.Errorf("got Seen %v ago, want about six minutes", time.Since(seen))
 	}
 	s = summary(t, w.pool, AtMost(2))
 	if s.Schedules != 10 || s.Late != 4 || s.Failed != 3 || s.More != 4 || !slices.Equal(texts(s), want[:2]) {
@@ -96,14 +96,14 @@ func TestSummarize(t *testing.T) {
 	}
 	s = summary(t, w.pool, OfTenant("ann"))
 	if s.Schedules != 1 || s.Late != 0 || s.Failed != 1 || !slices.Equal(texts(s), want[4:5]) {
-		t.Errorf("of a tenant: %+v", s)
+		t.Errorf("OfTenant: got %+v, want one failed schedule", s)
 	}
 	if _, err := Summarize(t.Context(), w.pool, InSchema("elsewhere")); err == nil || !strings.HasPrefix(err.Error(), "schedule: summary: ") {
-		t.Errorf("where there is no store: %v", err)
+		t.Errorf("missing schema: got %v, want a summary error", err)
 	}
 }
 
-// What a runner makes of a job that fails and of one that goes well. By the database's clock all of it is to come.
+// The fake clock is ahead of the database's clock, so neither job is late.
 func TestSummarizeReportsFailedJob(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -115,6 +115,6 @@ func TestSummarizeReportsFailedJob(t *testing.T) {
 	w.clock.step(2 * time.Second)
 	w.waitUntilIdle()
 	if s := summary(t, w.pool); s.Schedules != 2 || s.Late != 0 || s.Failed != 1 || len(s.Troubled) != 1 || s.Troubled[0].Job != "bad" || s.Troubled[0].Error != "no" {
-		t.Errorf("after a failure: %+v", s)
+		t.Errorf("got %+v, want only the job bad to have failed", s)
 	}
 }

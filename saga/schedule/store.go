@@ -13,20 +13,20 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// Locks are taken in one order: schedules, timers of firings, firings, timers that tell when to look. Only deciding and
-// defining lock schedules.
+// Transactions lock in this order: schedules, firing timers, firings, ticks. Only decideDue and define lock schedules.
 
-// tickQueue is the queue of the timers that tell when to look at a schedule. Any process does, whatever jobs it knows.
+// tickQueue is the timer queue of ticks. A tick is a timer that triggers the decision about a schedule's due slots.
+// Every process handles ticks, whichever jobs it defines.
 const tickQueue = "schedules"
 
-// firingQueue is the queue of the firings of a job, which only processes that know it claim.
+// firingQueue returns the timer queue of a job's firings. Only processes that define the job claim from it.
 func firingQueue(job string) string { return "schedule:" + job }
 
 func tickTimer(job, tenant string, due time.Time) timers.Setting {
-	return timers.Setting{Queue: tickQueue, Name: job + "/" + tenant, From: due, Does: fmt.Sprintf("decides about %s", displayName(job, tenant))}
+	return timers.Setting{Queue: tickQueue, Name: job + "/" + tenant, From: due, Does: fmt.Sprintf("starts the due slots of %s", displayName(job, tenant))}
 }
 
-// parseTickName is the schedule of a tick: names of jobs have no slash.
+// parseTickName returns the schedule of a tick. Job names contain no slash.
 func parseTickName(tick string) key {
 	job, tenant, _ := strings.Cut(tick, "/")
 	return key{job, tenant}
@@ -38,11 +38,11 @@ func firingTimerName(tenant string, slot time.Time) string {
 	return tenant + "@" + slot.UTC().Format(slotLayout)
 }
 
-// parseFiringTimerName is the reverse of firingTimerName.
+// parseFiringTimerName is the inverse of firingTimerName.
 func parseFiringTimerName(name string) (tenant string, slot time.Time, err error) {
 	at := strings.LastIndexByte(name, '@')
 	if at < 0 {
-		return "", time.Time{}, fmt.Errorf("schedule: the timer %q is of no firing", name)
+		return "", time.Time{}, fmt.Errorf("schedule: timer name %q does not identify a firing", name)
 	}
 	slot, err = time.Parse(slotLayout, name[at+1:])
 	return name[:at], slot, err
@@ -55,7 +55,7 @@ func displayName(job, tenant string) string {
 	return job + " of " + tenant
 }
 
-// key names a schedule.
+// key identifies a schedule.
 type key struct{ job, tenant string }
 
 func (k key) compare(other key) int {
@@ -72,11 +72,13 @@ func columns[K interface{ parts() (job, tenant string) }](keys []K) (jobs, tenan
 	return jobs, tenants
 }
 
-// beginShortTxSQL is what a short transaction begins with: what it locks, others need, so the server ends it when this process
-// stands still, and plans that were made for empty tables are not kept, nor compiled because they look dear.
+// beginShortTxSQL begins a short transaction. Other processes need its locks, so the server ends it if this process
+// freezes. Sequential scans are off, because a plan may have been cached while a table was empty. JIT compilation is
+// off, because the inflated cost of a disabled plan would trigger it.
 const beginShortTxSQL = `BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = 10000; SET LOCAL enable_seqscan = off; SET LOCAL jit = off`
 
-// shortLockTx begins a transaction that is repeated after a lock timeout. Waiting longer would block a shared connection.
+// shortLockTx begins a transaction with a short lock timeout, after which the caller retries. Waiting longer would
+// block a shared connection.
 var shortLockTx = pgx.TxOptions{BeginQuery: beginShortTxSQL + `; SET LOCAL lock_timeout = 500`}
 
 func (r *Runner) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
@@ -85,7 +87,7 @@ func (r *Runner) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
 
 func (r *Runner) sql(text string) string { return pgsql.Expand(text, r.cfg.Schema) }
 
-// send sends a batch, and closes it.
+// send sends b unless it is empty.
 func send(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	if b.Len() == 0 {
 		return nil

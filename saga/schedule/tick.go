@@ -11,17 +11,18 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// replaceGrace is how long a firing that is replaced has to return before the next one begins.
+// replaceGrace is how long a replaced firing has to return before its replacement starts.
 const replaceGrace = 5 * time.Second
 
-// newFiring is a firing that was written down.
+// newFiring identifies a firing that was just inserted.
 type newFiring struct {
 	key
 	slot time.Time
 }
 
-// decideDue decides about schedules that are due. The rows are the truth, and timers only say when to look: whoever holds the
-// locks of the rows may decide, and finds nothing to do when another has.
+// decideDue handles due ticks: it creates the firings of their schedules and sets the next ticks. The schedule rows are
+// authoritative, and a tick only triggers the check. Any process that locks a row may decide, and a second process then
+// finds nothing to do.
 func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 	keys := make([]key, len(due))
 	for i, t := range due {
@@ -49,7 +50,7 @@ func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 			}
 			c, err := r.cachedCalendar(row.expression, row.zone)
 			if err != nil {
-				return fmt.Errorf("schedule: %s: as it is stored: %w", displayName(k.job, k.tenant), err)
+				return fmt.Errorf("schedule: parse the stored definition of %s: %w", displayName(k.job, k.tenant), err)
 			}
 			d, err := row.decide(c.forTenant(k.job, k.tenant), now, len(open[k]) > 0)
 			if err != nil {
@@ -82,13 +83,14 @@ func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 	return nil
 }
 
-// isOrphaned says whether nobody knows the schedule any more. Its row stays, and has a timer again as soon as somebody does.
+// isOrphaned reports whether no process defines the schedule any more. Its row remains, and gets a new tick when a
+// process defines it again.
 func (r *Runner) isOrphaned(s scheduleRow, now time.Time) bool {
 	w := r.byName[s.job]
 	return (w == nil || !w.hasTenant(s.tenant)) && now.Sub(s.seen) > orphanAfter
 }
 
-// openSlots returns the slots that have not come to an end.
+// openSlots returns the slots of unfinished firings, by schedule.
 func (r *Runner) openSlots(ctx context.Context, tx pgx.Tx, jobs, tenants []string) (map[key][]time.Time, error) {
 	rows, err := tx.Query(ctx, r.sql(openSQL), jobs, tenants)
 	if err != nil {
@@ -104,13 +106,13 @@ func (r *Runner) openSlots(ctx context.Context, tx pgx.Tx, jobs, tenants []strin
 	return open, err
 }
 
-// tick collects what is written for the schedules of one transaction.
+// tick collects the decisions of one transaction and writes them.
 type tick struct {
 	r        *Runner
 	now      time.Time
 	decided  map[key]decision
-	obsolete []timers.Timer // of schedules that nobody looks at any more
-	blocked  []timers.Timer // of schedules that wait for a firing
+	obsolete []timers.Timer // ticks of deleted or orphaned schedules
+	blocked  []timers.Timer // ticks of schedules that wait for an open firing
 }
 
 func (t *tick) write(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) ([]newFiring, error) {
@@ -139,7 +141,8 @@ func (t *tick) write(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) (
 	return started, t.rearm(ctx, tx)
 }
 
-// rearm sets when to look again. What waits for a firing has been set anew by its end, if that came first.
+// rearm advances the schedules and sets their next ticks. It leaves the tick of a blocked schedule alone if the end of
+// the blocking firing has already replaced that tick.
 func (t *tick) rearm(ctx context.Context, tx pgx.Tx) error {
 	held, err := timers.Held(ctx, tx, t.r.cfg.Schema, append(t.blocked, t.obsolete...))
 	if err != nil {
@@ -176,7 +179,7 @@ func (t *tick) rearm(ctx context.Context, tx pgx.Tx) error {
 	return send(ctx, tx, b)
 }
 
-// replace takes the firings that are open from whoever carries them out.
+// replace ends the open firings that a later slot replaces. Cancelling their timers fences the running attempts.
 func (t *tick) replace(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) error {
 	b := &pgx.Batch{}
 	var keys []key
@@ -201,8 +204,8 @@ func (t *tick) replace(ctx context.Context, tx pgx.Tx, open map[key][]time.Time)
 	return send(ctx, tx, b)
 }
 
-// insert writes the slots down, and returns those that are to be run. A slot that is there already has been decided: by a
-// clock that went back, or by somebody who changed the row by hand.
+// insert creates the firings of the decided slots, and returns those that must run. It skips a slot that already has a
+// firing, which happens if the clock went back or the schedule was edited manually.
 func (t *tick) insert(ctx context.Context, tx pgx.Tx) ([]newFiring, error) {
 	var keys []key
 	var slots []time.Time

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// testTimeout bounds every wait of these tests; none is expected to come near it.
+// testTimeout bounds every wait. A passing test stays far below it.
 const testTimeout = 60 * time.Second
 
 func TestMain(m *testing.M) {
@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// fakeClock is a clock that goes on when it is told to.
+// fakeClock is a clock that moves only when the test moves it.
 type fakeClock struct {
 	mu  sync.Mutex
 	now time.Time
@@ -44,12 +44,12 @@ func (s *fakeClock) set(t time.Time) {
 
 func (s *fakeClock) step(d time.Duration) { s.set(s.time().Add(d)) }
 
-// skewed is the clock of a node that is wrong by d.
+// skewed returns a clock that is ahead by d.
 func (s *fakeClock) skewed(d time.Duration) func() time.Time {
 	return func() time.Time { return s.time().Add(d) }
 }
 
-// fixture is a store in a database of its own, with a stepped clock.
+// fixture is a store in its own database, with a fake clock.
 type fixture struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
@@ -65,7 +65,7 @@ func newFixture(t testing.TB) *fixture {
 	return &fixture{t, postgrestest.New(t, postgrestest.WithMaxConns(24)), &fakeClock{now: epoch}}
 }
 
-// config looks often. Its lease is longer than what tests step.
+// config returns a Config that polls often. Its lease is long, so that clock steps do not expire it.
 func (w *fixture) config() Config {
 	return Config{Clock: w.clock.time, Poll: 10 * time.Millisecond, Lease: 24 * time.Hour, Refresh: 20 * time.Millisecond}
 }
@@ -85,7 +85,7 @@ func (w *fixture) start(r *Runner) (stop func()) {
 	return livetest.Start(w.t, r.Run)
 }
 
-// waitForSchedules waits until the store knows n schedules.
+// waitForSchedules waits until the store has n schedules.
 func (w *fixture) waitForSchedules(n int) {
 	w.t.Helper()
 	w.eventually(fmt.Sprint(n, " schedules"), func() bool {
@@ -93,15 +93,15 @@ func (w *fixture) waitForSchedules(n int) {
 	})
 }
 
-// waitUntilIdle waits until all that is due by the clock has been decided and has ended.
+// waitUntilIdle waits until every due slot has a firing and every firing has ended.
 func (w *fixture) waitUntilIdle() {
 	w.t.Helper()
-	w.eventually("all that is due has ended", func() bool {
+	w.eventually("all due firings have ended", func() bool {
 		return queryValue[bool](w, `SELECT NOT EXISTS (SELECT FROM daybook.schedules WHERE next_slot <= $1) AND NOT EXISTS (SELECT FROM daybook.schedule_firings WHERE ended_at IS NULL)`, w.clock.time())
 	})
 }
 
-// slotStates returns what became of a job's slots, the first one first, each as seconds since second0 and its state.
+// slotStates returns a job's slots, oldest first, each as seconds since epoch and its state.
 func (w *fixture) slotStates(job string) string {
 	w.t.Helper()
 	list, err := History(context.Background(), w.pool, job, AtMost(10_000))
@@ -118,10 +118,10 @@ func (w *fixture) slotStates(job string) string {
 
 func (w *fixture) eventually(what string, cond func() bool) {
 	w.t.Helper()
-	livetest.Eventually(w.t, what, cond, func() string { return "it is " + w.clock.time().Format(time.TimeOnly) }, w.dumpTables)
+	livetest.Eventually(w.t, what, cond, func() string { return "the fake clock shows " + w.clock.time().Format(time.TimeOnly) }, w.dumpTables)
 }
 
-// dumpTables is for the texts of failures.
+// dumpTables returns the stored schedules, firings and timers, for failure messages.
 func (w *fixture) dumpTables() string {
 	return queryValue[string](w, `SELECT concat_ws(E'\n', (SELECT string_agg(s::text, E'\n') FROM daybook.schedules s),
 	 (SELECT string_agg(f::text, E'\n') FROM (SELECT * FROM daybook.schedule_firings ORDER BY slot DESC LIMIT 20) f),
@@ -138,7 +138,7 @@ func (w *fixture) exec(sql string, args ...any) {
 	livetest.Exec(w.t, w.pool, sql, args...)
 }
 
-// callLog notes what jobs were called for.
+// callLog records the calls of jobs.
 type callLog struct {
 	mu   sync.Mutex
 	list []string
