@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -73,7 +74,7 @@ func parseCron(text string) (cron, error) {
 func (f cronField) parsed(item string) (string, error) {
 	if f.special != nil {
 		plain := item
-		if n := len(f.names); n > 0 && len(item) > 3 {
+		if len(item) > 3 {
 			if v, ok := f.lookupName(item[:3]); ok {
 				plain = strconv.Itoa(v) + item[3:]
 			}
@@ -133,22 +134,14 @@ func (f cronField) parseValue(text string) (int, error) {
 }
 
 func (f cronField) lookupName(text string) (int, bool) {
-	for i, name := range f.names {
-		if name == text {
-			return f.min + i, true
-		}
-	}
-	return 0, false
+	i := slices.Index(f.names, text)
+	return f.min + i, i >= 0
 }
 
-// parseDigits is [strconv.Atoi], but rejects signs.
+// parseDigits is like [strconv.Atoi], but rejects signs.
 func parseDigits(text string) (int, error) {
-	for _, r := range text {
-		if r < '0' || r > '9' {
-			return 0, strconv.ErrSyntax
-		}
-	}
-	return strconv.Atoi(text)
+	n, err := strconv.ParseUint(text, 10, 31)
+	return int(n), err
 }
 
 // forTenant replaces an H with the minute of the job and tenant.

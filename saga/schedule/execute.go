@@ -75,7 +75,7 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 		}
 		err = e.handleFailure(writeCtx, conns, jobErr)
 	}
-	if errors.Is(err, ErrLost) || timers.Lost(err) { // includes a job that called Finish itself
+	if isLost(err) { // includes a job that called Finish itself
 		err = nil
 	}
 	if err == nil {
@@ -124,9 +124,7 @@ func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 			Scan(&state, &attempt, &e.failures, &token, &owner, &e.progress, &s.missed, &s.tooLate, &now)
 		if errors.Is(err, pgx.ErrNoRows) { // the firing has ended, or was deleted manually
 			attempt = 0
-			b := &pgx.Batch{}
-			timers.Finish(b, e.runner.cfg.Schema, []timers.Timer{e.timer})
-			return send(ctx, tx, b)
+			return e.finishTimer(ctx, tx)
 		} else if err != nil {
 			return err
 		}
@@ -156,7 +154,7 @@ func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 		}
 		return nil
 	})
-	if errors.Is(err, ErrLost) || timers.Lost(err) {
+	if isLost(err) {
 		return 0, nil
 	}
 	if err == nil && attempt == 0 {
@@ -198,7 +196,7 @@ func (e *execution) retryWrite(ctx context.Context, write func() error) error {
 	var delay backoff.Exponential
 	for {
 		err := write()
-		if err == nil || errors.Is(err, ErrLost) || timers.Lost(err) || (*e.runner.runCtx.Load()).Err() != nil || !delay.Sleep(ctx) {
+		if err == nil || isLost(err) || (*e.runner.runCtx.Load()).Err() != nil || !delay.Sleep(ctx) {
 			return err
 		}
 	}
@@ -227,7 +225,7 @@ func (e *execution) recordFailure(ctx context.Context, jobErr error) error {
 		}
 		b := &pgx.Batch{}
 		timers.Retry(b, e.runner.cfg.Schema, e.runner.cfg.now(), []timers.Failure{{Timer: e.timer, After: delay, Err: jobErr}})
-		return send(ctx, tx, b)
+		return tx.SendBatch(ctx, b).Close()
 	})
 	if err == nil && delay < 2*e.runner.cfg.Poll {
 		e.job.firings.Wake()
@@ -252,10 +250,7 @@ func (e *execution) startReplacement(ctx context.Context) error {
 		if err := tx.QueryRow(ctx, e.runner.sql(replacementSQL), e.key.job, e.key.tenant, e.slot).Scan(&slot); err != nil {
 			return err
 		}
-		b := &pgx.Batch{}
-		name := firingTimerName(e.key.tenant, slot)
-		timers.Set(b, e.runner.cfg.Schema, e.runner.cfg.now(), []timers.Setting{{Queue: firingQueue(e.key.job), Name: name, Does: fmt.Sprintf("runs %s for %s", displayName(e.key.job, e.key.tenant), slot.UTC().Format(slotLayout))}})
-		if err := send(ctx, tx, b); err != nil {
+		if err := e.runner.setTimers(ctx, tx, e.runner.cfg.now(), firingTimer(e.key, slot)); err != nil {
 			return err
 		}
 		// The timer is now locked, so the firing cannot start. Roll back if it has started already.

@@ -93,11 +93,15 @@ func (f Firing) wrapError(op string, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, ErrLost) || timers.Lost(err):
-		return fmt.Errorf("schedule: %s of %s for %s: %w", op, displayName(f.Job, f.Tenant), f.Slot.Format(slotLayout), ErrLost)
+	case isLost(err):
+		err = ErrLost
+	default:
+		err = pgsql.MarkOwn(err)
 	}
-	return fmt.Errorf("schedule: %s of %s for %s: %w", op, displayName(f.Job, f.Tenant), f.Slot.Format(slotLayout), pgsql.MarkOwn(err))
+	return fmt.Errorf("schedule: %s of %s for %s: %w", op, displayName(f.Job, f.Tenant), f.Slot.Format(slotLayout), err)
 }
+
+func isLost(err error) bool { return errors.Is(err, ErrLost) || timers.Lost(err) }
 
 func (e *execution) save(ctx context.Context, tx pgx.Tx, progress []byte) error {
 	if progress == nil {
@@ -124,6 +128,12 @@ func (e *execution) lockTimer(ctx context.Context, tx pgx.Tx) error {
 	return err
 }
 
+func (e *execution) finishTimer(ctx context.Context, tx pgx.Tx) error {
+	b := &pgx.Batch{}
+	timers.Finish(b, e.runner.cfg.Schema, []timers.Timer{e.timer})
+	return tx.SendBatch(ctx, b).Close()
+}
+
 // update runs sql on the firing's row. It returns ErrLost if this attempt no longer owns the row.
 func (e *execution) update(ctx context.Context, tx pgx.Tx, sql string, args ...any) error {
 	tag, err := tx.Exec(ctx, e.runner.sql(sql), append([]any{e.key.job, e.key.tenant, e.slot, e.timer.Token}, args...)...)
@@ -143,9 +153,7 @@ func (e *execution) end(ctx context.Context, tx pgx.Tx, state, text string, fail
 	if err := e.update(ctx, tx, endSQL, state, text, failures, now); err != nil {
 		return err
 	}
-	b := &pgx.Batch{}
-	timers.Finish(b, e.runner.cfg.Schema, []timers.Timer{e.timer})
-	if err := send(ctx, tx, b); err != nil {
+	if err := e.finishTimer(ctx, tx); err != nil {
 		return err
 	}
 	var next time.Time
@@ -155,9 +163,7 @@ func (e *execution) end(ctx context.Context, tx pgx.Tx, state, text string, fail
 	case err != nil:
 		return err
 	}
-	b = &pgx.Batch{}
-	timers.Set(b, e.runner.cfg.Schema, now, []timers.Setting{tickTimer(e.key.job, e.key.tenant, next)})
-	return send(ctx, tx, b)
+	return e.runner.setTimers(ctx, tx, now, tickTimer(e.key, next))
 }
 
 const (

@@ -84,8 +84,7 @@ func (w *worker) refreshTenants(ctx context.Context, r *Runner) {
 // is missing, or the tick is set too late.
 func (r *Runner) markSeen(ctx context.Context, list []localSchedule) ([]localSchedule, error) {
 	jobs, tenants := columns(list)
-	now := r.cfg.now()
-	if _, err := r.life.DB(r.pool).Exec(ctx, r.sql(seenSQL), jobs, tenants, now); err != nil {
+	if _, err := r.life.DB(r.pool).Exec(ctx, r.sql(seenSQL), jobs, tenants, r.cfg.now()); err != nil {
 		return nil, fmt.Errorf("schedule: mark schedules as seen: %w", err)
 	}
 	rows, err := r.life.DB(r.pool).Query(ctx, r.sql(needRepairSQL), jobs, tenants, tickQueue)
@@ -122,31 +121,25 @@ func (r *Runner) define(ctx context.Context, list []localSchedule, redefine bool
 		}
 		b := &pgx.Batch{}
 		var settings []timers.Setting
-		for _, k := range list {
-			want := scheduleRow{
-				job: k.job.Name, tenant: k.tenant, expression: k.job.Cron, zone: k.job.calendar.zone.String(),
-				missed: k.job.Missed, overlap: k.job.Overlap, tooLate: k.job.TooLate,
-			}
-			old, exists := stored[k.key]
-			want.next = old.next
-			if exists && !redefine {
-				settings = append(settings, tickTimer(k.job.Name, k.tenant, old.next))
-				continue
-			}
-			if !exists || old.expression != want.expression || old.zone != want.zone {
+		for _, s := range list {
+			old, exists := stored[s.key]
+			next, zone := old.next, s.job.calendar.zone.String()
+			if !exists || redefine && (old.expression != s.job.Cron || old.zone != zone) {
 				from := now
 				if old.last != nil && old.last.After(from) {
 					from = *old.last
 				}
-				if want.next, err = k.job.calendar.forTenant(k.job.Name, k.tenant).next(from); err != nil {
+				if next, err = s.job.calendar.forTenant(s.job.Name, s.tenant).next(from); err != nil {
 					return err
 				}
 			}
-			b.Queue(r.sql(defineSQL), want.job, want.tenant, want.expression, want.zone, string(want.missed), string(want.overlap), want.tooLate, want.next, now)
-			settings = append(settings, tickTimer(k.job.Name, k.tenant, want.next))
+			if !exists || redefine {
+				b.Queue(r.sql(defineSQL), s.job.Name, s.tenant, s.job.Cron, zone, string(s.job.Missed), string(s.job.Overlap), s.job.TooLate, next, now)
+			}
+			settings = append(settings, tickTimer(s.key, next))
 		}
 		timers.Set(b, r.cfg.Schema, r.cfg.now(), settings)
-		return send(ctx, tx, b)
+		return tx.SendBatch(ctx, b).Close()
 	})
 	if err != nil {
 		return fmt.Errorf("schedule: register: %w", err)

@@ -86,16 +86,17 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 		return nil, err
 	}
 	var err error
-	shared := timers.Config{Schema: cfg.Schema, Owner: r.owner, Lease: cfg.Lease, Poll: cfg.Poll, Clock: cfg.Clock, Logger: cfg.Logger}
-	tickConfig := shared
-	tickConfig.Queue, tickConfig.Retry = tickQueue, retry.Policy{Base: cfg.Poll}
+	tickConfig := timers.Config{
+		Schema: cfg.Schema, Queue: tickQueue, Owner: r.owner, Lease: cfg.Lease, Poll: cfg.Poll, Clock: cfg.Clock, Logger: cfg.Logger,
+		Retry: retry.Policy{Base: cfg.Poll}, // for database errors; job errors use the job's policy
+	}
 	if r.ticks, err = timers.NewRunner(tickConfig, r.decideDue); err != nil {
 		return nil, fmt.Errorf("schedule: %w", err)
 	}
 	for _, w := range r.jobs {
-		firingConfig := shared
-		firingConfig.Queue, firingConfig.Group, firingConfig.Batch, firingConfig.Workers, firingConfig.Timeout = firingQueue(w.Name), 1, w.Workers, w.Workers, w.Timeout+cfg.beginTimeout
-		firingConfig.Retry = retry.Policy{Base: cfg.Poll} // for database errors; job errors use the job's policy
+		firingConfig := tickConfig
+		firingConfig.Queue, firingConfig.Timeout = firingQueue(w.Name), w.Timeout+cfg.beginTimeout
+		firingConfig.Group, firingConfig.Batch, firingConfig.Workers = 1, w.Workers, w.Workers
 		firingConfig.OnShutdown = func(b *pgx.Batch, released []timers.Timer) { r.queueInterrupted(b, w.Name, released) }
 		fire := func(ctx context.Context, due []timers.Timer) error { return r.execute(ctx, w, due[0]) }
 		if w.firings, err = timers.NewRunner(firingConfig, fire); err != nil {
@@ -168,7 +169,7 @@ func (r *Runner) maintain(ctx context.Context) {
 // deleteOldFirings deletes, in batches, the firings that ended more than Config.Keep ago.
 func (r *Runner) deleteOldFirings(ctx context.Context) error {
 	for ctx.Err() == nil {
-		tag, err := r.life.DB(r.pool).Exec(ctx, r.sql(cleanSQL), pgx.QueryExecModeExec, r.cfg.now(), r.cfg.Keep)
+		tag, err := r.life.DB(r.pool).Exec(ctx, r.sql(deleteOldSQL), pgx.QueryExecModeExec, r.cfg.now(), r.cfg.Keep)
 		if err != nil || tag.RowsAffected() == 0 {
 			return err
 		}
@@ -176,7 +177,7 @@ func (r *Runner) deleteOldFirings(ctx context.Context) error {
 	return nil
 }
 
-const cleanSQL = `
+const deleteOldSQL = `
 DELETE FROM {schema}.schedule_firings f USING (
   SELECT job, tenant, slot FROM {schema}.schedule_firings
    WHERE ended_at < coalesce($1::timestamptz, clock_timestamp()) - $2::interval ORDER BY ended_at LIMIT 1000) AS old

@@ -22,8 +22,14 @@ const tickQueue = "schedules"
 // firingQueue returns the timer queue of a job's firings. Only processes that define the job claim from it.
 func firingQueue(job string) string { return "schedule:" + job }
 
-func tickTimer(job, tenant string, due time.Time) timers.Setting {
-	return timers.Setting{Queue: tickQueue, Name: job + "/" + tenant, From: due, Does: fmt.Sprintf("starts the due slots of %s", displayName(job, tenant))}
+func tickTimer(k key, due time.Time) timers.Setting {
+	return timers.Setting{Queue: tickQueue, Name: k.job + "/" + k.tenant, From: due, Does: "starts the due slots of " + displayName(k.job, k.tenant)}
+}
+
+// firingTimer returns the timer that runs a slot at once.
+func firingTimer(k key, slot time.Time) timers.Setting {
+	description := fmt.Sprintf("runs %s for %s", displayName(k.job, k.tenant), slot.UTC().Format(slotLayout))
+	return timers.Setting{Queue: firingQueue(k.job), Name: firingTimerName(k.tenant, slot), Does: description}
 }
 
 // parseTickName returns the schedule of a tick. Job names contain no slash.
@@ -87,10 +93,11 @@ func (r *Runner) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
 
 func (r *Runner) sql(text string) string { return pgsql.Expand(text, r.cfg.Schema) }
 
-// send sends b unless it is empty.
-func send(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
-	if b.Len() == 0 {
+func (r *Runner) setTimers(ctx context.Context, tx pgx.Tx, now *time.Time, settings ...timers.Setting) error {
+	if len(settings) == 0 {
 		return nil
 	}
+	b := &pgx.Batch{}
+	timers.Set(b, r.cfg.Schema, now, settings)
 	return tx.SendBatch(ctx, b).Close()
 }

@@ -32,7 +32,6 @@ func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 	var started []newFiring
 	var soonest time.Duration
 	err := pgx.BeginTxFunc(ctx, r.workPool.Load(), shortLockTx, func(tx pgx.Tx) error {
-		started = nil
 		rows, now, err := r.lockRows(ctx, tx, jobs, tenants)
 		if err != nil {
 			return err
@@ -41,7 +40,7 @@ func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 		if err != nil {
 			return err
 		}
-		t := &tick{r: r, now: now, decided: map[key]decision{}}
+		t := &decisionBatch{r: r, now: now, decided: map[key]decision{}}
 		for i, k := range keys {
 			row, exists := rows[k]
 			if !exists || r.isOrphaned(row, now) {
@@ -106,8 +105,8 @@ func (r *Runner) openSlots(ctx context.Context, tx pgx.Tx, jobs, tenants []strin
 	return open, err
 }
 
-// tick collects the decisions of one transaction and writes them.
-type tick struct {
+// decisionBatch collects the decisions of one transaction and writes them.
+type decisionBatch struct {
 	r        *Runner
 	now      time.Time
 	decided  map[key]decision
@@ -115,7 +114,7 @@ type tick struct {
 	blocked  []timers.Timer // ticks of schedules that wait for an open firing
 }
 
-func (t *tick) write(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) ([]newFiring, error) {
+func (t *decisionBatch) write(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) ([]newFiring, error) {
 	if err := t.replace(ctx, tx, open); err != nil {
 		return nil, err
 	}
@@ -123,19 +122,15 @@ func (t *tick) write(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) (
 	if err != nil {
 		return nil, err
 	}
-	b := &pgx.Batch{}
 	var settings []timers.Setting
 	for _, f := range started {
-		s := timers.Setting{Queue: firingQueue(f.job), Name: firingTimerName(f.tenant, f.slot), From: t.now, Does: fmt.Sprintf("runs %s for %s", displayName(f.job, f.tenant), f.slot.Format(slotLayout))}
+		s := firingTimer(f.key, f.slot)
 		if t.decided[f.key].replace {
 			s.After = replaceGrace
 		}
 		settings = append(settings, s)
 	}
-	if len(settings) > 0 {
-		timers.Set(b, t.r.cfg.Schema, &t.now, settings)
-	}
-	if err := send(ctx, tx, b); err != nil {
+	if err := t.r.setTimers(ctx, tx, &t.now, settings...); err != nil {
 		return nil, err
 	}
 	return started, t.rearm(ctx, tx)
@@ -143,7 +138,7 @@ func (t *tick) write(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) (
 
 // rearm advances the schedules and sets their next ticks. It leaves the tick of a blocked schedule alone if the end of
 // the blocking firing has already replaced that tick.
-func (t *tick) rearm(ctx context.Context, tx pgx.Tx) error {
+func (t *decisionBatch) rearm(ctx context.Context, tx pgx.Tx) error {
 	held, err := timers.Held(ctx, tx, t.r.cfg.Schema, append(t.blocked, t.obsolete...))
 	if err != nil {
 		return err
@@ -158,7 +153,7 @@ func (t *tick) rearm(ctx context.Context, tx pgx.Tx) error {
 	var next, last []time.Time
 	for k, d := range t.decided {
 		if _, ok := owned[k]; ok || !d.blocked {
-			settings = append(settings, tickTimer(k.job, k.tenant, d.recheckAt))
+			settings = append(settings, tickTimer(k, d.recheckAt))
 		}
 		if !d.last.IsZero() {
 			keys, next, last = append(keys, k), append(next, d.next), append(last, d.last)
@@ -176,20 +171,22 @@ func (t *tick) rearm(ctx context.Context, tx pgx.Tx) error {
 		}
 	}
 	timers.Finish(b, t.r.cfg.Schema, finished)
-	return send(ctx, tx, b)
+	return tx.SendBatch(ctx, b).Close()
 }
 
 // replace ends the open firings that a later slot replaces. Cancelling their timers fences the running attempts.
-func (t *tick) replace(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) error {
-	b := &pgx.Batch{}
+func (t *decisionBatch) replace(ctx context.Context, tx pgx.Tx, open map[key][]time.Time) error {
 	var keys []key
 	for k, d := range t.decided {
-		if !d.replace {
-			continue
+		if d.replace {
+			keys = append(keys, k)
 		}
-		keys = append(keys, k)
+	}
+	if len(keys) == 0 {
+		return nil
 	}
 	slices.SortFunc(keys, key.compare)
+	b := &pgx.Batch{}
 	for _, k := range keys {
 		var names []string
 		for _, slot := range open[k] {
@@ -197,16 +194,14 @@ func (t *tick) replace(ctx context.Context, tx pgx.Tx, open map[key][]time.Time)
 		}
 		timers.Cancel(b, t.r.cfg.Schema, firingQueue(k.job), names)
 	}
-	if len(keys) > 0 {
-		jobs, tenants := columns(keys)
-		b.Queue(t.r.sql(replaceSQL), jobs, tenants, t.now)
-	}
-	return send(ctx, tx, b)
+	jobs, tenants := columns(keys)
+	b.Queue(t.r.sql(replaceSQL), jobs, tenants, t.now)
+	return tx.SendBatch(ctx, b).Close()
 }
 
 // insert creates the firings of the decided slots, and returns those that must run. It skips a slot that already has a
 // firing, which happens if the clock went back or the schedule was edited manually.
-func (t *tick) insert(ctx context.Context, tx pgx.Tx) ([]newFiring, error) {
+func (t *decisionBatch) insert(ctx context.Context, tx pgx.Tx) ([]newFiring, error) {
 	var keys []key
 	var slots []time.Time
 	var reasons []string

@@ -11,6 +11,8 @@ const (
 	maxTextBytes = 1000 // bytes
 	// maxErrors ends the walk through errors that wrap themselves.
 	maxErrors = 200
+
+	maxStoredBytes = 10_000
 )
 
 // Chain returns the texts of err and of all errors that it wraps or joins, outermost first, without consecutive
@@ -30,8 +32,6 @@ func Chain(err error) []string {
 	})
 	return texts
 }
-
-const maxStoredBytes = 10_000
 
 // StorableText makes text safe to store in PostgreSQL: valid UTF-8 without NUL, and at most 10,000 bytes long.
 func Text(text string) string { return safetext.Truncate(text, maxStoredBytes) }
@@ -57,11 +57,7 @@ func walk(err error, visit func(err error, innermost bool)) {
 // safeUnwrap, safeText and safeSQLState call methods of user errors, which may be nil pointers. They recover from
 // panics, so that the failure can still be recorded.
 func safeUnwrap(err error) (wrapped []error) {
-	defer func() {
-		if recover() != nil {
-			wrapped = nil
-		}
-	}()
+	defer func() { _ = recover() }()
 	switch e := err.(type) { //nolint:errorlint // this is how a chain is walked
 	case interface{ Unwrap() error }:
 		if w := e.Unwrap(); w != nil {
@@ -87,12 +83,8 @@ func safeText(err error) (text string) {
 	return err.Error()
 }
 
-func safeSQLState(err error) (state string) {
-	defer func() {
-		if recover() != nil {
-			state = ""
-		}
-	}()
+func safeSQLState(err error) string {
+	defer func() { _ = recover() }()
 	if e, ok := err.(interface{ SQLState() string }); ok { //nolint:errorlint // walk visits the wrapped errors
 		return e.SQLState()
 	}

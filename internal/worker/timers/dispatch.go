@@ -12,7 +12,7 @@ import (
 type entry struct {
 	Timer
 	fireAt   time.Time
-	leaseEnd time.Time           // never later than the expiry in the database
+	leaseEnd time.Time           // a conservative estimate of the lease's expiry
 	alone    bool                // handle it in a call of its own
 	lost     bool                // this process no longer owns it, but it may still be in the heap
 	outage   backoff.Exponential // delays while the database is unavailable

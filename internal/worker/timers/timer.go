@@ -97,9 +97,6 @@ func (s Setting) spreadOffset() time.Duration {
 // Cancel queues a statement that deletes timers by name, which fences their claims. It ignores unknown names; the
 // command tag counts the deleted timers. It waits for a transaction that is finishing one of them.
 func Cancel(b *pgx.Batch, schema, queue string, names []string) *pgx.QueuedQuery {
-	if names == nil {
-		names = []string{}
-	}
 	return b.Queue(pgsql.Expand(cancelSQL, schema), queue, names)
 }
 
