@@ -128,7 +128,7 @@ func slotsOf(t testing.TB, c calendar, from, to time.Time) []time.Time {
 			t.Fatal(err)
 		}
 		if !next.After(at) || next.Location() != time.UTC {
-			t.Fatalf("the slot after %s is %s", at, next)
+			t.Fatalf("next(%s) = %s, want a later time in UTC", at, next)
 		}
 		if !next.Before(to) {
 			return all
@@ -315,7 +315,7 @@ func TestHashedMinuteIsUniformAndStable(t *testing.T) {
 			}
 			for minute, n := range count {
 				if n < 50 || n > 150 {
-					t.Errorf("%s, %s: %d tenants on minute %d", job, form, n, minute)
+					t.Errorf("%s, %s: got %d tenants on minute %d, want about 100", job, form, n, minute)
 				}
 			}
 		}

@@ -42,7 +42,7 @@
 //     first process can then neither save nor finish them.
 //   - Failed attempts are retried with backoff. An outage of the store's database uses no attempts.
 //   - A job that fails, hangs or panics does not delay other jobs.
-//   - A process runs only the jobs that it defines, so new jobs run on time during a rolling deployment.
+//   - A process runs only the jobs that it defines. During a rolling deployment, new jobs still run on time.
 //
 // # Further reading
 //

@@ -60,8 +60,8 @@ const (
 //     thus keeps its pace, but "*/15 2 * * *" does not fire on the short day and fires eight times on the long one.
 //     Write "0,15,30,45 2 * * *" to avoid that.
 type Job struct {
-	// Name permanently identifies the job in all processes. It has up to 100 letters, digits, dashes, dots and
-	// underscores.
+	// Name permanently identifies the job in all processes, so different jobs must never share one. It has up to 100
+	// letters, digits, dashes, dots and underscores.
 	Name string
 	// Cron has the fields minute, hour, day of the month, month and weekday. An optional sixth field, in front, is the
 	// second. If both day fields are restricted, either may match. A field can hold:

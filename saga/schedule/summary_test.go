@@ -42,7 +42,7 @@ func TestSummarize(t *testing.T) {
 	t.Parallel()
 	w := &fixture{t, postgrestest.New(t), &fakeClock{now: epoch}}
 	if s := summary(t, w.pool); s.Schedules != 0 || s.Late != 0 || s.Failed != 0 || s.More != 0 || s.Troubled != nil {
-		t.Errorf("without schedules: %+v", s)
+		t.Errorf("without schedules: got %+v, want an empty summary", s)
 	}
 	// The values are next_slot and seen_at, relative to now.
 	for name, c := range map[string][2]string{
@@ -82,7 +82,7 @@ func TestSummarize(t *testing.T) {
 	}
 	s := summary(t, w.pool)
 	if s.Schedules != 10 || s.Late != 4 || s.Failed != 3 || s.More != 0 || !slices.Equal(texts(s), want) {
-		t.Errorf("%d, %d late, %d failed, %d more:\n%s\nwant\n%s", s.Schedules, s.Late, s.Failed, s.More, strings.Join(texts(s), "\n"), strings.Join(want, "\n"))
+		t.Errorf("got %d schedules, %d late, %d failed, %d more:\n%s\nwant\n%s", s.Schedules, s.Late, s.Failed, s.More, strings.Join(texts(s), "\n"), strings.Join(want, "\n"))
 	}
 	if late := s.Troubled[2].Late; late < time.Hour || late > 2*time.Hour {
 		t.Errorf("got Late %v, want about an hour", late)
@@ -92,7 +92,7 @@ func TestSummarize(t *testing.T) {
 	}
 	s = summary(t, w.pool, AtMost(2))
 	if s.Schedules != 10 || s.Late != 4 || s.Failed != 3 || s.More != 4 || !slices.Equal(texts(s), want[:2]) {
-		t.Errorf("at most two: %d, %d late, %d failed, %d more: %q", s.Schedules, s.Late, s.Failed, s.More, texts(s))
+		t.Errorf("AtMost(2): got %d schedules, %d late, %d failed, %d more: %q", s.Schedules, s.Late, s.Failed, s.More, texts(s))
 	}
 	s = summary(t, w.pool, OfTenant("ann"))
 	if s.Schedules != 1 || s.Late != 0 || s.Failed != 1 || !slices.Equal(texts(s), want[4:5]) {

@@ -157,10 +157,10 @@ func TestBudgetWaitIsLongEnough(t *testing.T) {
 		now := start.Add(9500 * time.Millisecond)
 		ok, wait := budget.Retry(now)
 		if ok {
-			t.Fatalf("used at %v: a retry over budget was allowed", used)
+			t.Fatalf("budget exhausted at %v: a retry over budget was allowed", used)
 		}
 		if ok, _ := budget.Retry(now.Add(wait)); !ok || wait > 750*time.Millisecond {
-			t.Errorf("used at %v: after waiting %v got %v, want true within 750 ms", used, wait, ok)
+			t.Errorf("budget exhausted at %v: after waiting %v got %v, want true within 750 ms", used, wait, ok)
 		}
 	}
 }

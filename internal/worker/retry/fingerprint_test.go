@@ -69,7 +69,7 @@ func TestFingerprintDistinguishesCauses(t *testing.T) {
 			t.Errorf("%s: got %q, want 16 hexadecimal digits", name, fingerprint)
 		}
 		if other, ok := seen[fingerprint]; ok {
-			t.Errorf("%s and %s share %s", name, other, fingerprint)
+			t.Errorf("%s and %s share the fingerprint %s", name, other, fingerprint)
 		}
 		seen[fingerprint] = name
 	}

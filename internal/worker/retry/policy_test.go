@@ -17,7 +17,7 @@ func TestPolicyDefaults(t *testing.T) {
 	}
 	own := retry.Policy{Attempts: 2, Base: time.Minute, Cap: time.Hour}
 	if got := own.WithDefaults(); got != own {
-		t.Errorf("%+v became %+v", own, got)
+		t.Errorf("WithDefaults changed %+v to %+v", own, got)
 	}
 }
 
@@ -40,7 +40,7 @@ func TestPolicyMaxTotalDelay(t *testing.T) {
 		{retry.Policy{Attempts: math.MaxInt, Base: -1}, 0},
 	} {
 		if got := c.policy.MaxTotalDelay(); got != c.want {
-			t.Errorf("%+v: %v, want %v", c.policy, got, c.want)
+			t.Errorf("%+v: got %v, want %v", c.policy, got, c.want)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func TestPolicyValidate(t *testing.T) {
 	t.Parallel()
 	for _, good := range []retry.Policy{{}, {Attempts: 1}, {Base: time.Minute}, {Base: 1, Cap: 1}, {Attempts: math.MaxInt}} {
 		if err := good.Validate(); err != nil {
-			t.Errorf("%+v: %v", good, err)
+			t.Errorf("valid policy %+v was rejected: %v", good, err)
 		}
 	}
 	for _, c := range []struct {
@@ -133,7 +133,7 @@ func TestPolicyValidate(t *testing.T) {
 		{retry.Policy{Cap: time.Millisecond}, []string{"Policy.Cap: 1ms is below Policy.Base, 1s: set Cap to at least Base, or Base to at most Cap"}},
 	} {
 		if err := c.policy.Validate(); err == nil || err.Error() != strings.Join(c.want, "\n") {
-			t.Errorf("%+v: unexpected result %v", c.policy, err)
+			t.Errorf("%+v: got %v, want %q", c.policy, err, c.want)
 		}
 	}
 }

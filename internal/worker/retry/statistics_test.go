@@ -188,7 +188,7 @@ func TestRedriveDeliversFlakyMessages(t *testing.T) {
 			}
 		}
 		if len(w.parked) != messages/retrytest.PoisonOneIn {
-			t.Errorf("seed %d: %d parked after the redrives, of which 20 are poison", seed, len(w.parked))
+			t.Errorf("seed %d: got %d parked messages after the redrives, want the 20 poison ones", seed, len(w.parked))
 		}
 	}
 	if flaky < 10 { // expected: 48 ± 7

@@ -15,7 +15,7 @@ func TestConfigReportsAllErrors(t *testing.T) {
 	handle := func(context.Context, []timers.Timer) error { return nil }
 	for _, good := range []timers.Config{{Queue: "q"}, {Queue: "q", Lease: 100 * time.Millisecond}, {Queue: "q", Ahead: -1, Poll: time.Hour, Batch: 1, Group: 1, Workers: 1}} {
 		if _, err := timers.NewRunner(good, handle); err != nil {
-			t.Errorf("%+v: %v", good, err)
+			t.Errorf("valid Config %+v was rejected: %v", good, err)
 		}
 	}
 	_, err := timers.NewRunner(timers.Config{

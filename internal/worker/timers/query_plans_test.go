@@ -71,7 +71,7 @@ func pagesTouched(t testing.TB, plan string) int {
 	t.Helper()
 	m := buffersPattern.FindStringSubmatch(plan)
 	if m == nil {
-		t.Fatalf("no buffers:\n%s", plan)
+		t.Fatalf("the plan has no buffer counts:\n%s", plan)
 	}
 	hit, _ := strconv.Atoi(m[1])
 	read, _ := strconv.Atoi(m[2])
@@ -152,7 +152,7 @@ func TestIdleTimersCostNothing(t *testing.T) {
 	}
 	began := time.Now()
 	list := claim(t, pool, "A", at(1), time.Minute)
-	t.Logf("%d of %d claimed in %s", len(list), n, time.Since(began))
+	t.Logf("claimed %d of %d timers in %s", len(list), n, time.Since(began))
 	if len(list) != 10 {
 		t.Errorf("claimed %d timers, want 10", len(list))
 	}
@@ -186,7 +186,7 @@ func TestRemovedTimersCostNothing(t *testing.T) {
 		}
 		return next < 100+n/100 // only index pages, which hold about 160 entries each
 	})
-	t.Logf("%d pages after %d removals, %d the first time", next, n, first)
+	t.Logf("a claim touches %d pages after %d deletions; the first touched %d", next, n, first)
 	execute(t, pool, `DELETE FROM daybook.timers`)
 	herd("b-")
 	old, err := pool.BeginTx(t.Context(), pgx.TxOptions{IsoLevel: pgx.RepeatableRead})

@@ -109,7 +109,7 @@ func TestFiveRunnersFireEachOnce(t *testing.T) {
 	if early := queryValue[int](t, pool, `SELECT count(*) FROM fired WHERE late < 0`); early != 0 {
 		t.Errorf("%d timers fired early", early)
 	}
-	t.Logf("by %d runners, at most %.3f s late", queryValue[int](t, pool, `SELECT count(DISTINCT runner) FROM fired`), queryValue[float64](t, pool, `SELECT max(late) FROM fired`))
+	t.Logf("fired by %d runners, at most %.3f s late", queryValue[int](t, pool, `SELECT count(DISTINCT runner) FROM fired`), queryValue[float64](t, pool, `SELECT max(late) FROM fired`))
 	var total int64
 	for _, r := range runners {
 		total += r.Status().Fired
@@ -327,7 +327,7 @@ func TestHerdDoesNotStarveOtherQueue(t *testing.T) {
 	startRunner(t, pool, timers.Config{Queue: "other"}, recordFirings(pool, "other"))
 	began := time.Now()
 	eventually(t, "all timers are finished", func() bool { return !queryValue[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.timers)`) })
-	t.Logf("%d in %s", n, time.Since(began))
+	t.Logf("fired %d timers in %s", n, time.Since(began))
 	if all, names := count(t, pool, "fired"), queryValue[int](t, pool, `SELECT count(DISTINCT name) FROM fired`); all != n+1 || names != n+1 {
 		t.Errorf("got %d effects of %d timers, want %d of each", all, names, n+1)
 	}
