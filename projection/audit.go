@@ -2,8 +2,6 @@ package projection
 
 import (
 	"context"
-	"reflect"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -29,8 +27,8 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 }
 
 func (c *compiled[K, S]) subject() viewcheck.Subject {
-	s := viewcheck.Subject{Table: c.table.quoted, Keys: viewcheck.Keys{}, NewSample: func() viewcheck.Sample {
-		same := func(a, b reflect.Value) bool { return sameValues(c.table.values, a, b) }
+	s := viewcheck.Subject{Table: c.table.Quoted, Keys: viewcheck.Keys{}, NewSample: func() viewcheck.Sample {
+		same := c.table.Values.Same
 		return &viewcheck.ViewSample[K, S]{Choose: c.sampleKeys, Read: c.readRows, Replay: c.replay, Same: same}
 	}}
 	for _, f := range c.view.Folds {
@@ -50,11 +48,11 @@ func (c *compiled[K, S]) sampleKeys(ctx context.Context, tx pgx.Tx, first []even
 		return nil, err
 	}
 	t, keys := c.table, early.keys[:min(len(early.keys), viewcheck.SampleRows)]
-	terms, _ := t.ordering("", nil, false)
+	terms, _ := t.Ordering("", nil, false)
 	for _, descending := range []bool{false, true} {
-		cells, targets := cellsFor(t.keys)
-		rows, _ := tx.Query(ctx, t.scan+(&wire.Paging{Terms: terms, Descending: descending}).OrderBy()+" LIMIT $1", viewcheck.SampleRows)
-		if _, err := pgx.ForEachRow(rows, append(targets, make([]any, len(t.values))...), func() error {
+		cells, targets := t.Keys.Cells()
+		rows, _ := tx.Query(ctx, t.ScanSQL+(&wire.Paging{Terms: terms, Descending: descending}).OrderBy()+" LIMIT $1", viewcheck.SampleRows)
+		if _, err := pgx.ForEachRow(rows, append(targets, make([]any, len(t.Values))...), func() error {
 			key, err := c.restoreKey(cells)
 			keys = append(keys, key)
 			return err
@@ -67,7 +65,7 @@ func (c *compiled[K, S]) sampleKeys(ctx context.Context, tx pgx.Tx, first []even
 
 func (c *compiled[K, S]) readRows(ctx context.Context, tx pgx.Tx, keys []K, into map[K]S) (err error) {
 	p, b := &viewPlan[K, S]{c: c, keys: keys, rows: make([]row[S], len(keys))}, &pgx.Batch{}
-	if p.args, _, err = collectAll(c.table.keys, len(keys), p.keyAt); err != nil {
+	if p.args, _, err = c.table.Keys.Args(len(keys), p.keyAt); err != nil {
 		return err
 	}
 	p.Load(b)
@@ -78,16 +76,4 @@ func (c *compiled[K, S]) readRows(ctx context.Context, tx pgx.Tx, keys []K, into
 		}
 	}
 	return err
-}
-
-// sameValues reports whether two values are equal, or would be stored alike.
-func sameValues(parts []part, a, b reflect.Value) bool {
-	stored := func(v reflect.Value) []byte {
-		columns, _, err := encodeAll(parts, 1, func(int) reflect.Value { return v })
-		if err != nil {
-			return nil
-		}
-		return wire.CopyText(columns, 1)
-	}
-	return reflect.DeepEqual(a.Interface(), b.Interface()) || slices.Equal(stored(a), stored(b))
 }

@@ -77,14 +77,14 @@ func (b *bulkFold[K, S]) part(from, to int) *viewPlan[K, S] {
 
 func (b *bulkFold[K, S]) load(ctx context.Context, db pgsql.DB, p *viewPlan[K, S]) (err error) {
 	if b.empty == nil {
-		if err := db.QueryRow(ctx, "SELECT NOT EXISTS (SELECT FROM "+p.c.table.quoted+")").Scan(&b.empty); err != nil {
+		if err := db.QueryRow(ctx, "SELECT NOT EXISTS (SELECT FROM "+p.c.table.Quoted+")").Scan(&b.empty); err != nil {
 			return err
 		}
 	}
 	if *b.empty || len(p.keys) == 0 {
 		return nil
 	}
-	if p.args, _, err = collectAll(p.c.table.keys, len(p.keys), p.keyAt); err != nil {
+	if p.args, _, err = p.c.table.Keys.Args(len(p.keys), p.keyAt); err != nil {
 		return err
 	}
 	batch := &pgx.Batch{}
@@ -122,14 +122,14 @@ func (p *viewPlan[K, S]) copyRows(ctx context.Context, tx pgx.Tx, rows []int) er
 	if len(rows) == 0 {
 		return nil
 	}
-	keys, _, err := encodeAll(p.c.table.keys, len(rows), func(i int) reflect.Value { return p.keyAt(rows[i]) })
+	keys, _, err := p.c.table.Keys.Encode(len(rows), func(i int) reflect.Value { return p.keyAt(rows[i]) })
 	if err != nil {
 		return err
 	}
-	values, _, err := encodeAll(p.c.table.values, len(rows), func(i int) reflect.Value { return p.stateAt(rows[i]) })
+	values, _, err := p.c.table.Values.Encode(len(rows), func(i int) reflect.Value { return p.stateAt(rows[i]) })
 	if err != nil {
 		return err
 	}
-	_, err = tx.Conn().PgConn().CopyFrom(ctx, bytes.NewReader(wire.CopyText(append(keys, values...), len(rows))), p.c.table.copy)
+	_, err = tx.Conn().PgConn().CopyFrom(ctx, bytes.NewReader(wire.CopyText(append(keys, values...), len(rows))), p.c.table.CopySQL)
 	return err
 }

@@ -41,7 +41,7 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 	for i, d := range defined {
 		refs[i] = registry.Ref(d.ref)
 		if d.table != nil {
-			tables[i] = d.table.quoted
+			tables[i] = d.table.Quoted
 		}
 	}
 	var builds []versions.Build

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 // putRow installs a view and folds one event that sets a row. It fails the test if the row reads back differently.
@@ -89,11 +90,11 @@ func TestTablesOfTheFirstReleaseKeepWorking(t *testing.T) {
 			t.Errorf("%+v: got %v", c, err)
 		}
 	}
-	old, err := newTable("readmodels", "old", 1, reflect.TypeFor[uint64](), reflect.TypeFor[state]())
+	old, err := mapping.NewTable("readmodels", "old", 1, reflect.TypeFor[uint64](), reflect.TypeFor[state]())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if plan := ask[string](w, "EXPLAIN (FORMAT JSON) "+old.load, []string{"7"}); !strings.Contains(plan, "Index Cond") {
+	if plan := ask[string](w, "EXPLAIN (FORMAT JSON) "+old.LoadSQL, []string{"7"}); !strings.Contains(plan, "Index Cond") {
 		t.Errorf("the primary key is not used: %s", plan)
 	}
 }

@@ -17,9 +17,10 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
-const defaultSchema = "readmodels"
+const defaultSchema = mapping.DefaultSchema
 
 // The kinds of rows in the store's table of consumers.
 const (
@@ -52,7 +53,7 @@ type definition struct {
 	handled     []string // current names
 	fingerprint string
 	applier     consumer.Applier
-	table       *table // nil for handlers
+	table       *mapping.Table // nil for handlers
 	setup       func(context.Context, pgx.Tx) error
 	onForget    func(context.Context, pgx.Tx, string) error
 	erasure     string // see erasureOf
@@ -86,7 +87,7 @@ func (d *definition) declared() versions.Build {
 		b.Intent = versions.Manual
 	}
 	if d.table != nil {
-		b.Home, b.Fields = d.table.schema, d.table.fields()
+		b.Home, b.Fields = d.table.Schema, d.table.Fields()
 	}
 	return b
 }

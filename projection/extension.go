@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/internal/extension"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 // extended is a projection with its own applier. It is installed and switched like a [Projection] with Tables.
@@ -58,7 +59,7 @@ func (x *extended) define() (*definition, error) {
 
 // Read applies the options and calls read with the schema of the version to read.
 func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read func(schema string) error) error {
-	r := &reader{db: db, ref: x.ConsumerRef(), own: &table{}}
+	r := &reader{db: db, ref: x.ConsumerRef(), own: &mapping.Table{}}
 	if err := x.Err(); err != nil {
 		return fmt.Errorf("projection: define %s: %w", r.ref, err)
 	}
@@ -70,7 +71,7 @@ func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read
 			return r.failed(err)
 		}
 	}
-	if err := read(tableName(r.ref.Name, cmp.Or(r.fallback, r.ref.Version))); err != nil {
+	if err := read(mapping.TableName(r.ref.Name, cmp.Or(r.fallback, r.ref.Version))); err != nil {
 		return r.failed(err)
 	}
 	return nil

@@ -1,19 +1,11 @@
 package projection
 
 import (
-	"cmp"
 	"context"
-	"fmt"
-	"maps"
-	"slices"
-	"strconv"
-	"strings"
 
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
-
-const defaultLimit, maxLimit = 100, 10_000
 
 // Query selects rows for [View.Find]. Columns are named as in SQL. The zero value selects the first 100 rows by key.
 type Query struct {
@@ -48,7 +40,7 @@ func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadO
 	if err != nil {
 		return Page[K, S]{}, err
 	}
-	s, err := newSearch(r.own, q)
+	s, err := mapping.NewSearch(r.own, mapping.Query(q))
 	if err != nil {
 		return Page[K, S]{}, r.failed(err)
 	}
@@ -57,10 +49,10 @@ func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadO
 	}
 	page := Page[K, S]{Rows: []Row[K, S]{}}
 	var next string
-	err = scanRows(ctx, r, s.clauses, s.Args, func(row Row[K, S], cells []wire.Cell) bool {
-		if len(page.Rows) == s.limit {
+	err = scanRows(ctx, r, s.Clauses, s.Args, func(row Row[K, S], cells []wire.Cell) bool {
+		if len(page.Rows) == s.Limit {
 			page.Next = next
-		} else if page.Rows = append(page.Rows, row); len(page.Rows) == s.limit {
+		} else if page.Rows = append(page.Rows, row); len(page.Rows) == s.Limit {
 			next = s.Cursor(cells)
 		}
 		return true
@@ -69,54 +61,4 @@ func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadO
 		return Page[K, S]{}, err
 	}
 	return page, nil
-}
-
-// search is a Query as SQL. It selects one row more than limit, which shows whether there is another page.
-type search struct {
-	wire.Paging
-	limit   int
-	clauses string
-}
-
-func newSearch(t *table, q Query) (s *search, err error) {
-	if q.Limit < 0 || q.Limit > maxLimit {
-		return nil, &eventstore.InvalidError{Field: "Limit", Value: strconv.Itoa(q.Limit), Reason: "is out of range", Remedy: "use 1 to 10000, or 0 for 100"}
-	}
-	s = &search{Paging: wire.Paging{Descending: q.Descending}, limit: cmp.Or(q.Limit, defaultLimit)}
-	if s.Terms, err = t.ordering("OrderBy", q.OrderBy, true); err != nil {
-		return nil, err
-	}
-	conditions := []string{"true"}
-	for _, name := range slices.Sorted(maps.Keys(q.Where)) {
-		i, err := t.column("Where", name)
-		if err != nil {
-			return nil, err
-		}
-		p := &t.columns()[i]
-		switch value, err := p.Literal(p.typ, q.Where[name]); {
-		case err != nil:
-			return nil, &eventstore.InvalidError{Field: "Where", Value: name, Reason: "has an unusable value", Remedy: err.Error()}
-		case value == nil:
-			conditions = append(conditions, p.IsNull(p.typ, "x."+p.quoted()))
-		default:
-			order, _ := p.Order(p.typ) // a column without an order is compared as stored
-			if !order.Loose {
-				order = wire.Order{}
-			}
-			conditions = append(conditions, s.Equals(p.term(i, order), *value))
-		}
-	}
-	if q.After != "" {
-		after, ok := s.After(q.After)
-		if !ok {
-			return nil, &eventstore.InvalidError{
-				Field: "After", Value: q.After, Reason: "is not a cursor of this order",
-				Remedy: "pass Page.Next with the same OrderBy and Descending, or start again without After",
-			}
-		}
-		conditions = append(conditions, after)
-	}
-	s.Args = append(s.Args, s.limit+1)
-	s.clauses = fmt.Sprintf(" WHERE %s%s LIMIT $%d", strings.Join(conditions, " AND "), s.OrderBy(), len(s.Args))
-	return s, nil
 }

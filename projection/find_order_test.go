@@ -18,6 +18,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 type centsText int64
@@ -158,10 +159,10 @@ func TestFindFollowsValues(t *testing.T) {
 	_, err = tx.Exec(t.Context(), "SET LOCAL enable_sort = off")
 	livetest.Check(t, err)
 	for _, column := range []string{"key", "cents", "stock"} {
-		s, err := newSearch(table, Query{OrderBy: []string{column}})
+		s, err := mapping.NewSearch(table, mapping.Query{OrderBy: []string{column}})
 		livetest.Check(t, err)
 		var plan string
-		livetest.Check(t, tx.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+table.scan+s.clauses, s.Args...).Scan(&plan))
+		livetest.Check(t, tx.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+table.ScanSQL+s.Clauses, s.Args...).Scan(&plan))
 		if strings.Contains(plan, "Sort") {
 			t.Errorf("no index serves %s: %s", column, plan)
 		}
@@ -236,7 +237,7 @@ func TestFindRefusesAnOrderThatSQLCannotFollow(t *testing.T) {
 		"key": true, "level": true, "address": true, "ratio": true, "release": true, "money": true, "numbers": true,
 		"": false, "label": false, "stream": false,
 	} {
-		_, err := newSearch(table, Query{OrderBy: strings.Fields(order), Where: map[string]any{"level": slog.LevelWarn}})
+		_, err := mapping.NewSearch(table, mapping.Query{OrderBy: strings.Fields(order), Where: map[string]any{"level": slog.LevelWarn}})
 		if invalid, ok := errors.AsType[*eventstore.InvalidError](err); ok != refused || ok && invalid.Value != order {
 			t.Errorf("by %q: got %v, want a refusal: %t", order, err, refused)
 		}

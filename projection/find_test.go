@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 var awkwardTexts = []string{"", "a\tb\r\n\\.\n", `\N`, "ü'; --"}
@@ -99,7 +100,7 @@ func TestFindPagesMatchSQL(t *testing.T) {
 	page, err := v.Find(t.Context(), w.pool, Query{Limit: 1})
 	livetest.Check(t, err)
 	for field, queries := range map[string][]Query{
-		"Limit":   {{Limit: -1}, {Limit: maxLimit + 1}},
+		"Limit":   {{Limit: -1}, {Limit: mapping.MaxLimit + 1}},
 		"OrderBy": {{OrderBy: []string{"small desc"}}},
 		"After":   {{After: "x"}, {After: page.Next[1:]}, {After: page.Next, Descending: true}, {After: page.Next, OrderBy: []string{"big"}}},
 		"Where": {
@@ -128,14 +129,14 @@ func TestDeclaredIndexServesPaging(t *testing.T) {
 	}
 	table, err := v.table()
 	livetest.Check(t, err)
-	w.exec(fmt.Sprintf("INSERT INTO %s SELECT g, g, g %% 2, g FROM generate_series(1, 2000) g; ANALYZE %[1]s", table.quoted))
+	w.exec(fmt.Sprintf("INSERT INTO %s SELECT g, g, g %% 2, g FROM generate_series(1, 2000) g; ANALYZE %[1]s", table.Quoted))
 	q := Query{Where: map[string]any{"events": 1}, OrderBy: []string{"sum"}, Limit: 5}
 	page, err := v.Find(t.Context(), w.pool, q)
 	livetest.Check(t, err)
 	q.After = page.Next
-	s, err := newSearch(table, q)
+	s, err := mapping.NewSearch(table, mapping.Query(q))
 	livetest.Check(t, err)
-	plan := strings.Join(livetest.QueryColumn[string](t, w.pool, "EXPLAIN "+table.scan+s.clauses, s.Args...), "\n")
+	plan := strings.Join(livetest.QueryColumn[string](t, w.pool, "EXPLAIN "+table.ScanSQL+s.Clauses, s.Args...), "\n")
 	if !strings.Contains(plan, "Index Cond") || strings.Contains(plan, "Sort") || strings.Contains(plan, "Filter") {
 		t.Error(plan)
 	}

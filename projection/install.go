@@ -146,11 +146,11 @@ func (d *definition) create(ctx context.Context, tx pgx.Tx, builds []versions.Bu
 		return d.createHandlers(ctx, tx, builds)
 	}
 	stored, registered := versions.Find(builds, d.ref.Version)
-	if err := d.table.lossy(); err != nil && !registered {
+	if err := d.table.Lossy(); err != nil && !registered {
 		return fmt.Errorf("check the types: %w", err)
 	}
 	if err := d.createTable(ctx, tx); err != nil {
-		return fmt.Errorf("create %s: %w", d.table.quoted, err)
+		return fmt.Errorf("create %s: %w", d.table.Quoted, err)
 	}
 	if registered {
 		return versions.Restart(ctx, tx, stored, d.types)
@@ -200,14 +200,14 @@ func makeSchema(ctx context.Context, tx pgx.Tx, schema string) error {
 }
 
 func (d *definition) createTable(ctx context.Context, tx pgx.Tx) error {
-	if err := makeSchema(ctx, tx, d.table.schema); err != nil {
+	if err := makeSchema(ctx, tx, d.table.Schema); err != nil {
 		return err
 	}
-	plain := pgsql.Quote(d.table.schema, d.ref.Name)
+	plain := pgsql.Quote(d.table.Schema, d.ref.Name)
 	var taken bool
 	batch := &pgx.Batch{}
-	batch.Queue(pgsql.Expand(nameTakenSQL, d.ref.Store), plain, d.table.schema, d.ref.Name).QueryRow(func(row pgx.Row) error { return row.Scan(&taken) })
-	batch.Queue(d.table.create)
+	batch.Queue(pgsql.Expand(nameTakenSQL, d.ref.Store), plain, d.table.Schema, d.ref.Name).QueryRow(func(row pgx.Row) error { return row.Scan(&taken) })
+	batch.Queue(d.table.CreateSQL)
 	err := tx.SendBatch(ctx, batch).Close()
 	switch {
 	case pgsql.Is(err, "42P07"): // duplicate_table

@@ -15,7 +15,7 @@ import (
 func (p *viewPlan[K, S]) checkKeys(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
 	var rules versions.KeyRules
 	for _, s := range p.steps {
-		column, _ := p.c.table.keys[0].in(p.keyAt(s.key))
+		column, _ := p.c.table.Keys[0].Field(p.keyAt(s.key))
 		rules.Add(&p.events[s.event], fmt.Sprint(column))
 	}
 	switch ok, err := rules.Confirm(ctx, pool, b); {

@@ -52,10 +52,10 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 	}
 	t := r.own
 	at := reflect.ValueOf(&key).Elem()
-	if err := settleAll(t.keys, at); err != nil {
+	if err := t.Keys.Settle(at); err != nil {
 		return state, err
 	}
-	args, _, err := collectAll(t.keys, 1, func(int) reflect.Value { return at })
+	args, _, err := t.Keys.Args(1, func(int) reflect.Value { return at })
 	if err != nil {
 		return state, err
 	}
@@ -63,18 +63,18 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 		args[i] = reflect.ValueOf(args[i]).Index(0).Interface()
 	}
 	found := false
-	cells, targets := cellsFor(t.values)
+	cells, targets := t.Values.Cells()
 	scan := func(rows pgx.Rows) error {
 		found = false
 		_, err := pgx.ForEachRow(rows, append(targets, new(int)), func() error { found = true; return nil })
 		return err
 	}
-	done, err := r.locate(ctx, func(b *pgx.Batch) { queueProbe(b, db, scan, t.get, args...) })
+	done, err := r.locate(ctx, func(b *pgx.Batch) { queueProbe(b, db, scan, t.GetSQL, args...) })
 	if err == nil && !done {
-		err = probe(ctx, db, scan, r.from.get, args...)
+		err = probe(ctx, db, scan, r.from.GetSQL, args...)
 	}
 	if err == nil && found {
-		err = r.undecodable(restoreAll(t.values, cells, reflect.ValueOf(&state).Elem()))
+		err = r.undecodable(t.Values.Restore(cells, reflect.ValueOf(&state).Elem()))
 	}
 	if err != nil {
 		return state, r.failed(err)
@@ -101,7 +101,7 @@ func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) ite
 		}
 		more := true
 		if err == nil {
-			err = scanRows(ctx, r, r.own.keyOrder(), nil, func(row Row[K, S], _ []wire.Cell) bool {
+			err = scanRows(ctx, r, r.own.KeyOrder(), nil, func(row Row[K, S], _ []wire.Cell) bool {
 				more = yield(row, nil)
 				return more
 			})
@@ -118,23 +118,23 @@ func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses strin
 		return r.failed(err)
 	}
 	t := r.from
-	cells, targets := cellsFor(t.columns())
+	cells, targets := t.Columns().Cells()
 	err := query(ctx, r.db, func(rows pgx.Rows) error {
 		for rows.Next() {
 			if err := rows.Scan(targets...); err != nil {
 				return err
 			}
 			var row Row[K, S]
-			err := restoreAll(t.keys, cells, reflect.ValueOf(&row.Key).Elem())
+			err := t.Keys.Restore(cells, reflect.ValueOf(&row.Key).Elem())
 			if err == nil {
-				err = restoreAll(t.values, cells[len(t.keys):], reflect.ValueOf(&row.State).Elem())
+				err = t.Values.Restore(cells[len(t.Keys):], reflect.ValueOf(&row.State).Elem())
 			}
 			if err != nil || !each(row, cells) {
 				return r.undecodable(err)
 			}
 		}
 		return nil
-	}, t.scan+clauses, args...)
+	}, t.ScanSQL+clauses, args...)
 	if err != nil {
 		return r.failed(err)
 	}

@@ -20,7 +20,7 @@ func (d *definition) ownBuilds(builds []versions.Build) []versions.Build {
 }
 
 func (d *definition) typesChanged(b versions.Build) bool {
-	return b.Types == nil || b.Fields == nil && d.table.fields() != nil || len(b.ChangedTypes(d.types)) > 0
+	return b.Types == nil || b.Fields == nil && d.table.Fields() != nil || len(b.ChangedTypes(d.types)) > 0
 }
 
 // outdated reports whether update may have work to do on b.
@@ -51,7 +51,7 @@ func (d *definition) update(ctx context.Context, tx pgx.Tx, builds []versions.Bu
 
 func (d *definition) storeTypes(ctx context.Context, tx pgx.Tx, builds []versions.Build) error {
 	for _, b := range d.ownBuilds(builds) {
-		if err := versions.RecordFields(ctx, tx, b, d.table.fields()); err != nil {
+		if err := versions.RecordFields(ctx, tx, b, d.table.Fields()); err != nil {
 			return err
 		}
 		if ok, err := versions.SetTypes(ctx, tx, b, d.types); err != nil {

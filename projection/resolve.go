@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 // resolution says which version of a projection a program reads.
@@ -23,7 +24,7 @@ type resolution struct {
 
 // resolve applies [versions.Serving] to the program's own columns, t, which is nil for handlers. If a shape is given,
 // only a version with that shape can stand in.
-func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *table, shape ...string) (resolution, error) {
+func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *mapping.Table, shape ...string) (resolution, error) {
 	rows, err := db.Query(ctx, pgsql.Expand(versions.ServingSQL, ref.Store), ref.Name, ref.Version)
 	if err != nil {
 		return resolution{}, err
@@ -39,7 +40,7 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *table, shape 
 		own.Version = ref.Version
 	}
 	if t != nil {
-		own.Fingerprint, own.Fields = t.fingerprint, t.fields()
+		own.Fingerprint, own.Fields = t.Fingerprint, t.Fields()
 	}
 	serving, ok := versions.Serving([]versions.Build{own, active}, ref.Version)
 	if shape != nil && serving.Version != own.Version && !slices.Equal(serving.Fields, shape) {
@@ -71,16 +72,16 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *table, shape 
 type reader struct {
 	db  Querier
 	ref consumer.Ref
-	own *table
+	own *mapping.Table
 	// from is the table to read, or nil while that is unknown. If it belongs to the active version, fallback is that version.
-	from     *table
+	from     *mapping.Table
 	fallback int
 	lenient  bool
 }
 
 func (r *reader) use(b versions.Build) {
 	if r.from = r.own; b.Version != r.ref.Version {
-		r.from, r.fallback = r.own.at(b.Home, tableName(r.ref.Name, b.Version)), b.Version
+		r.from, r.fallback = r.own.At(b.Home, mapping.TableName(r.ref.Name, b.Version)), b.Version
 	}
 }
 
@@ -95,30 +96,30 @@ func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool,
 	}
 	// Anything but a pool may be in a transaction, which a failed statement would abort.
 	_, pooled := r.db.(*pgxpool.Pool)
-	if _, failed := inaccessible.Load(r.own.quoted); pooled && !failed {
+	if _, failed := inaccessible.Load(r.own.Quoted); pooled && !failed {
 		if done, err = r.lookup(ctx, early); !pgsql.IsMissing(err) && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
 			return done, err
 		}
-		inaccessible.Store(r.own.quoted, true)
+		inaccessible.Store(r.own.Quoted, true)
 	}
 	var store, own, plain bool
 	var published int
 	err = query(ctx, r.db, func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, []any{&store, &own, &plain, &published}, func() error { return nil })
 		return err
-	}, accessSQL, r.ref.Store, r.own.quoted, pgsql.Quote(r.own.schema, r.ref.Name))
+	}, accessSQL, r.ref.Store, r.own.Quoted, pgsql.Quote(r.own.Schema, r.ref.Name))
 	switch {
 	case err != nil:
 		return false, err
 	case store && own:
-		inaccessible.Delete(r.own.quoted)
+		inaccessible.Delete(r.own.Quoted)
 		return r.lookup(ctx, early)
 	case store:
 		return r.lookup(ctx, nil)
 	case own && published > 0 && published < r.ref.Version:
 		return false, &RebuildingError{r.ref.Name, r.ref.Version, published, "it is not active, and this role may not read the store's projection_versions"}
 	case published == r.ref.Version && plain && !r.lenient: // the SQL view refuses to show an incomplete version
-		r.from = r.own.at(r.own.schema, r.ref.Name)
+		r.from = r.own.At(r.own.Schema, r.ref.Name)
 	default:
 		r.from = r.own
 	}

@@ -187,7 +187,7 @@ func TestPlansHaveNoScan(t *testing.T) {
 		}
 		// The settings are those that the statements run with: batches of a runner by their first statement, Get and
 		// inline batches by probe.
-		for name, sql := range map[string]string{"load": d.table.load, "get": d.table.get, "upsert": d.table.upsert, "remove": d.table.remove} {
+		for name, sql := range map[string]string{"load": d.table.LoadSQL, "get": d.table.GetSQL, "upsert": d.table.UpsertSQL, "remove": d.table.RemoveSQL} {
 			explain(t, w, name, sql, "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", nil)
 		}
 		// The tables of a few rows per consumer are read whole by right.

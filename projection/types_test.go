@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -190,7 +191,7 @@ func TestTypesThatAreRefused(t *testing.T) {
 			A int `db:"a,numeric"`
 		}]()},
 	} {
-		if _, err := newTable("s", "n", 1, types[0], types[1]); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := mapping.NewTable("s", "n", 1, types[0], types[1]); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want an error with %q, got %v", want, err)
 		}
 	}

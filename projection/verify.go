@@ -34,12 +34,12 @@ func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Sourc
 }
 
 func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {
-	t := viewcheck.Table{Name: c.table.quoted, Upsert: c.table.upsert}
-	for _, p := range c.table.keys {
-		t.Keys = append(t.Keys, viewcheck.Column{Name: p.name, Wire: p.Transport, Cast: func(e string) string { return p.keyCast(e, t.Name) }})
+	t := viewcheck.Table{Name: c.table.Quoted, Upsert: c.table.UpsertSQL}
+	for _, p := range c.table.Keys {
+		t.Keys = append(t.Keys, viewcheck.Column{Name: p.Name, Wire: p.Transport, Cast: func(e string) string { return p.KeyCast(e, t.Name) }})
 	}
-	for _, p := range c.table.values {
-		t.Values = append(t.Values, viewcheck.Column{Name: p.name, Wire: p.Transport, Cast: p.cast})
+	for _, p := range c.table.Values {
+		t.Values = append(t.Values, viewcheck.Column{Name: p.Name, Wire: p.Transport, Cast: p.Cast})
 	}
 	seed := maphash.MakeSeed()
 	return viewcheck.Worker{
@@ -68,7 +68,7 @@ func (r *refolded[K, S]) SelectHashes(from, to uint64) {
 
 // SelectKey implements [viewcheck.Rows].
 func (r *refolded[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
-	cells, targets := cellsFor(r.c.table.keys)
+	cells, targets := r.c.table.Keys.Cells()
 	if err := row.Scan(targets...); err != nil {
 		return nil, err
 	}
@@ -82,8 +82,8 @@ func (r *refolded[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
 
 func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key K, err error) {
 	v := reflect.ValueOf(&key).Elem()
-	if err = restoreAll(c.table.keys, cells, v); err == nil {
-		err = settleAll(c.table.keys, v)
+	if err = c.table.Keys.Restore(cells, v); err == nil {
+		err = c.table.Keys.Settle(v)
 	}
 	return key, err
 }
@@ -106,11 +106,11 @@ func (r *refolded[K, S]) Encode(size int, f func([]any) error) error {
 		for i, k := range keys {
 			p.rows[i].state = r.rows[k]
 		}
-		columns, _, err := collectAll(r.c.table.keys, len(keys), p.keyAt)
+		columns, _, err := r.c.table.Keys.Args(len(keys), p.keyAt)
 		if err != nil {
 			return err
 		}
-		values, _, err := collectAll(r.c.table.values, len(keys), p.stateAt)
+		values, _, err := r.c.table.Values.Args(len(keys), p.stateAt)
 		if err == nil {
 			err = f(append(columns, values...))
 		}
@@ -124,7 +124,7 @@ func (r *refolded[K, S]) Encode(size int, f func([]any) error) error {
 // Extra implements [viewcheck.Rows]. A key that cannot be decoded is extra too.
 func (r *refolded[K, S]) Extra(keys pgx.Rows, report func(string)) error {
 	var text string
-	cells, targets := cellsFor(r.c.table.keys)
+	cells, targets := r.c.table.Keys.Cells()
 	_, err := pgx.ForEachRow(keys, append(targets, &text), func() error {
 		key, err := r.c.restoreKey(cells)
 		if _, expected := r.rows[key]; r.selected(key) && (err != nil || !expected) {

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 // View is a read model with a row per key, made by pure folds: the rows of a batch are loaded, folded in memory and
@@ -82,11 +83,11 @@ func (v View[K, S]) IsInline() bool { return v.Inline }
 // Catalog implements [Definition].
 func (v View[K, S]) Catalog() *eventstore.Catalog { return v.Events }
 
-func (v View[K, S]) table() (*table, error) {
+func (v View[K, S]) table() (*mapping.Table, error) {
 	if reflect.TypeFor[S]().Kind() == reflect.Pointer {
 		return nil, fmt.Errorf("state %s: is a pointer: use the value type", reflect.TypeFor[S]())
 	}
-	return newTable(cmp.Or(v.Schema, defaultSchema), v.Name, v.Version, reflect.TypeFor[K](), reflect.TypeFor[S]())
+	return mapping.NewTable(cmp.Or(v.Schema, defaultSchema), v.Name, v.Version, reflect.TypeFor[K](), reflect.TypeFor[S]())
 }
 
 func (v View[K, S]) define() (*definition, error) {
@@ -95,7 +96,7 @@ func (v View[K, S]) define() (*definition, error) {
 		return nil, err
 	}
 	return &definition{
-		ref: v.ConsumerRef(), inline: v.Inline, types: c.names, handled: c.handled, fingerprint: c.table.fingerprint, applier: c, table: c.table,
+		ref: v.ConsumerRef(), inline: v.Inline, types: c.names, handled: c.handled, fingerprint: c.table.Fingerprint, applier: c, table: c.table,
 		segments: v.Segments, manual: v.ManualSwitch, indexes: v.Indexes, subject: c.subject, merges: c.merges,
 		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
 		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
@@ -107,7 +108,7 @@ func (v View[K, S]) define() (*definition, error) {
 // compiled is a checked View with everything that its batches need.
 type compiled[K comparable, S any] struct {
 	view  View[K, S]
-	table *table
+	table *mapping.Table
 	decoder
 	folds  map[reflect.Type][]Fold[K, S]
 	merges *viewcheck.MergeWatch
@@ -119,7 +120,7 @@ type compiled[K comparable, S any] struct {
 // bound returns a copy that writes the table of b.
 func (c *compiled[K, S]) bound(b versions.Build, background *pgxpool.Pool) *compiled[K, S] {
 	other := *c
-	other.table, other.build, other.background = c.table.at(c.table.schema, b.Storage()), b, background
+	other.table, other.build, other.background = c.table.At(c.table.Schema, b.Storage()), b, background
 	return &other
 }
 
@@ -137,7 +138,7 @@ func (v View[K, S]) compile() (*compiled[K, S], error) {
 	c.decoder, err = newDecoder(v.Events, c.folds, "Folds")
 	faults = append(faults, err)
 	if c.table, err = v.table(); err == nil {
-		_, _, err = c.table.indexColumns(v.Indexes)
+		_, _, err = c.table.IndexColumns(v.Indexes)
 	}
 	return c, errors.Join(append(faults, err)...)
 }

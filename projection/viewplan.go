@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -40,11 +41,11 @@ type row[S any] struct {
 }
 
 // adopt records the documents of a stored row, which are settled already.
-func (r *row[S]) adopt(columns []part) error {
+func (r *row[S]) adopt(columns mapping.Columns) error {
 	for i := range columns {
-		if v, ok := columns[i].in(reflect.ValueOf(&r.state).Elem()); ok && columns[i].IsDocument() {
+		if v, ok := columns[i].Field(reflect.ValueOf(&r.state).Elem()); ok && columns[i].IsDocument() {
 			if err := columns[i].AdoptDocument(r.doc(columns, i), v); err != nil {
-				return columns[i].named(err)
+				return columns[i].WrapError(err)
 			}
 		}
 	}
@@ -52,16 +53,16 @@ func (r *row[S]) adopt(columns []part) error {
 }
 
 // settle makes the state what the table would return.
-func (r *row[S]) settle(columns []part) error {
+func (r *row[S]) settle(columns mapping.Columns) error {
 	for i := range columns {
-		if err := columns[i].settleIn(reflect.ValueOf(&r.state).Elem(), r.doc(columns, i)); err != nil {
+		if err := columns[i].SettleIn(reflect.ValueOf(&r.state).Elem(), r.doc(columns, i)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *row[S]) doc(columns []part, i int) *wire.DocNode {
+func (r *row[S]) doc(columns mapping.Columns, i int) *wire.DocNode {
 	if !columns[i].IsDocument() {
 		return nil
 	}
@@ -108,7 +109,7 @@ func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S
 		}
 	}
 	p.rows = make([]row[S], len(p.keys))
-	args, bad, err := collectAll(c.table.keys, len(p.keys), p.keyAt)
+	args, bad, err := c.table.Keys.Args(len(p.keys), p.keyAt)
 	if err != nil {
 		return nil, &consumer.EventError{Index: firstEvent[bad], Err: err}
 	}
@@ -127,7 +128,7 @@ func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
 		}
 		var fault error
 		err := f.visit(d.payload, d.event, func(k K, fold func(S) S) {
-			if err := settleAll(p.c.table.keys, reflect.ValueOf(&k).Elem()); err != nil && fault == nil {
+			if err := p.c.table.Keys.Settle(reflect.ValueOf(&k).Elem()); err != nil && fault == nil {
 				fault = err
 			}
 			n, ok := p.index[k]
@@ -153,22 +154,22 @@ func (p *viewPlan[K, S]) Load(b *pgx.Batch) {
 	if len(p.keys) == 0 {
 		return
 	}
-	b.Queue(p.c.table.load, p.args...).Query(func(rows pgx.Rows) (err error) {
+	b.Queue(p.c.table.LoadSQL, p.args...).Query(func(rows pgx.Rows) (err error) {
 		defer recovered("reading a row of view "+p.c.view.Name, &err)
-		cells, targets := cellsFor(p.c.table.values)
+		cells, targets := p.c.table.Values.Cells()
 		var n int64
 		targets = append([]any{&n}, targets...)
 		for rows.Next() {
 			if err := rows.Scan(targets...); err != nil {
-				return fmt.Errorf("projection: read a row of %s: %w", p.c.table.quoted, err)
+				return fmt.Errorf("projection: read a row of %s: %w", p.c.table.Quoted, err)
 			}
 			r := &p.rows[n-1]
 			r.stored = true
-			if err := restoreAll(p.c.table.values, cells, reflect.ValueOf(&r.state).Elem()); err != nil {
-				return fmt.Errorf("projection: read a row of %s: %w", p.c.table.quoted, err)
+			if err := p.c.table.Values.Restore(cells, reflect.ValueOf(&r.state).Elem()); err != nil {
+				return fmt.Errorf("projection: read a row of %s: %w", p.c.table.Quoted, err)
 			}
 		}
-		return p.c.table.narrowColumn(rows.Err())
+		return p.c.table.ExplainNarrowColumn(rows.Err())
 	})
 }
 
@@ -196,26 +197,26 @@ func (p *viewPlan[K, S]) changes() (kept, gone []int) {
 
 func (p *viewPlan[K, S]) write(b *pgx.Batch, kept, gone []int) error {
 	if len(gone) > 0 {
-		args, _, err := collectAll(p.c.table.keys, len(gone), func(i int) reflect.Value { return p.keyAt(gone[i]) })
+		args, _, err := p.c.table.Keys.Args(len(gone), func(i int) reflect.Value { return p.keyAt(gone[i]) })
 		if err != nil {
 			return err
 		}
-		b.Queue(p.c.table.remove, args...)
+		b.Queue(p.c.table.RemoveSQL, args...)
 	}
 	if len(kept) == 0 {
 		return nil
 	}
-	args, _, err := collectAll(p.c.table.keys, len(kept), func(i int) reflect.Value { return p.keyAt(kept[i]) })
+	args, _, err := p.c.table.Keys.Args(len(kept), func(i int) reflect.Value { return p.keyAt(kept[i]) })
 	if err != nil {
 		return err
 	}
-	values, bad, err := collectAll(p.c.table.values, len(kept), func(i int) reflect.Value { return p.stateAt(kept[i]) })
+	values, bad, err := p.c.table.Values.Args(len(kept), func(i int) reflect.Value { return p.stateAt(kept[i]) })
 	if err != nil {
 		return &consumer.EventError{Index: p.rows[kept[bad]].seen - 1, Err: err}
 	}
-	b.Queue(p.c.table.upsert, append(args, values...)...).Fn = func(results pgx.BatchResults) error {
+	b.Queue(p.c.table.UpsertSQL, append(args, values...)...).Fn = func(results pgx.BatchResults) error {
 		_, err := results.Exec()
-		return p.c.table.narrowColumn(err)
+		return p.c.table.ExplainNarrowColumn(err)
 	}
 	return nil
 }
@@ -247,7 +248,7 @@ func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
 	for _, s := range steps {
 		r := &p.rows[s.key]
 		if r.seen == 0 && r.stored {
-			if err := r.adopt(p.c.table.values); err != nil {
+			if err := r.adopt(p.c.table.Values); err != nil {
 				return err
 			}
 		}
@@ -258,7 +259,7 @@ func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
 		if r.seen != s.event+1 {
 			continue
 		}
-		if err := r.settle(p.c.table.values); err != nil {
+		if err := r.settle(p.c.table.Values); err != nil {
 			return err
 		}
 		if r.steps--; r.steps == 0 {
@@ -277,7 +278,7 @@ func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
 func (p *viewPlan[K, S]) lockKeys() []int64 {
 	numbers := make([]int64, len(p.keys))
 	for i, k := range p.keys {
-		numbers[i] = pgsql.LockKey(fmt.Sprintf("%s\x00%v", p.c.table.quoted, k))
+		numbers[i] = pgsql.LockKey(fmt.Sprintf("%s\x00%v", p.c.table.Quoted, k))
 	}
 	return numbers
 }

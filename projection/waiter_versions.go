@@ -8,14 +8,17 @@ import (
 
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 // askInactive is ask for a version that is not active. The token counts as met by the version that its program reads.
 func (q *question) askInactive(ctx context.Context, db Querier, n Named) (*behindBy, error) {
 	ref := n.ConsumerRef()
-	var t *table
+	var t *mapping.Table
 	var shape []string
-	if view, ok := n.(interface{ table() (*table, error) }); ok {
+	if view, ok := n.(interface {
+		table() (*mapping.Table, error)
+	}); ok {
 		var err error
 		if t, err = view.table(); err != nil {
 			return nil, fmt.Errorf("projection: define %s: %w", ref, err)

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/projection/internal/extension"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 // These limits bound memory, however many windows are open or fire.
@@ -26,19 +26,19 @@ const (
 type applier[S any] struct {
 	*View[S]
 	callsBack       bool
-	rowSQL, lateSQL extension.Statements
+	rowSQL, lateSQL *mapping.Table
 	clockTable      string
 	load, mark, due string
 }
 
 // bind returns the applier of one build. An inactive build never passes the active one, which has called OnFire already.
 func (v *View[S]) bind(schema string, active bool) *applier[S] {
-	rows, load := v.rows.In(schema), loadFixedSQL
+	rows, load := v.rows.in(schema), loadFixedSQL
 	if v.spec.sessions {
 		load = loadSessionsSQL
 	}
 	return &applier[S]{
-		View: v, callsBack: active && v.spec.OnFire != nil, rowSQL: rows, lateSQL: v.late.In(schema), clockTable: pgsql.Quote(schema, clockTable),
+		View: v, callsBack: active && v.spec.OnFire != nil, rowSQL: rows, lateSQL: v.late.in(schema), clockTable: pgsql.Quote(schema, clockTable),
 		load: expand(load, rows), mark: expand(markSQL, rows), due: expand(dueSQL, rows),
 	}
 }
@@ -81,7 +81,7 @@ func (p *plan[S]) loadChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 	err := send(ctx, tx, b)
 	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) { // no event is at fault
 		return consumer.Stop(fmt.Errorf("window: %s is missing or not granted to this role: grant USAGE on its schema and "+
-			"SELECT, INSERT, UPDATE, DELETE on all tables there; if it was dropped, raise Version: %w", p.rowSQL.Name, err))
+			"SELECT, INSERT, UPDATE, DELETE on all tables there; if it was dropped, raise Version: %w", p.rowSQL.Quoted, err))
 	}
 	return err
 }

@@ -19,7 +19,7 @@ import (
 func (v *View[S]) subject() viewcheck.Subject {
 	schema := versions.Build{Ref: registry.Ref(v.ConsumerRef())}.Storage()
 	s := viewcheck.Subject{
-		Table: v.rows.In(schema).Name, Keys: viewcheck.Keys{},
+		Table: v.rows.in(schema).Quoted, Keys: viewcheck.Keys{},
 		NewSample: func() viewcheck.Sample { return &sample[S]{view: v, schema: schema} },
 	}
 	for event, fold := range v.spec.folds {
@@ -56,7 +56,7 @@ type sample[S any] struct {
 // Load implements [viewcheck.Sample].
 func (s *sample[S]) Load(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
 	v := s.view
-	rows, _ := tx.Query(ctx, strings.Replace(expand(sampleSQL, v.rows.In(s.schema)), "{late}", v.late.In(s.schema).Name, 1), viewcheck.SampleRows)
+	rows, _ := tx.Query(ctx, strings.Replace(expand(sampleSQL, v.rows.in(s.schema)), "{late}", v.late.in(s.schema).Quoted, 1), viewcheck.SampleRows)
 	defer rows.Close()
 	s.recount.engine = v.spec.newEngine(&clock{})
 	s.recount.wanted = func(id rowID) bool {
@@ -85,7 +85,7 @@ func (s *sample[S]) Fold(events []eventstore.RecordedEvent) error {
 func (s *sample[S]) Compare() (all []viewcheck.Comparison) {
 	for _, r := range s.stored {
 		e := s.recount.rows[rowID{r.Key, r.Start.UnixMicro()}]
-		same := e != nil && e.End.Equal(r.End) && s.view.rows.Same(reflect.ValueOf(&e.Value).Elem(), reflect.ValueOf(&r.Value).Elem())
+		same := e != nil && e.End.Equal(r.End) && s.view.rows.value.Same(reflect.ValueOf(&e.Value).Elem(), reflect.ValueOf(&r.Value).Elem())
 		all = append(all, viewcheck.Comparison{Different: !same, Shared: true})
 	}
 	return all

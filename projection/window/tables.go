@@ -4,15 +4,18 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection"
-	"github.com/daybook-go/daybook/projection/internal/extension"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 const lateSuffix, clockTable = "_late", versions.WindowClock
@@ -47,8 +50,8 @@ SELECT {columns} FROM {table} x
  ORDER BY x.window_end, x.key, x.window_start LIMIT $5`
 )
 
-func expand(sql string, s extension.Statements) string {
-	return strings.NewReplacer("{table}", s.Name, "{columns}", s.Columns).Replace(sql)
+func expand(sql string, t *mapping.Table) string {
+	return strings.NewReplacer("{table}", t.Quoted, "{columns}", t.SelectList).Replace(sql)
 }
 
 // setup creates the tables of a build, whose schema is first in the search path.
@@ -57,44 +60,84 @@ func (v *View[S]) setup(ctx context.Context, tx pgx.Tx) error {
 	if err := tx.QueryRow(ctx, "SELECT current_schema()").Scan(&schema); err != nil {
 		return err
 	}
-	rows := v.rows.In(schema)
-	script := []string{rows.Create, expand(indexSQL, rows), v.late.In(schema).Create, fmt.Sprintf(clockSQL, pgsql.Quote(schema, clockTable))}
+	rows := v.rows.in(schema)
+	script := []string{rows.CreateSQL, expand(indexSQL, rows), v.late.in(schema).CreateSQL, fmt.Sprintf(clockSQL, pgsql.Quote(schema, clockTable))}
 	_, err := tx.Exec(ctx, strings.Join(script, ";"))
 	return err
 }
 
 // table stores structs of type R, whose first two fields are the primary key.
-type table[R any] struct{ mapping }
-
-// mapping converts between structs and table rows. [projection.NewExtensionTable] returns one.
-type mapping interface {
-	Shape() []string
-	In(schema string) extension.Statements
-	Args(slice reflect.Value, keysOnly bool) ([]any, error)
-	Scan(rows pgx.Rows, dst reflect.Value, each func() bool) error
-	Find(ctx context.Context, db projection.Querier, schema string, q projection.Query, dst reflect.Value) (next string, err error)
-	Same(a, b reflect.Value) bool
-	Settler() func(value reflect.Value) error
+type table[R any] struct {
+	*mapping.Table
+	value mapping.Columns // of the field Value, relative to that field
 }
 
 func newTable[R any](name string) (table[R], error) {
-	t, err := projection.NewExtensionTable(name, reflect.TypeFor[R](), 2)
-	if err != nil {
-		return table[R]{}, err
-	}
-	return table[R]{t}, nil
+	t, value, err := mapping.NewStructTable(name, reflect.TypeFor[R](), 2)
+	return table[R]{t, value}, err
 }
 
-func (t table[R]) scan(rows pgx.Rows, each func(R) bool) error {
+// in returns the SQL for the table in a schema.
+func (t table[R]) in(schema string) *mapping.Table { return t.At(schema, t.Name) }
+
+// shape lists the columns and the fields of jsonb columns.
+func (t table[R]) shape() []string {
+	return append([]string{t.Fingerprint}, slices.Sorted(slices.Values(t.Fields()))...)
+}
+
+// settler returns a function for one row that changes its Value to the one that the table would return.
+func (t table[R]) settler() func(value reflect.Value) error {
+	var docs []wire.DocNode // by column; the state of the documents between calls
+	if slices.ContainsFunc(t.value, func(c mapping.Column) bool { return c.IsDocument() }) {
+		docs = make([]wire.DocNode, len(t.value))
+	}
+	return func(value reflect.Value) error {
+		for i := range t.value {
+			var doc *wire.DocNode
+			if docs != nil {
+				doc = &docs[i]
+			}
+			if err := t.value[i].SettleIn(value, doc); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// catchPanic, when deferred, turns a panic in a marshal method of the state into an error.
+func (t table[R]) catchPanic(action string, err *error) {
+	if r := recover(); r != nil {
+		*err = consumer.Panicked("projection: "+action+" a row of "+t.Name, r)
+	}
+}
+
+// scan decodes rows and calls each, until that returns false.
+func (t table[R]) scan(rows pgx.Rows, each func(R, []wire.Cell) bool) error {
 	var row R
-	return t.Scan(rows, reflect.ValueOf(&row).Elem(), func() bool { return each(row) })
+	columns, dst := t.Columns(), reflect.ValueOf(&row).Elem()
+	cells, targets := columns.Cells()
+	decode := func() (err error) {
+		defer t.catchPanic("reading", &err)
+		if err := rows.Scan(targets...); err != nil {
+			return err
+		}
+		dst.SetZero()
+		return columns.Restore(cells, dst)
+	}
+	for rows.Next() {
+		if err := decode(); err != nil || !each(row, cells) {
+			return err
+		}
+	}
+	return rows.Err()
 }
 
 // into returns a function that replaces the contents of dst with the result of a query.
 func (t table[R]) into(dst *[]R) func(pgx.Rows) error {
 	return func(rows pgx.Rows) error {
 		*dst = nil
-		return t.scan(rows, func(row R) bool {
+		return t.scan(rows, func(row R, _ []wire.Cell) bool {
 			*dst = append(*dst, row)
 			return true
 		})
@@ -102,31 +145,49 @@ func (t table[R]) into(dst *[]R) func(pgx.Rows) error {
 }
 
 // write queues the statements that delete removed and store put.
-func (t table[R]) write(b *pgx.Batch, s extension.Statements, put, removed []R) error {
-	queue := func(sql string, rows []R, keysOnly bool) error {
+func (t table[R]) write(b *pgx.Batch, to *mapping.Table, put, removed []R) (err error) {
+	defer t.catchPanic("encoding", &err)
+	queue := func(sql string, columns mapping.Columns, rows []R) error {
 		if len(rows) == 0 {
 			return nil
 		}
-		args, err := t.Args(reflect.ValueOf(rows), keysOnly)
+		args, _, err := columns.Args(len(rows), reflect.ValueOf(rows).Index)
 		if err == nil {
 			b.Queue(sql, args...)
 		}
 		return err
 	}
-	if err := queue(s.Remove, removed, true); err != nil {
+	if err := queue(to.RemoveSQL, t.Keys, removed); err != nil {
 		return err
 	}
-	return queue(s.Upsert, put, false)
+	return queue(to.UpsertSQL, t.Columns(), put)
 }
 
-func (t table[R]) find(ctx context.Context, r versionReader, db projection.Querier, q projection.Query, opts []projection.ReadOption) (rows []R, next string, err error) {
-	rows = []R{}
-	err = r.Read(ctx, db, opts, func(schema string) (err error) {
-		next, err = t.Find(ctx, db, schema, q, reflect.ValueOf(&rows).Elem())
-		return err
+// find returns one page of rows, and the cursor of the next page.
+func (t table[R]) find(ctx context.Context, r versionReader, db projection.Querier, q projection.Query, opts []projection.ReadOption) (page []R, next string, err error) {
+	page = []R{}
+	err = r.Read(ctx, db, opts, func(schema string) error {
+		s, err := mapping.NewSearch(t.Table, mapping.Query(q))
+		if err != nil {
+			return err
+		}
+		rows, err := db.Query(ctx, t.in(schema).ScanSQL+s.Clauses, s.Args...)
+		if err != nil {
+			return err
+		}
+		defer rows.Close()
+		var cursor string
+		return t.scan(rows, func(row R, cells []wire.Cell) bool {
+			if len(page) == s.Limit {
+				next = cursor
+			} else if page = append(page, row); len(page) == s.Limit {
+				cursor = s.Cursor(cells)
+			}
+			return true
+		})
 	})
 	if err != nil {
 		return nil, "", err
 	}
-	return rows, next, nil
+	return page, next, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/internal/extension"
+	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 // recountRows bounds the rows that one pass of a recount holds.
@@ -53,9 +54,9 @@ func New[S any](cfg Config[S]) *View[S] {
 		x.Bulk = func(schema string) consumer.Bulk { return &bulk[S]{plan: plan[S]{applier: v.bind(schema, false)}} }
 	}
 	if x.Err == nil {
-		x.Types, x.Shape = v.spec.types, append([]string{v.spec.shape}, v.rows.Shape()...)
+		x.Types, x.Shape = v.spec.types, append([]string{v.spec.shape}, v.rows.shape()...)
 		v.spec.settler = func() func(*S) error {
-			settle := v.rows.Settler()
+			settle := v.rows.settler()
 			return func(value *S) error { return settle(reflect.ValueOf(value).Elem()) }
 		}
 	}
@@ -77,12 +78,12 @@ func (v *View[S]) Range(ctx context.Context, db projection.Querier, key string, 
 	const roundUp = time.Microsecond - 1 // pgx truncates to microseconds
 	return func(yield func(Row[S], error) bool) {
 		err := v.reader.Read(ctx, db, opts, func(schema string) error {
-			rows, err := db.Query(ctx, expand(rangeSQL, v.rows.In(schema)), key, from.Add(roundUp), to.Add(roundUp))
+			rows, err := db.Query(ctx, expand(rangeSQL, v.rows.in(schema)), key, from.Add(roundUp), to.Add(roundUp))
 			if err != nil {
 				return err
 			}
 			defer rows.Close()
-			return v.rows.scan(rows, func(row Row[S]) bool { return yield(row, nil) })
+			return v.rows.scan(rows, func(row Row[S], _ []wire.Cell) bool { return yield(row, nil) })
 		})
 		if err != nil {
 			yield(Row[S]{}, err)

@@ -1,5 +1,4 @@
-// Package extension holds the types that package window passes to projection.NewExtension and
-// projection.NewExtensionTable. Other modules cannot import them.
+// Package extension holds the argument of projection.NewExtension, so that other modules cannot call it.
 package extension
 
 import (
@@ -34,11 +33,4 @@ type Spec struct {
 	Bulk func(schema string) consumer.Bulk
 	// Subject leaves Ref, Types and Personal to projection.Inspect.
 	Subject func() viewcheck.Subject
-}
-
-// Statements is the SQL for one table.
-type Statements struct {
-	// Name is qualified and quoted. Columns is the select list for [Table.Scan], with the table alias x.
-	Name, Columns          string
-	Create, Upsert, Remove string
 }

@@ -1,0 +1,161 @@
+package mapping
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/projection/internal/wire"
+)
+
+// DefaultLimit and MaxLimit are the default and the largest page size.
+const DefaultLimit, MaxLimit = 100, 10_000
+
+// Query is projection.Query.
+type Query struct {
+	Where      map[string]any
+	OrderBy    []string
+	Descending bool
+	After      string
+	Limit      int
+}
+
+// Search is a Query as SQL. It selects one row more than Limit, which shows whether there is another page.
+type Search struct {
+	wire.Paging
+	Limit   int
+	Clauses string
+}
+
+// NewSearch validates q and translates it for t.
+func NewSearch(t *Table, q Query) (s *Search, err error) {
+	if q.Limit < 0 || q.Limit > MaxLimit {
+		return nil, &eventstore.InvalidError{Field: "Limit", Value: strconv.Itoa(q.Limit), Reason: "is out of range", Remedy: "use 1 to 10000, or 0 for 100"}
+	}
+	s = &Search{Paging: wire.Paging{Descending: q.Descending}, Limit: cmp.Or(q.Limit, DefaultLimit)}
+	if s.Terms, err = t.Ordering("OrderBy", q.OrderBy, true); err != nil {
+		return nil, err
+	}
+	conditions := []string{"true"}
+	for _, name := range slices.Sorted(maps.Keys(q.Where)) {
+		i, err := t.column("Where", name)
+		if err != nil {
+			return nil, err
+		}
+		p := &t.Columns()[i]
+		switch value, err := p.Literal(p.typ, q.Where[name]); {
+		case err != nil:
+			return nil, &eventstore.InvalidError{Field: "Where", Value: name, Reason: "has an unusable value", Remedy: err.Error()}
+		case value == nil:
+			conditions = append(conditions, p.IsNull(p.typ, "x."+p.quoted()))
+		default:
+			order, _ := p.Order(p.typ) // a column without an order is compared as stored
+			if !order.Loose {
+				order = wire.Order{}
+			}
+			conditions = append(conditions, s.Equals(p.term(i, order), *value))
+		}
+	}
+	if q.After != "" {
+		after, ok := s.After(q.After)
+		if !ok {
+			return nil, &eventstore.InvalidError{
+				Field: "After", Value: q.After, Reason: "is not a cursor of this order",
+				Remedy: "pass Page.Next with the same OrderBy and Descending, or start again without After",
+			}
+		}
+		conditions = append(conditions, after)
+	}
+	s.Args = append(s.Args, s.Limit+1)
+	s.Clauses = fmt.Sprintf(" WHERE %s%s LIMIT $%d", strings.Join(conditions, " AND "), s.OrderBy(), len(s.Args))
+	return s, nil
+}
+
+// Columns returns the key's columns, then the state's.
+func (t *Table) Columns() Columns { return slices.Concat(t.Keys, t.Values) }
+
+// column finds a name in [Table.Columns]. Field is the setting that the name comes from.
+func (t *Table) column(field, name string) (int, error) {
+	var names []string
+	for i, p := range t.Columns() {
+		if p.Name == name {
+			return i, nil
+		}
+		names = append(names, p.Name)
+	}
+	return 0, &eventstore.InvalidError{Field: field, Value: name, Reason: "is not a column of the view", Remedy: "use one of " + strings.Join(names, ", ")}
+}
+
+func (p *Column) term(index int, order wire.Order) wire.Term {
+	return wire.Term{Order: order, Index: index, Name: p.Name, Quoted: p.quoted(), SQL: p.SQL, Null: p.null || p.Nullable}
+}
+
+// Ordering finds the named columns and appends the rest of the key, which makes the order total. With exact, the named
+// columns must sort by value. Other columns sort as stored, unless an index can hold the order of their values.
+func (t *Table) Ordering(field string, names []string, exact bool) (terms []wire.Term, err error) {
+	columns, named := t.Columns(), len(names)
+	names = slices.Clone(names)
+	for _, p := range t.Keys {
+		names = append(names, p.Name)
+	}
+	for n, name := range names {
+		i, err := t.column(field, name)
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(terms, func(o wire.Term) bool { return o.Index == i && !o.Loose }) {
+			continue
+		}
+		order, err := columns[i].Order(columns[i].typ)
+		if required := exact && n < named; required && err != nil {
+			return nil, &eventstore.InvalidError{Field: field, Value: name, Reason: "does not sort by its values", Remedy: err.Error()}
+		} else if !required && !order.Safe || order.Collates && i < len(t.Keys) {
+			order = wire.Order{}
+		}
+		terms = append(terms, columns[i].term(i, order))
+	}
+	for _, o := range terms {
+		if o.Ties && o.Index < len(t.Keys) {
+			terms = append(terms, columns[o.Index].term(o.Index, wire.Order{}))
+		}
+	}
+	return terms, nil
+}
+
+// KeyOrder returns the ORDER BY clause of a query without Query.OrderBy.
+func (t *Table) KeyOrder() string {
+	terms, _ := t.Ordering("", nil, false) // only a named column can fail
+	return (&wire.Paging{Terms: terms}).OrderBy()
+}
+
+// IndexColumns returns the column lists of the view's indexes as SQL. Where columns sort by an expression, a declared
+// index and the primary key each get an extra one.
+func (t *Table) IndexColumns(indexes [][]string) (lists, extra []string, err error) {
+	for n, names := range append(slices.Clip(indexes), nil) {
+		field, declared := fmt.Sprintf("Indexes[%d]", n), n < len(indexes)
+		if declared && len(names) == 0 {
+			return nil, nil, fmt.Errorf("field %s: is empty: name at least one column", field)
+		}
+		terms, err := t.Ordering(field, names, false)
+		if err != nil {
+			return nil, nil, err
+		}
+		var stored, sorted []string
+		for _, term := range terms {
+			if sorted = append(sorted, term.Of(term.Quoted)); !slices.Contains(stored, term.Quoted) {
+				stored = append(stored, term.Quoted)
+			}
+		}
+		if declared {
+			lists = append(lists, strings.Join(stored, ", "))
+		}
+		if !slices.Equal(stored, sorted) {
+			extra = append(extra, strings.Join(sorted, ", "))
+		}
+	}
+	return lists, extra, nil
+}

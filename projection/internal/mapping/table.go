@@ -1,0 +1,200 @@
+package mapping
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/projection/internal/wire"
+)
+
+// DefaultSchema holds the tables of projections that name no other schema.
+const DefaultSchema = "readmodels"
+
+// Table holds the columns of a table and the SQL statements for it.
+type Table struct {
+	Schema, Name string // unquoted
+	Keys, Values Columns
+
+	Quoted      string
+	Fingerprint string
+	SelectList  string // all columns, with the table alias x
+	CreateSQL   string
+	LoadSQL     string
+	UpsertSQL   string
+	RemoveSQL   string
+	GetSQL      string
+	ScanSQL     string // all columns, before WHERE and ORDER BY
+	CopySQL     string
+}
+
+// NewTable maps the key type k and the state type s to the table of one version of a view.
+func NewTable(schema, name string, version int, k, s reflect.Type) (*Table, error) {
+	keys, err := columnsOf(k, "key", "key "+typeName(k), true)
+	if err != nil {
+		return nil, err
+	}
+	values, err := columnsOf(s, "value", "state "+typeName(s), false)
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range keys {
+		for _, value := range values {
+			if key.Name == value.Name {
+				return nil, fmt.Errorf("%s and %s are both column %q: give one another db tag", key.field, value.field, key.Name)
+			}
+		}
+	}
+	return (&Table{Keys: keys, Values: values}).At(schema, TableName(name, version)), nil
+}
+
+// NewStructTable maps the fields of one struct type to a table. The first keys fields are the primary key. A field named
+// Value is mapped like the state of a view; the result value holds its columns, relative to that field.
+func NewStructTable(name string, row reflect.Type, keys int) (t *Table, value Columns, err error) {
+	var all Columns
+	for f := range row.Fields() {
+		if f.Name != "Value" {
+			c, err := newColumn(f.Type, cmp.Or(f.Tag.Get("db"), wire.ColumnName(f.Name)), "", f.Name, f.Index, len(all) < keys)
+			if err != nil {
+				return nil, nil, err
+			}
+			all = append(all, c)
+			continue
+		}
+		if value, err = columnsOf(f.Type, "value", "state "+typeName(f.Type), false); err != nil {
+			return nil, nil, err
+		}
+		for _, c := range value {
+			if slices.ContainsFunc(all, func(other Column) bool { return other.Name == c.Name }) {
+				return nil, nil, fmt.Errorf("%s: the column name %q is reserved: give the field another db tag", c.field, c.Name)
+			}
+			c.path = slices.Concat(f.Index, c.path)
+			all = append(all, c)
+		}
+	}
+	t = (&Table{Keys: all[:keys:keys], Values: all[keys:]}).At(DefaultSchema, name)
+	return t, value, t.Lossy()
+}
+
+// At returns the statements for the same columns in another table.
+func (t *Table) At(schema, name string) *Table {
+	other := &Table{Schema: schema, Name: name, Keys: t.Keys, Values: t.Values, Quoted: pgsql.Quote(schema, name)}
+	other.build()
+	return other
+}
+
+// TableName returns the name of the table, or of the schema, that holds one version of a projection.
+func TableName(name string, version int) string { return fmt.Sprintf("%s_v%d", name, version) }
+
+func typeName(t reflect.Type) string {
+	if t.Name() == "" {
+		return t.String()
+	}
+	return t.Name()
+}
+
+func (t *Table) build() {
+	both := t.Columns()
+	list := func(columns Columns, sep string, f func(i int, c *Column) string) string {
+		out := make([]string, len(columns))
+		for i := range columns {
+			out[i] = f(i, &columns[i])
+		}
+		return strings.Join(out, sep)
+	}
+	quoted := func(_ int, c *Column) string { return c.quoted() }
+	arrays := func(i int, c *Column) string { return fmt.Sprintf("$%d::%s[]", i+1, c.Transport) }
+	alias := func(i int, _ *Column) string { return fmt.Sprintf("c%d", i) }
+	sameKey := list(t.Keys, " AND ", func(i int, c *Column) string {
+		return "x." + c.quoted() + " = " + c.KeyCast(fmt.Sprintf("u.c%d", i), t.Quoted)
+	})
+
+	t.Fingerprint = list(t.Keys, ", ", func(_ int, c *Column) string { return c.Name + " " + cmp.Or(c.FormerSQL, c.SQL) + " key" })
+	for i := range t.Values {
+		t.Fingerprint += ", " + t.Values[i].Name + " " + cmp.Or(t.Values[i].FormerSQL, t.Values[i].SQL)
+		if t.Values[i].null {
+			t.Fingerprint += " null"
+		}
+	}
+
+	if t.Schema != DefaultSchema {
+		t.Fingerprint += " in schema " + t.Schema
+	}
+
+	t.CreateSQL = "CREATE TABLE " + t.Quoted + " (" +
+		list(t.Keys, ", ", func(_ int, c *Column) string { return c.declaration(true) })
+	for i := range t.Values {
+		t.CreateSQL += ", " + t.Values[i].declaration(false)
+	}
+	t.CreateSQL += ", PRIMARY KEY (" + list(t.Keys, ", ", quoted) + ")) WITH (fillfactor = 80)"
+
+	selected := func(a string) string {
+		return list(t.Values, "", func(_ int, c *Column) string { return ", " + c.selected(a) })
+	}
+	// LATERAL … LIMIT 1 is a probe of the primary key per key, whatever the statistics say.
+	t.LoadSQL = "SELECT u.n" + selected("x") + " FROM unnest(" + list(t.Keys, ", ", arrays) + ") WITH ORDINALITY AS u(" +
+		list(t.Keys, ", ", alias) + ", n) CROSS JOIN LATERAL (SELECT * FROM " + t.Quoted + " x WHERE " + sameKey + " LIMIT 1) x"
+
+	t.UpsertSQL = "INSERT INTO " + t.Quoted + " (" + list(both, ", ", quoted) + ") SELECT " +
+		list(both, ", ", func(i int, c *Column) string { return c.Cast(fmt.Sprintf("u.c%d", i)) }) +
+		" FROM unnest(" + list(both, ", ", arrays) + ") AS u(" + list(both, ", ", alias) + ") ORDER BY " +
+		list(t.Keys, ", ", alias) + " ON CONFLICT (" + list(t.Keys, ", ", quoted) + ") DO "
+	if len(t.Values) == 0 {
+		t.UpsertSQL += "NOTHING"
+	} else {
+		t.UpsertSQL += "UPDATE SET " + list(t.Values, ", ", func(_ int, c *Column) string { return c.quoted() + " = excluded." + c.quoted() })
+	}
+
+	t.RemoveSQL = "DELETE FROM " + t.Quoted + " AS x USING unnest(" + list(t.Keys, ", ", arrays) + ") AS u(" +
+		list(t.Keys, ", ", alias) + ") WHERE " + sameKey
+
+	t.GetSQL = "SELECT " + strings.TrimPrefix(selected("x")+", 1", ", ") + " FROM " + t.Quoted + " x WHERE " +
+		list(t.Keys, " AND ", func(i int, c *Column) string {
+			return "x." + c.quoted() + " = " + c.KeyCast(fmt.Sprintf("$%d::%s", i+1, c.Transport), t.Quoted)
+		})
+	t.SelectList = list(both, ", ", func(_ int, c *Column) string { return c.selected("x") })
+	t.ScanSQL = "SELECT " + t.SelectList + " FROM " + t.Quoted + " x"
+	t.CopySQL = "COPY " + t.Quoted + " (" + list(both, ", ", quoted) + ") FROM STDIN"
+}
+
+// Fields lists the paths in the jsonb columns, which the fingerprint does not cover. T is nil for handlers.
+func (t *Table) Fields() (fields []string) {
+	if t == nil {
+		return nil
+	}
+	for _, c := range t.Values {
+		if c.IsDocument() {
+			fields = append(fields, wire.Fields(c.Name, c.typ)...)
+		}
+	}
+	return fields
+}
+
+// Lossy returns why the table should not be created; see wire.Codec.Lossy.
+func (t *Table) Lossy() (err error) {
+	for _, c := range slices.Concat(t.Keys, t.Values) {
+		err = errors.Join(err, c.Lossy)
+	}
+	return err
+}
+
+// ExplainNarrowColumn adds the remedy to the error for a value that only a table of an earlier release cannot hold.
+func (t *Table) ExplainNarrowColumn(err error) error {
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok {
+		return err
+	}
+	for _, c := range slices.Concat(t.Keys, t.Values) {
+		// numeric_value_out_of_range, not_null_violation
+		if pg.Code == "22003" && c.FormerSQL != "" || pg.Code == "23502" && c.Nullable {
+			return fmt.Errorf("projection: a value does not fit table %s: if an earlier release created it, raise the view's Version: %w", t.Quoted, err)
+		}
+	}
+	return err
+}
