@@ -2,7 +2,6 @@ package commandhttp
 
 import (
 	"bytes"
-	"encoding"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +12,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 // lateBody is how long a body may take before the time of its request says nothing about the server.
@@ -101,7 +102,7 @@ func wanted(t reflect.Type) string {
 	if t == nil {
 		return "another type"
 	}
-	if reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
+	if roundtrip.Has(t, roundtrip.UnmarshalText) {
 		return "a string"
 	}
 	switch t.Kind() {

@@ -25,7 +25,8 @@ const (
 	ReadJSON  = UnmarshalJSON | UnmarshalText
 )
 
-// Has reports whether a variable of type t has one of the methods.
+// Has reports whether a variable of type t has one of the methods. It compares only names, so code that calls a method
+// must also check its signature.
 func Has(t reflect.Type, m Methods) bool { return methodsOf(t).all&m != 0 }
 
 // Promoted reports whether the first of the methods that t has comes from an embedded field. Such a method does not see

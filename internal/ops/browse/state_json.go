@@ -107,7 +107,7 @@ func (w *stateWriter) placeholder(field reflect.Value) string {
 
 // erasesToZero reports whether an encrypted value of type t can decode as zero without its key.
 func erasesToZero(t reflect.Type) bool {
-	if reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
+	if roundtrip.Has(t, roundtrip.MarshalText) {
 		return true
 	}
 	switch t.Kind() {
