@@ -29,6 +29,16 @@ const (
 // whether every event came with an id of the caller's, which makes the append repeatable. The error is an
 // [*InvalidError] that names the write and the event.
 func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool, err error) {
+	return prepare(ctx, writes, personal.Accepts(ctx))
+}
+
+// PreparePersonal is [Prepare] for the stores of this module, which can protect personal fields. Other stores call
+// Prepare, which refuses events with such fields.
+func PreparePersonal(ctx context.Context, writes []Write, _ personal.Protected) (prepared []Write, ownIDs bool, err error) {
+	return prepare(ctx, writes, true)
+}
+
+func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared []Write, ownIDs bool, err error) {
 	prepared = make([]Write, len(writes))
 	seen := make(map[StreamID]bool, len(writes))
 	shared := MetadataFrom(ctx)
@@ -54,7 +64,7 @@ func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool
 			size += len(e.Data)
 			events[k], err = completeEvent(e, shared)
 			if err == nil && personal.IsMarked(e.Data) {
-				err = checkPersonal(ctx, w, e)
+				err = checkPersonal(w, e, allowPersonal)
 			}
 			if _, twice := ids[e.ID]; twice && err == nil {
 				err = &InvalidError{
@@ -87,11 +97,11 @@ func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool
 }
 
 // checkPersonal refuses an event whose personal values could never be erased.
-func checkPersonal(ctx context.Context, w Write, e EventData) error {
+func checkPersonal(w Write, e EventData, allowed bool) error {
 	fault := &InvalidError{Field: "event", Value: e.Type}
 	isPersonal := func(text string) bool { return personal.HasValue(e.Data, text) }
 	switch {
-	case !personal.Accepts(ctx):
+	case !allowed:
 		fault.Reason, fault.Remedy = "has personal fields, which this store cannot encrypt", "use the PostgreSQL store"
 	case slices.ContainsFunc(append(personal.Subjects(e.Data), w.Stream.ID, w.PartitionKey), isPersonal):
 		fault.Reason, fault.Remedy = "has a personal value that is also its subject, stream ID or key, which cannot be erased", "use an opaque ID"

@@ -193,7 +193,7 @@ func (m Message) complete(ctx context.Context) (eventstore.EventData, error) {
 		ID: m.ID, Type: m.Type, SchemaVersion: m.SchemaVersion, ContentType: m.ContentType, Data: m.Data, Metadata: m.Metadata, Flags: m.Flags,
 	})
 	w.PartitionKey = m.Key
-	prepared, _, err := eventstore.Prepare(personal.Accepting(ctx), []eventstore.Write{w})
+	prepared, _, err := eventstore.PreparePersonal(ctx, []eventstore.Write{w}, personal.Protected{})
 	if err != nil {
 		return eventstore.EventData{}, err
 	}

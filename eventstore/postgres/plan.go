@@ -49,7 +49,7 @@ type outcome struct {
 }
 
 func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write) (*plan, error) {
-	prepared, ownIDs, err := eventstore.Prepare(personal.Accepting(ctx), writes)
+	prepared, ownIDs, err := eventstore.PreparePersonal(ctx, writes, personal.Protected{})
 	if err != nil {
 		return nil, err
 	}

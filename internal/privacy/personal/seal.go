@@ -20,6 +20,10 @@ type Payload struct {
 	Derived bool
 }
 
+// Protected is the argument by which a store declares that it seals marked payloads, or holds them only in memory.
+// Its unexported field keeps other modules from writing a value of it.
+type Protected struct{ _ struct{} }
+
 type sealingKey struct{}
 
 // Accepting marks the context of a store that seals marked payloads, or holds them only in memory.

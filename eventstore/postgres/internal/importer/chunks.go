@@ -32,14 +32,13 @@ func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, erro
 		var chunk []eventstore.RecordedEvent
 		var count, size int
 		ids := map[uuid.UUID]bool{}
-		withoutMetadata := personal.Accepting(context.Background())
 		for e, err := range source {
 			count++
 			if err = cmp.Or(err, ctx.Err()); err != nil {
 				yield(nil, fmt.Errorf("read event %d: %w", count, err))
 				return
 			}
-			if err := prepare(withoutMetadata, &e, ids); err != nil {
+			if err := prepare(&e, ids); err != nil {
 				yield(nil, fmt.Errorf("event %d (stream %q, version %d): %w", count, e.Stream, e.Version, err))
 				return
 			}
@@ -62,7 +61,7 @@ func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, erro
 }
 
 // prepare applies the checks and defaults of an append to e. ids holds the earlier IDs of the chunk.
-func prepare(ctx context.Context, e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
+func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
 	e.RecordedAt = e.RecordedAt.UTC().Truncate(time.Microsecond)
 	if strings.EqualFold(strings.ReplaceAll(e.ContentType, " ", ""), jsonType+";charset=utf-8") {
 		e.ContentType = jsonType // codecs match the exact text
@@ -83,7 +82,9 @@ func prepare(ctx context.Context, e *eventstore.RecordedEvent, ids map[uuid.UUID
 	case e.ContentType == jsonType && !personal.IsEnvelope(e.Data) && !json.Valid(e.Data):
 		return invalid("Data", fmt.Sprint(len(e.Data), " bytes"), "is not valid JSON", "repair the payload, or correct its ContentType")
 	}
-	writes, _, err := eventstore.Prepare(ctx, []eventstore.Write{{Stream: e.Stream, PartitionKey: e.PartitionKey, Events: []eventstore.EventData{e.EventData}}})
+	write := eventstore.Write{Stream: e.Stream, PartitionKey: e.PartitionKey, Events: []eventstore.EventData{e.EventData}}
+	// The background context keeps the metadata of the importing call out of the event.
+	writes, _, err := eventstore.PreparePersonal(context.Background(), []eventstore.Write{write}, personal.Protected{})
 	if cause, ok := errors.AsType[*eventstore.InvalidError](err); ok {
 		return cause // without the event's index in the write
 	} else if err != nil {
