@@ -200,7 +200,7 @@ func TestStreamSubscriberIgnoresTheEnd(t *testing.T) {
 	f := w.traffic()
 	f.append(20)
 	f.applied(p, v)
-	stop() // checks the time
+	livetest.StopWithin(t, 2*time.Second, stop)
 	if owner := ask[string](w.world, "SELECT string_agg(owner, '') FROM daybook.segments WHERE consumer = 'deaf'"); owner != "" {
 		t.Errorf("the lease is still %q", owner)
 	}

@@ -132,8 +132,8 @@ func TestStreamShutdown(t *testing.T) {
 		stop := w.follow(s, Config{BatchSize: 50}, watching, v)
 		was := w.floorOf(v.Name)
 		livetest.Eventually(t, "it works", func() bool { return w.floorOf(v.Name) > was && s.Stats().Received > 0 })
-		stop() // checks the time, under a relay that publishes
-		stopRelay()
+		livetest.StopWithin(t, 2*time.Second, stop) // the relay is still publishing
+		livetest.StopWithin(t, 2*time.Second, stopRelay)
 	}
 
 	stopRelay := w.run(w.relay(w.channel, outbox.Config{}))

@@ -64,7 +64,7 @@ func (w *streamWorld) expect(group string, consumers ...Definition) {
 	}
 }
 
-// run runs a runner or a relay until stop is called, or the test ends. It must end within two seconds.
+// run runs a runner or a relay until stop is called, or the test ends.
 func (w *streamWorld) run(what interface{ Run(context.Context) error }) (stop func()) {
 	w.t.Helper()
 	return livetest.Start(w.t, what.Run)

@@ -12,33 +12,37 @@ import (
 // Timeout limits every wait in this package.
 const Timeout = time.Minute
 
-// Start runs something until stop is called, or the test ends. It must return nil within two seconds of the end of its
-// context.
+// Start calls run in a goroutine. Calling stop, or the end of the test, cancels its context and waits for it. The test
+// fails unless run returns nil within [Timeout].
 func Start(t testing.TB, run func(context.Context) error) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- run(ctx) }()
-	var once sync.Once
-	stop = func() {
-		once.Do(func() {
-			cancel()
-			began := time.Now()
-			select {
-			case err := <-done:
-				if err != nil {
-					t.Errorf("Run returned an error: %v", err)
-				}
-				if d := time.Since(began); d > 2*time.Second {
-					t.Errorf("Run took %v to end", d)
-				}
-			case <-time.After(Timeout):
-				t.Error("Run did not return after its context was cancelled")
+	stop = sync.OnceFunc(func() {
+		cancel()
+		select {
+		case err := <-done:
+			if err != nil {
+				t.Errorf("Run returned an error: %v", err)
 			}
-		})
-	}
+		case <-time.After(Timeout):
+			t.Error("Run did not return after its context was cancelled")
+		}
+	})
 	t.Cleanup(stop)
 	return stop
+}
+
+// StopWithin calls stop and fails the test if that takes longer than limit. Use it only in tests of prompt shutdown,
+// because a slow machine can exceed a short limit.
+func StopWithin(t testing.TB, limit time.Duration, stop func()) {
+	t.Helper()
+	start := time.Now()
+	stop()
+	if d := time.Since(start); d > limit {
+		t.Errorf("stopping took %v, want at most %v", d, limit)
+	}
 }
 
 // Eventually polls condition at growing intervals until it returns true. After [Timeout], it fails the test with the
