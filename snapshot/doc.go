@@ -10,8 +10,9 @@
 //
 //	accounts := daybook.Aggregate(app, AccountType, app.Snapshots(snapshot.Every(100)))
 //
-// [Every] counts events, [After] measures time, [WhenReplayed] reacts to long replays and [OnEvent] to particular event
-// types. Combine them with [Or] and [And], or implement a [Condition].
+// A policy can take a snapshot after a number of events ([Every]), after some time ([After]), after a long replay
+// ([WhenReplayed]) or after particular event types ([OnEvent]). Combine policies with [Or] and [And], or implement a
+// [Condition].
 //
 // Changing the fields of the state or of an event invalidates existing snapshots. If you change only the logic of
 // Evolve, raise [Policy.Revision].

@@ -51,8 +51,8 @@ var Never = Policy{}
 func Every(n int) Policy { return Policy{When: every(n)} }
 
 // After returns a policy that takes a snapshot after a command if the last snapshot is at least d old. Without a
-// snapshot, it uses the age of the first event that was read. The age compares [Policy.Clock] with the clock that dated
-// the snapshot or event. If d <= 0, the policy is [Never].
+// snapshot, it uses the age of the first event that was read. The timestamp may come from another machine, so clock
+// skew affects the age. If d <= 0, the policy is [Never].
 func After(d time.Duration) Policy { return Policy{When: after(d)} }
 
 // WhenReplayed returns a policy that takes a snapshot after a command whose load replayed n or more events. A rarely

@@ -58,7 +58,7 @@ func testMetadata(t *testing.T, open Open) {
 		})
 	}
 
-	// A store may send the values that all events of an append share only once. Values that differ must be preserved.
+	// A store may deduplicate values that are equal in all events of an append. It must preserve those that differ.
 	t.Run("events of one append can differ", func(t *testing.T) {
 		changes := map[string]func(*eventstore.EventData){
 			"nothing":        func(*eventstore.EventData) {},

@@ -24,17 +24,17 @@ func testPages(t *testing.T, open Open) {
 	})
 }
 
-// testInterleaved compares pages with a fixed script, so that a store cannot pass by being consistently wrong.
+// testInterleaved compares pages with a fixed script, which catches a store whose reads are all wrong in the same way.
 func testInterleaved(t *testing.T, store eventstore.Store) {
 	streams := map[byte]eventstore.StreamID{'a': newStream("left"), 'b': newStream("right"), 'c': newStream("left")}
 	const script = "abcabbcaccba" // the stream of each event, in append order
 	for i := range script {
 		mustAppend(t, store, eventstore.To(streams[script[i]], eventstore.AnyVersion, event("page.happened", fmt.Sprint(i))))
 	}
-	wantOf := func(from int, letters string) []string {
+	wantOf := func(from int, streamKeys string) []string {
 		var want []string
 		for i := from; i < len(script); i++ {
-			if slices.Contains([]byte(letters), script[i]) {
+			if slices.Contains([]byte(streamKeys), script[i]) {
 				want = append(want, fmt.Sprint(i))
 			}
 		}
@@ -53,20 +53,20 @@ func testInterleaved(t *testing.T, store eventstore.Store) {
 			}
 			for name, c := range map[string]struct {
 				categories []string
-				letters    string
+				streamKeys    string
 			}{"all": {nil, "abc"}, "left": {[]string{"left"}, "ac"}, "right": {[]string{"right"}, "b"}} {
 				got := payloads(readAllInPages(t, store, after, eventstore.Filter{Categories: c.categories, Limit: size}))
-				if want := wantOf(start, c.letters); !slices.Equal(got, want) {
+				if want := wantOf(start, c.streamKeys); !slices.Equal(got, want) {
 					t.Errorf("%s in pages of %d from %d: got %q, want %q", name, size, start, got, want)
 				}
 			}
 		}
-		for letter, id := range streams {
-			whole := wantOf(0, string(letter))
+		for key, id := range streams {
+			whole := wantOf(0, string(key))
 			for _, start := range []int{0, len(whole) / 2, len(whole)} {
 				got := payloads(readStreamInPages(t, store, id, eventstore.Version(start), size))
 				if want := whole[start:]; !slices.Equal(got, want) {
-					t.Errorf("stream %c in pages of %d from %d: got %q, want %q", letter, size, start, got, want)
+					t.Errorf("stream %c in pages of %d from %d: got %q, want %q", key, size, start, got, want)
 				}
 			}
 		}

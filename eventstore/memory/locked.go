@@ -33,7 +33,7 @@ func (s *Store) WithStreamsLocked(
 	names = slices.Compact(names)
 	if ctx.Value(lockedKey{s}) != nil {
 		return &eventstore.InvalidError{
-			Field: "ctx", Value: "", Reason: "is that of another WithStreamsLocked", Remedy: "lock all streams with one call",
+			Field: "ctx", Value: "", Reason: "belongs to an enclosing WithStreamsLocked call", Remedy: "lock all streams with one call",
 		}
 	}
 	if err := ctx.Err(); err != nil {
@@ -106,7 +106,7 @@ func (l *lockedStreams) AppendOnce(
 func (l *lockedStreams) lockForAppend(ctx context.Context, names []string) error {
 	if l.appended {
 		return &eventstore.InvalidError{
-			Field: "appends", Value: "2", Reason: "are more than one in WithStreamsLocked", Remedy: "append everything in one call",
+			Field: "appends", Value: "2", Reason: "exceed the limit of one per WithStreamsLocked call", Remedy: "pass all writes to one append",
 		}
 	}
 	s := l.store

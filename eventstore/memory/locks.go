@@ -35,8 +35,8 @@ func (s *Store) withLocks(ctx context.Context, names []string, do func()) error 
 	for _, name := range names {
 		if slices.Contains(heldByCaller, name) {
 			return &eventstore.InvalidError{
-				Field: "Stream or Key", Value: name[len(streamPrefix):], Reason: "is locked by the caller itself",
-				Remedy: "append through what WithStreamsLocked gives",
+				Field: "Stream or Key", Value: name[len(streamPrefix):], Reason: "is locked by the enclosing WithStreamsLocked call",
+				Remedy: "append through the callback's LockedStreams",
 			}
 		}
 	}

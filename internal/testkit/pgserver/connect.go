@@ -65,7 +65,7 @@ func ping(ctx context.Context, text string, timeout time.Duration) (string, erro
 		if err == nil {
 			return version, nil
 		}
-		// 57P03 (cannot_connect_now) means starting up or recovering. No other error is temporary.
+		// 57P03 (cannot_connect_now) means starting up or recovering. Other errors are not retried.
 		var pg *pgconn.PgError
 		if !errors.As(err, &pg) || pg.Code != "57P03" {
 			return "", err
