@@ -33,21 +33,17 @@ func startBlocked(t *testing.T, name string, do func() error) (wait func() error
 	t.Helper()
 	ended := make(chan error, 1)
 	go func() { ended <- do() }()
-	timer := time.NewTimer(blockedFor)
-	defer timer.Stop()
 	select {
 	case err := <-ended:
 		t.Errorf("%s returned %v, want it to block", name, err)
 		return func() error { return err }
-	case <-timer.C:
+	case <-time.After(blockedFor):
 	}
 	return func() error {
-		timer := time.NewTimer(lockTimeout)
-		defer timer.Stop()
 		select {
 		case err := <-ended:
 			return err
-		case <-timer.C:
+		case <-time.After(lockTimeout):
 			return errors.New(name + " is still blocked")
 		}
 	}
@@ -76,8 +72,8 @@ func testLocked(t *testing.T, open Open) {
 				}),
 			)
 			mustAppend(t, store, eventstore.To(other, eventstore.NoStream, event("locked.happened", "free"))) // other is not locked
-			wantPayloads(t, readStreamContext(ctx, t, store, other), "free")
-			wantPayloads(t, readStreamContext(ctx, t, store, existing), "1")
+			wantPayloads(t, collect(t, store.ReadStream(ctx, other, eventstore.Range{})), "free")
+			wantPayloads(t, collect(t, store.ReadStream(ctx, existing, eventstore.Range{})), "1")
 			result, err := s.Append(ctx, eventstore.To(existing, eventstore.Exactly(1), event("locked.happened", "2"), event("locked.happened", "3")),
 				eventstore.To(missing, eventstore.NoStream, event("locked.happened", "1")))
 			wantVersions(t, result, map[eventstore.StreamID]eventstore.Version{existing: 3, missing: 1})
@@ -272,18 +268,6 @@ func testLocked(t *testing.T, open Open) {
 		}
 		mustLock(t, store, nil, []eventstore.StreamID{id}, func(context.Context, eventstore.LockedStreams) error { return nil })
 	})
-}
-
-func readStreamContext(ctx context.Context, t *testing.T, store eventstore.StreamReader, id eventstore.StreamID) []eventstore.RecordedEvent {
-	t.Helper()
-	var list []eventstore.RecordedEvent
-	for e, err := range store.ReadStream(ctx, id, eventstore.Range{}) {
-		if err != nil {
-			t.Fatalf("read stream %q: %v", id, err)
-		}
-		list = append(list, e)
-	}
-	return list
 }
 
 // testLockedRaces locks two streams concurrently in opposite orders, while optimistic writers append to them.

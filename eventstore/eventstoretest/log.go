@@ -199,12 +199,5 @@ func testLogConcurrent(t *testing.T, open Open, logOf func(eventstore.Store) Log
 			t.Errorf("writer %d: %v", w, o.err)
 		}
 	}
-	finished, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	for _, report := range watcher.Finish(finished, stop, readAll(t, store, eventstore.Position{}, eventstore.Filter{})) {
-		t.Log(report)
-		if !report.Clean() {
-			t.Error(report)
-		}
-	}
+	wantCleanReports(t, store, watcher, stop)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"testing"
 
@@ -159,14 +160,7 @@ func (m *model) readStream(t *rapid.T) {
 			want = append(want, e)
 		}
 	}
-	var got []eventstore.RecordedEvent
-	for e, err := range m.store.ReadStream(context.Background(), id, r) {
-		if err != nil {
-			t.Fatalf("read stream: %v", err)
-		}
-		got = append(got, e)
-	}
-	m.compare(t, got, want)
+	m.compare(t, m.store.ReadStream(context.Background(), id, r), want)
 }
 
 func (m *model) readAll(t *rapid.T) {
@@ -195,17 +189,17 @@ func (m *model) readAll(t *rapid.T) {
 	if f.Limit > 0 && f.Limit < len(want) {
 		want = want[:f.Limit]
 	}
+	m.compare(t, m.store.ReadAll(context.Background(), after, f), want)
+}
+
+func (m *model) compare(t *rapid.T, read iter.Seq2[eventstore.RecordedEvent, error], want []modelEvent) {
 	var got []eventstore.RecordedEvent
-	for e, err := range m.store.ReadAll(context.Background(), after, f) {
+	for e, err := range read {
 		if err != nil {
-			t.Fatalf("read log: %v", err)
+			t.Fatalf("read events: %v", err)
 		}
 		got = append(got, e)
 	}
-	m.compare(t, got, want)
-}
-
-func (m *model) compare(t *rapid.T, got []eventstore.RecordedEvent, want []modelEvent) {
 	if len(got) != len(want) {
 		t.Fatalf("got %d events, want %d", len(got), len(want))
 	}

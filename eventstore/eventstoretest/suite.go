@@ -3,6 +3,7 @@ package eventstoretest
 import (
 	"context"
 	"fmt"
+	"iter"
 	"testing"
 
 	"github.com/google/uuid"
@@ -118,22 +119,21 @@ func mustAppend(t testing.TB, store eventstore.Appender, writes ...eventstore.Wr
 
 func readStream(t testing.TB, store eventstore.StreamReader, id eventstore.StreamID, r eventstore.Range) []eventstore.RecordedEvent {
 	t.Helper()
-	var list []eventstore.RecordedEvent
-	for e, err := range store.ReadStream(context.Background(), id, r) {
-		if err != nil {
-			t.Fatalf("read stream %q: %v", id, err)
-		}
-		list = append(list, e)
-	}
-	return list
+	return collect(t, store.ReadStream(context.Background(), id, r))
 }
 
 func readAll(t testing.TB, store eventstore.AllReader, after eventstore.Position, f eventstore.Filter) []eventstore.RecordedEvent {
 	t.Helper()
+	return collect(t, store.ReadAll(context.Background(), after, f))
+}
+
+// collect returns the events of a read, and fails the test if it yields an error.
+func collect(t testing.TB, read iter.Seq2[eventstore.RecordedEvent, error]) []eventstore.RecordedEvent {
+	t.Helper()
 	var list []eventstore.RecordedEvent
-	for e, err := range store.ReadAll(context.Background(), after, f) {
+	for e, err := range read {
 		if err != nil {
-			t.Fatalf("read log: %v", err)
+			t.Fatalf("read events: %v", err)
 		}
 		list = append(list, e)
 	}

@@ -141,11 +141,9 @@ func (w *Watcher) Finish(ctx context.Context, stop context.CancelFunc, finalLog 
 
 // pause waits briefly between polls.
 func pause(ctx context.Context) {
-	timer := time.NewTimer(time.Millisecond)
-	defer timer.Stop()
 	select {
 	case <-ctx.Done():
-	case <-timer.C:
+	case <-time.After(time.Millisecond):
 	}
 }
 

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -98,7 +100,7 @@ func testManyWriters(t *testing.T, open Open) {
 	// Run for 30 seconds at full size, but cap the appends so that Check can still read the log of a fast store.
 	maxAppends, until := reducedRounds(2_000), time.Now().Add(testscale.Duration(30*time.Second))
 	var wg sync.WaitGroup
-	var conflicts, successes [64]int
+	var conflicts, successes atomic.Int64
 	for w := range 64 {
 		wg.Go(func() {
 			r := rand.New(rand.NewPCG(seed, uint64(w)))
@@ -109,13 +111,11 @@ func testManyWriters(t *testing.T, open Open) {
 				var conflict *eventstore.ConflictError
 				switch {
 				case err == nil:
-					successes[w]++
+					successes.Add(1)
 					acks.acknowledge(writes, result)
-					for id, v := range result.Versions {
-						known[id] = v
-					}
+					maps.Copy(known, result.Versions)
 				case errors.As(err, &conflict):
-					conflicts[w]++
+					conflicts.Add(1)
 					known[conflict.Stream] = conflict.Actual
 				default:
 					t.Errorf("writer %d: %v", w, err)
@@ -125,16 +125,10 @@ func testManyWriters(t *testing.T, open Open) {
 		})
 	}
 	wg.Wait()
-	sum := func(list [64]int) (n int) {
-		for _, v := range list {
-			n += v
-		}
-		return n
-	}
-	if sum(successes) == 0 {
+	if successes.Load() == 0 {
 		t.Error("no append succeeded")
 	}
-	t.Logf("%d appends stored, %d conflicts", sum(successes), sum(conflicts))
+	t.Logf("%d appends stored, %d conflicts", successes.Load(), conflicts.Load())
 	acks.compare(t, readAll(t, store, eventstore.Position{}, eventstore.Filter{}))
 }
 
@@ -169,6 +163,12 @@ func testWatched(t *testing.T, open Open) {
 		})
 	}
 	wg.Wait()
+	wantCleanReports(t, store, watcher, stop)
+}
+
+// wantCleanReports stops the watcher's readers at the end of the log, and checks that each saw its events correctly.
+func wantCleanReports(t *testing.T, store eventstore.Store, watcher *Watcher, stop context.CancelFunc) {
+	t.Helper()
 	finished, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for _, report := range watcher.Finish(finished, stop, readAll(t, store, eventstore.Position{}, eventstore.Filter{})) {
