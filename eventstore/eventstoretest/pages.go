@@ -53,7 +53,7 @@ func testInterleaved(t *testing.T, store eventstore.Store) {
 			}
 			for name, c := range map[string]struct {
 				categories []string
-				streamKeys    string
+				streamKeys string
 			}{"all": {nil, "abc"}, "left": {[]string{"left"}, "ac"}, "right": {[]string{"right"}, "b"}} {
 				got := payloads(readAllInPages(t, store, after, eventstore.Filter{Categories: c.categories, Limit: size}))
 				if want := wantOf(start, c.streamKeys); !slices.Equal(got, want) {
