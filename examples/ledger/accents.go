@@ -16,7 +16,8 @@ func newAccentKeys() accentKeys {
 	return accentKeys{norm.NFC: journal.NewKeyer(), norm.NFD: journal.NewKeyer()}
 }
 
-// aliases returns the keys other than its own under which e may be stored. Call it once per entry, in file order.
+// aliases returns the other keys under which e may be stored, leaving out its own key. Call it once per entry, in file
+// order.
 func (k accentKeys) aliases(own string, e journal.Entry) (others []string) {
 	e.Postings = slices.Clone(e.Postings)
 	for form, keys := range k {

@@ -16,18 +16,18 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 )
 
-// audit compares what is stored, and what the read models say, with the journal, which it reads by itself: every
-// entry is there once, with all its postings, and no other.
+// audit checks the event log and the read models against the journal at path. Each entry must be stored exactly once,
+// with all its postings, and no other entry may be stored.
 func audit(t *testing.T, s shell, pool *pgxpool.Pool, path string) {
 	t.Helper()
 	want := make(map[string][]entry.Posting)
 	var lines []reports.Line
 	keys := journal.NewKeyer()
-	for _, e := range entriesOf(t, path) {
+	for _, e := range readEntries(t, path) {
 		key := keys.Key(e)
 		for _, p := range e.Postings {
 			want[key] = append(want[key], entry.Posting{Account: p.Account, Amount: p.Amount, Commodity: p.Commodity})
-			lines = add(t, lines, p)
+			lines = addPosting(t, lines, p)
 		}
 	}
 	auditLog(t, pool, want)
@@ -38,11 +38,11 @@ func audit(t *testing.T, s shell, pool *pgxpool.Pool, path string) {
 	if err := writeCSV(&expected, lines); err != nil {
 		t.Fatal(err)
 	}
-	sameBalances(t, s.must(t, "balances", "-o", "csv"), expected.String(), true)
-	sameBalances(t, s.must(t, "balances", "-o", "csv", "--before", "9999-12-31"), expected.String(), true)
+	wantBalances(t, s.mustRun(t, "balances", "-o", "csv"), expected.String(), true)
+	wantBalances(t, s.mustRun(t, "balances", "-o", "csv", "--before", "9999-12-31"), expected.String(), true)
 }
 
-func add(t *testing.T, lines []reports.Line, p journal.Posting) []reports.Line {
+func addPosting(t *testing.T, lines []reports.Line, p journal.Posting) []reports.Line {
 	t.Helper()
 	i := slices.IndexFunc(lines, func(l reports.Line) bool { return l.Account == p.Account && l.Commodity == p.Commodity })
 	if i < 0 {
@@ -87,11 +87,11 @@ func auditLog(t *testing.T, pool *pgxpool.Pool, want map[string][]entry.Posting)
 				t.Errorf("account %s is opened twice", event.Stream.ID)
 			}
 		default:
-			t.Errorf("an event %T is stored", e)
+			t.Errorf("unexpected event %T in the log", e)
 		}
 	}
 	same := func(a, b []entry.Posting) bool {
-		// A stream's events stand together in its append, so the order is another; sorted they are the same.
+		// An append groups its events by stream, so compare the postings in sorted order.
 		sorted := func(all []entry.Posting) []entry.Posting {
 			return slices.SortedFunc(slices.Values(all), func(x, y entry.Posting) int {
 				return strings.Compare(x.Account+x.Commodity+x.Amount.String(), y.Account+y.Commodity+y.Amount.String())
@@ -102,7 +102,7 @@ func auditLog(t *testing.T, pool *pgxpool.Pool, want map[string][]entry.Posting)
 		})
 	}
 	if len(recorded) != len(want) || len(posted) != len(want) {
-		t.Errorf("%d entries are recorded and %d posted, want %d", len(recorded), len(posted), len(want))
+		t.Errorf("got %d recorded and %d posted entries, want %d", len(recorded), len(posted), len(want))
 	}
 	for key, postings := range want {
 		if !same(recorded[key], postings) || !same(posted[key], postings) {

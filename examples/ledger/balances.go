@@ -18,16 +18,16 @@ func (p *program) balancesCommand() *cobra.Command {
 	command := &cobra.Command{
 		Use:   "balances",
 		Short: "Print the balance of every account and commodity",
-		Long: `Print the balance of every account and commodity that is not zero.
+		Long: `Print the non-zero balances, by account and commodity.
 
-With --before only postings dated before that day count.`,
+With --before, only postings dated before that day count.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			date, err := dateFlag("before", before)
+			date, err := parseDateFlag("before", before)
 			if err != nil {
 				return err
 			}
-			write, ok := outputs[output]
+			write, ok := outputFormats[output]
 			if !ok {
 				return fmt.Errorf("--output %q is unknown: use table or csv", output)
 			}
@@ -36,18 +36,19 @@ With --before only postings dated before that day count.`,
 				if err != nil {
 					return err
 				}
-				return write(p.out, lines)
+				return write(p.stdout, lines)
 			})
 		},
 	}
-	command.Flags().StringVar(&before, "before", "", "only postings dated before this `DATE`, YYYY-MM-DD")
+	command.Flags().StringVar(&before, "before", "", "count only postings dated before this `DATE`, YYYY-MM-DD")
 	command.Flags().StringVarP(&output, "output", "o", "table", "`FORMAT`: table or csv")
 	return command
 }
 
-// balances are those of everything that is in the log now, or, with a date, of what is dated before it.
+// balances waits for the read models to reach the head of the log and returns the balances. If before is not zero, only
+// postings dated before that day count.
 func (l *ledger) balances(ctx context.Context, before journal.Date) ([]reports.Line, error) {
-	if err := l.seeAll(ctx); err != nil {
+	if err := l.waitForHead(ctx); err != nil {
 		return nil, err
 	}
 	if before.IsZero() {
@@ -56,19 +57,19 @@ func (l *ledger) balances(ctx context.Context, before journal.Date) ([]reports.L
 	return reports.Before(ctx, l.pool, before)
 }
 
-// dateFlag reads a date; an empty text is no date.
-func dateFlag(name, text string) (journal.Date, error) {
+// parseDateFlag parses the value of a date flag. An empty value gives the zero date.
+func parseDateFlag(name, text string) (journal.Date, error) {
 	if text == "" {
 		return journal.Date{}, nil
 	}
 	date, err := journal.ParseDate(text)
 	if err != nil {
-		return date, fmt.Errorf("--%s %q is not a day of the calendar: write it YYYY-MM-DD, such as 2013-01-01", name, text)
+		return date, fmt.Errorf("--%s %q is not a valid date: write it YYYY-MM-DD, such as 2013-01-01", name, text)
 	}
 	return date, nil
 }
 
-var outputs = map[string]func(io.Writer, []reports.Line) error{"table": writeTable, "csv": writeCSV}
+var outputFormats = map[string]func(io.Writer, []reports.Line) error{"table": writeTable, "csv": writeCSV}
 
 func writeTable(w io.Writer, lines []reports.Line) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -82,8 +83,8 @@ func writeTable(w io.Writer, lines []reports.Line) error {
 	return table.Flush()
 }
 
-// asText puts an apostrophe before a name that a spreadsheet would evaluate as a formula.
-func asText(name string) string {
+// escapeFormula puts an apostrophe before a name that a spreadsheet would evaluate as a formula.
+func escapeFormula(name string) string {
 	if strings.IndexAny(strings.TrimSpace(name), "=+-@") == 0 {
 		return "'" + name
 	}
@@ -101,7 +102,7 @@ func writeCSV(w io.Writer, lines []reports.Line) error {
 	}
 	row("account", "commodity", "balance")
 	for _, line := range lines {
-		row(asText(line.Account), asText(line.Commodity), line.Balance.String())
+		row(escapeFormula(line.Account), escapeFormula(line.Commodity), line.Balance.String())
 	}
 	_, err := io.WriteString(w, text.String())
 	return err

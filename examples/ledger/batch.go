@@ -13,64 +13,64 @@ import (
 
 const (
 	defaultBatch = 64        // entries per append
-	batchBytes   = 256 << 10 // estimated size at which a batch is full, whatever its length
-	postingBytes = 256       // estimated size of a posting without its texts
+	batchBytes   = 256 << 10 // estimated size at which a batch is flushed, even below the entry limit
+	postingBytes = 256       // estimated size of a posting, excluding its strings
 )
 
-// batchFor returns the default batch size. Entries from a pipe must not stay queued while its writer pauses.
-func batchFor(file *os.File) int {
+// defaultBatchSize returns the default batch size. Entries from a pipe must not stay queued while its writer pauses.
+func defaultBatchSize(file *os.File) int {
 	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
 		return 1
 	}
 	return defaultBatch
 }
 
-// batcher posts entries several at a time, with the same result as one by one.
+// batcher posts entries in batches. The result is the same as posting them one by one.
 type batcher struct {
 	book    *book.Book
 	options []book.PostOption
 	lag     *lagMeter
 	limit   int // entries per append
 
-	pending     []book.Keyed
-	bytes       int  // of pending
-	overlapping bool // the last entry was a duplicate, so the next probably is too
+	pending          []book.Keyed
+	pendingBytes     int  // estimated size of pending
+	lastWasDuplicate bool // if so, the next entry is probably a duplicate too
 
-	posted, known int              // entries
-	uncertain     int              // entries of a batch whose commit was not confirmed
-	token         eventstore.Token // of everything that was posted
+	posted, duplicates int              // numbers of entries
+	unconfirmed        int              // number of entries in a batch whose commit was not confirmed
+	token              eventstore.Token // covers all posted entries
 }
 
 // add queues an entry, unless it is a duplicate under key or one of its aliases.
 func (b *batcher) add(ctx context.Context, e journal.Entry, key string, aliases []string) error {
-	if b.overlapping {
+	if b.lastWasDuplicate {
 		aliases = append(aliases, key)
 	}
 	if e.PaddedKey != "" {
 		aliases = append(aliases, e.PaddedKey)
 	}
-	duplicate, err := b.has(ctx, aliases)
+	duplicate, err := b.hasEntry(ctx, aliases)
 	if err != nil {
 		return err
 	}
 	if duplicate {
-		if err = b.flush(ctx); err == nil { // count it only after the entries before it
-			b.known++
+		if err = b.flush(ctx); err == nil { // count the duplicate only after the entries before it
+			b.duplicates++
 		}
 		return err
 	}
-	b.pending, b.overlapping = append(b.pending, book.Keyed{Key: key, Entry: e}), false
+	b.pending, b.lastWasDuplicate = append(b.pending, book.Keyed{Key: key, Entry: e}), false
 	for _, p := range e.Postings {
-		b.bytes += postingBytes + len(e.Description) + len(p.Account) + len(p.Commodity)
+		b.pendingBytes += postingBytes + len(e.Description) + len(p.Account) + len(p.Commodity)
 	}
-	if len(b.pending) < b.limit && b.bytes < batchBytes {
+	if len(b.pending) < b.limit && b.pendingBytes < batchBytes {
 		return nil
 	}
 	return b.flush(ctx)
 }
 
-// has reports whether an entry is queued or stored under one of keys.
-func (b *batcher) has(ctx context.Context, keys []string) (bool, error) {
+// hasEntry reports whether an entry is queued or stored under one of keys.
+func (b *batcher) hasEntry(ctx context.Context, keys []string) (bool, error) {
 	for _, key := range keys {
 		if slices.ContainsFunc(b.pending, func(e book.Keyed) bool { return e.Key == key }) {
 			return true, nil
@@ -85,35 +85,35 @@ func (b *batcher) has(ctx context.Context, keys []string) (bool, error) {
 // flush posts the queued entries, up to the first that fails.
 func (b *batcher) flush(ctx context.Context) error {
 	entries := b.pending
-	b.pending, b.bytes = nil, 0
+	b.pending, b.pendingBytes = nil, 0
 	if len(entries) > 1 && ctx.Err() == nil {
 		token, err := b.book.PostAll(ctx, entries, b.options...)
 		if err == nil {
-			return b.wrote(len(entries), token)
+			return b.recordWrite(len(entries), token)
 		}
 		if errors.Is(err, eventstore.ErrUnconfirmed) || ctx.Err() != nil {
-			b.uncertain = len(entries)
+			b.unconfirmed = len(entries)
 			return err
 		}
-		// Nothing was stored. Single appends skip the duplicates and stop at the entry that is at fault.
+		// Nothing was stored. Posting the entries one by one skips the duplicates and stops at the invalid entry.
 	}
 	for _, e := range entries {
 		posted, err := b.book.Post(ctx, e.Key, e.Entry, b.options...)
 		if err != nil {
 			return err
 		}
-		if b.overlapping = posted.Already; posted.Already {
-			b.known++
-		} else if err := b.wrote(1, posted.Token); err != nil {
+		if b.lastWasDuplicate = posted.Already; posted.Already {
+			b.duplicates++
+		} else if err := b.recordWrite(1, posted.Token); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (b *batcher) wrote(entries int, token eventstore.Token) (err error) {
+func (b *batcher) recordWrite(entries int, token eventstore.Token) (err error) {
 	b.posted += entries
-	b.lag.wrote(token)
+	b.lag.recordWrite(token)
 	b.token, err = b.token.Merge(token)
 	return err
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// oneByOne gives tests that interrupt an import a commit per entry.
+// oneByOne makes an import commit after each entry, for tests that interrupt it.
 const oneByOne = "--batch=1"
 
 // batchStore is a ledger in memory whose cash account must not go below zero.
@@ -45,8 +45,8 @@ func (s *batchStore) Append(ctx context.Context, writes ...eventstore.Write) (ev
 	return result, errors.Join(err, s.failure)
 }
 
-func (s *batchStore) importer(limit int) *importing {
-	return &importing{progress: &lines{notes: io.Discard}, batcher: batcher{
+func (s *batchStore) importer(limit int) *importer {
+	return &importer{progress: &lineProgress{stderr: io.Discard}, batcher: batcher{
 		book: s.book, lag: newLagMeter(time.Now), limit: limit, options: []book.PostOption{book.OpeningAccounts()},
 	}}
 }
@@ -60,15 +60,15 @@ func (s *batchStore) run(t *testing.T, limit int, path string) string {
 	}
 	defer file.Close()
 	i := s.importer(limit)
-	failure := i.post(t.Context(), file)
+	failure := i.postFile(t.Context(), file)
 	if failure != nil {
-		failure = i.explain(failure)
+		failure = i.explainFailure(failure)
 	}
 	cash, err := s.book.Account(t.Context(), "cash")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return fmt.Sprintf("%d new, %d known, cash %s: %v", i.posted, i.known, cash.State.Holdings["EUR"].Balance, failure)
+	return fmt.Sprintf("%d new, %d known, cash %s: %v", i.posted, i.duplicates, cash.State.Holdings["EUR"].Balance, failure)
 }
 
 func deposit(index int, description string, amount int) string {
@@ -131,7 +131,7 @@ func TestUnconfirmedBatch(t *testing.T) {
 	t.Parallel()
 	s, path := newBatchStore(t), journalFile(t, deposits(6)...)
 	s.failure = eventstore.ErrUnconfirmed
-	if got := s.run(t, 4, path); !strings.Contains(got, "whether the next 4 entries were stored is not certain") {
+	if got := s.run(t, 4, path); !strings.Contains(got, "the next 4 entries may or may not have been stored") {
 		t.Error(got)
 	}
 	s.failure = nil
@@ -153,15 +153,15 @@ func TestPipesAreNotBatched(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	if pipe, regular := batchFor(r), batchFor(file); pipe != 1 || regular != defaultBatch {
-		t.Errorf("batches of %d for a pipe and %d for a file", pipe, regular)
+	if pipe, regular := defaultBatchSize(r), defaultBatchSize(file); pipe != 1 || regular != defaultBatch {
+		t.Errorf("got batch size %d for a pipe and %d for a file, want 1 and defaultBatch", pipe, regular)
 	}
 }
 
 func TestBatchMustBePositive(t *testing.T) {
 	t.Parallel()
-	if r := (shell{}).run(t, "import", "--batch=0", "nowhere.csv"); r.code != 1 || !strings.Contains(r.notes, "use 1 or more") {
-		t.Errorf("exit code %d: %s", r.code, r.notes)
+	if r := (shell{}).run(t, "import", "--batch=0", "nowhere.csv"); r.code != 1 || !strings.Contains(r.stderr, "use 1 or more") {
+		t.Errorf("exit code %d: %s", r.code, r.stderr)
 	}
 }
 
@@ -169,15 +169,15 @@ func TestKillInABatch(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	path := longJournal(t)
-	for point, nth := range map[string]int{atWritten: 2, atStored: 2, atCursorSent: 1, atBatchAnswered: 1} {
+	for point, nth := range map[string]int{atWritten: 2, atStored: 2, atCheckpointSent: 1, atBatchPartResult: 1} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			s, pool := newShell(t)
-			armed := shell{url: s.url, env: []string{armedAt(point, nth)}}
+			armed := shell{url: s.url, env: []string{crashEnv(point, nth)}}
 			if r := armed.run(t, "import", path); r.code != -1 {
-				t.Fatalf("exit code %d, want a kill:\n%s", r.code, r.notes)
+				t.Fatalf("exit code %d, want a kill:\n%s", r.code, r.stderr)
 			}
-			s.must(t, "import", path)
+			s.mustRun(t, "import", path)
 			audit(t, s, pool, path)
 		})
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// eventsIn counts what is stored; a database without the store has nothing.
-func eventsIn(t *testing.T, pool *pgxpool.Pool) int {
+// countEvents returns the number of stored events.
+func countEvents(t *testing.T, pool *pgxpool.Pool) int {
 	t.Helper()
 	var n int
 	if err := pool.QueryRow(t.Context(), "SELECT count(*) FROM daybook.events").Scan(&n); err != nil {
@@ -26,45 +26,45 @@ func TestReverse(t *testing.T) {
 	path := journalFile(t,
 		"1,2025-01-01,Start,assets:cash,10.00,EUR", "1,2025-01-01,Start,equity,-10.00,EUR",
 		"2,2025-01-02,Lunch,expenses:food,4.00,EUR", "2,2025-01-02,Lunch,assets:cash,-4.00,EUR")
-	s.must(t, "import", path)
-	key := keyOf(t, s, "expenses:food", "Lunch")
+	s.mustRun(t, "import", path)
+	key := entryKeyPrefix(t, s, "expenses:food", "Lunch")
 
-	out := s.must(t, "reverse", key, "--date", "2025-02-01")
+	out := s.mustRun(t, "reverse", key, "--date", "2025-02-01")
 	if !strings.Contains(out, "2025-02-01  Reversal of: Lunch, 2 postings\nreverses "+key) {
-		t.Errorf("the reversal says\n%s", out)
+		t.Errorf("unexpected output of reverse:\n%s", out)
 	}
-	sameBalances(t, s.must(t, "balances", "-o", "csv"),
+	wantBalances(t, s.mustRun(t, "balances", "-o", "csv"),
 		"\"account\",\"commodity\",\"balance\"\n\"assets:cash\",\"EUR\",\"10.00\"\n\"equity\",\"EUR\",\"-10.00\"\n", true)
-	// It was made in February: what was true before it stays true.
-	if before := s.must(t, "balances", "-o", "csv", "--before", "2025-02-01"); !strings.Contains(before, `"expenses:food","EUR","4.00"`) {
-		t.Errorf("the balances before the reversal are\n%s", before)
+	// The reversal is dated February 1, so earlier balances are unchanged.
+	if before := s.mustRun(t, "balances", "-o", "csv", "--before", "2025-02-01"); !strings.Contains(before, `"expenses:food","EUR","4.00"`) {
+		t.Errorf("balances before the reversal lack the lunch:\n%s", before)
 	}
-	stored := eventsIn(t, pool)
-	if r := s.run(t, "reverse", key); r.code != 1 || !strings.Contains(r.notes, "rule reversed-once") {
-		t.Errorf("the second reversal ends with %d:\n%s", r.code, r.notes)
+	stored := countEvents(t, pool)
+	if r := s.run(t, "reverse", key); r.code != 1 || !strings.Contains(r.stderr, "rule reversed-once") {
+		t.Errorf("second reversal: got exit code %d, want 1 and rule reversed-once:\n%s", r.code, r.stderr)
 	}
-	for beginning, says := range map[string]string{"ffffffffffffffff": "no such entry", "xyz": "is not the beginning of a key"} {
-		if r := s.run(t, "reverse", beginning); r.code != 1 || !strings.Contains(r.notes, says) {
-			t.Errorf("reverse %s ends with %d:\n%s", beginning, r.code, r.notes)
+	for prefix, want := range map[string]string{"ffffffffffffffff": "no such entry", "xyz": "is not a key prefix"} {
+		if r := s.run(t, "reverse", prefix); r.code != 1 || !strings.Contains(r.stderr, want) {
+			t.Errorf("reverse %s: got exit code %d, want 1 and an explanation:\n%s", prefix, r.code, r.stderr)
 		}
 	}
-	if out := s.must(t, "import", path); !strings.HasPrefix(out, "already imported: 0 new\n") {
-		t.Errorf("the import after the reversal says\n%s", out)
+	if out := s.mustRun(t, "import", path); !strings.HasPrefix(out, "already imported: 0 new\n") {
+		t.Errorf("import after the reversal: want no new entries, got\n%s", out)
 	}
-	if n := eventsIn(t, pool); n != stored {
-		t.Errorf("%d events were stored", n-stored)
+	if n := countEvents(t, pool); n != stored {
+		t.Errorf("got %d new events, want 0", n-stored)
 	}
-	// A reversal is an entry like any other.
-	s.must(t, "reverse", keyOf(t, s, "expenses:food", "Reversal of: Lunch"))
-	if balances := s.must(t, "balances", "-o", "csv"); !strings.Contains(balances, `"expenses:food","EUR","4.00"`) {
-		t.Errorf("after the reversal was reversed the balances are\n%s", balances)
+	// A reversal can itself be reversed.
+	s.mustRun(t, "reverse", entryKeyPrefix(t, s, "expenses:food", "Reversal of: Lunch"))
+	if balances := s.mustRun(t, "balances", "-o", "csv"); !strings.Contains(balances, `"expenses:food","EUR","4.00"`) {
+		t.Errorf("balances lack the lunch after reversing its reversal:\n%s", balances)
 	}
 }
 
-// keyOf is the key, as far as it is shown, of the posting with a description.
-func keyOf(t *testing.T, s shell, account, description string) string {
+// entryKeyPrefix returns the key prefix that the account's history shows for the posting with the given description.
+func entryKeyPrefix(t *testing.T, s shell, account, description string) string {
 	t.Helper()
-	history := s.must(t, "history", account)
+	history := s.mustRun(t, "history", account)
 	for line := range strings.Lines(history) {
 		if before, ok := strings.CutSuffix(strings.TrimSpace(line), "  "+description); ok {
 			return strings.Fields(before)[3]
@@ -78,63 +78,63 @@ func TestHistory(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s, _ := newShell(t)
-	s.must(t, "open", "--never-below-zero", "assets:cash")
-	s.must(t, "import", journalFile(t,
+	s.mustRun(t, "open", "--never-below-zero", "assets:cash")
+	s.mustRun(t, "import", journalFile(t,
 		"1,2025-01-01,Start,assets:cash,10.00,EUR", "1,2025-01-01,Start,equity,-10.00,EUR",
 		"2,2025-01-02,Lunch,expenses:food,4.00,EUR", "2,2025-01-02,Lunch,assets:cash,-4.00,EUR"))
-	now := s.must(t, "history", "assets:cash")
+	now := s.mustRun(t, "history", "assets:cash")
 	if !strings.HasPrefix(now, "1  opened, never below zero\n2  posted  2025-01-01  ") ||
 		!strings.HasSuffix(now, "\n\nat version 3: open, never below zero\n  6.00 EUR\n") {
-		t.Errorf("the history is\n%s", now)
+		t.Errorf("unexpected history:\n%s", now)
 	}
-	then := s.must(t, "history", "assets:cash", "--at", "2")
+	then := s.mustRun(t, "history", "assets:cash", "--at", "2")
 	if strings.Contains(then, "Lunch") || !strings.HasSuffix(then, "\n\nat version 2: open, never below zero\n  10.00 EUR\n") {
-		t.Errorf("the history at version 2 is\n%s", then)
+		t.Errorf("unexpected history at version 2:\n%s", then)
 	}
-	for args, says := range map[string]string{
+	for args, want := range map[string]string{
 		"assets:nothing": "never opened", "assets:cash --at 4": "later than the last version", "assets:cash --at 0": "not a version",
 	} {
-		if r := s.run(t, append([]string{"history"}, strings.Fields(args)...)...); r.code != 1 || !strings.Contains(r.notes, says) {
-			t.Errorf("history %s ends with %d:\n%s", args, r.code, r.notes)
+		if r := s.run(t, append([]string{"history"}, strings.Fields(args)...)...); r.code != 1 || !strings.Contains(r.stderr, want) {
+			t.Errorf("history %s: got exit code %d, want 1 and an explanation:\n%s", args, r.code, r.stderr)
 		}
 	}
 }
 
-func TestBalancesArguments(t *testing.T) {
+func TestBalancesValidatesArguments(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s, _ := newShell(t)
-	if out := s.must(t, "balances", "-o", "csv"); out != "\"account\",\"commodity\",\"balance\"\n" {
-		t.Errorf("the balances of an empty ledger are %q", out)
+	if out := s.mustRun(t, "balances", "-o", "csv"); out != "\"account\",\"commodity\",\"balance\"\n" {
+		t.Errorf("got balances %q for an empty ledger, want only the header", out)
 	}
-	for args, says := range map[string]string{
+	for args, want := range map[string]string{
 		"--before 2013-13-01": "YYYY-MM-DD", "-o xml": "use table or csv", "everything": "unknown command",
 	} {
-		if r := s.run(t, append([]string{"balances"}, strings.Fields(args)...)...); r.code != 1 || !strings.Contains(r.notes, says) {
-			t.Errorf("balances %s ends with %d:\n%s", args, r.code, r.notes)
+		if r := s.run(t, append([]string{"balances"}, strings.Fields(args)...)...); r.code != 1 || !strings.Contains(r.stderr, want) {
+			t.Errorf("balances %s: got exit code %d, want 1 and an explanation:\n%s", args, r.code, r.stderr)
 		}
 	}
 }
 
 func TestMissingArgumentIsNamed(t *testing.T) {
 	t.Parallel()
-	s := shell{url: "postgres://127.0.0.1:1/none"} // no command comes as far as to connect
+	s := shell{url: "postgres://127.0.0.1:1/none"} // every command fails before it connects
 	for command, want := range map[string]string{
 		"import": "name the journal: ledger import FILE", "reverse": "name the entry: ledger reverse ENTRY",
 		"open": "name the account: ledger open ACCOUNT", "history": "name the account: ledger history ACCOUNT",
 	} {
-		if r := s.run(t, command); r.code != 1 || r.notes != "ledger: "+want+"\n" {
-			t.Errorf("%s: %d %q, want %q", command, r.code, r.notes, want)
+		if r := s.run(t, command); r.code != 1 || r.stderr != "ledger: "+want+"\n" {
+			t.Errorf("%s: %d %q, want %q", command, r.code, r.stderr, want)
 		}
-		if r := s.run(t, command, "a", "b"); r.code != 1 || !strings.Contains(r.notes, "not 2") {
-			t.Errorf("%s with two: %d %q", command, r.code, r.notes)
+		if r := s.run(t, command, "a", "b"); r.code != 1 || !strings.Contains(r.stderr, "not 2") {
+			t.Errorf("%s with two arguments: got exit code %d and %q, want 1 and the argument count", command, r.code, r.stderr)
 		}
 	}
 }
 
 func TestHelp(t *testing.T) {
 	t.Parallel()
-	out := shell{}.must(t, "-h")
+	out := shell{}.mustRun(t, "-h")
 	for _, command := range []string{"import", "balances", "reverse", "history", "open", "serve", "work"} {
 		if !strings.Contains(out, "\n  "+command+" ") {
 			t.Errorf("the help does not name %s:\n%s", command, out)
@@ -147,12 +147,12 @@ func TestZeroLeavesNoRow(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
-	s.must(t, "import", journalFile(t,
+	s.mustRun(t, "import", journalFile(t,
 		"1,2025-01-01,Waived,assets:cash,0.00,EUR", "1,2025-01-01,Waived,expenses:fees,0.00,EUR",
 		"2,2025-01-01,Out,assets:cash,-5.00,EUR", "2,2025-01-01,Out,expenses:fees,5.00,EUR",
 		"3,2025-01-01,Back,assets:cash,5.00,EUR", "3,2025-01-01,Back,expenses:fees,-5.00,EUR"))
-	if out := s.must(t, "balances", "-o", "csv"); out != "\"account\",\"commodity\",\"balance\"\n" {
-		t.Errorf("the balances are %q", out)
+	if out := s.mustRun(t, "balances", "-o", "csv"); out != "\"account\",\"commodity\",\"balance\"\n" {
+		t.Errorf("got balances %q, want only the header", out)
 	}
 	for _, table := range []string{"balances", "movements"} {
 		var n int
@@ -162,8 +162,8 @@ func TestZeroLeavesNoRow(t *testing.T) {
 	}
 }
 
-// entriesIn counts the entries that are stored.
-func entriesIn(t *testing.T, pool *pgxpool.Pool) (n int) {
+// countEntries returns the number of stored entries.
+func countEntries(t *testing.T, pool *pgxpool.Pool) (n int) {
 	t.Helper()
 	if err := pool.QueryRow(t.Context(), "SELECT count(*) FROM daybook.events WHERE stream_id LIKE 'entry-%' AND version = 1").Scan(&n); err != nil {
 		t.Fatal(err)

@@ -19,11 +19,11 @@ import (
 
 func init() {
 	openapi3filter.RegisterBodyDecoder("text/event-stream", openapi3filter.FileBodyDecoder)
-	checks = append(checks, asDescribed)
+	exchangeChecks = append(exchangeChecks, checkAgainstSpec)
 }
 
-// description is what clients are told of the API.
-var description = sync.OnceValues(func() (routers.Router, error) {
+// specRouter loads and validates the OpenAPI document, and returns a router for it.
+var specRouter = sync.OnceValues(func() (routers.Router, error) {
 	d, err := openapi3.NewLoader().LoadFromData(api.Description)
 	if err != nil {
 		return nil, err
@@ -34,29 +34,29 @@ var description = sync.OnceValues(func() (routers.Router, error) {
 	return legacy.NewRouter(d)
 })
 
-func TestDescriptionIsValid(t *testing.T) {
+func TestOpenAPISpecIsValid(t *testing.T) {
 	t.Parallel()
-	if _, err := description(); err != nil {
+	if _, err := specRouter(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// Whatever asks for a place may be badly asked for, be sent away, and meet a fault: that is described for all of them.
-func TestDescriptionHasWhatAllMayMeet(t *testing.T) {
+// Every route behind the admission gate must document the responses for bad requests, overload and internal errors.
+func TestOpenAPISpecListsCommonErrors(t *testing.T) {
 	t.Parallel()
 	d, err := openapi3.NewLoader().LoadFromData(api.Description)
 	if err != nil {
 		t.Fatal(err)
 	}
-	open := map[string]bool{"/healthz": true, "/readyz": true, "/openapi.yaml": true, "/problems": true}
+	public := map[string]bool{"/healthz": true, "/readyz": true, "/openapi.yaml": true, "/problems": true}
 	for path, item := range d.Paths.Map() {
 		for method, operation := range item.Operations() {
-			if open[path] {
+			if public[path] {
 				continue
 			}
 			for _, status := range []int{400, 429, 500, 503} {
 				if operation.Responses.Status(status) == nil {
-					t.Errorf("%s %s: %d is not described", method, path, status)
+					t.Errorf("%s %s: status %d is not documented", method, path, status)
 				}
 			}
 			names := map[string]bool{}
@@ -64,30 +64,30 @@ func TestDescriptionHasWhatAllMayMeet(t *testing.T) {
 				names[p.Value.Name] = true
 			}
 			if !names[api.CallerHeader] || !names[api.PriorityHeader] || names[api.TokenHeader] && operation.Responses.Status(410) == nil {
-				t.Errorf("%s %s: %v, and a token of another history is answered with 410", method, path, names)
+				t.Errorf("%s %s: got parameters %v, want X-Caller and Priority, and status 410 if there is a token", method, path, names)
 			}
 		}
 	}
 }
 
-// asDescribed holds a request and its answer against the description.
-func asDescribed(t *testing.T, r *http.Request, asked []byte, response *http.Response, body []byte) {
-	router, err := description()
+// checkAgainstSpec validates a request and its response against the OpenAPI document.
+func checkAgainstSpec(t *testing.T, r *http.Request, requestBody []byte, response *http.Response, body []byte) {
+	router, err := specRouter()
 	if err != nil {
-		t.Errorf("the description is not valid: %v", err)
+		t.Errorf("invalid OpenAPI document: %v", err)
 		return
 	}
 	sent := r.Clone(context.WithoutCancel(r.Context()))
-	sent.Body = io.NopCloser(bytes.NewReader(asked))
+	sent.Body = io.NopCloser(bytes.NewReader(requestBody))
 	route, params, err := router.FindRoute(sent)
 	if err != nil {
-		t.Errorf("%s %s is not described: %v", r.Method, r.URL.Path, err)
+		t.Errorf("%s %s is not in the OpenAPI document: %v", r.Method, r.URL.Path, err)
 		return
 	}
 	in := &openapi3filter.RequestValidationInput{Request: sent, PathParams: params, Route: route}
-	if r.Context().Value(wrongly{}) == nil {
+	if r.Context().Value(invalidRequestKey{}) == nil {
 		if err := openapi3filter.ValidateRequest(sent.Context(), in); err != nil {
-			t.Errorf("%s %s: the request is not as described: %v", r.Method, r.URL.Path, err)
+			t.Errorf("%s %s: request violates the OpenAPI document: %v", r.Method, r.URL.Path, err)
 		}
 	}
 	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
@@ -99,6 +99,6 @@ func asDescribed(t *testing.T, r *http.Request, asked []byte, response *http.Res
 	}
 	out.SetBodyBytes(body)
 	if err := openapi3filter.ValidateResponse(sent.Context(), out); err != nil {
-		t.Errorf("%s %s: the answer %d is not as described: %v\n%v\n%s", r.Method, r.URL.Path, response.StatusCode, err, response.Header, body)
+		t.Errorf("%s %s: response %d violates the OpenAPI document: %v\n%v\n%s", r.Method, r.URL.Path, response.StatusCode, err, response.Header, body)
 	}
 }

@@ -20,118 +20,118 @@ import (
 func TestKillAtEveryPoint(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	path := ownSample(t).journal
+	path := bundledSample(t).journal
 	for point, nths := range map[string][]int{
 		atMigration: {2, 1}, atInstall: {3, 1}, atLease: {2, 1, 3}, atWritten: {24, 1, 48}, atStored: {24, 1, 48},
-		atPublished: {3, 1, 8}, atCursorSent: {3, 1, 8}, atCursorMoved: {3, 1, 8},
-		atBatchSent: {5, 1, 20}, atBatchAnswered: {5, 1, 20}, atBatchCommitted: {5, 1, 20}, atReport: {1, 3},
+		atPublished: {3, 1, 8}, atCheckpointSent: {3, 1, 8}, atCheckpointSaved: {3, 1, 8},
+		atBatchSent: {5, 1, 20}, atBatchPartResult: {5, 1, 20}, atBatchCommitted: {5, 1, 20}, atReport: {1, 3},
 	} {
 		for _, nth := range nths[:testscale.N(len(nths))] {
 			t.Run(fmt.Sprintf("%s %d", point, nth), func(t *testing.T) {
 				t.Parallel()
 				s, pool := newShell(t)
 				if point == atMigration || point == atInstall {
-					s, pool = emptyShell(t)
+					s, pool = newEmptyShell(t)
 				}
-				armed := shell{url: s.url, env: []string{armedAt(point, nth)}}
+				armed := shell{url: s.url, env: []string{crashEnv(point, nth)}}
 				if r := armed.run(t, "import", oneByOne, path); r.code != -1 {
-					t.Fatalf("the program was to be killed, and ended with %d:\n%s%s", r.code, r.out, r.notes)
+					t.Fatalf("got exit code %d, want a kill:\n%s%s", r.code, r.stdout, r.stderr)
 				}
-				s.must(t, "import", path)
+				s.mustRun(t, "import", path)
 				audit(t, s, pool, path)
 			})
 		}
 	}
 }
 
-// The points are spread over the whole import: each kill waits until another part of it is stored, a twentieth at full size,
-// and then for a random moment. Some come while the program starts.
+// The kills are spread over the whole import. Each waits until a further share of the events is stored (a twentieth at
+// full scale), and then for a random delay. Some kills hit the program's start-up.
 func TestKillAtRandomPoints(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	seed := seeded(t)
+	random := newSeededRand(t)
 	path := longJournal(t)
-	total := eventsOf(t, path)
+	total := minEventCount(t, path)
 	kills := 4 + testscale.N(16)
-	s, pool := emptyShell(t)
-	inside := 0
-	for killed, here := 0, 0; killed < kills; {
-		stored, after := here*total/kills+seed.IntN(total/kills), time.Duration(seed.IntN(30))*time.Millisecond
-		if seed.IntN(4) == 0 {
-			stored, after = 0, time.Duration(seed.IntN(350))*time.Millisecond
+	s, pool := newEmptyShell(t)
+	midImport := 0
+	for killed, killsOnDatabase := 0, 0; killed < kills; {
+		stored, after := killsOnDatabase*total/kills+random.IntN(total/kills), time.Duration(random.IntN(30))*time.Millisecond
+		if random.IntN(4) == 0 {
+			stored, after = 0, time.Duration(random.IntN(350))*time.Millisecond
 		}
 		if s.killAfter(t, pool, stored, after, "import", oneByOne, path) {
 			killed++
-			here++
+			killsOnDatabase++
 			if stored > 0 {
-				inside++
+				midImport++
 			}
 			continue
 		}
-		// The last kill came too late: go on with another ledger.
+		// The import finished before the kill. Continue on a new database.
 		audit(t, s, pool, path)
-		s, pool = emptyShell(t)
-		here = 0
+		s, pool = newEmptyShell(t)
+		killsOnDatabase = 0
 	}
-	if inside < kills/4 {
-		t.Errorf("only %d of %d kills came in the middle of the import", inside, kills)
+	if midImport < kills/4 {
+		t.Errorf("only %d of %d kills came in the middle of the import", midImport, kills)
 	}
-	s.must(t, "import", path)
+	s.mustRun(t, "import", path)
 	audit(t, s, pool, path)
-	if out := s.must(t, "import", path); !strings.HasPrefix(out, "already imported: 0 new\n") {
-		t.Errorf("the import after the last says\n%s", out)
+	if out := s.mustRun(t, "import", path); !strings.HasPrefix(out, "already imported: 0 new\n") {
+		t.Errorf("repeated import: want no new entries, got\n%s", out)
 	}
 }
 
-// killAfter starts the program and kills it a while after so many events are stored; it reports whether there was
-// anything left to kill.
+// killAfter runs the program and kills it as runAndInterrupt describes. It reports whether the program was still
+// running.
 func (s shell) killAfter(t *testing.T, pool *pgxpool.Pool, stored int, after time.Duration, args ...string) bool {
 	t.Helper()
-	_, r := s.strike(t, pool, stored, after, func(p *os.Process) error {
-		_ = p.Kill() // one that has just ended needs no end
+	_, r := s.runAndInterrupt(t, pool, stored, after, func(p *os.Process) error {
+		_ = p.Kill() // fails only if the process has already exited
 		return nil
 	}, args...)
 	if r.code > 0 {
-		t.Fatalf("ledger %v failed before it was killed:\n%s", args, r.notes)
+		t.Fatalf("ledger %v failed before it was killed:\n%s", args, r.stderr)
 	}
 	return r.code == -1
 }
 
-// strike starts the program, strikes a while after so many events are stored, and waits for the end of the program. It
-// reports whether it came to the strike.
-func (s shell) strike(
-	t *testing.T, pool *pgxpool.Pool, stored int, after time.Duration, strike func(*os.Process) error, args ...string,
-) (struck bool, r result) {
+// runAndInterrupt starts the program, waits until the log has stored events, and calls interrupt after a further delay.
+// It returns when the program exits, and reports whether interrupt was called.
+func (s shell) runAndInterrupt(
+	t *testing.T, pool *pgxpool.Pool, stored int, after time.Duration, interrupt func(*os.Process) error, args ...string,
+) (interrupted bool, r result) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), runTimeout)
 	defer cancel()
-	cmd, out, notes := s.command(ctx, args...)
+	cmd, out, stderr := s.command(ctx, args...)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = cmd.Wait() // the exit code says it
+		_ = cmd.Wait() // the exit code is checked instead
 	}()
 	var due <-chan time.Time
 	if stored == 0 {
 		due = time.After(after)
 	}
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(10 * time.Millisecond)
+	defer ticker.Stop()
 	for alive := true; alive; {
 		select {
 		case <-ended:
 			alive = false
 		case <-due:
-			struck = true
-			if err := strike(cmd.Process); err != nil {
+			interrupted = true
+			if err := interrupt(cmd.Process); err != nil {
 				t.Fatal(err)
 			}
 			<-ended
 			alive = false
-		case <-look.C:
+		case <-ticker.C:
 			var n int // stays 0 while there is no table
 			if due == nil && pool.QueryRow(ctx, "SELECT count(*) FROM daybook.events").Scan(&n) == nil && n >= stored {
 				due = time.After(after)
@@ -139,19 +139,18 @@ func (s shell) strike(
 		}
 	}
 	if ctx.Err() != nil {
-		t.Fatalf("ledger %v does not end:\n%s", args, notes)
+		t.Fatalf("ledger %v timed out:\n%s", args, stderr)
 	}
-	return struck, result{code: cmd.ProcessState.ExitCode(), out: out.String(), notes: notes.String()}
+	return interrupted, result{code: cmd.ProcessState.ExitCode(), stdout: out.String(), stderr: stderr.String()}
 }
 
-// The server is killed in the middle of the import, at points spread over all of it; the program ends with an error, and
-// goes on when it is called again.
-func TestKillTheServer(t *testing.T) {
+// PostgreSQL is killed at points spread over the import. The import fails each time, and resumes when it is run again.
+func TestKillPostgres(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	seed := seeded(t)
+	random := newSeededRand(t)
 	path := longJournal(t)
-	total := eventsOf(t, path)
+	total := minEventCount(t, path)
 	server, err := pgserver.Start(t.Context(), pgserver.Options{Fsync: true})
 	if err != nil {
 		t.Fatal(err)
@@ -169,39 +168,39 @@ func TestKillTheServer(t *testing.T) {
 	s := shell{url: server.URL()}
 	times := testscale.N(40)
 	for i := range times {
-		// The last twentieth is left alone, so that there is something to kill it in.
+		// Exclude the last twentieth, so that the import is still running at the last kill.
 		part := total * 19 / 20 / times
-		struck, r := s.strike(t, pool, 1+i*part+seed.IntN(part), time.Duration(seed.IntN(30))*time.Millisecond,
+		interrupted, r := s.runAndInterrupt(t, pool, 1+i*part+random.IntN(part), time.Duration(random.IntN(30))*time.Millisecond,
 			func(*os.Process) error { return server.Kill() }, "import", oneByOne, path)
 		switch {
 		case r.code == 0 && i >= times/2:
 			t.Logf("the import was done before kill %d of %d", i+1, times)
 		case r.code != 1:
-			t.Errorf("the import ended with %d when the server was killed, want 1:\n%s", r.code, r.notes)
+			t.Errorf("got exit code %d after PostgreSQL was killed, want 1:\n%s", r.code, r.stderr)
 		}
-		if !struck {
+		if !interrupted {
 			break
 		}
 		if err := restart(t, server); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s.must(t, "import", path)
+	s.mustRun(t, "import", path)
 	audit(t, s, pool, path)
 }
 
-// eventsOf is how many events a journal leads to, at least.
-func eventsOf(t *testing.T, path string) int {
+// minEventCount returns a lower bound for the number of events that importing the journal stores.
+func minEventCount(t *testing.T, path string) int {
 	t.Helper()
 	n := 0
-	for _, e := range entriesOf(t, path) {
+	for _, e := range readEntries(t, path) {
 		n += 1 + len(e.Postings)
 	}
 	return n
 }
 
-// seeded prints the seed; LEDGER_TEST_SEED sets it.
-func seeded(t *testing.T) *rand.Rand {
+// newSeededRand returns a random source and logs its seed. Set LEDGER_TEST_SEED to reproduce a run.
+func newSeededRand(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
 	if text := os.Getenv("LEDGER_TEST_SEED"); text != "" {
@@ -214,8 +213,8 @@ func seeded(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 0))
 }
 
-// longJournal is the real ledger where there is one, at full size, else the example's own many times over: entries that
-// are equal to others in the file, and nevertheless different ones.
+// longJournal returns the path of a long journal. At full scale, that is the acceptance journal if it is available.
+// Otherwise it is the bundled journal repeated several times, so equal entries occur and must all be posted.
 func longJournal(t *testing.T) string {
 	t.Helper()
 	if os.Getenv("DAYBOOK_ACCEPTANCE_DATA") != "" && testscale.Factor() >= 1 {
@@ -228,9 +227,9 @@ func longJournal(t *testing.T) string {
 	var text strings.Builder
 	text.WriteString(header)
 	for round := range rounds {
-		for _, e := range entriesOf(t, ownSample(t).journal) {
+		for _, e := range readEntries(t, bundledSample(t).journal) {
 			for _, p := range e.Postings {
-				fmt.Fprintf(&text, "%d0%s,%s,%s,%s,%s,%s\n", round+1, e.Index, e.Date, plain(e.Description), p.Account, p.Amount, p.Commodity)
+				fmt.Fprintf(&text, "%d0%s,%s,%s,%s,%s,%s\n", round+1, e.Index, e.Date, stripCSVSpecials(e.Description), p.Account, p.Amount, p.Commodity)
 			}
 		}
 	}
@@ -241,7 +240,7 @@ func longJournal(t *testing.T) string {
 	return path
 }
 
-// plain needs no quotes.
-func plain(description string) string {
+// stripCSVSpecials removes the characters that would need quoting in CSV.
+func stripCSVSpecials(description string) string {
 	return strings.NewReplacer(`"`, "", ",", "").Replace(description)
 }

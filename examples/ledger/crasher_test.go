@@ -16,79 +16,82 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
-// For the program that this test binary is: where it kills itself, as "point:nth", or where it asks for a crash of the
-// server instead, by making a file, and waits until that is gone.
+// These environment variables configure the test binary when it runs as the program. crashPointEnv is "point:n": the
+// process kills itself the nth time it reaches the point. If crashServerEnv names a file, the process instead creates
+// that file to have PostgreSQL killed, and waits until it is removed.
 const (
-	crashPoint  = "LEDGER_TEST_CRASH"
-	crashServer = "LEDGER_TEST_CRASH_SERVER"
+	crashPointEnv  = "LEDGER_TEST_CRASH"
+	crashServerEnv = "LEDGER_TEST_CRASH_SERVER"
 )
 
-func armedAt(point string, nth int) string { return fmt.Sprintf("%s=%s:%d", crashPoint, point, nth) }
+func crashEnv(point string, nth int) string {
+	return fmt.Sprintf("%s=%s:%d", crashPointEnv, point, nth)
+}
 
-// The places where a crash would hurt most.
+// The crash points: the places where a crash is most likely to lose or duplicate data.
 const (
-	atMigration      = "migration begun"          // nothing or a part of the schema is there
-	atInstall        = "read models half made"    // tables are made and not committed
-	atLease          = "lease taken"              // the read models have an owner that is dead
-	atWritten        = "append written"           // the events are in a transaction that is not committed
-	atStored         = "append stored"            // committed, and the program has not noted it
-	atPublished      = "page published"           // the channel has it, and the relay's cursor has not moved
-	atCursorSent     = "cursor about to be moved" // the same, one step later
-	atCursorMoved    = "cursor moved"             // and the relay has not noted it
-	atBatchSent      = "batch about to be sent"   // folded, and nothing of it in the database
-	atBatchAnswered  = "batch answered in part"   // the outcome of the commit is not known
-	atBatchCommitted = "batch committed"          // applied, and the runner has not noted it
-	atReport         = "report about to be given" // everything is done, and nobody was told
+	atMigration       = "migration begun"            // the schema is missing or incomplete
+	atInstall         = "read models half installed" // the tables are created but not committed
+	atLease           = "lease taken"                // a dead process will own the projections
+	atWritten         = "append written"             // the events are in an uncommitted transaction
+	atStored          = "append stored"              // committed, but the caller has no confirmation
+	atPublished       = "page published"             // published, but the relay's checkpoint has not moved
+	atCheckpointSent  = "before checkpoint save"     // the relay is about to save its checkpoint
+	atCheckpointSaved = "checkpoint saved"           // saved, but the relay has not moved on
+	atBatchSent       = "batch about to be sent"     // events are folded, but no row is written
+	atBatchPartResult = "partial batch result"       // the outcome of the commit is unknown
+	atBatchCommitted  = "batch committed"            // committed, but the runner has not moved on
+	atReport          = "before report"              // the import is complete, but nothing is printed
 )
 
-// crashAt arms the program.
+// crashAt installs a crasher for a "point:n" value. It does nothing if text is empty or malformed.
 func (p *program) crashAt(text string) {
 	point, nth, _ := strings.Cut(text, ":")
 	n, err := strconv.Atoi(nth)
 	if err != nil {
 		return
 	}
-	c := &crasher{point: point, ask: os.Getenv(crashServer)}
-	c.left.Store(int64(n))
-	p.pool = func(config *pgxpool.Config) { config.ConnConfig.Tracer = c }
-	p.store = postgres.Config{Observer: c}
-	if point == atWritten { // hooks change the way an append is made, so only where one is needed
-		p.store.Hooks = []postgres.Hook{func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error {
+	c := &crasher{point: point, requestFile: os.Getenv(crashServerEnv)}
+	c.remaining.Store(int64(n))
+	p.configurePool = func(config *pgxpool.Config) { config.ConnConfig.Tracer = c }
+	p.storeConfig = postgres.Config{Observer: c}
+	if point == atWritten { // a hook changes the append path, so install it only for this point
+		p.storeConfig.Hooks = []postgres.Hook{func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error {
 			c.reached(atWritten)
 			return nil
 		}}
 	}
 	p.observer = c
-	p.out = c
+	p.stdout = c
 }
 
-// crasher ends the process, as kill -9 does, when it comes to a place for the nth time.
+// crasher kills the process, like kill -9, the nth time it reaches a crash point.
 type crasher struct {
 	eventstore.NopObserver
-	point string
-	left  atomic.Int64
-	ask   string // the file that asks for a crash of the server; empty: the process ends
+	point       string
+	remaining   atomic.Int64
+	requestFile string // if set, the crasher creates this file to have PostgreSQL killed instead
 }
 
 func (c *crasher) reached(point string) {
-	if point != c.point || c.left.Add(-1) != 0 {
+	if point != c.point || c.remaining.Add(-1) != 0 {
 		return
 	}
-	if c.ask == "" {
-		self, _ := os.FindProcess(os.Getpid()) // this process exists
+	if c.requestFile == "" {
+		self, _ := os.FindProcess(os.Getpid()) // cannot fail for the current process
 		_ = self.Kill()
-		select {} // the signal is on its way
+		select {} // wait for the signal
 	}
-	if err := os.WriteFile(c.ask, nil, 0o600); err != nil {
+	if err := os.WriteFile(c.requestFile, nil, 0o600); err != nil {
 		panic(err)
 	}
-	look := time.NewTicker(time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(time.Millisecond)
+	defer ticker.Stop()
 	for {
-		if _, err := os.Stat(c.ask); err != nil {
+		if _, err := os.Stat(c.requestFile); err != nil {
 			return
 		}
-		<-look.C
+		<-ticker.C
 	}
 }
 
@@ -111,22 +114,22 @@ func (c *crasher) Write(text []byte) (int, error) {
 	return os.Stdout.Write(text)
 }
 
-type statement struct{}
+type traceKey struct{}
 
 func (c *crasher) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
 	if strings.Contains(data.SQL, "CREATE TABLE") || strings.Contains(data.SQL, "CREATE SCHEMA") {
 		c.reached(atMigration)
 	}
-	return context.WithValue(ctx, statement{}, data.SQL)
+	return context.WithValue(ctx, traceKey{}, data.SQL)
 }
 
 func (c *crasher) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryEndData) {
-	if sql, _ := ctx.Value(statement{}).(string); strings.Contains(sql, ".segments AS s\n     SET owner") {
+	if sql, _ := ctx.Value(traceKey{}).(string); strings.Contains(sql, ".segments AS s\n     SET owner") {
 		c.reached(atLease)
 	}
 }
 
-// The batch of a read model writes rows of it, that of the relay the last messages sent.
+// TraceBatchStart distinguishes projection batches from relay batches by the tables that they write.
 func (c *crasher) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
 	point, commits := "", false
 	for _, q := range data.Batch.QueuedQueries {
@@ -136,7 +139,7 @@ func (c *crasher) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.Tra
 		case strings.Contains(q.SQL, "commit_batch"):
 			commits = true
 		case strings.Contains(q.SQL, "outbox_tails"):
-			point = atCursorSent
+			point = atCheckpointSent
 		case strings.Contains(q.SQL, "readmodels"):
 			point = atBatchSent
 		}
@@ -144,17 +147,17 @@ func (c *crasher) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.Tra
 	if commits {
 		c.reached(point)
 	}
-	return context.WithValue(ctx, statement{}, point)
+	return context.WithValue(ctx, traceKey{}, point)
 }
 
 func (c *crasher) TraceBatchQuery(_ context.Context, _ *pgx.Conn, data pgx.TraceBatchQueryData) {
 	if strings.Contains(data.SQL, "readmodels") && strings.Contains(data.SQL, "INSERT") {
-		c.reached(atBatchAnswered)
+		c.reached(atBatchPartResult)
 	}
 }
 
 func (c *crasher) TraceBatchEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchEndData) {
-	if point, _ := ctx.Value(statement{}).(string); point == atCursorSent {
-		c.reached(atCursorMoved)
+	if point, _ := ctx.Value(traceKey{}).(string); point == atCheckpointSent {
+		c.reached(atCheckpointSaved)
 	}
 }

@@ -17,17 +17,17 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/api"
 )
 
-// daemon is the program as a process that stays.
+// daemon is a long-running ledger process.
 type daemon struct {
-	process *os.Process
-	ready   string // the line that it has begun with
-	out     *output
-	notes   *output
-	ended   chan struct{}
-	code    int
+	process   *os.Process
+	readyLine string // the line that announced readiness
+	stdout    *output
+	stderr    *output
+	ended     chan struct{}
+	code      int
 }
 
-// output is what a process has printed so far.
+// output collects a process's output. It is safe for concurrent use.
 type output struct {
 	mu   sync.Mutex
 	text strings.Builder
@@ -44,25 +44,25 @@ func (o *output) Write(p []byte) (int, error) {
 	return o.text.Write(p)
 }
 
-func (o *output) now() (text string, grew <-chan struct{}) {
+func (o *output) snapshot() (text string, grew <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.text.String(), o.grew
 }
 
 func (o *output) String() string {
-	text, _ := o.now()
+	text, _ := o.snapshot()
 	return text
 }
 
-// start runs the program until it prints a line that begins like this.
-func (s shell) start(t *testing.T, begins string, args ...string) *daemon {
+// start starts the program and waits until it prints a line that contains readyText.
+func (s shell) start(t *testing.T, readyText string, args ...string) *daemon {
 	t.Helper()
-	// Not the test's context, which ends before the process is told to.
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	// The test's context would be canceled before the cleanup stops the process.
+	ctx, cancel := context.WithTimeout(context.Background(), 2*runTimeout)
 	cmd, _, _ := s.command(ctx, args...)
-	d := &daemon{out: newOutput(), notes: newOutput(), ended: make(chan struct{})}
-	cmd.Stdout, cmd.Stderr = d.out, d.notes
+	d := &daemon{stdout: newOutput(), stderr: newOutput(), ended: make(chan struct{})}
+	cmd.Stdout, cmd.Stderr = d.stdout, d.stderr
 	if err := cmd.Start(); err != nil {
 		cancel()
 		t.Fatal(err)
@@ -71,23 +71,23 @@ func (s shell) start(t *testing.T, begins string, args ...string) *daemon {
 	go func() {
 		defer close(d.ended)
 		defer cancel()
-		_ = cmd.Wait() // the exit code says it
+		_ = cmd.Wait() // the exit code is checked instead
 		d.code = cmd.ProcessState.ExitCode()
 	}()
 	t.Cleanup(func() {
-		_ = d.process.Kill() // one that has ended needs no end
+		_ = d.process.Kill() // fails only if the process has already exited
 		<-d.ended
 	})
-	d.ready = d.waitFor(t, d.out, begins)
+	d.readyLine = d.waitFor(t, d.stdout, readyText)
 	return d
 }
 
-// waitFor returns the first line of an output that has these words.
+// waitFor waits for the first line of in that contains words, and returns it.
 func (d *daemon) waitFor(t *testing.T, in *output, words string) string {
 	t.Helper()
-	deadline := time.After(patience / 4)
+	deadline := time.After(runTimeout / 4)
 	for {
-		text, grew := in.now()
+		text, grew := in.snapshot()
 		for line := range strings.Lines(text) {
 			if strings.Contains(line, words) {
 				return strings.TrimSpace(line)
@@ -96,14 +96,14 @@ func (d *daemon) waitFor(t *testing.T, in *output, words string) string {
 		select {
 		case <-grew:
 		case <-d.ended:
-			t.Fatalf("the program ended with %d, and printed no line with %q:\n%s%s", d.code, words, d.out, d.notes)
+			t.Fatalf("program exited with code %d before printing %q:\n%s%s", d.code, words, d.stdout, d.stderr)
 		case <-deadline:
-			t.Fatalf("the program prints no line with %q:\n%s%s", words, d.out, d.notes)
+			t.Fatalf("timed out waiting for a line with %q:\n%s%s", words, d.stdout, d.stderr)
 		}
 	}
 }
 
-// stop terminates the program, which has two seconds.
+// stop sends SIGTERM and checks that the program exits cleanly within two seconds.
 func (d *daemon) stop(t *testing.T) {
 	t.Helper()
 	began := time.Now()
@@ -112,28 +112,28 @@ func (d *daemon) stop(t *testing.T) {
 	}
 	<-d.ended
 	if took := time.Since(began); d.code != 0 || took > 2*time.Second {
-		t.Errorf("the program ended %s after it was told to, with %d; want 0, within 2 s:\n%s", took, d.code, d.notes)
+		t.Errorf("program exited %s after SIGTERM with code %d, want code 0 within 2 s:\n%s", took, d.code, d.stderr)
 	}
 }
 
-// died waits for the end of a program that was armed, and reports whether it was killed.
-func (d *daemon) died(t *testing.T) bool {
+// wasKilled waits for the program to exit and reports whether a signal killed it.
+func (d *daemon) wasKilled(t *testing.T) bool {
 	t.Helper()
 	select {
 	case <-d.ended:
 		return d.code == -1
-	case <-time.After(patience / 4):
+	case <-time.After(runTimeout / 4):
 		return false
 	}
 }
 
-// client speaks to "ledger serve".
+// client is an HTTP client for "ledger serve".
 type client struct{ url string }
 
 func (s shell) serve(t *testing.T) (*daemon, client) {
 	t.Helper()
 	d := s.start(t, "serving ", "serve", "--listen", "127.0.0.1:0")
-	return d, client{strings.TrimPrefix(d.ready, "serving ")}
+	return d, client{strings.TrimPrefix(d.readyLine, "serving ")}
 }
 
 func (s shell) work(t *testing.T) *daemon {
@@ -141,7 +141,7 @@ func (s shell) work(t *testing.T) *daemon {
 	return s.start(t, "working: ", "work")
 }
 
-// reply is an answer of the server.
+// reply is a response to a client, with its JSON body decoded.
 type reply struct {
 	status int
 	header http.Header
@@ -157,7 +157,7 @@ type reply struct {
 
 func (r reply) token() string { return r.header.Get(api.TokenHeader) }
 
-// balance is that of an answer about one account.
+// balance returns the amount of the reply's only balance, or "" unless there is exactly one.
 func (r reply) balance() string {
 	if len(r.body.Balances) != 1 {
 		return ""
@@ -165,7 +165,7 @@ func (r reply) balance() string {
 	return r.body.Balances[0].Amount
 }
 
-// do makes a request; headers are name, value and so on. The server may be away: then the status is 0.
+// do sends a request. headers alternates names and values. The status is 0 if the connection failed.
 func (c client) do(t *testing.T, method, path, body string, headers ...string) reply {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, c.url+path, strings.NewReader(body))
@@ -192,13 +192,13 @@ func (c client) do(t *testing.T, method, path, body string, headers ...string) r
 	return out
 }
 
-// post posts an entry under a key of its own.
+// post posts an entry with a new idempotency key.
 func (c client) post(t *testing.T, body string) reply {
 	t.Helper()
-	return c.postAs(t, uuid.NewString(), body)
+	return c.postWithKey(t, uuid.NewString(), body)
 }
 
-func (c client) postAs(t *testing.T, key, body string) reply {
+func (c client) postWithKey(t *testing.T, key, body string) reply {
 	t.Helper()
 	return c.do(t, http.MethodPost, "/entries", body, "Content-Type", "application/json", api.KeyHeader, key)
 }

@@ -10,83 +10,83 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// quietTime is how long nobody must have been sent away until that is over.
-const quietTime = 10 * time.Second
+// overloadQuietPeriod is the time without rejections after which an overload counts as over.
+const overloadQuietPeriod = 10 * time.Second
 
-// door notes when the gate begins to send requests away and when that is over, with one line each, however many come. It
-// is the gate's observer, and safe for concurrent use.
-type door struct {
+// overloadLog observes the admission gate. It logs one line when an overload begins and one when it ends, however many
+// requests are rejected. It is safe for concurrent use.
+type overloadLog struct {
 	eventstore.Observer
 	log *slog.Logger
 
-	mu     sync.Mutex
-	since  time.Time // of the first that was sent away; zero when nobody is
-	last   time.Time
-	many   int
-	over   *time.Timer // looks whether it is; nil when nobody is sent away
-	closed bool
+	mu             sync.Mutex
+	firstRejection time.Time // zero outside an overload
+	lastRejection  time.Time
+	rejections     int
+	quietTimer     *time.Timer // runs checkRecovery; nil outside an overload
+	closed         bool
 }
 
-// newDoor passes on to another observer too, if there is one.
-func newDoor(log *slog.Logger, other eventstore.Observer) *door {
-	if other == nil {
-		other = eventstore.NopObserver{}
+// newOverloadLog returns an overloadLog that forwards all observations to next, which may be nil.
+func newOverloadLog(log *slog.Logger, next eventstore.Observer) *overloadLog {
+	if next == nil {
+		next = eventstore.NopObserver{}
 	}
-	return &door{Observer: other, log: log}
+	return &overloadLog{Observer: next, log: log}
 }
 
-// ObserveAdmission notes a request that was sent away.
-func (d *door) ObserveAdmission(o eventstore.AdmissionObservation) {
-	d.Observer.ObserveAdmission(o)
-	var away *admission.OverloadedError
-	if !errors.As(o.Err, &away) || !d.count() {
+// ObserveAdmission counts a rejected request, and logs the first rejection of an overload.
+func (l *overloadLog) ObserveAdmission(o eventstore.AdmissionObservation) {
+	l.Observer.ObserveAdmission(o)
+	var overloaded *admission.OverloadedError
+	if !errors.As(o.Err, &overloaded) || !l.countRejection() {
 		return
 	}
-	d.log.Warn("requests are sent away, as more come than can be done", "reason", string(away.Reason), "class", o.Class,
+	l.log.Warn("server overloaded; rejecting requests", "reason", string(overloaded.Reason), "class", o.Class,
 		"waiting", o.Queue, "atOnce", o.Limit)
 }
 
-// count reports whether it is the first one.
-func (d *door) count() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.closed {
+// countRejection records a rejection and reports whether it begins an overload.
+func (l *overloadLog) countRejection() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
 		return false
 	}
-	d.last = time.Now()
-	d.many++
-	if d.over != nil {
+	l.lastRejection = time.Now()
+	l.rejections++
+	if l.quietTimer != nil {
 		return false
 	}
-	d.since = d.last
-	d.over = time.AfterFunc(quietTime, d.look)
+	l.firstRejection = l.lastRejection
+	l.quietTimer = time.AfterFunc(overloadQuietPeriod, l.checkRecovery)
 	return true
 }
 
-// look ends the state when it has been quiet for long enough, and else comes again.
-func (d *door) look() {
-	d.mu.Lock()
-	if d.closed {
-		d.mu.Unlock()
+// checkRecovery logs the end of the overload if the quiet period has passed. Otherwise it resets the timer.
+func (l *overloadLog) checkRecovery() {
+	l.mu.Lock()
+	if l.closed {
+		l.mu.Unlock()
 		return
 	}
-	if left := quietTime - time.Since(d.last); left > 0 {
-		d.over.Reset(left)
-		d.mu.Unlock()
+	if left := overloadQuietPeriod - time.Since(l.lastRejection); left > 0 {
+		l.quietTimer.Reset(left)
+		l.mu.Unlock()
 		return
 	}
-	many, lasted := d.many, d.last.Sub(d.since)
-	d.many, d.over, d.since = 0, nil, time.Time{}
-	d.mu.Unlock()
-	d.log.Info("requests are let in again", "sentAway", many, "within", lasted.Round(time.Millisecond))
+	rejections, duration := l.rejections, l.lastRejection.Sub(l.firstRejection)
+	l.rejections, l.quietTimer, l.firstRejection = 0, nil, time.Time{}
+	l.mu.Unlock()
+	l.log.Info("server no longer overloaded", "sentAway", rejections, "within", duration.Round(time.Millisecond))
 }
 
-// close ends it; what is noted later is passed on and nothing more.
-func (d *door) close() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.closed = true
-	if d.over != nil {
-		d.over.Stop()
+// close stops the logging. Later observations are still forwarded.
+func (l *overloadLog) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+	if l.quietTimer != nil {
+		l.quietTimer.Stop()
 	}
 }

@@ -12,27 +12,27 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-type admissions struct {
+type admissionCounter struct {
 	eventstore.NopObserver
 	mu sync.Mutex
 	n  int
 }
 
-func (a *admissions) ObserveAdmission(eventstore.AdmissionObservation) {
+func (a *admissionCounter) ObserveAdmission(eventstore.AdmissionObservation) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.n++
 }
 
-// A flood is two lines of the log, however many requests are sent away, and the next one is two more.
-func TestAFloodIsTwoLines(t *testing.T) {
+// Each overload logs two lines, however many requests are rejected.
+func TestOverloadLogsStartAndEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		text := newOutput()
-		seen := &admissions{}
-		d := newDoor(slog.New(slog.NewTextHandler(text, nil)), seen)
+		seen := &admissionCounter{}
+		d := newOverloadLog(slog.New(slog.NewTextHandler(text, nil)), seen)
 		defer d.close()
-		says := func(when string, want ...string) {
+		wantLines := func(when string, want ...string) {
 			t.Helper()
 			synctest.Wait()
 			lines := strings.Split(strings.TrimSuffix(text.String(), "\n"), "\n")
@@ -48,42 +48,42 @@ func TestAFloodIsTwoLines(t *testing.T) {
 				}
 			}
 		}
-		away := eventstore.AdmissionObservation{Class: "normal", Queue: 64, Limit: 4, Err: &admission.OverloadedError{Reason: admission.QueueFull}}
+		rejected := eventstore.AdmissionObservation{Class: "normal", Queue: 64, Limit: 4, Err: &admission.OverloadedError{Reason: admission.QueueFull}}
 		const (
-			begins = `level=WARN msg="requests are sent away, as more come than can be done" reason="queue full" class=normal waiting=64 atOnce=4`
-			ends   = `level=INFO msg="requests are let in again" sentAway=`
+			begins = `level=WARN msg="server overloaded; rejecting requests" reason="queue full" class=normal waiting=64 atOnce=4`
+			ends   = `level=INFO msg="server no longer overloaded" sentAway=`
 		)
 		d.ObserveAdmission(eventstore.AdmissionObservation{})
-		says("while all are let in")
+		wantLines("before the overload")
 		var flood sync.WaitGroup
 		for range 20 {
 			flood.Go(func() {
 				for range 50 {
-					d.ObserveAdmission(away)
+					d.ObserveAdmission(rejected)
 					time.Sleep(time.Second)
 				}
 			})
 		}
 		time.Sleep(30 * time.Second)
-		says("in the flood", begins)
+		wantLines("during the overload", begins)
 		flood.Wait()
-		time.Sleep(quietTime - 1500*time.Millisecond)
-		says("just after it", begins)
+		time.Sleep(overloadQuietPeriod - 1500*time.Millisecond)
+		wantLines("within the quiet period", begins)
 		time.Sleep(time.Second)
-		says("when it is over", begins, ends+"1000 within=49s")
+		wantLines("after the quiet period", begins, ends+"1000 within=49s")
 		time.Sleep(time.Hour)
-		says("long after", begins, ends)
-		d.ObserveAdmission(away)
-		says("in the next one", begins, ends, begins)
-		time.Sleep(quietTime)
-		says("after the next one", begins, ends, begins, ends+"1 within=0s")
-		d.ObserveAdmission(away)
+		wantLines("an hour later", begins, ends)
+		d.ObserveAdmission(rejected)
+		wantLines("during the second overload", begins, ends, begins)
+		time.Sleep(overloadQuietPeriod)
+		wantLines("after the second overload", begins, ends, begins, ends+"1 within=0s")
+		d.ObserveAdmission(rejected)
 		d.close()
-		time.Sleep(2 * quietTime)
-		d.ObserveAdmission(away)
-		says("after the end", begins, ends, begins, ends, begins)
+		time.Sleep(2 * overloadQuietPeriod)
+		d.ObserveAdmission(rejected)
+		wantLines("after close", begins, ends, begins, ends, begins)
 		if seen.n != 1004 {
-			t.Errorf("%d were passed on", seen.n)
+			t.Errorf("forwarded %d observations, want 1004", seen.n)
 		}
 	})
 }

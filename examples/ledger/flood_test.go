@@ -14,151 +14,152 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// patientQueue is the environment variable that keeps requests in the admission queue. With the default wait of one second,
-// only a machine that sends queueLength requests a second fills it.
-const patientQueue = "LEDGER_TEST_PATIENT_QUEUE"
+// longQueueWaitEnv is the environment variable that lets requests wait long in the admission queue. With the default
+// wait of one second, only a machine that sends queueLength requests per second could fill the queue.
+const longQueueWaitEnv = "LEDGER_TEST_PATIENT_QUEUE"
 
-// More comes than can be done. What is sent away is told when to come back and was not carried out; whoever asks after the
-// health is answered all the while; and a caller who asks for little gets in although another one asks for everything.
-func TestClientUnderAFlood(t *testing.T) {
+// Under overload, rejected requests get Retry-After and are not executed, and health checks still succeed. A caller
+// with one request is admitted although another caller floods the server.
+func TestOverloadShedsFairly(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
-	s.env = []string{patientQueue + "=1"}
-	seen := newTally(t)
-	serving, c := s.caller(t, seen)
-	const flood = queueLength + 40 // all places that there are, and more
-	release := hold(t, pool)
+	s.env = []string{longQueueWaitEnv + "=1"}
+	seen := newCheckingTransport(t)
+	serving, c := s.serveChecked(t, seen)
+	const flood = queueLength + 40 // more than can run and queue together
+	release := blockAppends(t, pool)
 	var all sync.WaitGroup
 	for i := range flood {
-		all.Go(func() { c.insist(t, fmt.Sprint("k", i), "greedy") })
+		all.Go(func() { c.postUntilCreated(t, fmt.Sprint("k", i), "greedy") })
 	}
-	look := time.NewTicker(5 * time.Millisecond)
-	defer look.Stop()
-	until := func(what string, come func() bool) {
+	ticker := time.NewTicker(5 * time.Millisecond)
+	defer ticker.Stop()
+	waitUntil := func(what string, done func() bool) {
 		t.Helper()
-		for deadline := time.Now().Add(patience / 4); !come(); <-look.C {
+		for deadline := time.Now().Add(runTimeout / 4); !done(); <-ticker.C {
 			if time.Now().After(deadline) {
-				t.Fatalf("nobody was %s", what)
+				t.Fatalf("timed out waiting until a request was %s", what)
 			}
 			began := time.Now()
-			c.get(t, "/healthz").is(t, http.StatusOK, "")
-			if took := time.Since(began); took > 5*time.Second { // the machine is under this flood too
-				t.Errorf("the health was told after %s", took)
+			c.get(t, "/healthz").wantStatus(t, http.StatusOK, "")
+			if took := time.Since(began); took > 5*time.Second { // generous, because the flood also slows the machine
+				t.Errorf("/healthz took %s, want at most 5 s", took)
 			}
 		}
 	}
-	until("sent away", func() bool { return seen.of("POST /entries 503") > 0 })
+	waitUntil("rejected with 503", func() bool { return seen.count("POST /entries 503") > 0 })
 	all.Go(func() {
-		if statuses := c.insist(t, "k", "modest"); slices.Contains(statuses, http.StatusTooManyRequests) {
-			t.Errorf("the modest caller was answered with %v", statuses)
+		if statuses := c.postUntilCreated(t, "k", "modest"); slices.Contains(statuses, http.StatusTooManyRequests) {
+			t.Errorf("the modest caller got statuses %v, want no 429", statuses)
 		}
 	})
-	until("told to ask for less", func() bool { return seen.of("POST /entries 429") > 0 })
+	waitUntil("rejected with 429", func() bool { return seen.count("POST /entries 429") > 0 })
 	release()
 	all.Wait()
-	if got := entriesIn(t, pool); got != flood+1 {
-		t.Errorf("%d entries are stored, want %d", got, flood+1)
+	if got := countEntries(t, pool); got != flood+1 {
+		t.Errorf("got %d entries, want %d", got, flood+1)
 	}
-	if n := strings.Count(serving.notes.String(), "requests are sent away"); n != 1 {
-		t.Errorf("the server said %d times that it sends requests away, want once:\n%s", n, serving.notes)
+	if n := strings.Count(serving.stderr.String(), "server overloaded"); n != 1 {
+		t.Errorf("the server logged the overload %d times, want once:\n%s", n, serving.stderr)
 	}
-	t.Logf("answered: 201 %d times, 429 %d times, 503 %d times",
-		seen.of("POST /entries 201"), seen.of("POST /entries 429"), seen.of("POST /entries 503"))
+	t.Logf("responses: 201 %d times, 429 %d times, 503 %d times",
+		seen.count("POST /entries 201"), seen.count("POST /entries 429"), seen.count("POST /entries 503"))
 }
 
-// insist posts an entry until that is done, coming again sooner than it is told to, and returns all statuses.
-func (b caller) insist(t *testing.T, key, name string) (statuses []int) {
+// postUntilCreated retries a post until it succeeds, without honoring Retry-After. It returns the status of every
+// attempt.
+func (c checkedClient) postUntilCreated(t *testing.T, key, name string) (statuses []int) {
 	lunch := entryJSON("", "expenses:food:"+key, "assets:cash:"+key, "1.00")
 	again := time.NewTicker(150 * time.Millisecond)
 	defer again.Stop()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); <-again.C {
-		a := b.post(t, key, lunch, api.CallerHeader, name)
+	for deadline := time.Now().Add(runTimeout); time.Now().Before(deadline); <-again.C {
+		a := c.post(t, key, lunch, api.CallerHeader, name)
 		statuses = append(statuses, a.status)
 		switch a.status {
 		case http.StatusCreated:
 			if a.header.Get(api.ReplayedHeader) != "" {
-				t.Errorf("a command that was sent away had been carried out: %v %v", statuses, a.header)
+				t.Errorf("a rejected command was executed: statuses %v, headers %v", statuses, a.header)
 			}
 			return statuses
 		case http.StatusTooManyRequests:
-			a.is(t, http.StatusTooManyRequests, "share")
+			a.wantStatus(t, http.StatusTooManyRequests, "share")
 		default:
-			a.is(t, http.StatusServiceUnavailable, "overloaded")
+			a.wantStatus(t, http.StatusServiceUnavailable, "overloaded")
 		}
 		if a.header.Get("Retry-After") == "" {
-			t.Errorf("nobody knows when to come back: %v %s", a.header, a.text)
+			t.Errorf("rejection lacks Retry-After: %v %s", a.header, a.text)
 		}
 	}
-	t.Errorf("it is never done: %v", statuses)
+	t.Errorf("the post never succeeded: statuses %v", statuses)
 	return statuses
 }
 
-// The server is killed between a request and its answer, before and after the entry is stored. The client sends the same
-// again to another process, and the entry is there once.
-func TestClientOfAServerThatDies(t *testing.T) {
+// The server is killed during a request, before or after the commit. The client retries on another process, and the
+// entry is stored once.
+func TestRetryAfterServeCrash(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, point := range []string{atWritten, atStored} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			s, pool := newShell(t)
-			victim, c := shell{url: s.url, env: []string{armedAt(point, 1)}}.serve(t)
+			victim, c := shell{url: s.url, env: []string{crashEnv(point, 1)}}.serve(t)
 			lunch := entryJSON("", "expenses:food", "assets:cash", "4.00")
-			if lost := c.postAs(t, "lunch", lunch); lost.status != 0 {
-				t.Fatalf("the server lives: %d %s", lost.status, lost.text)
+			if lost := c.postWithKey(t, "lunch", lunch); lost.status != 0 {
+				t.Fatalf("got response %d %s, want a lost connection", lost.status, lost.text)
 			}
-			if !victim.died(t) {
-				t.Fatal("the server was to be killed")
+			if !victim.wasKilled(t) {
+				t.Fatal("the server was not killed")
 			}
-			stored := entriesIn(t, pool)
+			stored := countEntries(t, pool)
 			if point == atStored && stored != 1 {
-				t.Errorf("%d entries are stored, want 1", stored)
+				t.Errorf("got %d entries, want 1", stored)
 			}
-			_, again := s.caller(t, newTally(t))
+			_, again := s.serveChecked(t, newCheckingTransport(t))
 			answer := again.post(t, "lunch", lunch)
-			answer.is(t, http.StatusCreated, "")
+			answer.wantStatus(t, http.StatusCreated, "")
 			if replayed := answer.header.Get(api.ReplayedHeader) == "true"; replayed != (stored == 1) {
-				t.Errorf("%d entries were stored, and the answer is %v %s", stored, answer.header, answer.text)
+				t.Errorf("with %d stored entries, got %v %s; want a replay only if the entry was stored", stored, answer.header, answer.text)
 			}
-			if n := entriesIn(t, pool); n != 1 {
-				t.Errorf("%d entries are stored, want 1", n)
+			if n := countEntries(t, pool); n != 1 {
+				t.Errorf("got %d entries, want 1", n)
 			}
 			s.work(t)
 			food := again.get(t, "/balances/expenses:food", api.TokenHeader, answer.header.Get(api.TokenHeader), "Prefer", "wait=20")
-			if food.is(t, http.StatusOK, ""); len(food.body.Balances) != 1 || food.body.Balances[0].Amount != "4.00" {
-				t.Errorf("the balances are %s", food.text)
+			if food.wantStatus(t, http.StatusOK, ""); len(food.body.Balances) != 1 || food.body.Balances[0].Amount != "4.00" {
+				t.Errorf("got balances %s, want 4.00", food.text)
 			}
 		})
 	}
 }
 
-// The worker is killed while it carries out a command; another one does, once.
-func TestClientOfAWorkerThatDies(t *testing.T) {
+// A worker is killed while it executes a command. Another worker finishes the operation without a second entry.
+func TestAsyncCommandSurvivesWorkerCrash(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
-	_, c := s.caller(t, newTally(t))
+	_, c := s.serveChecked(t, newCheckingTransport(t))
 	accepted := c.post(t, "lunch", entryJSON("", "expenses:food", "assets:cash", "4.00"), "Prefer", "respond-async")
-	accepted.is(t, http.StatusAccepted, "")
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	accepted.wantStatus(t, http.StatusAccepted, "")
+	ctx, cancel := context.WithTimeout(t.Context(), runTimeout)
 	defer cancel()
-	cmd, _, notes := shell{url: s.url, env: []string{armedAt(atStored, 1)}}.command(ctx, "work")
+	cmd, _, stderr := shell{url: s.url, env: []string{crashEnv(atStored, 1)}}.command(ctx, "work")
 	if err := cmd.Run(); err == nil || cmd.ProcessState.ExitCode() != -1 {
-		t.Fatalf("the worker was to be killed: %v\n%s", err, notes)
+		t.Fatalf("got error %v, want the worker to be killed:\n%s", err, stderr)
 	}
-	if n := entriesIn(t, pool); n != 1 {
-		t.Errorf("%d entries are stored, want 1", n)
+	if n := countEntries(t, pool); n != 1 {
+		t.Errorf("got %d entries, want 1", n)
 	}
 	if op := c.get(t, accepted.header.Get("Location")); op.body.State == "done" {
-		t.Errorf("the operation is %s", op.text)
+		t.Errorf("got operation %s, want it unfinished", op.text)
 	}
 	s.work(t)
 	op := c.get(t, accepted.header.Get("Location"), "Prefer", "wait=20")
-	if op.is(t, http.StatusOK, ""); op.body.State != "done" || op.body.Result.Key == "" {
-		t.Errorf("the operation is %s", op.text)
+	if op.wantStatus(t, http.StatusOK, ""); op.body.State != "done" || op.body.Result.Key == "" {
+		t.Errorf("got operation %s, want state done and a result", op.text)
 	}
-	if n := entriesIn(t, pool); n != 1 {
-		t.Errorf("%d entries are stored, want 1", n)
+	if n := countEntries(t, pool); n != 1 {
+		t.Errorf("got %d entries, want 1", n)
 	}
 }

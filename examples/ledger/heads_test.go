@@ -27,18 +27,19 @@ func (c *headCounter) Publish(topic string, messages ...*message.Message) error 
 	return c.Publisher.Publish(topic, messages...)
 }
 
-// The bound holds however often a busy machine pauses the import. outbox.TestHeadCounts has the bounds for given rates.
+// The relay sends at most one head message per event, however often a busy machine pauses the import.
+// outbox.TestHeadCounts checks the limits at fixed rates.
 func TestImportSendsFewHeads(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s, _ := newShell(t)
-	counter, notes := &headCounter{}, newOutput()
-	p := program{out: newOutput(), notes: notes, now: time.Now, database: s.url, broker: func(b broker) broker {
+	counter, stderr := &headCounter{}, newOutput()
+	p := program{stdout: newOutput(), stderr: stderr, now: time.Now, databaseURL: s.url, wrapBroker: func(b broker) broker {
 		counter.Publisher = b.Publisher
 		return broker{counter, b.Subscriber}
 	}}
 	if code := p.run(t.Context(), []string{"import", oneByOne, longJournal(t)}); code != 0 {
-		t.Fatalf("exit code %d:\n%s", code, notes)
+		t.Fatalf("exit code %d:\n%s", code, stderr)
 	}
 	heads, events := counter.heads.Load(), counter.events.Load()
 	t.Logf("%d heads for %d events", heads, events)

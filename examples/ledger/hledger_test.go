@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// The expected values are those of "hledger balance", version 1.25, for testdata/features.journal.
+// The expected values come from "hledger balance" (version 1.25) on testdata/features.journal.
 func TestImportMatchesHledger(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -27,10 +27,10 @@ holiday,EUR,300.00
 wallet,ETH,14
 `
 	s, _ := newShell(t)
-	s.must(t, "import", filepath.Join("testdata", "features.csv"))
-	sameBalances(t, canonical(s.must(t, "balances", "-o", "csv")), canonical(want), false)
+	s.mustRun(t, "import", filepath.Join("testdata", "features.csv"))
+	wantBalances(t, canonical(s.mustRun(t, "balances", "-o", "csv")), canonical(want), false)
 	march := strings.Replace(want, "1980.50", "2000.50", 1)
-	sameBalances(t, canonical(s.must(t, "balances", "-o", "csv", "--before", "2025-04-01")), canonical(march), false)
+	wantBalances(t, canonical(s.mustRun(t, "balances", "-o", "csv", "--before", "2025-04-01")), canonical(march), false)
 }
 
 // canonical removes trailing zeros from the last field of each row.
@@ -50,11 +50,11 @@ func TestImportAsIs(t *testing.T) {
 	t.Parallel()
 	s, pool := newShell(t)
 	split := journalFile(t, "1,2025-01-01,Split,shares,-10,ACME", "1,2025-01-01,Split,shares,30,ACME")
-	if r := s.run(t, "import", split); r.code != 1 || !strings.Contains(r.notes, "--as-is") || eventsIn(t, pool) != 0 {
-		t.Errorf("the import ended with %d:\n%s", r.code, r.notes)
+	if r := s.run(t, "import", split); r.code != 1 || !strings.Contains(r.stderr, "--as-is") || countEvents(t, pool) != 0 {
+		t.Errorf("got exit code %d, want 1, a hint about --as-is and no events:\n%s", r.code, r.stderr)
 	}
-	if out := s.must(t, "import", "--as-is", split); !strings.HasSuffix(out, "shares  20  ACME\n") {
-		t.Errorf("the import printed\n%s", out)
+	if out := s.mustRun(t, "import", "--as-is", split); !strings.HasSuffix(out, "shares  20  ACME\n") {
+		t.Errorf("want a balance of 20 ACME, got\n%s", out)
 	}
 }
 

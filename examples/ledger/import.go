@@ -23,17 +23,17 @@ func (p *program) importCommand() *cobra.Command {
 	command := &cobra.Command{
 		Use:   "import FILE",
 		Short: "Import a journal",
-		Long: `Import a journal as "hledger print -O csv" prints it.
+		Long: `Import a journal in the format of "hledger print -O csv".
 
-Entries are posted in the order of the file, each whole or not at all. The first
-one that cannot be read or breaks a rule ends the import; what was posted before
-it stays. Importing a file again posts only what is new in it.
+Entries are posted in file order, each one atomically. The import stops at the
+first entry that cannot be read or breaks a rule; earlier entries stay posted.
+Importing a file again posts only its new entries.
 
 The export omits costs and display precision. An entry that balances only with
 them, such as a stock split, is refused unless --as-is is given.
 
-What is posted is published, and the read models follow that; with --source log
-they follow what is stored, and nothing is published meanwhile.`,
+By default, events are published and the read models consume the messages. With
+--source log, they read the event log directly and nothing is published.`,
 		Args: oneArgument("journal", "ledger import FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := from.check(); err != nil {
@@ -46,21 +46,21 @@ they follow what is stored, and nothing is published meanwhile.`,
 			if err != nil {
 				return err
 			}
-			defer file.Close() // it was only read
+			defer file.Close() // the file is read-only, so the error is irrelevant
 			if !cmd.Flags().Changed("batch") {
-				batch = batchFor(file)
+				batch = defaultBatchSize(file)
 			}
 			lag := newLagMeter(p.now)
-			p.observer = lag.watching(p.observer)
+			p.observer = lag.wrap(p.observer)
 			return p.withLedger(cmd.Context(), mode{reports: from, cache: cacheBytes}, func(ctx context.Context, l *ledger) error {
-				l.begun(ctx)
-				i := &importing{ledger: l, from: from, progress: newProgress(p.notes, file), began: p.now(), asIs: asIs}
+				l.waitForWorkers(ctx)
+				i := &importer{ledger: l, source: from, progress: newProgress(p.stderr, file), start: p.now(), asIs: asIs}
 				i.batcher = batcher{book: l.book, lag: lag, limit: batch}
 				if !strict {
 					i.options = append(i.options, book.OpeningAccounts())
 				}
-				if err := i.post(ctx, file); err != nil {
-					return i.explain(err)
+				if err := i.postFile(ctx, file); err != nil {
+					return i.explainFailure(err)
 				}
 				return i.report(ctx, p)
 			})
@@ -68,23 +68,23 @@ they follow what is stored, and nothing is published meanwhile.`,
 	}
 	command.Flags().BoolVar(&strict, "strict", false, "refuse entries to accounts that are not open, instead of opening them")
 	command.Flags().BoolVar(&asIs, "as-is", false, "skip the balance and commodity checks, for an export that hledger has checked")
-	command.Flags().IntVar(&batch, "batch", defaultBatch, "maximum number of entries per transaction; 1 for a pipe unless given")
-	sourceFlag(command, &from)
+	command.Flags().IntVar(&batch, "batch", defaultBatch, "maximum number of entries per transaction; for a pipe, the default is 1")
+	addSourceFlag(command, &from)
 	return command
 }
 
-// importing is one run of an import.
-type importing struct {
+// importer holds the state of one import.
+type importer struct {
 	batcher
 	ledger   *ledger
-	from     source
+	source   source
 	progress progress
-	began    time.Time
+	start    time.Time
 	asIs     bool
 }
 
-// post posts the entries of a file until the first that cannot be.
-func (i *importing) post(ctx context.Context, file *os.File) error {
+// postFile posts the entries of file in order, and stops at the first error.
+func (i *importer) postFile(ctx context.Context, file *os.File) error {
 	defer i.progress.done()
 	keys, accents := journal.NewKeyer(), newAccentKeys()
 	for entry, err := range journal.Read(io.TeeReader(file, i.progress), file.Name()) {
@@ -94,70 +94,70 @@ func (i *importing) post(ctx context.Context, file *os.File) error {
 			err = i.add(ctx, entry, key, accents.aliases(key, entry))
 		}
 		if err != nil {
-			return cmp.Or(i.flush(ctx), err) // a queued entry comes earlier in the file
+			return cmp.Or(i.flush(ctx), err) // the error of a queued entry wins, because it comes earlier in the file
 		}
 	}
 	return i.flush(ctx)
 }
 
-// explain adds to an error what became of the file.
-func (i *importing) explain(err error) error {
-	fate := "whether that entry was stored is not certain; run the same command again"
-	if refused(err) {
-		fate = "nothing of that entry was stored; correct the file and import it again"
-	} else if i.uncertain > 0 {
-		fate = fmt.Sprintf("whether the next %d entries were stored is not certain; run the same command again", i.uncertain)
+// explainFailure extends err with how much of the file was imported and how to continue.
+func (i *importer) explainFailure(err error) error {
+	outcome := "that entry may or may not have been stored; run the same command again"
+	if isInputError(err) {
+		outcome = "nothing of that entry was stored; correct the file and import it again"
+	} else if i.unconfirmed > 0 {
+		outcome = fmt.Sprintf("the next %d entries may or may not have been stored; run the same command again", i.unconfirmed)
 	}
 	var rule *journal.RuleError
 	if errors.As(err, &rule) && slices.Contains([]string{journal.RuleZeroSum, journal.RuleBothSides, journal.RuleCommodity}, rule.Rule) {
 		err = fmt.Errorf("%w\nif hledger accepts the entry (its export omits costs and rounding), import with --as-is", err)
 	}
-	return fmt.Errorf("%w\nthe %d entries before it are in the ledger (%d new, %d already imported); %s: it goes on there",
-		err, i.posted+i.known, i.posted, i.known, fate)
+	return fmt.Errorf("%w\nthe %d entries before it are in the ledger (%d new, %d already imported); %s to resume",
+		err, i.posted+i.duplicates, i.posted, i.duplicates, outcome)
 }
 
-// refused reports whether the file is to blame.
-func refused(err error) bool {
+// isInputError reports whether err was caused by the content of the file.
+func isInputError(err error) bool {
 	var rejected *book.RejectedError
 	return errors.Is(err, journal.ErrSyntax) || errors.As(err, &rejected)
 }
 
-// report waits for the read models, and says what was done.
-func (i *importing) report(ctx context.Context, p *program) error {
+// report waits for the read models and the relay, then prints the import's statistics and the balances.
+func (i *importer) report(ctx context.Context, p *program) error {
 	ended := p.now()
-	unseen := func(err error) error {
-		return fmt.Errorf("%w\nall %d entries are in the ledger; to see that the reports have them, run the same command again", err, i.posted+i.known)
+	waitFailed := func(err error) error {
+		return fmt.Errorf("%w\nall %d entries are in the ledger; run the same command again to update the reports", err, i.posted+i.duplicates)
 	}
-	if err := i.ledger.see(ctx, i.token); err != nil {
-		return unseen(err)
+	if err := i.ledger.waitForReports(ctx, i.token); err != nil {
+		return waitFailed(err)
 	}
 	caughtUp := p.now()
-	if i.from == fromStream {
-		if err := i.ledger.published(ctx, i.token); err != nil {
-			return unseen(err)
+	if i.source == fromStream {
+		if err := i.ledger.waitForRelay(ctx, i.token); err != nil {
+			return waitFailed(err)
 		}
 	}
 	published := p.now()
 	if i.posted > 0 {
-		fmt.Fprintf(p.out, "imported: %d new, %d already imported\n", i.posted, i.known)
+		fmt.Fprintf(p.stdout, "imported: %d new, %d already imported\n", i.posted, i.duplicates)
 	} else {
-		fmt.Fprintln(p.out, "already imported: 0 new")
+		fmt.Fprintln(p.stdout, "already imported: 0 new")
 	}
-	took := ended.Sub(i.began)
+	took := ended.Sub(i.start)
 	if i.posted == 0 {
-		fmt.Fprintf(p.out, "took %s\n", took.Round(time.Millisecond))
+		fmt.Fprintf(p.stdout, "took %s\n", took.Round(time.Millisecond))
 	} else {
-		fmt.Fprintf(p.out, "took %s, %.0f entries/s\n", took.Round(time.Millisecond), float64(i.posted+i.known)/took.Seconds())
-		if i.from == fromStream {
-			fmt.Fprintf(p.out, "from commit to published: %s\n", i.lag.published(published))
+		fmt.Fprintf(p.stdout, "took %s, %.0f entries/s\n", took.Round(time.Millisecond), float64(i.posted+i.duplicates)/took.Seconds())
+		if i.source == fromStream {
+			fmt.Fprintf(p.stdout, "from commit to published: %s\n", i.lag.publishLag(published))
 		}
-		fmt.Fprintf(p.out, "from commit to shown by the read models: %s; up to date %s after the last entry\n",
-			i.lag.shown(caughtUp), caughtUp.Sub(ended).Round(100*time.Microsecond))
+		fmt.Fprintf(p.stdout, "from commit to shown by the read models: %s; up to date %s after the last entry\n",
+			i.lag.projectionLag(caughtUp), caughtUp.Sub(ended).Round(100*time.Microsecond))
 	}
-	fmt.Fprintln(p.out)
+	fmt.Fprintln(p.stdout)
 	lines, err := i.ledger.balances(ctx, journal.Date{})
 	if err != nil {
 		return err
 	}
-	return writeTable(p.out, lines)
+	return writeTable(p.stdout, lines)
 }

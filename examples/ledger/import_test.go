@@ -9,8 +9,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// Every row of the balances is right, and importing again changes nothing: at a small scale only the example's own journal is
-// imported again.
+// An import produces the expected balances, and a second import changes nothing. At a small scale, only the bundled
+// journal is imported twice.
 func TestImport(t *testing.T) {
 	t.Parallel()
 	for _, want := range samples(t) {
@@ -23,64 +23,64 @@ func TestImport(t *testing.T) {
 
 func checkImport(t *testing.T, want sample) {
 	t.Helper()
-	s, pool := emptyShell(t)
-	first := s.apart(t, "import", want.journal)
+	s, pool := newEmptyShell(t)
+	first := s.runProcess(t, "import", want.journal)
 	if first.code != 0 {
-		t.Fatalf("the import ended with %d:\n%s", first.code, first.notes)
+		t.Fatalf("import: got exit code %d, want 0:\n%s", first.code, first.stderr)
 	}
-	out := first.out
+	out := first.stdout
 	if first := fmt.Sprintf("imported: %d new, 0 already imported\ntook ", want.entries); !strings.HasPrefix(out, first) {
-		t.Errorf("the import says\n%s", out)
+		t.Errorf("unexpected summary of the import:\n%s", out)
 	}
 	for _, lag := range []string{"from commit to published: ", "from commit to shown by the read models: "} {
 		if _, text, _ := strings.Cut(out, lag); !strings.Contains(strings.SplitN(text, "\n", 2)[0], "in the median, ") {
-			t.Errorf("the import does not say how long it takes %s\n%s", lag, out)
+			t.Errorf("the import's output lacks the lag %q:\n%s", lag, out)
 		}
 	}
 	t.Log(strings.Join(strings.SplitN(out, "\n", 6)[:4], "; "))
-	sameBalances(t, s.must(t, "balances", "-o", "csv"), want.balances, want.ordered)
-	sameBalances(t, s.must(t, "balances", "-o", "csv", "--before", want.before), want.balancesBefore, want.ordered)
+	wantBalances(t, s.mustRun(t, "balances", "-o", "csv"), want.balances, want.ordered)
+	wantBalances(t, s.mustRun(t, "balances", "-o", "csv", "--before", want.before), want.balancesBefore, want.ordered)
 	audit(t, s, pool, want.journal)
 
-	table := s.must(t, "balances")
+	table := s.mustRun(t, "balances")
 	if !strings.HasSuffix(out, "\n\n"+table) {
-		t.Errorf("the import ends with other balances than\n%s", table)
+		t.Errorf("the import's output does not end with the balances\n%s", table)
 	}
 
-	if want.ordered && testscale.Factor() < 1 { // that file is long, and its second import as slow as the first
+	if want.ordered && testscale.Factor() < 1 { // skip the slow second import of the long journal
 		return
 	}
-	stored := eventsIn(t, pool)
-	again := s.must(t, "import", want.journal)
+	stored := countEvents(t, pool)
+	again := s.mustRun(t, "import", want.journal)
 	if !strings.HasPrefix(again, "already imported: 0 new\n") || !strings.HasSuffix(again, "\n\n"+table) {
-		t.Errorf("the second import says\n%s", again)
+		t.Errorf("second import: want no new entries and the same balances, got\n%s", again)
 	}
-	if n := eventsIn(t, pool); n != stored {
+	if n := countEvents(t, pool); n != stored {
 		t.Errorf("the second import stored %d events", n-stored)
 	}
 	audit(t, s, pool, want.journal)
 }
 
-// Two programs install the store and import the same file at once: each entry is posted by one of them.
-func TestTwoImportsAtOnce(t *testing.T) {
+// Two processes migrate an empty database and import the same file concurrently. Each entry is posted by one of them.
+func TestConcurrentImports(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	want := ownSample(t)
-	s, pool := emptyShell(t)
+	want := bundledSample(t)
+	s, pool := newEmptyShell(t)
 	var both sync.WaitGroup
 	posted := make([]int, 2)
 	for i := range posted {
 		both.Go(func() {
-			r := s.apart(t, "import", want.journal)
+			r := s.runProcess(t, "import", want.journal)
 			if r.code != 0 {
-				t.Errorf("the import ended with %d:\n%s", r.code, r.notes)
+				t.Errorf("import: got exit code %d, want 0:\n%s", r.code, r.stderr)
 			}
-			_, _ = fmt.Sscanf(r.out, "imported: %d new", &posted[i])
+			_, _ = fmt.Sscanf(r.stdout, "imported: %d new", &posted[i])
 		})
 	}
 	both.Wait()
 	if posted[0]+posted[1] != want.entries {
-		t.Errorf("the two posted %v entries, want %d in all", posted, want.entries)
+		t.Errorf("the imports posted %v entries, want %d in total", posted, want.entries)
 	}
 	audit(t, s, pool, want.journal)
 }
@@ -93,25 +93,25 @@ func TestStrictImportNeedsOpenAccounts(t *testing.T) {
 		"1,2025-01-01,Start,assets:cash,10.00,EUR", "1,2025-01-01,Start,equity,-10.00,EUR",
 		"2,2025-01-02,Lunch,expenses:food,4.00,EUR", "2,2025-01-02,Lunch,assets:cash,-4.00,EUR")
 	for _, account := range []string{"assets:cash", "equity"} {
-		if out := s.must(t, "open", account); out != "opened "+account+"\n" {
-			t.Errorf("open says %q", out)
+		if out := s.mustRun(t, "open", account); out != "opened "+account+"\n" {
+			t.Errorf("open printed %q, want a confirmation", out)
 		}
 	}
 	r := s.run(t, "import", "--strict", path)
 	for _, text := range []string{"line 4", `"expenses:food"`, "rule account-open", "open it first", "the 1 entries before it are in the ledger"} {
-		if !strings.Contains(r.notes, text) {
-			t.Errorf("the refusal does not say %q:\n%s", text, r.notes)
+		if !strings.Contains(r.stderr, text) {
+			t.Errorf("the error does not contain %q:\n%s", text, r.stderr)
 		}
 	}
 	if r.code != 1 {
-		t.Errorf("the import ended with %d, want 1", r.code)
+		t.Errorf("import: got exit code %d, want 1", r.code)
 	}
-	if n := eventsIn(t, pool); n != 5 {
-		t.Errorf("%d events are stored, want two accounts, and one entry with two postings", n)
+	if n := countEvents(t, pool); n != 5 {
+		t.Errorf("got %d events, want 5 for two accounts and an entry with two postings", n)
 	}
-	s.must(t, "open", "expenses:food")
-	if out := s.must(t, "import", "--strict", path); !strings.HasPrefix(out, "imported: 1 new, 1 already imported\n") {
-		t.Errorf("the import goes on with\n%s", out)
+	s.mustRun(t, "open", "expenses:food")
+	if out := s.mustRun(t, "import", "--strict", path); !strings.HasPrefix(out, "imported: 1 new, 1 already imported\n") {
+		t.Errorf("resumed import: want 1 new entry and 1 duplicate, got\n%s", out)
 	}
 	audit(t, s, pool, path)
 }
@@ -120,33 +120,33 @@ func TestNeverBelowZero(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
-	s.must(t, "open", "--never-below-zero", "assets:cash")
-	if out := s.must(t, "open", "--never-below-zero", "assets:cash"); out != "assets:cash is open already\n" {
-		t.Errorf("opening it again says %q", out)
+	s.mustRun(t, "open", "--never-below-zero", "assets:cash")
+	if out := s.mustRun(t, "open", "--never-below-zero", "assets:cash"); out != "assets:cash is already open\n" {
+		t.Errorf("second open printed %q, want that the account is already open", out)
 	}
-	if r := s.run(t, "open", "assets:cash"); r.code != 1 || !strings.Contains(r.notes, "rule open-once") {
-		t.Errorf("opening it on other terms ends with %d:\n%s", r.code, r.notes)
+	if r := s.run(t, "open", "assets:cash"); r.code != 1 || !strings.Contains(r.stderr, "rule open-once") {
+		t.Errorf("open with different terms: got exit code %d, want 1 and rule open-once:\n%s", r.code, r.stderr)
 	}
 	r := s.run(t, "import", journalFile(t,
 		"1,2025-01-01,Start,assets:cash,10.00,EUR", "1,2025-01-01,Start,equity,-10.00,EUR",
 		"2,2025-01-02,Lunch,expenses:food,10.01,EUR", "2,2025-01-02,Lunch,assets:cash,-10.01,EUR"))
 	if r.code != 1 {
-		t.Errorf("the import ended with %d, want 1", r.code)
+		t.Errorf("import: got exit code %d, want 1", r.code)
 	}
 	for _, text := range []string{"line 5", `"assets:cash"`, "rule never-below-zero", "would leave -0.01"} {
-		if !strings.Contains(r.notes, text) {
-			t.Errorf("the refusal does not say %q:\n%s", text, r.notes)
+		if !strings.Contains(r.stderr, text) {
+			t.Errorf("the error does not contain %q:\n%s", text, r.stderr)
 		}
 	}
-	if n := eventsIn(t, pool); n != 5 {
-		t.Errorf("%d events are stored, want two accounts, and one entry with two postings", n)
+	if n := countEvents(t, pool); n != 5 {
+		t.Errorf("got %d events, want 5 for two accounts and an entry with two postings", n)
 	}
 }
 
-// badInput is a file that ends an import, and what the note says.
+// badInput is a file that fails to import, with the texts that the error must contain.
 type badInput struct {
 	text string
-	says []string
+	want []string
 }
 
 func TestBadInput(t *testing.T) {
@@ -155,61 +155,61 @@ func TestBadInput(t *testing.T) {
 	good := "1,2025-01-01,Start,assets:cash,10.00,EUR\n1,2025-01-01,Start,equity,-10.00,EUR\n"
 	row := "2,2025-01-02,Lunch,expenses:food,4.00,EUR\n"
 	s, pool := newShell(t)
-	s.must(t, "import", fileOf(t, header+good))
-	stored := eventsIn(t, pool)
+	s.mustRun(t, "import", writeTempFile(t, header+good))
+	stored := countEvents(t, pool)
 	for name, c := range map[string]badInput{
-		"missing column": {text: "txnidx,date,description,account,commodity\n", says: []string{"line 1", `column "amount"`}},
-		"empty":          {text: "", says: []string{"line 1", "the file is empty"}},
+		"missing column": {text: "txnidx,date,description,account,commodity\n", want: []string{"line 1", `column "amount"`}},
+		"empty":          {text: "", want: []string{"line 1", "the file is empty"}},
 		"bad number": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,\"-4,0,0\",EUR\n",
-			says: []string{"line 5", `column "amount"`, "-4,0,0", "write all its digits"}},
+			want: []string{"line 5", `column "amount"`, "-4,0,0", "write all its digits"}},
 		"bad date": {text: header + good + strings.ReplaceAll(row, "2025-01-02", "2025-02-30"),
-			says: []string{"line 4", `column "date"`, "2025-02-30", "YYYY-MM-DD"}},
+			want: []string{"line 4", `column "date"`, "2025-02-30", "YYYY-MM-DD"}},
 		"truncated": {text: header + good + row + "2,2025-01-02,Lunch,ass",
-			says: []string{"line 5", "cut off"}},
+			want: []string{"line 5", "cut off"}},
 		"truncated in quotes": {text: header + good + row + "2,2025-01-02,\"Lun",
-			says: []string{"line 5"}},
+			want: []string{"line 5"}},
 		"NUL": {text: header + good + row + "2,2025-01-02,Lunch,assets\x00cash,-4.00,EUR\n",
-			says: []string{"line 5", `column "account"`, "NUL"}},
+			want: []string{"line 5", `column "account"`, "NUL"}},
 		"invalid UTF-8": {text: header + good + row + "2,2025-01-02,Lunch,assets:\xff,-4.00,EUR\n",
-			says: []string{"line 5", `column "account"`, "UTF-8"}},
+			want: []string{"line 5", `column "account"`, "UTF-8"}},
 		"1 MB field": {text: header + good + row + "2,2025-01-02,Lunch," + strings.Repeat("a", 1<<20) + ",-4.00,EUR\n",
-			says: []string{"line 5", `column "account"`}},
-		"not zero in sum": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,-4.01,EUR\n",
-			says: []string{"line 4", "rule zero-sum", "-0.01"}},
-		"padded commodity, not zero in sum": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,-40.00,EUR \n",
-			says: []string{"line 4", "sum to -36 EUR"}},
+			want: []string{"line 5", `column "account"`}},
+		"unbalanced": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,-4.01,EUR\n",
+			want: []string{"line 4", "rule zero-sum", "-0.01"}},
+		"padded commodity, unbalanced": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,-40.00,EUR \n",
+			want: []string{"line 4", "sum to -36 EUR"}},
 		"one-sided": {text: header + good + row + "2,2025-01-02,Lunch,assets:cash,4.01,USD\n",
-			says: []string{"line 4", "rule both-sides"}},
+			want: []string{"line 4", "rule both-sides"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			path := fileOf(t, c.text)
+			path := writeTempFile(t, c.text)
 			r := s.run(t, "import", path)
-			if r.code != 1 || r.out != "" {
-				t.Errorf("the import ended with %d, and printed %q", r.code, r.out)
+			if r.code != 1 || r.stdout != "" {
+				t.Errorf("got exit code %d and output %q, want 1 and no output", r.code, r.stdout)
 			}
-			for _, text := range append(c.says, path, "nothing of that entry was stored", "correct the file") {
-				if !strings.Contains(r.notes, text) {
-					t.Errorf("the note does not say %q:\n%s", text, r.notes)
+			for _, text := range append(c.want, path, "nothing of that entry was stored", "correct the file") {
+				if !strings.Contains(r.stderr, text) {
+					t.Errorf("the error does not contain %q:\n%s", text, r.stderr)
 				}
 			}
-			if len(r.notes) > 4000 {
-				t.Errorf("the note has %d bytes", len(r.notes))
+			if len(r.stderr) > 4000 {
+				t.Errorf("the error has %d bytes, want at most 4000", len(r.stderr))
 			}
-			if n := eventsIn(t, pool); n != stored {
-				t.Errorf("%d events were stored", n-stored)
+			if n := countEvents(t, pool); n != stored {
+				t.Errorf("got %d new events, want 0", n-stored)
 			}
 		})
 	}
 }
 
-// What only looks different is the same journal.
-func TestHarmlessInput(t *testing.T) {
+// Changes of encoding or formatting do not make entries new.
+func TestReformattedJournalIsDuplicate(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	plain := read(t, "testdata", "journal.csv")
+	plain := readFile(t, "testdata", "journal.csv")
 	s, pool := newShell(t)
-	s.must(t, "import", fileOf(t, plain))
-	stored := eventsIn(t, pool)
+	s.mustRun(t, "import", writeTempFile(t, plain))
+	stored := countEvents(t, pool)
 	for name, text := range map[string]string{
 		"CRLF":            strings.ReplaceAll(plain, "\n", "\r\n"),
 		"byte order mark": "\ufeff" + plain,
@@ -217,19 +217,19 @@ func TestHarmlessInput(t *testing.T) {
 		"decomposed":      strings.ReplaceAll(plain, "é", "e\u0301"),
 		"header alone":    header,
 	} {
-		if out := s.must(t, "import", fileOf(t, text)); !strings.HasPrefix(out, "already imported: 0 new\n") {
-			t.Errorf("%s: the import says\n%s", name, out)
+		if out := s.mustRun(t, "import", writeTempFile(t, text)); !strings.HasPrefix(out, "already imported: 0 new\n") {
+			t.Errorf("%s: want no new entries, got\n%s", name, out)
 		}
 	}
-	if n := eventsIn(t, pool); n != stored {
-		t.Errorf("%d events were stored", n-stored)
+	if n := countEvents(t, pool); n != stored {
+		t.Errorf("got %d new events, want 0", n-stored)
 	}
 }
 
-func TestNoFile(t *testing.T) {
+func TestImportMissingFile(t *testing.T) {
 	t.Parallel()
 	s, _ := newShell(t)
-	if r := s.run(t, "import", "nowhere.csv"); r.code != 1 || !strings.Contains(r.notes, "nowhere.csv") {
-		t.Errorf("ended with %d:\n%s", r.code, r.notes)
+	if r := s.run(t, "import", "nowhere.csv"); r.code != 1 || !strings.Contains(r.stderr, "nowhere.csv") {
+		t.Errorf("got exit code %d, want 1 and the file name:\n%s", r.code, r.stderr)
 	}
 }

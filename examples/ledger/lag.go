@@ -10,149 +10,151 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 )
 
-// lagMeter measures how long after each write it was published, and how long after it the last of the read models showed
-// it. It is an observer of the relay and of the projections, and safe for concurrent use.
+// lagMeter measures the time from each write until the relay publishes it, and until the slowest projection applies it.
+// It observes the relay and the projections, and is safe for concurrent use.
 type lagMeter struct {
 	eventstore.Observer
 	now func() time.Time
 
-	mu     sync.Mutex
-	writes []write
-	relay  *follower
-	models map[string]*follower
+	mu          sync.Mutex
+	writes      []write
+	relay       *consumerLag
+	projections map[string]*consumerLag
 }
 
-// write is one append: what it wrote in which partitions, and when the writer had its answer.
+// write is one append: its position in each partition, and the time when it was confirmed.
 type write struct {
 	marks []eventstore.Mark
 	at    time.Time
 }
 
-// follower is how far the relay or one read model has come.
-type follower struct {
-	floor   eventstore.Position         // everything up to here
-	further map[int]eventstore.Position // single partitions
-	missing []int                       // writes that it has not come to
-	lags    []time.Duration             // by write
-	moved   bool
+// consumerLag tracks the progress of the relay or of one projection.
+type consumerLag struct {
+	checkpoint eventstore.Position         // applies to all partitions
+	partitions map[int]eventstore.Position // progress in individual partitions
+	pending    []int                       // indexes of the writes not yet processed
+	lags       []time.Duration             // indexed like lagMeter.writes
+	observed   bool                        // the consumer has reported progress in this process
 }
 
 func newLagMeter(now func() time.Time) *lagMeter {
-	m := &lagMeter{Observer: eventstore.NopObserver{}, now: now, relay: newFollower(), models: map[string]*follower{}}
+	m := &lagMeter{Observer: eventstore.NopObserver{}, now: now, relay: newConsumerLag(), projections: map[string]*consumerLag{}}
 	for _, model := range reports.All() {
-		m.models[model.ConsumerRef().Name] = newFollower()
+		m.projections[model.ConsumerRef().Name] = newConsumerLag()
 	}
 	return m
 }
 
-func newFollower() *follower { return &follower{further: map[int]eventstore.Position{}} }
+func newConsumerLag() *consumerLag { return &consumerLag{partitions: map[int]eventstore.Position{}} }
 
-// watching passes on to another observer too, if there is one.
-func (m *lagMeter) watching(other eventstore.Observer) eventstore.Observer {
-	if other != nil {
-		m.Observer = other
+// wrap makes m forward all observations to next, which may be nil, and returns m.
+func (m *lagMeter) wrap(next eventstore.Observer) eventstore.Observer {
+	if next != nil {
+		m.Observer = next
 	}
 	return m
 }
 
-// wrote notes an append that was just confirmed.
-func (m *lagMeter) wrote(token eventstore.Token) {
+// recordWrite records an append that was just confirmed.
+func (m *lagMeter) recordWrite(token eventstore.Token) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	w := write{marks: token.Marks(), at: m.now()}
 	m.writes = append(m.writes, w)
-	for _, f := range m.followers() { // which may be faster than the answer to the writer
-		f.lags = append(f.lags, 0)
-		f.missing = append(f.missing, len(m.writes)-1)
-		f.advance(m.writes, w.at)
+	for _, c := range m.consumers() { // a consumer may process the write before the writer gets its confirmation
+		c.lags = append(c.lags, 0)
+		c.pending = append(c.pending, len(m.writes)-1)
+		c.recordLags(m.writes, w.at)
 	}
 }
 
-func (m *lagMeter) followers() []*follower {
-	all := []*follower{m.relay}
-	for _, model := range m.models {
+func (m *lagMeter) consumers() []*consumerLag {
+	all := []*consumerLag{m.relay}
+	for _, model := range m.projections {
 		all = append(all, model)
 	}
 	return all
 }
 
-// ObservePublish notes a page that the broker has taken.
+// ObservePublish records the relay's progress after the broker accepted a page.
 func (m *lagMeter) ObservePublish(o eventstore.PublishObservation) {
 	m.Observer.ObservePublish(o)
 	if o.Err == nil {
-		m.reached(m.relay, o.Through, nil)
+		m.recordProgress(m.relay, o.Through, nil)
 	}
 }
 
-// ObserveBatch notes a batch that a read model has committed.
+// ObserveBatch records a projection's progress after it committed a batch.
 func (m *lagMeter) ObserveBatch(o eventstore.BatchObservation) {
 	m.Observer.ObserveBatch(o)
-	if model := m.models[o.Consumer]; model != nil && o.Err == nil {
-		m.reached(model, o.Through, o.Marks)
+	if model := m.projections[o.Consumer]; model != nil && o.Err == nil {
+		m.recordProgress(model, o.Through, o.Marks)
 	}
 }
 
-func (m *lagMeter) reached(f *follower, floor eventstore.Position, marks []eventstore.Mark) {
+func (m *lagMeter) recordProgress(c *consumerLag, checkpoint eventstore.Position, marks []eventstore.Mark) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	f.moved = true
-	if floor.After(f.floor) {
-		f.floor = floor
+	c.observed = true
+	if checkpoint.After(c.checkpoint) {
+		c.checkpoint = checkpoint
 	}
 	for _, mark := range marks {
-		if mark.Position.After(f.further[mark.Partition]) {
-			f.further[mark.Partition] = mark.Position
+		if mark.Position.After(c.partitions[mark.Partition]) {
+			c.partitions[mark.Partition] = mark.Position
 		}
 	}
-	f.advance(m.writes, m.now())
+	c.recordLags(m.writes, m.now())
 }
 
-// advance notes the lag of each write that the follower has come to.
-func (f *follower) advance(writes []write, now time.Time) {
-	f.missing = slices.DeleteFunc(f.missing, func(i int) bool {
-		if !f.shows(writes[i].marks) {
+// recordLags records the lag of each pending write that the consumer has processed.
+func (c *consumerLag) recordLags(writes []write, now time.Time) {
+	c.pending = slices.DeleteFunc(c.pending, func(i int) bool {
+		if !c.hasProcessed(writes[i].marks) {
 			return false
 		}
-		f.lags[i] = now.Sub(writes[i].at)
+		c.lags[i] = now.Sub(writes[i].at)
 		return true
 	})
 }
 
-func (f *follower) shows(marks []eventstore.Mark) bool {
+func (c *consumerLag) hasProcessed(marks []eventstore.Mark) bool {
 	for _, mark := range marks {
-		if mark.Position.After(f.floor) && mark.Position.After(f.further[mark.Partition]) {
+		if mark.Position.After(c.checkpoint) && mark.Position.After(c.partitions[mark.Partition]) {
 			return false
 		}
 	}
 	return true
 }
 
-// published says how far the relay lagged, once all is known to be published.
-func (m *lagMeter) published(by time.Time) string { return m.summary(by, []*follower{m.relay}) }
-
-// shown says how far the slowest read model lagged, once they are known to have caught up.
-func (m *lagMeter) shown(by time.Time) string {
-	var models []*follower
-	for _, model := range m.models {
-		models = append(models, model)
-	}
-	return m.summary(by, models)
+// publishLag summarizes the relay's lag. All writes must have been published by doneAt.
+func (m *lagMeter) publishLag(doneAt time.Time) string {
+	return m.summary(doneAt, []*consumerLag{m.relay})
 }
 
-// summary counts the slowest of some followers for each write.
-func (m *lagMeter) summary(by time.Time, of []*follower) string {
+// projectionLag summarizes the lag of the slowest projection. All projections must have caught up by doneAt.
+func (m *lagMeter) projectionLag(doneAt time.Time) string {
+	var models []*consumerLag
+	for _, model := range m.projections {
+		models = append(models, model)
+	}
+	return m.summary(doneAt, models)
+}
+
+// summary formats the median and maximum lag. The lag of a write is that of the slowest consumer.
+func (m *lagMeter) summary(doneAt time.Time, consumers []*consumerLag) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	lags := make([]time.Duration, len(m.writes))
-	for _, f := range of {
-		if !f.moved {
-			return "not known, because another program did it"
+	for _, c := range consumers {
+		if !c.observed {
+			return "unknown, because another process did the work"
 		}
-		for _, i := range f.missing { // committed, and not observed yet
-			f.lags[i] = by.Sub(m.writes[i].at)
+		for _, i := range c.pending { // processed, but not yet reported to the meter
+			c.lags[i] = doneAt.Sub(m.writes[i].at)
 		}
-		f.missing = nil
-		for i, lag := range f.lags {
+		c.pending = nil
+		for i, lag := range c.lags {
 			lags[i] = max(lags[i], lag)
 		}
 	}

@@ -20,14 +20,14 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// lease is how long the read models of a ledger that was killed wait for the next one. It is short because people wait
-// for a command line.
+// lease is how long a killed process keeps its projections before another process can take over. It is short because a
+// user is waiting at the command line.
 const lease = 2 * time.Second
 
-// topic is where every event of the ledger is published, unchanged.
+// topic is the topic to which every ledger event is published, unchanged.
 const topic = "ledger"
 
-// ledger is everything that a command needs to append and to read.
+// ledger holds the components that a subcommand uses to write and read.
 type ledger struct {
 	app    *daybook.App
 	pool   *pgxpool.Pool
@@ -35,14 +35,14 @@ type ledger struct {
 	book   *book.Book
 	waiter *projection.Waiter
 	logger *slog.Logger
-	level  *slog.LevelVar // of the logger: warnings, unless a command stays and says more
+	level  *slog.LevelVar // the logger's level: Warn, lowered to Info by long-running subcommands
 }
 
 // mode selects what runs while a command uses the ledger. The zero value starts no workers.
 type mode struct {
 	reports  source // keep the read models up to date from this source
 	dispatch bool   // execute asynchronous commands
-	cache    int    // bytes for the accounts in use
+	cache    int    // size of the account cache, in bytes
 }
 
 func (m mode) roles() []daybook.Role {
@@ -59,26 +59,26 @@ func (m mode) roles() []daybook.Role {
 	return roles
 }
 
-// withLedger runs the ledger until do returns.
+// withLedger connects to the database, migrates it, and runs the App until do returns.
 func (p *program) withLedger(ctx context.Context, m mode, do func(context.Context, *ledger) error) error {
-	url := p.database
+	url := p.databaseURL
 	if url == "" {
-		found, release, err := pgserver.ForRun(ctx, p.notes)
+		found, release, err := pgserver.ForRun(ctx, p.stderr)
 		if err != nil {
 			return err
 		}
 		defer release()
 		url = found
 	}
-	pool, err := database.Connect(ctx, url, p.pool)
+	pool, err := database.Connect(ctx, url, p.configurePool)
 	if err != nil {
 		return err
 	}
 	defer pool.Close()
 	channel := newBroker()
-	defer channel.Close() // the store has all its messages
-	if p.broker != nil {
-		channel = p.broker(channel)
+	defer channel.Close() // no message is lost: the store has them all
+	if p.wrapBroker != nil {
+		channel = p.wrapBroker(channel)
 	}
 	l := p.newLedger(pool, m, channel)
 	if err := l.app.Migrate(ctx); err != nil { // in production, a deployment step
@@ -88,7 +88,7 @@ func (p *program) withLedger(ctx context.Context, m mode, do func(context.Contex
 		return err
 	}
 	return l.app.Run(ctx, func(ctx context.Context) error {
-		defer l.drain(ctx)
+		defer l.drainSnapshots(ctx)
 		return do(ctx, l)
 	})
 }
@@ -96,13 +96,13 @@ func (p *program) withLedger(ctx context.Context, m mode, do func(context.Contex
 func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger {
 	l := &ledger{pool: pool, level: new(slog.LevelVar), waiter: projection.NewWaiter(pool, projection.WaiterConfig{})}
 	l.level.Set(slog.LevelWarn)
-	l.logger = slog.New(slog.NewTextHandler(p.notes, &slog.HandlerOptions{Level: l.level}))
+	l.logger = slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: l.level}))
 	config := daybook.Config{
-		Strict: true, Roles: m.roles(), Lease: lease, Logger: l.logger, Observer: p.observer, Store: p.store,
+		Strict: true, Roles: m.roles(), Lease: lease, Logger: l.logger, Observer: p.observer, Store: p.storeConfig,
 		MaxConns:   max(16, pool.Config().MaxConns+1), // pool_max_conns in the URL raises it
 		Middleware: []bus.Middleware{bus.Log(l.logger)},
 	}
-	if !m.dispatch { // an HTTP client is told that its key is in use; the dispatcher waits
+	if !m.dispatch { // an HTTP client gets 409 while its idempotency key is in use; the dispatcher waits instead
 		config.Idempotency = []bus.IdempotentOption{bus.TellIfRunning()}
 	}
 	l.app = daybook.New(pool, config)
@@ -111,30 +111,30 @@ func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger 
 	l.app.Project(reports.All()...)
 	l.app.Publish(topic, channel.Publisher)
 	if m.reports == fromStream {
-		l.app.Subscribe(channel.Subscriber, outbox.SubscriptionConfig{Topic: topic, Group: "ledger", Silence: silence})
+		l.app.Subscribe(channel.Subscriber, outbox.SubscriptionConfig{Topic: topic, Group: "ledger", Silence: silenceTimeout})
 	}
 	return l
 }
 
-// drainTime is what snapshots that are due get at the end. They can do without.
-const drainTime = 500 * time.Millisecond
+// drainTimeout limits the wait for pending snapshots at exit. Snapshots are only an optimization.
+const drainTimeout = 500 * time.Millisecond
 
-func (l *ledger) drain(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTime)
+func (l *ledger) drainSnapshots(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
 	defer cancel()
-	_ = l.book.Drain(ctx) // what is not stored is due again later
+	_ = l.book.Drain(ctx) // a later command writes any snapshot that is dropped here
 }
 
-// see waits until the read models show what the token stands for.
-func (l *ledger) see(ctx context.Context, token eventstore.Token) error {
+// waitForReports waits until the read models include the writes that token covers.
+func (l *ledger) waitForReports(ctx context.Context, token eventstore.Token) error {
 	return l.waiter.WaitFor(ctx, token, reports.Balances, reports.Movements, reports.Entries)
 }
 
-// seeAll waits until the read models show everything that is in the log now.
-func (l *ledger) seeAll(ctx context.Context) error {
+// waitForHead waits until the read models include all events committed so far.
+func (l *ledger) waitForHead(ctx context.Context) error {
 	token, err := l.store.HeadToken(ctx)
 	if err != nil {
 		return err
 	}
-	return l.see(ctx, token)
+	return l.waitForReports(ctx, token)
 }

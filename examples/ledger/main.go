@@ -1,27 +1,28 @@
-// Ledger keeps double-entry accounts in an event store. It imports what "hledger print -O csv" prints, one entry after
-// the other, while read models follow the log beside it.
+// Ledger is a reference application: double-entry bookkeeping on Daybook, with a command line and an HTTP API. It
+// imports internal packages of Daybook, so it does not compile outside this module. For code to copy, see
+// examples/quickstart.
+//
+// Import a journal in the format of "hledger print -O csv", then query it:
 //
 //	go run ./examples/ledger import examples/ledger/testdata/journal.csv
 //	go run ./examples/ledger balances --before 2025-03-01
 //	go run ./examples/ledger history assets:cash
 //
-// The read models follow what is published: a relay sends every event that was committed to a Watermill channel, and the
-// projections take it from there. As two processes, one that serves and one that works:
+// A relay publishes every committed event to a Watermill channel, from which projections build the read models. The
+// HTTP API needs two processes, a worker and a server:
 //
 //	go run ./examples/ledger work
 //	go run ./examples/ledger serve --listen 127.0.0.1:8080
 //
-// It is made of small packages, each to be read by itself:
+// This package is the command line and the wiring. The rest is in small packages that can be read separately:
 //
-//	journal    reads the file, knows the rules of an entry and gives it its key
-//	account    the aggregate of an account: what may be posted to it
-//	entry      the aggregate of an entry: that it is recorded once and reversed once
-//	book       the decisions over several aggregates: an entry with all its postings, or nothing
-//	commands   the commands as values, and the bus that carries each out once
-//	reports    the read models: balances, movements per day, entries
-//	api        commands and reads over HTTP
-//
-// This package is the command line around them.
+//	journal    parses the file, validates entries and derives their keys
+//	account    the account aggregate, which accepts or refuses postings
+//	entry      the entry aggregate, which is recorded once and reversed at most once
+//	book       posts an entry to all its accounts atomically
+//	commands   the command types and their handlers
+//	reports    the read models: balances, daily movements and entries
+//	api        the HTTP API
 package main
 
 import (
@@ -41,40 +42,40 @@ import (
 )
 
 func main() {
-	p := program{out: os.Stdout, notes: os.Stderr, now: time.Now}
+	p := program{stdout: os.Stdout, stderr: os.Stderr, now: time.Now}
 	os.Exit(p.run(context.Background(), os.Args[1:]))
 }
 
-// program is one call of the command line.
+// program is one invocation of the command line.
 type program struct {
-	out   io.Writer // results
-	notes io.Writer // progress, notes and errors
-	now   func() time.Time
+	stdout io.Writer // results
+	stderr io.Writer // progress, logs and errors
+	now    func() time.Time
 
-	// Tests choose its database, watch and stop it through these. The zero values are what the program runs with.
-	database string // URL
-	pool     func(*pgxpool.Config)
-	store    postgres.Config
-	observer eventstore.Observer
-	broker   func(broker) broker
-	maxWait  time.Duration // of a request in the admission queue
+	// Tests set these fields to choose the database and to observe or crash the program. They are zero in production.
+	databaseURL   string
+	configurePool func(*pgxpool.Config)
+	storeConfig   postgres.Config
+	observer      eventstore.Observer
+	wrapBroker    func(broker) broker
+	maxQueueWait  time.Duration // longest wait of a request in the admission queue
 }
 
-// oneArgument says what is missing in words of the command, where cobra would count.
-func oneArgument(what, use string) cobra.PositionalArgs {
+// oneArgument requires exactly one argument. Unlike cobra.ExactArgs, its error names the argument and shows the usage.
+func oneArgument(noun, usage string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		switch len(args) {
 		case 0:
-			return fmt.Errorf("name the %s: %s", what, use)
+			return fmt.Errorf("name the %s: %s", noun, usage)
 		case 1:
 			return nil
 		default:
-			return fmt.Errorf("name one %s, not %d: %s; quote a name that has spaces", what, len(args), use)
+			return fmt.Errorf("name one %s, not %d: %s; quote a name that has spaces", noun, len(args), usage)
 		}
 	}
 }
 
-// run returns the exit code: 0, or 1 with the error in the notes.
+// run executes the command line and returns the exit code. On failure it prints the error and returns 1.
 func (p *program) run(ctx context.Context, args []string) int {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -83,8 +84,8 @@ func (p *program) run(ctx context.Context, args []string) int {
 		Short: "Double-entry accounts in an event store",
 		Long: `Double-entry accounts in an event store.
 
-State lives in the PostgreSQL database that DAYBOOK_DATABASE_URL names, else in
-that of a server which is started for you and kept.`,
+Data is stored in the PostgreSQL database at DAYBOOK_DATABASE_URL. If that is
+unset, a local development server is started, which keeps its data between runs.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
@@ -92,10 +93,10 @@ that of a server which is started for you and kept.`,
 		p.serveCommand(), p.workCommand())
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.SetArgs(args)
-	root.SetOut(p.out)
-	root.SetErr(p.notes)
+	root.SetOut(p.stdout)
+	root.SetErr(p.stderr)
 	if err := root.ExecuteContext(ctx); err != nil {
-		fmt.Fprintln(p.notes, "ledger:", err)
+		fmt.Fprintln(p.stderr, "ledger:", err)
 		return 1
 	}
 	return 0

@@ -20,147 +20,147 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 
-// asProgram makes this test binary be the program, so that tests can kill it.
-const asProgram = "LEDGER_TEST_PROGRAM"
+// runProgramEnv is the environment variable that makes the test binary run as the ledger program, so that tests can
+// kill it.
+const runProgramEnv = "LEDGER_TEST_PROGRAM"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(asProgram) == "" {
+	if os.Getenv(runProgramEnv) == "" {
 		os.Exit(m.Run())
 	}
-	p := program{out: os.Stdout, notes: os.Stderr, now: time.Now}
-	if os.Getenv(patientQueue) != "" {
-		p.maxWait = patience
+	p := program{stdout: os.Stdout, stderr: os.Stderr, now: time.Now}
+	if os.Getenv(longQueueWaitEnv) != "" {
+		p.maxQueueWait = runTimeout
 	}
-	p.crashAt(os.Getenv(crashPoint))
-	report := p.behindHostileBroker(os.Getenv(hostileSeed))
+	p.crashAt(os.Getenv(crashPointEnv))
+	report := p.useHostileBroker(os.Getenv(hostileSeedEnv))
 	code := p.run(context.Background(), os.Args[1:])
 	report()
 	os.Exit(code)
 }
 
-// patience bounds one run of the program.
-const patience = 2 * time.Minute
+// runTimeout limits one run of the program.
+const runTimeout = 2 * time.Minute
 
-// shell runs the program on one database: as a process of its own where that makes a difference.
+// shell runs the program against one database, in-process or as a subprocess.
 type shell struct {
 	url string
 	env []string
 }
 
-// newShell gives the program a database in which the store is installed, as after its first run.
+// newShell returns a shell on a new database in which the event store is installed.
 func newShell(t *testing.T) (shell, *pgxpool.Pool) {
 	t.Helper()
 	pool := postgrestest.New(t)
 	return shell{url: postgrestest.URL(pool)}, pool
 }
 
-// emptyShell gives it an empty database.
-func emptyShell(t *testing.T) (shell, *pgxpool.Pool) {
+// newEmptyShell returns a shell on a new, empty database.
+func newEmptyShell(t *testing.T) (shell, *pgxpool.Pool) {
 	t.Helper()
 	pool := postgrestest.Empty(t)
 	return shell{url: postgrestest.URL(pool)}, pool
 }
 
-// result is what a run left behind.
+// result is the exit code and output of one run. The code is -1 if a signal killed the process.
 type result struct {
-	code       int
-	out, notes string
+	code           int
+	stdout, stderr string
 }
 
-func (s shell) command(ctx context.Context, args ...string) (cmd *exec.Cmd, out, notes *bytes.Buffer) {
-	out, notes = new(bytes.Buffer), new(bytes.Buffer)
+func (s shell) command(ctx context.Context, args ...string) (cmd *exec.Cmd, out, stderr *bytes.Buffer) {
+	out, stderr = new(bytes.Buffer), new(bytes.Buffer)
 	cmd = exec.CommandContext(ctx, os.Args[0], args...)
-	cmd.Env = append(os.Environ(), asProgram+"=1", pgserver.RunVariable+"="+s.url)
-	// With the race detector a program sleeps for a second before it ends, unless it is told not to.
+	cmd.Env = append(os.Environ(), runProgramEnv+"=1", pgserver.RunVariable+"="+s.url)
+	// By default, the race detector sleeps for a second at exit.
 	cmd.Env = append(cmd.Env, "GORACE="+os.Getenv("GORACE")+" atexit_sleep_ms=0")
 	cmd.Env = append(cmd.Env, s.env...)
-	cmd.Stdout, cmd.Stderr = out, notes
-	// A program that hangs says where.
+	cmd.Stdout, cmd.Stderr = out, stderr
+	// SIGQUIT makes a hung program print its stack traces.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 	cmd.WaitDelay = 10 * time.Second
-	return cmd, out, notes
+	return cmd, out, stderr
 }
 
-// run waits for the end of the program, however it ends. Only one that is armed, and would take this process with it, needs
-// a process of its own.
+// run runs the program to its end. It uses a subprocess only if s.env is set, because such a run may kill its process.
 func (s shell) run(t *testing.T, args ...string) result {
 	t.Helper()
 	if len(s.env) > 0 {
-		return s.apart(t, args...)
+		return s.runProcess(t, args...)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), runTimeout)
 	defer cancel()
-	out, notes := newOutput(), newOutput()
-	p := program{out: out, notes: notes, now: time.Now, database: s.url}
+	out, stderr := newOutput(), newOutput()
+	p := program{stdout: out, stderr: stderr, now: time.Now, databaseURL: s.url}
 	code := p.run(ctx, args)
 	if ctx.Err() != nil {
-		t.Fatalf("ledger %v does not end:\n%s", args, notes)
+		t.Fatalf("ledger %v timed out:\n%s", args, stderr)
 	}
-	return result{code: code, out: out.String(), notes: notes.String()}
+	return result{code: code, stdout: out.String(), stderr: stderr.String()}
 }
 
-// apart is run as a process of its own.
-func (s shell) apart(t *testing.T, args ...string) result {
+// runProcess is like run, but always uses a subprocess.
+func (s shell) runProcess(t *testing.T, args ...string) result {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), runTimeout)
 	defer cancel()
-	cmd, out, notes := s.command(ctx, args...)
+	cmd, out, stderr := s.command(ctx, args...)
 	err := cmd.Run()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		t.Fatalf("ledger %v: %v", args, err)
 	}
 	if ctx.Err() != nil {
-		t.Fatalf("ledger %v does not end:\n%s", args, notes)
+		t.Fatalf("ledger %v timed out:\n%s", args, stderr)
 	}
-	return result{code: cmd.ProcessState.ExitCode(), out: out.String(), notes: notes.String()}
+	return result{code: cmd.ProcessState.ExitCode(), stdout: out.String(), stderr: stderr.String()}
 }
 
-// must is run for what has to succeed; it returns what was printed.
-func (s shell) must(t *testing.T, args ...string) string {
+// mustRun is like run, but requires exit code 0. It returns the standard output.
+func (s shell) mustRun(t *testing.T, args ...string) string {
 	t.Helper()
 	r := s.run(t, args...)
 	if r.code != 0 {
-		t.Fatalf("ledger %v ended with %d:\n%s", args, r.code, r.notes)
+		t.Fatalf("ledger %v: got exit code %d, want 0:\n%s", args, r.code, r.stderr)
 	}
-	return r.out
+	return r.stdout
 }
 
-// sample is a journal with what must come out of it.
+// sample is a journal with its expected results.
 type sample struct {
 	journal                string
 	entries                int
 	balances               string
 	before, balancesBefore string
-	ordered                bool // the rows of the expected files are in the order of the program's
+	ordered                bool // the expected files list their rows in the program's order
 }
 
-// samples are the example's own journal and, in the folder that DAYBOOK_ACCEPTANCE_DATA names, a real one of three years.
+// samples returns the bundled journal and, if DAYBOOK_ACCEPTANCE_DATA is set, the three-year journal in that directory.
 func samples(t *testing.T) []sample {
 	t.Helper()
 	dir := os.Getenv("DAYBOOK_ACCEPTANCE_DATA")
 	if dir == "" {
-		t.Log("DAYBOOK_ACCEPTANCE_DATA is unset: only the example's own journal is imported")
-		return []sample{ownSample(t)}
+		t.Log("DAYBOOK_ACCEPTANCE_DATA is unset: importing only the bundled journal")
+		return []sample{bundledSample(t)}
 	}
-	return []sample{ownSample(t), {
+	return []sample{bundledSample(t), {
 		journal: filepath.Join(dir, "ledger-3years.csv"), entries: 1035,
-		balances: read(t, dir, "ledger-3years-balances.csv"),
-		before:   "2013-01-01", balancesBefore: read(t, dir, "ledger-3years-balances-before-2013.csv"),
+		balances: readFile(t, dir, "ledger-3years-balances.csv"),
+		before:   "2013-01-01", balancesBefore: readFile(t, dir, "ledger-3years-balances-before-2013.csv"),
 		ordered: true,
 	}}
 }
 
-func ownSample(t *testing.T) sample {
+func bundledSample(t *testing.T) sample {
 	t.Helper()
 	return sample{
 		journal: filepath.Join("testdata", "journal.csv"), entries: 48,
-		balances: read(t, "testdata", "balances.csv"),
-		before:   "2025-03-01", balancesBefore: read(t, "testdata", "balances-before-2025-03-01.csv"),
+		balances: readFile(t, "testdata", "balances.csv"),
+		before:   "2025-03-01", balancesBefore: readFile(t, "testdata", "balances-before-2025-03-01.csv"),
 	}
 }
 
-func read(t *testing.T, path ...string) string {
+func readFile(t *testing.T, path ...string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(path...))
 	if err != nil {
@@ -169,14 +169,14 @@ func read(t *testing.T, path ...string) string {
 	return string(text)
 }
 
-// sameBalances compares byte for byte, or by row where the order of the rows is another.
-func sameBalances(t *testing.T, got, want string, ordered bool) {
+// wantBalances compares two CSV reports: byte for byte if ordered is true, and otherwise ignoring the order of rows.
+func wantBalances(t *testing.T, got, want string, ordered bool) {
 	t.Helper()
 	if !ordered {
 		got, want = sortedRows(t, got), sortedRows(t, want)
 	}
 	if got != want {
-		t.Errorf("the balances are\n%s\nwant\n%s", got, want)
+		t.Errorf("got balances\n%s\nwant\n%s", got, want)
 	}
 }
 
@@ -191,7 +191,7 @@ func sortedRows(t *testing.T, text string) string {
 		lines[strings.Join(row, "|")] = true
 	}
 	if len(lines) != len(rows)-1 {
-		t.Errorf("a row is there twice in\n%s", text)
+		t.Errorf("duplicate row in\n%s", text)
 	}
 	return strings.Join(sortedKeys(lines), "\n")
 }
@@ -199,12 +199,12 @@ func sortedRows(t *testing.T, text string) string {
 // journalFile writes a journal for a test; rows are txnidx, date, description, account, amount, commodity.
 func journalFile(t *testing.T, rows ...string) string {
 	t.Helper()
-	return fileOf(t, header+strings.Join(rows, "\n")+"\n")
+	return writeTempFile(t, header+strings.Join(rows, "\n")+"\n")
 }
 
 const header = "txnidx,date,description,account,amount,commodity\n"
 
-func fileOf(t *testing.T, text string) string {
+func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "journal.csv")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -213,8 +213,8 @@ func fileOf(t *testing.T, text string) string {
 	return path
 }
 
-// entriesOf reads a journal without the program.
-func entriesOf(t *testing.T, path string) []journal.Entry {
+// readEntries parses the journal at path.
+func readEntries(t *testing.T, path string) []journal.Entry {
 	t.Helper()
 	file, err := os.Open(path)
 	if err != nil {

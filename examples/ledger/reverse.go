@@ -12,20 +12,20 @@ import (
 )
 
 func (p *program) reverseCommand() *cobra.Command {
-	var on string
+	var dateText string
 	command := &cobra.Command{
 		Use:   "reverse ENTRY",
-		Short: "Take an entry back by a new entry with opposite postings",
-		Long: `Take an entry back by a new entry with opposite postings.
+		Short: "Reverse an entry by posting its opposite",
+		Long: `Reverse an entry by posting a new entry with opposite amounts.
 
-ENTRY is the key of the entry or its beginning, as the history of an account
-shows it. An entry can be reversed once; a reversal is an entry like any other.`,
+ENTRY is the entry's key or a prefix of it, as shown by "ledger history". An entry
+can be reversed once. A reversal is an ordinary entry and can itself be reversed.`,
 		Args: oneArgument("entry", "ledger reverse ENTRY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !keyForm.MatchString(args[0]) {
-				return fmt.Errorf("%q is not the beginning of a key: give 4 to 64 of its digits, 0-9 and a-f", args[0])
+			if !keyPrefixPattern.MatchString(args[0]) {
+				return fmt.Errorf("%q is not a key prefix: give the key's first 4 to 64 digits (0-9, a-f)", args[0])
 			}
-			date, err := dateFlag("date", on)
+			date, err := parseDateFlag("date", dateText)
 			if err != nil {
 				return err
 			}
@@ -38,17 +38,17 @@ shows it. An entry can be reversed once; a reversal is an entry like any other.`
 			})
 		},
 	}
-	command.Flags().StringVar(&on, "date", "", "the `DATE` of the new entry, YYYY-MM-DD (default: today)")
+	command.Flags().StringVar(&dateText, "date", "", "the `DATE` of the new entry, YYYY-MM-DD (default: today)")
 	return command
 }
 
-var keyForm = regexp.MustCompile(`^[0-9a-f]{4,64}$`)
+var keyPrefixPattern = regexp.MustCompile(`^[0-9a-f]{4,64}$`)
 
-func (p *program) reverse(ctx context.Context, l *ledger, beginning string, date journal.Date) error {
-	if err := l.seeAll(ctx); err != nil {
+func (p *program) reverse(ctx context.Context, l *ledger, prefix string, date journal.Date) error {
+	if err := l.waitForHead(ctx); err != nil {
 		return err
 	}
-	key, err := reports.FindEntry(ctx, l.pool, beginning)
+	key, err := reports.FindEntry(ctx, l.pool, prefix)
 	if err != nil {
 		return err
 	}
@@ -56,14 +56,14 @@ func (p *program) reverse(ctx context.Context, l *ledger, beginning string, date
 	if err != nil {
 		return err
 	}
-	// The next command shall see it, whichever program keeps the read models.
-	if err := l.see(ctx, reversal.Token); err != nil {
+	// Wait so that the next command sees the reversal, whichever process runs the projections.
+	if err := l.waitForReports(ctx, reversal.Token); err != nil {
 		return err
 	}
 	summary, err := reports.Entries.Get(ctx, l.pool, reversal.Key)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(p.out, "%s  %s  %s, %d postings\nreverses %s\n", reversal.Key, summary.Date, summary.Description, summary.Postings, key)
+	fmt.Fprintf(p.stdout, "%s  %s  %s, %d postings\nreverses %s\n", reversal.Key, summary.Date, summary.Description, summary.Postings, key)
 	return nil
 }

@@ -17,27 +17,27 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/api"
 )
 
-// The bounds of the server. An answer may wait for 30 s, and then be written.
+// Limits of the HTTP server. writeTimeout leaves time to respond after a read has waited 30 s for a read model.
 const (
-	headerTime   = 5 * time.Second
-	requestTime  = 15 * time.Second
-	answerTime   = 50 * time.Second
-	idleTime     = time.Minute
-	headerBytes  = 32 << 10
-	shutdownTime = 1200 * time.Millisecond
+	readHeaderTimeout = 5 * time.Second
+	readTimeout       = 15 * time.Second
+	writeTimeout      = 50 * time.Second
+	idleTimeout       = time.Minute
+	maxHeaderBytes    = 32 << 10
+	shutdownTimeout   = 1200 * time.Millisecond
 )
 
 func (p *program) serveCommand() *cobra.Command {
 	var listen string
 	command := &cobra.Command{
 		Use:   "serve",
-		Short: "Post and read over HTTP",
-		Long: `Post and read over HTTP, until it is interrupted or terminated.
+		Short: "Serve the HTTP API",
+		Long: `Serve the HTTP API until interrupted or terminated.
 
-This process appends and reads. The read models are kept by another one: run
-"ledger work" beside it. A post is answered with the header Consistency-Token;
-a read that sends it back waits until the balances show that entry. A post whose
-answer was lost is sent again with the same Idempotency-Key.
+This process does not update the read models: run "ledger work" beside it. The
+response to a post has a Consistency-Token header. A read that sends this token
+waits until the balances include the entry. If a response is lost, repeat the
+request with the same Idempotency-Key.
 
   curl -i 127.0.0.1:8080/entries -H 'Idempotency-Key: lunch-31' -H 'Content-Type: application/json' -d '{
     "date": "2025-01-31", "description": "Lunch", "postings": [
@@ -45,15 +45,15 @@ answer was lost is sent again with the same Idempotency-Key.
       {"account": "assets:cash", "amount": "-4.00", "commodity": "EUR"}]}'
   curl -i 127.0.0.1:8080/balances/assets:cash -H 'Consistency-Token: …'
 
-The interface is described at /openapi.yaml. There is no authentication: whoever
-reaches the address may post.`,
+The API is described at /openapi.yaml. There is no authentication: any client
+that can reach the address can post.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			listener, err := new(net.ListenConfig).Listen(cmd.Context(), "tcp", listen)
 			if err != nil {
 				return fmt.Errorf("--listen %q: %w: give an address and a free port, such as 127.0.0.1:8080", listen, err)
 			}
-			defer listener.Close() // the server has closed it, unless it never came to that
+			defer listener.Close() // needed only if the server never starts
 			return p.withLedger(cmd.Context(), mode{cache: cacheBytes}, func(ctx context.Context, l *ledger) error { return p.serve(ctx, l, listener) })
 		},
 	}
@@ -61,19 +61,17 @@ reaches the address may post.`,
 	return command
 }
 
-// The bounds of what is worked on at once, and of what waits for that.
 const (
-	queueLength = 64
-	// cacheBytes is for the accounts that are in use.
-	cacheBytes = 32 << 20
+	queueLength = 64       // requests that may wait for admission
+	cacheBytes  = 32 << 20 // size of the account cache
 )
 
-// api is the handler behind its gate, with the bus that carries out what is let in.
-func (p *program) api(l *ledger, door eventstore.Observer) (*api.API, error) {
+// newAPI returns the HTTP handler, with an admission gate in front of the command bus.
+func (p *program) newAPI(l *ledger, observer eventstore.Observer) (*api.API, error) {
 	gate, err := admission.New(admission.Config{
-		// More than there are connections would only wait for one.
-		Queue: queueLength, MinConcurrency: 2, MaxConcurrency: max(2, int(l.pool.Config().MaxConns)), Observer: door,
-		MaxWaitNormal: p.maxWait,
+		// Requests beyond the number of database connections would only wait for a connection.
+		Queue: queueLength, MinConcurrency: 2, MaxConcurrency: max(2, int(l.pool.Config().MaxConns)), Observer: observer,
+		MaxWaitNormal: p.maxQueueWait,
 	})
 	if err != nil {
 		return nil, err
@@ -85,26 +83,26 @@ func (p *program) api(l *ledger, door eventstore.Observer) (*api.API, error) {
 
 func (p *program) serve(ctx context.Context, l *ledger, listener net.Listener) error {
 	if address, ok := listener.Addr().(*net.TCPAddr); ok && !address.IP.IsLoopback() {
-		fmt.Fprintln(p.notes, "ledger: other machines can reach this address, and there is no authentication")
+		fmt.Fprintln(p.stderr, "ledger: other machines can reach this address, and there is no authentication")
 	}
-	l.level.Set(slog.LevelInfo) // also what is well again
-	door := newDoor(l.logger, p.observer)
-	defer door.close()
-	handler, err := p.api(l, door)
+	l.level.Set(slog.LevelInfo) // also log recoveries
+	overload := newOverloadLog(l.logger, p.observer)
+	defer overload.close()
+	handler, err := p.newAPI(l, overload)
 	if err != nil {
 		return err
 	}
 	server := &http.Server{
 		Handler:           handler,
-		ReadHeaderTimeout: headerTime, ReadTimeout: requestTime, WriteTimeout: answerTime, IdleTimeout: idleTime,
-		MaxHeaderBytes: headerBytes,
+		ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
+		MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog:       slog.NewLogLogger(l.logger.Handler(), slog.LevelWarn),
 	}
 	server.RegisterOnShutdown(handler.Close)
 	g, ctx := errgroup.WithContext(ctx)
-	server.BaseContext = func(net.Listener) context.Context { return ctx } // who waits for read models waits no longer than this
+	server.BaseContext = func(net.Listener) context.Context { return ctx } // shutdown cancels the reads that wait for a read model
 	g.Go(func() error {
-		fmt.Fprintf(p.out, "serving http://%s\n", listener.Addr())
+		fmt.Fprintf(p.stdout, "serving http://%s\n", listener.Addr())
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			return fmt.Errorf("serve: %w", err)
 		}
@@ -112,10 +110,10 @@ func (p *program) serve(ctx context.Context, l *ledger, listener net.Listener) e
 	})
 	g.Go(func() error {
 		<-ctx.Done()
-		ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTime)
+		shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 		defer cancel()
-		if err := server.Shutdown(ending); err != nil {
-			_ = server.Close() // whoever is still being answered has had his time
+		if err := server.Shutdown(shutdownCtx); err != nil {
+			_ = server.Close() // the timeout has passed: drop the remaining requests
 		}
 		return nil
 	})

@@ -13,12 +13,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
-// source is where the read models learn of what was appended. Changing it between two runs loses and doubles nothing.
+// source selects where the projections get their events. Switching it between runs neither loses nor repeats an event.
 type source string
 
 const (
-	fromStream source = "stream" // as it is published
-	fromLog    source = "log"    // as it is stored
+	fromStream source = "stream" // the published messages
+	fromLog    source = "log"    // the event log
 )
 
 func (s source) check() error {
@@ -28,17 +28,18 @@ func (s source) check() error {
 	return fmt.Errorf("--source %q is unknown: use stream or log", string(s))
 }
 
-// silence is how long the projections wait for the channel before they ask the store. The channel is within this process:
-// it is silent when another one has the relay.
-const silence = 250 * time.Millisecond
+// silenceTimeout is how long the projections wait for a message before they read from the store. The channel is
+// in-process, so it is silent while another process runs the relay.
+const silenceTimeout = 250 * time.Millisecond
 
-// broker is what messages go through. Publisher and subscriber may be anything that Watermill has: Kafka, NATS, AMQP.
+// broker carries messages from the relay to the projections. Any Watermill publisher and subscriber work, such as those
+// for Kafka, NATS or AMQP.
 type broker struct {
 	message.Publisher
 	message.Subscriber
 }
 
-// Close is both; the channel is one thing.
+// Close closes the publisher, which is the same Go channel as the subscriber.
 func (b broker) Close() error { return b.Publisher.Close() }
 
 func newBroker() broker {
@@ -46,23 +47,23 @@ func newBroker() broker {
 	return broker{channel, channel}
 }
 
-// begun gives the parts a moment to get to work, so that what is measured from then on is not how they start. It waits no
-// longer for what another process does.
-func (l *ledger) begun(ctx context.Context) {
+// waitForWorkers waits for the workers to start, so that measurements exclude their start-up. The wait is short,
+// because workers remain on standby while another process holds their leases.
+func (l *ledger) waitForWorkers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
-	for ctx.Err() == nil && !inPlace(l.health(ctx), 0) {
+	ticker := time.NewTicker(10 * time.Millisecond)
+	defer ticker.Stop()
+	for ctx.Err() == nil && !workersStarted(l.health(ctx), 0) {
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 		}
 	}
 }
 
-// published waits until everything that the token stands for was published, by whichever process.
-func (l *ledger) published(ctx context.Context, token eventstore.Token) error {
+// waitForRelay waits until the relay, in any process, has published the writes that token covers.
+func (l *ledger) waitForRelay(ctx context.Context, token eventstore.Token) error {
 	var want eventstore.Position
 	for _, mark := range token.Marks() {
 		if mark.Position.After(want) {
@@ -72,8 +73,8 @@ func (l *ledger) published(ctx context.Context, token eventstore.Token) error {
 	if want.IsZero() {
 		return nil
 	}
-	look := time.NewTicker(20 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(20 * time.Millisecond)
+	defer ticker.Stop()
 	for {
 		status, err := l.store.Status(ctx)
 		if err != nil {
@@ -83,19 +84,19 @@ func (l *ledger) published(ctx context.Context, token eventstore.Token) error {
 		switch {
 		case len(segments) == 0: // not started yet
 		case segments[0].State != "running":
-			return fmt.Errorf("the relay is %s, so that nothing is published: %s", segments[0].State, segments[0].Reason)
+			return fmt.Errorf("cannot publish: the relay is %s: %s", segments[0].State, segments[0].Reason)
 		case !slices.ContainsFunc(segments, func(c postgres.ConsumerStatus) bool { return c.Applied.Before(want) }):
 			return nil
 		}
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// health reports on the relay, each read model and the dispatcher, if this process runs them.
+// health returns the health of the relay, the projections and the dispatcher, if this process runs them.
 func (l *ledger) health(ctx context.Context) []eventstore.Health {
 	var parts []eventstore.Health
 	for _, h := range slices.Backward(l.app.Health(ctx).Parts) {

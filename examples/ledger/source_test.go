@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// readModels is every table of the read models, as bytes.
-func readModels(t *testing.T, pool *pgxpool.Pool) string {
+// dumpReadModels returns the sorted rows of all read model tables as text.
+func dumpReadModels(t *testing.T, pool *pgxpool.Pool) string {
 	t.Helper()
 	query := func(sql string) []string {
 		rows, err := pool.Query(t.Context(), sql)
@@ -37,13 +37,13 @@ func readModels(t *testing.T, pool *pgxpool.Pool) string {
 		}
 	}
 	if len(tables) != 3 || strings.Count(dump.String(), "\n") < 30 {
-		t.Fatalf("the read models are\n%s", &dump)
+		t.Fatalf("want 3 read model tables and at least 30 lines, got\n%s", &dump)
 	}
 	return dump.String()
 }
 
-// sameReadModels compares byte for byte.
-func sameReadModels(t *testing.T, got, want string) {
+// wantReadModels compares two dumps byte for byte.
+func wantReadModels(t *testing.T, got, want string) {
 	t.Helper()
 	if got == want {
 		return
@@ -54,13 +54,13 @@ func sameReadModels(t *testing.T, got, want string) {
 	}
 	for row := range strings.Lines(got) {
 		if !have[row] {
-			t.Errorf("the read models have a row that the others have not: %s", row)
+			t.Errorf("unexpected row in the read models: %s", row)
 		}
 	}
 	t.Error("the read models differ")
 }
 
-func TestBothSourcesMakeTheSameReadModels(t *testing.T) {
+func TestSourcesBuildSameReadModels(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	journals := samples(t)
@@ -73,14 +73,14 @@ func TestBothSourcesMakeTheSameReadModels(t *testing.T) {
 			dumps := map[string]string{}
 			for _, from := range []string{"stream", "log"} {
 				s, pool := newShell(t)
-				out := s.must(t, "import", "--source", from, want.journal)
+				out := s.mustRun(t, "import", "--source", from, want.journal)
 				if strings.Contains(out, "to published") != (from == "stream") {
-					t.Errorf("from the %s the import says\n%s", from, out)
+					t.Errorf("--source %s: want a publish lag only for stream, got\n%s", from, out)
 				}
-				dumps[from] = readModels(t, pool)
+				dumps[from] = dumpReadModels(t, pool)
 				audit(t, s, pool, want.journal)
 			}
-			sameReadModels(t, dumps["stream"], dumps["log"])
+			wantReadModels(t, dumps["stream"], dumps["log"])
 		})
 	}
 }
@@ -90,44 +90,44 @@ func TestUnknownSource(t *testing.T) {
 	for _, command := range []string{"import", "work"} {
 		args := []string{command, "--source", "kafka"}
 		if command == "import" {
-			args = append(args, ownSample(t).journal)
+			args = append(args, bundledSample(t).journal)
 		}
-		if r := (shell{url: "postgres://127.0.0.1:1/none"}).run(t, args...); r.code != 1 || !strings.Contains(r.notes, "use stream or log") {
-			t.Errorf("%s: %d %s", command, r.code, r.notes)
+		if r := (shell{url: "postgres://127.0.0.1:1/none"}).run(t, args...); r.code != 1 || !strings.Contains(r.stderr, "use stream or log") {
+			t.Errorf("%s: %d %s", command, r.code, r.stderr)
 		}
 	}
 }
 
-// The source changes again and again while a journal is imported, once by an end in good order, once by a crash.
-func TestChangeOfSource(t *testing.T) {
+// An import is stopped repeatedly, by SIGINT or SIGKILL, and resumed with the other source each time.
+func TestSwitchSourceDuringImport(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	path := longJournal(t)
-	total := eventsOf(t, path)
+	total := minEventCount(t, path)
 	reference, pool := newShell(t)
-	reference.must(t, "import", "--source", "log", path)
-	want := readModels(t, pool)
+	reference.mustRun(t, "import", "--source", "log", path)
+	want := dumpReadModels(t, pool)
 
 	s, pool := newShell(t)
 	sources := []string{"stream", "log"}
 	changes := 4 + testscale.N(8)
-	inside := 0
+	midImport := 0
 	for i := range changes {
 		end := func(p *os.Process) error { return p.Signal(os.Interrupt) }
 		if i%4 > 1 {
 			end = func(p *os.Process) error { return p.Kill() }
 		}
-		struck, r := s.strike(t, pool, 1+i*total/changes, time.Duration(i)*5*time.Millisecond, end, "import", oneByOne, "--source", sources[i%2], path)
-		if struck {
-			inside++
+		interrupted, r := s.runAndInterrupt(t, pool, 1+i*total/changes, time.Duration(i)*5*time.Millisecond, end, "import", oneByOne, "--source", sources[i%2], path)
+		if interrupted {
+			midImport++
 		} else if r.code != 0 {
-			t.Fatalf("the import ended with %d:\n%s", r.code, r.notes)
+			t.Fatalf("import: got exit code %d, want 0:\n%s", r.code, r.stderr)
 		}
 	}
-	if inside < changes/2 {
-		t.Errorf("only %d of %d changes came in the middle of the import", inside, changes)
+	if midImport < changes/2 {
+		t.Errorf("only %d of %d changes came in the middle of the import", midImport, changes)
 	}
-	s.must(t, "import", path)
-	sameReadModels(t, readModels(t, pool), want)
+	s.mustRun(t, "import", path)
+	wantReadModels(t, dumpReadModels(t, pool), want)
 	audit(t, s, pool, path)
 }

@@ -13,15 +13,15 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
-// The rules of an account. The texts begin with the rule's name.
+// Errors for the rules of an account. Each text begins with the rule's name, which book.ParseRejection extracts.
 var (
 	ErrNotOpen       = errors.New("rule account-open: the account is not open")
 	ErrBelowZero     = errors.New("rule never-below-zero: the account never goes below zero")
-	ErrTooManyDigits = fmt.Errorf("rule exact-sums: the account's amounts no longer fit %d digits", decimal.MaxPrec)
-	ErrOtherTerms    = errors.New("rule open-once: the account is open already, on other terms")
+	ErrTooManyDigits = fmt.Errorf("rule exact-sums: the account's amounts exceed %d digits", decimal.MaxPrec)
+	ErrOtherTerms    = errors.New("rule open-once: the account is already open with different terms")
 )
 
-// Refusals are the rules as the outcomes of commands name them.
+// Refusals maps each rule's error to the code that is stored in a command's outcome.
 var Refusals = []aggregate.Refusal{
 	aggregate.Refuses("account-open", ErrNotOpen),
 	aggregate.Refuses("never-below-zero", ErrBelowZero),
@@ -29,19 +29,19 @@ var Refusals = []aggregate.Refusal{
 	aggregate.Refuses("open-once", ErrOtherTerms),
 }
 
-// Event is what can happen to an account.
+// Event is an event of an account.
 //
 //sumtype:decl
 type Event interface{ accountEvent() }
 
-// Opened: the account takes postings from now on.
+// Opened records that the account was opened and accepts postings.
 type Opened struct {
 	NeverBelowZero bool
 }
 
-// Posted: an entry moved an amount into the account, or out of it when the amount is negative.
+// Posted records that an entry moved an amount into the account, or out of it if the amount is negative.
 type Posted struct {
-	// Entry is the key of the entry, and Description is the entry's. Date is the posting's own date, or else the entry's.
+	// Entry and Description are the entry's key and description. Date is the posting's own date, or else the entry's.
 	Entry       string
 	Date        journal.Date
 	Description string
@@ -49,7 +49,7 @@ type Posted struct {
 	Commodity   string
 }
 
-// TermsChanged: other terms hold for the postings that follow.
+// TermsChanged records new terms, which apply to later postings.
 type TermsChanged struct {
 	NeverBelowZero bool
 }
@@ -58,33 +58,32 @@ func (Opened) accountEvent()       {}
 func (Posted) accountEvent()       {}
 func (TermsChanged) accountEvent() {}
 
-// Type is the kind of aggregate; an account's id is its full name, such as "assets:cash".
+// Type defines the account aggregate. An account's ID is its full name, such as "assets:cash".
 //
-// No event is declared as unaffected by another (aggregate.Unaffected), although most accounts could take postings in
-// any order: what is declared holds for a type of event, so for every account, and a posting to an account that may not
-// go below zero is right only after the postings it was decided on, as is one to an account whose amounts are about to
-// fill all digits.
+// No event is declared with aggregate.Unaffected, although most accounts could take postings in any order. The
+// declaration would apply to every account. A posting depends on the earlier ones if the account must not go below
+// zero, or if its turnover is close to the limit of 19 digits.
 var Type = aggregate.Define("account", Account.Evolve, Events)
 
-// Events are the events of an account and the names under which they are stored.
+// Events is the catalog of account events and their stored names.
 var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[Opened]("account.opened"),
 	eventstore.TypeOf[Posted]("account.posted"),
 	eventstore.TypeOf[TermsChanged]("account.terms-changed"))
 
-// Account is the state that decisions are made on.
+// Account is the state of the account aggregate.
 type Account struct {
 	Open           bool
 	NeverBelowZero bool
-	// Holdings are by commodity.
+	// Holdings is keyed by commodity.
 	Holdings map[string]Holding
 }
 
-// Holding is what an account has of one commodity.
+// Holding is an account's totals in one commodity.
 type Holding struct {
 	// Balance is the sum of all amounts.
 	Balance decimal.Decimal
-	// Turnover is the sum of all amounts without their signs. It bounds every sum that can be made of them.
+	// Turnover is the sum of the absolute amounts. No sum of a subset of the postings can exceed it.
 	Turnover decimal.Decimal
 }
 
@@ -97,7 +96,7 @@ func (a Account) Evolve(e Event) Account {
 		if a.Holdings == nil {
 			a.Holdings = make(map[string]Holding)
 		}
-		// What was stored was decided by Post, which has made this sum.
+		// The error is ignored because Post.Decide computed the same sum before the event was stored.
 		a.Holdings[e.Commodity], _ = a.Holdings[e.Commodity].plus(e.Amount)
 	case TermsChanged:
 		a.NeverBelowZero = e.NeverBelowZero
@@ -105,30 +104,30 @@ func (a Account) Evolve(e Event) Account {
 	return a
 }
 
-// Open asks for an account that takes postings.
+// Open is the command that opens an account.
 type Open struct {
-	// NeverBelowZero: no commodity may ever have a negative balance.
+	// NeverBelowZero forbids a negative balance in any commodity.
 	NeverBelowZero bool
 }
 
-// Decide opens the account. Asking again for the same is a success without an event.
+// Decide opens the account. If it is already open with the same terms, Decide succeeds without an event.
 func (c Open) Decide(a Account) ([]Event, error) {
 	switch {
 	case !a.Open:
 		return []Event{Opened(c)}, nil
 	case a.NeverBelowZero != c.NeverBelowZero:
-		return nil, fmt.Errorf("%w: leave it as it is, or use another account", ErrOtherTerms)
+		return nil, fmt.Errorf("%w: keep its terms, or use another account", ErrOtherTerms)
 	}
 	return nil, nil
 }
 
-// ChangeTerms asks for other terms from now on.
+// ChangeTerms is the command that changes an account's terms.
 type ChangeTerms struct {
-	// NeverBelowZero: no commodity may have a negative balance any more.
+	// NeverBelowZero forbids a negative balance in any commodity.
 	NeverBelowZero bool
 }
 
-// Decide changes the terms, unless what the account holds is against them. Asking for the present ones is a success
+// Decide changes the terms, unless a current balance violates the new ones. If the terms are unchanged, it succeeds
 // without an event.
 func (c ChangeTerms) Decide(a Account) ([]Event, error) {
 	switch {
@@ -140,14 +139,14 @@ func (c ChangeTerms) Decide(a Account) ([]Event, error) {
 	if c.NeverBelowZero {
 		for _, commodity := range slices.Sorted(maps.Keys(a.Holdings)) {
 			if balance := a.Holdings[commodity].Balance; balance.IsNeg() {
-				return nil, fmt.Errorf("%w: it holds %s %s: post what is missing first", ErrBelowZero, balance, commodity)
+				return nil, fmt.Errorf("%w: it holds %s %s: cover the negative balance first", ErrBelowZero, balance, commodity)
 			}
 		}
 	}
 	return []Event{TermsChanged(c)}, nil
 }
 
-// Post asks to move an amount as part of an entry.
+// Post is the command that applies one posting of an entry to an account.
 type Post struct {
 	Entry       string
 	Date        journal.Date
@@ -164,16 +163,16 @@ func (c Post) Decide(a Account) ([]Event, error) {
 	before := a.Holdings[c.Commodity]
 	after, err := before.plus(c.Amount)
 	if err != nil {
-		return nil, fmt.Errorf("%w: go on with a new account", ErrTooManyDigits)
+		return nil, fmt.Errorf("%w: continue in a new account", ErrTooManyDigits)
 	}
 	if a.NeverBelowZero && after.Balance.IsNeg() {
-		return nil, fmt.Errorf("%w: a posting of %s to a balance of %s %s would leave %s: correct the amount, or post what comes in first",
+		return nil, fmt.Errorf("%w: a posting of %s to a balance of %s %s would leave %s: correct the amount, or post a deposit first",
 			ErrBelowZero, c.Amount, before.Balance, c.Commodity, after.Balance)
 	}
 	return []Event{Posted(c)}, nil
 }
 
-// plus is the holding after an amount, or an error where a sum would have to be rounded.
+// plus returns the holding after amount is posted. It fails if a sum would have to be rounded.
 func (h Holding) plus(amount decimal.Decimal) (Holding, error) {
 	size := amount.Abs().Trim(0) // hledger pads amounts with zeros, which need no room in a sum
 	turnover, err := h.Turnover.AddExact(size, max(h.Turnover.Scale(), size.Scale()))

@@ -38,7 +38,7 @@ func TestPostNeedsAnOpenAccount(t *testing.T) {
 		ThenError(account.ErrNotOpen)
 }
 
-func TestPostKeepsTheDigits(t *testing.T) {
+func TestPostPreservesScale(t *testing.T) {
 	t.Parallel()
 	aggregatetest.For(t, account.Type).
 		Given(account.Opened{}, posted("1.5")).
@@ -49,7 +49,7 @@ func TestPostKeepsTheDigits(t *testing.T) {
 		}})
 }
 
-func TestZeroIsAPosting(t *testing.T) {
+func TestPostAcceptsZero(t *testing.T) {
 	t.Parallel()
 	aggregatetest.For(t, account.Type).
 		Given(account.Opened{NeverBelowZero: true}).
@@ -104,12 +104,12 @@ func TestChangeTerms(t *testing.T) {
 
 func TestSumsStayExact(t *testing.T) {
 	t.Parallel()
-	most := "9999999999999999999" // 19 digits
+	largest := "9999999999999999999" // 19 digits
 	aggregatetest.For(t, account.Type).
-		Given(account.Opened{}, posted(most)).
+		Given(account.Opened{}, posted(largest)).
 		When(euros("1").Decide).
 		ThenError(account.ErrTooManyDigits).
-		// The balance would fit. What was paid in on one day and out on another would not be a sum that fits.
+		// The balance would fit, but the turnover would not.
 		When(euros("-1").Decide).
 		ThenError(account.ErrTooManyDigits).
 		When(euros("0").Decide).

@@ -18,53 +18,53 @@ import (
 )
 
 const (
-	// TokenHeader carries the token of a write, and of a read that must show it.
+	// TokenHeader carries the consistency token of a write. A read that sends it waits for that write.
 	TokenHeader = commandhttp.TokenHeader
-	// LagHeader says of an answer that is stale how many events it lacks at most.
+	// LagHeader gives the maximum number of events that a stale response is missing.
 	LagHeader = commandhttp.LagHeader
-	// KeyHeader is the caller's name for a command.
+	// KeyHeader carries a command's idempotency key.
 	KeyHeader = commandhttp.KeyHeader
-	// ReplayedHeader marks the answer to a command that was carried out before.
+	// ReplayedHeader marks the stored response of a command that was executed earlier.
 	ReplayedHeader = commandhttp.ReplayedHeader
 
-	// grace is what is left of a request when the caller has gone or the server is ending.
-	grace = 700 * time.Millisecond
-	// retryAway is after how long to try again when the database is away.
-	retryAway = 2 * time.Second
+	// cancelGrace is how long a request may continue after the client disconnects or shutdown begins.
+	cancelGrace = 700 * time.Millisecond
+	// unavailableRetryAfter is the Retry-After value while the database is unavailable.
+	unavailableRetryAfter = 2 * time.Second
 )
 
-// Description is the OpenAPI description of the API, as it is served at /openapi.yaml.
+// Description is the API's OpenAPI document, which is served at /openapi.yaml.
 //
 //go:embed openapi.yaml
 var Description []byte
 
-// Store is what the API needs of the event store besides the book; *postgres.Store has it.
+// Store is the part of the event store that the API uses directly. *postgres.Store implements it.
 type Store interface {
-	// Epoch and Partitions tell tokens of this store from others.
+	// Epoch and Partitions are used to reject tokens from another store.
 	Epoch() uuid.UUID
 	Partitions() int
-	// Health asks whether appends and reads can work.
+	// Health reports whether the store can append and read.
 	Health(ctx context.Context) eventstore.Health
 }
 
-// Config of the API. Bus, Book, Store and DB are needed.
+// Config configures an [API]. Bus, Book, Store and DB are required.
 type Config struct {
-	// Bus carries out the commands; package commands registers them. Book is the ledger that it works on.
+	// Bus executes the commands that package commands registers. Book is the ledger that those commands change.
 	Bus   *bus.Bus
 	Book  *book.Book
 	Store Store
-	// DB has the read models.
+	// DB queries the read models.
 	DB projection.Querier
-	// Gate lets requests in. Default: all at once.
+	// Gate limits concurrent requests. The default is no limit.
 	Gate *admission.Gate
-	// Operations takes commands whose callers do not wait. Default: all wait.
+	// Operations queues asynchronous commands. If it is nil, all commands are synchronous.
 	Operations bus.Operations
-	// Logger gets a line per fault of this program and, as "/readyz" is asked, per change of readiness: "not ready" is a
-	// warning with its reason. It never gets what was posted. Default: none.
+	// Logger receives internal errors, and changes of readiness that /readyz detects. It never receives request bodies.
+	// The default is no logging.
 	Logger *slog.Logger
 }
 
-// API answers requests. It is safe for concurrent use.
+// API is the ledger's HTTP handler. It is safe for concurrent use.
 type API struct {
 	*commandhttp.API
 	book   *book.Book
@@ -72,11 +72,11 @@ type API struct {
 	db     projection.Querier
 	waiter *projection.Waiter
 	log    *slog.Logger
-	ready  readiness
+	ready  readinessCache
 }
 
-// New returns the handler. Its method Close ends event streams and waits for read models, so that a server that is shutting
-// down need not wait for them; what a request does in the database has a moment more.
+// New returns the HTTP handler. Call its Close method at shutdown to end event streams and reads that are waiting for a
+// read model. Database work in progress gets a short grace period.
 func New(cfg Config) (*API, error) {
 	a := &API{book: cfg.Book, store: cfg.Store, db: cfg.DB, waiter: projection.NewWaiter(cfg.DB, projection.WaiterConfig{}), log: cfg.Logger}
 	if a.log == nil {
@@ -85,26 +85,26 @@ func New(cfg Config) (*API, error) {
 	var err error
 	a.API, err = commandhttp.New(commandhttp.Config{
 		Bus: cfg.Bus, Gate: cfg.Gate, Caller: callerOf, Operations: cfg.Operations,
-		Problems: problems, ExplainRefusal: rejected, Explain: away,
+		Problems: problems, ExplainRefusal: refusalProblem, Explain: unavailableProblem,
 		Tokens:        commandhttp.Tokens{Epoch: cfg.Store.Epoch(), Partitions: cfg.Store.Partitions()},
-		WaitParameter: "wait", Grace: grace, Logger: a.log,
+		WaitParameter: "wait", Grace: cancelGrace, Logger: a.log,
 	})
 	if err != nil {
 		return nil, err
 	}
-	a.writes()
-	a.reads()
+	a.registerCommands()
+	a.registerQueries()
 	for pattern, serve := range map[string]func(http.ResponseWriter, *http.Request) error{
-		"GET /healthz": a.alive, "GET /readyz": a.isReady, "GET /openapi.yaml": description,
+		"GET /healthz": a.serveLiveness, "GET /readyz": a.serveReadiness, "GET /openapi.yaml": serveDescription,
 	} {
-		// Never sent away: whoever asks these wants to know how it is when there is too much to do.
+		// The operator class is never rejected, because these endpoints matter most during an overload.
 		commandhttp.Handle(a.API, pattern, commandhttp.Plain{Class: admission.Operator, Public: true, Serve: serve})
 	}
 	return a, nil
 }
 
-func description(w http.ResponseWriter, _ *http.Request) error {
+func serveDescription(w http.ResponseWriter, _ *http.Request) error {
 	w.Header().Set("Content-Type", "application/yaml")
-	_, _ = w.Write(Description) // whoever asked has gone
+	_, _ = w.Write(Description) // an error means that the client disconnected
 	return nil
 }

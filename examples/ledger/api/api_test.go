@@ -27,8 +27,8 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// world is an API on a database of its own, whose read models move when they are told to.
-type world struct {
+// fixture is an API on its own database. Its read models advance only in catchUp.
+type fixture struct {
 	http.Handler
 	pool   *pgxpool.Pool
 	store  *postgres.Store
@@ -39,9 +39,9 @@ type world struct {
 	log    *safeBuffer
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &world{pool: postgrestest.New(t), log: new(safeBuffer)}
+	w := &fixture{pool: postgrestest.New(t), log: new(safeBuffer)}
 	if err := projection.Install(t.Context(), w.pool, reports.All()...); err != nil {
 		t.Fatal(err)
 	}
@@ -66,12 +66,12 @@ func newWorld(t *testing.T) *world {
 		t.Fatal(err)
 	}
 	w.config = api.Config{Bus: w.bus, Book: w.book, Store: w.store, DB: w.pool, Operations: queue, Logger: logger}
-	w.serve(t)
+	w.buildHandler(t)
 	return w
 }
 
-// serve makes the handler of the config.
-func (w *world) serve(t *testing.T) {
+// buildHandler creates the handler from the fixture's config.
+func (w *fixture) buildHandler(t *testing.T) {
 	t.Helper()
 	handler, err := api.New(w.config)
 	if err != nil {
@@ -81,8 +81,8 @@ func (w *world) serve(t *testing.T) {
 	w.Handler = handler
 }
 
-// catchUp lets the read models come to a token.
-func (w *world) catchUp(t *testing.T, token string) {
+// catchUp runs the projections until they reach token.
+func (w *fixture) catchUp(t *testing.T, token string) {
 	t.Helper()
 	parsed, err := eventstore.ParseToken(token)
 	if err != nil {
@@ -93,7 +93,7 @@ func (w *world) catchUp(t *testing.T, token string) {
 	}
 }
 
-func (w *world) events(t *testing.T) (n int) {
+func (w *fixture) countEvents(t *testing.T) (n int) {
 	t.Helper()
 	if err := w.pool.QueryRow(t.Context(), "SELECT count(*) FROM daybook.events").Scan(&n); err != nil {
 		t.Fatal(err)
@@ -101,8 +101,8 @@ func (w *world) events(t *testing.T) (n int) {
 	return n
 }
 
-// answer is what came back.
-type answer struct {
+// reply is a recorded HTTP response.
+type reply struct {
 	status int
 	header http.Header
 	text   string
@@ -110,8 +110,8 @@ type answer struct {
 	took   time.Duration
 }
 
-// send makes a request; headers are "Name: value".
-func (w *world) send(t *testing.T, method, path, body string, headers ...string) answer {
+// send serves a request. Each header has the form "Name: value".
+func (w *fixture) send(t *testing.T, method, path, body string, headers ...string) reply {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
 	for _, header := range headers {
@@ -124,7 +124,7 @@ func (w *world) send(t *testing.T, method, path, body string, headers ...string)
 	recorder := httptest.NewRecorder()
 	began := time.Now()
 	w.ServeHTTP(recorder, r)
-	a := answer{status: recorder.Code, header: recorder.Header(), text: recorder.Body.String(), took: time.Since(began)}
+	a := reply{status: recorder.Code, header: recorder.Header(), text: recorder.Body.String(), took: time.Since(began)}
 	if method != http.MethodHead && a.status != http.StatusNotModified {
 		if err := json.Unmarshal([]byte(a.text), &a.body); err != nil {
 			t.Fatalf("%s %s: %v in %q", method, path, err, a.text)
@@ -132,14 +132,14 @@ func (w *world) send(t *testing.T, method, path, body string, headers ...string)
 	}
 	if a.status >= 400 {
 		if got := a.header.Get("Content-Type"); got != "application/problem+json" && path != "/readyz" {
-			t.Errorf("%s %s: a problem is of type %q", method, path, got)
+			t.Errorf("%s %s: got Content-Type %q, want application/problem+json", method, path, got)
 		}
 	}
 	return a
 }
 
-// post posts an entry under a key of its own, unless one is given.
-func (w *world) post(t *testing.T, body string, headers ...string) answer {
+// post posts an entry, with a new idempotency key unless headers has one.
+func (w *fixture) post(t *testing.T, body string, headers ...string) reply {
 	t.Helper()
 	return w.send(t, http.MethodPost, "/entries", body, append(headers, "Content-Type: application/json")...)
 }
@@ -148,14 +148,14 @@ func (w *world) post(t *testing.T, body string, headers ...string) answer {
 const lunch = `{"date":"2025-01-31","description":"Lunch","key":"k1","postings":[
 	{"account":"expenses:food","amount":"4.00","commodity":"EUR"},{"account":"assets:cash","amount":"-4.00","commodity":"EUR"}]}`
 
-// unnamed is the same entry without a name of its own.
-var unnamed = strings.Replace(lunch, `"key":"k1",`, "", 1)
+// lunchWithoutKey is the same entry without the "key" field.
+var lunchWithoutKey = strings.Replace(lunch, `"key":"k1",`, "", 1)
 
-// says reports what an answer lacks.
-func (a answer) says(t *testing.T, status int, want map[string]any) {
+// expect checks the reply's status and body fields. A non-empty string in want may match a substring.
+func (a reply) expect(t *testing.T, status int, want map[string]any) {
 	t.Helper()
 	if a.status != status {
-		t.Errorf("the status is %d, want %d: %s", a.status, status, a.text)
+		t.Errorf("got status %d, want %d: %s", a.status, status, a.text)
 	}
 	for name, value := range want {
 		if text, ok := a.body[name].(string); ok && value != nil && strings.Contains(text, value.(string)) && value != "" {

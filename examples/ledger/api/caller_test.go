@@ -7,7 +7,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 )
 
-func TestClassOfARequest(t *testing.T) {
+func TestPriorityClass(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		caller, priority string

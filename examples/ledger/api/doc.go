@@ -1,69 +1,67 @@
-// Package api is the ledger over HTTP, as JSON: its commands, its entries and accounts from the log, and its read models,
-// which another process keeps. How a request goes, and most statuses, are those of package commandhttp.
+// Package api serves the ledger as a JSON API over HTTP. Entries and accounts are read from the event log. Balances are
+// read from a read model, which another process updates. Package commandhttp defines the request handling and most
+// status codes.
 //
 //	handler, err := api.New(api.Config{Bus: commands.NewBus(store, ledger, commands.Config{}), Book: ledger, Store: store, DB: pool})
 //	err = (&http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}).ListenAndServe()
 //
-// The resources are
+// The routes are:
 //
 //	POST /entries                   post an entry: {"date", "description", "postings": [{"account", "amount", "commodity"}], "key"}
-//	POST /entries/{key}/reversal    take an entry back: {"date"}
-//	GET  /entries/{key}             an entry, as it is now
+//	POST /entries/{key}/reversal    reverse an entry: {"date"}
+//	GET  /entries/{key}             the current state of an entry
 //	POST /accounts                  open an account, with If-None-Match: *: {"name", "neverBelowZero"}
-//	PUT  /accounts/{name}           change its terms, with If-Match: {"neverBelowZero"}
-//	GET  /accounts/{name}           an account, as it is now
-//	GET  /balances                  all balances that are not zero
-//	GET  /balances/{account}        those of one account; none for an account that does not exist
-//	GET  /operations/{id}           how far a command is whose caller does not wait, also as an event stream
-//	GET  /problems                  the types of problems
-//	GET  /healthz                   200 while the process lives
-//	GET  /readyz                    200 while it can append and read, else 503
-//	GET  /openapi.yaml              all of this, for programs; see [Description]
+//	PUT  /accounts/{name}           change an account's terms, with If-Match: {"neverBelowZero"}
+//	GET  /accounts/{name}           the current state of an account
+//	GET  /balances                  all non-zero balances
+//	GET  /balances/{account}        one account's balances; empty for an unknown account
+//	GET  /operations/{id}           the status of an asynchronous command, as JSON or an event stream
+//	GET  /problems                  the problem types
+//	GET  /healthz                   200 while the process is running
+//	GET  /readyz                    200 if the store can append and read, otherwise 503
+//	GET  /openapi.yaml              the OpenAPI document; see [Description]
 //
-// Amounts are texts such as "-12.50", because JSON's numbers are floats to many.
+// Amounts are strings such as "-12.50", because many clients parse JSON numbers as floats.
 //
-// # Names of commands and of entries
+// # Idempotency keys and entry keys
 //
-// Every command has an Idempotency-Key, under which it takes effect once. "key" is something else: the caller's own name
-// for an entry, at most 200 bytes. What the ledger calls a key, 64 hexadecimal digits, is taken as it is, and any other
-// text is hashed to one. Without it the entry is named after caller and Idempotency-Key.
+// Every command needs an Idempotency-Key header, and takes effect once per key. The optional "key" field is different:
+// it is the caller's own reference for an entry, of at most 200 bytes. A value of 64 hexadecimal digits becomes the entry
+// key unchanged, and any other value is hashed. Without it, the entry key derives from the caller and the
+// Idempotency-Key.
 //
-// # Reading what was written
+// # Reading your writes
 //
-// The answer to a command carries the header Consistency-Token. A read of balances that sends it back waits until the
-// read model shows what it stands for, whichever process the two go to: at most for "?wait=", or for "Prefer: wait=" in
-// whole seconds, else for 2 s; never for more than 30 s. Several such headers are all waited for. When the wait was too
-// long, the answer is 503 with Retry-After, and says how far behind the read model is; with "Prefer: handling=lenient" it
-// is 200 with the balances as they are, marked by "Preference-Applied: handling=lenient", by Consistency-Lag, which is
-// how many events are missing at most, and by "stale" in the body. Without a token a read never waits. Entries and
-// accounts come from the log and are never older than any token.
+// The response to a command has a Consistency-Token header. A read of balances that sends one or more tokens waits until
+// the read model includes those writes, whichever process handled them. "?wait=" or "Prefer: wait=" (in whole seconds)
+// sets the timeout. The default is 2 s and the maximum 30 s. A read without a token never waits. Entries and accounts are
+// always current.
+//
+// After the timeout, the response is 503 with Retry-After and the read model's lag. With "Prefer: handling=lenient", it
+// is 200 with the stale balances. Such a response has "Preference-Applied: handling=lenient", a [LagHeader], and a
+// "stale" field in its body.
 //
 // # Callers
 //
-// [CallerHeader] says who asks; a proxy in front sets it. Each caller has keys, operations and a share of the queue of its
-// own. [PriorityHeader] says how much a request matters: urgency 0 and 1 are critical, if there is a caller, and 5 to 7
-// are bulk.
+// There is no authentication: any client can post under any caller name. A reverse proxy should set [CallerHeader].
+// Idempotency keys, operations and queue shares are scoped by caller. In [PriorityHeader], urgencies 0 and 1 are critical
+// if the caller is identified, and 5 to 7 are bulk.
 //
 // # Guarantees
 //
-//   - An entry is stored as a whole or not at all, and once per command and per name.
-//   - What was answered with 503 may be sent again as it is. A refusal by a rule is repeated as it was.
-//   - A read with a token is never older than it, unless it is marked.
-//   - Every answer of 400 and above is a problem (RFC 9457) that names what is wrong and what to do, but those of
-//     "/readyz".
-//   - Neither the log nor a problem of ours (5xx) contains what was posted.
-//
-// # Caveats
-//
-// There is no authentication: whoever reaches the address may post, and call itself what it likes.
+//   - An entry is stored atomically, and only once per idempotency key and per entry key.
+//   - A request that got 503 can be repeated unchanged. Repeating a refused command returns the same refusal.
+//   - A read includes the writes that its tokens cover, unless it is marked as stale.
+//   - Every error response, except from /readyz, is an RFC 9457 problem with a cause and a remedy.
+//   - Logs and 5xx responses never contain posted data.
 //
 // # Errors
 //
-// Those of package commandhttp, and these types of the ledger's own:
+// The ledger adds these problem types to those of package commandhttp:
 //
-//	404 no-entry, no-account    there is none
-//	409 reversed                the entry was reversed before
-//	409 name-used               the "key" was given to another entry
-//	422 rule                    the request breaks a rule by itself; "rule" says which
-//	422 not-open, below-zero, too-many-digits, other-terms    the account is against it
+//	404 no-entry, no-account    the entry or account does not exist
+//	409 reversed                the entry was already reversed
+//	409 name-used               the "key" belongs to a different entry
+//	422 rule                    the request is invalid in any state; the "rule" field names the rule
+//	422 not-open, below-zero, too-many-digits, other-terms    an account refuses the command
 package api

@@ -11,45 +11,48 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// readyTime is how long the database may take to answer.
-const readyTime = 2 * time.Second
+// readyTimeout limits the database check behind /readyz.
+const readyTimeout = 2 * time.Second
 
-// readyAge is how old an answer may be. Nobody is sent away who asks, so the database must not be asked each time.
-const readyAge = time.Second
+// readyCacheTTL is how long the result of a check is reused. /readyz bypasses admission control, so it must not query
+// the database for every request.
+const readyCacheTTL = time.Second
 
-// readiness remembers the last answer.
-type readiness struct {
-	mu     sync.Mutex
-	answer eventstore.Health
-	at     time.Time
+// readinessCache holds the result of the last health check.
+type readinessCache struct {
+	mu        sync.Mutex
+	health    eventstore.Health
+	checkedAt time.Time
 }
 
-// ask returns an answer that is not too old, and whether it is another one than before. Callers wait for each other.
-func (r *readiness) ask(ctx context.Context, store Store) (h eventstore.Health, changed bool) {
+// check returns the store's health, from the cache if possible, and reports whether the state has changed. Concurrent
+// calls are serialized.
+func (r *readinessCache) check(ctx context.Context, store Store) (h eventstore.Health, changed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.at.IsZero() && time.Since(r.at) < readyAge {
-		return r.answer, false
+	if !r.checkedAt.IsZero() && time.Since(r.checkedAt) < readyCacheTTL {
+		return r.health, false
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readyTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readyTimeout)
 	defer cancel()
-	before := r.answer.State
-	r.answer, r.at = store.Health(ctx), time.Now()
-	return r.answer, r.answer.State != before
+	before := r.health.State
+	r.health, r.checkedAt = store.Health(ctx), time.Now()
+	return r.health, r.health.State != before
 }
 
-type healthAnswer struct {
+type healthResponse struct {
 	Ready bool   `json:"ready"`
 	State string `json:"state"`
 }
 
-func (a *API) alive(w http.ResponseWriter, _ *http.Request) error {
-	return commandhttp.WriteJSON(w, http.StatusOK, healthAnswer{Ready: true, State: "alive"})
+func (a *API) serveLiveness(w http.ResponseWriter, _ *http.Request) error {
+	return commandhttp.WriteJSON(w, http.StatusOK, healthResponse{Ready: true, State: "alive"})
 }
 
-// isReady asks the store. The reason, which may name servers and roles, is for the log.
-func (a *API) isReady(w http.ResponseWriter, r *http.Request) error {
-	h, changed := a.ready.ask(r.Context(), a.store)
+// serveReadiness reports the store's health. The reason for a failure is only logged, because it may name servers and
+// roles.
+func (a *API) serveReadiness(w http.ResponseWriter, r *http.Request) error {
+	h, changed := a.ready.check(r.Context(), a.store)
 	status, level, text := http.StatusOK, slog.LevelInfo, "ready"
 	if !h.Ready {
 		status, level, text = http.StatusServiceUnavailable, slog.LevelWarn, "not ready"
@@ -57,5 +60,5 @@ func (a *API) isReady(w http.ResponseWriter, r *http.Request) error {
 	if changed {
 		a.log.Log(r.Context(), level, text, "state", h.State, "reason", h.Reason)
 	}
-	return commandhttp.WriteJSON(w, status, healthAnswer{Ready: h.Ready, State: h.State})
+	return commandhttp.WriteJSON(w, status, healthResponse{Ready: h.Ready, State: h.State})
 }

@@ -3,22 +3,22 @@ info:
   title: The ledger
   version: "1"
   description: |
-    Double-entry accounts in an event store. Commands carry an Idempotency-Key and may be sent again: a repeat is answered as the
-    first one was, and writes nothing. Reads of balances never are older than the Consistency-Token that they send.
+    Double-entry accounts in an event store. Every command carries an Idempotency-Key and is safe to retry: a repeat gets the
+    first response and writes nothing. A read of balances includes the writes that its Consistency-Token covers.
     There is no authentication.
 tags:
-  - {name: entries, description: What happened}
-  - {name: accounts, description: Where it happened}
-  - {name: balances, description: 'What came of it, from a read model'}
-  - {name: operations, description: Commands that are carried out later}
-  - {name: service, description: About the service}
+  - {name: entries, description: Journal entries and their reversals}
+  - {name: accounts, description: Accounts and their terms}
+  - {name: balances, description: 'Account balances, from a read model'}
+  - {name: operations, description: Asynchronous commands}
+  - {name: service, description: Health checks and API metadata}
 
 paths:
   /entries:
     post:
       tags: [entries]
       operationId: postEntry
-      summary: Post an entry. Accounts that are not open are opened.
+      summary: Post an entry, opening its accounts if necessary.
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/ConsistencyToken'
@@ -48,7 +48,7 @@ paths:
         '422': {$ref: '#/components/responses/Refused'}
         '429': {$ref: '#/components/responses/TooMany'}
         '500': {$ref: '#/components/responses/Fault'}
-        '503': {$ref: '#/components/responses/NotCarriedOut'}
+        '503': {$ref: '#/components/responses/NotExecuted'}
 
   /entries/{key}:
     parameters:
@@ -56,7 +56,7 @@ paths:
     get:
       tags: [entries]
       operationId: getEntry
-      summary: An entry as it is now, from the log.
+      summary: Get the current state of an entry.
       parameters:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/ConsistencyToken'
@@ -85,7 +85,7 @@ paths:
     post:
       tags: [entries]
       operationId: reverseEntry
-      summary: Take an entry back by a new entry with opposite postings. Once.
+      summary: Reverse an entry by posting its opposite. An entry can be reversed once.
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/ConsistencyToken'
@@ -111,7 +111,7 @@ paths:
         '422': {$ref: '#/components/responses/Refused'}
         '429': {$ref: '#/components/responses/TooMany'}
         '500': {$ref: '#/components/responses/Fault'}
-        '503': {$ref: '#/components/responses/NotCarriedOut'}
+        '503': {$ref: '#/components/responses/NotExecuted'}
 
   /accounts/{name}:
     parameters:
@@ -119,7 +119,7 @@ paths:
     get:
       tags: [accounts]
       operationId: getAccount
-      summary: An account as it is now, from the log.
+      summary: Get the current state of an account.
       parameters:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/ConsistencyToken'
@@ -144,12 +144,12 @@ paths:
     put:
       tags: [accounts]
       operationId: changeTerms
-      summary: Change the terms of an account, as it was read.
+      summary: Change the terms of an account.
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
         - name: If-Match
           in: header
-          description: The ETag of the account that the change was decided on; `*` is any. Without it, 428.
+          description: The account's ETag, or `*` for any version. Without this header, the response is 428.
           schema: {type: string}
           example: '"v7"'
         - $ref: '#/components/parameters/ConsistencyToken'
@@ -164,7 +164,7 @@ paths:
             example: {neverBelowZero: true}
       responses:
         '200':
-          description: The terms that hold now.
+          description: The current terms.
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             Consistency-Token: {$ref: '#/components/headers/ConsistencyTokenOfChange'}
@@ -184,18 +184,18 @@ paths:
         '428': {$ref: '#/components/responses/PreconditionRequired'}
         '429': {$ref: '#/components/responses/TooMany'}
         '500': {$ref: '#/components/responses/Fault'}
-        '503': {$ref: '#/components/responses/NotCarriedOut'}
+        '503': {$ref: '#/components/responses/NotExecuted'}
 
   /accounts:
     post:
       tags: [accounts]
       operationId: openAccount
-      summary: Open an account on terms of its own.
+      summary: Open an account with the given terms.
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
         - name: If-None-Match
           in: header
-          description: '`*`: only if the account is not open. Without it, 428.'
+          description: '`*` requires that the account does not exist yet. Without this header, the response is 428.'
           schema: {type: string}
           example: '*'
         - $ref: '#/components/parameters/ConsistencyToken'
@@ -231,13 +231,13 @@ paths:
         '428': {$ref: '#/components/responses/PreconditionRequired'}
         '429': {$ref: '#/components/responses/TooMany'}
         '500': {$ref: '#/components/responses/Fault'}
-        '503': {$ref: '#/components/responses/NotCarriedOut'}
+        '503': {$ref: '#/components/responses/NotExecuted'}
 
   /balances:
     get:
       tags: [balances]
       operationId: getBalances
-      summary: All balances that are not zero.
+      summary: List all non-zero balances.
       parameters:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/ConsistencyToken'
@@ -260,13 +260,13 @@ paths:
       - name: account
         in: path
         required: true
-        description: The full name of the account, encoded for a path. One that does not exist has no balances.
+        description: The full name of the account, percent-encoded. An unknown account has no balances.
         schema: {type: string, minLength: 1}
         example: 'assets:cash'
     get:
       tags: [balances]
       operationId: getBalancesOf
-      summary: The balances of one account, by commodity.
+      summary: List the balances of one account, by commodity.
       parameters:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/ConsistencyToken'
@@ -288,10 +288,10 @@ paths:
     get:
       tags: [operations]
       operationId: getOperation
-      summary: How far a command is that is carried out later. A failed one is data too.
+      summary: Get the status of an asynchronous command. A failed command also has status 200.
       description: |
-        With `Accept: text/event-stream` each change is pushed as an event until the command has ended.
-        Operations are seen by the caller who sent the command, and for a day after their end.
+        With `Accept: text/event-stream`, each change is sent as an event until the command finishes.
+        An operation is visible only to the caller who sent the command, until one day after it finishes.
       parameters:
         - name: id
           in: path
@@ -303,12 +303,12 @@ paths:
           example: text/event-stream
         - name: Last-Event-ID
           in: header
-          description: The last event of the stream that the listener has seen.
+          description: The ID of the last event that the client received.
           schema: {type: string}
         - $ref: '#/components/parameters/IfNoneMatch'
         - name: Prefer
           in: header
-          description: '`wait=N`: how many seconds to wait for the end.'
+          description: '`wait=N` waits up to N seconds for the command to finish.'
           schema: {type: string}
         - $ref: '#/components/parameters/Priority'
         - $ref: '#/components/parameters/Caller'
@@ -324,7 +324,7 @@ paths:
             text/event-stream:
               schema: {type: string}
         '204':
-          description: The listener has seen the end already.
+          description: The client has already received the final event.
         '304': {$ref: '#/components/responses/NotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '404': {$ref: '#/components/responses/NotFound'}
@@ -337,10 +337,10 @@ paths:
     get:
       tags: [service]
       operationId: getProblems
-      summary: All types of problems.
+      summary: List all problem types.
       responses:
         '200':
-          description: The types.
+          description: The problem types.
           content:
             application/json:
               schema:
@@ -355,7 +355,7 @@ paths:
     get:
       tags: [service]
       operationId: isAlive
-      summary: Whether the process lives.
+      summary: Check that the process is running.
       responses:
         '200': {$ref: '#/components/responses/Health'}
 
@@ -363,7 +363,7 @@ paths:
     get:
       tags: [service]
       operationId: isReady
-      summary: Whether it can append and read.
+      summary: Check that the event store can append and read.
       responses:
         '200': {$ref: '#/components/responses/Health'}
         '503': {$ref: '#/components/responses/Health'}
@@ -372,10 +372,10 @@ paths:
     get:
       tags: [service]
       operationId: getDescription
-      summary: This description.
+      summary: Get this OpenAPI document.
       responses:
         '200':
-          description: The description.
+          description: The OpenAPI document.
           content:
             application/yaml:
               schema: {type: object}
@@ -386,62 +386,62 @@ components:
       name: key
       in: path
       required: true
-      description: The key of an entry, as the answer to a post names it.
+      description: The key returned when the entry was posted.
       schema: {type: string, minLength: 1}
     AccountName:
       name: name
       in: path
       required: true
-      description: The full name of the account, encoded for a path.
+      description: The full name of the account, percent-encoded.
       schema: {type: string, minLength: 1}
       example: 'assets:cash'
     IdempotencyKey:
       name: Idempotency-Key
       in: header
       description: |
-        The caller's name for the command, of at most 255 visible characters, in quotes or without. The same command under the same
-        key is carried out once. Without it, 400.
+        A unique key for the command, of at most 255 visible characters, quoted or not. A command executes once per key.
+        Without this header, the response is 400.
       schema: {type: string}
       example: '"8e03978e-40d5-43dd-bc93-6894a57f9324"'
     IfNoneMatch:
       name: If-None-Match
       in: header
-      description: The ETag of what the caller has; 304 when that is what there is.
+      description: The ETag of the client's copy. The response is 304 if that copy is current.
       schema: {type: string}
       example: '"v7"'
     ConsistencyToken:
       name: Consistency-Token
       in: header
       description: |
-        The token of an earlier answer, there as often as there are tokens. What is read from a read model waits for it; what is read
-        or decided from the log never is older.
+        The token from an earlier response. Repeat the header to send several. A read of balances waits until it includes those
+        writes. Entries, accounts and commands always see them.
       schema: {type: string}
     Prefer:
       name: Prefer
       in: header
       description: |
-        `wait=N`: how many seconds to wait for a token, or, with `respond-async`, for the command. `respond-async`: 202 and the address
-        of an operation rather than waiting. `handling=lenient`: an older answer rather than none.
+        `wait=N` waits up to N seconds for a token or, with `respond-async`, for the command. `respond-async` returns 202 and the
+        location of an operation. `handling=lenient` accepts stale balances instead of 503.
       schema: {type: string}
       example: respond-async, wait=2
     Priority:
       name: Priority
       in: header
       description: |
-        RFC 9218. Under overload, urgency 0 and 1 (`u=0`) are let in before the rest, and 5 to 7 (`u=7`) are sent away first.
+        The urgency of RFC 9218. Under overload, `u=0` and `u=1` are admitted first, and `u=5` to `u=7` are rejected first.
       schema: {type: string}
       example: u=5
     Caller:
       name: X-Caller
       in: header
       description: |
-        Who asks, set by the proxy in front. Keys and operations are each caller's own, and so is the share of the queue. Default:
-        anonymous.
+        The caller's identity, set by a reverse proxy. Idempotency keys, operations and queue shares are scoped by caller.
+        The default is `anonymous`.
       schema: {type: string}
     Wait:
       name: wait
       in: query
-      description: How long to wait for the token, in seconds or with a unit; stronger than Prefer. At most 30 s.
+      description: How long to wait for the token, in seconds or with a unit. It overrides Prefer. The maximum is 30 s.
       schema: {type: string}
       example: 500ms
 
@@ -451,7 +451,7 @@ components:
       required: true
       schema: {type: string, pattern: '^"v[1-9][0-9]*"$'}
     ContentETag:
-      description: A strong entity tag of the content. None when the answer is stale.
+      description: A strong entity tag of the content. Absent if the response is stale.
       schema: {type: string, pattern: '^"b[A-Za-z0-9_-]+"$'}
     RevisionETag:
       description: The state of the operation, as a strong entity tag.
@@ -460,29 +460,29 @@ components:
       required: true
       schema: {type: string}
     ConsistencyToken:
-      description: What a read sends to see what was written.
+      description: Send this token with a read to see the write.
       required: true
       schema: {type: string, minLength: 8}
     ConsistencyTokenOfChange:
-      description: What a read sends to see what was written. None when nothing was.
+      description: Send this token with a read to see the write. Absent if nothing was written.
       schema: {type: string, minLength: 8}
     ConsistencyLag:
-      description: How many events the answer lacks at most. There only when it is stale.
+      description: The maximum number of events that the response is missing. Present only if it is stale.
       schema: {type: string, pattern: '^[0-9]+$'}
     IdempotencyReplayed:
-      description: '`true` when this is the answer that was given before.'
+      description: '`true` if this is the stored response to an earlier request.'
       schema: {type: string, enum: ['true']}
     Location:
-      description: Where what was made is found.
+      description: The path of the created resource.
       required: true
       schema: {type: string, pattern: '^/'}
     PreferenceApplied:
       schema: {type: string}
     RetryAfter:
-      description: Seconds.
+      description: The number of seconds to wait before retrying.
       schema: {type: string, pattern: '^[1-9][0-9]*$'}
     RetryAfterRequired:
-      description: Seconds.
+      description: The number of seconds to wait before retrying.
       required: true
       schema: {type: string, pattern: '^[1-9][0-9]*$'}
     Allow:
@@ -491,7 +491,7 @@ components:
 
   responses:
     Posted:
-      description: The entry is in the ledger. When it was there before under its name, that is said by `already`, and nothing was written.
+      description: The entry is in the ledger. If it existed under its key, `already` is true and nothing was written.
       headers:
         Location: {$ref: '#/components/headers/Location'}
         Consistency-Token: {$ref: '#/components/headers/ConsistencyToken'}
@@ -501,7 +501,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Receipt'}
     Accepted:
-      description: The command is stored and will be carried out.
+      description: The command is queued for execution.
       headers:
         Location: {$ref: '#/components/headers/Location'}
         ETag: {$ref: '#/components/headers/RevisionETag'}
@@ -520,33 +520,33 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Balances'}
     Health:
-      description: The state.
+      description: The health of the service.
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Health'}
     NotModified:
-      description: The caller has what there is.
+      description: The client's copy is current.
     BadRequest:
-      description: The request cannot be read, or has no Idempotency-Key.
+      description: The request is malformed or has no Idempotency-Key.
       content: &problem
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     NotFound:
-      description: It is not there.
+      description: The resource does not exist.
       content: *problem
     NotAcceptable:
-      description: The answer has no such form.
+      description: The resource is not available in the requested media type.
       content: *problem
     Conflict:
       description: |
-        The command is being carried out; the entry was reversed before; the entry's name was given to another one; or the token lies
-        beyond the log.
+        The command is still running, the entry was already reversed, the key belongs to a different entry, or the token is
+        beyond the end of the log.
       content: *problem
     OtherHistory:
-      description: The token is of an earlier history of the store.
+      description: The token is from another epoch of the store.
       content: *problem
     PreconditionFailed:
-      description: It is not as it was read, or is there already, or has no version.
+      description: The resource has another version, already exists, or has no version to compare.
       content: *problem
     TooLarge:
       description: The body is larger than 1 MiB.
@@ -555,28 +555,28 @@ components:
       description: The body is not application/json.
       content: *problem
     Refused:
-      description: The command breaks a rule, or its key was used for another one. Nothing was written.
+      description: The command breaks a rule, or its Idempotency-Key was used for a different command. Nothing was written.
       content: *problem
     PreconditionRequired:
-      description: The request does not say which version it is for.
+      description: The request needs an If-Match or If-None-Match header.
       content: *problem
     TooMany:
-      description: This caller asks too much at once. Nothing was done.
+      description: This caller has too many concurrent requests. The request was not executed.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfterRequired'}
       content: *problem
     Fault:
-      description: A fault of the ledger.
+      description: An internal error.
       content: *problem
     Unavailable:
-      description: Overloaded, too busy, behind, or without its database. Send the same again after Retry-After.
+      description: The server is overloaded or busy, a read model is behind, or the database is unavailable. Retry after Retry-After.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfterRequired'}
       content: *problem
-    NotCarriedOut:
+    NotExecuted:
       description: |
-        Overloaded, too busy, behind, or without its database. Send the same again after Retry-After, with its key. Without
-        Retry-After the command came too late, and will not be carried out under this key.
+        The server is overloaded or busy, a read model is behind, or the database is unavailable. Retry with the same key after
+        Retry-After. Without Retry-After, the command has expired and will not be executed under this key.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
       content: *problem
@@ -600,8 +600,8 @@ components:
         key:
           type: string
           description: |
-            The caller's own name for the entry. It counts whatever the Idempotency-Key is. Without it the entry is named after the
-            command.
+            The caller's own reference for the entry. It deduplicates entries across idempotency keys. If it is omitted, the entry
+            key derives from the caller and the Idempotency-Key.
         date: {type: string, example: "2025-01-31"}
         description: {type: string}
         postings: {type: array, items: {$ref: '#/components/schemas/Posting'}}
@@ -684,8 +684,8 @@ components:
         working: {type: boolean}
     Operation:
       description: |
-        A command on its way. `done` comes with the result, `refused`, `expired` and `failed` with the problem that the request would
-        have been answered with.
+        An asynchronous command. State `done` has a result. States `refused`, `expired` and `failed` have the problem that a
+        synchronous request would have returned.
       type: object
       additionalProperties: false
       required: [id, state, progress, accepted, links]
@@ -729,7 +729,7 @@ components:
         status: {type: integer, minimum: 400, maximum: 599}
         remedy: {type: string}
     Problem:
-      description: RFC 9457, with what is wrong and what to do.
+      description: Problem details (RFC 9457), with a cause and a remedy.
       type: object
       required: [type, title, status, remedy]
       properties:

@@ -15,78 +15,78 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
-var key = regexp.MustCompile(`^[0-9a-f]{64}$`)
+var entryKeyPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 func TestPost(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	a := w.post(t, lunch)
-	a.says(t, http.StatusCreated, nil)
+	a.expect(t, http.StatusCreated, nil)
 	if token, err := eventstore.ParseToken(a.header.Get(api.TokenHeader)); err != nil || token.IsZero() {
-		t.Errorf("the token is %q: %v", a.header.Get(api.TokenHeader), err)
+		t.Errorf("got token %q, error %v; want a valid token", a.header.Get(api.TokenHeader), err)
 	}
 	name, _ := a.body["key"].(string)
-	if !key.MatchString(name) || a.header.Get("Location") != "/entries/"+name {
-		t.Errorf("the key is %q, the location %q", name, a.header.Get("Location"))
+	if !entryKeyPattern.MatchString(name) || a.header.Get("Location") != "/entries/"+name {
+		t.Errorf("got key %q and Location %q, want an entry key and its path", name, a.header.Get("Location"))
 	}
 	e := w.send(t, http.MethodGet, a.header.Get("Location"), "")
-	e.says(t, http.StatusOK, map[string]any{"key": name, "date": "2025-01-31", "description": "Lunch", "reversedBy": nil})
+	e.expect(t, http.StatusOK, map[string]any{"key": name, "date": "2025-01-31", "description": "Lunch", "reversedBy": nil})
 	if !strings.Contains(e.text, `{"account":"assets:cash","amount":"-4.00","commodity":"EUR"}`) {
-		t.Errorf("the entry is %s", e.text)
+		t.Errorf("entry %s lacks the cash posting", e.text)
 	}
 	for _, other := range []string{strings.Repeat("0", 64), "k1"} {
-		w.send(t, http.MethodGet, "/entries/"+other, "").says(t, http.StatusNotFound, map[string]any{"field": "key"})
+		w.send(t, http.MethodGet, "/entries/"+other, "").expect(t, http.StatusNotFound, map[string]any{"field": "key"})
 	}
 }
 
-// An answer that was lost: the same request again writes nothing and is answered as the first was.
-func TestPostAgain(t *testing.T) {
+// A retry after a lost response writes nothing and gets the first response.
+func TestPostReplaysResponse(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	first := w.post(t, unnamed, api.KeyHeader+": k1")
-	stored := w.events(t)
+	w := newFixture(t)
+	first := w.post(t, lunchWithoutKey, api.KeyHeader+": k1")
+	stored := w.countEvents(t)
 	if first.status != http.StatusCreated || first.header.Get(api.ReplayedHeader) != "" {
-		t.Fatalf("the first answer is %d %v %s", first.status, first.header, first.text)
+		t.Fatalf("first post: got %d %v %s, want 201 and no replay", first.status, first.header, first.text)
 	}
 	for _, key := range []string{"k1", `"k1"`} {
-		again := w.post(t, unnamed, api.KeyHeader+": "+key)
+		again := w.post(t, lunchWithoutKey, api.KeyHeader+": "+key)
 		if again.status != first.status || again.text != first.text || again.header.Get(api.ReplayedHeader) != "true" {
 			t.Errorf("%s: %d %v %s", key, again.status, again.header, again.text)
 		}
 		for _, name := range []string{api.TokenHeader, "Location"} {
 			if again.header.Get(name) != first.header.Get(name) {
-				t.Errorf("%s: %s is %q, was %q", key, name, again.header.Get(name), first.header.Get(name))
+				t.Errorf("%s: got %s %q, want %q", key, name, again.header.Get(name), first.header.Get(name))
 			}
 		}
 	}
-	w.post(t, strings.Replace(unnamed, "Lunch", "Dinner", 1), api.KeyHeader+": k1").
-		says(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:daybook:ledger:key-used", "field": api.KeyHeader})
-	if n := w.events(t); n != stored {
-		t.Errorf("%d events were stored", n-stored)
+	w.post(t, strings.Replace(lunchWithoutKey, "Lunch", "Dinner", 1), api.KeyHeader+": k1").
+		expect(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:daybook:ledger:key-used", "field": api.KeyHeader})
+	if n := w.countEvents(t); n != stored {
+		t.Errorf("got %d new events, want 0", n-stored)
 	}
-	// The same key of another caller is another key.
-	other := w.post(t, unnamed, api.KeyHeader+": k1", api.CallerHeader+": ann")
+	// Idempotency keys are scoped by caller.
+	other := w.post(t, lunchWithoutKey, api.KeyHeader+": k1", api.CallerHeader+": ann")
 	if other.status != http.StatusCreated || other.body["key"] == first.body["key"] || other.header.Get(api.ReplayedHeader) != "" {
-		t.Errorf("another caller is answered with %d %v %s", other.status, other.header, other.text)
+		t.Errorf("another caller: got %d %v %s, want a new entry", other.status, other.header, other.text)
 	}
 }
 
-// The caller's own name for an entry counts whatever the key of the request is.
-func TestPostUnderAName(t *testing.T) {
+// The "key" field deduplicates an entry across different idempotency keys.
+func TestPostDeduplicatesByEntryKey(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	first := w.post(t, lunch)
-	stored := w.events(t)
+	stored := w.countEvents(t)
 	for name, body := range map[string]string{
-		"as it was": lunch, "as the same number": strings.ReplaceAll(lunch, "4.00", "4"),
-		"by the ledger's key": strings.Replace(lunch, "k1", first.body["key"].(string), 1),
+		"identical": lunch, "without trailing zeros": strings.ReplaceAll(lunch, "4.00", "4"),
+		"with the hashed key": strings.Replace(lunch, "k1", first.body["key"].(string), 1),
 	} {
 		again := w.post(t, body)
-		again.says(t, http.StatusCreated, map[string]any{"key": first.body["key"], "already": true})
+		again.expect(t, http.StatusCreated, map[string]any{"key": first.body["key"], "already": true})
 		token, err := eventstore.ParseToken(again.header.Get(api.TokenHeader))
-		then, _ := eventstore.ParseToken(first.header.Get(api.TokenHeader))
-		if err != nil || !covers(token, then) {
-			t.Errorf("%s: the token is %q: %v", name, again.header.Get(api.TokenHeader), err)
+		original, _ := eventstore.ParseToken(first.header.Get(api.TokenHeader))
+		if err != nil || !covers(token, original) {
+			t.Errorf("%s: got token %q, error %v; want one that covers the first post", name, again.header.Get(api.TokenHeader), err)
 		}
 	}
 	for name, body := range map[string]string{
@@ -94,31 +94,31 @@ func TestPostUnderAName(t *testing.T) {
 		"account": strings.Replace(lunch, "cash", "bank", 1), "commodity": strings.ReplaceAll(lunch, "EUR", "USD"),
 		"amount": strings.ReplaceAll(lunch, "4.00", "4.01"),
 	} {
-		for try, key := range []string{"other " + name, "other " + name} { // the refusal is repeated as it was
+		for try, key := range []string{"other " + name, "other " + name} { // the second attempt replays the refusal
 			a := w.post(t, body, fmt.Sprintf("%s: %q", api.KeyHeader, key))
-			a.says(t, http.StatusConflict, map[string]any{"type": "name-used", "rule": "key-once", "remedy": "under a key of its own"})
+			a.expect(t, http.StatusConflict, map[string]any{"type": "name-used", "rule": "key-once", "remedy": "with a new key"})
 			if a.header.Get(api.TokenHeader) != "" || (a.header.Get(api.ReplayedHeader) == "true") != (try == 1) {
-				t.Errorf("%s, try %d: the headers are %v", name, try, a.header)
+				t.Errorf("%s, attempt %d: got headers %v, want no token and only the repeat marked as a replay", name, try, a.header)
 			}
 		}
 	}
-	if n := w.events(t); n != stored {
-		t.Errorf("%d events were stored", n-stored)
+	if n := w.countEvents(t); n != stored {
+		t.Errorf("got %d new events, want 0", n-stored)
 	}
 }
 
-// The entry of a command has its name from the command, so that it is there once also when the outcome is forgotten.
-func TestPostAgainWhenTheOutcomeIsForgotten(t *testing.T) {
+// The entry key derives from the idempotency key, so a repeat writes nothing even after the stored outcome is gone.
+func TestPostDeduplicatesAfterKeyExpires(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	first := w.post(t, unnamed, api.KeyHeader+": k1")
-	stored := w.events(t)
+	w := newFixture(t)
+	first := w.post(t, lunchWithoutKey, api.KeyHeader+": k1")
+	stored := w.countEvents(t)
 	if _, err := w.pool.Exec(t.Context(), "DELETE FROM daybook.outcomes"); err != nil {
 		t.Fatal(err)
 	}
-	w.post(t, unnamed, api.KeyHeader+": k1").says(t, http.StatusCreated, map[string]any{"key": first.body["key"], "already": true})
-	if n := w.events(t); n != stored {
-		t.Errorf("%d events were stored", n-stored)
+	w.post(t, lunchWithoutKey, api.KeyHeader+": k1").expect(t, http.StatusCreated, map[string]any{"key": first.body["key"], "already": true})
+	if n := w.countEvents(t); n != stored {
+		t.Errorf("got %d new events, want 0", n-stored)
 	}
 }
 
@@ -135,10 +135,10 @@ func covers(token, other eventstore.Token) bool {
 	return true
 }
 
-// A reversal says more than its postings: what has its postings is another entry.
-func TestReversalsKeyIsUsed(t *testing.T) {
+// A plain entry differs from a reversal, even if their postings are equal.
+func TestPostRejectsKeyOfReversal(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	first := w.post(t, lunch).body["key"].(string)
 	reversal, err := w.book.Reverse(t.Context(), first, journal.Date{Year: 2025, Month: 2, Day: 1})
 	if err != nil {
@@ -146,54 +146,54 @@ func TestReversalsKeyIsUsed(t *testing.T) {
 	}
 	w.post(t, fmt.Sprintf(`{"date":"2025-02-01","description":"Reversal of: Lunch","key":%q,"postings":[
 		{"account":"expenses:food","amount":"-4.00","commodity":"EUR"},{"account":"assets:cash","amount":"4.00","commodity":"EUR"}]}`, reversal.Key)).
-		says(t, http.StatusConflict, map[string]any{"rule": "key-once"})
-	w.send(t, http.MethodGet, "/entries/"+reversal.Key, "").says(t, http.StatusOK, map[string]any{"reverses": first})
-	w.send(t, http.MethodGet, "/entries/"+first, "").says(t, http.StatusOK, map[string]any{"reversedBy": reversal.Key})
+		expect(t, http.StatusConflict, map[string]any{"rule": "key-once"})
+	w.send(t, http.MethodGet, "/entries/"+reversal.Key, "").expect(t, http.StatusOK, map[string]any{"reverses": first})
+	w.send(t, http.MethodGet, "/entries/"+first, "").expect(t, http.StatusOK, map[string]any{"reversedBy": reversal.Key})
 }
 
-func TestOneOfManyPostsOfAKeyWins(t *testing.T) {
+func TestConcurrentPostsWriteOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	var all sync.WaitGroup
-	var created, repeated, told atomic.Int32
+	var created, repeated, inProgress atomic.Int32
 	for range 12 {
 		all.Go(func() {
-			switch a := w.post(t, unnamed, api.KeyHeader+": k1"); {
+			switch a := w.post(t, lunchWithoutKey, api.KeyHeader+": k1"); {
 			case a.status == http.StatusCreated && a.header.Get(api.ReplayedHeader) == "true":
 				repeated.Add(1)
 			case a.status == http.StatusCreated:
 				created.Add(1)
 			case a.status == http.StatusConflict && a.body["type"] == "urn:daybook:ledger:in-progress" && a.header.Get("Retry-After") != "":
-				told.Add(1)
+				inProgress.Add(1)
 			default:
 				t.Errorf("%d %v %s", a.status, a.header, a.text)
 			}
 		})
 	}
 	all.Wait()
-	if created.Load() != 1 || w.events(t) != 5 {
-		t.Errorf("%d were created, %d repeated, %d told to come again, and %d events are stored; want 1 and 5",
-			created.Load(), repeated.Load(), told.Load(), w.events(t))
+	if created.Load() != 1 || w.countEvents(t) != 5 {
+		t.Errorf("got %d created, %d replayed, %d in progress and %d events; want 1 created and 5 events",
+			created.Load(), repeated.Load(), inProgress.Load(), w.countEvents(t))
 	}
-	if a := w.post(t, unnamed, api.KeyHeader+": k1"); a.status != http.StatusCreated || a.header.Get(api.ReplayedHeader) != "true" {
-		t.Errorf("afterwards: %d %v %s", a.status, a.header, a.text)
+	if a := w.post(t, lunchWithoutKey, api.KeyHeader+": k1"); a.status != http.StatusCreated || a.header.Get(api.ReplayedHeader) != "true" {
+		t.Errorf("later repeat: got %d %v %s, want a replay", a.status, a.header, a.text)
 	}
 }
 
-// refusal is a post that is refused.
+// refusal is a request body with its expected error response.
 type refusal struct {
 	body   string
 	status int
-	says   map[string]any
+	want   map[string]any
 }
 
 func TestRefusedPosts(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	if _, err := w.book.Open(t.Context(), "assets:box", account.Open{NeverBelowZero: true}); err != nil {
 		t.Fatal(err)
 	}
-	stored := w.events(t)
+	stored := w.countEvents(t)
 	edit := func(old, new string) string { return strings.Replace(lunch, old, new, 1) }
 	many := `{"date":"2025-01-31","postings":[` + strings.Repeat(`{"account":"a","amount":"0","commodity":"EUR"},`, journal.MaxPostings) +
 		`{"account":"a","amount":"0","commodity":"EUR"}]}`
@@ -201,23 +201,23 @@ func TestRefusedPosts(t *testing.T) {
 		"empty":          {"", 400, map[string]any{"detail": "empty", "remedy": "send JSON"}},
 		"no JSON":        {"date=2025-01-31", 400, map[string]any{"remedy": "send JSON"}},
 		"cut off":        {lunch[:len(lunch)-1], 400, nil},
-		"two":            {lunch + lunch, 400, map[string]any{"remedy": "send one value"}},
+		"two values":     {lunch + lunch, 400, map[string]any{"remedy": "send one value"}},
 		"unknown member": {edit(`"date"`, `"day"`), 400, map[string]any{"field": "day", "detail": "no such member"}},
-		"unknown inside": {edit(`"amount"`, `"value"`), 400, map[string]any{"field": "value", "detail": "no such member"}},
-		"a number":       {edit(`"4.00"`, `4.00`), 400, map[string]any{"field": "amount", "remedy": "write a string"}},
-		"a text":         {`"lunch"`, 400, nil},
+		"unknown nested": {edit(`"amount"`, `"value"`), 400, map[string]any{"field": "value", "detail": "no such member"}},
+		"numeric amount": {edit(`"4.00"`, `4.00`), 400, map[string]any{"field": "amount", "remedy": "write a string"}},
+		"string body":    {`"lunch"`, 400, nil},
 		"not UTF-8":      {edit("Lunch", "Lun\xffch"), 400, map[string]any{"detail": "not UTF-8"}},
 		"too large":      {edit("Lunch", strings.Repeat("x", 1<<20)), 413, map[string]any{"detail": "1048576"}},
 
 		"no date":          {edit(`"2025-01-31"`, `""`), 422, map[string]any{"field": "date", "rule": "calendar", "remedy": "YYYY-MM-DD"}},
 		"no such day":      {edit("01-31", "02-30"), 422, map[string]any{"field": "date", "value": "2025-02-30"}},
 		"no amount":        {edit(`"4.00"`, `""`), 422, map[string]any{"field": "postings[0].amount", "rule": "plain-number", "remedy": "-1000.00"}},
-		"a float":          {edit("4.00", "4e0"), 422, map[string]any{"field": "postings[0].amount", "value": "4e0"}},
-		"a comma":          {edit("-4.00", "-4,00"), 422, map[string]any{"field": "postings[1].amount", "value": "-4,00"}},
+		"exponent":         {edit("4.00", "4e0"), 422, map[string]any{"field": "postings[0].amount", "value": "4e0"}},
+		"decimal comma":    {edit("-4.00", "-4,00"), 422, map[string]any{"field": "postings[1].amount", "value": "-4,00"}},
 		"too many digits":  {edit("4.00", "12345678901234567890"), 422, map[string]any{"field": "postings[0].amount"}},
 		"no postings":      {`{"date":"2025-01-31"}`, 422, map[string]any{"field": "postings", "rule": "has-postings"}},
-		"too many":         {many, 422, map[string]any{"field": "postings", "remedy": "split"}},
-		"not zero in sum":  {edit("-4.00", "-4.01"), 422, map[string]any{"field": "postings", "value": "-0.01 EUR", "rule": "zero-sum", "remedy": "correct an amount"}},
+		"excess postings":  {many, 422, map[string]any{"field": "postings", "remedy": "split"}},
+		"unbalanced":       {edit("-4.00", "-4.01"), 422, map[string]any{"field": "postings", "value": "-0.01 EUR", "rule": "zero-sum", "remedy": "correct an amount"}},
 		"one side":         {edit(`"-4.00","commodity":"EUR"`, `"4.00","commodity":"USD"`), 422, map[string]any{"rule": "both-sides"}},
 		"no account":       {edit("assets:cash", ""), 422, map[string]any{"field": "postings[1].account", "rule": "account-name"}},
 		"long account":     {edit("assets:cash", strings.Repeat("a", 401)), 422, map[string]any{"field": "postings[1].account", "rule": "account-name"}},
@@ -227,29 +227,29 @@ func TestRefusedPosts(t *testing.T) {
 		"long key":         {edit("k1", strings.Repeat("k", 201)), 422, map[string]any{"field": "key"}},
 		"key of two lines": {edit("k1", `k\n1`), 422, map[string]any{"field": "key", "value": `k\n1`}},
 		"below zero": {edit("assets:cash", "assets:box"), 422, map[string]any{
-			"field": "postings[1].account", "value": "assets:box", "rule": "never-below-zero", "detail": "would leave -4.00", "remedy": "post what comes in first",
+			"field": "postings[1].account", "value": "assets:box", "rule": "never-below-zero", "detail": "would leave -4.00", "remedy": "post a deposit first",
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := w.post(t, c.body)
-			a.says(t, c.status, c.says)
+			a.expect(t, c.status, c.want)
 			if a.body["status"] != float64(c.status) || a.body["title"] == "" || a.body["remedy"] == nil {
-				t.Errorf("the problem is %s", a.text)
+				t.Errorf("problem %s lacks its status, title or remedy", a.text)
 			}
 			if len(a.text) > 1000 {
-				t.Errorf("the problem has %d bytes", len(a.text))
+				t.Errorf("the problem has %d bytes, want at most 1000", len(a.text))
 			}
 		})
 	}
 	for _, kind := range []string{"text/plain", "application/x-www-form-urlencoded", "application/json; charset=latin1", "", "json"} {
-		w.send(t, http.MethodPost, "/entries", lunch, "Content-Type: "+kind).says(t, http.StatusUnsupportedMediaType, map[string]any{"field": "Content-Type"})
+		w.send(t, http.MethodPost, "/entries", lunch, "Content-Type: "+kind).expect(t, http.StatusUnsupportedMediaType, map[string]any{"field": "Content-Type"})
 	}
-	w.send(t, http.MethodPost, "/entries", lunch, "Content-Type: application/json", "Content-Encoding: gzip").says(t, http.StatusUnsupportedMediaType, nil)
+	w.send(t, http.MethodPost, "/entries", lunch, "Content-Type: application/json", "Content-Encoding: gzip").expect(t, http.StatusUnsupportedMediaType, nil)
 	for _, key := range []string{`""`, `"`, "a b", strings.Repeat("k", 256), `"\u00e4"`} {
-		w.post(t, unnamed, api.KeyHeader+": "+key).says(t, http.StatusBadRequest, map[string]any{"field": api.KeyHeader})
+		w.post(t, lunchWithoutKey, api.KeyHeader+": "+key).expect(t, http.StatusBadRequest, map[string]any{"field": api.KeyHeader})
 	}
-	if n := w.events(t); n != stored {
-		t.Errorf("%d events were stored", n-stored)
+	if n := w.countEvents(t); n != stored {
+		t.Errorf("got %d new events, want 0", n-stored)
 	}
-	w.send(t, http.MethodPost, "/entries", lunch, "Content-Type: application/json; charset=UTF-8").says(t, http.StatusCreated, nil)
+	w.send(t, http.MethodPost, "/entries", lunch, "Content-Type: application/json; charset=UTF-8").expect(t, http.StatusCreated, nil)
 }

@@ -16,124 +16,124 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 )
 
-// reads are the resources. Entries and accounts are read from the log, so that they need no token and have the version
-// that a write takes; balances are a read model.
-func (a *API) reads() {
-	commandhttp.Query(a.API, "GET /entries/{key}", commandhttp.Read[found[entry.Entry]]{
-		Load: a.entry, Version: found[entry.Entry].version, Wait: commandhttp.NoWait,
-		Render: func(f found[entry.Entry]) any { return entryView(f) },
+// registerQueries registers the GET routes. Entries and accounts are read from the log, so they need no token and their
+// version can be used in If-Match. Balances come from a read model.
+func (a *API) registerQueries() {
+	commandhttp.Query(a.API, "GET /entries/{key}", commandhttp.Read[resource[entry.Entry]]{
+		Load: a.loadEntry, Version: resource[entry.Entry].version, Wait: commandhttp.NoWait,
+		Render: func(res resource[entry.Entry]) any { return renderEntry(res) },
 	})
-	commandhttp.Query(a.API, "GET /accounts/{name}", commandhttp.Read[found[account.Account]]{
-		Load: a.account, Version: found[account.Account].version, Wait: commandhttp.NoWait,
-		Render: func(f found[account.Account]) any { return accountView(f) },
+	commandhttp.Query(a.API, "GET /accounts/{name}", commandhttp.Read[resource[account.Account]]{
+		Load: a.loadAccount, Version: resource[account.Account].version, Wait: commandhttp.NoWait,
+		Render: func(res resource[account.Account]) any { return renderAccount(res) },
 	})
-	stale := func(b balancesAnswer, lag commandhttp.Lag) any {
+	stale := func(b balancesResponse, lag commandhttp.Lag) any {
 		b.Stale = &lag
 		return b
 	}
-	commandhttp.Query(a.API, "GET /balances", commandhttp.Read[balancesAnswer]{Load: a.balances, Wait: a.seen, Stale: stale})
-	commandhttp.Query(a.API, "GET /balances/{account}", commandhttp.Read[balancesAnswer]{Load: a.balancesOf, Wait: a.seen, Stale: stale})
+	commandhttp.Query(a.API, "GET /balances", commandhttp.Read[balancesResponse]{Load: a.loadBalances, Wait: a.waitForBalances, Stale: stale})
+	commandhttp.Query(a.API, "GET /balances/{account}", commandhttp.Read[balancesResponse]{Load: a.loadAccountBalances, Wait: a.waitForBalances, Stale: stale})
 }
 
-// found is what was read from the log, under its name.
-type found[S any] struct {
+// resource is a loaded aggregate with its ID.
+type resource[S any] struct {
 	aggregate.Loaded[S]
 	name string
 }
 
-func (f found[S]) version() eventstore.Version { return f.Version }
+func (res resource[S]) version() eventstore.Version { return res.Version }
 
-// postingAnswer is the JSON of a stored posting. Only imported postings have a kind or a date.
-type postingAnswer struct {
+// postingResponse is the JSON of a stored posting. Only imported postings have a kind or a date.
+type postingResponse struct {
 	commands.Posting
 	Kind journal.Kind `json:"kind,omitempty"`
 	Date journal.Date `json:"date,omitzero"`
 }
 
-// entryAnswer is the JSON of an entry.
-type entryAnswer struct {
-	Key         string          `json:"key"`
-	Date        string          `json:"date"`
-	Description string          `json:"description"`
-	Postings    []postingAnswer `json:"postings"`
-	Reverses    string          `json:"reverses,omitempty"`
-	ReversedBy  string          `json:"reversedBy,omitempty"`
+// entryResponse is the JSON of an entry.
+type entryResponse struct {
+	Key         string            `json:"key"`
+	Date        string            `json:"date"`
+	Description string            `json:"description"`
+	Postings    []postingResponse `json:"postings"`
+	Reverses    string            `json:"reverses,omitempty"`
+	ReversedBy  string            `json:"reversedBy,omitempty"`
 }
 
-func (a *API) entry(ctx context.Context, r *http.Request) (f found[entry.Entry], err error) {
-	if f.name = r.PathValue("key"); commands.IsEntryKey(f.name) {
-		f.Loaded, err = a.book.Entry(ctx, f.name)
+func (a *API) loadEntry(ctx context.Context, r *http.Request) (res resource[entry.Entry], err error) {
+	if res.name = r.PathValue("key"); commands.IsEntryKey(res.name) {
+		res.Loaded, err = a.book.Entry(ctx, res.name)
 	}
-	if err == nil && !f.Exists() {
-		err = noEntry(f.name)
+	if err == nil && !res.Exists() {
+		err = noEntryProblem(res.name)
 	}
-	return f, err
+	return res, err
 }
 
-func entryView(f found[entry.Entry]) entryAnswer {
-	e := f.State
-	answer := entryAnswer{Key: f.name, Date: e.Date.String(), Description: e.Description, Reverses: e.Reverses, ReversedBy: e.ReversedBy}
+func renderEntry(res resource[entry.Entry]) entryResponse {
+	e := res.State
+	response := entryResponse{Key: res.name, Date: e.Date.String(), Description: e.Description, Reverses: e.Reverses, ReversedBy: e.ReversedBy}
 	for _, p := range e.Postings {
 		posting := commands.Posting{Account: p.Account, Amount: p.Amount.String(), Commodity: p.Commodity}
-		answer.Postings = append(answer.Postings, postingAnswer{Posting: posting, Kind: p.Kind, Date: p.Date})
+		response.Postings = append(response.Postings, postingResponse{Posting: posting, Kind: p.Kind, Date: p.Date})
 	}
-	return answer
+	return response
 }
 
-// accountAnswer is the JSON of an account.
-type accountAnswer struct {
+// accountResponse is the JSON of an account.
+type accountResponse struct {
 	commands.Terms
 	Balances []balance `json:"balances"`
 }
 
-func (a *API) account(ctx context.Context, r *http.Request) (f found[account.Account], err error) {
-	f.name = r.PathValue("name")
-	f.Loaded, err = a.book.Account(ctx, f.name)
-	if err == nil && !f.Exists() {
-		err = &commandhttp.Problem{Kind: "no-account", Field: "name", Value: commandhttp.Shorten(f.name)}
+func (a *API) loadAccount(ctx context.Context, r *http.Request) (res resource[account.Account], err error) {
+	res.name = r.PathValue("name")
+	res.Loaded, err = a.book.Account(ctx, res.name)
+	if err == nil && !res.Exists() {
+		err = &commandhttp.Problem{Kind: "no-account", Field: "name", Value: commandhttp.Shorten(res.name)}
 	}
-	return f, err
+	return res, err
 }
 
-func accountView(f found[account.Account]) accountAnswer {
-	answer := accountAnswer{Terms: commands.Terms{Name: f.name, NeverBelowZero: f.State.NeverBelowZero}, Balances: []balance{}}
-	for _, commodity := range slices.Sorted(maps.Keys(f.State.Holdings)) {
-		if sum := f.State.Holdings[commodity].Balance; !sum.IsZero() {
-			answer.Balances = append(answer.Balances, balance{Account: f.name, Amount: sum.String(), Commodity: commodity})
+func renderAccount(res resource[account.Account]) accountResponse {
+	response := accountResponse{Terms: commands.Terms{Name: res.name, NeverBelowZero: res.State.NeverBelowZero}, Balances: []balance{}}
+	for _, commodity := range slices.Sorted(maps.Keys(res.State.Holdings)) {
+		if sum := res.State.Holdings[commodity].Balance; !sum.IsZero() {
+			response.Balances = append(response.Balances, balance{Account: res.name, Amount: sum.String(), Commodity: commodity})
 		}
 	}
-	return answer
+	return response
 }
 
-// balance is the JSON of a line.
+// balance is the JSON of a [reports.Line].
 type balance struct {
 	Account   string `json:"account"`
 	Amount    string `json:"amount"`
 	Commodity string `json:"commodity"`
 }
 
-type balancesAnswer struct {
+type balancesResponse struct {
 	Account  string    `json:"account,omitempty"`
 	Balances []balance `json:"balances"`
-	// Stale is there when the balances are older than the token of the request.
+	// Stale is set if the balances are older than the request's token.
 	Stale *commandhttp.Lag `json:"stale,omitempty"`
 }
 
-func (a *API) balances(ctx context.Context, _ *http.Request) (balancesAnswer, error) {
+func (a *API) loadBalances(ctx context.Context, _ *http.Request) (balancesResponse, error) {
 	lines, err := reports.Now(ctx, a.db)
-	return balancesView("", lines), err
+	return renderBalances("", lines), err
 }
 
-func (a *API) balancesOf(ctx context.Context, r *http.Request) (balancesAnswer, error) {
+func (a *API) loadAccountBalances(ctx context.Context, r *http.Request) (balancesResponse, error) {
 	name := r.PathValue("account")
 	lines, err := reports.Of(ctx, a.db, name)
-	return balancesView(name, lines), err
+	return renderBalances(name, lines), err
 }
 
-func balancesView(account string, lines []reports.Line) balancesAnswer {
-	answer := balancesAnswer{Account: account, Balances: make([]balance, len(lines))}
+func renderBalances(account string, lines []reports.Line) balancesResponse {
+	response := balancesResponse{Account: account, Balances: make([]balance, len(lines))}
 	for i, line := range lines {
-		answer.Balances[i] = balance{Account: line.Account, Amount: line.Balance.String(), Commodity: line.Commodity}
+		response.Balances[i] = balance{Account: line.Account, Amount: line.Balance.String(), Commodity: line.Commodity}
 	}
-	return answer
+	return response
 }

@@ -16,8 +16,8 @@ import (
 	later "github.com/daybook-go/daybook/outbox/commands"
 )
 
-// work carries out commands of callers who do not wait, until the test ends.
-func (w *world) work(t *testing.T) {
+// startDispatcher executes asynchronous commands until the test ends.
+func (w *fixture) startDispatcher(t *testing.T) {
 	t.Helper()
 	dispatcher, err := later.NewDispatcher(w.pool, later.Local(w.store.Outbox()), w.bus, later.Config{})
 	if err != nil {
@@ -34,68 +34,68 @@ func (w *world) work(t *testing.T) {
 	})
 }
 
-// A rule says the same to whoever waits, to whoever asks again, and as the end of an operation.
-func TestRefusalsOfOperations(t *testing.T) {
+// A refusal is the same problem whether it is returned directly, replayed, or reported by an operation.
+func TestRefusalIsSameSyncAndAsync(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	w.work(t)
+	w := newFixture(t)
+	w.startDispatcher(t)
 	if _, err := w.book.Open(t.Context(), "assets:box", account.Open{NeverBelowZero: true}); err != nil {
 		t.Fatal(err)
 	}
-	w.post(t, lunch).says(t, http.StatusCreated, nil)
+	w.post(t, lunch).expect(t, http.StatusCreated, nil)
 	for name, c := range map[string]struct {
 		method, path, body string
-		says               map[string]any
+		want               map[string]any
 	}{
-		"below zero": {"POST", "/entries", strings.Replace(unnamed, "assets:cash", "assets:box", 1), map[string]any{
+		"below zero": {"POST", "/entries", strings.Replace(lunchWithoutKey, "assets:cash", "assets:box", 1), map[string]any{
 			"type": "urn:daybook:ledger:below-zero", "title": "The account never goes below zero", "field": "postings[1].account",
 			"value": "assets:box", "rule": "never-below-zero",
 		}},
-		"key used":  {"POST", "/entries", strings.Replace(lunch, "Lunch", "Dinner", 1), map[string]any{"type": "urn:daybook:ledger:name-used", "rule": "key-once"}},
-		"no entry":  {"POST", "/entries/" + strings.Repeat("0", 64) + "/reversal", `{"date":"2025-02-01"}`, map[string]any{"type": "urn:daybook:ledger:no-entry"}},
-		"own terms": {"PUT", "/accounts/assets:cash", `{"neverBelowZero":true}`, map[string]any{"field": "account", "value": "assets:cash"}},
+		"key used":     {"POST", "/entries", strings.Replace(lunch, "Lunch", "Dinner", 1), map[string]any{"type": "urn:daybook:ledger:name-used", "rule": "key-once"}},
+		"no entry":     {"POST", "/entries/" + strings.Repeat("0", 64) + "/reversal", `{"date":"2025-02-01"}`, map[string]any{"type": "urn:daybook:ledger:no-entry"}},
+		"change terms": {"PUT", "/accounts/assets:cash", `{"neverBelowZero":true}`, map[string]any{"field": "account", "value": "assets:cash"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			send := func(key string, headers ...string) answer {
-				headers = append(headers, isJSON, api.KeyHeader+": "+strings.ReplaceAll(name, " ", "-")+key)
+			send := func(key string, headers ...string) reply {
+				headers = append(headers, jsonHeader, api.KeyHeader+": "+strings.ReplaceAll(name, " ", "-")+key)
 				if c.method == "PUT" {
 					headers = append(headers, "If-Match: *")
 				}
 				return w.send(t, c.method, c.path, c.body, headers...)
 			}
 			first := send("1")
-			if first.says(t, first.status, c.says); first.status < 400 || first.body["detail"] == nil || strings.Contains(first.text, "book: ") {
-				t.Errorf("the first answer is %s", first.text)
+			if first.expect(t, first.status, c.want); first.status < 400 || first.body["detail"] == nil || strings.Contains(first.text, "book: ") {
+				t.Errorf("got first response %s, want a problem with a detail and no internal prefix", first.text)
 			}
 			same := func(what string, problem map[string]any) {
 				t.Helper()
 				if !maps.Equal(problem, first.body) {
-					t.Errorf("%s is %v, the first answer was %s", what, problem, first.text)
+					t.Errorf("%s: got %v, want %s", what, problem, first.text)
 				}
 			}
 			again := send("1")
 			if same("the repeat", again.body); again.status != first.status || again.header.Get(api.ReplayedHeader) != "true" {
-				t.Errorf("the repeat is %d %v", again.status, again.header)
+				t.Errorf("repeat: got %d %v, want a replay", again.status, again.header)
 			}
 			waited := send("2", "Prefer: respond-async, wait=20")
-			if same("who waits", waited.body); waited.status != first.status {
-				t.Errorf("who waits is answered with %d", waited.status)
+			if same("async with wait", waited.body); waited.status != first.status {
+				t.Errorf("async with wait: got status %d, want that of the first response", waited.status)
 			}
 			accepted := send("3", "Prefer: respond-async")
-			accepted.says(t, http.StatusAccepted, nil)
+			accepted.expect(t, http.StatusAccepted, nil)
 			op := w.send(t, http.MethodGet, accepted.header.Get("Location"), "", "Prefer: wait=20")
-			op.says(t, http.StatusOK, map[string]any{"state": "refused"})
+			op.expect(t, http.StatusOK, map[string]any{"state": "refused"})
 			problem, _ := op.body["problem"].(map[string]any)
-			same("that of the operation", problem)
+			same("the operation's problem", problem)
 			same("the repeat of the operation", send("3").body)
-			same("that of the event", w.pushed(t, accepted.header.Get("Location")))
+			same("the streamed problem", w.streamedProblem(t, accepted.header.Get("Location")))
 		})
 	}
 }
 
-// pushed is the problem in the last event of an operation that has ended.
-func (w *world) pushed(t *testing.T, path string) map[string]any {
+// streamedProblem returns the problem in the last server-sent event of a finished operation.
+func (w *fixture) streamedProblem(t *testing.T, path string) map[string]any {
 	t.Helper()
 	server := httptest.NewServer(w)
 	defer server.Close()

@@ -24,7 +24,7 @@ import (
 
 func TestMethodsAndPaths(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for _, c := range []struct {
 		method, path string
 		status       int
@@ -33,7 +33,7 @@ func TestMethodsAndPaths(t *testing.T) {
 		{"PUT", "/entries", 405, "POST"},
 		{"GET", "/entries", 405, "POST"},
 		{"POST", "/balances", 405, "GET, HEAD"},
-		{"DELETE", cash, 405, "GET, HEAD"},
+		{"DELETE", cashPath, 405, "GET, HEAD"},
 		{"PATCH", "/entries/k1", 405, "GET, HEAD"},
 		{"POST", "/healthz", 405, "GET, HEAD"},
 		{"GET", "/", 404, ""},
@@ -48,7 +48,7 @@ func TestMethodsAndPaths(t *testing.T) {
 		{"GET", "/readyz", 200, ""},
 	} {
 		a := w.send(t, c.method, c.path, "")
-		if a.says(t, c.status, nil); a.header.Get("Allow") != c.allow || c.status >= 400 && a.body["remedy"] == nil {
+		if a.expect(t, c.status, nil); a.header.Get("Allow") != c.allow || c.status >= 400 && a.body["remedy"] == nil {
 			t.Errorf("%s %s: Allow is %q, want %q: %s", c.method, c.path, a.header.Get("Allow"), c.allow, a.text)
 		}
 	}
@@ -57,40 +57,40 @@ func TestMethodsAndPaths(t *testing.T) {
 // privateAmount has too many digits to match the seconds of a timestamp in the log.
 const privateAmount = "731946.25"
 
-// broken is a store and a database that fail, or panic.
-type broken struct {
+// brokenStore is a store and a database whose operations return err, or panic if err is nil.
+type brokenStore struct {
 	*memory.Store
 	err error
 }
 
-func (b broken) fail() error {
+func (b brokenStore) fail() error {
 	if b.err == nil {
 		panic("Lunch for " + privateAmount)
 	}
 	return b.err
 }
 
-func (b broken) Append(context.Context, ...eventstore.Write) (eventstore.AppendResult, error) {
+func (b brokenStore) Append(context.Context, ...eventstore.Write) (eventstore.AppendResult, error) {
 	return eventstore.AppendResult{}, b.fail()
 }
-func (b broken) AppendOnce(context.Context, eventstore.Claim, eventstore.Outcome, ...eventstore.Write) (eventstore.Outcome, error) {
+func (b brokenStore) AppendOnce(context.Context, eventstore.Claim, eventstore.Outcome, ...eventstore.Write) (eventstore.Outcome, error) {
 	return eventstore.Outcome{}, b.fail()
 }
-func (b broken) WithStreamsLocked(context.Context, *eventstore.Claim, []eventstore.StreamID, func(context.Context, eventstore.LockedStreams) error) error {
+func (b brokenStore) WithStreamsLocked(context.Context, *eventstore.Claim, []eventstore.StreamID, func(context.Context, eventstore.LockedStreams) error) error {
 	return b.fail()
 }
-func (b broken) Query(context.Context, string, ...any) (pgx.Rows, error) { return nil, b.fail() }
-func (b broken) HeadToken(context.Context) (eventstore.Token, error) {
+func (b brokenStore) Query(context.Context, string, ...any) (pgx.Rows, error) { return nil, b.fail() }
+func (b brokenStore) HeadToken(context.Context) (eventstore.Token, error) {
 	return eventstore.Token{}, b.fail()
 }
-func (b broken) Epoch() uuid.UUID { return uuid.UUID{1} }
-func (b broken) Partitions() int  { return 64 }
-func (b broken) Health(context.Context) eventstore.Health {
+func (b brokenStore) Epoch() uuid.UUID { return uuid.UUID{1} }
+func (b brokenStore) Partitions() int  { return 64 }
+func (b brokenStore) Health(context.Context) eventstore.Health {
 	return eventstore.Health{State: "unreachable", Reason: b.fail().Error()}
 }
 
-// What goes wrong inside is logged and not shown, and neither has what was posted.
-func TestFaults(t *testing.T) {
+// Internal errors are logged but not returned. Neither the log nor the response contains posted data.
+func TestFaultsHidePrivateData(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -99,31 +99,31 @@ func TestFaults(t *testing.T) {
 		kind   string
 	}{
 		"panic":       {nil, 500, "fault"},
-		"away":        {errors.New("dial tcp 10.0.0.1:5432: refused"), 503, "unavailable"},
+		"unreachable": {errors.New("dial tcp 10.0.0.1:5432: refused"), 503, "unavailable"},
 		"busy":        {eventstore.ErrBusy, 503, "busy"},
 		"unconfirmed": {eventstore.ErrUnconfirmed, 503, "unconfirmed"},
 		"unknown":     {&eventstore.UnknownTypeError{Type: "entry.shredded"}, 500, "fault"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			store := broken{memory.New(memory.Config{}), c.err}
-			w := &world{log: new(safeBuffer)}
+			store := brokenStore{memory.New(memory.Config{}), c.err}
+			w := &fixture{log: new(safeBuffer)}
 			ledger := book.New(store, store.Snapshots(), nil)
 			w.config = api.Config{
 				Bus: commands.NewBus(store, ledger, commands.Config{}), Book: ledger, Store: store, DB: store,
 				Logger: slog.New(slog.NewTextHandler(w.log, nil)),
 			}
-			w.serve(t)
+			w.buildHandler(t)
 			posted := w.post(t, strings.ReplaceAll(lunch, "4.00", privateAmount))
-			posted.says(t, c.status, map[string]any{"type": "urn:daybook:ledger:" + c.kind})
+			posted.expect(t, c.status, map[string]any{"type": "urn:daybook:ledger:" + c.kind})
 			if c.status == 503 && (posted.header.Get("Retry-After") == "" || !strings.Contains(posted.text, "with the same Idempotency-Key")) {
-				t.Errorf("nobody can repeat this: %v %s", posted.header, posted.text)
+				t.Errorf("got %v %s, want Retry-After and advice to reuse the idempotency key", posted.header, posted.text)
 			}
-			read := w.send(t, http.MethodGet, cash, "")
-			read.says(t, c.status, map[string]any{"type": "urn:daybook:ledger:" + c.kind})
-			for what, text := range map[string]string{"answer": posted.text + read.text, "log": w.log.String()} {
-				if strings.Contains(text, "Lunch") || strings.Contains(text, privateAmount) || what == "answer" && strings.Contains(text, "10.0.0.1") {
-					t.Errorf("the %s says too much:\n%s", what, text)
+			read := w.send(t, http.MethodGet, cashPath, "")
+			read.expect(t, c.status, map[string]any{"type": "urn:daybook:ledger:" + c.kind})
+			for what, text := range map[string]string{"response": posted.text + read.text, "log": w.log.String()} {
+				if strings.Contains(text, "Lunch") || strings.Contains(text, privateAmount) || what == "response" && strings.Contains(text, "10.0.0.1") {
+					t.Errorf("the %s leaks private data:\n%s", what, text)
 				}
 			}
 			if lines := strings.Count(w.log.String(), "level=ERROR"); lines != 2 {
@@ -135,29 +135,29 @@ func TestFaults(t *testing.T) {
 						t.Errorf("readiness: %s", a.text)
 					}
 				}
-				said := 0
+				warnings := 0
 				for line := range strings.Lines(w.log.String()) {
 					if strings.Contains(line, `level=WARN msg="not ready" state=unreachable`) && strings.Contains(line, strconv.Quote(c.err.Error())) {
-						said++
+						warnings++
 					}
 				}
-				if said != 1 {
-					t.Errorf("%d lines say that it is not ready, and why; want 1:\n%s", said, w.log)
+				if warnings != 1 {
+					t.Errorf("got %d not-ready warnings with the reason, want 1:\n%s", warnings, w.log)
 				}
 			}
-			w.send(t, http.MethodGet, "/healthz", "").says(t, http.StatusOK, nil)
+			w.send(t, http.MethodGet, "/healthz", "").expect(t, http.StatusOK, nil)
 		})
 	}
 }
 
-// Over a connection: a client that breaks off while it sends, and an answer that is broken off on purpose.
-func TestBodyThatEndsEarly(t *testing.T) {
+// A client aborts a real connection while it is sending the body.
+func TestTruncatedBodyStoresNothing(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	server := httptest.NewServer(w)
 	defer server.Close()
-	body := io.MultiReader(strings.NewReader(lunch[:40]), failing{})
+	body := io.MultiReader(strings.NewReader(lunch[:40]), failingReader{})
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+"/entries", body)
 	if err != nil {
 		t.Fatal(err)
@@ -166,13 +166,13 @@ func TestBodyThatEndsEarly(t *testing.T) {
 	r.Header.Set(api.KeyHeader, "k1")
 	if response, err := server.Client().Do(r); err == nil {
 		response.Body.Close()
-		t.Errorf("the request was answered with %d", response.StatusCode)
+		t.Errorf("got status %d, want a transport error", response.StatusCode)
 	}
-	if n := w.events(t); n != 0 {
-		t.Errorf("%d events are stored", n)
+	if n := w.countEvents(t); n != 0 {
+		t.Errorf("got %d events, want 0", n)
 	}
 }
 
-type failing struct{}
+type failingReader struct{}
 
-func (failing) Read([]byte) (int, error) { return 0, errors.New("the cable is cut") }
+func (failingReader) Read([]byte) (int, error) { return 0, errors.New("connection lost") }

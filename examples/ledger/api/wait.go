@@ -11,8 +11,9 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// seen waits until the balances show a token, and says in the words of commandhttp why they do not.
-func (a *API) seen(ctx context.Context, token eventstore.Token) error {
+// waitForBalances waits until the balances include the writes that token covers. It converts projection errors to their
+// commandhttp equivalents.
+func (a *API) waitForBalances(ctx context.Context, token eventstore.Token) error {
 	err := a.waiter.WaitFor(ctx, token, reports.Balances)
 	var stale *projection.StaleError
 	var stopped *projection.StoppedError
@@ -20,18 +21,18 @@ func (a *API) seen(ctx context.Context, token eventstore.Token) error {
 	switch {
 	case errors.As(err, &stale):
 		return &commandhttp.StaleError{Lag: commandhttp.Lag{Want: stale.Want, Have: stale.Have, Behind: stale.Behind, Working: !stale.Idle}}
-	case errors.As(err, &stopped): // the reason may quote an event: it is for the log of the process that stopped
+	case errors.As(err, &stopped): // omit the reason, which may quote an event
 		return &commandhttp.StoppedError{What: "the projection " + stopped.Projection, State: stopped.State, Since: stopped.Since}
-	case errors.As(err, &parked): // the sequence names an account, perhaps another one's: it is for the log
+	case errors.As(err, &parked): // omit the partition key, which may name another caller's account
 		return &commandhttp.SetAsideError{
-			Lag: lagOf(parked, token), What: "the projection " + parked.Projection, Since: parked.Since, RetryAfter: parked.RetryAfter(time.Now()),
+			Lag: blockedLag(parked, token), What: "the projection " + parked.Projection, Since: parked.Since, RetryAfter: parked.RetryAfter(time.Now()),
 		}
 	}
 	return err
 }
 
-// lagOf is how far the balances are behind in the partition of what was set aside. How many events that are is not known.
-func lagOf(parked *projection.ParkedError, token eventstore.Token) commandhttp.Lag {
+// blockedLag returns the lag in the partition of a blocked key. The number of missing events is unknown.
+func blockedLag(parked *projection.ParkedError, token eventstore.Token) commandhttp.Lag {
 	lag := commandhttp.Lag{Have: eventstore.PositionAt(parked.Position.Ordinal() - 1), Behind: -1, Working: true}
 	for _, m := range token.Marks() {
 		if m.Partition == parked.Partition {

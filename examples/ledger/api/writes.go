@@ -10,19 +10,19 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/entry"
 )
 
-// writes are the commands. An entry and its accounts are several streams, so that posting has no precondition; what one
-// account decides by itself needs one.
-func (a *API) writes() {
+// registerCommands registers the POST and PUT routes. Commands on one account require a precondition. Posting and
+// reversing span several streams, so they take none.
+func (a *API) registerCommands() {
 	commandhttp.Command(a.API, "POST /entries", commandhttp.Endpoint[commands.PostEntry]{
-		Status: http.StatusCreated, Fill: func(_ *http.Request, c *commands.PostEntry) error { return valid(c) },
-		Location: entryOf[commands.PostEntry],
+		Status: http.StatusCreated, Fill: func(_ *http.Request, c *commands.PostEntry) error { return validate(c) },
+		Location: entryLocation[commands.PostEntry],
 	})
 	commandhttp.Command(a.API, "POST /entries/{key}/reversal", commandhttp.Endpoint[commands.ReverseEntry]{
-		Status: http.StatusCreated, Fill: reversal, Location: entryOf[commands.ReverseEntry],
+		Status: http.StatusCreated, Fill: fillReversal, Location: entryLocation[commands.ReverseEntry],
 	})
 	commandhttp.Command(a.API, "POST /accounts", commandhttp.Endpoint[commands.OpenAccount]{
 		Status: http.StatusCreated, IfMatch: commandhttp.Required,
-		Fill: func(_ *http.Request, c *commands.OpenAccount) error { return valid(c) },
+		Fill: func(_ *http.Request, c *commands.OpenAccount) error { return validate(c) },
 		Location: func(_ *http.Request, c commands.OpenAccount, _ bus.Reply) string {
 			return "/accounts/" + url.PathEscape(c.Name)
 		},
@@ -30,51 +30,51 @@ func (a *API) writes() {
 	commandhttp.Command(a.API, "PUT /accounts/{name}", commandhttp.Endpoint[commands.ChangeTerms]{
 		IfMatch: commandhttp.Required,
 		Fill: func(r *http.Request, c *commands.ChangeTerms) error {
-			if err := fromPath("name", r.PathValue("name"), &c.Name); err != nil {
+			if err := setFromPath("name", r.PathValue("name"), &c.Name); err != nil {
 				return err
 			}
-			return valid(c)
+			return validate(c)
 		},
 	})
 }
 
-// valid refuses what no state of the ledger could make right, before anything is stored for it.
-func valid(c interface{ Validate() error }) error {
+// validate rejects a command that is invalid in any state of the ledger, before anything is stored for it.
+func validate(c interface{ Validate() error }) error {
 	err := c.Validate()
-	if p := broken(err); p != nil {
+	if p := ruleProblem(err); p != nil {
 		return p
 	}
 	return err
 }
 
-func reversal(r *http.Request, c *commands.ReverseEntry) error {
-	if err := fromPath("key", r.PathValue("key"), &c.Key); err != nil {
+func fillReversal(r *http.Request, c *commands.ReverseEntry) error {
+	if err := setFromPath("key", r.PathValue("key"), &c.Key); err != nil {
 		return err
 	}
 	if !commands.IsEntryKey(c.Key) {
-		return noEntry(c.Key)
+		return noEntryProblem(c.Key)
 	}
-	return valid(c)
+	return validate(c)
 }
 
-// fromPath takes a member from the path, where alone it belongs.
-func fromPath(name, value string, member *string) error {
-	if *member != "" && *member != value {
+// setFromPath sets a command's field to a path parameter. It fails if the body gave the field a different value.
+func setFromPath(name, value string, field *string) error {
+	if *field != "" && *field != value {
 		return &commandhttp.Problem{
-			Kind: "syntax", Field: name, Value: commandhttp.Shorten(*member), Detail: "the path has another one", Remedy: "leave it out",
+			Kind: "syntax", Field: name, Value: commandhttp.Shorten(*field), Detail: "it differs from the value in the path", Remedy: "omit it from the body",
 		}
 	}
-	*member = value
+	*field = value
 	return nil
 }
 
-func noEntry(key string) error {
+func noEntryProblem(key string) error {
 	return &commandhttp.Problem{Kind: "no-entry", Field: "key", Value: commandhttp.Shorten(key), Rule: "entry-exists"}
 }
 
-// entryOf is where the entry is that was made. It is named after its stream, which is there also when the result came
-// through an operation.
-func entryOf[C any](_ *http.Request, _ C, reply bus.Reply) string {
+// entryLocation returns the URL path of the new entry. It uses the reply's stream, which is also set for an
+// asynchronous command.
+func entryLocation[C any](_ *http.Request, _ C, reply bus.Reply) string {
 	if reply.Stream.Category != entry.Type.Category() {
 		return ""
 	}

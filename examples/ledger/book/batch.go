@@ -14,11 +14,11 @@ type Keyed struct {
 	Entry journal.Entry
 }
 
-// PostAll posts new entries in one append: all or none. Each entry is checked against the balances that the earlier ones
-// leave. The error of a rule is a [*RejectedError]. Without [Comparing], a duplicate is an error that matches
+// PostAll posts new entries atomically, in one append. Each entry is checked against the balances after the earlier
+// ones. A broken rule returns a [*RejectedError]. Without [Comparing], a duplicate returns an error that matches
 // [aggregate.ErrExists].
 func (b *Book) PostAll(ctx context.Context, entries []Keyed, opts ...PostOption) (eventstore.Token, error) {
-	var p posting
+	var p postRequest
 	for _, opt := range opts {
 		opt(&p)
 	}
@@ -37,7 +37,7 @@ func (b *Book) PostAll(ctx context.Context, entries []Keyed, opts ...PostOption)
 	return receipt.Token, err
 }
 
-// preload reads the accounts of the entries together.
+// preload loads all accounts of the entries in one batch.
 func (b *Book) preload(w *aggregate.Work, entries ...Keyed) error {
 	var names []string
 	for _, e := range entries {

@@ -16,12 +16,12 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// An account that is posted to all day has a snapshot per snapshotEvery events; one that is posted to now and then gets
-// one when a command had to read longWay events for it, at most once in a while.
+// An account gets a snapshot every snapshotEvery events. It also gets one when a command had to replay
+// snapshotMinReplay events, at most once per snapshotMinInterval. The second rule serves rarely used accounts.
 const (
-	snapshotEvery = 100
-	longWay       = 30
-	inAWhile      = time.Hour
+	snapshotEvery       = 100
+	snapshotMinReplay   = 30
+	snapshotMinInterval = time.Hour
 )
 
 // Book is a ledger in an event store. It is safe for concurrent use.
@@ -31,28 +31,28 @@ type Book struct {
 	entries  *aggregate.Repository[entry.Entry, entry.Event]
 }
 
-// Option changes a book.
+// Option configures a [Book].
 type Option func(*options)
 
-type options struct{ cache int }
+type options struct{ cacheBytes int }
 
-// Cached keeps the states of accounts that were in use lately, up to so many bytes. It pays for a process that stays and
-// sees the same accounts again.
-func Cached(bytes int) Option { return func(o *options) { o.cache = bytes } }
+// Cached caches recently used accounts, up to the given size in bytes. It helps a process that posts to the same
+// accounts repeatedly.
+func Cached(bytes int) Option { return func(o *options) { o.cacheBytes = bytes } }
 
-// New returns the ledger in store. The snapshots must belong to the same store. The logger gets a line when snapshots
-// begin to fail, which fails no command, and when they work again; nil is [slog.Default].
+// New returns a Book on store. snapshots must belong to the same store. Snapshot failures do not fail commands; logger
+// receives one line when they begin and one when they end. A nil logger means [slog.Default].
 func New(store aggregate.Store, snapshots snapshot.Store, logger *slog.Logger, opts ...Option) *Book {
 	var o options
 	for _, opt := range opts {
 		opt(&o)
 	}
-	policy := snapshot.Or(snapshot.Every(snapshotEvery), snapshot.And(snapshot.WhenReplayed(longWay), snapshot.After(inAWhile)))
+	policy := snapshot.Or(snapshot.Every(snapshotEvery), snapshot.And(snapshot.WhenReplayed(snapshotMinReplay), snapshot.After(snapshotMinInterval)))
 	policy.Logger = logger
 	policy.Revision = 1 // snapshots of revision 0 count trailing zeros in the turnover
 	accounts := []aggregate.Option{aggregate.WithSnapshots(snapshots, policy)}
-	if o.cache > 0 {
-		accounts = append(accounts, aggregate.WithCache(o.cache))
+	if o.cacheBytes > 0 {
+		accounts = append(accounts, aggregate.WithCache(o.cacheBytes))
 	}
 	return &Book{
 		store:    store,
@@ -61,50 +61,51 @@ func New(store aggregate.Store, snapshots snapshot.Store, logger *slog.Logger, o
 	}
 }
 
-// Drain waits until the snapshots that are due are written, or ctx ends. A process calls it before it closes the store.
+// Drain waits until the pending snapshots are written or ctx ends. Call it before closing the store.
 func (b *Book) Drain(ctx context.Context) error { return b.accounts.Snapshots().Drain(ctx) }
 
-// Posted is what posting an entry did.
+// Posted is the result of posting an entry.
 type Posted struct {
 	Key string
-	// Already: an entry with this key was there before, and nothing was written.
+	// Already is true if an entry with this key existed and nothing was written.
 	Already bool
-	// Version is that of the entry; 0 when it is not known.
+	// Version is the version of the entry's stream, or 0 if it is unknown.
 	Version eventstore.Version
-	// Token is what a reader waits for to see the entry; zero when nothing was written.
+	// Token lets a reader wait for the entry. It is zero if nothing was written.
 	Token eventstore.Token
-	// Repeated: the command had a key and was carried out before; this is what it did then.
+	// Repeated is true if this is the stored result of an earlier command with the same idempotency key.
 	Repeated bool
 }
 
-// PostOption changes one call of [Book.Post].
-type PostOption func(*posting)
+// PostOption configures one call of [Book.Post] or [Book.PostAll].
+type PostOption func(*postRequest)
 
-// OpeningAccounts opens the accounts of the entry that are not open, in the same append.
-func OpeningAccounts() PostOption { return func(p *posting) { p.opens = true } }
+// OpeningAccounts opens any of the entry's accounts that are not yet open, in the same append.
+func OpeningAccounts() PostOption { return func(p *postRequest) { p.openAccounts = true } }
 
-// Comparing looks at an entry that is there already: one that says something else is refused, with [entry.ErrKeyUsed].
-// Without it the key, which is then made of what the entry says, is taken for the whole answer, and nothing is read.
-func Comparing() PostOption { return func(p *posting) { p.compares = true } }
+// Comparing compares the entry with any entry already stored under its key, and returns [entry.ErrKeyUsed] if they
+// differ. Without it, keys are assumed to derive from the content, so the stored entry is not read.
+func Comparing() PostOption { return func(p *postRequest) { p.compareExisting = true } }
 
-// posting is one entry on its way into the book.
-type posting struct {
-	key      string
-	entry    journal.Entry
-	reverses string
-	opens    bool
-	compares bool
+// postRequest is an entry to post, with its key and options.
+type postRequest struct {
+	key             string
+	entry           journal.Entry
+	reverses        string
+	openAccounts    bool
+	compareExisting bool
 }
 
-// already is what the outcome of a command says that found its entry.
-const already = "already"
+// resultAlready is the stored result of a command whose entry already existed.
+const resultAlready = "already"
 
-// Post records an entry under its key and posts it to its accounts, all in one append. An entry that is there already
-// is a success and writes nothing. The error of a rule is a [*RejectedError].
+// Post records an entry under key and posts it to its accounts, in one append. If the entry already exists, Post
+// succeeds and writes nothing. A broken rule returns a [*RejectedError].
 //
-// Under a context with an idempotency key, use Comparing: only then is an entry that is there an outcome like any other.
+// If ctx has an idempotency key, use [Comparing]. Without it, finding a duplicate is not stored as the command's
+// outcome.
 func (b *Book) Post(ctx context.Context, key string, e journal.Entry, opts ...PostOption) (Posted, error) {
-	p := posting{key: key, entry: e}
+	p := postRequest{key: key, entry: e}
 	for _, opt := range opts {
 		opt(&p)
 	}
@@ -114,8 +115,8 @@ func (b *Book) Post(ctx context.Context, key string, e journal.Entry, opts ...Po
 		}
 	}
 	receipt, err := b.transact(ctx, func(w *aggregate.Work) error { return b.post(w, p) })
-	if errors.Is(err, journal.ErrRule) && !p.compares {
-		// An entry that was recorded as is, or under earlier rules, is still a duplicate.
+	if errors.Is(err, journal.ErrRule) && !p.compareExisting {
+		// An entry that breaks a rule may have been stored with AsIs, or under earlier rules. It is then a duplicate.
 		stored, loadErr := b.entries.Load(ctx, key)
 		if loadErr != nil || stored.Exists() {
 			return Posted{Key: key, Already: loadErr == nil}, loadErr
@@ -124,17 +125,17 @@ func (b *Book) Post(ctx context.Context, key string, e journal.Entry, opts ...Po
 	if errors.Is(err, aggregate.ErrExists) {
 		return Posted{Key: key, Already: true}, nil
 	}
-	return posted(key, receipt), err
+	return postedFromReceipt(key, receipt), err
 }
 
-func posted(key string, r aggregate.Receipt) Posted {
+func postedFromReceipt(key string, r aggregate.Receipt) Posted {
 	return Posted{
-		Key: key, Already: string(r.Result) == already, Version: r.Versions[entry.Type.Stream(key)],
+		Key: key, Already: string(r.Result) == resultAlready, Version: r.Versions[entry.Type.Stream(key)],
 		Token: r.Token, Repeated: r.Repeated,
 	}
 }
 
-// transact knows the rules, so that a refusal that is repeated is recognised as what it was.
+// transact runs a unit of work with the ledger's refusals declared, so that a replayed refusal still matches its error.
 func (b *Book) transact(ctx context.Context, run func(*aggregate.Work) error) (aggregate.Receipt, error) {
 	var opts []aggregate.HandleOption
 	for _, r := range append(entry.Refusals, account.Refusals...) {
@@ -143,46 +144,46 @@ func (b *Book) transact(ctx context.Context, run func(*aggregate.Work) error) (a
 	return aggregate.Transact(ctx, b.store, run, opts...)
 }
 
-func (b *Book) post(w *aggregate.Work, p posting) error {
+func (b *Book) post(w *aggregate.Work, p postRequest) error {
 	record := entry.Record{Entry: p.entry, Reverses: p.reverses}
 	member := b.entries.In(w, p.key)
-	if p.compares {
-		known, err := member.Version()
+	if p.compareExisting {
+		version, err := member.Version()
 		if err != nil {
 			return err
 		}
 		if err := member.Decide(entry.RecordAgain(record).Decide); err != nil {
-			return rejected(p.entry.Line, "", err)
+			return wrapRejection(p.entry.Line, "", err)
 		}
-		if known > 0 {
-			w.SetResult([]byte(already))
+		if version > 0 {
+			w.SetResult([]byte(resultAlready))
 			return nil
 		}
 	} else if err := member.Create(record.Decide); err != nil {
-		return rejected(p.entry.Line, "", err)
+		return wrapRejection(p.entry.Line, "", err)
 	}
 	if err := b.preload(w, Keyed{Entry: p.entry}); err != nil {
 		return err
 	}
-	for _, part := range p.entry.Postings {
-		member := b.accounts.In(w, part.Account)
-		if p.opens {
+	for _, posting := range p.entry.Postings {
+		member := b.accounts.In(w, posting.Account)
+		if p.openAccounts {
 			if err := openIfNew(member); err != nil {
-				return rejected(part.Line, part.Account, err)
+				return wrapRejection(posting.Line, posting.Account, err)
 			}
 		}
 		post := account.Post{
-			Entry: p.key, Date: cmp.Or(part.Date, p.entry.Date), Description: p.entry.Description,
-			Amount: part.Amount, Commodity: part.Commodity,
+			Entry: p.key, Date: cmp.Or(posting.Date, p.entry.Date), Description: p.entry.Description,
+			Amount: posting.Amount, Commodity: posting.Commodity,
 		}
 		if err := member.Decide(post.Decide); err != nil {
-			return rejected(part.Line, part.Account, err)
+			return wrapRejection(posting.Line, posting.Account, err)
 		}
 	}
 	return nil
 }
 
-// openIfNew opens an account that is not open, and leaves one that is open as it is, whatever its terms.
+// openIfNew opens the account unless it is already open. An open account keeps its terms.
 func openIfNew(member aggregate.Member[account.Account, account.Event]) error {
 	return member.Decide(func(a account.Account) ([]account.Event, error) {
 		if a.Open {
@@ -192,50 +193,50 @@ func openIfNew(member aggregate.Member[account.Account, account.Event]) error {
 	})
 }
 
-// Reverse records a new entry, dated date, that takes the entry with this key back, and marks that one as reversed. An
-// entry can be reversed once. The error of a rule is a [*RejectedError].
+// Reverse posts the opposite of the entry with the given key, dated date, and marks the original as reversed. An entry
+// can be reversed once. A broken rule returns a [*RejectedError].
 func (b *Book) Reverse(ctx context.Context, key string, date journal.Date) (Posted, error) {
-	by := entry.ReversalKey(key)
+	reversalKey := entry.ReversalKey(key)
 	receipt, err := b.transact(ctx, func(w *aggregate.Work) error {
 		original := b.entries.In(w, key)
-		if err := original.Decide(entry.Reverse{By: by}.Decide); err != nil {
-			return rejected(0, "", err)
+		if err := original.Decide(entry.Reverse{By: reversalKey}.Decide); err != nil {
+			return wrapRejection(0, "", err)
 		}
 		recorded, err := original.State()
 		if err != nil {
 			return err
 		}
 		opposite := recorded.Opposite(date)
-		opposite.AsIs = true // it balances exactly as well as the original
-		return b.post(w, posting{key: by, entry: opposite, reverses: key})
+		opposite.AsIs = true // the original may have been stored with AsIs
+		return b.post(w, postRequest{key: reversalKey, entry: opposite, reverses: key})
 	})
-	return posted(by, receipt), err
+	return postedFromReceipt(reversalKey, receipt), err
 }
 
-// Open opens an account. An account that is open on the same terms is a success and writes nothing.
+// Open opens an account. If it is already open with the same terms, Open succeeds and writes nothing.
 func (b *Book) Open(ctx context.Context, name string, terms account.Open) (aggregate.Result[account.Account], error) {
-	return b.accounts.Handle(ctx, name, ruled(name, terms.Decide))
+	return b.accounts.Handle(ctx, name, withAccountName(name, terms.Decide))
 }
 
-// ChangeTerms lets other terms hold for what is posted from now on. The present ones are a success and write nothing.
+// ChangeTerms sets the terms for an account's later postings. If they are unchanged, it succeeds and writes nothing.
 func (b *Book) ChangeTerms(ctx context.Context, name string, terms account.ChangeTerms) (aggregate.Result[account.Account], error) {
-	return b.accounts.Handle(ctx, name, ruled(name, terms.Decide))
+	return b.accounts.Handle(ctx, name, withAccountName(name, terms.Decide))
 }
 
-// ruled is a decision whose refusals name the account.
-func ruled(name string, decide func(account.Account) ([]account.Event, error)) func(account.Account) ([]account.Event, error) {
+// withAccountName wraps decide so that its refusals name the account.
+func withAccountName(name string, decide func(account.Account) ([]account.Event, error)) func(account.Account) ([]account.Event, error) {
 	return func(a account.Account) ([]account.Event, error) {
 		events, err := decide(a)
-		return events, rejected(0, name, err)
+		return events, wrapRejection(0, name, err)
 	}
 }
 
-// Account returns the state of an account, which is the zero state for one that was never opened.
+// Account returns the state of an account, or the zero state if it was never opened.
 func (b *Book) Account(ctx context.Context, name string, opts ...aggregate.LoadOption) (aggregate.Loaded[account.Account], error) {
 	return b.accounts.Load(ctx, name, opts...)
 }
 
-// Entry returns the state of an entry, which is the zero state for a key under which nothing was recorded.
+// Entry returns the state of an entry, or the zero state if no entry has that key.
 func (b *Book) Entry(ctx context.Context, key string) (aggregate.Loaded[entry.Entry], error) {
 	return b.entries.Load(ctx, key)
 }

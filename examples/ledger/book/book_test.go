@@ -25,8 +25,8 @@ func newBook(t *testing.T) (*book.Book, *memory.Store) {
 	return book.New(store, store.Snapshots(), nil), store
 }
 
-// move is an entry that moves euros from one account to another.
-func move(amount, from, to string) journal.Entry {
+// transfer returns an entry that moves euros from one account to another.
+func transfer(amount, from, to string) journal.Entry {
 	d := decimal.MustParse(amount)
 	return journal.Entry{Line: 2, Date: may, Description: "Move", Postings: []journal.Posting{
 		{Line: 2, Account: to, Amount: d, Commodity: "EUR"},
@@ -34,7 +34,7 @@ func move(amount, from, to string) journal.Entry {
 	}}
 }
 
-func balance(t *testing.T, b *book.Book, name, want string, opts ...aggregate.LoadOption) {
+func wantBalance(t *testing.T, b *book.Book, name, want string, opts ...aggregate.LoadOption) {
 	t.Helper()
 	loaded, err := b.Account(t.Context(), name, opts...)
 	if err != nil {
@@ -45,7 +45,7 @@ func balance(t *testing.T, b *book.Book, name, want string, opts ...aggregate.Lo
 	}
 }
 
-func count(t *testing.T, store eventstore.AllReader) int {
+func countEvents(t *testing.T, store eventstore.AllReader) int {
 	t.Helper()
 	n := 0
 	for _, err := range store.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{}) {
@@ -60,23 +60,23 @@ func count(t *testing.T, store eventstore.AllReader) int {
 func TestPostOpensAccountsAndPostsOnce(t *testing.T) {
 	t.Parallel()
 	b, store := newBook(t)
-	first, err := b.Post(t.Context(), "k1", move("5.00", "equity", "cash"), book.OpeningAccounts())
+	first, err := b.Post(t.Context(), "k1", transfer("5.00", "equity", "cash"), book.OpeningAccounts())
 	if err != nil || first.Already || first.Token.IsZero() {
-		t.Fatalf("the first time: %+v, %v", first, err)
+		t.Fatalf("first post: got %+v, %v; want a new entry with a token", first, err)
 	}
-	stored := count(t, store)
+	stored := countEvents(t, store)
 	if stored != 5 {
-		t.Errorf("%d events were stored, want an entry, two accounts opened and two postings", stored)
+		t.Errorf("got %d events, want 5 for an entry, two opened accounts and two postings", stored)
 	}
-	second, err := b.Post(t.Context(), "k1", move("5.00", "equity", "cash"), book.OpeningAccounts())
+	second, err := b.Post(t.Context(), "k1", transfer("5.00", "equity", "cash"), book.OpeningAccounts())
 	if err != nil || !second.Already || !second.Token.IsZero() {
-		t.Fatalf("the second time: %+v, %v", second, err)
+		t.Fatalf("second post: got %+v, %v; want a duplicate without a token", second, err)
 	}
-	if n := count(t, store); n != stored {
-		t.Errorf("the second time stored %d events", n-stored)
+	if n := countEvents(t, store); n != stored {
+		t.Errorf("the second post stored %d events, want 0", n-stored)
 	}
-	balance(t, b, "cash", "5.00")
-	balance(t, b, "equity", "-5.00")
+	wantBalance(t, b, "cash", "5.00")
+	wantBalance(t, b, "equity", "-5.00")
 }
 
 func TestRejectedEntriesWriteNothing(t *testing.T) {
@@ -85,12 +85,12 @@ func TestRejectedEntriesWriteNothing(t *testing.T) {
 	if _, err := b.Open(t.Context(), "cash", account.Open{NeverBelowZero: true}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.Post(t.Context(), "k0", move("5.00", "equity", "cash"), book.OpeningAccounts()); err != nil {
+	if _, err := b.Post(t.Context(), "k0", transfer("5.00", "equity", "cash"), book.OpeningAccounts()); err != nil {
 		t.Fatal(err)
 	}
-	stored := count(t, store)
-	crooked := move("1.00", "equity", "cash")
-	crooked.Postings[0].Amount = decimal.MustParse("1.01")
+	stored := countEvents(t, store)
+	unbalanced := transfer("1.00", "equity", "cash")
+	unbalanced.Postings[0].Amount = decimal.MustParse("1.01")
 	for name, c := range map[string]struct {
 		entry   journal.Entry
 		opts    []book.PostOption
@@ -98,10 +98,10 @@ func TestRejectedEntriesWriteNothing(t *testing.T) {
 		line    int
 		account string
 	}{
-		"not open":   {entry: move("1.00", "nowhere", "cash"), rule: account.ErrNotOpen, line: 3, account: "nowhere"},
-		"below zero": {entry: move("5.01", "cash", "food"), opts: []book.PostOption{book.OpeningAccounts()}, rule: account.ErrBelowZero, line: 3, account: "cash"},
-		"crooked":    {entry: crooked, rule: journal.ErrRule, line: 2},
-		"too large":  {entry: move("9999999999999999999", "equity", "cash"), rule: account.ErrTooManyDigits, line: 2, account: "cash"},
+		"not open":   {entry: transfer("1.00", "nowhere", "cash"), rule: account.ErrNotOpen, line: 3, account: "nowhere"},
+		"below zero": {entry: transfer("5.01", "cash", "food"), opts: []book.PostOption{book.OpeningAccounts()}, rule: account.ErrBelowZero, line: 3, account: "cash"},
+		"unbalanced": {entry: unbalanced, rule: journal.ErrRule, line: 2},
+		"too large":  {entry: transfer("9999999999999999999", "equity", "cash"), rule: account.ErrTooManyDigits, line: 2, account: "cash"},
 	} {
 		_, err := b.Post(t.Context(), "k1", c.entry, c.opts...)
 		var rejected *book.RejectedError
@@ -113,7 +113,7 @@ func TestRejectedEntriesWriteNothing(t *testing.T) {
 			t.Errorf("%s: line %d, account %q: %v", name, rejected.Line, rejected.Account, err)
 		}
 	}
-	if n := count(t, store); n != stored {
+	if n := countEvents(t, store); n != stored {
 		t.Errorf("%d events were stored by rejected entries", n-stored)
 	}
 }
@@ -121,47 +121,47 @@ func TestRejectedEntriesWriteNothing(t *testing.T) {
 func TestReverse(t *testing.T) {
 	t.Parallel()
 	b, store := newBook(t)
-	if _, err := b.Post(t.Context(), "k1", move("5.00", "equity", "cash"), book.OpeningAccounts()); err != nil {
+	if _, err := b.Post(t.Context(), "k1", transfer("5.00", "equity", "cash"), book.OpeningAccounts()); err != nil {
 		t.Fatal(err)
 	}
 	reversal, err := b.Reverse(t.Context(), "k1", may)
 	if err != nil {
 		t.Fatal(err)
 	}
-	balance(t, b, "cash", "0.00")
-	balance(t, b, "cash", "5.00", aggregate.AtVersion(2))
+	wantBalance(t, b, "cash", "0.00")
+	wantBalance(t, b, "cash", "5.00", aggregate.AtVersion(2))
 	original, err := aggregate.NewRepository(store, entry.Type).Load(t.Context(), "k1")
 	if err != nil || original.State.ReversedBy != reversal.Key {
-		t.Errorf("the original says it was reversed by %q, want %q: %v", original.State.ReversedBy, reversal.Key, err)
+		t.Errorf("the original's ReversedBy is %q, want %q: %v", original.State.ReversedBy, reversal.Key, err)
 	}
 	by, err := aggregate.NewRepository(store, entry.Type).Load(t.Context(), reversal.Key)
 	if err != nil || by.State.Reverses != "k1" {
-		t.Errorf("the reversal names %q: %v", by.State.Reverses, err)
+		t.Errorf("the reversal's Reverses is %q, want k1: %v", by.State.Reverses, err)
 	}
-	stored := count(t, store)
+	stored := countEvents(t, store)
 	if _, err := b.Reverse(t.Context(), "k1", may); !errors.Is(err, entry.ErrReversed) {
-		t.Errorf("the second reversal: %v", err)
+		t.Errorf("second reversal: got %v, want ErrReversed", err)
 	}
 	if _, err := b.Reverse(t.Context(), "k9", may); !errors.Is(err, entry.ErrNotRecorded) {
-		t.Errorf("the reversal of an unknown entry: %v", err)
+		t.Errorf("reversal of an unknown entry: got %v, want ErrNotRecorded", err)
 	}
-	if n := count(t, store); n != stored {
+	if n := countEvents(t, store); n != stored {
 		t.Errorf("refused reversals stored %d events", n-stored)
 	}
 	if _, err := b.Reverse(t.Context(), reversal.Key, may); err != nil {
-		t.Errorf("the reversal of the reversal: %v", err)
+		t.Errorf("reversing the reversal: %v", err)
 	}
-	balance(t, b, "cash", "5.00")
+	wantBalance(t, b, "cash", "5.00")
 }
 
-func TestManyPostTheSameEntry(t *testing.T) {
+func TestConcurrentPostsWriteOnce(t *testing.T) {
 	t.Parallel()
 	b, store := newBook(t)
 	var all sync.WaitGroup
 	fresh := make(chan bool, 16)
 	for range cap(fresh) {
 		all.Go(func() {
-			posted, err := b.Post(context.WithoutCancel(t.Context()), "k1", move("5.00", "equity", "cash"), book.OpeningAccounts())
+			posted, err := b.Post(context.WithoutCancel(t.Context()), "k1", transfer("5.00", "equity", "cash"), book.OpeningAccounts())
 			if err != nil {
 				t.Error(err)
 			}
@@ -176,8 +176,8 @@ func TestManyPostTheSameEntry(t *testing.T) {
 			n++
 		}
 	}
-	if n != 1 || count(t, store) != 5 {
-		t.Errorf("%d of the callers posted the entry, and %d events are stored", n, count(t, store))
+	if n != 1 || countEvents(t, store) != 5 {
+		t.Errorf("got %d successful posts and %d events, want 1 and 5", n, countEvents(t, store))
 	}
 }
 
@@ -185,7 +185,7 @@ func TestHistory(t *testing.T) {
 	t.Parallel()
 	b, _ := newBook(t)
 	for _, key := range []string{"k1", "k2"} {
-		if _, err := b.Post(t.Context(), key, move("5.00", "equity", "cash"), book.OpeningAccounts()); err != nil {
+		if _, err := b.Post(t.Context(), key, transfer("5.00", "equity", "cash"), book.OpeningAccounts()); err != nil {
 			t.Fatal(err)
 		}
 	}

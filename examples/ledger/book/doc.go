@@ -1,22 +1,19 @@
-// Package book is the ledger's commands: those that touch several aggregates at once, an entry and every account it
-// posts to, in one append.
+// Package book executes the ledger's use cases. Posting an entry changes several aggregates, the entry and each of its
+// accounts, in one append.
 //
 //	ledger := book.New(store, store.Snapshots(), logger)
 //	posted, err := ledger.Post(ctx, key, entry, book.OpeningAccounts())
 //
+// Commands decide on committed events. The read models are updated later, so wait for the result's token before reading
+// them.
+//
 // # Guarantees
 //
-//   - An entry and its postings are stored together or not at all, and a rule that any account or the entry itself has
-//     to say no by leaves nothing behind.
-//   - The same key is posted once, however often and from how many programs at once it is sent.
-//
-// # Caveats
-//
-// A command decides on what is committed. It says nothing of the read models, which follow; wait for the token of the
-// result before reading them.
+//   - An entry and its postings are stored atomically. If the entry or any account refuses, nothing is stored.
+//   - Each key is posted once, even if several processes post it concurrently.
 //
 // # Errors
 //
-//	*RejectedError       a rule said no; it holds the line and the account, and unwraps the rule's own error
-//	anything else        the store's: see package aggregate
+//	*RejectedError       a rule was broken; it has the line and the account, and wraps the rule's error
+//	any other error      comes from the store; see package aggregate
 package book

@@ -11,21 +11,22 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
-// RejectedError says which posting a rule refused. Nothing of the entry was written.
+// RejectedError reports that an entry or a posting broke a rule. No part of the entry was written.
 type RejectedError struct {
-	// Line is the line of the posting, or of the entry; 0 when it was not read from a file.
+	// Line is the line of the posting or entry, or 0 if it was not read from a file.
 	Line int
-	// Account is empty when the rule is the entry's own.
+	// Account is empty if the rule concerns the whole entry.
 	Account string
-	// Err is the rule's own error.
+	// Err is the rule's error.
 	Err error
 }
 
-const beginning = "book: rejected"
+// rejectedPrefix and the format of Error must not change: ParseRejection reads them from stored refusals.
+const rejectedPrefix = "book: rejected"
 
-// Error is a text that [ParseRejection] reads.
+// Error returns a text that [ParseRejection] can parse.
 func (e *RejectedError) Error() string {
-	text := beginning
+	text := rejectedPrefix
 	if e.Line > 0 {
 		text += fmt.Sprintf(": line %d", e.Line)
 	}
@@ -35,55 +36,56 @@ func (e *RejectedError) Error() string {
 	return text + ": " + e.Err.Error()
 }
 
-// Unwrap returns the rule's own error.
+// Unwrap returns the rule's error.
 func (e *RejectedError) Unwrap() error { return e.Err }
 
-// rejected wraps what a rule said. An error that is not a rule's passes through, as does nil.
-func rejected(line int, name string, err error) error {
-	for _, rule := range rules {
+// wrapRejection wraps a rule's error in a *RejectedError. It returns other errors, and nil, unchanged.
+func wrapRejection(line int, accountName string, err error) error {
+	for _, rule := range ruleErrors {
 		if errors.Is(err, rule) {
-			return &RejectedError{Line: line, Account: name, Err: err}
+			return &RejectedError{Line: line, Account: accountName, Err: err}
 		}
 	}
 	return err
 }
 
-var rules = []error{
+var ruleErrors = []error{
 	journal.ErrRule, entry.ErrNotRecorded, entry.ErrReversed, entry.ErrKeyUsed,
 	account.ErrNotOpen, account.ErrBelowZero, account.ErrTooManyDigits, account.ErrOtherTerms,
 }
 
-// Rejection is what the text of a [*RejectedError] says. Of a refusal that is repeated, or that another process met, the
-// text is what there is.
+// Rejection is the parsed text of a [*RejectedError]. A stored refusal, or one from another process, is available only
+// as text.
 type Rejection struct {
 	Line    int
 	Account string
-	// Rule is the name of the rule, Detail what was wrong, Remedy what to do.
+	// Rule is the rule's name. Detail describes the violation, and Remedy how to fix it.
 	Rule, Detail, Remedy string
 }
 
-// ParseRejection reads the text of a [*RejectedError] whose rule is one of an account or an entry.
+// ParseRejection parses the text of a [*RejectedError] for a rule of package account or entry. It returns false for any
+// other text.
 func ParseRejection(text string) (Rejection, bool) {
 	var r Rejection
-	rest, ok := strings.CutPrefix(text, beginning+": ")
+	rest, ok := strings.CutPrefix(text, rejectedPrefix+": ")
 	if after, found := strings.CutPrefix(rest, "line "); found {
-		digits, behind, _ := strings.Cut(after, ": ")
+		digits, remainder, _ := strings.Cut(after, ": ")
 		r.Line, _ = strconv.Atoi(digits)
-		rest = behind
+		rest = remainder
 	}
 	if after, found := strings.CutPrefix(rest, "account "); found {
 		quoted, err := strconv.QuotedPrefix(after)
 		if err != nil {
 			return Rejection{}, false
 		}
-		r.Account, _ = strconv.Unquote(quoted) // QuotedPrefix has seen that it is
+		r.Account, _ = strconv.Unquote(quoted) // QuotedPrefix has validated it
 		rest = strings.TrimPrefix(after[len(quoted):], ": ")
 	}
 	rest, found := strings.CutPrefix(rest, "rule ")
 	if !ok || !found {
 		return Rejection{}, false
 	}
-	// The rest is "NAME: what: detail: remedy", or without a detail.
+	// The rest is "NAME: summary: detail: remedy". The detail is optional.
 	r.Rule, rest, _ = strings.Cut(rest, ": ")
 	r.Detail = rest
 	if i := strings.LastIndex(rest, ": "); i >= 0 {

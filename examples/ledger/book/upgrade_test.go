@@ -12,7 +12,7 @@ import (
 func TestEarlierImportsStayDuplicatesAndReversible(t *testing.T) {
 	t.Parallel()
 	b, _ := newBook(t)
-	old := move("5", "[cash]", "[savings]")
+	old := transfer("5", "[cash]", "[savings]")
 	old.Postings[1].Commodity, old.AsIs = "EUR ", true
 	key := journal.NewKeyer().Key(old)
 	if _, err := b.Post(t.Context(), key, old, book.OpeningAccounts()); err != nil {
@@ -35,6 +35,6 @@ func TestEarlierImportsStayDuplicatesAndReversible(t *testing.T) {
 	if _, err := b.Reverse(t.Context(), key, may); err != nil {
 		t.Fatal(err)
 	}
-	balance(t, b, "[savings]", "0")
-	balance(t, b, "savings", "0")
+	wantBalance(t, b, "[savings]", "0")
+	wantBalance(t, b, "savings", "0")
 }

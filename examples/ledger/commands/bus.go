@@ -13,7 +13,7 @@ import (
 
 // Register adds the ledger's commands to app. The ledger must use app's store.
 func Register(app *daybook.App, ledger *book.Book) {
-	register(app.Bus(), handlers{ledger: ledger, head: func(ctx context.Context) (eventstore.Token, error) {
+	register(app.Bus(), handlers{ledger: ledger, headToken: func(ctx context.Context) (eventstore.Token, error) {
 		store, err := app.Open(ctx)
 		if err != nil {
 			return eventstore.Token{}, err
@@ -22,30 +22,31 @@ func Register(app *daybook.App, ledger *book.Book) {
 	}})
 }
 
-// Store is what the bus needs of the event store besides the book; *postgres.Store has it.
+// Store is the part of the event store that the bus uses directly. *postgres.Store implements it.
 type Store interface {
 	eventstore.OnceAppender
-	// HeadToken stands for everything that is committed.
+	// HeadToken returns a token that covers all committed events.
 	HeadToken(ctx context.Context) (eventstore.Token, error)
 }
 
-// Config of [NewBus]. The zero value works.
+// Config configures [NewBus]. The zero value is valid.
 type Config struct {
-	// Logger gets a line per command, without what it says. Default: no lines.
+	// Logger receives one line per command, without its payload. The default is no logging.
 	Logger *slog.Logger
-	// TellIfRunning: a command whose key is being carried out is refused with eventstore.ErrInProgress instead of waiting.
+	// TellIfRunning makes a command fail with eventstore.ErrInProgress, instead of waiting, while another command with
+	// the same idempotency key is running.
 	TellIfRunning bool
 }
 
-// NewBus returns a bus that carries out the ledger's commands, each once per scope and key. store must be that of the
-// ledger. Requests have to be let in before they get here, see package admission.
+// NewBus returns a bus for the ledger's commands, for use without an App. It executes each command once per scope and
+// idempotency key. store must be the ledger's store.
 //
-// There is no authorisation: the ledger's callers may do everything.
+// The bus does no authorization and no admission control. For the latter, see package admission.
 func NewBus(store Store, ledger *book.Book, cfg Config) *bus.Bus {
 	log := cfg.Logger
 	var middleware []bus.Middleware
 	if log == nil {
-		log = slog.New(slog.DiscardHandler) // also for the stacks of panics
+		log = slog.New(slog.DiscardHandler) // also discards the stack traces of panics
 	} else {
 		middleware = append(middleware, bus.Log(log))
 	}
@@ -55,6 +56,6 @@ func NewBus(store Store, ledger *book.Book, cfg Config) *bus.Bus {
 	}
 	b := bus.New(bus.Config{Logger: log}, append(middleware,
 		bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(store, once...))...)
-	register(b, handlers{ledger: ledger, head: store.HeadToken})
+	register(b, handlers{ledger: ledger, headToken: store.HeadToken})
 	return b
 }

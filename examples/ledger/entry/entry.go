@@ -14,14 +14,15 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
-// The rules of an entry besides those of package journal. The texts begin with the rule's name.
+// Errors for the rules that package journal does not check. Each text begins with the rule's name, which
+// book.ParseRejection extracts.
 var (
 	ErrNotRecorded = errors.New("rule entry-exists: there is no such entry")
-	ErrReversed    = errors.New("rule reversed-once: the entry was reversed before")
+	ErrReversed    = errors.New("rule reversed-once: the entry was already reversed")
 	ErrKeyUsed     = errors.New("rule key-once: the key was used for another entry")
 )
 
-// Refusals are the rules as the outcomes of commands name them.
+// Refusals maps each rule's error to the code that is stored in a command's outcome.
 var Refusals = []aggregate.Refusal{
 	aggregate.Refuses("entry-exists", ErrNotRecorded),
 	aggregate.Refuses("reversed-once", ErrReversed),
@@ -29,30 +30,30 @@ var Refusals = []aggregate.Refusal{
 	aggregate.Refuses("journal", journal.ErrRule),
 }
 
-// Event is what can happen to an entry.
+// Event is an event of an entry.
 //
 //sumtype:decl
 type Event interface{ entryEvent() }
 
-// Recorded: the entry is part of the ledger.
+// Recorded records that the entry was added to the ledger.
 type Recorded struct {
 	Date        journal.Date
 	Description string
 	Postings    []Posting
-	// Reverses is the key of the entry that this one takes back, or empty.
+	// Reverses is the key of the entry that this one reverses, or empty.
 	Reverses string
 }
 
-// Reversed: another entry takes this one back.
+// Reversed records that another entry reversed this one.
 type Reversed struct {
-	// By is the key of the other entry.
+	// By is the key of the reversal.
 	By string
 }
 
 func (Recorded) entryEvent() {}
 func (Reversed) entryEvent() {}
 
-// Posting is a posting as it is stored: without the line it came from.
+// Posting is the stored form of a [journal.Posting], without the line number.
 type Posting struct {
 	Account   string
 	Amount    decimal.Decimal
@@ -62,18 +63,18 @@ type Posting struct {
 	Date journal.Date `msgpack:",omitempty"`
 }
 
-// Type is the kind of aggregate; an entry's id is its key.
+// Type defines the entry aggregate. An entry's ID is its key.
 var Type = aggregate.Define("entry", Entry.Evolve, Events)
 
-// Events are the events of an entry and the names under which they are stored.
+// Events is the catalog of entry events and their stored names.
 var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[Recorded]("entry.recorded"),
 	eventstore.TypeOf[Reversed]("entry.reversed"))
 
-// Entry is the state that decisions are made on. The zero value is an entry that was never recorded.
+// Entry is the state of the entry aggregate. The zero value is an entry that was never recorded.
 type Entry struct {
 	Recorded
-	// ReversedBy is the key of the entry that takes this one back, or empty.
+	// ReversedBy is the key of the entry that reverses this one, or empty.
 	ReversedBy string
 }
 
@@ -88,10 +89,10 @@ func (e Entry) Evolve(event Event) Entry {
 	return e
 }
 
-// Record asks to make an entry part of the ledger.
+// Record is the command that adds an entry to the ledger.
 type Record struct {
 	Entry journal.Entry
-	// Reverses is the key of the entry that this one takes back, or empty.
+	// Reverses is the key of the entry that this one reverses, or empty.
 	Reverses string
 }
 
@@ -107,23 +108,24 @@ func (c Record) Decide(Entry) ([]Event, error) {
 	return []Event{recorded}, nil
 }
 
-// RecordAgain asks for an entry that may be there already: asking for the same is a success without an event.
+// RecordAgain is like [Record], for an entry that may already exist.
 type RecordAgain Record
 
-// Decide records the entry unless it is recorded, and refuses another one than that.
+// Decide records a new entry. If an equal entry exists, it succeeds without an event. If a different entry exists, it
+// returns [ErrKeyUsed].
 func (c RecordAgain) Decide(e Entry) ([]Event, error) {
 	switch {
 	case len(e.Postings) == 0:
 		return Record(c).Decide(e)
 	case e.Reverses != c.Reverses || !bytes.Equal(journal.Canonical(e.Content()), journal.Canonical(c.Entry)):
-		return nil, fmt.Errorf("%w: post this one under a key of its own", ErrKeyUsed)
+		return nil, fmt.Errorf("%w: post this entry with a new key", ErrKeyUsed)
 	}
 	return nil, nil
 }
 
-// Reverse asks to take an entry back.
+// Reverse is the command that marks an entry as reversed.
 type Reverse struct {
-	// By is the key of the entry that does.
+	// By is the key of the reversal.
 	By string
 }
 
@@ -133,12 +135,12 @@ func (c Reverse) Decide(e Entry) ([]Event, error) {
 	case len(e.Postings) == 0:
 		return nil, ErrNotRecorded
 	case e.ReversedBy != "":
-		return nil, fmt.Errorf("%w, by %s: reverse that one to take the reversal back", ErrReversed, e.ReversedBy)
+		return nil, fmt.Errorf("%w, by %s: to restore the entry, reverse its reversal", ErrReversed, e.ReversedBy)
 	}
 	return []Event{Reversed(c)}, nil
 }
 
-// Content is what the entry says, without the lines and the number that it had in a file.
+// Content returns the entry as a [journal.Entry], without line numbers and txnidx.
 func (r Recorded) Content() journal.Entry {
 	e := journal.Entry{Date: r.Date, Description: r.Description}
 	for _, p := range r.Postings {
@@ -147,7 +149,7 @@ func (r Recorded) Content() journal.Entry {
 	return e
 }
 
-// Opposite is the entry that takes e back: the same postings with the other sign, all on the given date.
+// Opposite returns the entry that reverses e. It has the same postings with negated amounts, all on the given date.
 func (e Entry) Opposite(date journal.Date) journal.Entry {
 	opposite := journal.Entry{Date: date, Description: "Reversal of: " + e.Description}
 	for _, p := range e.Postings {
@@ -156,7 +158,7 @@ func (e Entry) Opposite(date journal.Date) journal.Entry {
 	return opposite
 }
 
-// ReversalKey is the key of the one entry that can reverse the entry with this key.
+// ReversalKey returns the key of the reversal of the entry with the given key.
 func ReversalKey(key string) string {
 	sum := sha256.Sum256([]byte("daybook-ledger-reversal-1:" + key))
 	return hex.EncodeToString(sum[:])

@@ -35,7 +35,7 @@ func TestRecord(t *testing.T) {
 		Then(recorded)
 }
 
-func TestRecordObeysTheRules(t *testing.T) {
+func TestRecordRejectsUnbalancedEntry(t *testing.T) {
 	t.Parallel()
 	aggregatetest.For(t, entry.Type).
 		When(entry.Record{Entry: lunch("12.50", "-12.05")}.Decide).
@@ -71,7 +71,7 @@ func TestOpposite(t *testing.T) {
 	}
 }
 
-// The keys are stored: they must never change.
+// Reversal keys are stored, so they must never change.
 func TestReversalKey(t *testing.T) {
 	t.Parallel()
 	if got, want := entry.ReversalKey("k1"), "632898fa814db3a6bd5e841afa09e3906de508d8b20e6d180e7c1db0166a6dd4"; got != want {

@@ -9,7 +9,7 @@ import (
 	"github.com/govalues/decimal"
 )
 
-// journalCase is a file with what must come out of it.
+// journalCase is a journal file with its expected results.
 type journalCase struct {
 	dir, file                        string
 	entries, postings, commodities   int
@@ -19,12 +19,11 @@ type journalCase struct {
 	outOfOrder                       bool
 }
 
-// TestJournal reads a whole journal, checks every entry and compares the sums.
-// DAYBOOK_ACCEPTANCE_DATA names a folder with a real ledger of three years; the
-// journal of this example is read in any case.
+// TestJournal reads whole journals, checks every entry and compares the balances. It always reads the bundled journal,
+// and also the three-year journal in DAYBOOK_ACCEPTANCE_DATA if that is set.
 func TestJournal(t *testing.T) {
 	t.Parallel()
-	t.Run("own", func(t *testing.T) {
+	t.Run("bundled", func(t *testing.T) {
 		t.Parallel()
 		checkJournal(t, journalCase{
 			dir: filepath.Join("..", "testdata"), file: "journal.csv",
@@ -36,7 +35,7 @@ func TestJournal(t *testing.T) {
 	})
 	dir := os.Getenv("DAYBOOK_ACCEPTANCE_DATA")
 	if dir == "" {
-		t.Log("DAYBOOK_ACCEPTANCE_DATA is unset: only the example's own journal was read")
+		t.Log("DAYBOOK_ACCEPTANCE_DATA is unset: reading only the bundled journal")
 		return
 	}
 	t.Run("three years", func(t *testing.T) {
@@ -51,7 +50,7 @@ func TestJournal(t *testing.T) {
 	})
 }
 
-type place struct{ account, commodity string }
+type balanceKey struct{ account, commodity string }
 
 func checkJournal(t *testing.T, want journalCase) {
 	t.Helper()
@@ -68,7 +67,7 @@ func checkJournal(t *testing.T, want journalCase) {
 	got := journalCase{dir: want.dir, file: want.file, before: want.before,
 		balances: want.balances, balancesBefore: want.balancesBefore,
 		balancesRows: want.balancesRows, balancesBeforeRows: want.balancesBeforeRows}
-	all, early := make(map[place]decimal.Decimal), make(map[place]decimal.Decimal)
+	all, early := make(map[balanceKey]decimal.Decimal), make(map[balanceKey]decimal.Decimal)
 	keys, commodities := make(map[string]int), make(map[string]bool)
 	keyer, last := NewKeyer(), ""
 	for e, err := range Read(f, want.file) {
@@ -87,7 +86,7 @@ func checkJournal(t *testing.T, want journalCase) {
 		if e.Mixed() {
 			got.mixed++
 		}
-		// As texts of one length, numbers are in order when their texts are.
+		// Compare the indexes numerically: by length, then as text.
 		if len(e.Index) < len(last) || len(e.Index) == len(last) && e.Index < last {
 			got.outOfOrder = true
 		}
@@ -98,9 +97,9 @@ func checkJournal(t *testing.T, want journalCase) {
 			if p.Amount.IsZero() {
 				got.zeros++
 			}
-			add(t, all, p)
+			addPosting(t, all, p)
 			if e.Date.Before(before) {
-				add(t, early, p)
+				addPosting(t, early, p)
 			}
 		}
 	}
@@ -112,9 +111,9 @@ func checkJournal(t *testing.T, want journalCase) {
 	compareBalances(t, early, filepath.Join(want.dir, want.balancesBefore), want.balancesBeforeRows)
 }
 
-func add(t *testing.T, sums map[place]decimal.Decimal, p Posting) {
+func addPosting(t *testing.T, sums map[balanceKey]decimal.Decimal, p Posting) {
 	t.Helper()
-	at := place{p.Account, p.Commodity}
+	at := balanceKey{p.Account, p.Commodity}
 	sum, err := Add(sums[at], p.Amount)
 	if err != nil {
 		t.Fatal(err)
@@ -122,8 +121,8 @@ func add(t *testing.T, sums map[place]decimal.Decimal, p Posting) {
 	sums[at] = sum
 }
 
-// compareBalances compares texts, so that the digits behind the point count.
-func compareBalances(t *testing.T, sums map[place]decimal.Decimal, file string, rows int) {
+// compareBalances compares amounts as text, so that their scales must match too.
+func compareBalances(t *testing.T, sums map[balanceKey]decimal.Decimal, file string, rows int) {
 	t.Helper()
 	f, err := os.Open(file)
 	if err != nil {
@@ -138,7 +137,7 @@ func compareBalances(t *testing.T, sums map[place]decimal.Decimal, file string, 
 		t.Errorf("%s has %d rows; want %d", file, len(table)-1, rows)
 	}
 	for _, row := range table[1:] {
-		at := place{row[0], row[1]}
+		at := balanceKey{row[0], row[1]}
 		if sum, ok := sums[at]; !ok || sum.String() != row[2] {
 			t.Errorf("%s: %s in %s is %s; want %s", file, at.account, at.commodity, sum, row[2])
 		}

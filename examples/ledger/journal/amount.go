@@ -13,10 +13,9 @@ var (
 	errDigits   = fmt.Errorf("journal: parse amount: more than %d digits", decimal.MaxPrec)
 )
 
-// ParseAmount reads digits with at most one point between them and an optional
-// minus sign. It refuses exponents, separators of thousands, a plus sign,
-// spaces, and what does not fit into 19 digits; it never rounds. Digits behind
-// the point are kept, except zeros for which there is no room.
+// ParseAmount parses digits with an optional minus sign and at most one decimal point between them. It rejects
+// exponents, thousands separators, a plus sign, spaces and more than 19 digits. It never rounds. Trailing zeros are
+// kept if they fit.
 func ParseAmount(s string) (decimal.Decimal, error) {
 	whole, fraction, point := strings.Cut(strings.TrimPrefix(s, "-"), ".")
 	if !allDigits(whole) || point && !allDigits(fraction) {
@@ -25,8 +24,8 @@ func ParseAmount(s string) (decimal.Decimal, error) {
 	if d, err := decimal.ParseExact(s, len(fraction)); err == nil {
 		return d, nil
 	}
-	// The library rounds what is too long unless it is told the scale, so the
-	// scale asked for is always the number of digits that carry a value.
+	// The decimal package rounds a long number unless it is given the scale, so pass the number of significant decimal
+	// places.
 	fraction = strings.TrimRight(fraction, "0")
 	text := whole
 	if fraction != "" {
@@ -51,15 +50,13 @@ func allDigits(s string) bool {
 	return s != ""
 }
 
-// CanonicalAmount is the one text of a value: 5, 5.0 and 5.00 are all "5", and
-// zero has no sign.
+// CanonicalAmount returns the same text for equal values: 5, 5.0 and 5.00 are all "5". Zero has no sign.
 func CanonicalAmount(d decimal.Decimal) string {
 	return d.Trim(0).String()
 }
 
-// Add is the exact sum, with as many digits behind the point as the longer
-// summand has where there is room. Where the sum does not fit into 19 digits it
-// is an error: decimal.Decimal.Add would round there and say nothing.
+// Add returns the exact sum of a and b, with the larger of their scales if that fits. It fails if the sum needs more
+// than 19 digits, where decimal.Decimal.Add would round silently.
 func Add(a, b decimal.Decimal) (decimal.Decimal, error) {
 	sum, err := a.AddExact(b, max(a.Scale(), b.Scale()))
 	if err == nil {

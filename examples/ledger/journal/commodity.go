@@ -15,7 +15,7 @@ func checkCommodities(e Entry) error {
 			Detail: fmt.Sprintf("the commodity \"%s\" %s", show(p.Commodity), fault),
 			Remedy: "spell a commodity the same way everywhere, without space around it"}
 	}
-	exact, folded := sums{}, sums{}
+	exact, folded := commoditySums{}, commoditySums{}
 	for _, p := range e.Postings {
 		if strings.TrimSpace(p.Commodity) != p.Commodity {
 			return refuse(p, "has space around it")
@@ -36,11 +36,12 @@ func foldCommodity(name string) string {
 	return strings.TrimSuffix(strings.ToLower(norm.NFKC.String(name)), ".")
 }
 
-type sums map[string]*big.Int
+// commoditySums totals the postings by commodity, in the units of toUnits.
+type commoditySums map[string]*big.Int
 
-func (s sums) add(name string, p Posting) {
+func (s commoditySums) add(name string, p Posting) {
 	if s[name] == nil {
 		s[name] = new(big.Int)
 	}
-	s[name].Add(s[name], units(p.Amount))
+	s[name].Add(s[name], toUnits(p.Amount))
 }

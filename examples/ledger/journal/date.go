@@ -6,18 +6,17 @@ import (
 	"time"
 )
 
-// Date is a day of the calendar without time and zone, so it is the same day
-// on every machine. The zero value is no date. Dates are comparable with ==.
+// Date is a calendar date without a time or zone, so it is the same on every machine. The zero value means no date.
+// Dates are comparable with ==.
 type Date struct {
 	Year  int
 	Month time.Month
 	Day   int
 }
 
-var errDate = errors.New("journal: parse date: not a day of the calendar written YYYY-MM-DD, such as 2012-02-29")
+var errDate = errors.New("journal: parse date: not a valid date in the form YYYY-MM-DD, such as 2012-02-29")
 
-// ParseDate reads exactly YYYY-MM-DD, from year 0001 on. A day that the month
-// does not have is an error.
+// ParseDate parses exactly YYYY-MM-DD, from year 0001 on. It rejects days that do not exist, such as February 30.
 func ParseDate(s string) (Date, error) {
 	t, err := time.Parse(time.DateOnly, s)
 	if err != nil || len(s) != len(time.DateOnly) || t.Year() < 1 {
@@ -26,17 +25,17 @@ func ParseDate(s string) (Date, error) {
 	return Date{Year: t.Year(), Month: t.Month(), Day: t.Day()}, nil
 }
 
-// String is YYYY-MM-DD.
+// String formats d as YYYY-MM-DD.
 func (d Date) String() string {
 	return d.Time().Format(time.DateOnly)
 }
 
-// Time is the day's midnight in UTC.
+// Time returns midnight UTC at the start of d.
 func (d Date) Time() time.Time {
 	return time.Date(d.Year, d.Month, d.Day, 0, 0, 0, 0, time.UTC)
 }
 
-// Compare is negative when d is earlier than o, positive when it is later.
+// Compare returns -1 if d is earlier than o, +1 if it is later, and 0 if they are equal.
 func (d Date) Compare(o Date) int {
 	return cmp.Or(cmp.Compare(d.Year, o.Year), cmp.Compare(d.Month, o.Month), cmp.Compare(d.Day, o.Day))
 }
@@ -47,7 +46,7 @@ func (d Date) Before(o Date) bool { return d.Compare(o) < 0 }
 // IsZero reports whether d is the zero value.
 func (d Date) IsZero() bool { return d == Date{} }
 
-// MarshalText writes YYYY-MM-DD, and nothing for the zero value.
+// MarshalText encodes d as YYYY-MM-DD, and the zero value as empty text.
 func (d Date) MarshalText() ([]byte, error) {
 	if d.IsZero() {
 		return nil, nil
@@ -55,7 +54,7 @@ func (d Date) MarshalText() ([]byte, error) {
 	return []byte(d.String()), nil
 }
 
-// UnmarshalText reads what MarshalText wrote.
+// UnmarshalText decodes the output of [Date.MarshalText].
 func (d *Date) UnmarshalText(text []byte) error {
 	if len(text) == 0 {
 		*d = Date{}

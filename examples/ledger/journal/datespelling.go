@@ -13,21 +13,21 @@ var (
 	shortYear      = regexp.MustCompile(`^\d\d?[-/. ]\w+[-/. ]\d\d$`)
 )
 
-// dateReadings returns the date that a field spells if the day precedes the month, and if it follows it. An impossible
-// reading is zero. Both are equal if the year comes first or the month is named. A local time of day is ignored.
+// dateReadings parses field in both orders, day first and month first. An impossible reading is zero. The two are equal
+// if the year comes first or the month is named. A local time of day is ignored.
 func dateReadings(field string) (dayFirst, monthFirst Date) {
 	if d, err := ParseDate(field); err == nil {
 		return d, d
 	}
 	s := timeOfDay.ReplaceAllString(strings.TrimSpace(field), "")
-	if d := dateIn(s, "2006 1 2", "20060102", "2 Jan 2006", "2 January 2006", "Jan 2 2006", "January 2 2006"); !d.IsZero() {
+	if d := parseDateLayouts(s, "2006 1 2", "20060102", "2 Jan 2006", "2 January 2006", "Jan 2 2006", "January 2 2006"); !d.IsZero() {
 		return d, d
 	}
-	return dateIn(s, "2 1 2006"), dateIn(s, "1 2 2006")
+	return parseDateLayouts(s, "2 1 2006"), parseDateLayouts(s, "1 2 2006")
 }
 
-// dateIn parses s in the first layout that fits, or returns zero. A space in a layout matches any separator.
-func dateIn(s string, layouts ...string) Date {
+// parseDateLayouts parses s in the first layout that fits, or returns zero. A space in a layout matches any separator.
+func parseDateLayouts(s string, layouts ...string) Date {
 	s = dateSeparators.ReplaceAllString(s, " ")
 	for _, layout := range layouts {
 		// Eight digits with an early year are more likely DDMMYYYY.
@@ -38,14 +38,14 @@ func dateIn(s string, layouts ...string) Date {
 	return Date{}
 }
 
-func whyNoDate(field string) string {
+func invalidDateReason(field string) string {
 	switch {
 	case shortYear.MatchString(field):
 		return "ambiguous: the year has two digits"
 	case len(field) == 5 && allDigits(field):
 		return "ambiguous: a spreadsheet's day number may count from 1900 or 1904"
 	}
-	return "not a day of the calendar"
+	return "not a valid date"
 }
 
 const commentDate = `\d+(?:[-/.]\d+)+`
@@ -56,8 +56,8 @@ var (
 	bracketedDate = regexp.MustCompile(`\[(` + commentDate + `)(?:=[-/.\d]+)?\]`)
 )
 
-// postingDate returns the first date that a posting's comment gives as "date:DATE" or "[DATE]", or zero if there is
-// none. year completes a date without one. ok is false if the date is invalid.
+// postingDate returns the first date in a posting's comment, written "date:DATE" or "[DATE]", or zero if there is none.
+// A date without a year gets the given year. ok is false if the date is invalid.
 func postingDate(comment string, year int) (d Date, ok bool) {
 	text, at := "", len(comment)
 	if m := bracketedDate.FindStringSubmatchIndex(comment); m != nil {
@@ -72,8 +72,8 @@ func postingDate(comment string, year int) (d Date, ok bool) {
 	if text == "" {
 		return Date{}, true
 	}
-	if d = dateIn(text, "2006 1 2"); d.IsZero() {
-		d = dateIn(strconv.Itoa(year)+" "+text, "2006 1 2")
+	if d = parseDateLayouts(text, "2006 1 2"); d.IsZero() {
+		d = parseDateLayouts(strconv.Itoa(year)+" "+text, "2006 1 2")
 	}
 	return d, !d.IsZero()
 }

@@ -1,7 +1,6 @@
-// Package journal reads the double-entry journal that "hledger print -O csv"
-// prints: one row per posting, consecutive rows with the same txnidx forming
-// one entry. It also holds the rules an entry must obey and the key that
-// recognises an entry when the same file is imported again.
+// Package journal reads double-entry journals in the format of "hledger print -O csv". Each row is a posting, and
+// consecutive rows with the same txnidx form an entry. The package also validates entries, and derives the keys that
+// identify duplicates when a file is imported again.
 //
 //	keys := journal.NewKeyer()
 //	for entry, err := range journal.Read(f, "journal.csv") {
@@ -16,60 +15,47 @@
 //
 // # Guarantees
 //
-//   - An entry is delivered whole or not at all: only when the row after it
-//     begins another entry, or the file has ended. Reading stops at the first
-//     error, and nothing of the entry in which it lies is delivered. Entries
-//     before it may have been delivered already.
-//   - Money is never a float. Amounts are decimals of at most 19 digits; what
-//     does not fit is an error, never a rounded number.
-//   - Every line number counts lines of the file, so it stays right behind a
-//     quoted field that spans several lines.
-//   - Memory holds one entry, at most [MaxPostings] postings whose rows are at
-//     most [MaxRow] bytes, plus two small numbers per entry read (to notice a
-//     txnidx that comes back). A [Keyer] keeps 32 bytes and a number per
-//     distinct entry. An ambiguous date or amount buffers up to 10,000 further
-//     rows or 4 MiB.
-//   - A key depends on what an entry says and on how many equal entries stand
-//     before it in its file. Line ends, a byte order mark, the order of the
-//     columns, columns that are not read, txnidx and the number of zeros
-//     behind the point do not change it.
+//   - [Read] yields only complete entries: it waits for the first row of the next entry, or the end of the file. It
+//     stops at the first error and yields no part of the entry that contains it.
+//   - Amounts are decimals of at most 19 digits, never floats. A longer amount is an error and is never rounded.
+//   - Line numbers count the lines of the file, so they stay correct after a quoted field that spans several lines.
+//   - Read buffers one entry, of at most [MaxPostings] rows of [MaxRow] bytes. To resolve an ambiguous date or amount,
+//     it buffers up to 10,000 more rows or 4 MiB. It also retains two integers per entry, to detect a reused txnidx. A
+//     [Keyer] retains 32 bytes and a counter per distinct entry.
+//   - A key depends only on the entry's content and on the number of equal entries before it in the file. Line endings,
+//     a byte order mark, column order, unused columns, txnidx and trailing zeros do not change it.
 //
 // # Input
 //
-// Columns are found by name in the header: txnidx, date, description, account,
-// amount and commodity, in any order and among any others. Text is UTF-8 or
-// UTF-16, separated by commas, semicolons or tabs. Header case, title lines,
-// blank rows and spaces around a field are ignored. A header without rows is an
-// empty journal; a file without a header is an error. An empty commodity is
-// accepted: hledger prints one for a bare number.
+// The header must name the columns txnidx, date, description, account, amount and commodity, in any order. Other columns
+// are allowed. The text is UTF-8 or UTF-16, separated by commas, semicolons or tabs. Header case, title lines, blank rows
+// and spaces around a field are ignored. A header without rows is an empty journal; a file without a header is an error.
+// The commodity may be empty, as hledger prints it for a bare number. The rows of an entry must agree on date and
+// description.
 //
-// An account in brackets or parentheses marks a virtual posting; see [Kind]. In
-// the optional column posting-comment, "date:DATE" or "[DATE]" dates a posting.
+// An account in brackets or parentheses marks a virtual posting; see [Kind]. In the optional column posting-comment,
+// "date:DATE" or "[DATE]" gives a posting its own date.
 //
-// A date has a four-digit year: 2025-01-31, 2025/1/31, 31.01.2025, 31 Jan 2025.
-// 01/02/2025 is accepted only if other dates of the file show the order.
+// A date has a four-digit year: 2025-01-31, 2025/1/31, 31.01.2025, 31 Jan 2025. 01/02/2025 is accepted only if other
+// dates in the file show the order of day and month.
 //
-// An amount has a decimal point or comma and may group its digits or have an
-// exponent. In 1,250 and 1.250 the mark is a decimal mark if the file's other
-// amounts show that, or if the file is as hledger wrote it. In a comma-separated
-// file without decimal commas, a point always is one. Otherwise the amount is
-// refused as ambiguous.
+// An amount has a decimal point or comma, and may have digit groups or an exponent. In 1,250 and 1.250, the mark is
+// read as a decimal mark if the file's other amounts show that, or if the file is an unmodified hledger export. In a
+// comma-separated file without decimal commas, a point is always a decimal mark. Otherwise the amount is rejected as
+// ambiguous.
 //
 // # Caveats
 //
-//   - A file cut off exactly between two rows, or inside an unquoted last
-//     field, cannot be told from a complete one. hledger quotes every field;
-//     what is left is caught by [Check] wherever the sum no longer is zero.
-//   - [Check] does not know prices. In an entry that exchanges one commodity
-//     for another it asks for both sides, not for equal worth.
-//   - The rows of an entry must agree on date and description.
+//   - A file truncated between two rows, or inside an unquoted last field, looks complete. hledger quotes every field,
+//     and [Check] rejects a truncated entry if it does not balance.
+//   - [Check] knows no prices. An entry that exchanges commodities needs a positive and a negative posting, but their
+//     values are not compared.
 //
 // # Errors
 //
-//	*SyntaxError, is ErrSyntax   the file is not such a journal; correct the line it names
-//	*RuleError, is ErrRule       the entry is readable and breaks a rule of bookkeeping
-//	anything else                reading failed; the cause is wrapped
+//	*SyntaxError, matches ErrSyntax   the file is malformed; correct the line that the error names
+//	*RuleError, matches ErrRule       the entry is well-formed but breaks a rule of bookkeeping
+//	any other error                   reading failed; the cause is wrapped
 //
-// All functions are safe for concurrent use; a [Keyer] and a running [Read]
-// belong to one goroutine.
+// All functions are safe for concurrent use. A [Keyer] and the iterator that [Read] returns are not.
 package journal

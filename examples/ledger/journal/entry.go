@@ -2,13 +2,12 @@ package journal
 
 import "github.com/govalues/decimal"
 
-// Entry is one journal entry: what happened on a day, as postings to accounts.
+// Entry is a journal entry: a dated transaction that consists of postings to accounts.
 type Entry struct {
 	// Line is the line of the entry's first row, counted from 1; 0 when the
 	// entry was not read from a file.
 	Line int
-	// Index is the entry's txnidx. It names the entry inside one export only
-	// and is not part of the entry's key.
+	// Index is the entry's txnidx. It is unique only within one export, and is not part of the entry's key.
 	Index string
 	// Date is the entry's own date, not the time of the import.
 	Date Date
@@ -17,7 +16,7 @@ type Entry struct {
 	// PaddedKey is the key that earlier releases gave an entry with spaces around its description or a commodity. Read
 	// sets it for such an entry only.
 	PaddedKey string
-	// Postings keep the order of the file.
+	// Postings are in file order.
 	Postings []Posting
 	// AsIs exempts the entry from RuleZeroSum, RuleBothSides and RuleCommodity.
 	// An export omits costs, so a valid entry such as a stock split can look
@@ -33,7 +32,7 @@ type Posting struct {
 	Line int
 	// Account is the full name, such as "assets:bank".
 	Account string
-	// Amount keeps the digits behind the point as the file has them.
+	// Amount has as many decimal places as in the file.
 	Amount decimal.Decimal
 	// Commodity is a currency, a share, hours, or empty for a bare number.
 	Commodity string
@@ -44,9 +43,8 @@ type Posting struct {
 	Date Date
 }
 
-// Mixed reports whether the entry moves more than one commodity. A posting of
-// zero moves nothing and does not count: otherwise a "0.00 USD" would excuse
-// euros that do not sum to zero.
+// Mixed reports whether the entry moves more than one commodity. Zero postings do not count. Otherwise, adding "0.00
+// USD" would exempt an unbalanced entry in euros from RuleZeroSum.
 func (e Entry) Mixed() bool {
 	first, seen := "", false
 	for _, p := range e.Postings {

@@ -15,18 +15,18 @@ var (
 	ErrRule = errors.New("journal: entry breaks a rule")
 )
 
-// SyntaxError says where a file is not a journal in CSV and what to do.
+// SyntaxError reports where a file is malformed and how to fix it.
 type SyntaxError struct {
 	// File is the name given to Read.
 	File string
 	// Line counts from 1. For a quoted field of several lines it is the first.
 	Line int
-	// Column is the name in the header, or empty when the fault is the row's.
+	// Column is the column's name in the header, or empty if the error concerns the whole row.
 	Column string
 	// Value is the offending field, shortened and escaped so that it is safe
 	// to print, or empty.
 	Value string
-	// Reason says what is wrong, Remedy what to do about it.
+	// Reason describes the error, and Remedy how to fix it.
 	Reason, Remedy string
 }
 
@@ -38,18 +38,18 @@ func (e *SyntaxError) Error() string {
 // Is matches ErrSyntax.
 func (e *SyntaxError) Is(target error) bool { return target == ErrSyntax }
 
-// RuleError says which rule an entry breaks and on which line.
+// RuleError reports which rule an entry breaks, and on which line.
 type RuleError struct {
 	// Rule is one of the Rule constants.
 	Rule string
 	// Line is the entry's first line, or the posting's where one posting is at
 	// fault; 0 when the entry was not read from a file.
 	Line int
-	// Field says what of the entry or of the posting is at fault: "postings", "description", "account" or "commodity".
+	// Field names the invalid field, such as "postings", "description", "account" or "commodity".
 	Field string
 	// Value is the offending text, shortened and escaped so that it is safe to print, or empty.
 	Value string
-	// Detail says what is wrong, with the values, and Remedy what to do.
+	// Detail describes the violation, with its values, and Remedy how to fix it.
 	Detail, Remedy string
 }
 
@@ -64,7 +64,7 @@ func (e *RuleError) Error() string {
 // Is matches ErrRule.
 func (e *RuleError) Is(target error) bool { return target == ErrRule }
 
-// Shorten makes a text from outside safe to show: at most 40 bytes, and those of control characters escaped.
+// Shorten makes untrusted text safe to print. It truncates s to 40 bytes and escapes control characters.
 func Shorten(s string) string { return show(s) }
 
 // show shortens and escapes a value from a file: an error may be printed on a

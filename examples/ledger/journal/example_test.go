@@ -30,5 +30,5 @@ func ExampleRead() {
 	// Output:
 	// eb4998b5 2025-01-11 Espresso 2 postings
 	// journal: check entry at line 4: rule zero-sum: the 2 postings sum to 0.45 EUR: correct an amount or add the missing posting, so that they sum to zero
-	// journal: read journal.csv: line 6, column "date", value "2025-02-30": not a day of the calendar: write it YYYY-MM-DD, such as 2012-02-29
+	// journal: read journal.csv: line 6, column "date", value "2025-02-30": not a valid date: write it YYYY-MM-DD, such as 2012-02-29
 }

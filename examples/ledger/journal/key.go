@@ -6,17 +6,16 @@ import (
 	"strconv"
 )
 
-// canonicalFormat names the encoding. Keys are stored for ever: another
-// encoding would make every entry new again.
+// canonicalFormat identifies the encoding. Keys are stored permanently, so the encoding must not change: every imported
+// entry would look new.
 const canonicalFormat = "daybook-journal-entry-1"
 
-// Canonical is what an entry says, as bytes: two entries have the same bytes
-// if and only if they agree on date, description, and the postings in order
-// with account, value and commodity. Each part is written as its length in
-// bytes in decimal, a colon and the part, so no part can run into the next:
-// the format's name, the date, the description, the number of postings, and
-// for each posting account, amount as [CanonicalAmount], commodity. The account
-// of a virtual posting is written with its brackets.
+// Canonical encodes an entry's content. Two entries have the same encoding if and only if they have the same date,
+// description and postings. Postings are compared in order, by account, amount and commodity.
+//
+// The parts are the format's name, the date, the description, the number of postings, and each posting's account,
+// [CanonicalAmount] and commodity. Each part is written as its length in bytes, in decimal, then a colon and the part.
+// The account of a virtual posting includes its brackets.
 func Canonical(e Entry) []byte {
 	b := appendPart(nil, canonicalFormat)
 	b = appendPart(b, e.Date.String())
@@ -36,10 +35,9 @@ func appendPart(b []byte, part string) []byte {
 	return append(b, part...)
 }
 
-// Keyer gives the entries of one file their keys. Equal entries are counted:
-// the first coffee of a day and the second, equal one get different keys, and
-// the same file always yields the same keys. A Keyer serves one file, in order,
-// and is not safe for concurrent use.
+// Keyer derives the keys of one file's entries. It numbers equal entries, so that two identical coffees on one day get
+// different keys, while the same file always yields the same keys. Use one Keyer per file, and pass the entries in file
+// order. A Keyer is not safe for concurrent use.
 type Keyer struct {
 	counts map[[sha256.Size]byte]int
 }
@@ -49,9 +47,8 @@ func NewKeyer() *Keyer {
 	return &Keyer{counts: make(map[[sha256.Size]byte]int)}
 }
 
-// Key is the SHA-256, as 64 hexadecimal digits in lower case, of the entry's
-// canonical bytes followed, as one more part, by its number among the equal
-// entries of the file, from 1.
+// Key returns the key of e, a SHA-256 hash in 64 lower-case hexadecimal digits. The hash covers the [Canonical]
+// encoding of e and one more part: its number among the file's equal entries, counted from 1.
 func (k *Keyer) Key(e Entry) string {
 	content := Canonical(e)
 	sum := sha256.Sum256(content)

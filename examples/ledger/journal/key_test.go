@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// The vectors were computed by another program from the description of the
-// format. Keys are stored: a change here makes every imported entry new.
+// An independent program computed these vectors from the format's description. Keys are stored, so a change here would
+// make every imported entry look new.
 func TestKeyVectors(t *testing.T) {
 	t.Parallel()
 	espresso := entry("expenses:coffee 2.80 EUR", "assets:cash -2.8 EUR")
@@ -58,11 +58,11 @@ func TestKeyIgnoresSpelling(t *testing.T) {
 	other := entry("a 005 EUR", "b -5.0000 EUR")
 	other.Line, other.Index, other.Postings[0].Line = 77, "99", 78
 	if got := NewKeyer().Key(other); got != want {
-		t.Errorf("line, txnidx or zeros behind the point changed the key: %s, %s", got, want)
+		t.Errorf("line, txnidx or trailing zeros changed the key: got %s, want %s", got, want)
 	}
 }
 
-func TestKeyTellsContentsApart(t *testing.T) {
+func TestKeyDistinguishesContent(t *testing.T) {
 	t.Parallel()
 	entries := map[string]Entry{
 		"base":                entry("a 5 EUR", "b -5 EUR"),
@@ -105,8 +105,8 @@ func keysOf(t *testing.T, input string) []string {
 	return keys
 }
 
-// TestKeysOfAFile writes the journal again in other ways that say the same.
-func TestKeysOfAFile(t *testing.T) {
+// TestKeysSurviveReformatting checks that equivalent encodings of a journal yield the same keys.
+func TestKeysSurviveReformatting(t *testing.T) {
 	t.Parallel()
 	data, err := os.ReadFile(filepath.Join("..", "testdata", "journal.csv"))
 	if err != nil {

@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// MaxField is the longest field in bytes, quotes included.
+	// MaxField is the maximum size of a field in bytes, including quotes.
 	MaxField = table.MaxField
-	// MaxRow is the longest row in bytes, all its lines together.
+	// MaxRow is the maximum size of a row in bytes, including all its lines.
 	MaxRow = table.MaxRow
-	// MaxPostings is the largest number of postings in one entry.
+	// MaxPostings is the maximum number of postings in one entry.
 	MaxPostings = 1000
 )
 
@@ -26,10 +26,11 @@ var format = table.Format{
 	Remedy:   "export the journal again with: hledger print -O csv",
 }
 
-// Read delivers the entries of r in the order of the file; file is the name
-// that errors carry. The first error ends the sequence and comes with a zero
-// Entry. The sequence reads r as it goes, so it can be ranged over once, and
-// stopping early leaves r somewhere in the middle. Read never closes r.
+// Read returns an iterator over the entries of r, in file order. file is the name used in errors. The first error is
+// yielded with a zero Entry and ends the iteration.
+//
+// The iterator consumes r, so it can be used only once. Stopping early leaves r at an unspecified offset. Read never
+// closes r.
 func Read(r io.Reader, file string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		err := readEntries(r, func(e Entry) bool { return yield(e, nil) })
@@ -49,13 +50,13 @@ func readEntries(r io.Reader, yield func(Entry) bool) error {
 	if err != nil {
 		return err
 	}
-	src := newSource(rows)
+	src := newRowSource(rows)
 	firstLines := make(map[uint64]int) // by txnidx
 	var e Entry
-	padded := padding{keys: NewKeyer()}
+	padded := paddedKeyer{keys: NewKeyer()}
 	for {
 		row, err := src.next()
-		if err == io.EOF { // exactly: a failed read may wrap it
+		if err == io.EOF { // not errors.Is: a read error may wrap io.EOF
 			if len(e.Postings) > 0 {
 				yield(padded.finish(e))
 			}
@@ -64,7 +65,7 @@ func readEntries(r io.Reader, yield func(Entry) bool) error {
 		if err != nil {
 			return err
 		}
-		number, err := txnidx(row)
+		number, err := parseTxnidx(row)
 		if err != nil {
 			return err
 		}
@@ -73,8 +74,8 @@ func readEntries(r io.Reader, yield func(Entry) bool) error {
 				return nil
 			}
 			if seen {
-				return row.Invalid("txnidx", fmt.Sprintf("the entry that began at line %d comes back after another entry", first),
-					"keep the rows of an entry together and give each entry a txnidx of its own")
+				return row.Invalid("txnidx", fmt.Sprintf("the entry that began at line %d continues after another entry", first),
+					"keep the rows of an entry together and give each entry its own txnidx")
 			}
 			firstLines[number] = row.Line
 			e = Entry{Line: row.Line, Index: strings.Clone(row.Get("txnidx"))}
@@ -86,21 +87,21 @@ func readEntries(r io.Reader, yield func(Entry) bool) error {
 	}
 }
 
-// padding collects the untrimmed texts of an entry, for its PaddedKey.
-type padding struct {
+// paddedKeyer collects an entry's untrimmed description and commodities, to compute its PaddedKey.
+type paddedKeyer struct {
 	keys        *Keyer
 	description string
 	commodities []string
 }
 
-func (p *padding) add(row table.Row) {
+func (p *paddedKeyer) add(row table.Row) {
 	if len(p.commodities) == 0 {
 		p.description = strings.ReplaceAll(row.Raw("description"), "\t", " ")
 	}
 	p.commodities = append(p.commodities, strings.Clone(row.Raw("commodity")))
 }
 
-func (p *padding) finish(e Entry) Entry {
+func (p *paddedKeyer) finish(e Entry) Entry {
 	written, differs := e, p.description != e.Description
 	written.Description, written.Postings = p.description, slices.Clone(e.Postings)
 	for i, commodity := range p.commodities {

@@ -10,7 +10,7 @@ import (
 
 const header = "txnidx,date,description,account,amount,commodity\n"
 
-// collect reads everything up to the end or the first error.
+// collect returns the entries up to the end of r or the first error.
 func collect(r io.Reader) ([]Entry, error) {
 	var entries []Entry
 	for e, err := range Read(r, "test.csv") {
@@ -22,7 +22,7 @@ func collect(r io.Reader) ([]Entry, error) {
 	return entries, nil
 }
 
-func TestReadFormsEntries(t *testing.T) {
+func TestReadGroupsRowsIntoEntries(t *testing.T) {
 	t.Parallel()
 	input := "comment,commodity,amount,account,txnidx,description,date\n" +
 		"\"two\nlines\",EUR,-5.00,assets:cash,7,\"Tea, \"\"green\"\"\",2025-01-31\n" +
@@ -66,9 +66,8 @@ func TestReadHeaderOnlyIsAnEmptyJournal(t *testing.T) {
 	}
 }
 
-// good is an entry before the bad row: it is delivered unless the bad row may
-// belong to it.
-const good = "1,2025-01-01,ok,a,1,EUR\n1,2025-01-01,ok,b,-1,EUR\n"
+// validEntry precedes the bad row in badInputs. Read yields it unless the bad row may belong to it.
+const validEntry = "1,2025-01-01,ok,a,1,EUR\n1,2025-01-01,ok,b,-1,EUR\n"
 
 type badInput struct {
 	name, input   string
@@ -78,52 +77,52 @@ type badInput struct {
 	remedy        string
 }
 
-func row(date, amount string) string {
-	return header + good + "2," + date + ",x,a," + amount + ",EUR\n"
+func journalWithRow(date, amount string) string {
+	return header + validEntry + "2," + date + ",x,a," + amount + ",EUR\n"
 }
 
 var badInputs = []badInput{
 	{"empty file", "", 0, 1, "", "", "the file is empty", "export"},
-	{"only a mark", "\ufeff", 0, 1, "", "", "the file is empty", "export"},
+	{"only a BOM", "\ufeff", 0, 1, "", "", "the file is empty", "export"},
 	{"blank lines", "\n\r\n\n", 0, 1, "", "", "the file is empty", "export"},
 	{"missing column", "txnidx,date,description,account,commodity\n", 0, 1, "amount", "", "no such column", "hledger print -O csv"},
 	{"doubled column", "date," + header, 0, 1, "date", "", "twice", "rename"},
 	{"NUL in the header", "a\x00," + header, 0, 1, "", `a\x00`, "NUL", "damaged"},
-	{"rounded by a spreadsheet", row("2025-01-02", "1.23457E+11"), 1, 4, "amount", "1.23457E+11", "not a plain number", "digits"},
-	{"not a number", row("2025-01-02", "NaN"), 1, 4, "amount", "NaN", "not a plain number", "digits"},
-	{"infinite", row("2025-01-02", "-Inf"), 1, 4, "amount", "-Inf", "not a plain number", "digits"},
-	{"thousands or decimals", row("2025-01-02", `"1,000"`), 1, 4, "amount", "1,000", "ambiguous", "1000 or 1.0000"},
-	{"space in the number", row("2025-01-02", "1 2"), 1, 4, "amount", "1 2", "not a plain number", "digits"},
-	{"empty amount", row("2025-01-02", ""), 1, 4, "amount", "", "empty", "hledger print -x"},
-	{"too many digits", row("2025-01-02", "12345678901234567890"), 1, 4, "amount", "12345678901234567890", "more than 19 digits", "split"},
-	{"too fine", row("2025-01-02", "0.12345678901234567891"), 1, 4, "amount", "0.12345678901234567891", "more than 19 digits", "round"},
-	{"month 13", row("2012-13-01", "1"), 1, 4, "date", "2012-13-01", "not a day", "YYYY-MM-DD"},
-	{"February 30", row("2012-02-30", "1"), 1, 4, "date", "2012-02-30", "not a day", "YYYY-MM-DD"},
-	{"day or month", row("02/03/2012", "1"), 1, 4, "date", "02/03/2012", "2012-03-02 or 2012-02-03", "YYYY-MM-DD"},
-	{"short year", row("13.03.12", "1"), 1, 4, "date", "13.03.12", "two digits", "YYYY-MM-DD"},
-	{"day number", row("45000", "1"), 1, 4, "date", "45000", "day number", "YYYY-MM-DD"},
-	{"posting date", "posting-comment," + header + "date:2/30," + good, 0, 2, "posting-comment", "date:2/30", "not a day", "YYYY-MM-DD"},
-	{"empty date", row("", "1"), 1, 4, "date", "", "not a day", "YYYY-MM-DD"},
-	{"year 0", row("0000-01-01", "1"), 1, 4, "date", "0000-01-01", "not a day", "YYYY-MM-DD"},
-	{"bad posting of the same entry", header + good + "1,2025-01-01,ok,c,x,EUR\n", 0, 4, "amount", "x", "not a plain number", "digits"},
-	{"another date", header + good + "1,2025-01-02,ok,c,0,EUR\n", 0, 4, "date", "2025-01-02", "differs from 2025-01-01 at line 2", "txnidx"},
-	{"another description", header + good + "1,2025-01-01,no,c,0,EUR\n", 0, 4, "description", "no", `differs from "ok" at line 2`, "txnidx"},
-	{"txnidx empty", header + good + ",2025-01-01,ok,c,0,EUR\n", 0, 4, "txnidx", "", "not a whole number", "number the entries"},
-	{"txnidx signed", header + good + "+2,2025-01-01,ok,c,0,EUR\n", 0, 4, "txnidx", "+2", "not a whole number", "number the entries"},
-	{"txnidx comes back", header + good + "2,2025-01-01,x,a,0,EUR\n1,2025-01-01,ok,a,0,EUR\n", 2, 5, "txnidx", "1", "began at line 2", "together"},
-	{"open quote", header + good + "2,2025-01-02,\"x\ny,a,1,EUR\n", 0, 4, "description", `x\ny,a,1,EUR\n`, "ends inside a quoted field", "cut off"},
-	{"cut in a quote of the last field", header + good + "2,2025-01-02,x,a,1,\"EU", 0, 4, "commodity", "EU", "ends inside a quoted field", "cut off"},
-	{"cut in the last row", header + good + "2,2025-01-02,x", 0, 4, "", "", "3 fields and the header 6", "cut off in its last row"},
-	{"row too short", header + "2,2025-01-02,x\n" + good, 0, 2, "", "", "3 fields and the header 6", "as many fields"},
-	{"row too long", header + good + "2,2025-01-02,x,a,1,EUR,\n", 0, 4, "", "", "7 fields and the header 6", "as many fields"},
-	{"bare quote", header + good + "2,2025-01-02,x \"y\",a,1,EUR\n", 0, 4, "", "", "a quote stands in the wrong place", "double the quotes"},
-	{"quote in a quoted field", header + good + "2,2025-01-02,\"x\"y\",a,1,EUR\n3,2025-01-02,x,a,1,EUR\n", 0, 4, "", "", "a quote stands in the wrong place", "double the quotes"},
-	{"NUL", header + good + "2,2025-01-02,\"x\n\x00\",a,1,EUR\n", 0, 4, "description", `x\n\x00`, "NUL", "damaged"},
-	{"invalid UTF-8", header + good + "2,2025-01-02,x,caf\xe9,1,EUR\n", 0, 4, "account", `caf\xe9`, "not UTF-8", "UTF-8"},
-	{"a long field", header + good + "2,2025-01-02," + strings.Repeat("y", 1<<20) + ",a,1,EUR\n", 0, 4, "description", strings.Repeat("y", 40) + "…", "longer than 64 KiB", "quote"},
-	{"a long quoted field", header + good + "2,2025-01-02,\"" + strings.Repeat("\n", 1<<20) + "\",a,1,EUR\n", 0, 4, "description", strings.Repeat(`\n`, 40) + "…", "longer than 64 KiB", "quote"},
-	{"a long row", header + good + strings.Repeat(",", 1<<20), 0, 4, "", "", "longer than 256 KiB", "quote"},
-	{"a quote before a long field", header + good + "2,2025-01-02,x \"y\",a,1,EUR\n3,2025-01-02," + strings.Repeat("y", MaxField+1), 0, 4, "", "", "a quote stands in the wrong place", "double the quotes"},
+	{"rounded by a spreadsheet", journalWithRow("2025-01-02", "1.23457E+11"), 1, 4, "amount", "1.23457E+11", "not a plain number", "digits"},
+	{"not a number", journalWithRow("2025-01-02", "NaN"), 1, 4, "amount", "NaN", "not a plain number", "digits"},
+	{"infinite", journalWithRow("2025-01-02", "-Inf"), 1, 4, "amount", "-Inf", "not a plain number", "digits"},
+	{"thousands or decimals", journalWithRow("2025-01-02", `"1,000"`), 1, 4, "amount", "1,000", "ambiguous", "1000 or 1.0000"},
+	{"space in the number", journalWithRow("2025-01-02", "1 2"), 1, 4, "amount", "1 2", "not a plain number", "digits"},
+	{"empty amount", journalWithRow("2025-01-02", ""), 1, 4, "amount", "", "empty", "hledger print -x"},
+	{"too many digits", journalWithRow("2025-01-02", "12345678901234567890"), 1, 4, "amount", "12345678901234567890", "more than 19 digits", "split"},
+	{"too many decimals", journalWithRow("2025-01-02", "0.12345678901234567891"), 1, 4, "amount", "0.12345678901234567891", "more than 19 digits", "round"},
+	{"month 13", journalWithRow("2012-13-01", "1"), 1, 4, "date", "2012-13-01", "not a valid date", "YYYY-MM-DD"},
+	{"February 30", journalWithRow("2012-02-30", "1"), 1, 4, "date", "2012-02-30", "not a valid date", "YYYY-MM-DD"},
+	{"day or month", journalWithRow("02/03/2012", "1"), 1, 4, "date", "02/03/2012", "2012-03-02 or 2012-02-03", "YYYY-MM-DD"},
+	{"short year", journalWithRow("13.03.12", "1"), 1, 4, "date", "13.03.12", "two digits", "YYYY-MM-DD"},
+	{"day number", journalWithRow("45000", "1"), 1, 4, "date", "45000", "day number", "YYYY-MM-DD"},
+	{"posting date", "posting-comment," + header + "date:2/30," + validEntry, 0, 2, "posting-comment", "date:2/30", "not a valid date", "YYYY-MM-DD"},
+	{"empty date", journalWithRow("", "1"), 1, 4, "date", "", "not a valid date", "YYYY-MM-DD"},
+	{"year 0", journalWithRow("0000-01-01", "1"), 1, 4, "date", "0000-01-01", "not a valid date", "YYYY-MM-DD"},
+	{"bad posting of the same entry", header + validEntry + "1,2025-01-01,ok,c,x,EUR\n", 0, 4, "amount", "x", "not a plain number", "digits"},
+	{"another date", header + validEntry + "1,2025-01-02,ok,c,0,EUR\n", 0, 4, "date", "2025-01-02", "differs from 2025-01-01 at line 2", "txnidx"},
+	{"another description", header + validEntry + "1,2025-01-01,no,c,0,EUR\n", 0, 4, "description", "no", `differs from "ok" at line 2`, "txnidx"},
+	{"txnidx empty", header + validEntry + ",2025-01-01,ok,c,0,EUR\n", 0, 4, "txnidx", "", "not a whole number", "number the entries"},
+	{"txnidx signed", header + validEntry + "+2,2025-01-01,ok,c,0,EUR\n", 0, 4, "txnidx", "+2", "not a whole number", "number the entries"},
+	{"txnidx reused", header + validEntry + "2,2025-01-01,x,a,0,EUR\n1,2025-01-01,ok,a,0,EUR\n", 2, 5, "txnidx", "1", "began at line 2", "together"},
+	{"open quote", header + validEntry + "2,2025-01-02,\"x\ny,a,1,EUR\n", 0, 4, "description", `x\ny,a,1,EUR\n`, "ends inside a quoted field", "cut off"},
+	{"cut in a quote of the last field", header + validEntry + "2,2025-01-02,x,a,1,\"EU", 0, 4, "commodity", "EU", "ends inside a quoted field", "cut off"},
+	{"cut in the last row", header + validEntry + "2,2025-01-02,x", 0, 4, "", "", "3 fields and the header 6", "cut off in its last row"},
+	{"row too short", header + "2,2025-01-02,x\n" + validEntry, 0, 2, "", "", "3 fields and the header 6", "as many fields"},
+	{"row too long", header + validEntry + "2,2025-01-02,x,a,1,EUR,\n", 0, 4, "", "", "7 fields and the header 6", "as many fields"},
+	{"bare quote", header + validEntry + "2,2025-01-02,x \"y\",a,1,EUR\n", 0, 4, "", "", "a quote stands in the wrong place", "double the quotes"},
+	{"quote in a quoted field", header + validEntry + "2,2025-01-02,\"x\"y\",a,1,EUR\n3,2025-01-02,x,a,1,EUR\n", 0, 4, "", "", "a quote stands in the wrong place", "double the quotes"},
+	{"NUL", header + validEntry + "2,2025-01-02,\"x\n\x00\",a,1,EUR\n", 0, 4, "description", `x\n\x00`, "NUL", "damaged"},
+	{"invalid UTF-8", header + validEntry + "2,2025-01-02,x,caf\xe9,1,EUR\n", 0, 4, "account", `caf\xe9`, "not UTF-8", "UTF-8"},
+	{"a long field", header + validEntry + "2,2025-01-02," + strings.Repeat("y", 1<<20) + ",a,1,EUR\n", 0, 4, "description", strings.Repeat("y", 40) + "…", "longer than 64 KiB", "quote"},
+	{"a long quoted field", header + validEntry + "2,2025-01-02,\"" + strings.Repeat("\n", 1<<20) + "\",a,1,EUR\n", 0, 4, "description", strings.Repeat(`\n`, 40) + "…", "longer than 64 KiB", "quote"},
+	{"a long row", header + validEntry + strings.Repeat(",", 1<<20), 0, 4, "", "", "longer than 256 KiB", "quote"},
+	{"a quote before a long field", header + validEntry + "2,2025-01-02,x \"y\",a,1,EUR\n3,2025-01-02," + strings.Repeat("y", MaxField+1), 0, 4, "", "", "a quote stands in the wrong place", "double the quotes"},
 	{"bad row after lines in quotes", header + "2,2025-01-02,\"a\nb\nc\",a,1,EUR\n3,2025-01-02,x,\"y\n\",z,EUR\n", 1, 6, "amount", "z", "not a plain number", "digits"},
 	{"many postings", header + strings.Repeat("1,2025-01-01,ok,a,0,EUR\n", MaxPostings+1), 0, MaxPostings + 2, "", "", "more than 1000 postings", "split"},
 }
@@ -148,7 +147,7 @@ func TestReadRefusesBadInput(t *testing.T) {
 				t.Errorf("%v: want reason %q and remedy %q", err, bad.reason, bad.remedy)
 			}
 			if text := err.Error(); len(text) > 500 || strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r == 0xfffd }) {
-				t.Errorf("%q is not fit for a terminal", text)
+				t.Errorf("%q is not safe to print", text)
 			}
 		})
 	}
@@ -156,58 +155,57 @@ func TestReadRefusesBadInput(t *testing.T) {
 
 func TestSyntaxErrorText(t *testing.T) {
 	t.Parallel()
-	_, err := collect(strings.NewReader(row("2012-02-30", "1")))
-	const want = `journal: read test.csv: line 4, column "date", value "2012-02-30": not a day of the calendar: write it YYYY-MM-DD, such as 2012-02-29`
+	_, err := collect(strings.NewReader(journalWithRow("2012-02-30", "1")))
+	const want = `journal: read test.csv: line 4, column "date", value "2012-02-30": not a valid date: write it YYYY-MM-DD, such as 2012-02-29`
 	if err == nil || err.Error() != want {
 		t.Errorf("error is %v; want %s", err, want)
 	}
 }
 
-// endless never ends its field. A reader without limits would take it all.
-type endless struct{ given int }
+// endlessReader yields a field that never ends, which a parser without limits would read forever.
+type endlessReader struct{ bytesRead int }
 
-func (e *endless) Read(p []byte) (int, error) {
-	if e.given > 16<<20 {
+func (e *endlessReader) Read(p []byte) (int, error) {
+	if e.bytesRead > 16<<20 {
 		return 0, errors.New("asked for more than 16 MiB of one field")
 	}
 	for i := range p {
 		p[i] = 'x'
 	}
-	e.given += len(p)
+	e.bytesRead += len(p)
 	return len(p), nil
 }
 
 func TestReadStopsAtTheLimit(t *testing.T) {
 	t.Parallel()
-	source := &endless{}
+	source := &endlessReader{}
 	_, err := collect(io.MultiReader(strings.NewReader(header+"1,2025-01-01,\""), source))
 	if !errors.Is(err, ErrSyntax) {
 		t.Fatalf("error is %v; want ErrSyntax", err)
 	}
-	if source.given > 2*MaxField {
-		t.Errorf("read %d bytes of a field that may have %d", source.given, MaxField)
+	if source.bytesRead > 2*MaxField {
+		t.Errorf("read %d bytes of a field limited to %d", source.bytesRead, MaxField)
 	}
 }
 
 func TestReadReportsFailedReads(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("disk on fire")
-	for _, start := range []string{"", header, header + good, header + good + "2,2025-", header + good + "2,2025-01-01,\"", header + strings.Repeat("\n", 8<<10) + good} {
+	for _, start := range []string{"", header, header + validEntry, header + validEntry + "2,2025-", header + validEntry + "2,2025-01-01,\"", header + strings.Repeat("\n", 8<<10) + validEntry} {
 		for _, cause := range []error{broken, io.ErrUnexpectedEOF, errors.Join(broken, io.EOF)} {
 			entries, err := collect(io.MultiReader(strings.NewReader(start), iotest.ErrReader(cause)))
 			if !errors.Is(err, cause) || errors.Is(err, ErrSyntax) {
 				t.Errorf("after %q: error is %v; want %v", start, err, cause)
 			}
 			if len(entries) != 0 {
-				t.Errorf("after %q: %d entries, though the file may go on", start, len(entries))
+				t.Errorf("after %q: got %d entries, want 0 because the entry may be incomplete", start, len(entries))
 			}
 		}
 	}
 }
 
-// TestReadTellsStrayQuotesFromCutFiles has the end of the file arrive together
-// with the row of a stray quote, while more rows follow it.
-func TestReadTellsStrayQuotesFromCutFiles(t *testing.T) {
+// In this test, EOF arrives in the same read as a row with a stray quote, and more rows follow that row.
+func TestReadDistinguishesStrayQuoteFromTruncation(t *testing.T) {
 	t.Parallel()
 	aligned := header + strings.Repeat("\n", 4096-len(header)) // the next read is the last
 	input := aligned + "2,2025-01-02,\"x\"y\",a,1,EUR\n3,2025-01-02,x,a,1,EUR\n"
@@ -221,7 +219,7 @@ func TestReadTellsStrayQuotesFromCutFiles(t *testing.T) {
 func TestReadStopsEarly(t *testing.T) {
 	t.Parallel()
 	count := 0
-	for range Read(strings.NewReader(row("2025-01-02", "1")+"3,2025-01-02,x,a,bad,EUR\n"), "test.csv") {
+	for range Read(strings.NewReader(journalWithRow("2025-01-02", "1")+"3,2025-01-02,x,a,bad,EUR\n"), "test.csv") {
 		count++
 		break
 	}
@@ -230,7 +228,7 @@ func TestReadStopsEarly(t *testing.T) {
 	}
 }
 
-func TestPaddedEntryHasTheKeyOfEarlierReleases(t *testing.T) {
+func TestPaddedKeyMatchesEarlierReleases(t *testing.T) {
 	t.Parallel()
 	entries, err := collect(strings.NewReader(header + "1,2025-01-01, Tea ,a,0,EUR\n2,2025-01-01,Jam,a,0,EUR\n"))
 	if err != nil || len(entries) != 2 {

@@ -10,9 +10,9 @@ import (
 	"github.com/daybook-go/daybook/examples/internal/table"
 )
 
-// txnidx is a number in every export. That it must be one keeps the record of
-// those already seen small.
-func txnidx(row table.Row) (uint64, error) {
+// parseTxnidx parses a row's txnidx, which hledger always prints as a number. Requiring a number keeps the set of seen
+// values small.
+func parseTxnidx(row table.Row) (uint64, error) {
 	n, _ := table.ParseNumber(row.Get("txnidx"))
 	digits, whole := n.Integer()
 	number, err := strconv.ParseUint(digits, 10, 64)
@@ -23,13 +23,13 @@ func txnidx(row table.Row) (uint64, error) {
 }
 
 // addRow appends a row's posting to e. The first row also sets the date and description.
-func (s *source) addRow(e *Entry, row table.Row) error {
-	date, err := s.date(row)
+func (s *rowSource) addRow(e *Entry, row table.Row) error {
+	date, err := s.parseDate(row)
 	if err != nil {
 		return err
 	}
 	description := strings.ReplaceAll(row.Get("description"), "\t", " ") // hledger allows tabs here
-	const agree = "rows with the same txnidx are one entry: make them agree, or give each entry a txnidx of its own"
+	const agree = "rows with the same txnidx are one entry: make them agree, or give each entry its own txnidx"
 	switch {
 	case len(e.Postings) == 0:
 		e.Date, e.Description = date, strings.Clone(description)
@@ -37,7 +37,7 @@ func (s *source) addRow(e *Entry, row table.Row) error {
 		return &table.Error{
 			Line:   row.Line,
 			Reason: fmt.Sprintf("the entry that began at line %d has more than %d postings", e.Line, MaxPostings),
-			Remedy: "split it into several entries, or give each entry a txnidx of its own",
+			Remedy: "split it into several entries, or give each entry its own txnidx",
 		}
 	case date != e.Date:
 		return row.Invalid("date", fmt.Sprintf("differs from %s at line %d", e.Date, e.Line), agree)
@@ -46,18 +46,18 @@ func (s *source) addRow(e *Entry, row table.Row) error {
 	}
 	p := Posting{Line: row.Line, Commodity: strings.Clone(row.Get("commodity"))}
 	p.Account, p.Kind = cutBrackets(strings.Clone(row.Get("account")))
-	if p.Amount, err = s.amount(row); err != nil {
+	if p.Amount, err = s.parseAmount(row); err != nil {
 		return err
 	}
 	var ok bool
 	if p.Date, ok = postingDate(row.Get("posting-comment"), date.Year); !ok {
-		return row.Invalid("posting-comment", "the posting's date is not a day of the calendar", "write it date:YYYY-MM-DD")
+		return row.Invalid("posting-comment", "the posting's date is not a valid date", "write it date:YYYY-MM-DD")
 	}
 	e.Postings = append(e.Postings, p)
 	return nil
 }
 
-func (s *source) amount(row table.Row) (decimal.Decimal, error) {
+func (s *rowSource) parseAmount(row table.Row) (decimal.Decimal, error) {
 	invalid := func(reason, remedy string) (decimal.Decimal, error) {
 		return decimal.Decimal{}, row.Invalid("amount", reason, remedy)
 	}
@@ -78,12 +78,12 @@ func (s *source) amount(row table.Row) (decimal.Decimal, error) {
 	return amount, nil
 }
 
-func (s *source) date(row table.Row) (Date, error) {
+func (s *rowSource) parseDate(row table.Row) (Date, error) {
 	const remedy = "write it YYYY-MM-DD, such as 2012-02-29"
 	dayFirst, monthFirst := dateReadings(row.Get("date"))
 	switch {
 	case dayFirst.IsZero() && monthFirst.IsZero():
-		return Date{}, row.Invalid("date", whyNoDate(row.Get("date")), remedy)
+		return Date{}, row.Invalid("date", invalidDateReason(row.Get("date")), remedy)
 	case monthFirst.IsZero() || monthFirst == dayFirst:
 		return dayFirst, nil
 	case dayFirst.IsZero():

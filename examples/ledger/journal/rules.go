@@ -11,36 +11,30 @@ import (
 	"github.com/govalues/decimal"
 )
 
-// The rules of an entry, by the names a [RuleError] carries. The names are
-// stable; programs may compare them.
+// The rule names used in [RuleError]. They are stable, so programs may compare them.
 const (
-	// RulePostings: an entry has at least one posting. One is enough when it
-	// is zero, as hledger prints an entry that only asserts a balance.
+	// RulePostings requires at least one posting. A single zero posting is valid: hledger prints one for an entry that
+	// only asserts a balance.
 	RulePostings = "has-postings"
-	// RuleAccount: an account has a name of at most MaxAccount bytes, without
-	// space around it.
+	// RuleAccount requires an account name of 1 to MaxAccount bytes, without surrounding spaces.
 	RuleAccount = "account-name"
-	// RuleText: description, account and commodity are UTF-8 without control
-	// characters.
+	// RuleText requires the description, account and commodity to be UTF-8 without control characters.
 	RuleText = "plain-text"
-	// RuleZeroSum: the postings of an entry in one commodity sum to exactly
-	// zero.
+	// RuleZeroSum requires the postings of a single-commodity entry to sum to exactly zero.
 	RuleZeroSum = "zero-sum"
-	// RuleBothSides: an entry that mixes commodities has at least one posting
-	// above zero and at least one below. Its commodities need not sum to zero
-	// each: it may exchange one for another, at a price the rows do not carry.
+	// RuleBothSides requires an entry that mixes commodities to have a positive and a negative posting. Each commodity
+	// need not sum to zero, because the entry may be an exchange and the rows carry no price.
 	RuleBothSides = "both-sides"
-	// RuleCommodity: a commodity has no space around it, and an entry does not
-	// balance one spelling of it against another, such as "eur" against "EUR".
+	// RuleCommodity forbids spaces around a commodity, and balancing two spellings of one commodity against each other,
+	// such as "eur" against "EUR".
 	RuleCommodity = "commodity-name"
 )
 
-// MaxAccount is the longest name of an account, in bytes.
+// MaxAccount is the maximum length of an account name, in bytes.
 const MaxAccount = 400
 
-// Check returns a [*RuleError] for the first rule that the entry breaks, or
-// nil. It is a pure function. A posting of zero is accepted and counts for no
-// rule about amounts. [Real] and [BalancedVirtual] postings balance separately.
+// Check returns a [*RuleError] for the first rule that the entry breaks, or nil. It is a pure function. Zero postings
+// are valid, and the rules about amounts ignore them. [Real] and [BalancedVirtual] postings balance separately.
 func Check(e Entry) error {
 	if len(e.Postings) == 0 {
 		return &RuleError{Rule: RulePostings, Line: e.Line, Field: "postings", Detail: "the entry has no posting", Remedy: "add its postings or remove it"}
@@ -77,7 +71,7 @@ func checkBalance(e Entry, kind Kind) error {
 	return checkZeroSum(e)
 }
 
-// CheckAccount returns a [*RuleError] for a name that no account can have, or nil.
+// CheckAccount returns a [*RuleError] if name is not a valid account name.
 func CheckAccount(name string) error { return checkAccount(Posting{Account: name}) }
 
 func checkAccount(p Posting) error {
@@ -111,12 +105,12 @@ func checkZeroSum(e Entry) error {
 		if !p.Amount.IsZero() {
 			commodity = p.Commodity
 		}
-		sum.Add(sum, units(p.Amount))
+		sum.Add(sum, toUnits(p.Amount))
 	}
 	if sum.Sign() == 0 {
 		return nil
 	}
-	total := strings.TrimSpace(fromUnits(sum) + " " + show(commodity))
+	total := strings.TrimSpace(formatUnits(sum) + " " + show(commodity))
 	return &RuleError{Rule: RuleZeroSum, Line: e.Line, Field: "postings", Value: total,
 		Detail: fmt.Sprintf("the %d postings sum to %s", len(e.Postings), total),
 		Remedy: "correct an amount or add the missing posting, so that they sum to zero"}
@@ -141,12 +135,12 @@ func checkBothSides(e Entry) error {
 	}
 	return &RuleError{Rule: RuleBothSides, Line: e.Line, Field: "postings",
 		Detail: "the entry mixes commodities and no posting is " + missing + " zero",
-		Remedy: "add the posting of the other side: what was given for what was received"}
+		Remedy: "add a posting for the other side of the exchange"}
 }
 
-// units is the amount as a whole number of 10^-19. Sums of those are exact and
-// have no limit on the way, so the order of the postings cannot matter.
-func units(d decimal.Decimal) *big.Int {
+// toUnits returns d as an integer multiple of 10^-19. Sums of these are exact and cannot overflow, so the order of the
+// postings does not matter.
+func toUnits(d decimal.Decimal) *big.Int {
 	n := new(big.Int).SetUint64(d.Coef())
 	n.Mul(n, new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(decimal.MaxScale-d.Scale())), nil))
 	if d.IsNeg() {
@@ -155,7 +149,7 @@ func units(d decimal.Decimal) *big.Int {
 	return n
 }
 
-func fromUnits(n *big.Int) string {
+func formatUnits(n *big.Int) string {
 	digits := fmt.Sprintf("%0*s", decimal.MaxScale+1, new(big.Int).Abs(n).String())
 	whole, fraction := digits[:len(digits)-decimal.MaxScale], strings.TrimRight(digits[len(digits)-decimal.MaxScale:], "0")
 	if fraction != "" {

@@ -8,7 +8,7 @@ import (
 	"github.com/govalues/decimal"
 )
 
-// entry makes an entry of postings written "account amount commodity".
+// entry builds an entry from postings written as "account amount commodity".
 func entry(postings ...string) Entry {
 	e := Entry{Line: 10, Index: "1", Date: Date{2025, 1, 31}, Description: "test"}
 	for i, text := range postings {
@@ -25,18 +25,18 @@ func entry(postings ...string) Entry {
 func TestCheckAccepts(t *testing.T) {
 	t.Parallel()
 	for name, e := range map[string]Entry{
-		"two sides":            entry("a 1.10 EUR", "b -1.1 EUR"),
-		"three":                entry("a 0.1 EUR", "b 0.2 EUR", "c -0.3 EUR"),
-		"exchange":             entry("a 10 EUR", "b -9 USD"),
-		"exchange and pair":    entry("a 10 EUR", "b -10 EUR", "c 1 h", "d -1 h"),
-		"zero and its pair":    entry("a 0.00 EUR", "b 0 EUR"),
-		"one posting of zero":  entry("a 0 EUR"),
-		"zeros of two":         entry("a 0 EUR", "b 0 USD"),
-		"a zero beside":        entry("a 5 EUR", "b -5 EUR", "c 0.00 USD"),
-		"same account twice":   entry("a 5 EUR", "a -5 EUR"),
-		"no commodity":         entry("a 5 ", "b -5 "),
-		"too large on the way": entry("a 9999999999999999999 EUR", "b 9999999999999999999 EUR", "c -9999999999999999999 EUR", "d -9999999999999999999 EUR"),
-		"large and fine":       entry("a 1234567890123456789 EUR", "b 0.1234567890123456789 EUR", "c -1234567890123456789 EUR", "d -0.1234567890123456789 EUR"),
+		"two sides":                entry("a 1.10 EUR", "b -1.1 EUR"),
+		"three postings":           entry("a 0.1 EUR", "b 0.2 EUR", "c -0.3 EUR"),
+		"exchange":                 entry("a 10 EUR", "b -9 USD"),
+		"exchange and pair":        entry("a 10 EUR", "b -10 EUR", "c 1 h", "d -1 h"),
+		"zero and its pair":        entry("a 0.00 EUR", "b 0 EUR"),
+		"one posting of zero":      entry("a 0 EUR"),
+		"zeros in two commodities": entry("a 0 EUR", "b 0 USD"),
+		"extra zero posting":       entry("a 5 EUR", "b -5 EUR", "c 0.00 USD"),
+		"same account twice":       entry("a 5 EUR", "a -5 EUR"),
+		"no commodity":             entry("a 5 ", "b -5 "),
+		"large partial sum":        entry("a 9999999999999999999 EUR", "b 9999999999999999999 EUR", "c -9999999999999999999 EUR", "d -9999999999999999999 EUR"),
+		"large and small amounts":  entry("a 1234567890123456789 EUR", "b 0.1234567890123456789 EUR", "c -1234567890123456789 EUR", "d -0.1234567890123456789 EUR"),
 	} {
 		if err := Check(e); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -57,23 +57,23 @@ func TestCheckRefuses(t *testing.T) {
 		line   int
 		detail string
 	}{
-		"nothing":             {entry(), RulePostings, 10, "no posting"},
-		"a cent":              {entry("a 1.00 EUR", "b -0.99 EUR"), RuleZeroSum, 10, "the 2 postings sum to 0.01 EUR"},
-		"the last digit":      {entry("a 1234567890123456789 EUR", "b -1234567890123456789 EUR", "c -0.0000000000000000001 EUR"), RuleZeroSum, 10, "sum to -0.0000000000000000001 EUR"},
-		"too large a sum":     {entry("a 9999999999999999999 EUR", "b 9999999999999999999 EUR"), RuleZeroSum, 10, "19999999999999999998 EUR"},
-		"one posting":         {entry("a 1 EUR"), RuleZeroSum, 10, "1 EUR"},
-		"excused by a zero":   {entry("a 1 EUR", "b 0 USD"), RuleZeroSum, 10, "1 EUR"},
-		"only received":       {entry("a 1 EUR", "b 1 USD"), RuleBothSides, 10, "below zero"},
-		"only given":          {entry("a -1 EUR", "b -1 USD", "c 0 h"), RuleBothSides, 10, "above zero"},
-		"no account":          {with(func(e *Entry) { e.Postings[1].Account = "" }), RuleAccount, 11, "no name"},
-		"blank account":       {with(func(e *Entry) { e.Postings[1].Account = " \t" }), RuleAccount, 11, "no name"},
-		"space around":        {with(func(e *Entry) { e.Postings[1].Account = "b " }), RuleAccount, 11, "space around"},
-		"long account":        {with(func(e *Entry) { e.Postings[1].Account = strings.Repeat("b", MaxAccount+1) }), RuleAccount, 11, "401 bytes"},
-		"control in account":  {with(func(e *Entry) { e.Postings[1].Account = "b\x1b[2J" }), RuleText, 11, `account "b\x1b[2J"`},
-		"line in commodity":   {with(func(e *Entry) { e.Postings[0].Commodity = "EU\nR" }), RuleText, 10, `commodity "EU\nR"`},
-		"NUL in description":  {with(func(e *Entry) { e.Description = "\x00" }), RuleText, 10, `description "\x00"`},
-		"broken UTF-8":        {with(func(e *Entry) { e.Description = "\xff" }), RuleText, 10, `description "\xff"`},
-		"next line in a name": {with(func(e *Entry) { e.Postings[0].Account = "a\u0085b" }), RuleText, 10, `account`},
+		"no postings":               {entry(), RulePostings, 10, "no posting"},
+		"off by a cent":             {entry("a 1.00 EUR", "b -0.99 EUR"), RuleZeroSum, 10, "the 2 postings sum to 0.01 EUR"},
+		"off in the last digit":     {entry("a 1234567890123456789 EUR", "b -1234567890123456789 EUR", "c -0.0000000000000000001 EUR"), RuleZeroSum, 10, "sum to -0.0000000000000000001 EUR"},
+		"too large a sum":           {entry("a 9999999999999999999 EUR", "b 9999999999999999999 EUR"), RuleZeroSum, 10, "19999999999999999998 EUR"},
+		"one posting":               {entry("a 1 EUR"), RuleZeroSum, 10, "1 EUR"},
+		"zero in another commodity": {entry("a 1 EUR", "b 0 USD"), RuleZeroSum, 10, "1 EUR"},
+		"only received":             {entry("a 1 EUR", "b 1 USD"), RuleBothSides, 10, "below zero"},
+		"only given":                {entry("a -1 EUR", "b -1 USD", "c 0 h"), RuleBothSides, 10, "above zero"},
+		"no account":                {with(func(e *Entry) { e.Postings[1].Account = "" }), RuleAccount, 11, "no name"},
+		"blank account":             {with(func(e *Entry) { e.Postings[1].Account = " \t" }), RuleAccount, 11, "no name"},
+		"space around":              {with(func(e *Entry) { e.Postings[1].Account = "b " }), RuleAccount, 11, "space around"},
+		"long account":              {with(func(e *Entry) { e.Postings[1].Account = strings.Repeat("b", MaxAccount+1) }), RuleAccount, 11, "401 bytes"},
+		"control in account":        {with(func(e *Entry) { e.Postings[1].Account = "b\x1b[2J" }), RuleText, 11, `account "b\x1b[2J"`},
+		"newline in commodity":      {with(func(e *Entry) { e.Postings[0].Commodity = "EU\nR" }), RuleText, 10, `commodity "EU\nR"`},
+		"NUL in description":        {with(func(e *Entry) { e.Description = "\x00" }), RuleText, 10, `description "\x00"`},
+		"broken UTF-8":              {with(func(e *Entry) { e.Description = "\xff" }), RuleText, 10, `description "\xff"`},
+		"U+0085 in account":         {with(func(e *Entry) { e.Postings[0].Account = "a\u0085b" }), RuleText, 10, `account`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -140,7 +140,7 @@ func TestDate(t *testing.T) {
 	t.Parallel()
 	early, late := Date{2012, 2, 29}, Date{2012, 12, 1}
 	if !early.Before(late) || late.Before(early) || early.Before(early) || early.Compare(early) != 0 {
-		t.Error("2012-02-29 is before 2012-12-01 and not before itself")
+		t.Error("want 2012-02-29 before 2012-12-01 and equal to itself")
 	}
 	text, err := early.MarshalText()
 	if err != nil || string(text) != "2012-02-29" {
@@ -154,7 +154,7 @@ func TestDate(t *testing.T) {
 		t.Errorf("2013-02-29 accepted or value changed: %s, %v", back, err)
 	}
 	if err := back.UnmarshalText(nil); err != nil || !back.IsZero() {
-		t.Errorf("nothing is the zero date, got %s, %v", back, err)
+		t.Errorf("empty text: got %s, %v; want the zero date", back, err)
 	}
 	for _, text := range []string{"2012-2-03", "2012-02-03 ", "12012-02-03", "2012-02-03T00:00:00Z", "-001-01-01"} {
 		if d, err := ParseDate(text); err == nil {

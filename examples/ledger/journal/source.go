@@ -12,29 +12,29 @@ const (
 	lookAheadBytes = 4 << 20
 )
 
-// source yields rows and learns the file's date order and decimal marks from its unambiguous values.
-type source struct {
+// rowSource yields rows and learns the file's date order and decimal marks from its unambiguous values.
+type rowSource struct {
 	rows     *table.Reader
 	buffered []table.Row
-	size     int   // of buffered, in bytes
-	err      error // follows the buffered rows
+	size     int   // size of the buffered rows, in bytes
+	err      error // returned after the buffered rows
 
-	dayFirst, monthFirst bool
-	fileMarks            marks
-	commodityMarks       map[uint64]marks // by hash, so that long names are not retained
+	dayFirst, monthFirst bool // the date orders seen so far
+	fileMarks            markSet
+	commodityMarks       map[uint64]markSet // keyed by hash, so that long names are not retained
 	seed                 maphash.Seed
 }
 
-// marks is a set of decimal marks.
-type marks uint8
+// markSet is a set of decimal marks.
+type markSet uint8
 
-var markOf = map[byte]marks{'.': 1, ',': 2}
+var markBit = map[byte]markSet{'.': 1, ',': 2}
 
-func newSource(rows *table.Reader) *source {
-	return &source{rows: rows, commodityMarks: make(map[uint64]marks), seed: maphash.MakeSeed()}
+func newRowSource(rows *table.Reader) *rowSource {
+	return &rowSource{rows: rows, commodityMarks: make(map[uint64]markSet), seed: maphash.MakeSeed()}
 }
 
-func (s *source) next() (table.Row, error) {
+func (s *rowSource) next() (table.Row, error) {
 	if len(s.buffered) == 0 && s.err == nil {
 		s.fetch()
 	}
@@ -47,13 +47,13 @@ func (s *source) next() (table.Row, error) {
 	return row, nil
 }
 
-func (s *source) lookAhead() {
+func (s *rowSource) lookAhead() {
 	for s.err == nil && len(s.buffered) < lookAheadRows && s.size < lookAheadBytes {
 		s.fetch()
 	}
 }
 
-func (s *source) fetch() {
+func (s *rowSource) fetch() {
 	var row table.Row
 	if row, s.err = s.rows.Read(); s.err != nil {
 		return
@@ -63,25 +63,27 @@ func (s *source) fetch() {
 		s.dayFirst, s.monthFirst = s.dayFirst || monthFirst.IsZero(), s.monthFirst || dayFirst.IsZero()
 	}
 	if n, ok := table.ParseNumber(row.Get("amount")); ok && !n.Ambiguous {
-		s.fileMarks |= markOf[n.Mark]
-		s.commodityMarks[s.commodity(row)] |= markOf[n.Mark]
+		s.fileMarks |= markBit[n.Mark]
+		s.commodityMarks[s.commodityHash(row)] |= markBit[n.Mark]
 	}
 }
 
-func (s *source) commodity(row table.Row) uint64 { return maphash.String(s.seed, row.Get("commodity")) }
+func (s *rowSource) commodityHash(row table.Row) uint64 {
+	return maphash.String(s.seed, row.Get("commodity"))
+}
 
 // isDecimalMark reports whether the mark in an amount such as 1,250 is known to be a decimal mark.
-func (s *source) isDecimalMark(mark byte, row table.Row) bool {
+func (s *rowSource) isDecimalMark(mark byte, row table.Row) bool {
 	s.lookAhead()
 	commas := s.rows.Separator() == ','
-	switch own := s.commodityMarks[s.commodity(row)]; {
+	switch own := s.commodityMarks[s.commodityHash(row)]; {
 	case own != 0: // hledger chooses the mark per commodity
-		return own == markOf[mark]
+		return own == markBit[mark]
 	case commas && row.Quoted && row.Has("posting-comment"):
 		// hledger quotes the txnidx, which spreadsheets do not, and it never groups digits.
 		return true
 	case s.fileMarks != 0:
-		return s.fileMarks == markOf[mark]
+		return s.fileMarks == markBit[mark]
 	}
 	return commas && mark == '.'
 }

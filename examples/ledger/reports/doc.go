@@ -1,26 +1,24 @@
-// Package reports is the ledger's read models: what is asked often, kept ready by folding the log.
+// Package reports defines the ledger's read models and the queries on them.
 //
-//	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, reports.All()...)
+//	app.Project(reports.All()...)
 //	lines, err := reports.Now(ctx, pool)
 //
-// Three views follow the log, each at its own pace:
+// Three views process the events independently:
 //
-//	balances     a row per account and commodity
-//	movements    a row per account, commodity and day: what balances before a day are summed up from
-//	entries      a row per entry, to find one by the beginning of its key
+//	balances     one row per account and commodity
+//	movements    one row per account, commodity and day, summed for balances before a date
+//	entries      one row per entry, for lookups by key prefix
+//
+// The views typically lag the log by milliseconds. To read your own write, wait for its token first.
 //
 // # Guarantees
 //
-//   - Each event counts once, whatever crashes: the rows and the place in the log commit together.
-//   - Amounts are exact; see package account for why a sum always fits.
-//   - A balance or a movement of zero has no row.
-//
-// # Caveats
-//
-// The views are behind the log by milliseconds. Whoever has just written waits for the token of the write.
+//   - Each event is applied once, even after a crash, because the rows and the checkpoint commit together.
+//   - Amounts are exact. Package account explains why every sum fits.
+//   - Zero balances and movements have no row.
 //
 // # Errors
 //
-//	ErrNoEntry, ErrManyEntries     the beginning of a key finds none, or more than one
-//	anything else                  the database's, or those of package projection
+//	ErrNoEntry, ErrManyEntries     a key prefix matches no entry, or several
+//	any other error                comes from the database or package projection
 package reports

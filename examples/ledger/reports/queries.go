@@ -16,9 +16,9 @@ import (
 )
 
 var (
-	// ErrNoEntry: no key begins like that.
+	// ErrNoEntry means that no entry key has the given prefix.
 	ErrNoEntry = errors.New("no such entry")
-	// ErrManyEntries: the beginning of the key is too short.
+	// ErrManyEntries means that several entry keys have the given prefix.
 	ErrManyEntries = errors.New("more than one entry")
 )
 
@@ -29,7 +29,7 @@ type Line struct {
 	Balance   decimal.Decimal
 }
 
-// Now returns all balances that are not zero, in the order of [Compare].
+// Now returns all non-zero balances, sorted by [Compare].
 func Now(ctx context.Context, db projection.Querier) ([]Line, error) {
 	var lines []Line
 	for row, err := range Balances.All(ctx, db) {
@@ -42,29 +42,29 @@ func Now(ctx context.Context, db projection.Querier) ([]Line, error) {
 	return lines, nil
 }
 
-// Of returns the balances of one account that are not zero, by commodity: none for an account that does not exist.
+// Of returns an account's non-zero balances, sorted by commodity. An unknown account has none.
 func Of(ctx context.Context, db projection.Querier, account string) ([]Line, error) {
-	return collect(ctx, db, "balances of an account", ofSQL, account)
+	return queryLines(ctx, db, "balances of an account", accountBalancesSQL, account)
 }
 
-const ofSQL = `SELECT account, commodity, amount::text FROM readmodels.balances WHERE account = $1`
+const accountBalancesSQL = `SELECT account, commodity, amount::text FROM readmodels.balances WHERE account = $1`
 
-// Before returns the balances that are not zero of the postings dated before a day, in the order of [Compare].
+// Before returns the non-zero balances of the postings dated before date, sorted by [Compare].
 func Before(ctx context.Context, db projection.Querier, date journal.Date) ([]Line, error) {
-	return collect(ctx, db, "balances before "+date.String(), beforeSQL, date.String())
+	return queryLines(ctx, db, "balances before "+date.String(), balancesBeforeSQL, date.String())
 }
 
-const beforeSQL = `
+const balancesBeforeSQL = `
 SELECT account, commodity, sum(amount)::text
   FROM readmodels.movements
  WHERE date < $1
  GROUP BY account, commodity
 HAVING sum(amount) <> 0`
 
-func collect(ctx context.Context, db projection.Querier, what, sql string, args ...any) ([]Line, error) {
+func queryLines(ctx context.Context, db projection.Querier, operation, sql string, args ...any) ([]Line, error) {
 	rows, err := db.Query(ctx, sql, args...)
 	if err != nil {
-		return nil, fmt.Errorf("reports: %s: %w", what, err)
+		return nil, fmt.Errorf("reports: %s: %w", operation, err)
 	}
 	lines, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (Line, error) {
 		var line Line
@@ -76,16 +76,16 @@ func collect(ctx context.Context, db projection.Querier, what, sql string, args 
 		return line, err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("reports: %s: %w", what, err)
+		return nil, fmt.Errorf("reports: %s: %w", operation, err)
 	}
 	slices.SortFunc(lines, Compare)
 	return lines, nil
 }
 
-// FindEntry returns the whole key of the one entry whose key begins like that.
-func FindEntry(ctx context.Context, db projection.Querier, beginning string) (string, error) {
-	// The keys are in the order of their bytes, and no digit of theirs comes after "f".
-	rows, err := db.Query(ctx, findEntrySQL, beginning, beginning+"g")
+// FindEntry returns the only entry key that begins with prefix.
+func FindEntry(ctx context.Context, db projection.Querier, prefix string) (string, error) {
+	// Keys sort bytewise and have no digit after "f", so prefix+"g" is an upper bound.
+	rows, err := db.Query(ctx, findEntrySQL, prefix, prefix+"g")
 	if err != nil {
 		return "", fmt.Errorf("reports: find entry: %w", err)
 	}
@@ -94,32 +94,32 @@ func FindEntry(ctx context.Context, db projection.Querier, beginning string) (st
 	case err != nil:
 		return "", fmt.Errorf("reports: find entry: %w", err)
 	case len(keys) == 0:
-		return "", fmt.Errorf("reports: find entry: %w has a key that begins with %q: take it from the history of an account", ErrNoEntry, beginning)
+		return "", fmt.Errorf("reports: find entry: %w for key prefix %q: copy the key from an account's history", ErrNoEntry, prefix)
 	case len(keys) > 1:
-		return "", fmt.Errorf("reports: find entry: %w has a key that begins with %q: give more of it, such as %s", ErrManyEntries, beginning, keys[0][:min(len(beginning)+4, len(keys[0]))])
+		return "", fmt.Errorf("reports: find entry: %w for key prefix %q: use a longer prefix, such as %s", ErrManyEntries, prefix, keys[0][:min(len(prefix)+4, len(keys[0]))])
 	}
 	return keys[0], nil
 }
 
 const findEntrySQL = `SELECT key FROM readmodels.entries WHERE key >= $1 AND key < $2 ORDER BY key LIMIT 2`
 
-// kinds are the first parts of account names in the order of a balance sheet and an income statement.
-var kinds = []string{"asset", "liabilit", "equity", "income", "revenue", "expense"}
+// accountTypes lists the prefixes of account names, in the order of a balance sheet and an income statement.
+var accountTypes = []string{"asset", "liabilit", "equity", "income", "revenue", "expense"}
 
-func kind(name string) int {
+func accountRank(name string) int {
 	name = strings.ToLower(name)
-	i := slices.IndexFunc(kinds, func(kind string) bool { return strings.HasPrefix(name, kind) })
+	i := slices.IndexFunc(accountTypes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 	if i < 0 {
-		return len(kinds)
+		return len(accountTypes)
 	}
 	return i
 }
 
-// Compare orders lines as accountants read them: assets, liabilities, equity, income, expenses, then whatever is
-// called otherwise; within a kind by the parts of the name, then by commodity.
+// Compare orders lines by account type: assets, liabilities, equity, income, expenses, then all other accounts. Within
+// a type, it orders by the segments of the account name, then by commodity.
 func Compare(a, b Line) int {
 	return cmp.Or(
-		cmp.Compare(kind(a.Account), kind(b.Account)),
+		cmp.Compare(accountRank(a.Account), accountRank(b.Account)),
 		slices.Compare(strings.Split(a.Account, ":"), strings.Split(b.Account, ":")),
 		cmp.Compare(a.Commodity, b.Commodity))
 }

@@ -18,7 +18,7 @@ func TestCompare(t *testing.T) {
 		{Account: "Assets:US", Commodity: "EUR"},
 		{Account: "Assets:US", Commodity: "USD"},
 		{Account: "Assets:US:Bank"},
-		{Account: "Assets:US Bank"}, // not below Assets:US
+		{Account: "Assets:US Bank"}, // not a subaccount of Assets:US
 		{Account: "assets:cash"},
 		{Account: "Liabilities:Card"},
 		{Account: "Equity"},
@@ -31,7 +31,7 @@ func TestCompare(t *testing.T) {
 	slices.Reverse(got)
 	slices.SortFunc(got, reports.Compare)
 	if !slices.Equal(got, want) {
-		t.Errorf("in order they are\n%v\nwant\n%v", got, want)
+		t.Errorf("got order\n%v\nwant\n%v", got, want)
 	}
 }
 
@@ -46,13 +46,13 @@ func TestFindEntry(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for beginning, want := range map[string]error{
+	for prefix, want := range map[string]error{
 		"abcd": nil, "abce": nil, "ffff": nil, strings.Repeat("f", 64): nil,
 		"abc": reports.ErrManyEntries, "abcf": reports.ErrNoEntry, "0000": reports.ErrNoEntry,
 	} {
-		key, err := reports.FindEntry(t.Context(), pool, beginning)
-		if !errors.Is(err, want) || err == nil && !strings.HasPrefix(key, beginning) {
-			t.Errorf("%s: %s, %v; want %v", beginning, key, err, want)
+		key, err := reports.FindEntry(t.Context(), pool, prefix)
+		if !errors.Is(err, want) || err == nil && !strings.HasPrefix(key, prefix) {
+			t.Errorf("%s: %s, %v; want %v", prefix, key, err, want)
 		}
 	}
 }

@@ -9,57 +9,57 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// Place is where an amount lies.
+// Place is the key of [Balances]: an account and a commodity.
 type Place struct {
 	Account   string
 	Commodity string
 }
 
-// Day is a place on one day: the posting's date, not the day of the import.
+// Day is the key of [Movements]. Date is the posting's date, not the date of the import.
 type Day struct {
 	Account   string
 	Commodity string
 	Date      journal.Date
 }
 
-// Sum is the total of the amounts posted to a place, or to a place on one day.
+// Sum is the total of the amounts posted under a [Place] or a [Day].
 type Sum struct {
 	Amount decimal.Decimal
 }
 
-func place(e projection.Event[account.Posted]) Place {
+func placeKey(e projection.Event[account.Posted]) Place {
 	return Place{Account: e.Stream.ID, Commodity: e.Payload.Commodity}
 }
 
-func day(e projection.Event[account.Posted]) Day {
+func dayKey(e projection.Event[account.Posted]) Day {
 	return Day{Account: e.Stream.ID, Commodity: e.Payload.Commodity, Date: e.Payload.Date}
 }
 
 func (s Sum) posted(e projection.Event[account.Posted]) Sum {
 	sum, err := journal.Add(s.Amount, e.Payload.Amount)
 	if err != nil {
-		panic(err) // no account allows it, and a view that stands still is better than one that is wrong
+		panic(err) // accounts refuse such amounts, and a stopped view is better than a wrong one
 	}
 	return Sum{Amount: sum}
 }
 
-func (s Sum) zero() bool { return s.Amount.IsZero() }
+func (s Sum) isZero() bool { return s.Amount.IsZero() }
 
 // Balances has a row per account and commodity.
 var Balances = projection.View[Place, Sum]{
 	Name: "balances", Version: 1, Events: account.Events,
-	Folds: []projection.Fold[Place, Sum]{projection.On(place, Sum.posted)},
-	Gone:  Sum.zero,
+	Folds: []projection.Fold[Place, Sum]{projection.On(placeKey, Sum.posted)},
+	Gone:  Sum.isZero,
 }
 
 // Movements has a row per account, commodity and day.
 var Movements = projection.View[Day, Sum]{
 	Name: "movements", Version: 1, Events: account.Events,
-	Folds: []projection.Fold[Day, Sum]{projection.On(day, Sum.posted)},
-	Gone:  Sum.zero,
+	Folds: []projection.Fold[Day, Sum]{projection.On(dayKey, Sum.posted)},
+	Gone:  Sum.isZero,
 }
 
-// Summary is what is kept of an entry.
+// Summary is the row of an entry in [Entries].
 type Summary struct {
 	Date        journal.Date
 	Description string
@@ -79,7 +79,7 @@ func (s Summary) reversed(e projection.Event[entry.Reversed]) Summary {
 	return s
 }
 
-// Entries has a row per entry, by its key.
+// Entries has a row per entry, keyed by the entry key.
 var Entries = projection.View[string, Summary]{
 	Name: "entries", Version: 1, Events: entry.Events,
 	Folds: []projection.Fold[string, Summary]{
@@ -88,7 +88,7 @@ var Entries = projection.View[string, Summary]{
 	},
 }
 
-// All returns every view, to be installed and run.
+// All returns all views, for App.Project or projection.NewRunner.
 func All() []projection.Definition {
 	return []projection.Definition{Balances, Movements, Entries}
 }
