@@ -9,7 +9,7 @@ import (
 )
 
 // accentKeys recognizes the entries of a file that was saved again with its accents composed or decomposed. Stored keys
-// hash the text as written, so each Unicode form has a key of its own.
+// hash the text as written, so each Unicode form has its own key.
 type accentKeys map[norm.Form]*journal.Keyer
 
 func newAccentKeys() accentKeys {

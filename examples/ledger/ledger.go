@@ -38,7 +38,7 @@ type ledger struct {
 	level  *slog.LevelVar // the logger's level: Warn, lowered to Info by long-running subcommands
 }
 
-// mode selects what runs while a command uses the ledger. The zero value starts no workers.
+// mode selects the workers that a subcommand runs. The zero value starts none.
 type mode struct {
 	reports  source // keep the read models up to date from this source
 	dispatch bool   // execute asynchronous commands
@@ -81,7 +81,7 @@ func (p *program) withLedger(ctx context.Context, m mode, do func(context.Contex
 		channel = p.wrapBroker(channel)
 	}
 	l := p.newLedger(pool, m, channel)
-	if err := l.app.Migrate(ctx); err != nil { // in production, a deployment step
+	if err := l.app.Migrate(ctx); err != nil { // a production system would migrate in a separate deployment step
 		return err
 	}
 	if l.store, err = l.app.Open(ctx); err != nil {
@@ -99,7 +99,7 @@ func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger 
 	l.logger = slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: l.level}))
 	config := daybook.Config{
 		Strict: true, Roles: m.roles(), Lease: lease, Logger: l.logger, Observer: p.observer, Store: p.storeConfig,
-		MaxConns:   max(16, pool.Config().MaxConns+1), // pool_max_conns in the URL raises it
+		MaxConns:   max(16, pool.Config().MaxConns+1), // set pool_max_conns in the URL to raise the limit
 		Middleware: []bus.Middleware{bus.Log(l.logger)},
 	}
 	if !m.dispatch { // an HTTP client gets 409 while its idempotency key is in use; the dispatcher waits instead

@@ -8,7 +8,7 @@ import (
 	"github.com/schollz/progressbar/v3"
 )
 
-// progress shows how much of a file has been read. The importer writes every byte that it reads to it.
+// progress shows how much of a file has been read. The importer passes each chunk that it reads to Write.
 type progress interface {
 	io.Writer
 	done()

@@ -29,7 +29,7 @@ var Refusals = []aggregate.Refusal{
 	aggregate.Refuses("open-once", ErrOtherTerms),
 }
 
-// Event is an event of an account.
+// Event is implemented by all account events.
 //
 //sumtype:decl
 type Event interface{ accountEvent() }

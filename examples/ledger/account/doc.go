@@ -1,4 +1,5 @@
-// Package account defines the account aggregate, which tracks balances and accepts or refuses postings.
+// Package account defines the account aggregate, which tracks balances and accepts or refuses postings. An account's
+// terms are the restrictions chosen for it. The only one is NeverBelowZero.
 //
 //	accounts := aggregate.NewRepository(store, account.Type)
 //	_, err := accounts.Handle(ctx, "assets:cash", account.Open{NeverBelowZero: true}.Decide)

@@ -132,7 +132,7 @@ func TestFaultsHidePrivateData(t *testing.T) {
 			if c.err != nil {
 				for range 2 {
 					if a := w.send(t, http.MethodGet, "/readyz", ""); a.status != 503 || a.body["state"] != "unreachable" || strings.Contains(a.text, "10.0.0.1") {
-						t.Errorf("readiness: %s", a.text)
+						t.Errorf("/readyz: got %s, want 503 unreachable without the address", a.text)
 					}
 				}
 				warnings := 0

@@ -51,7 +51,7 @@ func TestPostReplaysResponse(t *testing.T) {
 	for _, key := range []string{"k1", `"k1"`} {
 		again := w.post(t, lunchWithoutKey, api.KeyHeader+": "+key)
 		if again.status != first.status || again.text != first.text || again.header.Get(api.ReplayedHeader) != "true" {
-			t.Errorf("%s: %d %v %s", key, again.status, again.header, again.text)
+			t.Errorf("repeat with key %s: got %d %v %s, want a replay", key, again.status, again.header, again.text)
 		}
 		for _, name := range []string{api.TokenHeader, "Location"} {
 			if again.header.Get(name) != first.header.Get(name) {
@@ -166,7 +166,7 @@ func TestConcurrentPostsWriteOnce(t *testing.T) {
 			case a.status == http.StatusConflict && a.body["type"] == "urn:daybook:ledger:in-progress" && a.header.Get("Retry-After") != "":
 				inProgress.Add(1)
 			default:
-				t.Errorf("%d %v %s", a.status, a.header, a.text)
+				t.Errorf("unexpected response %d %v %s", a.status, a.header, a.text)
 			}
 		})
 	}

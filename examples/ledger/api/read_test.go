@@ -38,7 +38,7 @@ func TestReadWithToken(t *testing.T) {
 		}
 	}
 	if a := w.send(t, http.MethodHead, cashPath, "", tokenHeader(posted)); a.status != http.StatusOK {
-		t.Errorf("HEAD: %d", a.status)
+		t.Errorf("HEAD: got status %d, want 200", a.status)
 	}
 }
 
@@ -49,7 +49,7 @@ func TestAccountNamesAreEscapedInPaths(t *testing.T) {
 	posted := w.post(t, strings.Replace(lunch, "assets:cash", `assets:a/b %ü`, 1))
 	w.catchUp(t, posted.header.Get(api.TokenHeader))
 	if a := w.send(t, http.MethodGet, "/balances/assets:a%2Fb%20%25%C3%BC", "", tokenHeader(posted)); !strings.Contains(a.text, `"-4.00"`) {
-		t.Errorf("%d %s", a.status, a.text)
+		t.Errorf("got %d %s, want a balance of -4.00", a.status, a.text)
 	}
 	for path, field := range map[string]string{"/balances/%00": "account", "/balances/%ff": "account", "/entries/%00": "key", "/accounts/%ff": "name"} {
 		w.send(t, http.MethodGet, path, "").expect(t, http.StatusBadRequest, map[string]any{"field": field})
@@ -70,7 +70,7 @@ func TestStaleReads(t *testing.T) {
 		"type": "stale", "detail": "no process works on it", "working": false, "remedy": "do not post again", "behind": float64(3),
 	})
 	if a.header.Get("Retry-After") == "" || a.took < 2*time.Second || a.body["want"] == a.body["have"] {
-		t.Errorf("after %s: %v %s", a.took, a.header, a.text)
+		t.Errorf("after %s: got %v %s, want a 2 s wait, Retry-After and a lag", a.took, a.header, a.text)
 	}
 	a = w.send(t, http.MethodGet, cashPath+"?wait=2s", "", tokenHeader(second), "Prefer: foo; bar, handling=lenient")
 	a.expect(t, http.StatusOK, nil)
@@ -107,7 +107,7 @@ func TestReadWaitDuration(t *testing.T) {
 		{"", "wait=-1", 2 * time.Second, 4 * time.Second, ""},
 		{"", "", 2 * time.Second, 4 * time.Second, ""},
 	}
-	for _, c := range cases[:max(3, testscale.N(len(cases)))] { // the others take two seconds each
+	for _, c := range cases[:max(3, testscale.N(len(cases)))] { // the remaining cases take two seconds each
 		a := w.send(t, http.MethodGet, cashPath+c.query, "", tokenHeader(posted), "Prefer: "+c.prefer)
 		a.expect(t, http.StatusServiceUnavailable, nil)
 		if a.took < c.least || a.took > c.most || a.header.Get("Preference-Applied") != c.applied {
@@ -163,7 +163,7 @@ func TestStoppedReadModel(t *testing.T) {
 		a := w.send(t, http.MethodGet, cashPath, "", tokenHeader(posted))
 		a.expect(t, http.StatusServiceUnavailable, map[string]any{"type": "stopped", "state": state, "remedy": "is stored"})
 		if a.took > time.Second || a.header.Get("Retry-After") == "" || a.body["since"] == nil || strings.Contains(a.text, "Lunch") {
-			t.Errorf("after %s: %v %s", a.took, a.header, a.text)
+			t.Errorf("after %s: got %v %s, want a prompt response with Retry-After and without the reason", a.took, a.header, a.text)
 		}
 	}
 	w.send(t, http.MethodGet, cashPath, "").expect(t, http.StatusOK, nil)
@@ -189,12 +189,12 @@ func TestReadWithParkedKey(t *testing.T) {
 	a := w.send(t, http.MethodGet, cashPath, "", tokenHeader(posted))
 	a.expect(t, http.StatusServiceUnavailable, map[string]any{"type": "set-aside", "remedy": "is stored"})
 	if a.took > time.Second || a.header.Get("Retry-After") != "60" || a.body["since"] == nil || strings.Contains(a.text, "private") {
-		t.Errorf("after %s: %v %s", a.took, a.header, a.text)
+		t.Errorf("after %s: got %v %s, want a prompt response with Retry-After and without the key", a.took, a.header, a.text)
 	}
 	a = w.send(t, http.MethodGet, cashPath, "", tokenHeader(posted), "Prefer: handling=lenient")
 	if a.expect(t, http.StatusOK, nil); !strings.Contains(a.text, `"-4.00"`) || !strings.Contains(a.text, `"stale":{"want":"`+mark.Position.String()) ||
 		a.header.Get("Preference-Applied") != "handling=lenient" || a.header.Get(api.LagHeader) != "" {
-		t.Errorf("lenient: %v %s", a.header, a.text)
+		t.Errorf("lenient read: got %v %s, want the stale balance without a lag header", a.header, a.text)
 	}
 	w.send(t, http.MethodGet, cashPath, "").expect(t, http.StatusOK, map[string]any{"stale": nil})
 }
@@ -207,7 +207,7 @@ func TestReadSeesEachPost(t *testing.T) {
 		posted := w.post(t, strings.Replace(lunch, "k1", fmt.Sprint("k", i), 1))
 		w.catchUp(t, posted.header.Get(api.TokenHeader))
 		if a := w.send(t, http.MethodGet, cashPath, "", tokenHeader(posted)); !strings.Contains(a.text, fmt.Sprintf(`"-%d.00"`, 4*(i+1))) {
-			t.Errorf("after post %d: %s", i, a.text)
+			t.Errorf("after post %d: balance %s does not include the post", i, a.text)
 		}
 	}
 }

@@ -83,8 +83,9 @@ type PostOption func(*postRequest)
 // OpeningAccounts opens any of the entry's accounts that are not yet open, in the same append.
 func OpeningAccounts() PostOption { return func(p *postRequest) { p.openAccounts = true } }
 
-// Comparing compares the entry with any entry already stored under its key, and returns [entry.ErrKeyUsed] if they
-// differ. Without it, keys are assumed to derive from the content, so the stored entry is not read.
+// Comparing makes the call compare the entry with any entry already stored under its key, and fail with
+// [entry.ErrKeyUsed] if they differ. Without it, keys are assumed to derive from the content, so the stored entry is
+// not read.
 func Comparing() PostOption { return func(p *postRequest) { p.compareExisting = true } }
 
 // postRequest is an entry to post, with its key and options.

@@ -106,11 +106,11 @@ func TestRejectedEntriesWriteNothing(t *testing.T) {
 		_, err := b.Post(t.Context(), "k1", c.entry, c.opts...)
 		var rejected *book.RejectedError
 		if !errors.As(err, &rejected) || !errors.Is(err, c.rule) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want a *RejectedError for the rule", name, err)
 			continue
 		}
 		if rejected.Line != c.line || rejected.Account != c.account {
-			t.Errorf("%s: line %d, account %q: %v", name, rejected.Line, rejected.Account, err)
+			t.Errorf("%s: wrong line %d or account %q in %v", name, rejected.Line, rejected.Account, err)
 		}
 	}
 	if n := countEvents(t, store); n != stored {

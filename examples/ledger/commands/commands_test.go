@@ -100,7 +100,7 @@ func TestRefusalsAreRepeated(t *testing.T) {
 		reply, err := b.Send(t.Context(), lunch("4.00"), bus.WithKey("k1"))
 		var refused *aggregate.RefusedError
 		if !errors.Is(err, account.ErrBelowZero) || errors.As(err, &refused) != (try == 1) || try == 0 && !reply.Refused {
-			t.Fatalf("try %d: %+v, %v", try, reply, err)
+			t.Fatalf("attempt %d: got %+v, %v; want ErrBelowZero, replayed on the second attempt", try, reply, err)
 		}
 		if refused != nil && refused.Code != "never-below-zero" {
 			t.Errorf("got code %q, want never-below-zero", refused.Code)
@@ -192,7 +192,7 @@ func TestInvalidCommands(t *testing.T) {
 		_, err := b.Send(t.Context(), c, bus.WithKey("k1"))
 		var rule *journal.RuleError
 		if !errors.Is(err, bus.ErrInvalidCommand) || !errors.As(err, &rule) || rule.Remedy == "" {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrInvalidCommand with a remedy", name, err)
 		}
 	}
 	if _, err := b.Send(t.Context(), lunch("1"), bus.WithKey("k1")); err != nil || countEvents(t, store) != 5 {

@@ -30,12 +30,12 @@ var Refusals = []aggregate.Refusal{
 	aggregate.Refuses("journal", journal.ErrRule),
 }
 
-// Event is an event of an entry.
+// Event is implemented by all entry events.
 //
 //sumtype:decl
 type Event interface{ entryEvent() }
 
-// Recorded records that the entry was added to the ledger.
+// Recorded is the event that adds an entry to the ledger.
 type Recorded struct {
 	Date        journal.Date
 	Description string
@@ -44,7 +44,7 @@ type Recorded struct {
 	Reverses string
 }
 
-// Reversed records that another entry reversed this one.
+// Reversed is the event that marks an entry as reversed by another.
 type Reversed struct {
 	// By is the key of the reversal.
 	By string

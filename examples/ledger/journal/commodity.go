@@ -23,7 +23,7 @@ func checkCommodities(e Entry) error {
 		exact.add(p.Commodity, p)
 		folded.add(foldCommodity(p.Commodity), p)
 	}
-	// Similar names at another rate than 1:1 are a real exchange, such as GBp for GBP.
+	// Similar names at a rate other than 1:1 are a real exchange, such as GBp for GBP.
 	for _, p := range e.Postings {
 		if exact[p.Commodity].Sign() != 0 && folded[foldCommodity(p.Commodity)].Sign() == 0 {
 			return refuse(p, "is spelled differently in another posting of the entry")

@@ -36,15 +36,15 @@ type Posting struct {
 	Amount decimal.Decimal
 	// Commodity is a currency, a share, hours, or empty for a bare number.
 	Commodity string
-	// Kind tells whether the posting is virtual. Account excludes the brackets.
+	// Kind says whether the posting is real or virtual. Account excludes the brackets of a virtual posting.
 	Kind Kind
 	// Date is the posting's own date, or zero if the entry's date applies. It
 	// is not part of the entry's key.
 	Date Date
 }
 
-// Mixed reports whether the entry moves more than one commodity. Zero postings do not count. Otherwise, adding "0.00
-// USD" would exempt an unbalanced entry in euros from RuleZeroSum.
+// Mixed reports whether the entry moves more than one commodity. It ignores postings with a zero amount. Otherwise,
+// adding "0.00 USD" would exempt an unbalanced entry in euros from RuleZeroSum.
 func (e Entry) Mixed() bool {
 	first, seen := "", false
 	for _, p := range e.Postings {

@@ -19,7 +19,7 @@ var (
 type SyntaxError struct {
 	// File is the name given to Read.
 	File string
-	// Line counts from 1. For a quoted field of several lines it is the first.
+	// Line is the line number, counted from 1. For a quoted field that spans several lines, it is the first of them.
 	Line int
 	// Column is the column's name in the header, or empty if the error concerns the whole row.
 	Column string
@@ -35,15 +35,15 @@ func (e *SyntaxError) Error() string {
 	return "journal: read " + e.File + ": " + cause.Error()
 }
 
-// Is matches ErrSyntax.
+// Is reports whether target is [ErrSyntax].
 func (e *SyntaxError) Is(target error) bool { return target == ErrSyntax }
 
 // RuleError reports which rule an entry breaks, and on which line.
 type RuleError struct {
 	// Rule is one of the Rule constants.
 	Rule string
-	// Line is the entry's first line, or the posting's where one posting is at
-	// fault; 0 when the entry was not read from a file.
+	// Line is the line of the invalid posting, or else the entry's first line. It is 0 if the entry was not read from a
+	// file.
 	Line int
 	// Field names the invalid field, such as "postings", "description", "account" or "commodity".
 	Field string
@@ -61,7 +61,7 @@ func (e *RuleError) Error() string {
 	return fmt.Sprintf("journal: check %s: rule %s: %s: %s", where, e.Rule, e.Detail, e.Remedy)
 }
 
-// Is matches ErrRule.
+// Is reports whether target is [ErrRule].
 func (e *RuleError) Is(target error) bool { return target == ErrRule }
 
 // Shorten makes untrusted text safe to print. It truncates s to 40 bytes and escapes control characters.

@@ -26,7 +26,7 @@ func TestDateSpellings(t *testing.T) {
 		dates(" 2025-02-03 00:00:00"), dates("3/2/2025", "13/2/2025"), dates("2/3/2025", "2/13/2025"),
 	} {
 		if got, err := collect(strings.NewReader(text)); err != nil || got[0].Date != (Date{2025, 2, 3}) {
-			t.Errorf("%q: %+v, %v", text, got, err)
+			t.Errorf("%q: got %+v, %v; want 2025-02-03", text, got, err)
 		}
 	}
 }
@@ -40,7 +40,7 @@ func TestDecimalMarkFollowsTheFile(t *testing.T) {
 		strings.TrimSpace(header) + ",posting-comment\n" + `"1","2025-01-01","x","a","1,250","KWD",""`,
 	} {
 		if got, err := collect(strings.NewReader(text)); err != nil || got[0].Postings[0].Amount.String() != "1.250" {
-			t.Errorf("%q: %+v, %v", text, got, err)
+			t.Errorf("%q: got %+v, %v; want 1.250", text, got, err)
 		}
 	}
 }
@@ -57,7 +57,7 @@ func TestAmbiguousValuesAreRefused(t *testing.T) {
 		strings.TrimSpace(header) + ",posting-comment\n" + `1,2025-01-01,x,a,"1,250",JPY,`,
 	} {
 		if got, err := collect(strings.NewReader(text)); len(got) > 0 || !errors.Is(err, ErrSyntax) || !strings.Contains(err.Error(), "ambiguous") {
-			t.Errorf("%q: %+v, %v", text, got, err)
+			t.Errorf("%q: got %+v, %v; want a syntax error about ambiguity", text, got, err)
 		}
 	}
 }

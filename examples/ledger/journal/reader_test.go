@@ -232,11 +232,11 @@ func TestPaddedKeyMatchesEarlierReleases(t *testing.T) {
 	t.Parallel()
 	entries, err := collect(strings.NewReader(header + "1,2025-01-01, Tea ,a,0,EUR\n2,2025-01-01,Jam,a,0,EUR\n"))
 	if err != nil || len(entries) != 2 {
-		t.Fatalf("%+v, %v", entries, err)
+		t.Fatalf("got %+v, %v; want 2 entries", entries, err)
 	}
 	earlier := entries[0]
 	earlier.Description = " Tea "
 	if entries[0].Description != "Tea" || entries[0].PaddedKey != NewKeyer().Key(earlier) || entries[1].PaddedKey != "" {
-		t.Errorf("%+v", entries)
+		t.Errorf("got %+v, want a trimmed description and a PaddedKey for the first entry only", entries)
 	}
 }

@@ -33,8 +33,9 @@ const (
 // MaxAccount is the maximum length of an account name, in bytes.
 const MaxAccount = 400
 
-// Check returns a [*RuleError] for the first rule that the entry breaks, or nil. It is a pure function. Zero postings
-// are valid, and the rules about amounts ignore them. [Real] and [BalancedVirtual] postings balance separately.
+// Check returns a [*RuleError] for the first rule that the entry breaks, or nil. It is a pure function. A posting with
+// a zero amount is valid, and the rules about amounts ignore it. [Real] and [BalancedVirtual] postings balance
+// separately.
 func Check(e Entry) error {
 	if len(e.Postings) == 0 {
 		return &RuleError{Rule: RulePostings, Line: e.Line, Field: "postings", Detail: "the entry has no posting", Remedy: "add its postings or remove it"}
