@@ -47,21 +47,6 @@ func newBroker() broker {
 	return broker{channel, channel}
 }
 
-// waitForWorkers waits for the workers to start, so that measurements exclude their start-up. The wait is short,
-// because workers remain on standby while another process holds their leases.
-func (l *ledger) waitForWorkers(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
-	defer cancel()
-	ticker := time.NewTicker(10 * time.Millisecond)
-	defer ticker.Stop()
-	for ctx.Err() == nil && !workersStarted(l.health(ctx), 0) {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-		}
-	}
-}
-
 // waitForRelay waits until the relay, in any process, has published the writes that token covers.
 func (l *ledger) waitForRelay(ctx context.Context, token eventstore.Token) error {
 	var want eventstore.Position
@@ -94,18 +79,4 @@ func (l *ledger) waitForRelay(ctx context.Context, token eventstore.Token) error
 			return ctx.Err()
 		}
 	}
-}
-
-// health returns the health of the relay, the projections and the dispatcher, if this process runs them.
-func (l *ledger) health(ctx context.Context) []eventstore.Health {
-	var parts []eventstore.Health
-	for _, h := range slices.Backward(l.app.Health(ctx).Parts) {
-		switch h.Component {
-		case "relay", "dispatcher":
-			parts = append(parts, h)
-		case "projections":
-			parts = append(parts, h.Parts...)
-		}
-	}
-	return parts
 }
