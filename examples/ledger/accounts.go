@@ -88,11 +88,7 @@ func (p *program) printHistory(ctx context.Context, l *ledger, name string, at e
 	if err := table.Flush(); err != nil {
 		return err
 	}
-	fmt.Fprintf(p.stdout, "\nat version %d: open", loaded.Version)
-	if loaded.State.NeverBelowZero {
-		fmt.Fprint(p.stdout, ", never below zero")
-	}
-	fmt.Fprintln(p.stdout)
+	fmt.Fprintf(p.stdout, "\nat version %d: open%s\n", loaded.Version, termsSuffix(loaded.State.NeverBelowZero))
 	for _, commodity := range slices.Sorted(maps.Keys(loaded.State.Holdings)) {
 		fmt.Fprintf(p.stdout, "  %s %s\n", loaded.State.Holdings[commodity].Balance, commodity)
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -69,11 +70,7 @@ func (m *lagMeter) recordWrite(token eventstore.Token) {
 }
 
 func (m *lagMeter) consumers() []*consumerLag {
-	all := []*consumerLag{m.relay}
-	for _, model := range m.projections {
-		all = append(all, model)
-	}
-	return all
+	return slices.AppendSeq([]*consumerLag{m.relay}, maps.Values(m.projections))
 }
 
 // ObservePublish records the relay's progress after the broker accepted a page.
@@ -134,11 +131,7 @@ func (m *lagMeter) publishLag(doneAt time.Time) string {
 
 // projectionLag summarizes the lag of the slowest projection. All projections must have caught up by doneAt.
 func (m *lagMeter) projectionLag(doneAt time.Time) string {
-	var models []*consumerLag
-	for _, model := range m.projections {
-		models = append(models, model)
-	}
-	return m.summary(doneAt, models)
+	return m.summary(doneAt, slices.Collect(maps.Values(m.projections)))
 }
 
 // summary formats the median and maximum lag. The lag of a write is that of the slowest consumer.

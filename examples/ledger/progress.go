@@ -57,17 +57,14 @@ type lineProgress struct {
 
 func (l *lineProgress) Write(p []byte) (int, error) {
 	l.read += int64(len(p))
-	switch {
-	case l.size > 0:
+	if l.size > 0 {
 		if quarter := 4 * l.read / l.size; quarter > l.lastStep {
 			l.lastStep = quarter
 			fmt.Fprintf(l.stderr, "read %d%%\n", 25*quarter)
 		}
-	default:
-		if megabyte := l.read >> 20; megabyte > l.lastStep {
-			l.lastStep = megabyte
-			fmt.Fprintf(l.stderr, "read %d MB\n", megabyte)
-		}
+	} else if megabyte := l.read >> 20; megabyte > l.lastStep {
+		l.lastStep = megabyte
+		fmt.Fprintf(l.stderr, "read %d MB\n", megabyte)
 	}
 	return len(p), nil
 }

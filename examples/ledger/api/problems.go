@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -133,10 +134,6 @@ func unavailableProblem(err error) *commandhttp.Problem {
 
 // isTransient reports whether a SQLSTATE code describes a temporary condition.
 func isTransient(code string) bool {
-	for _, class := range []string{"08", "25006", "40", "53", "55P03", "57", "58"} {
-		if strings.HasPrefix(code, class) {
-			return true
-		}
-	}
-	return false
+	transient := []string{"08", "25006", "40", "53", "55P03", "57", "58"}
+	return slices.ContainsFunc(transient, func(prefix string) bool { return strings.HasPrefix(code, prefix) })
 }

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"fmt"
+	"strings"
 	"unicode"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
@@ -65,7 +66,7 @@ const maxKeyBytes = 200
 // Validate returns a [*journal.RuleError] if the command is invalid in any state of the ledger. The error's Line is the
 // posting's number, counted from 1.
 func (c PostEntry) Validate() error {
-	if len(c.Key) > maxKeyBytes || containsControl(c.Key) {
+	if len(c.Key) > maxKeyBytes || strings.ContainsFunc(c.Key, unicode.IsControl) {
 		return ruleError(0, "key", c.Key, journal.RuleText, fmt.Sprintf("the key has more than %d bytes, or a control character", maxKeyBytes), "use a UUID or a number")
 	}
 	e, err := c.parse()
@@ -129,13 +130,4 @@ func tooLongError(line int, field, value string) error {
 
 func ruleError(line int, field, value, rule, detail, remedy string) error {
 	return &journal.RuleError{Rule: rule, Line: line, Field: field, Value: journal.Shorten(value), Detail: detail, Remedy: remedy}
-}
-
-func containsControl(text string) bool {
-	for _, r := range text {
-		if unicode.IsControl(r) {
-			return true
-		}
-	}
-	return false
 }

@@ -42,12 +42,7 @@ func ParseAmount(s string) (decimal.Decimal, error) {
 }
 
 func allDigits(s string) bool {
-	for i := range len(s) {
-		if s[i] < '0' || s[i] > '9' {
-			return false
-		}
-	}
-	return s != ""
+	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r < '0' || r > '9' })
 }
 
 // CanonicalAmount returns the same text for equal values: 5, 5.0 and 5.00 are all "5". Zero has no sign.

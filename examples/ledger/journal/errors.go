@@ -65,8 +65,4 @@ func (e *RuleError) Error() string {
 func (e *RuleError) Is(target error) bool { return target == ErrRule }
 
 // Shorten makes untrusted text safe to print. It truncates s to 40 bytes and escapes control characters.
-func Shorten(s string) string { return show(s) }
-
-// show shortens and escapes a value from a file: an error may be printed on a
-// terminal, and the value may be a megabyte of control characters.
-func show(s string) string { return table.Show(s) }
+func Shorten(s string) string { return table.Show(s) }

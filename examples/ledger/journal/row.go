@@ -42,7 +42,7 @@ func (s *rowSource) addRow(e *Entry, row table.Row) error {
 	case date != e.Date:
 		return row.Invalid("date", fmt.Sprintf("differs from %s at line %d", e.Date, e.Line), agree)
 	case description != e.Description:
-		return row.Invalid("description", fmt.Sprintf("differs from %q at line %d", show(e.Description), e.Line), agree)
+		return row.Invalid("description", fmt.Sprintf("differs from %q at line %d", Shorten(e.Description), e.Line), agree)
 	}
 	p := Posting{Line: row.Line, Commodity: strings.Clone(row.Get("commodity"))}
 	p.Account, p.Kind = cutBrackets(strings.Clone(row.Get("account")))

@@ -82,13 +82,13 @@ func checkAccount(p Posting) error {
 	case strings.TrimSpace(p.Account) == "":
 		fault = "the account has no name"
 	case len(p.Account) > MaxAccount:
-		fault = fmt.Sprintf("the account name \"%s\" has %d bytes", show(p.Account), len(p.Account))
+		fault = fmt.Sprintf("the account name \"%s\" has %d bytes", Shorten(p.Account), len(p.Account))
 	case strings.TrimSpace(p.Account) != p.Account:
-		fault = fmt.Sprintf("the account name \"%s\" has space around it", show(p.Account))
+		fault = fmt.Sprintf("the account name \"%s\" has space around it", Shorten(p.Account))
 	default:
 		return checkText("account", p.Account, p.Line)
 	}
-	return &RuleError{Rule: RuleAccount, Line: p.Line, Field: "account", Value: show(p.Account), Detail: fault,
+	return &RuleError{Rule: RuleAccount, Line: p.Line, Field: "account", Value: Shorten(p.Account), Detail: fault,
 		Remedy: fmt.Sprintf("give the account a name of 1 to %d bytes, such as assets:bank", MaxAccount)}
 }
 
@@ -96,8 +96,8 @@ func checkText(field, s string, line int) error {
 	if utf8.ValidString(s) && strings.IndexFunc(s, unicode.IsControl) < 0 {
 		return nil
 	}
-	return &RuleError{Rule: RuleText, Line: line, Field: field, Value: show(s),
-		Detail: fmt.Sprintf("the %s \"%s\" has a control character or is not UTF-8", field, show(s)),
+	return &RuleError{Rule: RuleText, Line: line, Field: field, Value: Shorten(s),
+		Detail: fmt.Sprintf("the %s \"%s\" has a control character or is not UTF-8", field, Shorten(s)),
 		Remedy: "write it as one line of plain text"}
 }
 
@@ -112,7 +112,7 @@ func checkZeroSum(e Entry) error {
 	if sum.Sign() == 0 {
 		return nil
 	}
-	total := strings.TrimSpace(formatUnits(sum) + " " + show(commodity))
+	total := strings.TrimSpace(formatUnits(sum) + " " + Shorten(commodity))
 	return &RuleError{Rule: RuleZeroSum, Line: e.Line, Field: "postings", Value: total,
 		Detail: fmt.Sprintf("the %d postings sum to %s", len(e.Postings), total),
 		Remedy: "correct an amount or add the missing posting, so that they sum to zero"}
@@ -166,8 +166,8 @@ func formatUnits(n *big.Int) string {
 // checkCommodities refuses misspelled commodities, which would otherwise pass as an exchange.
 func checkCommodities(e Entry) error {
 	refuse := func(p Posting, fault string) error {
-		return &RuleError{Rule: RuleCommodity, Line: p.Line, Field: "commodity", Value: show(p.Commodity),
-			Detail: fmt.Sprintf("the commodity \"%s\" %s", show(p.Commodity), fault),
+		return &RuleError{Rule: RuleCommodity, Line: p.Line, Field: "commodity", Value: Shorten(p.Commodity),
+			Detail: fmt.Sprintf("the commodity \"%s\" %s", Shorten(p.Commodity), fault),
 			Remedy: "spell a commodity the same way everywhere, without space around it"}
 	}
 	exact, folded := commoditySums{}, commoditySums{}

@@ -117,7 +117,7 @@ func TestParseAmount(t *testing.T) {
 	for _, text := range []string{"", "-", "+1", ".5", "5.", "1.2.3", "1e5", "1E5", "NaN", "Infinity", "1,000.00", "1_000", "0x10", "--1", "1-", "١", " 1", "1 ",
 		"10000000000000000000", "0.00000000000000000001", "1.0000000000000000001", strings.Repeat("9", 1000), "0." + strings.Repeat("0", 1000) + "1"} {
 		if d, err := ParseAmount(text); err == nil {
-			t.Errorf("%q: accepted as %s", show(text), d)
+			t.Errorf("%q: accepted as %s", Shorten(text), d)
 		}
 	}
 }
