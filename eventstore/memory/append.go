@@ -31,10 +31,10 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventst
 	return result, cmp.Or(lockErr, err)
 }
 
-// prepare calls [eventstore.Prepare] and copies the payloads, so that the caller cannot modify stored events. ownIDs
-// reports whether the caller supplied the event IDs.
+// prepare calls [eventstore.PreparePersonal] and copies the payloads, so that the caller cannot modify stored events.
+// ownIDs reports whether the caller supplied the event IDs.
 func prepare(ctx context.Context, writes []eventstore.Write) (prepared []eventstore.Write, ownIDs bool, err error) {
-	prepared, ownIDs, err = eventstore.Prepare(personal.Accepting(ctx), writes)
+	prepared, ownIDs, err = eventstore.PreparePersonal(ctx, writes, personal.Protected{})
 	for _, w := range prepared {
 		for i := range w.Events {
 			w.Events[i].Data = bytes.Clone(w.Events[i].Data)
