@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+
+	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 // Fingerprint returns a hash, as 32 hexadecimal digits, of everything that determines a snapshot's encoding: the state
@@ -55,14 +57,7 @@ func writeShape(b *strings.Builder, t reflect.Type, seen map[reflect.Type]bool) 
 	}
 }
 
+// marshalsItself reports whether t has an encoding method. Changing the set of methods changes stored fingerprints.
 func marshalsItself(t reflect.Type) bool {
-	if t.Name() == "" || t.Kind() == reflect.Interface {
-		return false
-	}
-	for _, name := range [...]string{"MarshalBinary", "MarshalText", "MarshalMsgpack", "EncodeMsgpack", "MarshalJSON"} {
-		if _, found := reflect.PointerTo(t).MethodByName(name); found {
-			return true
-		}
-	}
-	return false
+	return t.Name() != "" && roundtrip.Has(t, roundtrip.WriteMsgpack|roundtrip.WriteJSON)
 }
