@@ -6,10 +6,9 @@ import (
 	"testing"
 )
 
-// This test reads Daybook's own README. Leave this file out when you copy the example.
 func TestREADMEShowsOutput(t *testing.T) {
 	t.Parallel()
-	readme, err := os.ReadFile("../../README.md")
+	readme, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
