@@ -63,9 +63,15 @@ func Deposit(amount int64) func(Account) ([]Event, error) {
 	return func(Account) ([]Event, error) { return []Event{Deposited{amount}}, nil }
 }
 
+// The example has its own schemas, because other examples store different events in the category "account".
+const (
+	storeSchema = "account_example"
+	viewSchema  = "account_example_views"
+)
+
 // Balances is a read model: a table with a row per account.
 var Balances = projection.View[string, int64]{
-	Name: "account_balances", Version: 1, Events: Type.Catalog(),
+	Name: "account_balances", Version: 1, Events: Type.Catalog(), StoreSchema: storeSchema, Schema: viewSchema,
 	Folds: []projection.Fold[string, int64]{
 		projection.On(projection.ByStream, func(b int64, e projection.Event[Deposited]) int64 { return b + e.Payload.Amount }),
 		projection.On(projection.ByStream, func(b int64, e projection.Event[Withdrawn]) int64 { return b - e.Payload.Amount }),
@@ -81,7 +87,7 @@ type Line struct {
 // Withdrawals is a read model with a row per withdrawal. The program installs it late, to show that a new read model is
 // built from the existing events.
 var Withdrawals = projection.View[Line, int64]{
-	Name: "account_withdrawals", Version: 1, Events: Type.Catalog(),
+	Name: "account_withdrawals", Version: 1, Events: Type.Catalog(), StoreSchema: storeSchema, Schema: viewSchema,
 	Folds: []projection.Fold[Line, int64]{
 		projection.On(
 			func(e projection.Event[Withdrawn]) Line { return Line{e.Stream.ID, int64(e.Version)} },

@@ -2,11 +2,16 @@ package main
 
 import (
 	"bytes"
+	"io"
 	"testing"
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/aggregatetest"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
@@ -32,6 +37,23 @@ func TestRunOutput(t *testing.T) {
 		if out.String() != wantOutput {
 			t.Errorf("got output\n%s\nwant\n%s", out.String(), wantOutput)
 		}
+	}
+}
+
+// The quickstart example stores an event of the same name, with other fields, in the default schema.
+func TestRunSharesDatabaseWithQuickstart(t *testing.T) {
+	t.Parallel()
+	type deposited struct{ Cents int64 }
+	var accounts *aggregate.Repository[int64, deposited]
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
+		events := eventstore.NewCatalog(eventstore.TypeOf[deposited]("account.deposited"))
+		accounts = daybook.Aggregate(app, aggregate.Define("account", func(n int64, e deposited) int64 { return n + e.Cents }, events))
+	})
+	if _, err := accounts.Handle(t.Context(), "ada", func(int64) ([]deposited, error) { return []deposited{{100}}, nil }); err != nil {
+		t.Fatal(err)
+	}
+	if err := run(t.Context(), app.Pool, uuid.NewString(), io.Discard); err != nil {
+		t.Error(err)
 	}
 }
 
