@@ -48,7 +48,7 @@ func (d *dev) postgres18(ctx context.Context, args []string) (err error) {
 		return fmt.Errorf("dev: PostgreSQL 18 is not in %q: set %s to its directory, or install it with "+
 			"`micromamba create -y -p DIRECTORY -c conda-forge postgresql=18` (%s)", prefix, postgres18Variable, micromambaHelp)
 	}
-	found, err := pgserver.Find(ctx, pgserver.Own(pgserver.Options{Binaries: bin, Dir: memoryDir()}))
+	found, err := pgserver.Find(ctx, pgserver.Temporary(pgserver.Options{Binaries: bin, Dir: memoryDir()}))
 	if err != nil {
 		return err
 	}

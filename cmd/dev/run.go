@@ -93,7 +93,7 @@ func absolutePaths(args []string) []string {
 // runExample finds or starts the development server, prints which server it uses, and runs the commands against it.
 func (d *dev) runExample(ctx context.Context, commands ...[]string) error {
 	sources := append(pgserver.RunSources(),
-		pgserver.SystemPackages(d.out, pgserver.Kept(pgserver.KeptOptions{})))
+		pgserver.SystemPackages(d.out, pgserver.Persistent(pgserver.PersistentOptions{})))
 	found, err := pgserver.Find(ctx, sources...)
 	if err != nil {
 		return err
@@ -115,7 +115,7 @@ func (d *dev) stopCommand() *cobra.Command {
 		Short: "Stop the development server and keep its data",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ran, err := pgserver.StopKept(cmd.Context(), "")
+			ran, err := pgserver.StopPersistent(cmd.Context(), "")
 			switch {
 			case err != nil:
 				return err

@@ -107,7 +107,7 @@ func (d *dev) torture(ctx context.Context, args []string) error {
 
 // withTestServer finds or starts a test server, and calls run with the environment variables that point to it.
 func (d *dev) withTestServer(ctx context.Context, run func(env []string) error) (err error) {
-	own := pgserver.Own(pgserver.Options{Dir: memoryDir()})
+	own := pgserver.Temporary(pgserver.Options{Dir: memoryDir()})
 	found, err := pgserver.Find(ctx,
 		pgserver.FromEnv(pgserver.TestVariable), own, pgserver.Container(), pgserver.SystemPackages(d.out, own))
 	if err != nil {

@@ -53,7 +53,7 @@ func (s *server) url(ctx context.Context) (url, description string, err error) {
 func sources() []pgserver.Source {
 	return []pgserver.Source{
 		pgserver.FromEnv(pgserver.TestVariable),
-		pgserver.Own(pgserver.Options{}),
+		pgserver.Temporary(pgserver.Options{}),
 		{Name: "container engine", Open: runContainer},
 	}
 }

@@ -62,7 +62,7 @@ read -r line
 
 // PersistentContainer returns a source that runs the persistent server in a container. The container and its volume
 // outlive the program.
-func PersistentContainer(opts KeptOptions) Source {
+func PersistentContainer(opts PersistentOptions) Source {
 	return Source{Name: "container engine", Open: func(ctx context.Context) (Handle, error) {
 		engine, err := findEngine(ctx)
 		if err != nil {

@@ -21,7 +21,7 @@ const AnnouncedVariable = "DAYBOOK_SERVER_ANNOUNCED"
 // RunSources returns the sources that programs use: DAYBOOK_DATABASE_URL, the user's persistent server, and a
 // persistent container.
 func RunSources() []Source {
-	return []Source{FromEnv(RunVariable), Kept(KeptOptions{}), PersistentContainer(KeptOptions{})}
+	return []Source{FromEnv(RunVariable), Persistent(PersistentOptions{}), PersistentContainer(PersistentOptions{})}
 }
 
 // ForRun finds the database for a command or example, using [RunSources]. It prints one line to out that describes the

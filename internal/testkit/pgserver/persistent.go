@@ -20,7 +20,7 @@ import (
 const persistentDatabase = "daybook"
 
 // PersistentOptions configures the persistent server. The zero value selects the current user's server.
-type KeptOptions struct {
+type PersistentOptions struct {
 	// Dir holds the server's data, state file and lock file. Default: [PersistentDir].
 	Dir string
 }
@@ -44,7 +44,7 @@ func PersistentDir() (string, error) {
 
 // Persistent returns a source for the user's persistent server, which it creates and starts as needed. The server
 // outlives the program; see [StopPersistent].
-func Kept(opts KeptOptions) Source {
+func Persistent(opts PersistentOptions) Source {
 	return Source{Name: "persistent server", Open: func(ctx context.Context) (Handle, error) {
 		p, err := newPersistentServer(opts)
 		if err != nil {
@@ -56,8 +56,8 @@ func Kept(opts KeptOptions) Source {
 
 // StopPersistent stops the persistent server in dir, waits for it to exit, and reports whether it was running. An empty
 // dir means [PersistentDir]. The server's data is retained.
-func StopKept(ctx context.Context, dir string) (bool, error) {
-	p, err := newPersistentServer(KeptOptions{Dir: dir})
+func StopPersistent(ctx context.Context, dir string) (bool, error) {
+	p, err := newPersistentServer(PersistentOptions{Dir: dir})
 	if err != nil {
 		return false, fmt.Errorf("pgserver: stop: %w", err)
 	}
@@ -95,7 +95,7 @@ type persistentState struct {
 	Password string `json:"password"`
 }
 
-func newPersistentServer(opts KeptOptions) (*persistentServer, error) {
+func newPersistentServer(opts PersistentOptions) (*persistentServer, error) {
 	as, err := serverAccount()
 	if err != nil {
 		return nil, err

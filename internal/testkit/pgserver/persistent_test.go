@@ -17,7 +17,7 @@ import (
 
 func openPersistent(t *testing.T, dir string) pgserver.Handle {
 	t.Helper()
-	h, err := pgserver.Kept(pgserver.KeptOptions{Dir: dir}).Open(t.Context())
+	h, err := pgserver.Persistent(pgserver.PersistentOptions{Dir: dir}).Open(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func openPersistent(t *testing.T, dir string) pgserver.Handle {
 
 func stopPersistent(t *testing.T, dir string) bool {
 	t.Helper()
-	ran, err := pgserver.StopKept(t.Context(), dir)
+	ran, err := pgserver.StopPersistent(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestPersistentUnwritableDir(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, err := pgserver.Kept(pgserver.KeptOptions{Dir: filepath.Join(file, "kept")}).Open(t.Context())
+	_, err := pgserver.Persistent(pgserver.PersistentOptions{Dir: filepath.Join(file, "kept")}).Open(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "set DAYBOOK_SERVER_DIR to a writable directory, or set DAYBOOK_DATABASE_URL") {
 		t.Errorf("got %v, want the remedy", err)
 	}
@@ -63,7 +63,7 @@ func TestPersistentServerIsSharedAndDurable(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range commands {
 		wg.Go(func() {
-			h, err := pgserver.Kept(pgserver.KeptOptions{Dir: dir}).Open(t.Context())
+			h, err := pgserver.Persistent(pgserver.PersistentOptions{Dir: dir}).Open(t.Context())
 			if err != nil {
 				t.Error(err)
 			}
@@ -139,7 +139,7 @@ func TestPersistentVersionMismatch(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, err := pgserver.Kept(pgserver.KeptOptions{Dir: dir}).Open(t.Context())
+	_, err := pgserver.Persistent(pgserver.PersistentOptions{Dir: dir}).Open(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "needs PostgreSQL 9, which is not installed") {
 		t.Errorf("got %v, want an error that names the missing version", err)
 	}

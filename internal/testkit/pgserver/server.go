@@ -223,7 +223,7 @@ func removeAll(dir string) error {
 
 // Temporary returns a source that starts a temporary server from installed binaries. Closing the handle stops the
 // server and removes its data.
-func Own(opts Options) Source {
+func Temporary(opts Options) Source {
 	return Source{Name: "temporary server", Open: func(ctx context.Context) (Handle, error) {
 		s, err := start(ctx, opts)
 		if err != nil {
