@@ -50,7 +50,7 @@ func TestShutdownUnderLoad(t *testing.T) {
 	for range 5 {
 		stop := w.start(w.runner(Config{BatchSize: 50}, v, p))
 		livetest.Eventually(t, "it works", func() bool { return ask[int64](w, "SELECT min(floor) FROM daybook.segments") > 0 })
-		stop() // checks the time
+		livetest.StopWithin(t, 2*time.Second, stop)
 	}
 	endLoad()
 	<-ended
