@@ -32,7 +32,7 @@ func concurrently(n int, f func(i int) error) []error {
 	return errs
 }
 
-func count(errs []error, target error) int {
+func countMatching(errs []error, target error) int {
 	n := 0
 	for _, err := range errs {
 		if errors.Is(err, target) {
@@ -42,7 +42,7 @@ func count(errs []error, target error) int {
 	return n
 }
 
-// R-AC01, R-AC02: the number of successes is the number of events, and the head of the stream agrees with its events.
+// Each successful append stores one event, and the stream's version matches its last event.
 func TestRacingAppendsOnOneStream(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
@@ -59,13 +59,13 @@ func TestRacingAppendsOnOneStream(t *testing.T) {
 		_, err := store.Append(t.Context(), eventstore.To(id, eventstore.Exactly(50), newEvent(fmt.Sprint(50+i))))
 		return err
 	})
-	if won, lost := count(errs, nil), count(errs, eventstore.ErrConflict); won != 1 || lost != 49 {
+	if won, lost := countMatching(errs, nil), countMatching(errs, eventstore.ErrConflict); won != 1 || lost != 49 {
 		t.Errorf("%d successes and %d conflicts, want 1 and 49: %v", won, lost, errs)
 	}
 	for _, err := range errs {
 		var conflict *eventstore.ConflictError
 		if errors.As(err, &conflict) && (conflict.Actual != 51 || conflict.Expected != eventstore.Exactly(50) || conflict.Stream != id) {
-			t.Errorf("conflict with other facts: %+v", conflict)
+			t.Errorf("got conflict %+v, want this stream, expected version 50 and actual version 51", conflict)
 		}
 	}
 	result := mustAppend(t, store, eventstore.To(id, eventstore.Exactly(51), newEvent("last")))
@@ -78,8 +78,8 @@ func TestRacingAppendsOnOneStream(t *testing.T) {
 			t.Fatalf("event %d has version %d", i+1, e.Version)
 		}
 	}
-	if head := value[int64](t, pool, `SELECT version FROM daybook.streams WHERE stream_id = $1`, id.String()); head != 52 {
-		t.Errorf("head says %d", head)
+	if head := queryValue[int64](t, pool, `SELECT version FROM daybook.streams WHERE stream_id = $1`, id.String()); head != 52 {
+		t.Errorf("got stream version %d, want 52", head)
 	}
 }
 
@@ -92,14 +92,14 @@ func TestRacingCreationsOfOneStream(t *testing.T) {
 			_, err := store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, newEvent(fmt.Sprint(i))))
 			return err
 		})
-		if won, lost := count(errs, nil), count(errs, eventstore.ErrConflict); won != 1 || lost != 15 {
+		if won, lost := countMatching(errs, nil), countMatching(errs, eventstore.ErrConflict); won != 1 || lost != 15 {
 			t.Fatalf("round %d: %d successes and %d conflicts, want 1 and 15: %v", round, won, lost, errs)
 		}
 	}
 }
 
 // The loser's statement began before the winner's commit, so its snapshot does not show the stream.
-func TestCreationThatWaitedForAnotherIsAConflict(t *testing.T) {
+func TestBlockedCreationConflicts(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	id := newStream("new")
@@ -118,8 +118,8 @@ func TestCreationThatWaitedForAnotherIsAConflict(t *testing.T) {
 	}
 }
 
-// R-AC06: no two events at one version, also when somebody inserts by hand past the stream's row.
-func TestTheDatabaseRefusesASecondEventAtOneVersion(t *testing.T) {
+// The unique index also rejects a plain INSERT that bypasses the streams table.
+func TestDatabaseRejectsDuplicateVersion(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	id := newStream("twice")
@@ -150,16 +150,16 @@ func TestClosedStreamRefusesEventsOnly(t *testing.T) {
 	}
 	var conflict *eventstore.ConflictError
 	if _, err := store.Append(t.Context(), eventstore.To(id, eventstore.Exactly(7), newEvent("2"))); !errors.Is(err, eventstore.ErrStreamClosed) && !errors.As(err, &conflict) {
-		t.Errorf("closed and at another version: %v", err)
+		t.Errorf("closed stream with a wrong version: got %v, want ErrStreamClosed or a conflict", err)
 	}
 	mustAppend(t, store, eventstore.Check(id, eventstore.Exactly(1)), eventstore.To(other, eventstore.NoStream, newEvent("1")))
 	if got := streamEvents(t, store, id); len(got) != 1 {
-		t.Errorf("the closed stream has %d events", len(got))
+		t.Errorf("got %d events in the closed stream, want 1", len(got))
 	}
 }
 
-// R-PG08: a statement of the append fails in the middle.
-func TestFailingRowLeavesNothingBehind(t *testing.T) {
+// A constraint rejects one row in the middle of the append.
+func TestRejectedRowRollsBackAppend(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	mustExec(t, pool, `ALTER TABLE daybook.events ADD CONSTRAINT no_forbidden CHECK (type <> 'forbidden')`)
@@ -176,16 +176,16 @@ func TestFailingRowLeavesNothingBehind(t *testing.T) {
 			t.Fatalf("got %v, want the violation of no_forbidden", err)
 		}
 		if errors.Is(err, eventstore.ErrConflict) || errors.Is(err, postgres.ErrNoRange) || eventstore.IsRetryable(err) || errors.Is(err, eventstore.ErrUnconfirmed) {
-			t.Errorf("mapped to something else: %v", err)
+			t.Errorf("got %v, want a plain, non-retryable error", err)
 		}
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.events`); n != 0 {
-		t.Errorf("%d events stored", n)
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.events`); n != 0 {
+		t.Errorf("got %d events stored, want 0", n)
 	}
-	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("1"))) // on the only connection
+	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("1"))) // The pool's only connection is still usable.
 }
 
-// R-PG02: nothing of an append travels in a notification.
+// An append may exceed the size limit of a NOTIFY payload.
 func TestLargeAppends(t *testing.T) {
 	t.Parallel()
 	store, _ := freshStore(t, postgres.Config{})
@@ -196,12 +196,12 @@ func TestLargeAppends(t *testing.T) {
 	mustAppend(t, store, eventstore.To(id, eventstore.Exactly(1), manyEvents(500)...))
 	list := streamEvents(t, store, id)
 	if len(list) != 501 || len(list[0].Data) != 1<<20 || list[0].Metadata.Tenant != large.Metadata.Tenant {
-		t.Errorf("%d events, the first of %d bytes", len(list), len(list[0].Data))
+		t.Errorf("got %d events, the first of %d bytes, want 501 and 1 MiB", len(list), len(list[0].Data))
 	}
 }
 
-// R-PG05: the time returned is the time stored, in microseconds, and the day does not change.
-func TestTimeReturnedIsTimeStored(t *testing.T) {
+// The time is truncated to microseconds, so it is never rounded up into the next day.
+func TestAppendReturnsStoredTime(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	late := time.Date(2024, 12, 31, 23, 59, 59, 999_999_900, time.UTC)
@@ -230,13 +230,13 @@ func TestTimeReturnedIsTimeStored(t *testing.T) {
 	}
 }
 
-type observed struct {
+type appendRecorder struct {
 	eventstore.NopObserver
 	mu   sync.Mutex
 	list []eventstore.AppendObservation
 }
 
-func (o *observed) ObserveAppend(a eventstore.AppendObservation) {
+func (o *appendRecorder) ObserveAppend(a eventstore.AppendObservation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.list = append(o.list, a)
@@ -244,7 +244,7 @@ func (o *observed) ObserveAppend(a eventstore.AppendObservation) {
 
 func TestObserverSeesEveryAppend(t *testing.T) {
 	t.Parallel()
-	o := &observed{}
+	o := &appendRecorder{}
 	store, pool := freshStore(t, postgres.Config{Observer: o})
 	id := newStream("seen")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, manyEvents(3)...))
@@ -252,14 +252,14 @@ func TestObserverSeesEveryAppend(t *testing.T) {
 	tx := beginTx(t, pool)
 	mustAppend(t, store.WithTx(tx), eventstore.To(id, eventstore.Exactly(3), newEvent("4")), eventstore.Check(newStream("none"), eventstore.NoStream))
 	if len(o.list) != 3 || o.list[0].Events != 3 || o.list[0].Err != nil || o.list[2].Streams != 2 {
-		t.Errorf("observed %+v", o.list)
+		t.Errorf("got observations %+v, want one for each of the 3 appends", o.list)
 	}
 	if !errors.Is(conflict, eventstore.ErrConflict) || !errors.Is(o.list[1].Err, eventstore.ErrConflict) {
-		t.Errorf("observed %v for %v", o.list[1].Err, conflict)
+		t.Errorf("observer got %v and caller got %v, want conflicts", o.list[1].Err, conflict)
 	}
 }
 
-// roundTrips counts what a connection sends in one go.
+// roundTrips is a pgx tracer that counts queries and batches.
 type roundTrips struct {
 	mu sync.Mutex
 	n  int

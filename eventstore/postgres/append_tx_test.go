@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// R-AC03: two appends to one stream in one transaction, and inline handlers see both versions.
+// Hooks see both versions when a transaction appends to one stream twice.
 func TestTwoAppendsInOneTransaction(t *testing.T) {
 	t.Parallel()
 	var seen []eventstore.Version
@@ -31,22 +31,22 @@ func TestTwoAppendsInOneTransaction(t *testing.T) {
 	in := store.WithTx(tx)
 	mustAppend(t, in, eventstore.To(id, eventstore.NoStream, newEvent("1")))
 	if got := streamEvents(t, in, id); len(got) != 1 {
-		t.Errorf("the transaction sees %d of its own events", len(got))
+		t.Errorf("the transaction sees %d of its own events, want 1", len(got))
 	}
 	if got := streamEvents(t, store, id); len(got) != 0 {
-		t.Errorf("others see %d uncommitted events", len(got))
+		t.Errorf("another connection sees %d uncommitted events, want 0", len(got))
 	}
 	mustAppend(t, in, eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
 	mustCommit(t, tx)
 	if got := streamEvents(t, store, id); len(got) != 2 {
-		t.Errorf("%d events stored", len(got))
+		t.Errorf("got %d events stored, want 2", len(got))
 	}
 	if len(seen) != 2 || seen[0] != 1 || seen[1] != 2 {
-		t.Errorf("the hook saw versions %v", seen)
+		t.Errorf("the hook saw versions %v, want [1 2]", seen)
 	}
 }
 
-func TestConflictLeavesTheCallersTransactionAsItWas(t *testing.T) {
+func TestConflictLeavesCallerTxUsable(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	mustExec(t, pool, `CREATE TABLE mine (k int PRIMARY KEY)`)
@@ -57,7 +57,7 @@ func TestConflictLeavesTheCallersTransactionAsItWas(t *testing.T) {
 	tx := beginTx(t, pool)
 	mustExec(t, tx, `SET LOCAL work_mem = '5MB'`)
 	mustExec(t, tx, `INSERT INTO mine VALUES (1)`)
-	before := value[string](t, tx, settingsSQL)
+	before := queryValue[string](t, tx, settingsSQL)
 	for _, w := range [][]eventstore.Write{
 		{eventstore.To(id, eventstore.NoStream, newEvent("x"))},
 		{eventstore.To(id, eventstore.Exactly(9), newEvent("x"))},
@@ -68,24 +68,24 @@ func TestConflictLeavesTheCallersTransactionAsItWas(t *testing.T) {
 			t.Fatalf("got %v, want a conflict", err)
 		}
 	}
-	if after := value[string](t, tx, settingsSQL); after != before {
-		t.Errorf("settings were %s and are %s", before, after)
+	if after := queryValue[string](t, tx, settingsSQL); after != before {
+		t.Errorf("settings changed from %s to %s", before, after)
 	}
 	mustExec(t, tx, `INSERT INTO mine VALUES (2)`)
 	mustAppend(t, store.WithTx(tx), eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
 	mustCommit(t, tx)
-	if n := value[int](t, pool, `SELECT count(*) FROM mine`); n != 2 {
-		t.Errorf("%d rows of the caller were committed", n)
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM mine`); n != 2 {
+		t.Errorf("got %d committed rows in the caller's table, want 2", n)
 	}
 	if got := dataOf(streamEvents(t, store, id)); len(got) != 2 {
-		t.Errorf("stored %q", got)
+		t.Errorf("got events %q, want 2", got)
 	}
 	if n := len(logEvents(t, store, eventstore.Position{})); n != 2 {
-		t.Errorf("%d events in the log", n)
+		t.Errorf("got %d events in the log, want 2", n)
 	}
 }
 
-func TestSettingsOfTheCallersTransaction(t *testing.T) {
+func TestAppendPreservesCallerTxSettings(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	const plansSQL, commitSQL = `SELECT current_setting('enable_seqscan') || ' ' || current_setting('jit')`, `SELECT current_setting('synchronous_commit')`
@@ -103,88 +103,87 @@ func TestSettingsOfTheCallersTransaction(t *testing.T) {
 			t.Fatal(err)
 		}
 		mustAppend(t, store.WithTx(tx), eventstore.To(newStream("setting"), eventstore.NoStream, newEvent("1")))
-		if got := value[string](t, tx, plansSQL); got != plans {
-			t.Errorf("enable_seqscan and jit were %s and are %s", plans, got)
+		if got := queryValue[string](t, tx, plansSQL); got != plans {
+			t.Errorf("enable_seqscan and jit changed from %s to %s", plans, got)
 		}
-		// An acknowledged append must be on disk: positions would be handed out again after a crash.
-		if got := value[string](t, tx, commitSQL); got != "on" {
-			t.Errorf("synchronous_commit is %s in a transaction that appended", got)
+		// An acknowledged append must be durable. Otherwise its positions would be assigned again after a crash.
+		if got := queryValue[string](t, tx, commitSQL); got != "on" {
+			t.Errorf("got synchronous_commit = %s after an append, want on", got)
 		}
 		mustCommit(t, tx)
-		if a, b := value[string](t, conn, plansSQL), value[string](t, conn, commitSQL); a != plans || b != "off" {
-			t.Errorf("after the commit enable_seqscan and jit are %s and synchronous_commit %s", a, b)
+		if a, b := queryValue[string](t, conn, plansSQL), queryValue[string](t, conn, commitSQL); a != plans || b != "off" {
+			t.Errorf("after the commit: got enable_seqscan and jit %s, synchronous_commit %s, want the session's settings", a, b)
 		}
 		mustExec(t, conn, `RESET ALL`)
 		conn.Release()
 	}
 }
 
-// R-AC09: who lost a race gets a conflict, a violation in the caller's own table stays the caller's, and reuse of ids is
-// neither.
-func TestConflictAgainstOtherViolations(t *testing.T) {
+// A lost race is a conflict. A reused event ID and a unique violation in the caller's own table are not.
+func TestConflictIsDistinctFromOtherViolations(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	mustExec(t, pool, `CREATE TABLE mine (k int PRIMARY KEY)`)
 	mustExec(t, pool, `INSERT INTO mine VALUES (1)`)
 	store := openStore(t, pool, postgres.Config{})
 	id := newStream("account")
-	first := ownEvent("1")
+	first := eventWithID("1")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, first))
 
-	_, err := store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, ownEvent("other")))
+	_, err := store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, eventWithID("other")))
 	if !errors.Is(err, eventstore.ErrConflict) || !eventstore.IsRetryable(err) {
-		t.Errorf("(a) got %v", err)
+		t.Errorf("lost race: got %v, want a retryable conflict", err)
 	}
 	result, err := store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, first))
 	if err != nil || !result.Repeated || result.Versions[id] != 1 {
-		t.Errorf("the same append again: %+v, %v", result, err)
+		t.Errorf("duplicate append: got %+v, %v, want Repeated at version 1", result, err)
 	}
 	changed := first
 	changed.Data = []byte("2")
 	_, err = store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, changed))
 	if !errors.Is(err, eventstore.ErrReusedID) || errors.Is(err, eventstore.ErrConflict) || eventstore.IsRetryable(err) {
-		t.Errorf("(b) got %v", err)
+		t.Errorf("reused ID: got %v, want a non-retryable ErrReusedID", err)
 	}
 	tx := beginTx(t, pool)
 	mustAppend(t, store.WithTx(tx), eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
 	_, err = tx.Exec(t.Context(), `INSERT INTO mine VALUES (1)`)
 	var pgErr *pgconn.PgError
 	if !errors.As(err, &pgErr) || pgErr.Code != "23505" || eventstore.IsRetryable(err) {
-		t.Errorf("(c) got %v", err)
+		t.Errorf("caller's table: got %v, want a non-retryable unique violation", err)
 	}
 	if _, err := store.WithTx(tx).Append(t.Context(), eventstore.To(id, eventstore.Exactly(2), newEvent("3"))); err == nil || eventstore.IsRetryable(err) {
-		t.Errorf("append in a transaction that has failed: %v", err)
+		t.Errorf("append in an aborted transaction: got %v, want a non-retryable error", err)
 	}
 }
 
-// R-AC08: a decision that changes nothing neither asserts nor bumps a version.
-func TestDecidingNothingAssertsNothing(t *testing.T) {
+// An append without writes neither checks nor increments a version.
+func TestEmptyAppendChecksNoVersion(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	id := newStream("read")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("1")))
 	tx := beginTx(t, pool)
 	if got := streamEvents(t, store.WithTx(tx), id); len(got) != 1 {
-		t.Fatalf("%d events", len(got))
+		t.Fatalf("got %d events, want 1", len(got))
 	}
 	if _, err := store.WithTx(tx).Append(t.Context()); err != nil {
-		t.Errorf("append of nothing: %v", err)
+		t.Errorf("empty append: %v", err)
 	}
 	mustAppend(t, store, eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
 	mustExec(t, tx, `INSERT INTO daybook.outbox (last_position, partition, topic, key, type, data)
 		VALUES (currval('daybook.log_position'), 0, 't', 'k', 'command', '') ON CONFLICT DO NOTHING`)
 	mustCommit(t, tx)
-	if v := value[int64](t, pool, `SELECT version FROM daybook.streams WHERE stream_id = $1`, id.String()); v != 2 {
-		t.Errorf("version %d", v)
+	if v := queryValue[int64](t, pool, `SELECT version FROM daybook.streams WHERE stream_id = $1`, id.String()); v != 2 {
+		t.Errorf("got version %d, want 2", v)
 	}
-	// Only checking is possible too, and holds against the writer.
+	// An explicit Check does detect the concurrent write.
 	if _, err := store.Append(t.Context(), eventstore.Check(id, eventstore.Exactly(1))); !errors.Is(err, eventstore.ErrConflict) {
-		t.Errorf("check of an old version: %v", err)
+		t.Errorf("check of an old version: got %v, want a conflict", err)
 	}
 	mustAppend(t, store, eventstore.Check(id, eventstore.Exactly(2)))
 }
 
-func TestBusyInTheCallersTransaction(t *testing.T) {
+func TestLockFailureInCallerTxIsErrBusy(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
@@ -208,7 +207,7 @@ func TestBusyInTheCallersTransaction(t *testing.T) {
 		t.Error(err)
 	}
 
-	// A deadlock: each locks one stream and then wants the other's.
+	// Provoke a deadlock: each transaction locks one stream and then waits for the other stream.
 	other := beginTx(t, pool)
 	mustAppend(t, store.WithTx(other), eventstore.To(b, eventstore.Exactly(1), newEvent("2")))
 	second := make(chan error, 1)
@@ -218,7 +217,7 @@ func TestBusyInTheCallersTransaction(t *testing.T) {
 	}()
 	awaitBlocked(t, pool, 1)
 	_, err = store.WithTx(holder).Append(t.Context(), eventstore.To(b, eventstore.Exactly(1), newEvent("2")))
-	if err == nil { // the other one was chosen
+	if err == nil { // PostgreSQL aborted the other transaction.
 		mustCommit(t, holder)
 		err = <-second
 	} else {
@@ -242,7 +241,7 @@ func TestBusyInTheCallersTransaction(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = value[int](t, old, `SELECT count(*) FROM daybook.streams`) // takes the snapshot
+		_ = queryValue[int](t, old, `SELECT count(*) FROM daybook.streams`) // takes the snapshot
 		mustAppend(t, store, eventstore.To(c, eventstore.AnyVersion, newEvent("meanwhile")))
 		_, err = store.WithTx(old).Append(t.Context(), w)
 		busy("repeatable read, "+name, "40001", err)
@@ -252,14 +251,14 @@ func TestBusyInTheCallersTransaction(t *testing.T) {
 	}
 }
 
-// A deadlock with a transaction that is not an append is run again and does not reach the caller.
-func TestDeadlockWithAForeignTransactionIsRetried(t *testing.T) {
+// An append that deadlocks with an unrelated transaction is retried, and its caller sees no error.
+func TestAppendRetriesDeadlock(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
-	// The victim is the one whose deadlock_timeout ends first: the store's.
-	patient := pool.Config()
-	patient.ConnConfig.RuntimeParams["deadlock_timeout"] = "20ms"
+	// PostgreSQL aborts the transaction whose deadlock_timeout expires first, which is the store's.
+	poolCfg := pool.Config()
+	poolCfg.ConnConfig.RuntimeParams["deadlock_timeout"] = "20ms"
 	store := openStore(t, pool, postgres.Config{})
 	a, b := newStream("a"), newStream("b")
 	mustAppend(t, store, eventstore.To(a, eventstore.NoStream, newEvent("1")), eventstore.To(b, eventstore.NoStream, newEvent("1")))
@@ -274,14 +273,14 @@ func TestDeadlockWithAForeignTransactionIsRetried(t *testing.T) {
 		_, err := store.Append(context.Background(), eventstore.To(a, eventstore.AnyVersion, newEvent("2")), eventstore.To(b, eventstore.AnyVersion, newEvent("2")))
 		appended <- err
 	}()
-	awaitBlocked(t, pool, 1) // it holds a and waits for b
+	awaitBlocked(t, pool, 1) // The append holds a and waits for b.
 	mustExec(t, foreign, lock, a.String())
 	mustCommit(t, foreign)
 	if err := <-appended; err != nil {
 		t.Errorf("the append: %v", err)
 	}
-	if n := value[int](t, pool, `SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()`); n > 1 {
-		t.Errorf("%d deadlocks", n)
+	if n := queryValue[int](t, pool, `SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()`); n > 1 {
+		t.Errorf("got %d deadlocks, want at most 1", n)
 	}
 	if got := len(logEvents(t, store, eventstore.Position{})); got != 4 {
 		t.Errorf("%d events, want 4", got)

@@ -9,17 +9,17 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Tables that are changed all the time are vacuumed after a fixed amount of dead rows, and tables that only grow are
-// frozen range by range, long before their age would force it (R-PG06). That has to be set per table; ranges that are
-// added later must not be forgotten.
-func TestTablesCarryTheirAutovacuumOptions(t *testing.T) {
+// Frequently updated tables are vacuumed after a fixed number of dead rows. Append-only tables are frozen one table
+// partition at a time, long before wraparound forces it. The options are set per table, so partitions added later need
+// them too.
+func TestTablesHaveAutovacuumOptions(t *testing.T) {
 	t.Parallel()
 	pool := smallRanges(t)
 	before := rangeCount(t, pool)
 	mustExec(t, pool, `SELECT daybook.ensure_ranges(5)`)
 	ranges := rangeCount(t, pool)
 	if ranges <= before {
-		t.Fatalf("%d ranges were %d, want more", ranges, before)
+		t.Fatalf("got %d table partitions, want more than %d", ranges, before)
 	}
 	churn := []string{"autovacuum_vacuum_scale_factor=0", "autovacuum_vacuum_threshold=1000", "fillfactor=70"}
 	want := map[string][]string{
@@ -44,7 +44,7 @@ func TestTablesCarryTheirAutovacuumOptions(t *testing.T) {
 		}
 	}
 	for part := range 2 {
-		want[fmt.Sprint("outcomes_", part)] = []string{} // rows are only added, and go all at once
+		want[fmt.Sprint("outcomes_", part)] = []string{} // Append-only, and emptied by TRUNCATE.
 	}
 	type table struct {
 		Name    string

@@ -11,9 +11,9 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// Without pg_read_all_stats the server hides what other roles do. The holder must not pass for a prepared transaction,
-// and its age must still grow.
-func TestAHolderOfAnotherRoleIsNotTakenForPrepared(t *testing.T) {
+// Without pg_read_all_stats, the server hides the activity of other roles. The blocker must not be mistaken for a
+// prepared transaction, and its age must still increase.
+func TestBlockerOfAnotherRoleIsNotReportedAsPrepared(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	owner := postgrestest.New(t)
@@ -31,22 +31,22 @@ func TestAHolderOfAnotherRoleIsNotTakenForPrepared(t *testing.T) {
 	}
 	first, held, err := store.Blocker(ctx)
 	if err != nil || !held {
-		t.Fatalf("no holder found: %v", err)
+		t.Fatalf("no blocker found: %v", err)
 	}
 	if first.PID == 0 || strings.Contains(first.String(), "prepared transaction") || !strings.Contains(first.State, "pg_read_all_stats") {
-		t.Errorf("the holder is described as %q", first)
+		t.Errorf("got blocker %q, want a PID and a hint about pg_read_all_stats", first)
 	}
 	deadline := time.Now().Add(10 * time.Second)
 	for {
 		again, held, err := store.Blocker(ctx)
 		if err != nil || !held {
-			t.Fatalf("the holder vanished: %v", err)
+			t.Fatalf("the blocker disappeared: %v", err)
 		}
 		if again.Age > first.Age {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("the age of the holder stays at %s", again.Age)
+			t.Fatalf("the blocker's age is stuck at %s", again.Age)
 		}
 	}
 }

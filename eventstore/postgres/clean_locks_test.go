@@ -20,14 +20,14 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// lockWaits collects what the server says of each wait for a lock that lasts a millisecond, except for those of writers
-// that make a table grow, for each other.
+// lockWaits collects the server's notices about lock waits of a millisecond or more. It ignores relation extension
+// locks, which writers take among themselves.
 type lockWaits struct {
 	mu    sync.Mutex
 	waits []string
 }
 
-// pool returns a pool of the same database that tells of its waits.
+// pool returns a pool on the same database that reports its lock waits to w.
 func (w *lockWaits) pool(t testing.TB, pool *pgxpool.Pool) *pgxpool.Pool {
 	t.Helper()
 	cfg := pool.Config()
@@ -44,24 +44,24 @@ func (w *lockWaits) pool(t testing.TB, pool *pgxpool.Pool) *pgxpool.Pool {
 	return livetest.Connect(t, cfg)
 }
 
-// seen returns the waits until now.
+// seen returns the waits recorded so far.
 func (w *lockWaits) seen() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.waits)
 }
 
-// R-LB03, R-OB05: whatever the cleaning does, no append waits behind it, not for a millisecond.
-func TestNoAppendWaitsForTheCleaning(t *testing.T) {
+// No append waits as much as a millisecond for a lock that Clean holds.
+func TestCleanDoesNotBlockAppends(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
 	var waits lockWaits
 	store := openStore(t, waits.pool(t, pool), postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
-	cleaning := openStore(t, postgrestestPool(t, pool, "cleaner"), postgres.Config{})
-	relays(t, pool, 0)
-	followed(t, pool)
-	last := publish(t, pool, max(testscale.N(200_000), 20_000))
+	cleaning := openStore(t, namedPool(t, pool, "cleaner"), postgres.Config{})
+	insertRelay(t, pool, 0)
+	subscribeCaughtUpReader(t, pool)
+	last := insertOutboxRows(t, pool, max(testscale.N(200_000), 20_000))
 	var stop atomic.Bool
 	var writers sync.WaitGroup
 	for range 4 {
@@ -75,7 +75,7 @@ func TestNoAppendWaitsForTheCleaning(t *testing.T) {
 		})
 	}
 	for i := int64(1); i <= 20; i++ {
-		pass(t, pool, "outbox-relay", last*i/20)
+		setCheckpoint(t, pool, "outbox-relay", last*i/20)
 		for _, r := range concurrently(2, func(int) error { // two processes at once
 			_, err := cleaning.Outbox().Clean(context.Background(), time.Hour)
 			return err
@@ -88,13 +88,13 @@ func TestNoAppendWaitsForTheCleaning(t *testing.T) {
 	report := mustClean(t, cleaning)
 	stop.Store(true)
 	writers.Wait()
-	if _, low := kept(t, pool, last); low != 0 || report.Cleaned.Ordinal() != last || value[int](t, pool, `SELECT count(*) FROM daybook.ranges WHERE outbox_emptied`) == 0 {
-		t.Errorf("%+v; %d rows are left", report, low)
+	if _, low := countOutboxRows(t, pool, last); low != 0 || report.Cleaned.Ordinal() != last || queryValue[int](t, pool, `SELECT count(*) FROM daybook.ranges WHERE outbox_emptied`) == 0 {
+		t.Errorf("got report %+v and %d uncleaned rows, want everything cleaned and a table partition emptied", report, low)
 	}
 	for _, wait := range waits.seen() {
 		t.Error(wait)
 	}
-	// Somebody who does hold what an append needs is seen.
+	// Control: a real lock wait is recorded.
 	before := len(waits.seen())
 	tx := beginTx(t, pool)
 	mustExec(t, tx, `LOCK TABLE daybook.streams IN SHARE MODE`)
@@ -103,16 +103,16 @@ func TestNoAppendWaitsForTheCleaning(t *testing.T) {
 		_, err := store.Append(context.Background(), eventstore.To(newStream("order"), eventstore.NoStream, newEvent("x")))
 		done <- err
 	}()
-	await(t, "a wait that is told of", func() bool { return len(waits.seen()) > before })
+	await(t, "the lock wait to be recorded", func() bool { return len(waits.seen()) > before })
 	mustCommit(t, tx)
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
 }
 
-// R-LB03 with its figures, and only at full size: four processes clean two million messages while 500 appends a second go
-// on; 99 in 100 of them take less than twice as long as without.
-func TestCleaningBesideFiveHundredAppendsASecond(t *testing.T) {
+// Four processes clean two million messages during 500 appends per second. The p99 append latency must stay below twice
+// the baseline. The limit is checked only at full scale.
+func TestAppendLatencyDuringClean(t *testing.T) {
 	testscale.Long(t)
 	full := testscale.Factor() >= 1
 	messages, length := 2_000_000, 30*time.Second
@@ -121,9 +121,9 @@ func TestCleaningBesideFiveHundredAppendsASecond(t *testing.T) {
 	}
 	pool := postgrestest.New(t)
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
-	relays(t, pool, 0)
-	followed(t, pool)
-	last := publish(t, pool, messages)
+	insertRelay(t, pool, 0)
+	subscribeCaughtUpReader(t, pool)
+	last := insertOutboxRows(t, pool, messages)
 	measure := func() time.Duration {
 		var mu sync.Mutex
 		var took []time.Duration
@@ -146,13 +146,13 @@ func TestCleaningBesideFiveHundredAppendsASecond(t *testing.T) {
 		slices.Sort(took)
 		return took[len(took)*99/100]
 	}
-	measure() // until connections are open and statements prepared
+	measure() // Warm up connections and prepared statements.
 	without := measure()
-	pass(t, pool, "outbox-relay", last)
+	setCheckpoint(t, pool, "outbox-relay", last)
 	ctx, cancel := context.WithCancel(t.Context())
 	var cleaners sync.WaitGroup
 	for i := range 4 {
-		node := openStore(t, postgrestestPool(t, pool, fmt.Sprint("node", i)), postgres.Config{})
+		node := openStore(t, namedPool(t, pool, fmt.Sprint("node", i)), postgres.Config{})
 		cleaners.Go(func() {
 			every := time.NewTicker(length / 10)
 			defer every.Stop()
@@ -172,11 +172,11 @@ func TestCleaningBesideFiveHundredAppendsASecond(t *testing.T) {
 	cancel()
 	cleaners.Wait()
 	mustClean(t, store)
-	t.Logf("99 in 100 appends take %s while the outbox is cleaned, %s otherwise", with, without)
-	if _, low := kept(t, pool, last); low != 0 {
-		t.Errorf("%d messages are left", low)
+	t.Logf("p99 append latency: %s while cleaning, %s otherwise", with, without)
+	if _, low := countOutboxRows(t, pool, last); low != 0 {
+		t.Errorf("got %d uncleaned messages, want 0", low)
 	}
 	if full && with > 2*without+5*time.Millisecond {
-		t.Errorf("99 in 100 appends take %s while the outbox is cleaned, %s otherwise", with, without)
+		t.Errorf("got p99 append latency %s while cleaning, want at most twice the baseline %s", with, without)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
-// Whoever begins to follow a topic while the outbox is being cleaned finds what was kept for him.
-func TestWhoBeginsToFollowWhileItIsCleaned(t *testing.T) {
+// A subscriber that registers while Clean is running still finds the retained messages.
+func TestCleanRetainsMessagesForNewSubscriber(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
@@ -40,11 +40,11 @@ func TestWhoBeginsToFollowWhileItIsCleaned(t *testing.T) {
 		done <- cleaning{report, err}
 	}()
 	const waiting = "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))"
-	look := time.NewTicker(5 * time.Millisecond)
-	defer look.Stop()
-	for hung := false; !hung; <-look.C {
-		if err := pool.QueryRow(ctx, waiting).Scan(&hung); err != nil {
-			t.Fatalf("the cleaning does not wait: %v", err)
+	tick := time.NewTicker(5 * time.Millisecond)
+	defer tick.Stop()
+	for blocked := false; !blocked; <-tick.C {
+		if err := pool.QueryRow(ctx, waiting).Scan(&blocked); err != nil {
+			t.Fatalf("waiting for Clean to block: %v", err)
 		}
 	}
 	subscribe(t, pool, "view", "all", 0)
@@ -52,6 +52,6 @@ func TestWhoBeginsToFollowWhileItIsCleaned(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c := <-done; c.err != nil || !c.report.Cleaned.IsZero() {
-		t.Errorf("cleaned up to %v of %d, and somebody who has passed nothing follows: %v", c.report.Cleaned, end, c.err)
+		t.Errorf("cleaned up to %v of %d (error %v), want nothing cleaned before the new subscriber reads", c.report.Cleaned, end, c.err)
 	}
 }

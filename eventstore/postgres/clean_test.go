@@ -21,27 +21,28 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// subscribe makes a consumer with one segment at floor; with a topic it is a subscriber.
-func subscribe(t testing.TB, pool *pgxpool.Pool, consumer, topic string, floor int64) {
+// subscribe registers a consumer with one segment at the given checkpoint. If topic is not empty, the consumer
+// subscribes to it.
+func subscribe(t testing.TB, pool *pgxpool.Pool, consumer, topic string, checkpoint int64) {
 	t.Helper()
 	mustExec(t, pool, `INSERT INTO daybook.consumers (consumer, version, kind) VALUES ($1, 1, 'relay')`, consumer)
-	mustExec(t, pool, `INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition, floor) VALUES ($1, 1, 0, 0, 63, $2)`, consumer, floor)
+	mustExec(t, pool, `INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition, floor) VALUES ($1, 1, 0, 0, 63, $2)`, consumer, checkpoint)
 	if topic != "" {
 		mustExec(t, pool, `INSERT INTO daybook.subscribers (topic, group_name, consumer, version) VALUES ($1, 'group of ' || $2, $2, 1)`, topic, consumer)
 	}
 }
 
-// followed makes a subscriber of every topic that has passed everything.
-func followed(t testing.TB, pool *pgxpool.Pool) {
+// subscribeCaughtUpReader subscribes to every test topic with a checkpoint beyond all messages.
+func subscribeCaughtUpReader(t testing.TB, pool *pgxpool.Pool) {
 	t.Helper()
 	subscribe(t, pool, "reader", "", 1<<60)
 	mustExec(t, pool, `INSERT INTO daybook.subscribers (topic, group_name, consumer, version)
 		SELECT unnest(ARRAY['all', 'some', 'public', 'commands']), 'readers', 'reader', 1`)
 }
 
-func pass(t testing.TB, pool *pgxpool.Pool, consumer string, floor int64) {
+func setCheckpoint(t testing.TB, pool *pgxpool.Pool, consumer string, checkpoint int64) {
 	t.Helper()
-	mustExec(t, pool, `UPDATE daybook.segments SET floor = $2 WHERE consumer = $1`, consumer, floor)
+	mustExec(t, pool, `UPDATE daybook.segments SET floor = $2 WHERE consumer = $1`, consumer, checkpoint)
 }
 
 func mustClean(t testing.TB, store *postgres.Store) eventstore.CleanReport {
@@ -53,14 +54,15 @@ func mustClean(t testing.TB, store *postgres.Store) eventstore.CleanReport {
 	return report
 }
 
-// kept counts rows of the outbox, and those of them that end at or below a position.
-func kept(t testing.TB, pool *pgxpool.Pool, below int64) (all, low int) {
+// countOutboxRows returns the number of outbox rows, and how many of them end at or below the given position.
+func countOutboxRows(t testing.TB, pool *pgxpool.Pool, below int64) (all, low int) {
 	t.Helper()
-	return value[int](t, pool, `SELECT count(*) FROM daybook.outbox`), value[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE last_position <= $1`, below)
+	return queryValue[int](t, pool, `SELECT count(*) FROM daybook.outbox`), queryValue[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE last_position <= $1`, below)
 }
 
-// Nothing goes that is not sent, or that somebody who follows has not passed; and the end of the log never falls.
-func TestCleanTakesWhatAllHavePassed(t *testing.T) {
+// Clean deletes only messages that the relay has sent and every subscriber has processed. The safe head never
+// decreases.
+func TestCleanStopsAtLowestCheckpoint(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
@@ -69,95 +71,96 @@ func TestCleanTakesWhatAllHavePassed(t *testing.T) {
 		mustAppend(t, store, eventstore.To(newStream("order"), eventstore.NoStream, manyEvents(100)...))
 	}
 	total := func(beyond int64) int {
-		return value[int](t, pool, `SELECT count(*) FROM copied WHERE last_position > $1`, beyond)
+		return queryValue[int](t, pool, `SELECT count(*) FROM copied WHERE last_position > $1`, beyond)
 	}
 	mustExec(t, pool, `CREATE TABLE copied AS SELECT last_position FROM daybook.outbox`)
 	check := func(what string, cleaned int64) eventstore.CleanReport {
 		t.Helper()
 		report := mustClean(t, store)
-		all, low := kept(t, pool, cleaned)
+		all, low := countOutboxRows(t, pool, cleaned)
 		if want := total(cleaned); low != 0 || report.Cleaned.Ordinal() != cleaned || all != want {
-			t.Errorf("%s: %+v; %d rows kept, %d of them not beyond %d, want %d", what, report, all, low, cleaned, want)
+			t.Errorf("%s: got %+v and %d rows, %d of them at or below %d, want %d rows, all above", what, report, all, low, cleaned, want)
 		}
-		if page, err := store.Outbox().ReadPage(t.Context(), everything); err != nil || page.Cleaned.Ordinal() != cleaned {
+		if page, err := store.Outbox().ReadPage(t.Context(), wholeOutbox); err != nil || page.Cleaned.Ordinal() != cleaned {
 			t.Errorf("%s: the reader sees %s, %v", what, page.Cleaned, err)
 		}
 		return report
 	}
-	followed(t, pool)
+	subscribeCaughtUpReader(t, pool)
 	check("without a relay", 0)
 	subscribe(t, pool, "outbox-relay", "", 2000)
 	subscribe(t, pool, "view", "all", 1500)
 	subscribe(t, pool, "search", "some", 1000)
-	check("the last of all", 1000)
-	pass(t, pool, "search", 7000)
-	check("another is the last", 1500)
-	pass(t, pool, "view", 9000)
-	check("the relay has not sent it", 2000)
-	pass(t, pool, "outbox-relay", 8000)
-	if report := check("a range", 7000); report.Ranges != 0 || value[int](t, pool, `SELECT count(*) FROM daybook.outbox_1`) != 0 {
-		// Range 1 ends at 5,000; the block of its last row ends at 8,191.
-		t.Errorf("%+v", report)
+	check("slowest subscriber", 1000)
+	setCheckpoint(t, pool, "search", 7000)
+	check("next slowest subscriber", 1500)
+	setCheckpoint(t, pool, "view", 9000)
+	check("relay is slowest", 2000)
+	setCheckpoint(t, pool, "outbox-relay", 8000)
+	if report := check("inside the last block of a table partition", 7000); report.Ranges != 0 || queryValue[int](t, pool, `SELECT count(*) FROM daybook.outbox_1`) != 0 {
+		// Table partition 1 ends at 5,000, but the block of its last row ends at 8,191.
+		t.Errorf("got %+v, want the rows deleted but no table partition emptied", report)
 	}
-	pass(t, pool, "search", 9000)
-	pass(t, pool, "outbox-relay", 9000)
-	if report := check("a range", 9000); report.Ranges != 1 {
-		t.Errorf("%+v", report)
+	setCheckpoint(t, pool, "search", 9000)
+	setCheckpoint(t, pool, "outbox-relay", 9000)
+	if report := check("past a table partition", 9000); report.Ranges != 1 {
+		t.Errorf("got %+v, want 1 table partition emptied", report)
 	}
-	if !value[bool](t, pool, `SELECT outbox_emptied FROM daybook.ranges WHERE first_position = 1`) {
-		t.Error("the range is not marked")
+	if !queryValue[bool](t, pool, `SELECT outbox_emptied FROM daybook.ranges WHERE first_position = 1`) {
+		t.Error("the table partition is not marked as emptied")
 	}
-	// Everything: the greatest row stays, and with it the end.
+	// When everything is processed, the last row is retained, because it marks the end of the log.
 	insertMessage(t, pool, "commands", "k", "last")
 	end, err := store.SafeHead(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"view", "search", "outbox-relay"} {
-		pass(t, pool, name, end.Ordinal())
+		setCheckpoint(t, pool, name, end.Ordinal())
 	}
 	mustClean(t, store)
-	if got := value[string](t, pool, `SELECT string_agg(first_position::text || ' ' || topic, ',') FROM daybook.outbox`); got != end.String()+" commands" {
-		t.Errorf("what is left is %q, the end is %s", got, end)
+	if got := queryValue[string](t, pool, `SELECT string_agg(first_position::text || ' ' || topic, ',') FROM daybook.outbox`); got != end.String()+" commands" {
+		t.Errorf("got remaining rows %q, want only the row at %s", got, end)
 	}
 	if again := mustClean(t, store); again.Rows != 0 || again.Ranges != 0 || len(again.Lost) != 0 {
-		t.Errorf("cleaning again: %+v", again)
+		t.Errorf("second Clean: got %+v, want nothing done", again)
 	}
 	fresh := openStore(t, pool, postgres.Config{})
 	if head, err := fresh.SafeHead(t.Context()); err != nil || head != end {
-		t.Errorf("the head is %s, %v; it was %s", head, err, end)
+		t.Errorf("new store: got safe head %s, %v, want %s", head, err, end)
 	}
 	if head, err := store.SafeHead(t.Context()); err != nil || head != end {
-		t.Errorf("the head is %s, %v; it was %s", head, err, end)
+		t.Errorf("got safe head %s, %v, want %s", head, err, end)
 	}
-	// Cleaned never falls.
-	pass(t, pool, "view", 10)
+	// The cleaned position never decreases.
+	setCheckpoint(t, pool, "view", 10)
 	if report := mustClean(t, store); report.Cleaned != end {
-		t.Errorf("cleaned fell to %s", report.Cleaned)
+		t.Errorf("the cleaned position decreased to %s", report.Cleaned)
 	}
 	if _, err := store.Outbox().Clean(t.Context(), 0); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("without retention: %v", err)
+		t.Errorf("zero retention: got %v, want ErrInvalid", err)
 	}
 }
 
-// What goes is what was said to go in an earlier transaction: in the same one a reader could miss a message and not see
-// why.
-func TestDropCleanedInTheTransactionOfRaiseIsRefused(t *testing.T) {
+// The cleaned position must be committed before rows are deleted. Otherwise a reader could miss a message without
+// learning that it was cleaned.
+func TestDropCleanedNeedsItsOwnTransaction(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: routes()})
 	mustAppend(t, store, eventstore.To(newStream("order"), eventstore.NoStream, manyEvents(100)...))
 	subscribe(t, pool, "outbox-relay", "", 100)
-	followed(t, pool)
+	subscribeCaughtUpReader(t, pool)
 	tx := beginTx(t, pool)
 	mustExec(t, tx, `SELECT daybook.raise_cleaned('1 hour')`)
 	_, err := tx.Exec(t.Context(), `SELECT daybook.drop_cleaned(10)`)
 	var pgErr *pgconn.PgError
 	if !errors.As(err, &pgErr) || pgErr.Code != "DB001" {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want SQLSTATE DB001", err)
 	}
 }
 
-// A subscriber that is behind for longer than the retention is declared lost by name; others are not, however far behind.
+// A subscriber is declared lost when its oldest unprocessed message is older than the retention. The number of
+// unprocessed messages does not matter.
 func TestSubscribersAreDeclaredLost(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -176,14 +179,14 @@ func TestSubscribersAreDeclaredLost(t *testing.T) {
 	old := now
 	appendAt(old, "1") // 1 to 2100
 	appendAt(old.Add(90*time.Minute), "2!")
-	end := value[int64](t, pool, `SELECT max(last_position) FROM daybook.outbox`)
+	end := queryValue[int64](t, pool, `SELECT max(last_position) FROM daybook.outbox`)
 	subscribe(t, pool, "outbox-relay", "", 0)
 	subscribe(t, pool, "down", "all", 2000)    // before the last old message
-	subscribe(t, pool, "slow", "all", 2100)    // all the old ones passed
-	subscribe(t, pool, "done", "some", end)    // nothing is left
+	subscribe(t, pool, "slow", "all", 2100)    // has processed all old messages
+	subscribe(t, pool, "done", "some", end)    // caught up
 	subscribe(t, pool, "rare", "public", 0)    // far behind, but its topic has recent messages only
-	subscribe(t, pool, "other", "no topic", 0) // nothing was ever sent to it
-	subscribe(t, pool, "new", "all", 0)        // two subscribers of one group and one of another
+	subscribe(t, pool, "other", "no topic", 0) // its topic has no messages
+	subscribe(t, pool, "new", "all", 0)        // also subscribes to a second topic, below
 	mustExec(t, pool, `INSERT INTO daybook.subscribers (topic, group_name, consumer, version) VALUES ('public', 'second', 'new', 1)`)
 	now = old.Add(2 * time.Hour)
 	report := mustClean(t, store)
@@ -191,32 +194,32 @@ func TestSubscribersAreDeclaredLost(t *testing.T) {
 	for _, l := range report.Lost {
 		names = append(names, l.Topic+"/"+l.Group+"/"+l.Consumer)
 		if l.Version != 1 || !l.Oldest.Equal(old) || !strings.Contains(l.String(), l.Consumer) {
-			t.Errorf("%+v: %s", l, l)
+			t.Errorf("got %+v (%s), want version 1, the oldest message's time and the consumer's name", l, l)
 		}
 	}
 	if got := strings.Join(names, " "); got != "all/group of down/down all/group of new/new" {
-		t.Errorf("lost: %s", got)
+		t.Errorf("got lost subscribers %s in the report, want down and new", got)
 	}
-	if got := value[string](t, pool, `SELECT string_agg(consumer || ' ' || topic, ', ' ORDER BY consumer) FROM daybook.subscribers WHERE state = 'lost'`); got != "down all, new all" {
-		t.Errorf("lost: %s", got)
+	if got := queryValue[string](t, pool, `SELECT string_agg(consumer || ' ' || topic, ', ' ORDER BY consumer) FROM daybook.subscribers WHERE state = 'lost'`); got != "down all, new all" {
+		t.Errorf("got lost subscribers %s in the table, want down and new", got)
 	}
 	if again := mustClean(t, store); len(again.Lost) != 0 || !again.Cleaned.IsZero() {
-		t.Errorf("again: %+v", again)
+		t.Errorf("second Clean: got %+v, want nothing done", again)
 	}
-	// Who is lost holds nothing back, nor does who follows a topic without messages; who is within a row does from its
-	// first position on.
-	pass(t, pool, "outbox-relay", end)
+	// Lost subscribers and subscribers of empty topics do not hold back cleaning. A checkpoint inside an outbox row
+	// retains that whole row.
+	setCheckpoint(t, pool, "outbox-relay", end)
 	for _, name := range []string{"slow", "rare"} {
-		pass(t, pool, name, 2200)
+		setCheckpoint(t, pool, name, 2200)
 	}
 	mustExec(t, pool, `DELETE FROM daybook.subscribers WHERE consumer = 'new' AND topic = 'public'`)
 	if report := mustClean(t, store); report.Cleaned.Ordinal() != 2100 {
-		t.Errorf("%+v", report)
+		t.Errorf("got %+v, want 2100 cleaned", report)
 	}
 }
 
-// Somebody reads a range for long: the cleaning neither waits for him nor lets others wait behind it.
-func TestCleanWaitsForNobody(t *testing.T) {
+// Clean does not wait for a long-running reader of a table partition, and does not make others queue behind it.
+func TestCleanDoesNotWaitForReaders(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
@@ -225,7 +228,7 @@ func TestCleanWaitsForNobody(t *testing.T) {
 		mustAppend(t, store, eventstore.To(newStream("order"), eventstore.NoStream, manyEvents(200)...))
 	}
 	subscribe(t, pool, "outbox-relay", "", 9000)
-	followed(t, pool)
+	subscribeCaughtUpReader(t, pool)
 	reader := beginTx(t, pool)
 	mustExec(t, reader, `SELECT count(*) FROM daybook.outbox`)
 	stop := make(chan struct{})
@@ -243,7 +246,7 @@ func TestCleanWaitsForNobody(t *testing.T) {
 				t.Errorf("append: %v", err)
 				return
 			}
-			if _, err := store.Outbox().ReadPage(context.Background(), everything); err != nil {
+			if _, err := store.Outbox().ReadPage(context.Background(), wholeOutbox); err != nil {
 				t.Errorf("read: %v", err)
 				return
 			}
@@ -251,25 +254,26 @@ func TestCleanWaitsForNobody(t *testing.T) {
 		}
 	})
 	var report eventstore.CleanReport
-	within(t, patience, "a cleaning", func() { report = mustClean(t, store) })
+	within(t, testTimeout, "Clean", func() { report = mustClean(t, store) })
 	close(stop)
 	writers.Wait()
-	if _, low := kept(t, pool, 9000); low != 0 || report.Ranges != 0 || report.Rows == 0 {
-		t.Errorf("%+v, %d rows are left below", report, low)
+	if _, low := countOutboxRows(t, pool, 9000); low != 0 || report.Ranges != 0 || report.Rows == 0 {
+		t.Errorf("got %+v and %d uncleaned rows, want all rows deleted and no table partition emptied", report, low)
 	}
-	if slowest > 5*time.Second { // the reader stays for as long as the test
-		t.Errorf("an append and a reading took %s", slowest)
+	if slowest > 5*time.Second { // The reader stays open, so a blocked call would not return at all.
+		t.Errorf("an append and a read took %s, want at most 5s", slowest)
 	}
 	if err := reader.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if report := mustClean(t, store); report.Ranges != 1 {
-		t.Errorf("when nobody reads: %+v", report)
+		t.Errorf("after the reader finished: got %+v, want 1 table partition emptied", report)
 	}
 }
 
-// Readers at random places race with the cleaning: whoever misses a message sees that it may be gone.
-func TestReadersSeeWhatWasCleaned(t *testing.T) {
+// Readers at random positions race with Clean. A message may be missing from a page only if it is at or below the
+// page's Cleaned position.
+func TestOutboxPageReportsCleanedPosition(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 500}))
@@ -284,7 +288,7 @@ func TestReadersSeeWhatWasCleaned(t *testing.T) {
 	}
 	end := positions[len(positions)-1]
 	subscribe(t, pool, "outbox-relay", "", 0)
-	followed(t, pool)
+	subscribeCaughtUpReader(t, pool)
 	done := make(chan struct{})
 	var readers sync.WaitGroup
 	missing := make([]int, 3)
@@ -314,29 +318,29 @@ func TestReadersSeeWhatWasCleaned(t *testing.T) {
 					}
 					missing[r]++
 					if p > page.Cleaned.Ordinal() {
-						t.Errorf("after %d, complete to %s, cleaned to %s: %d is missing", after, page.Through, page.Cleaned, p)
+						t.Errorf("page after %d through %s, cleaned to %s: message %d is missing", after, page.Through, page.Cleaned, p)
 						return
 					}
 				}
 			}
 		})
 	}
-	for floor := int64(100); floor <= end; floor += 197 {
-		pass(t, pool, "outbox-relay", floor)
+	for checkpoint := int64(100); checkpoint <= end; checkpoint += 197 {
+		setCheckpoint(t, pool, "outbox-relay", checkpoint)
 		mustClean(t, store)
 	}
 	close(done)
 	readers.Wait()
 	if total := missing[0] + missing[1] + missing[2]; total == 0 {
-		t.Error("no reader ever missed anything: the race was not run")
+		t.Error("no reader missed a message, so the race was not exercised")
 	}
-	if ranges := value[int](t, pool, `SELECT count(*) FROM daybook.ranges WHERE outbox_emptied`); ranges < 5 {
-		t.Errorf("%d ranges emptied", ranges)
+	if ranges := queryValue[int](t, pool, `SELECT count(*) FROM daybook.ranges WHERE outbox_emptied`); ranges < 5 {
+		t.Errorf("got %d emptied table partitions, want at least 5", ranges)
 	}
 }
 
-// The role of a program cleans, and cannot take away anything else.
-func TestRoleCleansTheOutbox(t *testing.T) {
+// The runtime role can clean the outbox, but cannot delete or change its rows directly.
+func TestRuntimeRoleCleansOutbox(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const schema = "Day-Book"
@@ -354,7 +358,7 @@ func TestRoleCleansTheOutbox(t *testing.T) {
 	mustExec(t, pool, `INSERT INTO "Day-Book".subscribers (topic, group_name, consumer, version) SELECT unnest(ARRAY['all', 'some', 'public']), 'g', 'outbox-relay', 2`)
 	report := mustClean(t, store)
 	if report.Ranges < 40 || report.Cleaned.Ordinal() != 8400 {
-		t.Errorf("%+v", report)
+		t.Errorf("got %+v, want 8400 cleaned and at least 40 table partitions emptied", report)
 	}
 	if _, _, err := store.Outbox().Epochs(t.Context()); err != nil {
 		t.Error(err)
@@ -366,7 +370,7 @@ func TestRoleCleansTheOutbox(t *testing.T) {
 		_, err := pool.Exec(t.Context(), sql)
 		var pgErr *pgconn.PgError
 		if !errors.As(err, &pgErr) || pgErr.Code != "42501" {
-			t.Errorf("%s: got %v, want no permission", sql, err)
+			t.Errorf("%s: got %v, want permission denied", sql, err)
 		}
 	}
 	stranger := "Stranger-" + fmt.Sprint(rand.Int())
@@ -376,14 +380,15 @@ func TestRoleCleansTheOutbox(t *testing.T) {
 	})
 	mustExec(t, owner, `GRANT USAGE ON SCHEMA "Day-Book" TO `+pgx.Identifier{stranger}.Sanitize())
 	for _, f := range []string{"declare_lost(interval, timestamptz)", "raise_cleaned(interval, timestamptz)", "drop_cleaned(int)"} {
-		if value[bool](t, owner, `SELECT has_function_privilege($1::text, '"Day-Book".' || $2::text, 'execute')`, stranger, f) {
-			t.Errorf("anybody may run %s", f)
+		if queryValue[bool](t, owner, `SELECT has_function_privilege($1::text, '"Day-Book".' || $2::text, 'execute')`, stranger, f) {
+			t.Errorf("a role without grants can execute %s", f)
 		}
 	}
 }
 
-// A topic that nobody follows keeps its messages for a while, so that whoever is deployed with the relay finds them.
-func TestATopicThatNobodyFollowsIsKeptForAWhile(t *testing.T) {
+// A topic without subscribers retains its messages for a grace period, so that a subscriber deployed together with the
+// relay finds them.
+func TestCleanRetainsTopicWithoutSubscribers(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	var later atomic.Int64
@@ -405,28 +410,28 @@ func TestATopicThatNobodyFollowsIsKeptForAWhile(t *testing.T) {
 		return report.Cleaned.Ordinal()
 	}
 	if cleaned := clean(); cleaned != 0 {
-		t.Errorf("cleaned up to %d although nobody has followed one of the topics yet", cleaned)
+		t.Errorf("cleaned up to %d, want 0 while one topic has no subscriber", cleaned)
 	}
 	mustExec(t, pool, `INSERT INTO daybook.subscribers (topic, group_name, consumer, version) VALUES ('some', 'g', 'view', 1)`)
 	if cleaned := clean(); cleaned != end {
-		t.Errorf("cleaned up to %d of %d when both are followed", cleaned, end)
+		t.Errorf("both topics have subscribers: cleaned up to %d, want %d", cleaned, end)
 	}
 	mustExec(t, pool, `DELETE FROM daybook.subscribers`)
 	mustAppend(t, store, eventstore.To(newStream("order"), eventstore.NoStream, newEvent("x")))
 	last := safeHead(t, store).Ordinal()
-	pass(t, pool, "outbox-relay", last)
+	setCheckpoint(t, pool, "outbox-relay", last)
 	if cleaned := clean(); cleaned != end {
-		t.Errorf("cleaned up to %d at once", cleaned)
+		t.Errorf("cleaned up to %d within the grace period", cleaned)
 	}
 	later.Store(int64(2 * time.Hour))
 	if cleaned := clean(); cleaned != last {
-		t.Errorf("cleaned up to %d of %d after two hours", cleaned, last)
+		t.Errorf("after two hours: cleaned up to %d, want %d", cleaned, last)
 	}
 }
 
-// A follower of a quiet topic holds nothing of the others back, however long it is away, and what was cleaned of one topic
-// is not missing to a new follower of another.
-func TestTopicsAreCleanedByTheirOwnFollowers(t *testing.T) {
+// An absent subscriber of an idle topic does not hold back other topics. Cleaning one topic does not raise the Cleaned
+// position of another.
+func TestCleanTracksTopicsSeparately(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: []eventstore.Route{{Topic: "busy"}, {Topic: "late", Types: []string{"test.late"}}}})
 	for range 20 {
@@ -437,7 +442,7 @@ func TestTopicsAreCleanedByTheirOwnFollowers(t *testing.T) {
 	subscribe(t, pool, "view", "busy", end)
 	subscribe(t, pool, "gone", "quiet", 0)
 	if report := mustClean(t, store); report.Cleaned.Ordinal() != end || len(report.Lost) != 0 {
-		t.Errorf("%+v, want all up to %d cleaned and nobody lost", report, end)
+		t.Errorf("got %+v, want %d cleaned and no lost subscribers", report, end)
 	}
 	cleaned := func(topic string) int64 {
 		page, err := store.Outbox().ReadPage(t.Context(), eventstore.OutboxQuery{Topic: topic, Partition: eventstore.AllPartitions, Limit: 10})
@@ -447,12 +452,12 @@ func TestTopicsAreCleanedByTheirOwnFollowers(t *testing.T) {
 		return page.Cleaned.Ordinal()
 	}
 	if busy, late, all := cleaned("busy"), cleaned("late"), cleaned(""); busy != end || late != 0 || all != end {
-		t.Errorf("cleaned of busy up to %d, of late up to %d, of all up to %d; want %d, 0, %d", busy, late, all, end, end)
+		t.Errorf("got cleaned positions busy %d, late %d, all topics %d, want %d, 0, %d", busy, late, all, end, end)
 	}
 }
 
-// A subscriber that was lost and has come up again holds messages back again; one that cannot come up does not.
-func TestALostSubscriberFollowsAgain(t *testing.T) {
+// A lost subscriber that catches up is following again. One that does not catch up stays lost.
+func TestLostSubscriberRecovers(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 	mustAppend(t, store, eventstore.To(newStream("order"), eventstore.NoStream, manyEvents(20)...))
@@ -464,13 +469,13 @@ func TestALostSubscriberFollowsAgain(t *testing.T) {
 		if _, err := store.Outbox().Clean(t.Context(), time.Nanosecond); err != nil {
 			t.Fatal(err)
 		}
-		return value[string](t, pool, `SELECT string_agg(consumer || ' ' || state, ', ' ORDER BY consumer) FROM daybook.subscribers`)
+		return queryValue[string](t, pool, `SELECT string_agg(consumer || ' ' || state, ', ' ORDER BY consumer) FROM daybook.subscribers`)
 	}
 	if got := clean(); got != "down lost, up lost" {
-		t.Errorf("states %s", got)
+		t.Errorf("got states %s, want both lost", got)
 	}
-	pass(t, pool, "up", 20)
+	setCheckpoint(t, pool, "up", 20)
 	if got := clean(); got != "down lost, up following" {
-		t.Errorf("states %s", got)
+		t.Errorf("got states %s, want down lost, up following", got)
 	}
 }

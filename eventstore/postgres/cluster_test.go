@@ -41,7 +41,7 @@ func startServer(t testing.TB) *pgserver.Server {
 	return server
 }
 
-func poolAt(t testing.TB, url string) *pgxpool.Pool {
+func connectPool(t testing.TB, url string) *pgxpool.Pool {
 	t.Helper()
 	pool, err := pgxpool.New(context.Background(), url)
 	if err != nil {
@@ -51,7 +51,7 @@ func poolAt(t testing.TB, url string) *pgxpool.Pool {
 	return pool
 }
 
-func database(t testing.TB, serverURL, name string) string {
+func databaseURL(t testing.TB, serverURL, name string) string {
 	t.Helper()
 	u, err := url.Parse(serverURL)
 	if err != nil {
@@ -61,8 +61,8 @@ func database(t testing.TB, serverURL, name string) string {
 	return u.String()
 }
 
-// client runs a client program of the server's installation.
-func client(t testing.TB, server *pgserver.Server, program string, args ...string) {
+// runClientProgram runs a PostgreSQL client program from the server's installation.
+func runClientProgram(t testing.TB, server *pgserver.Server, program string, args ...string) {
 	t.Helper()
 	path := filepath.Join(server.Binaries().Dir, program)
 	if _, err := os.Stat(path); err != nil {
@@ -73,11 +73,11 @@ func client(t testing.TB, server *pgserver.Server, program string, args ...strin
 	}
 }
 
-func openQuietly(pool *pgxpool.Pool) (*postgres.Store, error) {
+func openWithoutLogging(pool *pgxpool.Pool) (*postgres.Store, error) {
 	return postgres.New(context.Background(), pool, postgres.Config{Logger: slog.New(slog.DiscardHandler)})
 }
 
-func TestOtherClusters(t *testing.T) {
+func TestRestoredCopiedAndStandbyDatabases(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	from, to := startServer(t), startServer(t)
@@ -86,10 +86,10 @@ func TestOtherClusters(t *testing.T) {
 	t.Run("standby", func(t *testing.T) { testStandby(t, from) })
 }
 
-// R-OP06: a dump that is restored elsewhere is noticed, settled by the operator, and works on.
+// New detects a dump that was restored to another cluster. The store works again after SetEpoch.
 func testDumpAndRestore(t *testing.T, from, to *pgserver.Server) {
 	t.Helper()
-	source := poolAt(t, from.URL())
+	source := connectPool(t, from.URL())
 	if err := postgres.Migrate(t.Context(), source, postgres.MigrateConfig{RangeSize: 1000}); err != nil {
 		t.Fatal(err)
 	}
@@ -101,22 +101,22 @@ func testDumpAndRestore(t *testing.T, from, to *pgserver.Server) {
 	}
 	checkpoint := safeHead(t, store)
 	dump := filepath.Join(t.TempDir(), "dump")
-	client(t, from, "pg_dump", "--format=custom", "--file="+dump, "--dbname="+from.URL())
+	runClientProgram(t, from, "pg_dump", "--format=custom", "--file="+dump, "--dbname="+from.URL())
 
 	for name, action := range map[string]postgres.EpochAction{"keep": postgres.EpochKeep, "new": postgres.EpochNew} {
-		admin := poolAt(t, to.URL())
+		admin := connectPool(t, to.URL())
 		mustExec(t, admin, `CREATE DATABASE restored_`+name)
-		pool := poolAt(t, database(t, to.URL(), "restored_"+name))
-		client(t, to, "pg_restore", "--exit-on-error", "--dbname="+pool.Config().ConnString(), dump)
+		pool := connectPool(t, databaseURL(t, to.URL(), "restored_"+name))
+		runClientProgram(t, to, "pg_restore", "--exit-on-error", "--dbname="+pool.Config().ConnString(), dump)
 
-		_, err := openQuietly(pool)
+		_, err := openWithoutLogging(pool)
 		var history *eventstore.HistoryError
 		if !errors.As(err, &history) || !strings.Contains(history.Remedy, "daybook epoch keep") || !strings.Contains(history.Remedy, "daybook epoch new") {
 			t.Fatalf("%s: got %v, want a HistoryError that names both remedies", name, err)
 		}
 		info, err := postgres.ReadEpoch(t.Context(), pool, "")
 		if err != nil || info.Settled() || info.Epoch != store.Epoch() || info.MadeFor == info.Found {
-			t.Errorf("%s: epoch before: %+v, %v", name, info, err)
+			t.Errorf("%s: before SetEpoch: got %+v, %v, want the old epoch, not settled", name, info, err)
 		}
 		// A logical copy leaves the sequence behind the rows.
 		mustExec(t, pool, `SELECT setval('daybook.log_position', 1)`)
@@ -130,7 +130,7 @@ func testDumpAndRestore(t *testing.T, from, to *pgserver.Server) {
 		result := mustAppend(t, restored, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("new")))
 		page, err := restored.Log().ReadPage(t.Context(), checkpoint, eventstore.Filter{}, 10)
 		if err != nil || len(page.Events) != 1 || string(page.Events[0].Data) != "new" {
-			t.Errorf("%s: after the checkpoint come %d events, %v", name, len(page.Events), err)
+			t.Errorf("%s: got %d events after the checkpoint, %v, want only the new one", name, len(page.Events), err)
 		}
 		if got := len(logEvents(t, restored, eventstore.Position{})); got != n+1 {
 			t.Errorf("%s: %d events, want %d", name, got, n+1)
@@ -141,16 +141,16 @@ func testDumpAndRestore(t *testing.T, from, to *pgserver.Server) {
 		}
 	}
 	if _, err := postgres.SetEpoch(t.Context(), source, "", 0); err == nil {
-		t.Error("SetEpoch accepts no action")
+		t.Error("SetEpoch accepted the zero action")
 	}
 }
 
-// A copy within one cluster is another history too.
+// A copy within one cluster also counts as a different history.
 func testCopiedDatabase(t *testing.T, server *pgserver.Server) {
 	t.Helper()
-	admin := poolAt(t, server.URL())
+	admin := connectPool(t, server.URL())
 	mustExec(t, admin, `CREATE DATABASE original`)
-	original, err := pgxpool.New(t.Context(), database(t, server.URL(), "original"))
+	original, err := pgxpool.New(t.Context(), databaseURL(t, server.URL(), "original"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,42 +159,42 @@ func testCopiedDatabase(t *testing.T, server *pgserver.Server) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	await(t, "connections gone", func() bool {
+	await(t, "the connections to close", func() bool {
 		_, err = admin.Exec(context.Background(), `CREATE DATABASE copy TEMPLATE original`)
 		return err == nil
 	})
-	pool := poolAt(t, database(t, server.URL(), "copy"))
-	if _, err := openQuietly(pool); !errors.Is(err, eventstore.ErrHistory) {
+	pool := connectPool(t, databaseURL(t, server.URL(), "copy"))
+	if _, err := openWithoutLogging(pool); !errors.Is(err, eventstore.ErrHistory) {
 		t.Errorf("got %v, want a HistoryError", err)
 	}
-	if _, err := openQuietly(poolAt(t, database(t, server.URL(), "original"))); err != nil {
+	if _, err := openWithoutLogging(connectPool(t, databaseURL(t, server.URL(), "original"))); err != nil {
 		t.Errorf("the original: %v", err)
 	}
 }
 
-// A process that runs while the operator changes the epoch says so.
+// Health reports an epoch that changed while the process was running.
 func TestHealthNoticesANewEpoch(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	if h := store.Health(t.Context()); !h.Ready {
-		t.Fatalf("health %+v", h)
+		t.Fatalf("got health %+v, want ready", h)
 	}
 	if _, err := postgres.SetEpoch(t.Context(), pool, "", postgres.EpochNew); err != nil {
 		t.Fatal(err)
 	}
 	if h := store.Health(t.Context()); h.Ready || h.State != "moved" || !strings.Contains(h.Reason, "restart") {
-		t.Errorf("health %+v", h)
+		t.Errorf("got health %+v, want state \"moved\" and advice to restart", h)
 	}
 }
 
-// A standby has no locks of writers, so its log has no safe head: the store refuses it.
+// A standby cannot see the writers' locks, so it cannot compute a safe head. New rejects it.
 func testStandby(t *testing.T, primary *pgserver.Server) {
 	t.Helper()
-	pool := poolAt(t, primary.URL())
+	pool := connectPool(t, primary.URL())
 	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}); err != nil {
 		t.Fatal(err)
 	}
-	standby := poolAt(t, startStandby(t, primary))
+	standby := connectPool(t, startStandby(t, primary))
 	await(t, "the standby to have the store", func() bool {
 		var n int
 		err := standby.QueryRow(context.Background(), `SELECT count(*) FROM daybook.migrations`).Scan(&n)
@@ -206,12 +206,12 @@ func testStandby(t *testing.T, primary *pgserver.Server) {
 			t.Errorf("pooler %v: got %v, want ErrStandby", pooler, err)
 		}
 	}
-	if _, err := openQuietly(pool); err != nil {
+	if _, err := openWithoutLogging(pool); err != nil {
 		t.Errorf("the primary: %v", err)
 	}
 }
 
-// startStandby makes a streaming standby of a server and returns its URL.
+// startStandby starts a streaming standby of primary and returns its URL.
 func startStandby(t testing.TB, primary *pgserver.Server) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "daybook-standby-")
@@ -255,7 +255,7 @@ func startStandby(t testing.TB, primary *pgserver.Server) string {
 	if err := free.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// What the primary has on its command line a standby must have as well.
+	// A standby needs limits at least as high as the primary's.
 	server := program("postgres", "-D", data, "-p", strconv.Itoa(port), "-c", "listen_addresses=127.0.0.1", "-c", "unix_socket_directories=",
 		"-c", "hot_standby=on", "-c", "max_connections=300", "-c", "max_prepared_transactions=100", "-c", "fsync=off")
 	var log strings.Builder
@@ -264,7 +264,7 @@ func startStandby(t testing.TB, primary *pgserver.Server) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = server.Process.Signal(syscall.SIGQUIT) // an error means that it has ended
+		_ = server.Process.Signal(syscall.SIGQUIT) // An error means that the server has already exited.
 		_ = server.Wait()
 	})
 	u, err := url.Parse(primary.URL())

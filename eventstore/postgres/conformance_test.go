@@ -33,12 +33,11 @@ func TestConformanceOfARoleWithoutDDLRights(t *testing.T) {
 	}, features)
 }
 
-// R-PG04: the suite through a pooler in transaction mode.
 func TestConformanceBehindATransactionPooler(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	eventstoretest.Run(t, func(t testing.TB) eventstore.Store {
-		pool := pooled(t, postgrestest.New(t), 4, func(c *pgxpool.Config) {
+		pool := poolBehindPooler(t, postgrestest.New(t), 4, func(c *pgxpool.Config) {
 			c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
 		})
 		return openStore(t, pool, postgres.Config{TransactionPooler: true})

@@ -10,9 +10,9 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// TestANewEpochMovesTheFences: a restore takes the fences of consumers back to what a process that was cut off before it
-// may still hold. With a new epoch they begin elsewhere, and elsewhere again after another restore of the same backup.
-func TestANewEpochMovesTheFences(t *testing.T) {
+// A restore resets the fencing tokens of consumers to values that a disconnected process may still hold. Every new
+// epoch therefore assigns different tokens, even when the same backup is restored twice.
+func TestNewEpochChangesFencingTokens(t *testing.T) {
 	t.Parallel()
 	_, pool := freshStore(t, postgres.Config{})
 	mustExec(t, pool, `INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('frozen', 1, 'projection')`)
@@ -23,7 +23,7 @@ func TestANewEpochMovesTheFences(t *testing.T) {
 	}
 	seen := map[int64]bool{5: true}
 	for _, action := range []postgres.EpochAction{postgres.EpochKeep, postgres.EpochNew, postgres.EpochNew} {
-		mustExec(t, pool, `UPDATE daybook.segments SET epoch = 5 WHERE consumer = 'frozen'`) // as the backup has it
+		mustExec(t, pool, `UPDATE daybook.segments SET epoch = 5 WHERE consumer = 'frozen'`) // the value in the backup
 		if _, err := postgres.SetEpoch(t.Context(), pool, "", action); err != nil {
 			t.Fatal(err)
 		}
@@ -32,9 +32,9 @@ func TestANewEpochMovesTheFences(t *testing.T) {
 		var pg *pgconn.PgError
 		switch {
 		case action == postgres.EpochKeep && (err != nil || epoch != 5):
-			t.Errorf("a faithful move changes the fence to %d: %v", epoch, err)
+			t.Errorf("EpochKeep: got fencing token %d and commit error %v, want 5 and nil", epoch, err)
 		case action == postgres.EpochNew && (seen[epoch] || !errors.As(err, &pg) || pg.Code != "DB002"):
-			t.Errorf("the fence is %d, and a process from before commits with %v", epoch, err)
+			t.Errorf("EpochNew: got fencing token %d and commit error %v, want an unused token and SQLSTATE DB002", epoch, err)
 		}
 		seen[epoch] = true
 	}

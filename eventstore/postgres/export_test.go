@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
-// Statements returns every statement of a store by the name of its field, so that a statement added later cannot be
-// forgotten by a test that walks over all of them.
+// Statements returns every statement of a store, keyed by field name. It uses reflection so that tests cover new
+// statements automatically.
 func Statements(schema string) map[string]string {
 	all := map[string]string{}
 	var walk func(name string, v reflect.Value)
@@ -30,20 +30,20 @@ func Statements(schema string) map[string]string {
 	return all
 }
 
-// Expand writes the schema into SQL as the package does.
+// Expand replaces the schema placeholders in sql.
 func Expand(sql, schema string) string { return expand(sql, schema) }
 
-// Latest is the number of the last migration.
+// Latest returns the number of the last migration.
 func Latest() int { return latestVersion() }
 
-// Pool is the store's own pool.
+// Pool returns the store's own pool.
 func (s *Store) Pool() *pgxpool.Pool { return s.pool.Pool }
 
-// Listening reports whether notifications are being listened for.
+// Listening reports whether the store is listening for notifications.
 func (s *Store) Listening() bool { return s.listening.Load() }
 
-// HeadSteps reads the head on a transaction of the caller's and calls between before the page is read, as two
-// statements of one pipeline would with something happening between them.
+// HeadSteps reads the safe head and then a page in tx. It calls between after the first read, to simulate commits
+// between two statements of a pipeline.
 func (s *Store) HeadSteps(ctx context.Context, tx pgx.Tx, after int64, between func()) (safe int64, events []eventstore.RecordedEvent, err error) {
 	known := s.head.highest.Load()
 	var got headReading
@@ -67,7 +67,7 @@ func (s *Store) HeadSteps(ctx context.Context, tx pgx.Tx, after int64, between f
 	return safe, page.events, nil
 }
 
-// FirstReading looks for the end of the log as New does, on a transaction of the caller's.
+// FirstReading finds the end of the log in tx, as New does.
 func (s *Store) FirstReading(ctx context.Context, tx pgx.Tx) error {
 	var drawn int64
 	if err := tx.QueryRow(ctx, s.sql.lastDrawn).Scan(&drawn); err != nil {
@@ -79,31 +79,31 @@ func (s *Store) FirstReading(ctx context.Context, tx pgx.Tx) error {
 	return p.unnamed(ctx, tx.Conn())
 }
 
-// Poll is how long the last wait would have waited at most.
+// Poll returns the poll interval of the last wait.
 func (l *Log) Poll() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.poll
 }
 
-// Due is when a wait that nothing ends would look by itself.
+// Due returns the time of the next poll.
 func (l *Log) Due() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.due
 }
 
-// HealthWithin is Health with another limit for holding the head.
-func (s *Store) HealthWithin(ctx context.Context, patience time.Duration) eventstore.Health {
-	return s.health(ctx, patience)
+// HealthWithin is Health with a custom limit on how long the safe head may be held.
+func (s *Store) HealthWithin(ctx context.Context, limit time.Duration) eventstore.Health {
+	return s.health(ctx, limit)
 }
 
-// WatchHead is the part of Run that logs who holds the head, with other times.
-func (s *Store) WatchHead(ctx context.Context, every, patience time.Duration) error {
-	return s.watchHead(ctx, every, patience)
+// WatchHead runs the task of Run that logs blockers, with a custom interval and limit.
+func (s *Store) WatchHead(ctx context.Context, every, limit time.Duration) error {
+	return s.watchHead(ctx, every, limit)
 }
 
-// OutboxPage reads a page and the head on a transaction of the caller's.
+// OutboxPage reads the safe head and an outbox page in tx.
 func (s *Store) OutboxPage(ctx context.Context, tx pgx.Tx, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
 	r := outboxReading{query: q, after: q.After.Ordinal(), end: q.After.Ordinal() + window}
 	var got headReading
@@ -133,15 +133,15 @@ func MigrateTo(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig, versi
 	return nil
 }
 
-// TurnOutcomes is the part of Run that removes old keys.
+// TurnOutcomes runs the task of Run that removes expired idempotency keys.
 func (s *Store) TurnOutcomes(ctx context.Context) error { return s.turnOutcomes(ctx) }
 
-// HashRequest is what is stored of a request.
+// HashRequest returns the hash that is stored for the claim's request.
 func (s *Store) HashRequest(claim eventstore.Claim) []byte {
 	return keydetail.Hash(s.secret, claim.Scope, claim.Key, claim.Request)
 }
 
-// Serves reports whether the schema works with a program that was made for a version.
+// Serves returns an error unless the schema is compatible with a program built for the given schema version.
 func Serves(ctx context.Context, pool *pgxpool.Pool, schema string, version int) error {
 	have, err := schemaVersion(ctx, pool, schema)
 	if err != nil {
@@ -150,8 +150,8 @@ func Serves(ctx context.Context, pool *pgxpool.Pool, schema string, version int)
 	return checkVersion(ctx, pool, schema, have, version)
 }
 
-// SetIdleLimit changes how long f of WithStreamsLocked may do something else.
+// SetIdleLimit sets how long the store's transactions may be idle in a hook or in WithStreamsLocked.
 func (s *Store) SetIdleLimit(d time.Duration) { s.idleLimit = d }
 
-// SlotsSQL reads replication slots that keep so many bytes.
+// SlotsSQL lists the replication slots that retain more than $1 bytes of WAL.
 const SlotsSQL = slotsSQL

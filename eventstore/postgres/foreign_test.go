@@ -15,8 +15,9 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// A role whose transactions are SERIALIZABLE by default must not look for a step with a snapshot from before the wait.
-func TestMigrateByManyUnderAnotherDefaultIsolation(t *testing.T) {
+// Migrate must read the applied migrations after it has waited for the lock. A SERIALIZABLE snapshot would predate the
+// wait.
+func TestConcurrentMigrateUnderSerializableDefault(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.Empty(t, postgrestest.WithMaxConns(8), postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
@@ -29,7 +30,7 @@ func TestMigrateByManyUnderAnotherDefaultIsolation(t *testing.T) {
 	}
 }
 
-// Texts that the database takes for other characters would be found by no other program, and land in other partitions.
+// With another encoding, stored text would not match the text of other clients and would hash to different partitions.
 func TestOtherEncodingsAreRefused(t *testing.T) {
 	t.Parallel()
 	latinClient := postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["client_encoding"] = "LATIN1" })
@@ -58,14 +59,14 @@ func TestOtherEncodingsAreRefused(t *testing.T) {
 	}
 }
 
-// The driver wraps such times around to one that looks sound.
-func TestClockBeyondWhatTheDatabaseHolds(t *testing.T) {
+// The driver would silently wrap these times around to plausible values.
+func TestAppendRejectsOutOfRangeClock(t *testing.T) {
 	t.Parallel()
 	for _, now := range []time.Time{time.Unix(1<<61, 0), time.Date(-5000, 1, 1, 0, 0, 0, 0, time.UTC)} {
 		store, _ := freshStore(t, postgres.Config{Clock: func() time.Time { return now }})
 		_, err := store.Append(t.Context(), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
 		if !errors.Is(err, eventstore.ErrInvalid) || !strings.Contains(err.Error(), "Clock") {
-			t.Errorf("%v: %v", now, err)
+			t.Errorf("clock at %v: got %v, want ErrInvalid that names Clock", now, err)
 		}
 	}
 }
@@ -80,8 +81,8 @@ func TestNilPool(t *testing.T) {
 	}
 }
 
-// Settings of the role for how values look as text reach no reader, with few ranges and with many.
-func TestHowTheRoleWritesValuesDoesNotMatter(t *testing.T) {
+// The text output settings of a session do not affect reads, with few or many table partitions.
+func TestReadsIgnoreOutputFormatSettings(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}), postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
@@ -91,7 +92,7 @@ func TestHowTheRoleWritesValuesDoesNotMatter(t *testing.T) {
 	}))
 	store, stream := openStore(t, pool, postgres.Config{}), newStream("s")
 	event := eventstore.EventData{Type: "test.bytes", Data: []byte{0, '\\', 'x', 255}, Metadata: eventstore.Metadata{Headers: map[string]string{"a": "b"}}}
-	for round, n := range []int{1, 2000} { // the second fills more than sixteen ranges
+	for round, n := range []int{1, 2000} { // The second append fills more than 16 table partitions.
 		events := make([]eventstore.EventData, n)
 		for i := range events {
 			events[i] = event
@@ -104,13 +105,13 @@ func TestHowTheRoleWritesValuesDoesNotMatter(t *testing.T) {
 					t.Fatalf("round %d: %v", round, err)
 				}
 				if string(e.Data) != string(event.Data) || e.Metadata.Headers["a"] != "b" || !e.RecordedAt.Equal(result.RecordedAt) {
-					t.Errorf("round %d: read %+v", round, e)
+					t.Errorf("round %d: got %+v, want the appended event", round, e)
 				}
 			}
 		}
 		mustCommit(t, tx)
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.ranges`); n <= 16 {
-		t.Errorf("there are only %d ranges", n)
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.ranges`); n <= 16 {
+		t.Errorf("got %d table partitions, want more than 16", n)
 	}
 }

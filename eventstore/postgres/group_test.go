@@ -80,7 +80,7 @@ func (g *gatedStore) want(want error, results ...<-chan error) {
 	g.t.Helper()
 	for i, result := range results {
 		var err error
-		within(g.t, patience, "the append", func() { err = <-result })
+		within(g.t, testTimeout, "the append", func() { err = <-result })
 		if !errors.Is(err, want) {
 			g.t.Fatalf("call %d: got %v, want %v", i, err, want)
 		}
@@ -100,7 +100,7 @@ func firstWrite(data string) eventstore.Write {
 
 func wantPayloads(t *testing.T, pool *pgxpool.Pool, want string) {
 	t.Helper()
-	if got := value[string](t, pool, `SELECT coalesce(string_agg(encode(data, 'escape'), ' ' ORDER BY data), '') FROM daybook.events`); got != want {
+	if got := queryValue[string](t, pool, `SELECT coalesce(string_agg(encode(data, 'escape'), ' ' ORDER BY data), '') FROM daybook.events`); got != want {
 		t.Errorf("stored %q, want %q", got, want)
 	}
 }
@@ -119,14 +119,14 @@ func TestGroupMembersGetTheirOwnResults(t *testing.T) {
 	conflict := g.joinAppend(ctx, firstWrite("half"), taken)
 	first := g.joinAppend(ctx, firstWrite("new"))
 	refused := g.joinAppend(ctx, eventstore.To(closed.Stream, eventstore.AnyVersion, newEvent("closed")))
-	repeat := g.joinOnce(anotherCall(known), &repeated, firstWrite("repeat"))
+	repeat := g.joinOnce(withNewCallID(known), &repeated, firstWrite("repeat"))
 	duplicate := g.joinOnce(twice, &overtaken, firstWrite("duplicate"))
 	cancelled := g.joinAppend(leaving, firstWrite("cancelled"))
 	last := g.joinOnce(newKey(), &fresh, firstWrite("new"))
-	mustAppendOnce(t, g, anotherCall(twice), eventstore.Outcome{}, firstWrite("direct"))
+	mustAppendOnce(t, g, withNewCallID(twice), eventstore.Outcome{}, firstWrite("direct"))
 	leave()
 	if err := <-cancelled; !errors.Is(err, context.Canceled) || errors.Is(err, eventstore.ErrUnconfirmed) {
-		t.Errorf("cancelled while queued: %v", err)
+		t.Errorf("cancelled while queued: got %v, want context.Canceled without ErrUnconfirmed", err)
 	}
 	g.release()
 
@@ -137,7 +137,7 @@ func TestGroupMembersGetTheirOwnResults(t *testing.T) {
 		t.Errorf("Repeated: known key %v, duplicate key %v, new key %v", repeated.Repeated, overtaken.Repeated, fresh.Repeated)
 	}
 	wantPayloads(t, pool, "direct new new old old")
-	if n := value[int](t, pool, `SELECT count(DISTINCT xmin::text) FROM daybook.events WHERE data = 'new'`); n != 1 {
+	if n := queryValue[int](t, pool, `SELECT count(DISTINCT xmin::text) FROM daybook.events WHERE data = 'new'`); n != 1 {
 		t.Errorf("%d transactions, want 1", n)
 	}
 	eventstoretest.Check(t, g.Store)
@@ -202,21 +202,21 @@ func TestGroupOutlivesACancelledMember(t *testing.T) {
 	awaitBlocked(t, pool, 1)
 	leave()
 	if err := <-left; !errors.Is(err, eventstore.ErrUnconfirmed) || !errors.Is(err, context.Canceled) {
-		t.Errorf("cancelled in flight: %v", err)
+		t.Errorf("cancelled in flight: got %v, want ErrUnconfirmed and context.Canceled", err)
 	}
-	within(t, patience, "an append behind a stalled group", func() { mustAppend(t, g, firstWrite("next")) })
+	within(t, testTimeout, "an append behind a stalled group", func() { mustAppend(t, g, firstWrite("next")) })
 	mustCommit(t, tx)
 	g.want(nil, held)
 	wantPayloads(t, pool, "held left next")
 }
 
-func TestGroupWhoseAnswerWasLostIsNotRetried(t *testing.T) {
+func TestUnconfirmedGroupIsNotRetried(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Bool
 	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
 		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) {
-			return &lossy{Conn: conn, armed: &armed}, nil
+			return &commitCutConn{Conn: conn, armed: &armed}, nil
 		}
 	}))
 	g := openGated(t, pool, postgres.Config{MaxConns: 1})
@@ -260,11 +260,11 @@ func TestGroupStoresTheSameRowsAsDirectAppends(t *testing.T) {
 			cfg := postgres.Config{Routes: routes, Clock: func() time.Time { return time.Unix(now.Load(), 0) }}
 			pool, directPool, mapped := postgrestest.New(t), postgrestest.New(t), len(routes) > 2
 			for _, p := range []*pgxpool.Pool{pool, directPool} {
-				mustExec(t, p, `SELECT setval('daybook.log_position', 4085)`) // just before a block border
+				mustExec(t, p, `SELECT setval('daybook.log_position', 4085)`) // just before a block boundary
 			}
 			direct, via := openStore(t, directPool, cfg), pool
 			if cfg.TransactionPooler = mapped; mapped {
-				via = pooled(t, pool, 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
+				via = poolBehindPooler(t, pool, 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 			}
 			g := openGated(t, via, cfg)
 			r, versions := rand.New(rand.NewPCG(1, 2)), map[eventstore.StreamID]eventstore.Version{}
@@ -307,12 +307,12 @@ func TestGroupStoresTheSameRowsAsDirectAppends(t *testing.T) {
 			}
 			for _, table := range []string{"events", "streams WHERE version > 0", "outcomes", outbox} {
 				sql := `SELECT ARRAY(SELECT (to_jsonb(x) - $1::text[])::text FROM (SELECT * FROM daybook.` + table + `) x ORDER BY 1)`
-				if got, want := value[[]string](t, pool, sql, ignored), value[[]string](t, directPool, sql, ignored); len(got) == 0 || !slices.Equal(got, want) {
+				if got, want := queryValue[[]string](t, pool, sql, ignored), queryValue[[]string](t, directPool, sql, ignored); len(got) == 0 || !slices.Equal(got, want) {
 					t.Errorf("%s:\ngot  %v\nwant %v", table, got, want)
 				}
 			}
-			if n := value[int](t, pool, `SELECT count(*) FROM daybook.events e JOIN daybook.streams s USING (stream_id) WHERE e.position <= s.floor_position`); n > 0 {
-				t.Errorf("%d events are at or below the floor of their stream", n)
+			if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.events e JOIN daybook.streams s USING (stream_id) WHERE e.position <= s.floor_position`); n > 0 {
+				t.Errorf("%d events are at or below their stream's floor_position", n)
 			}
 			eventstoretest.Check(t, g.Store)
 		})
@@ -332,7 +332,7 @@ func TestGroupTokensCoverMappedMessages(t *testing.T) {
 	g.want(eventstore.ErrConflict, conflict)
 	g.wantGrouped(2)
 	for _, i := range []int{0, 2} {
-		want := value[int64](t, pool, `SELECT first_position FROM daybook.outbox WHERE topic = 'public' AND key = $1`, writes[i].Stream.String())
+		want := queryValue[int64](t, pool, `SELECT first_position FROM daybook.outbox WHERE topic = 'public' AND key = $1`, writes[i].Stream.String())
 		if marks := got[i].Token.Marks(); marks[0].Position.Ordinal() != want {
 			t.Errorf("member %d: marks %v, want position %d", i, marks, want)
 		}
@@ -350,18 +350,18 @@ func TestGroupsBeyondCapacityAndTablePartitions(t *testing.T) {
 	}
 	g.release()
 	g.want(nil, results...)
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.events`); n != 9*128 {
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.events`); n != 9*128 {
 		t.Errorf("%d events, want %d", n, 9*128)
 	}
 }
 
-func TestAppendsThatJoinNoGroup(t *testing.T) {
+func TestIneligibleAppendsSkipGroupCommit(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	store.WatchGroups(func() { t.Error("an append joined a group") }, func(int) {})
 	mustAppend(t, store, firstWrite("alone"))
 	store.GroupAlways()
-	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.AnyVersion, ownEvent("may be a retry")))
+	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.AnyVersion, eventWithID("may be a retry")))
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, manyEvents(129)...))
 	mustAppend(t, store, firstWrite(strings.Repeat("x", 512<<10+1)))
 
@@ -392,7 +392,7 @@ func TestAppendsAreNotPlannedOnEveryCall(t *testing.T) {
 		mustAppendOnce(t, store, newKey(), eventstore.Outcome{}, firstWrite("a"), firstWrite("b"))
 	}
 	// PostgreSQL makes five custom plans before it considers a generic one.
-	if got := value[[]string](t, store.Pool(), `SELECT ARRAY(SELECT statement FROM pg_prepared_statements WHERE custom_plans > 5)`); len(got) > 0 {
+	if got := queryValue[[]string](t, store.Pool(), `SELECT ARRAY(SELECT statement FROM pg_prepared_statements WHERE custom_plans > 5)`); len(got) > 0 {
 		t.Errorf("planned on every call: %s", got)
 	}
 }
@@ -429,7 +429,7 @@ func TestGroupIsCancelledWhenAllCallersHaveLeft(t *testing.T) {
 	if err := q.Do(caller, nil, 1, func() int { return 1 }, func() error { return nil }); !errors.Is(err, eventstore.ErrUnconfirmed) {
 		t.Errorf("got %v, want ErrUnconfirmed", err)
 	}
-	within(t, patience, "the end of the group", func() { <-ended })
+	within(t, testTimeout, "the end of the group", func() { <-ended })
 }
 
 func TestGroupThatHangsWhileConnectingIsReplaced(t *testing.T) {
@@ -443,7 +443,7 @@ func TestGroupThatHangsWhileConnectingIsReplaced(t *testing.T) {
 		take()
 		return []bool{true}, nil
 	}}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	livetest.Check(t, q.Do(ctx, nil, 1, func() int { return 1 }, func() error { return errors.New("ran directly") }))
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// openAppend leaves an append of one event uncommitted.
-func openAppend(t testing.TB, store *postgres.Store, pool *pgxpool.Pool, data string) pgx.Tx {
+// beginAppend appends one event in a new transaction and leaves the transaction open.
+func beginAppend(t testing.TB, store *postgres.Store, pool *pgxpool.Pool, data string) pgx.Tx {
 	t.Helper()
 	tx := beginTx(t, pool)
 	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("open"), eventstore.NoStream, newEvent(data)))
@@ -34,13 +34,13 @@ func safeHead(t testing.TB, store *postgres.Store) eventstore.Position {
 	return p
 }
 
-// R-OG01: a lower position that commits later than a higher one.
-func TestALaterCommitIsNeverSkipped(t *testing.T) {
+// A lower position commits after a higher one.
+func TestReadersDoNotSkipLateCommit(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	other := openStore(t, pool, postgres.Config{}) // another process
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("first")))
-	a := openAppend(t, store, pool, "a")
+	a := beginAppend(t, store, pool, "a")
 	b := mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("b")))
 	for name, s := range map[string]*postgres.Store{"same": store, "other": other} {
 		list := logEvents(t, s, eventstore.Position{})
@@ -55,7 +55,7 @@ func TestALaterCommitIsNeverSkipped(t *testing.T) {
 	mustCommit(t, a)
 	for name, s := range map[string]*postgres.Store{"same": store, "other": other} {
 		if got := dataOf(logEvents(t, s, eventstore.Position{})); !slices.Equal(got, []string{"first", "a", "b"}) {
-			t.Errorf("%s: read %q", name, got)
+			t.Errorf("%s: read %q, want first, a, b", name, got)
 		}
 	}
 	if end := safeHead(t, store); end.Before(b.Token.Marks()[0].Position) {
@@ -63,13 +63,13 @@ func TestALaterCommitIsNeverSkipped(t *testing.T) {
 	}
 }
 
-// R-OG07: the order is that of positions, whenever a transaction began.
+// The log is ordered by position, not by transaction start.
 func TestOrderDoesNotDependOnWhenTransactionsBegan(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	mustExec(t, pool, `CREATE TABLE work (i int)`)
 	a := beginTx(t, pool)
-	mustExec(t, a, `INSERT INTO work VALUES (1)`) // has its transaction id early
+	mustExec(t, a, `INSERT INTO work VALUES (1)`) // Assigns the transaction ID early.
 	b := beginTx(t, pool)
 	mustAppend(t, store.WithTx(b), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("b")))
 	mustCommit(t, b)
@@ -78,23 +78,24 @@ func TestOrderDoesNotDependOnWhenTransactionsBegan(t *testing.T) {
 	mustCommit(t, a)
 	rest := logEvents(t, store, first[len(first)-1].Position)
 	if got := append(dataOf(first), dataOf(rest)...); !slices.Equal(got, []string{"b", "a"}) {
-		t.Errorf("read %q", got)
+		t.Errorf("got %q, want b, a", got)
 	}
 }
 
-// R-OG02: nobody waits for the hole of a rollback.
-func TestRolledBackAppendDelaysNobody(t *testing.T) {
+// Readers do not wait for the gap that a rollback leaves.
+func TestRolledBackAppendDoesNotDelayReaders(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
-	if err := openAppend(t, store, pool, "gone").Rollback(t.Context()); err != nil {
+	if err := beginAppend(t, store, pool, "gone").Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("2")))
 	if got := dataOf(logEvents(t, store, eventstore.Position{})); !slices.Equal(got, []string{"1", "2"}) {
-		t.Errorf("read %q", got)
+		t.Errorf("got %q, want 1, 2", got)
 	}
-	// A savepoint that is undone takes its registration with it, and a later append in the same transaction registers anew.
+	// Rolling back to a savepoint removes the writer's registration. A later append in the same transaction registers
+	// again.
 	tx := beginTx(t, pool)
 	inner, err := tx.Begin(t.Context())
 	if err != nil {
@@ -106,7 +107,7 @@ func TestRolledBackAppendDelaysNobody(t *testing.T) {
 	}
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("3")))
 	if got := len(logEvents(t, store, eventstore.Position{})); got != 3 {
-		t.Errorf("%d events after a savepoint was undone, want 3", got)
+		t.Errorf("got %d events after the savepoint rollback, want 3", got)
 	}
 	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("4")))
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("5")))
@@ -115,12 +116,13 @@ func TestRolledBackAppendDelaysNobody(t *testing.T) {
 	}
 	mustCommit(t, tx)
 	if got := dataOf(logEvents(t, store, eventstore.Position{})); !slices.Equal(got, []string{"1", "2", "3", "4", "5"}) {
-		t.Errorf("read %q", got)
+		t.Errorf("got %q, want 1 to 5", got)
 	}
 }
 
-// R-OG05: whatever commits between the steps of a reading, what was read as complete stays complete.
-func TestCommitsBetweenTheStepsOfAReading(t *testing.T) {
+// Transactions commit between reading the safe head and reading the page. The reader must still get every event at or
+// below the head.
+func TestCommitsBetweenHeadAndPageReads(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMaxConns(40))
@@ -207,11 +209,11 @@ func TestCommitsBetweenTheStepsOfAReading(t *testing.T) {
 		t.Errorf("%d events read, %d lie at or below the cursor", len(got), len(want))
 	}
 	if len(want) < rounds/2 {
-		t.Errorf("only %d events in %d rounds: too few to show anything", len(want), rounds)
+		t.Errorf("only %d events in %d rounds, too few for a meaningful test", len(want), rounds)
 	}
 }
 
-func TestSafeHeadNeverFalls(t *testing.T) {
+func TestSafeHeadNeverDecreases(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	rounds := testscale.N(1000)
@@ -238,7 +240,7 @@ func TestSafeHeadNeverFalls(t *testing.T) {
 				return err
 			}
 			if p.Before(last) {
-				t.Errorf("the safe head fell from %s to %s", last, p)
+				t.Errorf("the safe head decreased from %s to %s", last, p)
 			}
 			last = p
 		}
@@ -251,19 +253,19 @@ func TestSafeHeadNeverFalls(t *testing.T) {
 	}
 }
 
-// R-OG11: holes cost a reader nothing but the step over them, however wide they are.
-func TestWideHoles(t *testing.T) {
+// A reader crosses wide gaps in few pages.
+func TestReadersSkipWideGaps(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	n := testscale.N(1000)
 	for i := range n {
 		mustExec(t, pool, `SELECT count(nextval('daybook.log_position')) FROM generate_series(1, 100)`)
-		if i == n/2 { // more than a page looks at
+		if i == n/2 { // a gap wider than the window of one page
 			mustExec(t, pool, `SELECT setval('daybook.log_position', 1000000)`)
 		}
 		mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("x")))
 	}
-	mustExec(t, pool, `SELECT setval('daybook.log_position', 1500000)`) // and a hole at the end
+	mustExec(t, pool, `SELECT setval('daybook.log_position', 1500000)`) // a gap at the end
 	late := openStore(t, pool, postgres.Config{})
 	for name, s := range map[string]*postgres.Store{"early": store, "late": late} {
 		if got := len(logEvents(t, s, eventstore.Position{})); got != n {
@@ -282,13 +284,13 @@ func TestWideHoles(t *testing.T) {
 			after = page.Through
 		}
 		if seen != n || pages > n/100+15 {
-			t.Errorf("%s: %d events in %d pages", name, seen, pages)
+			t.Errorf("%s: got %d events in %d pages, want all events in few pages", name, seen, pages)
 		}
 	}
 }
 
-// A lock carries 31 bits of the position above which its owner writes.
-func TestHeadBeyondTwoToThe31(t *testing.T) {
+// A writer's advisory lock holds only 31 bits of the position above which it writes.
+func TestSafeHeadBeyond31Bits(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	mustExec(t, pool, `CALL daybook.add_range(2140000001, 2150000001)`)
@@ -296,7 +298,7 @@ func TestHeadBeyondTwoToThe31(t *testing.T) {
 	before := eventstore.PositionAt(2147483640)
 	var want []string
 	for range 8 {
-		open := openAppend(t, store, pool, "open")
+		open := beginAppend(t, store, pool, "open")
 		mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1"), newEvent("2"), newEvent("3")))
 		if got := dataOf(logEvents(t, store, before)); !slices.Equal(got, want) {
 			t.Fatalf("read %d events while an append is open, want %d", len(got), len(want))
@@ -308,6 +310,6 @@ func TestHeadBeyondTwoToThe31(t *testing.T) {
 		}
 	}
 	if end := safeHead(t, store); end.Ordinal() < 1<<31+20 {
-		t.Errorf("only came to %s", end)
+		t.Errorf("got safe head %s, want one beyond 2^31", end)
 	}
 }

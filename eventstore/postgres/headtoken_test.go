@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-func TestHeadTokenStandsForEverythingCommitted(t *testing.T) {
+func TestHeadTokenCoversAllCommits(t *testing.T) {
 	t.Parallel()
 	store := livetest.Store(t, postgrestest.New(t), postgres.Config{})
 	token, err := store.HeadToken(t.Context())
@@ -34,7 +34,7 @@ func TestHeadTokenStandsForEverythingCommitted(t *testing.T) {
 	}
 	for _, m := range token.Marks() {
 		if m.Position.Before(written[m.Partition]) {
-			t.Errorf("partition %d: the token asks for %s, which is before %s", m.Partition, m.Position, written[m.Partition])
+			t.Errorf("partition %d: got position %s in the token, want at least %s", m.Partition, m.Position, written[m.Partition])
 		}
 	}
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// patience bounds waiting for what must happen; a test that needs all of it has failed.
-const patience = 30 * time.Second
+// testTimeout bounds every wait for something that must happen.
+const testTimeout = 30 * time.Second
 
-// openStore opens a store that is closed with the test.
+// openStore opens a store and closes it when the test ends.
 func openStore(t testing.TB, pool *pgxpool.Pool, cfg postgres.Config) *postgres.Store {
 	t.Helper()
 	if cfg.Logger == nil {
@@ -29,14 +29,14 @@ func openStore(t testing.TB, pool *pgxpool.Pool, cfg postgres.Config) *postgres.
 	return livetest.Store(t, pool, cfg)
 }
 
-// freshStore opens a store on a database of its own.
+// freshStore opens a store on a new database.
 func freshStore(t testing.TB, cfg postgres.Config) (*postgres.Store, *pgxpool.Pool) {
 	t.Helper()
 	pool := postgrestest.New(t)
 	return openStore(t, pool, cfg), pool
 }
 
-// newStream returns a stream that nobody else uses.
+// newStream returns a unique stream ID.
 func newStream(category string) eventstore.StreamID {
 	return eventstore.NewStreamID(category, uuid.NewString())
 }
@@ -45,8 +45,8 @@ func newEvent(data string) eventstore.EventData {
 	return eventstore.EventData{Type: "test.happened", Data: []byte(data)}
 }
 
-// ownEvent has an id of the caller's.
-func ownEvent(data string) eventstore.EventData {
+// eventWithID returns an event whose ID is set by the caller, which enables duplicate detection.
+func eventWithID(data string) eventstore.EventData {
 	e := newEvent(data)
 	e.ID = uuid.New()
 	return e
@@ -101,8 +101,8 @@ func dataOf(list []eventstore.RecordedEvent) []string {
 	return texts
 }
 
-// value runs a query that gives one value.
-func value[T any](t testing.TB, db pgsql.DB, sql string, args ...any) T {
+// queryValue runs a query that returns exactly one value.
+func queryValue[T any](t testing.TB, db pgsql.DB, sql string, args ...any) T {
 	t.Helper()
 	rows, err := db.Query(context.Background(), sql, args...)
 	if err != nil {
@@ -117,14 +117,14 @@ func value[T any](t testing.TB, db pgsql.DB, sql string, args ...any) T {
 
 var mustExec, await = livetest.Exec, livetest.Eventually
 
-// beginTx opens a transaction that is rolled back with the test unless it ended before.
+// beginTx begins a transaction and rolls it back when the test ends, if it is still open.
 func beginTx(t testing.TB, pool *pgxpool.Pool) pgx.Tx {
 	t.Helper()
 	tx, err := pool.Begin(context.Background())
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = tx.Rollback(context.Background()) }) // a transaction that ended is no error here
+	t.Cleanup(func() { _ = tx.Rollback(context.Background()) }) // Fails harmlessly if the transaction has ended.
 	return tx
 }
 
@@ -139,11 +139,11 @@ func mustCommit(t testing.TB, tx pgx.Tx) {
 func awaitBlocked(t testing.TB, pool *pgxpool.Pool, n int) {
 	t.Helper()
 	await(t, "a backend that waits for a lock", func() bool {
-		return value[int](t, pool, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`) >= n
+		return queryValue[int](t, pool, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`) >= n
 	})
 }
 
-// within fails the test unless f ends in time.
+// within fails the test unless f returns within limit.
 func within(t testing.TB, limit time.Duration, what string, f func()) {
 	t.Helper()
 	done := make(chan struct{})

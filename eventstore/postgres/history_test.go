@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
-// cutBack loses every event above a position, as a fail-over to a standby that lags does.
-func cutBack(t testing.TB, pool *pgxpool.Pool, to int64) {
+// loseEventsAfter deletes every event above a position, as a failover to a lagging standby would.
+func loseEventsAfter(t testing.TB, pool *pgxpool.Pool, to int64) {
 	t.Helper()
 	tx := beginTx(t, pool)
 	mustExec(t, tx, `SET LOCAL session_replication_role = replica`) // triggers off
@@ -31,22 +31,22 @@ func wantHistoryError(t testing.TB, what string, err error) {
 	}
 }
 
-// R-OP07: a reader that is ahead of the log stops and says what to do.
-func TestLogThatWasCutBackIsNoticed(t *testing.T) {
+// A reader that is ahead of the log fails with an error that names the remedy.
+func TestReadersDetectTruncatedLog(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, manyEvents(100)...))
 	end := safeHead(t, store)
 	if end.Ordinal() != 100 {
-		t.Fatalf("safe head %s", end)
+		t.Fatalf("got safe head %s, want 100", end)
 	}
-	cutBack(t, pool, 90)
+	loseEventsAfter(t, pool, 90)
 	_, err := store.Log().ReadPage(t.Context(), end, eventstore.Filter{}, 10)
 	wantHistoryError(t, "the process that saw the end", err)
 	_, err = store.SafeHead(t.Context())
-	wantHistoryError(t, "its safe head", err)
+	wantHistoryError(t, "SafeHead", err)
 	for _, err := range store.ReadAll(t.Context(), end, eventstore.Filter{}) {
-		wantHistoryError(t, "its ReadAll", err)
+		wantHistoryError(t, "ReadAll", err)
 	}
 	restarted := openStore(t, pool, postgres.Config{})
 	_, err = restarted.Log().ReadPage(t.Context(), end, eventstore.Filter{}, 10)
@@ -56,7 +56,7 @@ func TestLogThatWasCutBackIsNoticed(t *testing.T) {
 	wantHistoryError(t, "with new events below the checkpoint", err)
 }
 
-func TestPositionBeyondTheEnd(t *testing.T) {
+func TestReadBeyondLogEndFails(t *testing.T) {
 	t.Parallel()
 	store, _ := freshStore(t, postgres.Config{})
 	_, err := store.Log().ReadPage(t.Context(), eventstore.PositionAt(7), eventstore.Filter{}, 10)
@@ -66,15 +66,15 @@ func TestPositionBeyondTheEnd(t *testing.T) {
 	wantHistoryError(t, "a short log", err)
 	page, err := store.Log().ReadPage(context.Background(), eventstore.PositionAt(1), eventstore.Filter{}, 10)
 	if err != nil || page.Through != eventstore.PositionAt(1) || len(page.Events) != 0 {
-		t.Errorf("at the end: %+v, %v", page, err)
+		t.Errorf("at the end: got %+v, %v, want an empty page through 1", page, err)
 	}
-	// A rolled-back position at the end is no lost commit.
+	// A rolled-back position at the end of the log is not mistaken for a lost commit.
 	tx := beginTx(t, store.Pool())
 	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("gone")))
 	if err := tx.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if page, err = store.Log().ReadPage(t.Context(), eventstore.PositionAt(1), eventstore.Filter{}, 10); err != nil || len(page.Events) != 0 {
-		t.Errorf("after a rollback at the end: %+v, %v", page, err)
+		t.Errorf("after a rollback at the end: got %+v, %v, want an empty page", page, err)
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
-// hookStores runs a test on the store's own transactions and on a caller's.
-func hookStores(t *testing.T, hook postgres.Hook, test func(t *testing.T, store *postgres.Store, pool *pgxpool.Pool, do func(...eventstore.Write) error)) {
+// runWithHook runs test twice: with Store.Append, and with appends in a caller's transaction.
+func runWithHook(t *testing.T, hook postgres.Hook, test func(t *testing.T, store *postgres.Store, pool *pgxpool.Pool, do func(...eventstore.Write) error)) {
 	t.Helper()
 	for _, own := range []bool{true, false} {
 		name := map[bool]string{true: "Append", false: "WithTx"}[own]
@@ -44,7 +44,7 @@ func TestHookGetsTheEventsAsStored(t *testing.T) {
 		got <- events
 		return nil
 	}
-	hookStores(t, func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+	runWithHook(t, func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
 		return hook(ctx, tx, events)
 	}, func(t *testing.T, store *postgres.Store, _ *pgxpool.Pool, do func(...eventstore.Write) error) {
 		mine := make(chan []eventstore.RecordedEvent, 10)
@@ -76,16 +76,16 @@ func TestHookGetsTheEventsAsStored(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(want, <-mine, cmp.AllowUnexported(eventstore.Position{})); diff != "" {
-				t.Errorf("the hook got other events than were stored:\n%s", diff)
+				t.Errorf("the hook's events differ from the stored events (-stored +hook):\n%s", diff)
 			}
 		}
 	})
 }
 
-func TestErrorOfAHookRollsBackAndComesBackUntouched(t *testing.T) {
+func TestHookErrorRollsBackAndIsNotWrapped(t *testing.T) {
 	t.Parallel()
-	refusal := errors.New("the hook says no")
-	hookStores(t, func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+	refusal := errors.New("rejected by hook")
+	runWithHook(t, func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
 		if string(events[0].Data) == "ok" {
 			return nil
 		}
@@ -95,26 +95,26 @@ func TestErrorOfAHookRollsBackAndComesBackUntouched(t *testing.T) {
 		return refusal
 	}, func(t *testing.T, store *postgres.Store, pool *pgxpool.Pool, do func(...eventstore.Write) error) {
 		id := newStream("refused")
-		if err := do(eventstore.To(id, eventstore.NoStream, newEvent("bad"))); err != refusal { //nolint:errorlint // untouched means identical
+		if err := do(eventstore.To(id, eventstore.NoStream, newEvent("bad"))); err != refusal { //nolint:errorlint // the error must not be wrapped
 			t.Errorf("got %v, want the error of the hook itself", err)
 		}
-		if n := value[int](t, pool, `SELECT count(*) FROM pg_class WHERE relname = 'hook_was_here'`); n != 0 {
-			t.Error("what the hook did was kept")
+		if n := queryValue[int](t, pool, `SELECT count(*) FROM pg_class WHERE relname = 'hook_was_here'`); n != 0 {
+			t.Error("the hook's changes were committed")
 		}
 		if err := do(eventstore.To(id, eventstore.NoStream, newEvent("ok"))); err != nil {
 			t.Errorf("append after a refusal: %v", err)
 		}
 		if got := streamEvents(t, store, id); len(got) != 1 {
-			t.Errorf("%d events", len(got))
+			t.Errorf("got %d events, want 1", len(got))
 		}
 	})
 }
 
 // The settings of the store's own connections must not change the plans of a handler.
-func TestSettingsInsideAHookAreTheUsers(t *testing.T) {
+func TestHookDoesNotSeeStoreSettings(t *testing.T) {
 	t.Parallel()
 	seen := make(chan string, 4)
-	hookStores(t, func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+	runWithHook(t, func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
 		var settings string
 		err := tx.QueryRow(ctx, `SELECT concat_ws(' ', current_setting('enable_seqscan'), current_setting('jit'), current_setting('transaction_isolation'))`).Scan(&settings)
 		seen <- settings
@@ -123,13 +123,13 @@ func TestSettingsInsideAHookAreTheUsers(t *testing.T) {
 		if err := do(eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1"))); err != nil {
 			t.Fatal(err)
 		}
-		if got, want := <-seen, "on "+value[string](t, pool, `SHOW jit`)+" read committed"; got != want {
-			t.Errorf("inside the hook: %s", got)
+		if got, want := <-seen, "on "+queryValue[string](t, pool, `SHOW jit`)+" read committed"; got != want {
+			t.Errorf("inside the hook: got settings %s, want the pool's defaults", got)
 		}
 	})
 }
 
-func TestUsersOwnDefaultsHoldInsideAHook(t *testing.T) {
+func TestHookSeesPoolSettings(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["enable_seqscan"], c.ConnConfig.RuntimeParams["jit"] = "off", "off"
@@ -142,12 +142,13 @@ func TestUsersOwnDefaultsHoldInsideAHook(t *testing.T) {
 	}})
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
 	if seen != "off off" {
-		t.Errorf("enable_seqscan and jit are %s inside the hook", seen)
+		t.Errorf("got enable_seqscan and jit %s inside the hook, want off off", seen)
 	}
 }
 
-// A hook that swallows the error of a statement makes the commit a rollback. That is known, not unconfirmed.
-func TestHookThatSwallowsAFailure(t *testing.T) {
+// If a hook ignores a failed statement, the COMMIT rolls back. The outcome is certain, so the error is not
+// ErrUnconfirmed.
+func TestAppendFailsWhenHookIgnoresSQLError(t *testing.T) {
 	t.Parallel()
 	store, _ := freshStore(t, postgres.Config{Hooks: []postgres.Hook{
 		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
@@ -161,6 +162,6 @@ func TestHookThatSwallowsAFailure(t *testing.T) {
 		t.Errorf("got %v, want a plain error", err)
 	}
 	if got := streamEvents(t, store, id); len(got) != 0 {
-		t.Errorf("%d events stored", len(got))
+		t.Errorf("got %d events stored, want 0", len(got))
 	}
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// While 64 writers wait for a locked stream, an append to another stream is readable at once. In the control the writers
-// register before they wait, as an append in one statement would, and hold the safe head.
-func TestWritersThatWaitDoNotHoldTheHead(t *testing.T) {
+// While 64 writers wait for a locked stream, an append to another stream is readable immediately. In the control, the
+// writers register before they wait, as a single-statement append would, and so hold back the safe head.
+func TestWaitingWritersDoNotHoldSafeHead(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const writers = 64
@@ -63,6 +63,6 @@ func TestWritersThatWaitDoNotHoldTheHead(t *testing.T) {
 		t.Error("writers that wait for a stream hold the safe head")
 	}
 	if readable(registerFirst) {
-		t.Error("writers that register first do not hold the safe head: the test shows nothing")
+		t.Error("control: writers that register first do not hold the safe head, so the test proves nothing")
 	}
 }

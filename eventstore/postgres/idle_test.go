@@ -12,9 +12,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
-// A process that stands still while it has streams locked, and cannot even be told, does not hold them for ever. What it
-// does when it goes on writes nothing, and may be done again.
-func TestWhoStandsStillLosesLockedStreams(t *testing.T) {
+// A frozen process does not hold its stream locks forever. When it resumes, its append stores nothing and can be
+// retried.
+func TestIdleTimeoutReleasesLockedStreams(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	other := openStore(t, pool, postgres.Config{})
@@ -25,7 +25,7 @@ func TestWhoStandsStillLosesLockedStreams(t *testing.T) {
 		if tries++; tries > 1 {
 			return nil
 		}
-		// Waits for the lock, and gets it when the server has ended this transaction.
+		// This append gets the lock once the server has terminated the idle transaction.
 		mustAppend(t, other, eventstore.To(id, eventstore.NoStream, newEvent("other")))
 		_, err := s.Append(ctx, eventstore.To(id, eventstore.Exactly(1), newEvent("late")))
 		return err
@@ -40,18 +40,18 @@ func TestWhoStandsStillLosesLockedStreams(t *testing.T) {
 		}
 	}
 	if n != 1 {
-		t.Errorf("%d events", n)
+		t.Errorf("got %d events, want 1", n)
 	}
 }
 
-// A process that stands still in a hook does not hold the readers of the log for ever, and its append is undone.
-func TestWhoStandsStillInAHookHoldsNobody(t *testing.T) {
+// A process that is frozen inside a hook does not block readers forever. Its append is rolled back.
+func TestIdleTimeoutAbortsStalledHook(t *testing.T) {
 	t.Parallel()
 	other, pool := freshStore(t, postgres.Config{})
 	store := openStore(t, pool, postgres.Config{Hooks: []postgres.Hook{
 		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
 			stored := mustAppend(t, other, eventstore.To(newStream("other"), eventstore.NoStream, newEvent("other")))
-			for { // until readers pass what this append holds
+			for { // Wait until the safe head passes this append.
 				switch head, err := other.SafeHead(t.Context()); {
 				case err != nil:
 					return err
@@ -66,9 +66,9 @@ func TestWhoStandsStillInAHookHoldsNobody(t *testing.T) {
 	store.SetIdleLimit(200 * time.Millisecond)
 	id := newStream("late")
 	if _, err := store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, newEvent("late"))); err == nil {
-		t.Error("the append of a hook that stood still is there")
+		t.Error("the append succeeded although its hook timed out")
 	}
 	for e, err := range other.ReadStream(t.Context(), id, eventstore.Range{}) {
-		t.Errorf("its stream has %v, %v", e.Type, err)
+		t.Errorf("got event %v, %v, want an empty stream", e.Type, err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
-// What is written stays: not even the owner of the tables changes it by hand.
+// Not even the owner of the tables can update or delete events.
 func TestEventsCannotBeChanged(t *testing.T) {
 	t.Parallel()
 	pool := smallRanges(t)
@@ -26,7 +26,7 @@ func TestEventsCannotBeChanged(t *testing.T) {
 	}
 	tables, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil || len(tables) < 4 {
-		t.Fatalf("tables %v, %v", tables, err)
+		t.Fatalf("got tables %v, %v, want at least 4", tables, err)
 	}
 	for _, table := range tables {
 		for verb, sql := range map[string]string{
@@ -37,21 +37,21 @@ func TestEventsCannotBeChanged(t *testing.T) {
 			_, err := pool.Exec(t.Context(), fmt.Sprintf(sql, table))
 			var pgErr *pgconn.PgError
 			if !errors.As(err, &pgErr) || pgErr.Code != "DB004" {
-				t.Errorf("%s %s: got %v", verb, table, err)
+				t.Errorf("%s %s: got %v, want SQLSTATE DB004", verb, table, err)
 				continue
 			}
 			for _, want := range []string{"daybook: ", verb, "refused", "append a correcting event"} {
 				if !strings.Contains(pgErr.Message, want) {
-					t.Errorf("%q does not say %q", pgErr.Message, want)
+					t.Errorf("%q does not contain %q", pgErr.Message, want)
 				}
 			}
 		}
 	}
-	// One that touches no row is refused as well.
+	// A statement that matches no row is rejected too.
 	if _, err := pool.Exec(t.Context(), `DELETE FROM daybook.events WHERE position = -1`); err == nil {
-		t.Error("a DELETE of no row passes")
+		t.Error("a DELETE that matches no row succeeded")
 	}
 	if after := logEvents(t, store, eventstore.Position{}); len(after) != len(before) || len(after) != 250 {
-		t.Errorf("%d events were %d", len(after), len(before))
+		t.Errorf("got %d events, and %d before, want 250 both times", len(after), len(before))
 	}
 }

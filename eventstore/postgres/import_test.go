@@ -24,14 +24,14 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// foreignHistory returns n events of interleaved streams, with every field that an import stores.
-func foreignHistory(n, streams int) []eventstore.RecordedEvent {
+// randomHistory returns n events of interleaved streams, with every field that an import stores.
+func randomHistory(n, streams int) []eventstore.RecordedEvent {
 	random, versions := rand.New(rand.NewPCG(1, 2)), make([]eventstore.Version, streams)
 	events := make([]eventstore.RecordedEvent, n)
 	for i := range events {
 		s, e := random.IntN(streams), &events[i]
 		versions[s]++
-		e.EventData = ownEvent([]string{"x", "y!", "x\x00\t\n\\.!"}[random.IntN(3)])
+		e.EventData = eventWithID([]string{"x", "y!", "x\x00\t\n\\.!"}[random.IntN(3)])
 		e.Stream, e.Version = eventstore.NewStreamID("order", fmt.Sprintf(`ü"{,%d`, s)), versions[s]
 		e.PartitionKey = []string{e.Stream.String(), "shared"}[s%2]
 		e.Partition = eventstore.PartitionOf(e.PartitionKey, eventstore.DefaultPartitions)
@@ -90,16 +90,16 @@ func TestImportStoresEveryField(t *testing.T) {
 		const schema = "Day-Book"
 		pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
 		if pooler {
-			pool = pooled(t, pool, 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
+			pool = poolBehindPooler(t, pool, 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 		} else {
 			pool = rolePool(t, pool, schema)
 		}
 		store := openStore(t, pool, postgres.Config{Schema: schema, TransactionPooler: pooler, MaxConns: 1, Routes: routes()})
-		events := foreignHistory(350, 7) // more than the table partitions hold
+		events := randomHistory(350, 7) // more than the table partitions hold
 		mustImport(t, store, events[:5], postgres.ImportConfig{}, 0)
 		mustImport(t, store, events, postgres.ImportConfig{}, 5)
 		wantImported(t, store, events)
-		if n := value[int](t, pool, `SELECT count(*) FROM "Day-Book".outbox`); n != 0 {
+		if n := queryValue[int](t, pool, `SELECT count(*) FROM "Day-Book".outbox`); n != 0 {
 			t.Errorf("%d outbox rows without Publish", n)
 		}
 		last := events[len(events)-1]
@@ -113,7 +113,7 @@ func TestImportStoresEveryField(t *testing.T) {
 func TestImportRefusesBadInput(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
-	events := foreignHistory(4, 1)
+	events := randomHistory(4, 1)
 	mustImport(t, store, events[:2], postgres.ImportConfig{}, 0)
 	refuse := func(input []eventstore.RecordedEvent, kind error, text string) {
 		t.Helper()
@@ -140,7 +140,7 @@ func TestImportRefusesBadInput(t *testing.T) {
 		refuse(input, eventstore.ErrInvalid, text)
 	}
 	refuse(events[3:], eventstore.ErrInvalid, "needs version 3")
-	refuse(foreignHistory(4, 1), eventstore.ErrConflict, "is stored with ID")
+	refuse(randomHistory(4, 1), eventstore.ErrConflict, "is stored with ID")
 	mustExec(t, pool, `UPDATE daybook.streams SET closed = true`)
 	refuse(events, eventstore.ErrStreamClosed, "closed")
 	mustImport(t, store, events[:2], postgres.ImportConfig{}, 2)
@@ -150,7 +150,7 @@ func TestImportRefusesBadInput(t *testing.T) {
 func TestImportDropsTheCharsetOfJSON(t *testing.T) {
 	t.Parallel()
 	store, _ := freshStore(t, postgres.Config{})
-	events := foreignHistory(1, 1)
+	events := randomHistory(1, 1)
 	events[0].ContentType, events[0].Data = "application/json; charset=UTF-8", []byte("{}")
 	mustImport(t, store, events, postgres.ImportConfig{}, 0)
 	events[0].ContentType = "application/json"
@@ -164,7 +164,7 @@ func TestImportResumesAfterAFailure(t *testing.T) {
 		var hookErr error
 		store, _ := freshStore(t, postgres.Config{Hooks: []postgres.Hook{
 			func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return hookErr }}})
-		events := foreignHistory(c.events, 3)
+		events := randomHistory(c.events, 3)
 		for i := range events {
 			events[i].Data = make([]byte, c.bytes)
 		}
@@ -183,10 +183,10 @@ func TestImportResumesAfterAFailure(t *testing.T) {
 	}
 }
 
-func TestImportBesideAppendsReadersAndAnotherImport(t *testing.T) {
+func TestImportWithConcurrentWriters(t *testing.T) {
 	t.Parallel()
 	other, pool := freshStore(t, postgres.Config{})
-	events := foreignHistory(50, 5)
+	events := randomHistory(50, 5)
 	var second errgroup.Group
 	var secondResult postgres.ImportResult
 	var hooked []eventstore.RecordedEvent
@@ -219,12 +219,12 @@ func TestImportPublishesTheSameMessagesAsAppend(t *testing.T) {
 	t.Parallel()
 	appended, _ := freshStore(t, postgres.Config{Routes: routes()})
 	imported, pool := freshStore(t, postgres.Config{Routes: routes()})
-	events := foreignHistory(60, 2)
+	events := randomHistory(60, 2)
 	border := 1
 	for events[border].Stream != events[border-1].Stream {
 		border++
 	}
-	mustExec(t, pool, `SELECT setval('daybook.log_position', $1)`, 4095-border) // a run crosses a block's border
+	mustExec(t, pool, `SELECT setval('daybook.log_position', $1)`, 4095-border) // a run crosses a block boundary
 	for _, e := range events {
 		mustAppend(t, appended, eventstore.Write{Stream: e.Stream, Expected: eventstore.AnyVersion, PartitionKey: e.PartitionKey, Events: []eventstore.EventData{e.EventData}})
 	}
@@ -243,7 +243,7 @@ func TestImportPublishesTheSameMessagesAsAppend(t *testing.T) {
 			t.Errorf("topic %s:\n got %+v\nwant %+v", route.Topic, got, want)
 		}
 	}
-	if value[bool](t, pool, `SELECT min(recorded_at) < now() - interval '1 day' FROM daybook.outbox`) {
+	if queryValue[bool](t, pool, `SELECT min(recorded_at) < now() - interval '1 day' FROM daybook.outbox`) {
 		t.Error("outbox rows are backdated, so their subscribers would be declared lost")
 	}
 }
@@ -252,11 +252,11 @@ func TestImportRoutesBeforeItsTransaction(t *testing.T) {
 	t.Parallel()
 	pool, locks := postgrestest.New(t), -1
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "t", Where: func(eventstore.StreamID, eventstore.EventData) bool {
-		locks = value[int](t, pool, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database
+		locks = queryValue[int](t, pool, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database
 			WHERE d.datname = current_database() AND l.relation = 'daybook.streams'::regclass AND l.mode = 'RowExclusiveLock'`)
 		return true
 	}}}})
-	if mustImport(t, store, foreignHistory(1, 1), postgres.ImportConfig{Publish: true}, 0); locks != 0 {
+	if mustImport(t, store, randomHistory(1, 1), postgres.ImportConfig{Publish: true}, 0); locks != 0 {
 		t.Errorf("the route ran with %d locks on streams", locks)
 	}
 }

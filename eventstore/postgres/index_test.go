@@ -89,7 +89,7 @@ func TestOnlySparsePagesAreReplanned(t *testing.T) {
 			page, err = store.Log().ReadPage(t.Context(), page.Through, eventstore.Filter{Categories: []string{c.category}}, 10)
 			livetest.Check(t, err)
 		}
-		got := value[int](t, store.Pool(), `SELECT coalesce(max(generic_plans + custom_plans), 0) FROM pg_prepared_statements WHERE statement = $1`,
+		got := queryValue[int](t, store.Pool(), `SELECT coalesce(max(generic_plans + custom_plans), 0) FROM pg_prepared_statements WHERE statement = $1`,
 			postgres.Statements("daybook")["pageFiltered"])
 		if got != c.prepared {
 			t.Errorf("%s: %d of 3 pages used the prepared statement, want %d", c.category, got, c.prepared)
@@ -122,7 +122,7 @@ func TestIndexEventsLeavesCachedPlansAlone(t *testing.T) {
 	}
 }
 
-func TestIndexEventsResumesBesideAppends(t *testing.T) {
+func TestIndexEventsResumesWithoutBlockingAppends(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const schema = "Day-Book"
@@ -158,11 +158,11 @@ func TestIndexEventsExplainsRefusals(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	if _, ok := errors.AsType[*postgres.SchemaError](postgres.IndexEvents(context.Background(), pool, "missing")); !ok {
-		t.Error("a missing store is no SchemaError")
+		t.Error("missing schema: want a SchemaError")
 	}
 	for remedy, pool := range map[string]*pgxpool.Pool{
 		"the role that runs migrations": rolePool(t, pool, "daybook"),
-		"connect directly":              pooled(t, pool, 1, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec }),
+		"connect directly":              poolBehindPooler(t, pool, 1, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec }),
 	} {
 		if err := postgres.IndexEvents(t.Context(), pool, ""); err == nil || !strings.Contains(err.Error(), remedy) {
 			t.Errorf("got %v, want %q", err, remedy)

@@ -11,9 +11,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
-// Under REPEATABLE READ the page of events would have the snapshot that the head was read with, and miss what committed
-// between: the store must not inherit a default of the role or database.
-func TestDefaultIsolationOfTheUserIsNotTheStores(t *testing.T) {
+// Under REPEATABLE READ, a page would be read with an older snapshot and miss events that committed since. The store
+// must therefore not inherit the default isolation level of the role or database.
+func TestStoreIgnoresDefaultIsolation(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["default_transaction_isolation"] = "repeatable read"
@@ -31,19 +31,19 @@ func TestDefaultIsolationOfTheUserIsNotTheStores(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = value[int](t, reader, `SELECT 1`)
+	_ = queryValue[int](t, reader, `SELECT 1`)
 	mustCommit(t, writer)
 	safe, events, err := store.HeadSteps(t.Context(), reader, 0, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if safe != int64(len(events)) || len(events) != 2 {
-		t.Errorf("safe head %d, but %d events below it", safe, len(events))
+		t.Errorf("got safe head %d and %d events, want 2 and 2", safe, len(events))
 	}
 	if err := reader.Rollback(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got := value[string](t, pool, `SHOW transaction_isolation`); got != "repeatable read" {
-		t.Errorf("the user's pool has %s", got)
+	if got := queryValue[string](t, pool, `SHOW transaction_isolation`); got != "repeatable read" {
+		t.Errorf("the caller's pool has isolation %s, want repeatable read", got)
 	}
 }

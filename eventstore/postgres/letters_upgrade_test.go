@@ -17,11 +17,11 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// oldCommit is what a worker of version 3 sends at the end of each batch.
-const oldCommit = `SELECT {schema}.commit_batch($1, 1, 0, $2, 0, $3, $4, '{}', '{}', '{}', '{}')`
+// commitBatchV3SQL is the statement that a worker of schema version 3 sends at the end of each batch.
+const commitBatchV3SQL = `SELECT {schema}.commit_batch($1, 1, 0, $2, 0, $3, $4, '{}', '{}', '{}', '{}')`
 
-// A store of version 3 with a projection and a relay that are running is brought up: the relays of the new release go on
-// where the old one was, in more segments; programs of the old release commit nothing any more, and say why.
+// A store of version 3 is migrated while a projection and a relay are running. The new relay resumes at the old
+// checkpoint, with more segments. Workers of the old release can no longer commit, and their error explains why.
 func TestUpgradeFromVersionThree(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -53,10 +53,10 @@ func TestUpgradeFromVersionThree(t *testing.T) {
 			mustExec(t, pool, x(`INSERT INTO {schema}.outbox_tails (consumer, version, topic, partition, position) VALUES ('outbox-relay', 1, 'all', 0, 11), ('outbox-relay', 1, 'some', $1, 12)`), c.partitions-1)
 			mustExec(t, pool, x(`INSERT INTO {schema}.subscribers (topic, group_name, consumer, version) VALUES ('all', 'g', 'view', 1)`))
 
-			// The old relay and the old worker are in the middle of a batch, on connections that have prepared it before.
-			warm := postgrestestPool(t, pool, "old")
+			// The old relay and worker have already prepared their commit statement.
+			warm := namedPool(t, pool, "old")
 			for _, name := range []string{"outbox-relay", "view"} {
-				mustExec(t, warm, x(oldCommit), name, 7, 12, 13)
+				mustExec(t, warm, x(commitBatchV3SQL), name, 7, 12, 13)
 			}
 			migrated := make(chan error, 1)
 			go func() { migrated <- postgres.Migrate(context.Background(), pool, cfg) }()
@@ -64,7 +64,7 @@ func TestUpgradeFromVersionThree(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, name := range []string{"outbox-relay", "view"} {
-				_, err := warm.Exec(t.Context(), x(oldCommit), name, 7, 13, 14)
+				_, err := warm.Exec(t.Context(), x(commitBatchV3SQL), name, 7, 13, 14)
 				var pgErr *pgconn.PgError
 				if !errors.As(err, &pgErr) || pgErr.Code != "DB006" || !strings.Contains(pgErr.Message, "restart") {
 					t.Errorf("%s of the old release: %v", name, err)
@@ -77,31 +77,31 @@ func TestUpgradeFromVersionThree(t *testing.T) {
 					t.Errorf("a program of version %d: %v", version, err)
 				}
 			}
-			if diff := cmp.Diff(catalog(t, postgrestest.New(t, postgrestest.WithMigrate(cfg)), cfg.Schema), catalog(t, pool, cfg.Schema)); diff != "" {
-				t.Errorf("another schema than a new installation has:\n%s", diff)
+			if diff := cmp.Diff(describeSchema(t, postgrestest.New(t, postgrestest.WithMigrate(cfg)), cfg.Schema), describeSchema(t, pool, cfg.Schema)); diff != "" {
+				t.Errorf("the schema differs from a new installation:\n%s", diff)
 			}
 
-			got := value[string](t, pool, x(`SELECT string_agg(first_partition || '-' || last_partition, ' ' ORDER BY segment) FROM {schema}.segments WHERE consumer = 'outbox-relay' AND version = 2`))
+			got := queryValue[string](t, pool, x(`SELECT string_agg(first_partition || '-' || last_partition, ' ' ORDER BY segment) FROM {schema}.segments WHERE consumer = 'outbox-relay' AND version = 2`))
 			if got != c.segments {
 				t.Errorf("segments %s, want %s", got, c.segments)
 			}
 			for what, sql := range map[string]string{
-				"segments elsewhere or owned": `SELECT count(*) FROM {schema}.segments WHERE consumer = 'outbox-relay' AND (version <> 2 OR floor <> 13 OR owner <> '' OR epoch <> 0 OR expires_at > clock_timestamp())`,
-				"the old relay":               `SELECT count(*) FROM {schema}.consumers WHERE consumer = 'outbox-relay' AND version = 1`,
-				"its tails":                   `SELECT count(*) FROM {schema}.outbox_tails WHERE version = 1`,
-				"changes of the projection":   `SELECT 1 - count(*) FROM {schema}.segments WHERE consumer = 'view' AND version = 1 AND segment = 0 AND floor = 13 AND epoch = 7 AND owner = 'old'`,
-				"lost subscribers":            `SELECT 1 - count(*) FROM {schema}.subscribers WHERE consumer = 'view' AND state = 'following'`,
-				"sequences set aside":         `SELECT count(*) FROM {schema}.parked`,
+				"moved or owned relay segments": `SELECT count(*) FROM {schema}.segments WHERE consumer = 'outbox-relay' AND (version <> 2 OR floor <> 13 OR owner <> '' OR epoch <> 0 OR expires_at > clock_timestamp())`,
+				"the old relay":                 `SELECT count(*) FROM {schema}.consumers WHERE consumer = 'outbox-relay' AND version = 1`,
+				"the old relay's tails":         `SELECT count(*) FROM {schema}.outbox_tails WHERE version = 1`,
+				"changed projection segments":   `SELECT 1 - count(*) FROM {schema}.segments WHERE consumer = 'view' AND version = 1 AND segment = 0 AND floor = 13 AND epoch = 7 AND owner = 'old'`,
+				"lost subscribers":              `SELECT 1 - count(*) FROM {schema}.subscribers WHERE consumer = 'view' AND state = 'following'`,
+				"blocked keys":                  `SELECT count(*) FROM {schema}.parked`,
 			} {
-				if n := value[int](t, pool, x(sql)); n != 0 {
-					t.Errorf("%s: %d", what, n)
+				if n := queryValue[int](t, pool, x(sql)); n != 0 {
+					t.Errorf("%s: %d, want 0", what, n)
 				}
 			}
-			if got := value[string](t, pool, x(`SELECT string_agg(topic || ' ' || partition || ' ' || position, ', ' ORDER BY topic) FROM {schema}.outbox_tails WHERE version = 2`)); got != fmt.Sprintf("all 0 11, some %d 12", c.partitions-1) {
-				t.Errorf("tails %s", got)
+			if got := queryValue[string](t, pool, x(`SELECT string_agg(topic || ' ' || partition || ' ' || position, ', ' ORDER BY topic) FROM {schema}.outbox_tails WHERE version = 2`)); got != fmt.Sprintf("all 0 11, some %d 12", c.partitions-1) {
+				t.Errorf("got tails %s, want those of the old relay", got)
 			}
 
-			// The new programs go on: the projection where it was, and cleaning at the slowest segment of the relay.
+			// The projection resumes at its checkpoint, and Clean stops at the relay's slowest segment.
 			mustExec(t, pool, x(`SELECT {schema}.commit_batch('view', 1, 0, 7, 0, 13, 20, '{}', '{}', '{}', '{}', true)`))
 			mustExec(t, pool, x(`UPDATE {schema}.segments SET floor = 20 WHERE consumer = 'outbox-relay' AND segment > 0`))
 			store := openStore(t, pool, postgres.Config{Schema: cfg.Schema})
@@ -111,19 +111,19 @@ func TestUpgradeFromVersionThree(t *testing.T) {
 				want = 20
 			}
 			if report := mustClean(t, store); report.Cleaned.Ordinal() != want || report.Rows != want {
-				t.Errorf("%+v, want %d", report, want)
+				t.Errorf("got %+v, want %d cleaned", report, want)
 			}
 			if n := len(logEvents(t, store, eventstore.Position{})); n != 30 {
-				t.Errorf("%d events", n)
+				t.Errorf("got %d events, want 30", n)
 			}
-			if rev := value[int64](t, pool, x(`SELECT parked_rev FROM {schema}.segments WHERE consumer = 'view'`)); rev != 1 {
-				t.Errorf("parked revision %d", rev)
+			if rev := queryValue[int64](t, pool, x(`SELECT parked_rev FROM {schema}.segments WHERE consumer = 'view'`)); rev != 1 {
+				t.Errorf("got parked revision %d, want 1", rev)
 			}
 		})
 	}
 }
 
-// A store without a relay gets none.
+// The migration does not create a relay in a store that had none.
 func TestUpgradeFromVersionThreeWithoutARelay(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -134,14 +134,14 @@ func TestUpgradeFromVersionThreeWithoutARelay(t *testing.T) {
 	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}); err != nil {
 		t.Fatal(err)
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.consumers`); n != 0 {
-		t.Errorf("%d consumers", n)
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.consumers`); n != 0 {
+		t.Errorf("got %d consumers, want 0", n)
 	}
 }
 
-// The migration waits for a batch of the old relay that is being committed, and takes over what that has sent; a batch that
-// commits afterwards is refused whole.
-func TestUpgradeBesideABatchOfTheOldRelay(t *testing.T) {
+// The migration waits for a batch that the old relay is committing, and adopts its checkpoint. A batch that commits
+// after the migration is rolled back entirely.
+func TestUpgradeWaitsForOldRelayBatch(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.Empty(t)
@@ -150,8 +150,8 @@ func TestUpgradeBesideABatchOfTheOldRelay(t *testing.T) {
 	}
 	mustExec(t, pool, `CREATE TABLE effects (at bigint)`)
 	subscribe(t, pool, "outbox-relay", "", 5)
-	commit := postgres.Expand(oldCommit, "daybook")
-	first, second := beginTx(t, postgrestestPool(t, pool, "first")), beginTx(t, postgrestestPool(t, pool, "second"))
+	commit := postgres.Expand(commitBatchV3SQL, "daybook")
+	first, second := beginTx(t, namedPool(t, pool, "first")), beginTx(t, namedPool(t, pool, "second"))
 	mustExec(t, first, `INSERT INTO effects VALUES (8)`)
 	mustExec(t, first, commit, "outbox-relay", 0, 5, 8)
 	mustExec(t, second, `INSERT INTO effects VALUES (9)`)
@@ -162,17 +162,17 @@ func TestUpgradeBesideABatchOfTheOldRelay(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	if floors := value[string](t, pool, `SELECT string_agg(floor::text, ' ') FROM daybook.segments`); floors != "8 8 8 8" {
-		t.Errorf("the new relays begin at %s, the old one had come to 8", floors)
+	if floors := queryValue[string](t, pool, `SELECT string_agg(floor::text, ' ') FROM daybook.segments`); floors != "8 8 8 8" {
+		t.Errorf("got relay checkpoints %s, want 8 for each of 4 segments", floors)
 	}
 	var pgErr *pgconn.PgError
 	if _, err := second.Exec(t.Context(), commit, "outbox-relay", 0, 8, 9); !errors.As(err, &pgErr) || pgErr.Code != "DB006" {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want SQLSTATE DB006", err)
 	}
 	if err := second.Commit(t.Context()); !errors.Is(err, pgx.ErrTxCommitRollback) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrTxCommitRollback", err)
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM effects`); n != 1 {
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM effects`); n != 1 {
 		t.Errorf("%d effects, want that of the first batch", n)
 	}
 }

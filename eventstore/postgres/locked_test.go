@@ -18,7 +18,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// With one connection f reads on the one that has the locks, and so do the hooks of its append, while others wait.
+// With a single connection, the callback and the hooks read on the connection that holds the locks, while other appends
+// wait.
 func TestLockedStreamsNeedOneConnection(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
@@ -26,7 +27,7 @@ func TestLockedStreamsNeedOneConnection(t *testing.T) {
 	read := 0
 	store = openStore(t, pool, postgres.Config{MaxConns: 1, Hooks: []postgres.Hook{
 		func(ctx context.Context, _ pgx.Tx, events []eventstore.RecordedEvent) error {
-			if ctx.Value(inside{}) == nil {
+			if ctx.Value(inLockedAppendKey{}) == nil {
 				return nil
 			}
 			for _, err := range store.ReadStream(ctx, events[0].Stream, eventstore.Range{}) {
@@ -41,7 +42,7 @@ func TestLockedStreamsNeedOneConnection(t *testing.T) {
 	id, c := newStream("s"), newKey()
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("1")))
 	others := make(chan error, 4)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	err := store.WithStreamsLocked(ctx, &c, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
 		for range cap(others) {
@@ -53,7 +54,7 @@ func TestLockedStreamsNeedOneConnection(t *testing.T) {
 		if _, found, err := store.FirstOutcome(ctx, c); found || err != nil {
 			return fmt.Errorf("found %t, %w", found, err)
 		}
-		for _, err := range concurrently(4, func(int) error { // side by side, too
+		for _, err := range concurrently(4, func(int) error { // Concurrent reads work too.
 			for _, err := range store.ReadStream(ctx, id, eventstore.Range{}) {
 				if err != nil {
 					return err
@@ -69,7 +70,7 @@ func TestLockedStreamsNeedOneConnection(t *testing.T) {
 		if _, _, err := store.Snapshots().Load(ctx, id, "f", 0); err != nil {
 			return err
 		}
-		_, err := s.AppendOnce(context.WithValue(ctx, inside{}, true), c, eventstore.Outcome{}, eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
+		_, err := s.AppendOnce(context.WithValue(ctx, inLockedAppendKey{}, true), c, eventstore.Outcome{}, eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
 		return err
 	})
 	if err != nil {
@@ -81,19 +82,19 @@ func TestLockedStreamsNeedOneConnection(t *testing.T) {
 		}
 	}
 	if n := len(streamEvents(t, store, id)); n != 6 || read != 2 {
-		t.Errorf("%d events, the hook read %d", n, read)
+		t.Errorf("got %d events, of which the hook read %d, want 6 and 2", n, read)
 	}
 	nested := store.WithStreamsLocked(t.Context(), nil, nil, func(ctx context.Context, _ eventstore.LockedStreams) error {
 		return store.WithStreamsLocked(ctx, nil, nil, func(context.Context, eventstore.LockedStreams) error { return nil })
 	})
 	if !errors.Is(nested, eventstore.ErrInvalid) {
-		t.Errorf("nested: %v", nested)
+		t.Errorf("nested call: got %v, want ErrInvalid", nested)
 	}
 }
 
-type inside struct{}
+type inLockedAppendKey struct{}
 
-// Two processes lock the same streams.
+// Two stores lock the same streams in opposite orders.
 func TestTwoStoresLockStreams(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -129,19 +130,19 @@ func TestTwoStoresLockStreams(t *testing.T) {
 		}
 	}
 	if n := len(streamEvents(t, a, x)); n != callers*rounds {
-		t.Errorf("%d events", n)
+		t.Errorf("got %d events, want one per call", n)
 	}
 }
 
-// A deadlock with a transaction that locks as it likes, and one that waits for ever, end as busy.
-func TestBusyLockedStreams(t *testing.T) {
+// A deadlock with an unrelated transaction and a lock timeout both return ErrBusy.
+func TestLockedStreamsReturnErrBusy(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	a, b := newStream("a"), newStream("b")
 	mustAppend(t, store, eventstore.To(a, eventstore.NoStream, newEvent("1")), eventstore.To(b, eventstore.NoStream, newEvent("1")))
 	tx := beginTx(t, pool)
-	mustExec(t, tx, `SET LOCAL deadlock_timeout = '1min'`) // the other one finds it
+	mustExec(t, tx, `SET LOCAL deadlock_timeout = '1min'`) // Makes the store's transaction the victim.
 	mustExec(t, tx, `SELECT FROM daybook.streams WHERE stream_id = $1 FOR UPDATE`, b.String())
 	waiting := make(chan error, 1)
 	err := store.WithStreamsLocked(t.Context(), nil, []eventstore.StreamID{a}, func(ctx context.Context, s eventstore.LockedStreams) error {
@@ -167,12 +168,12 @@ func TestBusyLockedStreams(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, eventstore.ErrBusy) || ran {
-		t.Errorf("lock time-out: %v, want ErrBusy; f ran: %t", err, ran)
+		t.Errorf("lock timeout: got %v, want ErrBusy; callback ran: %t", err, ran)
 	}
 }
 
-// An append that finds no range may be run again at once, with everything around it.
-func TestLockedStreamsAtTheEndOfTheRanges(t *testing.T) {
+// If the append finds no table partition, the whole call can be retried immediately.
+func TestLockedStreamsRetryAfterMissingPartition(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
 	store := openStore(t, pool, postgres.Config{})
@@ -192,12 +193,12 @@ func TestLockedStreamsAtTheEndOfTheRanges(t *testing.T) {
 		}
 	}
 	if n := len(streamEvents(t, store, id)); n != 50 || runs < 2 {
-		t.Errorf("%d events after %d runs", n, runs)
+		t.Errorf("got %d events after %d attempts, want 50 after at least 2", n, runs)
 	}
 }
 
-// Keys that are held leave connections for appends, and what is beyond them is held in the process.
-func TestHeldKeysLeaveConnections(t *testing.T) {
+// HoldKey uses at most half of the connections. Further keys are held only within the process.
+func TestHoldKeyLeavesConnectionsForAppends(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	for _, conns := range []int32{1, 4} {
@@ -211,18 +212,18 @@ func TestHeldKeysLeaveConnections(t *testing.T) {
 			}
 			releases = append(releases, release)
 			if _, err := store.HoldKey(t.Context(), c); !errors.Is(err, eventstore.ErrInProgress) {
-				t.Errorf("%d connections, key %d: %v", conns, i, err)
+				t.Errorf("%d connections, key %d: got %v, want ErrInProgress", conns, i, err)
 			}
 		}
 		if n := store.Pool().Stat().AcquiredConns(); n != conns/2 {
-			t.Errorf("%d of %d connections hold keys", n, conns)
+			t.Errorf("%d of %d connections hold keys, want half", n, conns)
 		}
-		within(t, patience, "an append", func() { mustAppendOnce(t, store, newKey(), eventstore.Outcome{}) })
+		within(t, testTimeout, "an append", func() { mustAppendOnce(t, store, newKey(), eventstore.Outcome{}) })
 		for _, release := range releases {
 			release()
 			release()
 		}
-		await(t, "all connections back", func() bool { return store.Pool().Stat().AcquiredConns() == 0 }) // old keys may be seen to
+		await(t, "all connections to be released", func() bool { return store.Pool().Stat().AcquiredConns() == 0 }) // Key rotation may still be using one.
 		release, err := store.HoldKey(t.Context(), eventstore.Claim{Scope: fmt.Sprint(conns), Key: "9"})
 		if err != nil {
 			t.Fatal(err)
@@ -231,15 +232,15 @@ func TestHeldKeysLeaveConnections(t *testing.T) {
 	}
 }
 
-// R-RL02: commands whose callers give up at any point leave no connection, lock or goroutine behind. Not in parallel,
-// since it counts goroutines.
-func TestCancelledCommands(t *testing.T) { //nolint:paralleltest
+// Commands that are cancelled at any point leak no connection, lock or goroutine. The test counts goroutines, so it
+// cannot run in parallel.
+func TestCancelledCommandsLeakNothing(t *testing.T) { //nolint:paralleltest
 	pool := postgrestest.New(t)
 	store := openStore(t, pool, postgres.Config{MaxConns: 4, KeepKeys: 1000 * time.Hour})
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 3))
-	deeds := map[string]func(ctx context.Context, c eventstore.Claim, id eventstore.StreamID) error{
+	commands := map[string]func(ctx context.Context, c eventstore.Claim, id eventstore.StreamID) error{
 		"append": func(ctx context.Context, c eventstore.Claim, id eventstore.StreamID) error {
 			_, err := store.AppendOnce(ctx, c, eventstore.Outcome{}, eventstore.To(id, eventstore.NoStream, manyEvents(3)...))
 			return err
@@ -261,11 +262,11 @@ func TestCancelledCommands(t *testing.T) { //nolint:paralleltest
 		},
 	}
 	usual := map[string]time.Duration{}
-	for name, deed := range deeds {
+	for name, command := range commands {
 		usual[name] = time.Hour
 		for range 10 {
 			start := time.Now()
-			if err := deed(context.Background(), newKey(), newStream("warm")); err != nil {
+			if err := command(context.Background(), newKey(), newStream("warm")); err != nil {
 				t.Fatal(err)
 			}
 			usual[name] = min(usual[name], time.Since(start))
@@ -274,10 +275,10 @@ func TestCancelledCommands(t *testing.T) { //nolint:paralleltest
 	goroutinesEnd := livetest.Goroutines(t)
 	cancelled := 0
 	for range max(testscale.N(200), 60) {
-		for name, deed := range deeds {
+		for name, command := range commands {
 			c, id := newKey(), newStream("s")
 			ctx, cancel := context.WithTimeout(context.Background(), time.Duration(r.Int64N(int64(usual[name])*3/2)))
-			err := deed(ctx, c, id)
+			err := command(ctx, c, id)
 			cancel()
 			if err != nil {
 				cancelled++
@@ -285,7 +286,8 @@ func TestCancelledCommands(t *testing.T) { //nolint:paralleltest
 					t.Errorf("%s: %v", name, err)
 				}
 			}
-			// Both or none; what is in doubt may be on its way still.
+			// The events and the outcome are stored together or not at all. An unconfirmed commit may still be in
+			// flight.
 			await(t, "events and outcome to agree", func() bool {
 				_, found, firstErr := store.FirstOutcome(context.Background(), c)
 				n := len(streamEvents(t, store, id))
@@ -294,22 +296,22 @@ func TestCancelledCommands(t *testing.T) { //nolint:paralleltest
 		}
 	}
 	if cancelled < 50 {
-		t.Errorf("%d were cancelled: the test shows little", cancelled)
+		t.Errorf("only %d commands were cancelled, too few for a meaningful test", cancelled)
 	}
-	await(t, "all connections back", func() bool { return store.Pool().Stat().AcquiredConns() == 0 })
-	await(t, "locks gone", func() bool {
-		return value[int](t, pool, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database() WHERE locktype = 'advisory'`) == 0
+	await(t, "all connections to be released", func() bool { return store.Pool().Stat().AcquiredConns() == 0 })
+	await(t, "all locks to be released", func() bool {
+		return queryValue[int](t, pool, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database() WHERE locktype = 'advisory'`) == 0
 	})
 	goroutinesEnd()
 }
 
-// What the store sets for its own statements is not there for hooks, whatever was read before in the transaction.
-func TestSettingsInsideAHookOfLockedStreams(t *testing.T) {
+// Hooks do not see the store's planner settings, even after a read in the same transaction.
+func TestLockedStreamsHookDoesNotSeeStoreSettings(t *testing.T) {
 	t.Parallel()
 	direct := postgrestest.New(t)
 	for name, pool := range map[string]*pgxpool.Pool{
 		"direct": direct,
-		"pooler": pooled(t, direct, 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec }),
+		"pooler": poolBehindPooler(t, direct, 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec }),
 	} {
 		var seen string
 		store := openStore(t, pool, postgres.Config{TransactionPooler: name == "pooler", Hooks: []postgres.Hook{
@@ -327,11 +329,11 @@ func TestSettingsInsideAHookOfLockedStreams(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if want := "on " + value[string](t, pool, `SHOW jit`) + " read committed"; seen != want {
-			t.Errorf("%s: inside the hook: %s", name, seen)
+		if want := "on " + queryValue[string](t, pool, `SHOW jit`) + " read committed"; seen != want {
+			t.Errorf("%s: inside the hook: got settings %s, want the pool's defaults", name, seen)
 		}
-		if got := value[string](t, pool, `SELECT current_setting('enable_seqscan')`); got != "on" {
-			t.Errorf("%s: afterwards: %s", name, got)
+		if got := queryValue[string](t, pool, `SELECT current_setting('enable_seqscan')`); got != "on" {
+			t.Errorf("%s: afterwards: got enable_seqscan = %s, want on", name, got)
 		}
 	}
 }

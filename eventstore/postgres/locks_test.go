@@ -12,8 +12,9 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// With 200 ranges a reading near the head locks few of them: the lock table of a server has room for some thousands.
-func TestReadingsNearTheHeadLockFewRanges(t *testing.T) {
+// With 200 table partitions, a read near the head must lock only a few. A server's lock table has room for only a few
+// thousand locks.
+func TestReadsNearHeadLockFewTablePartitions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const size, ranges, most = 1000, 200, 40
@@ -23,7 +24,7 @@ func TestReadingsNearTheHeadLockFewRanges(t *testing.T) {
 	mustExec(t, pool, `SELECT daybook.ensure_ranges(100)`)
 	mustExec(t, pool, `SELECT setval('daybook.log_position', $1)`, size*(ranges-2)+500)
 	if n := rangeCount(t, pool); n < ranges {
-		t.Fatalf("%d ranges", n)
+		t.Fatalf("got %d table partitions, want at least 200", n)
 	}
 	hookLocks := -1
 	id := newStream("recent")
@@ -33,14 +34,14 @@ func TestReadingsNearTheHeadLockFewRanges(t *testing.T) {
 		},
 	}})
 	end := mustAppend(t, first, eventstore.To(id, eventstore.NoStream, manyEvents(50)...)).Token.Marks()[0].Position.Ordinal()
-	store := openStore(t, pool, postgres.Config{}) // as a process that starts now
+	store := openStore(t, pool, postgres.Config{}) // simulates a newly started process
 
 	locks := func(what string, do func(tx pgx.Tx)) int {
 		t.Helper()
 		tx := beginTx(t, store.Pool())
 		pid := tx.Conn().PgConn().PID()
 		do(tx)
-		n := value[int](t, pool, `SELECT count(*) FROM pg_locks WHERE locktype = 'relation' AND pid = $1`, pid)
+		n := queryValue[int](t, pool, `SELECT count(*) FROM pg_locks WHERE locktype = 'relation' AND pid = $1`, pid)
 		if err := tx.Rollback(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -57,7 +58,7 @@ func TestReadingsNearTheHeadLockFewRanges(t *testing.T) {
 	for what, do := range map[string]func(pgx.Tx){
 		"safe head at the end":      read(end),
 		"safe head and a near page": read(end - 20),
-		"first reading of a process": func(tx pgx.Tx) {
+		"first read of a process": func(tx pgx.Tx) {
 			if err := store.FirstReading(t.Context(), tx); err != nil {
 				t.Fatal(err)
 			}
@@ -65,18 +66,18 @@ func TestReadingsNearTheHeadLockFewRanges(t *testing.T) {
 		"a near page of the outbox": func(tx pgx.Tx) {
 			page, err := store.OutboxPage(t.Context(), tx, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: eventstore.PositionAt(end - 20), Limit: 10})
 			if err != nil || len(page.Messages) != 10 {
-				t.Fatalf("%d messages, %v", len(page.Messages), err)
+				t.Fatalf("got %d messages, %v, want 10", len(page.Messages), err)
 			}
 		},
 		"a near page of one topic and partition": func(tx pgx.Tx) {
 			page, err := store.OutboxPage(t.Context(), tx, eventstore.OutboxQuery{Topic: "all", Partition: 3, After: eventstore.PositionAt(end - 20), Limit: 10})
 			if err != nil || page.Through.Ordinal() != end {
-				t.Fatalf("%+v, %v", page, err)
+				t.Fatalf("got %+v, %v, want a page through the end", page, err)
 			}
 		},
 		"a recent stream": func(tx pgx.Tx) {
 			if got := len(streamEvents(t, store.WithTx(tx), id)); got != 50 {
-				t.Fatalf("%d events", got)
+				t.Fatalf("got %d events, want 50", got)
 			}
 		},
 	} {
@@ -87,10 +88,10 @@ func TestReadingsNearTheHeadLockFewRanges(t *testing.T) {
 	if hookLocks < 0 || hookLocks >= most {
 		t.Errorf("an append with a hook holds %d relation locks, want fewer than %d", hookLocks, most)
 	}
-	// The count would show a reading without a bound.
+	// Control: an unbounded read locks every table partition.
 	if n := locks("unbounded", func(tx pgx.Tx) {
 		mustExec(t, tx, `SELECT max(position) FROM daybook.events`)
 	}); n < 10*most {
-		t.Errorf("a reading without a bound holds only %d locks", n)
+		t.Errorf("control: an unbounded read holds only %d locks", n)
 	}
 }

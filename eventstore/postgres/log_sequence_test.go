@@ -17,17 +17,17 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// readSequence reads all pages of a sequence and checks what each promises.
+// readSequence reads all pages of a partition key, and checks the bounds and order of each page.
 func readSequence(t testing.TB, log *postgres.Log, key string, after, upTo eventstore.Position, f eventstore.Filter, limit int) []eventstore.RecordedEvent {
 	t.Helper()
 	var list []eventstore.RecordedEvent
 	for pages := 0; after.Before(upTo); pages++ {
 		page, err := log.ReadSequence(context.Background(), eventstore.PartitionOf(key, 64), key, after, upTo, f, limit)
 		if err != nil {
-			t.Fatalf("sequence %q after %s: %v", key, after, err)
+			t.Fatalf("key %q after %s: %v", key, after, err)
 		}
 		if len(page.Events) > limit || !page.Through.After(after) || page.Through.After(upTo) || pages > 10_000 {
-			t.Fatalf("sequence %q after %s up to %s: %d events, through %s", key, after, upTo, len(page.Events), page.Through)
+			t.Fatalf("key %q after %s up to %s: invalid page of %d events through %s", key, after, upTo, len(page.Events), page.Through)
 		}
 		for _, e := range page.Events {
 			if !e.Position.After(after) || e.Position.After(page.Through) {
@@ -40,17 +40,18 @@ func readSequence(t testing.TB, log *postgres.Log, key string, after, upTo event
 	return list
 }
 
-// A sequence is what has its key, in the order of the log, whichever streams it is in, and whatever pages it is read in.
+// ReadSequence returns the events of a partition key in log order, across streams and for any page size.
 func TestReadSequenceAgreesWithTheLog(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for name, size := range map[string]int64{"one range": 10_000_000, "many ranges": 100} {
+	for name, size := range map[string]int64{"one table partition": 10_000_000, "many table partitions": 100} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: size}))
 			store := openStore(t, pool, postgres.Config{})
 			rng := rand.New(rand.NewPCG(7, uint64(size)))
-			// order-1 and order-2 are sequences of their own, order-1 with other streams too; "many" is one of 70 streams.
+			// The streams order-1 and order-2 use their own IDs as keys. The bill streams share the key order-1, and 70
+			// line streams share the key "many".
 			keyOf := func(stream string) string {
 				switch {
 				case strings.HasPrefix(stream, "line-"):
@@ -70,7 +71,7 @@ func TestReadSequenceAgreesWithTheLog(t *testing.T) {
 			}
 			for i := range appends {
 				name := streams[rng.IntN(len(streams))]
-				if i%2 == 0 || i < len(streams) { // the few get most
+				if i%2 == 0 || i < len(streams) { // The first five streams get most appends.
 					name = streams[i%5]
 					if i < len(streams) {
 						name = streams[i]
@@ -108,7 +109,7 @@ func TestReadSequenceAgreesWithTheLog(t *testing.T) {
 							t.Errorf("%q in (%s, %s], %+v, limit %d:\n%s", key, after, upTo, f, limit, diff)
 						}
 						if limit == 1000 && len(want) == 0 && key != "nothing" && key != "bill-1" && len(f.Types) == 0 {
-							t.Errorf("%q has no events: the test shows nothing", key)
+							t.Errorf("key %q has no events, so the test proves nothing", key)
 						}
 					}
 				}
@@ -124,7 +125,7 @@ func matches(f eventstore.Filter, e eventstore.RecordedEvent) bool {
 	return in(f.Types, e.Type) && in(f.Categories, e.Stream.Category)
 }
 
-// A zero upTo is the safe head, and nothing is read beyond it, whatever is asked for.
+// A zero upTo means the safe head. ReadSequence never reads beyond the safe head, even for a larger upTo.
 func TestReadSequenceStaysBelowTheSafeHead(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
@@ -144,16 +145,16 @@ func TestReadSequenceStaysBelowTheSafeHead(t *testing.T) {
 	}
 	for _, upTo := range []int64{0, 2, 4, 100} {
 		if page := read(upTo); len(page.Events) != 2 || page.Through.Ordinal() != 2 {
-			t.Errorf("up to %d: %d events through %s, while position 3 is open", upTo, len(page.Events), page.Through)
+			t.Errorf("up to %d: got %d events through %s, want 2 through 2 while position 3 is uncommitted", upTo, len(page.Events), page.Through)
 		}
 	}
 	mustCommit(t, tx)
 	if page := read(0); len(page.Events) != 3 || page.Through.Ordinal() != 4 {
-		t.Errorf("%d events through %s", len(page.Events), page.Through)
+		t.Errorf("got %d events through %s, want 3 through 4", len(page.Events), page.Through)
 	}
 	var history *eventstore.HistoryError
 	if _, err := store.Log().ReadSequence(t.Context(), 0, "k", eventstore.PositionAt(9), eventstore.Position{}, eventstore.Filter{}, 1); !errors.As(err, &history) {
-		t.Errorf("beyond the end: %v", err)
+		t.Errorf("beyond the end: got %v, want a HistoryError", err)
 	}
 	for field, call := range map[string]func() error{
 		"limit": func() error {
@@ -171,14 +172,14 @@ func TestReadSequenceStaysBelowTheSafeHead(t *testing.T) {
 	} {
 		var invalid *eventstore.InvalidError
 		if err := call(); !errors.As(err, &invalid) || invalid.Field != field {
-			t.Errorf("%s: %v", field, err)
+			t.Errorf("%s: got %v, want an InvalidError for that field", field, err)
 		}
 	}
 }
 
-// A page of a stream with a long history behind it, and with much else between its events, touches little: the same few
-// pages of memory with ten times as much of both, with plans made with and without the values.
-func TestReadSequenceCostsWhatItReads(t *testing.T) {
+// A page touches about as many buffers when the stream's history, and the unrelated events in between, are ten times
+// larger. This holds for generic and custom plans.
+func TestReadSequenceCostIsIndependentOfLogSize(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	touched := func(rows int, mode string) int {
@@ -186,10 +187,10 @@ func TestReadSequenceCostsWhatItReads(t *testing.T) {
 		store := openStore(t, pool, postgres.Config{})
 		long := eventstore.NewStreamID("order", "1")
 		mustAppend(t, store, eventstore.To(long, eventstore.NoStream, manyEvents(rows)...))
-		from := value[int64](t, pool, `SELECT max(position) FROM daybook.events`)
+		from := queryValue[int64](t, pool, `SELECT max(position) FROM daybook.events`)
 		mustAppend(t, store, eventstore.To(newStream("other"), eventstore.NoStream, manyEvents(rows)...))
 		mustAppend(t, store, eventstore.To(long, eventstore.AnyVersion, newEvent("a"), newEvent("b")))
-		end := value[int64](t, pool, `SELECT max(position) FROM daybook.events`)
+		end := queryValue[int64](t, pool, `SELECT max(position) FROM daybook.events`)
 		mustExec(t, pool, `VACUUM ANALYZE`)
 		conn, err := store.Pool().Acquire(t.Context())
 		if err != nil {
@@ -216,7 +217,7 @@ func TestReadSequenceCostsWhatItReads(t *testing.T) {
 		}
 		plan := strings.Join(lines, "\n")
 		if tables := forbiddenScans(plan); len(tables) > 0 {
-			t.Errorf("%s: reads all of %v:\n%s", mode, tables, plan)
+			t.Errorf("%s: sequential scan of %v:\n%s", mode, tables, plan)
 		}
 		var hit, read int
 		for _, line := range lines {
@@ -235,9 +236,9 @@ func TestReadSequenceCostsWhatItReads(t *testing.T) {
 	}
 	for _, mode := range []string{"force_generic_plan", "force_custom_plan"} {
 		small, large := touched(1000, mode), touched(10_000, mode)
-		t.Logf("%s: %d buffers, %d with ten times as much", mode, small, large)
-		if large > small+80 || large > 300 { // the bisection takes four steps more
-			t.Errorf("%s: %d buffers, %d with ten times as much", mode, small, large)
+		t.Logf("%s: %d buffers, %d with ten times the data", mode, small, large)
+		if large > small+80 || large > 300 { // The binary search takes four more steps.
+			t.Errorf("%s: got %d buffers, and %d with ten times the data, want about the same", mode, small, large)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// logLines keeps what a store logs.
+// logLines records a store's log output.
 type logLines struct{ livetest.LogBuffer }
 
 func (l *logLines) has(text string) func() bool {
@@ -25,7 +25,7 @@ func (l *logLines) config() postgres.Config {
 	return postgres.Config{Logger: l.Logger()}
 }
 
-// R-OG06: a head that is held for long is logged with its holder, once, and so is its end.
+// The store logs once when a transaction has held the safe head for too long, and once when the head is released.
 func TestHeldHeadIsLogged(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
@@ -33,18 +33,18 @@ func TestHeldHeadIsLogged(t *testing.T) {
 	}))
 	var lines logLines
 	store := openStore(t, pool, lines.config())
-	tx := openAppend(t, store, pool, "slow")
+	tx := beginAppend(t, store, pool, "slow")
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- store.WatchHead(ctx, time.Millisecond, time.Nanosecond) }()
-	await(t, "a line with the holder", lines.has("nightly job"))
-	for range 20 { // looks again and again meanwhile
+	await(t, "the blocker to be logged", lines.has("nightly job"))
+	for range 20 { // Gives the watcher time for more checks.
 		if _, _, err := store.Blocker(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	mustCommit(t, tx)
-	await(t, "a line at the end", lines.has("no longer held"))
+	await(t, "the release to be logged", lines.has("no longer held"))
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)
@@ -54,15 +54,15 @@ func TestHeldHeadIsLogged(t *testing.T) {
 	}
 }
 
-// Lines are changes of state: none per append, and one each for the loss of the listening connection and its return.
-func TestLogLinesAreChangesOfState(t *testing.T) {
+// Appends are not logged. Losing and restoring the listener connection are logged once each.
+func TestStoreLogsOnlyStateChanges(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	var lines logLines
 	store := openStore(t, pool, lines.config())
 	stop := runStore(t, store)
-	listening(t, store)
-	const secret = "payload-of-nobody's-business"
+	awaitListening(t, store)
+	const secret = "confidential-payload"
 	for range 50 {
 		mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent(secret)))
 	}
@@ -70,10 +70,10 @@ func TestLogLinesAreChangesOfState(t *testing.T) {
 		t.Errorf("appends were logged:\n%s", got)
 	}
 	const killSQL = `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'LISTEN%'`
-	if n := value[int](t, pool, killSQL); n != 1 {
-		t.Fatalf("killed %d listeners", n)
+	if n := queryValue[int](t, pool, killSQL); n != 1 {
+		t.Fatalf("killed %d listeners, want 1", n)
 	}
-	await(t, "a line at the return", lines.has("listening for notifications again"))
+	await(t, "the reconnection to be logged", lines.has("listening for notifications again"))
 	stop()
 	got := lines.String()
 	if n := strings.Count(got, "\n"); n != 2 || !strings.Contains(got, "interrupted") || strings.Contains(got, secret) {

@@ -9,8 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
-// The token of an append asks for the messages that its routes made of it too: they draw positions of their own, behind
-// those of the events.
+// Mapped messages get their own positions after those of the events. The append's token must cover them too.
 func TestTokensCoverMappedMessages(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: []eventstore.Route{{
@@ -22,9 +21,9 @@ func TestTokensCoverMappedMessages(t *testing.T) {
 	check := func(what string, result eventstore.AppendResult) {
 		t.Helper()
 		for _, m := range result.Token.Marks() {
-			last := value[int64](t, pool, `SELECT max(last_position) FROM daybook.outbox WHERE partition = $1`, m.Partition)
+			last := queryValue[int64](t, pool, `SELECT max(last_position) FROM daybook.outbox WHERE partition = $1`, m.Partition)
 			if m.Position.Ordinal() < last {
-				t.Errorf("%s: the token asks for %s of partition %d, and a message lies at %d", what, m.Position, m.Partition, last)
+				t.Errorf("%s: got position %s for partition %d, want at least %d", what, m.Position, m.Partition, last)
 			}
 		}
 	}
@@ -41,7 +40,7 @@ func TestTokensCoverMappedMessages(t *testing.T) {
 		eventstore.To(newStream("order"), eventstore.NoStream, newEvent("a")), eventstore.To(newStream("order"), eventstore.NoStream, newEvent("b"))))
 	again := mustAppend(t, store, first)
 	if !again.Repeated {
-		t.Error("the append is not a repeat")
+		t.Error("the append was not recognised as a duplicate")
 	}
-	check("a repeat", again)
+	check("a duplicate", again)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-func TestMigrationGivesWayToARunningErasure(t *testing.T) {
+func TestMigrationDoesNotDeadlockWithErasure(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, tables := range [][2]string{{"erasures", "projection_versions"}, {"projection_versions", "erasures"}} {

@@ -22,7 +22,7 @@ import (
 
 const migrateVariable = "DAYBOOK_TEST_MIGRATE_URL"
 
-// R-OP04: eight programs that migrate at their start, on an empty database and on one that is up to date.
+// Eight processes migrate concurrently, first an empty database and then an up-to-date one.
 func TestMigrateFromEightProcesses(t *testing.T) {
 	testscale.Long(t)
 	if url := os.Getenv(migrateVariable); url != "" {
@@ -53,26 +53,26 @@ func TestMigrateFromEightProcesses(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if n := value[int](t, pool, `SELECT count(*) FROM daybook.migrations`); n != postgres.Latest() {
-			t.Errorf("%d steps were applied, want %d", n, postgres.Latest())
+		if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.migrations`); n != postgres.Latest() {
+			t.Errorf("got %d applied migrations, want %d", n, postgres.Latest())
 		}
 	}
 	migrate()
 	store := openStore(t, pool, postgres.Config{})
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
 
-	// With nothing to do no table that is in use is locked: these locks would block even a reader.
+	// With nothing to apply, Migrate touches none of these tables. The locks would block even a read.
 	busy := beginTx(t, pool)
 	mustExec(t, busy, `LOCK TABLE daybook.events, daybook.outbox, daybook.streams, daybook.segments, daybook.checkpoints, daybook.store, daybook.ranges IN ACCESS EXCLUSIVE MODE`)
-	within(t, 2*patience, "migrating what is up to date", migrate)
+	within(t, 2*testTimeout, "migrating an up-to-date schema", migrate)
 	if err := busy.Rollback(t.Context()); err != nil {
 		t.Error(err)
 	}
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("2")))
 }
 
-// catalog describes every object of a schema.
-func catalog(t testing.TB, pool *pgxpool.Pool, schema string) []string {
+// describeSchema returns one line for each object in a schema.
+func describeSchema(t testing.TB, pool *pgxpool.Pool, schema string) []string {
 	t.Helper()
 	list := livetest.QueryColumn[string](t, pool, `
 SELECT x FROM (
@@ -87,8 +87,8 @@ SELECT x FROM (
 	return list
 }
 
-// R-OP01: all at once, and as one script inside one transaction, with the same result.
-func TestMigrateAndTheScriptGiveTheSame(t *testing.T) {
+// MigrationScript, run in one transaction, creates the same schema as Migrate.
+func TestMigrationScriptMatchesMigrate(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	cfg := postgres.MigrateConfig{Schema: "Day-Book", Partitions: 16, RangeSize: 500}
@@ -101,16 +101,16 @@ func TestMigrateAndTheScriptGiveTheSame(t *testing.T) {
 	tx := beginTx(t, scripted)
 	mustExec(t, tx, script, pgx.QueryExecModeSimpleProtocol)
 	mustCommit(t, tx)
-	want := catalog(t, migrated, cfg.Schema)
-	if diff := cmp.Diff(want, catalog(t, scripted, cfg.Schema)); diff != "" || len(want) < 100 {
-		t.Errorf("%d objects; the script gives others:\n%s", len(want), diff)
+	want := describeSchema(t, migrated, cfg.Schema)
+	if diff := cmp.Diff(want, describeSchema(t, scripted, cfg.Schema)); diff != "" || len(want) < 100 {
+		t.Errorf("Migrate created %d objects, want at least 100; diff with the script:\n%s", len(want), diff)
 	}
 	if err := postgres.Migrate(t.Context(), scripted, cfg); err != nil {
 		t.Errorf("Migrate after the script: %v", err)
 	}
 	store := openStore(t, scripted, postgres.Config{Schema: cfg.Schema})
 	if store.Partitions() != 16 {
-		t.Errorf("%d partitions", store.Partitions())
+		t.Errorf("got %d partitions, want 16", store.Partitions())
 	}
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
 	again := cfg
@@ -119,11 +119,11 @@ func TestMigrateAndTheScriptGiveTheSame(t *testing.T) {
 		t.Error(err)
 	}
 	if got := openStore(t, migrated, postgres.Config{Schema: cfg.Schema}).Partitions(); got != 16 {
-		t.Errorf("the number of partitions became %d", got)
+		t.Errorf("got %d partitions after the second Migrate, want 16", got)
 	}
 }
 
-// R-OP02: two stores in one database, whatever the search path, and nothing anywhere else.
+// Two stores share a database under any search_path, and create nothing outside their schemas.
 func TestTwoStoresInOneDatabase(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -143,37 +143,38 @@ func TestTwoStoresInOneDatabase(t *testing.T) {
 			a, b := stores["a"], stores["B-x y"]
 			id := newStream("same")
 			mustAppend(t, a, eventstore.To(id, eventstore.NoStream, newEvent("a1"), newEvent("a2")))
-			// An open append of one store does not hold the head of the other, but both are registered.
+			// An open append to one store does not hold back the other's safe head. A transaction that appends to both
+			// holds back both.
 			tx := beginTx(t, pool)
 			mustAppend(t, a.WithTx(tx), eventstore.To(id, eventstore.Exactly(2), newEvent("a3")))
 			mustAppend(t, b, eventstore.To(id, eventstore.NoStream, newEvent("b1")))
 			if got := dataOf(logEvents(t, b, eventstore.Position{})); !cmp.Equal(got, []string{"b1"}) {
-				t.Errorf("b has %q while a is held", got)
+				t.Errorf("got %q in b while an append to a is open, want b1", got)
 			}
 			mustAppend(t, b.WithTx(tx), eventstore.To(id, eventstore.Exactly(1), newEvent("b2")))
 			mustAppend(t, b, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("behind")))
 			if got := len(logEvents(t, b, eventstore.Position{})); got != 1 {
-				t.Errorf("b has %d events while the transaction appends to both", got)
+				t.Errorf("got %d events in b while the transaction appends to both, want 1", got)
 			}
 			mustCommit(t, tx)
 			if got := dataOf(logEvents(t, a, eventstore.Position{})); !cmp.Equal(got, []string{"a1", "a2", "a3"}) {
-				t.Errorf("a has %q", got)
+				t.Errorf("got %q in a, want a1, a2, a3", got)
 			}
 			if got := dataOf(logEvents(t, b, eventstore.Position{})); !cmp.Equal(got, []string{"b1", "b2", "behind"}) {
-				t.Errorf("b has %q", got)
+				t.Errorf("got %q in b, want b1, b2, behind", got)
 			}
-			mustAppend(t, b, eventstore.To(newStream("large"), eventstore.NoStream, manyEvents(400)...)) // new ranges in b
+			mustAppend(t, b, eventstore.To(newStream("large"), eventstore.NoStream, manyEvents(400)...)) // needs new table partitions
 			for _, s := range stores {
 				if h := s.Health(t.Context()); !h.Ready {
-					t.Errorf("health %+v", h)
+					t.Errorf("got health %+v, want ready", h)
 				}
 			}
 			if a.Epoch() == b.Epoch() {
-				t.Error("both have one epoch")
+				t.Error("both stores have the same epoch")
 			}
-			if n := value[int](t, pool, `SELECT count(*) FROM pg_class WHERE relnamespace = 'public'::regnamespace`) +
-				value[int](t, pool, `SELECT count(*) FROM pg_proc WHERE pronamespace = 'public'::regnamespace`); n != 0 {
-				t.Errorf("%d objects in public", n)
+			if n := queryValue[int](t, pool, `SELECT count(*) FROM pg_class WHERE relnamespace = 'public'::regnamespace`) +
+				queryValue[int](t, pool, `SELECT count(*) FROM pg_proc WHERE pronamespace = 'public'::regnamespace`); n != 0 {
+				t.Errorf("got %d objects in public, want 0", n)
 			}
 		})
 	}
@@ -203,17 +204,18 @@ func TestSchemaError(t *testing.T) {
 	if n, err := postgres.SchemaVersion(t.Context(), empty, ""); n != 0 || err != nil {
 		t.Errorf("version %d, %v without a store", n, err)
 	}
-	if n := value[int](t, empty, `SELECT count(*) FROM pg_namespace WHERE nspname = 'daybook'`); n != 0 {
-		t.Error("New made a schema")
+	if n := queryValue[int](t, empty, `SELECT count(*) FROM pg_namespace WHERE nspname = 'daybook'`); n != 0 {
+		t.Error("New created a schema")
 	}
 	pool := postgrestest.New(t)
 	if n, err := postgres.SchemaVersion(t.Context(), pool, ""); n != postgres.Latest() || err != nil {
 		t.Errorf("version %d, %v, want %d", n, err, postgres.Latest())
 	}
-	if serves := value[string](t, pool, `SELECT string_agg(serves::text, ',' ORDER BY version) FROM daybook.migrations`); serves != "1,1,1"+strings.Repeat(",4", postgres.Latest()-3) {
-		t.Errorf("the steps serve programs from versions %s on", serves)
+	if serves := queryValue[string](t, pool, `SELECT string_agg(serves::text, ',' ORDER BY version) FROM daybook.migrations`); serves != "1,1,1"+strings.Repeat(",4", postgres.Latest()-3) {
+		t.Errorf("got oldest compatible versions %s, want 1 for the first three migrations and 4 for the rest", serves)
 	}
-	// A newer schema says whom it serves: programs may be started again while a new release is rolled out.
+	// A newer schema records the oldest version that it serves, so old programs can restart during a rolling
+	// deployment.
 	next := postgres.Latest() + 1
 	mustExec(t, pool, `INSERT INTO daybook.migrations (version, name, serves) VALUES ($1, 'future', $2)`, next, postgres.Latest())
 	if store, err := postgres.New(t.Context(), pool, quiet); err != nil {
@@ -258,7 +260,7 @@ func TestBadConfigurationIsRefused(t *testing.T) {
 	}
 }
 
-// R-OP05: a later migration adds and widens columns while connections are warm.
+// A later migration adds and widens columns while connections have prepared statements.
 func TestRunningStoreSurvivesAMigration(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -269,7 +271,7 @@ func TestRunningStoreSurvivesAMigration(t *testing.T) {
 	id := newStream("s")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("0")))
 	n := eventstore.Version(1)
-	deeds := []func(s *postgres.Store) error{
+	operations := []func(s *postgres.Store) error{
 		func(s *postgres.Store) error {
 			_, err := s.Append(t.Context(), eventstore.To(id, eventstore.Exactly(n), newEvent("x")))
 			n++
@@ -304,12 +306,12 @@ func TestRunningStoreSurvivesAMigration(t *testing.T) {
 			return nil
 		},
 	}
-	use := func(what string, first int) { // each change is met by another deed first
+	use := func(what string, first int) { // first varies, so that a different operation runs first after each change.
 		t.Helper()
-		for i := range 2 * len(deeds) {
+		for i := range 2 * len(operations) {
 			for _, s := range []*postgres.Store{store, plain} {
-				if err := deeds[(first+i)%len(deeds)](s); err != nil {
-					t.Fatalf("%s: deed %d: %v", what, (first+i)%len(deeds), err)
+				if err := operations[(first+i)%len(operations)](s); err != nil {
+					t.Fatalf("%s: operation %d: %v", what, (first+i)%len(operations), err)
 				}
 			}
 		}

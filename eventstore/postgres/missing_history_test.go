@@ -87,7 +87,7 @@ func TestDetachedPartitionFailsEveryReader(t *testing.T) {
 		wantMissing(t, "ReadAll", drain(l.store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{Types: []string{"other"}})), name)
 		_, err := l.store.Log().ReadPage(ctx, eventstore.Position{}, eventstore.Filter{}, 100)
 		wantMissing(t, "ReadPage", err, name)
-		partition := value[int](t, l.pool, "SELECT partition FROM daybook.streams WHERE stream_id = $1", l.long.String())
+		partition := queryValue[int](t, l.pool, "SELECT partition FROM daybook.streams WHERE stream_id = $1", l.long.String())
 		_, err = l.store.Log().ReadSequence(ctx, partition, l.long.String(), eventstore.Position{}, eventstore.Position{}, eventstore.Filter{}, 100)
 		wantMissing(t, "ReadSequence", err, name)
 		_, err = l.store.Outbox().ReadPage(ctx, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 100})
@@ -154,7 +154,7 @@ func TestDetachedOutboxPartitionIsNeitherSkippedNorCleaned(t *testing.T) {
 	}
 }
 
-func TestCompleteLogWithOtherPartitionsIsRead(t *testing.T) {
+func TestRenamedTablePartitionsAreReadable(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	l := newSpreadLog(t)

@@ -25,13 +25,13 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-func anotherCall(c eventstore.Claim) eventstore.Claim {
+func withNewCallID(c eventstore.Claim) eventstore.Claim {
 	c.Call = uuid.New()
 	return c
 }
 
-// Two processes with one key: it takes effect once.
-func TestTwoStoresWithOneKey(t *testing.T) {
+// Two stores race with one idempotency key, and the command takes effect once.
+func TestIdempotencyKeyHoldsAcrossStores(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	a, pool := freshStore(t, postgres.Config{})
@@ -43,7 +43,7 @@ func TestTwoStoresWithOneKey(t *testing.T) {
 		ids := []eventstore.StreamID{newStream("a"), newStream("b")}
 		var first atomic.Int32
 		for _, err := range concurrently(16, func(i int) error {
-			o, err := stores[i%2].AppendOnce(context.Background(), anotherCall(c), eventstore.Outcome{}, eventstore.To(ids[i%2], eventstore.NoStream, newEvent("1")))
+			o, err := stores[i%2].AppendOnce(context.Background(), withNewCallID(c), eventstore.Outcome{}, eventstore.To(ids[i%2], eventstore.NoStream, newEvent("1")))
 			if err == nil && !o.Repeated {
 				first.Add(1)
 			}
@@ -54,7 +54,7 @@ func TestTwoStoresWithOneKey(t *testing.T) {
 			}
 		}
 		if n := len(streamEvents(t, a, ids[0])) + len(streamEvents(t, a, ids[1])); n != 1 || first.Load() != 1 {
-			t.Fatalf("%d events, %d were the first", n, first.Load())
+			t.Fatalf("got %d events and %d first outcomes, want 1 and 1", n, first.Load())
 		}
 	}
 	release, err := stores[0].HoldKey(t.Context(), eventstore.Claim{Key: "k"})
@@ -62,7 +62,7 @@ func TestTwoStoresWithOneKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := stores[1].HoldKey(t.Context(), eventstore.Claim{Key: "k"}); !errors.Is(err, eventstore.ErrInProgress) {
-		t.Errorf("held in the other process: %v", err)
+		t.Errorf("key held by the other store: got %v, want ErrInProgress", err)
 	}
 	release()
 	release, err = stores[1].HoldKey(t.Context(), eventstore.Claim{Key: "k"})
@@ -72,47 +72,47 @@ func TestTwoStoresWithOneKey(t *testing.T) {
 	release()
 }
 
-// The answer is lost after the commit: the same call finds its own outcome.
-func TestOutcomeWhoseAnswerWasLost(t *testing.T) {
+// The response to the commit is lost. A retry with the same call ID gets its own outcome, which is not marked Repeated.
+func TestUnconfirmedAppendOnceFindsItsOutcome(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Bool
 	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
-			return &lossy{Conn: conn, armed: &armed}, nil
+			return &commitCutConn{Conn: conn, armed: &armed}, nil
 		}
 	}))
 	store := openStore(t, pool, postgres.Config{MaxConns: 1})
 	for name, streams := range map[string]int{"one stream": 1, "several": 2, "no events": 0} {
-		made := func() (writes []eventstore.Write) {
+		newWrites := func() (writes []eventstore.Write) {
 			for range streams {
 				writes = append(writes, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
 			}
 			return writes
 		}
-		mustAppendOnce(t, store, newKey(), eventstore.Outcome{}, made()...) // its statements are prepared
-		c, writes := newKey(), made()
+		mustAppendOnce(t, store, newKey(), eventstore.Outcome{}, newWrites()...) // Prepares the statements.
+		c, writes := newKey(), newWrites()
 		armed.Store(true)
 		if _, err := store.AppendOnce(t.Context(), c, eventstore.Outcome{Text: "mine"}, writes...); !errors.Is(err, eventstore.ErrUnconfirmed) || eventstore.IsRetryable(err) {
 			t.Fatalf("%s: got %v, want ErrUnconfirmed", name, err)
 		}
 		if got, found, err := store.FirstOutcome(t.Context(), c); err != nil || !found || got.Repeated || got.Text != "mine" {
-			t.Errorf("%s: %+v, %t, %v", name, got, found, err)
+			t.Errorf("%s: FirstOutcome = %+v, %t, %v, want the call's own outcome", name, got, found, err)
 		}
 		if got := mustAppendOnce(t, store, c, eventstore.Outcome{Text: "mine"}, writes...); got.Repeated || len(got.Streams) != len(writes) {
-			t.Errorf("%s: sent again: %+v", name, got)
+			t.Errorf("%s: retry: got %+v, want the call's own outcome", name, got)
 		}
-		if got := mustAppendOnce(t, store, anotherCall(c), eventstore.Outcome{}, writes...); !got.Repeated || got.Text != "mine" {
-			t.Errorf("%s: another call: %+v", name, got)
+		if got := mustAppendOnce(t, store, withNewCallID(c), eventstore.Outcome{}, writes...); !got.Repeated || got.Text != "mine" {
+			t.Errorf("%s: another call: got %+v, want the first outcome, marked Repeated", name, got)
 		}
 	}
 }
 
-// Backends are killed at random moments; each command takes effect once, however often it has to be sent.
-func TestBackendsKilledUnderCommands(t *testing.T) {
+// Backends are killed at random moments. Each command takes effect once, however often it is retried.
+func TestAppendOnceSurvivesKilledBackends(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
-	victim := openStore(t, postgrestestPool(t, pool, "victim"), postgres.Config{MaxConns: 2})
+	victim := openStore(t, namedPool(t, pool, "victim"), postgres.Config{MaxConns: 2})
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 2))
@@ -136,7 +136,7 @@ func TestBackendsKilledUnderCommands(t *testing.T) {
 			o, err := victim.AppendOnce(context.Background(), c, eventstore.Outcome{Text: "ok"}, eventstore.To(id, eventstore.NoStream, newEvent("1"), newEvent("2")))
 			if err == nil {
 				if o.Repeated || o.Versions()[id] != 2 {
-					t.Fatalf("round %d: %+v", round, o)
+					t.Fatalf("round %d: got %+v, want the call's own outcome at version 2", round, o)
 				}
 				if sent > 1 {
 					repeated++
@@ -151,27 +151,27 @@ func TestBackendsKilledUnderCommands(t *testing.T) {
 		<-killed
 		var first eventstore.Outcome
 		await(t, "the outcome", func() bool {
-			got, found, err := victim.FirstOutcome(context.Background(), anotherCall(c))
+			got, found, err := victim.FirstOutcome(context.Background(), withNewCallID(c))
 			first = got
 			return err == nil && found
 		})
-		if n := value[int](t, pool, `SELECT count(*) FROM daybook.events WHERE stream_id = $1`, id.String()); n != 2 || !first.Repeated || first.Versions()[id] != 2 || first.Text != "ok" {
-			t.Fatalf("round %d: %d events, %+v", round, n, first)
+		if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.events WHERE stream_id = $1`, id.String()); n != 2 || !first.Repeated || first.Versions()[id] != 2 || first.Text != "ok" {
+			t.Fatalf("round %d: got %d events and outcome %+v, want 2 and the first outcome", round, n, first)
 		}
 	}
 	t.Logf("%d calls failed, %d commands were sent more than once", failed, repeated)
 }
 
-// postgrestestPool is a pool on the same database under another name.
-func postgrestestPool(t *testing.T, pool *pgxpool.Pool, name string) *pgxpool.Pool {
+// namedPool returns a pool on the same database with the given application_name.
+func namedPool(t *testing.T, pool *pgxpool.Pool, name string) *pgxpool.Pool {
 	t.Helper()
 	cfg := pool.Config()
 	cfg.ConnConfig.RuntimeParams["application_name"] = name
 	return livetest.Connect(t, cfg)
 }
 
-// R-LB07: requests with few distinct keys and many writers. The look-up reads as much at the end as at the beginning.
-func TestLookUpsStayFlat(t *testing.T) {
+// Many writers send requests that share few keys. A lookup reads about as many pages at the end as at the start.
+func TestKeyLookupCostStaysConstant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{MaxConns: 16})
@@ -192,7 +192,7 @@ func TestLookUpsStayFlat(t *testing.T) {
 				if i >= until {
 					return nil
 				}
-				c := anotherCall(keys[i%len(keys)])
+				c := withNewCallID(keys[i%len(keys)])
 				id := eventstore.NewStreamID("req", fmt.Sprint(i))
 				if _, err := store.AppendOnce(context.Background(), c, eventstore.Outcome{}, eventstore.To(id, eventstore.NoStream, newEvent("1"))); err != nil {
 					return err
@@ -205,7 +205,7 @@ func TestLookUpsStayFlat(t *testing.T) {
 		}
 		next.Store(int64(until))
 	}
-	// buffers counts the pages that a look-up reads, as the store plans it.
+	// buffers returns the number of pages that a lookup reads with the store's settings.
 	buffers := func() int {
 		t.Helper()
 		conn, err := store.Pool().Acquire(t.Context())
@@ -217,7 +217,7 @@ func TestLookUpsStayFlat(t *testing.T) {
 		lines := livetest.QueryColumn[string](t, conn, `EXPLAIN (ANALYZE, BUFFERS, COSTS OFF, TIMING OFF, SUMMARY OFF) `+sql, pgx.QueryExecModeSimpleProtocol)
 		plan := strings.Join(lines, "\n")
 		if strings.Contains(plan, "Seq Scan") || strings.Contains(plan, "Rows Removed") {
-			t.Errorf("the look-up reads more than its row:\n%s", plan)
+			t.Errorf("the lookup reads more than one row:\n%s", plan)
 		}
 		n, read := 0, 0
 		for _, line := range lines {
@@ -231,18 +231,17 @@ func TestLookUpsStayFlat(t *testing.T) {
 	early := buffers()
 	run(requests)
 	late := buffers()
-	t.Logf("%d requests, %d keys: a look-up reads %d pages, after a quarter %d", requests, len(keys), late, early)
+	t.Logf("%d requests, %d keys: a lookup reads %d pages, and %d after a quarter of the requests", requests, len(keys), late, early)
 	if late == 0 || late > early+8 || late > 24 {
-		t.Errorf("a look-up reads %d pages, %d before", late, early)
+		t.Errorf("a lookup reads %d pages, want about the earlier %d", late, early)
 	}
-	if events, outcomes := value[int](t, pool, `SELECT count(*) FROM daybook.events`), value[int](t, pool, `SELECT count(*) FROM daybook.outcomes`); events != len(keys) || outcomes != len(keys) {
-		t.Errorf("%d events and %d outcomes of %d keys", events, outcomes, len(keys))
+	if events, outcomes := queryValue[int](t, pool, `SELECT count(*) FROM daybook.events`), queryValue[int](t, pool, `SELECT count(*) FROM daybook.outcomes`); events != len(keys) || outcomes != len(keys) {
+		t.Errorf("got %d events and %d outcomes, want %d of each", events, outcomes, len(keys))
 	}
 }
 
-// R-AC09: a lost race, a key that was used, and a user's own unique violation are told apart, and only the first is tried
-// again.
-func TestWhichConstraintFailed(t *testing.T) {
+// A lost race, a reused key and a unique violation in a hook return different errors. Only the first is retryable.
+func TestAppendOnceDistinguishesViolations(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	mustExec(t, pool, `CREATE TABLE users_own (name text PRIMARY KEY)`)
@@ -259,56 +258,56 @@ func TestWhichConstraintFailed(t *testing.T) {
 	third := newKey()
 	_, users := store.AppendOnce(t.Context(), third, eventstore.Outcome{}, eventstore.To(id, eventstore.Exactly(1), newEvent("a")))
 	if !errors.Is(race, eventstore.ErrConflict) || !eventstore.IsRetryable(race) {
-		t.Errorf("race: %v", race)
+		t.Errorf("lost race: got %v, want a retryable conflict", race)
 	}
 	if !errors.Is(reused, eventstore.ErrReusedKey) || eventstore.IsRetryable(reused) {
-		t.Errorf("reused: %v", reused)
+		t.Errorf("reused key: got %v, want a non-retryable ErrReusedKey", reused)
 	}
-	if pgErr, ok := users.(*pgconn.PgError); !ok || pgErr.Code != "23505" || pgErr.TableName != "users_own" || eventstore.IsRetryable(users) { //nolint:errorlint // untouched
-		t.Errorf("the user's own: %v", users)
+	if pgErr, ok := users.(*pgconn.PgError); !ok || pgErr.Code != "23505" || pgErr.TableName != "users_own" || eventstore.IsRetryable(users) { //nolint:errorlint // the error must not be wrapped
+		t.Errorf("violation in the hook: got %v, want the unwrapped PgError", users)
 	}
 	if _, found, err := store.FirstOutcome(t.Context(), third); found || err != nil {
-		t.Errorf("an outcome of what was rolled back: %t, %v", found, err)
+		t.Errorf("rolled-back command: got found %t, %v, want no outcome", found, err)
 	}
 	if n := len(streamEvents(t, store, id)); n != 1 {
-		t.Errorf("%d events", n)
+		t.Errorf("got %d events, want 1", n)
 	}
 }
 
-// Requests are kept as hashes that differ from store to store and key to key, and survive a change of the epoch.
+// Requests are stored as hashes that depend on the store and the key. The hashes stay valid after an epoch change.
 func TestRequestsAreHashedWithASecret(t *testing.T) {
 	t.Parallel()
 	a, pool := freshStore(t, postgres.Config{})
-	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{Schema: "other"}); err != nil { // a copy has the secret of its original
+	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{Schema: "other"}); err != nil { // A new schema, because a copied database has the same secret.
 		t.Fatal(err)
 	}
 	b := openStore(t, pool, postgres.Config{Schema: "other"})
 	c := newKey()
 	mustAppendOnce(t, a, c, eventstore.Outcome{})
-	stored := value[[]byte](t, pool, `SELECT request FROM daybook.outcomes`)
+	stored := queryValue[[]byte](t, pool, `SELECT request FROM daybook.outcomes`)
 	plain := sha256.Sum256(c.Request)
 	other := c
 	other.Key = "other"
 	if len(stored) != 32 || bytes.Equal(stored, plain[:]) || bytes.Equal(stored, b.HashRequest(c)) || bytes.Equal(stored, a.HashRequest(other)) || !bytes.Equal(stored, a.HashRequest(c)) {
-		t.Errorf("stored %x", stored)
+		t.Errorf("got stored request %x, want a hash that depends on the store and the key", stored)
 	}
 	if _, err := postgres.SetEpoch(t.Context(), pool, "", postgres.EpochNew); err != nil {
 		t.Fatal(err)
 	}
 	again := openStore(t, pool, postgres.Config{})
-	if got := mustAppendOnce(t, again, anotherCall(c), eventstore.Outcome{}); !got.Repeated {
-		t.Error("the key is forgotten")
+	if got := mustAppendOnce(t, again, withNewCallID(c), eventstore.Outcome{}); !got.Repeated {
+		t.Error("the key was lost after the epoch change")
 	}
 }
 
-// A repeat of a command whose events became messages with positions of their own waits for all of them.
-func TestTokenOfARepeatCoversMessages(t *testing.T) {
+// The token of a duplicate command covers the mapped messages of the original, which have their own positions.
+func TestTokenOfDuplicateCoversMessages(t *testing.T) {
 	t.Parallel()
 	store, _ := freshStore(t, postgres.Config{Routes: routes()})
 	c, id := newKey(), eventstore.NewStreamID("order", uuid.NewString())
 	first := mustAppendOnce(t, store, c, eventstore.Outcome{}, eventstore.To(id, eventstore.NoStream, newEvent("1"), newEvent("2")))
-	got := mustAppendOnce(t, store, anotherCall(c), eventstore.Outcome{}, eventstore.To(id, eventstore.NoStream, newEvent("1")))
+	got := mustAppendOnce(t, store, withNewCallID(c), eventstore.Outcome{}, eventstore.To(id, eventstore.NoStream, newEvent("1")))
 	if a, b := first.Token.Marks()[0], got.Token.Marks()[0]; !got.Repeated || a.Partition != b.Partition || b.Position.Before(a.Position) {
-		t.Errorf("first %+v, repeat %+v", a, b)
+		t.Errorf("got mark %+v for the original and %+v for the duplicate, want the duplicate at or after the original", a, b)
 	}
 }

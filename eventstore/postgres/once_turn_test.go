@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// steppedClock goes on when a test says so.
+// steppedClock is a clock that moves only when step is called.
 type steppedClock struct{ at atomic.Int64 }
 
 func newSteppedClock() *steppedClock {
@@ -31,11 +31,11 @@ func (c *steppedClock) step(d time.Duration) { c.at.Add(d.Microseconds()) }
 func newKey() eventstore.Claim {
 	return eventstore.Claim{Scope: "s", Key: uuid.NewString(), Request: []byte("r"), Call: uuid.New()}
 }
-func turnOf(t *testing.T, p *pgxpool.Pool) int {
-	return value[int](t, p, `SELECT turn::int FROM daybook.outcome_turn`)
+func rotationCount(t *testing.T, p *pgxpool.Pool) int {
+	return queryValue[int](t, p, `SELECT turn::int FROM daybook.outcome_turn`)
 }
 
-func mustTurn(t *testing.T, store *postgres.Store) {
+func mustRotate(t *testing.T, store *postgres.Store) {
 	t.Helper()
 	if err := store.TurnOutcomes(context.Background()); err != nil {
 		t.Fatal(err)
@@ -51,7 +51,7 @@ func mustAppendOnce(t testing.TB, store eventstore.OnceAppender, c eventstore.Cl
 	return got
 }
 
-// clockedStore is a store whose keys and events follow a clock of the test's. The clock of the first turn is set to it.
+// clockedStore returns a store with a stepped clock. The current rotation period starts at that clock's time.
 func clockedStore(t *testing.T, keep time.Duration) (*postgres.Store, *pgxpool.Pool, *steppedClock) {
 	t.Helper()
 	clock := newSteppedClock()
@@ -60,12 +60,12 @@ func clockedStore(t *testing.T, keep time.Duration) (*postgres.Store, *pgxpool.P
 	return store, pool, clock
 }
 
-// No key goes within the retention, at whatever moments it was stored and the parts are seen to; and all go afterwards.
-func TestKeysAreKeptAndGo(t *testing.T) {
+// No key is removed within the retention, whenever keys are stored and rotation runs. All keys are removed eventually.
+func TestKeysExpireOnlyAfterRetention(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const keep = time.Hour
-	for name, longest := range map[string]time.Duration{"often": keep / 16, "now and then": keep / 3, "rarely": 3 * keep} {
+	for name, longest := range map[string]time.Duration{"often": keep / 16, "sometimes": keep / 3, "rarely": 3 * keep} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			store, pool, clock := clockedStore(t, keep)
@@ -87,22 +87,22 @@ func TestKeysAreKeptAndGo(t *testing.T) {
 					case err != nil:
 						t.Fatal(err)
 					case !found && age <= keep:
-						t.Fatalf("a key is gone after %s, turn %d", age, turnOf(t, pool))
+						t.Fatalf("a key was removed after only %s, in rotation %d", age, rotationCount(t, pool))
 					case found && longest <= keep/16 && age > 11*keep/4:
-						t.Fatalf("a key is there after %s, turn %d", age, turnOf(t, pool))
+						t.Fatalf("a key is still stored after %s, in rotation %d", age, rotationCount(t, pool))
 					}
 					if found {
 						left = append(left, s)
 						if got := mustAppendOnce(t, store, eventstore.Claim{Scope: s.claim.Scope, Key: s.claim.Key, Request: s.claim.Request}, eventstore.Outcome{}); !got.Repeated {
-							t.Fatalf("a repeat slipped through after %s", age)
+							t.Fatalf("a duplicate was not recognised after %s", age)
 						}
 					}
 				}
 				all = left
 			}
 			for range max(testscale.N(1000), 100) {
-				if r.IntN(3) == 0 { // exactly when something may happen, or just before or after
-					since := value[time.Time](t, pool, `SELECT since FROM daybook.outcome_turn`)
+				if r.IntN(3) == 0 { // Step to the time of the next rotation, give or take a microsecond.
+					since := queryValue[time.Time](t, pool, `SELECT since FROM daybook.outcome_turn`)
 					target := since.Add(keep * 5 / 4)
 					if d := target.Add(time.Duration(r.IntN(3)-1) * time.Microsecond).Sub(clock.now()); d > 0 && d <= longest {
 						clock.step(d)
@@ -114,111 +114,111 @@ func TestKeysAreKeptAndGo(t *testing.T) {
 					c := newKey()
 					all = append(all, stored{c, clock.now()})
 					if got := mustAppendOnce(t, store, c, eventstore.Outcome{}); !got.At.Equal(clock.now()) {
-						t.Fatalf("stored at %s, not %s", got.At, clock.now())
+						t.Fatalf("stored at %s, want %s", got.At, clock.now())
 					}
 				}
 				if longest > keep/16 && r.IntN(3) > 0 {
-					continue // nobody looks for a while
+					continue // Skip this rotation check.
 				}
-				mustTurn(t, store)
-				if testscale.Factor() >= 1 || r.IntN(3) == 0 { // a key that went too soon is still missing later
+				mustRotate(t, store)
+				if testscale.Factor() >= 1 || r.IntN(3) == 0 { // A key removed too early is still missing at a later check.
 					check()
 				}
 			}
 			for range 4 * 16 * 2 {
 				clock.step(keep / 32)
-				mustTurn(t, store)
+				mustRotate(t, store)
 			}
-			if n := value[int](t, pool, `SELECT count(*) FROM daybook.outcomes`); n != 0 {
-				t.Errorf("%d keys stay for ever", n)
+			if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.outcomes`); n != 0 {
+				t.Errorf("got %d keys long after the retention, want 0", n)
 			}
 		})
 	}
 }
 
-func TestManyTurnAtOnce(t *testing.T) {
+func TestConcurrentRotationsRotateOnce(t *testing.T) {
 	t.Parallel()
 	store, pool, clock := clockedStore(t, time.Hour)
 	for round := range 8 {
-		before := turnOf(t, pool)
+		before := rotationCount(t, pool)
 		clock.step(time.Hour)
 		for _, err := range concurrently(8, func(int) error { return store.TurnOutcomes(context.Background()) }) {
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
-		if after := turnOf(t, pool); after > before+1 {
-			t.Fatalf("round %d: from turn %d to %d in one moment", round, before, after)
+		if after := rotationCount(t, pool); after > before+1 {
+			t.Fatalf("round %d: rotation went from %d to %d, want at most one step", round, before, after)
 		}
 	}
-	if turnOf(t, pool) < 2 {
-		t.Error("nothing turned")
+	if rotationCount(t, pool) < 2 {
+		t.Error("got fewer than 2 rotations")
 	}
 }
 
-// Someone who reads the part that is to be emptied delays that, and no more.
-func TestReaderDelaysTheEmptying(t *testing.T) {
+// A reader of the table partition that is due to be truncated delays the rotation, but blocks nothing else.
+func TestReaderDelaysRotation(t *testing.T) {
 	t.Parallel()
 	store, pool, clock := clockedStore(t, time.Hour)
 	c := newKey()
 	mustAppendOnce(t, store, c, eventstore.Outcome{})
-	there := func() bool { return value[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.outcomes_0)`) }
-	for turnOf(t, pool) < 1 {
+	hasKeys := func() bool { return queryValue[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.outcomes_0)`) }
+	for rotationCount(t, pool) < 1 {
 		clock.step(time.Hour / 4)
-		mustTurn(t, store)
+		mustRotate(t, store)
 	}
 	reader := beginTx(t, pool)
-	value[int](t, reader, `SELECT count(*) FROM daybook.outcomes`)
+	queryValue[int](t, reader, `SELECT count(*) FROM daybook.outcomes`)
 	for range 5 {
 		clock.step(time.Hour)
-		within(t, patience, "a turn", func() { mustTurn(t, store) })
+		within(t, testTimeout, "a rotation", func() { mustRotate(t, store) })
 	}
-	if !there() || turnOf(t, pool) != 1 {
-		t.Fatalf("there %t, turn %d", there(), turnOf(t, pool))
+	if !hasKeys() || rotationCount(t, pool) != 1 {
+		t.Fatalf("got keys stored %t in rotation %d, want true and 1", hasKeys(), rotationCount(t, pool))
 	}
-	mustAppendOnce(t, store, newKey(), eventstore.Outcome{}) // goes on meanwhile
+	mustAppendOnce(t, store, newKey(), eventstore.Outcome{}) // Appends are not blocked.
 	mustCommit(t, reader)
-	mustTurn(t, store)
-	if there() || turnOf(t, pool) != 2 {
-		t.Error("the part was not emptied afterwards")
+	mustRotate(t, store)
+	if hasKeys() || rotationCount(t, pool) != 2 {
+		t.Error("the table partition was not truncated after the reader finished")
 	}
 	if _, found, err := store.FirstOutcome(t.Context(), c); found || err != nil {
-		t.Errorf("found %t, %v", found, err)
+		t.Errorf("got found %t, %v, want the key removed", found, err)
 	}
 }
 
-func TestClockThatJumpsBack(t *testing.T) {
+func TestClockJumpsDoNotExpireKeys(t *testing.T) {
 	t.Parallel()
 	store, pool, clock := clockedStore(t, time.Hour)
 	c := newKey()
 	mustAppendOnce(t, store, c, eventstore.Outcome{})
-	for turnOf(t, pool) < 1 {
+	for rotationCount(t, pool) < 1 {
 		clock.step(time.Hour / 4)
-		mustTurn(t, store)
+		mustRotate(t, store)
 	}
-	for range 20 { // back and forth over the same hours: no time goes by
+	for range 20 { // The clock jumps back and forth, so no time passes overall.
 		clock.step(-3 * time.Hour)
-		mustTurn(t, store)
+		mustRotate(t, store)
 		clock.step(3 * time.Hour)
-		mustTurn(t, store)
+		mustRotate(t, store)
 	}
-	if turn := turnOf(t, pool); turn != 1 {
-		t.Errorf("turn %d", turn)
+	if turn := rotationCount(t, pool); turn != 1 {
+		t.Errorf("got rotation %d, want 1", turn)
 	}
 	if _, found, err := store.FirstOutcome(t.Context(), c); !found || err != nil {
-		t.Errorf("found %t, %v", found, err)
+		t.Errorf("got found %t, %v, want the key retained", found, err)
 	}
 }
 
-// Commands are sent twice, and some thrice, while parts turn under them.
-func TestAppendOnceWhilePartsTurn(t *testing.T) {
+// Commands are sent two or three times while the key tables rotate.
+func TestAppendOnceDuringRotation(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const keep = time.Hour
 	store, pool, clock := clockedStore(t, keep)
 	ctx, cancel := context.WithCancel(t.Context())
-	var turner, wg sync.WaitGroup
-	turner.Go(func() {
+	var rotator, wg sync.WaitGroup
+	rotator.Go(func() {
 		for ctx.Err() == nil {
 			clock.step(keep / 32)
 			if err := store.TurnOutcomes(context.Background()); err != nil {
@@ -227,7 +227,7 @@ func TestAppendOnceWhilePartsTurn(t *testing.T) {
 			}
 		}
 	})
-	var proved atomic.Int32
+	var duplicates atomic.Int32
 	for w := range 4 {
 		wg.Go(func() {
 			for i := range max(testscale.N(1000), 100) {
@@ -241,51 +241,51 @@ func TestAppendOnceWhilePartsTurn(t *testing.T) {
 				for range 1 + i%2 {
 					_, err := store.AppendOnce(context.Background(), c, eventstore.Outcome{}, write)
 					if clock.now().Sub(first.At) > keep {
-						break // it may be gone, and the stream is there
+						break // The key may have expired, and then the append conflicts.
 					}
 					if err != nil {
 						t.Errorf("writer %d, command %d: %v", w, i, err)
 						return
 					}
-					proved.Add(1)
+					duplicates.Add(1)
 				}
 			}
 		})
 	}
 	wg.Wait()
 	cancel()
-	turner.Wait()
-	if n := turnOf(t, pool); n < 3 || proved.Load() < 50 {
-		t.Errorf("only %d turns and %d repeats: the test shows little", n, proved.Load())
+	rotator.Wait()
+	if n := rotationCount(t, pool); n < 3 || duplicates.Load() < 50 {
+		t.Errorf("only %d rotations and %d duplicates, too few for a meaningful test", n, duplicates.Load())
 	}
 }
 
-// Programs without Run turn too.
-func TestAppendOnceSeesToOldKeys(t *testing.T) {
+// Keys also expire in a program that never calls Run.
+func TestAppendOnceRotatesKeys(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{KeepKeys: time.Second})
-	await(t, "two turns", func() bool {
+	await(t, "two rotations", func() bool {
 		mustAppendOnce(t, store, newKey(), eventstore.Outcome{})
-		return turnOf(t, pool) >= 2
+		return rotationCount(t, pool) >= 2
 	})
 }
 
-func TestRunSeesToOldKeys(t *testing.T) {
+func TestRunRotatesKeys(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{KeepKeys: time.Second})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- store.Run(ctx) }()
-	await(t, "two turns", func() bool { return turnOf(t, pool) >= 2 })
+	await(t, "two rotations", func() bool { return rotationCount(t, pool) >= 2 })
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
 }
 
-func TestRoleThatTurns(t *testing.T) {
+func TestRuntimeRoleRotatesKeys(t *testing.T) {
 	t.Parallel()
 	_, owner := freshStore(t, postgres.Config{})
 	pool := rolePool(t, owner, "daybook")
@@ -295,17 +295,17 @@ func TestRoleThatTurns(t *testing.T) {
 	mustAppendOnce(t, store, newKey(), eventstore.Outcome{})
 	for range 8 {
 		clock.step(time.Hour / 2)
-		mustTurn(t, store)
+		mustRotate(t, store)
 	}
-	if n := value[int](t, owner, `SELECT count(*) FROM daybook.outcomes`); n != 0 {
-		t.Errorf("%d keys", n)
+	if n := queryValue[int](t, owner, `SELECT count(*) FROM daybook.outcomes`); n != 0 {
+		t.Errorf("got %d keys, want 0", n)
 	}
 	for _, sql := range []string{
 		`UPDATE daybook.outcomes SET kind = 0`, `DELETE FROM daybook.outcomes`, `TRUNCATE daybook.outcomes_0`, `UPDATE daybook.outcome_turn SET turn = 9`,
 		`UPDATE daybook.store SET secret = ''`,
 	} {
 		if _, err := pool.Exec(t.Context(), sql); err == nil {
-			t.Errorf("allowed: %s", sql)
+			t.Errorf("%s succeeded, want permission denied", sql)
 		}
 	}
 }

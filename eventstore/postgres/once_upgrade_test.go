@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// A store of version 2 with snapshots is brought up while programs of version 2 go on, and are started again.
+// A store of version 2 with snapshots is migrated, and the statements of version 2 still work.
 func TestUpgradeFromVersionTwo(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -22,7 +22,7 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 	if err := postgres.MigrateTo(t.Context(), pool, cfg, 2); err != nil {
 		t.Fatal(err)
 	}
-	// What a program of version 2 sends.
+	// The statements of a version 2 program.
 	const (
 		save = `INSERT INTO {schema}.snapshots AS s (stream_id, fingerprint, version, position, content_type, data, taken_at)
 			VALUES ($1, 'f', $2, $2, 'text/plain', $3, now())
@@ -38,30 +38,30 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 	mustExec(t, pool, expanded(append), old)
 	mustExec(t, pool, expanded(append), old)
 	mustExec(t, pool, expanded(save), old, 2, []byte("two"))
-	warm := postgrestestPool(t, pool, "old") // its statements are prepared before
-	value[int](t, warm, expanded(load), old)
+	warm := namedPool(t, pool, "old") // Prepares its statements before the migration.
+	queryValue[int](t, warm, expanded(load), old)
 	if err := postgres.Serves(t.Context(), pool, cfg.Schema, 2); err != nil {
 		t.Fatal(err)
 	}
 	if err := postgres.Migrate(t.Context(), pool, cfg); err != nil {
 		t.Fatal(err)
 	}
-	for version := 4; version <= postgres.Latest(); version++ { // letters: workers of older programs would not know what is set aside
+	for version := 4; version <= postgres.Latest(); version++ { // Workers before version 4 do not know about blocked keys.
 		if err := postgres.Serves(t.Context(), pool, cfg.Schema, version); err != nil {
 			t.Errorf("a program of version %d: %v", version, err)
 		}
 	}
-	if diff := cmp.Diff(catalog(t, postgrestest.New(t, postgrestest.WithMigrate(cfg)), cfg.Schema), catalog(t, pool, cfg.Schema)); diff != "" {
-		t.Errorf("another schema than a new installation has:\n%s", diff)
+	if diff := cmp.Diff(describeSchema(t, postgrestest.New(t, postgrestest.WithMigrate(cfg)), cfg.Schema), describeSchema(t, pool, cfg.Schema)); diff != "" {
+		t.Errorf("the schema differs from a new installation:\n%s", diff)
 	}
-	if n := value[int](t, pool, expanded(`SELECT length(secret) FROM {schema}.store`)); n != 32 {
-		t.Errorf("the secret has %d bytes", n)
+	if n := queryValue[int](t, pool, expanded(`SELECT length(secret) FROM {schema}.store`)); n != 32 {
+		t.Errorf("the secret has %d bytes, want 32", n)
 	}
 	// The new program finds the snapshot, and keys work.
 	store := openStore(t, pool, postgres.Config{Schema: cfg.Schema})
 	snap, events, err := store.Snapshots().Load(t.Context(), id, "f", 0)
 	if err != nil || snap.Version != 2 || string(snap.Data) != "two" {
-		t.Errorf("snapshot %+v, %v", snap, err)
+		t.Errorf("got snapshot %+v, %v, want version 2", snap, err)
 	}
 	for _, err := range events {
 		if err != nil {
@@ -70,23 +70,23 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 	}
 	c := newKey()
 	mustAppendOnce(t, store, c, eventstore.Outcome{}, eventstore.To(id, eventstore.Exactly(2), newEvent("3")))
-	// The old one goes on with what it has.
-	if v := value[int](t, warm, expanded(load), old); v != 2 {
-		t.Errorf("the old program loads version %d", v)
+	// The old program's prepared statements still work.
+	if v := queryValue[int](t, warm, expanded(load), old); v != 2 {
+		t.Errorf("the old program loads version %d, want 2", v)
 	}
 	mustExec(t, warm, expanded(append), old)
 	mustExec(t, warm, expanded(save), old, 4, []byte("four"))
-	if v := value[int](t, warm, expanded(load), old); v != 4 {
-		t.Errorf("the old program loads version %d", v)
+	if v := queryValue[int](t, warm, expanded(load), old); v != 4 {
+		t.Errorf("the old program loads version %d, want 4", v)
 	}
 	mustExec(t, warm, expanded(remove), old)
 	if _, err := postgres.SetEpoch(t.Context(), pool, cfg.Schema, postgres.EpochKeep); err != nil {
 		t.Error(err)
 	}
 	if n := len(streamEvents(t, store, id)); n != 4 {
-		t.Errorf("%d events", n)
+		t.Errorf("got %d events, want 4", n)
 	}
-	if got := mustAppendOnce(t, store, anotherCall(c), eventstore.Outcome{}); !got.Repeated || got.Versions()[id] != 3 {
-		t.Errorf("%+v", got)
+	if got := mustAppendOnce(t, store, withNewCallID(c), eventstore.Outcome{}); !got.Repeated || got.Versions()[id] != 3 {
+		t.Errorf("got %+v, want a duplicate at version 3", got)
 	}
 }

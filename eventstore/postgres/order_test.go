@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// R-OG09: every reading states its order. The rows are moved, so that without one they would come in another.
-func TestOrderDoesNotDependOnWhereRowsLie(t *testing.T) {
+// CLUSTER reorders the rows on disk, so a query without ORDER BY would return them out of order.
+func TestReadOrderIgnoresPhysicalRowOrder(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	const streams, each = 10, 20
@@ -33,11 +33,11 @@ func TestOrderDoesNotDependOnWhereRowsLie(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if lying, err := pgx.CollectRows(rows, pgx.RowTo[int64]); err != nil || slices.IsSorted(lying) {
-		t.Fatalf("the rows still lie in the order of their positions: %v", err)
+	if physical, err := pgx.CollectRows(rows, pgx.RowTo[int64]); err != nil || slices.IsSorted(physical) {
+		t.Fatalf("the rows are still stored in position order (error %v)", err)
 	}
 
-	rising := func(what string, want int, list []eventstore.RecordedEvent) {
+	wantAscending := func(what string, want int, list []eventstore.RecordedEvent) {
 		t.Helper()
 		if len(list) != want {
 			t.Errorf("%s: %d events, want %d", what, len(list), want)
@@ -49,13 +49,13 @@ func TestOrderDoesNotDependOnWhereRowsLie(t *testing.T) {
 		}
 	}
 	all := rounds * streams * each
-	rising("log", all, logEvents(t, store, eventstore.Position{}))
+	wantAscending("log", all, logEvents(t, store, eventstore.Position{}))
 	for _, id := range ids {
 		list := streamEvents(t, store, id)
-		rising("stream", rounds*each, list)
+		wantAscending("stream", rounds*each, list)
 		for i, e := range list {
 			if e.Version != eventstore.Version(i+1) {
-				t.Fatalf("stream: version %d at place %d", e.Version, i+1)
+				t.Fatalf("stream: got version %d, want %d", e.Version, i+1)
 			}
 		}
 	}
@@ -78,6 +78,6 @@ func TestOrderDoesNotDependOnWhereRowsLie(t *testing.T) {
 		if len(f.Categories) > 0 {
 			want /= 2
 		}
-		rising(what, want, list)
+		wantAscending(what, want, list)
 	}
 }

@@ -23,7 +23,7 @@ func TestOutboxPageOfLargeAppendsFetchesFewEvents(t *testing.T) {
 	mustAppend(t, store, writes...)
 	fetched := func() int {
 		mustExec(t, store.Pool(), `SELECT pg_stat_force_next_flush()`)
-		return value[int](t, store.Pool(), `SELECT sum(idx_tup_fetch + seq_tup_read)::int FROM pg_stat_user_tables WHERE relname ~ '^events_\d'`)
+		return queryValue[int](t, store.Pool(), `SELECT sum(idx_tup_fetch + seq_tup_read)::int FROM pg_stat_user_tables WHERE relname ~ '^events_\d'`)
 	}
 	before := fetched()
 	page, err := store.Outbox().ReadPage(t.Context(), eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: limit})

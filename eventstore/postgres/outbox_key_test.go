@@ -10,8 +10,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
-// The messages of one key are those of its topic and partition with that key, on whatever streams, in whatever pages.
-func TestOutboxOfOneKey(t *testing.T) {
+// A query by partition key returns exactly the topic's messages with that key, across streams and for any page size.
+func TestOutboxFiltersByPartitionKey(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: routes()})
 	keys := []string{"order-1", "tenant", "order-2"}
@@ -24,8 +24,8 @@ func TestOutboxOfOneKey(t *testing.T) {
 		mustAppend(t, store, eventstore.Write{Stream: id, Expected: eventstore.AnyVersion, PartitionKey: key, Events: []eventstore.EventData{newEvent("x!"), newEvent("y!")}})
 	}
 	insertMessage(t, pool, "all", "tenant", "own")
-	all := readOutbox(t, store.Outbox(), everything)
-	for _, key := range append(keys, "nobody") {
+	all := readOutbox(t, store.Outbox(), wholeOutbox)
+	for _, key := range append(keys, "unused") {
 		for _, topic := range []string{"all", "public"} {
 			var want []eventstore.OutboxMessage
 			for _, m := range all {
@@ -33,12 +33,12 @@ func TestOutboxOfOneKey(t *testing.T) {
 					want = append(want, m)
 				}
 			}
-			if want == nil && key != "nobody" && topic == "all" {
-				t.Errorf("nothing has key %q", key)
+			if want == nil && key != "unused" && topic == "all" {
+				t.Errorf("no message has key %q", key)
 			}
 			for _, limit := range []int{1, 3, 1000} {
 				q := eventstore.OutboxQuery{Topic: topic, Partition: eventstore.PartitionOf(key, 64), PartitionKey: key, Limit: limit}
-				if diff := cmp.Diff(lines(want), lines(readOutbox(t, store.Outbox(), q))); diff != "" {
+				if diff := cmp.Diff(formatMessages(want), formatMessages(readOutbox(t, store.Outbox(), q))); diff != "" {
 					t.Errorf("%s of %s, %d at a time:\n%s", key, topic, limit, diff)
 				}
 			}

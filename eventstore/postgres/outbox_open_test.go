@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// One Outbox serves several selections, which stop inside interleaved rows and sometimes go back.
+// One Outbox serves several queries, whose pages end inside interleaved rows and which sometimes rewind.
 func TestOutboxPagesDoNotDependOnEarlierReads(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -38,8 +38,8 @@ func TestOutboxPagesDoNotDependOnEarlierReads(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := shared.ReadPage(t.Context(), *q)
-		if err != nil || got.Through != want.Through || !slices.Equal(lines(got.Messages), lines(want.Messages)) {
-			t.Fatalf("%+v: got %q, want %q; error %v", *q, lines(got.Messages), lines(want.Messages), err)
+		if err != nil || got.Through != want.Through || !slices.Equal(formatMessages(got.Messages), formatMessages(want.Messages)) {
+			t.Fatalf("%+v: got %q, want %q; error %v", *q, formatMessages(got.Messages), formatMessages(want.Messages), err)
 		}
 		messages += len(got.Messages)
 		if q.After = got.Through; random.IntN(8) == 0 {
@@ -65,7 +65,7 @@ func TestOutboxReadsOnlyTheRowsOfItsPage(t *testing.T) {
 			}
 			q.After = page.Through
 			mustExec(t, store.Pool(), `SELECT pg_stat_force_next_flush()`)
-			return value[int](t, store.Pool(), `SELECT sum(idx_tup_read)::int FROM pg_stat_user_indexes WHERE relname ~ '^(outbox|events)_\d'`)
+			return queryValue[int](t, store.Pool(), `SELECT sum(idx_tup_read)::int FROM pg_stat_user_indexes WHERE relname ~ '^(outbox|events)_\d'`)
 		}
 		read(0)
 		writes := make([]eventstore.Write, 300)
@@ -77,11 +77,11 @@ func TestOutboxReadsOnlyTheRowsOfItsPage(t *testing.T) {
 		if before, after := read(5), read(5); after == before || after-before > 30 {
 			t.Errorf("%s: a page of 5 read %d index entries", prepare, after-before)
 		}
-		if n := value[int](t, pool, `SELECT sum(idx_scan)::int FROM pg_stat_user_indexes WHERE indexrelname ~ '^outbox_\d.*partition'`); n > 0 {
-			t.Errorf("%s: %d scans of the index on partitions without a partition", prepare, n)
+		if n := queryValue[int](t, pool, `SELECT sum(idx_scan)::int FROM pg_stat_user_indexes WHERE indexrelname ~ '^outbox_\d.*partition'`); n > 0 {
+			t.Errorf("%s: %d scans of the partition index by a query for all partitions, want 0", prepare, n)
 		}
-		if n := value[int](t, store.Pool(), `SELECT custom_plans FROM pg_prepared_statements WHERE statement = $1`, postgres.Statements("daybook")["outboxTopic"]); n > 0 {
-			t.Errorf("%s: %d custom plans", prepare, n)
+		if n := queryValue[int](t, store.Pool(), `SELECT custom_plans FROM pg_prepared_statements WHERE statement = $1`, postgres.Statements("daybook")["outboxTopic"]); n > 0 {
+			t.Errorf("%s: got %d custom plans, want 0", prepare, n)
 		}
 	}
 }

@@ -22,7 +22,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// routes has a topic of everything, one of the events that say "x" anywhere, and one of messages made of some.
+// routes returns three routes: "all" takes every event, "some" takes payloads that contain "x", and "public" maps order
+// events whose payload ends in "!".
 func routes() []eventstore.Route {
 	return []eventstore.Route{
 		{Topic: "all"},
@@ -44,7 +45,7 @@ func routes() []eventstore.Route {
 
 var errBad = errors.New("cannot be mapped")
 
-// readOutbox reads everything that q selects in pages of q.Limit, and checks what holds for every page.
+// readOutbox reads all messages that q selects, in pages of q.Limit, and checks the invariants of each page.
 func readOutbox(t testing.TB, outbox *postgres.Outbox, q eventstore.OutboxQuery) []eventstore.OutboxMessage {
 	t.Helper()
 	var all []eventstore.OutboxMessage
@@ -60,7 +61,7 @@ func readOutbox(t testing.TB, outbox *postgres.Outbox, q eventstore.OutboxQuery)
 		}
 		q.After = page.Through
 		if pages > 100_000 {
-			t.Fatal("the outbox has no end")
+			t.Fatal("still reading after 100,000 pages")
 		}
 	}
 }
@@ -76,17 +77,17 @@ func checkPage(t testing.TB, q eventstore.OutboxQuery, page eventstore.OutboxPag
 			t.Errorf("topic %q after %q at %s", m.Topic, page.Messages[i-1].Topic, m.Position)
 		}
 		if i >= q.Limit && m.Position != last {
-			t.Errorf("message %d of a page of %d", i+1, q.Limit)
+			t.Errorf("got message number %d in a page limited to %d", i+1, q.Limit)
 		}
 		last = m.Position
 	}
 	if page.Through.Before(last) || len(page.Messages) >= q.Limit && page.Through != last {
-		t.Errorf("%d messages to %s, complete to %s", len(page.Messages), last, page.Through)
+		t.Errorf("page of %d messages ending at %s has wrong Through %s", len(page.Messages), last, page.Through)
 	}
 }
 
-// lines are messages in short: topic, position, stream and version or key, data.
-func lines(list []eventstore.OutboxMessage) []string {
+// formatMessages formats each message as position, topic, stream/version (or key), type and data.
+func formatMessages(list []eventstore.OutboxMessage) []string {
 	texts := make([]string, len(list))
 	for i, m := range list {
 		place := m.PartitionKey
@@ -98,7 +99,7 @@ func lines(list []eventstore.OutboxMessage) []string {
 	return texts
 }
 
-// withoutPositions leaves out what a sequence decides.
+// withoutPositions removes the leading position from each formatted message.
 func withoutPositions(texts []string) []string {
 	list := make([]string, len(texts))
 	for i, text := range texts {
@@ -107,9 +108,9 @@ func withoutPositions(texts []string) []string {
 	return list
 }
 
-var everything = eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 1000}
+var wholeOutbox = eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 1000}
 
-func TestRoutesPublishWhatIsAppended(t *testing.T) {
+func TestRoutesPublishAppendedEvents(t *testing.T) {
 	t.Parallel()
 	noHook := func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil }
 	for name, hooks := range map[string][]postgres.Hook{"plain": nil, "with hook": {noHook}} {
@@ -143,12 +144,12 @@ func TestRoutesPublishWhatIsAppended(t *testing.T) {
 			mustCommit(t, tx)
 			add(`all order-a/7 test.happened "7x"`, `some order-a/7 test.happened "7x"`, `all order-c/2 test.happened "8!"`, `public of c public.test.happened "c:8!"`)
 
-			got := readOutbox(t, store.Outbox(), everything)
-			if diff := cmp.Diff(want, withoutPositions(lines(got))); diff != "" {
+			got := readOutbox(t, store.Outbox(), wholeOutbox)
+			if diff := cmp.Diff(want, withoutPositions(formatMessages(got))); diff != "" {
 				t.Error(diff)
 			}
-			// A run of neighbours is one row.
-			if n := value[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE topic = 'all'`); n != 7 {
+			// Consecutive events of a stream share one row.
+			if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE topic = 'all'`); n != 7 {
 				t.Errorf("%d rows of topic all, want one for each stream and append", n)
 			}
 			events := map[string]eventstore.RecordedEvent{}
@@ -174,35 +175,35 @@ func checkMapped(t *testing.T, m eventstore.OutboxMessage, events map[string]eve
 		}
 		if m.PartitionKey != e.PartitionKey || m.Partition != e.Partition || !m.RecordedAt.Equal(e.RecordedAt) || !m.Stream.IsZero() || m.Version != 0 ||
 			!cmp.Equal(m.Metadata, e.Metadata) || m.Metadata.Tenant != "acme" || m.SchemaVersion != 1 || m.ContentType != "text/plain" || m.Position == e.Position {
-			t.Errorf("made of %+v: %+v", e, m)
+			t.Errorf("event %+v was mapped to a wrong message %+v", e, m)
 		}
 		return
 	}
-	t.Errorf("no event has led to %+v", m)
+	t.Errorf("message %+v matches no event", m)
 }
 
 func TestRefusedAndRepeatedAppendsPublishNothing(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: routes()})
 	a, b := eventstore.NewStreamID("order", "a"), eventstore.NewStreamID("order", "b")
-	first := []eventstore.EventData{ownEvent("1x!"), ownEvent("2")}
-	more := []eventstore.EventData{ownEvent("3!")}
-	both := []eventstore.Write{eventstore.To(a, eventstore.Exactly(3), ownEvent("4!")), eventstore.To(b, eventstore.NoStream, ownEvent("1x!"))}
+	first := []eventstore.EventData{eventWithID("1x!"), eventWithID("2")}
+	more := []eventstore.EventData{eventWithID("3!")}
+	both := []eventstore.Write{eventstore.To(a, eventstore.Exactly(3), eventWithID("4!")), eventstore.To(b, eventstore.NoStream, eventWithID("1x!"))}
 	mustAppend(t, store, eventstore.To(a, eventstore.NoStream, first...))
 	mustAppend(t, store, eventstore.To(a, eventstore.Exactly(2), more...))
 	mustAppend(t, store, both...)
-	before := value[string](t, pool, `SELECT string_agg(o::text, E'\n' ORDER BY first_position, topic) FROM daybook.outbox o`)
+	before := queryValue[string](t, pool, `SELECT string_agg(o::text, E'\n' ORDER BY first_position, topic) FROM daybook.outbox o`)
 	for what, writes := range map[string][]eventstore.Write{
 		"a new stream": {eventstore.To(a, eventstore.NoStream, first...)}, "one stream": {eventstore.To(a, eventstore.Exactly(2), more...)}, "two streams": both,
 	} {
 		if r := mustAppend(t, store, writes...); !r.Repeated {
-			t.Errorf("%s: not repeated", what)
+			t.Errorf("%s: not recognised as a duplicate", what)
 		}
 	}
 	refused := func(what string, want error, writes ...eventstore.Write) {
 		t.Helper()
 		if _, err := store.Append(t.Context(), writes...); !errors.Is(err, want) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: unexpected result %v", what, err)
 		}
 	}
 	refused("conflict on a new stream", eventstore.ErrConflict, eventstore.To(a, eventstore.NoStream, newEvent("x!")))
@@ -216,7 +217,7 @@ func TestRefusedAndRepeatedAppendsPublishNothing(t *testing.T) {
 	if err := tx.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if after := value[string](t, pool, `SELECT string_agg(o::text, E'\n' ORDER BY first_position, topic) FROM daybook.outbox o`); after != before {
+	if after := queryValue[string](t, pool, `SELECT string_agg(o::text, E'\n' ORDER BY first_position, topic) FROM daybook.outbox o`); after != before {
 		t.Errorf("the outbox was\n%s\nand is\n%s", before, after)
 	}
 }
@@ -233,7 +234,7 @@ func TestBadRoutesAreRefused(t *testing.T) {
 	}
 }
 
-// insertMessage writes a message of its own as a program without this package would.
+// insertMessage inserts a standalone message with plain SQL, as a program without this package would.
 func insertMessage(t testing.TB, db pgsql.DB, topic, key, data string) {
 	t.Helper()
 	mustExec(t, db, insertMessageSQL, topic, key, []byte(data))
@@ -244,8 +245,9 @@ INSERT INTO daybook.outbox (first_position, last_position, partition, topic, key
 SELECT n, n, daybook.partition_of($2, 64), $1, $2, gen_random_uuid(), 'test.command', 'text/plain', $3
   FROM (SELECT nextval('daybook.log_position') AS n OFFSET 0) x`
 
-// Rows never cross a border of 4,096 positions, so whoever begins in the middle of a row finds it.
-func TestRowsAreCutAtBlocks(t *testing.T) {
+// An outbox row never crosses a multiple of 4,096 positions. A reader that starts inside a row can therefore find the
+// row's start.
+func TestOutboxRowsSplitAtBlockBoundaries(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100_000}))
@@ -253,26 +255,26 @@ func TestRowsAreCutAtBlocks(t *testing.T) {
 	a, b := eventstore.NewStreamID("order", "a"), eventstore.NewStreamID("order", "b")
 	mustExec(t, pool, `SELECT setval('daybook.log_position', 4090)`)
 	mustAppend(t, store, eventstore.To(a, eventstore.NoStream, manyEvents(10)...)) // 4091 to 4100
-	if got := value[string](t, pool, `SELECT string_agg(format('%s:%s-%s v%s-%s', topic, first_position, last_position, from_version, to_version), ' ' ORDER BY topic, first_position) FROM daybook.outbox`); got !=
+	if got := queryValue[string](t, pool, `SELECT string_agg(format('%s:%s-%s v%s-%s', topic, first_position, last_position, from_version, to_version), ' ' ORDER BY topic, first_position) FROM daybook.outbox`); got !=
 		"all:4091-4095 v1-5 all:4096-4100 v6-10 some:4091-4095 v1-5 some:4096-4100 v6-10" {
-		t.Errorf("rows are %s", got)
+		t.Errorf("got rows %s, want them split at 4096", got)
 	}
 	mustAppend(t, store, eventstore.To(a, eventstore.Exactly(10), manyEvents(5000)...))
 	mustAppend(t, store, eventstore.To(b, eventstore.NoStream, manyEvents(2500)...), eventstore.To(newStream("other"), eventstore.NoStream, manyEvents(2500)...))
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE topic = 'all'`); n < 6 || n > 10 {
-		t.Errorf("%d rows for 10,010 events", n)
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE topic = 'all'`); n < 6 || n > 10 {
+		t.Errorf("got %d rows for 10,010 events, want 6 to 10", n)
 	}
 	all := readOutbox(t, store.Outbox(), eventstore.OutboxQuery{Topic: "all", Partition: eventstore.AllPartitions, Limit: 700})
 	events := logEvents(t, store, eventstore.Position{})
 	if len(all) != len(events) {
-		t.Fatalf("%d messages of %d events", len(all), len(events))
+		t.Fatalf("got %d messages, want %d", len(all), len(events))
 	}
 	for i, m := range all {
 		if m.Position != events[i].Position || m.ID != events[i].ID {
 			t.Fatalf("message %d is at %s, the event at %s", i, m.Position, events[i].Position)
 		}
 	}
-	// From every position, also in the middle of a row.
+	// Start at random positions, including inside a row.
 	for range 200 {
 		i, limit := rand.IntN(len(all)-1), 1+rand.IntN(50)
 		page, err := store.Outbox().ReadPage(t.Context(), eventstore.OutboxQuery{Topic: "all", Partition: eventstore.AllPartitions, After: all[i].Position, Limit: limit})
@@ -285,18 +287,18 @@ func TestRowsAreCutAtBlocks(t *testing.T) {
 		}
 	}
 	if _, err := pool.Exec(t.Context(), `INSERT INTO daybook.outbox (first_position, last_position, partition, topic, key, stream_id, from_version, to_version) VALUES (4095, 4096, 0, 't', 'k', 's-1', 1, 2)`); err == nil {
-		t.Error("a row over a border was accepted")
+		t.Error("a row that crosses a block boundary was accepted")
 	}
 }
 
-// Two appends draw positions in turns: their messages come in order of position, not row by row; and messages of two
-// topics at one position are never parted.
+// Two appends have interleaved positions. Their messages are returned in position order, not row by row. A page never
+// separates the messages of two topics at one position.
 func TestMessagesComeInOrderOfPosition(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	a, b := eventstore.NewStreamID("order", "a"), eventstore.NewStreamID("order", "b")
 	mustAppend(t, store, eventstore.To(a, eventstore.NoStream, manyEvents(1)...), eventstore.To(b, eventstore.NoStream, manyEvents(1)...))
-	// Interleaved by hand: a 11, 13, 15; b 12, 14, 16.
+	// Insert the interleaved events directly: a at 11, 13 and 15, and b at 12, 14 and 16.
 	for v := range 3 {
 		for k, id := range []eventstore.StreamID{a, b} {
 			mustExec(t, pool, `INSERT INTO daybook.events (position, version, id, partition, stream_id, type, data) VALUES ($1, $2, gen_random_uuid(), 7, $3, 't', '')`, 11+2*v+k, v+2, id.String())
@@ -318,16 +320,16 @@ func TestMessagesComeInOrderOfPosition(t *testing.T) {
 	}
 	want = append(want, `21 one k test.command "command"`)
 	for limit := 1; limit <= len(want)+1; limit++ {
-		q := everything
+		q := wholeOutbox
 		q.Limit = limit
-		if diff := cmp.Diff(want, lines(readOutbox(t, store.Outbox(), q))); diff != "" {
+		if diff := cmp.Diff(want, formatMessages(readOutbox(t, store.Outbox(), q))); diff != "" {
 			t.Fatalf("limit %d:\n%s", limit, diff)
 		}
 	}
 }
 
-// Every selection gives its part of the whole, whatever the size of its pages and where they begin.
-func TestOutboxPagesAgree(t *testing.T) {
+// Every query returns the matching subset of the whole outbox, for any page size and start position.
+func TestOutboxQueriesMatchFullRead(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: routes()})
@@ -349,7 +351,7 @@ func TestOutboxPagesAgree(t *testing.T) {
 				eventstore.To(eventstore.NewStreamID("bill", fmt.Sprint(rng.IntN(4))), eventstore.AnyVersion, list...))
 		}
 	}
-	all := readOutbox(t, store.Outbox(), everything)
+	all := readOutbox(t, store.Outbox(), wholeOutbox)
 	published := 0
 	for _, e := range logEvents(t, store, eventstore.Position{}) {
 		for _, r := range routes() {
@@ -358,10 +360,10 @@ func TestOutboxPagesAgree(t *testing.T) {
 			}
 		}
 	}
-	if own := value[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE type = 'test.command'`); len(all) != published+own || published < 100 || own < 5 {
-		t.Fatalf("%d messages, want %d and %d of their own", len(all), published, own)
+	if own := queryValue[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE type = 'test.command'`); len(all) != published+own || published < 100 || own < 5 {
+		t.Fatalf("got %d messages, want %d routed and %d standalone", len(all), published, own)
 	}
-	fresh := openStore(t, pool, postgres.Config{}) // knows its head from the start only
+	fresh := openStore(t, pool, postgres.Config{}) // has only the safe head that New read
 	for i := range 200 {
 		q := eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 1 + rng.IntN(20), After: all[rng.IntN(len(all))].Position}
 		if rng.IntN(2) == 0 {
@@ -391,7 +393,7 @@ func TestOutboxPagesAgree(t *testing.T) {
 			}
 		}
 		reader := []*postgres.Store{store, fresh}[i%2].Outbox()
-		if diff := cmp.Diff(lines(want), lines(readOutbox(t, reader, q))); diff != "" {
+		if diff := cmp.Diff(formatMessages(want), formatMessages(readOutbox(t, reader, q))); diff != "" {
 			t.Fatalf("%+v:\n%s", q, diff)
 		}
 	}
@@ -401,46 +403,46 @@ func TestOutboxRefusesBadQueries(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	outbox := store.Outbox()
-	page, err := outbox.ReadPage(t.Context(), everything)
+	page, err := outbox.ReadPage(t.Context(), wholeOutbox)
 	if err != nil || len(page.Messages) != 0 || !page.Through.IsZero() || !page.Cleaned.IsZero() {
-		t.Errorf("an empty store: %+v, %v", page, err)
+		t.Errorf("empty store: got %+v, %v, want an empty page", page, err)
 	}
 	if _, err := outbox.ReadPage(t.Context(), eventstore.OutboxQuery{}); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("no limit: %v", err)
+		t.Errorf("no limit: got %v, want ErrInvalid", err)
 	}
 	for _, q := range []eventstore.OutboxQuery{
 		{Partition: eventstore.AllPartitions, LastPartition: 3, Limit: 1}, {Partition: 5, LastPartition: 4, Limit: 1}, {LastPartition: 1 << 31, Limit: 1},
 	} {
 		var invalid *eventstore.InvalidError
 		if _, err := outbox.ReadPage(t.Context(), q); !errors.As(err, &invalid) || invalid.Field != "OutboxQuery.LastPartition" {
-			t.Errorf("%+v: %v", q, err)
+			t.Errorf("%+v: got %v, want an InvalidError for LastPartition", q, err)
 		}
 	}
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, manyEvents(3)...))
-	q := everything
+	q := wholeOutbox
 	q.After = eventstore.PositionAt(50)
 	if _, err := outbox.ReadPage(t.Context(), q); !errors.Is(err, eventstore.ErrHistory) {
-		t.Errorf("beyond the end: %v", err)
+		t.Errorf("beyond the end: got %v, want ErrHistory", err)
 	}
 	q.After = eventstore.PositionAt(2)
 	q.UpTo = eventstore.PositionAt(1)
 	if page, err := outbox.ReadPage(t.Context(), q); err != nil || page.Through != q.After {
-		t.Errorf("up to what lies before: %+v, %v", page, err)
+		t.Errorf("UpTo before After: got %+v, %v, want a page through After", page, err)
 	}
 	mustExec(t, pool, `UPDATE daybook.store SET outbox_cleaned = 3`)
-	if page, err := outbox.ReadPage(t.Context(), everything); err != nil || page.Cleaned.Ordinal() != 3 || page.Through.Ordinal() != 3 {
-		t.Errorf("%+v, %v", page, err)
+	if page, err := outbox.ReadPage(t.Context(), wholeOutbox); err != nil || page.Cleaned.Ordinal() != 3 || page.Through.Ordinal() != 3 {
+		t.Errorf("got %+v, %v, want Cleaned and Through at 3", page, err)
 	}
 }
 
-func TestOutboxKnowsItsStore(t *testing.T) {
+func TestOutboxReportsStoreIdentity(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	outbox := store.Outbox()
 	first := outbox.Epoch()
-	current, all, err := outbox.Epochs(t.Context()) // the database was copied from a template, so it has had others
+	current, all, err := outbox.Epochs(t.Context()) // The database is a copy of a template, so it has earlier epochs.
 	if err != nil || current != first || first != store.Epoch() {
-		t.Errorf("%s, %s, %v", current, all, err)
+		t.Errorf("Epochs = %s, %s, %v, want the store's epoch first", current, all, err)
 	}
 	for range 3 {
 		all = append(all, epochOf(t, pool))
@@ -453,14 +455,14 @@ func TestOutboxKnowsItsStore(t *testing.T) {
 	}
 	current, earlier, err := outbox.Epochs(t.Context())
 	if err != nil || current != epochOf(t, pool) || !slices.Equal(earlier, all) || outbox.Epoch() != first {
-		t.Errorf("%s, %s, %v; want %s", current, earlier, err, all)
+		t.Errorf("Epochs = %s, %s, %v, want earlier epochs %s", current, earlier, err, all)
 	}
 	if outbox.Partitions() != 64 || outbox.Schema() != "daybook" {
-		t.Errorf("%d partitions, schema %q", outbox.Partitions(), outbox.Schema())
+		t.Errorf("got %d partitions, schema %q, want 64 and daybook", outbox.Partitions(), outbox.Schema())
 	}
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, manyEvents(3)...))
 	if head, err := outbox.SafeHead(t.Context()); err != nil || head.Ordinal() != 3 {
-		t.Errorf("head %s, %v", head, err)
+		t.Errorf("got head %s, %v, want 3", head, err)
 	}
 }
 
@@ -473,9 +475,9 @@ func epochOf(t testing.TB, pool *pgxpool.Pool) uuid.UUID {
 	return info.Epoch
 }
 
-// A transaction that writes a message and nothing else is seen while nothing else happens, and waits for nobody's event;
-// and one that commits late holds back what lies behind it.
-func TestMessagesAloneAreSeen(t *testing.T) {
+// A message without an event becomes readable even when nothing else is appended. While it is uncommitted, it holds
+// back later messages.
+func TestOutboxReadsStandaloneMessages(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: routes()})
 	outbox := store.Outbox()
@@ -488,7 +490,7 @@ func TestMessagesAloneAreSeen(t *testing.T) {
 			}
 			after = page.Through
 			if len(page.Messages) > 0 {
-				return withoutPositions(lines(page.Messages))
+				return withoutPositions(formatMessages(page.Messages))
 			}
 			if err := outbox.Wait(t.Context(), after); err != nil {
 				t.Fatal(err)
@@ -499,10 +501,10 @@ func TestMessagesAloneAreSeen(t *testing.T) {
 		insertMessage(t, pool, "commands", "k", fmt.Sprint(i))
 		start := time.Now()
 		if got := next(); !slices.Equal(got, []string{fmt.Sprintf(`commands k test.command "%d"`, i)}) {
-			t.Errorf("got %q", got)
+			t.Errorf("got %q, want the inserted message", got)
 		}
 		if took := time.Since(start); took > 5*time.Second {
-			t.Errorf("seen after %s, the bound is 1 s", took)
+			t.Errorf("the message was read after %s, but readers poll every second", took)
 		}
 	}
 	late := beginTx(t, pool)
@@ -513,6 +515,6 @@ func TestMessagesAloneAreSeen(t *testing.T) {
 	}
 	mustCommit(t, late)
 	if got := next(); !slices.Equal(got, []string{`commands late test.command "first"`, `all order-1/1 test.happened "behind"`}) {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want the late message and then the event", got)
 	}
 }

@@ -45,7 +45,7 @@ func TestPageBytes(t *testing.T) {
 		})
 		result := eventstore.Page{Through: page.Through}
 		for _, m := range page.Messages {
-			if m.Topic == "u" { // the second at its position, which a page must not cut off
+			if m.Topic == "u" { // Topic u comes second at each position, and a page must not cut it off.
 				result.Events = append(result.Events, m.RecordedEvent)
 			}
 		}

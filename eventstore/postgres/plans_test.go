@@ -20,26 +20,26 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// Tables of one row or of a handful, read whole by right.
-var scannedByRight = []string{"store", "ranges", "migrations", "pg_database", "pg_class", "pg_namespace", "consumers", "epochs", "outcome_turn", "log_position"}
+// smallTables have so few rows that a sequential scan is acceptable.
+var smallTables = []string{"store", "ranges", "migrations", "pg_database", "pg_class", "pg_namespace", "consumers", "epochs", "outcome_turn", "log_position"}
 
 var (
 	parameter = regexp.MustCompile(`\$(\d+)`)
 	seqScan   = regexp.MustCompile(`Seq Scan on (?:daybook\.)?"?([a-z_0-9]+)`)
 )
 
-// forbiddenScans returns the tables that a plan reads whole and must not.
+// forbiddenScans returns the tables, other than smallTables, that a plan scans sequentially.
 func forbiddenScans(plan string) []string {
 	var found []string
 	for _, m := range seqScan.FindAllStringSubmatch(plan, -1) {
-		if !slices.Contains(scannedByRight, m[1]) {
+		if !slices.Contains(smallTables, m[1]) {
 			found = append(found, m[1])
 		}
 	}
 	return found
 }
 
-// genericPlan returns the plan of a statement made without its values.
+// genericPlan returns the EXPLAIN output for a statement's generic plan.
 func genericPlan(ctx context.Context, conn *pgx.Conn, sql string) (string, error) {
 	highest := 0
 	for _, m := range parameter.FindAllStringSubmatch(sql, -1) {
@@ -68,8 +68,8 @@ func genericPlan(ctx context.Context, conn *pgx.Conn, sql string) (string, error
 	return strings.Join(lines, "\n"), err
 }
 
-// Nothing that the store sends reads a table whole: not on an empty store, and not after a nightly VACUUM ANALYZE has told
-// the planner that it is empty. And nothing is compiled, which takes longer than all the rest.
+// No statement scans a table sequentially, even after VACUUM ANALYZE has told the planner that the tables are empty. No
+// statement uses JIT compilation, which would take longer than the query.
 func TestNoStatementScansATable(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -94,21 +94,21 @@ func TestNoStatementScansATable(t *testing.T) {
 				continue
 			}
 			if tables := forbiddenScans(plan); len(tables) > 0 {
-				t.Errorf("%s (analyzed: %v) reads all of %v:\n%s", name, analyzed, tables, plan)
+				t.Errorf("%s (analyzed: %v) scans %v sequentially:\n%s", name, analyzed, tables, plan)
 			}
 			if strings.Contains(plan, "JIT:") {
-				t.Errorf("%s (analyzed: %v) is compiled:\n%s", name, analyzed, plan)
+				t.Errorf("%s (analyzed: %v) uses JIT:\n%s", name, analyzed, plan)
 			}
 		}
 		mustExec(t, conn, `SET jit = on`)
-		if plan, err := genericPlan(t.Context(), conn.Conn(), statements["epochs"]); err != nil || value[bool](t, conn, `SELECT pg_jit_available()`) && !strings.Contains(plan, "JIT:") {
-			t.Errorf("the control is not compiled: %v\n%s", err, plan)
+		if plan, err := genericPlan(t.Context(), conn.Conn(), statements["epochs"]); err != nil || queryValue[bool](t, conn, `SELECT pg_jit_available()`) && !strings.Contains(plan, "JIT:") {
+			t.Errorf("the control does not use JIT: %v\n%s", err, plan)
 		}
 		mustExec(t, conn, `SET jit = off`)
 		mustExec(t, conn, `RESET plan_cache_mode`)
 		conn.Release()
 	}
-	// Without the store's settings the analysed empty store has such plans: the test can fail.
+	// Control: without the store's settings, the planner does choose a sequential scan.
 	conn, err := pool.Acquire(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -121,7 +121,7 @@ func TestNoStatementScansATable(t *testing.T) {
 	}
 }
 
-// The statements inside the functions of the schema, as they run for real.
+// auto_explain reports the plans of the statements inside the schema's functions.
 func TestNoFunctionScansATable(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -177,12 +177,12 @@ func TestNoFunctionScansATable(t *testing.T) {
 	}
 	for _, plan := range plans {
 		if tables := forbiddenScans(plan); len(tables) > 0 {
-			t.Errorf("reads all of %v:\n%s", tables, plan)
+			t.Errorf("sequential scan of %v:\n%s", tables, plan)
 		}
 	}
 }
 
-// Columns may be added by a later migration: no statement may ask for all of them.
+// A later migration may add columns, so no statement may use SELECT *.
 func TestNoStatementSelectsAllColumns(t *testing.T) {
 	t.Parallel()
 	star := regexp.MustCompile(`(?i)select\s+(\w+\.)?\*`)

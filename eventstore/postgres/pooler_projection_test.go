@@ -18,8 +18,8 @@ import (
 
 type poolerDeposited struct{ Cents int64 }
 
-// Read models are made, waited for and read through the pooler too: a worker keeps nothing on a connection between two
-// transactions, its lease least of all.
+// Projections can be installed, run, awaited and read through a transaction pooler. A worker keeps no session state
+// between transactions, not even its lease.
 func TestProjectionsBehindATransactionPooler(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -30,12 +30,12 @@ func TestProjectionsBehindATransactionPooler(t *testing.T) {
 			projection.On(projection.ByStream, func(sum int64, e projection.Event[poolerDeposited]) int64 { return sum + e.Payload.Cents }),
 		},
 	}
-	pool := pooled(t, postgrestest.New(t), 6, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
+	pool := poolBehindPooler(t, postgrestest.New(t), 6, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 	store := livetest.Store(t, pool, postgres.Config{TransactionPooler: true})
 	if err := projection.Install(t.Context(), pool, view); err != nil {
 		t.Fatal(err)
 	}
-	// Short, so that it is renewed several times, each time on another backend.
+	// The lease is short, so that it is renewed several times on different backends.
 	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{Lease: 300 * time.Millisecond, BatchSize: 3}, view)
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestProjectionsBehindATransactionPooler(t *testing.T) {
 		if token, err = token.Merge(r.Token); err != nil {
 			t.Fatal(err)
 		}
-		if i%10 == 0 { // sees its own write, each time
+		if i%10 == 0 { // Check read-your-writes.
 			if _, err := view.Get(t.Context(), pool, stream.ID, projection.AtLeast(r.Token), projection.Within(30*time.Second)); err != nil {
 				t.Fatal(err)
 			}

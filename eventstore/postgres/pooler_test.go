@@ -15,11 +15,11 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// R-PG04: with default settings the store says at the start that it cannot work.
-func TestPoolerThatWasNotAnnouncedIsRefused(t *testing.T) {
+// New detects a transaction pooler when Config.TransactionPooler is not set.
+func TestNewRejectsUndeclaredPooler(t *testing.T) {
 	t.Parallel()
 	for name, mode := range map[string]pgx.QueryExecMode{"cache statement": pgx.QueryExecModeCacheStatement, "exec": pgx.QueryExecModeExec} {
-		pool := pooled(t, postgrestest.New(t), 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode })
+		pool := poolBehindPooler(t, postgrestest.New(t), 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode })
 		_, err := postgres.New(t.Context(), pool, postgres.Config{Logger: slog.New(slog.DiscardHandler)})
 		if !errors.Is(err, postgres.ErrPooler) {
 			t.Errorf("%s: got %v, want ErrPooler", name, err)
@@ -27,11 +27,11 @@ func TestPoolerThatWasNotAnnouncedIsRefused(t *testing.T) {
 	}
 }
 
-// The other mode of queries without named statements.
+// QueryExecModeCacheDescribe, like QueryExecModeExec, uses no named statements.
 func TestCacheDescribeBehindATransactionPooler(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := pooled(t, postgrestest.New(t), 2, func(c *pgxpool.Config) {
+	pool := poolBehindPooler(t, postgrestest.New(t), 2, func(c *pgxpool.Config) {
 		c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	})
 	store := openStore(t, pool, postgres.Config{TransactionPooler: true})
@@ -41,22 +41,22 @@ func TestCacheDescribeBehindATransactionPooler(t *testing.T) {
 		mustAppend(t, store, eventstore.To(a, v, newEvent("1"), newEvent("2")))
 		mustAppend(t, store, eventstore.To(b, eventstore.AnyVersion, newEvent("1")), eventstore.Check(a, eventstore.StreamExists))
 		if got := len(logEvents(t, store, eventstore.Position{})); got != 3*(i+1) {
-			t.Fatalf("%d events after round %d", got, i)
+			t.Fatalf("got %d events after round %d, want 3 per round", got, i)
 		}
 	}
 	if got := len(streamEvents(t, store, a)); got != 40 {
-		t.Errorf("%d events", got)
+		t.Errorf("got %d events, want 40", got)
 	}
 	if _, err := store.Append(t.Context(), eventstore.To(a, eventstore.NoStream, newEvent("x"))); !errors.Is(err, eventstore.ErrConflict) {
 		t.Errorf("got %v, want a conflict", err)
 	}
 }
 
-// Nothing that the store sets may stay on a backend that others use next, and nothing may be missing.
+// The store leaves no settings on a backend that other clients use next.
 func TestSettingsBehindATransactionPooler(t *testing.T) {
 	t.Parallel()
 	direct := postgrestest.New(t)
-	pool := pooled(t, direct, 1, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
+	pool := poolBehindPooler(t, direct, 1, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 	var inside string
 	store := openStore(t, pool, postgres.Config{TransactionPooler: true, Hooks: []postgres.Hook{
 		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
@@ -64,24 +64,24 @@ func TestSettingsBehindATransactionPooler(t *testing.T) {
 		},
 	}})
 	const sql = `SELECT current_setting('enable_seqscan') || ' ' || current_setting('synchronous_commit') || ' ' || current_setting('default_transaction_isolation')`
-	before := value[string](t, pool, sql)
+	before := queryValue[string](t, pool, sql)
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
 	if inside != "on" {
-		t.Errorf("enable_seqscan is %s inside the hook", inside)
+		t.Errorf("got enable_seqscan = %s inside the hook, want on", inside)
 	}
 	if got := len(logEvents(t, store, eventstore.Position{})); got != 1 {
-		t.Errorf("%d events", got)
+		t.Errorf("got %d events, want 1", got)
 	}
 	tx := beginTx(t, pool)
 	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
 	mustCommit(t, tx)
-	if after := value[string](t, pool, sql); after != before {
-		t.Errorf("the backend had %s and has %s", before, after)
+	if after := queryValue[string](t, pool, sql); after != before {
+		t.Errorf("the backend's settings changed from %s to %s", before, after)
 	}
-	// Registrations end with each transaction, though the backend lives on.
-	if n := value[int](t, direct, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database()
+	// A writer's registration ends with its transaction, although the backend stays open.
+	if n := queryValue[int](t, direct, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database()
 		WHERE locktype = 'advisory' AND objsubid = 2`); n != 0 {
-		t.Errorf("%d registrations stay", n)
+		t.Errorf("got %d remaining registrations, want 0", n)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -91,7 +91,7 @@ func TestSettingsBehindATransactionPooler(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Errorf("Run: %v", err)
 	}
-	if n := value[int](t, direct, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'LISTEN%'`); n != 0 {
-		t.Error("a backend of the pooler listens")
+	if n := queryValue[int](t, direct, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'LISTEN%'`); n != 0 {
+		t.Error("the store ran LISTEN through the pooler")
 	}
 }

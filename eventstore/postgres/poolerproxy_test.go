@@ -17,9 +17,9 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// pooler is a connection pooler in transaction mode: each transaction of a client runs on the backend that has been idle
-// longest, so two transactions of a client hardly ever meet the same one. It follows neither prepared statements nor
-// settings, and answers with a process id of its own.
+// pooler is a minimal connection pooler in transaction mode. Each transaction runs on the backend that has been idle
+// longest, so a client rarely gets the same backend twice in a row. The pooler tracks neither prepared statements nor
+// settings, and reports its own process IDs.
 type pooler struct {
 	server   *pgconn.Config
 	listener net.Listener
@@ -40,19 +40,19 @@ type poolerClient struct {
 
 	mu      sync.Mutex
 	server  *pgconn.HijackedConn
-	syncs   int  // sent to the server, not answered
+	syncs   int  // Sync and Query messages that the server has not answered yet
 	pending bool // something was sent after the last Sync
 	done    chan struct{}
 }
 
-// pooled gives a pool whose connections go through a pooler with n backends.
-func pooled(t testing.TB, direct *pgxpool.Pool, n int, change func(*pgxpool.Config)) *pgxpool.Pool {
+// poolBehindPooler returns a pool whose connections go through a pooler with n backends.
+func poolBehindPooler(t testing.TB, direct *pgxpool.Pool, n int, change func(*pgxpool.Config)) *pgxpool.Pool {
 	t.Helper()
 	p := startPooler(t, &direct.Config().ConnConfig.Config, n)
 	cfg := direct.Config()
 	host, port := p.address()
 	cfg.ConnConfig.Host, cfg.ConnConfig.Port = host, port
-	cfg.ConnConfig.TLSConfig, cfg.ConnConfig.Fallbacks = nil, nil // the pooler speaks plain text to its clients
+	cfg.ConnConfig.TLSConfig, cfg.ConnConfig.Fallbacks = nil, nil // The pooler does not support TLS.
 	if change != nil {
 		change(cfg)
 	}
@@ -83,7 +83,7 @@ func startPooler(t testing.TB, server *pgconn.Config, n int) *pooler {
 			p.track(conn, true)
 			p.running.Go(func() {
 				defer p.track(conn, false)
-				_ = p.serve(conn) // how a client ends is the client's affair
+				_ = p.serve(conn) // A client may disconnect at any time.
 			})
 		}
 	})
@@ -133,7 +133,7 @@ func (p *pooler) addServer() error {
 	case p.idle <- server:
 		return nil
 	default:
-		return errors.Join(errors.New("a backend too many"), server.Conn.Close())
+		return errors.Join(errors.New("too many backends"), server.Conn.Close())
 	}
 }
 
@@ -225,7 +225,7 @@ func (p *pooler) session(conn net.Conn, backend *pgproto3.Backend) error {
 	}
 }
 
-// forward sends a message to the client's server, taking one if it has none.
+// forward sends a message to the client's backend. It first acquires a backend if the client has none.
 func (c *poolerClient) forward(message pgproto3.FrontendMessage) error {
 	text, err := message.Encode(nil)
 	if err != nil {
@@ -236,7 +236,7 @@ func (c *poolerClient) forward(message pgproto3.FrontendMessage) error {
 		c.server = <-c.pooler.idle
 		c.done = make(chan struct{})
 		server, done := c.server, c.done
-		c.pooler.running.Go(func() { c.answer(server, done) })
+		c.pooler.running.Go(func() { c.relayResponses(server, done) })
 	}
 	switch message.(type) {
 	case *pgproto3.Sync, *pgproto3.Query:
@@ -251,8 +251,8 @@ func (c *poolerClient) forward(message pgproto3.FrontendMessage) error {
 	return err
 }
 
-// answer carries what a server says to the client, until the transaction has ended.
-func (c *poolerClient) answer(server *pgconn.HijackedConn, done chan struct{}) {
+// relayResponses copies the backend's messages to the client until the transaction ends.
+func (c *poolerClient) relayResponses(server *pgconn.HijackedConn, done chan struct{}) {
 	defer close(done)
 	for {
 		message, err := server.Frontend.Receive()
@@ -274,7 +274,7 @@ func (c *poolerClient) answer(server *pgconn.HijackedConn, done chan struct{}) {
 			}
 			c.syncs--
 			if ready.TxStatus == 'I' && c.syncs == 0 && !c.pending {
-				// Given back before the client hears of it, or its next transaction would find it still taken.
+				// Release the backend before replying, or the client's next transaction could find it still in use.
 				c.server = nil
 				c.pooler.idle <- server
 				c.mu.Unlock()
@@ -283,12 +283,12 @@ func (c *poolerClient) answer(server *pgconn.HijackedConn, done chan struct{}) {
 			}
 			c.mu.Unlock()
 		}
-		// A client that is gone does not take its answers; the server is closed by drop.
+		// The write fails if the client is gone. In that case drop closes the backend.
 		_, _ = c.conn.Write(text)
 	}
 }
 
-// drop closes a server that the client left in the middle of something, and replaces it.
+// drop closes and replaces a backend whose client disconnected during a transaction.
 func (c *poolerClient) drop() {
 	c.mu.Lock()
 	server, done := c.server, c.done
@@ -300,5 +300,5 @@ func (c *poolerClient) drop() {
 	_ = server.Conn.Close()
 	<-done
 	// Also during shutdown: close waits for sessions that are waiting for a backend.
-	_ = c.pooler.addServer() // without a backend the next client waits, and its test fails by time
+	_ = c.pooler.addServer() // On failure, the next client waits and its test times out.
 }

@@ -7,17 +7,17 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-func TestNewPartitionsAllowNoMoreThanTheLog(t *testing.T) {
+func TestNewTablePartitionsInheritAccessRules(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := smallRanges(t)
 	mustExec(t, pool, `ALTER DEFAULT PRIVILEGES IN SCHEMA daybook GRANT SELECT ON TABLES TO PUBLIC;
 		GRANT SELECT ON daybook.events TO PUBLIC; ALTER TABLE daybook.events ENABLE ROW LEVEL SECURITY`)
 	skipPositions(t, openStore(t, pool, postgres.Config{}), 300)
-	if !value[bool](t, pool, "SELECT relrowsecurity FROM pg_class WHERE oid = 'daybook.events_401'::regclass") {
+	if !queryValue[bool](t, pool, "SELECT relrowsecurity FROM pg_class WHERE oid = 'daybook.events_401'::regclass") {
 		t.Error("events_401 bypasses the policies of events")
 	}
-	if value[bool](t, pool, "SELECT has_table_privilege('public', 'daybook.outbox_401', 'SELECT')") {
+	if queryValue[bool](t, pool, "SELECT has_table_privilege('public', 'daybook.outbox_401', 'SELECT')") {
 		t.Error("outbox_401 is readable, and outbox is not")
 	}
 }

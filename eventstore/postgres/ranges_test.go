@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// smallRanges gives a database whose ranges hold 100 positions.
+// smallRanges returns a database whose table partitions hold 100 positions each.
 func smallRanges(t testing.TB, opts ...postgrestest.Option) *pgxpool.Pool {
 	t.Helper()
 	return postgrestest.New(t, append(opts, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))...)
@@ -25,10 +25,10 @@ func smallRanges(t testing.TB, opts ...postgrestest.Option) *pgxpool.Pool {
 
 func rangeCount(t testing.TB, pool *pgxpool.Pool) int {
 	t.Helper()
-	return value[int](t, pool, `SELECT count(*) FROM daybook.ranges`)
+	return queryValue[int](t, pool, `SELECT count(*) FROM daybook.ranges`)
 }
 
-func TestAppendsCrossRanges(t *testing.T) {
+func TestAppendsCrossTablePartitions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, run := range []bool{true, false} {
@@ -47,7 +47,7 @@ func TestAppendsCrossRanges(t *testing.T) {
 			}
 			rounds := testscale.N(1000)
 			if testscale.Factor() < 1 {
-				rounds = max(40, rounds*2/5) // of 24 positions, where a range has 100
+				rounds = max(40, rounds*2/5) // A round uses 24 positions, and a table partition holds 100.
 			}
 			for _, err := range concurrently(8, func(int) error {
 				id := newStream("cross")
@@ -71,19 +71,19 @@ func TestAppendsCrossRanges(t *testing.T) {
 	}
 }
 
-// An append that is larger than everything ahead makes room for itself.
-func TestAppendLargerThanTheRangesAhead(t *testing.T) {
+// An append that does not fit into the existing table partitions adds more.
+func TestLargeAppendAddsTablePartitions(t *testing.T) {
 	t.Parallel()
 	store := openStore(t, smallRanges(t), postgres.Config{})
 	id := newStream("large")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, manyEvents(1000)...))
 	if got := len(streamEvents(t, store, id)); got != 1000 {
-		t.Errorf("%d events", got)
+		t.Errorf("got %d events, want 1000", got)
 	}
 }
 
-// Where ranges cannot be added the append says so, and works again once they are there.
-func TestNoRangeLeft(t *testing.T) {
+// If table partitions cannot be added, appends return ErrNoRange. They succeed again once partitions can be added.
+func TestAppendReturnsErrNoRange(t *testing.T) {
 	t.Parallel()
 	pool := smallRanges(t)
 	store := openStore(t, pool, postgres.Config{})
@@ -103,10 +103,10 @@ func TestNoRangeLeft(t *testing.T) {
 		t.Errorf("WithTx: got %v, want ErrNoRange", err)
 	}
 	if h := store.Health(t.Context()); h.Ready || h.State != "ranges low" {
-		t.Errorf("health: %+v", h)
+		t.Errorf("got health %+v, want state \"ranges low\"", h)
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.streams WHERE version > 0`); n != 0 {
-		t.Errorf("%d streams claim events", n)
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.streams WHERE version > 0`); n != 0 {
+		t.Errorf("got %d streams with a version above 0, want none", n)
 	}
 	mustExec(t, pool, `ALTER FUNCTION daybook.ensure_ranges_gone(int) RENAME TO ensure_ranges`)
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
@@ -125,19 +125,19 @@ func TestEnsureRangesFromManySessions(t *testing.T) {
 		}
 	}
 	if before != 3 || rangeCount(t, pool) != 9 {
-		t.Errorf("%d ranges became %d, want 3 and 9", before, rangeCount(t, pool))
+		t.Errorf("got %d table partitions before and %d after, want 3 and 9", before, rangeCount(t, pool))
 	}
-	gaps := value[int](t, pool, `SELECT count(*) FROM daybook.ranges a WHERE NOT EXISTS (SELECT FROM daybook.ranges b WHERE b.first_position = a.next_position)`)
+	gaps := queryValue[int](t, pool, `SELECT count(*) FROM daybook.ranges a WHERE NOT EXISTS (SELECT FROM daybook.ranges b WHERE b.first_position = a.next_position)`)
 	if gaps != 1 {
-		t.Errorf("%d ranges have no successor, want only the last", gaps)
+		t.Errorf("%d table partitions have no successor, want only the last", gaps)
 	}
-	if n := value[int](t, pool, `SELECT daybook.ensure_ranges(2)`); n != 0 {
-		t.Errorf("added %d ranges that nobody needs", n)
+	if n := queryValue[int](t, pool, `SELECT daybook.ensure_ranges(2)`); n != 0 {
+		t.Errorf("added %d unneeded table partitions", n)
 	}
 }
 
-// Attaching ranges waits for no append, and no append waits for it.
-func TestRangesAreAttachedBesideOpenAppends(t *testing.T) {
+// Attaching table partitions does not wait for open appends, and appends do not wait for it.
+func TestEnsureRangesDoesNotBlockAppends(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := smallRanges(t)
@@ -145,32 +145,32 @@ func TestRangesAreAttachedBesideOpenAppends(t *testing.T) {
 	tx := beginTx(t, pool)
 	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("open"), eventstore.NoStream, newEvent("1")))
 	reader := beginTx(t, pool)
-	_ = value[int](t, reader, `SELECT count(*) FROM daybook.events`)
+	_ = queryValue[int](t, reader, `SELECT count(*) FROM daybook.events`)
 
 	adding := beginTx(t, pool)
 	mustExec(t, adding, `SET LOCAL lock_timeout = '5s'`)
-	if n := value[int](t, adding, `SELECT daybook.ensure_ranges(10)`); n == 0 {
-		t.Fatal("no ranges added")
+	if n := queryValue[int](t, adding, `SELECT daybook.ensure_ranges(10)`); n == 0 {
+		t.Fatal("no table partitions were added")
 	}
 	// The transaction that added them is still open.
-	patient, err := pool.Acquire(t.Context())
+	spareConn, err := pool.Acquire(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer patient.Release()
-	within(t, patience, "an append beside a range that is being attached", func() {
+	defer spareConn.Release()
+	within(t, testTimeout, "an append during ATTACH PARTITION", func() {
 		mustAppend(t, store, eventstore.To(newStream("beside"), eventstore.NoStream, newEvent("1")))
 	})
-	within(t, patience, "a read beside a range that is being attached", func() { logEvents(t, store, eventstore.Position{}) })
+	within(t, testTimeout, "a read during ATTACH PARTITION", func() { logEvents(t, store, eventstore.Position{}) })
 	mustCommit(t, adding)
 	mustCommit(t, tx)
 	if got := len(logEvents(t, store, eventstore.Position{})); got != 2 {
-		t.Errorf("%d events", got)
+		t.Errorf("got %d events, want 2", got)
 	}
 }
 
-// A statement trigger of a parent does not fire for an insert made directly into a range.
-func TestEveryRangeHasItsTriggers(t *testing.T) {
+// A parent's statement trigger does not fire for a direct insert into a table partition.
+func TestEveryTablePartitionHasTriggers(t *testing.T) {
 	t.Parallel()
 	pool := smallRanges(t)
 	mustExec(t, pool, `SELECT daybook.ensure_ranges(5)`)
@@ -200,7 +200,7 @@ SELECT c.relname::text, string_agg(t.tgname || ' ' || (t.tgtype & 1)::text, ',' 
 	if tables != 12 {
 		t.Errorf("looked at %d tables, want 12", tables)
 	}
-	// Registered means: a lock of the class is held.
+	// A writer is registered if it holds an advisory lock in the class of the position sequence.
 	for _, insert := range []string{
 		`INSERT INTO daybook.events_101 (position, version, id, partition, stream_id, type, data) VALUES (150, 1, gen_random_uuid(), 0, 's-1', 't', '')`,
 		`INSERT INTO daybook.outbox_101 (first_position, last_position, partition, topic, key, type, data) VALUES (151, 151, 0, 't', 'k', 'c', '')`,
@@ -208,9 +208,9 @@ SELECT c.relname::text, string_agg(t.tgname || ' ' || (t.tgtype & 1)::text, ',' 
 	} {
 		tx := beginTx(t, pool)
 		mustExec(t, tx, insert)
-		if n := value[int](t, tx, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2 AND pid = pg_backend_pid()
+		if n := queryValue[int](t, tx, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2 AND pid = pg_backend_pid()
 			AND classid = 'daybook.log_position'::regclass::oid`); n != 1 {
-			t.Errorf("%d registrations after %s", n, insert)
+			t.Errorf("got %d registrations after %s, want 1", n, insert)
 		}
 		if err := tx.Rollback(t.Context()); err != nil {
 			t.Error(err)
@@ -218,7 +218,7 @@ SELECT c.relname::text, string_agg(t.tgname || ' ' || (t.tgtype & 1)::text, ',' 
 	}
 }
 
-func TestStreamOverManyRanges(t *testing.T) {
+func TestReadStreamAcrossManyTablePartitions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := smallRanges(t)
@@ -234,9 +234,9 @@ func TestStreamOverManyRanges(t *testing.T) {
 		mustAppend(t, store, eventstore.To(id, eventstore.Exactly(eventstore.Version(i*each)), list...))
 	}
 	if n := rangeCount(t, pool); n <= 16 {
-		t.Fatalf("only %d ranges", n)
+		t.Fatalf("got %d table partitions, want more than 16", n)
 	}
-	late := openStore(t, pool, postgres.Config{}) // knows the number of ranges from the start
+	late := openStore(t, pool, postgres.Config{}) // knows all table partitions from the start
 	for name, s := range map[string]*postgres.Store{"early": store, "late": late} {
 		list := streamEvents(t, s, id)
 		if len(list) != appends*each {
@@ -248,10 +248,10 @@ func TestStreamOverManyRanges(t *testing.T) {
 			}
 		}
 		if got := len(streamEvents(t, s, early)); got != 1 {
-			t.Errorf("%s: %d events of the early stream", name, got)
+			t.Errorf("%s: %d events of the early stream, want 1", name, got)
 		}
 		if got := len(streamEvents(t, s, newStream("none"))); got != 0 {
-			t.Errorf("%s: %d events of no stream", name, got)
+			t.Errorf("%s: got %d events of an absent stream, want 0", name, got)
 		}
 		var some []string
 		for e, err := range s.ReadStream(t.Context(), id, eventstore.Range{From: 1100, To: 2300, Limit: 1150}) {
@@ -261,12 +261,12 @@ func TestStreamOverManyRanges(t *testing.T) {
 			some = append(some, string(e.Data))
 		}
 		if len(some) != 1150 || some[0] != "1100" || some[1149] != "2249" {
-			t.Errorf("%s: a part has %d events", name, len(some))
+			t.Errorf("%s: got %d events for the range, want versions 1100 to 2249", name, len(some))
 		}
 	}
 	tx := beginTx(t, pool)
 	mustAppend(t, late.WithTx(tx), eventstore.To(id, eventstore.Exactly(appends*each), newEvent("mine")))
 	if got := len(streamEvents(t, late.WithTx(tx), id)); got != appends*each+1 {
-		t.Errorf("the transaction sees %d events", got)
+		t.Errorf("the transaction sees %d events, want its own event too", got)
 	}
 }

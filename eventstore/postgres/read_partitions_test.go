@@ -145,16 +145,16 @@ func TestOldStreamIsReadFromOneTablePartition(t *testing.T) {
 		tx := beginTx(t, store.Pool())
 		for range 20 {
 			if n := len(streamEvents(t, store.WithTx(tx), id)); n != 20 {
-				t.Fatalf("%d events", n)
+				t.Fatalf("got %d events, want 20", n)
 			}
 		}
-		locked := value[[]string](t, tx, `
+		locked := queryValue[[]string](t, tx, `
 			SELECT array_agg(c.relname::text) FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
 			 WHERE l.pid = pg_backend_pid() AND c.relkind = 'r' AND c.relname LIKE 'events%'`)
 		if !slices.Equal(locked, []string{"events_101"}) {
-			t.Errorf("after %s: locked %v", prepare, locked)
+			t.Errorf("after %s: locked %v, want only events_101", prepare, locked)
 		}
-		sql := value[string](t, tx, `SELECT statement FROM pg_prepared_statements WHERE strpos(statement, $1) > 0 AND generic_plans > 0`, "position < 201")
+		sql := queryValue[string](t, tx, `SELECT statement FROM pg_prepared_statements WHERE strpos(statement, $1) > 0 AND generic_plans > 0`, "position < 201")
 		mustExec(t, tx, `SET LOCAL plan_cache_mode = force_generic_plan`)
 		if plan, err := genericPlan(t.Context(), tx.Conn(), sql); err != nil || !strings.Contains(plan, "stream_version") || strings.Contains(plan, "pkey") {
 			t.Errorf("after %s: %v\n%s", prepare, err, plan)

@@ -11,7 +11,7 @@ import (
 func TestRetryLeavesTheCallersTransactionUsable(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: []eventstore.Route{{Topic: "t"}}})
-	w := eventstore.To(newStream("s"), eventstore.AnyVersion, ownEvent("first"))
+	w := eventstore.To(newStream("s"), eventstore.AnyVersion, eventWithID("first"))
 	mustAppend(t, store, w)
 	tx := beginTx(t, pool)
 	if !mustAppend(t, store.WithTx(tx), w).Repeated {
@@ -20,9 +20,9 @@ func TestRetryLeavesTheCallersTransactionUsable(t *testing.T) {
 	mustAppend(t, store.WithTx(tx), eventstore.To(w.Stream, eventstore.Exactly(1), newEvent("second")))
 	mustCommit(t, tx)
 	if got := dataOf(streamEvents(t, store, w.Stream)); !slices.Equal(got, []string{"first", "second"}) {
-		t.Errorf("the stream has %q", got)
+		t.Errorf("got events %q, want first, second", got)
 	}
-	if n := value[int](t, pool, `SELECT count(*) FROM daybook.outbox`); n != 2 {
+	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.outbox`); n != 2 {
 		t.Errorf("%d outbox rows, want 2", n)
 	}
 }

@@ -14,9 +14,8 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
-// R-DL10: everything that workers, relays, inboxes and operators do about what failed is done by a role without DDL rights,
-// on a store that was only migrated.
-func TestRoleWithoutDDLRightsHandlesLetters(t *testing.T) {
+// A role without DDL rights can do everything that workers, relays, inboxes and operators do with failed messages.
+func TestRuntimeRoleManagesDeadLetters(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const schema = "Day-Book"
@@ -36,7 +35,7 @@ func TestRoleWithoutDDLRightsHandlesLetters(t *testing.T) {
 	mustExec(t, pool, x(`INSERT INTO {schema}.held (consumer, version, topic, sequence, position, partition) VALUES ('in', 1, 't', 'k', 3, 0)`))
 	mustExec(t, pool, x(`DELETE FROM {schema}.held`))
 
-	// Two messages are set aside, in the transaction of the checkpoint; what they need is queued behind them.
+	// Block three keys. Each dead letter is stored in a checkpoint transaction.
 	for i, key := range []string{"order-1", "order-2", "order-3"} {
 		tx := beginTx(t, pool)
 		mustExec(t, tx, x(`INSERT INTO {schema}.letters (letter, consumer, version, sequence, partition, position, state, kind, attempts, round, fingerprint, errors, first_errors,
@@ -58,7 +57,7 @@ func TestRoleWithoutDDLRightsHandlesLetters(t *testing.T) {
 	}
 	page, err := letters.List(t.Context(), deadletter.Filter{Consumer: "view"})
 	if err != nil || len(page.Letters) != 3 {
-		t.Fatalf("%d letters, %v", len(page.Letters), err)
+		t.Fatalf("got %d dead letters, %v, want 3", len(page.Letters), err)
 	}
 	ann := deadletter.Options{Actor: "ann", Reason: "fixed"}
 	first, second := page.Letters[0].ID, page.Letters[1].ID
@@ -100,9 +99,9 @@ func TestRoleWithoutDDLRightsHandlesLetters(t *testing.T) {
 	if _, err := store.Status(t.Context()); err != nil {
 		t.Error(err)
 	}
-	// Who has done what cannot be changed afterwards, and nothing can be made.
-	if n := value[int](t, pool, x(`SELECT count(*) FROM {schema}.letter_actions`)); n < 4 {
-		t.Errorf("%d actions are noted", n)
+	// The role can change neither the audit trail nor the schema.
+	if n := queryValue[int](t, pool, x(`SELECT count(*) FROM {schema}.letter_actions`)); n < 4 {
+		t.Errorf("got %d recorded actions, want at least 4", n)
 	}
 	for _, sql := range []string{
 		`UPDATE {schema}.letter_actions SET actor = 'bob'`, `DELETE FROM {schema}.letter_actions`, `TRUNCATE {schema}.letters`,
@@ -111,17 +110,17 @@ func TestRoleWithoutDDLRightsHandlesLetters(t *testing.T) {
 		_, err := pool.Exec(t.Context(), x(sql))
 		var pgErr *pgconn.PgError
 		if !errors.As(err, &pgErr) || pgErr.Code != "42501" {
-			t.Errorf("%s: got %v, want no permission", sql, err)
+			t.Errorf("%s: got %v, want permission denied", sql, err)
 		}
 	}
 }
 
-// A table that a later migration adds is not forgotten by the grants.
+// The grants must cover every table, including those of later migrations.
 func TestEveryTableIsGranted(t *testing.T) {
 	t.Parallel()
 	owner := postgrestest.New(t)
 	pool := rolePool(t, owner, "daybook")
-	role := value[string](t, pool, `SELECT current_user::text`)
+	role := queryValue[string](t, pool, `SELECT current_user::text`)
 	var missing []string
 	rows, err := owner.Query(t.Context(), `SELECT c.relname::text FROM pg_class c
 		 WHERE c.relnamespace = 'daybook'::regnamespace AND c.relkind IN ('r', 'p') AND NOT c.relispartition
@@ -139,8 +138,8 @@ func TestEveryTableIsGranted(t *testing.T) {
 	if rows.Err() != nil || len(missing) > 0 {
 		t.Errorf("%v cannot be read: %v", missing, rows.Err())
 	}
-	if n := value[int](t, owner, `SELECT count(*) FROM pg_proc p WHERE p.pronamespace = 'daybook'::regnamespace AND p.prosecdef
+	if n := queryValue[int](t, owner, `SELECT count(*) FROM pg_proc p WHERE p.pronamespace = 'daybook'::regnamespace AND p.prosecdef
 		AND has_function_privilege('public', p.oid, 'execute') AND p.proname <> 'ensure_ranges'`); n != 0 {
-		t.Errorf("anybody may run %d functions that have the rights of their owner", n)
+		t.Errorf("PUBLIC can execute %d SECURITY DEFINER functions, want 0", n)
 	}
 }

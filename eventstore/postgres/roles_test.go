@@ -23,15 +23,15 @@ func TestRoleWithoutDDLRights(t *testing.T) {
 	store := openStore(t, pool, postgres.Config{Schema: schema})
 	id := newStream("s")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("1")))
-	mustAppend(t, store, eventstore.To(newStream("many"), eventstore.NoStream, manyEvents(500)...)) // needs new ranges
+	mustAppend(t, store, eventstore.To(newStream("many"), eventstore.NoStream, manyEvents(500)...)) // needs new table partitions
 	if err := store.EnsureRanges(t.Context()); err != nil {
 		t.Errorf("EnsureRanges: %v", err)
 	}
 	if got := len(logEvents(t, store, eventstore.Position{})); got != 501 {
-		t.Errorf("%d events", got)
+		t.Errorf("got %d events, want 501", got)
 	}
 	if h := store.Health(t.Context()); !h.Ready {
-		t.Errorf("health: %+v", h)
+		t.Errorf("got health %+v, want ready", h)
 	}
 	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{Schema: schema}); err != nil {
 		t.Errorf("Migrate with nothing to do: %v", err)
@@ -59,7 +59,7 @@ func TestRoleWithoutDDLRights(t *testing.T) {
 		_, err := pool.Exec(t.Context(), sql)
 		var pgErr *pgconn.PgError
 		if !errors.As(err, &pgErr) || pgErr.Code != "42501" {
-			t.Errorf("%s: got %v, want no permission", sql, err)
+			t.Errorf("%s: got %v, want permission denied", sql, err)
 		}
 	}
 }
@@ -73,6 +73,6 @@ func TestGrantsScriptRefusesBadNames(t *testing.T) {
 	}
 	script, err := postgres.GrantsScript("", `O'Neill`)
 	if err != nil || !strings.Contains(script, `"O'Neill"`) {
-		t.Errorf("%v, %s", err, script)
+		t.Errorf("got error %v and script %s, want the quoted role name", err, script)
 	}
 }

@@ -26,9 +26,9 @@ func laggingStore(t *testing.T) (*postgres.Store, *pgxpool.Pool) {
 	return store, pool
 }
 
-func drawnLast(t *testing.T, pool *pgxpool.Pool) int64 {
+func lastDrawnPosition(t *testing.T, pool *pgxpool.Pool) int64 {
 	t.Helper()
-	return value[int64](t, pool, `SELECT last_value FROM daybook.log_position`)
+	return queryValue[int64](t, pool, `SELECT last_value FROM daybook.log_position`)
 }
 
 func TestAppendAdvancesALaggingSequence(t *testing.T) {
@@ -100,7 +100,7 @@ func TestCallersTransactionIsRefusedWhileTheSequenceLags(t *testing.T) {
 	if !errors.Is(err, postgres.ErrNoRange) {
 		t.Errorf("append: %v, want ErrNoRange", err)
 	}
-	await(t, "the repair", func() bool { return drawnLast(t, pool) == 110 })
+	await(t, "the repair", func() bool { return lastDrawnPosition(t, pool) == 110 })
 }
 
 func TestLaggingSequenceIsFoundWithoutAnAppend(t *testing.T) {
@@ -113,15 +113,15 @@ func TestLaggingSequenceIsFoundWithoutAnAppend(t *testing.T) {
 		"New":    func() { openStore(t, pool, postgres.Config{}) },
 		"Health": func() { store.Health(t.Context()) },
 	} {
-		if look(); drawnLast(t, pool) != 110 {
-			t.Errorf("%s left the sequence at %d", name, drawnLast(t, pool))
+		if look(); lastDrawnPosition(t, pool) != 110 {
+			t.Errorf("%s left the sequence at %d, want 110", name, lastDrawnPosition(t, pool))
 		}
 		mustExec(t, pool, `SELECT setval('daybook.log_position', 10)`)
 	}
 	if head := safeHead(t, store); head.Ordinal() != 10 {
-		t.Errorf("the safe head is %s, and the sequence at 10", head)
+		t.Errorf("got safe head %s, want 10 like the sequence", head)
 	}
-	await(t, "the reader's repair", func() bool { return drawnLast(t, pool) == 110 })
+	await(t, "the reader's repair", func() bool { return lastDrawnPosition(t, pool) == 110 })
 }
 
 func TestSetEpochAdvancesEverySequence(t *testing.T) {
@@ -129,15 +129,15 @@ func TestSetEpochAdvancesEverySequence(t *testing.T) {
 	store, pool := laggingStore(t)
 	mustExec(t, pool, `INSERT INTO daybook.letter_actions (action, actor, what, consumer, version) OVERRIDING SYSTEM VALUE VALUES (7, 'a', 'undo', 'c', 1)`)
 	if defects, err := store.Check(t.Context(), 10); err != nil || len(defects) != 2 {
-		t.Errorf("before: %v, %v", defects, err)
+		t.Errorf("before SetEpoch: got defects %v, %v, want 2", defects, err)
 	}
 	if _, err := postgres.SetEpoch(t.Context(), pool, "", postgres.EpochKeep); err != nil {
 		t.Fatal(err)
 	}
 	if defects, err := store.Check(t.Context(), 10); err != nil || len(defects) != 0 {
-		t.Errorf("after: %v, %v", defects, err)
+		t.Errorf("after SetEpoch: got defects %v, %v, want none", defects, err)
 	}
-	unknown := value[[]string](t, pool, `
+	unknown := queryValue[[]string](t, pool, `
 SELECT ARRAY(SELECT table_name::text FROM information_schema.columns WHERE table_schema = 'daybook' AND is_identity = 'YES'
                 AND strpos(pg_get_functiondef('daybook.lagging_identities'::regproc), format('.%s'', %L', table_name, column_name)) = 0)`)
 	if len(unknown) > 0 {
@@ -145,7 +145,7 @@ SELECT ARRAY(SELECT table_name::text FROM information_schema.columns WHERE table
 	}
 }
 
-func TestSchema8IsSettledAndMigrated(t *testing.T) {
+func TestSetEpochAndMigrateOnSchema8(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.Empty(t)
 	if err := postgres.MigrateTo(t.Context(), pool, postgres.MigrateConfig{}, 8); err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// WakeUps counts how often readers were woken.
+// WakeUps returns how often readers have been woken.
 func (s *Store) WakeUps() uint64 { return s.wake.now() }
 
 // QueryEachWay returns the value of sql through QueryRow, Query, a batch and a pipeline.

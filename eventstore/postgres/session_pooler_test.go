@@ -14,14 +14,14 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// ownPID changes the process ID that the server announces, as a proxy does that keeps one session per client.
-type ownPID struct {
+// pidRewritingConn changes the process ID that the server announces, as a session pooler does.
+type pidRewritingConn struct {
 	net.Conn
 	message []byte
 	changed bool
 }
 
-func (c *ownPID) Read(p []byte) (int, error) {
+func (c *pidRewritingConn) Read(p []byte) (int, error) {
 	if len(c.message) == 0 {
 		if c.changed {
 			return c.Conn.Read(p)
@@ -52,7 +52,7 @@ func TestSessionPoolerListensLikeADirectConnection(t *testing.T) {
 	cfg.ConnConfig.TLSConfig, cfg.ConnConfig.Fallbacks = nil, nil
 	cfg.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)
-		return &ownPID{Conn: conn}, err
+		return &pidRewritingConn{Conn: conn}, err
 	}
 	pool := livetest.Connect(t, cfg)
 	if _, err := postgres.New(t.Context(), pool, postgres.Config{}); !errors.Is(err, postgres.ErrPooler) {
@@ -60,7 +60,7 @@ func TestSessionPoolerListensLikeADirectConnection(t *testing.T) {
 	}
 	_, err := postgres.New(t.Context(), pool, postgres.Config{SessionPooler: true, TransactionPooler: true})
 	if err == nil || !strings.Contains(err.Error(), "SessionPooler") {
-		t.Errorf("with both settings: got %v", err)
+		t.Errorf("with both settings: got %v, want an error that names SessionPooler", err)
 	}
 	livetest.Start(t, openStore(t, pool, postgres.Config{SessionPooler: true}).Run)
 	livetest.Until(t, direct, "the store listens", "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'LISTEN%')")

@@ -71,7 +71,7 @@ func TestEveryConnectionRunsThePoolHooks(t *testing.T) {
 	pool := livetest.Connect(t, cfg)
 	store := openStore(t, pool, postgres.Config{MaxConns: 1})
 	stop := runStore(t, store)
-	listening(t, store)
+	awaitListening(t, store)
 	stop()
 	store.Close()
 	if opened.Load() < 3 || closed.Load() < 3 {
@@ -94,8 +94,8 @@ func TestSettingsSurviveAHookThatResetsTheSession(t *testing.T) {
 		pool := postgrestest.New(t, postgrestest.WithPoolConfig(hook))
 		alterDatabase(t, pool, "SET default_transaction_isolation = serializable")
 		store := openStore(t, pool, postgres.Config{MaxConns: 1})
-		if got := value[string](t, store.Pool(), sessionSettingsSQL); got != "off, read committed" {
-			t.Errorf("%s: the store's connection has %s", name, got)
+		if got := queryValue[string](t, store.Pool(), sessionSettingsSQL); got != "off, read committed" {
+			t.Errorf("%s: the store's connection has settings %s, want off, read committed", name, got)
 		}
 	}
 }
@@ -128,12 +128,12 @@ func TestRefusedPoolerKeepsItsSettings(t *testing.T) {
 	t.Parallel()
 	direct := postgrestest.New(t)
 	alterDatabase(t, direct, "SET default_transaction_isolation = serializable")
-	pool := pooled(t, direct, 1, nil)
+	pool := poolBehindPooler(t, direct, 1, nil)
 	if _, err := postgres.New(t.Context(), pool, postgres.Config{}); !errors.Is(err, postgres.ErrPooler) {
 		t.Fatalf("got %v, want ErrPooler", err)
 	}
-	if got := value[string](t, pool, sessionSettingsSQL); got != "on, serializable" {
-		t.Errorf("the next client has %s", got)
+	if got := queryValue[string](t, pool, sessionSettingsSQL); got != "on, serializable" {
+		t.Errorf("the next client has settings %s, want on, serializable", got)
 	}
 }
 
@@ -143,7 +143,7 @@ func TestReadCommittedBehindAPoolerWithAnotherDefault(t *testing.T) {
 	mustExec(t, direct, `ALTER TABLE daybook.streams ADD CHECK (current_setting('transaction_isolation') = 'read committed')`)
 	alterDatabase(t, direct, "SET default_transaction_isolation = serializable")
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
-		pool := pooled(t, direct, 1, func(c *pgxpool.Config) {
+		pool := poolBehindPooler(t, direct, 1, func(c *pgxpool.Config) {
 			c.ConnConfig.DefaultQueryExecMode = mode
 			c.ConnConfig.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { t.Errorf("%v: notice %q", mode, n.Message) }
 		})
@@ -158,8 +158,8 @@ func TestReadCommittedBehindAPoolerWithAnotherDefault(t *testing.T) {
 		if held := store.Pool().Stat().AcquiredConns(); err == nil || held != 0 {
 			t.Errorf("%v: a bad statement gave %v and holds %d connections", mode, err, held)
 		}
-		if got := value[string](t, pool, sessionSettingsSQL); got != "on, serializable" {
-			t.Errorf("%v: the next client has %s", mode, got)
+		if got := queryValue[string](t, pool, sessionSettingsSQL); got != "on, serializable" {
+			t.Errorf("%v: the next client has settings %s, want on, serializable", mode, got)
 		}
 	}
 }

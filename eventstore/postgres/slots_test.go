@@ -6,8 +6,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
-// R-OB13: Daybook uses no replication slot, and says when somebody's keeps the write-ahead log.
-func TestASlotThatLagsIsSeen(t *testing.T) {
+// Daybook uses no replication slots, but reports other slots that retain much WAL.
+func TestLaggingReplicationSlotIsReported(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	name := "daybook_test_" + newStream("slot").ID[:8]
@@ -33,10 +33,10 @@ func TestASlotThatLagsIsSeen(t *testing.T) {
 			seen = seen || got == name && !active && kept >= row.least
 		}
 		if rows.Err() != nil || seen != row.seen {
-			t.Errorf("more than %d bytes: seen %v, %v", row.least, seen, rows.Err())
+			t.Errorf("threshold of %d bytes: unexpected result, slot listed %v, error %v", row.least, seen, rows.Err())
 		}
 	}
 	if st, err := store.Status(t.Context()); err != nil || len(st.Slots) > 0 {
-		t.Errorf("%v, %v", st.Slots, err)
+		t.Errorf("got slots %v, %v, want none", st.Slots, err)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/daybook-go/daybook/snapshot/snapshottest"
 )
 
-// The snapshots of this engine keep what those in memory keep.
 func TestSnapshotSuite(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -20,8 +19,8 @@ func TestSnapshotSuite(t *testing.T) {
 	})
 }
 
-// On a log of many ranges the events behind a snapshot are read by another statement.
-func TestSnapshotSuiteOverManyRanges(t *testing.T) {
+// With many table partitions, a different statement reads the events after a snapshot.
+func TestSnapshotSuiteWithManyTablePartitions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	snapshottest.Run(t, func(t *testing.T) (eventstore.Store, snapshot.Store) {

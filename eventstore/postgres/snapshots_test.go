@@ -13,7 +13,8 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// loadSnapshot returns the version of the snapshot, 0 for none, and the versions of the events that came with it.
+// loadSnapshot returns the stream's snapshot, which is zero if there is none, and the versions of the events loaded
+// with it.
 func loadSnapshot(t testing.TB, s *postgres.Snapshots, id eventstore.StreamID, fingerprint string) (snapshot.Snapshot, []eventstore.Version) {
 	t.Helper()
 	snap, list, err := s.Load(t.Context(), id, fingerprint, 0)
@@ -38,7 +39,7 @@ func TestSnapshots(t *testing.T) {
 	snapshots := store.Snapshots()
 	id := newStream("s")
 	if snap, versions := loadSnapshot(t, snapshots, id, "f"); !snap.IsZero() || len(versions) != 0 {
-		t.Errorf("of nothing: %+v and %v", snap, versions)
+		t.Errorf("absent stream: got %+v and versions %v, want neither", snap, versions)
 	}
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, manyEvents(10)...))
 	list := streamEvents(t, store, id)
@@ -62,7 +63,7 @@ func TestSnapshots(t *testing.T) {
 			t.Errorf("%s: snapshot at %d with events %v, want %d and %d events", what, snap.Version, versions, version, events)
 		}
 		if n != 1 {
-			t.Errorf("%s: %d round trips", what, n)
+			t.Errorf("%s: got %d round trips, want 1", what, n)
 		}
 	}
 	check("no snapshot", "f", 0, 10)
@@ -74,7 +75,7 @@ func TestSnapshots(t *testing.T) {
 	check("another fingerprint", "g", 0, 10)
 	if snap, _ := loadSnapshot(t, snapshots, id, "f"); string(snap.Data) != "8" || snap.ContentType != "c" || snap.Position != list[7].Position ||
 		!snap.TakenAt.Equal(at(8).TakenAt) || snap.TakenAt.Location() != time.UTC || snap.Stream != id || snap.Fingerprint != "f" {
-		t.Errorf("loaded %+v", snap)
+		t.Errorf("got %+v, want the snapshot saved at version 8", snap)
 	}
 	for _, err := range concurrently(8, func(i int) error { return snapshots.Save(t.Context(), at(i+3), 2) }) {
 		if err != nil {
@@ -90,22 +91,22 @@ func TestSnapshots(t *testing.T) {
 		t.Error(err)
 	}
 
-	// A snapshot that is not of this stream as it stands comes with events that show it: none when it is newer than the
-	// stream, else one at another position.
+	// The loaded events reveal a snapshot that does not match the stream. There are none if the snapshot is newer than
+	// the stream. Otherwise the first event has a different position than the snapshot.
 	newer := at(10)
 	newer.Version, newer.Position = 12, eventstore.PositionAt(list[9].Position.Ordinal()+2)
 	save(at(8))
 	save(newer)
 	if snap, versions := loadSnapshot(t, snapshots, id, "f"); len(versions) != 0 || snap.Version != 12 {
-		t.Errorf("newer than the stream: %+v with %d events", snap, len(versions))
+		t.Errorf("snapshot newer than the stream: got %+v with %d events, want version 12 with none", snap, len(versions))
 	}
 	mustAppend(t, store, eventstore.To(newStream("other"), eventstore.NoStream, manyEvents(5)...))
 	mustAppend(t, store, eventstore.To(id, eventstore.Exactly(10), manyEvents(5)...))
 	if snap, versions := loadSnapshot(t, snapshots, id, "f"); snap.Version != 12 || len(versions) != 4 || versions[0] != 12 {
-		t.Errorf("at another position: %+v with versions %v", snap, versions)
+		t.Errorf("snapshot at a wrong position: got %+v with versions %v, want version 12 with 12 to 15", snap, versions)
 	}
 	if got := streamEvents(t, store, id)[11].Position; got == newer.Position {
-		t.Errorf("the test's position %s is right by chance", got)
+		t.Errorf("position %s was meant to be wrong, but matches the event", got)
 	}
 	var older snapshot.Snapshot
 	if n := trips.during(func() {
@@ -114,15 +115,15 @@ func TestSnapshots(t *testing.T) {
 			t.Fatal(err)
 		}
 	}); n != 1 || older.Version != 8 {
-		t.Errorf("the one before it: %+v in %d round trips", older, n)
+		t.Errorf("previous snapshot: got %+v in %d round trips, want version 8 in 1", older, n)
 	}
 	if n := trips.during(func() { save(at(10)) }); n != 1 {
-		t.Errorf("saving takes %d round trips", n)
+		t.Errorf("Save took %d round trips, want 1", n)
 	}
 }
 
-// What programs of earlier versions keep is removed with the rest.
-func TestDeletedSnapshotsIncludeThoseOfEarlierVersions(t *testing.T) {
+// Delete and DeleteCategory also remove snapshots from the table that earlier releases use.
+func TestDeleteRemovesLegacySnapshots(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	for i := range 3 {
@@ -131,8 +132,8 @@ func TestDeletedSnapshotsIncludeThoseOfEarlierVersions(t *testing.T) {
 	}
 	left := func(want int) {
 		t.Helper()
-		if n := value[int](t, pool, `SELECT count(*) FROM daybook.snapshots`); n != want {
-			t.Errorf("%d are left, want %d", n, want)
+		if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.snapshots`); n != want {
+			t.Errorf("got %d remaining snapshots, want %d", n, want)
 		}
 	}
 	if err := store.Snapshots().Delete(t.Context(), eventstore.NewStreamID("old", "1")); err != nil {
@@ -140,7 +141,7 @@ func TestDeletedSnapshotsIncludeThoseOfEarlierVersions(t *testing.T) {
 	}
 	left(2)
 	if n, err := store.Snapshots().DeleteCategory(t.Context(), "old"); err != nil || n != 0 {
-		t.Errorf("removed %d, %v", n, err)
+		t.Errorf("DeleteCategory = %d, %v, want 0", n, err)
 	}
 	left(0)
 }
@@ -151,7 +152,7 @@ func TestSnapshotOfALongStream(t *testing.T) {
 	id := newStream("long")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, manyEvents(3500)...))
 	if _, versions := loadSnapshot(t, store.Snapshots(), id, "f"); len(versions) != 3500 || versions[3499] != 3500 {
-		t.Errorf("%d events", len(versions))
+		t.Errorf("got %d events, want 3500", len(versions))
 	}
 	at := streamEvents(t, store, id)[999]
 	if err := store.Snapshots().Save(t.Context(), snapshot.Snapshot{Stream: id, Fingerprint: "f", Version: 1000, Position: at.Position}, 2); err != nil {
@@ -159,6 +160,6 @@ func TestSnapshotOfALongStream(t *testing.T) {
 	}
 	snap, versions := loadSnapshot(t, store.Snapshots(), id, "f")
 	if snap.Version != 1000 || len(versions) != 2501 || versions[0] != 1000 || versions[2500] != 3500 {
-		t.Errorf("snapshot at %d, %d events", snap.Version, len(versions))
+		t.Errorf("got a snapshot at %d and %d events, want 1000 and 2501", snap.Version, len(versions))
 	}
 }

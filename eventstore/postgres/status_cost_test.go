@@ -20,15 +20,15 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
-// costs collects how many pages of memory each statement of a pool's connections touched, by its plan.
-type costs struct {
+// planRecorder collects the auto_explain output, with buffer counts, of every statement on a pool.
+type planRecorder struct {
 	mu    sync.Mutex
 	plans []string
 }
 
 var buffers = regexp.MustCompile(`Buffers: shared (?:hit=(\d+))?(?: ?read=(\d+))?`)
 
-func (c *costs) pool(t testing.TB, pool *pgxpool.Pool) *pgxpool.Pool {
+func (c *planRecorder) pool(t testing.TB, pool *pgxpool.Pool) *pgxpool.Pool {
 	t.Helper()
 	cfg := pool.Config()
 	cfg.ConnConfig.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
@@ -44,8 +44,8 @@ func (c *costs) pool(t testing.TB, pool *pgxpool.Pool) *pgxpool.Pool {
 	return livetest.Connect(t, cfg)
 }
 
-// take returns the plans since the last call, and the pages of the dearest.
-func (c *costs) take() (plans int, most int, dearest string) {
+// take returns the number of plans since the last call, and the buffer count and text of the most expensive one.
+func (c *planRecorder) take() (plans int, most int, costliest string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, plan := range c.plans {
@@ -53,19 +53,19 @@ func (c *costs) take() (plans int, most int, dearest string) {
 			hit, _ := strconv.Atoi(m[1])
 			read, _ := strconv.Atoi(m[2])
 			if hit+read > most {
-				most, dearest = hit+read, plan
+				most, costliest = hit+read, plan
 			}
 		}
 	}
 	plans, c.plans = len(c.plans), nil
-	return plans, most, dearest
+	return plans, most, costliest
 }
 
-// fillStore puts n events and as many messages into a store, a fifth of them as letters and a thousandth as sequences set
-// aside, and consumers that have everything before them.
+// fillStore inserts n events, n messages, n/5 dead letters and n/1000 blocked keys. It also registers consumers with
+// large backlogs.
 func fillStore(t testing.TB, pool *pgxpool.Pool, n int) {
 	t.Helper()
-	relays(t, pool, 0)
+	insertRelay(t, pool, 0)
 	subscribe(t, pool, "view", "", 0)
 	subscribe(t, pool, "busy", "all", int64(n))
 	subscribe(t, pool, "quiet", "none", 0)
@@ -77,7 +77,7 @@ func fillStore(t testing.TB, pool *pgxpool.Pool, n int) {
 		SELECT 'order-' || k, $1::int / 1000, daybook.partition_of('order-' || k, 64) FROM generate_series(0, 999) k`, n)
 	mustExec(t, pool, `INSERT INTO daybook.events (version, id, partition, stream_id, type, data)
 		SELECT i / 1000 + 1, gen_random_uuid(), s.partition, s.stream_id, 'test.happened', '\x00' FROM generate_series(0, $1::int - 1) i JOIN daybook.streams s ON s.stream_id = 'order-' || i % 1000`, n)
-	publish(t, pool, n)
+	insertOutboxRows(t, pool, n)
 	insertMessage(t, pool, "rare", "k", "x")
 	mustExec(t, pool, `INSERT INTO daybook.outbox_tails (consumer, version, topic, partition, position)
 		SELECT 'outbox-relay', 2, t, p, last_value FROM daybook.log_position, generate_series(0, 63) p, unnest('{all,rare}'::text[]) t`)
@@ -91,23 +91,23 @@ func fillStore(t testing.TB, pool *pgxpool.Pool, n int) {
 	mustExec(t, pool, `VACUUM ANALYZE`)
 }
 
-// R-LB01: what dashboards and probes ask costs the same on a store of any size, but for a page of each sequence set aside.
+// Status and health queries cost the same on a store of any size, except for about one buffer per blocked key.
 func TestStatusCostsTheSameOnALargeStore(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	full := testscale.N(300_000) // events and messages; a tenth of that with the usual scale
-	asked := map[string][2]int{}
+	full := testscale.N(300_000) // events and messages; a tenth of that at the default scale
+	pagesByCall := map[string][2]int{}
 	for i, n := range []int{full / 10, full} {
 		pool := postgrestest.New(t)
 		fillStore(t, pool, n)
-		var c costs
-		told := c.pool(t, pool)
-		store := openStore(t, told, postgres.Config{})
-		letters, err := deadletter.New(told, deadletter.Config{})
+		var c planRecorder
+		traced := c.pool(t, pool)
+		store := openStore(t, traced, postgres.Config{})
+		letters, err := deadletter.New(traced, deadletter.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		for name, ask := range map[string]func() error{
+		for name, call := range map[string]func() error{
 			"status":          func() error { _, err := store.Status(t.Context()); return err },
 			"health":          func() error { store.Health(t.Context()); return nil },
 			"blocker":         func() error { _, _, err := store.Blocker(t.Context()); return err },
@@ -120,28 +120,28 @@ func TestStatusCostsTheSameOnALargeStore(t *testing.T) {
 		} {
 			_, _, _ = c.take()
 			start := time.Now()
-			if err := ask(); err != nil {
+			if err := call(); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
 			took := time.Since(start)
-			plans, most, dearest := c.take()
-			pair := asked[name]
+			plans, most, costliest := c.take()
+			pair := pagesByCall[name]
 			pair[i] = most
-			asked[name] = pair
-			t.Logf("%d events: %s: %d statements, the dearest touches %d pages, %s in all", n, name, plans, most, took.Round(time.Millisecond))
+			pagesByCall[name] = pair
+			t.Logf("%d events: %s: %d statements, the most expensive touches %d buffers, %s in total", n, name, plans, most, took.Round(time.Millisecond))
 			if plans == 0 {
 				t.Errorf("%s: no plan was seen", name)
 			}
-			for _, table := range forbiddenScans(dearest) {
+			for _, table := range forbiddenScans(costliest) {
 				if !strings.HasPrefix(table, "parked") && !strings.HasPrefix(table, "segments") && !strings.HasPrefix(table, "redrives") {
-					t.Errorf("%s reads all of %s:\n%s", name, table, dearest)
+					t.Errorf("%s scans %s sequentially:\n%s", name, table, costliest)
 				}
 			}
 			if limit := 3*pair[0] + n/500 + 50; i == 1 && most > limit {
-				t.Errorf("%s: %d pages, %d on a tenth:\n%s", name, most, pair[0], dearest)
+				t.Errorf("%s: got %d buffers, want about the %d of a store a tenth the size:\n%s", name, most, pair[0], costliest)
 			}
-			if took > 5*time.Second { // half a second is what is wanted of a machine that does nothing else
-				t.Errorf("%s takes %s", name, took)
+			if took > 5*time.Second { // The target on an idle machine is half a second.
+				t.Errorf("%s took %s, want at most 5s", name, took)
 			}
 		}
 	}

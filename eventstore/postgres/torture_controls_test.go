@@ -14,14 +14,14 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// The readers of this file are wrong on purpose. They are what people write first, and what our reader would become by a
-// small change. Every torture must catch them.
+// The readers in this file are deliberately wrong. They are the obvious implementations, and a small change would turn
+// the real reader into one of them. The torture test must catch them.
 
-// readingWithoutHead goes on behind the highest position that it has seen. It loses events whose transactions drew
-// lower positions and commit later.
+// readingWithoutHead continues after the highest position that it has seen. It loses events that have lower positions
+// but commit later.
 func readingWithoutHead(pool *pgxpool.Pool) eventstoretest.Reading {
 	return func(ctx context.Context, after eventstore.Position) ([]eventstore.RecordedEvent, eventstore.Position, error) {
-		return wrongPage(ctx, pool, after, 1<<62)
+		return readUnsafePage(ctx, pool, after, 1<<62)
 	}
 }
 
@@ -33,9 +33,9 @@ SELECT coalesce(min(objid::bigint), 9223372036854775807) FROM pg_locks
 	highestSQL = `SELECT coalesce(max(position), 0) FROM daybook.events WHERE position > $1`
 )
 
-// readingLocksFirst reads the locks of the writers and then the highest position. A writer that registers in between,
-// and is overtaken by one that commits in between, is lost. Between the two it is held up, as a slow network would, until
-// the log has grown; started is closed when it has read the locks for the first time.
+// readingLocksFirst reads the writers' locks before the highest position. It loses the events of a writer that
+// registers between the two reads and is overtaken by another commit. To widen that window, it pauses until the log has
+// grown. It closes started after it first reads the locks.
 func readingLocksFirst(pool *pgxpool.Pool, started chan<- struct{}) eventstoretest.Reading {
 	calls := 0
 	return func(ctx context.Context, after eventstore.Position) ([]eventstore.RecordedEvent, eventstore.Position, error) {
@@ -43,14 +43,14 @@ func readingLocksFirst(pool *pgxpool.Pool, started chan<- struct{}) eventstorete
 			heldUp := 200 * time.Millisecond
 			if calls++; calls == 1 {
 				close(started)
-				heldUp = patience
+				heldUp = testTimeout
 			}
 			return awaitGrowth(ctx, pool, after, heldUp)
 		})
 	}
 }
 
-// awaitGrowth waits until the log goes well beyond a position, or for a while.
+// awaitGrowth waits until the log extends 100 positions beyond after, or until limit has passed.
 func awaitGrowth(ctx context.Context, pool *pgxpool.Pool, after eventstore.Position, limit time.Duration) error {
 	deadline := time.NewTimer(limit)
 	defer deadline.Stop()
@@ -84,11 +84,11 @@ func readLocksFirst(
 	if err := pool.QueryRow(ctx, highestSQL, after.Ordinal()).Scan(&highest); err != nil {
 		return nil, after, err
 	}
-	return wrongPage(ctx, pool, after, min(lowest, highest))
+	return readUnsafePage(ctx, pool, after, min(lowest, highest))
 }
 
-func wrongPage(ctx context.Context, pool pgsql.DB, after eventstore.Position, upTo int64) ([]eventstore.RecordedEvent, eventstore.Position, error) {
-	list, err := tortureEvents(ctx, pool, `SELECT id, stream_id, version, position FROM daybook.events
+func readUnsafePage(ctx context.Context, pool pgsql.DB, after eventstore.Position, upTo int64) ([]eventstore.RecordedEvent, eventstore.Position, error) {
+	list, err := queryEvents(ctx, pool, `SELECT id, stream_id, version, position FROM daybook.events
 		WHERE position > $1 AND position <= $2 ORDER BY position LIMIT 1000`, after.Ordinal(), upTo)
 	if err != nil || len(list) == 0 {
 		return nil, after, err
@@ -96,8 +96,8 @@ func wrongPage(ctx context.Context, pool pgsql.DB, after eventstore.Position, up
 	return list, list[len(list)-1].Position, nil
 }
 
-// TestWrongReadersAreCaught leads each wrong reader into the schedule that it cannot survive, and the right one through
-// the same: A draws a position and stays open, B draws the next one and commits, the reader reads, A commits (R-OG01).
+// The wrong readers must lose an event, and the real readers must not, under this fixed schedule: A takes a position
+// and stays open, B takes the next one and commits, the reader reads, and A commits.
 func TestWrongReadersAreCaught(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -105,7 +105,7 @@ func TestWrongReadersAreCaught(t *testing.T) {
 		store *postgres.Store
 		pool  *pgxpool.Pool
 	}
-	// overtaken runs the schedule: A is open when it returns, B is committed; finish commits A.
+	// overtaken leaves A open and commits B. finish commits A.
 	overtaken := func(t *testing.T, o opened) (finish func()) {
 		tx := beginTx(t, o.pool)
 		mustAppend(t, o.store.WithTx(tx), eventstore.To(newStream("slow"), eventstore.NoStream, newEvent("A")))
@@ -115,8 +115,8 @@ func TestWrongReadersAreCaught(t *testing.T) {
 	tests := []struct {
 		name string
 		lost int
-		// reading returns the reader, and what it has to be told once: the schedule to run inside its first call, or nil
-		// when the schedule runs before it.
+		// reading returns the reader. If the field inside is set, the reader must call *inside during its first read,
+		// which runs the schedule. Otherwise the schedule runs before that read.
 		reading func(o opened, inside *func() error) eventstoretest.Reading
 		inside  bool
 	}{
@@ -147,7 +147,7 @@ func TestWrongReadersAreCaught(t *testing.T) {
 			} else {
 				finish = overtaken(t, o)
 			}
-			// The first call is made here, at the decisive moment; the watcher makes the others.
+			// Make the first read here, while A is open. The watcher makes the others.
 			first, checkpoint, err := read(t.Context(), eventstore.Position{})
 			if err != nil {
 				t.Fatal(err)
@@ -165,9 +165,9 @@ func TestWrongReadersAreCaught(t *testing.T) {
 				}
 				return read(ctx, after)
 			})
-			finishing, cancel := context.WithTimeout(context.Background(), patience)
+			finishing, cancel := context.WithTimeout(context.Background(), testTimeout)
 			defer cancel()
-			for _, report := range watcher.Finish(finishing, stop, tortureTruth(t, o.pool)) {
+			for _, report := range watcher.Finish(finishing, stop, readStoredEvents(t, o.pool)) {
 				if report.Lost != tt.lost || report.Doubled+report.Reordered+report.Unknown > 0 || report.Err != nil || report.Events != 2 {
 					t.Errorf("%s; want %d lost of 2", report, tt.lost)
 				}

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// tortureRoutes are two topics with filters, and one of messages made of events.
+// tortureRoutes returns two filtered routes and one mapped route.
 func tortureRoutes() []eventstore.Route {
 	return []eventstore.Route{
 		{Topic: "even", Where: func(_ eventstore.StreamID, e eventstore.EventData) bool { return len(e.Data)%2 == 0 }},
@@ -29,8 +29,8 @@ func tortureRoutes() []eventstore.Route {
 	}
 }
 
-// message writes a message and nothing else, by plain SQL, and may commit long after events at higher positions.
-func (x *torture) message(ctx context.Context, r *rand.Rand) error {
+// writeMessage inserts a standalone message with plain SQL. It may commit long after events at higher positions.
+func (x *torture) writeMessage(ctx context.Context, r *rand.Rand) error {
 	id, key, rollback := uuid.New(), fmt.Sprint("key-", r.IntN(20)), r.IntN(10) == 0
 	note := []eventstore.Write{eventstore.To(newStream("message"), eventstore.AnyVersion, eventstore.EventData{ID: id})}
 	tx, err := x.pool.Begin(ctx)
@@ -58,22 +58,22 @@ SELECT n, n, daybook.partition_of($1, 64), 'commands', $1, $2, 'do', 'text/plain
 		return err
 	}
 	x.messages.Store(id, true)
-	x.count("message alone")
+	x.count("standalone message")
 	return nil
 }
 
-// sent is a message as the comparison sees it.
-type sent struct {
+// messageKey holds the fields by which messages are compared.
+type messageKey struct {
 	position  int64
 	topic     string
 	partition int
 	id        uuid.UUID
 }
 
-// outboxReader reads pages of random sizes until it is told that nothing comes any more.
+// outboxReader reads pages of random sizes until the writers are done and it has caught up.
 type outboxReader struct {
 	query eventstore.OutboxQuery
-	read  []sent
+	read  []messageKey
 	err   error
 }
 
@@ -93,7 +93,7 @@ func (o *outboxReader) run(ctx context.Context, outbox *postgres.Outbox, seed ui
 			return
 		}
 		for _, m := range page.Messages {
-			o.read = append(o.read, sent{m.Position.Ordinal(), m.Topic, m.Partition, m.ID})
+			o.read = append(o.read, messageKey{m.Position.Ordinal(), m.Topic, m.Partition, m.ID})
 		}
 		idle := page.Through == o.query.After
 		o.query.After = page.Through
@@ -108,14 +108,15 @@ func (o *outboxReader) run(ctx context.Context, outbox *postgres.Outbox, seed ui
 	}
 }
 
-// startOutboxReaders starts readers of everything, of single partitions and of a topic; finish lets them read to the end.
+// startOutboxReaders starts readers of the whole outbox, of single partitions and of one topic. finish waits until they
+// have read to the end.
 func startOutboxReaders(ctx context.Context, store *postgres.Store, seed uint64) (finish func() []*outboxReader) {
 	var readers []*outboxReader
 	for _, q := range []eventstore.OutboxQuery{
 		{Partition: eventstore.AllPartitions},
 		{Partition: eventstore.AllPartitions},
 		{Partition: eventstore.AllPartitions, Topic: "hot"},
-		{Partition: eventstore.PartitionOf("hot-0", eventstore.DefaultPartitions)}, // one that always has some
+		{Partition: eventstore.PartitionOf("hot-0", eventstore.DefaultPartitions)}, // This partition always has messages.
 		{Partition: 40, Topic: "even"},
 		{Partition: 17, Topic: "public"},
 	} {
@@ -133,8 +134,8 @@ func startOutboxReaders(ctx context.Context, store *postgres.Store, seed uint64)
 	}
 }
 
-// outboxTruth reads the whole outbox without the help of the engine.
-func outboxTruth(t *testing.T, pool pgsql.DB) []sent {
+// readStoredMessages reads the whole outbox with plain SQL.
+func readStoredMessages(t *testing.T, pool pgsql.DB) []messageKey {
 	t.Helper()
 	rows, err := pool.Query(context.Background(), `
 SELECT e.position, o.topic, e.partition, e.id
@@ -145,7 +146,7 @@ SELECT o.first_position, o.topic, o.partition, o.id FROM daybook.outbox o WHERE 
 	if err != nil {
 		t.Fatal(err)
 	}
-	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s sent, err error) {
+	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s messageKey, err error) {
 		var id [16]byte
 		err = row.Scan(&s.position, &s.topic, &s.partition, &id)
 		s.id = id
@@ -157,20 +158,20 @@ SELECT o.first_position, o.topic, o.partition, o.id FROM daybook.outbox o WHERE 
 	return list
 }
 
-// verifyOutbox compares what should have been published, what was, and what every reader has read, in order.
+// verifyOutbox checks that the stored messages are exactly those expected, and that every reader got them in order.
 func (x *torture) verifyOutbox(t *testing.T, store *postgres.Store, readers []*outboxReader) {
 	t.Helper()
-	truth := outboxTruth(t, x.admin)
+	truth := readStoredMessages(t, x.admin)
 	type published struct {
 		topic string
 		id    uuid.UUID
 	}
-	want := map[published]int64{} // where, or 0 for a position of its own
+	want := map[published]int64{} // the expected position, or 0 for a mapped message
 	for e, err := range store.ReadAll(context.Background(), eventstore.Position{}, eventstore.Filter{}) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if e.Stream.Category == "raw" { // written past the engine
+		if e.Stream.Category == "raw" { // Inserted with plain SQL, so not routed.
 			continue
 		}
 		for _, r := range tortureRoutes() {
@@ -195,7 +196,7 @@ func (x *torture) verifyOutbox(t *testing.T, store *postgres.Store, readers []*o
 		}
 		key := published{m.topic, m.id}
 		if at, ok := want[key]; !ok || at != 0 && at != m.position {
-			t.Errorf("seed %d: %+v should not be published, or at %d", x.seed, m, at)
+			t.Errorf("seed %d: message %+v is unexpected, or should be at position %d", x.seed, m, at)
 		}
 		delete(want, key)
 	}
@@ -204,7 +205,7 @@ func (x *torture) verifyOutbox(t *testing.T, store *postgres.Store, readers []*o
 		return true
 	})
 	if len(want) > 0 || commands == 0 {
-		t.Errorf("seed %d: %d events were not published; %d messages of their own", x.seed, len(want), commands)
+		t.Errorf("seed %d: got %d unpublished events and %d standalone messages, want none and some", x.seed, len(want), commands)
 	}
 	for _, r := range readers {
 		if r.err != nil {
@@ -223,9 +224,9 @@ func (x *torture) verifyOutbox(t *testing.T, store *postgres.Store, readers []*o
 			}
 		}
 		if other = len(r.read) - k; lost+other > 0 || k == 0 && r.query.Topic == "" {
-			t.Errorf("seed %d: reader of partition %d topic %q: %d messages in order, %d lost, %d doubled or out of order",
+			t.Errorf("seed %d: reader of partition %d topic %q: %d messages in order, %d lost, %d duplicated or out of order",
 				x.seed, r.query.Partition, r.query.Topic, k, lost, other)
 		}
 	}
-	t.Logf("%d messages, %d of them alone", len(truth), commands)
+	t.Logf("%d messages, %d of them standalone", len(truth), commands)
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// rawWriter writes events as a person with psql does: the registration must not depend on the engine. It keeps the row
-// of its stream, which nobody else writes, as such a person should.
+// rawWriter inserts events with plain SQL, as an operator with psql would. Writer registration must work without this
+// package. A rawWriter is the only writer of its stream, and keeps the stream's row up to date.
 type rawWriter struct {
 	x       *torture
 	stream  eventstore.StreamID
@@ -22,8 +22,8 @@ type rawWriter struct {
 }
 
 func (w *rawWriter) write(ctx context.Context, r *rand.Rand) error {
-	list := tortureEventsOf(r, 1+r.IntN(4))
-	into := []string{"raw", "raw into a range", "copy"}[r.IntN(3)]
+	list := randomEvents(r, 1+r.IntN(4))
+	into := []string{"raw", "raw into a table partition", "copy"}[r.IntN(3)]
 	rollback := r.IntN(10) == 0
 	err := pgx.BeginFunc(ctx, w.x.pool, func(tx pgx.Tx) error {
 		partition := eventstore.PartitionOf(w.stream.String(), eventstore.DefaultPartitions)
@@ -49,11 +49,11 @@ func (w *rawWriter) write(ctx context.Context, r *rand.Rand) error {
 	case errors.Is(err, errRolledBack):
 		w.x.ledger.rolledBack(writes)
 		return nil
-	case errors.As(err, &pgErr) && pgErr.Code == "23514": // the next position is no longer in the range it was meant for
+	case errors.As(err, &pgErr) && pgErr.Code == "23514": // The next position is beyond the chosen table partition.
 		w.x.ledger.rolledBack(writes)
-		w.x.count("raw at the edge of a range")
+		w.x.count("raw at a table partition boundary")
 		return nil
-	case err != nil: // what became of it is not known: leave the stream alone
+	case err != nil: // The outcome is unknown, so switch to a new stream.
 		w.stream, w.version = newStream("raw"), 0
 		return err
 	}
@@ -74,7 +74,7 @@ func (w *rawWriter) insert(ctx context.Context, tx pgx.Tx, into string, list []e
 		return err
 	}
 	table := "daybook.events"
-	if into == "raw into a range" {
+	if into == "raw into a table partition" {
 		var lo int64
 		if err := tx.QueryRow(ctx, `SELECT first_position FROM daybook.ranges
 			WHERE next_position > coalesce(pg_sequence_last_value('daybook.log_position'), 0) + 1 ORDER BY first_position LIMIT 1`).Scan(&lo); err != nil {

@@ -27,21 +27,22 @@ import (
 const (
 	tortureWriter = "torture-writer" // the application name of connections that may be killed
 	tortureReader = "torture-reader"
-	// tortureRange is small, so that ranges are attached all the time while they are written to.
+	// tortureRange is small, so that table partitions are attached constantly during the writes.
 	tortureRange = 2_000
 )
 
-// torture is one run: who writes, what they were told, and how often what happened.
+// torture is the state of one run: the writers' connections, their confirmed results, and a counter for each kind of
+// action.
 type torture struct {
 	seed    uint64
-	pool    *pgxpool.Pool   // the writers' own transactions
-	store   *postgres.Store // their appends; its connections are killed as well
+	pool    *pgxpool.Pool   // for transactions that the writers begin
+	store   *postgres.Store // for appends; its connections are killed too
 	admin   *pgxpool.Pool   // never killed
 	hot     []eventstore.StreamID
 	stop    chan struct{} // closed when writers should end
 	ledger  tortureLedger
 	counted sync.Map // name -> *atomic.Int64
-	// messages are those written alone and acknowledged.
+	// messages holds the IDs of the committed standalone messages.
 	messages sync.Map // id -> true
 
 	mu     sync.Mutex
@@ -75,14 +76,14 @@ func (x *torture) stopped() bool {
 	}
 }
 
-// tortureLedger is what writers know for certain: stored for ever, or never.
+// tortureLedger records the events that writers know to be committed or rolled back.
 type tortureLedger struct {
 	mu          sync.Mutex
-	stored      map[uuid.UUID]torturePlace
+	stored      map[uuid.UUID]streamVersion
 	neverStored map[uuid.UUID]bool
 }
 
-type torturePlace struct {
+type streamVersion struct {
 	stream  eventstore.StreamID
 	version eventstore.Version
 }
@@ -93,7 +94,7 @@ func (l *tortureLedger) committed(writes []eventstore.Write, result eventstore.A
 	for _, w := range writes {
 		base := result.Versions[w.Stream] - eventstore.Version(len(w.Events))
 		for i, e := range w.Events {
-			l.stored[e.ID] = torturePlace{w.Stream, base + eventstore.Version(i+1)}
+			l.stored[e.ID] = streamVersion{w.Stream, base + eventstore.Version(i+1)}
 		}
 	}
 }
@@ -108,8 +109,8 @@ func (l *tortureLedger) rolledBack(writes []eventstore.Write) {
 	}
 }
 
-// tortureOpen makes a pool whose connections carry a name.
-func tortureOpen(t *testing.T, url, application string, conns int32) *pgxpool.Pool {
+// openTorturePool opens a pool with the given application_name.
+func openTorturePool(t *testing.T, url, application string, conns int32) *pgxpool.Pool {
 	t.Helper()
 	cfg, err := pgxpool.ParseConfig(url)
 	if err != nil {
@@ -120,20 +121,20 @@ func tortureOpen(t *testing.T, url, application string, conns int32) *pgxpool.Po
 	return livetest.Connect(t, cfg)
 }
 
-// TestTorture lets more than 32 writers of every kind loose on one log, while others kill their connections, hold
-// transactions open, leave prepared ones behind and attach ranges; readers follow meanwhile. Nothing may be lost,
-// doubled or reordered. Two wrong readers run with them and must be caught, or the test would prove nothing.
+// TestTorture runs 40 writers of every kind on one log. Meanwhile, other goroutines kill connections, hold transactions
+// open, commit abandoned prepared transactions and attach table partitions. Concurrent readers must not lose, duplicate
+// or reorder any event. Two deliberately wrong readers run as controls and must be caught.
 func TestTorture(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	main := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: tortureRange}))
 	url := postgrestest.URL(main)
-	writers, readers := tortureOpen(t, url, tortureWriter, 32), tortureOpen(t, url, tortureReader, 12)
+	writers, readers := openTorturePool(t, url, tortureWriter, 32), openTorturePool(t, url, tortureReader, 12)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	x := &torture{
 		seed: seed, pool: writers, store: openStore(t, writers, postgres.Config{MaxConns: 24, Routes: tortureRoutes()}), admin: main, stop: make(chan struct{}),
-		ledger: tortureLedger{stored: map[uuid.UUID]torturePlace{}, neverStored: map[uuid.UUID]bool{}},
+		ledger: tortureLedger{stored: map[uuid.UUID]streamVersion{}, neverStored: map[uuid.UUID]bool{}},
 	}
 	x.store.WatchGroups(func() {}, func(committed int) {
 		if committed > 1 {
@@ -153,7 +154,7 @@ func TestTorture(t *testing.T) {
 
 	var writing, breaking sync.WaitGroup
 	stopBreaking := make(chan struct{})
-	for name, trouble := range map[string]func(*rand.Rand) error{
+	for name, disrupt := range map[string]func(*rand.Rand) error{
 		"kill": x.kill, "ranges": x.attachRanges, "prepared left behind": x.finishPrepared, "unrelated": x.holdUnrelated,
 	} {
 		breaking.Go(func() {
@@ -162,9 +163,9 @@ func TestTorture(t *testing.T) {
 				select {
 				case <-stopBreaking:
 					return
-				case <-time.After(tortureEvery(name)):
+				case <-time.After(disruptionInterval(name)):
 				}
-				if err := trouble(r); err != nil {
+				if err := disrupt(r); err != nil {
 					x.fault("%s: %v", name, err)
 					return
 				}
@@ -176,33 +177,33 @@ func TestTorture(t *testing.T) {
 	}
 	run := time.NewTimer(testscale.Duration(60 * time.Second))
 	<-run.C
-	x.goOn(patience)
+	x.awaitAllActions(testTimeout)
 	close(x.stop)
 	writing.Wait()
 	close(stopBreaking)
 	breaking.Wait()
-	for value[int](t, x.admin, `SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()`) > 0 {
+	for queryValue[int](t, x.admin, `SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()`) > 0 {
 		if err := x.finishPrepared(nil); err != nil {
 			t.Fatalf("finish prepared transactions: %v", err)
 		}
 	}
 	// Backends that were killed or cut off may still be rolling back.
 	await(t, "the writers' transactions to end", func() bool {
-		return value[int](t, x.admin, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2
+		return queryValue[int](t, x.admin, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2
 			AND classid = 'daybook.log_position'::regclass AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`) == 0
 	})
 
-	truth := tortureTruth(t, x.admin)
+	truth := readStoredEvents(t, x.admin)
 	finish, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	for _, report := range watcher.Finish(finish, stopReaders, truth) {
 		t.Log(report)
 		switch {
 		case slices.Contains(controls, report.Name):
-			// How soon chance finds the subtler mistake depends on the machine; TestWrongReadersAreCaught leads both readers
-			// into it by a fixed schedule. At full size chance must do it too.
+			// Whether a short run catches the subtler wrong reader depends on the machine, so that is required only at
+			// full scale. TestWrongReadersAreCaught catches both with a fixed schedule.
 			if report.Lost == 0 && (testscale.Factor() >= 1 || report.Name != controls[len(controls)-1]) {
-				t.Errorf("the wrong reader %q lost nothing: the torture is too mild to find a wrong one", report.Name)
+				t.Errorf("the wrong reader %q lost nothing, so the test is too mild to detect a bug", report.Name)
 			}
 		case !report.Clean():
 			t.Errorf("seed %d: %s", seed, report)
@@ -213,23 +214,24 @@ func TestTorture(t *testing.T) {
 	eventstoretest.Check(t, openStore(t, main, postgres.Config{}))
 }
 
-// goOn lets a run that a busy machine has made too short go on until every deed has happened, for a bounded time.
-func (x *torture) goOn(most time.Duration) {
+// awaitAllActions extends the run until every action has happened, or for at most the given time. A busy machine may
+// need that.
+func (x *torture) awaitAllActions(most time.Duration) {
 	limit := time.NewTimer(most)
 	defer limit.Stop()
-	look := time.NewTicker(50 * time.Millisecond)
-	defer look.Stop()
-	for slices.ContainsFunc(tortureDeeds, func(name string) bool { return x.counter(name) == 0 }) {
+	tick := time.NewTicker(50 * time.Millisecond)
+	defer tick.Stop()
+	for slices.ContainsFunc(tortureActions, func(name string) bool { return x.counter(name) == 0 }) {
 		select {
 		case <-limit.C:
 			return
-		case <-look.C:
+		case <-tick.C:
 		}
 	}
 }
 
-// tortureEvery says how long a trouble-maker rests between two deeds.
-func tortureEvery(name string) time.Duration {
+// disruptionInterval returns the pause between two disruptions of the named kind.
+func disruptionInterval(name string) time.Duration {
 	switch name {
 	case "kill":
 		return 150 * time.Millisecond
@@ -242,8 +244,8 @@ func tortureEvery(name string) time.Duration {
 	}
 }
 
-// startReaders starts the sound readers, on two stores as two processes would have them, and the wrong ones, whose names
-// it returns.
+// startReaders starts the real readers on two stores, which simulate two processes. It also starts the wrong readers
+// and returns their names.
 func startReaders(t *testing.T, ctx context.Context, watcher *eventstoretest.Watcher, pool *pgxpool.Pool) []string {
 	t.Helper()
 	one, two := openStore(t, pool, postgres.Config{MaxConns: 6}), openStore(t, pool, postgres.Config{MaxConns: 6})
@@ -261,17 +263,17 @@ func startReaders(t *testing.T, ctx context.Context, watcher *eventstoretest.Wat
 	return []string{"control: no safe head", "control: locks before head"}
 }
 
-// tortureTruth reads the whole log without the help of the engine.
-func tortureTruth(t *testing.T, pool *pgxpool.Pool) []eventstore.RecordedEvent {
+// readStoredEvents reads the whole log with plain SQL.
+func readStoredEvents(t *testing.T, pool *pgxpool.Pool) []eventstore.RecordedEvent {
 	t.Helper()
-	truth, err := tortureEvents(context.Background(), pool, `SELECT id, stream_id, version, position FROM daybook.events ORDER BY position`)
+	truth, err := queryEvents(context.Background(), pool, `SELECT id, stream_id, version, position FROM daybook.events ORDER BY position`)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return truth
 }
 
-func tortureEvents(ctx context.Context, pool pgsql.DB, sql string, args ...any) ([]eventstore.RecordedEvent, error) {
+func queryEvents(ctx context.Context, pool pgsql.DB, sql string, args ...any) ([]eventstore.RecordedEvent, error) {
 	rows, err := pool.Query(ctx, sql, args...)
 	if err != nil {
 		return nil, err
@@ -289,7 +291,7 @@ func tortureEvents(ctx context.Context, pool pgsql.DB, sql string, args ...any) 
 	})
 }
 
-// verify compares the truth with what writers were told, and makes sure that everything happened that should have.
+// verify compares the stored events with the writers' results, and checks that every action happened.
 func (x *torture) verify(t *testing.T, truth []eventstore.RecordedEvent) {
 	t.Helper()
 	for i, fault := range x.faults {
@@ -299,9 +301,9 @@ func (x *torture) verify(t *testing.T, truth []eventstore.RecordedEvent) {
 		}
 		t.Errorf("seed %d: %s", x.seed, fault)
 	}
-	places := make(map[uuid.UUID]torturePlace, len(truth))
+	places := make(map[uuid.UUID]streamVersion, len(truth))
 	for _, e := range truth {
-		places[e.ID] = torturePlace{e.Stream, e.Version}
+		places[e.ID] = streamVersion{e.Stream, e.Version}
 		if x.ledger.neverStored[e.ID] {
 			t.Errorf("seed %d: event %s of stream %q was rolled back and is stored", x.seed, e.ID, e.Stream)
 		}
@@ -315,15 +317,15 @@ func (x *torture) verify(t *testing.T, truth []eventstore.RecordedEvent) {
 		}
 	}
 	if missing > 0 {
-		t.Errorf("%d acknowledged events are missing or elsewhere", missing)
+		t.Errorf("%d acknowledged events are missing or have a different stream or version", missing)
 	}
-	if wrong := value[int](t, x.admin, `
+	if wrong := queryValue[int](t, x.admin, `
 		SELECT count(*) FROM daybook.streams s
 		  FULL JOIN (SELECT stream_id, max(version) AS version FROM daybook.events GROUP BY 1) e USING (stream_id)
 		 WHERE coalesce(s.version, 0) <> coalesce(e.version, 0)`); wrong > 0 {
-		t.Errorf("%d streams have another version than their last event", wrong)
+		t.Errorf("the version of %d streams differs from that of their last event", wrong)
 	}
-	ranges := value[int](t, x.admin, `SELECT count(*) FROM daybook.ranges`)
+	ranges := queryValue[int](t, x.admin, `SELECT count(*) FROM daybook.ranges`)
 	summary := []string{fmt.Sprintf("%d events stored, %d acknowledged, %d rolled back, %d ranges", len(truth), len(x.ledger.stored), len(x.ledger.neverStored), ranges)}
 	x.counted.Range(func(name, n any) bool {
 		summary = append(summary, fmt.Sprintf("%s %d", name, n.(*atomic.Int64).Load()))
@@ -331,7 +333,7 @@ func (x *torture) verify(t *testing.T, truth []eventstore.RecordedEvent) {
 	})
 	slices.Sort(summary[1:])
 	t.Log(strings.Join(summary, ", "))
-	for _, name := range tortureDeeds {
+	for _, name := range tortureActions {
 		if x.counter(name) == 0 {
 			t.Errorf("never happened: %s", name)
 		}

@@ -17,10 +17,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// tortureDeeds must each have happened at least once, or the run was too short to mean anything.
-var tortureDeeds = []string{
+// tortureActions must each happen at least once, or the run was too short to be meaningful.
+var tortureActions = []string{
 	"exact", "hot", "several", "checked", "conflict", "transaction", "rolled back", "savepoint released", "savepoint rolled back",
-	"prepared", "raw", "raw into a range", "copy", "killed", "cut off", "range attached", "unrelated", "message alone", "group commit",
+	"prepared", "raw", "raw into a table partition", "copy", "killed", "cut off", "range attached", "unrelated", "standalone message", "group commit",
 }
 
 // write makes appends of random kinds until the run ends.
@@ -35,29 +35,29 @@ func (x *torture) write(r *rand.Rand, number int) {
 		case kind < 5:
 			x.burst(ctx, r, number)
 		case kind < 20:
-			own, version, err = x.exact(ctx, r, own, version)
+			own, version, err = x.appendExact(ctx, r, own, version)
 		case kind < 40:
 			err = x.append(ctx, "hot", x.randomWrites(r, 1)...)
 		case kind < 55:
 			err = x.append(ctx, "several", x.randomWrites(r, 2+r.IntN(3))...)
 		case kind < 70:
-			err = x.transaction(ctx, r)
+			err = x.appendInTx(ctx, r)
 		case kind < 78:
-			err = x.savepoint(ctx, r)
+			err = x.appendInSavepoint(ctx, r)
 		case kind < 83:
-			err = x.prepared(ctx, r)
+			err = x.appendPrepared(ctx, r)
 		case kind < 89:
-			err = x.message(ctx, r)
+			err = x.writeMessage(ctx, r)
 		default:
 			err = raw.write(ctx, r)
 		}
 		cancel()
-		x.judge(number, err)
+		x.classifyError(number, err)
 	}
 }
 
-// judge tells the errors that trouble-makers cause from those that nobody may see.
-func (x *torture) judge(number int, err error) {
+// classifyError counts the errors that the disruptions are expected to cause, and records any other as a fault.
+func (x *torture) classifyError(number int, err error) {
 	var pgErr *pgconn.PgError
 	var netErr net.Error
 	switch {
@@ -69,8 +69,8 @@ func (x *torture) judge(number int, err error) {
 		x.count("cut off")
 	case errors.As(err, &pgErr) && pgErr.Code == "57P01": // terminated by an administrator
 		x.count("cut off")
-	case errors.As(err, &pgErr) && pgErr.Code == "42704": // another one finished the prepared transaction
-		x.count("prepared by another")
+	case errors.As(err, &pgErr) && pgErr.Code == "42704": // finishPrepared has already committed the transaction.
+		x.count("prepared, committed by operator")
 	case errors.Is(err, eventstore.ErrBusy) && errors.As(err, &pgErr) && pgErr.Code == "40P01":
 		x.count("deadlock in a caller's transaction")
 	default:
@@ -78,15 +78,15 @@ func (x *torture) judge(number int, err error) {
 	}
 }
 
-func tortureEventsOf(r *rand.Rand, n int) []eventstore.EventData {
+func randomEvents(r *rand.Rand, n int) []eventstore.EventData {
 	list := make([]eventstore.EventData, n)
 	for i := range list {
-		list[i] = ownEvent(strings.Repeat("x", r.IntN(400)))
+		list[i] = eventWithID(strings.Repeat("x", r.IntN(400)))
 	}
 	return list
 }
 
-// append makes an append of its own and notes what is certain afterwards.
+// append calls Store.Append and records the outcome in the ledger if it is certain.
 func (x *torture) append(ctx context.Context, name string, writes ...eventstore.Write) error {
 	result, err := x.store.Append(ctx, writes...)
 	switch {
@@ -109,24 +109,24 @@ func (x *torture) burst(ctx context.Context, r *rand.Rand, number int) {
 	writes := x.randomWrites(r, 1)
 	for range 7 {
 		id := eventstore.NewStreamID("burst", fmt.Sprint(r.IntN(200)))
-		writes = append(writes, eventstore.To(id, eventstore.AnyVersion, tortureEventsOf(r, 1+r.IntN(3))...))
+		writes = append(writes, eventstore.To(id, eventstore.AnyVersion, randomEvents(r, 1+r.IntN(3))...))
 	}
 	for _, err := range concurrently(len(writes), func(i int) error {
 		writes[i].NewIDs = true
 		return x.append(ctx, "burst", writes[i])
 	}) {
-		x.judge(number, err)
+		x.classifyError(number, err)
 	}
 }
 
-// exact extends a stream that nobody else writes. When the outcome is not known, the same ids are sent again, which
-// must give the first result or store them now.
-func (x *torture) exact(
+// appendExact extends a stream that has no other writer. After an unknown outcome it resends the same event IDs, which
+// must either return the first result or store the events.
+func (x *torture) appendExact(
 	ctx context.Context, r *rand.Rand, id eventstore.StreamID, version eventstore.Version,
 ) (eventstore.StreamID, eventstore.Version, error) {
-	w := eventstore.To(id, eventstore.Exactly(version), tortureEventsOf(r, 1+r.IntN(3))...)
+	w := eventstore.To(id, eventstore.Exactly(version), randomEvents(r, 1+r.IntN(3))...)
 	var err error
-	for range 20 { // a killed connection may meet the repetition too
+	for range 20 { // The retry's connection may be killed too.
 		var result eventstore.AppendResult
 		if result, err = x.store.Append(ctx, w); err == nil {
 			if result.Repeated {
@@ -143,36 +143,37 @@ func (x *torture) exact(
 			x.fault("stream %q of one writer: %v", id, err)
 			break
 		}
-		x.judge(-1, err)
+		x.classifyError(-1, err)
 	}
 	return newStream("own"), 0, err
 }
 
-// randomWrites names some hot streams and perhaps a new one, in random order and with any claim.
+// randomWrites returns writes to n hot streams and sometimes a new one, in random order and with random expected
+// versions.
 func (x *torture) randomWrites(r *rand.Rand, n int) []eventstore.Write {
 	var writes []eventstore.Write
 	for _, i := range r.Perm(len(x.hot))[:n] {
-		claim := eventstore.AnyVersion
+		expected := eventstore.AnyVersion
 		switch r.IntN(8) {
 		case 0:
-			claim = eventstore.StreamExists
+			expected = eventstore.StreamExists
 		case 1:
-			claim = eventstore.Exactly(eventstore.Version(r.IntN(2000)))
+			expected = eventstore.Exactly(eventstore.Version(r.IntN(2000)))
 		}
 		count := r.IntN(4)
 		if n == 1 {
 			count = 1 + r.IntN(3)
 		}
-		writes = append(writes, eventstore.To(x.hot[i], claim, tortureEventsOf(r, count)...))
+		writes = append(writes, eventstore.To(x.hot[i], expected, randomEvents(r, count)...))
 	}
 	if r.IntN(3) == 0 {
-		writes = append(writes, eventstore.To(newStream("new"), eventstore.NoStream, tortureEventsOf(r, 1+r.IntN(2))...))
+		writes = append(writes, eventstore.To(newStream("new"), eventstore.NoStream, randomEvents(r, 1+r.IntN(2))...))
 	}
 	r.Shuffle(len(writes), func(i, k int) { writes[i], writes[k] = writes[k], writes[i] })
 	return writes
 }
 
-// linger keeps a transaction open after it drew positions.
+// linger pauses for a random time, to keep a transaction open.
 func linger(ctx context.Context, r *rand.Rand) {
 	d := time.Duration(r.Int64N(int64(20 * time.Millisecond)))
 	if r.IntN(100) == 0 {
@@ -186,20 +187,21 @@ func linger(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// txWrites are for a caller's transaction: mostly streams of its own, so that one that lingers does not stop all.
+// txWrites returns writes for a caller's transaction. Most go to new streams, so that a lingering transaction does not
+// block all writers.
 func (x *torture) txWrites(r *rand.Rand) []eventstore.Write {
 	if r.IntN(10) == 0 {
 		return x.randomWrites(r, 1+r.IntN(2))
 	}
 	return []eventstore.Write{
-		eventstore.To(newStream("tx"), eventstore.NoStream, tortureEventsOf(r, 1+r.IntN(3))...),
+		eventstore.To(newStream("tx"), eventstore.NoStream, randomEvents(r, 1+r.IntN(3))...),
 		eventstore.Check(newStream("absent"), eventstore.NoStream),
-		eventstore.To(newStream("tx"), eventstore.AnyVersion, tortureEventsOf(r, 1)...),
+		eventstore.To(newStream("tx"), eventstore.AnyVersion, randomEvents(r, 1)...),
 	}
 }
 
-// transaction appends inside a transaction that did other work first, lingers, and commits or rolls back.
-func (x *torture) transaction(ctx context.Context, r *rand.Rand) error {
+// appendInTx appends in a transaction that may have done other work first. It then lingers, and commits or rolls back.
+func (x *torture) appendInTx(ctx context.Context, r *rand.Rand) error {
 	tx, err := x.pool.Begin(ctx)
 	if err != nil {
 		return err
@@ -238,9 +240,9 @@ func (x *torture) transaction(ctx context.Context, r *rand.Rand) error {
 	return nil
 }
 
-// savepoint appends under a savepoint, which is released or rolled back, and then once more: the second append must be
-// registered even though the first one's registration may be gone.
-func (x *torture) savepoint(ctx context.Context, r *rand.Rand) error {
+// appendInSavepoint appends under a savepoint, releases it or rolls it back, and appends again. The second append must
+// be registered even if the rollback removed the first registration.
+func (x *torture) appendInSavepoint(ctx context.Context, r *rand.Rand) error {
 	tx, err := x.pool.Begin(ctx)
 	if err != nil {
 		return err
@@ -265,7 +267,7 @@ func (x *torture) savepoint(ctx context.Context, r *rand.Rand) error {
 	if err != nil {
 		return err
 	}
-	second := []eventstore.Write{eventstore.To(newStream("tx"), eventstore.NoStream, tortureEventsOf(r, 2)...)}
+	second := []eventstore.Write{eventstore.To(newStream("tx"), eventstore.NoStream, randomEvents(r, 2)...)}
 	secondResult, err := x.store.WithTx(tx).Append(ctx, second...)
 	if err != nil {
 		return err
@@ -285,9 +287,9 @@ func (x *torture) savepoint(ctx context.Context, r *rand.Rand) error {
 	return nil
 }
 
-// prepared commits in two phases, on another connection than the first one.
-func (x *torture) prepared(ctx context.Context, r *rand.Rand) error {
-	writes := []eventstore.Write{eventstore.To(newStream("prepared"), eventstore.NoStream, tortureEventsOf(r, 1+r.IntN(2))...)}
+// appendPrepared appends with two-phase commit. The second phase may use a different connection.
+func (x *torture) appendPrepared(ctx context.Context, r *rand.Rand) error {
+	writes := []eventstore.Write{eventstore.To(newStream("prepared"), eventstore.NoStream, randomEvents(r, 1+r.IntN(2))...)}
 	gid := uuid.NewString()
 	var result eventstore.AppendResult
 	err := pgx.BeginFunc(ctx, x.pool, func(tx pgx.Tx) (err error) {
@@ -321,7 +323,7 @@ func (x *torture) prepared(ctx context.Context, r *rand.Rand) error {
 // errPrepared makes BeginFunc roll back, which does nothing after PREPARE TRANSACTION.
 var errPrepared = errors.New("prepared")
 
-// kill ends the connection of a writer in the middle of whatever it does.
+// kill terminates the backend of a random active writer.
 func (x *torture) kill(r *rand.Rand) error {
 	rows, err := x.admin.Query(context.Background(), `SELECT pid FROM pg_stat_activity
 		WHERE datname = current_database() AND application_name = $1 AND state IN ('active', 'idle in transaction')`, tortureWriter)
@@ -339,7 +341,7 @@ func (x *torture) kill(r *rand.Rand) error {
 	return nil
 }
 
-// attachRanges keeps ranges ahead of the writers, as a running store does.
+// attachRanges adds table partitions ahead of the writers, as Store.Run does.
 func (x *torture) attachRanges(*rand.Rand) error {
 	var added int
 	if err := x.admin.QueryRow(context.Background(), `SELECT daybook.ensure_ranges(8)`).Scan(&added); err != nil {
@@ -351,7 +353,8 @@ func (x *torture) attachRanges(*rand.Rand) error {
 	return nil
 }
 
-// finishPrepared commits what a killed writer left prepared, as an operator would; it would hold the head for ever.
+// finishPrepared commits the prepared transactions of killed writers, as an operator would. Otherwise they would hold
+// the safe head forever.
 func (x *torture) finishPrepared(*rand.Rand) error {
 	rows, err := x.admin.Query(context.Background(),
 		`SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND prepared < clock_timestamp() - interval '2 seconds'`)
@@ -365,7 +368,7 @@ func (x *torture) finishPrepared(*rand.Rand) error {
 	for _, gid := range gids {
 		var pgErr *pgconn.PgError
 		if _, err := x.admin.Exec(context.Background(), `COMMIT PREPARED '`+gid+`'`); errors.As(err, &pgErr) && pgErr.Code == "42704" {
-			continue // its writer came back
+			continue // The writer finished it first.
 		} else if err != nil {
 			return fmt.Errorf("commit prepared: %w", err)
 		}
@@ -373,7 +376,7 @@ func (x *torture) finishPrepared(*rand.Rand) error {
 	return nil
 }
 
-// holdUnrelated keeps a transaction with an id open that has nothing to do with the log.
+// holdUnrelated keeps open a transaction that has an ID but does not write to the log.
 func (x *torture) holdUnrelated(*rand.Rand) error {
 	if x.stopped() {
 		return nil

@@ -15,13 +15,13 @@ func TestKeysOutliveAnUnfinishedCommand(t *testing.T) {
 	mustExec(t, pool, `INSERT INTO daybook.outbox (first_position, last_position, id, partition, topic, key, type, content_type, data, recorded_at)
 		SELECT p, p, gen_random_uuid(), 0, 'commands', 'k', 'pay', 'text/plain', 'x', $1 FROM nextval('daybook.log_position') p`, clock.now())
 	key := newKey()
-	mustAppendOnce(t, store, key, eventstore.Outcome{Kind: eventstore.OutcomeDone}) // and then its dispatcher dies
+	mustAppendOnce(t, store, key, eventstore.Outcome{Kind: eventstore.OutcomeDone}) // The dispatcher then dies before its checkpoint.
 	storedAfterDays := func() bool {
 		for range 3 {
 			clock.step(24 * time.Hour)
-			mustTurn(t, store)
+			mustRotate(t, store)
 		}
-		return value[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.outcomes)`)
+		return queryValue[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.outcomes)`)
 	}
 	if !storedAfterDays() {
 		t.Fatal("the key was removed, so the command would take effect again")

@@ -10,9 +10,9 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// A caller that goes on after a lock time-out must still learn that running the transaction again helps, not that "the
-// current transaction is aborted".
-func TestABrokenTransactionKeepsItsFirstError(t *testing.T) {
+// After a lock timeout, later calls in the same transaction also return ErrBusy instead of "current transaction is
+// aborted". The caller then knows that a retry can succeed.
+func TestAbortedTxReturnsItsFirstError(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	pool := postgrestest.New(t)
@@ -46,7 +46,7 @@ func TestABrokenTransactionKeepsItsFirstError(t *testing.T) {
 	}
 	for _, err := range in.ReadStream(ctx, stream, eventstore.Range{}) {
 		if !errors.Is(err, eventstore.ErrBusy) {
-			t.Fatalf("read in the broken transaction: %v, want ErrBusy", err)
+			t.Fatalf("read in the aborted transaction: got %v, want ErrBusy", err)
 		}
 	}
 

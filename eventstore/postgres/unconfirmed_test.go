@@ -22,14 +22,14 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// lossy cuts a connection at the moment that the server's answer "ready, no transaction" arrives: the commit is done, and
-// the client does not hear of it.
-type lossy struct {
+// commitCutConn, once armed, closes the connection instead of delivering the next idle ReadyForQuery message. The
+// server has then committed, but the client does not know.
+type commitCutConn struct {
 	net.Conn
 	armed *atomic.Bool
 }
 
-func (c *lossy) Read(p []byte) (int, error) {
+func (c *commitCutConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if err == nil && bytes.HasSuffix(p[:n], []byte("Z\x00\x00\x00\x05I")) && c.armed.CompareAndSwap(true, false) {
 		return 0, errors.Join(io.ErrUnexpectedEOF, c.Conn.Close())
@@ -37,24 +37,24 @@ func (c *lossy) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func TestAppendWhoseAnswerWasLost(t *testing.T) {
+func TestUnconfirmedAppendCanBeResent(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Bool
 	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
-			return &lossy{Conn: conn, armed: &armed}, nil
+			return &commitCutConn{Conn: conn, armed: &armed}, nil
 		}
 	}))
 	store := openStore(t, pool, postgres.Config{MaxConns: 1})
 	for name, writes := range map[string]func() []eventstore.Write{
 		"one stream": func() []eventstore.Write {
-			return []eventstore.Write{eventstore.To(newStream("s"), eventstore.NoStream, ownEvent("1"), ownEvent("2"))}
+			return []eventstore.Write{eventstore.To(newStream("s"), eventstore.NoStream, eventWithID("1"), eventWithID("2"))}
 		},
 		"several": func() []eventstore.Write {
-			return []eventstore.Write{eventstore.To(newStream("s"), eventstore.NoStream, ownEvent("1")), eventstore.To(newStream("s"), eventstore.NoStream, ownEvent("2"))}
+			return []eventstore.Write{eventstore.To(newStream("s"), eventstore.NoStream, eventWithID("1")), eventstore.To(newStream("s"), eventstore.NoStream, eventWithID("2"))}
 		},
 	} {
-		mustAppend(t, store, writes()...) // its statements are prepared
+		mustAppend(t, store, writes()...) // Prepares the statements.
 		again := writes()
 		before := len(logEvents(t, store, eventstore.Position{}))
 		armed.Store(true)
@@ -64,7 +64,7 @@ func TestAppendWhoseAnswerWasLost(t *testing.T) {
 		}
 		result := mustAppend(t, store, again...)
 		if !result.Repeated {
-			t.Errorf("%s: the repeat was not recognised: %+v", name, result)
+			t.Errorf("%s: the duplicate was not recognised: %+v", name, result)
 		}
 		if got := len(logEvents(t, store, eventstore.Position{})); got != before+2 {
 			t.Errorf("%s: %d events, want %d", name, got, before+2)
@@ -86,20 +86,20 @@ func TestBackendKilledAtCommit(t *testing.T) {
 				cfg.Hooks = []postgres.Hook{func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil }}
 			}
 			store := openStore(t, pool, cfg)
-			deadly := ownEvent("1")
+			deadly := eventWithID("1")
 			deadly.Type = "deadly"
-			w := eventstore.To(newStream("s"), eventstore.NoStream, ownEvent("0"), deadly)
+			w := eventstore.To(newStream("s"), eventstore.NoStream, eventWithID("0"), deadly)
 			if _, err := store.Append(t.Context(), w); !errors.Is(err, eventstore.ErrUnconfirmed) {
 				t.Fatalf("got %v, want ErrUnconfirmed", err)
 			}
 			mustExec(t, pool, `DROP TRIGGER die ON daybook.events_1`)
 			if result := mustAppend(t, store, w); result.Repeated {
-				t.Error("what was not stored counts as repeated")
+				t.Error("got Repeated for events that were not stored")
 			}
 			if result := mustAppend(t, store, w); !result.Repeated {
-				t.Error("what was stored does not count as repeated")
+				t.Error("got no Repeated for events that were stored")
 			}
-			// The backend that was killed gives its registration back a moment after it has said goodbye.
+			// The killed backend releases its registration shortly after it closes the connection.
 			await(t, "the two events to be readable", func() bool { return len(logEvents(t, store, eventstore.Position{})) == 2 })
 		})
 	}
@@ -121,14 +121,15 @@ func TestBackendKilledInsideAHook(t *testing.T) {
 	id := newStream("s")
 	deadly.Store(true)
 	if _, err := store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, newEvent("1"))); err == nil || errors.Is(err, eventstore.ErrUnconfirmed) {
-		t.Errorf("got %v, want a failure that is certain", err)
+		t.Errorf("got %v, want an error other than ErrUnconfirmed", err)
 	}
 	deadly.Store(false)
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("1")))
 }
 
-// R-RL02: callers that give up at any point leave nothing behind. Not in parallel, since it counts goroutines.
-func TestCancelledAppends(t *testing.T) { //nolint:paralleltest
+// Appends that are cancelled at any point leak no connection, lock or goroutine. The test counts goroutines, so it
+// cannot run in parallel.
+func TestCancelledAppendsLeakNothing(t *testing.T) { //nolint:paralleltest
 	pool := postgrestest.New(t)
 	plain := openStore(t, pool, postgres.Config{MaxConns: 4})
 	hooked := openStore(t, pool, postgres.Config{MaxConns: 4, Hooks: []postgres.Hook{
@@ -148,8 +149,8 @@ func TestCancelledAppends(t *testing.T) { //nolint:paralleltest
 		mustAppend(t, hooked, eventstore.To(newStream("warm"), eventstore.NoStream, manyEvents(3)...))
 	}
 	goroutinesEnd := livetest.Goroutines(t)
-	// Half of the time is spent before the shortest append would be done.
-	certain, doubtful := 0, 0
+	// Half of the timeouts are shorter than the fastest append.
+	cancelled, unconfirmed := 0, 0
 	var ids []eventstore.StreamID
 	n := max(testscale.N(200), 100)
 	for i := range n {
@@ -164,11 +165,11 @@ func TestCancelledAppends(t *testing.T) { //nolint:paralleltest
 		switch {
 		case err == nil:
 		case errors.Is(err, eventstore.ErrUnconfirmed):
-			doubtful++
+			unconfirmed++
 		case !errors.Is(err, context.DeadlineExceeded):
 			t.Errorf("append %d: %v", i, err)
 		default:
-			certain++
+			cancelled++
 		}
 		ids = append(ids, id)
 		stored := len(streamEvents(t, plain, id))
@@ -176,12 +177,12 @@ func TestCancelledAppends(t *testing.T) { //nolint:paralleltest
 			t.Errorf("append %d ended with %v and stored %d events of 3", i, err, stored)
 		}
 	}
-	t.Logf("%d of %d cancelled before their commit, %d in doubt", certain, n, doubtful)
-	if certain+doubtful == 0 {
-		t.Error("no append was cancelled: the test shows nothing")
+	t.Logf("%d of %d cancelled before their commit, %d unconfirmed", cancelled, n, unconfirmed)
+	if cancelled+unconfirmed == 0 {
+		t.Error("no append was cancelled, so the test proves nothing")
 	}
 	for name, store := range map[string]*postgres.Store{"plain": plain, "hooked": hooked} {
-		await(t, name+": all connections back", func() bool { return store.Pool().Stat().AcquiredConns() == 0 })
+		await(t, name+": all connections to be released", func() bool { return store.Pool().Stat().AcquiredConns() == 0 })
 		for _, err := range concurrently(4, func(int) error {
 			_, err := store.Append(context.Background(), eventstore.To(newStream("after"), eventstore.NoStream, newEvent("1")))
 			return err
@@ -191,16 +192,16 @@ func TestCancelledAppends(t *testing.T) { //nolint:paralleltest
 			}
 		}
 	}
-	await(t, "locks of cancelled appends gone", func() bool {
-		return value[int](t, pool, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database() WHERE locktype = 'advisory'`) == 0
+	await(t, "all locks to be released", func() bool {
+		return queryValue[int](t, pool, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database() WHERE locktype = 'advisory'`) == 0
 	})
 	whole := 0
 	for _, id := range ids {
 		whole += len(streamEvents(t, plain, id))
 	}
 	if whole%3 != 0 {
-		t.Errorf("%d events of appends of 3", whole)
+		t.Errorf("got %d events, want a multiple of 3", whole)
 	}
-	// The warm connections have none of their own.
+	// Idle connections have no goroutines, so none may remain.
 	goroutinesEnd()
 }

@@ -8,8 +8,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// A wake-up that no reading of the head has covered ends a wait at once: nothing else may come for long.
-func TestNoBroadcastFallsBetweenReadingAndWaiting(t *testing.T) {
+// Wait returns immediately after a wake-up that came too late for the last read of the safe head. There may be no
+// further wake-up for a long time.
+func TestWaitMissesNoWakeUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := new(Store)
@@ -26,10 +27,10 @@ func TestNoBroadcastFallsBetweenReadingAndWaiting(t *testing.T) {
 			}
 		}
 		readHead(7, s.Wake)
-		wait("wake-up during the reading", 7, 0)
+		wait("wake-up during the read", 7, 0)
 		wait("position beyond the head", 8, pollMin)
 		readHead(7, func() {})
-		wait("no wake-up since the reading", 7, pollMin)
+		wait("no wake-up since the read", 7, pollMin)
 		time.AfterFunc(time.Millisecond, func() { readHead(8, func() {}) })
 		wait("another reader finds an event", 7, time.Millisecond)
 		time.AfterFunc(time.Millisecond, s.Wake)

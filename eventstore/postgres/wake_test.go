@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// runStore runs a store until the function returned is called, which waits for its end.
+// runStore starts store.Run. stop cancels it and waits for it to return.
 func runStore(t testing.TB, store *postgres.Store) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -27,7 +27,7 @@ func runStore(t testing.TB, store *postgres.Store) (stop func()) {
 		}
 		stopped = true
 		cancel()
-		within(t, 2*time.Second+patience/2, "the end of Run", func() {
+		within(t, 2*time.Second+testTimeout/2, "the end of Run", func() {
 			if err := <-ended; err != nil {
 				t.Errorf("Run: %v", err)
 			}
@@ -37,7 +37,7 @@ func runStore(t testing.TB, store *postgres.Store) (stop func()) {
 	return stop
 }
 
-func listening(t testing.TB, store *postgres.Store) {
+func awaitListening(t testing.TB, store *postgres.Store) {
 	t.Helper()
 	await(t, "the store to listen", store.Listening)
 }
@@ -72,9 +72,9 @@ func follow(ctx context.Context, t testing.TB, log *postgres.Log) <-chan time.Ti
 	return arrived
 }
 
-func arrival(t testing.TB, arrived <-chan time.Time) time.Time {
+func awaitArrival(t testing.TB, arrived <-chan time.Time) time.Time {
 	t.Helper()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(testTimeout)
 	defer timer.Stop()
 	select {
 	case at := <-arrived:
@@ -85,7 +85,7 @@ func arrival(t testing.TB, arrived <-chan time.Time) time.Time {
 	}
 }
 
-// A reader in another process hears of an append long before it would look by itself.
+// A notification wakes a reader in another process before its next poll.
 func TestOtherProcessesAreWoken(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -93,7 +93,7 @@ func TestOtherProcessesAreWoken(t *testing.T) {
 	reader := openStore(t, pool, postgres.Config{})
 	runStore(t, writer)
 	runStore(t, reader)
-	listening(t, reader)
+	awaitListening(t, reader)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	log := reader.Log()
@@ -101,48 +101,48 @@ func TestOtherProcessesAreWoken(t *testing.T) {
 	quick := 0
 	const rounds = 5
 	for range rounds {
-		// Idle for long enough that polling would be slow, and at the beginning of such a wait.
-		await(t, "the reader to poll seldom", func() bool { return log.Poll() >= time.Second && time.Until(log.Due()) > 700*time.Millisecond })
+		// Wait until the reader has just begun a long poll interval.
+		await(t, "the reader to back off", func() bool { return log.Poll() >= time.Second && time.Until(log.Due()) > 700*time.Millisecond })
 		due := log.Due()
 		mustAppend(t, writer, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
-		if arrival(t, arrived).Before(due) {
+		if awaitArrival(t, arrived).Before(due) {
 			quick++
 		}
 	}
-	// By polling it would never be.
+	// With polling alone, no event would arrive before the poll is due.
 	if quick < rounds-1 {
-		t.Errorf("only %d of %d events arrived at once", quick, rounds)
+		t.Errorf("only %d of %d events arrived before the next poll", quick, rounds)
 	}
 }
 
-// R-PG01: the connection that listens breaks, and what is appended meanwhile arrives all the same.
-func TestListenerThatWasKilled(t *testing.T) {
+// Events appended while the listener connection is down still reach the reader.
+func TestReaderSurvivesKilledListener(t *testing.T) {
 	t.Parallel()
 	writer, pool := freshStore(t, postgres.Config{})
 	reader := openStore(t, pool, postgres.Config{})
 	runStore(t, reader)
-	listening(t, reader)
+	awaitListening(t, reader)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	arrived := follow(ctx, t, reader.Log())
 	for range 3 {
 		const killSQL = `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'LISTEN%'`
-		if n := value[int](t, pool, killSQL); n != 1 {
-			t.Fatalf("killed %d listeners", n)
+		if n := queryValue[int](t, pool, killSQL); n != 1 {
+			t.Fatalf("killed %d listeners, want 1", n)
 		}
-		// The only append, by a process that sends no notification: only looking finds it.
+		// The writer is not running and sends no notification, so only polling finds this event.
 		mustAppend(t, writer, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
 		committed := time.Now()
-		if late := arrival(t, arrived).Sub(committed); late > 5*time.Second {
-			t.Errorf("arrived %v after the commit, though readers look every second", late)
+		if late := awaitArrival(t, arrived).Sub(committed); late > 5*time.Second {
+			t.Errorf("the event arrived %v after the commit, but readers poll every second", late)
 		}
 		await(t, "the store to listen again", func() bool {
-			return value[int](t, pool, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'LISTEN%'`) == 1 && reader.Listening()
+			return queryValue[int](t, pool, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'LISTEN%'`) == 1 && reader.Listening()
 		})
 	}
 }
 
-// R-PG03: notifications are for waking only, and not part of an append; many appends need few.
+// Notifications only wake readers and are sent outside the append's transaction, so many appends share one.
 func TestNotificationsAreCoalesced(t *testing.T) {
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
@@ -180,7 +180,7 @@ func TestNotificationsAreCoalesced(t *testing.T) {
 		}
 		got++
 		if len(n.Payload) != 36 {
-			t.Errorf("a notification carries %q, want the id of its Store and nothing of the append", n.Payload)
+			t.Errorf("got notification payload %q, want only the store's ID", n.Payload)
 		}
 	}
 	if most := int(took/(5*time.Millisecond)) + 2; got < 1 || got > most || got >= writers*each {
@@ -204,7 +204,7 @@ func TestWaitBacksOffAndEndsWithItsContext(t *testing.T) {
 		t.Errorf("three waits of 50, 100 and 200 ms took %v", took)
 	}
 	if polls[0] != 50*time.Millisecond || polls[1] != 100*time.Millisecond || polls[2] != 200*time.Millisecond {
-		t.Errorf("backed off as %v", polls)
+		t.Errorf("got poll intervals %v, want 50ms, 100ms, 200ms", polls)
 	}
 	// A commit in this process ends the wait at once, and shortens the next.
 	result := make(chan error, 1)
@@ -214,24 +214,24 @@ func TestWaitBacksOffAndEndsWithItsContext(t *testing.T) {
 		t.Error(err)
 	}
 	end := safeHead(t, store)
-	if err := log.Wait(t.Context(), eventstore.Position{}); err != nil { // something is known to be there
+	if err := log.Wait(t.Context(), eventstore.Position{}); err != nil { // Returns at once, because the known safe head is ahead.
 		t.Error(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { result <- log.Wait(ctx, end) }()
 	cancel()
 	if err := <-result; !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want context.Canceled", err)
 	}
 	if err := log.Wait(ctx, eventstore.Position{}); !errors.Is(err, context.Canceled) {
-		t.Errorf("with a context that has ended: %v", err)
+		t.Errorf("cancelled context: got %v, want context.Canceled", err)
 	}
 }
 
-// Not in parallel: it looks at every goroutine of the process.
-func TestRunEndsAtOnceAndLeavesNothing(t *testing.T) { //nolint:paralleltest
+// The test inspects every goroutine of the process, so it cannot run in parallel.
+func TestRunStopsPromptlyWithoutLeaks(t *testing.T) { //nolint:paralleltest
 	pool := postgrestest.New(t)
-	_ = value[int](t, pool, `SELECT 1`)
+	_ = queryValue[int](t, pool, `SELECT 1`)
 	existing := goleak.IgnoreCurrent()
 	store, err := postgres.New(t.Context(), pool, postgres.Config{})
 	if err != nil {
@@ -240,7 +240,7 @@ func TestRunEndsAtOnceAndLeavesNothing(t *testing.T) { //nolint:paralleltest
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- store.Run(ctx) }()
-	listening(t, store)
+	awaitListening(t, store)
 	load := make(chan error, 1)
 	go func() {
 		for {
@@ -251,9 +251,9 @@ func TestRunEndsAtOnceAndLeavesNothing(t *testing.T) { //nolint:paralleltest
 			}
 		}
 	}()
-	await(t, "some load", func() bool { return value[int](t, pool, `SELECT count(*) FROM daybook.events`) > 10 })
+	await(t, "some load", func() bool { return queryValue[int](t, pool, `SELECT count(*) FROM daybook.events`) > 10 })
 	cancel()
-	within(t, 2*time.Second, "the end under load", func() {
+	within(t, 2*time.Second, "stopping under load", func() {
 		if err := <-ended; err != nil {
 			t.Errorf("Run: %v", err)
 		}
@@ -262,12 +262,12 @@ func TestRunEndsAtOnceAndLeavesNothing(t *testing.T) { //nolint:paralleltest
 		}
 		store.Close()
 	})
-	// The driver reads ahead on a connection of the pool that was slow to write to.
+	// pgx starts a background reader on a pool connection after a slow write.
 	goleak.VerifyNone(t, existing, goleak.IgnoreAnyFunction("github.com/jackc/pgx/v5/pgconn/internal/bgreader.(*BGReader).bgRead"))
 }
 
-// A caller that waits in pieces, since it has something else to do in between, comes to the time to look like any other.
-func TestWaitingInPieces(t *testing.T) {
+// A caller that interrupts Wait repeatedly still reaches the poll time, because the interval does not restart.
+func TestInterruptedWaitsStillReachPollTime(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	store, _ := freshStore(t, postgres.Config{})
@@ -282,7 +282,7 @@ func TestWaitingInPieces(t *testing.T) {
 				break
 			}
 			if pieces > 2000 {
-				t.Fatalf("round %d: never told to look", round)
+				t.Fatalf("round %d: Wait never reached the poll time", round)
 			}
 		}
 	}
