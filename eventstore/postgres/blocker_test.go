@@ -3,7 +3,9 @@ package postgres_test
 import (
 	"context"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -11,6 +13,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // An open transaction that has not written to the log does not hold back the safe head.
@@ -97,5 +101,98 @@ func TestBlockerReportsPreparedTransaction(t *testing.T) {
 	mustExec(t, pool, `COMMIT PREPARED '`+gid+`'`)
 	if got := dataOf(logEvents(t, store, eventstore.Position{})); len(got) != 2 || got[0] != "prepared" {
 		t.Errorf("got events %q, want 2 with the prepared one first", got)
+	}
+}
+
+// Without pg_read_all_stats, the server hides the activity of other roles. The blocker must not be mistaken for a
+// prepared transaction, and its age must still increase.
+func TestBlockerOfAnotherRoleIsNotReportedAsPrepared(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	owner := postgrestest.New(t)
+	pool := livetest.RuntimeRole(t, owner, "")
+	store := livetest.Store(t, pool, postgres.Config{})
+
+	tx, err := owner.Begin(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = tx.Rollback(ctx) }()
+	stream := eventstore.NewStreamID("account", "1")
+	if _, err := store.WithTx(tx).Append(ctx, eventstore.To(stream, eventstore.NoStream, eventstore.EventData{Type: "account.opened"})); err != nil {
+		t.Fatal(err)
+	}
+	first, held, err := store.Blocker(ctx)
+	if err != nil || !held {
+		t.Fatalf("no blocker found: %v", err)
+	}
+	if first.PID == 0 || strings.Contains(first.String(), "prepared transaction") || !strings.Contains(first.State, "pg_read_all_stats") {
+		t.Errorf("got blocker %q, want a PID and a hint about pg_read_all_stats", first)
+	}
+	deadline := time.Now().Add(10 * time.Second)
+	for {
+		again, held, err := store.Blocker(ctx)
+		if err != nil || !held {
+			t.Fatalf("the blocker disappeared: %v", err)
+		}
+		if again.Age > first.Age {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("the blocker's age is stuck at %s", again.Age)
+		}
+	}
+}
+
+// While 64 writers wait for a locked stream, an append to another stream is readable immediately. In the control, the
+// writers register before they wait, as a single-statement append would, and so hold back the safe head.
+func TestWaitingWritersDoNotHoldSafeHead(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	const writers = 64
+	pool := postgrestest.New(t, postgrestest.WithMaxConns(writers+4))
+	store, other := openStore(t, pool, postgres.Config{MaxConns: writers + 4}), openStore(t, pool, postgres.Config{})
+	hot, quiet := newStream("hot"), newStream("quiet")
+	mustAppend(t, store, eventstore.To(hot, eventstore.NoStream, newEvent("0")))
+
+	// readable reports whether a new event of the quiet stream is readable while all writers wait.
+	readable := func(write func(context.Context) error) bool {
+		var waiting sync.WaitGroup
+		defer waiting.Wait()
+		lock, err := pool.Begin(t.Context())
+		livetest.Check(t, err)
+		defer lock.Rollback(context.Background())
+		mustExec(t, lock, `SELECT FROM daybook.streams WHERE stream_id = $1 FOR UPDATE`, hot.String())
+		for range writers {
+			waiting.Go(func() {
+				if err := write(context.Background()); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		awaitBlocked(t, pool, writers)
+		result := mustAppend(t, other, eventstore.To(quiet, eventstore.AnyVersion, newEvent("q")))
+		return !safeHead(t, other).Before(result.Token.Marks()[0].Position)
+	}
+	appendHot := func(ctx context.Context) error {
+		_, err := store.Append(ctx, eventstore.To(hot, eventstore.AnyVersion, newEvent("x")))
+		return err
+	}
+	registerFirst := func(ctx context.Context) error {
+		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+			// Draws a position, so the transaction is registered while it waits for the stream.
+			if _, err := tx.Exec(ctx, `INSERT INTO daybook.outbox (last_position, partition, topic, key, type, data)
+				SELECT p, 0, 't', 'k', 'c', '' FROM nextval('daybook.log_position') p WHERE false`); err != nil {
+				return err
+			}
+			_, err := store.WithTx(tx).Append(ctx, eventstore.To(hot, eventstore.AnyVersion, newEvent("x")))
+			return err
+		})
+	}
+	if !readable(appendHot) {
+		t.Error("writers that wait for a stream hold the safe head")
+	}
+	if readable(registerFirst) {
+		t.Error("control: writers that register first do not hold the safe head, so the test proves nothing")
 	}
 }

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"reflect"
 	"time"
 
@@ -155,3 +156,51 @@ func (s *Store) SetIdleLimit(d time.Duration) { s.idleLimit = d }
 
 // SlotsSQL lists the replication slots that retain more than $1 bytes of WAL.
 const SlotsSQL = slotsSQL
+
+// GroupAlways makes even a lone append join a group, and runs one group at a time.
+func (s *Store) GroupAlways() { s.group.Threshold, s.group.Workers = 0, 1 }
+
+// WatchGroups calls before ahead of each group, and after with the number of appends that it committed.
+func (s *Store) WatchGroups(before func(), after func(committed int)) {
+	commit := s.group.Commit
+	s.group.Commit = func(take func() (context.Context, []*plan)) ([]bool, error) {
+		before()
+		committed, err := commit(take)
+		n := 0
+		for _, ok := range committed {
+			if ok {
+				n++
+			}
+		}
+		after(n)
+		return committed, err
+	}
+}
+
+// WaitingForGroup returns the number of queued appends.
+func (s *Store) WaitingForGroup() int { return s.group.Waiting() }
+
+// HasGroupCommit reports whether appends can share transactions.
+func (s *Store) HasGroupCommit() bool { return s.group != nil }
+
+// KeyLock returns the advisory lock of an idempotency key.
+var KeyLock = (*Store).keyLock
+
+// WakeUps returns how often readers have been woken.
+func (s *Store) WakeUps() uint64 { return s.wake.now() }
+
+// QueryEachWay returns the value of sql through QueryRow, Query, a batch and a pipeline.
+func (s *Store) QueryEachWay(ctx context.Context, sql string) (got [4]string, err error) {
+	into := func(i int) func(pgx.Rows) error {
+		return func(rows pgx.Rows) (err error) {
+			got[i], err = pgx.CollectExactlyOneRow(rows, pgx.RowTo[string])
+			return err
+		}
+	}
+	b, p := &pgx.Batch{}, newPipeline()
+	b.Queue(sql).Query(into(2))
+	p.add(sql, into(3))
+	rows, _ := s.pool.Query(ctx, sql)
+	err = errors.Join(into(1)(rows), s.pool.QueryRow(ctx, sql).Scan(&got[0]), s.pool.SendBatch(ctx, b).Close(), s.run(ctx, p))
+	return got, err
+}

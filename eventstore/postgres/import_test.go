@@ -289,3 +289,19 @@ func ExampleStore_Import() {
 	// {Imported:2 Skipped:0}
 	// {Imported:0 Skipped:2}
 }
+
+func TestImportWarnsOfSagasAndSubscriptions(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var log livetest.LogBuffer
+	store, pool := freshStore(t, postgres.Config{Logger: log.Logger()})
+	mustExec(t, pool, `INSERT INTO daybook.consumers (consumer, version, kind, source)
+		VALUES ('saga-checkout', 1, 'saga', ''), ('subscribed', 1, 'projection', 'topic orders'), ('local', 1, 'projection', '')`)
+	for _, publish := range []bool{true, false} {
+		_, err := store.Import(t.Context(), func(func(eventstore.RecordedEvent, error) bool) {}, postgres.ImportConfig{Publish: publish})
+		livetest.Check(t, err)
+		if got := log.String(); !strings.Contains(got, "saga-checkout") || strings.Contains(got, "subscribed") == publish || strings.Contains(got, "local") {
+			t.Errorf("with Publish %t:\n%s", publish, got)
+		}
+	}
+}

@@ -10,7 +10,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/snapshot"
+	"github.com/daybook-go/daybook/snapshot/snapshottest"
 )
 
 // loadSnapshot returns the stream's snapshot, which is zero if there is none, and the versions of the events loaded
@@ -162,4 +164,25 @@ func TestSnapshotOfALongStream(t *testing.T) {
 	if snap.Version != 1000 || len(versions) != 2501 || versions[0] != 1000 || versions[2500] != 3500 {
 		t.Errorf("got a snapshot at %d and %d events, want 1000 and 2501", snap.Version, len(versions))
 	}
+}
+
+func TestSnapshotSuite(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	snapshottest.Run(t, func(t *testing.T) (eventstore.Store, snapshot.Store) {
+		store, _ := freshStore(t, postgres.Config{})
+		return store, store.Snapshots()
+	})
+}
+
+// With many table partitions, a different statement reads the events after a snapshot.
+func TestSnapshotSuiteWithManyTablePartitions(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	snapshottest.Run(t, func(t *testing.T) (eventstore.Store, snapshot.Store) {
+		pool := smallRanges(t)
+		mustExec(t, pool, `SELECT daybook.ensure_ranges(20)`)
+		store := openStore(t, pool, postgres.Config{})
+		return store, store.Snapshots()
+	})
 }

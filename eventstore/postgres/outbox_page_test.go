@@ -1,9 +1,12 @@
 package postgres_test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -82,6 +85,70 @@ func TestOutboxReadsOnlyTheRowsOfItsPage(t *testing.T) {
 		}
 		if n := queryValue[int](t, store.Pool(), `SELECT custom_plans FROM pg_prepared_statements WHERE statement = $1`, postgres.Statements("daybook")["outboxTopic"]); n > 0 {
 			t.Errorf("%s: got %d custom plans, want 0", prepare, n)
+		}
+	}
+}
+
+// An outbox row covers all events of an append. A page fetches the events of only as many rows as fill it.
+func TestOutboxPageOfLargeAppendsFetchesFewEvents(t *testing.T) {
+	t.Parallel()
+	const appends, eventsPerAppend, limit = 40, 10, 25
+	store, _ := freshStore(t, postgres.Config{MaxConns: 1, Routes: routes()[:1]})
+	writes := make([]eventstore.Write, appends)
+	for i := range writes {
+		events := make([]eventstore.EventData, eventsPerAppend)
+		for k := range events {
+			events[k] = newEvent("1")
+		}
+		writes[i] = eventstore.To(newStream("order"), eventstore.NoStream, events...)
+	}
+	mustAppend(t, store, writes...)
+	fetched := func() int {
+		mustExec(t, store.Pool(), `SELECT pg_stat_force_next_flush()`)
+		return queryValue[int](t, store.Pool(), `SELECT sum(idx_tup_fetch + seq_tup_read)::int FROM pg_stat_user_tables WHERE relname ~ '^events_\d'`)
+	}
+	before := fetched()
+	page, err := store.Outbox().ReadPage(t.Context(), eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: limit})
+	if err != nil || len(page.Messages) != limit || page.Through != page.Messages[limit-1].Position {
+		t.Fatalf("%d messages through %s, want %d; error %v", len(page.Messages), page.Through, limit, err)
+	}
+	if n := fetched() - before; n < limit || n > 2*limit {
+		t.Errorf("a page of %d messages fetched %d events", limit, n)
+	}
+}
+
+// A query by partition key returns exactly the topic's messages with that key, across streams and for any page size.
+func TestOutboxFiltersByPartitionKey(t *testing.T) {
+	t.Parallel()
+	store, pool := freshStore(t, postgres.Config{Routes: routes()})
+	keys := []string{"order-1", "tenant", "order-2"}
+	for i := range 60 {
+		key := keys[i%3]
+		id := eventstore.NewStreamID("order", fmt.Sprint(i%6))
+		if key == "tenant" {
+			id.Category = "line"
+		}
+		mustAppend(t, store, eventstore.Write{Stream: id, Expected: eventstore.AnyVersion, PartitionKey: key, Events: []eventstore.EventData{newEvent("x!"), newEvent("y!")}})
+	}
+	insertMessage(t, pool, "all", "tenant", "own")
+	all := readOutbox(t, store.Outbox(), wholeOutbox)
+	for _, key := range append(keys, "unused") {
+		for _, topic := range []string{"all", "public"} {
+			var want []eventstore.OutboxMessage
+			for _, m := range all {
+				if m.PartitionKey == key && m.Topic == topic {
+					want = append(want, m)
+				}
+			}
+			if want == nil && key != "unused" && topic == "all" {
+				t.Errorf("no message has key %q", key)
+			}
+			for _, limit := range []int{1, 3, 1000} {
+				q := eventstore.OutboxQuery{Topic: topic, Partition: eventstore.PartitionOf(key, 64), PartitionKey: key, Limit: limit}
+				if diff := cmp.Diff(formatMessages(want), formatMessages(readOutbox(t, store.Outbox(), q))); diff != "" {
+					t.Errorf("%s of %s, %d at a time:\n%s", key, topic, limit, diff)
+				}
+			}
 		}
 	}
 }
