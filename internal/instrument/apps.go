@@ -69,7 +69,8 @@ func ForBus(ctx context.Context, bus any) context.Context {
 }
 
 // OfStore returns the hooks of the App that owns the store behind db. If several Apps share the store, the one that was
-// created with the pool db has precedence. If that does not decide, the result is that of [Current].
+// created with the pool db has precedence, then the one that ctx belongs to, then the newest with telemetry. If no App
+// owns the store, the result is that of [Current].
 //
 // locate returns the store as in App.Store. It is called only if several Apps are open and one has telemetry.
 func OfStore(ctx context.Context, db any, locate func() string) *Hooks {
@@ -83,13 +84,17 @@ func OfStore(ctx context.Context, db any, locate func() string) *Hooks {
 	if samePool := filter(owners, func(a *App) bool { return a.Pool == db }); len(samePool) > 0 {
 		owners = samePool
 	}
-	switch instrumented := filter(owners, hasHooks); {
-	case len(instrumented) == 1:
-		return instrumented[0].Hooks
-	case len(instrumented) == 0 && len(owners) > 0:
-		return nil
+	current := Current(ctx)
+	if len(owners) == 0 {
+		return current
 	}
-	return Current(ctx)
+	var newest *Hooks
+	for _, a := range filter(owners, hasHooks) {
+		if newest = a.Hooks; newest == current {
+			break
+		}
+	}
+	return newest
 }
 
 func filter(apps []*App, keep func(*App) bool) []*App {

@@ -35,8 +35,8 @@ type shard struct {
 	gate   *admission.Gate // admits one command at a time
 }
 
-func startShard(t *testing.T, name string) shard {
-	s := shard{name: name, pool: postgrestest.New(t), traces: newTraces(t)}
+func startShard(t *testing.T, name string, pool *pgxpool.Pool) shard {
+	s := shard{name: name, pool: pool, traces: newTraces(t)}
 	var err error
 	s.gate, err = admission.New(admission.Config{MinConcurrency: 1, MaxConcurrency: 1, MaxWaitNormal: time.Millisecond})
 	livetest.Check(t, err)
@@ -72,7 +72,7 @@ func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 	t.Parallel()
 	plainPool := postgrestest.New(t)
 	plain := apptest.Start(t, apptest.New(t, plainPool, apptest.RegisterShop))
-	shards := []shard{startShard(t, "east"), startShard(t, "west")}
+	shards := []shard{startShard(t, "east", postgrestest.New(t)), startShard(t, "west", postgrestest.New(t))}
 	const bothKeys = "east=1,west=1"
 
 	t.Run("token waits", func(t *testing.T) {
@@ -135,21 +135,33 @@ func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 	})
 
 	t.Run("enqueued messages", func(t *testing.T) {
-		members, err := baggage.Parse(bothKeys)
-		livetest.Check(t, err)
-		ctx := baggage.ContextWithBaggage(context.Background(), members)
 		for _, s := range shards {
-			livetest.Check(t, pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
-				return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mail", Key: "1", Type: "mail.sent", ContentType: "text/plain", Data: []byte("x")})
-			}))
-			var stored []byte
-			livetest.Check(t, s.pool.QueryRow(ctx, "SELECT headers FROM daybook.outbox WHERE topic = 'mail'").Scan(&stored))
-			var headers map[string]string
-			livetest.Check(t, eventstore.Msgpack.Unmarshal(stored, &headers))
-			got := headers["baggage"]
-			if want := s.name + "=1"; got != want {
-				t.Errorf("baggage of a message in the outbox of App %s: got %q, want %q", s.name, got, want)
-			}
+			s.wantEnqueuedBaggage(t, bothKeys, s.name+"=1")
 		}
 	})
+}
+
+func TestEnqueueKeepsTraceContextWhenAppsShareAStore(t *testing.T) {
+	t.Parallel()
+	pool := postgrestest.New(t)
+	startShard(t, "tenant", pool)
+	startShard(t, "tenant", pool).wantEnqueuedBaggage(t, "tenant=1,other=1", "tenant=1")
+}
+
+// wantEnqueuedBaggage enqueues a message outside any worker, and checks the baggage that is stored with it.
+func (s shard) wantEnqueuedBaggage(t *testing.T, sent, want string) {
+	t.Helper()
+	members, err := baggage.Parse(sent)
+	livetest.Check(t, err)
+	ctx := baggage.ContextWithBaggage(context.Background(), members)
+	livetest.Check(t, pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+		return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mail", Key: "1", Type: "mail.sent", ContentType: "text/plain", Data: []byte("x")})
+	}))
+	var stored []byte
+	livetest.Check(t, s.pool.QueryRow(ctx, "SELECT headers FROM daybook.outbox WHERE topic = 'mail'").Scan(&stored))
+	var headers map[string]string
+	livetest.Check(t, eventstore.Msgpack.Unmarshal(stored, &headers))
+	if got := headers["baggage"]; got != want {
+		t.Errorf("baggage of a message in the outbox of App %s: got %q, want %q", s.name, got, want)
+	}
 }
