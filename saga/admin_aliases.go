@@ -9,7 +9,9 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// Types of package [admin], which documents them.
+// These are aliases of types in package [admin].
+//
+// Deprecated: Use the same names in package saga/admin.
 type (
 	ActionInfo      = admin.ActionInfo
 	CommandInfo     = admin.CommandInfo
@@ -36,7 +38,9 @@ type (
 	Whereabouts     = admin.Whereabouts
 )
 
-// Constants of package [admin], which documents them.
+// These constants repeat those of package [admin].
+//
+// Deprecated: Use the same names in package saga/admin.
 const (
 	CountsCap                = admin.CountsCap
 	ReasonCompensationFailed = admin.ReasonCompensationFailed
@@ -58,7 +62,9 @@ const (
 	WhereUnknown             = admin.WhereUnknown
 )
 
-// Errors of package [admin], which documents them.
+// These errors are those of package [admin].
+//
+// Deprecated: Use the same names in package saga/admin.
 var (
 	ErrNoInstance      = admin.ErrNoInstance
 	ErrNoPlan          = admin.ErrNoPlan
@@ -66,49 +72,73 @@ var (
 )
 
 // InSchema calls [admin.InSchema].
+//
+// Deprecated: Use [admin.InSchema].
 func InSchema(schema string) ExplainOption { return admin.InSchema(schema) }
 
 // OfRun calls [admin.OfRun].
+//
+// Deprecated: Use [admin.OfRun].
 func OfRun(run int) ExplainOption { return admin.OfRun(run) }
 
 // At calls [admin.At].
+//
+// Deprecated: Use [admin.At].
 func At(now time.Time) ExplainOption { return admin.At(now) }
 
 // OverdueAfter calls [admin.OverdueAfter].
+//
+// Deprecated: Use [admin.OverdueAfter].
 func OverdueAfter(d time.Duration) ExplainOption { return admin.OverdueAfter(d) }
 
 // Explain calls [admin.Explain].
+//
+// Deprecated: Use [admin.Explain].
 func Explain(ctx context.Context, db DB, saga, key string, options ...ExplainOption) (Explanation, error) {
 	return admin.Explain(ctx, db, saga, key, options...)
 }
 
 // List calls [admin.List].
+//
+// Deprecated: Use [admin.List].
 func List(ctx context.Context, db DB, f Filter, options ...ExplainOption) (Page, error) {
 	return admin.List(ctx, db, f, options...)
 }
 
 // Counts calls [admin.Counts].
+//
+// Deprecated: Use [admin.Counts].
 func Counts(ctx context.Context, db DB, options ...ExplainOption) ([]Count, error) {
 	return admin.Counts(ctx, db, options...)
 }
 
 // ReadPlan calls [admin.ReadPlan].
+//
+// Deprecated: Use [admin.ReadPlan].
 func ReadPlan(ctx context.Context, db DB, id uuid.UUID, options ...ExplainOption) (Plan, error) {
 	return admin.ReadPlan(ctx, db, id, options...)
 }
 
 // Plans calls [admin.Plans].
+//
+// Deprecated: Use [admin.Plans].
 func Plans(ctx context.Context, db DB, saga string, running bool, options ...ExplainOption) ([]Plan, error) {
 	return admin.Plans(ctx, db, saga, running, options...)
 }
 
 // WaitPlan calls [admin.WaitPlan].
+//
+// Deprecated: Use [admin.WaitPlan].
 func WaitPlan(ctx context.Context, db DB, id uuid.UUID, report func(Plan), options ...ExplainOption) (Plan, error) {
 	return admin.WaitPlan(ctx, db, id, report, options...)
 }
 
 // Of calls [admin.Of].
+//
+// Deprecated: Use [admin.Of].
 func Of(saga string, keys ...string) Selection { return admin.Of(saga, keys...) }
 
 // Matching calls [admin.Matching].
+//
+// Deprecated: Use [admin.Matching].
 func Matching(f Filter) Selection { return admin.Matching(f) }

@@ -7,15 +7,16 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Trigger is an event and what it makes a saga send. Make it with [When] or [WhenEach].
+// Trigger maps an event type to the commands that a saga sends for it. Create one with [When] or [WhenEach].
 type Trigger struct {
 	event   reflect.Type
-	payload reflect.Type // nil: of any type
+	payload reflect.Type // nil for WhenEach, whose commands may have any type
 	many    bool
 	make    func(payload any, r *eventstore.RecordedEvent, send func(to string, command any)) error
 }
 
-// When sends a command for each event of type E. f is pure; it returns whom the command is addressed to, and the command.
+// When returns a trigger that sends one command for each event of type E. The function f returns the command and its
+// target, and must be pure.
 func When[E, C any](f func(Event[E]) (to string, command C)) Trigger {
 	t := Trigger{event: reflect.TypeFor[E](), payload: reflect.TypeFor[C]()}
 	if f != nil {
@@ -31,8 +32,8 @@ func When[E, C any](f func(Event[E]) (to string, command C)) Trigger {
 	return t
 }
 
-// WhenEach sends as many commands for each event of type E as f calls send for, none included. f is pure. It is for
-// [NewReactor].
+// WhenEach returns a trigger that sends any number of commands for each event of type E. The function f calls send once
+// per command, and must be pure. Only [NewReactor] accepts this trigger.
 func WhenEach[E any](f func(e Event[E], send func(to string, command any))) Trigger {
 	t := Trigger{event: reflect.TypeFor[E](), many: true}
 	if f != nil {
@@ -47,29 +48,34 @@ func WhenEach[E any](f func(e Event[E], send func(to string, command any))) Trig
 	return t
 }
 
-// AfterOption changes a delayed command. Make it with [Spread].
+// AfterOption is an option of [After]. Create one with [Spread].
 type AfterOption struct{ spread time.Duration }
 
-// Spread puts what is due up to window later, so that what a herd of events begins in one moment does not come due in one. A
-// hash of the key picks the place: evenly over the window, and the same for one run whenever it is asked. Zero: no later.
+// Spread adds jitter of up to window to the delay, so that a burst of events does not cause a burst of commands. The
+// jitter is a hash of the instance key: it is uniform over the window, and always the same for one run. A zero window
+// adds none.
 func Spread(window time.Duration) AfterOption { return AfterOption{spread: window} }
 
-// Unless names the events that cancel a delayed command; see [After].
+// Unless lists the events that cancel a delayed command. See [After].
 func Unless(keys ...AnyKey) Cancel { return Cancel{keys: keys} }
 
-// Cancel is what cancels a delayed command. Make it with [Unless]. The zero value: nothing does.
+// Cancel is the set of events that cancel a delayed command. Create one with [Unless]. The zero value is empty.
 type Cancel struct{ keys []AnyKey }
 
-// After sends a command some time after an event, unless another event comes before:
+// After defines a delayed command. It is sent d after an event, unless another event cancels it first:
 //
 //	var CancelUnpaid = saga.After("cancel-unpaid", 15*time.Minute, events,
 //		saga.When(func(e saga.Event[OrderPlaced]) (string, CancelOrder) { return e.Stream.ID, CancelOrder{"not paid"} }),
 //		saga.Unless(payment))
 //
-// The time is counted from when the event was recorded, by the clock of the store. The key of the instance is whom the
-// command is addressed to; of several events for one key the first counts until the command was carried out. A command that
-// its receiver refuses was not wanted any more: that is an end like any other. One that could not be carried out is tried
-// again, with pauses of up to 60 s, without end. With [Spread] the time is d and up to so much more.
+// The delay counts from the time the event was recorded, by the store's clock. The instance key is the command's
+// target. Further start events for that key are ignored until the command has been executed.
+//
+// A command that its handler refuses ends the instance normally. A command that fails is retried indefinitely, with a
+// backoff of up to 60 s.
+//
+// A delayed command has no versions. Before it uses a new event type, deploy it everywhere, and only then append events
+// of that type.
 func After(name string, d time.Duration, events *eventstore.Catalog, when Trigger, unless Cancel, options ...AfterOption) Definition {
 	var spread time.Duration
 	for _, o := range options {

@@ -17,7 +17,7 @@ const (
 	sendStep = "send" // the only step of a delayed command
 )
 
-// afterMachine is a delayed command at work. The command is made when the instance begins, and kept as its state.
+// afterMachine executes a delayed command. It builds the command when the instance starts, and stores it as the state.
 type afterMachine struct {
 	core
 	wait   time.Duration
@@ -25,7 +25,7 @@ type afterMachine struct {
 	when   Trigger
 }
 
-// delayed is the state of a delayed command. Stored: names never change.
+// delayed is the state of a delayed command. It is stored, so its field names must not change.
 type delayed struct {
 	To, Name, Type, Target, ContentType string
 	Data                                []byte
@@ -44,9 +44,9 @@ func defineAfter(name string, wait, spread time.Duration, events *eventstore.Cat
 	c.trigger("when", when)
 	switch {
 	case when.many:
-		c.fault("", "use When", "a delayed command is one command")
+		c.fault("", "use When", "a delayed command is one command, but WhenEach sends any number")
 	case wait <= 0:
-		c.fault("", "use a positive time, or NewReactor", "there is no delay: %v", wait)
+		c.fault("", "use a positive duration, or NewReactor", "the delay %v is not positive", wait)
 	}
 	checkDuration(c, "", "Spread", spread)
 	m := &afterMachine{core: newCore[delayed](name, 1, "after", events, Start[delayed]{}), wait: wait, spread: spread, when: when}
@@ -56,7 +56,7 @@ func defineAfter(name string, wait, spread time.Duration, events *eventstore.Cat
 	}
 	for _, k := range unless.keys {
 		if k == nil {
-			c.fault("", "make it with KeyOf", "Unless has a nil key in it")
+			c.fault("", "create it with KeyOf", "Unless has a nil key")
 			continue
 		}
 		key := k.key()
@@ -66,7 +66,7 @@ func defineAfter(name string, wait, spread time.Duration, events *eventstore.Cat
 		c.keyed("", "Unless", key.event, &key)
 		wire, _ := m.wire(key.event)
 		if key.event == when.event {
-			c.fault("", "use events of two types", "%s begins it and cancels it", key.event)
+			c.fault("", "use two different event types", "%s both starts and cancels the delayed command", key.event)
 		}
 		m.keys[wire] = append(m.keys[wire], key)
 	}
@@ -79,7 +79,7 @@ func (c *checks) trigger(field string, t Trigger) {
 		return
 	}
 	if t.make == nil {
-		c.fault("", "pass one", "field %s: the trigger of %s has no function", field, t.event)
+		c.fault("", "pass a function", "field %s: the trigger of %s has no function", field, t.event)
 	}
 	if t.payload != nil {
 		checkCommand(c, "", field, Command[struct{}]{payload: t.payload, make: func(struct{}) (string, any) { return "", nil }})
@@ -139,7 +139,7 @@ func (m *afterMachine) React(ctx context.Context, prep flow.Preparer, i *flow.In
 	case in.Event != nil && len(m.keys[in.Event.Type]) > 0 && s == nil:
 		m.end(r, "not sent: "+in.Event.Type)
 	case in.Event != nil:
-		r.ignore("", "too late, or once more: "+in.Event.Type)
+		r.ignore("", "late or duplicate event: "+in.Event.Type)
 	case in.Reply != nil:
 		m.reply(r, s)
 	case in.Timer == dueTimer && s == nil, in.Timer == sendStep+flow.RetryTimer && s != nil && s.State == flow.RetryLater:
@@ -176,11 +176,11 @@ func (m *afterMachine) reply(r *recorder, s *flow.Step) {
 	switch r.in.Reply.State {
 	case flow.ReplyDone:
 		s.State, s.Carried, s.EndedAt = flow.Done, true, r.now
-		m.end(r, "carried out")
+		m.end(r, executedText)
 	case flow.ReplyRefused:
 		s.State, s.Text, s.EndedAt = flow.Refused, text, r.now
 		r.note("refused", sendStep, text)
-		m.end(r, "its receiver did not want it any more")
+		m.end(r, "the handler refused the command")
 	default:
 		s.Attempts++
 		s.State, s.Text = flow.RetryLater, text
@@ -208,45 +208,45 @@ func (m *afterMachine) action(r *recorder, s *flow.Step) error {
 		return err
 	}
 	if r.i.State.Over() {
-		return r.refusal("", "it has ended", "nothing is left to do")
+		return r.refusal("", "the instance has ended", "no action is needed")
 	}
 	switch a := r.in.Action; {
 	case a.Name == flow.ActionCancel && s == nil:
-		r.acted("", "it is not sent")
+		r.acted("", "the command will not be sent")
 		m.end(r, "cancelled")
 	case a.Name == flow.ActionRetry && s != nil && s.State == flow.Waiting:
-		r.acted(sendStep, "what was sent is sent again")
+		r.acted(sendStep, "resending the command")
 		r.unstick(sendStep)
 		r.again(sendStep, flow.Do, s.Intent, 0)
 		r.note("sent again", sendStep, s.Sent)
 	case a.Name == flow.ActionRetry:
-		r.acted(sendStep, "it is sent now")
+		r.acted(sendStep, "sending the command now")
 		r.unstick(sendStep)
 		m.send(r)
 	case a.Name == flow.ActionAnswer && s != nil && a.Event == nil:
 		s.State, s.Marked, s.EndedAt = flow.Done, true, r.now
-		r.acted(sendStep, "it is taken as carried out")
+		r.acted(sendStep, "marked as executed")
 		m.end(r, "by hand")
 	default:
-		return r.refusal(a.Step, "that does not fit where it stands", "retry sends it now, cancel takes it back before it is sent, answer ends it after")
+		return r.refusal(a.Step, "the action does not apply in the current state",
+			"use retry to send the command now, cancel before it is sent, or answer after it is sent")
 	}
 	return nil
 }
 
-// Awaits says what the instance waits for.
 func (m *afterMachine) Awaits(i *flow.Instance) string {
 	d, _ := i.Data.(delayed)
-	what := addressed(d.Name, d.To)
+	command := addressed(d.Name, d.To)
 	s := i.Step(sendStep)
 	switch {
 	case i.State.Over():
 		return ""
 	case s == nil:
-		return "the time to send " + what
+		return "the time to send " + command
 	case s.State == flow.RetryLater:
-		return "the next attempt to send " + what
+		return "the next attempt to send " + command
 	}
-	return what + " to be carried out"
+	return command + " to be executed"
 }
 
 func (*afterMachine) Cancellable(i *flow.Instance) bool { return i.Step(sendStep) == nil }

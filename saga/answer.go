@@ -6,17 +6,19 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Answer is an event that answers the command of a step, and what it does to the state. Make it with [On] or [OnKey]. It
-// is immutable and safe for concurrent use.
+// Answer declares an event that reports the outcome of a step, and how that event changes the state. Create one with
+// [On] or [OnKey]. It is immutable and safe for concurrent use.
 type Answer[S any] struct {
 	event reflect.Type
-	key   *keyed // nil: found by causation
+	key   *keyed // nil if the event is matched by its causation ID
 	fold  func(S, any, *eventstore.RecordedEvent) (S, error)
 }
 
-// On takes each event of type E that the command of the step caused, as its Metadata.CausationID says; handlers on a bus
-// need do nothing for that. fold is pure: it gets the state and returns the one after the event. It is called once for an
-// answer that counts; a repeat of one that was taken is ignored.
+// On matches the events of type E that the step's command caused, according to their Metadata.CausationID. A bus sets
+// that ID automatically.
+//
+// The function fold returns the state after the event, and must be pure. It is applied once per answer; duplicates are
+// ignored.
 func On[S, E any](fold func(S, Event[E]) S) Answer[S] {
 	a := Answer[S]{event: reflect.TypeFor[E]()}
 	if fold != nil {
@@ -31,12 +33,12 @@ func On[S, E any](fold func(S, Event[E]) S) Answer[S] {
 	return a
 }
 
-// OnKey takes each event of type E for the instance that key names, whatever caused it: for answers from outside, such as
-// those that come by a webhook. One that comes before its step has begun is kept, and taken when it begins, without
-// sending the command.
+// OnKey matches the events of type E by instance key, whatever caused them. Use it for answers from external systems,
+// such as webhooks. An answer that arrives before its step starts is stored. The step then uses that answer and does
+// not send its command.
 //
-// Such an answer does not say which of several attempts it is for, so it is taken for the last. Where a late answer to an
-// attempt that was undone must not be mistaken, let what is outside carry the command's id, and use [On].
+// An answer matched by key does not identify an attempt, so it applies to the latest one. If a late answer to an undone
+// attempt must be recognized as such, pass the command's ID through the external system and use [On].
 func OnKey[S, E any](key Key[E], fold func(S, Event[E]) S) Answer[S] {
 	a := On(fold)
 	k := key.key()

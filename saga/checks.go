@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// checks collects the faults of a definition.
+// validator collects the errors in a definition, and the command types that it declares.
 type checks struct {
 	saga    string
 	version int
@@ -24,39 +24,40 @@ type checks struct {
 	sends   []flow.Send
 }
 
+// addError records a [*DefinitionError]. The reason is a format string for args.
 func (c *checks) fault(step, remedy, reason string, args ...any) {
 	c.faults = append(c.faults, &DefinitionError{
 		Saga: c.saga, Version: c.version, Step: step, Reason: fmt.Sprintf(reason, args...), Remedy: remedy,
 	})
 }
 
-// definition completes parts and attaches the faults found.
+// definition completes parts and attaches the collected errors.
 func (c *checks) definition(parts flow.Parts, diagram func() string) *definition {
 	parts.Events, parts.Sends = c.catalog, c.sends
 	parts.StartTypes = parts.StoredTypes(parts.StartTypes)
 	return &definition{name: c.saga, version: c.version, parts: parts, err: errors.Join(c.faults...), diagram: diagram}
 }
 
-// named checks what all definitions have: a name, a version and a catalog.
+// checkCommon checks the name, version and catalog, which every definition has.
 func (c *checks) named() {
 	switch {
 	case !flow.NameForm.MatchString(c.saga):
-		c.fault("", "use 1 to 40 of a-z, 0-9 and dashes, a letter first", "field Name: %q is no name", c.saga)
+		c.fault("", "use 1 to 40 lowercase letters, digits and dashes, starting with a letter", "field Name: %q is invalid", c.saga)
 	case strings.HasSuffix(c.saga, "-replies"):
-		c.fault("", "use another ending", "field Name: %q ends in \"-replies\", which names the replies of another saga", c.saga)
+		c.fault("", "use another suffix", "field Name: %q ends in \"-replies\", which is reserved for the reply consumers of sagas", c.saga)
 	}
 	if c.version < 1 || c.version > 1_000_000 {
-		c.fault("", "number definitions from 1", "field Version: %d", c.version)
+		c.fault("", "use a number from 1 to 1000000", "field Version: %d is out of range", c.version)
 	}
 	if c.catalog == nil {
-		c.fault("", "set the catalog that names the event types", "field Events is nil")
+		c.fault("", "set it to the catalog of the saga's event types", "field Events is nil")
 	}
 }
 
-// event checks that an event type is in the catalog.
+// checkEvent reports whether an event type is in the catalog, and records an error if it is not.
 func (c *checks) event(step, field string, t reflect.Type) bool {
 	if t == nil {
-		c.fault(step, "make it with the functions of package saga", "field %s has a zero value in it", field)
+		c.fault(step, "create it with a function of package saga", "field %s has a zero value", field)
 		return false
 	}
 	if c.catalog == nil {
@@ -71,13 +72,13 @@ func (c *checks) event(step, field string, t reflect.Type) bool {
 
 func (c *checks) keyed(step, field string, t reflect.Type, key *keyed) {
 	if key != nil && key.of == nil {
-		c.fault(step, "give KeyOf a function", "field %s: nothing says which instance %s concerns", field, t)
+		c.fault(step, "pass a function to KeyOf", "field %s: the key of %s has no function", field, t)
 	}
 }
 
 func checkStart[S any](c *checks, start Start[S]) {
 	if len(start.on) == 0 {
-		c.fault("", "set it to StartOn or StartOnKey", "field Start: nothing begins the saga")
+		c.fault("", "set it to StartOn or StartOnKey", "field Start is empty")
 	}
 	seen := map[reflect.Type]bool{}
 	for _, on := range start.on {
@@ -85,40 +86,40 @@ func checkStart[S any](c *checks, start Start[S]) {
 			continue
 		}
 		if on.begin == nil {
-			c.fault("", "pass a function that makes the state", "field Start: %s has no function", on.event)
+			c.fault("", "pass a function that returns the initial state", "field Start: %s has no function", on.event)
 		}
 		c.keyed("", "Start", on.event, on.key)
 		if seen[on.event] {
-			c.fault("", "keep one", "field Start: %s begins it twice", on.event)
+			c.fault("", "remove one", "field Start: %s is listed twice", on.event)
 		}
 		seen[on.event] = true
 	}
 }
 
-// checkState refuses a state of which only a part would be stored.
+// checkState rejects a state type that cannot be stored completely.
 func checkState[S any](c *checks) {
 	t := reflect.TypeFor[S]()
 	if t.Kind() != reflect.Struct {
-		c.fault("", "declare a struct", "the state %s is no struct", t)
+		c.fault("", "declare a struct", "the state %s is not a struct", t)
 		return
 	}
-	// The codec looks at the whole type before it encodes a value, and a nil pointer is none that could go wrong.
+	// The codec checks the whole type before it encodes a value. With a nil pointer, only the type can cause an error.
 	if _, err := eventstore.Msgpack.Marshal(new(*S)); err != nil {
-		c.fault("", "change the field, or keep what it stands for", "the state %s cannot be stored: %v", t, err)
+		c.fault("", "change the field's type, or store an ID instead", "the state %s cannot be stored: %v", t, err)
 		return
 	}
 	if err := personal.Check(eventstore.Msgpack, t); err != nil {
 		c.fault("", "correct its privacy tags", "the state %s: %v", t, err)
 	}
-	// App reports an embedded struct as a finding, because earlier releases accepted it.
+	// Earlier releases accepted an excluded embedded struct, so App only reports it as a finding.
 	for _, field := range roundtrip.Excluded(t, "msgpack", roundtrip.WriteMsgpack) {
 		if !field.Embedded {
-			c.fault("", "give it a name in the tag, or take it out of the state", "the state would lose field %s, whose tag is `msgpack:\"-\"`", field.Path)
+			c.fault("", "give it a name in the tag, or remove it from the state", "the state would lose field %s, whose tag is `msgpack:\"-\"`", field.Path)
 		}
 	}
 }
 
-// stateChain checks the upcasters of a state. A fault of the type itself is left to checkState.
+// stateChain builds and checks the upcasters of a state. It leaves errors in the type itself to checkState.
 func stateChain[S any](c *checks, steps []eventstore.TypeOption) *upcast.Chain {
 	chain, err := stored.NewChain(reflect.TypeFor[S](), eventstore.Msgpack, steps)
 	if err != nil && (len(steps) > 0 || len(c.faults) == 0) {
@@ -132,30 +133,30 @@ func checkCommand[S any](c *checks, step, field string, command Command[S]) {
 		return
 	}
 	if command.make == nil {
-		c.fault(step, "give Send a function", "field %s: Send has no function", field)
+		c.fault(step, "pass a function to Send", "field %s: Send has no function", field)
 	}
 	c.sends = append(c.sends, flow.Send{Step: step, Field: field, Payload: command.payload})
 	if t := command.payload; t.Kind() != reflect.Struct || t.Name() == "" {
-		c.fault(step, "declare a struct for the command", "field %s: %s is no named struct", field, t)
+		c.fault(step, "declare a struct for the command", "field %s: %s is not a named struct", field, t)
 	}
 }
 
 func checkRetry(c *checks, step, field string, r Retry) {
 	if err := r.policy().Validate(); err != nil {
-		c.fault(step, "correct it", "field %s: %s", field, strings.ReplaceAll(err.Error(), "Policy.", ""))
+		c.fault(step, "correct the retry policy", "field %s: %s", field, strings.ReplaceAll(err.Error(), "Policy.", ""))
 	}
 	if r.Forever && r.Attempts != 0 {
-		c.fault(step, "leave one of them out", "field %s has both Attempts and Forever", field)
+		c.fault(step, "remove one of them", "field %s has both Attempts and Forever", field)
 	}
 }
 
 func checkDuration(c *checks, step, field string, d time.Duration) {
 	if d < 0 {
-		c.fault(step, "use a positive time, or leave it out", "field %s: %v is negative", field, d)
+		c.fault(step, "use a positive duration, or leave it out", "field %s: %v is negative", field, d)
 	}
 }
 
-// reserved are the names of the last commands among the steps.
+// isFinalStep reports whether name is one of the step names that are reserved for the final commands.
 func reserved(name string) bool {
 	return name == string(flow.Completed) || name == string(flow.Compensated)
 }

@@ -27,23 +27,23 @@ func TestDefinitionsThatCannotRun(t *testing.T) {
 		change func(p *process)
 		texts  []string // in the one fault, remedy included
 	}{
-		{"", func(p *process) { p.Name = "Check out" }, []string{`"Check out" is no name`, "a letter first"}},
-		{"", func(p *process) { p.Name = "a-replies" }, []string{"names the replies of another saga"}},
+		{"", func(p *process) { p.Name = "Check out" }, []string{`"Check out" is invalid`, "starting with a letter"}},
+		{"", func(p *process) { p.Name = "a-replies" }, []string{"reserved for the reply consumers of sagas"}},
 		{"", func(p *process) { p.Version = 0 }, []string{"field Version: 0", "from 1"}},
-		{"", func(p *process) { p.Start = saga.Start[shop]{} }, []string{"nothing begins the saga", "StartOn"}},
+		{"", func(p *process) { p.Start = saga.Start[shop]{} }, []string{"field Start is empty", "StartOn"}},
 		{"", func(p *process) { p.Start = saga.StartOn(func(saga.Event[foreign]) shop { return shop{} }) }, []string{"foreign is not in Events", "TypeOf"}},
 		{"", func(p *process) { p.Start = saga.StartOn[shop, orderPlaced](nil) }, []string{"Start: saga_test.orderPlaced has no function"}},
-		{"", func(p *process) { p.Start = saga.StartOnAny(p.Start, p.Start) }, []string{"begins it twice"}},
-		{"", func(p *process) { p.Start = saga.StartOnKey(begin, saga.Key[orderPlaced]{}) }, []string{"nothing says which instance", "KeyOf"}},
+		{"", func(p *process) { p.Start = saga.StartOnAny(p.Start, p.Start) }, []string{"orderPlaced is listed twice"}},
+		{"", func(p *process) { p.Start = saga.StartOnKey(begin, saga.Key[orderPlaced]{}) }, []string{"the key of saga_test.orderPlaced has no function", "KeyOf"}},
 		{"", func(p *process) { p.Steps = nil }, []string{"field Steps is empty"}},
 		{"", func(p *process) { p.UndoDeadline = -1 }, []string{"field UndoDeadline: -1ns"}},
 		{"", func(p *process) { p.UndoRetry.Attempts = -1 }, []string{"field UndoRetry: ", "Attempts: -1"}},
-		{"", func(p *process) { p.Completed = saga.Send(func(shop) (string, *foreign) { return "", nil }) }, []string{"Completed", "no named struct"}},
+		{"", func(p *process) { p.Completed = saga.Send(func(shop) (string, *foreign) { return "", nil }) }, []string{"Completed", "not a named struct"}},
 		{"", func(p *process) { p.Compensated = saga.Send[shop, foreign](nil) }, []string{"Compensated: Send has no function"}},
 
-		{"Reserve", func(p *process) { p.Steps[0].Name = "Reserve" }, []string{`"Reserve" is no name`}},
-		{"completed", func(p *process) { p.Steps[0].Name = "completed" }, []string{"what the last command is called"}},
-		{"hand-over", func(p *process) { p.Steps[0].Name = "hand-over" }, []string{"is there twice"}},
+		{"Reserve", func(p *process) { p.Steps[0].Name = "Reserve" }, []string{`"Reserve" is invalid`}},
+		{"completed", func(p *process) { p.Steps[0].Name = "completed" }, []string{"reserved for the final command"}},
+		{"hand-over", func(p *process) { p.Steps[0].Name = "hand-over" }, []string{"is used twice"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Send = none }, []string{"field Send is empty", "saga.Send"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Send = saga.Send[shop, foreign](nil) }, []string{"Send has no function"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Undo, p.Steps[0].Deadline = none, 0 }, []string{"neither Undo nor NothingToUndo", "make it the Pivot"}},
@@ -53,24 +53,24 @@ func TestDefinitionsThatCannotRun(t *testing.T) {
 		{"reserve-stock", func(p *process) { p.Steps[0].Undo, p.Steps[0].NothingToUndo = none, "reads only" }, []string{"Deadline and no Undo", "leave Deadline out"}},
 		{"mail", func(p *process) { p.Steps[3].Together[1].Deadline = time.Hour }, []string{"Deadline and no Undo"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Deadline = -1 }, []string{"field Deadline"}},
-		{"mail", func(p *process) { p.Steps[3].Together[1].Refused = answers{saga.On(same[noCarrier])} }, []string{"behind the pivot and can be refused", "before the pivot"}},
+		{"mail", func(p *process) { p.Steps[3].Together[1].Refused = answers{saga.On(same[noCarrier])} }, []string{"can be refused after the pivot", "before the pivot"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Retry.Forever = true }, []string{"Forever before the pivot", "set Attempts"}},
 		{"mail", func(p *process) { p.Steps[3].Together[1].Retry.Attempts = 2 }, []string{"both Attempts and Forever"}},
 		{"take-payment", func(p *process) { p.Steps[1].Retry = saga.Retry{Base: time.Hour, Cap: time.Second} }, []string{"field Retry: Cap: 1s is below Base"}},
-		{"hand-over", func(p *process) { p.Steps[1].Pivot = true; p.Steps[2].Refused = nil }, []string{"there is a pivot before it"}},
-		{"invoice", func(p *process) { p.Steps[2].Pivot = false; p.Steps[2].NothingToUndo = "no"; inside(p, true) }, []string{"inside of a group", "after the group tell"}},
+		{"hand-over", func(p *process) { p.Steps[1].Pivot = true; p.Steps[2].Refused = nil }, []string{"an earlier step is already the pivot"}},
+		{"invoice", func(p *process) { p.Steps[2].Pivot = false; p.Steps[2].NothingToUndo = "no"; inside(p, true) }, []string{"inside a group", "after the group tell"}},
 		{"tell", func(p *process) { p.Steps[3].Together = steps{} }, []string{"Together is empty"}},
-		{"tell", func(p *process) { p.Steps[3].Send = p.Steps[0].Send }, []string{"no other field than Name, If and Together"}},
-		{"tell", func(p *process) { p.Steps[3].Pivot, p.Steps[2].Pivot, p.Steps[2].NothingToUndo = true, false, "no" }, []string{"done bit by bit"}},
-		{"mail", func(p *process) { p.Steps[3].Together[1] = saga.Step[shop]{Name: "mail", Together: steps{}} }, []string{"group inside of a group"}},
+		{"tell", func(p *process) { p.Steps[3].Send = p.Steps[0].Send }, []string{"may set only Name, If and Together"}},
+		{"tell", func(p *process) { p.Steps[3].Pivot, p.Steps[2].Pivot, p.Steps[2].NothingToUndo = true, false, "no" }, []string{"does not complete atomically"}},
+		{"mail", func(p *process) { p.Steps[3].Together[1] = saga.Step[shop]{Name: "mail", Together: steps{}} }, []string{"groups cannot be nested"}},
 
 		{"reserve-stock", func(p *process) { p.Steps[0].Succeeded = answers{{}} }, []string{"field Succeeded has a zero value"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Succeeded = answers{saga.On[shop, stockReserved](nil)} }, []string{"has no function"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Succeeded = answers{saga.On(same[foreign])} }, []string{"foreign is not in Events"}},
-		{"reserve-stock", func(p *process) { p.Steps[0].Refused = p.Steps[0].Succeeded }, []string{"answers it twice"}},
+		{"reserve-stock", func(p *process) { p.Steps[0].Refused = p.Steps[0].Succeeded }, []string{"listed twice among the step's answers"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Succeeded = nil }, []string{"has Refused or Failed and no Succeeded"}},
-		{"take-payment", func(p *process) { p.Steps[1].Succeeded = answers{saga.OnKey(saga.Key[paymentTaken]{}, shop.paid)} }, []string{"nothing says which instance"}},
-		{"hand-over", func(p *process) { p.Steps[2].Succeeded = p.Steps[1].Succeeded }, []string{`answers step "take-payment" by key too`, "use On in one"}},
+		{"take-payment", func(p *process) { p.Steps[1].Succeeded = answers{saga.OnKey(saga.Key[paymentTaken]{}, shop.paid)} }, []string{"the key of saga_test.paymentTaken has no function"}},
+		{"hand-over", func(p *process) { p.Steps[2].Succeeded = p.Steps[1].Succeeded }, []string{`also answers step "take-payment" by key`, "use On in one"}},
 	} {
 		d := changed(test.change)
 		err := d.Validate()
@@ -116,7 +116,7 @@ func TestStatesThatCannotBeStored(t *testing.T) {
 	for text, d := range map[string]saga.Definition{
 		"dropped.Lost":     stateOf[dropped](),
 		"cannot be stored": stateOf[unstorable](),
-		"is no struct":     stateOf[int](),
+		"is not a struct":  stateOf[int](),
 	} {
 		if err := d.Validate(); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("want %q, got %v", text, err)
@@ -157,23 +157,23 @@ func TestOtherDefinitionsThatCannotRun(t *testing.T) {
 		return saga.Define(f)
 	}
 	for text, d := range map[string]saga.Definition{
-		"Define was given nil":               saga.Define(nil),
-		"field Events is nil":                saga.After("a", time.Second, nil, when, saga.Unless()),
-		"there is no delay: 0s":              saga.After("a", 0, shopEvents, when, saga.Unless()),
-		"field Spread: -1ns is negative":     saga.After("a", 1, shopEvents, when, saga.Unless(), saga.Spread(-1)),
-		"one command":                        saga.After("a", 1, shopEvents, saga.WhenEach(func(saga.Event[orderPlaced], func(string, any)) {}), saga.Unless()),
-		"Unless has a nil key":               saga.After("a", 1, shopEvents, when, saga.Unless(nil)),
-		"begins it and cancels it":           saga.After("a", 1, shopEvents, when, saga.Unless(saga.KeyOf(func(saga.Event[orderPlaced]) string { return "" }))),
-		"foreign is not in Events":           saga.After("a", 1, shopEvents, when, saga.Unless(saga.KeyOf(func(saga.Event[foreign]) string { return "" }))),
-		"nothing makes it send":              saga.NewReactor("r", shopEvents),
-		"field when has a zero value":        saga.NewReactor("r", shopEvents, saga.Trigger{}),
-		"field when: the trigger":            saga.NewReactor("r", shopEvents, saga.When[orderPlaced, tell](nil)),
-		"no named struct":                    saga.NewReactor("r", shopEvents, saga.When(func(saga.Event[orderPlaced]) (string, int) { return "", 1 })),
-		"field Reactions is empty":           react(),
-		"field Reactions has a zero value":   react(saga.Reaction[parcel]{}),
-		"a reaction has no function":         react(saga.ReactReply[parcel](nil)),
-		`"" is no name of a timer`:           react(saga.ReactTimer("", parcel.remind)),
-		"nothing says which instance saga_t": react(saga.ReactKey(saga.Key[paymentTaken]{}, parcel.paidBack)),
+		"Define was given nil":             saga.Define(nil),
+		"field Events is nil":              saga.After("a", time.Second, nil, when, saga.Unless()),
+		"the delay 0s is not positive":     saga.After("a", 0, shopEvents, when, saga.Unless()),
+		"field Spread: -1ns is negative":   saga.After("a", 1, shopEvents, when, saga.Unless(), saga.Spread(-1)),
+		"one command":                      saga.After("a", 1, shopEvents, saga.WhenEach(func(saga.Event[orderPlaced], func(string, any)) {}), saga.Unless()),
+		"Unless has a nil key":             saga.After("a", 1, shopEvents, when, saga.Unless(nil)),
+		"both starts and cancels":          saga.After("a", 1, shopEvents, when, saga.Unless(saga.KeyOf(func(saga.Event[orderPlaced]) string { return "" }))),
+		"foreign is not in Events":         saga.After("a", 1, shopEvents, when, saga.Unless(saga.KeyOf(func(saga.Event[foreign]) string { return "" }))),
+		"the reactor has no triggers":      saga.NewReactor("r", shopEvents),
+		"field when has a zero value":      saga.NewReactor("r", shopEvents, saga.Trigger{}),
+		"field when: the trigger":          saga.NewReactor("r", shopEvents, saga.When[orderPlaced, tell](nil)),
+		"not a named struct":               saga.NewReactor("r", shopEvents, saga.When(func(saga.Event[orderPlaced]) (string, int) { return "", 1 })),
+		"field Reactions is empty":         react(),
+		"field Reactions has a zero value": react(saga.Reaction[parcel]{}),
+		"a reaction has no function":       react(saga.ReactReply[parcel](nil)),
+		`"" is not a valid timer name`:     react(saga.ReactTimer("", parcel.remind)),
+		"Reactions: the key of saga_t":     react(saga.ReactKey(saga.Key[paymentTaken]{}, parcel.paidBack)),
 	} {
 		if err := d.Validate(); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("want %q, got %v", text, err)
@@ -199,8 +199,8 @@ func TestDefinitionsOfOneName(t *testing.T) {
 		Steps: []saga.Step[parcel]{{Name: "a", NothingToUndo: "no", Send: saga.Send(func(parcel) (string, tell) { return "", tell{} })}},
 	}
 	for text, d := range map[string]saga.Definition{
-		`define "checkout" version 2: it is of kind "flow", and version 1 of kind "process": give one of them another name`: saga.Define(f),
-		"another definition here has its name and version":                                                                  checkoutDefinition,
+		`define "checkout" version 2: its kind is "flow", but the kind of version 1 is "process": give one of them another name`: saga.Define(f),
+		"another definition has the same name and version":                                                                       checkoutDefinition,
 		"": saga.Define(other), // only the state is of another type
 	} {
 		_, err := saga.NewManager(nil, nil, nil, saga.Config{}, checkoutDefinition, d)

@@ -14,7 +14,7 @@ func groupByName(faults *service.ConfigErrors, definitions []Definition) (names 
 	versions = map[string][]flow.Parts{}
 	for i, d := range definitions {
 		if d == nil {
-			faults.Addf("definition %d is nil: pass what Define, After and NewReactor return", i+1)
+			faults.Addf("definition %d is nil: pass the result of Define, After or NewReactor", i+1)
 			continue
 		}
 		parts, err := d.Parts()
@@ -39,10 +39,10 @@ func checkVersions(faults *service.ConfigErrors, name string, versions []flow.Pa
 		switch previous := versions[max(n-1, 0)]; {
 		case n == 0:
 		case previous.Reactor != nil || v.Reactor != nil || previous.Version() == v.Version():
-			c.fault("", "give each its own", "another definition here has its name and version")
+			c.fault("", "change the name or version of one of them", "another definition has the same name and version")
 		case previous.Machine.Kind() != v.Machine.Kind():
-			c.fault("", "give one of them another name: versions may change the type of the state, not the kind",
-				"it is of kind %q, and version %d of kind %q", v.Machine.Kind(), previous.Version(), previous.Machine.Kind())
+			c.fault("", "give one of them another name: a new version may change the state type, but not the kind",
+				"its kind is %q, but the kind of version %d is %q", v.Machine.Kind(), previous.Version(), previous.Machine.Kind())
 		}
 		if sender, ok := sender.(interface{ Knows(reflect.Type) error }); ok {
 			for _, s := range v.Sends {

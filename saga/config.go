@@ -21,66 +21,71 @@ const (
 	maxPoll          = time.Minute
 )
 
-// Config of a [Manager]. The zero value works.
+// Config configures a [Manager]. The zero value is valid.
 type Config struct {
-	// Lease is how long a process that fell silent keeps the others from taking over: its sagas' events and replies, and
-	// the timers that it has claimed. It does not limit definitions; Timeout does. Default 10 s.
+	// Lease is how long other processes wait before they take over the events, replies and claimed timers of an
+	// unresponsive process. It does not limit how long a definition may run; Timeout does. Default 10 s.
 	Lease time.Duration
-	// BatchSize is the greatest number of events, replies or timers of one transaction. Default 500.
+	// BatchSize is the maximum number of events, replies or timers in one transaction. Default 500.
 	BatchSize int
-	// Attempts is how often an event that makes a definition fail is tried, with growing pauses, before its sequence waits
-	// for people, and how often a timer is, before its instance is stuck. Default 5.
+	// Attempts is how many times an event or timer is tried when the definition fails on it. After the last attempt,
+	// the event's partition key is parked, or the timer's instance is stuck. Default 5.
 	Attempts int
-	// RetryBase and RetryCap bound these pauses: each is random between nothing and a bound, which is RetryBase at first and
-	// doubles up to RetryCap. Default 1 s and 60 s.
+	// RetryBase and RetryCap bound the backoff between attempts. Each delay is random between zero and a limit that
+	// starts at RetryBase and doubles up to RetryCap. Defaults 1 s and 60 s.
 	RetryBase, RetryCap time.Duration
-	// Classify judges what definitions return and panic with; see [eventstore.Classifier]. Default: all is transient, but for
-	// what cannot be decoded.
+	// Classify classifies the errors and panics of definitions; see [eventstore.Classifier]. By default, all errors
+	// except decoding errors are transient.
 	Classify eventstore.Classifier
-	// MaxParked is how many sequences of events a saga sets aside; before the next event that fails it stops. Default 10,000.
+	// MaxParked is how many partition keys a saga may block. At the limit, the next failing event stops the saga.
+	// Default 10,000.
 	MaxParked int
-	// KeepEnded is how long an instance that has ended is kept, with its history and its commands. While it is, no event can
-	// begin it anew, late answers find it, and its commands are known to dispatchers: let it be longer than anything
-	// outside may take. Commands of a reactor are kept so long too, and as long as their ends are not known. Default 30 days.
+	// KeepEnded is how long an ended instance is retained, with its history and commands. During that time its start
+	// event cannot start it again, late answers reach it, and dispatchers recognize its commands. Set it longer than
+	// any external system may take to answer. A reactor's commands are retained as long, and in any case until their
+	// results are known. Default 30 days.
 	KeepEnded time.Duration
-	// Poll is how often a manager looks for what operators have decided and for inputs that can be taken by now, and the
-	// longest time that a due timer waits to be seen when nobody tells of it. Default 1 s.
+	// Poll is how often the manager checks for operator actions and for buffered inputs that it can apply. It is also
+	// the longest a due timer goes unnoticed without a wake-up. Default 1 s.
 	Poll time.Duration
-	// Timeout is how long definitions may take for one transaction of events, replies, inputs that were kept, or decisions. Then
-	// the context that Senders got ends, and they have failed. Those that do not return then either are left to themselves
-	// where they hold up events or replies: their transaction is rolled back, what they do takes no effect any more, and
-	// everything else goes on. What took too long together is tried again one by one, each with a time of its own, and is set
-	// aside like what fails. Health says which still run; beyond 64 in a process the saga stops. Timers have Timeout or Lease,
-	// whichever is longer. Default 30 s.
+	// Timeout limits how long definitions may run in one transaction of events, replies, buffered inputs or operator
+	// actions. When it expires, the context passed to the Sender is cancelled and the transaction fails. The inputs of
+	// a batch that timed out are retried one by one, each with the full timeout, and then handled like any other
+	// failure. Timers get Timeout or Lease, whichever is longer. Default 30 s.
+	//
+	// If a reaction to an event or reply still does not return, the manager rolls back its transaction, abandons it and
+	// continues. Health reports abandoned reactions. With more than 64 in one process, the saga stops.
 	Timeout time.Duration
-	// StrictFields holds an instance whose state has an unknown field that a rewrite would lose (inside a slice or map), or
-	// that may have become an omitempty field of another type. daybook.App sets it. Default: the field counts as removed.
+	// StrictFields makes an instance buffer its inputs if its stored state has an unknown field that might be lost: a
+	// field inside a slice or map, or one that may have become an omitempty field of another type. daybook.App sets it.
+	// By default, such a field counts as removed.
 	StrictFields bool
-	// Clock says what time it is, for definitions, due times and everything that is written down. Default: the clock of the
-	// database. It is for tests.
+	// Clock returns the current time for definitions, due times and stored timestamps. It is meant for tests. The
+	// default is the database's clock.
 	Clock func() time.Time
-	// Wake is called after each commit that has sent commands: pass store.Wake, and they leave at once. It must not block.
-	// Default: none; commands leave within the dispatcher's own time.
+	// Wake, if set, is called after each commit that sent commands, and must not block. Pass store.Wake to have the
+	// commands dispatched immediately, instead of at the dispatcher's next poll.
 	Wake func()
-	// Logger gets a line per change of state, never one per event, and an error for each instance that becomes stuck, with its
-	// key, run, reason and step, at most ten a second and counting what that leaves out. Default: none.
+	// Logger, if set, receives the manager's state changes, but no line per event. It also receives an error for each
+	// instance that becomes stuck, with its key, run, reason and step. These errors are limited to ten per second, and
+	// the omitted ones are counted.
 	Logger *slog.Logger
-	// Observer is told of each batch of events and replies, under the consumers' names. Default: none.
+	// Observer, if set, is notified of each batch of events or replies, under the name of its consumer.
 	Observer eventstore.Observer
-	// Probe, for tests, is called with the name of each place where a crash would hurt most: those of a consumer, such as
-	// "applied" and "committed", and [ProbeReacted], [ProbeFired] and [ProbeActed]. Default: none.
+	// Probe, if set, is called at each point where tests may inject a crash: those of a consumer, such as "applied" and
+	// "committed", and [ProbeReacted], [ProbeFired] and [ProbeActed].
 	//
 	// Deprecated: Use the crash scenarios of package sagatest.
-	Probe func(place string)
+	Probe func(point string)
 }
 
-// Places that Config.Probe is told, besides those of a consumer.
+// Crash points that are passed to Config.Probe, in addition to those of a consumer.
 const (
-	// ProbeReacted: instances have reacted to events or replies, and nothing is written.
+	// ProbeReacted is reached after instances have reacted to events or replies, before anything is written.
 	ProbeReacted = "reacted"
-	// ProbeFired: instances have reacted to timers, and the transaction is not committed.
+	// ProbeFired is reached after instances have reacted to timers, before the commit.
 	ProbeFired = "fired"
-	// ProbeActed: an operator's action has taken effect, and the transaction is not committed.
+	// ProbeActed is reached after an operator's action was applied, before the commit.
 	ProbeActed = "acted"
 )
 

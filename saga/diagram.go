@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// chart is a flowchart that is being written.
+// chart builds a Mermaid flowchart.
 type chart struct{ lines []string }
 
 func newChart() *chart { return &chart{lines: []string{"flowchart TD"}} }
@@ -19,7 +19,7 @@ func (c *chart) add(format string, args ...any) {
 
 func (c *chart) String() string { return strings.Join(c.lines, "\n") + "\n" }
 
-// label makes a quoted label of lines of text.
+// label joins the non-empty lines into a quoted label.
 func label(lines ...string) string {
 	kept := slices.DeleteFunc(slices.Clone(lines), func(s string) bool { return s == "" })
 	for n := range kept {
@@ -28,7 +28,7 @@ func label(lines ...string) string {
 	return `"` + strings.Join(kept, "<br/>") + `"`
 }
 
-// escaped writes what has a meaning in Mermaid, or in the HTML that it makes, by its number.
+// escapeLabel replaces the characters that are special in Mermaid or HTML with numeric entities.
 func escaped(text string) string {
 	var b strings.Builder
 	for _, r := range text {
@@ -44,7 +44,7 @@ func escaped(text string) string {
 	return b.String()
 }
 
-// wires are the events of one outcome, sorted.
+// answerNames lists the event types that report outcome o for a step, in sorted order.
 func wires(s *stepPlan, o outcome) string {
 	var names []string
 	for wire, a := range s.answers {
@@ -66,13 +66,13 @@ func (s *stepPlan) attempts() string {
 	return ""
 }
 
-// processChart draws a Process: forth on one side, back on the other.
+// processChart draws a Process with its forward path and its compensation path.
 type processChart struct {
 	*chart
 	m    *processMachine
-	node map[*stepPlan]string // steps
-	undo map[*stepPlan]string // what undoes them, where something does
-	back map[*stepPlan]string // where it goes on from a step that was not done
+	node map[*stepPlan]string // the node of each step
+	undo map[*stepPlan]string // the node of each step's undo, if it has one
+	back map[*stepPlan]string // the node at which compensation starts if the step is refused
 }
 
 const (
@@ -130,7 +130,7 @@ func (c *processChart) step(indent string, s *stepPlan) {
 	c.add("%s%s%s%s%s", indent, c.node[s], shape[0], label(s.name, s.send.name, condition, s.attempts(), pivot), shape[1])
 }
 
-// at is where arrows to and from an entry begin and end.
+// entryNode returns the node or subgraph that arrows to and from entry n attach to.
 func (c *processChart) at(n int) string {
 	if e := c.m.entries[n]; !e.group {
 		return c.node[e.steps[0]]
@@ -138,7 +138,7 @@ func (c *processChart) at(n int) string {
 	return fmt.Sprintf("g%d", n+1)
 }
 
-// way draws the arrows from the beginning to the end.
+// drawForward draws the arrows from the start to the completed node.
 func (c *processChart) way() {
 	from := "begin"
 	for n, e := range c.m.entries {
@@ -159,11 +159,11 @@ func (c *processChart) way() {
 	}
 }
 
-// backward draws what undoes what, in the order in which it happens.
+// drawCompensation draws the undo commands, in the order in which they are sent.
 func (c *processChart) backward() {
-	to := compensatedNode // where the way back goes on from what comes next
+	to := compensatedNode // the node at which compensation continues after the next undo
 	for _, e := range c.m.entries {
-		// Members of a group are undone one after the other, whichever of them was refused.
+		// All members of a group are undone in sequence, whichever of them was refused.
 		before := to
 		for _, s := range e.steps {
 			if u := c.undo[s]; u != "" {
@@ -196,7 +196,7 @@ func (c *processChart) backward() {
 		c.add("%s -.->|%s| %s", c.node[s], label(text), c.back[s])
 		if s.deadline > 0 {
 			own := c.undo[s]
-			if own == "" || s.group != "" { // the others are undone too
+			if own == "" || s.group != "" { // the other members of a group are undone too
 				own = c.back[s]
 			}
 			c.add("%s -.->|%s| %s", c.node[s], label("no outcome within "+s.deadline.String()), own)
@@ -204,7 +204,7 @@ func (c *processChart) backward() {
 	}
 }
 
-// diagram draws what a Flow reacts to; what its reactions do, only they know.
+// diagram draws the inputs of a Flow. The effects of its reactions are not known until they run.
 func (m *flowMachine) diagram() string {
 	c := newChart()
 	c.add("begin([%s])", label(strings.Join(slices.Sorted(maps.Keys(m.starts)), " or ")))

@@ -8,24 +8,25 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// refusal makes the error of an action that cannot be taken.
+// actionError returns the error for an operator action that cannot be applied.
 func (r *recorder) refusal(step, reason, remedy string) error {
 	return &ActionError{
 		Action: r.in.Action.Name, Saga: r.i.Saga, Key: r.i.Key, Run: r.i.Run, Step: step, Reason: reason, Remedy: remedy,
 	}
 }
 
-// audited refuses what does not say who and why.
+// checkAudit rejects an action that lacks an actor or a reason.
 func (r *recorder) audited() error {
 	if strings.TrimSpace(r.in.Action.Actor) == "" || strings.TrimSpace(r.in.Action.Reason) == "" {
-		return r.refusal("", "it does not say who and why", "name the actor and the reason")
+		return r.refusal("", "the actor or the reason is missing", "provide both")
 	}
 	return nil
 }
 
-// acted writes the action into the history.
+// noteAction adds the operator's action to the history.
 func (r *recorder) acted(step, text string) { r.note("action", step, r.in.Action.Name+": "+text) }
 
+// onAction applies an operator's action.
 func (c *course) action() error {
 	if err := c.audited(); err != nil {
 		return err
@@ -35,7 +36,7 @@ func (c *course) action() error {
 		return c.cancelled()
 	}
 	if c.i.State.Over() {
-		return c.refusal(a.Step, "the instance is "+string(c.i.State), "nothing is left to do")
+		return c.refusal(a.Step, "the instance is "+string(c.i.State), "no action is needed")
 	}
 	var fits func(*flow.Step) bool
 	switch a.Name {
@@ -49,13 +50,13 @@ func (c *course) action() error {
 				(s.State == flow.Undoing || s.State == flow.UndoLater || s.State == flow.UndoFailed)
 		}
 	default:
-		return c.refusal(a.Step, "there is no such action", "use retry, answer, cancel or mark")
+		return c.refusal(a.Step, "unknown action", "use retry, answer, cancel or mark")
 	}
 	s, err := c.chosen(fits)
 	if err != nil {
 		return err
 	}
-	step := c.m.byName[s.Name] // nil: the last command
+	step := c.m.byName[s.Name] // nil for the final command
 	switch {
 	case a.Name == flow.ActionRetry && step == nil:
 		return c.retryEnd(s)
@@ -63,22 +64,22 @@ func (c *course) action() error {
 		return c.retryStep(step, s)
 	case a.Name == flow.ActionMark:
 		s.Marked = true
-		c.acted(s.Name, "it is taken as undone")
+		c.acted(s.Name, "marked as undone")
 		delete(c.i.Extra, lateExtra+s.Name)
 		return c.undone(step, s, "by hand")
 	case step == nil:
 		if a.Refuse || a.Event != nil {
-			return c.refusal(s.Name, "the last command has no answers", "take it as carried out, or retry it")
+			return c.refusal(s.Name, "the final command has no answers", "answer it as succeeded without an event, or retry it")
 		}
 		s.Marked = true
-		c.acted(s.Name, "it is taken as carried out")
+		c.acted(s.Name, "marked as executed")
 		c.endDone(s, "by hand")
 		return nil
 	}
 	return c.answerStep(step, s)
 }
 
-// chosen returns the step that the action is about: the one that is named, or the only one that fits.
+// selectStep returns the step that the action names. If it names none, exactly one step must be eligible.
 func (c *course) chosen(fits func(*flow.Step) bool) (*flow.Step, error) {
 	var found *flow.Step
 	var names []string
@@ -88,22 +89,22 @@ func (c *course) chosen(fits func(*flow.Step) bool) (*flow.Step, error) {
 		}
 	}
 	named := c.in.Action.Step
-	remedy := "look at what it waits for"
+	remedy := "check what the instance is waiting for"
 	if len(names) > 0 {
 		remedy = "name one of " + strings.Join(names, ", ")
 	}
 	if named == "" {
 		if len(names) != 1 {
-			return nil, c.refusal("", fmt.Sprintf("%d steps fit", len(names)), remedy)
+			return nil, c.refusal("", fmt.Sprintf("the action applies to %d steps", len(names)), remedy)
 		}
 		return found, nil
 	}
 	s := c.i.Step(named)
 	switch {
 	case s == nil:
-		return nil, c.refusal(named, "the step has not begun", remedy)
+		return nil, c.refusal(named, "the step has not started", remedy)
 	case !fits(s):
-		return nil, c.refusal(named, fmt.Sprintf("the step is %s, and the instance %s", s.State, c.i.State), remedy)
+		return nil, c.refusal(named, fmt.Sprintf("the step is %s, and the instance is %s", s.State, c.i.State), remedy)
 	}
 	return s, nil
 }
@@ -143,17 +144,17 @@ func (c *course) retryStep(step *stepPlan, s *flow.Step) error {
 	switch s.State {
 	case flow.Waiting:
 		if s.Intent == 0 {
-			return c.refusal(s.Name, "nothing was sent yet", "wait for its answer")
+			return c.refusal(s.Name, "its command has not been sent", "wait for its answer")
 		}
-		c.acted(s.Name, "what was sent is sent again")
+		c.acted(s.Name, "resending the command")
 		c.again(s.Name, flow.Do, s.Intent, 0)
 		c.note("sent again", s.Name, s.Sent)
 		return nil
 	case flow.RetryLater:
-		c.acted(s.Name, "it is tried again now")
+		c.acted(s.Name, "retrying the step now")
 		return c.sendDo(step, s, step.behind)
 	case flow.Undoing:
-		c.acted(s.Name, "its undo is sent again")
+		c.acted(s.Name, "resending the undo")
 		c.again(s.Name, flow.Undo, s.UndoIntent, s.Undoes)
 		c.note("sent again", s.Name, s.Sent)
 		c.unstick(s.Name)
@@ -162,11 +163,11 @@ func (c *course) retryStep(step *stepPlan, s *flow.Step) error {
 		})
 		return nil
 	case flow.UndoLater, flow.UndoFailed:
-		c.acted(s.Name, "it is undone now")
+		c.acted(s.Name, "retrying the undo now")
 		c.unstick(s.Name)
 		return c.sendUndo(step, s, true)
 	}
-	c.acted(s.Name, "it is tried once more")
+	c.acted(s.Name, "restarting the step")
 	c.unstick(s.Name)
 	s.Attempts, s.EndedAt = 0, time.Time{}
 	return c.sendDo(step, s, true)
@@ -175,16 +176,16 @@ func (c *course) retryStep(step *stepPlan, s *flow.Step) error {
 func (c *course) retryEnd(s *flow.Step) error {
 	c.unstick(s.Name)
 	if s.State == flow.Waiting {
-		c.acted(s.Name, "the last command is sent again")
+		c.acted(s.Name, "resending the final command")
 		c.again(s.Name, flow.End, s.Intent, 0)
 		c.note("sent again", s.Name, s.Sent)
 		return nil
 	}
-	c.acted(s.Name, "the last command is tried again now")
+	c.acted(s.Name, "retrying the final command now")
 	return c.sendEnd(s)
 }
 
-// answerStep takes a step as answered, as somebody says.
+// answerStep applies the outcome that an operator gives for a step.
 func (c *course) answerStep(step *stepPlan, s *flow.Step) error {
 	a := c.in.Action
 	want := succeeded
@@ -192,19 +193,19 @@ func (c *course) answerStep(step *stepPlan, s *flow.Step) error {
 		want = refused
 	}
 	if a.Refuse && step.behind {
-		return c.refusal(s.Name, "it is behind the pivot, where nothing is refused", "answer it as succeeded, or retry it")
+		return c.refusal(s.Name, "a step after the pivot cannot be refused", "answer it as succeeded, or retry it")
 	}
 	text := "by hand"
 	if e := a.Event; e != nil {
 		answer, ok := step.answers[e.Type]
 		if !ok || answer.outcome != want {
-			return c.refusal(s.Name, fmt.Sprintf("%q is no such answer of the step", e.Type), "give an event of one of its answers, or none")
+			return c.refusal(s.Name, fmt.Sprintf("the step does not declare %q for this outcome", e.Type), "pass a declared event, or none")
 		}
 		payload := c.in.Payload
 		if payload == nil {
 			var err error
 			if payload, err = c.m.Decode(*e); err != nil {
-				return c.refusal(s.Name, "the event cannot be read: "+err.Error(), "give one that the catalog can decode")
+				return c.refusal(s.Name, "the event cannot be read: "+err.Error(), "pass an event that the catalog can decode")
 			}
 		}
 		var err error
@@ -215,44 +216,44 @@ func (c *course) answerStep(step *stepPlan, s *flow.Step) error {
 	}
 	s.Marked = true
 	if a.Refuse {
-		c.acted(s.Name, "it is taken as refused")
+		c.acted(s.Name, "marked as refused")
 		return c.refuse(step, s, text)
 	}
-	c.acted(s.Name, "it is taken as done")
+	c.acted(s.Name, "marked as done")
 	return c.succeed(step, s, "answered", text)
 }
 
-// cancelled turns the instance around because somebody wants it.
+// onCancel starts compensation at an operator's request.
 func (c *course) cancelled() error {
 	if step, reason, remedy := c.m.noWayBack(c.i); reason != "" {
 		return c.refusal(step, reason, remedy)
 	}
-	c.acted("", "everything is undone")
+	c.acted("", "compensating all steps")
 	return c.compensate("")
 }
 
-// noWayBack says why an instance cannot be cancelled, and what to do instead; no reason: it can.
+// cancelObstacle returns why an instance cannot be cancelled, and a remedy. The reason is empty if it can be cancelled.
 func (m *processMachine) noWayBack(i *flow.Instance) (step, reason, remedy string) {
 	if i.State != flow.Running {
 		return "", "the instance is " + string(i.State), "nothing is left to cancel"
 	}
 	if i.Step(string(flow.Completed)) != nil {
-		return "", "all steps are done", "let it end"
+		return "", "all steps are done", "wait for the instance to complete"
 	}
 	for n := range i.Steps {
 		s := &i.Steps[n]
 		step := m.byName[s.Name]
 		if step != nil && (step.behind || step.pivot && (s.State == flow.Done || s.State == flow.Skipped)) {
-			return "", fmt.Sprintf("the pivot %q is done, and the saga does not go back any more", m.pivot.name), "retry what it waits for, or answer it"
+			return "", fmt.Sprintf("the pivot %q is done, so the saga cannot compensate", m.pivot.name), "retry or answer the pending step"
 		}
 		if step == nil || !step.pivot || step.undo.isSet() || step.nothingToUndo != "" {
 			continue
 		}
 		switch s.State {
 		case flow.Waiting:
-			return s.Name, "it was sent, and there is no way back from it", "wait for its outcome, or answer it"
-		case flow.Refused: // the saga is not compensating, so nobody knows
-			return s.Name, "nobody knows what became of it, and there is no way back from it", "say with answer how it ended: refused, and everything is undone"
+			return s.Name, "the pivot's command was sent and cannot be undone", "wait for its outcome, or answer it"
+		case flow.Refused: // a real refusal would have started compensation, so the command failed with an unknown outcome
+			return s.Name, "the pivot's outcome is unknown and it cannot be undone", "answer it with its actual outcome; a refusal starts compensation"
 		}
 	}
 	return "", "", ""

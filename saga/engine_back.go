@@ -7,20 +7,21 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// What a Process keeps beside its steps: each is followed by the name of a step. Part of the stored form.
+// Prefixes of a Process's keys in Instance.Extra. A step name follows each. They are stored, and must not change.
 const (
-	earlyExtra = "early:" // an answer by key that came before its step began
-	lateExtra  = "late:"  // an answer came while it was being undone: it is undone once more
-	whyExtra   = "why:"   // what is reported when it is undone, behind the pivot
+	earlyExtra = "early:" // an answer matched by key that arrived before the step started
+	lateExtra  = "late:"  // a success arrived while the step was being undone, so it must be undone again
+	whyExtra   = "why:"   // the stuck reason to report once a step after the pivot has been undone
 )
 
-// compensate turns the instance around. last is a step whose outcome is unknown and which is undone first; empty: none.
-func (c *course) compensate(last string) error {
+// compensate starts compensation. If first is not empty, it names a step with an unknown outcome, which is undone
+// first.
+func (c *course) compensate(first string) error {
 	c.i.State = flow.Compensating
 	if err := c.takeEarlySuccesses(); err != nil {
 		return err
 	}
-	unknown := func(s *flow.Step) {
+	scheduleUndo := func(s *flow.Step) {
 		s.State, s.Place = flow.Waiting, c.nextPlace()
 		c.cancelTimes(c.m.byName[s.Name], s)
 	}
@@ -28,14 +29,14 @@ func (c *course) compensate(last string) error {
 		s := &c.i.Steps[n]
 		step := c.m.byName[s.Name]
 		if step == nil && s.State == flow.Waiting {
-			s.State = flow.Undoing // a group, which has no commands of its own
+			s.State = flow.Undoing // a group has no commands of its own
 		}
-		if step == nil || s.Name == last {
+		if step == nil || s.Name == first {
 			continue
 		}
 		switch s.State {
 		case flow.Waiting:
-			unknown(s)
+			scheduleUndo(s)
 		case flow.RetryLater:
 			if s.State = flow.Refused; sealed(s) {
 				s.State = flow.Undone
@@ -49,12 +50,13 @@ func (c *course) compensate(last string) error {
 			}
 		}
 	}
-	if s := c.i.Step(last); s != nil {
-		unknown(s)
+	if s := c.i.Step(first); s != nil {
+		scheduleUndo(s)
 	}
 	return c.undoNext()
 }
 
+// nextPlace returns the next number in the order of completion.
 func (c *course) nextPlace() int {
 	last := 0
 	for _, s := range c.i.Steps {
@@ -63,7 +65,8 @@ func (c *course) nextPlace() int {
 	return last + 1
 }
 
-// undoNext undoes the step that was done last, unless one is being undone.
+// undoNext undoes the most recently completed step, unless an undo is in progress. It finishes the instance when no
+// step is left.
 func (c *course) undoNext() error {
 	for c.i.State == flow.Compensating {
 		var next *flow.Step
@@ -95,7 +98,7 @@ func (c *course) undoNext() error {
 	return nil
 }
 
-// sendUndo sends the next intent of a step's undo. fresh: its time and its attempts begin now.
+// sendUndo sends a step's undo with a new intent. If restart is set, it also resets the undo's attempts and deadline.
 func (c *course) sendUndo(step *stepPlan, s *flow.Step, fresh bool) error {
 	s.Undos++
 	s.UndoIntent = s.Undos
@@ -123,6 +126,7 @@ func (c *course) sendUndo(step *stepPlan, s *flow.Step, fresh bool) error {
 	return nil
 }
 
+// addUndoCommand records the undo for the command with intent undoes, built from state, and returns its description.
 func (c *course) undoCommand(step *stepPlan, intent, undoes int, state any) (string, error) {
 	to, payload := step.undo.make(state)
 	sent, err := c.command(flow.Command{
@@ -134,7 +138,7 @@ func (c *course) undoCommand(step *stepPlan, intent, undoes int, state any) (str
 	return sent, err
 }
 
-// undoReply takes the end of an undo.
+// onUndoReply handles the result of an undo command.
 func (c *course) undoReply(step *stepPlan, s *flow.Step, text string) error {
 	if c.in.Origin.Intent != s.UndoIntent || s.State != flow.Undoing {
 		c.fx.Ignored++
@@ -144,18 +148,19 @@ func (c *course) undoReply(step *stepPlan, s *flow.Step, text string) error {
 	case flow.ReplyDone:
 		return c.undone(step, s, text)
 	case flow.ReplyRefused:
-		return c.undoFailed(step, s, "undoing was "+text) // refused, says the text
+		return c.undoFailed(step, s, "undoing was "+text) // text starts with "refused"
 	}
 	s.UndoAttempts++
 	s.Text = text
 	if r := c.m.undoRetry; !r.Forever && s.UndoAttempts >= r.Attempts {
+		// Package admin matches this stored text.
 		return c.undoFailed(step, s, fmt.Sprintf("undoing failed %d times, at last: %s", s.UndoAttempts, text))
 	}
 	s.State = flow.UndoLater
 	wait := pause(c.m.undoRetry, s.UndoAttempts, flow.CommandID(c.i.Ref, step.name, flow.Undo, s.UndoIntent))
-	c.timer(flow.Timer{Name: step.name + flow.UndoTimer, After: wait, Does: "undoes " + step.name + ", again"})
+	c.timer(flow.Timer{Name: step.name + flow.UndoTimer, After: wait, Does: "undoes " + step.name + " again"})
 	c.note("failed", step.name, "undoing: "+text)
-	c.note("retry", step.name, fmt.Sprintf("attempt %d to undo it follows in %v", s.UndoAttempts+1, wait))
+	c.note("retry", step.name, fmt.Sprintf("undo attempt %d follows in %v", s.UndoAttempts+1, wait))
 	return nil
 }
 
@@ -167,7 +172,8 @@ func (c *course) undoFailed(step *stepPlan, s *flow.Step, text string) error {
 	return nil
 }
 
-// undone goes on after a step was undone.
+// onUndone continues after a step was undone: it repeats the undo, retries the step, undoes the next step, or reports
+// the step as stuck.
 func (c *course) undone(step *stepPlan, s *flow.Step, text string) error {
 	c.cancelRetries(s)
 	c.cancel(step.name + undoDeadlineTimer)
@@ -189,12 +195,13 @@ func (c *course) undone(step *stepPlan, s *flow.Step, text string) error {
 	if reason == "" {
 		reason = flow.DeadLetter
 	}
+	// Package admin matches this stored text.
 	c.stick(step.name, reason, "it is undone, and was tried as often as it may be: "+s.Text)
 	return nil
 }
 
-// late takes a success of a step that is being undone, was undone, or was refused: it is undone once more, now that the state
-// knows what happened.
+// onLateSuccess handles the success of a step that was refused, has been undone or is being undone. It applies the
+// answer to the state and undoes the step again, so that the undo is built from the new state.
 func (c *course) late(step *stepPlan, s *flow.Step, answer answerPlan) error {
 	if err := c.fold(answer); err != nil {
 		return err
@@ -206,7 +213,7 @@ func (c *course) late(step *stepPlan, s *flow.Step, answer answerPlan) error {
 	switch s.State {
 	case flow.Undoing:
 		c.i.Extra[lateExtra+step.name] = "1" // one undo at a time
-	case flow.UndoLater, flow.UndoFailed: // the next undo is made of the new state
+	case flow.UndoLater, flow.UndoFailed: // the next undo is built from the new state
 	case flow.RetryLater:
 		s.Again = true
 		return c.sendUndo(step, s, true)
@@ -214,15 +221,16 @@ func (c *course) late(step *stepPlan, s *flow.Step, answer answerPlan) error {
 		if c.i.State == flow.Running {
 			return c.sendUndo(step, s, true)
 		}
-		c.i.State = flow.Compensating // also after the end
+		c.i.State = flow.Compensating // this reopens an instance that has ended
 		s.State, s.Place, s.EndedAt = flow.Done, c.nextPlace(), time.Time{}
 		return c.undoNext()
 	}
 	return nil
 }
 
-// stray takes a success of an intent that another one has replaced. The intent was undone or definitely not done, so its undo is
-// sent once more, at any time, for what is outside had not told the truth. The state goes on with what the later intent brings.
+// onSupersededSuccess handles the success of an intent that a later one has replaced. That intent was undone or
+// reported as failed, so the external system's earlier report was wrong, and another undo is sent immediately. The
+// answer is used only to build that undo: the instance's state follows the later intent.
 func (c *course) stray(step *stepPlan, s *flow.Step, intent int, answer answerPlan) error {
 	text := fmt.Sprintf("%s of attempt %d, when the step was %s", c.said(), intent, s.State)
 	if !step.undo.isSet() {

@@ -18,7 +18,8 @@ func (p Process[S]) define() *definition {
 	return c.definition(flow.Parts{Machine: m, State: m.state, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }
 
-// machine takes the type parameter out. What is missing is left out; the checks have found it.
+// compile converts the process to a machine without type parameters. It skips invalid parts, which checkProcess
+// reports.
 func (p *Process[S]) machine() *processMachine {
 	m := &processMachine{
 		core:      newCore[S](p.Name, p.Version, "process", p.Events, p.Start),
@@ -80,6 +81,7 @@ func (m *processMachine) addAnswer(plan *stepPlan, event reflect.Type, key *keye
 	}
 }
 
+// answerList is one of a step's fields Succeeded, Refused and Failed.
 type someAnswers[S any] struct {
 	field   string
 	outcome outcome
@@ -108,7 +110,7 @@ func commandOf[S any](c Command[S]) commandPlan {
 	return commandPlan{name: c.payload.Name(), make: func(s any) (string, any) { return c.make(s.(S)) }}
 }
 
-// newCore makes what machines have in common; settle ends it.
+// newBaseMachine returns the common part of a machine. Call collectTypes after adding its answers and keys.
 func newCore[S any](name string, version int, kind string, catalog *eventstore.Catalog, start Start[S]) core {
 	c := core{
 		name: name, version: version, kind: kind, catalog: catalog,
@@ -124,6 +126,7 @@ func newCore[S any](name string, version int, kind string, catalog *eventstore.C
 	return c
 }
 
+// typeName returns the stored name of an event type, and whether the catalog has the type.
 func (c *core) wire(event reflect.Type) (string, bool) {
 	if c.catalog == nil || event == nil {
 		return "", false
@@ -131,6 +134,7 @@ func (c *core) wire(event reflect.Type) (string, bool) {
 	return c.catalog.TypeName(event)
 }
 
+// collectTypes computes the event types that the machine reads.
 func (c *core) settle() {
 	types := map[string]bool{}
 	maps.Copy(types, c.answers)

@@ -7,7 +7,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// due takes a timer. One that came too late to be cancelled changes nothing.
+// onTimer handles a timer that has fired. It ignores a timer that does not match the step's current state.
 func (c *course) due() error {
 	slash := strings.LastIndexByte(c.in.Timer, '/')
 	if slash < 0 || c.i.State.Over() {
@@ -29,7 +29,7 @@ func (c *course) due() error {
 	case which == flow.UndoTimer && s.State == flow.UndoLater:
 		return c.sendUndo(step, s, false)
 	case which == undoDeadlineTimer && (s.State == flow.Undoing || s.State == flow.UndoLater):
-		c.note("timer", name, "undoing it takes too long")
+		c.note("timer", name, "the undo missed its deadline")
 		c.stick(name, flow.ReplyOverdue, fmt.Sprintf("not confirmed as undone within %v", c.m.undoDeadline))
 		return nil
 	case which == deadlineTimer && c.i.State == flow.Running:
@@ -39,7 +39,7 @@ func (c *course) due() error {
 	return nil
 }
 
-// overdue takes the deadline of a step: what became of it is unknown.
+// onDeadline handles a step's expired deadline, which makes its outcome unknown.
 func (c *course) overdue(step *stepPlan, s *flow.Step) error {
 	text := fmt.Sprintf("no outcome within %v", step.deadline)
 	switch s.State {
@@ -47,7 +47,7 @@ func (c *course) overdue(step *stepPlan, s *flow.Step) error {
 	case flow.Undoing, flow.UndoLater, flow.UndoFailed:
 		if step.behind {
 			c.fx.Ignored++
-			return nil // it will be tried again, with a deadline of its own
+			return nil // the step will be retried with a new deadline
 		}
 		c.note("timer", step.name, text)
 		return c.compensate("")
@@ -70,12 +70,12 @@ func (c *course) overdue(step *stepPlan, s *flow.Step) error {
 	if s.Again = step.mayRetry(s.Attempts); !s.Again {
 		c.i.Extra[whyExtra+step.name] = flow.ReplyOverdue
 	}
-	return c.sendUndo(step, s, true) // what has a deadline has an undo
+	return c.sendUndo(step, s, true) // validation ensures that a step with a deadline has an undo
 }
 
 func (*core) HasDeadline(*flow.Step) bool { return false }
 
 func (m *processMachine) HasDeadline(s *flow.Step) bool {
-	step := m.byName[s.Name] // nil: the final command
+	step := m.byName[s.Name] // nil for the final command
 	return step != nil && (s.State == flow.Undoing || step.deadline > 0)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// keptEvent is the stored form of an answer that came before its step began. Names never change.
+// earlyEvent is the stored form of an answer that arrived before its step started. Its JSON names must not change.
 type keptEvent struct {
 	ID           uuid.UUID         `json:"id"`
 	Type         string            `json:"type"`
@@ -47,7 +47,7 @@ func keep(e *eventstore.RecordedEvent) (string, error) {
 func unkeep(text string) (*eventstore.RecordedEvent, error) {
 	var k keptEvent
 	if err := json.Unmarshal([]byte(text), &k); err != nil {
-		return nil, fmt.Errorf("saga: read an answer that was kept: %w", err)
+		return nil, fmt.Errorf("saga: decode an early answer: %w", err)
 	}
 	return &eventstore.RecordedEvent{
 		EventData: eventstore.EventData{
@@ -62,7 +62,7 @@ func unkeep(text string) (*eventstore.RecordedEvent, error) {
 	}, nil
 }
 
-// early takes an answer of a step that has not begun.
+// onEarlyAnswer handles an answer for a step that has not started. A running instance stores it for later.
 func (c *course) early(step *stepPlan, answer answerPlan, wire string) error {
 	if c.i.State == flow.Running {
 		if before, ok := c.i.Extra[earlyExtra+step.name]; ok {
@@ -71,38 +71,39 @@ func (c *course) early(step *stepPlan, answer answerPlan, wire string) error {
 				return err
 			}
 			if e := part.Event; step.answers[e.Type].outcome == succeeded {
-				c.ignore(step.name, wire+", when "+e.Type+" had come before the step began")
+				c.ignore(step.name, wire+", because "+e.Type+" had already arrived before the step started")
 				return nil
 			}
 		}
 		text, err := keep(c.in.StoredEvent())
 		if err != nil {
-			return fmt.Errorf("saga: keep %q: %w", wire, err)
+			return fmt.Errorf("saga: store early answer %q: %w", wire, err)
 		}
 		c.i.Extra[earlyExtra+step.name] = text
-		c.note("answered", step.name, wire+", before the step began; it is kept")
+		c.note("answered", step.name, wire+", stored until the step starts")
 		return nil
 	}
-	// The saga goes back, or has ended, and outside it was done all the same.
+	// The instance is compensating or has ended. If the external system did the work anyway, it must be undone.
 	if answer.outcome != succeeded || c.i.State == flow.Completed || !step.undo.isSet() {
-		c.ignore(step.name, wire+", of a step that has not begun and will not")
+		c.ignore(step.name, wire+", for a step that will not start")
 		return nil
 	}
 	if err := c.fold(answer); err != nil {
 		return err
 	}
-	c.note("late", step.name, wire+", of a step that had not begun")
+	c.note("late", step.name, wire+", for a step that had not started")
 	c.i.State = flow.Compensating
 	c.appendDone(step)
 	return c.undoNext()
 }
 
-// appendDone records a step as done whose command was never sent.
+// appendDone records a step as done although its command was never sent.
 func (c *course) appendDone(step *stepPlan) {
 	c.i.Steps = append(c.i.Steps, flow.Step{Name: step.name, State: flow.Done, Place: c.nextPlace(), BeganAt: c.now})
 }
 
-// takeEarly folds the answer that was kept for a step, and returns its wire name; empty: there is none.
+// takeEarly removes a step's stored early answer and applies it to the state. It returns the event type, which is empty
+// if there is no such answer, and the outcome.
 func (c *course) takeEarly(step *stepPlan) (string, outcome, error) {
 	text, ok := c.i.Extra[earlyExtra+step.name]
 	if !ok {
@@ -118,8 +119,8 @@ func (c *course) takeEarly(step *stepPlan) (string, outcome, error) {
 	return part.Event.Type, answer.outcome, err
 }
 
-// earlyAnswer decodes a stored early answer. Among the parts of a split event the first success counts, or else the last
-// answer, as among separate events.
+// earlyAnswer decodes a stored early answer. If the event was split, it returns the first part that is a success, or
+// else the last answer. Separate events follow the same rule.
 func (c *course) earlyAnswer(step *stepPlan, text string) (found flow.EventPart, err error) {
 	e, err := unkeep(text)
 	if err != nil {
@@ -145,7 +146,7 @@ func (c *course) earlyAnswer(step *stepPlan, text string) (found flow.EventPart,
 		}
 	}
 	if found.Event == nil {
-		err = fmt.Errorf("saga: %s: %q was kept for %q, which does not wait for it: raise Version when answers change", c.i.Ref, e.Type, step.name)
+		err = fmt.Errorf("saga: %s: early answer %q is not an answer of step %q: raise Version when answers change", c.i.Ref, e.Type, step.name)
 	}
 	return found, err
 }
@@ -153,11 +154,11 @@ func (c *course) earlyAnswer(step *stepPlan, text string) (found flow.EventPart,
 func (c *course) dropEarly(step *stepPlan, why string) {
 	if _, ok := c.i.Extra[earlyExtra+step.name]; ok {
 		delete(c.i.Extra, earlyExtra+step.name)
-		c.note("ignored", step.name, "the answer that was kept: "+why)
+		c.note("ignored", step.name, "early answer dropped: "+why)
 	}
 }
 
-// takeEarlySuccesses makes steps of the answers that were kept, so that they are undone: what is outside was done.
+// takeEarlySuccesses records the steps that have an early success as done, so that compensation undoes them.
 func (c *course) takeEarlySuccesses() error {
 	for _, step := range c.m.steps {
 		if _, ok := c.i.Extra[earlyExtra+step.name]; !ok {
@@ -168,7 +169,7 @@ func (c *course) takeEarlySuccesses() error {
 			return err
 		}
 		if outcome == succeeded {
-			c.note("answered", step.name, wire+", which came before the step began")
+			c.note("answered", step.name, wire+", which arrived before the step started")
 			c.appendDone(step)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// finish sends the last command, or ends the instance when there is none or it was carried out already.
+// finish sends the final command. If there is none, or it has already been executed, finish ends the instance.
 func (c *course) finish(state flow.State) error {
 	name := string(state)
 	command := c.lastCommand(name)
@@ -14,7 +14,7 @@ func (c *course) finish(state flow.State) error {
 		if s.State == flow.Done {
 			c.end(state)
 		}
-		return nil // it was sent before an answer came late
+		return nil // the command was sent before a late answer reopened compensation
 	}
 	if !command.isSet() {
 		c.end(state)
@@ -45,7 +45,7 @@ func (c *course) sendEnd(s *flow.Step) error {
 	return nil
 }
 
-// endReply takes the end of the last command.
+// onFinalReply handles the result of the final command.
 func (c *course) endReply(text string) error {
 	s := c.i.Step(c.in.Origin.Step)
 	if s == nil || c.in.Origin.Intent != s.Intent || s.State != flow.Waiting {
@@ -54,7 +54,7 @@ func (c *course) endReply(text string) error {
 	}
 	switch c.in.Reply.State {
 	case flow.ReplyDone:
-		c.endDone(s, "carried out")
+		c.endDone(s, executedText)
 	case flow.ReplyRefused:
 		s.State, s.Text = flow.Refused, text
 		c.note("refused", s.Name, text)
@@ -63,7 +63,7 @@ func (c *course) endReply(text string) error {
 		s.Attempts++
 		s.State, s.Text = flow.RetryLater, text
 		wait := pause(Retry{}, s.Attempts, flow.CommandID(c.i.Ref, s.Name, flow.End, s.Intent))
-		c.timer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Does: "sends the last command again"})
+		c.timer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Does: "sends the final command again"})
 		c.note("failed", s.Name, text)
 		c.note("retry", s.Name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
 		c.stickIfFailing(s)
@@ -71,6 +71,7 @@ func (c *course) endReply(text string) error {
 	return nil
 }
 
+// completeFinal records that the final command was executed, and ends the instance.
 func (c *course) endDone(s *flow.Step, text string) {
 	s.State, s.EndedAt, s.Text, s.Carried = flow.Done, c.now, "", true
 	c.cancelRetries(s)
@@ -79,13 +80,13 @@ func (c *course) endDone(s *flow.Step, text string) {
 	for n := range c.i.Steps {
 		other := &c.i.Steps[n]
 		if step := c.m.byName[other.Name]; step != nil && c.i.State == flow.Compensating && unfinished(other) {
-			return // an answer came late, and its step is being undone: the end is after that
+			return // a step that succeeded late must be undone before the instance ends
 		}
 	}
 	c.end(flow.State(s.Name))
 }
 
-// unfinished reports whether a step is to be undone, or being undone.
+// needsUndo reports whether compensation has yet to finish undoing a step.
 func unfinished(s *flow.Step) bool {
 	switch s.State {
 	case flow.Refused, flow.Skipped, flow.Undone:

@@ -6,13 +6,13 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// The timers of a step.
+// Suffixes that turn a step name into the name of a timer. They are stored.
 const (
 	deadlineTimer     = "/deadline"
 	undoDeadlineTimer = "/undo-deadline"
 )
 
-// advance begins what can begin.
+// advance starts the next steps, or finishes the instance if all steps are done.
 func (c *course) advance() error {
 	for _, entry := range c.m.entries {
 		if c.i.State != flow.Running {
@@ -29,7 +29,7 @@ func (c *course) advance() error {
 	return c.finish(flow.Completed)
 }
 
-// enter begins an entry of the list if it has not begun, and reports whether it is done.
+// enter starts a step or group unless it has already started, and reports whether it is done.
 func (c *course) enter(entry *entryPlan) (bool, error) {
 	if entry.group && c.i.Step(entry.name) == nil {
 		g := flow.Step{Name: entry.name, State: flow.Waiting, BeganAt: c.now}
@@ -41,11 +41,12 @@ func (c *course) enter(entry *entryPlan) (bool, error) {
 	}
 	if entry.group && c.i.Step(entry.name).State != flow.Waiting {
 		for _, step := range entry.steps {
-			c.dropEarly(step, "its group was left out")
+			c.dropEarly(step, "its group was skipped")
 		}
 		return true, nil
 	}
-	// All members begin, then it is seen which are done: one may end at once what the others have not begun.
+	// Start the members before checking any. A member's early refusal starts compensation, and the rest then do not
+	// start.
 	for _, step := range entry.steps {
 		if c.i.State == flow.Running && c.i.Step(step.name) == nil {
 			if err := c.begin(step); err != nil {
@@ -65,11 +66,12 @@ func (c *course) enter(entry *entryPlan) (bool, error) {
 	return true, nil
 }
 
+// startStep sends a step's command, unless the step is skipped or already has an early answer.
 func (c *course) begin(step *stepPlan) error {
 	if step.cond != nil && !step.cond(c.i.Data) {
 		c.i.Steps = append(c.i.Steps, flow.Step{Name: step.name, State: flow.Skipped, BeganAt: c.now, EndedAt: c.now})
 		c.note("skipped", step.name, "its condition is false")
-		c.dropEarly(step, "its step was left out")
+		c.dropEarly(step, "its step was skipped")
 		return nil
 	}
 	c.i.Steps = append(c.i.Steps, flow.Step{Name: step.name, State: flow.Waiting, BeganAt: c.now})
@@ -84,7 +86,7 @@ func (c *course) begin(step *stepPlan) error {
 	c.setDeadline(step)
 	switch answer {
 	case succeeded:
-		return c.beDone(step, s, "answered", kept+", which came before the step began")
+		return c.beDone(step, s, "answered", kept+", which arrived before the step started")
 	case refused:
 		return c.refuse(step, s, kept)
 	default:
@@ -92,7 +94,7 @@ func (c *course) begin(step *stepPlan) error {
 	}
 }
 
-// sendDo sends the next intent. fresh: its time begins now.
+// sendDo sends a step's command with a new intent. If restart is set, it also restarts the step's deadline.
 func (c *course) sendDo(step *stepPlan, s *flow.Step, fresh bool) error {
 	s.Intent++
 	s.State, s.SentAt, s.Carried = flow.Waiting, c.now, false
@@ -121,7 +123,7 @@ func (c *course) setDeadline(step *stepPlan) {
 	c.timer(flow.Timer{Name: step.name + deadlineTimer, After: step.deadline, Does: does})
 }
 
-// succeed ends a step that was done, and goes on.
+// succeed marks a step as done and starts the next steps.
 func (c *course) succeed(step *stepPlan, s *flow.Step, kind, text string) error {
 	if err := c.beDone(step, s, kind, text); err != nil {
 		return err
@@ -141,7 +143,7 @@ func (c *course) beDone(step *stepPlan, s *flow.Step, kind, text string) error {
 	return nil
 }
 
-// over takes back what is under way for a step that has ended.
+// closeStep cancels the timers and closes the command of a step that has ended.
 func (c *course) over(step *stepPlan, s *flow.Step) {
 	c.cancelTimes(step, s)
 	if s.Intent > 0 {
@@ -149,7 +151,7 @@ func (c *course) over(step *stepPlan, s *flow.Step) {
 	}
 }
 
-// cancelTimes cancels the timers of a step's do, as far as they may be set.
+// cancelStepTimers cancels a step's deadline and retry timers.
 func (c *course) cancelTimes(step *stepPlan, s *flow.Step) {
 	if step.deadline > 0 {
 		c.cancel(step.name + deadlineTimer)
@@ -166,11 +168,12 @@ func (c *course) cancelRetries(s *flow.Step) {
 	}
 }
 
-// refuse takes a step as definitely not done, for good.
+// refuse records that a step definitely did not happen and will not be retried. Before the pivot this starts
+// compensation. After the pivot it makes the instance stuck.
 func (c *course) refuse(step *stepPlan, s *flow.Step, text string) error {
 	s.State, s.Text, s.EndedAt = flow.Refused, text, c.now
 	c.over(step, s)
-	c.unstick(step.name) // somebody may have said so of one whose outcome was unknown
+	c.unstick(step.name) // an operator may have refused a step that was stuck with an unknown outcome
 	c.note("refused", step.name, text)
 	switch {
 	case c.i.State != flow.Running:
@@ -183,7 +186,7 @@ func (c *course) refuse(step *stepPlan, s *flow.Step, text string) error {
 	return c.compensate("")
 }
 
-// fail takes an intent as definitely not done.
+// fail records that an attempt definitely did not happen. The step is retried if it has attempts left.
 func (c *course) fail(step *stepPlan, s *flow.Step, text string) error {
 	if c.i.State != flow.Running {
 		return c.refuse(step, s, text)
@@ -192,6 +195,7 @@ func (c *course) fail(step *stepPlan, s *flow.Step, text string) error {
 	s.Text = text
 	if !step.mayRetry(s.Attempts) {
 		if s.Attempts > 1 {
+			// Packages admin and overview match this stored text.
 			text = fmt.Sprintf("failed %d times, at last: %s", s.Attempts, text)
 		}
 		return c.refuse(step, s, text)
@@ -201,7 +205,7 @@ func (c *course) fail(step *stepPlan, s *flow.Step, text string) error {
 	return nil
 }
 
-// later plans the next intent of a step that is definitely not done.
+// scheduleRetry sets the timer for the next attempt of a step that has had no effect.
 func (c *course) later(step *stepPlan, s *flow.Step) {
 	s.State = flow.RetryLater
 	if s.Intent > 0 {
@@ -212,18 +216,19 @@ func (c *course) later(step *stepPlan, s *flow.Step) {
 	c.note("retry", step.name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
 }
 
-// unknown takes an intent whose command was given up: nothing was stored, and outside nobody knows.
+// onUnknownOutcome handles a command that the dispatcher gave up on. The command appended no events, but it may have
+// had external effects. If the step has an undo, it is therefore undone before any retry.
 func (c *course) unknown(step *stepPlan, s *flow.Step, text string) error {
 	s.Text = text
 	if c.i.State != flow.Running {
 		c.closeDo(step.name, s.Intent)
 		c.note("failed", step.name, text)
-		return nil // it is undone when its turn comes
+		return nil // compensation will reach this step later
 	}
 	switch {
 	case step.undo.isSet():
 	case step.pivot && step.nothingToUndo == "":
-		// Whether to go on or back depends on what became of it, which only people can find out.
+		// Only an operator can find out the outcome, which decides between continuing and compensating.
 		s.State = flow.Refused
 		c.over(step, s)
 		c.note("failed", step.name, text)

@@ -8,8 +8,8 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// Mismatch reports a step of an unfinished instance that the definition lacks. Going on would lose the step's answer and
-// its undo, or repeat it under a new name.
+// Mismatch returns an error if an unfinished instance has a step that the definition lacks. Continuing would lose the
+// step's answer and its undo, or repeat the step under a new name.
 func (m *processMachine) Mismatch(i *flow.Instance) error {
 	if i.State.Over() {
 		return nil

@@ -13,17 +13,17 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// core is what machines have in common: a name, events, and a state. It has no type parameters; what is typed is in closures.
+// baseMachine is the common part of all machines. It has no type parameters; closures hold the typed code.
 type core struct {
 	name    string
 	version int
 	kind    string
 	catalog *eventstore.Catalog
-	types   []string // sorted
-	starts  map[string]startPlan
-	keys    map[string][]keyed
-	answers map[string]bool
-	plan    []string // the names of all steps, in order
+	types   []string             // the event types that the machine reads, sorted
+	starts  map[string]startPlan // by event type
+	keys    map[string][]keyed   // by event type
+	answers map[string]bool      // the event types that are routed by causation ID
+	plan    []string             // the names of all steps, in order
 	state   *upcast.Chain
 }
 
@@ -76,14 +76,14 @@ func (c *core) Keys(e *eventstore.RecordedEvent, payload any) ([]string, error) 
 
 func (c *core) Answers(e *eventstore.RecordedEvent) bool { return c.answers[e.Type] }
 
-// instance makes the one that an event begins.
+// startInstance creates the instance for a start event.
 func (c *core) instance(ref flow.Ref, in flow.Input) (*flow.Instance, error) {
 	if in.Event == nil {
 		return nil, errors.New("saga: begin: there is no event")
 	}
 	start, ok := c.starts[in.Event.Type]
 	if !ok {
-		return nil, fmt.Errorf("saga: begin %s: %q begins none", ref, in.Event.Type)
+		return nil, fmt.Errorf("saga: begin %s: %q is not a start event", ref, in.Event.Type)
 	}
 	data, err := start.begin(in.Payload, in.Event)
 	if err != nil {
@@ -129,39 +129,40 @@ func (c *core) Restore(i *flow.Instance, data []byte, contentType string, steps 
 	return nil
 }
 
-// processMachine is a Process at work.
+// processMachine executes a Process.
 type processMachine struct {
 	core
 	entries      []*entryPlan
-	steps        []*stepPlan // in order, members of groups too
+	steps        []*stepPlan // in order, including the members of groups
 	byName       map[string]*stepPlan
-	byKey        map[string]*stepPlan // wire names of the answers that come by key
-	pivot        *stepPlan            // nil: none
+	byKey        map[string]*stepPlan // the step that each event type answers by key
+	pivot        *stepPlan            // nil if there is none
 	completed    commandPlan
 	compensated  commandPlan
 	undoRetry    Retry
 	undoDeadline time.Duration
 }
 
-// entryPlan is a place in the list: a step, or a group of them.
+// entryPlan is a compiled element of Process.Steps: a single step or a group.
 type entryPlan struct {
 	name  string
 	group bool
-	cond  func(any) bool // of a group; nil: always
+	cond  func(any) bool // a group's If, or nil
 	steps []*stepPlan
 }
 
+// stepPlan is a compiled [Step]. The progress of a step in one instance is a [flow.Step].
 type stepPlan struct {
 	name          string
-	group         string         // the name of its group; empty: none
-	cond          func(any) bool // nil: always
+	group         string         // the name of its group, if any
+	cond          func(any) bool // its If, or nil
 	send, undo    commandPlan
-	answers       map[string]answerPlan // by wire name
-	fromReply     bool                  // no answers of success: that it was carried out is one
+	answers       map[string]answerPlan // by event type
+	fromReply     bool                  // Succeeded is empty, so a successful reply completes the step
 	deadline      time.Duration
 	retry         Retry
 	nothingToUndo string
-	pivot, behind bool // behind: after the pivot
+	pivot, behind bool
 }
 
 func (s *stepPlan) mayRetry(attempts int) bool {
@@ -169,7 +170,7 @@ func (s *stepPlan) mayRetry(attempts int) bool {
 }
 
 type commandPlan struct {
-	name string // of the Go type, for people
+	name string // the name of the Go type, for display
 	make func(any) (to string, payload any)
 }
 

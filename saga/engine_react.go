@@ -10,21 +10,22 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// course is one reaction of an instance of a Process.
+// transition applies one input to an instance of a Process.
 type course struct {
 	*recorder
 	m *processMachine
 }
 
-// event takes an event that was found for the instance.
+// onEvent handles an event that was routed to the instance.
 func (c *course) event() error {
 	e := c.in.Event
 	step, answer, ok := c.answerOf(e.Type)
 	if !ok {
 		if _, starts := c.m.starts[e.Type]; starts {
+			// Package overview matches this stored text.
 			c.ignore("", "the instance is under way already: "+e.Type)
 		} else {
-			c.ignore(c.in.Origin.Step, "no answer that is waited for: "+e.Type)
+			c.ignore(c.in.Origin.Step, "not an expected answer: "+e.Type)
 		}
 		return nil
 	}
@@ -36,7 +37,7 @@ func (c *course) event() error {
 	if answer.outcome == succeeded {
 		return c.success(step, s, intent, answer)
 	}
-	// Of the pivot whose command was given up nobody knew what became of it; now it is known.
+	// A pivot whose command was given up has an unknown outcome, which this answer resolves.
 	nobodyKnew := s.State == flow.Refused && c.i.State == flow.Running && !step.behind
 	if intent != s.Intent || s.State != flow.Waiting && !nobodyKnew {
 		c.ignore(step.name, fmt.Sprintf("%s, when the step was %s", e.Type, s.State))
@@ -55,7 +56,8 @@ func (c *course) event() error {
 	return c.fail(step, s, e.Type)
 }
 
-// answerOf returns the step that an event answers: that of the command that caused it, else the one that waits for it by key.
+// findAnswer returns the step that an event answers. It prefers the step whose command caused the event to the step
+// that awaits the event by key.
 func (c *course) answerOf(wire string) (*stepPlan, answerPlan, bool) {
 	if c.in.Origin.Direction == flow.Do {
 		if step, ok := c.m.byName[c.in.Origin.Step]; ok {
@@ -66,7 +68,7 @@ func (c *course) answerOf(wire string) (*stepPlan, answerPlan, bool) {
 	}
 	if c.in.ByKey {
 		if step, ok := c.m.byKey[wire]; ok {
-			// The command that caused it, if any, is that of another step.
+			// If a command caused the event, it belongs to another step.
 			c.in.Origin = flow.Origin{}
 			return step, step.answers[wire], true
 		}
@@ -74,7 +76,7 @@ func (c *course) answerOf(wire string) (*stepPlan, answerPlan, bool) {
 	return nil, answerPlan{}, false
 }
 
-// AnsweredBy returns the steps whose last command an event may answer.
+// AnsweredBy implements [flow.Asker].
 func (m *processMachine) AnsweredBy(i *flow.Instance, wire string) []string {
 	var names []string
 	for _, step := range m.steps {
@@ -87,15 +89,16 @@ func (m *processMachine) AnsweredBy(i *flow.Instance, wire string) []string {
 	return names
 }
 
-// fold takes an event into the state.
+// fold applies the input event to the instance's state.
 func (c *course) fold(a answerPlan) (err error) {
 	c.i.Data, err = c.folded(a)
 	return err
 }
 
+// foldedState returns the state after the input event, without changing the instance.
 func (c *course) folded(a answerPlan) (any, error) { return a.fold(c.i.Data, c.in.Payload, c.in.Event) }
 
-// success takes an event, or a reply, that says that an intent of a step was done.
+// onSuccess handles an event or reply that reports the success of one of a step's intents.
 func (c *course) success(step *stepPlan, s *flow.Step, intent int, answer answerPlan) error {
 	if intent < s.Intent {
 		return c.stray(step, s, intent, answer)
@@ -115,18 +118,21 @@ func (c *course) success(step *stepPlan, s *flow.Step, intent int, answer answer
 	return c.succeed(step, s, "answered", c.said())
 }
 
-// said is what says that a step was done.
+// executedText is the history text for a successful reply. Package overview matches it, also in earlier releases.
+const executedText = "carried out"
+
+// successText describes the input that reported a success, for the history.
 func (c *course) said() string {
 	if c.in.Event != nil {
 		return c.in.Event.Type
 	}
-	return "carried out"
+	return executedText
 }
 
-// sealed reports whether the last intent was undone, or is being undone.
+// undoSent reports whether an undo was sent for the step's latest intent.
 func sealed(s *flow.Step) bool { return s.UndoIntent > 0 && s.Undoes >= max(1, s.Intent) }
 
-// reply takes the end of a command.
+// onReply handles the result of a command.
 func (c *course) reply() error {
 	r, o := c.in.Reply, c.in.Origin
 	text := replyText(r)
@@ -136,7 +142,7 @@ func (c *course) reply() error {
 	step := c.m.byName[o.Step]
 	s := c.i.Step(o.Step)
 	if step == nil || s == nil {
-		c.ignore(o.Step, "the reply is to no step of this version: "+text)
+		c.ignore(o.Step, "reply for a step that this version lacks: "+text)
 		return nil
 	}
 	if o.Direction == flow.Undo {
@@ -159,7 +165,8 @@ func (c *course) reply() error {
 	return c.refuse(step, s, text)
 }
 
-// carried takes a do that was carried out. Where no event says so that is the success, however late it comes.
+// onExecuted handles a successful reply to a step's command. For a step without Succeeded events, this is its success,
+// however late it arrives.
 func (c *course) carried(step *stepPlan, s *flow.Step) error {
 	last := c.in.Origin.Intent == s.Intent
 	again := last && (s.Carried || s.State == flow.Done)
@@ -178,7 +185,7 @@ func (c *course) carried(step *stepPlan, s *flow.Step) error {
 	return c.success(step, s, c.in.Origin.Intent, answerPlan{outcome: succeeded, fold: unchanged})
 }
 
-// replyText is the receiver's own words.
+// replyText formats a reply as "state (code): reason". Packages admin and overview parse this stored text.
 func replyText(r *flow.Reply) string {
 	text := string(r.State)
 	if r.Code != "" {
@@ -190,7 +197,7 @@ func replyText(r *flow.Reply) string {
 	return text
 }
 
-// typeName is what people call a payload.
+// payloadName returns the name of a payload's Go type, for display.
 func typeName(payload any) string {
 	if payload == nil {
 		return "nothing"

@@ -12,8 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// recorder is one reaction of one instance: it keeps what the reaction wants. The reactions of a list of steps are made of it,
-// and so are those that users write for a Flow.
+// recorder collects the effects of one input on one instance. All kinds of machine use it.
 type recorder struct {
 	ctx  context.Context
 	prep flow.Preparer
@@ -30,7 +29,7 @@ func record(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.I
 	return &recorder{ctx: ctx, prep: prep, i: i, in: in, now: flow.Instant(in.Now)}
 }
 
-// note adds a line to the history.
+// note adds an entry to the history.
 func (r *recorder) note(kind, step, text string) {
 	e := flow.Entry{Kind: kind, Step: step, Text: text}
 	if r.in.Event != nil {
@@ -42,13 +41,13 @@ func (r *recorder) note(kind, step, text string) {
 	r.fx.History = append(r.fx.History, e)
 }
 
-// ignore counts an input that changes nothing, and says so in the history.
+// ignore counts an input that changes nothing, and notes it in the history.
 func (r *recorder) ignore(step, text string) {
 	r.fx.Ignored++
 	r.note("ignored", step, text)
 }
 
-// command sends a new command. It returns what was sent, for people.
+// addCommand prepares and records a new command. It returns a description such as "TakePayment to 42".
 func (r *recorder) command(c flow.Command, to string, payload any) (string, error) {
 	c.ID = flow.CommandID(r.i.Ref, c.Step, c.Direction, c.Intent)
 	made, err := r.prep.Prepare(r.ctx, to, payload)
@@ -60,7 +59,7 @@ func (r *recorder) command(c flow.Command, to string, payload any) (string, erro
 	return addressed(typeName(payload), to), nil
 }
 
-// again sends the stored bytes of a command once more.
+// resend records that a stored command is to be sent again, with the same ID and payload.
 func (r *recorder) again(step string, direction flow.Direction, intent, undoes int) {
 	c := flow.Command{
 		ID: flow.CommandID(r.i.Ref, step, direction, intent), Step: step, Direction: direction, Intent: intent, Again: true,
@@ -71,7 +70,7 @@ func (r *recorder) again(step string, direction flow.Direction, intent, undoes i
 	r.fx.Commands = append(r.fx.Commands, c)
 }
 
-// closeDo keeps a command from being carried out from now on.
+// closeDo closes a step's command, so that dispatchers do not execute it.
 func (r *recorder) closeDo(step string, intent int) {
 	id := flow.CommandID(r.i.Ref, step, flow.Do, intent)
 	if !slices.Contains(r.fx.Closed, id) {
@@ -79,7 +78,7 @@ func (r *recorder) closeDo(step string, intent int) {
 	}
 }
 
-// timer sets a timer; of one name the last word counts.
+// setTimer sets a timer. It replaces any earlier effect on a timer of that name.
 func (r *recorder) timer(t flow.Timer) {
 	r.forget(t.Name)
 	r.fx.Timers = append(r.fx.Timers, t)
@@ -99,10 +98,11 @@ func (r *recorder) forget(name string) {
 	r.fx.Timers = slices.DeleteFunc(r.fx.Timers, func(t flow.Timer) bool { return t.Name == name })
 }
 
-// pause is how long to wait after the nth failure, the last of which was that of a command.
+// retryDelay returns the backoff after the given number of failures. The jitter derives from the ID of the failed
+// command.
 func pause(r Retry, failed int, command uuid.UUID) time.Duration {
 	return r.policy().Delay(failed, func() float64 {
-		// An id is a hash: its bytes are as good as random ones, and the same whenever they are asked for.
+		// The ID is a hash, so its bytes are uniformly distributed and the result is deterministic.
 		return float64(binary.BigEndian.Uint64(command[8:])<<2>>11) / (1 << 53)
 	}).Truncate(time.Millisecond)
 }

@@ -7,16 +7,16 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// stick says why a step does not go on by itself.
+// markStuck records that a step needs an operator, and why.
 func (r *recorder) stick(step, reason, text string) {
 	r.i.Extra[flow.StuckExtra+step] = reason + "\n" + text
 	r.note("stuck", step, reason+": "+text)
 }
 
-// failingLimit is how long a command without an attempt limit may fail before operators are told.
+// failingLimit is how long a command without an attempt limit may keep failing before it is reported as stuck.
 const failingLimit = 10 * time.Minute
 
-// stickIfFailing marks such a command's step as stuck. Its retries continue.
+// markStuckIfFailing marks a step as stuck once its command has failed for failingLimit. Its retries continue.
 func (r *recorder) stickIfFailing(s *flow.Step) {
 	_, marked := r.i.Extra[flow.StuckExtra+s.Name]
 	if !marked && (Retry{}).policy().Spent(s.Attempts) && r.now.Sub(s.BeganAt) >= failingLimit {
@@ -28,7 +28,6 @@ func (r *recorder) unstick(step string) { delete(r.i.Extra, flow.StuckExtra+step
 
 func (r *recorder) settle() { r.i.UpdateStuck(r.in, r.fx) }
 
-// Awaits says what the instance waits for.
 func (m *processMachine) Awaits(i *flow.Instance) string {
 	if i.State.Over() {
 		return ""
@@ -40,11 +39,11 @@ func (m *processMachine) Awaits(i *flow.Instance) string {
 		end := step == nil && (s.Name == string(flow.Completed) || s.Name == string(flow.Compensated))
 		switch {
 		case end && s.State == flow.Waiting:
-			waits = append(waits, "its last command, "+s.Sent+", to be carried out")
+			waits = append(waits, "its final command, "+s.Sent+", to be executed")
 		case end && s.State == flow.RetryLater:
-			waits = append(waits, "the next attempt at its last command, "+s.Sent)
+			waits = append(waits, "the next attempt at its final command, "+s.Sent)
 		case end && s.State == flow.Refused:
-			waits = append(waits, "somebody to decide about its last command, "+s.Sent)
+			waits = append(waits, "an operator to decide about its final command, "+s.Sent)
 		case step != nil:
 			if text := awaitsStep(i, s); text != "" {
 				waits = append(waits, text)
@@ -54,6 +53,7 @@ func (m *processMachine) Awaits(i *flow.Instance) string {
 	return strings.Join(waits, "; ")
 }
 
+// describeWait describes what a step is waiting for, or returns "" if it is not waiting.
 func awaitsStep(i *flow.Instance, s *flow.Step) string {
 	_, stuck := i.Extra[flow.StuckExtra+s.Name]
 	switch {
@@ -62,7 +62,7 @@ func awaitsStep(i *flow.Instance, s *flow.Step) string {
 	case s.State == flow.UndoLater:
 		return "the next attempt to undo " + s.Name
 	case stuck:
-		return "somebody to decide about " + s.Name
+		return "an operator to decide about " + s.Name
 	case s.State == flow.RetryLater:
 		return "the next attempt of " + s.Name
 	case s.State == flow.Waiting && i.State == flow.Running:

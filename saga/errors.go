@@ -1,17 +1,21 @@
 package saga
 
-import "fmt"
+import (
+	"fmt"
 
-// DefinitionError is one fault of a definition. The program has to be changed.
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+// DefinitionError describes one mistake in a definition. Fixing it requires a code change.
 type DefinitionError struct {
 	Saga    string
 	Version int
-	Step    string // empty: the fault is not that of one step
+	Step    string // empty if the error does not concern a single step
 	Reason  string
 	Remedy  string
 }
 
-// Error names saga, version, step, reason and remedy.
+// Error returns the saga, version, step, reason and remedy.
 func (e *DefinitionError) Error() string {
 	at := ""
 	if e.Step != "" {
@@ -20,18 +24,19 @@ func (e *DefinitionError) Error() string {
 	return fmt.Sprintf("saga: define %q version %d: %s%s: %s", e.Saga, e.Version, at, e.Reason, e.Remedy)
 }
 
-// ActionError says why an operator's action cannot be taken on an instance as it stands. Nothing was changed.
+// ActionError reports that an operator's action does not apply to the current state of an instance. The instance is
+// unchanged. [admin.Explain] shows its state.
 type ActionError struct {
-	Action string // retry, answer, cancel, mark
+	Action string // "retry", "answer", "cancel" or "mark"
 	Saga   string
 	Key    string
 	Run    int
-	Step   string // empty: the action is not about one step
+	Step   string // empty if the action does not concern a single step
 	Reason string
 	Remedy string
 }
 
-// Error names action, instance, step, reason and remedy.
+// Error returns the action, instance, step, reason and remedy.
 func (e *ActionError) Error() string {
 	at := ""
 	if e.Step != "" {
@@ -40,5 +45,5 @@ func (e *ActionError) Error() string {
 	return fmt.Sprintf("saga: %s%s %s %q run %d: %s: %s", e.Action, at, e.Saga, e.Key, e.Run, e.Reason, e.Remedy)
 }
 
-// Is matches [ErrOperatorRefused].
-func (e *ActionError) Is(target error) bool { return target == ErrOperatorRefused }
+// Is reports whether target is [admin.ErrOperatorRefused].
+func (e *ActionError) Is(target error) bool { return target == admin.ErrOperatorRefused }

@@ -7,31 +7,37 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Event is a decoded event, as reactions get it. It is [eventstore.Event], with the fields
+// Event is a decoded event. It is an alias of [eventstore.Event], which has these fields:
 //
 //	Payload    E
 //	ID         uuid.UUID
 //	Stream     eventstore.StreamID
-//	Version    eventstore.Version  // place in the stream, from 1
-//	Position   eventstore.Position // place in the log
-//	RecordedAt time.Time           // when it was appended, UTC
-//	Metadata   eventstore.Metadata // CausationID is the id of the command that brought it about
+//	Version    eventstore.Version  // number in the stream, from 1
+//	Position   eventstore.Position // position in the log
+//	RecordedAt time.Time           // time of the append, in UTC
+//	Metadata   eventstore.Metadata // CausationID is the ID of the command that caused the event
 type Event[E any] = eventstore.Event[E]
 
-// Key says which instance an event of type E concerns. Make it with [KeyOf]. It is immutable and safe for concurrent use.
+// Key maps an event of type E to the key of a saga instance. Create one with [KeyOf]. It is immutable and safe for
+// concurrent use.
+//
+// A run receives by key only the events that follow its start event in the log. If the start event is blocked, or a
+// broker delivers it late, those events are stored until the run starts. For the same two reasons, events with
+// different partition keys may arrive out of log order.
 type Key[E any] struct{ of func(Event[E]) string }
 
-// KeyOf declares a key, for events that no command of the saga caused: what comes by a webhook, what people did. The
-// function is pure; the empty text stands for no instance.
+// KeyOf returns a Key for events that the saga's commands did not cause, such as webhooks and user actions. The
+// function must be pure. It returns "" if the event concerns no instance. A key is text of at most 400 bytes, usually
+// an ID; any other key causes an [*eventstore.InvalidError].
 func KeyOf[E any](of func(Event[E]) string) Key[E] { return Key[E]{of} }
 
 // AnyKey is a [Key] of any event type. No other type implements it.
 type AnyKey interface{ key() keyed }
 
-// keyed is a key without its type parameter.
+// untypedKey is a [Key] without its type parameter.
 type keyed struct {
 	event reflect.Type
-	of    func(payload any, r *eventstore.RecordedEvent) (string, error) // nil: KeyOf was given no function
+	of    func(payload any, r *eventstore.RecordedEvent) (string, error) // nil if KeyOf was given nil
 }
 
 func (k Key[E]) key() keyed {

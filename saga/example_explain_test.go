@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// Booked begins a trip, whose flight and hotel are booked.
+// Booked starts the trip saga, which books a flight and a hotel.
 type Booked struct{}
 
 // The commands of a trip.
@@ -45,7 +45,7 @@ var (
 	})
 )
 
-// withTrip runs f with a store in which trip 7 is booked and its saga runs. Nobody carries commands out.
+// withTrip calls f while the saga of trip 7 is running. There is no dispatcher, so its commands stay in the outbox.
 func withTrip(f func(ctx context.Context, pool *pgxpool.Pool) error) {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
 		b := bus.New(bus.Config{}, bus.Idempotent(store))
@@ -75,7 +75,7 @@ func withTrip(f func(ctx context.Context, pool *pgxpool.Pool) error) {
 	})
 }
 
-// explained waits until the instance is there.
+// explainTrip waits until the instance exists, and returns its explanation.
 func explained(ctx context.Context, pool *pgxpool.Pool) (saga.Explanation, error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -88,10 +88,10 @@ func explained(ctx context.Context, pool *pgxpool.Pool) (saga.Explanation, error
 	}
 }
 
-// What an instance waits for, and what becomes of it when somebody decides.
-func ExampleExplain() {
+// Package admin shows what an instance is waiting for, and lets an operator pause it.
+func Example_explain() {
 	withTrip(func(ctx context.Context, pool *pgxpool.Pool) error {
-		e, err := explained(ctx, pool) // a sentence, by fmt.Println(e)
+		e, err := explained(ctx, pool) // fmt.Println(e) would print a one-sentence summary
 		if err != nil {
 			return err
 		}
@@ -101,8 +101,7 @@ func ExampleExplain() {
 		}
 		fmt.Println("to come:", e.ToCome)
 
-		// region operate
-		// Somebody pauses it. The manager carries that out.
+		// An operator stores a plan to pause the instance, and the manager executes it.
 		operator := saga.Operator{DB: pool, Actor: "ann", Reason: "the airport is closed"}
 		plan, err := operator.Pause(ctx, saga.Of("trip", "7"))
 		if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// A flow decides in its reactions what comes next: here, which of three airlines is asked.
+// A flow chooses its next command in its reactions. This one asks up to three airlines in turn.
 func ExampleFlow() {
 	type Search struct {
 		Traveller string
@@ -16,11 +16,11 @@ func ExampleFlow() {
 	airlines := []string{"blue", "red", "green"}
 	ask := func(s Search, fx *saga.Effects) Search {
 		if s.Asked == len(airlines) {
-			fx.Compensated() // nothing was booked, so nothing is to be undone
+			fx.Compensated() // nothing was booked, so there is nothing to undo
 			return s
 		}
 		fx.Send("ask", airlines[s.Asked], ReserveSeat{s.Traveller})
-		fx.After("patience", time.Hour)
+		fx.After("timeout", time.Hour)
 		s.Asked++
 		return s
 	}
@@ -31,12 +31,12 @@ func ExampleFlow() {
 			saga.React(func(s Search, _ saga.Event[JourneyPlanned], fx *saga.Effects) Search { return ask(s, fx) }),
 			saga.React(func(s Search, _ saga.Event[PlaneFull], fx *saga.Effects) Search { return ask(s, fx) }),
 			saga.React(func(s Search, _ saga.Event[SeatReserved], fx *saga.Effects) Search { fx.Complete(); return s }),
-			saga.ReactTimer("patience", func(s Search, fx *saga.Effects) Search {
+			saga.ReactTimer("timeout", func(s Search, fx *saga.Effects) Search {
 				fx.Undo("ask", airlines[s.Asked-1], ReleaseSeat{})
 				return s
 			}),
 			saga.ReactReply(func(s Search, r saga.Reply, fx *saga.Effects) Search {
-				if r.Late { // of an airline that is asked no more, and whose seat is given back
+				if r.Late { // a reply from an earlier airline, whose seat has already been released
 					return s
 				}
 				if r.Undo && r.State == saga.ReplyDone || !r.Undo && r.State == saga.ReplyRefused {
@@ -57,12 +57,12 @@ func ExampleFlow() {
 	//   e1(["journey.planned"]) -->|"caused by its commands"| flow
 	//   e2(["plane.full"]) -->|"caused by its commands"| flow
 	//   e3(["seat.reserved"]) -->|"caused by its commands"| flow
-	//   t1(("patience")) -->|"timer"| flow
+	//   t1(("timeout")) -->|"timer"| flow
 	//   flow --> commands["commands"]
 	//   flow --> ends(["completed or compensated"])
 }
 
-// A reminder a day after a journey was planned, unless the hotel is booked before.
+// This delayed command sends a reminder one day after a journey was planned, unless a room is reserved first.
 func ExampleAfter() {
 	hotel := saga.KeyOf(func(e saga.Event[RoomReserved]) string { return e.Stream.ID })
 	remind := saga.After("remind", 24*time.Hour, journeyEvents,
@@ -78,7 +78,7 @@ func ExampleAfter() {
 	//   wait -->|"room.reserved"| not1(["not sent"])
 }
 
-// Choreography: when one thing has happened, another is asked for. Nobody waits for the outcome.
+// A reactor sends a command for each event, and does not wait for the result.
 func ExampleNewReactor() {
 	itinerary := saga.NewReactor("itinerary", journeyEvents,
 		saga.When(func(e saga.Event[RoomReserved]) (string, SendItinerary) { return e.Stream.ID, SendItinerary{} }))

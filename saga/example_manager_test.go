@@ -18,13 +18,13 @@ import (
 )
 
 type (
-	// MemberJoined begins the saga.
+	// MemberJoined starts the saga.
 	MemberJoined struct{ Name string }
-	// CardPrinted is what the command does.
+	// CardPrinted is the event that PrintCard produces.
 	CardPrinted struct{ Name string }
-	// PrintCard is the command.
+	// PrintCard is the saga's only command.
 	PrintCard struct{ Member, Name string }
-	// Membership is what the saga remembers.
+	// Membership is the saga's state.
 	Membership struct{ Member, Name string }
 )
 
@@ -32,7 +32,7 @@ func joined(e saga.Event[MemberJoined]) Membership {
 	return Membership{Member: e.Stream.ID, Name: e.Payload.Name}
 }
 
-// The command says itself what it is about.
+// print returns no target, because the command identifies the member.
 func (m Membership) print() (string, PrintCard) { return "", PrintCard(m) }
 
 var (
@@ -42,10 +42,10 @@ var (
 	printCard    = bus.TypeOf[PrintCard]("card.print")
 )
 
-// welcome is done when its one command is.
+// welcome completes when its command has been executed.
 var welcome = saga.Define(saga.Process[Membership]{
 	Name: "welcome", Version: 1, Events: memberEvents, Start: saga.StartOn(joined),
-	Steps: []saga.Step[Membership]{{Name: "print-card", Send: saga.Send(Membership.print), NothingToUndo: "a card is no harm"}},
+	Steps: []saga.Step[Membership]{{Name: "print-card", Send: saga.Send(Membership.print), NothingToUndo: "an unused card is harmless"}},
 })
 
 func memberBus(store *postgres.Store) *bus.Bus {
@@ -55,12 +55,12 @@ func memberBus(store *postgres.Store) *bus.Bus {
 	return b
 }
 
-// A manager and a dispatcher, in one process here, bring a saga to its end.
+// Without App, run a manager for the sagas and a dispatcher for their commands.
 func ExampleNewManager() {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
 		// region running
 		b := memberBus(store)
-		if err := saga.Install(ctx, pool, welcome); err != nil { // where the program migrates
+		if err := saga.Install(ctx, pool, welcome); err != nil { // when you migrate
 			return err
 		}
 		sender := commands.ForSagas(b, store.Outbox())
@@ -91,7 +91,7 @@ func ExampleNewManager() {
 	// welcome 1 completed
 }
 
-// meanwhile runs things until the function that it returns is called.
+// runInBackground starts the functions, and returns a function that stops them.
 func meanwhile(ctx context.Context, runs ...func(context.Context) error) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan error, len(runs))
@@ -108,7 +108,7 @@ func meanwhile(ctx context.Context, runs ...func(context.Context) error) (stop f
 	}
 }
 
-// ends waits until an instance has ended, and prints how.
+// printResult waits until an instance has ended, and prints its state.
 func ends(ctx context.Context, pool *pgxpool.Pool, name, key string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -117,7 +117,7 @@ func ends(ctx context.Context, pool *pgxpool.Pool, name, key string) error {
 	for {
 		e, err := saga.Explain(ctx, pool, name, key)
 		switch {
-		case errors.Is(err, saga.ErrNoInstance): // not yet
+		case errors.Is(err, saga.ErrNoInstance): // it has not started yet
 		case err != nil:
 			return err
 		case !e.EndedAt.IsZero():

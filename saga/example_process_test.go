@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// A journey is a flight and a hotel, or neither.
+// The events and commands of a journey, which books both a flight and a hotel, or neither.
 type (
 	JourneyPlanned struct{ Traveller string }
 	SeatReserved   struct{ Seat string }
@@ -28,7 +28,7 @@ var journeyEvents = eventstore.NewCatalog(
 	eventstore.TypeOf[PlaneFull]("plane.full"), eventstore.TypeOf[RoomReserved]("room.reserved"),
 )
 
-// Journey is what the saga remembers.
+// Journey is the saga's state.
 type Journey struct{ ID, Traveller, Seat string }
 
 func plan(e saga.Event[JourneyPlanned]) Journey {
@@ -45,7 +45,7 @@ func (j Journey) seated(e saga.Event[SeatReserved]) Journey { j.Seat = e.Payload
 func (j Journey) full(saga.Event[PlaneFull]) Journey        { return j }
 func (j Journey) housed(saga.Event[RoomReserved]) Journey   { return j }
 
-// Steps with what undoes them beside them. The hotel answers by its reply alone when it is full.
+// This process reserves a seat and then a room. If the hotel's handler refuses its command, the seat is released.
 func ExampleDefine() {
 	type answers = []saga.Answer[Journey]
 	journey := saga.Define(saga.Process[Journey]{
@@ -79,9 +79,9 @@ func ExampleDefine() {
 	//   s2 -.->|"refused"| u1
 }
 
-// What would keep a saga from coming to a known end is refused before it runs.
+// Validate reports the mistakes that could keep a saga from reaching a definite end.
 func ExampleDefinition_validate() {
-	careless := saga.Define(saga.Process[Journey]{
+	invalid := saga.Define(saga.Process[Journey]{
 		Name: "journey", Version: 1, Events: journeyEvents, Start: saga.StartOn(plan),
 		Steps: []saga.Step[Journey]{
 			{Name: "flight", Send: saga.Send(Journey.reserveSeat), Deadline: time.Hour},
@@ -89,10 +89,10 @@ func ExampleDefinition_validate() {
 			{Name: "seat", Send: saga.Send(Journey.reserveSeat), Refused: []saga.Answer[Journey]{saga.On(Journey.full)}},
 		},
 	})
-	fmt.Println(careless.Validate())
+	fmt.Println(invalid.Validate())
 	// Output:
-	// saga: define "journey" version 1: step "flight": it is before the pivot and has neither Undo nor NothingToUndo: set Undo, or say in NothingToUndo why none is needed, or make it the Pivot
-	// saga: define "journey" version 1: step "flight": it has a Deadline and no Undo: its answer may come after all: set Undo, or leave Deadline out
-	// saga: define "journey" version 1: step "seat": it has Refused or Failed and no Succeeded: that its command was carried out would count as success, also when its answer is a refusal: name the event of success in Succeeded
-	// saga: define "journey" version 1: step "seat": it is behind the pivot and can be refused, where there is no way back: put the step before the pivot, or take Refused out
+	// saga: define "journey" version 1: step "flight": the step is before the pivot and has neither Undo nor NothingToUndo: set Undo, or say in NothingToUndo why none is needed, or make it the Pivot
+	// saga: define "journey" version 1: step "flight": the step has a Deadline and no Undo, but may still succeed after the deadline: set Undo, or leave Deadline out
+	// saga: define "journey" version 1: step "seat": the step has Refused or Failed and no Succeeded, so any executed command would count as a success: list the success event in Succeeded
+	// saga: define "journey" version 1: step "seat": the step can be refused after the pivot, where the saga cannot compensate: move the step before the pivot, or remove Refused
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// Version 2 was installed, and was rolled back: programs that have version 1 go on when somebody has said so.
-func ExampleOperator_Withdraw() {
+// After version 2 was installed and rolled back, an operator withdraws it so that processes with version 1 can
+// continue.
+func Example_withdraw() {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
 		next := saga.Define(saga.Process[Membership]{
 			Name: "welcome", Version: 2, Events: memberEvents, Start: saga.StartOn(joined),

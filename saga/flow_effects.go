@@ -9,11 +9,11 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// Effects record what a reaction wants. Nothing happens before the transaction of the reaction commits, and everything
-// then. They are for the goroutine of the reaction, while it runs.
+// Effects records the commands, timers and state changes of a [Reaction]. They take effect together when its
+// transaction commits. Use an Effects only on the reaction's goroutine, and only until the reaction returns.
 //
-// What cannot be recorded (a name that is malformed, a timer that nothing reacts to, a payload that the bus does not know)
-// makes the whole reaction fail when it has returned: the event is set aside, as with any other error.
+// An invalid effect makes the reaction fail after it returns, and blocks the event like any other error. Examples are a
+// malformed name, a timer without a [ReactTimer] and a payload that the bus does not know.
 type Effects struct {
 	*recorder
 	m   *flowMachine
@@ -21,14 +21,16 @@ type Effects struct {
 	end flow.State
 }
 
-// Now is when the reaction takes place, in UTC: use it in place of time.Now.
+// Now returns the time of the reaction, in UTC. Use it instead of time.Now.
 func (fx *Effects) Now() time.Time { return fx.now }
 
-// Command is the name of the command that caused the event, or is replied to; empty when it is none of this instance.
+// Command returns the name of the command that caused the current event or reply. It returns "" if no command of this
+// instance did.
 func (fx *Effects) Command() string { return fx.in.Origin.Step }
 
-// Send sends a command. name tells the commands of an instance apart; it has the form of a step's name. When a name is used
-// again, that is another command, with an id of its own; to keep one from being sent twice, remember it in the state.
+// Send sends a command to the target to. The name identifies the command within the instance, and follows the rules for
+// step names. Using a name again sends a new command with a new ID. To avoid sending a command twice, record it in the
+// state.
 func (fx *Effects) Send(name, to string, payload any) {
 	s := fx.named(name)
 	if s == nil {
@@ -46,8 +48,8 @@ func (fx *Effects) Send(name, to string, payload any) {
 	fx.note("sent", name, sent)
 }
 
-// Undo sends the command that undoes the last one of that name. It names its id, so that its handler finds it in
-// bus.CommandFrom(ctx).Undoes, and that one is not carried out any more if it has not been.
+// Undo sends a command that compensates the latest command of that name. Its handler finds the ID of that command in
+// bus.CommandFrom(ctx).Undoes. If that command has not been executed yet, it never will be.
 func (fx *Effects) Undo(name, to string, payload any) {
 	s := fx.i.Step(name)
 	if s == nil || s.Intent == 0 {
@@ -69,7 +71,7 @@ func (fx *Effects) Undo(name, to string, payload any) {
 	fx.note("undo", name, sent)
 }
 
-// After sets a timer, in place of one of that name: its [ReactTimer] is called when d has passed.
+// After sets a timer that calls the [ReactTimer] of that name after d. It replaces any timer of the same name.
 func (fx *Effects) After(name string, d time.Duration) {
 	if len(fx.m.timers[name]) == 0 {
 		fx.fail(fmt.Errorf("saga: %s: timer %q: nothing reacts to it: add a ReactTimer", fx.i.Ref, name))
@@ -78,30 +80,32 @@ func (fx *Effects) After(name string, d time.Duration) {
 	fx.timer(flow.Timer{Name: name, After: max(0, d), Does: "reacts to " + name})
 }
 
-// Cancel takes a timer back: it does not fire any more when the reaction has committed. One that is not set is harmless, and
-// nothing says so, for only the transaction finds out: one that has fired is in the history, and its reaction came before
-// this one. A name that no [ReactTimer] has is never that of a timer, and a line of the history says so.
+// Cancel cancels a timer, which does not fire once the reaction has committed. Cancelling a timer that is not set, or
+// has already fired, does nothing and is not reported. A name without a [ReactTimer] is noted in the history, because
+// no such timer can exist.
 func (fx *Effects) Cancel(name string) {
 	if len(fx.m.timers[name]) == 0 {
-		fx.note("ignored", "", fmt.Sprintf("cancel timer %q: it is not set, for nothing reacts to it", name))
+		fx.note("ignored", "", fmt.Sprintf("cancel timer %q: it is not set, because it has no ReactTimer", name))
 	}
 	fx.cancel(name)
 }
 
-// Complete ends the instance: it did what it was for.
+// Complete ends the instance as completed.
 func (fx *Effects) Complete() { fx.end = flow.Completed }
 
-// Compensated ends the instance: what it had done is undone.
+// Compensated ends the instance as compensated. Call it when all of the instance's work has been undone.
 func (fx *Effects) Compensated() { fx.end = flow.Compensated }
 
-// Stuck reports that the instance does not go on by itself, and why, until a command of that name is sent again or the
-// instance ends.
-func (fx *Effects) Stuck(name, why string) {
+// Stuck reports that the instance needs an operator, with the given reason. It stays stuck until it sends a command of
+// that name again, or ends.
+func (fx *Effects) Stuck(name, reason string) {
 	if fx.named(name) != nil {
-		fx.stick(name, flow.DeadLetter, why)
+		fx.stick(name, flow.DeadLetter, reason)
 	}
 }
 
+// ensureStep returns the progress of the named command, and adds it if necessary. For an invalid name it fails the
+// reaction and returns nil.
 func (fx *Effects) named(name string) *flow.Step {
 	if !stepForm.MatchString(name) || reserved(name) {
 		fx.fail(fmt.Errorf("saga: %s: command %q: use 1 to 48 of a-z, 0-9 and dashes, and neither completed nor compensated", fx.i.Ref, name))
@@ -116,7 +120,7 @@ func (fx *Effects) named(name string) *flow.Step {
 
 func (fx *Effects) fail(err error) { fx.err = cmp.Or(fx.err, err) }
 
-// run calls reactions one after the other.
+// run calls reactions in order, and stops at the first error.
 func (fx *Effects) run(reactions []reactionPlan, in reacted) error {
 	for _, r := range reactions {
 		state, err := r(fx.i.Data, in, fx)
@@ -128,7 +132,7 @@ func (fx *Effects) run(reactions []reactionPlan, in reacted) error {
 	return nil
 }
 
-// finish ends the instance if a reaction said so.
+// finish ends the instance if a reaction asked for it, and updates its stuck state.
 func (fx *Effects) finish() {
 	if fx.end != "" && !fx.i.State.Over() {
 		fx.i.State = fx.end

@@ -11,13 +11,12 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// flowMachine is a Flow at work. It records by the same recorder as the machine of a Process, whose reactions are those of
-// the rules for steps.
+// flowMachine executes a Flow.
 type flowMachine struct {
 	core
-	caused  map[string][]reactionPlan // by wire name
-	byKey   map[string][]reactionPlan
-	timers  map[string][]reactionPlan
+	caused  map[string][]reactionPlan // React, by event type
+	byKey   map[string][]reactionPlan // ReactKey, by event type
+	timers  map[string][]reactionPlan // ReactTimer, by timer name
 	replies []reactionPlan
 	cancels []reactionPlan
 }
@@ -37,17 +36,17 @@ func checkFlow[S any](c *checks, f *Flow[S]) {
 	checkState[S](c)
 	checkStart(c, f.Start)
 	if len(f.Reactions) == 0 {
-		c.fault("", "add one", "field Reactions is empty")
+		c.fault("", "add a reaction", "field Reactions is empty")
 	}
 	for _, r := range f.Reactions {
 		switch {
 		case r.kind == 0:
-			c.fault("", "make it with React and its neighbours", "field Reactions has a zero value in it")
+			c.fault("", "create it with React, ReactKey, ReactTimer, ReactReply or ReactCancel", "field Reactions has a zero value")
 			continue
 		case r.run == nil:
-			c.fault("", "pass one", "field Reactions: a reaction has no function")
+			c.fault("", "pass a function", "field Reactions: a reaction has no function")
 		case r.kind == toTimer && (r.timer == "" || len(r.timer) > 100 || flow.CheckKey(r.timer) != nil):
-			c.fault("", "use 1 to 100 bytes of text", "field Reactions: %q is no name of a timer", r.timer)
+			c.fault("", "use 1 to 100 bytes of text", "field Reactions: %q is not a valid timer name", r.timer)
 		}
 		if r.kind == toEvent && c.event("", "Reactions", r.event) {
 			c.keyed("", "Reactions", r.event, r.key)
@@ -146,14 +145,14 @@ func (m *flowMachine) event(fx *Effects, payload any) error {
 		reactions = append(reactions, m.byKey[e.Type]...)
 	}
 	if len(reactions) == 0 {
-		fx.ignore(fx.in.Origin.Step, "nothing reacts to it: "+e.Type)
+		fx.ignore(fx.in.Origin.Step, "no reaction for this event: "+e.Type)
 		return nil
 	}
 	fx.note("answered", fx.in.Origin.Step, e.Type)
 	return fx.run(reactions, r)
 }
 
-// AnsweredBy returns the commands that an event may answer: a reaction does not say which.
+// AnsweredBy implements [flow.Asker]. A reaction is not tied to a command, so all sent commands qualify.
 func (m *flowMachine) AnsweredBy(i *flow.Instance, wire string) []string {
 	if len(m.caused[wire]) == 0 {
 		return nil
@@ -167,7 +166,7 @@ func (m *flowMachine) AnsweredBy(i *flow.Instance, wire string) []string {
 	return names
 }
 
-// reply keeps what became of a command, and tells the reactions.
+// onReply records the result of a command and calls the ReactReply reactions.
 func (m *flowMachine) reply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	s := fx.i.Step(o.Step)
 	if s == nil {
@@ -182,20 +181,20 @@ func (m *flowMachine) reply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	case last:
 		fx.ended(s, &r, undo)
 	case !undo && done && current && s.Carried, undo && current && (s.State == flow.Undone || s.State == flow.UndoFailed && !done):
-		fx.fx.Ignored++ // a repeat, or somebody has said how it ended
+		fx.fx.Ignored++ // a duplicate, or an operator has already set the result
 		return nil
 	case !undo && !done:
-		// The flow went on without it, and nothing came of it.
-		fx.ignore(s.Name, fmt.Sprintf("command %d of that name: %s, when it had been replaced, undone or answered", o.Intent, text))
+		// The flow has moved on, and the command had no effect.
+		fx.ignore(s.Name, fmt.Sprintf("attempt %d: %s, after it had been replaced, undone or answered", o.Intent, text))
 		return nil
 	default:
-		what := "command"
+		kind := "command"
 		if undo {
-			what = "undo"
+			kind = "undo"
 		}
-		fx.note("late", s.Name, fmt.Sprintf("%s %d of that name: %s", what, o.Intent, text))
+		fx.note("late", s.Name, fmt.Sprintf("%s attempt %d: %s", kind, o.Intent, text))
 		if current && done && (s.State == flow.Refused || s.State == flow.UndoFailed) {
-			fx.ended(s, &r, undo) // what had been given up was sent again
+			fx.ended(s, &r, undo) // a command that had been given up was redriven
 			fx.unstick(s.Name)
 		}
 		s.Carried = s.Carried || current && !undo
@@ -215,7 +214,7 @@ func (m *flowMachine) reply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	return nil
 }
 
-// ended keeps how the last command of a name ended.
+// recordResult stores the result of a step's latest command or undo.
 func (fx *Effects) ended(s *flow.Step, r *flow.Reply, undo bool) {
 	s.EndedAt = fx.now
 	text := replyText(r)
@@ -225,7 +224,7 @@ func (fx *Effects) ended(s *flow.Step, r *flow.Reply, undo bool) {
 		fx.note("undone", s.Name, text)
 	case r.State == flow.ReplyDone:
 		s.State, s.Carried = flow.Done, true
-		fx.note("answered", s.Name, "carried out")
+		fx.note("answered", s.Name, executedText)
 	case undo:
 		s.State, s.Text = flow.UndoFailed, text
 		fx.note("failed", s.Name, "undoing: "+text)
@@ -235,29 +234,30 @@ func (fx *Effects) ended(s *flow.Step, r *flow.Reply, undo bool) {
 	}
 }
 
-// action does what operators decide. A flow makes its commands in reactions, so it can send none of them anew.
+// onAction applies an operator's action. Only reactions build a flow's commands, so a retry can only resend a pending
+// one.
 func (m *flowMachine) action(fx *Effects) error {
 	if err := fx.audited(); err != nil {
 		return err
 	}
 	a := fx.in.Action
 	if fx.i.State.Over() {
-		return fx.refusal(a.Step, "the instance is "+string(fx.i.State), "nothing is left to do")
+		return fx.refusal(a.Step, "the instance is "+string(fx.i.State), "no action is needed")
 	}
 	if a.Name == flow.ActionCancel {
 		if len(m.cancels) == 0 {
-			return fx.refusal("", "the flow does not say how it is cancelled", "add a ReactCancel, or undo what it did by hand")
+			return fx.refusal("", "the flow has no ReactCancel", "add one, or undo the flow's effects manually")
 		}
-		fx.acted("", "the flow decides what that means")
+		fx.acted("", "calling the flow's ReactCancel")
 		return fx.run(m.cancels, reacted{})
 	}
 	s := fx.i.Step(a.Step)
 	if s == nil {
-		return fx.refusal(a.Step, "no such command was sent", "name one that was")
+		return fx.refusal(a.Step, "no such command was sent", "name a command that the instance has sent")
 	}
 	switch undoing := s.State == flow.Undoing || s.State == flow.UndoFailed; {
 	case a.Name == flow.ActionRetry && (s.State == flow.Waiting || s.State == flow.Undoing):
-		fx.acted(s.Name, "what was sent is sent again")
+		fx.acted(s.Name, "resending the command")
 		if undoing {
 			fx.again(s.Name, flow.Undo, s.UndoIntent, s.Undoes)
 		} else {
@@ -266,16 +266,16 @@ func (m *flowMachine) action(fx *Effects) error {
 		fx.note("sent again", s.Name, s.Sent)
 		return nil
 	case a.Name == flow.ActionRetry:
-		return fx.refusal(s.Name, "its command has ended, and only reactions make new ones", "answer it, or cancel")
+		return fx.refusal(s.Name, "the command has finished, and only a reaction can send a new one", "answer it, or cancel")
 	case a.Name == flow.ActionMark && undoing:
 		s.State, s.Marked = flow.Undoing, true
-		fx.acted(s.Name, "it is taken as undone")
+		fx.acted(s.Name, "marked as undone")
 		fx.unstick(s.Name)
 		return m.reply(fx, flow.Origin{Step: s.Name, Direction: flow.Undo, Intent: s.UndoIntent}, flow.Reply{State: flow.ReplyDone})
 	case a.Name == flow.ActionAnswer && !undoing && s.Intent > 0:
 		return m.answer(fx, s)
 	}
-	return fx.refusal(s.Name, "the command is "+string(s.State), "use what fits: retry, answer, mark or cancel")
+	return fx.refusal(s.Name, "the command is "+string(s.State), "use another action: retry, answer, mark or cancel")
 }
 
 func (m *flowMachine) answer(fx *Effects, s *flow.Step) error {
@@ -289,19 +289,18 @@ func (m *flowMachine) answer(fx *Effects, s *flow.Step) error {
 			state = flow.ReplyRefused
 		}
 		s.State = flow.Waiting
-		fx.acted(s.Name, "it is taken as "+string(state))
+		fx.acted(s.Name, "marked as "+string(state))
 		return m.reply(fx, fx.in.Origin, flow.Reply{State: state, Reason: "by hand"})
 	}
 	reactions := m.caused[a.Event.Type]
 	payload, err := m.Decode(*a.Event)
 	if err != nil || len(reactions) == 0 {
-		return fx.refusal(s.Name, "nothing reacts to the event", "give one of a type that the flow has a React for")
+		return fx.refusal(s.Name, "the flow has no React for the event, or cannot decode it", "pass a valid event of a type that has a React")
 	}
 	fx.acted(s.Name, "answered by "+a.Event.Type)
 	return fx.run(reactions, reacted{event: a.Event, payload: payload})
 }
 
-// Awaits says what the instance waits for.
 func (m *flowMachine) Awaits(i *flow.Instance) string {
 	if i.State.Over() {
 		return ""

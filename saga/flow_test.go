@@ -113,8 +113,8 @@ func TestFlows(t *testing.T) {
 
 func TestFlowsAreStuck(t *testing.T) {
 	t.Parallel()
-	asked(t, parcelDefinition).WhenReply("ask", saga.ReplyRefused, "closed").ThenStuck("dead_letter").ThenAwaits("somebody to decide").
-		WhenOperatorIsRefused(sagatest.Retry, "ask", "only reactions make new ones").
+	asked(t, parcelDefinition).WhenReply("ask", saga.ReplyRefused, "closed").ThenStuck("dead_letter").ThenAwaits("an operator to decide").
+		WhenOperatorIsRefused(sagatest.Retry, "ask", "only a reaction can send a new one").
 		WhenOperator(sagatest.Cancel, "").ThenSends(releaseStock{}).ThenRunning().
 		WhenOperator(sagatest.Retry, "ask").ThenSends(releaseStock{}).
 		WhenOperator(sagatest.Mark, "ask").ThenCompensated().
@@ -123,7 +123,7 @@ func TestFlowsAreStuck(t *testing.T) {
 	f := parcelFlow()
 	f.Reactions = append(f.Reactions[:5:5], saga.ReactTimer("other", func(p parcel, fx *saga.Effects) parcel { return p }))
 	d := saga.Define(f)
-	asked(t, d).WhenOperatorIsRefused(sagatest.Cancel, "", "does not say how").
+	asked(t, d).WhenOperatorIsRefused(sagatest.Cancel, "", "has no ReactCancel").
 		WhenOperator(sagatest.Retry, "ask").ThenSends(handOver{}).
 		WhenReply("ask", saga.ReplyDone).ThenRunning().
 		When(paymentTaken{Order: "812"}).ThenSends(releaseStock{}).
@@ -131,7 +131,7 @@ func TestFlowsAreStuck(t *testing.T) {
 		WhenOperator(sagatest.Mark, "ask").ThenRunning()
 	asked(t, d).WhenReply("ask", saga.ReplyExpired).ThenStuck("dead_letter").
 		WhenOperatorIsRefused(sagatest.Answer, "tell", "no such command").
-		WhenOperatorIsRefused(sagatest.Mark, "ask", "use what fits").
+		WhenOperatorIsRefused(sagatest.Mark, "ask", "use another action").
 		WhenOperator(sagatest.Answer, "ask").ThenRunning()
 }
 
@@ -307,9 +307,9 @@ func TestDelayedCommands(t *testing.T) {
 		WhenReply("send", saga.ReplyFailed).ThenNothing().ThenAwaits("the next attempt").
 		After(time.Minute).ThenSends(cancelOrder{"not paid"}).
 		WhenReply("send", saga.ReplyRefused, "it is paid").ThenCompleted()
-	unpaid(t).WhenOperator(sagatest.Cancel, "").ThenCompleted().WhenOperatorIsRefused(sagatest.Cancel, "", "it has ended")
+	unpaid(t).WhenOperator(sagatest.Cancel, "").ThenCompleted().WhenOperatorIsRefused(sagatest.Cancel, "", "the instance has ended")
 	unpaid(t).WhenOperator(sagatest.Retry, "").ThenSends(cancelOrder{"not paid"}).
-		WhenOperatorIsRefused(sagatest.Cancel, "", "does not fit").
+		WhenOperatorIsRefused(sagatest.Cancel, "", "does not apply").
 		WhenOperator(sagatest.Retry, "").ThenSends(cancelOrder{"not paid"}).
 		WhenOperator(sagatest.Answer, "send").ThenCompleted()
 }

@@ -7,25 +7,26 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// Flow is a saga that is not a list of steps: reactions, each of them a pure function of the state and what came in, which
-// records what is to be sent. S is its state, as that of a [Process].
+// Flow is a saga written as a state machine, for loops and branches that a [Process] cannot express. Each reaction is a
+// pure function that takes the state and an input, records [Effects], and returns the new state. S is the state, with
+// the same rules as in a Process.
 //
-// The event that begins an instance is given to the reactions too. Everything is as the reactions say: a flow ends when one
-// of them calls Effects.Complete or Effects.Compensated, and what comes after that is ignored.
+// The start event is also passed to the reactions. An instance ends when a reaction calls [Effects.Complete] or
+// [Effects.Compensated], and ignores later inputs.
 type Flow[S any] struct {
-	// Name, Version, Events and Start are those of a [Process].
+	// Name, Version, Events and Start have the same meaning as in a [Process].
 	Name    string
 	Version int
 	Events  *eventstore.Catalog
 	Start   Start[S]
-	// Reactions; several to one thing are called in order.
+	// Reactions handle the inputs. Several reactions to the same input are called in order.
 	Reactions []Reaction[S]
 	// StateUpcasters migrates the stored state, as in a [Process].
 	StateUpcasters []eventstore.TypeOption
 }
 
-// Reaction is a pure function that a [Flow] calls. Make it with [React], [ReactKey], [ReactTimer], [ReactReply] or
-// [ReactCancel].
+// Reaction is a pure function that handles one kind of input of a [Flow]. Create one with [React], [ReactKey],
+// [ReactTimer], [ReactReply] or [ReactCancel].
 type Reaction[S any] struct {
 	kind  reactionKind
 	event reflect.Type
@@ -43,47 +44,50 @@ const (
 	toCancel
 )
 
-// reacted is what a reaction is called with.
+// reactionInput is the event or reply that a reaction receives.
 type reacted struct {
 	event   *eventstore.RecordedEvent
 	payload any
 	reply   Reply
 }
 
-// Reply says how the carrying out of a command ended.
+// Reply is the result of a command that a [Flow] has sent.
 type Reply struct {
-	// Name of the command, as it was sent; Undo: it is the one that undoes it.
+	// Name is the name that was passed to Effects.Send or Effects.Undo.
 	Name string
+	// Undo is true if this is the result of an undo.
 	Undo bool
-	// Attempt is which command of that name it is, or which undo: 1 is the first, and each Effects.Send or Effects.Undo of the
-	// name makes the next.
+	// Attempt numbers the commands of that name, from 1. Undos are numbered separately.
 	Attempt int
-	// Late: the flow has gone on without it. Another of that name was sent since, or its undo was, or it had ended otherwise
-	// before, by hand perhaps. What is late says nothing of the last command of that name. One that is done late has taken
-	// effect beside what was sent in its place: unless its undo was sent, which then undoes it, it is for the reaction to undo,
-	// by a command of another name, for Effects.Undo is about the last one.
+	// Late is true if the flow was no longer waiting for this result: it has since sent another command or an undo of
+	// that name, or the command already had a result, possibly from an operator. A late reply says nothing about the
+	// latest command of that name.
+	//
+	// A late success has taken effect in addition to its replacement. Unless its undo was already sent, the reaction
+	// must compensate it. Use a command of another name, because Effects.Undo refers to the latest command.
 	Late bool
 	// State is [ReplyDone], [ReplyRefused], [ReplyExpired] or [ReplyFailed].
 	State        ReplyState
 	Code, Reason string
 }
 
-// ReplyState is how the carrying out of a command ended.
+// ReplyState is the kind of result that a command had.
 type ReplyState = flow.ReplyState
 
-// The ends of commands.
+// The results of a command.
 const (
-	// ReplyDone: it was carried out.
+	// ReplyDone means that the command was executed.
 	ReplyDone = flow.ReplyDone
-	// ReplyRefused: by its receiver, for good. It is definitely not done.
+	// ReplyRefused means that the handler rejected the command permanently. It had no effect.
 	ReplyRefused = flow.ReplyRefused
-	// ReplyExpired: it never ran, and never will.
+	// ReplyExpired means that the command never ran, and never will.
 	ReplyExpired = flow.ReplyExpired
-	// ReplyFailed: it was given up. It has no effect in the store and never will; outside nobody knows.
+	// ReplyFailed means that the dispatcher gave up on the command. It has no effect in the store and never will, but
+	// its external effects are unknown.
 	ReplyFailed = flow.ReplyFailed
 )
 
-// React is called with each event of type E that began the instance, or that one of its commands caused.
+// React returns a reaction to the events of type E that start the instance or that its commands caused.
 func React[S, E any](f func(S, Event[E], *Effects) S) Reaction[S] {
 	r := Reaction[S]{kind: toEvent, event: reflect.TypeFor[E]()}
 	if f != nil {
@@ -98,7 +102,7 @@ func React[S, E any](f func(S, Event[E], *Effects) S) Reaction[S] {
 	return r
 }
 
-// ReactKey is called with each event of type E for the instance that key names, whatever caused it.
+// ReactKey returns a reaction to the events of type E that key maps to the instance, whatever caused them.
 func ReactKey[S, E any](key Key[E], f func(S, Event[E], *Effects) S) Reaction[S] {
 	r := React(f)
 	k := key.key()
@@ -106,7 +110,7 @@ func ReactKey[S, E any](key Key[E], f func(S, Event[E], *Effects) S) Reaction[S]
 	return r
 }
 
-// ReactTimer is called when the timer of that name, set with Effects.After, is due.
+// ReactTimer returns a reaction to the named timer, which [Effects.After] sets.
 func ReactTimer[S any](name string, f func(S, *Effects) S) Reaction[S] {
 	r := Reaction[S]{kind: toTimer, timer: name}
 	if f != nil {
@@ -115,12 +119,12 @@ func ReactTimer[S any](name string, f func(S, *Effects) S) Reaction[S] {
 	return r
 }
 
-// ReactReply is called when the carrying out of a command has ended. Without any, an end other than done leaves the instance
-// stuck, and done is noted.
+// ReactReply returns a reaction to the results of commands. In a flow without one, a success is noted in the history
+// and any other result makes the instance stuck.
 //
-// When a command has ended for which another one of that name was sent since, or its undo, or that was answered by hand, then
-// it is called only if that one was done, with Reply.Late: of what was replaced and did not take effect nothing is left to
-// do, and the history notes it. The ends of undos are always told.
+// If a command has since been replaced, undone or answered by an operator, f is called only for its success, with
+// Reply.Late set. Its failure needs no handling, and is only noted in the history. The results of undos are always
+// passed to f.
 func ReactReply[S any](f func(S, Reply, *Effects) S) Reaction[S] {
 	r := Reaction[S]{kind: toReply}
 	if f != nil {
@@ -129,7 +133,7 @@ func ReactReply[S any](f func(S, Reply, *Effects) S) Reaction[S] {
 	return r
 }
 
-// ReactCancel is called when an operator cancels the instance. Without any, a flow cannot be cancelled.
+// ReactCancel returns a reaction to an operator's cancellation. A flow without one cannot be cancelled.
 func ReactCancel[S any](f func(S, *Effects) S) Reaction[S] {
 	r := Reaction[S]{kind: toCancel}
 	if f != nil {

@@ -7,16 +7,22 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/runtime"
 )
 
-// Health says how the sagas of this manager are doing, as this process knows it; it does not touch the database. Each saga has
-// a part for its events, one for its replies, one for its timers and one for what operators decide. Not ready are those
-// that wait for something that is away, retry in place, or have stopped. What another process works on is ready in state
-// "standby". Definitions that do not return, and still run, are counted in the reason, with the one that has done so for
-// longest; see Config.Timeout. Timers that are due and wait are a reason too, which says for what. When they have waited for
-// 30 s, or nobody has fired others for so long, they are not ready, in state "overdue". What has set sequences aside is ready
-// in state "degraded", and so is a saga that has instances that are stuck: the reason counts them, up to 1,000, as Config.Poll
-// lets it see, and [List] has them. Of a saga of which a newer version is installed than any here, events stand by, and the
-// reason says so; when nobody has taken them for six times Config.Lease they are not ready, in state "outdated", and the
-// reason has the remedy.
+// Health reports the state of the manager's sagas as this process knows it, without querying the database. Each saga
+// has four parts: events, replies, timers and operator actions.
+//
+// A part is not ready while it waits for an unavailable dependency, retries without progress, or has stopped. These
+// states need explanation:
+//
+//   - "standby" (ready): another process does the work, or a newer version of the saga is installed.
+//   - "degraded" (ready): partition keys are blocked or instances are stuck. The reason counts up to 1,000 stuck
+//     instances, as of the last poll. admin.List finds them.
+//   - "overdue" (not ready): due timers have waited, or gone unfired, for 30 s. The reason says what they wait for,
+//     also before that.
+//   - "outdated" (not ready): a newer version is installed, and no process has handled its events for six times
+//     Config.Lease. The reason has the remedy.
+//
+// The reason also counts abandoned reactions that are still running, and names the oldest; see Config.Timeout. It
+// includes an [*eventstore.HistoryError], with its remedy, if the log is not the one that the saga has read.
 func (m *Manager) Health(ctx context.Context) eventstore.Health {
 	running := m.life.Running()
 	h := eventstore.Health{Component: "sagas", Ready: running, State: "running"}
@@ -29,26 +35,28 @@ func (m *Manager) Health(ctx context.Context) eventstore.Health {
 	return h
 }
 
-// Stats are totals of one saga since its Manager was made, in this process.
+// Stats holds the counters of one saga in this process since its Manager was created.
 type Stats struct {
 	Saga string
-	// Started and Ended instances; Reactions to events, replies and timers; inputs Ignored because they changed nothing, came
-	// again, or were too late; inputs Held because an instance was paused or its version is not here.
+	// Started and Ended count instances. Reactions counts the events, replies and timers that were handled. Ignored
+	// counts the inputs that changed nothing, were duplicates or came too late. Held counts the inputs that were
+	// buffered because the instance was paused or this process lacks its version.
 	Started, Ended, Reactions, Ignored, Held int64
-	// Sent commands, those sent again included.
+	// Sent counts commands, including resent ones.
 	Sent int64
-	// Timers that were set, fired, ignored because their instance had ended or they were cancelled or set anew, and given up.
+	// These count timers. A timer is ignored if its instance has ended, or if it was cancelled or set again. It has
+	// failed if it used up its attempts.
 	TimersSet, TimersFired, TimersIgnored, TimersFailed int64
-	// Stuck instances: how often one became stuck, or stuck for another reason or at another step. Each is a line in the log,
-	// ten a second at most.
+	// Stuck counts how often an instance became stuck, or its stuck reason or step changed. Each case is also logged,
+	// up to ten per second.
 	Stuck int64
-	// Acted are the items of plans that were carried out, of which Refused changed nothing.
+	// Acted counts the processed items of operator plans. Refused counts those among them that changed nothing.
 	Acted, Refused int64
-	// Cleaned instances, or commands of a reactor, were removed after Config.KeepEnded.
+	// Cleaned counts the instances, or a reactor's commands, that were deleted after Config.KeepEnded.
 	Cleaned int64
 }
 
-// Stats returns the totals of each saga, in the order in which they were passed first.
+// Stats returns the counters of each saga, in the order in which the sagas were passed to [NewManager].
 func (m *Manager) Stats() []Stats {
 	all := make([]Stats, len(m.sagas))
 	for n, s := range m.sagas {

@@ -16,24 +16,26 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// Schema names the PostgreSQL schema of a store; the zero value stands for "daybook".
+// Schema names the PostgreSQL schema of a store. The zero value means "daybook".
 type Schema string
 
-// Install is [Schema.Install] for the store in "daybook".
+// Install calls [Schema.Install] for the default schema, "daybook".
 func Install(ctx context.Context, pool *pgxpool.Pool, definitions ...Definition) error {
 	return Schema("").Install(ctx, pool, definitions...)
 }
 
-// Install registers sagas in the store, so that they begin to read; what is there already stays as it is. It creates no
-// tables, which postgres.Migrate does, needs a role that may write to the store's schema, and is safe from many processes at
-// once. A manager registers no saga, so programs call Install where they migrate. A new saga processes all stored events
-// unless it is declared with [FromNow].
+// Install registers sagas in the store, and leaves existing checkpoints unchanged. A [Manager] does not register sagas,
+// so call Install when you migrate, after postgres.Migrate has created the tables. App.Migrate does both. Install needs
+// a role that may write to the schema, and is safe to call from many processes at once. A new saga processes all stored
+// events unless it is declared with [FromNow].
 //
-// A version that is newer than all before is the newest of its saga from the commit of Install on, or from when a manager
-// that has it runs: from then on events are taken only by programs that have it, and until one runs they wait; see
-// [Operator.Withdraw]. So call Install when such a program is about to run, and before anything appends what it alone reads.
+// Only processes that have the newest version of a saga handle its events. A version becomes the newest when Install
+// commits, or when a manager that has it runs. Other processes stand by, and events wait if no process has that
+// version; [Manager.Health] reports this. After a rollback, admin.Operator.Withdraw lets the older version continue.
+// Call Install shortly before the new version runs, and before appending events that only it reads: the saga never sees
+// those that are appended earlier.
 //
-// Definitions that are not valid are refused. The error is a [*NotInstalledError] when the store itself is missing or old.
+// Install rejects invalid definitions. It returns a [*NotInstalledError] if the store is missing or needs a migration.
 func (s Schema) Install(ctx context.Context, pool *pgxpool.Pool, definitions ...Definition) error {
 	return s.InstallWith(ctx, pool, InstallConfig{}, definitions...)
 }
@@ -97,31 +99,31 @@ func (s Schema) InstallWith(ctx context.Context, pool *pgxpool.Pool, cfg Install
 }
 
 const (
-	missingTables = "the store's tables of sagas are not there"
-	missingRows   = "it is not registered in the store"
+	missingTables = "the saga tables are missing"
+	missingRows   = "the saga is not installed"
 )
 
-// NotInstalledError names a saga that cannot run, because something is missing in the store.
+// NotInstalledError reports that a saga cannot run because its tables or its registration are missing from the store.
 type NotInstalledError struct {
 	Schema, Saga, Missing string
 }
 
-// Error says what is missing, and what to call.
+// Error says what is missing and how to install it.
 func (e *NotInstalledError) Error() string {
 	if e.Missing == missingTables {
 		return fmt.Sprintf("saga: %q: %s in schema %q: call postgres.Migrate or run `daybook migrate` first", e.Saga, e.Missing, e.Schema)
 	}
-	return fmt.Sprintf("saga: %q: %s in schema %q: call saga.Install or App.Migrate where the program migrates", e.Saga, e.Missing, e.Schema)
+	return fmt.Sprintf("saga: %q: %s in schema %q: call saga.Install or App.Migrate first", e.Saga, e.Missing, e.Schema)
 }
 
-// registered reports whether a saga is installed.
+// isInstalled reports whether a saga is registered in the store.
 func registered(ctx context.Context, db pgsql.DB, st store.Store) (bool, error) {
 	ok, err := st.Registered(ctx, db)
 	switch {
 	case pgsql.IsMissing(err):
 		return false, &NotInstalledError{st.Schema, st.Saga, missingTables}
 	case pgsql.Is(err, pgsql.InsufficientPrivilege):
-		return false, fmt.Errorf("saga: check %q: the role may not read the store: grant it what the store's grants file lists: %w", st.Saga, err)
+		return false, fmt.Errorf("saga: check %q: the role may not read the store: grant it the privileges in the store's grants file: %w", st.Saga, err)
 	case err != nil:
 		return false, fmt.Errorf("saga: check %q: %w", st.Saga, err)
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// checkRename refuses a new saga while an active one that may read its start events is missing from all. Both names would
-// process those events, during a rolling deployment or after a rollback.
+// checkRename rejects a new saga if an active installed saga may read its start events and is missing from all. After a
+// rename, both names would process those events during a rolling deployment or after a rollback.
 func checkRename(ctx context.Context, db pgsql.DB, st store.Store, all map[string][]flow.Parts) error {
 	installed, err := store.ListInstalled(ctx, db, st.Schema)
 	if err != nil {

@@ -13,35 +13,40 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/runtime"
 )
 
-// Manager runs sagas: it follows the events that concern them, sends their commands, takes what became of those, lets due
-// timers fire, and carries out what operators decide. Any number of processes may run the same sagas: one of them takes the
-// events of each, one its replies, and all of them fire timers; the others wait to take over. No transition happens twice.
+// Manager runs sagas. It applies their events, replies, timers and operator actions, and sends their commands.
+// daybook.App creates and runs a Manager itself.
 //
-// What an event brings about is committed in one transaction: the state of the instances and their history, the commands,
-// the timers, and the place in the log. An event at which a definition fails sets its sequence aside, which are the events
-// with its partition key, and everything else goes on, as with a projection; it is a letter for package outbox/deadletter. A
-// timer at which it fails is tried again with pauses, and then its instance is stuck.
+// Any number of processes may run the same sagas. For each saga, one process handles the events and one handles the
+// replies, while the others stand by. All of them fire timers. No transition happens twice.
 //
-// A Manager is safe for concurrent use, but Run only once at a time.
+// The effects of an event commit in one transaction: state, history, commands, timers and the checkpoint. If a
+// definition fails on an event, the event becomes a dead letter (see package outbox/deadletter) and blocks its
+// partition key; other keys continue. If it fails on a timer, the timer is retried with backoff, and then the instance
+// is stuck.
+//
+// A Manager is safe for concurrent use, but only one call of Run may be active at a time.
 type Manager struct {
 	pool  *pgxpool.Pool
 	sagas []*runtime.Saga
 	life  service.Lifecycle
 }
 
-// NewManager checks definitions and configuration; it does not touch the database. Several versions of one saga may be
-// passed: new instances begin with the highest, and each keeps its own. They are of one kind, a [Process] or a [Flow]; the
-// type of the state may differ, for what is stored is read by the version that it was stored by.
-// While it runs, it shares a bounded set of connections with the other components made from pool.
+// NewManager validates the definitions and the configuration, without connecting to the database. It returns all errors
+// joined; those in definitions are of type [*DefinitionError].
 //
-// source is the log of the store or what is published of it. Without [FromNow] or [FromBeginning], a new saga begins where
-// the source does: at the first event, or at the head if a subscription says so. sender is commands.ForSagas. The errors of
-// all faults are joined; those of definitions are [*DefinitionError].
+// The source is the store's log or a subscription to its events. Without [FromNow] or [FromBeginning], a new saga
+// starts where the source does: at the first event, or at the head if the subscription says so. The sender is usually
+// the result of commands.ForSagas. A running manager shares a bounded set of connections with the other components
+// created from pool.
+//
+// You may pass several versions of a saga. New instances use the highest, and existing instances keep their own. The
+// versions must all be a [Process] or all be a [Flow]. Their state types may differ, because each version reads only
+// the state that it stored.
 func NewManager(pool *pgxpool.Pool, source Source, sender Sender, cfg Config, definitions ...Definition) (*Manager, error) {
 	faults := service.ConfigErrors{Prefix: "saga: new manager: "}
 	faults.Require(pool != nil, "pool is nil: pass the pool of the store's database")
 	faults.Require(source != nil, "source is nil: pass the store's Log, or an outbox.Subscription")
-	faults.Require(sender != nil, "sender is nil: pass what commands.ForSagas returns")
+	faults.Require(sender != nil, "sender is nil: pass the result of commands.ForSagas")
 	faults.Require(len(definitions) > 0, "there are no definitions: pass at least one")
 	settings := cfg.resolve(&faults)
 	names, versions := groupByName(&faults, definitions)
@@ -62,9 +67,11 @@ func NewManager(pool *pgxpool.Pool, source Source, sender Sender, cfg Config, de
 	return m, nil
 }
 
-// Run works until ctx ends, and then returns nil within two seconds: what is in hand may finish for one second. It returns
-// at once with a [*NotInstalledError] for each saga that is not registered or whose tables are missing, and with an error
-// that names definitions that do not return when the end is asked for. A database that is away is waited for.
+// Run runs the sagas until ctx is cancelled, and then returns nil within two seconds. Work in progress gets one second
+// to finish. If a definition does not return in that time, Run returns an error that names it.
+//
+// Run fails immediately with a [*NotInstalledError] for each saga that is not installed or whose tables are missing. If
+// the database is unavailable, Run waits for it.
 func (m *Manager) Run(ctx context.Context) error {
 	return m.life.Run(ctx, "saga: run: the manager", m.pool, m.setup, func(pool *service.Pool) error {
 		var all sync.WaitGroup
@@ -98,8 +105,8 @@ func (m *Manager) setup(ctx context.Context, db *pgxpool.Pool) error {
 	return faults.Err()
 }
 
-// Wake makes the manager look at once for what operators have decided, and for inputs and timers that can be taken. It never
-// blocks, and nothing depends on it: Config.Poll bounds how late the manager is.
+// Wake makes the manager check immediately for operator actions, buffered inputs and due timers. It never blocks.
+// Calling it is optional, because the manager also checks every Config.Poll.
 func (m *Manager) Wake() {
 	for _, s := range m.sagas {
 		s.Wake()

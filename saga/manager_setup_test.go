@@ -31,9 +31,9 @@ func TestManagersAreChecked(t *testing.T) {
 		}
 	}
 	for want, definitions := range map[string][]Definition{
-		"as it is wrong":           {&wrong{}},
-		"has its name and version": {script(1), script(1)},
-		"definition 2 is nil":      {script(1), nil},
+		"as it is wrong":                {&wrong{}},
+		"has the same name and version": {script(1), script(1)},
+		"definition 2 is nil":           {script(1), nil},
 	} {
 		if _, err := NewManager(&pgxpool.Pool{}, newPost(), newPost(), Config{}, definitions...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want an error with %q, got %v", want, err)

@@ -19,7 +19,7 @@ func TestOperatorsCancel(t *testing.T) {
 		WhenOperatorIsRefused(sagatest.Cancel, "", "the instance is compensated")
 	paying(t, checkoutDefinition).When(paymentBusy{}).ThenNothing().
 		WhenOperator(sagatest.Cancel, "").ThenCompensates("reserve-stock").ThenCompensated()
-	delivering(t, checkoutDefinition).WhenOperatorIsRefused(sagatest.Cancel, "", "there is no way back").
+	delivering(t, checkoutDefinition).WhenOperatorIsRefused(sagatest.Cancel, "", "was sent and cannot be undone").
 		When(shipped{}).ThenSends(invoice{}, tell{}).WhenOperatorIsRefused(sagatest.Cancel, "", `the pivot "hand-over" is done`)
 	refusing(t, checkoutDefinition).WhenOperatorIsRefused(sagatest.Cancel, "", "is compensating")
 	// In the pause after an attempt was undone there is nothing left of it.
@@ -29,7 +29,7 @@ func TestOperatorsCancel(t *testing.T) {
 	// When the pivot was given up, nobody knows whether there is a way back; what has ended is not stuck.
 	given := func() *sagatest.Scenario {
 		return delivering(t, checkoutDefinition).WhenReply("hand-over", saga.ReplyFailed).ThenStuck("dead_letter").
-			WhenOperatorIsRefused(sagatest.Cancel, "", "say with answer how it ended").ThenStuck("dead_letter").
+			WhenOperatorIsRefused(sagatest.Cancel, "", "answer it with its actual outcome").ThenStuck("dead_letter").
 			WhenOperator(sagatest.Refuse, "hand-over")
 	}
 	given().ThenSends(refund{"r1"}).ThenStuck("")
@@ -43,14 +43,14 @@ func TestOperatorsAnswer(t *testing.T) {
 	paying(t, checkoutDefinition).WhenOperator(sagatest.Refuse, "").ThenCompensates("reserve-stock").ThenCompensated()
 	paying(t, checkoutDefinition).
 		WhenOperatorIsRefused(sagatest.Answer, "reserve-stock", "the step is done").
-		WhenOperatorIsRefused(sagatest.Answer, "hand-over", "has not begun").
-		WhenOperatorIsRefused(sagatest.Mark, "", "0 steps fit")
+		WhenOperatorIsRefused(sagatest.Answer, "hand-over", "has not started").
+		WhenOperatorIsRefused(sagatest.Mark, "", "applies to 0 steps")
 	delivering(t, checkoutDefinition).When(shipped{}).ThenSends(invoice{}, tell{}).
-		WhenOperatorIsRefused(sagatest.Refuse, "mail", "behind the pivot").
+		WhenOperatorIsRefused(sagatest.Refuse, "mail", "after the pivot").
 		WhenOperatorIsRefused(sagatest.Answer, "", "name one of invoice, mail").
 		WhenOperatorIsRefused(sagatest.Answer, "tell", "the step is waiting").
 		WhenOperator(sagatest.Answer, "mail").ThenNothing().
-		When(invoiced{}).WhenOperatorIsRefused(sagatest.Refuse, "completed", "the last command has no answers")
+		When(invoiced{}).WhenOperatorIsRefused(sagatest.Refuse, "completed", "the final command has no answers")
 }
 
 // plain stores commands without a codec.

@@ -12,26 +12,34 @@ const (
 	defaultUndoAttempts = 5
 )
 
-// Process is a saga that is a list of steps: it does them one after the other, and undoes them in reverse when one is
-// refused, is late, or has failed too often. S is its state, a struct that [eventstore.Msgpack] stores without loss; no
-// part of it may be shared with what the functions of the definition change later. See the package's documentation for the
-// rules.
+// Process is a saga that runs a list of steps in order. If a step is refused, misses its deadline or uses up its
+// attempts, the process compensates: it undoes the steps in reverse order of completion, each after the previous undo
+// is confirmed. A step whose outcome is unknown is undone too.
+//
+// If a step succeeds after it was given up, its answer is applied to the state and the step is undone again, even if
+// the instance has ended. If the late success belongs to an attempt that another has replaced, one undo is sent for it.
+// Only the dispatcher retries that undo, after which it becomes a dead letter.
+//
+// S is the state: a struct that [eventstore.Msgpack] can store without loss. It must not share memory with values that
+// the definition's functions change later. The whole state is written at each reaction, so keep it small, and store IDs
+// instead of documents.
 type Process[S any] struct {
-	// Name is how instances are stored. Lower-case letters, digits and dashes, a letter first, at most 40; not ending in
-	// "-replies".
+	// Name identifies the saga in the store. It has 1 to 40 lowercase letters, digits and dashes, starts with a letter,
+	// and does not end in "-replies".
 	Name string
-	// Version of the definition, from 1. Raise it when steps change; instances under way keep the one they began with.
+	// Version numbers the definition, from 1. Raise it when you add, remove, rename or move steps, or change their
+	// answers. Correcting a function needs no new version. Running instances keep the version that they started with.
 	Version int
-	// Events names the types of the events.
+	// Events is the catalog of the event types that the saga reads.
 	Events *eventstore.Catalog
-	// Start says which events begin an instance.
+	// Start declares the events that start an instance.
 	Start Start[S]
-	// Steps, in order.
+	// Steps are run in order.
 	Steps []Step[S]
-	// Completed is sent when all steps are done, Compensated when all are undone, so that the aggregate concerned knows how
-	// it ended. Default: none.
+	// Completed and Compensated are optional final commands, which report the result to the aggregate concerned.
+	// Completed is sent when all steps are done, and Compensated when all are undone.
 	Completed, Compensated Command[S]
-	// UndoRetry says how often an undo is tried. Default: 5 attempts with pauses of up to 1 s … 60 s.
+	// UndoRetry is the retry policy for undo commands. The default is 5 attempts, with a backoff from 1 s to 60 s.
 	UndoRetry Retry
 	// UndoDeadline is how long undoing one step may take before the instance is reported as stuck. Default 1 h.
 	UndoDeadline time.Duration
@@ -44,19 +52,22 @@ type Process[S any] struct {
 	StateUpcasters []eventstore.TypeOption
 }
 
-// Start says which events begin an instance, and with which state. Make it with [StartOn], [StartOnKey] or [StartOnAny].
+// Start declares the events that start an instance, and its initial state. Create one with [StartOn], [StartOnKey] or
+// [StartOnAny].
 type Start[S any] struct{ on []starter[S] }
 
 type starter[S any] struct {
 	event reflect.Type
-	key   *keyed // nil: the id of the event's stream
+	key   *keyed // nil to use the ID of the event's stream
 	begin func(any, *eventstore.RecordedEvent) (S, error)
 }
 
-// StartOn begins an instance with each event of type E. Its key is the ID of the event's stream.
+// StartOn starts an instance for each event of type E. The function begin returns its initial state. The instance key
+// is the ID of the event's stream.
 //
-// At most one instance of a key is under way: an event that comes meanwhile is noted in its history. The next one after
-// its end begins another run, with a state of its own.
+// A key has at most one active run. A start event that arrives during that run is only noted in its history. After the
+// run ends, the next start event begins a new run with a new state, and the old history is retained. The same event
+// never starts two runs.
 func StartOn[S, E any](begin func(Event[E]) S) Start[S] {
 	s := starter[S]{event: reflect.TypeFor[E]()}
 	if begin != nil {
@@ -72,7 +83,7 @@ func StartOn[S, E any](begin func(Event[E]) S) Start[S] {
 	return Start[S]{on: []starter[S]{s}}
 }
 
-// StartOnKey is [StartOn] for a key that is not the stream's ID. An event whose key is empty begins no instance.
+// StartOnKey is like [StartOn], but takes the instance key from key. An event with an empty key starts no instance.
 func StartOnKey[S, E any](begin func(Event[E]) S, key Key[E]) Start[S] {
 	s := StartOn(begin)
 	k := key.key()
@@ -80,7 +91,7 @@ func StartOnKey[S, E any](begin func(Event[E]) S, key Key[E]) Start[S] {
 	return s
 }
 
-// StartOnAny begins an instance with an event of any of several types.
+// StartOnAny combines several starts, so that any of their events starts an instance.
 func StartOnAny[S any](starts ...Start[S]) Start[S] {
 	var all Start[S]
 	for _, s := range starts {

@@ -2,8 +2,11 @@ package saga
 
 import "github.com/daybook-go/daybook/eventstore"
 
-// NewReactor defines choreography: an event comes in, commands go out, once, and nothing is remembered. It needs no end,
-// no answers and no compensation; where it needs one of them, use a [Process].
+// NewReactor defines a stateless saga that sends commands in reaction to events, once per event. This is also known as
+// choreography. If you need to wait for an outcome or to compensate, use a [Process].
+//
+// A reactor has no versions. Before it uses a new event type, deploy it everywhere, and only then append events of that
+// type.
 func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Definition {
 	return defineReactor(name, events, when)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// reactorMachine is a reactor at work.
+// reactorMachine executes a reactor.
 type reactorMachine struct {
 	name    string
 	catalog *eventstore.Catalog
@@ -21,7 +21,7 @@ func defineReactor(name string, events *eventstore.Catalog, when []Trigger) *def
 	c := &checks{saga: name, version: 1, catalog: events}
 	c.named()
 	if len(when) == 0 {
-		c.fault("", "pass When or WhenEach", "nothing makes it send anything")
+		c.fault("", "pass When or WhenEach", "the reactor has no triggers")
 	}
 	m := &reactorMachine{name: name, catalog: events, when: map[string][]Trigger{}}
 	for _, t := range when {

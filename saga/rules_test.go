@@ -261,7 +261,7 @@ func TestLastCommand(t *testing.T) {
 	toEnd().WhenReply("completed", saga.ReplyFailed).ThenNothing().After(time.Minute).ThenSends(confirm{}).
 		WhenReply("completed", saga.ReplyExpired).ThenNothing().WhenOperator(sagatest.Retry, "").ThenSends(confirm{}).
 		WhenReply("completed", saga.ReplyDone).ThenCompleted()
-	toEnd().WhenReply("completed", saga.ReplyRefused, "no").ThenStuck("dead_letter").ThenAwaits("somebody to decide").
+	toEnd().WhenReply("completed", saga.ReplyRefused, "no").ThenStuck("dead_letter").ThenAwaits("an operator to decide").
 		WhenOperator(sagatest.Retry, "completed").ThenSends(confirm{}).ThenRunning().WhenReply("completed", saga.ReplyRefused).
 		WhenOperator(sagatest.Answer, "completed").ThenCompleted()
 	toEnd().WhenOperator(sagatest.Retry, "").ThenSends(confirm{}).ThenCompleted()

@@ -6,29 +6,36 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// Definition is what a manager runs: what [Define], [After] and [NewReactor] return. It is immutable and safe for concurrent
-// use; keep it in a package variable.
+// Definition is a saga that a [Manager] can run. [Define], [After] and [NewReactor] return one. It is immutable and
+// safe for concurrent use, so it can be a package variable.
+//
+// The functions in a definition must be pure, because they run again when a transaction is retried. They must not read
+// clocks or external state; a [Flow] gets the time from [Effects.Now]. Package sagatest detects most impure functions.
+//
+// An instance keeps the version that it started with. If no running process has that version, the instance's inputs are
+// buffered. It later skips the buffered events that its version does not read. See [Schema.Install] for how to deploy a
+// new version.
 type Definition interface {
-	// Name and Version tell definitions apart.
+	// Name and Version identify the definition.
 	Name() string
 	Version() int
-	// Validate returns what is wrong with it, each fault as a [*DefinitionError], joined; nil when it can run. Managers ask
-	// when they are made, and a test of the domain may.
+	// Validate returns all mistakes in the definition as joined [*DefinitionError] values, or nil if there are none.
+	// NewManager runs the same checks.
 	Validate() error
-	// Diagram draws it as a flowchart, in the language of Mermaid. The same definition always gives the same text. A definition
-	// that is not valid is drawn as far as it is understood.
+	// Diagram returns a Mermaid flowchart of the definition. The output is deterministic. For an invalid definition it
+	// shows the valid parts.
 	Diagram() string
-	// Parts is for managers and tests of this module: its types are internal. The error is that of Validate.
+	// Parts is for use inside this module; its result has internal types. It returns the same error as Validate.
 	Parts() (flow.Parts, error)
 }
 
-// Spec is what [Define] makes a definition of: a [Process] or a [Flow]. No other type implements it.
+// Spec is the argument of [Define]: a [Process] or a [Flow]. No other type implements it.
 type Spec interface {
 	define() *definition
 }
 
-// Define checks a specification and makes it runnable. What is wrong is reported by Definition.Validate, by NewManager and by
-// package sagatest, and not here, so that a package variable can hold the result.
+// Define compiles a [Process] or a [Flow]. It returns no error, so that it can initialize a package variable.
+// Definition.Validate, [NewManager] and package sagatest report the mistakes.
 func Define(s Spec) Definition {
 	if s == nil {
 		return &definition{err: &DefinitionError{Reason: "Define was given nil", Remedy: "pass a Process or a Flow"}}
@@ -36,7 +43,7 @@ func Define(s Spec) Definition {
 	return s.define()
 }
 
-// definition is a checked specification without its type parameters.
+// definition is a compiled specification, without type parameters.
 type definition struct {
 	name    string
 	version int

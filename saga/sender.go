@@ -11,33 +11,34 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// Source is what sagas follow: the log of an engine, such as *postgres.Log, or an *outbox.Subscription. It is an interface
-// with the methods
+// Source supplies the events that sagas read. It is usually a *postgres.Log or an *outbox.Subscription. It is an
+// interface with these methods:
 //
-//	// at most limit events after a position that f selects, and how far the page is complete
+//	// ReadPage returns up to limit events after a position that match f, and the position up to which it has read.
 //	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
-//	// returns when the log may have something beyond a position, or when ctx ends
+//	// Wait returns when the log may have events after a position, or when ctx is done.
 //	Wait(ctx context.Context, after eventstore.Position) error
 //
-// An error of ReadPage that matches [eventstore.ErrHistory] stops the saga; any other is waited out.
+// If ReadPage fails with [eventstore.ErrHistory], the saga stops. Other errors are retried.
 type Source = consumer.Source
 
-// Sender sends the commands of sagas, and tells what became of them. The one that commands.ForSagas makes puts them into the
-// outbox of the store, for the dispatcher. It is safe for concurrent use. One that also has a method
-// Knows(payload reflect.Type) error, nil for a type that Prepare takes, is asked by NewManager for all types that definitions
-// declare to send.
+// Sender sends the commands of sagas and reports their results. commands.ForSagas returns a Sender that writes them to
+// the store's outbox, for the dispatcher. A Sender must be safe for concurrent use.
+//
+// A Sender may also have a method Knows(payload reflect.Type) error, which returns nil for the types that Prepare
+// accepts. [NewManager] then calls it for every command type that the definitions declare.
 type Sender interface {
-	// Prepare makes the stored form of a command by the program's bus. Its errors are those of the definition: a payload
-	// that no handler is known for, or that cannot be encoded.
+	// Prepare encodes a command for storage. An error counts as a failure of the definition, such as a payload that has
+	// no handler or cannot be encoded.
 	Prepare(ctx context.Context, to string, payload any) (PreparedCommand, error)
-	// Schema is the PostgreSQL schema of the store that commands go to. The rows of sagas are there too.
+	// Schema returns the PostgreSQL schema of the store, which holds both the commands and the saga tables.
 	Schema() string
-	// Enqueue sends commands of one saga as part of tx, which the caller commits: they leave if and only if it is
-	// committed. meta[i] belongs to commands[i]. Their ends are told on [ReplyTopic] of the saga. It takes one round trip,
-	// however many commands there are. The same command may be sent again; whoever carries it out knows it by its id.
+	// Enqueue adds the commands of one saga to tx, in one round trip. They are sent if and only if the caller commits
+	// tx. meta[i] is the metadata of commands[i]. The results are published on the saga's [ReplyTopic]. A command may
+	// be enqueued more than once; the receiver deduplicates it by ID.
 	Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta []eventstore.Metadata, commands []PreparedCommand) error
-	// Replies returns where the ends of a saga's commands are read, and what makes a reply of an event there. An error of
-	// that function is one of the message, which is set aside.
+	// Replies returns the source of a saga's command results, and a function that decodes its messages. A message that
+	// the function cannot decode becomes a dead letter.
 	Replies(saga string) (Source, func(eventstore.RecordedEvent) (CommandReply, error), error)
 }
 
@@ -48,5 +49,5 @@ type PreparedCommand = flow.Command
 // CommandReply is the result of a command, with the fields Command (its ID), State (a [ReplyState]), Code, Reason and At.
 type CommandReply = flow.Reply
 
-// ReplyTopic is the topic of the outbox on which the ends of a saga's commands are told.
+// ReplyTopic returns the outbox topic on which the results of a saga's commands are published.
 func ReplyTopic(saga string) string { return store.RepliesConsumer(saga) }

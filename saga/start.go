@@ -11,11 +11,12 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// FromNow makes a new saga or reactor ignore the events that exist when it is installed. It processes every event that is
-// committed after [Install] returns. For that, Install waits up to 30 s for open transactions that have appended earlier events.
+// FromNow makes a new saga or reactor ignore the events that exist when it is installed. It processes every event that
+// is committed after [Install] returns. To guarantee this, Install waits up to 30 s for open transactions that have
+// appended earlier events.
 //
 // A start position applies only to the first installation of a name. Redeploying, raising the version or changing the
-// declaration never moves a checkpoint. Among versions installed together, the newest declaration counts. It takes
+// declaration never moves a checkpoint. Among versions installed together, the newest declaration applies. It takes
 // precedence over the StartAt of a subscription.
 func FromNow(d Definition) Definition { return withStart(d, flow.FromNow) }
 

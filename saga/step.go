@@ -6,48 +6,57 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
-// Step is one thing that a [Process] has done, with what undoes it.
+// Step is one action of a [Process], together with its compensation.
 type Step[S any] struct {
-	// Name is how progress is stored, and how people name the step. It never changes while instances are under way. Lower-case
-	// letters, digits and dashes, at most 48; unique within the saga.
+	// Name identifies the step in stored progress and for operators. It has 1 to 48 lowercase letters, digits and
+	// dashes, and is unique within the saga. It must not change while instances are running.
 	Name string
-	// If leaves the step out when it is false at the time when the step would begin. Pure. Default: never left out.
+	// If is an optional condition, evaluated when the step would start. The step is skipped if it returns false. It
+	// must be pure.
 	If func(S) bool
-	// Send is the command that does it.
+	// Send is the command that performs the step.
 	Send Command[S]
-	// Succeeded are the events that say that it was done. Without any, the step is done when its command was carried out.
+	// Succeeded lists the events that report success. If it is empty, the step succeeds when its command has been
+	// executed.
 	Succeeded []Answer[S]
-	// Refused are the events that say that it was not done, and will not be: the saga compensates. Not behind the pivot.
+	// Refused lists the events that report a permanent failure, which makes the saga compensate. It is not allowed
+	// after the pivot.
 	Refused []Answer[S]
-	// Failed are the events that say that it was not done, and may be if it is tried again: see Retry.
+	// Failed lists the events that report a temporary failure. The step is then retried according to Retry.
 	Failed []Answer[S]
-	// Deadline is how long the step may take, its retries included. When it has passed, the outcome is unknown: the step is
-	// undone too, so a step with a deadline has an Undo, the pivot included. Default: no deadline.
+	// Deadline limits how long the step may take, including retries. A missed deadline means that the outcome is
+	// unknown, not that nothing happened, so the step itself is undone too. A step with a deadline therefore needs an
+	// Undo, even if it is the pivot. The default is no deadline.
 	Deadline time.Duration
-	// Retry says how often the step is tried when it has failed. The zero value: once.
+	// Retry is the policy for retrying a failed step. The zero value allows one attempt.
 	Retry Retry
-	// Undo is the command that undoes it. It may come when nothing was done, before the command that it undoes, or more than
-	// once, and must be right each time: its handler finds the id of what it undoes in bus.CommandFrom(ctx).Undoes.
+	// Undo is the command that compensates the step. Its handler must be correct if the step had no effect, if the undo
+	// arrives before the step's command, and if it arrives more than once. When the handler runs, the step's command
+	// can no longer take effect in the store. The handler finds that command's ID in bus.CommandFrom(ctx).Undoes, and
+	// should use it as the idempotency key for external effects.
 	Undo Command[S]
-	// NothingToUndo says why the step needs no Undo: "reads only". Such a step has no deadline.
+	// NothingToUndo explains why the step needs no Undo, for example "reads only". Such a step cannot have a deadline.
 	NothingToUndo string
-	// Pivot: when this step is done, the saga does not go back any more. At most one step is the pivot.
+	// Pivot marks the point of no return: once this step is done, the saga does not compensate. At most one step is the
+	// pivot. If the dispatcher gives up on a pivot that has no Undo, the instance is stuck until an operator or a late
+	// answer supplies the outcome.
 	Pivot bool
-	// Together are steps that begin at the same time. The step that has them is their group, done when all of them are, and
-	// has no other field than Name and If.
+	// Together makes this step a group of steps that start at the same time. The group is done when all its members
+	// are. It may set only Name and If besides. Members that are being undone for a retry when compensation starts are
+	// undone concurrently.
 	Together []Step[S]
 }
 
-// Retry says how often something is tried, and how long the pauses are: uniform in [0, min(Cap, Base·2^(n-1))) after the
-// nth failure. The part that is random derives from the id of the command, so that it is the same whenever it is asked.
+// Retry is a retry policy with exponential backoff. The delay after the nth failure is uniform in [0, min(Cap,
+// Base·2^(n-1))). The jitter derives from the command's ID, so it is deterministic.
 type Retry struct {
-	// Attempts is how often it is tried, the first time included. Default 1 for a step, 5 for what undoes one.
+	// Attempts is the number of attempts, including the first. The default is 1 for a step and 5 for an undo.
 	Attempts int
-	// Base is the upper bound of the first pause. Default 1 s.
+	// Base is the upper bound of the first delay. Default 1 s.
 	Base time.Duration
-	// Cap is the upper bound of every pause. Default 60 s.
+	// Cap is the upper bound of every delay. Default 60 s.
 	Cap time.Duration
-	// Forever tries without end, instead of Attempts; for steps behind the pivot.
+	// Forever retries without limit, and excludes Attempts. It is meant for steps after the pivot.
 	Forever bool
 }
 

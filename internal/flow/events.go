@@ -13,15 +13,16 @@ type Reader interface {
 	Decode(e eventstore.RecordedEvent) (any, error)
 }
 
-// EventPart is a stored event, or one part of it, under its current type.
+// EventPart is a stored event under its current type name, or one part of an event that an upcaster splits.
 type EventPart struct {
-	Event   *eventstore.RecordedEvent // its Data is that of the stored event, so do not decode or store it
+	Event   *eventstore.RecordedEvent // its Data is still that of the stored event, so do not decode or store it
 	Payload any
-	Index   int // among all parts of the stored event
+	Index   int // index among all parts of the stored event
 	Split   bool
 }
 
-// Expand decodes the parts of e that r reads. An event that needs newer code is [eventstore.ErrNewerVersion].
+// Expand decodes the parts of e that r reads. It returns [eventstore.ErrNewerVersion] for an event that needs newer
+// code.
 func Expand(r Reader, e *eventstore.RecordedEvent) ([]EventPart, error) {
 	reads := func(name string) bool { return slices.Contains(r.Types(), name) }
 	if reads(e.Type) {

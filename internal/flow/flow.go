@@ -1,5 +1,9 @@
-// Package flow has what the parts of sagas agree on: an instance and its progress, what comes in, what goes out, and the
-// pure machines between. It knows no database. Package saga makes machines of definitions and runs them.
+// Package flow defines the types that the saga packages share: instances, their inputs and effects, and the [Machine]
+// interface that turns an input into effects. Package saga compiles definitions into machines, and its runtime stores
+// the results.
+//
+// The package does not use the database. Progress, state names and command IDs are stored, so their encoding must not
+// change.
 package flow
 
 import (
@@ -15,7 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 )
 
-// Ref names one run of an instance.
+// Ref identifies one run of a saga instance.
 type Ref struct {
 	Saga, Key string
 	Run       int // from 1
@@ -23,10 +27,10 @@ type Ref struct {
 
 func (r Ref) String() string { return fmt.Sprintf("%s %q run %d", r.Saga, r.Key, r.Run) }
 
-// State is where an instance stands.
+// State is the lifecycle state of an instance.
 type State string
 
-// The states of an instance. Stuck and paused are told apart from them.
+// The states of an instance. Whether it is stuck or paused is tracked separately.
 const (
 	Running      State = "running"
 	Compensating State = "compensating"
@@ -34,23 +38,23 @@ const (
 	Compensated  State = "compensated"
 )
 
-// Over reports whether it has ended.
+// Over reports whether the instance has ended.
 func (s State) Over() bool { return s == Completed || s == Compensated }
 
-// Direction says what a command of a step is for.
+// Direction says whether a command performs a step, undoes it, or is the final command.
 type Direction string
 
-// The directions.
+// The directions of a command.
 const (
 	Do   Direction = "do"
 	Undo Direction = "undo"
-	End  Direction = "end" // the last command, which tells how the saga ended
+	End  Direction = "end" // the final command, which reports how the saga ended
 )
 
 var commandIDs = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:saga:commands"))
 
-// CommandID is the id of what a step sends with an intent. It does not depend on the attempt: what is sent again is
-// the same command. Part of the stored form, never changes.
+// CommandID returns the ID of a step's command. The intent numbers the distinct commands of a step and direction, from
+// 1. A resent command keeps its intent, and therefore its ID. IDs are stored, so the derivation must not change.
 func CommandID(ref Ref, step string, direction Direction, intent int) uuid.UUID {
 	var name []byte
 	for _, part := range [...]string{ref.Saga, ref.Key, strconv.Itoa(ref.Run), step, string(direction), strconv.Itoa(intent)} {
@@ -60,44 +64,44 @@ func CommandID(ref Ref, step string, direction Direction, intent int) uuid.UUID 
 	return uuid.NewSHA1(commandIDs, name)
 }
 
-// StepState is where a step stands.
+// StepState is the state of one step of an instance.
 type StepState string
 
 // The states of a step.
 const (
-	Waiting    StepState = "waiting"  // its command was sent, or its group has begun
-	RetryLater StepState = "retrying" // definitely not done; a timer sends it again
+	Waiting    StepState = "waiting"  // its command was sent, or the group has started
+	RetryLater StepState = "retrying" // the last attempt had no effect; a timer starts the next
 	Done       StepState = "done"
 	Skipped    StepState = "skipped"     // its condition was false
-	Refused    StepState = "refused"     // definitely not done, and not tried again
+	Refused    StepState = "refused"     // it was refused or given up, and is not retried
 	Undoing    StepState = "undoing"     // its undo was sent
-	UndoLater  StepState = "undo later"  // its undo failed; a timer sends it again
-	Undone     StepState = "undone"      // confirmed, or there was nothing to undo
-	UndoFailed StepState = "undo failed" // people must act
+	UndoLater  StepState = "undo later"  // its undo failed; a timer resends it
+	Undone     StepState = "undone"      // its undo was confirmed, or there was nothing to undo
+	UndoFailed StepState = "undo failed" // its undo was refused or given up; an operator must act
 )
 
-// Step is the progress of one step. It is stored as JSON: names and values never change.
+// Step is the progress of one step. It is stored as JSON, so its names and values must not change.
 type Step struct {
 	Name         string    `json:"name"`
 	State        StepState `json:"state"`
-	Intent       int       `json:"intent,omitempty"`       // of the last do; 0: none was sent
-	Attempts     int       `json:"attempts,omitempty"`     // how many intents have definitely failed, by answer or reply
-	UndoIntent   int       `json:"undoIntent,omitempty"`   // of the last undo
-	Undoes       int       `json:"undoes,omitempty"`       // the intent of the do that the last undo undoes
-	Undos        int       `json:"undos,omitempty"`        // the highest intent of an undo, those of earlier dos included
-	UndoAttempts int       `json:"undoAttempts,omitempty"` // how many undos have failed
-	Place        int       `json:"place,omitempty"`        // in the order of completion, from 1; what is undone first is last
-	Again        bool      `json:"again,omitempty"`        // when the undo is confirmed, the step is tried again
-	Carried      bool      `json:"carried,omitempty"`      // a reply said that its command was carried out
-	Marked       bool      `json:"marked,omitempty"`       // somebody said so by hand
-	Text         string    `json:"text,omitempty"`         // why it was refused, or failed last
-	Sent         string    `json:"sent,omitempty"`         // what was sent last, do or undo, for people: "TakePayment to 42"
+	Intent       int       `json:"intent,omitempty"`       // intent of the latest command; 0 if none was sent
+	Attempts     int       `json:"attempts,omitempty"`     // number of failed attempts
+	UndoIntent   int       `json:"undoIntent,omitempty"`   // intent of the latest undo
+	Undoes       int       `json:"undoes,omitempty"`       // intent of the command that the latest undo reverses
+	Undos        int       `json:"undos,omitempty"`        // highest undo intent, including undos of replaced commands
+	UndoAttempts int       `json:"undoAttempts,omitempty"` // number of failed undos
+	Place        int       `json:"place,omitempty"`        // rank in the order of completion, from 1; the highest is undone first
+	Again        bool      `json:"again,omitempty"`        // retry the step once its undo is confirmed
+	Carried      bool      `json:"carried,omitempty"`      // a reply reported that the command was executed
+	Marked       bool      `json:"marked,omitempty"`       // an operator set the outcome
+	Text         string    `json:"text,omitempty"`         // reason for the refusal or the latest failure
+	Sent         string    `json:"sent,omitempty"`         // description of the latest command or undo, such as "TakePayment to 42"
 	BeganAt      time.Time `json:"beganAt,omitzero"`
-	SentAt       time.Time `json:"sentAt,omitzero"` // of the last command, do or undo
+	SentAt       time.Time `json:"sentAt,omitzero"` // when the latest command or undo was sent
 	EndedAt      time.Time `json:"endedAt,omitzero"`
 }
 
-// Reasons why an instance is stuck, and what Explain says besides.
+// Reason codes for an instance that is stuck or delayed. Some are stored; Explain derives the others.
 const (
 	DeadLetter         = "dead_letter"
 	ReplyOverdue       = "reply_overdue"
@@ -109,32 +113,32 @@ const (
 	OutboxBlocked      = "outbox_blocked"
 )
 
-// Stuck says why an instance does not go on by itself. The zero value: it does.
+// Stuck says why an instance cannot continue without help. It is zero if the instance is not stuck.
 type Stuck struct {
 	Reason, Step, Text string
 	Since              time.Time
 	Cause              Cause
 }
 
-// Instance is one run of a saga. What a machine keeps beside the steps, it keeps in Extra.
+// Instance is one run of a saga.
 type Instance struct {
 	Ref
-	Version   int // of the definition it began with
+	Version   int // version of the definition that it started with
 	State     State
 	Stuck     Stuck
-	Steps     []Step            // those that have begun or been skipped, in the order in which they began
-	Extra     map[string]string // of the machine; small
-	Data      any               // the user's state, of the machine's type
+	Steps     []Step            // the steps that have started or been skipped, in that order
+	Extra     map[string]string // small additional state of the machine
+	Data      any               // the user's state, whose type depends on the definition
 	Unknown   stored.Unknown    // stored fields that the type of Data lacks
-	Doubt     error             // set if Data is complete only if its unknown fields were removed on purpose
-	StartedBy uuid.UUID         // the event that began it
+	Doubt     error             // set if Data might be misread, unless its unknown fields were removed on purpose
+	StartedBy uuid.UUID         // ID of the start event
 	Tenant    string
-	// CorrelationID is that of the event that began it, or the event's id.
+	// CorrelationID is the start event's correlation ID, or else its ID.
 	CorrelationID string
 	StartedAt     time.Time
 }
 
-// Step returns the progress of a step, or nil when it has not begun.
+// Step returns the progress of the named step, or nil if it has not started.
 func (i *Instance) Step(name string) *Step {
 	for n := range i.Steps {
 		if i.Steps[n].Name == name {
@@ -144,26 +148,26 @@ func (i *Instance) Step(name string) *Step {
 	return nil
 }
 
-// Origin says which command of the instance caused an event, or is replied to.
+// Origin identifies the instance's command that caused an event or a reply.
 type Origin struct {
-	ID        uuid.UUID // zero: none of this instance
+	ID        uuid.UUID // zero if no command of this instance did
 	Step      string
 	Direction Direction
 	Intent    int
 }
 
-// ReplyState is how the carrying out of a command ended.
+// ReplyState is the kind of result that a command had.
 type ReplyState string
 
-// The ends of commands.
+// The results of a command.
 const (
 	ReplyDone    ReplyState = "done"
-	ReplyRefused ReplyState = "refused" // by its receiver, for good: definitely not done
+	ReplyRefused ReplyState = "refused" // the handler rejected it permanently; it had no effect
 	ReplyExpired ReplyState = "expired" // it never ran, and never will
-	ReplyFailed  ReplyState = "failed"  // it has no effect in the store, and never will; outside nobody knows
+	ReplyFailed  ReplyState = "failed"  // it has no effect in the store and never will; external effects are unknown
 )
 
-// Reply tells how the carrying out of a command ended.
+// Reply is the result of a command.
 type Reply struct {
 	Command      uuid.UUID
 	State        ReplyState
@@ -171,151 +175,154 @@ type Reply struct {
 	At           time.Time
 }
 
-// Action is what an operator decided.
+// Action is an operator's request for one instance.
 type Action struct {
-	Name   string // see the Action… constants
+	Name   string // one of the Action constants
 	Step   string
-	Event  *eventstore.RecordedEvent // of an answer by hand; may be nil
-	Refuse bool                      // the answer by hand is a refusal
+	Event  *eventstore.RecordedEvent // optional event of an ActionAnswer
+	Refuse bool                      // the ActionAnswer is a refusal
 	Actor  string
 	Reason string
 }
 
 // Operator actions. The runtime handles pause, resume and skip; machines handle the rest.
 const (
-	ActionRetry  = "retry"  // do the step now: what waits is sent again under the same id, what has failed with a new intent
-	ActionAnswer = "answer" // take the step as answered
+	ActionRetry  = "retry"  // resend a pending command with the same ID, or a failed one with a new intent
+	ActionAnswer = "answer" // mark the step as done or refused
 	ActionCancel = "cancel" // compensate
-	ActionMark   = "mark"   // take the step as undone
+	ActionMark   = "mark"   // mark the step as undone
 	ActionPause  = "pause"
 	ActionResume = "resume"
 	ActionSkip   = "skip" // drop the buffered input that fails
 )
 
-// Input is one thing that an instance reacts to. One of Event, Reply, Timer and Action is set.
+// Input is an event, reply, timer or action for an instance. Exactly one of Event, Reply, Timer and Action is set.
 type Input struct {
 	Now     time.Time
 	Event   *eventstore.RecordedEvent
-	Stored  *eventstore.RecordedEvent // the event that Event is an [EventPart] of; nil: Event itself
-	Payload any                       // of Event, decoded
-	ByKey   bool                      // the event was found by a declared key, not by the command that caused it
-	Origin  Origin                    // of Event or Reply
+	Stored  *eventstore.RecordedEvent // the stored event if Event is an [EventPart] of it, or else nil
+	Payload any                       // the decoded payload of Event
+	ByKey   bool                      // a declared key routed Event to this instance
+	Origin  Origin                    // the command that caused Event or Reply
 	Reply   *Reply
 	Timer   string
 	Action  *Action
 }
 
-// StoredEvent returns the event as the log has it. Its ID identifies a delivery, whatever parts it has.
+// StoredEvent returns the event as it is stored in the log. Its ID identifies the delivery, even if the event is split.
 func (in Input) StoredEvent() *eventstore.RecordedEvent { return cmp.Or(in.Stored, in.Event) }
 
-// Command is what an instance sends.
+// Command is a command that a saga sends, in encoded form.
 type Command struct {
 	ID        uuid.UUID
 	Step      string
 	Direction Direction
 	Intent    int
-	Undoes    uuid.UUID // of an undo: the command that it undoes
-	Again     bool      // sent before, with the same bytes: the stored ones are sent
+	Undoes    uuid.UUID // for an undo, the ID of the command that it reverses
+	Again     bool      // the command was sent before, and its stored payload is resent
 
-	// As [Preparer] made it.
+	// The Sender's Prepare method sets these fields.
 	Type, Target, ContentType string
 	Data                      []byte
 	Payload                   any // for tests and [CheckCopies]
 }
 
-// Timer is set by name, in place of one that was set before.
+// Timer is a request to set a timer. It replaces the instance's timer of the same name.
 type Timer struct {
 	Name string
-	// After is counted from the transaction that sets it, by the database's clock; From, if set, is what it is counted
-	// from instead, a time of that clock.
+	// After is the delay, by the database's clock. It counts from From, or if that is zero, from the transaction that
+	// sets the timer.
 	After time.Duration
 	From  time.Time
-	// Spread puts it up to so much later, at a place that a hash of instance and name picks.
+	// Spread is the maximum jitter to add. The amount is a hash of the instance and the timer's name.
 	Spread time.Duration
-	// Does says what it will do, for people: "undoes take-payment, then compensates".
+	// Does describes the timer's effect for operators, such as "undoes take-payment, then compensates".
 	Does string
 }
 
-// Entry is a line of the history.
+// Entry is an entry in the history of an instance.
 type Entry struct {
 	Kind string // started, sent, sent again, answered, late, refused, failed, retry, timer, skipped, undo, undone, stuck, completed, compensated, action, ignored
 	Step string
 	Text string
-	// Of what brought it about, if anything did.
+	// These fields identify the event or operator action that caused the entry, if any.
 	Event    uuid.UUID
 	Position eventstore.Position
 	Actor    string
 	Reason   string
 }
 
-// Effects are what a reaction has recorded, in order.
+// Effects are the results of one reaction, in the order in which it recorded them.
 type Effects struct {
 	Commands  []Command
 	Timers    []Timer
-	Cancel    []string // timers by name; a name that is not set is harmless
-	CancelAll bool     // all timers of the instance, before Timers are set
+	Cancel    []string // names of timers to cancel; those that are not set are ignored
+	CancelAll bool     // cancel all timers of the instance before setting Timers
 	History   []Entry
-	// Closed are commands that must not be carried out any more, because their step is over. Dispatchers ask before they carry one out.
+	// Closed lists the commands whose step is over. Dispatchers check for this, and do not execute them.
 	Closed []uuid.UUID
 	// Ignored counts inputs that changed nothing.
 	Ignored int
 }
 
-// Preparer makes the stored form of a command. to is what it is addressed to; empty when the payload says it itself.
-// The error is one of the definition, not of the database.
+// Preparer encodes a command for the target to, which is empty if the payload identifies the target. An error counts as
+// a failure of the definition, not of the database.
 type Preparer interface {
 	Prepare(ctx context.Context, to string, payload any) (Command, error)
 }
 
-// Machine is a definition at work. Its methods are pure apart from prep: same input, same effects. They are safe for
-// concurrent use; an instance belongs to one caller. An error leaves the instance in any state: throw it away.
+// Machine is a compiled definition that has instances. Its methods are deterministic, apart from calls to prep, and
+// safe for concurrent use on different instances. After an error the instance is in an undefined state, and must be
+// discarded.
 type Machine interface {
 	Name() string
 	Version() int
 	Kind() string // "process", "flow", "after"
-	// Types are the wire names of the events that it reads, sorted.
+	// Types returns the sorted names of the event types that the machine reads.
 	Types() []string
-	// Decode returns the payload of an event of one of the types.
+	// Decode returns the payload of an event of one of those types.
 	Decode(e eventstore.RecordedEvent) (any, error)
-	// Starts returns the key of the instance that the event begins, and false when it begins none.
+	// Starts reports whether the event is a start event, and returns the key of its instance.
 	Starts(e *eventstore.RecordedEvent, payload any) (key string, ok bool, err error)
-	// Keys are those of instances that the event concerns by declared keys.
+	// Keys returns the instance keys that the definition's Key functions map the event to.
 	Keys(e *eventstore.RecordedEvent, payload any) ([]string, error)
-	// Answers reports whether the event can be an answer to a command: it is found by the command that caused it.
+	// Answers reports whether the event is routed by the command that caused it.
 	Answers(e *eventstore.RecordedEvent) bool
-	// Begin makes the instance. in.Event is the event that Starts said yes to.
+	// Begin creates an instance. in.Event must be an event that Starts accepted.
 	Begin(ctx context.Context, prep Preparer, ref Ref, in Input) (*Instance, Effects, error)
-	// React changes the instance.
+	// React applies an input to the instance, and returns the effects.
 	React(ctx context.Context, prep Preparer, i *Instance, in Input) (Effects, error)
 	// Encode returns the stored forms of Data, and of Steps with Extra.
 	Encode(i *Instance) (data []byte, contentType string, progress []byte, err error)
 	// Restore sets Data, Steps and Extra from their stored forms.
 	Restore(i *Instance, data []byte, contentType string, progress []byte) error
-	// Awaits says in words what the instance waits for, such as "an answer to take-payment (TakePayment to 42)".
+	// Awaits describes what the instance is waiting for, such as "an answer to take-payment (TakePayment to 42)".
 	Awaits(i *Instance) string
 	// Cancellable reports whether an operator may cancel the instance.
 	Cancellable(i *Instance) bool
-	// HasDeadline reports whether a timer of the machine limits the wait of a step.
+	// HasDeadline reports whether a timer limits the step's current wait.
 	HasDeadline(s *Step) bool
 }
 
-// Reactor is a definition without instances: an event in, commands out, once.
+// Reactor is a compiled definition without instances. It maps each event to commands.
 type Reactor interface {
 	Name() string
 	Version() int
 	Types() []string
 	Decode(e eventstore.RecordedEvent) (any, error)
-	// Commands are what the event brings about. Their ids derive from name, event and place.
+	// Commands returns the commands for an event. Their IDs come from [ReactorCommandID].
 	Commands(ctx context.Context, prep Preparer, e *eventstore.RecordedEvent, payload any) ([]Command, error)
 }
 
-// ReactorCommandID is the id of the nth command, from 0, that an event brings about. Part of the stored form.
+// ReactorCommandID returns the ID of a reactor's nth command for an event, counting from 0. IDs are stored, so the
+// derivation must not change.
 func ReactorCommandID(reactor string, event uuid.UUID, n int) uuid.UUID {
 	return CommandID(Ref{Saga: reactor, Key: event.String(), Run: 1}, "", Do, n+1)
 }
 
-// Asker is a machine that knows which of an instance's commands an event may answer. Tests without a bus ask it.
+// Asker is a machine that can tell which of an instance's commands an event may answer. Package sagatest uses it,
+// because its events have no causation ID.
 type Asker interface {
-	// AnsweredBy returns the names of steps whose last command an event of the type may answer, in order.
-	AnsweredBy(i *Instance, wire string) []string
+	// AnsweredBy returns, in order, the names of the steps whose latest command an event of the given type may answer.
+	AnsweredBy(i *Instance, eventType string) []string
 }

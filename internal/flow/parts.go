@@ -9,22 +9,22 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
-// Parts is a checked definition. Either Machine or Reactor is set.
+// Parts is a validated, compiled definition. Either Machine or Reactor is set.
 type Parts struct {
 	Machine Machine
 	Reactor Reactor
 	Events  *eventstore.Catalog
 	State   *upcast.Chain // nil unless the user defines the state
-	Sends   []Send        // flows and WhenEach do not declare their commands
+	Sends   []Send        // the declared commands; flows and WhenEach declare none
 
 	StartTypes []string // events that start an instance or trigger the reactor
 	Start      Start
 }
 
-// Start says where a saga begins to read when it is first installed.
+// Start is the position from which a saga reads when it is first installed.
 type Start int
 
-// The start positions. The zero value is undeclared, and begins where the source does.
+// The start positions. With the zero value, the saga starts where its source does.
 const (
 	FromBeginning Start = iota + 1
 	FromNow
@@ -38,13 +38,13 @@ func StartOf(versions []Parts) (start Start) {
 	return start
 }
 
-// Send is a command type that a definition declares, and where it does so.
+// Send is a command type that a definition declares, with the step and field that declare it.
 type Send struct {
 	Step, Field string
 	Payload     reflect.Type
 }
 
-// Types returns the sorted wire names of the events that the definition reads.
+// Types returns the sorted names of the event types that the definition reads.
 func (p Parts) Types() []string {
 	if p.Reactor != nil {
 		return p.Reactor.Types()

@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// MaxKey limits the bytes of an instance key, which is part of timer names and indexes.
+// MaxKey is the maximum size of an instance key in bytes. The key is part of timer names and indexes.
 const MaxKey = 400
 
 // CheckKey validates an instance key.
@@ -30,7 +30,7 @@ func CheckKey(key string) error {
 	}
 }
 
-// Instant returns t with the precision of the database.
+// Instant returns t in UTC, truncated to the database's precision.
 func Instant(t time.Time) time.Time { return t.UTC().Truncate(time.Microsecond) }
 
 // NameForm matches valid saga names.
@@ -50,20 +50,21 @@ type Progress struct {
 	Steps []Step            `json:"steps"`
 	Extra map[string]string `json:"extra,omitempty"`
 	Plan  []string          `json:"plan,omitempty"` // all step names in order, for readers without the definition
-	// Cause is stored here, not in a column, so that it cannot go stale: releases that do not know the field drop it
-	// whenever they replace or clear a cause.
+	// Cause is stored here rather than in a column so that it cannot go stale. Releases that do not know the field drop
+	// it whenever they replace or clear a cause.
 	Cause Cause `json:"cause,omitzero"`
 }
 
-// WaitingSince returns since when an instance has waited for an answer without a deadline, and since when for a retry.
-// Both are stored in indexed columns, so that listing finds stalled instances without reading their progress.
+// WaitingSince returns when an instance started waiting for an answer without a deadline, and when for a retry. Each is
+// nil if there is no such wait. Both are stored in indexed columns, so that a listing can find stalled instances
+// without reading their progress.
 func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
 	if i.State.Over() {
 		return nil, nil
 	}
-	first := func(at *time.Time, s *Step) *time.Time {
+	earliest := func(at *time.Time, s *Step) *time.Time {
 		since := s.SentAt
-		if since.IsZero() { // an answer that came before its step has failed it
+		if since.IsZero() { // an early answer failed the step before its command was sent
 			since = s.BeganAt
 		}
 		if since.IsZero() {
@@ -78,10 +79,10 @@ func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
 		switch s := &i.Steps[n]; s.State {
 		case Waiting, Undoing:
 			if (s.Intent > 0 || s.UndoIntent > 0) && (m == nil || !m.HasDeadline(s)) {
-				answer = first(answer, s)
+				answer = earliest(answer, s)
 			}
 		case RetryLater, UndoLater:
-			retry = first(retry, s)
+			retry = earliest(retry, s)
 		}
 	}
 	return answer, retry

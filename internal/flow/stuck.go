@@ -46,7 +46,8 @@ func (c Cause) Failure(attempts int, err error, now time.Time) Stuck {
 
 var legacyCause = regexp.MustCompile(`(?s)^(?:what was kept for it failed|timer (.+?) failed \d+ times: )`)
 
-// CauseOf returns the cause of a stored instance. For rows without a code it parses the text; nothing else may.
+// CauseOf returns the cause of a stuck instance. For rows that have no cause code it parses the stuck text, which no
+// other code may do.
 func CauseOf(s Stuck, progress []byte) Cause {
 	if s.Reason != DeadLetter || s.Step != "" {
 		return Cause{}
@@ -65,8 +66,8 @@ func CauseOf(s Stuck, progress []byte) Cause {
 	}
 }
 
-// WithCause returns stored progress with a new cause. A failed timer in previous stays recorded. Unreadable progress is
-// returned unchanged.
+// WithCause returns the stored progress with a new cause. If previous names a failed timer, that timer stays recorded.
+// Progress that cannot be decoded is returned unchanged.
 func WithCause(progress []byte, previous Stuck, cause Cause) []byte {
 	p := Progress{Extra: map[string]string{}}
 	if json.Unmarshal(progress, &p) != nil {
@@ -86,8 +87,8 @@ func (s Stuck) recordTimer(extra map[string]string) {
 	}
 }
 
-// UpdateStuck derives Stuck after a reaction. A failed timer counts until it fires, is set again or is cancelled, or an
-// operator retries.
+// UpdateStuck recomputes i.Stuck after a reaction. A failed timer keeps the instance stuck until it fires, is set again
+// or is cancelled, or until an operator retries.
 func (i *Instance) UpdateStuck(in Input, fx Effects) {
 	i.Stuck.recordTimer(i.Extra)
 	all := fx.CancelAll || in.Action != nil && in.Action.Name == ActionRetry
@@ -101,7 +102,7 @@ func (i *Instance) UpdateStuck(in Input, fx Effects) {
 	}
 }
 
-// firstStuck prefers a stuck step to a failed timer.
+// firstStuck returns the first stuck step, or else the first failed timer.
 func (i *Instance) firstStuck(now time.Time) Stuck {
 	for _, step := range i.Steps {
 		if stored, ok := i.Extra[StuckExtra+step.Name]; ok {
