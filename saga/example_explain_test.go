@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // Booked starts the trip saga, which books a flight and a hotel.
@@ -76,12 +77,12 @@ func withTrip(f func(ctx context.Context, pool *pgxpool.Pool) error) {
 }
 
 // explainTrip waits until the instance exists, and returns its explanation.
-func explained(ctx context.Context, pool *pgxpool.Pool) (saga.Explanation, error) {
+func explained(ctx context.Context, pool *pgxpool.Pool) (admin.Explanation, error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		e, err := saga.Explain(ctx, pool, "trip", "7")
-		if !errors.Is(err, saga.ErrNoInstance) {
+		e, err := admin.Explain(ctx, pool, "trip", "7")
+		if !errors.Is(err, admin.ErrNoInstance) {
 			return e, err
 		}
 		<-tick.C
@@ -102,17 +103,17 @@ func Example_explain() {
 		fmt.Println("to come:", e.ToCome)
 
 		// An operator stores a plan to pause the instance, and the manager executes it.
-		operator := saga.Operator{DB: pool, Actor: "ann", Reason: "the airport is closed"}
-		plan, err := operator.Pause(ctx, saga.Of("trip", "7"))
+		operator := admin.Operator{DB: pool, Actor: "ann", Reason: "the airport is closed"}
+		plan, err := operator.Pause(ctx, admin.Of("trip", "7"))
 		if err != nil {
 			return err
 		}
-		if plan, err = saga.WaitPlan(ctx, pool, plan.ID, nil); err != nil {
+		if plan, err = admin.WaitPlan(ctx, pool, plan.ID, nil); err != nil {
 			return err
 		}
 		fmt.Println("plan", plan.State)
 		// endregion
-		if e, err = saga.Explain(ctx, pool, "trip", "7"); err != nil {
+		if e, err = admin.Explain(ctx, pool, "trip", "7"); err != nil {
 			return err
 		}
 		fmt.Println(e.Reason+":", e.Text)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 type (
@@ -115,9 +116,9 @@ func ends(ctx context.Context, pool *pgxpool.Pool, name, key string) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		e, err := saga.Explain(ctx, pool, name, key)
+		e, err := admin.Explain(ctx, pool, name, key)
 		switch {
-		case errors.Is(err, saga.ErrNoInstance): // it has not started yet
+		case errors.Is(err, admin.ErrNoInstance): // it has not started yet
 		case err != nil:
 			return err
 		case !e.EndedAt.IsZero():

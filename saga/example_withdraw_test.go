@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // After version 2 was installed and rolled back, an operator withdraws it so that processes with version 1 can
@@ -22,7 +23,7 @@ func Example_withdraw() {
 		if err := saga.Install(ctx, pool, welcome, next); err != nil {
 			return err
 		}
-		operator := saga.Operator{DB: pool, Actor: "ann", Reason: "2.0 is rolled back"}
+		operator := admin.Operator{DB: pool, Actor: "ann", Reason: "2.0 is rolled back"}
 		if err := operator.Withdraw(ctx, "welcome", 1); err != nil {
 			return err
 		}

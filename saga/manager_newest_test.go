@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/internal/runtime"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -114,7 +115,7 @@ func TestWithdrawnVersions(t *testing.T) {
 	if got := w.log("x", 1); got != "" {
 		t.Errorf("it has seen %q", got)
 	}
-	o := Operator{DB: w.pool, Actor: "ann", Reason: "version 2 is rolled back"}
+	o := admin.Operator{DB: w.pool, Actor: "ann", Reason: "version 2 is rolled back"}
 	if err := o.Withdraw(t.Context(), "script", 1); err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +132,7 @@ func TestWithdrawnVersions(t *testing.T) {
 		newest int
 		want   string
 	}{{"script", 1, "the newest version of \"script\" is 1"}, {"other", 1, "no saga \"other\" is installed"}, {"script", 0, "is no version"}, {"No", 1, "is no name"}} {
-		var refused *OperatorError
+		var refused *admin.OperatorError
 		if err := o.Withdraw(t.Context(), c.saga, c.newest); err == nil || !strings.Contains(err.Error(), c.want) || strings.HasPrefix(c.want, "is ") == errors.As(err, &refused) {
 			t.Errorf("want an error with %q, got %v", c.want, err)
 		}
@@ -157,7 +158,7 @@ func TestVersionsThatRunCannotBeWithdrawn(t *testing.T) {
 	cfg.Logger = lines.Logger()
 	w.start(w.manager(cfg, old, script(2)))
 	w.becomes("the newest", "2", "SELECT newest::text FROM daybook.saga_names")
-	o := Operator{DB: w.pool, Actor: "ann", Reason: "2 seems to be gone"}
+	o := admin.Operator{DB: w.pool, Actor: "ann", Reason: "2 seems to be gone"}
 	for n := range 5 {
 		key := fmt.Sprint("x", n)
 		w.open(key)
@@ -188,7 +189,7 @@ func TestWithdrawnVersionsHaveTheirTime(t *testing.T) {
 			t.Errorf("want %q, got %q %v", want, why, err)
 		}
 	}
-	o := Operator{DB: w.pool, Actor: "ann", Reason: "2 is rolled back"}
+	o := admin.Operator{DB: w.pool, Actor: "ann", Reason: "2 is rolled back"}
 	asks(old, "version 2 is installed")
 	asks(next, "")
 	for range 2 {
@@ -248,7 +249,7 @@ func TestAnswersOfWithdrawnVersions(t *testing.T) {
 	w.open("other", "send one")
 	w.sees("other", 1, "opened")
 	stop()
-	o := Operator{DB: w.pool, Actor: "ann", Reason: "2 is rolled back"}
+	o := admin.Operator{DB: w.pool, Actor: "ann", Reason: "2 is rolled back"}
 	if err := o.Withdraw(t.Context(), "script", 1); err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // keptFails makes an instance that cannot take the first of what was kept for it.
@@ -133,7 +134,7 @@ func TestWhatWasKeptFailsForOneThatIsStuck(t *testing.T) {
 		w.becomes("what is kept", fmt.Sprint(len(c.kept)), "SELECT held::text FROM daybook.sagas WHERE key = $1", c.key)
 		w.planEnds(w.plan(flow.ActionResume, "", "", c.key))
 		w.becomes("what fails", fmt.Sprintf(fails, 2), reason, c.key)
-		e, err := Explain(t.Context(), w.pool, "script", c.key)
+		e, err := admin.Explain(t.Context(), w.pool, "script", c.key)
 		if err != nil || len(e.Problems) == 0 || !strings.Contains(e.Problems[0].Text, "a bug") || !strings.Contains(strings.Join(e.Problems[0].Commands, "; "), "daybook saga skip") {
 			t.Errorf("%v, %+v", err, e.Problems)
 		}

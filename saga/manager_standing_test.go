@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // A timer that was given up keeps its instance stuck, whatever comes meanwhile, until it is retried.
@@ -48,7 +49,7 @@ func TestTimersThatWereGivenUpStayKnown(t *testing.T) {
 	w.poke("y")
 	w.becomes("history", "2", "SELECT count(DISTINCT key)::text FROM daybook.saga_history WHERE kind = 'answered'")
 	stuck("x", flow.DeadLetter)
-	e, err := Explain(t.Context(), w.pool, "script", "x")
+	e, err := admin.Explain(t.Context(), w.pool, "script", "x")
 	if err != nil || !e.Stuck || len(e.Problems) != 1 || !strings.Contains(e.Sentence, "timer soon failed 3 times") {
 		t.Errorf("%v, %v, %+v", err, e.Stuck, e.Problems)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
@@ -104,7 +105,7 @@ func TestTimersThatCannotBeWritten(t *testing.T) {
 	w.becomes("stuck", "dead_letter", "SELECT stuck FROM daybook.sagas")
 	w.sees("x", 1, "opened; timer other")
 	want := "timer do send poison failed 3 times: "
-	why, err := Explain(t.Context(), w.pool, "script", "x")
+	why, err := admin.Explain(t.Context(), w.pool, "script", "x")
 	if err != nil {
 		t.Fatal(err)
 	}

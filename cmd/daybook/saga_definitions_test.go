@@ -6,6 +6,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // After a rollback, a process without the newer version handles events again once that version is withdrawn.
@@ -23,7 +24,7 @@ func TestWithdrawSagaVersion(t *testing.T) {
 	d.wantError(1, "--newest is missing", "withdraw", "delivery", "--reason", "x")
 	d.wantError(exitRefused, "the newest version of \"delivery\" is 2", "withdraw", "delivery", "--newest", "2", "--reason", "x")
 	d.wantError(exitRefused, "no saga \"none\" is installed", "withdraw", "none", "--newest", "1", "--reason", "x")
-	if _, err := saga.Explain(t.Context(), d.pool, "delivery", "1"); err == nil {
+	if _, err := admin.Explain(t.Context(), d.pool, "delivery", "1"); err == nil {
 		t.Error("a process without the newest version started an instance")
 	}
 	wantContains(t, d.run("withdraw", "delivery", "--newest", "1", "--reason", "2 was rolled back", "--actor", "ann"), "version 1 is the newest of delivery: ")

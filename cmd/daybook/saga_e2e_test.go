@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // A parcel is booked and then shipped. Shipping is refused while its carrier is closed.
@@ -140,13 +141,13 @@ func (d *parcelFixture) append(id string, events ...any) {
 }
 
 // until waits until the explanation of an instance satisfies done, and returns it.
-func (d *parcelFixture) until(id, description string, done func(saga.Explanation) bool) saga.Explanation {
+func (d *parcelFixture) until(id, description string, done func(admin.Explanation) bool) admin.Explanation {
 	d.t.Helper()
-	var e saga.Explanation
+	var e admin.Explanation
 	livetest.Eventually(d.t, description, func() bool {
 		var err error
-		e, err = saga.Explain(d.t.Context(), d.pool, "delivery", id)
-		if err != nil && !errors.Is(err, saga.ErrNoInstance) {
+		e, err = admin.Explain(d.t.Context(), d.pool, "delivery", id)
+		if err != nil && !errors.Is(err, admin.ErrNoInstance) {
 			d.t.Fatal(err)
 		}
 		return err == nil && done(e)
@@ -154,7 +155,7 @@ func (d *parcelFixture) until(id, description string, done func(saga.Explanation
 	return e
 }
 
-func isCompleted(e saga.Explanation) bool { return e.State == "completed" }
+func isCompleted(e admin.Explanation) bool { return e.State == "completed" }
 
 // Stuck sagas complete after an operator has removed the cause and retried them.
 func TestStuckSagasEndToEnd(t *testing.T) {
@@ -169,16 +170,16 @@ func TestStuckSagasEndToEnd(t *testing.T) {
 	d.append("4", parcelOrdered{})
 	d.until("4", "the saga with an open carrier completes", isCompleted)
 	for _, id := range []string{"1", "2", "3"} {
-		d.until(id, "the other sagas are stuck", func(e saga.Explanation) bool { return e.Stuck })
+		d.until(id, "the other sagas are stuck", func(e admin.Explanation) bool { return e.Stuck })
 	}
 	out := d.wantError(exitStuck, `delivery "1" is stuck: dead_letter`, "why", "delivery", "1")
 	wantContains(t, out, `delivery "1" is stuck at ship since `, "the carrier is closed", "; parcel.ship to parcel-1 (ship) was sent at ", "and was refused at ", "\ndone         book\n", "daybook saga retry delivery 1 --step ship --reason WHY")
 	wantContains(t, d.run("list", "delivery", "--stuck"), "\n1    1", "\n2    1", "\n3    1", "dead_letter")
 
 	// A retry before the cause is removed is refused again.
-	before := d.until("1", "saga 1 is stuck", func(e saga.Explanation) bool { return e.Stuck })
+	before := d.until("1", "saga 1 is stuck", func(e admin.Explanation) bool { return e.Stuck })
 	wantContains(t, d.run("retry", "delivery", "1", "--step", "ship", "--reason", "perhaps", "--wait"), "done: 1 of 1 done, 0 refused")
-	d.until("1", "saga 1 is stuck again", func(e saga.Explanation) bool { return e.Stuck && len(e.Timeline) >= len(before.Timeline)+3 })
+	d.until("1", "saga 1 is stuck again", func(e admin.Explanation) bool { return e.Stuck && len(e.Timeline) >= len(before.Timeline)+3 })
 
 	d.append("1", carrierClosed{false})
 	out = d.run("retry", "delivery", "1", "--step", "ship", "--reason", "the carrier is open", "--actor", "ann", "--wait")
@@ -199,7 +200,7 @@ func TestStuckSagasEndToEnd(t *testing.T) {
 	wantContains(t, out, ": retry 2 instances of delivery\n", "waiting: no process runs the manager of delivery")
 	d.startManager()
 	d.until("2", "saga 2 completes", isCompleted)
-	d.until("3", "saga 3 is stuck again", func(e saga.Explanation) bool { return e.Stuck && len(e.Actions) == 1 && e.Actions[0].State == "done" })
+	d.until("3", "saga 3 is stuck again", func(e admin.Explanation) bool { return e.Stuck && len(e.Actions) == 1 && e.Actions[0].State == "done" })
 
 	// The operator records the result of the last saga's step manually.
 	d.run("answer", "delivery", "3", "--step", "ship", "--reason", "by telephone", "--wait")
@@ -218,7 +219,9 @@ func TestPausedSagaBuffersReply(t *testing.T) {
 	d := newParcelFixture(t)
 	d.startManager()
 	d.append("1", parcelOrdered{})
-	d.until("1", "the command is in the outbox", func(e saga.Explanation) bool { return len(e.Commands) == 1 && e.Commands[0].Where == saga.WhereOutbox })
+	d.until("1", "the command is in the outbox", func(e admin.Explanation) bool {
+		return len(e.Commands) == 1 && e.Commands[0].Where == admin.WhereOutbox
+	})
 	wantContains(t, d.run("why", "delivery", "1"), `delivery "1" has been waiting for an answer to book`, "is in the outbox at position", "waiting for the dispatcher", "\nnext         ship\n")
 	d.run("pause", "delivery", "1", "--reason", "stocktaking", "--actor", "ann", "--wait")
 	wantContains(t, d.wantError(exitStuck, "paused", "why", "delivery", "1"), "was paused by ann: stocktaking", "daybook saga resume delivery 1 --reason WHY")
@@ -226,7 +229,7 @@ func TestPausedSagaBuffersReply(t *testing.T) {
 	wantContains(t, d.wantError(exitPlanFailed, "1 of 1 instance refused", "pause", "delivery", "1", "--reason", "x", "--wait"), "refused: 1 run 1: it is paused already")
 
 	d.startDispatcher()
-	d.until("1", "the reply is buffered", func(e saga.Explanation) bool { return e.Held > 0 })
+	d.until("1", "the reply is buffered", func(e admin.Explanation) bool { return e.Held > 0 })
 	d.run("resume", "delivery", "1", "--shift", "--reason", "done", "--wait")
 	d.until("1", "the saga completes", isCompleted)
 	out, err := run(t, "status", "--database", d.url)

@@ -6,13 +6,12 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
 func TestIncompleteStuckCountIsLowerBound(t *testing.T) {
 	var out strings.Builder
-	err := printSagaCounts(&out, []overview.Saga{{Count: saga.Count{Saga: "checkout", Stuck: 20}, MoreStuck: true}}, time.Now())
+	err := printSagaCounts(&out, []overview.Saga{{Count: admin.Count{Saga: "checkout", Stuck: 20}, MoreStuck: true}}, time.Now())
 	if err != nil || !strings.Contains(out.String(), " 20+ ") {
 		t.Errorf("got %v, want the count 20+:\n%s", err, &out)
 	}
@@ -21,7 +20,7 @@ func TestIncompleteStuckCountIsLowerBound(t *testing.T) {
 func TestStuckHintFollowsABlankLine(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	err := printSagaCounts(&out, []overview.Saga{{Count: saga.Count{Saga: "checkout", Stuck: 1}}}, time.Now())
+	err := printSagaCounts(&out, []overview.Saga{{Count: admin.Count{Saga: "checkout", Stuck: 1}}}, time.Now())
 	if err != nil || !strings.Contains(out.String(), "\n\nsome sagas are stuck") {
 		t.Errorf("got %q, %v; want a blank line before the hint", out.String(), err)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // The mode of an errand says where and how it fails.
@@ -145,17 +146,17 @@ func TestRemediesAreAccepted(t *testing.T) {
 			}
 		}
 	}
-	explain := func(sagaName, key string) saga.Explanation {
+	explain := func(sagaName, key string) admin.Explanation {
 		t.Helper()
-		e, err := saga.Explain(t.Context(), pool, sagaName, key, saga.OverdueAfter(time.Millisecond))
-		if err != nil && !errors.Is(err, saga.ErrNoInstance) {
+		e, err := admin.Explain(t.Context(), pool, sagaName, key, admin.OverdueAfter(time.Millisecond))
+		if err != nil && !errors.Is(err, admin.ErrNoInstance) {
 			t.Fatal(err)
 		}
 		return e
 	}
-	until := func(sagaName, key, description string, is func(saga.Explanation) bool) saga.Explanation {
+	until := func(sagaName, key, description string, is func(admin.Explanation) bool) admin.Explanation {
 		t.Helper()
-		var e saga.Explanation
+		var e admin.Explanation
 		livetest.Eventually(t, sagaName+" "+key+" "+description, func() bool { e = explain(sagaName, key); return is(e) }, func() string { return e.Sentence })
 		return e
 	}
@@ -172,17 +173,17 @@ func TestRemediesAreAccepted(t *testing.T) {
 		t.Helper()
 		runCommand(append([]string{"saga"}, append(args, "--reason", "x", "--wait")...)...)
 	}
-	commandDone := func(e saga.Explanation) bool { return len(e.Commands) > 0 && e.Commands[0].Where == saga.WhereDone }
+	commandDone := func(e admin.Explanation) bool { return len(e.Commands) > 0 && e.Commands[0].Where == admin.WhereDone }
 	for _, s := range []struct {
 		sagaName, mode string
 		provoke        func(key string) // runs after the instance has started
 		reason         string
 		suggested      string // the subcommands suggested for the first problem
 	}{
-		{"errand", "refused:ship", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonDeadLetter, "retry answer"},
-		{"errand", "failed:pay", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonDeadLetter, "retry answer"},
-		{"errand", "failed:ship", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonRetrying, "retry"},
-		{"errand", "refused:completed", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonDeadLetter, "retry answer"},
+		{"errand", "refused:ship", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonDeadLetter, "retry answer"},
+		{"errand", "failed:pay", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonDeadLetter, "retry answer"},
+		{"errand", "failed:ship", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonRetrying, "retry"},
+		{"errand", "refused:completed", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonDeadLetter, "retry answer"},
 		{"errand", "failed:completed", func(key string) {
 			appendEvents(key, errandConfirmed{key})
 			// The backoff of a final command cannot be configured. Extend it, so that no automatic retry runs before
@@ -191,39 +192,39 @@ func TestRemediesAreAccepted(t *testing.T) {
 				return livetest.Exec(t, pool, `UPDATE daybook.timers SET due_at = now() + '1 hour', visible_at = now() + '1 hour', token = token + 1, owner = ''
 					WHERE name LIKE '%:' || $1 || ':%completed/retry'`, key) == 1
 			})
-		}, saga.ReasonRetrying, "retry"},
-		{"errand", "refused:compensated", func(key string) { act("cancel", "errand", key) }, saga.ReasonDeadLetter, "retry answer"},
-		{"errand", "refused:undo", func(key string) { act("cancel", "errand", key) }, saga.ReasonCompensationFailed, "retry mark"},
-		{"errand", "failed:undo", func(key string) { act("cancel", "errand", key) }, saga.ReasonRetrying, "retry"},
-		{"errand", "paused", func(key string) { act("pause", "errand", key) }, saga.ReasonPaused, "resume"},
+		}, admin.ReasonRetrying, "retry"},
+		{"errand", "refused:compensated", func(key string) { act("cancel", "errand", key) }, admin.ReasonDeadLetter, "retry answer"},
+		{"errand", "refused:undo", func(key string) { act("cancel", "errand", key) }, admin.ReasonCompensationFailed, "retry mark"},
+		{"errand", "failed:undo", func(key string) { act("cancel", "errand", key) }, admin.ReasonRetrying, "retry"},
+		{"errand", "paused", func(key string) { act("pause", "errand", key) }, admin.ReasonPaused, "resume"},
 		{"errand", "timer", func(key string) {
 			d.exec(`UPDATE daybook.timers SET due_at = now(), visible_at = now() WHERE name LIKE '%:' || $1 || ':%'`, key)
-		}, saga.ReasonDeadLetter, "retry cancel"},
+		}, admin.ReasonDeadLetter, "retry cancel"},
 		{"errand", "buffered", func(key string) {
 			act("pause", "errand", key)
 			appendEvents(key, errandConfirmed{key}, errandConfirmed{key})
-			until("errand", key, "buffers both events", func(e saga.Explanation) bool { return e.Held == 2 })
+			until("errand", key, "buffers both events", func(e admin.Explanation) bool { return e.Held == 2 })
 			act("resume", "errand", key)
-		}, saga.ReasonDeadLetter, "retry skip cancel"},
-		{"errand", "event", func(key string) { appendEvents(key, errandConfirmed{key}) }, saga.ReasonDeadLetter, "show redrive"},
-		{"walk", "no answer", func(key string) { until("walk", key, "waits", commandDone) }, saga.ReasonReplyOverdue, "retry answer"},
-		{"stroll", "refused:go", func(string) {}, saga.ReasonDeadLetter, "answer"},
+		}, admin.ReasonDeadLetter, "retry skip cancel"},
+		{"errand", "event", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonDeadLetter, "show redrive"},
+		{"walk", "no answer", func(key string) { until("walk", key, "waits", commandDone) }, admin.ReasonReplyOverdue, "retry answer"},
+		{"stroll", "refused:go", func(string) {}, admin.ReasonDeadLetter, "answer"},
 		{"walk", "no undo", func(key string) { // no dispatcher executes the compensation
 			stopDispatcher()
 			act("cancel", "walk", key)
-		}, saga.ReasonReplyOverdue, "retry mark"},
+		}, admin.ReasonReplyOverdue, "retry mark"},
 	} {
 		for n, verb := range strings.Fields(s.suggested) {
 			key := strings.ReplaceAll(fmt.Sprint(s.sagaName, "-", s.mode, "-", n), ":", "-")
 			key = strings.ReplaceAll(key, " ", "-")
 			appendEvents(key, errandStarted{s.mode})
-			until(s.sagaName, key, "has started", func(e saga.Explanation) bool { return e.Key != "" })
+			until(s.sagaName, key, "has started", func(e admin.Explanation) bool { return e.Key != "" })
 			s.provoke(key)
-			e := until(s.sagaName, key, "has the expected problem", func(e saga.Explanation) bool {
-				return e.Reason == s.reason && (s.reason != saga.ReasonReplyOverdue || s.mode != "no undo" || strings.Contains(e.Text, "not confirmed"))
+			e := until(s.sagaName, key, "has the expected problem", func(e admin.Explanation) bool {
+				return e.Reason == s.reason && (s.reason != admin.ReasonReplyOverdue || s.mode != "no undo" || strings.Contains(e.Text, "not confirmed"))
 			})
-			page, err := saga.List(t.Context(), pool, saga.Filter{Saga: s.sagaName, Reason: s.reason}, saga.OverdueAfter(time.Millisecond))
-			if err != nil || !slices.ContainsFunc(page.Sagas, func(i saga.Summary) bool { return i.Key == key && i.Stuck == e.Stuck }) {
+			page, err := admin.List(t.Context(), pool, admin.Filter{Saga: s.sagaName, Reason: s.reason}, admin.OverdueAfter(time.Millisecond))
+			if err != nil || !slices.ContainsFunc(page.Sagas, func(i admin.Summary) bool { return i.Key == key && i.Stuck == e.Stuck }) {
 				t.Errorf("%s %s: the list for reason %s lacks the instance, %v: %+v", s.sagaName, s.mode, s.reason, err, page.Sagas)
 			}
 			var verbs []string

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // sagaFixture is a store with four instances of the saga "checkout". No manager runs: the fixture writes the rows as a
@@ -83,16 +83,16 @@ func TestSagaWhy(t *testing.T) {
 	if strings.Contains(out, "\x1b") {
 		t.Errorf("the output has a control character: %q", out)
 	}
-	var e saga.Explanation
+	var e admin.Explanation
 	text := d.wantError(exitStuck, "stuck", "why", "checkout", "3", "--json")
-	if err := json.Unmarshal([]byte(text), &e); err != nil || !e.Stuck || e.Reason != saga.ReasonCompensationFailed || e.Problems[0].Commands[1] != "daybook saga mark checkout 3 --step pay --reason WHY" {
+	if err := json.Unmarshal([]byte(text), &e); err != nil || !e.Stuck || e.Reason != admin.ReasonCompensationFailed || e.Problems[0].Commands[1] != "daybook saga mark checkout 3 --step pay --reason WHY" {
 		t.Errorf("got %v and %+v, want a failed compensation and the mark command", err, e)
 	}
 	wantContains(t, d.run("why", "checkout", "4"), `checkout "4" was completed at `)
 	d.wantError(exitRefused, `no instance "5" of "checkout": near it are "3", "4"`, "why", "checkout", "5")
 	d.wantError(exitRefused, "no run 2", "why", "checkout", "1", "--run", "2")
 	wantContains(t, d.run("history", "checkout", "1"), "TIME ", "started", "2026-01-02T12:00:01Z", "action", "a�b", "ann", "because")
-	var lines []saga.Entry
+	var lines []admin.Entry
 	if err := json.Unmarshal([]byte(d.run("history", "checkout", "1", "--json")), &lines); err != nil || len(lines) != 2 || lines[1].Actor != "ann" {
 		t.Errorf("got %v and %+v, want two entries, the second by ann", err, lines)
 	}
@@ -114,7 +114,7 @@ func TestSagaList(t *testing.T) {
 		t.Fatalf("the page has no cursor:\n%s", out)
 	}
 	wantContains(t, d.run("list", "checkout", "--stuck", "--after", token), "\n3    1")
-	var page saga.Page
+	var page admin.Page
 	if err := json.Unmarshal([]byte(d.run("list", "checkout", "--stuck", "--older", "2h", "--json")), &page); err != nil || len(page.Sagas) != 1 || page.Sagas[0].Key != "2" {
 		t.Errorf("got %v and %+v, want only instance 2", err, page)
 	}
@@ -143,8 +143,8 @@ func TestSagaList(t *testing.T) {
 	}
 	wantContains(t, out, "SAGA      RUNNING  COMPENSATING  STUCK  STUCK FOR  PAUSED  OVERDUE TIMERS  OVERDUE FOR\ncheckout  2        1             2      3h         0       1               1h\n",
 		"some sagas are stuck: see daybook saga list SAGA --stuck")
-	if formatCapped(saga.CountsCap) != "10000+" || formatCapped(9_999) != "9999" {
-		t.Errorf("got %s and %s, want 10000+ and 9999", formatCapped(saga.CountsCap), formatCapped(9_999))
+	if formatCapped(admin.CountsCap) != "10000+" || formatCapped(9_999) != "9999" {
+		t.Errorf("got %s and %s, want 10000+ and 9999", formatCapped(admin.CountsCap), formatCapped(9_999))
 	}
 }
 
@@ -208,7 +208,7 @@ func TestBulkSagaActionNeedsConfirmation(t *testing.T) {
 	}
 	wantContains(t, out, ": retry 2 instances of checkout")
 	d.wantError(exitRefused, "refused: 1 instance is in a plan that is running: see", "retry", "checkout", "--reason-is", "dead_letter", "--reason", "again")
-	var plans []saga.Plan
+	var plans []admin.Plan
 	if err := json.Unmarshal([]byte(d.run("plans", "--json", "--running")), &plans); err != nil || len(plans) != 1 || plans[0].Rate != 5 || plans[0].Selection != `saga "checkout", stuck` {
 		t.Fatalf("got %v and %+v, want one plan for the stuck instances at rate 5", err, plans)
 	}

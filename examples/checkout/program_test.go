@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // waitForEvents waits until the log has n events of a type.
@@ -70,7 +70,7 @@ func TestProgressCountsSagas(t *testing.T) {
 	if s.addCounts(nil); s.activeSagas() != 0 || s.String() != "0 orders in progress (0 compensating, 0 stuck)" {
 		t.Errorf("without sagas: got %d active, %q; want none", s.activeSagas(), s)
 	}
-	s.addCounts([]saga.Count{
+	s.addCounts([]admin.Count{
 		{Saga: "cancel-unpaid", Running: 4, Stuck: 1}, {Saga: "checkout", Running: 3, Compensating: 2, Stuck: 1}, {Saga: "loans", Running: 70, Stuck: 7},
 		{Saga: "take-out", Running: 1},
 	})

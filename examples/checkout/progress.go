@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/audit"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 const (
@@ -47,7 +48,7 @@ func (p progress) String() string {
 }
 
 func (r *checkoutRun) readProgress(ctx context.Context) (p progress, err error) {
-	counts, err := saga.Counts(ctx, r.pool)
+	counts, err := admin.Counts(ctx, r.pool)
 	if err != nil {
 		return p, err
 	}
@@ -61,7 +62,7 @@ func (r *checkoutRun) readProgress(ctx context.Context) (p progress, err error) 
 }
 
 // addCounts adds the counts of this program's sagas. Other programs may have sagas in the same store.
-func (p *progress) addCounts(counts []saga.Count) {
+func (p *progress) addCounts(counts []admin.Count) {
 	for _, c := range counts {
 		switch active := c.Running + c.Compensating; {
 		case c.Saga == checkout.Definition.Name():
@@ -126,12 +127,12 @@ func (r *checkoutRun) reportStall(ctx context.Context, current progress) error {
 	fmt.Fprintf(&text, "orders did not finish: %s", current)
 	for _, d := range checkout.All() {
 		for _, state := range []string{"running", "compensating"} {
-			page, err := saga.List(ctx, r.pool, saga.Filter{Saga: d.Name(), State: state, Limit: maxExplained})
+			page, err := admin.List(ctx, r.pool, admin.Filter{Saga: d.Name(), State: state, Limit: maxExplained})
 			if err != nil {
 				return err
 			}
 			for _, s := range page.Sagas {
-				e, err := saga.Explain(ctx, r.pool, s.Saga, s.Key)
+				e, err := admin.Explain(ctx, r.pool, s.Saga, s.Key)
 				if err != nil {
 					return err
 				}

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/basket"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
-	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // outcomes lists the cancellation reasons in print order. The empty reason means confirmed.
@@ -74,9 +74,9 @@ func (r *checkoutRun) reportOutcomes(ctx context.Context, books *audit.Books) (i
 
 // sumStuckOrders sums the orders of this run whose sagas need an operator.
 func (r *checkoutRun) sumStuckOrders(ctx context.Context, books *audit.Books) (sum audit.Outcome, err error) {
-	f := saga.Filter{Saga: checkout.Definition.Name(), Stuck: true}
+	f := admin.Filter{Saga: checkout.Definition.Name(), Stuck: true}
 	for {
-		page, err := saga.List(ctx, r.pool, f)
+		page, err := admin.List(ctx, r.pool, f)
 		if err != nil {
 			return sum, err
 		}
@@ -143,7 +143,7 @@ func (r *checkoutRun) explainCancelledOrder(ctx context.Context, books *audit.Bo
 	if id == "" {
 		return nil // all were confirmed
 	}
-	e, err := saga.Explain(ctx, r.pool, checkout.Definition.Name(), id)
+	e, err := admin.Explain(ctx, r.pool, checkout.Definition.Name(), id)
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 type (
@@ -254,8 +255,8 @@ func testSagas(s service) {
 	background(s.T, dispatcher.Run)
 	reaches := func(order, state string, stockVersion int) {
 		livetest.Eventually(s.T, "order "+order+" to be "+state, func() bool {
-			e, err := saga.Explain(s.Context(), s.pool, "delivery", order)
-			if errors.Is(err, saga.ErrNoInstance) {
+			e, err := admin.Explain(s.Context(), s.pool, "delivery", order)
+			if errors.Is(err, admin.ErrNoInstance) {
 				return false
 			}
 			check(s.T, err)

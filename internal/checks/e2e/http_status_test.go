@@ -1,5 +1,7 @@
 package e2e_test
 
+//lint:file-ignore SA1019 the table must list every exported error, including deprecated aliases
+
 import (
 	"context"
 	"errors"
