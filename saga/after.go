@@ -9,10 +9,10 @@ import (
 
 // Trigger maps an event type to the commands that a saga sends for it. Create one with [When] or [WhenEach].
 type Trigger struct {
-	event   reflect.Type
-	payload reflect.Type // nil for WhenEach, whose commands may have any type
-	many    bool
-	make    func(payload any, r *eventstore.RecordedEvent, send func(to string, command any)) error
+	event    reflect.Type
+	payload  reflect.Type // nil for WhenEach, whose commands may have any type
+	multiple bool
+	build    func(payload any, r *eventstore.RecordedEvent, send func(to string, command any)) error
 }
 
 // When returns a trigger that sends one command for each event of type E. The function f returns the command and its
@@ -20,8 +20,8 @@ type Trigger struct {
 func When[E, C any](f func(Event[E]) (to string, command C)) Trigger {
 	t := Trigger{event: reflect.TypeFor[E](), payload: reflect.TypeFor[C]()}
 	if f != nil {
-		t.make = func(payload any, r *eventstore.RecordedEvent, send func(string, any)) error {
-			e, err := typed[E](payload, r)
+		t.build = func(payload any, r *eventstore.RecordedEvent, send func(string, any)) error {
+			e, err := typedEvent[E](payload, r)
 			if err == nil {
 				to, command := f(e)
 				send(to, command)
@@ -35,10 +35,10 @@ func When[E, C any](f func(Event[E]) (to string, command C)) Trigger {
 // WhenEach returns a trigger that sends any number of commands for each event of type E. The function f calls send once
 // per command, and must be pure. Only [NewReactor] accepts this trigger.
 func WhenEach[E any](f func(e Event[E], send func(to string, command any))) Trigger {
-	t := Trigger{event: reflect.TypeFor[E](), many: true}
+	t := Trigger{event: reflect.TypeFor[E](), multiple: true}
 	if f != nil {
-		t.make = func(payload any, r *eventstore.RecordedEvent, send func(string, any)) error {
-			e, err := typed[E](payload, r)
+		t.build = func(payload any, r *eventstore.RecordedEvent, send func(string, any)) error {
+			e, err := typedEvent[E](payload, r)
 			if err == nil {
 				f(e, send)
 			}

@@ -19,8 +19,8 @@ const (
 
 // afterMachine executes a delayed command. It builds the command when the instance starts, and stores it as the state.
 type afterMachine struct {
-	core
-	wait   time.Duration
+	baseMachine
+	delay  time.Duration
 	spread time.Duration
 	when   Trigger
 }
@@ -39,55 +39,55 @@ func (d delayed) WithCommandData(data []byte) flow.DelayedCommand {
 }
 
 func defineAfter(name string, wait, spread time.Duration, events *eventstore.Catalog, when Trigger, unless Cancel) *definition {
-	c := &checks{saga: name, version: 1, catalog: events}
-	c.named()
-	c.trigger("when", when)
+	c := &validator{saga: name, version: 1, catalog: events}
+	c.checkCommon()
+	c.checkTrigger("when", when)
 	switch {
-	case when.many:
-		c.fault("", "use When", "a delayed command is one command, but WhenEach sends any number")
+	case when.multiple:
+		c.addError("", "use When", "a delayed command is one command, but WhenEach sends any number")
 	case wait <= 0:
-		c.fault("", "use a positive duration, or NewReactor", "the delay %v is not positive", wait)
+		c.addError("", "use a positive duration, or NewReactor", "the delay %v is not positive", wait)
 	}
 	checkDuration(c, "", "Spread", spread)
-	m := &afterMachine{core: newCore[delayed](name, 1, "after", events, Start[delayed]{}), wait: wait, spread: spread, when: when}
+	m := &afterMachine{baseMachine: newBaseMachine[delayed](name, 1, "after", events, Start[delayed]{}), delay: wait, spread: spread, when: when}
 	m.state = stateChain[delayed](c, nil)
-	if wire, ok := m.wire(when.event); ok {
-		m.starts[wire] = startPlan{}
+	if eventType, ok := m.typeName(when.event); ok {
+		m.starts[eventType] = startPlan{}
 	}
 	for _, k := range unless.keys {
 		if k == nil {
-			c.fault("", "create it with KeyOf", "Unless has a nil key")
+			c.addError("", "create it with KeyOf", "Unless has a nil key")
 			continue
 		}
 		key := k.key()
-		if !c.event("", "Unless", key.event) {
+		if !c.checkEvent("", "Unless", key.event) {
 			continue
 		}
-		c.keyed("", "Unless", key.event, &key)
-		wire, _ := m.wire(key.event)
+		c.checkKey("", "Unless", key.event, &key)
+		eventType, _ := m.typeName(key.event)
 		if key.event == when.event {
-			c.fault("", "use two different event types", "%s both starts and cancels the delayed command", key.event)
+			c.addError("", "use two different event types", "%s both starts and cancels the delayed command", key.event)
 		}
-		m.keys[wire] = append(m.keys[wire], key)
+		m.keys[eventType] = append(m.keys[eventType], key)
 	}
-	m.core.settle()
+	m.baseMachine.collectTypes()
 	return c.definition(flow.Parts{Machine: m, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }
 
-func (c *checks) trigger(field string, t Trigger) {
-	if !c.event("", field, t.event) {
+func (c *validator) checkTrigger(field string, t Trigger) {
+	if !c.checkEvent("", field, t.event) {
 		return
 	}
-	if t.make == nil {
-		c.fault("", "pass a function", "field %s: the trigger of %s has no function", field, t.event)
+	if t.build == nil {
+		c.addError("", "pass a function", "field %s: the trigger of %s has no function", field, t.event)
 	}
 	if t.payload != nil {
-		checkCommand(c, "", field, Command[struct{}]{payload: t.payload, make: func(struct{}) (string, any) { return "", nil }})
+		checkCommand(c, "", field, Command[struct{}]{payload: t.payload, build: func(struct{}) (string, any) { return "", nil }})
 	}
 }
 
-func (m *afterMachine) command(e *eventstore.RecordedEvent, payload any) (to string, command any, err error) {
-	err = m.when.make(payload, e, func(t string, c any) { to, command = t, c })
+func (m *afterMachine) buildCommand(e *eventstore.RecordedEvent, payload any) (to string, command any, err error) {
+	err = m.when.build(payload, e, func(t string, c any) { to, command = t, c })
 	return to, command, err
 }
 
@@ -95,7 +95,7 @@ func (m *afterMachine) Starts(e *eventstore.RecordedEvent, payload any) (string,
 	if _, ok := m.starts[e.Type]; !ok {
 		return "", false, nil
 	}
-	to, _, err := m.command(e, payload)
+	to, _, err := m.buildCommand(e, payload)
 	if err != nil || to == "" {
 		return "", false, err
 	}
@@ -106,32 +106,32 @@ func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.R
 	if in.Event == nil {
 		return nil, flow.Effects{}, errors.New("saga: begin: there is no event")
 	}
-	to, payload, err := m.command(in.Event, in.Payload)
+	to, payload, err := m.buildCommand(in.Event, in.Payload)
 	if err != nil {
 		return nil, flow.Effects{}, err
 	}
-	made, err := prep.Prepare(ctx, to, payload)
+	prepared, err := prep.Prepare(ctx, to, payload)
 	if err != nil {
 		return nil, flow.Effects{}, fmt.Errorf("saga: %s: prepare %T: %w", ref, payload, err)
 	}
 	i := newInstance(m.version, ref, in, delayed{
-		To: to, Name: typeName(payload), Type: made.Type, Target: made.Target, ContentType: made.ContentType, Data: made.Data,
+		To: to, Name: payloadName(payload), Type: prepared.Type, Target: prepared.Target, ContentType: prepared.ContentType, Data: prepared.Data,
 	})
-	r := record(ctx, prep, i, in)
+	r := newRecorder(ctx, prep, i, in)
 	r.note("started", "", in.Event.Type)
-	r.timer(flow.Timer{
-		Name: dueTimer, After: m.wait, From: flow.Instant(in.Event.RecordedAt), Spread: m.spread,
-		Does: "sends " + addressed(typeName(payload), to),
+	r.setTimer(flow.Timer{
+		Name: dueTimer, After: m.delay, From: flow.Instant(in.Event.RecordedAt), Spread: m.spread,
+		Does: "sends " + describeCommand(payloadName(payload), to),
 	})
 	return i, r.fx, nil
 }
 
 func (m *afterMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) (flow.Effects, error) {
-	r := record(ctx, prep, i, in)
+	r := newRecorder(ctx, prep, i, in)
 	s := i.Step(sendStep)
 	switch {
 	case in.Action != nil:
-		if err := m.action(r, s); err != nil {
+		if err := m.onAction(r, s); err != nil {
 			return flow.Effects{}, err
 		}
 	case i.State.Over():
@@ -141,13 +141,13 @@ func (m *afterMachine) React(ctx context.Context, prep flow.Preparer, i *flow.In
 	case in.Event != nil:
 		r.ignore("", "late or duplicate event: "+in.Event.Type)
 	case in.Reply != nil:
-		m.reply(r, s)
+		m.onReply(r, s)
 	case in.Timer == dueTimer && s == nil, in.Timer == sendStep+flow.RetryTimer && s != nil && s.State == flow.RetryLater:
 		m.send(r)
 	default:
 		r.fx.Ignored++
 	}
-	r.settle()
+	r.updateStuck()
 	return r.fx, nil
 }
 
@@ -158,16 +158,16 @@ func (m *afterMachine) send(r *recorder) {
 	s := r.i.Step(sendStep)
 	d := r.i.Data.(delayed)
 	s.Intent++
-	s.State, s.SentAt, s.Sent = flow.Waiting, r.now, addressed(d.Name, d.To)
+	s.State, s.SentAt, s.Sent = flow.Waiting, r.now, describeCommand(d.Name, d.To)
 	r.fx.Commands = append(r.fx.Commands, flow.Command{
 		ID: flow.CommandID(r.i.Ref, sendStep, flow.Do, s.Intent), Step: sendStep, Direction: flow.Do, Intent: s.Intent,
 		Type: d.Type, Target: d.Target, ContentType: d.ContentType, Data: d.Data,
 	})
-	r.cancel(dueTimer, sendStep+flow.RetryTimer)
+	r.cancelTimers(dueTimer, sendStep+flow.RetryTimer)
 	r.note("sent", sendStep, s.Sent)
 }
 
-func (m *afterMachine) reply(r *recorder, s *flow.Step) {
+func (m *afterMachine) onReply(r *recorder, s *flow.Step) {
 	if s == nil || s.State != flow.Waiting || r.in.Origin.Intent != s.Intent {
 		r.fx.Ignored++
 		return
@@ -184,51 +184,51 @@ func (m *afterMachine) reply(r *recorder, s *flow.Step) {
 	default:
 		s.Attempts++
 		s.State, s.Text = flow.RetryLater, text
-		wait := pause(Retry{}, s.Attempts, flow.CommandID(r.i.Ref, sendStep, flow.Do, s.Intent))
+		wait := retryDelay(Retry{}, s.Attempts, flow.CommandID(r.i.Ref, sendStep, flow.Do, s.Intent))
 		r.closeDo(sendStep, s.Intent)
-		r.timer(flow.Timer{Name: sendStep + flow.RetryTimer, After: wait, Does: "sends " + s.Sent + " again"})
+		r.setTimer(flow.Timer{Name: sendStep + flow.RetryTimer, After: wait, Does: "sends " + s.Sent + " again"})
 		r.note("failed", sendStep, text)
 		r.note("retry", sendStep, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
-		r.stickIfFailing(s)
+		r.markStuckIfFailing(s)
 	}
 }
 
 func (m *afterMachine) end(r *recorder, text string) {
 	r.i.State = flow.Completed
-	r.cancelAll()
-	r.unstick(sendStep)
+	r.cancelAllTimers()
+	r.clearStuck(sendStep)
 	if s := r.i.Step(sendStep); s != nil {
 		r.closeDo(sendStep, s.Intent)
 	}
 	r.note(string(flow.Completed), "", text)
 }
 
-func (m *afterMachine) action(r *recorder, s *flow.Step) error {
-	if err := r.audited(); err != nil {
+func (m *afterMachine) onAction(r *recorder, s *flow.Step) error {
+	if err := r.checkAudit(); err != nil {
 		return err
 	}
 	if r.i.State.Over() {
-		return r.refusal("", "the instance has ended", "no action is needed")
+		return r.actionError("", "the instance has ended", "no action is needed")
 	}
 	switch a := r.in.Action; {
 	case a.Name == flow.ActionCancel && s == nil:
-		r.acted("", "the command will not be sent")
+		r.noteAction("", "the command will not be sent")
 		m.end(r, "cancelled")
 	case a.Name == flow.ActionRetry && s != nil && s.State == flow.Waiting:
-		r.acted(sendStep, "resending the command")
-		r.unstick(sendStep)
-		r.again(sendStep, flow.Do, s.Intent, 0)
+		r.noteAction(sendStep, "resending the command")
+		r.clearStuck(sendStep)
+		r.resend(sendStep, flow.Do, s.Intent, 0)
 		r.note("sent again", sendStep, s.Sent)
 	case a.Name == flow.ActionRetry:
-		r.acted(sendStep, "sending the command now")
-		r.unstick(sendStep)
+		r.noteAction(sendStep, "sending the command now")
+		r.clearStuck(sendStep)
 		m.send(r)
 	case a.Name == flow.ActionAnswer && s != nil && a.Event == nil:
 		s.State, s.Marked, s.EndedAt = flow.Done, true, r.now
-		r.acted(sendStep, "marked as executed")
+		r.noteAction(sendStep, "marked as executed")
 		m.end(r, "by hand")
 	default:
-		return r.refusal(a.Step, "the action does not apply in the current state",
+		return r.actionError(a.Step, "the action does not apply in the current state",
 			"use retry to send the command now, cancel before it is sent, or answer after it is sent")
 	}
 	return nil
@@ -236,7 +236,7 @@ func (m *afterMachine) action(r *recorder, s *flow.Step) error {
 
 func (m *afterMachine) Awaits(i *flow.Instance) string {
 	d, _ := i.Data.(delayed)
-	command := addressed(d.Name, d.To)
+	command := describeCommand(d.Name, d.To)
 	s := i.Step(sendStep)
 	switch {
 	case i.State.Over():

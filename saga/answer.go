@@ -10,7 +10,7 @@ import (
 // [On] or [OnKey]. It is immutable and safe for concurrent use.
 type Answer[S any] struct {
 	event reflect.Type
-	key   *keyed // nil if the event is matched by its causation ID
+	key   *untypedKey // nil if the event is matched by its causation ID
 	fold  func(S, any, *eventstore.RecordedEvent) (S, error)
 }
 
@@ -23,7 +23,7 @@ func On[S, E any](fold func(S, Event[E]) S) Answer[S] {
 	a := Answer[S]{event: reflect.TypeFor[E]()}
 	if fold != nil {
 		a.fold = func(s S, payload any, r *eventstore.RecordedEvent) (S, error) {
-			e, err := typed[E](payload, r)
+			e, err := typedEvent[E](payload, r)
 			if err != nil {
 				return s, err
 			}

@@ -16,147 +16,147 @@ import (
 )
 
 // validator collects the errors in a definition, and the command types that it declares.
-type checks struct {
+type validator struct {
 	saga    string
 	version int
 	catalog *eventstore.Catalog
-	faults  []error
+	errs    []error
 	sends   []flow.Send
 }
 
 // addError records a [*DefinitionError]. The reason is a format string for args.
-func (c *checks) fault(step, remedy, reason string, args ...any) {
-	c.faults = append(c.faults, &DefinitionError{
+func (c *validator) addError(step, remedy, reason string, args ...any) {
+	c.errs = append(c.errs, &DefinitionError{
 		Saga: c.saga, Version: c.version, Step: step, Reason: fmt.Sprintf(reason, args...), Remedy: remedy,
 	})
 }
 
 // definition completes parts and attaches the collected errors.
-func (c *checks) definition(parts flow.Parts, diagram func() string) *definition {
+func (c *validator) definition(parts flow.Parts, diagram func() string) *definition {
 	parts.Events, parts.Sends = c.catalog, c.sends
 	parts.StartTypes = parts.StoredTypes(parts.StartTypes)
-	return &definition{name: c.saga, version: c.version, parts: parts, err: errors.Join(c.faults...), diagram: diagram}
+	return &definition{name: c.saga, version: c.version, parts: parts, err: errors.Join(c.errs...), diagram: diagram}
 }
 
 // checkCommon checks the name, version and catalog, which every definition has.
-func (c *checks) named() {
+func (c *validator) checkCommon() {
 	switch {
 	case !flow.NameForm.MatchString(c.saga):
-		c.fault("", "use 1 to 40 lowercase letters, digits and dashes, starting with a letter", "field Name: %q is invalid", c.saga)
+		c.addError("", "use 1 to 40 lowercase letters, digits and dashes, starting with a letter", "field Name: %q is invalid", c.saga)
 	case strings.HasSuffix(c.saga, "-replies"):
-		c.fault("", "use another suffix", "field Name: %q ends in \"-replies\", which is reserved for the reply consumers of sagas", c.saga)
+		c.addError("", "use another suffix", "field Name: %q ends in \"-replies\", which is reserved for the reply consumers of sagas", c.saga)
 	}
 	if c.version < 1 || c.version > 1_000_000 {
-		c.fault("", "use a number from 1 to 1000000", "field Version: %d is out of range", c.version)
+		c.addError("", "use a number from 1 to 1000000", "field Version: %d is out of range", c.version)
 	}
 	if c.catalog == nil {
-		c.fault("", "set it to the catalog of the saga's event types", "field Events is nil")
+		c.addError("", "set it to the catalog of the saga's event types", "field Events is nil")
 	}
 }
 
 // checkEvent reports whether an event type is in the catalog, and records an error if it is not.
-func (c *checks) event(step, field string, t reflect.Type) bool {
+func (c *validator) checkEvent(step, field string, t reflect.Type) bool {
 	if t == nil {
-		c.fault(step, "create it with a function of package saga", "field %s has a zero value", field)
+		c.addError(step, "create it with a function of package saga", "field %s has a zero value", field)
 		return false
 	}
 	if c.catalog == nil {
 		return false
 	}
 	if _, ok := c.catalog.TypeName(t); !ok {
-		c.fault(step, "add it to the catalog with eventstore.TypeOf", "field %s: event type %s is not in Events", field, t)
+		c.addError(step, "add it to the catalog with eventstore.TypeOf", "field %s: event type %s is not in Events", field, t)
 		return false
 	}
 	return true
 }
 
-func (c *checks) keyed(step, field string, t reflect.Type, key *keyed) {
+func (c *validator) checkKey(step, field string, t reflect.Type, key *untypedKey) {
 	if key != nil && key.of == nil {
-		c.fault(step, "pass a function to KeyOf", "field %s: the key of %s has no function", field, t)
+		c.addError(step, "pass a function to KeyOf", "field %s: the key of %s has no function", field, t)
 	}
 }
 
-func checkStart[S any](c *checks, start Start[S]) {
+func checkStart[S any](c *validator, start Start[S]) {
 	if len(start.on) == 0 {
-		c.fault("", "set it to StartOn or StartOnKey", "field Start is empty")
+		c.addError("", "set it to StartOn or StartOnKey", "field Start is empty")
 	}
 	seen := map[reflect.Type]bool{}
 	for _, on := range start.on {
-		if !c.event("", "Start", on.event) {
+		if !c.checkEvent("", "Start", on.event) {
 			continue
 		}
 		if on.begin == nil {
-			c.fault("", "pass a function that returns the initial state", "field Start: %s has no function", on.event)
+			c.addError("", "pass a function that returns the initial state", "field Start: %s has no function", on.event)
 		}
-		c.keyed("", "Start", on.event, on.key)
+		c.checkKey("", "Start", on.event, on.key)
 		if seen[on.event] {
-			c.fault("", "remove one", "field Start: %s is listed twice", on.event)
+			c.addError("", "remove one", "field Start: %s is listed twice", on.event)
 		}
 		seen[on.event] = true
 	}
 }
 
 // checkState rejects a state type that cannot be stored completely.
-func checkState[S any](c *checks) {
+func checkState[S any](c *validator) {
 	t := reflect.TypeFor[S]()
 	if t.Kind() != reflect.Struct {
-		c.fault("", "declare a struct", "the state %s is not a struct", t)
+		c.addError("", "declare a struct", "the state %s is not a struct", t)
 		return
 	}
 	// The codec checks the whole type before it encodes a value. With a nil pointer, only the type can cause an error.
 	if _, err := eventstore.Msgpack.Marshal(new(*S)); err != nil {
-		c.fault("", "change the field's type, or store an ID instead", "the state %s cannot be stored: %v", t, err)
+		c.addError("", "change the field's type, or store an ID instead", "the state %s cannot be stored: %v", t, err)
 		return
 	}
 	if err := personal.Check(eventstore.Msgpack, t); err != nil {
-		c.fault("", "correct its privacy tags", "the state %s: %v", t, err)
+		c.addError("", "correct its privacy tags", "the state %s: %v", t, err)
 	}
 	// Earlier releases accepted an excluded embedded struct, so App only reports it as a finding.
 	for _, field := range roundtrip.Excluded(t, "msgpack", roundtrip.WriteMsgpack) {
 		if !field.Embedded {
-			c.fault("", "give it a name in the tag, or remove it from the state", "the state would lose field %s, whose tag is `msgpack:\"-\"`", field.Path)
+			c.addError("", "give it a name in the tag, or remove it from the state", "the state would lose field %s, whose tag is `msgpack:\"-\"`", field.Path)
 		}
 	}
 }
 
 // stateChain builds and checks the upcasters of a state. It leaves errors in the type itself to checkState.
-func stateChain[S any](c *checks, steps []eventstore.TypeOption) *upcast.Chain {
+func stateChain[S any](c *validator, steps []eventstore.TypeOption) *upcast.Chain {
 	chain, err := stored.NewChain(reflect.TypeFor[S](), eventstore.Msgpack, steps)
-	if err != nil && (len(steps) > 0 || len(c.faults) == 0) {
-		c.fault("", "correct the upcasters", "field StateUpcasters: %v", err)
+	if err != nil && (len(steps) > 0 || len(c.errs) == 0) {
+		c.addError("", "correct the upcasters", "field StateUpcasters: %v", err)
 	}
 	return chain
 }
 
-func checkCommand[S any](c *checks, step, field string, command Command[S]) {
+func checkCommand[S any](c *validator, step, field string, command Command[S]) {
 	if !command.isSet() {
 		return
 	}
-	if command.make == nil {
-		c.fault(step, "pass a function to Send", "field %s: Send has no function", field)
+	if command.build == nil {
+		c.addError(step, "pass a function to Send", "field %s: Send has no function", field)
 	}
 	c.sends = append(c.sends, flow.Send{Step: step, Field: field, Payload: command.payload})
 	if t := command.payload; t.Kind() != reflect.Struct || t.Name() == "" {
-		c.fault(step, "declare a struct for the command", "field %s: %s is not a named struct", field, t)
+		c.addError(step, "declare a struct for the command", "field %s: %s is not a named struct", field, t)
 	}
 }
 
-func checkRetry(c *checks, step, field string, r Retry) {
+func checkRetry(c *validator, step, field string, r Retry) {
 	if err := r.policy().Validate(); err != nil {
-		c.fault(step, "correct the retry policy", "field %s: %s", field, strings.ReplaceAll(err.Error(), "Policy.", ""))
+		c.addError(step, "correct the retry policy", "field %s: %s", field, strings.ReplaceAll(err.Error(), "Policy.", ""))
 	}
 	if r.Forever && r.Attempts != 0 {
-		c.fault(step, "remove one of them", "field %s has both Attempts and Forever", field)
+		c.addError(step, "remove one of them", "field %s has both Attempts and Forever", field)
 	}
 }
 
-func checkDuration(c *checks, step, field string, d time.Duration) {
+func checkDuration(c *validator, step, field string, d time.Duration) {
 	if d < 0 {
-		c.fault(step, "use a positive duration, or leave it out", "field %s: %v is negative", field, d)
+		c.addError(step, "use a positive duration, or leave it out", "field %s: %v is negative", field, d)
 	}
 }
 
 // isFinalStep reports whether name is one of the step names that are reserved for the final commands.
-func reserved(name string) bool {
+func isFinalStep(name string) bool {
 	return name == string(flow.Completed) || name == string(flow.Compensated)
 }

@@ -90,9 +90,9 @@ const (
 )
 
 // resolve validates c and applies the defaults.
-func (c Config) resolve(faults *service.ConfigErrors) runtime.Config {
-	service.NonNegative(faults, "Config.KeepEnded", c.KeepEnded, defaultKeepEnded)
-	service.InRange(faults, "Config.Poll", c.Poll, minPoll, maxPoll, defaultPoll)
+func (c Config) resolve(errs *service.ConfigErrors) runtime.Config {
+	service.NonNegative(errs, "Config.KeepEnded", c.KeepEnded, defaultKeepEnded)
+	service.InRange(errs, "Config.Poll", c.Poll, minPoll, maxPoll, defaultPoll)
 	if c.Wake == nil {
 		c.Wake = func() {}
 	}
@@ -105,7 +105,7 @@ func (c Config) resolve(faults *service.ConfigErrors) runtime.Config {
 		Clock: c.Clock, Observer: c.Observer, Probe: c.Probe, Logger: cmp.Or(c.Logger, slog.New(slog.DiscardHandler)),
 	}
 	if err := consumers.Validate(); err != nil {
-		faults.Addf("%w", err)
+		errs.Addf("%w", err)
 	}
 	return runtime.Config{
 		Config: consumers, KeepEnded: cmp.Or(c.KeepEnded, defaultKeepEnded), Poll: cmp.Or(c.Poll, defaultPoll), Wake: c.Wake,

@@ -21,15 +21,15 @@ func (c *chart) String() string { return strings.Join(c.lines, "\n") + "\n" }
 
 // label joins the non-empty lines into a quoted label.
 func label(lines ...string) string {
-	kept := slices.DeleteFunc(slices.Clone(lines), func(s string) bool { return s == "" })
-	for n := range kept {
-		kept[n] = escaped(kept[n])
+	parts := slices.DeleteFunc(slices.Clone(lines), func(s string) bool { return s == "" })
+	for n := range parts {
+		parts[n] = escapeLabel(parts[n])
 	}
-	return `"` + strings.Join(kept, "<br/>") + `"`
+	return `"` + strings.Join(parts, "<br/>") + `"`
 }
 
 // escapeLabel replaces the characters that are special in Mermaid or HTML with numeric entities.
-func escaped(text string) string {
+func escapeLabel(text string) string {
 	var b strings.Builder
 	for _, r := range text {
 		if r < ' ' {
@@ -45,18 +45,18 @@ func escaped(text string) string {
 }
 
 // answerNames lists the event types that report outcome o for a step, in sorted order.
-func wires(s *stepPlan, o outcome) string {
+func answerNames(s *stepPlan, o outcome) string {
 	var names []string
-	for wire, a := range s.answers {
+	for eventType, a := range s.answers {
 		if a.outcome == o {
-			names = append(names, wire)
+			names = append(names, eventType)
 		}
 	}
 	slices.Sort(names)
 	return strings.Join(names, " or ")
 }
 
-func (s *stepPlan) attempts() string {
+func (s *stepPlan) attemptsLabel() string {
 	switch {
 	case s.retry.Forever:
 		return "tried without end"
@@ -69,10 +69,10 @@ func (s *stepPlan) attempts() string {
 // processChart draws a Process with its forward path and its compensation path.
 type processChart struct {
 	*chart
-	m    *processMachine
-	node map[*stepPlan]string // the node of each step
-	undo map[*stepPlan]string // the node of each step's undo, if it has one
-	back map[*stepPlan]string // the node at which compensation starts if the step is refused
+	m         *processMachine
+	node      map[*stepPlan]string // the node of each step
+	undo      map[*stepPlan]string // the node of each step's undo, if it has one
+	onRefusal map[*stepPlan]string // the node at which compensation starts if the step is refused
 }
 
 const (
@@ -81,29 +81,29 @@ const (
 )
 
 func (m *processMachine) diagram() string {
-	c := &processChart{chart: newChart(), m: m, node: map[*stepPlan]string{}, undo: map[*stepPlan]string{}, back: map[*stepPlan]string{}}
+	c := &processChart{chart: newChart(), m: m, node: map[*stepPlan]string{}, undo: map[*stepPlan]string{}, onRefusal: map[*stepPlan]string{}}
 	for n, s := range m.steps {
 		c.node[s] = fmt.Sprintf("s%d", n+1)
-		if s.undo.isSet() && !s.behind {
+		if s.undo.isSet() && !s.afterPivot {
 			c.undo[s] = fmt.Sprintf("u%d", n+1)
 		}
 	}
 	c.add("begin([%s])", label(strings.Join(slices.Sorted(maps.Keys(m.starts)), " or ")))
 	for n := range m.entries {
-		c.entry(n)
+		c.drawEntry(n)
 	}
 	c.add("%s([%s])", completedNode, label("completed", m.completed.name))
-	c.way()
+	c.drawForward()
 	if len(c.undo) > 0 || m.pivot == nil || len(m.steps) > 0 && m.steps[0] != m.pivot {
-		c.backward()
+		c.drawCompensation()
 	}
 	return c.String()
 }
 
-func (c *processChart) entry(n int) {
+func (c *processChart) drawEntry(n int) {
 	e := c.m.entries[n]
 	if !e.group {
-		c.step("", e.steps[0])
+		c.drawStep("", e.steps[0])
 		return
 	}
 	title := e.name + ", together"
@@ -112,12 +112,12 @@ func (c *processChart) entry(n int) {
 	}
 	c.add("subgraph g%d[%s]", n+1, label(title))
 	for _, s := range e.steps {
-		c.step("  ", s)
+		c.drawStep("  ", s)
 	}
 	c.add("end")
 }
 
-func (c *processChart) step(indent string, s *stepPlan) {
+func (c *processChart) drawStep(indent string, s *stepPlan) {
 	condition := ""
 	if s.cond != nil {
 		condition = "if its condition holds"
@@ -127,11 +127,11 @@ func (c *processChart) step(indent string, s *stepPlan) {
 	if s.pivot {
 		shape, pivot = [2]string{"{{", "}}"}, "no way back from here"
 	}
-	c.add("%s%s%s%s%s", indent, c.node[s], shape[0], label(s.name, s.send.name, condition, s.attempts(), pivot), shape[1])
+	c.add("%s%s%s%s%s", indent, c.node[s], shape[0], label(s.name, s.send.name, condition, s.attemptsLabel(), pivot), shape[1])
 }
 
 // entryNode returns the node or subgraph that arrows to and from entry n attach to.
-func (c *processChart) at(n int) string {
+func (c *processChart) entryNode(n int) string {
 	if e := c.m.entries[n]; !e.group {
 		return c.node[e.steps[0]]
 	}
@@ -139,28 +139,28 @@ func (c *processChart) at(n int) string {
 }
 
 // drawForward draws the arrows from the start to the completed node.
-func (c *processChart) way() {
+func (c *processChart) drawForward() {
 	from := "begin"
 	for n, e := range c.m.entries {
 		if n == 0 {
-			c.add("%s --> %s", from, c.at(n))
+			c.add("%s --> %s", from, c.entryNode(n))
 		}
 		to := completedNode
 		if n+1 < len(c.m.entries) {
-			to = c.at(n + 1)
+			to = c.entryNode(n + 1)
 		}
 		text := "all are done"
 		if !e.group {
-			if text = wires(e.steps[0], succeeded); text == "" {
+			if text = answerNames(e.steps[0], succeeded); text == "" {
 				text = "carried out"
 			}
 		}
-		c.add("%s -->|%s| %s", c.at(n), label(text), to)
+		c.add("%s -->|%s| %s", c.entryNode(n), label(text), to)
 	}
 }
 
 // drawCompensation draws the undo commands, in the order in which they are sent.
-func (c *processChart) backward() {
+func (c *processChart) drawCompensation() {
 	to := compensatedNode // the node at which compensation continues after the next undo
 	for _, e := range c.m.entries {
 		// All members of a group are undone in sequence, whichever of them was refused.
@@ -176,30 +176,30 @@ func (c *processChart) backward() {
 			}
 		}
 		for _, s := range e.steps {
-			if c.back[s] = before; e.group {
-				c.back[s] = to
+			if c.onRefusal[s] = before; e.group {
+				c.onRefusal[s] = to
 			}
 		}
 	}
 	c.add("%s([%s])", compensatedNode, label("compensated", c.m.compensated.name))
 	for _, s := range c.m.steps {
-		if s.behind {
+		if s.afterPivot {
 			continue
 		}
 		text := "refused"
-		if names := wires(s, refused); names != "" {
+		if names := answerNames(s, refused); names != "" {
 			text = names
 		}
-		if names := wires(s, failed); names != "" {
+		if names := answerNames(s, failed); names != "" {
 			text += ", or " + names + " once too often"
 		}
-		c.add("%s -.->|%s| %s", c.node[s], label(text), c.back[s])
+		c.add("%s -.->|%s| %s", c.node[s], label(text), c.onRefusal[s])
 		if s.deadline > 0 {
-			own := c.undo[s]
-			if own == "" || s.group != "" { // the other members of a group are undone too
-				own = c.back[s]
+			target := c.undo[s]
+			if target == "" || s.group != "" { // the other members of a group are undone too
+				target = c.onRefusal[s]
 			}
-			c.add("%s -.->|%s| %s", c.node[s], label("no outcome within "+s.deadline.String()), own)
+			c.add("%s -.->|%s| %s", c.node[s], label("no outcome within "+s.deadline.String()), target)
 		}
 	}
 }
@@ -210,11 +210,11 @@ func (m *flowMachine) diagram() string {
 	c.add("begin([%s])", label(strings.Join(slices.Sorted(maps.Keys(m.starts)), " or ")))
 	c.add("flow[%s]", label(m.name, "version "+strconv.Itoa(m.version)))
 	c.add("begin --> flow")
-	for n, wire := range slices.Sorted(maps.Keys(m.caused)) {
-		c.add("e%d([%s]) -->|%s| flow", n+1, label(wire), label("caused by its commands"))
+	for n, eventType := range slices.Sorted(maps.Keys(m.byCause)) {
+		c.add("e%d([%s]) -->|%s| flow", n+1, label(eventType), label("caused by its commands"))
 	}
-	for n, wire := range slices.Sorted(maps.Keys(m.byKey)) {
-		c.add("k%d([%s]) -->|%s| flow", n+1, label(wire), label("by key"))
+	for n, eventType := range slices.Sorted(maps.Keys(m.byKey)) {
+		c.add("k%d([%s]) -->|%s| flow", n+1, label(eventType), label("by key"))
 	}
 	for n, timer := range slices.Sorted(maps.Keys(m.timers)) {
 		c.add("t%d((%s)) -->|%s| flow", n+1, label(timer), label("timer"))
@@ -230,14 +230,14 @@ func (m *afterMachine) diagram() string {
 	if m.spread > 0 {
 		spread = "and up to " + m.spread.String()
 	}
-	c.add("begin([%s]) --> wait((%s))", label(slices.Sorted(maps.Keys(m.starts))...), label(m.wait.String(), spread))
+	c.add("begin([%s]) --> wait((%s))", label(slices.Sorted(maps.Keys(m.starts))...), label(m.delay.String(), spread))
 	name := ""
 	if m.when.payload != nil {
 		name = m.when.payload.Name()
 	}
 	c.add("wait --> send[%s]", label(name))
-	for n, wire := range slices.Sorted(maps.Keys(m.keys)) {
-		c.add("wait -->|%s| not%d([%s])", label(wire), n+1, label("not sent"))
+	for n, eventType := range slices.Sorted(maps.Keys(m.keys)) {
+		c.add("wait -->|%s| not%d([%s])", label(eventType), n+1, label("not sent"))
 	}
 	return c.String()
 }
@@ -245,12 +245,12 @@ func (m *afterMachine) diagram() string {
 func (m *reactorMachine) diagram() string {
 	c := newChart()
 	n := 0
-	for e, wire := range m.types {
-		c.add("e%d([%s])", e+1, label(wire))
-		for _, t := range m.when[wire] {
+	for e, eventType := range m.types {
+		c.add("e%d([%s])", e+1, label(eventType))
+		for _, t := range m.when[eventType] {
 			n++
 			name := "any number of commands"
-			if !t.many && t.payload != nil {
+			if !t.multiple && t.payload != nil {
 				name = t.payload.Name()
 			}
 			c.add("e%d --> c%d[%s]", e+1, n, label(name))

@@ -9,82 +9,82 @@ import (
 )
 
 // actionError returns the error for an operator action that cannot be applied.
-func (r *recorder) refusal(step, reason, remedy string) error {
+func (r *recorder) actionError(step, reason, remedy string) error {
 	return &ActionError{
 		Action: r.in.Action.Name, Saga: r.i.Saga, Key: r.i.Key, Run: r.i.Run, Step: step, Reason: reason, Remedy: remedy,
 	}
 }
 
 // checkAudit rejects an action that lacks an actor or a reason.
-func (r *recorder) audited() error {
+func (r *recorder) checkAudit() error {
 	if strings.TrimSpace(r.in.Action.Actor) == "" || strings.TrimSpace(r.in.Action.Reason) == "" {
-		return r.refusal("", "the actor or the reason is missing", "provide both")
+		return r.actionError("", "the actor or the reason is missing", "provide both")
 	}
 	return nil
 }
 
 // noteAction adds the operator's action to the history.
-func (r *recorder) acted(step, text string) { r.note("action", step, r.in.Action.Name+": "+text) }
+func (r *recorder) noteAction(step, text string) { r.note("action", step, r.in.Action.Name+": "+text) }
 
 // onAction applies an operator's action.
-func (c *course) action() error {
-	if err := c.audited(); err != nil {
+func (c *transition) onAction() error {
+	if err := c.checkAudit(); err != nil {
 		return err
 	}
 	a := c.in.Action
 	if a.Name == flow.ActionCancel {
-		return c.cancelled()
+		return c.onCancel()
 	}
 	if c.i.State.Over() {
-		return c.refusal(a.Step, "the instance is "+string(c.i.State), "no action is needed")
+		return c.actionError(a.Step, "the instance is "+string(c.i.State), "no action is needed")
 	}
-	var fits func(*flow.Step) bool
+	var eligible func(*flow.Step) bool
 	switch a.Name {
 	case flow.ActionRetry:
-		fits = c.retriable
+		eligible = c.canRetry
 	case flow.ActionAnswer:
-		fits = c.answerable
+		eligible = c.canAnswer
 	case flow.ActionMark:
-		fits = func(s *flow.Step) bool {
+		eligible = func(s *flow.Step) bool {
 			return c.m.byName[s.Name] != nil &&
 				(s.State == flow.Undoing || s.State == flow.UndoLater || s.State == flow.UndoFailed)
 		}
 	default:
-		return c.refusal(a.Step, "unknown action", "use retry, answer, cancel or mark")
+		return c.actionError(a.Step, "unknown action", "use retry, answer, cancel or mark")
 	}
-	s, err := c.chosen(fits)
+	s, err := c.selectStep(eligible)
 	if err != nil {
 		return err
 	}
 	step := c.m.byName[s.Name] // nil for the final command
 	switch {
 	case a.Name == flow.ActionRetry && step == nil:
-		return c.retryEnd(s)
+		return c.retryFinal(s)
 	case a.Name == flow.ActionRetry:
 		return c.retryStep(step, s)
 	case a.Name == flow.ActionMark:
 		s.Marked = true
-		c.acted(s.Name, "marked as undone")
+		c.noteAction(s.Name, "marked as undone")
 		delete(c.i.Extra, lateExtra+s.Name)
-		return c.undone(step, s, "by hand")
+		return c.onUndone(step, s, "by hand")
 	case step == nil:
 		if a.Refuse || a.Event != nil {
-			return c.refusal(s.Name, "the final command has no answers", "answer it as succeeded without an event, or retry it")
+			return c.actionError(s.Name, "the final command has no answers", "answer it as succeeded without an event, or retry it")
 		}
 		s.Marked = true
-		c.acted(s.Name, "marked as executed")
-		c.endDone(s, "by hand")
+		c.noteAction(s.Name, "marked as executed")
+		c.completeFinal(s, "by hand")
 		return nil
 	}
 	return c.answerStep(step, s)
 }
 
 // selectStep returns the step that the action names. If it names none, exactly one step must be eligible.
-func (c *course) chosen(fits func(*flow.Step) bool) (*flow.Step, error) {
+func (c *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, error) {
 	var found *flow.Step
 	var names []string
 	for n := range c.i.Steps {
-		if s := &c.i.Steps[n]; fits(s) {
+		if s := &c.i.Steps[n]; eligible(s) {
 			found, names = s, append(names, s.Name)
 		}
 	}
@@ -95,33 +95,33 @@ func (c *course) chosen(fits func(*flow.Step) bool) (*flow.Step, error) {
 	}
 	if named == "" {
 		if len(names) != 1 {
-			return nil, c.refusal("", fmt.Sprintf("the action applies to %d steps", len(names)), remedy)
+			return nil, c.actionError("", fmt.Sprintf("the action applies to %d steps", len(names)), remedy)
 		}
 		return found, nil
 	}
 	s := c.i.Step(named)
 	switch {
 	case s == nil:
-		return nil, c.refusal(named, "the step has not started", remedy)
-	case !fits(s):
-		return nil, c.refusal(named, fmt.Sprintf("the step is %s, and the instance is %s", s.State, c.i.State), remedy)
+		return nil, c.actionError(named, "the step has not started", remedy)
+	case !eligible(s):
+		return nil, c.actionError(named, fmt.Sprintf("the step is %s, and the instance is %s", s.State, c.i.State), remedy)
 	}
 	return s, nil
 }
 
-func (c *course) isEnd(s *flow.Step) bool {
+func (c *transition) isFinal(s *flow.Step) bool {
 	return c.m.byName[s.Name] == nil && (s.Name == string(flow.Completed) || s.Name == string(flow.Compensated))
 }
 
-func (c *course) retriable(s *flow.Step) bool {
-	if c.m.byName[s.Name] == nil && !c.isEnd(s) {
+func (c *transition) canRetry(s *flow.Step) bool {
+	if c.m.byName[s.Name] == nil && !c.isFinal(s) {
 		return false
 	}
 	switch s.State {
 	case flow.Undoing, flow.UndoLater, flow.UndoFailed:
 		return true
 	case flow.Waiting, flow.RetryLater:
-		return c.isEnd(s) || c.i.State == flow.Running
+		return c.isFinal(s) || c.i.State == flow.Running
 	case flow.Refused, flow.Undone:
 		_, stuck := c.i.Extra[flow.StuckExtra+s.Name]
 		return stuck
@@ -129,8 +129,8 @@ func (c *course) retriable(s *flow.Step) bool {
 	return false
 }
 
-func (c *course) answerable(s *flow.Step) bool {
-	if c.isEnd(s) {
+func (c *transition) canAnswer(s *flow.Step) bool {
+	if c.isFinal(s) {
 		return s.State != flow.Done
 	}
 	if c.m.byName[s.Name] == nil || c.i.State != flow.Running {
@@ -140,72 +140,72 @@ func (c *course) answerable(s *flow.Step) bool {
 	return s.State == flow.Waiting || s.State == flow.RetryLater || stuck && (s.State == flow.Refused || s.State == flow.Undone)
 }
 
-func (c *course) retryStep(step *stepPlan, s *flow.Step) error {
+func (c *transition) retryStep(step *stepPlan, s *flow.Step) error {
 	switch s.State {
 	case flow.Waiting:
 		if s.Intent == 0 {
-			return c.refusal(s.Name, "its command has not been sent", "wait for its answer")
+			return c.actionError(s.Name, "its command has not been sent", "wait for its answer")
 		}
-		c.acted(s.Name, "resending the command")
-		c.again(s.Name, flow.Do, s.Intent, 0)
+		c.noteAction(s.Name, "resending the command")
+		c.resend(s.Name, flow.Do, s.Intent, 0)
 		c.note("sent again", s.Name, s.Sent)
 		return nil
 	case flow.RetryLater:
-		c.acted(s.Name, "retrying the step now")
-		return c.sendDo(step, s, step.behind)
+		c.noteAction(s.Name, "retrying the step now")
+		return c.sendDo(step, s, step.afterPivot)
 	case flow.Undoing:
-		c.acted(s.Name, "resending the undo")
-		c.again(s.Name, flow.Undo, s.UndoIntent, s.Undoes)
+		c.noteAction(s.Name, "resending the undo")
+		c.resend(s.Name, flow.Undo, s.UndoIntent, s.Undoes)
 		c.note("sent again", s.Name, s.Sent)
-		c.unstick(s.Name)
-		c.timer(flow.Timer{
+		c.clearStuck(s.Name)
+		c.setTimer(flow.Timer{
 			Name: s.Name + undoDeadlineTimer, After: c.m.undoDeadline, Does: "reports that " + s.Name + " is not undone",
 		})
 		return nil
 	case flow.UndoLater, flow.UndoFailed:
-		c.acted(s.Name, "retrying the undo now")
-		c.unstick(s.Name)
+		c.noteAction(s.Name, "retrying the undo now")
+		c.clearStuck(s.Name)
 		return c.sendUndo(step, s, true)
 	}
-	c.acted(s.Name, "restarting the step")
-	c.unstick(s.Name)
+	c.noteAction(s.Name, "restarting the step")
+	c.clearStuck(s.Name)
 	s.Attempts, s.EndedAt = 0, time.Time{}
 	return c.sendDo(step, s, true)
 }
 
-func (c *course) retryEnd(s *flow.Step) error {
-	c.unstick(s.Name)
+func (c *transition) retryFinal(s *flow.Step) error {
+	c.clearStuck(s.Name)
 	if s.State == flow.Waiting {
-		c.acted(s.Name, "resending the final command")
-		c.again(s.Name, flow.End, s.Intent, 0)
+		c.noteAction(s.Name, "resending the final command")
+		c.resend(s.Name, flow.End, s.Intent, 0)
 		c.note("sent again", s.Name, s.Sent)
 		return nil
 	}
-	c.acted(s.Name, "retrying the final command now")
-	return c.sendEnd(s)
+	c.noteAction(s.Name, "retrying the final command now")
+	return c.sendFinal(s)
 }
 
 // answerStep applies the outcome that an operator gives for a step.
-func (c *course) answerStep(step *stepPlan, s *flow.Step) error {
+func (c *transition) answerStep(step *stepPlan, s *flow.Step) error {
 	a := c.in.Action
 	want := succeeded
 	if a.Refuse {
 		want = refused
 	}
-	if a.Refuse && step.behind {
-		return c.refusal(s.Name, "a step after the pivot cannot be refused", "answer it as succeeded, or retry it")
+	if a.Refuse && step.afterPivot {
+		return c.actionError(s.Name, "a step after the pivot cannot be refused", "answer it as succeeded, or retry it")
 	}
 	text := "by hand"
 	if e := a.Event; e != nil {
 		answer, ok := step.answers[e.Type]
 		if !ok || answer.outcome != want {
-			return c.refusal(s.Name, fmt.Sprintf("the step does not declare %q for this outcome", e.Type), "pass a declared event, or none")
+			return c.actionError(s.Name, fmt.Sprintf("the step does not declare %q for this outcome", e.Type), "pass a declared event, or none")
 		}
 		payload := c.in.Payload
 		if payload == nil {
 			var err error
 			if payload, err = c.m.Decode(*e); err != nil {
-				return c.refusal(s.Name, "the event cannot be read: "+err.Error(), "pass an event that the catalog can decode")
+				return c.actionError(s.Name, "the event cannot be read: "+err.Error(), "pass an event that the catalog can decode")
 			}
 		}
 		var err error
@@ -216,24 +216,24 @@ func (c *course) answerStep(step *stepPlan, s *flow.Step) error {
 	}
 	s.Marked = true
 	if a.Refuse {
-		c.acted(s.Name, "marked as refused")
+		c.noteAction(s.Name, "marked as refused")
 		return c.refuse(step, s, text)
 	}
-	c.acted(s.Name, "marked as done")
+	c.noteAction(s.Name, "marked as done")
 	return c.succeed(step, s, "answered", text)
 }
 
 // onCancel starts compensation at an operator's request.
-func (c *course) cancelled() error {
-	if step, reason, remedy := c.m.noWayBack(c.i); reason != "" {
-		return c.refusal(step, reason, remedy)
+func (c *transition) onCancel() error {
+	if step, reason, remedy := c.m.cancelObstacle(c.i); reason != "" {
+		return c.actionError(step, reason, remedy)
 	}
-	c.acted("", "compensating all steps")
+	c.noteAction("", "compensating all steps")
 	return c.compensate("")
 }
 
 // cancelObstacle returns why an instance cannot be cancelled, and a remedy. The reason is empty if it can be cancelled.
-func (m *processMachine) noWayBack(i *flow.Instance) (step, reason, remedy string) {
+func (m *processMachine) cancelObstacle(i *flow.Instance) (step, reason, remedy string) {
 	if i.State != flow.Running {
 		return "", "the instance is " + string(i.State), "nothing is left to cancel"
 	}
@@ -243,7 +243,7 @@ func (m *processMachine) noWayBack(i *flow.Instance) (step, reason, remedy strin
 	for n := range i.Steps {
 		s := &i.Steps[n]
 		step := m.byName[s.Name]
-		if step != nil && (step.behind || step.pivot && (s.State == flow.Done || s.State == flow.Skipped)) {
+		if step != nil && (step.afterPivot || step.pivot && (s.State == flow.Done || s.State == flow.Skipped)) {
 			return "", fmt.Sprintf("the pivot %q is done, so the saga cannot compensate", m.pivot.name), "retry or answer the pending step"
 		}
 		if step == nil || !step.pivot || step.undo.isSet() || step.nothingToUndo != "" {
@@ -260,6 +260,6 @@ func (m *processMachine) noWayBack(i *flow.Instance) (step, reason, remedy strin
 }
 
 func (m *processMachine) Cancellable(i *flow.Instance) bool {
-	_, reason, _ := m.noWayBack(i)
+	_, reason, _ := m.cancelObstacle(i)
 	return reason == ""
 }

@@ -9,21 +9,21 @@ import (
 
 // Prefixes of a Process's keys in Instance.Extra. A step name follows each. They are stored, and must not change.
 const (
-	earlyExtra = "early:" // an answer matched by key that arrived before the step started
-	lateExtra  = "late:"  // a success arrived while the step was being undone, so it must be undone again
-	whyExtra   = "why:"   // the stuck reason to report once a step after the pivot has been undone
+	earlyExtra  = "early:" // an answer matched by key that arrived before the step started
+	lateExtra   = "late:"  // a success arrived while the step was being undone, so it must be undone again
+	reasonExtra = "why:"   // the stuck reason to report once a step after the pivot has been undone
 )
 
 // compensate starts compensation. If first is not empty, it names a step with an unknown outcome, which is undone
 // first.
-func (c *course) compensate(first string) error {
+func (c *transition) compensate(first string) error {
 	c.i.State = flow.Compensating
 	if err := c.takeEarlySuccesses(); err != nil {
 		return err
 	}
 	scheduleUndo := func(s *flow.Step) {
 		s.State, s.Place = flow.Waiting, c.nextPlace()
-		c.cancelTimes(c.m.byName[s.Name], s)
+		c.cancelStepTimers(c.m.byName[s.Name], s)
 	}
 	for n := range c.i.Steps {
 		s := &c.i.Steps[n]
@@ -38,15 +38,15 @@ func (c *course) compensate(first string) error {
 		case flow.Waiting:
 			scheduleUndo(s)
 		case flow.RetryLater:
-			if s.State = flow.Refused; sealed(s) {
+			if s.State = flow.Refused; undoSent(s) {
 				s.State = flow.Undone
 			}
 			s.EndedAt = c.now
-			c.over(step, s)
+			c.closeStep(step, s)
 		case flow.Undoing, flow.UndoLater, flow.UndoFailed:
 			s.Again = false
 			if step.deadline > 0 {
-				c.cancel(s.Name + deadlineTimer)
+				c.cancelTimers(s.Name + deadlineTimer)
 			}
 		}
 	}
@@ -57,7 +57,7 @@ func (c *course) compensate(first string) error {
 }
 
 // nextPlace returns the next number in the order of completion.
-func (c *course) nextPlace() int {
+func (c *transition) nextPlace() int {
 	last := 0
 	for _, s := range c.i.Steps {
 		last = max(last, s.Place)
@@ -67,7 +67,7 @@ func (c *course) nextPlace() int {
 
 // undoNext undoes the most recently completed step, unless an undo is in progress. It finishes the instance when no
 // step is left.
-func (c *course) undoNext() error {
+func (c *transition) undoNext() error {
 	for c.i.State == flow.Compensating {
 		var next *flow.Step
 		for n := range c.i.Steps {
@@ -92,34 +92,34 @@ func (c *course) undoNext() error {
 			return c.sendUndo(step, next, true)
 		}
 		next.State, next.EndedAt = flow.Undone, c.now
-		c.over(step, next)
+		c.closeStep(step, next)
 		c.note("undone", step.name, "nothing to undo: "+step.nothingToUndo)
 	}
 	return nil
 }
 
 // sendUndo sends a step's undo with a new intent. If restart is set, it also resets the undo's attempts and deadline.
-func (c *course) sendUndo(step *stepPlan, s *flow.Step, fresh bool) error {
+func (c *transition) sendUndo(step *stepPlan, s *flow.Step, restart bool) error {
 	s.Undos++
 	s.UndoIntent = s.Undos
 	s.Undoes = max(1, s.Intent)
 	s.State, s.SentAt = flow.Undoing, c.now
 	c.cancelRetries(s)
-	if fresh {
+	if restart {
 		s.UndoAttempts = 0
 		delete(c.i.Extra, lateExtra+step.name)
 	}
-	sent, err := c.undoCommand(step, s.UndoIntent, s.Undoes, c.i.Data)
+	sent, err := c.addUndoCommand(step, s.UndoIntent, s.Undoes, c.i.Data)
 	if err != nil {
 		return err
 	}
 	s.Sent = sent
 	c.closeDo(step.name, s.Undoes)
-	if step.deadline > 0 && (c.i.State != flow.Running || step.behind) {
-		c.cancel(step.name + deadlineTimer)
+	if step.deadline > 0 && (c.i.State != flow.Running || step.afterPivot) {
+		c.cancelTimers(step.name + deadlineTimer)
 	}
-	if fresh {
-		c.timer(flow.Timer{
+	if restart {
+		c.setTimer(flow.Timer{
 			Name: step.name + undoDeadlineTimer, After: c.m.undoDeadline, Does: "reports that " + step.name + " is not undone",
 		})
 	}
@@ -127,9 +127,9 @@ func (c *course) sendUndo(step *stepPlan, s *flow.Step, fresh bool) error {
 }
 
 // addUndoCommand records the undo for the command with intent undoes, built from state, and returns its description.
-func (c *course) undoCommand(step *stepPlan, intent, undoes int, state any) (string, error) {
-	to, payload := step.undo.make(state)
-	sent, err := c.command(flow.Command{
+func (c *transition) addUndoCommand(step *stepPlan, intent, undoes int, state any) (string, error) {
+	to, payload := step.undo.build(state)
+	sent, err := c.addCommand(flow.Command{
 		Step: step.name, Direction: flow.Undo, Intent: intent, Undoes: flow.CommandID(c.i.Ref, step.name, flow.Do, undoes),
 	}, to, payload)
 	if err == nil {
@@ -139,74 +139,74 @@ func (c *course) undoCommand(step *stepPlan, intent, undoes int, state any) (str
 }
 
 // onUndoReply handles the result of an undo command.
-func (c *course) undoReply(step *stepPlan, s *flow.Step, text string) error {
+func (c *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) error {
 	if c.in.Origin.Intent != s.UndoIntent || s.State != flow.Undoing {
 		c.fx.Ignored++
 		return nil
 	}
 	switch c.in.Reply.State {
 	case flow.ReplyDone:
-		return c.undone(step, s, text)
+		return c.onUndone(step, s, text)
 	case flow.ReplyRefused:
-		return c.undoFailed(step, s, "undoing was "+text) // text starts with "refused"
+		return c.giveUpUndo(step, s, "undoing was "+text) // text starts with "refused"
 	}
 	s.UndoAttempts++
 	s.Text = text
 	if r := c.m.undoRetry; !r.Forever && s.UndoAttempts >= r.Attempts {
 		// Package admin matches this stored text.
-		return c.undoFailed(step, s, fmt.Sprintf("undoing failed %d times, at last: %s", s.UndoAttempts, text))
+		return c.giveUpUndo(step, s, fmt.Sprintf("undoing failed %d times, at last: %s", s.UndoAttempts, text))
 	}
 	s.State = flow.UndoLater
-	wait := pause(c.m.undoRetry, s.UndoAttempts, flow.CommandID(c.i.Ref, step.name, flow.Undo, s.UndoIntent))
-	c.timer(flow.Timer{Name: step.name + flow.UndoTimer, After: wait, Does: "undoes " + step.name + " again"})
+	wait := retryDelay(c.m.undoRetry, s.UndoAttempts, flow.CommandID(c.i.Ref, step.name, flow.Undo, s.UndoIntent))
+	c.setTimer(flow.Timer{Name: step.name + flow.UndoTimer, After: wait, Does: "undoes " + step.name + " again"})
 	c.note("failed", step.name, "undoing: "+text)
 	c.note("retry", step.name, fmt.Sprintf("undo attempt %d follows in %v", s.UndoAttempts+1, wait))
 	return nil
 }
 
-func (c *course) undoFailed(step *stepPlan, s *flow.Step, text string) error {
+func (c *transition) giveUpUndo(step *stepPlan, s *flow.Step, text string) error {
 	s.State, s.Text = flow.UndoFailed, text
 	c.cancelRetries(s)
-	c.cancel(step.name + undoDeadlineTimer)
-	c.stick(step.name, flow.CompensationFailed, text)
+	c.cancelTimers(step.name + undoDeadlineTimer)
+	c.markStuck(step.name, flow.CompensationFailed, text)
 	return nil
 }
 
 // onUndone continues after a step was undone: it repeats the undo, retries the step, undoes the next step, or reports
 // the step as stuck.
-func (c *course) undone(step *stepPlan, s *flow.Step, text string) error {
+func (c *transition) onUndone(step *stepPlan, s *flow.Step, text string) error {
 	c.cancelRetries(s)
-	c.cancel(step.name + undoDeadlineTimer)
-	c.unstick(step.name)
+	c.cancelTimers(step.name + undoDeadlineTimer)
+	c.clearStuck(step.name)
 	c.note("undone", step.name, text)
 	if _, late := c.i.Extra[lateExtra+step.name]; late {
 		return c.sendUndo(step, s, true)
 	}
 	if c.i.State == flow.Running && s.Again {
 		s.Again = false
-		c.later(step, s)
+		c.scheduleRetry(step, s)
 		return nil
 	}
 	s.State, s.EndedAt = flow.Undone, c.now
 	if c.i.State != flow.Running {
 		return c.undoNext()
 	}
-	reason := c.i.Extra[whyExtra+step.name]
+	reason := c.i.Extra[reasonExtra+step.name]
 	if reason == "" {
 		reason = flow.DeadLetter
 	}
 	// Package admin matches this stored text.
-	c.stick(step.name, reason, "it is undone, and was tried as often as it may be: "+s.Text)
+	c.markStuck(step.name, reason, "it is undone, and was tried as often as it may be: "+s.Text)
 	return nil
 }
 
 // onLateSuccess handles the success of a step that was refused, has been undone or is being undone. It applies the
 // answer to the state and undoes the step again, so that the undo is built from the new state.
-func (c *course) late(step *stepPlan, s *flow.Step, answer answerPlan) error {
+func (c *transition) onLateSuccess(step *stepPlan, s *flow.Step, answer answerPlan) error {
 	if err := c.fold(answer); err != nil {
 		return err
 	}
-	c.note("late", step.name, fmt.Sprintf("%s, when the step was %s", c.said(), s.State))
+	c.note("late", step.name, fmt.Sprintf("%s, when the step was %s", c.successText(), s.State))
 	if !step.undo.isSet() {
 		return nil
 	}
@@ -231,18 +231,18 @@ func (c *course) late(step *stepPlan, s *flow.Step, answer answerPlan) error {
 // onSupersededSuccess handles the success of an intent that a later one has replaced. That intent was undone or
 // reported as failed, so the external system's earlier report was wrong, and another undo is sent immediately. The
 // answer is used only to build that undo: the instance's state follows the later intent.
-func (c *course) stray(step *stepPlan, s *flow.Step, intent int, answer answerPlan) error {
-	text := fmt.Sprintf("%s of attempt %d, when the step was %s", c.said(), intent, s.State)
+func (c *transition) onSupersededSuccess(step *stepPlan, s *flow.Step, intent int, answer answerPlan) error {
+	text := fmt.Sprintf("%s of attempt %d, when the step was %s", c.successText(), intent, s.State)
 	if !step.undo.isSet() {
 		c.ignore(step.name, text)
 		return nil
 	}
 	c.note("late", step.name, text)
-	state, err := c.folded(answer)
+	state, err := c.foldedState(answer)
 	if err != nil {
 		return err
 	}
 	s.Undos++
-	_, err = c.undoCommand(step, s.Undos, intent, state)
+	_, err = c.addUndoCommand(step, s.Undos, intent, state)
 	return err
 }

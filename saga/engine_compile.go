@@ -11,21 +11,21 @@ import (
 )
 
 func (p Process[S]) define() *definition {
-	c := &checks{saga: p.Name, version: p.Version, catalog: p.Events}
+	c := &validator{saga: p.Name, version: p.Version, catalog: p.Events}
 	checkProcess(c, &p)
-	m := p.machine()
+	m := p.compile()
 	m.state = stateChain[S](c, p.StateUpcasters)
 	return c.definition(flow.Parts{Machine: m, State: m.state, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }
 
 // compile converts the process to a machine without type parameters. It skips invalid parts, which checkProcess
 // reports.
-func (p *Process[S]) machine() *processMachine {
+func (p *Process[S]) compile() *processMachine {
 	m := &processMachine{
-		core:      newCore[S](p.Name, p.Version, "process", p.Events, p.Start),
-		byName:    map[string]*stepPlan{},
-		byKey:     map[string]*stepPlan{},
-		completed: commandOf(p.Completed), compensated: commandOf(p.Compensated),
+		baseMachine: newBaseMachine[S](p.Name, p.Version, "process", p.Events, p.Start),
+		byName:      map[string]*stepPlan{},
+		byKey:       map[string]*stepPlan{},
+		completed:   compileCommand(p.Completed), compensated: compileCommand(p.Compensated),
 		undoRetry: p.UndoRetry, undoDeadline: cmp.Or(p.UndoDeadline, defaultUndoDeadline),
 	}
 	m.undoRetry.Attempts = cmp.Or(m.undoRetry.Attempts, defaultUndoAttempts)
@@ -35,7 +35,7 @@ func (p *Process[S]) machine() *processMachine {
 		if s.Together == nil {
 			entry.steps = []*stepPlan{addStep(m, s, "")}
 		} else {
-			entry.group, entry.cond = true, condOf(s.If)
+			entry.group, entry.cond = true, untypedCondition(s.If)
 			for k := range s.Together {
 				entry.steps = append(entry.steps, addStep(m, &s.Together[k], s.Name))
 			}
@@ -43,21 +43,21 @@ func (p *Process[S]) machine() *processMachine {
 		m.entries = append(m.entries, entry)
 	}
 	for _, s := range m.steps {
-		m.plan = append(m.plan, s.name)
+		m.stepNames = append(m.stepNames, s.name)
 	}
-	m.core.settle()
+	m.baseMachine.collectTypes()
 	return m
 }
 
 func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
 	plan := &stepPlan{
-		name: s.Name, group: group, cond: condOf(s.If), send: commandOf(s.Send), undo: commandOf(s.Undo),
-		answers: map[string]answerPlan{}, fromReply: len(s.Succeeded) == 0,
-		deadline: s.Deadline, retry: s.Retry, nothingToUndo: s.NothingToUndo, pivot: s.Pivot, behind: m.pivot != nil,
+		name: s.Name, group: group, cond: untypedCondition(s.If), send: compileCommand(s.Send), undo: compileCommand(s.Undo),
+		answers: map[string]answerPlan{}, succeedsOnReply: len(s.Succeeded) == 0,
+		deadline: s.Deadline, retry: s.Retry, nothingToUndo: s.NothingToUndo, pivot: s.Pivot, afterPivot: m.pivot != nil,
 	}
-	for _, some := range answersOf(s) {
-		for _, a := range some.answers {
-			m.addAnswer(plan, a.event, a.key, answerPlan{outcome: some.outcome, byKey: a.key != nil, fold: foldOf(a)})
+	for _, list := range answerLists(s) {
+		for _, a := range list.answers {
+			m.addAnswer(plan, a.event, a.key, answerPlan{outcome: list.outcome, byKey: a.key != nil, fold: untypedFold(a)})
 		}
 	}
 	m.steps = append(m.steps, plan)
@@ -68,57 +68,57 @@ func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
 	return plan
 }
 
-func (m *processMachine) addAnswer(plan *stepPlan, event reflect.Type, key *keyed, a answerPlan) {
-	wire, ok := m.wire(event)
+func (m *processMachine) addAnswer(plan *stepPlan, event reflect.Type, key *untypedKey, a answerPlan) {
+	eventType, ok := m.typeName(event)
 	if !ok {
 		return
 	}
-	plan.answers[wire] = a
-	m.answers[wire] = true
+	plan.answers[eventType] = a
+	m.answers[eventType] = true
 	if key != nil {
-		m.keys[wire] = append(m.keys[wire], *key)
-		m.byKey[wire] = plan
+		m.keys[eventType] = append(m.keys[eventType], *key)
+		m.byKey[eventType] = plan
 	}
 }
 
 // answerList is one of a step's fields Succeeded, Refused and Failed.
-type someAnswers[S any] struct {
+type answerList[S any] struct {
 	field   string
 	outcome outcome
 	answers []Answer[S]
 }
 
-func answersOf[S any](s *Step[S]) []someAnswers[S] {
-	return []someAnswers[S]{{"Succeeded", succeeded, s.Succeeded}, {"Refused", refused, s.Refused}, {"Failed", failed, s.Failed}}
+func answerLists[S any](s *Step[S]) []answerList[S] {
+	return []answerList[S]{{"Succeeded", succeeded, s.Succeeded}, {"Refused", refused, s.Refused}, {"Failed", failed, s.Failed}}
 }
 
-func foldOf[S any](a Answer[S]) func(any, any, *eventstore.RecordedEvent) (any, error) {
+func untypedFold[S any](a Answer[S]) func(any, any, *eventstore.RecordedEvent) (any, error) {
 	return func(s, payload any, e *eventstore.RecordedEvent) (any, error) { return a.fold(s.(S), payload, e) }
 }
 
-func condOf[S any](f func(S) bool) func(any) bool {
+func untypedCondition[S any](f func(S) bool) func(any) bool {
 	if f == nil {
 		return nil
 	}
 	return func(s any) bool { return f(s.(S)) }
 }
 
-func commandOf[S any](c Command[S]) commandPlan {
-	if c.make == nil {
+func compileCommand[S any](c Command[S]) commandPlan {
+	if c.build == nil {
 		return commandPlan{}
 	}
-	return commandPlan{name: c.payload.Name(), make: func(s any) (string, any) { return c.make(s.(S)) }}
+	return commandPlan{name: c.payload.Name(), build: func(s any) (string, any) { return c.build(s.(S)) }}
 }
 
 // newBaseMachine returns the common part of a machine. Call collectTypes after adding its answers and keys.
-func newCore[S any](name string, version int, kind string, catalog *eventstore.Catalog, start Start[S]) core {
-	c := core{
+func newBaseMachine[S any](name string, version int, kind string, catalog *eventstore.Catalog, start Start[S]) baseMachine {
+	c := baseMachine{
 		name: name, version: version, kind: kind, catalog: catalog,
-		starts: map[string]startPlan{}, keys: map[string][]keyed{}, answers: map[string]bool{},
+		starts: map[string]startPlan{}, keys: map[string][]untypedKey{}, answers: map[string]bool{},
 	}
 	for _, on := range start.on {
-		if wire, ok := c.wire(on.event); ok {
-			c.starts[wire] = startPlan{key: on.key, begin: func(payload any, e *eventstore.RecordedEvent) (any, error) {
+		if eventType, ok := c.typeName(on.event); ok {
+			c.starts[eventType] = startPlan{key: on.key, begin: func(payload any, e *eventstore.RecordedEvent) (any, error) {
 				return on.begin(payload, e)
 			}}
 		}
@@ -126,8 +126,8 @@ func newCore[S any](name string, version int, kind string, catalog *eventstore.C
 	return c
 }
 
-// typeName returns the stored name of an event type, and whether the catalog has the type.
-func (c *core) wire(event reflect.Type) (string, bool) {
+// payloadName returns the stored name of an event type, and whether the catalog has the type.
+func (c *baseMachine) typeName(event reflect.Type) (string, bool) {
 	if c.catalog == nil || event == nil {
 		return "", false
 	}
@@ -135,14 +135,14 @@ func (c *core) wire(event reflect.Type) (string, bool) {
 }
 
 // collectTypes computes the event types that the machine reads.
-func (c *core) settle() {
+func (c *baseMachine) collectTypes() {
 	types := map[string]bool{}
 	maps.Copy(types, c.answers)
-	for wire := range c.starts {
-		types[wire] = true
+	for eventType := range c.starts {
+		types[eventType] = true
 	}
-	for wire := range c.keys {
-		types[wire] = true
+	for eventType := range c.keys {
+		types[eventType] = true
 	}
 	c.types = slices.Sorted(maps.Keys(types))
 }

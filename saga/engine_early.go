@@ -13,7 +13,7 @@ import (
 )
 
 // earlyEvent is the stored form of an answer that arrived before its step started. Its JSON names must not change.
-type keptEvent struct {
+type earlyEvent struct {
 	ID           uuid.UUID         `json:"id"`
 	Type         string            `json:"type"`
 	Schema       int               `json:"schema"`
@@ -33,8 +33,8 @@ type keptEvent struct {
 	Headers      map[string]string `json:"headers,omitempty"`
 }
 
-func keep(e *eventstore.RecordedEvent) (string, error) {
-	text, err := json.Marshal(keptEvent{
+func encodeEarly(e *eventstore.RecordedEvent) (string, error) {
+	text, err := json.Marshal(earlyEvent{
 		ID: e.ID, Type: e.Type, Schema: e.SchemaVersion, ContentType: e.ContentType, Data: e.Data,
 		Category: e.Stream.Category, Stream: e.Stream.ID, Version: int64(e.Version), Position: e.Position.Ordinal(),
 		Partition: e.Partition, PartitionKey: e.PartitionKey, RecordedAt: e.RecordedAt,
@@ -44,8 +44,8 @@ func keep(e *eventstore.RecordedEvent) (string, error) {
 	return string(text), err
 }
 
-func unkeep(text string) (*eventstore.RecordedEvent, error) {
-	var k keptEvent
+func decodeEarly(text string) (*eventstore.RecordedEvent, error) {
+	var k earlyEvent
 	if err := json.Unmarshal([]byte(text), &k); err != nil {
 		return nil, fmt.Errorf("saga: decode an early answer: %w", err)
 	}
@@ -63,7 +63,7 @@ func unkeep(text string) (*eventstore.RecordedEvent, error) {
 }
 
 // onEarlyAnswer handles an answer for a step that has not started. A running instance stores it for later.
-func (c *course) early(step *stepPlan, answer answerPlan, wire string) error {
+func (c *transition) onEarlyAnswer(step *stepPlan, answer answerPlan, eventType string) error {
 	if c.i.State == flow.Running {
 		if before, ok := c.i.Extra[earlyExtra+step.name]; ok {
 			part, err := c.earlyAnswer(step, before)
@@ -71,40 +71,40 @@ func (c *course) early(step *stepPlan, answer answerPlan, wire string) error {
 				return err
 			}
 			if e := part.Event; step.answers[e.Type].outcome == succeeded {
-				c.ignore(step.name, wire+", because "+e.Type+" had already arrived before the step started")
+				c.ignore(step.name, eventType+", because "+e.Type+" had already arrived before the step started")
 				return nil
 			}
 		}
-		text, err := keep(c.in.StoredEvent())
+		text, err := encodeEarly(c.in.StoredEvent())
 		if err != nil {
-			return fmt.Errorf("saga: store early answer %q: %w", wire, err)
+			return fmt.Errorf("saga: store early answer %q: %w", eventType, err)
 		}
 		c.i.Extra[earlyExtra+step.name] = text
-		c.note("answered", step.name, wire+", stored until the step starts")
+		c.note("answered", step.name, eventType+", stored until the step starts")
 		return nil
 	}
 	// The instance is compensating or has ended. If the external system did the work anyway, it must be undone.
 	if answer.outcome != succeeded || c.i.State == flow.Completed || !step.undo.isSet() {
-		c.ignore(step.name, wire+", for a step that will not start")
+		c.ignore(step.name, eventType+", for a step that will not start")
 		return nil
 	}
 	if err := c.fold(answer); err != nil {
 		return err
 	}
-	c.note("late", step.name, wire+", for a step that had not started")
+	c.note("late", step.name, eventType+", for a step that had not started")
 	c.i.State = flow.Compensating
 	c.appendDone(step)
 	return c.undoNext()
 }
 
 // appendDone records a step as done although its command was never sent.
-func (c *course) appendDone(step *stepPlan) {
+func (c *transition) appendDone(step *stepPlan) {
 	c.i.Steps = append(c.i.Steps, flow.Step{Name: step.name, State: flow.Done, Place: c.nextPlace(), BeganAt: c.now})
 }
 
 // takeEarly removes a step's stored early answer and applies it to the state. It returns the event type, which is empty
 // if there is no such answer, and the outcome.
-func (c *course) takeEarly(step *stepPlan) (string, outcome, error) {
+func (c *transition) takeEarly(step *stepPlan) (string, outcome, error) {
 	text, ok := c.i.Extra[earlyExtra+step.name]
 	if !ok {
 		return "", 0, nil
@@ -121,8 +121,8 @@ func (c *course) takeEarly(step *stepPlan) (string, outcome, error) {
 
 // earlyAnswer decodes a stored early answer. If the event was split, it returns the first part that is a success, or
 // else the last answer. Separate events follow the same rule.
-func (c *course) earlyAnswer(step *stepPlan, text string) (found flow.EventPart, err error) {
-	e, err := unkeep(text)
+func (c *transition) earlyAnswer(step *stepPlan, text string) (found flow.EventPart, err error) {
+	e, err := decodeEarly(text)
 	if err != nil {
 		return found, err
 	}
@@ -151,7 +151,7 @@ func (c *course) earlyAnswer(step *stepPlan, text string) (found flow.EventPart,
 	return found, err
 }
 
-func (c *course) dropEarly(step *stepPlan, why string) {
+func (c *transition) dropEarly(step *stepPlan, why string) {
 	if _, ok := c.i.Extra[earlyExtra+step.name]; ok {
 		delete(c.i.Extra, earlyExtra+step.name)
 		c.note("ignored", step.name, "early answer dropped: "+why)
@@ -159,17 +159,17 @@ func (c *course) dropEarly(step *stepPlan, why string) {
 }
 
 // takeEarlySuccesses records the steps that have an early success as done, so that compensation undoes them.
-func (c *course) takeEarlySuccesses() error {
+func (c *transition) takeEarlySuccesses() error {
 	for _, step := range c.m.steps {
 		if _, ok := c.i.Extra[earlyExtra+step.name]; !ok {
 			continue
 		}
-		wire, outcome, err := c.takeEarly(step)
+		eventType, outcome, err := c.takeEarly(step)
 		if err != nil {
 			return err
 		}
 		if outcome == succeeded {
-			c.note("answered", step.name, wire+", which arrived before the step started")
+			c.note("answered", step.name, eventType+", which arrived before the step started")
 			c.appendDone(step)
 		}
 	}

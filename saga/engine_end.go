@@ -7,9 +7,9 @@ import (
 )
 
 // finish sends the final command. If there is none, or it has already been executed, finish ends the instance.
-func (c *course) finish(state flow.State) error {
+func (c *transition) finish(state flow.State) error {
 	name := string(state)
-	command := c.lastCommand(name)
+	command := c.finalCommand(name)
 	if s := c.i.Step(name); s != nil {
 		if s.State == flow.Done {
 			c.end(state)
@@ -21,21 +21,21 @@ func (c *course) finish(state flow.State) error {
 		return nil
 	}
 	c.i.Steps = append(c.i.Steps, flow.Step{Name: name, BeganAt: c.now})
-	return c.sendEnd(c.i.Step(name))
+	return c.sendFinal(c.i.Step(name))
 }
 
-func (c *course) lastCommand(name string) commandPlan {
+func (c *transition) finalCommand(name string) commandPlan {
 	if name == string(flow.Completed) {
 		return c.m.completed
 	}
 	return c.m.compensated
 }
 
-func (c *course) sendEnd(s *flow.Step) error {
+func (c *transition) sendFinal(s *flow.Step) error {
 	s.Intent++
 	s.State, s.SentAt = flow.Waiting, c.now
-	to, payload := c.lastCommand(s.Name).make(c.i.Data)
-	sent, err := c.command(flow.Command{Step: s.Name, Direction: flow.End, Intent: s.Intent}, to, payload)
+	to, payload := c.finalCommand(s.Name).build(c.i.Data)
+	sent, err := c.addCommand(flow.Command{Step: s.Name, Direction: flow.End, Intent: s.Intent}, to, payload)
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (c *course) sendEnd(s *flow.Step) error {
 }
 
 // onFinalReply handles the result of the final command.
-func (c *course) endReply(text string) error {
+func (c *transition) onFinalReply(text string) error {
 	s := c.i.Step(c.in.Origin.Step)
 	if s == nil || c.in.Origin.Intent != s.Intent || s.State != flow.Waiting {
 		c.fx.Ignored++
@@ -54,32 +54,32 @@ func (c *course) endReply(text string) error {
 	}
 	switch c.in.Reply.State {
 	case flow.ReplyDone:
-		c.endDone(s, executedText)
+		c.completeFinal(s, executedText)
 	case flow.ReplyRefused:
 		s.State, s.Text = flow.Refused, text
 		c.note("refused", s.Name, text)
-		c.stick(s.Name, flow.DeadLetter, text)
+		c.markStuck(s.Name, flow.DeadLetter, text)
 	default:
 		s.Attempts++
 		s.State, s.Text = flow.RetryLater, text
-		wait := pause(Retry{}, s.Attempts, flow.CommandID(c.i.Ref, s.Name, flow.End, s.Intent))
-		c.timer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Does: "sends the final command again"})
+		wait := retryDelay(Retry{}, s.Attempts, flow.CommandID(c.i.Ref, s.Name, flow.End, s.Intent))
+		c.setTimer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Does: "sends the final command again"})
 		c.note("failed", s.Name, text)
 		c.note("retry", s.Name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
-		c.stickIfFailing(s)
+		c.markStuckIfFailing(s)
 	}
 	return nil
 }
 
 // completeFinal records that the final command was executed, and ends the instance.
-func (c *course) endDone(s *flow.Step, text string) {
+func (c *transition) completeFinal(s *flow.Step, text string) {
 	s.State, s.EndedAt, s.Text, s.Carried = flow.Done, c.now, "", true
 	c.cancelRetries(s)
-	c.unstick(s.Name)
+	c.clearStuck(s.Name)
 	c.note("answered", s.Name, text)
 	for n := range c.i.Steps {
 		other := &c.i.Steps[n]
-		if step := c.m.byName[other.Name]; step != nil && c.i.State == flow.Compensating && unfinished(other) {
+		if step := c.m.byName[other.Name]; step != nil && c.i.State == flow.Compensating && needsUndo(other) {
 			return // a step that succeeded late must be undone before the instance ends
 		}
 	}
@@ -87,7 +87,7 @@ func (c *course) endDone(s *flow.Step, text string) {
 }
 
 // needsUndo reports whether compensation has yet to finish undoing a step.
-func unfinished(s *flow.Step) bool {
+func needsUndo(s *flow.Step) bool {
 	switch s.State {
 	case flow.Refused, flow.Skipped, flow.Undone:
 		return false
@@ -95,12 +95,12 @@ func unfinished(s *flow.Step) bool {
 	return true
 }
 
-func (c *course) end(state flow.State) {
+func (c *transition) end(state flow.State) {
 	c.i.State = state
-	c.cancelAll()
+	c.cancelAllTimers()
 	for n := range c.i.Steps {
 		s := &c.i.Steps[n]
-		c.unstick(s.Name)
+		c.clearStuck(s.Name)
 		if c.m.byName[s.Name] == nil && s.Name != string(state) && state == flow.Compensated && s.State != flow.Skipped {
 			s.State, s.EndedAt = flow.Undone, c.now // a group
 		}

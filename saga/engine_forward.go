@@ -13,7 +13,7 @@ const (
 )
 
 // advance starts the next steps, or finishes the instance if all steps are done.
-func (c *course) advance() error {
+func (c *transition) advance() error {
 	for _, entry := range c.m.entries {
 		if c.i.State != flow.Running {
 			return nil
@@ -30,7 +30,7 @@ func (c *course) advance() error {
 }
 
 // enter starts a step or group unless it has already started, and reports whether it is done.
-func (c *course) enter(entry *entryPlan) (bool, error) {
+func (c *transition) enter(entry *entryPlan) (bool, error) {
 	if entry.group && c.i.Step(entry.name) == nil {
 		g := flow.Step{Name: entry.name, State: flow.Waiting, BeganAt: c.now}
 		if entry.cond != nil && !entry.cond(c.i.Data) {
@@ -49,7 +49,7 @@ func (c *course) enter(entry *entryPlan) (bool, error) {
 	// start.
 	for _, step := range entry.steps {
 		if c.i.State == flow.Running && c.i.Step(step.name) == nil {
-			if err := c.begin(step); err != nil {
+			if err := c.startStep(step); err != nil {
 				return false, err
 			}
 		}
@@ -67,7 +67,7 @@ func (c *course) enter(entry *entryPlan) (bool, error) {
 }
 
 // startStep sends a step's command, unless the step is skipped or already has an early answer.
-func (c *course) begin(step *stepPlan) error {
+func (c *transition) startStep(step *stepPlan) error {
 	if step.cond != nil && !step.cond(c.i.Data) {
 		c.i.Steps = append(c.i.Steps, flow.Step{Name: step.name, State: flow.Skipped, BeganAt: c.now, EndedAt: c.now})
 		c.note("skipped", step.name, "its condition is false")
@@ -76,56 +76,56 @@ func (c *course) begin(step *stepPlan) error {
 	}
 	c.i.Steps = append(c.i.Steps, flow.Step{Name: step.name, State: flow.Waiting, BeganAt: c.now})
 	s := c.i.Step(step.name)
-	kept, answer, err := c.takeEarly(step)
+	earlyType, answer, err := c.takeEarly(step)
 	if err != nil {
 		return err
 	}
-	if kept == "" {
+	if earlyType == "" {
 		return c.sendDo(step, s, true)
 	}
 	c.setDeadline(step)
 	switch answer {
 	case succeeded:
-		return c.beDone(step, s, "answered", kept+", which arrived before the step started")
+		return c.markDone(step, s, "answered", earlyType+", which arrived before the step started")
 	case refused:
-		return c.refuse(step, s, kept)
+		return c.refuse(step, s, earlyType)
 	default:
-		return c.fail(step, s, kept)
+		return c.fail(step, s, earlyType)
 	}
 }
 
 // sendDo sends a step's command with a new intent. If restart is set, it also restarts the step's deadline.
-func (c *course) sendDo(step *stepPlan, s *flow.Step, fresh bool) error {
+func (c *transition) sendDo(step *stepPlan, s *flow.Step, restart bool) error {
 	s.Intent++
 	s.State, s.SentAt, s.Carried = flow.Waiting, c.now, false
-	to, payload := step.send.make(c.i.Data)
-	sent, err := c.command(flow.Command{Step: step.name, Direction: flow.Do, Intent: s.Intent}, to, payload)
+	to, payload := step.send.build(c.i.Data)
+	sent, err := c.addCommand(flow.Command{Step: step.name, Direction: flow.Do, Intent: s.Intent}, to, payload)
 	if err != nil {
 		return err
 	}
 	s.Sent = sent
 	c.note("sent", step.name, sent)
 	c.cancelRetries(s)
-	if fresh {
+	if restart {
 		c.setDeadline(step)
 	}
 	return nil
 }
 
-func (c *course) setDeadline(step *stepPlan) {
+func (c *transition) setDeadline(step *stepPlan) {
 	if step.deadline <= 0 {
 		return
 	}
 	does := "undoes " + step.name + ", then compensates"
-	if step.behind {
+	if step.afterPivot {
 		does = "undoes " + step.name + ", then tries it again or reports it"
 	}
-	c.timer(flow.Timer{Name: step.name + deadlineTimer, After: step.deadline, Does: does})
+	c.setTimer(flow.Timer{Name: step.name + deadlineTimer, After: step.deadline, Does: does})
 }
 
 // succeed marks a step as done and starts the next steps.
-func (c *course) succeed(step *stepPlan, s *flow.Step, kind, text string) error {
-	if err := c.beDone(step, s, kind, text); err != nil {
+func (c *transition) succeed(step *stepPlan, s *flow.Step, kind, text string) error {
+	if err := c.markDone(step, s, kind, text); err != nil {
 		return err
 	}
 	if c.i.State == flow.Running {
@@ -134,60 +134,60 @@ func (c *course) succeed(step *stepPlan, s *flow.Step, kind, text string) error 
 	return nil
 }
 
-func (c *course) beDone(step *stepPlan, s *flow.Step, kind, text string) error {
+func (c *transition) markDone(step *stepPlan, s *flow.Step, kind, text string) error {
 	s.Place = c.nextPlace()
 	s.State, s.EndedAt, s.Text = flow.Done, c.now, ""
-	c.over(step, s)
-	c.unstick(step.name)
+	c.closeStep(step, s)
+	c.clearStuck(step.name)
 	c.note(kind, step.name, text)
 	return nil
 }
 
 // closeStep cancels the timers and closes the command of a step that has ended.
-func (c *course) over(step *stepPlan, s *flow.Step) {
-	c.cancelTimes(step, s)
+func (c *transition) closeStep(step *stepPlan, s *flow.Step) {
+	c.cancelStepTimers(step, s)
 	if s.Intent > 0 {
 		c.closeDo(step.name, s.Intent)
 	}
 }
 
 // cancelStepTimers cancels a step's deadline and retry timers.
-func (c *course) cancelTimes(step *stepPlan, s *flow.Step) {
+func (c *transition) cancelStepTimers(step *stepPlan, s *flow.Step) {
 	if step.deadline > 0 {
-		c.cancel(step.name + deadlineTimer)
+		c.cancelTimers(step.name + deadlineTimer)
 	}
 	c.cancelRetries(s)
 }
 
-func (c *course) cancelRetries(s *flow.Step) {
+func (c *transition) cancelRetries(s *flow.Step) {
 	if s.Attempts > 0 {
-		c.cancel(s.Name + flow.RetryTimer)
+		c.cancelTimers(s.Name + flow.RetryTimer)
 	}
 	if s.UndoAttempts > 0 {
-		c.cancel(s.Name + flow.UndoTimer)
+		c.cancelTimers(s.Name + flow.UndoTimer)
 	}
 }
 
 // refuse records that a step definitely did not happen and will not be retried. Before the pivot this starts
 // compensation. After the pivot it makes the instance stuck.
-func (c *course) refuse(step *stepPlan, s *flow.Step, text string) error {
+func (c *transition) refuse(step *stepPlan, s *flow.Step, text string) error {
 	s.State, s.Text, s.EndedAt = flow.Refused, text, c.now
-	c.over(step, s)
-	c.unstick(step.name) // an operator may have refused a step that was stuck with an unknown outcome
+	c.closeStep(step, s)
+	c.clearStuck(step.name) // an operator may have refused a step that was stuck with an unknown outcome
 	c.note("refused", step.name, text)
 	switch {
 	case c.i.State != flow.Running:
 		s.Place = 0
 		return c.undoNext()
-	case step.behind:
-		c.stick(step.name, flow.DeadLetter, text)
+	case step.afterPivot:
+		c.markStuck(step.name, flow.DeadLetter, text)
 		return nil
 	}
 	return c.compensate("")
 }
 
 // fail records that an attempt definitely did not happen. The step is retried if it has attempts left.
-func (c *course) fail(step *stepPlan, s *flow.Step, text string) error {
+func (c *transition) fail(step *stepPlan, s *flow.Step, text string) error {
 	if c.i.State != flow.Running {
 		return c.refuse(step, s, text)
 	}
@@ -201,24 +201,24 @@ func (c *course) fail(step *stepPlan, s *flow.Step, text string) error {
 		return c.refuse(step, s, text)
 	}
 	c.note("failed", step.name, text)
-	c.later(step, s)
+	c.scheduleRetry(step, s)
 	return nil
 }
 
 // scheduleRetry sets the timer for the next attempt of a step that has had no effect.
-func (c *course) later(step *stepPlan, s *flow.Step) {
+func (c *transition) scheduleRetry(step *stepPlan, s *flow.Step) {
 	s.State = flow.RetryLater
 	if s.Intent > 0 {
 		c.closeDo(step.name, s.Intent)
 	}
-	wait := pause(step.retry, s.Attempts, flow.CommandID(c.i.Ref, step.name, flow.Do, s.Intent))
-	c.timer(flow.Timer{Name: step.name + flow.RetryTimer, After: wait, Does: "sends " + step.name + " again"})
+	wait := retryDelay(step.retry, s.Attempts, flow.CommandID(c.i.Ref, step.name, flow.Do, s.Intent))
+	c.setTimer(flow.Timer{Name: step.name + flow.RetryTimer, After: wait, Does: "sends " + step.name + " again"})
 	c.note("retry", step.name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
 }
 
 // onUnknownOutcome handles a command that the dispatcher gave up on. The command appended no events, but it may have
 // had external effects. If the step has an undo, it is therefore undone before any retry.
-func (c *course) unknown(step *stepPlan, s *flow.Step, text string) error {
+func (c *transition) onUnknownOutcome(step *stepPlan, s *flow.Step, text string) error {
 	s.Text = text
 	if c.i.State != flow.Running {
 		c.closeDo(step.name, s.Intent)
@@ -230,9 +230,9 @@ func (c *course) unknown(step *stepPlan, s *flow.Step, text string) error {
 	case step.pivot && step.nothingToUndo == "":
 		// Only an operator can find out the outcome, which decides between continuing and compensating.
 		s.State = flow.Refused
-		c.over(step, s)
+		c.closeStep(step, s)
 		c.note("failed", step.name, text)
-		c.stick(step.name, flow.DeadLetter, text)
+		c.markStuck(step.name, flow.DeadLetter, text)
 		return nil
 	default:
 		return c.fail(step, s, text)
@@ -240,11 +240,11 @@ func (c *course) unknown(step *stepPlan, s *flow.Step, text string) error {
 	s.Attempts++
 	s.Again = step.mayRetry(s.Attempts)
 	c.note("failed", step.name, text)
-	if !s.Again && !step.behind {
+	if !s.Again && !step.afterPivot {
 		return c.compensate(step.name)
 	}
 	if !s.Again {
-		c.i.Extra[whyExtra+step.name] = flow.DeadLetter
+		c.i.Extra[reasonExtra+step.name] = flow.DeadLetter
 	}
 	return c.sendUndo(step, s, true)
 }

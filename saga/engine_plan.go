@@ -14,34 +14,34 @@ import (
 )
 
 // baseMachine is the common part of all machines. It has no type parameters; closures hold the typed code.
-type core struct {
-	name    string
-	version int
-	kind    string
-	catalog *eventstore.Catalog
-	types   []string             // the event types that the machine reads, sorted
-	starts  map[string]startPlan // by event type
-	keys    map[string][]keyed   // by event type
-	answers map[string]bool      // the event types that are routed by causation ID
-	plan    []string             // the names of all steps, in order
-	state   *upcast.Chain
+type baseMachine struct {
+	name      string
+	version   int
+	kind      string
+	catalog   *eventstore.Catalog
+	types     []string                // the event types that the machine reads, sorted
+	starts    map[string]startPlan    // by event type
+	keys      map[string][]untypedKey // by event type
+	answers   map[string]bool         // the event types that are routed by causation ID
+	stepNames []string                // the names of all steps, in order
+	state     *upcast.Chain
 }
 
 type startPlan struct {
-	key   *keyed
+	key   *untypedKey
 	begin func(any, *eventstore.RecordedEvent) (any, error)
 }
 
-func (c *core) Name() string    { return c.name }
-func (c *core) Version() int    { return c.version }
-func (c *core) Kind() string    { return c.kind }
-func (c *core) Types() []string { return c.types }
+func (c *baseMachine) Name() string    { return c.name }
+func (c *baseMachine) Version() int    { return c.version }
+func (c *baseMachine) Kind() string    { return c.kind }
+func (c *baseMachine) Types() []string { return c.types }
 
-func (c *core) Catalog() *eventstore.Catalog { return c.catalog }
+func (c *baseMachine) Catalog() *eventstore.Catalog { return c.catalog }
 
-func (c *core) Decode(e eventstore.RecordedEvent) (any, error) { return c.catalog.Decode(e) }
+func (c *baseMachine) Decode(e eventstore.RecordedEvent) (any, error) { return c.catalog.Decode(e) }
 
-func (c *core) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, error) {
+func (c *baseMachine) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, error) {
 	start, ok := c.starts[e.Type]
 	if !ok {
 		return "", false, nil
@@ -56,7 +56,7 @@ func (c *core) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, e
 	return key, true, flow.CheckKey(key)
 }
 
-func (c *core) Keys(e *eventstore.RecordedEvent, payload any) ([]string, error) {
+func (c *baseMachine) Keys(e *eventstore.RecordedEvent, payload any) ([]string, error) {
 	var found []string
 	for _, k := range c.keys[e.Type] {
 		key, err := k.of(payload, e)
@@ -74,10 +74,10 @@ func (c *core) Keys(e *eventstore.RecordedEvent, payload any) ([]string, error) 
 	return found, nil
 }
 
-func (c *core) Answers(e *eventstore.RecordedEvent) bool { return c.answers[e.Type] }
+func (c *baseMachine) Answers(e *eventstore.RecordedEvent) bool { return c.answers[e.Type] }
 
 // startInstance creates the instance for a start event.
-func (c *core) instance(ref flow.Ref, in flow.Input) (*flow.Instance, error) {
+func (c *baseMachine) startInstance(ref flow.Ref, in flow.Input) (*flow.Instance, error) {
 	if in.Event == nil {
 		return nil, errors.New("saga: begin: there is no event")
 	}
@@ -103,17 +103,17 @@ func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Insta
 	return i
 }
 
-func (c *core) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {
+func (c *baseMachine) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {
 	if data, err = stored.EncodeState(c.state, i.Data, i.Unknown); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the state of %s: %w", i.Ref, err)
 	}
-	if steps, err = json.Marshal(flow.Progress{Steps: i.Steps, Extra: i.Extra, Plan: c.plan, Cause: i.Stuck.Cause}); err != nil {
+	if steps, err = json.Marshal(flow.Progress{Steps: i.Steps, Extra: i.Extra, Plan: c.stepNames, Cause: i.Stuck.Cause}); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the steps of %s: %w", i.Ref, err)
 	}
 	return data, stored.ContentType(c.state), steps, nil
 }
 
-func (c *core) Restore(i *flow.Instance, data []byte, contentType string, steps []byte) error {
+func (c *baseMachine) Restore(i *flow.Instance, data []byte, contentType string, steps []byte) error {
 	var p flow.Progress
 	if err := json.Unmarshal(steps, &p); err != nil {
 		return fmt.Errorf("saga: restore the steps of %s: %w", i.Ref, err)
@@ -131,7 +131,7 @@ func (c *core) Restore(i *flow.Instance, data []byte, contentType string, steps 
 
 // processMachine executes a Process.
 type processMachine struct {
-	core
+	baseMachine
 	entries      []*entryPlan
 	steps        []*stepPlan // in order, including the members of groups
 	byName       map[string]*stepPlan
@@ -153,16 +153,16 @@ type entryPlan struct {
 
 // stepPlan is a compiled [Step]. The progress of a step in one instance is a [flow.Step].
 type stepPlan struct {
-	name          string
-	group         string         // the name of its group, if any
-	cond          func(any) bool // its If, or nil
-	send, undo    commandPlan
-	answers       map[string]answerPlan // by event type
-	fromReply     bool                  // Succeeded is empty, so a successful reply completes the step
-	deadline      time.Duration
-	retry         Retry
-	nothingToUndo string
-	pivot, behind bool
+	name              string
+	group             string         // the name of its group, if any
+	cond              func(any) bool // its If, or nil
+	send, undo        commandPlan
+	answers           map[string]answerPlan // by event type
+	succeedsOnReply   bool                  // Succeeded is empty, so a successful reply completes the step
+	deadline          time.Duration
+	retry             Retry
+	nothingToUndo     string
+	pivot, afterPivot bool
 }
 
 func (s *stepPlan) mayRetry(attempts int) bool {
@@ -170,11 +170,11 @@ func (s *stepPlan) mayRetry(attempts int) bool {
 }
 
 type commandPlan struct {
-	name string // the name of the Go type, for display
-	make func(any) (to string, payload any)
+	name  string // the name of the Go type, for display
+	build func(any) (to string, payload any)
 }
 
-func (c commandPlan) isSet() bool { return c.make != nil }
+func (c commandPlan) isSet() bool { return c.build != nil }
 
 type outcome int
 
@@ -191,16 +191,16 @@ type answerPlan struct {
 }
 
 func (m *processMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (*flow.Instance, flow.Effects, error) {
-	i, err := m.instance(ref, in)
+	i, err := m.startInstance(ref, in)
 	if err != nil {
 		return nil, flow.Effects{}, err
 	}
-	c := &course{recorder: record(ctx, prep, i, in), m: m}
+	c := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
 	c.note("started", "", in.Event.Type)
 	if err := c.advance(); err != nil {
 		return nil, flow.Effects{}, err
 	}
-	c.settle()
+	c.updateStuck()
 	return i, c.fx, nil
 }
 
@@ -209,22 +209,22 @@ func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.
 	if err != nil {
 		return flow.Effects{}, err
 	}
-	c := &course{recorder: record(ctx, prep, i, in), m: m}
+	c := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
 	switch {
 	case in.Action != nil:
-		err = c.action()
+		err = c.onAction()
 	case in.Event != nil:
-		err = c.event()
+		err = c.onEvent()
 	case in.Reply != nil:
-		err = c.reply()
+		err = c.onReply()
 	case in.Timer != "":
-		err = c.due()
+		err = c.onTimer()
 	default:
 		err = errors.New("saga: react: there is no input")
 	}
 	if err != nil {
 		return flow.Effects{}, err
 	}
-	c.settle()
+	c.updateStuck()
 	return c.fx, nil
 }

@@ -11,15 +11,15 @@ import (
 )
 
 // transition applies one input to an instance of a Process.
-type course struct {
+type transition struct {
 	*recorder
 	m *processMachine
 }
 
 // onEvent handles an event that was routed to the instance.
-func (c *course) event() error {
+func (c *transition) onEvent() error {
 	e := c.in.Event
-	step, answer, ok := c.answerOf(e.Type)
+	step, answer, ok := c.findAnswer(e.Type)
 	if !ok {
 		if _, starts := c.m.starts[e.Type]; starts {
 			// Package overview matches this stored text.
@@ -31,24 +31,24 @@ func (c *course) event() error {
 	}
 	s := c.i.Step(step.name)
 	if s == nil {
-		return c.early(step, answer, e.Type)
+		return c.onEarlyAnswer(step, answer, e.Type)
 	}
 	intent := cmp.Or(c.in.Origin.Intent, s.Intent)
 	if answer.outcome == succeeded {
-		return c.success(step, s, intent, answer)
+		return c.onSuccess(step, s, intent, answer)
 	}
 	// A pivot whose command was given up has an unknown outcome, which this answer resolves.
-	nobodyKnew := s.State == flow.Refused && c.i.State == flow.Running && !step.behind
-	if intent != s.Intent || s.State != flow.Waiting && !nobodyKnew {
+	outcomeUnknown := s.State == flow.Refused && c.i.State == flow.Running && !step.afterPivot
+	if intent != s.Intent || s.State != flow.Waiting && !outcomeUnknown {
 		c.ignore(step.name, fmt.Sprintf("%s, when the step was %s", e.Type, s.State))
 		return nil
 	}
 	if err := c.fold(answer); err != nil {
 		return err
 	}
-	if nobodyKnew {
+	if outcomeUnknown {
 		s.EndedAt = time.Time{}
-		c.unstick(step.name)
+		c.clearStuck(step.name)
 	}
 	if answer.outcome == refused {
 		return c.refuse(step, s, e.Type)
@@ -58,29 +58,29 @@ func (c *course) event() error {
 
 // findAnswer returns the step that an event answers. It prefers the step whose command caused the event to the step
 // that awaits the event by key.
-func (c *course) answerOf(wire string) (*stepPlan, answerPlan, bool) {
+func (c *transition) findAnswer(eventType string) (*stepPlan, answerPlan, bool) {
 	if c.in.Origin.Direction == flow.Do {
 		if step, ok := c.m.byName[c.in.Origin.Step]; ok {
-			if answer, ok := step.answers[wire]; ok {
+			if answer, ok := step.answers[eventType]; ok {
 				return step, answer, true
 			}
 		}
 	}
 	if c.in.ByKey {
-		if step, ok := c.m.byKey[wire]; ok {
+		if step, ok := c.m.byKey[eventType]; ok {
 			// If a command caused the event, it belongs to another step.
 			c.in.Origin = flow.Origin{}
-			return step, step.answers[wire], true
+			return step, step.answers[eventType], true
 		}
 	}
 	return nil, answerPlan{}, false
 }
 
 // AnsweredBy implements [flow.Asker].
-func (m *processMachine) AnsweredBy(i *flow.Instance, wire string) []string {
+func (m *processMachine) AnsweredBy(i *flow.Instance, eventType string) []string {
 	var names []string
 	for _, step := range m.steps {
-		if _, ok := step.answers[wire]; ok {
+		if _, ok := step.answers[eventType]; ok {
 			if s := i.Step(step.name); s != nil && s.Intent > 0 {
 				names = append(names, step.name)
 			}
@@ -90,39 +90,41 @@ func (m *processMachine) AnsweredBy(i *flow.Instance, wire string) []string {
 }
 
 // fold applies the input event to the instance's state.
-func (c *course) fold(a answerPlan) (err error) {
-	c.i.Data, err = c.folded(a)
+func (c *transition) fold(a answerPlan) (err error) {
+	c.i.Data, err = c.foldedState(a)
 	return err
 }
 
 // foldedState returns the state after the input event, without changing the instance.
-func (c *course) folded(a answerPlan) (any, error) { return a.fold(c.i.Data, c.in.Payload, c.in.Event) }
+func (c *transition) foldedState(a answerPlan) (any, error) {
+	return a.fold(c.i.Data, c.in.Payload, c.in.Event)
+}
 
 // onSuccess handles an event or reply that reports the success of one of a step's intents.
-func (c *course) success(step *stepPlan, s *flow.Step, intent int, answer answerPlan) error {
+func (c *transition) onSuccess(step *stepPlan, s *flow.Step, intent int, answer answerPlan) error {
 	if intent < s.Intent {
-		return c.stray(step, s, intent, answer)
+		return c.onSupersededSuccess(step, s, intent, answer)
 	}
-	open := s.State == flow.Waiting || s.State == flow.RetryLater && !sealed(s) ||
-		s.State == flow.Refused && c.i.State == flow.Running && !sealed(s)
+	pending := s.State == flow.Waiting || s.State == flow.RetryLater && !undoSent(s) ||
+		s.State == flow.Refused && c.i.State == flow.Running && !undoSent(s)
 	switch {
 	case s.State == flow.Done || s.State == flow.Skipped:
-		c.ignore(step.name, fmt.Sprintf("%s, when the step was %s", c.said(), s.State))
+		c.ignore(step.name, fmt.Sprintf("%s, when the step was %s", c.successText(), s.State))
 		return nil
-	case !open:
-		return c.late(step, s, answer)
+	case !pending:
+		return c.onLateSuccess(step, s, answer)
 	}
 	if err := c.fold(answer); err != nil {
 		return err
 	}
-	return c.succeed(step, s, "answered", c.said())
+	return c.succeed(step, s, "answered", c.successText())
 }
 
 // executedText is the history text for a successful reply. Package overview matches it, also in earlier releases.
 const executedText = "carried out"
 
 // successText describes the input that reported a success, for the history.
-func (c *course) said() string {
+func (c *transition) successText() string {
 	if c.in.Event != nil {
 		return c.in.Event.Type
 	}
@@ -130,14 +132,14 @@ func (c *course) said() string {
 }
 
 // undoSent reports whether an undo was sent for the step's latest intent.
-func sealed(s *flow.Step) bool { return s.UndoIntent > 0 && s.Undoes >= max(1, s.Intent) }
+func undoSent(s *flow.Step) bool { return s.UndoIntent > 0 && s.Undoes >= max(1, s.Intent) }
 
 // onReply handles the result of a command.
-func (c *course) reply() error {
+func (c *transition) onReply() error {
 	r, o := c.in.Reply, c.in.Origin
 	text := replyText(r)
 	if o.Direction == flow.End {
-		return c.endReply(text)
+		return c.onFinalReply(text)
 	}
 	step := c.m.byName[o.Step]
 	s := c.i.Step(o.Step)
@@ -146,10 +148,10 @@ func (c *course) reply() error {
 		return nil
 	}
 	if o.Direction == flow.Undo {
-		return c.undoReply(step, s, text)
+		return c.onUndoReply(step, s, text)
 	}
 	if r.State == flow.ReplyDone {
-		return c.carried(step, s)
+		return c.onExecuted(step, s)
 	}
 	if o.Intent != s.Intent {
 		c.fx.Ignored++
@@ -160,29 +162,29 @@ func (c *course) reply() error {
 		return nil
 	}
 	if r.State == flow.ReplyFailed {
-		return c.unknown(step, s, text)
+		return c.onUnknownOutcome(step, s, text)
 	}
 	return c.refuse(step, s, text)
 }
 
 // onExecuted handles a successful reply to a step's command. For a step without Succeeded events, this is its success,
 // however late it arrives.
-func (c *course) carried(step *stepPlan, s *flow.Step) error {
-	last := c.in.Origin.Intent == s.Intent
-	again := last && (s.Carried || s.State == flow.Done)
-	s.Carried = s.Carried || last
+func (c *transition) onExecuted(step *stepPlan, s *flow.Step) error {
+	latest := c.in.Origin.Intent == s.Intent
+	duplicate := latest && (s.Carried || s.State == flow.Done)
+	s.Carried = s.Carried || latest
 	switch {
-	case again:
+	case duplicate:
 		c.fx.Ignored++
 		return nil
-	case !step.fromReply:
-		if !last {
+	case !step.succeedsOnReply:
+		if !latest {
 			c.fx.Ignored++
 		}
 		return nil
 	}
 	unchanged := func(state, _ any, _ *eventstore.RecordedEvent) (any, error) { return state, nil }
-	return c.success(step, s, c.in.Origin.Intent, answerPlan{outcome: succeeded, fold: unchanged})
+	return c.onSuccess(step, s, c.in.Origin.Intent, answerPlan{outcome: succeeded, fold: unchanged})
 }
 
 // replyText formats a reply as "state (code): reason". Packages admin and overview parse this stored text.
@@ -198,14 +200,14 @@ func replyText(r *flow.Reply) string {
 }
 
 // payloadName returns the name of a payload's Go type, for display.
-func typeName(payload any) string {
+func payloadName(payload any) string {
 	if payload == nil {
 		return "nothing"
 	}
 	return reflect.TypeOf(payload).Name()
 }
 
-func addressed(name, to string) string {
+func describeCommand(name, to string) string {
 	if to == "" {
 		return name
 	}

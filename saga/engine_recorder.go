@@ -22,7 +22,7 @@ type recorder struct {
 	fx   flow.Effects
 }
 
-func record(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) *recorder {
+func newRecorder(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) *recorder {
 	if i.Extra == nil {
 		i.Extra = map[string]string{}
 	}
@@ -48,19 +48,19 @@ func (r *recorder) ignore(step, text string) {
 }
 
 // addCommand prepares and records a new command. It returns a description such as "TakePayment to 42".
-func (r *recorder) command(c flow.Command, to string, payload any) (string, error) {
+func (r *recorder) addCommand(c flow.Command, to string, payload any) (string, error) {
 	c.ID = flow.CommandID(r.i.Ref, c.Step, c.Direction, c.Intent)
-	made, err := r.prep.Prepare(r.ctx, to, payload)
+	prepared, err := r.prep.Prepare(r.ctx, to, payload)
 	if err != nil {
 		return "", fmt.Errorf("saga: %s: prepare %T of %q: %w", r.i.Ref, payload, c.Step, err)
 	}
-	c.Type, c.Target, c.ContentType, c.Data, c.Payload = made.Type, made.Target, made.ContentType, made.Data, made.Payload
+	c.Type, c.Target, c.ContentType, c.Data, c.Payload = prepared.Type, prepared.Target, prepared.ContentType, prepared.Data, prepared.Payload
 	r.fx.Commands = append(r.fx.Commands, c)
-	return addressed(typeName(payload), to), nil
+	return describeCommand(payloadName(payload), to), nil
 }
 
 // resend records that a stored command is to be sent again, with the same ID and payload.
-func (r *recorder) again(step string, direction flow.Direction, intent, undoes int) {
+func (r *recorder) resend(step string, direction flow.Direction, intent, undoes int) {
 	c := flow.Command{
 		ID: flow.CommandID(r.i.Ref, step, direction, intent), Step: step, Direction: direction, Intent: intent, Again: true,
 	}
@@ -79,28 +79,28 @@ func (r *recorder) closeDo(step string, intent int) {
 }
 
 // setTimer sets a timer. It replaces any earlier effect on a timer of that name.
-func (r *recorder) timer(t flow.Timer) {
-	r.forget(t.Name)
+func (r *recorder) setTimer(t flow.Timer) {
+	r.dropTimerEffects(t.Name)
 	r.fx.Timers = append(r.fx.Timers, t)
 }
 
-func (r *recorder) cancel(names ...string) {
+func (r *recorder) cancelTimers(names ...string) {
 	for _, name := range names {
-		r.forget(name)
+		r.dropTimerEffects(name)
 		r.fx.Cancel = append(r.fx.Cancel, name)
 	}
 }
 
-func (r *recorder) cancelAll() { r.fx.CancelAll, r.fx.Timers, r.fx.Cancel = true, nil, nil }
+func (r *recorder) cancelAllTimers() { r.fx.CancelAll, r.fx.Timers, r.fx.Cancel = true, nil, nil }
 
-func (r *recorder) forget(name string) {
+func (r *recorder) dropTimerEffects(name string) {
 	r.fx.Cancel = slices.DeleteFunc(r.fx.Cancel, func(n string) bool { return n == name })
 	r.fx.Timers = slices.DeleteFunc(r.fx.Timers, func(t flow.Timer) bool { return t.Name == name })
 }
 
 // retryDelay returns the backoff after the given number of failures. The jitter derives from the ID of the failed
 // command.
-func pause(r Retry, failed int, command uuid.UUID) time.Duration {
+func retryDelay(r Retry, failed int, command uuid.UUID) time.Duration {
 	return r.policy().Delay(failed, func() float64 {
 		// The ID is a hash, so its bytes are uniformly distributed and the result is deterministic.
 		return float64(binary.BigEndian.Uint64(command[8:])<<2>>11) / (1 << 53)

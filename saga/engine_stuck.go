@@ -8,7 +8,7 @@ import (
 )
 
 // markStuck records that a step needs an operator, and why.
-func (r *recorder) stick(step, reason, text string) {
+func (r *recorder) markStuck(step, reason, text string) {
 	r.i.Extra[flow.StuckExtra+step] = reason + "\n" + text
 	r.note("stuck", step, reason+": "+text)
 }
@@ -17,16 +17,16 @@ func (r *recorder) stick(step, reason, text string) {
 const failingLimit = 10 * time.Minute
 
 // markStuckIfFailing marks a step as stuck once its command has failed for failingLimit. Its retries continue.
-func (r *recorder) stickIfFailing(s *flow.Step) {
+func (r *recorder) markStuckIfFailing(s *flow.Step) {
 	_, marked := r.i.Extra[flow.StuckExtra+s.Name]
 	if !marked && (Retry{}).policy().Spent(s.Attempts) && r.now.Sub(s.BeganAt) >= failingLimit {
-		r.stick(s.Name, flow.DeadLetter, "it keeps failing and is still being retried: "+s.Text)
+		r.markStuck(s.Name, flow.DeadLetter, "it keeps failing and is still being retried: "+s.Text)
 	}
 }
 
-func (r *recorder) unstick(step string) { delete(r.i.Extra, flow.StuckExtra+step) }
+func (r *recorder) clearStuck(step string) { delete(r.i.Extra, flow.StuckExtra+step) }
 
-func (r *recorder) settle() { r.i.UpdateStuck(r.in, r.fx) }
+func (r *recorder) updateStuck() { r.i.UpdateStuck(r.in, r.fx) }
 
 func (m *processMachine) Awaits(i *flow.Instance) string {
 	if i.State.Over() {
@@ -45,7 +45,7 @@ func (m *processMachine) Awaits(i *flow.Instance) string {
 		case end && s.State == flow.Refused:
 			waits = append(waits, "an operator to decide about its final command, "+s.Sent)
 		case step != nil:
-			if text := awaitsStep(i, s); text != "" {
+			if text := describeWait(i, s); text != "" {
 				waits = append(waits, text)
 			}
 		}
@@ -54,7 +54,7 @@ func (m *processMachine) Awaits(i *flow.Instance) string {
 }
 
 // describeWait describes what a step is waiting for, or returns "" if it is not waiting.
-func awaitsStep(i *flow.Instance, s *flow.Step) string {
+func describeWait(i *flow.Instance, s *flow.Step) string {
 	_, stuck := i.Extra[flow.StuckExtra+s.Name]
 	switch {
 	case s.State == flow.Undoing:

@@ -32,29 +32,29 @@ type Key[E any] struct{ of func(Event[E]) string }
 func KeyOf[E any](of func(Event[E]) string) Key[E] { return Key[E]{of} }
 
 // AnyKey is a [Key] of any event type. No other type implements it.
-type AnyKey interface{ key() keyed }
+type AnyKey interface{ key() untypedKey }
 
 // untypedKey is a [Key] without its type parameter.
-type keyed struct {
+type untypedKey struct {
 	event reflect.Type
 	of    func(payload any, r *eventstore.RecordedEvent) (string, error) // nil if KeyOf was given nil
 }
 
-func (k Key[E]) key() keyed {
-	made := keyed{event: reflect.TypeFor[E]()}
+func (k Key[E]) key() untypedKey {
+	untyped := untypedKey{event: reflect.TypeFor[E]()}
 	if k.of != nil {
-		made.of = func(payload any, r *eventstore.RecordedEvent) (string, error) {
-			e, err := typed[E](payload, r)
+		untyped.of = func(payload any, r *eventstore.RecordedEvent) (string, error) {
+			e, err := typedEvent[E](payload, r)
 			if err != nil {
 				return "", err
 			}
 			return k.of(e), nil
 		}
 	}
-	return made
+	return untyped
 }
 
-func typed[E any](payload any, r *eventstore.RecordedEvent) (Event[E], error) {
+func typedEvent[E any](payload any, r *eventstore.RecordedEvent) (Event[E], error) {
 	p, ok := payload.(E)
 	if !ok {
 		return Event[E]{}, fmt.Errorf("saga: the catalog decodes %q as %T, not %s", r.Type, payload, reflect.TypeFor[E]())

@@ -77,7 +77,7 @@ func withTrip(f func(ctx context.Context, pool *pgxpool.Pool) error) {
 }
 
 // explainTrip waits until the instance exists, and returns its explanation.
-func explained(ctx context.Context, pool *pgxpool.Pool) (admin.Explanation, error) {
+func explainTrip(ctx context.Context, pool *pgxpool.Pool) (admin.Explanation, error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -92,7 +92,7 @@ func explained(ctx context.Context, pool *pgxpool.Pool) (admin.Explanation, erro
 // Package admin shows what an instance is waiting for, and lets an operator pause it.
 func Example_explain() {
 	withTrip(func(ctx context.Context, pool *pgxpool.Pool) error {
-		e, err := explained(ctx, pool) // fmt.Println(e) would print a one-sentence summary
+		e, err := explainTrip(ctx, pool) // fmt.Println(e) would print a one-sentence summary
 		if err != nil {
 			return err
 		}

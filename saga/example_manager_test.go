@@ -73,7 +73,7 @@ func ExampleNewManager() {
 		if err != nil {
 			return err
 		}
-		stop := meanwhile(ctx, manager.Run, dispatcher.Run, store.Run) // in every process
+		stop := runInBackground(ctx, manager.Run, dispatcher.Run, store.Run) // in every process
 		// endregion
 
 		event, err := memberEvents.Encode(MemberJoined{"Ada"})
@@ -83,7 +83,7 @@ func ExampleNewManager() {
 		if _, err := store.Append(ctx, eventstore.To(eventstore.NewStreamID("member", "1"), eventstore.NoStream, event)); err != nil {
 			return err
 		}
-		if err := ends(ctx, pool, "welcome", "1"); err != nil {
+		if err := printResult(ctx, pool, "welcome", "1"); err != nil {
 			return err
 		}
 		return stop()
@@ -93,7 +93,7 @@ func ExampleNewManager() {
 }
 
 // runInBackground starts the functions, and returns a function that stops them.
-func meanwhile(ctx context.Context, runs ...func(context.Context) error) (stop func() error) {
+func runInBackground(ctx context.Context, runs ...func(context.Context) error) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan error, len(runs))
 	for _, run := range runs {
@@ -110,7 +110,7 @@ func meanwhile(ctx context.Context, runs ...func(context.Context) error) (stop f
 }
 
 // printResult waits until an instance has ended, and prints its state.
-func ends(ctx context.Context, pool *pgxpool.Pool, name, key string) error {
+func printResult(ctx context.Context, pool *pgxpool.Pool, name, key string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	tick := time.NewTicker(10 * time.Millisecond)

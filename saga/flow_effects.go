@@ -32,14 +32,14 @@ func (fx *Effects) Command() string { return fx.in.Origin.Step }
 // step names. Using a name again sends a new command with a new ID. To avoid sending a command twice, record it in the
 // state.
 func (fx *Effects) Send(name, to string, payload any) {
-	s := fx.named(name)
+	s := fx.ensureStep(name)
 	if s == nil {
 		return
 	}
 	s.Intent++
 	s.State, s.SentAt, s.BeganAt, s.EndedAt, s.Carried, s.Text = flow.Waiting, fx.now, fx.now, time.Time{}, false, ""
-	fx.unstick(name)
-	sent, err := fx.command(flow.Command{Step: name, Direction: flow.Do, Intent: s.Intent}, to, payload)
+	fx.clearStuck(name)
+	sent, err := fx.addCommand(flow.Command{Step: name, Direction: flow.Do, Intent: s.Intent}, to, payload)
 	if err != nil {
 		fx.fail(err)
 		return
@@ -58,8 +58,8 @@ func (fx *Effects) Undo(name, to string, payload any) {
 	}
 	s.UndoIntent++
 	s.State, s.SentAt, s.Undoes = flow.Undoing, fx.now, s.Intent
-	fx.unstick(name)
-	sent, err := fx.command(flow.Command{
+	fx.clearStuck(name)
+	sent, err := fx.addCommand(flow.Command{
 		Step: name, Direction: flow.Undo, Intent: s.UndoIntent, Undoes: flow.CommandID(fx.i.Ref, name, flow.Do, s.Intent),
 	}, to, payload)
 	if err != nil {
@@ -77,7 +77,7 @@ func (fx *Effects) After(name string, d time.Duration) {
 		fx.fail(fmt.Errorf("saga: %s: timer %q: nothing reacts to it: add a ReactTimer", fx.i.Ref, name))
 		return
 	}
-	fx.timer(flow.Timer{Name: name, After: max(0, d), Does: "reacts to " + name})
+	fx.setTimer(flow.Timer{Name: name, After: max(0, d), Does: "reacts to " + name})
 }
 
 // Cancel cancels a timer, which does not fire once the reaction has committed. Cancelling a timer that is not set, or
@@ -87,7 +87,7 @@ func (fx *Effects) Cancel(name string) {
 	if len(fx.m.timers[name]) == 0 {
 		fx.note("ignored", "", fmt.Sprintf("cancel timer %q: it is not set, because it has no ReactTimer", name))
 	}
-	fx.cancel(name)
+	fx.cancelTimers(name)
 }
 
 // Complete ends the instance as completed.
@@ -99,15 +99,15 @@ func (fx *Effects) Compensated() { fx.end = flow.Compensated }
 // Stuck reports that the instance needs an operator, with the given reason. It stays stuck until it sends a command of
 // that name again, or ends.
 func (fx *Effects) Stuck(name, reason string) {
-	if fx.named(name) != nil {
-		fx.stick(name, flow.DeadLetter, reason)
+	if fx.ensureStep(name) != nil {
+		fx.markStuck(name, flow.DeadLetter, reason)
 	}
 }
 
 // ensureStep returns the progress of the named command, and adds it if necessary. For an invalid name it fails the
 // reaction and returns nil.
-func (fx *Effects) named(name string) *flow.Step {
-	if !stepForm.MatchString(name) || reserved(name) {
+func (fx *Effects) ensureStep(name string) *flow.Step {
+	if !stepNamePattern.MatchString(name) || isFinalStep(name) {
 		fx.fail(fmt.Errorf("saga: %s: command %q: use 1 to 48 of a-z, 0-9 and dashes, and neither completed nor compensated", fx.i.Ref, name))
 		return nil
 	}
@@ -121,7 +121,7 @@ func (fx *Effects) named(name string) *flow.Step {
 func (fx *Effects) fail(err error) { fx.err = cmp.Or(fx.err, err) }
 
 // run calls reactions in order, and stops at the first error.
-func (fx *Effects) run(reactions []reactionPlan, in reacted) error {
+func (fx *Effects) run(reactions []reactionPlan, in reactionInput) error {
 	for _, r := range reactions {
 		state, err := r(fx.i.Data, in, fx)
 		if err = errors.Join(err, fx.err); err != nil {
@@ -136,15 +136,15 @@ func (fx *Effects) run(reactions []reactionPlan, in reacted) error {
 func (fx *Effects) finish() {
 	if fx.end != "" && !fx.i.State.Over() {
 		fx.i.State = fx.end
-		fx.cancelAll()
+		fx.cancelAllTimers()
 		for n := range fx.i.Steps {
 			s := &fx.i.Steps[n]
-			fx.unstick(s.Name)
+			fx.clearStuck(s.Name)
 			if s.State == flow.Waiting && s.Intent > 0 {
 				fx.closeDo(s.Name, s.Intent)
 			}
 		}
 		fx.note(string(fx.end), "", "")
 	}
-	fx.settle()
+	fx.updateStuck()
 }

@@ -13,91 +13,91 @@ import (
 
 // flowMachine executes a Flow.
 type flowMachine struct {
-	core
-	caused  map[string][]reactionPlan // React, by event type
+	baseMachine
+	byCause map[string][]reactionPlan // React, by event type
 	byKey   map[string][]reactionPlan // ReactKey, by event type
 	timers  map[string][]reactionPlan // ReactTimer, by timer name
 	replies []reactionPlan
 	cancels []reactionPlan
 }
 
-type reactionPlan func(state any, in reacted, fx *Effects) (any, error)
+type reactionPlan func(state any, in reactionInput, fx *Effects) (any, error)
 
 func (f Flow[S]) define() *definition {
-	c := &checks{saga: f.Name, version: f.Version, catalog: f.Events}
+	c := &validator{saga: f.Name, version: f.Version, catalog: f.Events}
 	checkFlow(c, &f)
-	m := f.machine()
+	m := f.compile()
 	m.state = stateChain[S](c, f.StateUpcasters)
 	return c.definition(flow.Parts{Machine: m, State: m.state, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }
 
-func checkFlow[S any](c *checks, f *Flow[S]) {
-	c.named()
+func checkFlow[S any](c *validator, f *Flow[S]) {
+	c.checkCommon()
 	checkState[S](c)
 	checkStart(c, f.Start)
 	if len(f.Reactions) == 0 {
-		c.fault("", "add a reaction", "field Reactions is empty")
+		c.addError("", "add a reaction", "field Reactions is empty")
 	}
 	for _, r := range f.Reactions {
 		switch {
 		case r.kind == 0:
-			c.fault("", "create it with React, ReactKey, ReactTimer, ReactReply or ReactCancel", "field Reactions has a zero value")
+			c.addError("", "create it with React, ReactKey, ReactTimer, ReactReply or ReactCancel", "field Reactions has a zero value")
 			continue
 		case r.run == nil:
-			c.fault("", "pass a function", "field Reactions: a reaction has no function")
-		case r.kind == toTimer && (r.timer == "" || len(r.timer) > 100 || flow.CheckKey(r.timer) != nil):
-			c.fault("", "use 1 to 100 bytes of text", "field Reactions: %q is not a valid timer name", r.timer)
+			c.addError("", "pass a function", "field Reactions: a reaction has no function")
+		case r.kind == timerReaction && (r.timer == "" || len(r.timer) > 100 || flow.CheckKey(r.timer) != nil):
+			c.addError("", "use 1 to 100 bytes of text", "field Reactions: %q is not a valid timer name", r.timer)
 		}
-		if r.kind == toEvent && c.event("", "Reactions", r.event) {
-			c.keyed("", "Reactions", r.event, r.key)
+		if r.kind == eventReaction && c.checkEvent("", "Reactions", r.event) {
+			c.checkKey("", "Reactions", r.event, r.key)
 		}
 	}
 }
 
-func (f *Flow[S]) machine() *flowMachine {
+func (f *Flow[S]) compile() *flowMachine {
 	m := &flowMachine{
-		core:   newCore[S](f.Name, f.Version, "flow", f.Events, f.Start),
-		caused: map[string][]reactionPlan{}, byKey: map[string][]reactionPlan{}, timers: map[string][]reactionPlan{},
+		baseMachine: newBaseMachine[S](f.Name, f.Version, "flow", f.Events, f.Start),
+		byCause:     map[string][]reactionPlan{}, byKey: map[string][]reactionPlan{}, timers: map[string][]reactionPlan{},
 	}
 	for _, r := range f.Reactions {
-		plan := func(state any, in reacted, fx *Effects) (any, error) { return r.run(state.(S), in, fx) }
+		plan := func(state any, in reactionInput, fx *Effects) (any, error) { return r.run(state.(S), in, fx) }
 		switch r.kind {
-		case toEvent:
-			wire, ok := m.wire(r.event)
+		case eventReaction:
+			eventType, ok := m.typeName(r.event)
 			switch {
 			case !ok:
 			case r.key == nil:
-				m.caused[wire] = append(m.caused[wire], plan)
-				m.answers[wire] = true
+				m.byCause[eventType] = append(m.byCause[eventType], plan)
+				m.answers[eventType] = true
 			default:
-				m.byKey[wire] = append(m.byKey[wire], plan)
-				m.keys[wire] = append(m.keys[wire], *r.key)
+				m.byKey[eventType] = append(m.byKey[eventType], plan)
+				m.keys[eventType] = append(m.keys[eventType], *r.key)
 			}
-		case toTimer:
+		case timerReaction:
 			m.timers[r.timer] = append(m.timers[r.timer], plan)
-		case toReply:
+		case replyReaction:
 			m.replies = append(m.replies, plan)
-		case toCancel:
+		case cancelReaction:
 			m.cancels = append(m.cancels, plan)
 		}
 	}
-	m.core.settle()
+	m.baseMachine.collectTypes()
 	return m
 }
 
-func (m *flowMachine) effects(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) *Effects {
-	return &Effects{recorder: record(ctx, prep, i, in), m: m}
+func (m *flowMachine) newEffects(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) *Effects {
+	return &Effects{recorder: newRecorder(ctx, prep, i, in), m: m}
 }
 
 func (m *flowMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (*flow.Instance, flow.Effects, error) {
-	i, err := m.instance(ref, in)
+	i, err := m.startInstance(ref, in)
 	if err != nil {
 		return nil, flow.Effects{}, err
 	}
-	fx := m.effects(ctx, prep, i, in)
+	fx := m.newEffects(ctx, prep, i, in)
 	fx.note("started", "", in.Event.Type)
-	r := reacted{event: in.Event, payload: in.Payload}
-	if err = fx.run(m.caused[in.Event.Type], r); err == nil {
+	r := reactionInput{event: in.Event, payload: in.Payload}
+	if err = fx.run(m.byCause[in.Event.Type], r); err == nil {
 		err = fx.run(m.byKey[in.Event.Type], r)
 	}
 	if err != nil {
@@ -108,22 +108,22 @@ func (m *flowMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Re
 }
 
 func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) (flow.Effects, error) {
-	fx := m.effects(ctx, prep, i, in)
+	fx := m.newEffects(ctx, prep, i, in)
 	var err error
 	switch {
 	case in.Action != nil:
-		err = m.action(fx)
+		err = m.onAction(fx)
 	case i.State.Over():
 		fx.fx.Ignored++
 	case in.Event != nil:
-		err = m.event(fx, in.Payload)
+		err = m.onEvent(fx, in.Payload)
 	case in.Reply != nil:
-		err = m.reply(fx, in.Origin, *in.Reply)
+		err = m.onReply(fx, in.Origin, *in.Reply)
 	case in.Timer != "" && len(m.timers[in.Timer]) == 0:
 		err = mismatchError(i, "timer", in.Timer)
 	case in.Timer != "":
 		fx.note("timer", "", in.Timer)
-		err = fx.run(m.timers[in.Timer], reacted{})
+		err = fx.run(m.timers[in.Timer], reactionInput{})
 	default:
 		err = errors.New("saga: react: there is no input")
 	}
@@ -134,12 +134,12 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	return fx.fx, nil
 }
 
-func (m *flowMachine) event(fx *Effects, payload any) error {
+func (m *flowMachine) onEvent(fx *Effects, payload any) error {
 	e := fx.in.Event
-	r := reacted{event: e, payload: payload}
+	r := reactionInput{event: e, payload: payload}
 	var reactions []reactionPlan
 	if fx.in.Origin.Step != "" {
-		reactions = append(reactions, m.caused[e.Type]...)
+		reactions = append(reactions, m.byCause[e.Type]...)
 	}
 	if fx.in.ByKey {
 		reactions = append(reactions, m.byKey[e.Type]...)
@@ -153,8 +153,8 @@ func (m *flowMachine) event(fx *Effects, payload any) error {
 }
 
 // AnsweredBy implements [flow.Asker]. A reaction is not tied to a command, so all sent commands qualify.
-func (m *flowMachine) AnsweredBy(i *flow.Instance, wire string) []string {
-	if len(m.caused[wire]) == 0 {
+func (m *flowMachine) AnsweredBy(i *flow.Instance, eventType string) []string {
+	if len(m.byCause[eventType]) == 0 {
 		return nil
 	}
 	var names []string
@@ -167,7 +167,7 @@ func (m *flowMachine) AnsweredBy(i *flow.Instance, wire string) []string {
 }
 
 // onReply records the result of a command and calls the ReactReply reactions.
-func (m *flowMachine) reply(fx *Effects, o flow.Origin, r flow.Reply) error {
+func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	s := fx.i.Step(o.Step)
 	if s == nil {
 		fx.fx.Ignored++
@@ -176,10 +176,10 @@ func (m *flowMachine) reply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	text := replyText(&r)
 	undo, done := o.Direction == flow.Undo, r.State == flow.ReplyDone
 	current := !undo && o.Intent == s.Intent || undo && o.Intent == s.UndoIntent
-	last := current && (!undo && s.State == flow.Waiting || undo && s.State == flow.Undoing)
+	awaited := current && (!undo && s.State == flow.Waiting || undo && s.State == flow.Undoing)
 	switch {
-	case last:
-		fx.ended(s, &r, undo)
+	case awaited:
+		fx.recordResult(s, &r, undo)
 	case !undo && done && current && s.Carried, undo && current && (s.State == flow.Undone || s.State == flow.UndoFailed && !done):
 		fx.fx.Ignored++ // a duplicate, or an operator has already set the result
 		return nil
@@ -194,28 +194,28 @@ func (m *flowMachine) reply(fx *Effects, o flow.Origin, r flow.Reply) error {
 		}
 		fx.note("late", s.Name, fmt.Sprintf("%s attempt %d: %s", kind, o.Intent, text))
 		if current && done && (s.State == flow.Refused || s.State == flow.UndoFailed) {
-			fx.ended(s, &r, undo) // a command that had been given up was redriven
-			fx.unstick(s.Name)
+			fx.recordResult(s, &r, undo) // a command that had been given up was redriven
+			fx.clearStuck(s.Name)
 		}
 		s.Carried = s.Carried || current && !undo
 	}
 	if len(m.replies) > 0 {
-		return fx.run(m.replies, reacted{reply: Reply{
-			Name: o.Step, Undo: undo, Attempt: o.Intent, Late: !last, State: r.State, Code: r.Code, Reason: r.Reason,
+		return fx.run(m.replies, reactionInput{reply: Reply{
+			Name: o.Step, Undo: undo, Attempt: o.Intent, Late: !awaited, State: r.State, Code: r.Code, Reason: r.Reason,
 		}})
 	}
 	switch {
 	case done:
 	case undo:
-		fx.stick(s.Name, flow.CompensationFailed, text)
-	case last:
-		fx.stick(s.Name, flow.DeadLetter, text)
+		fx.markStuck(s.Name, flow.CompensationFailed, text)
+	case awaited:
+		fx.markStuck(s.Name, flow.DeadLetter, text)
 	}
 	return nil
 }
 
 // recordResult stores the result of a step's latest command or undo.
-func (fx *Effects) ended(s *flow.Step, r *flow.Reply, undo bool) {
+func (fx *Effects) recordResult(s *flow.Step, r *flow.Reply, undo bool) {
 	s.EndedAt = fx.now
 	text := replyText(r)
 	switch {
@@ -230,58 +230,58 @@ func (fx *Effects) ended(s *flow.Step, r *flow.Reply, undo bool) {
 		fx.note("failed", s.Name, "undoing: "+text)
 	default:
 		s.State, s.Text = flow.Refused, text
-		fx.note(endKind(r.State), s.Name, text)
+		fx.note(failureKind(r.State), s.Name, text)
 	}
 }
 
 // onAction applies an operator's action. Only reactions build a flow's commands, so a retry can only resend a pending
 // one.
-func (m *flowMachine) action(fx *Effects) error {
-	if err := fx.audited(); err != nil {
+func (m *flowMachine) onAction(fx *Effects) error {
+	if err := fx.checkAudit(); err != nil {
 		return err
 	}
 	a := fx.in.Action
 	if fx.i.State.Over() {
-		return fx.refusal(a.Step, "the instance is "+string(fx.i.State), "no action is needed")
+		return fx.actionError(a.Step, "the instance is "+string(fx.i.State), "no action is needed")
 	}
 	if a.Name == flow.ActionCancel {
 		if len(m.cancels) == 0 {
-			return fx.refusal("", "the flow has no ReactCancel", "add one, or undo the flow's effects manually")
+			return fx.actionError("", "the flow has no ReactCancel", "add one, or undo the flow's effects manually")
 		}
-		fx.acted("", "calling the flow's ReactCancel")
-		return fx.run(m.cancels, reacted{})
+		fx.noteAction("", "calling the flow's ReactCancel")
+		return fx.run(m.cancels, reactionInput{})
 	}
 	s := fx.i.Step(a.Step)
 	if s == nil {
-		return fx.refusal(a.Step, "no such command was sent", "name a command that the instance has sent")
+		return fx.actionError(a.Step, "no such command was sent", "name a command that the instance has sent")
 	}
 	switch undoing := s.State == flow.Undoing || s.State == flow.UndoFailed; {
 	case a.Name == flow.ActionRetry && (s.State == flow.Waiting || s.State == flow.Undoing):
-		fx.acted(s.Name, "resending the command")
+		fx.noteAction(s.Name, "resending the command")
 		if undoing {
-			fx.again(s.Name, flow.Undo, s.UndoIntent, s.Undoes)
+			fx.resend(s.Name, flow.Undo, s.UndoIntent, s.Undoes)
 		} else {
-			fx.again(s.Name, flow.Do, s.Intent, 0)
+			fx.resend(s.Name, flow.Do, s.Intent, 0)
 		}
 		fx.note("sent again", s.Name, s.Sent)
 		return nil
 	case a.Name == flow.ActionRetry:
-		return fx.refusal(s.Name, "the command has finished, and only a reaction can send a new one", "answer it, or cancel")
+		return fx.actionError(s.Name, "the command has finished, and only a reaction can send a new one", "answer it, or cancel")
 	case a.Name == flow.ActionMark && undoing:
 		s.State, s.Marked = flow.Undoing, true
-		fx.acted(s.Name, "marked as undone")
-		fx.unstick(s.Name)
-		return m.reply(fx, flow.Origin{Step: s.Name, Direction: flow.Undo, Intent: s.UndoIntent}, flow.Reply{State: flow.ReplyDone})
+		fx.noteAction(s.Name, "marked as undone")
+		fx.clearStuck(s.Name)
+		return m.onReply(fx, flow.Origin{Step: s.Name, Direction: flow.Undo, Intent: s.UndoIntent}, flow.Reply{State: flow.ReplyDone})
 	case a.Name == flow.ActionAnswer && !undoing && s.Intent > 0:
-		return m.answer(fx, s)
+		return m.onAnswer(fx, s)
 	}
-	return fx.refusal(s.Name, "the command is "+string(s.State), "use another action: retry, answer, mark or cancel")
+	return fx.actionError(s.Name, "the command is "+string(s.State), "use another action: retry, answer, mark or cancel")
 }
 
-func (m *flowMachine) answer(fx *Effects, s *flow.Step) error {
+func (m *flowMachine) onAnswer(fx *Effects, s *flow.Step) error {
 	a := fx.in.Action
 	s.Marked = true
-	fx.unstick(s.Name)
+	fx.clearStuck(s.Name)
 	fx.in.Origin = flow.Origin{ID: flow.CommandID(fx.i.Ref, s.Name, flow.Do, s.Intent), Step: s.Name, Direction: flow.Do, Intent: s.Intent}
 	if a.Event == nil {
 		state := flow.ReplyDone
@@ -289,16 +289,16 @@ func (m *flowMachine) answer(fx *Effects, s *flow.Step) error {
 			state = flow.ReplyRefused
 		}
 		s.State = flow.Waiting
-		fx.acted(s.Name, "marked as "+string(state))
-		return m.reply(fx, fx.in.Origin, flow.Reply{State: state, Reason: "by hand"})
+		fx.noteAction(s.Name, "marked as "+string(state))
+		return m.onReply(fx, fx.in.Origin, flow.Reply{State: state, Reason: "by hand"})
 	}
-	reactions := m.caused[a.Event.Type]
+	reactions := m.byCause[a.Event.Type]
 	payload, err := m.Decode(*a.Event)
 	if err != nil || len(reactions) == 0 {
-		return fx.refusal(s.Name, "the flow has no React for the event, or cannot decode it", "pass a valid event of a type that has a React")
+		return fx.actionError(s.Name, "the flow has no React for the event, or cannot decode it", "pass a valid event of a type that has a React")
 	}
-	fx.acted(s.Name, "answered by "+a.Event.Type)
-	return fx.run(reactions, reacted{event: a.Event, payload: payload})
+	fx.noteAction(s.Name, "answered by "+a.Event.Type)
+	return fx.run(reactions, reactionInput{event: a.Event, payload: payload})
 }
 
 func (m *flowMachine) Awaits(i *flow.Instance) string {
@@ -307,7 +307,7 @@ func (m *flowMachine) Awaits(i *flow.Instance) string {
 	}
 	var waits []string
 	for n := range i.Steps {
-		if text := awaitsStep(i, &i.Steps[n]); text != "" {
+		if text := describeWait(i, &i.Steps[n]); text != "" {
 			waits = append(waits, text)
 		}
 	}
@@ -317,7 +317,7 @@ func (m *flowMachine) Awaits(i *flow.Instance) string {
 	return strings.Join(waits, "; ")
 }
 
-func endKind(s flow.ReplyState) string {
+func failureKind(s flow.ReplyState) string {
 	if s == flow.ReplyFailed {
 		return "failed"
 	}

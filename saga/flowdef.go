@@ -30,22 +30,22 @@ type Flow[S any] struct {
 type Reaction[S any] struct {
 	kind  reactionKind
 	event reflect.Type
-	key   *keyed
+	key   *untypedKey
 	timer string
-	run   func(S, reacted, *Effects) (S, error)
+	run   func(S, reactionInput, *Effects) (S, error)
 }
 
 type reactionKind int
 
 const (
-	toEvent reactionKind = iota + 1
-	toTimer
-	toReply
-	toCancel
+	eventReaction reactionKind = iota + 1
+	timerReaction
+	replyReaction
+	cancelReaction
 )
 
 // reactionInput is the event or reply that a reaction receives.
-type reacted struct {
+type reactionInput struct {
 	event   *eventstore.RecordedEvent
 	payload any
 	reply   Reply
@@ -89,10 +89,10 @@ const (
 
 // React returns a reaction to the events of type E that start the instance or that its commands caused.
 func React[S, E any](f func(S, Event[E], *Effects) S) Reaction[S] {
-	r := Reaction[S]{kind: toEvent, event: reflect.TypeFor[E]()}
+	r := Reaction[S]{kind: eventReaction, event: reflect.TypeFor[E]()}
 	if f != nil {
-		r.run = func(s S, in reacted, fx *Effects) (S, error) {
-			e, err := typed[E](in.payload, in.event)
+		r.run = func(s S, in reactionInput, fx *Effects) (S, error) {
+			e, err := typedEvent[E](in.payload, in.event)
 			if err != nil {
 				return s, err
 			}
@@ -112,9 +112,9 @@ func ReactKey[S, E any](key Key[E], f func(S, Event[E], *Effects) S) Reaction[S]
 
 // ReactTimer returns a reaction to the named timer, which [Effects.After] sets.
 func ReactTimer[S any](name string, f func(S, *Effects) S) Reaction[S] {
-	r := Reaction[S]{kind: toTimer, timer: name}
+	r := Reaction[S]{kind: timerReaction, timer: name}
 	if f != nil {
-		r.run = func(s S, _ reacted, fx *Effects) (S, error) { return f(s, fx), nil }
+		r.run = func(s S, _ reactionInput, fx *Effects) (S, error) { return f(s, fx), nil }
 	}
 	return r
 }
@@ -126,18 +126,18 @@ func ReactTimer[S any](name string, f func(S, *Effects) S) Reaction[S] {
 // Reply.Late set. Its failure needs no handling, and is only noted in the history. The results of undos are always
 // passed to f.
 func ReactReply[S any](f func(S, Reply, *Effects) S) Reaction[S] {
-	r := Reaction[S]{kind: toReply}
+	r := Reaction[S]{kind: replyReaction}
 	if f != nil {
-		r.run = func(s S, in reacted, fx *Effects) (S, error) { return f(s, in.reply, fx), nil }
+		r.run = func(s S, in reactionInput, fx *Effects) (S, error) { return f(s, in.reply, fx), nil }
 	}
 	return r
 }
 
 // ReactCancel returns a reaction to an operator's cancellation. A flow without one cannot be cancelled.
 func ReactCancel[S any](f func(S, *Effects) S) Reaction[S] {
-	r := Reaction[S]{kind: toCancel}
+	r := Reaction[S]{kind: cancelReaction}
 	if f != nil {
-		r.run = func(s S, _ reacted, fx *Effects) (S, error) { return f(s, fx), nil }
+		r.run = func(s S, _ reactionInput, fx *Effects) (S, error) { return f(s, fx), nil }
 	}
 	return r
 }

@@ -54,9 +54,9 @@ type InstallConfig struct {
 
 // InstallWith is [Schema.Install] with the checks that cfg selects. A failed check is a [*DefinitionError].
 func (s Schema) InstallWith(ctx context.Context, pool *pgxpool.Pool, cfg InstallConfig, definitions ...Definition) error {
-	faults := service.ConfigErrors{Prefix: "saga: install: "}
-	names, versions := groupByName(&faults, definitions)
-	if err := faults.Err(); err != nil {
+	errs := service.ConfigErrors{Prefix: "saga: install: "}
+	names, versions := groupByName(&errs, definitions)
+	if err := errs.Err(); err != nil {
 		return err
 	}
 	slices.Sort(names)
@@ -77,9 +77,9 @@ func (s Schema) InstallWith(ctx context.Context, pool *pgxpool.Pool, cfg Install
 		if _, refused := errors.AsType[*DefinitionError](err); err != nil && !refused {
 			return err
 		}
-		faults.Add(err)
+		errs.Add(err)
 	}
-	if err := faults.Err(); err != nil || cfg.DryRun {
+	if err := errs.Err(); err != nil || cfg.DryRun {
 		return err
 	}
 	for n, name := range names {
@@ -117,7 +117,7 @@ func (e *NotInstalledError) Error() string {
 }
 
 // isInstalled reports whether a saga is registered in the store.
-func registered(ctx context.Context, db pgsql.DB, st store.Store) (bool, error) {
+func isInstalled(ctx context.Context, db pgsql.DB, st store.Store) (bool, error) {
 	ok, err := st.Registered(ctx, db)
 	switch {
 	case pgsql.IsMissing(err):

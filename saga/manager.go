@@ -43,17 +43,17 @@ type Manager struct {
 // versions must all be a [Process] or all be a [Flow]. Their state types may differ, because each version reads only
 // the state that it stored.
 func NewManager(pool *pgxpool.Pool, source Source, sender Sender, cfg Config, definitions ...Definition) (*Manager, error) {
-	faults := service.ConfigErrors{Prefix: "saga: new manager: "}
-	faults.Require(pool != nil, "pool is nil: pass the pool of the store's database")
-	faults.Require(source != nil, "source is nil: pass the store's Log, or an outbox.Subscription")
-	faults.Require(sender != nil, "sender is nil: pass the result of commands.ForSagas")
-	faults.Require(len(definitions) > 0, "there are no definitions: pass at least one")
-	settings := cfg.resolve(&faults)
-	names, versions := groupByName(&faults, definitions)
+	configErrs := service.ConfigErrors{Prefix: "saga: new manager: "}
+	configErrs.Require(pool != nil, "pool is nil: pass the pool of the store's database")
+	configErrs.Require(source != nil, "source is nil: pass the store's Log, or an outbox.Subscription")
+	configErrs.Require(sender != nil, "sender is nil: pass the result of commands.ForSagas")
+	configErrs.Require(len(definitions) > 0, "there are no definitions: pass at least one")
+	settings := cfg.resolve(&configErrs)
+	names, versions := groupByName(&configErrs, definitions)
 	for _, name := range names {
-		checkVersions(&faults, name, versions[name], sender)
+		checkVersions(&configErrs, name, versions[name], sender)
 	}
-	if err := faults.Err(); err != nil {
+	if err := configErrs.Err(); err != nil {
 		return nil, err
 	}
 	m := &Manager{pool: pool}
@@ -92,17 +92,17 @@ func (m *Manager) Run(ctx context.Context) error {
 
 // setup checks that all sagas are installed, and records their versions.
 func (m *Manager) setup(ctx context.Context, db *pgxpool.Pool) error {
-	var faults service.ConfigErrors
+	var configErrs service.ConfigErrors
 	for _, s := range m.sagas {
-		if ok, err := registered(ctx, db, s.Store); err != nil {
-			faults.Add(err)
+		if ok, err := isInstalled(ctx, db, s.Store); err != nil {
+			configErrs.Add(err)
 		} else if !ok {
-			faults.Add(&NotInstalledError{s.Store.Schema, s.Store.Saga, missingRows})
+			configErrs.Add(&NotInstalledError{s.Store.Schema, s.Store.Saga, missingRows})
 		} else {
-			faults.Add(s.Announce(ctx, db))
+			configErrs.Add(s.Announce(ctx, db))
 		}
 	}
-	return faults.Err()
+	return configErrs.Err()
 }
 
 // Wake makes the manager check immediately for operator actions, buffered inputs and due timers. It never blocks.

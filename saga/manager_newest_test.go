@@ -309,7 +309,7 @@ func TestEnrolledAtTheSameTime(t *testing.T) {
 
 type oneType struct {
 	*scripted
-	wire string
+	eventType string
 }
 
-func (m oneType) Types() []string { return []string{m.wire} }
+func (m oneType) Types() []string { return []string{m.eventType} }

@@ -58,7 +58,7 @@ type Start[S any] struct{ on []starter[S] }
 
 type starter[S any] struct {
 	event reflect.Type
-	key   *keyed // nil to use the ID of the event's stream
+	key   *untypedKey // nil to use the ID of the event's stream
 	begin func(any, *eventstore.RecordedEvent) (S, error)
 }
 
@@ -72,7 +72,7 @@ func StartOn[S, E any](begin func(Event[E]) S) Start[S] {
 	s := starter[S]{event: reflect.TypeFor[E]()}
 	if begin != nil {
 		s.begin = func(payload any, r *eventstore.RecordedEvent) (S, error) {
-			e, err := typed[E](payload, r)
+			e, err := typedEvent[E](payload, r)
 			if err != nil {
 				var none S
 				return none, err

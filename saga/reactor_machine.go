@@ -18,20 +18,20 @@ type reactorMachine struct {
 }
 
 func defineReactor(name string, events *eventstore.Catalog, when []Trigger) *definition {
-	c := &checks{saga: name, version: 1, catalog: events}
-	c.named()
+	c := &validator{saga: name, version: 1, catalog: events}
+	c.checkCommon()
 	if len(when) == 0 {
-		c.fault("", "pass When or WhenEach", "the reactor has no triggers")
+		c.addError("", "pass When or WhenEach", "the reactor has no triggers")
 	}
 	m := &reactorMachine{name: name, catalog: events, when: map[string][]Trigger{}}
 	for _, t := range when {
-		c.trigger("when", t)
+		c.checkTrigger("when", t)
 		if events == nil || t.event == nil {
 			continue
 		}
-		if wire, ok := events.TypeName(t.event); ok {
-			m.when[wire] = append(m.when[wire], t)
-			m.types = append(m.types, wire)
+		if eventType, ok := events.TypeName(t.event); ok {
+			m.when[eventType] = append(m.when[eventType], t)
+			m.types = append(m.types, eventType)
 		}
 	}
 	slices.Sort(m.types)
@@ -49,24 +49,24 @@ func (m *reactorMachine) Decode(e eventstore.RecordedEvent) (any, error) { retur
 
 func (m *reactorMachine) Commands(ctx context.Context, prep flow.Preparer, e *eventstore.RecordedEvent, payload any) ([]flow.Command, error) {
 	var commands []flow.Command
-	var fault error
+	var prepareErr error
 	send := func(to string, command any) {
-		if fault != nil {
+		if prepareErr != nil {
 			return
 		}
-		made, err := prep.Prepare(ctx, to, command)
+		prepared, err := prep.Prepare(ctx, to, command)
 		if err != nil {
-			fault = fmt.Errorf("saga: reactor %q: prepare %T: %w", m.name, command, err)
+			prepareErr = fmt.Errorf("saga: reactor %q: prepare %T: %w", m.name, command, err)
 			return
 		}
-		made.ID, made.Direction = flow.ReactorCommandID(m.name, e.ID, len(commands)), flow.Do
-		made.Intent = len(commands) + 1
-		commands = append(commands, made)
+		prepared.ID, prepared.Direction = flow.ReactorCommandID(m.name, e.ID, len(commands)), flow.Do
+		prepared.Intent = len(commands) + 1
+		commands = append(commands, prepared)
 	}
 	for _, t := range m.when[e.Type] {
-		if err := t.make(payload, e, send); err != nil {
+		if err := t.build(payload, e, send); err != nil {
 			return nil, err
 		}
 	}
-	return commands, fault
+	return commands, prepareErr
 }

@@ -70,4 +70,4 @@ func (d *definition) Parts() (flow.Parts, error) {
 	return d.parts, nil
 }
 
-var stepForm = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,47}$`)
+var stepNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,47}$`)

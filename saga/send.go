@@ -6,7 +6,7 @@ import "reflect"
 // nothing. It is immutable and safe for concurrent use.
 type Command[S any] struct {
 	payload reflect.Type
-	make    func(S) (to string, payload any)
+	build   func(S) (to string, payload any)
 }
 
 // Send returns a Command that calls f, a pure function of the state and usually a method:
@@ -39,7 +39,7 @@ type Command[S any] struct {
 func Send[S, C any](f func(S) (to string, command C)) Command[S] {
 	c := Command[S]{payload: reflect.TypeFor[C]()}
 	if f != nil {
-		c.make = func(s S) (string, any) {
+		c.build = func(s S) (string, any) {
 			to, payload := f(s)
 			return to, payload
 		}

@@ -34,7 +34,7 @@ func withStart(d Definition, start flow.Start) Definition {
 
 // startPosition returns the first checkpoint of a saga. It is zero for one that is already installed.
 func startPosition(ctx context.Context, tx pgx.Tx, st store.Store, all map[string][]flow.Parts, cfg InstallConfig) (start eventstore.Position, err error) {
-	if ok, err := registered(ctx, tx, st); ok || err != nil {
+	if ok, err := isInstalled(ctx, tx, st); ok || err != nil {
 		return start, err
 	}
 	versions := all[st.Saga]
