@@ -1,6 +1,13 @@
 package saga
 
-import "github.com/daybook-go/daybook/eventstore"
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
+)
 
 // NewReactor defines a stateless saga that sends commands in reaction to events, once per event. This is also known as
 // choreography. If you need to wait for an outcome or to compensate, use a [Process].
@@ -9,4 +16,66 @@ import "github.com/daybook-go/daybook/eventstore"
 // type.
 func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Definition {
 	return defineReactor(name, events, when)
+}
+
+// reactorMachine executes a reactor.
+type reactorMachine struct {
+	name    string
+	catalog *eventstore.Catalog
+	types   []string
+	when    map[string][]Trigger
+}
+
+func defineReactor(name string, events *eventstore.Catalog, when []Trigger) *definition {
+	c := &validator{saga: name, version: 1, catalog: events}
+	c.checkCommon()
+	if len(when) == 0 {
+		c.addError("", "pass When or WhenEach", "the reactor has no triggers")
+	}
+	m := &reactorMachine{name: name, catalog: events, when: map[string][]Trigger{}}
+	for _, t := range when {
+		c.checkTrigger("when", t)
+		if events == nil || t.event == nil {
+			continue
+		}
+		if eventType, ok := events.TypeName(t.event); ok {
+			m.when[eventType] = append(m.when[eventType], t)
+			m.types = append(m.types, eventType)
+		}
+	}
+	slices.Sort(m.types)
+	m.types = slices.Compact(m.types)
+	return c.definition(flow.Parts{Reactor: m, StartTypes: m.types}, m.diagram)
+}
+
+func (m *reactorMachine) Name() string    { return m.name }
+func (m *reactorMachine) Version() int    { return 1 }
+func (m *reactorMachine) Types() []string { return m.types }
+
+func (m *reactorMachine) Catalog() *eventstore.Catalog { return m.catalog }
+
+func (m *reactorMachine) Decode(e eventstore.RecordedEvent) (any, error) { return m.catalog.Decode(e) }
+
+func (m *reactorMachine) Commands(ctx context.Context, prep flow.Preparer, e *eventstore.RecordedEvent, payload any) ([]flow.Command, error) {
+	var commands []flow.Command
+	var prepareErr error
+	send := func(to string, command any) {
+		if prepareErr != nil {
+			return
+		}
+		prepared, err := prep.Prepare(ctx, to, command)
+		if err != nil {
+			prepareErr = fmt.Errorf("saga: reactor %q: prepare %T: %w", m.name, command, err)
+			return
+		}
+		prepared.ID, prepared.Direction = flow.ReactorCommandID(m.name, e.ID, len(commands)), flow.Do
+		prepared.Intent = len(commands) + 1
+		commands = append(commands, prepared)
+	}
+	for _, t := range m.when[e.Type] {
+		if err := t.build(payload, e, send); err != nil {
+			return nil, err
+		}
+	}
+	return commands, prepareErr
 }

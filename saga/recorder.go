@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -105,4 +107,70 @@ func retryDelay(r Retry, failed int, command uuid.UUID) time.Duration {
 		// The ID is a hash, so its bytes are uniformly distributed and the result is deterministic.
 		return float64(binary.BigEndian.Uint64(command[8:])<<2>>11) / (1 << 53)
 	}).Truncate(time.Millisecond)
+}
+
+// actionError returns the error for an operator action that cannot be applied.
+func (r *recorder) actionError(step, reason, remedy string) error {
+	return &ActionError{
+		Action: r.in.Action.Name, Saga: r.i.Saga, Key: r.i.Key, Run: r.i.Run, Step: step, Reason: reason, Remedy: remedy,
+	}
+}
+
+// checkAudit rejects an action that lacks an actor or a reason.
+func (r *recorder) checkAudit() error {
+	if strings.TrimSpace(r.in.Action.Actor) == "" || strings.TrimSpace(r.in.Action.Reason) == "" {
+		return r.actionError("", "the actor or the reason is missing", "provide both")
+	}
+	return nil
+}
+
+// noteAction adds the operator's action to the history.
+func (r *recorder) noteAction(step, text string) { r.note("action", step, r.in.Action.Name+": "+text) }
+
+// markStuck records that a step needs an operator, and why.
+func (r *recorder) markStuck(step, reason, text string) {
+	r.i.Extra[flow.StuckExtra+step] = reason + "\n" + text
+	r.note("stuck", step, reason+": "+text)
+}
+
+// failingLimit is how long a command without an attempt limit may keep failing before it is reported as stuck.
+const failingLimit = 10 * time.Minute
+
+// markStuckIfFailing marks a step as stuck once its command has failed for failingLimit. Its retries continue.
+func (r *recorder) markStuckIfFailing(s *flow.Step) {
+	_, marked := r.i.Extra[flow.StuckExtra+s.Name]
+	if !marked && (Retry{}).policy().Spent(s.Attempts) && r.now.Sub(s.BeganAt) >= failingLimit {
+		r.markStuck(s.Name, flow.DeadLetter, "it keeps failing and is still being retried: "+s.Text)
+	}
+}
+
+func (r *recorder) clearStuck(step string) { delete(r.i.Extra, flow.StuckExtra+step) }
+
+func (r *recorder) updateStuck() { r.i.UpdateStuck(r.in, r.fx) }
+
+// replyText formats a reply as "state (code): reason". Packages admin and overview parse this stored text.
+func replyText(r *flow.Reply) string {
+	text := string(r.State)
+	if r.Code != "" {
+		text += " (" + r.Code + ")"
+	}
+	if r.Reason != "" {
+		text += ": " + r.Reason
+	}
+	return text
+}
+
+// payloadName returns the name of a payload's Go type, for display.
+func payloadName(payload any) string {
+	if payload == nil {
+		return "nothing"
+	}
+	return reflect.TypeOf(payload).Name()
+}
+
+func describeCommand(name, to string) string {
+	if to == "" {
+		return name
+	}
+	return name + " to " + to
 }

@@ -73,8 +73,6 @@ func (c *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 	return c.sendUndo(step, s, true) // validation ensures that a step with a deadline has an undo
 }
 
-func (*baseMachine) HasDeadline(*flow.Step) bool { return false }
-
 func (m *processMachine) HasDeadline(s *flow.Step) bool {
 	step := m.byName[s.Name] // nil for the final command
 	return step != nil && (s.State == flow.Undoing || step.deadline > 0)

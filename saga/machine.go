@@ -1,11 +1,12 @@
 package saga
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"time"
+	"maps"
+	"reflect"
+	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
@@ -129,102 +130,41 @@ func (c *baseMachine) Restore(i *flow.Instance, data []byte, contentType string,
 	return nil
 }
 
-// processMachine executes a Process.
-type processMachine struct {
-	baseMachine
-	entries      []*entryPlan
-	steps        []*stepPlan // in order, including the members of groups
-	byName       map[string]*stepPlan
-	byKey        map[string]*stepPlan // the step that each event type answers by key
-	pivot        *stepPlan            // nil if there is none
-	completed    commandPlan
-	compensated  commandPlan
-	undoRetry    Retry
-	undoDeadline time.Duration
-}
-
-// entryPlan is a compiled element of Process.Steps: a single step or a group.
-type entryPlan struct {
-	name  string
-	group bool
-	cond  func(any) bool // a group's If, or nil
-	steps []*stepPlan
-}
-
-// stepPlan is a compiled [Step]. The progress of a step in one instance is a [flow.Step].
-type stepPlan struct {
-	name              string
-	group             string         // the name of its group, if any
-	cond              func(any) bool // its If, or nil
-	send, undo        commandPlan
-	answers           map[string]answerPlan // by event type
-	succeedsOnReply   bool                  // Succeeded is empty, so a successful reply completes the step
-	deadline          time.Duration
-	retry             Retry
-	nothingToUndo     string
-	pivot, afterPivot bool
-}
-
-func (s *stepPlan) mayRetry(attempts int) bool {
-	return s.retry.Forever || attempts < max(1, s.retry.Attempts)
-}
-
-type commandPlan struct {
-	name  string // the name of the Go type, for display
-	build func(any) (to string, payload any)
-}
-
-func (c commandPlan) isSet() bool { return c.build != nil }
-
-type outcome int
-
-const (
-	succeeded outcome = iota + 1
-	refused
-	failed
-)
-
-type answerPlan struct {
-	outcome outcome
-	byKey   bool
-	fold    func(any, any, *eventstore.RecordedEvent) (any, error)
-}
-
-func (m *processMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (*flow.Instance, flow.Effects, error) {
-	i, err := m.startInstance(ref, in)
-	if err != nil {
-		return nil, flow.Effects{}, err
+// newBaseMachine returns the common part of a machine. Call collectTypes after adding its answers and keys.
+func newBaseMachine[S any](name string, version int, kind string, catalog *eventstore.Catalog, start Start[S]) baseMachine {
+	c := baseMachine{
+		name: name, version: version, kind: kind, catalog: catalog,
+		starts: map[string]startPlan{}, keys: map[string][]untypedKey{}, answers: map[string]bool{},
 	}
-	c := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
-	c.note("started", "", in.Event.Type)
-	if err := c.advance(); err != nil {
-		return nil, flow.Effects{}, err
+	for _, on := range start.on {
+		if eventType, ok := c.typeName(on.event); ok {
+			c.starts[eventType] = startPlan{key: on.key, begin: func(payload any, e *eventstore.RecordedEvent) (any, error) {
+				return on.begin(payload, e)
+			}}
+		}
 	}
-	c.updateStuck()
-	return i, c.fx, nil
+	return c
 }
 
-func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) (flow.Effects, error) {
-	err := m.Mismatch(i)
-	if err != nil {
-		return flow.Effects{}, err
+// payloadName returns the stored name of an event type, and whether the catalog has the type.
+func (c *baseMachine) typeName(event reflect.Type) (string, bool) {
+	if c.catalog == nil || event == nil {
+		return "", false
 	}
-	c := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
-	switch {
-	case in.Action != nil:
-		err = c.onAction()
-	case in.Event != nil:
-		err = c.onEvent()
-	case in.Reply != nil:
-		err = c.onReply()
-	case in.Timer != "":
-		err = c.onTimer()
-	default:
-		err = errors.New("saga: react: there is no input")
-	}
-	if err != nil {
-		return flow.Effects{}, err
-	}
-	c.updateStuck()
-	return c.fx, nil
+	return c.catalog.TypeName(event)
 }
+
+// collectTypes computes the event types that the machine reads.
+func (c *baseMachine) collectTypes() {
+	types := map[string]bool{}
+	maps.Copy(types, c.answers)
+	for eventType := range c.starts {
+		types[eventType] = true
+	}
+	for eventType := range c.keys {
+		types[eventType] = true
+	}
+	c.types = slices.Sorted(maps.Keys(types))
+}
+
+func (*baseMachine) HasDeadline(*flow.Step) bool { return false }

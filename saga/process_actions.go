@@ -8,24 +8,6 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// actionError returns the error for an operator action that cannot be applied.
-func (r *recorder) actionError(step, reason, remedy string) error {
-	return &ActionError{
-		Action: r.in.Action.Name, Saga: r.i.Saga, Key: r.i.Key, Run: r.i.Run, Step: step, Reason: reason, Remedy: remedy,
-	}
-}
-
-// checkAudit rejects an action that lacks an actor or a reason.
-func (r *recorder) checkAudit() error {
-	if strings.TrimSpace(r.in.Action.Actor) == "" || strings.TrimSpace(r.in.Action.Reason) == "" {
-		return r.actionError("", "the actor or the reason is missing", "provide both")
-	}
-	return nil
-}
-
-// noteAction adds the operator's action to the history.
-func (r *recorder) noteAction(step, text string) { r.note("action", step, r.in.Action.Name+": "+text) }
-
 // onAction applies an operator's action.
 func (c *transition) onAction() error {
 	if err := c.checkAudit(); err != nil {

@@ -3,7 +3,6 @@ package saga
 import (
 	"cmp"
 	"fmt"
-	"reflect"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -185,31 +184,4 @@ func (c *transition) onExecuted(step *stepPlan, s *flow.Step) error {
 	}
 	unchanged := func(state, _ any, _ *eventstore.RecordedEvent) (any, error) { return state, nil }
 	return c.onSuccess(step, s, c.in.Origin.Intent, answerPlan{outcome: succeeded, fold: unchanged})
-}
-
-// replyText formats a reply as "state (code): reason". Packages admin and overview parse this stored text.
-func replyText(r *flow.Reply) string {
-	text := string(r.State)
-	if r.Code != "" {
-		text += " (" + r.Code + ")"
-	}
-	if r.Reason != "" {
-		text += ": " + r.Reason
-	}
-	return text
-}
-
-// payloadName returns the name of a payload's Go type, for display.
-func payloadName(payload any) string {
-	if payload == nil {
-		return "nothing"
-	}
-	return reflect.TypeOf(payload).Name()
-}
-
-func describeCommand(name, to string) string {
-	if to == "" {
-		return name
-	}
-	return name + " to " + to
 }

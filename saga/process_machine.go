@@ -1,0 +1,184 @@
+package saga
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// processMachine executes a Process.
+type processMachine struct {
+	baseMachine
+	entries      []*entryPlan
+	steps        []*stepPlan // in order, including the members of groups
+	byName       map[string]*stepPlan
+	byKey        map[string]*stepPlan // the step that each event type answers by key
+	pivot        *stepPlan            // nil if there is none
+	completed    commandPlan
+	compensated  commandPlan
+	undoRetry    Retry
+	undoDeadline time.Duration
+}
+
+// entryPlan is a compiled element of Process.Steps: a single step or a group.
+type entryPlan struct {
+	name  string
+	group bool
+	cond  func(any) bool // a group's If, or nil
+	steps []*stepPlan
+}
+
+// stepPlan is a compiled [Step]. The progress of a step in one instance is a [flow.Step].
+type stepPlan struct {
+	name              string
+	group             string         // the name of its group, if any
+	cond              func(any) bool // its If, or nil
+	send, undo        commandPlan
+	answers           map[string]answerPlan // by event type
+	succeedsOnReply   bool                  // Succeeded is empty, so a successful reply completes the step
+	deadline          time.Duration
+	retry             Retry
+	nothingToUndo     string
+	pivot, afterPivot bool
+}
+
+func (s *stepPlan) mayRetry(attempts int) bool {
+	return s.retry.Forever || attempts < max(1, s.retry.Attempts)
+}
+
+type commandPlan struct {
+	name  string // the name of the Go type, for display
+	build func(any) (to string, payload any)
+}
+
+func (c commandPlan) isSet() bool { return c.build != nil }
+
+type outcome int
+
+const (
+	succeeded outcome = iota + 1
+	refused
+	failed
+)
+
+type answerPlan struct {
+	outcome outcome
+	byKey   bool
+	fold    func(any, any, *eventstore.RecordedEvent) (any, error)
+}
+
+func (m *processMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (*flow.Instance, flow.Effects, error) {
+	i, err := m.startInstance(ref, in)
+	if err != nil {
+		return nil, flow.Effects{}, err
+	}
+	c := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
+	c.note("started", "", in.Event.Type)
+	if err := c.advance(); err != nil {
+		return nil, flow.Effects{}, err
+	}
+	c.updateStuck()
+	return i, c.fx, nil
+}
+
+func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) (flow.Effects, error) {
+	err := m.Mismatch(i)
+	if err != nil {
+		return flow.Effects{}, err
+	}
+	c := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
+	switch {
+	case in.Action != nil:
+		err = c.onAction()
+	case in.Event != nil:
+		err = c.onEvent()
+	case in.Reply != nil:
+		err = c.onReply()
+	case in.Timer != "":
+		err = c.onTimer()
+	default:
+		err = errors.New("saga: react: there is no input")
+	}
+	if err != nil {
+		return flow.Effects{}, err
+	}
+	c.updateStuck()
+	return c.fx, nil
+}
+
+// StepNames returns the step names that instances store as their plan. App checks them at startup.
+func (m *processMachine) StepNames() []string { return m.stepNames }
+
+// Mismatch returns an error if an unfinished instance has a step that the definition lacks. Continuing would lose the
+// step's answer and its undo, or repeat the step under a new name.
+func (m *processMachine) Mismatch(i *flow.Instance) error {
+	if i.State.Over() {
+		return nil
+	}
+	for _, s := range i.Steps {
+		known := m.byName[s.Name] != nil || s.Name == string(flow.Completed) || s.Name == string(flow.Compensated) ||
+			slices.ContainsFunc(m.entries, func(e *entryPlan) bool { return e.name == s.Name })
+		if !known && s.State != flow.Skipped {
+			return mismatchError(i, "step", s.Name)
+		}
+	}
+	for key := range i.Extra {
+		if step, early := strings.CutPrefix(key, earlyExtra); early && m.byName[step] == nil {
+			return mismatchError(i, "step", step)
+		}
+	}
+	return nil
+}
+
+func mismatchError(i *flow.Instance, kind, name string) error {
+	return fmt.Errorf("saga: %s: version %d no longer has %s %q: restore it, and make the change under a higher Version", i.Ref, i.Version, kind, name)
+}
+
+func (m *processMachine) Awaits(i *flow.Instance) string {
+	if i.State.Over() {
+		return ""
+	}
+	var waits []string
+	for n := range i.Steps {
+		s := &i.Steps[n]
+		step := m.byName[s.Name]
+		end := step == nil && (s.Name == string(flow.Completed) || s.Name == string(flow.Compensated))
+		switch {
+		case end && s.State == flow.Waiting:
+			waits = append(waits, "its final command, "+s.Sent+", to be executed")
+		case end && s.State == flow.RetryLater:
+			waits = append(waits, "the next attempt at its final command, "+s.Sent)
+		case end && s.State == flow.Refused:
+			waits = append(waits, "an operator to decide about its final command, "+s.Sent)
+		case step != nil:
+			if text := describeWait(i, s); text != "" {
+				waits = append(waits, text)
+			}
+		}
+	}
+	return strings.Join(waits, "; ")
+}
+
+// describeWait describes what a step is waiting for, or returns "" if it is not waiting.
+func describeWait(i *flow.Instance, s *flow.Step) string {
+	_, stuck := i.Extra[flow.StuckExtra+s.Name]
+	switch {
+	case s.State == flow.Undoing:
+		return s.Name + " to be undone (" + s.Sent + ")"
+	case s.State == flow.UndoLater:
+		return "the next attempt to undo " + s.Name
+	case stuck:
+		return "an operator to decide about " + s.Name
+	case s.State == flow.RetryLater:
+		return "the next attempt of " + s.Name
+	case s.State == flow.Waiting && i.State == flow.Running:
+		return "an answer to " + s.Name + " (" + s.Sent + ")"
+	}
+	return ""
+}
