@@ -317,6 +317,7 @@ func (m *flowMachine) Awaits(i *flow.Instance) string {
 	return strings.Join(waits, "; ")
 }
 
+// failureKind returns the kind of history entry for a reply that is not a success.
 func failureKind(s flow.ReplyState) string {
 	if s == flow.ReplyFailed {
 		return "failed"

@@ -156,8 +156,7 @@ func (c *baseMachine) typeName(event reflect.Type) (string, bool) {
 
 // collectTypes computes the event types that the machine reads.
 func (c *baseMachine) collectTypes() {
-	types := map[string]bool{}
-	maps.Copy(types, c.answers)
+	types := maps.Clone(c.answers)
 	for eventType := range c.starts {
 		types[eventType] = true
 	}

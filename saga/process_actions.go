@@ -92,7 +92,7 @@ func (c *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, err
 }
 
 func (c *transition) isFinal(s *flow.Step) bool {
-	return c.m.byName[s.Name] == nil && (s.Name == string(flow.Completed) || s.Name == string(flow.Compensated))
+	return c.m.byName[s.Name] == nil && isFinalStep(s.Name)
 }
 
 func (c *transition) canRetry(s *flow.Step) bool {
@@ -202,7 +202,7 @@ func (c *transition) answerStep(step *stepPlan, s *flow.Step) error {
 		return c.refuse(step, s, text)
 	}
 	c.noteAction(s.Name, "marked as done")
-	return c.succeed(step, s, "answered", text)
+	return c.succeed(step, s, text)
 }
 
 // onCancel starts compensation at an operator's request.

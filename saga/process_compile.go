@@ -57,7 +57,7 @@ func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
 	}
 	for _, list := range answerLists(s) {
 		for _, a := range list.answers {
-			m.addAnswer(plan, a.event, a.key, answerPlan{outcome: list.outcome, byKey: a.key != nil, fold: untypedFold(a)})
+			m.addAnswer(plan, a.event, a.key, answerPlan{outcome: list.outcome, fold: untypedFold(a)})
 		}
 	}
 	m.steps = append(m.steps, plan)

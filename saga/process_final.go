@@ -88,11 +88,7 @@ func (c *transition) completeFinal(s *flow.Step, text string) {
 
 // needsUndo reports whether compensation has yet to finish undoing a step.
 func needsUndo(s *flow.Step) bool {
-	switch s.State {
-	case flow.Refused, flow.Skipped, flow.Undone:
-		return false
-	}
-	return true
+	return s.State != flow.Refused && s.State != flow.Skipped && s.State != flow.Undone
 }
 
 func (c *transition) end(state flow.State) {

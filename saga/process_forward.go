@@ -12,7 +12,7 @@ const (
 	undoDeadlineTimer = "/undo-deadline"
 )
 
-// advance starts the next steps, or finishes the instance if all steps are done.
+// advance starts the next steps of a running instance, or finishes it if all steps are done.
 func (c *transition) advance() error {
 	for _, entry := range c.m.entries {
 		if c.i.State != flow.Running {
@@ -86,7 +86,8 @@ func (c *transition) startStep(step *stepPlan) error {
 	c.setDeadline(step)
 	switch answer {
 	case succeeded:
-		return c.markDone(step, s, "answered", earlyType+", which arrived before the step started")
+		c.markDone(step, s, earlyType+", which arrived before the step started")
+		return nil
 	case refused:
 		return c.refuse(step, s, earlyType)
 	default:
@@ -124,23 +125,17 @@ func (c *transition) setDeadline(step *stepPlan) {
 }
 
 // succeed marks a step as done and starts the next steps.
-func (c *transition) succeed(step *stepPlan, s *flow.Step, kind, text string) error {
-	if err := c.markDone(step, s, kind, text); err != nil {
-		return err
-	}
-	if c.i.State == flow.Running {
-		return c.advance()
-	}
-	return nil
+func (c *transition) succeed(step *stepPlan, s *flow.Step, text string) error {
+	c.markDone(step, s, text)
+	return c.advance()
 }
 
-func (c *transition) markDone(step *stepPlan, s *flow.Step, kind, text string) error {
+func (c *transition) markDone(step *stepPlan, s *flow.Step, text string) {
 	s.Place = c.nextPlace()
 	s.State, s.EndedAt, s.Text = flow.Done, c.now, ""
 	c.closeStep(step, s)
 	c.clearStuck(step.name)
-	c.note(kind, step.name, text)
-	return nil
+	c.note("answered", step.name, text)
 }
 
 // closeStep cancels the timers and closes the command of a step that has ended.

@@ -116,7 +116,7 @@ func (c *transition) onSuccess(step *stepPlan, s *flow.Step, intent int, answer 
 	if err := c.fold(answer); err != nil {
 		return err
 	}
-	return c.succeed(step, s, "answered", c.successText())
+	return c.succeed(step, s, c.successText())
 }
 
 // executedText is the history text for a successful reply. Package overview matches it, also in earlier releases.
@@ -152,11 +152,7 @@ func (c *transition) onReply() error {
 	if r.State == flow.ReplyDone {
 		return c.onExecuted(step, s)
 	}
-	if o.Intent != s.Intent {
-		c.fx.Ignored++
-		return nil
-	}
-	if s.State != flow.Waiting {
+	if o.Intent != s.Intent || s.State != flow.Waiting {
 		c.fx.Ignored++
 		return nil
 	}

@@ -69,7 +69,6 @@ const (
 
 type answerPlan struct {
 	outcome outcome
-	byKey   bool
 	fold    func(any, any, *eventstore.RecordedEvent) (any, error)
 }
 
@@ -122,7 +121,7 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 		return nil
 	}
 	for _, s := range i.Steps {
-		known := m.byName[s.Name] != nil || s.Name == string(flow.Completed) || s.Name == string(flow.Compensated) ||
+		known := m.byName[s.Name] != nil || isFinalStep(s.Name) ||
 			slices.ContainsFunc(m.entries, func(e *entryPlan) bool { return e.name == s.Name })
 		if !known && s.State != flow.Skipped {
 			return mismatchError(i, "step", s.Name)
@@ -148,13 +147,13 @@ func (m *processMachine) Awaits(i *flow.Instance) string {
 	for n := range i.Steps {
 		s := &i.Steps[n]
 		step := m.byName[s.Name]
-		end := step == nil && (s.Name == string(flow.Completed) || s.Name == string(flow.Compensated))
+		final := step == nil && isFinalStep(s.Name)
 		switch {
-		case end && s.State == flow.Waiting:
+		case final && s.State == flow.Waiting:
 			waits = append(waits, "its final command, "+s.Sent+", to be executed")
-		case end && s.State == flow.RetryLater:
+		case final && s.State == flow.RetryLater:
 			waits = append(waits, "the next attempt at its final command, "+s.Sent)
-		case end && s.State == flow.Refused:
+		case final && s.State == flow.Refused:
 			waits = append(waits, "an operator to decide about its final command, "+s.Sent)
 		case step != nil:
 			if text := describeWait(i, s); text != "" {

@@ -15,18 +15,6 @@ import (
 // A reactor has no versions. Before it uses a new event type, deploy it everywhere, and only then append events of that
 // type.
 func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Definition {
-	return defineReactor(name, events, when)
-}
-
-// reactorMachine executes a reactor.
-type reactorMachine struct {
-	name    string
-	catalog *eventstore.Catalog
-	types   []string
-	when    map[string][]Trigger
-}
-
-func defineReactor(name string, events *eventstore.Catalog, when []Trigger) *definition {
 	c := &validator{saga: name, version: 1, catalog: events}
 	c.checkCommon()
 	if len(when) == 0 {
@@ -46,6 +34,14 @@ func defineReactor(name string, events *eventstore.Catalog, when []Trigger) *def
 	slices.Sort(m.types)
 	m.types = slices.Compact(m.types)
 	return c.definition(flow.Parts{Reactor: m, StartTypes: m.types}, m.diagram)
+}
+
+// reactorMachine executes a reactor.
+type reactorMachine struct {
+	name    string
+	catalog *eventstore.Catalog
+	types   []string
+	when    map[string][]Trigger
 }
 
 func (m *reactorMachine) Name() string    { return m.name }
