@@ -31,12 +31,12 @@ func (r *Relay) Health(context.Context) eventstore.Health {
 	for i, s := range r.segments {
 		parts[i] = s.health()
 		if parts[i].State == parking.Degraded {
-			aside = aside.Plus(s.worker.Status().Parked)
+			aside = aside.Add(s.worker.Status().Parked)
 		}
 	}
 	h = worst(parts)
-	if h.Ready && aside.Aside() != "" {
-		h.State, h.Reason, h.Since = parking.Degraded, aside.Aside(), aside.Oldest
+	if h.Ready && aside.Summary() != "" {
+		h.State, h.Reason, h.Since = parking.Degraded, aside.Summary(), aside.Oldest
 	}
 	h.Component, h.Parts = "relay", parts
 	if h.Ready && h.State != string(consumer.Paused) {

@@ -136,11 +136,11 @@ func (l *publishing) setAside(at *lane, who blame, kind eventstore.FailureKind) 
 	c.Park(f)
 	l.failed = append(l.failed, failureTold{f, 1})
 	j.as, j.done = asSkip, who == blameTopic
-	key := parking.Key{Topic: j.topic, Sequence: f.Message.PartitionKey}
+	key := parking.Key{Topic: j.topic, PartitionKey: f.Message.PartitionKey}
 	for i := at.next + 1; i < len(at.jobs); i++ {
 		if o := &at.jobs[i]; !o.done && o.message != nil && keyOf(o.message) == key {
 			o.as = asSkip
-			c.Passed(key, o.position)
+			c.Skip(key, o.position)
 		}
 	}
 }
@@ -176,7 +176,7 @@ func (l *publishing) tellFailures() {
 }
 
 func keyOf(m *eventstore.OutboxMessage) parking.Key {
-	return parking.Key{Topic: m.Topic, Sequence: sequenceOf(*m)}
+	return parking.Key{Topic: m.Topic, PartitionKey: sequenceOf(*m)}
 }
 
 // change is what the next commit does to what is set aside.
@@ -194,7 +194,7 @@ func (l *publishing) queue(m *eventstore.OutboxMessage) {
 		// From its first message on: one before that is not of those that wait.
 		if seq, aside := l.tenure.Parked().Get(keyOf(m)); aside && !m.Position.Before(seq.First) {
 			j.as = asSkip
-			l.change().Passed(seq.Key, m.Position)
+			l.change().Skip(seq.Key, m.Position)
 		}
 	}
 	if !l.cfg.isLocal(m.Topic) { // a local topic keeps its chain, or subscriptions would take it for empty

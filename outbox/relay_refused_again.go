@@ -86,14 +86,14 @@ func (l *publishing) tend(ctx context.Context) (tended bool, err error) {
 		return true, l.drain(ctx, seq)
 	}
 	if ok, wait := l.tenure.Budget().Retry(l.tenure.Now()); !ok {
-		set.PutOff(seq.Key, l.tenure.Now().Add(wait))
+		set.Postpone(seq.Key, l.tenure.Now().Add(wait))
 		return false, nil
 	}
 	return true, l.retry(ctx, seq, nil)
 }
 
 // retry publishes the message of a letter once more. An item begins a new round.
-func (l *publishing) retry(ctx context.Context, seq parking.Sequence, item *parking.Item) error {
+func (l *publishing) retry(ctx context.Context, seq parking.BlockedKey, item *parking.RedriveItem) error {
 	set := l.tenure.Parked()
 	letter, err := parking.OpenLetter(l.tenure.Work(), l.tenure.DB(), set.Owner(), seq.Key)
 	switch {
@@ -115,7 +115,7 @@ func (l *publishing) retry(ctx context.Context, seq parking.Sequence, item *park
 		return err
 	}
 	if who == blameBroker {
-		set.PutOff(seq.Key, now)
+		set.Postpone(seq.Key, now)
 		if redriven {
 			l.tenure.PutOffItem(*item, now)
 		}
@@ -124,12 +124,12 @@ func (l *publishing) retry(ctx context.Context, seq parking.Sequence, item *park
 	c := l.change()
 	if redriven {
 		c.Begin(*item, now)
-	} else if begun, ok := set.Item(seq.Key); ok {
+	} else if begun, ok := set.RunningItem(seq.Key); ok {
 		item = &begun
 	}
 	if who == blameNobody {
-		c.Applied(letter, now)
-		c.Follow(seq.Key, m.Position)
+		c.CloseDeadLetter(letter, now)
+		c.SetPrevious(seq.Key, m.Position)
 		if seq.Queued == 0 && !seq.Last.After(m.Position) {
 			l.release(c, seq)
 		}
@@ -151,10 +151,10 @@ func (l *publishing) retry(ctx context.Context, seq parking.Sequence, item *park
 	return l.commit()
 }
 
-func (l *publishing) release(c *parking.Changes, seq parking.Sequence) {
+func (l *publishing) release(c *parking.Changes, seq parking.BlockedKey) {
 	c.Release(seq.Key)
 	if l.tenure.Parked().Len() == 1 {
-		l.log.Info("relay has set nothing aside any more", "topic", seq.Topic, "key", seq.Sequence)
+		l.log.Info("relay has set nothing aside any more", "topic", seq.Topic, "key", seq.PartitionKey)
 	}
 }
 

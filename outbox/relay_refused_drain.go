@@ -15,14 +15,14 @@ import (
 
 // drain publishes a page of what is queued, each as redriven, and releases the sequence when nothing is left. One that is
 // refused becomes a letter, and the sequence waits for that.
-func (l *publishing) drain(ctx context.Context, seq parking.Sequence) error {
+func (l *publishing) drain(ctx context.Context, seq parking.BlockedKey) error {
 	previous, told, err := l.tellDiscarded(ctx, seq)
 	if err != nil || !told {
 		return err
 	}
 	after := eventstore.PositionAt(seq.First.Ordinal() - 1)
 	page, err := l.rows.ReadPage(l.tenure.Work(), eventstore.OutboxQuery{
-		Topic: seq.Topic, Partition: seq.Partition, PartitionKey: seq.Sequence, After: after, UpTo: l.through, Limit: drainPage,
+		Topic: seq.Topic, Partition: seq.Partition, PartitionKey: seq.PartitionKey, After: after, UpTo: l.through, Limit: drainPage,
 		PageBytes: pagesize.Bytes,
 	})
 	switch {
@@ -30,7 +30,7 @@ func (l *publishing) drain(ctx context.Context, seq parking.Sequence) error {
 		return fmt.Errorf("outbox: read what is queued after position %s: %w", after, err)
 	case page.Cleaned.After(after) && page.Cleaned.After(seq.Previous) && !page.Cleaned.Before(seq.First):
 		return consumer.Stop(fmt.Errorf("outbox: messages of key %q on topic %q are set aside from position %s on, and the outbox is cleaned up to %s: "+
-			"rows were removed by hand; find out which, and remove the sequence from what is set aside", seq.Sequence, seq.Topic, seq.First, page.Cleaned))
+			"rows were removed by hand; find out which, and remove the sequence from what is set aside", seq.PartitionKey, seq.Topic, seq.First, page.Cleaned))
 	}
 	c := l.change()
 	for i := range page.Messages {
@@ -45,12 +45,12 @@ func (l *publishing) drain(ctx context.Context, seq parking.Sequence) error {
 		}
 		switch who {
 		case blameBroker:
-			l.tenure.Parked().PutOff(seq.Key, l.tenure.Now())
+			l.tenure.Parked().Postpone(seq.Key, l.tenure.Now())
 			return l.commit()
 		case blameNobody:
 			previous = m.Position
 			c.Advance(seq.Key, m.Position, 1)
-			c.Follow(seq.Key, m.Position)
+			c.SetPrevious(seq.Key, m.Position)
 			continue
 		}
 		c.Advance(seq.Key, eventstore.Position{}, 1)
@@ -72,12 +72,12 @@ func (l *publishing) drain(ctx context.Context, seq parking.Sequence) error {
 // tellDiscarded publishes, for each letter before what is queued that somebody has discarded, that its message never comes:
 // who has a row for it would wait for ever. It returns the last message of the chain that the key is done with, and false when
 // the broker does not take it: nothing may pass it.
-func (l *publishing) tellDiscarded(ctx context.Context, seq parking.Sequence) (previous eventstore.Position, told bool, err error) {
+func (l *publishing) tellDiscarded(ctx context.Context, seq parking.BlockedKey) (previous eventstore.Position, told bool, err error) {
 	previous = seq.Previous
 	if l.cfg.isLocal(seq.Topic) {
 		return previous, true, nil
 	}
-	rows, _ := l.tenure.DB().Query(l.tenure.Work(), l.sql(discardedSQL), l.ref.Name, l.ref.Version, seq.Topic, seq.Sequence,
+	rows, _ := l.tenure.DB().Query(l.tenure.Work(), l.sql(discardedSQL), l.ref.Name, l.ref.Version, seq.Topic, seq.PartitionKey,
 		seq.Previous.Ordinal(), seq.First.Ordinal())
 	positions, err := pgx.CollectRows(rows, pgx.RowTo[int64])
 	if err != nil {
@@ -85,7 +85,7 @@ func (l *publishing) tellDiscarded(ctx context.Context, seq parking.Sequence) (p
 	}
 	for _, position := range positions {
 		m := eventstore.OutboxMessage{Topic: seq.Topic, RecordedEvent: eventstore.RecordedEvent{
-			Position: eventstore.PositionAt(position), Partition: seq.Partition, PartitionKey: seq.Sequence,
+			Position: eventstore.PositionAt(position), Partition: seq.Partition, PartitionKey: seq.PartitionKey,
 		}}
 		if previous, err = l.before(&m, previous); err != nil {
 			return previous, false, err
@@ -96,7 +96,7 @@ func (l *publishing) tellDiscarded(ctx context.Context, seq parking.Sequence) (p
 		}
 		if refused != nil {
 			l.troubled(refused)
-			l.tenure.Parked().PutOff(seq.Key, l.tenure.Now().Add(lookEvery))
+			l.tenure.Parked().Postpone(seq.Key, l.tenure.Now().Add(lookEvery))
 			if !l.outage.Sleep(ctx) {
 				return previous, false, ctx.Err()
 			}
@@ -106,7 +106,7 @@ func (l *publishing) tellDiscarded(ctx context.Context, seq parking.Sequence) (p
 		previous = m.Position
 	}
 	if len(positions) > 0 {
-		l.change().Follow(seq.Key, previous)
+		l.change().SetPrevious(seq.Key, previous)
 	}
 	return previous, true, nil
 }

@@ -104,7 +104,7 @@ func TestOneOfAHundredAlwaysFails(t *testing.T) {
 
 	// Degraded is ready: to take the process from its work would help nobody.
 	h := r.Health(t.Context())
-	if !h.Ready || h.State != "degraded" || !h.Parts[0].Ready || h.Parts[0].State != "degraded" || !strings.Contains(h.Reason, "1 wait for people") {
+	if !h.Ready || h.State != "degraded" || !h.Parts[0].Ready || h.Parts[0].State != "degraded" || !strings.Contains(h.Reason, "1 parked") {
 		t.Errorf("%+v", h)
 	}
 	lag, err := r.Lag(t.Context())

@@ -346,14 +346,14 @@ func (a *application) sift(batch Batch, n int) sifted {
 		}
 	}
 	if s.n == len(batch.Events) {
-		s.changes.Also(batch.Queue)
+		s.changes.AddStatements(batch.Queue)
 	}
 	return s
 }
 
 // skip reports whether e must wait because its key is blocked, here or in the ceiling, and records that in c.
 func (a *application) skip(c *parking.Changes, from map[string]eventstore.Position, e eventstore.RecordedEvent) bool {
-	switch key := (parking.Key{Sequence: e.PartitionKey}); {
+	switch key := (parking.Key{PartitionKey: e.PartitionKey}); {
 	case a.aside(c, from, key, e):
 		a.pass(c, key, e)
 	case a.deferred(e):
@@ -369,12 +369,12 @@ func (a *application) aside(c *parking.Changes, from map[string]eventstore.Posit
 	if at, ok := from[e.PartitionKey]; ok && e.Position.Before(at) {
 		return false
 	}
-	return c.Aside(key)
+	return c.IsBlocked(key)
 }
 
 func (a *application) pass(c *parking.Changes, key parking.Key, e eventstore.RecordedEvent) {
 	delete(a.condemns, e.Position) // it is tried when its turn comes, after others
-	c.Passed(key, e.Position)
+	c.Skip(key, e.Position)
 	if a.keeps {
 		c.Hold(parking.Held{Key: key, Message: e, Present: true})
 	}

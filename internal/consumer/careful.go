@@ -50,7 +50,7 @@ func (a *application) carefully(batch Batch, n int) (o outcome) {
 		return o
 	}
 	if o.done == len(batch.Events) {
-		w.changes.Also(batch.Queue)
+		w.changes.AddStatements(batch.Queue)
 	}
 	o.to = batch.target(a.reached, a.lease.Partitions, o.done)
 	if o.err = a.conclude(s, &pgx.Batch{}, o.to, w.changes); o.err != nil {
@@ -80,7 +80,7 @@ type walk struct {
 func (w *walk) over(events []eventstore.RecordedEvent) (then error) {
 	a := w.a
 	for i, e := range events {
-		key := parking.Key{Sequence: e.PartitionKey}
+		key := parking.Key{PartitionKey: e.PartitionKey}
 		w.o.done = i
 		if a.skip(w.changes, w.from, e) {
 			continue

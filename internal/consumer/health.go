@@ -12,7 +12,7 @@ import (
 func (s Status) Health(component string) eventstore.Health {
 	h := eventstore.Health{Component: component, State: string(s.State), Reason: s.Reason, Since: s.Since}
 	h.Ready = s.State == Running || s.State == Standby || s.State == Paused
-	if blocked := s.Parked.Aside(); h.Ready && blocked != "" {
+	if blocked := s.Parked.Summary(); h.Ready && blocked != "" {
 		h.State, h.Reason, h.Since = parking.Degraded, blocked, s.Parked.Oldest
 	}
 	if s.Hung != "" {

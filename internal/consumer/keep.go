@@ -18,7 +18,7 @@ func (a *application) fits(held []HeldMessage) error {
 			continue
 		}
 		f := a.refused(h)
-		if !c.Aside(parking.Key{Topic: f.Topic, Sequence: h.Event.PartitionKey}) && a.lease.parked.Len()+c.Added() >= a.w.cfg.MaxParked {
+		if !c.IsBlocked(parking.Key{Topic: f.Topic, PartitionKey: h.Event.PartitionKey}) && a.lease.parked.Len()+c.Added() >= a.w.cfg.MaxParked {
 			if err := a.commit(a.applied, c, func(*pgx.Batch) {}); err != nil {
 				return err
 			}
@@ -46,10 +46,10 @@ func (a *application) crowded(f parking.Failure, why string) error {
 // hold writes down what the feed has kept, and returns where sequences begin that are set aside by it.
 func (a *application) hold(c *parking.Changes, held []HeldMessage) (from map[string]eventstore.Position) {
 	for _, h := range held {
-		key := parking.Key{Sequence: h.Event.PartitionKey}
+		key := parking.Key{PartitionKey: h.Event.PartitionKey}
 		switch h.Kind {
 		case Discarded:
-			c.Forget(key, h.Event.Position)
+			c.DropPlaceholder(key, h.Event.Position)
 			continue
 		case Refused:
 			c.Park(a.refused(h))
@@ -60,12 +60,12 @@ func (a *application) hold(c *parking.Changes, held []HeldMessage) (from map[str
 				if from == nil {
 					from = map[string]eventstore.Position{}
 				}
-				if at, ok := from[key.Sequence]; !ok || h.Event.Position.Before(at) {
-					from[key.Sequence] = h.Event.Position
+				if at, ok := from[key.PartitionKey]; !ok || h.Event.Position.Before(at) {
+					from[key.PartitionKey] = h.Event.Position
 				}
 			}
-			c.Await(key, h.Event.Partition, h.Event.Position, a.w.now())
-			c.Passed(key, h.Event.Position)
+			c.BlockUntilHeld(key, h.Event.Partition, h.Event.Position, a.w.now())
+			c.Skip(key, h.Event.Position)
 		}
 		c.Hold(parking.Held{
 			Key: key, Message: h.Event, Previous: h.Previous, Present: h.Kind != Awaited, Fill: h.Kind == Redelivered,

@@ -134,7 +134,7 @@ func (l *lease) current() registry.Lease {
 
 // ahead reads which partitions of the segment are beyond its floor.
 func (l *lease) ahead(ctx context.Context, db pgsql.DB) (Progress, error) {
-	applied := Progress{floor: l.Floor}
+	applied := Progress{floor: l.Checkpoint}
 	rows, err := db.Query(ctx, pgsql.Expand(aheadSQL, l.Store), l.Name, l.Version, l.First, l.Last)
 	if err != nil {
 		return applied, err

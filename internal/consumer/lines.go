@@ -125,7 +125,7 @@ func (l *Lines) fresh(stack string) bool {
 }
 
 // logNews logs what a committed transaction has done to sequences.
-func (t *Tenure) logNews(news parking.News) {
+func (t *Tenure) logNews(news parking.Transitions) {
 	lines, log, owner := t.w.cfg.Lines, t.w.log, t.lease.parked.Owner()
 	for _, p := range news.Parked {
 		m := p.Message
@@ -134,7 +134,7 @@ func (t *Tenure) logNews(news parking.News) {
 			"letter", parking.LetterID(owner, p.Topic, m.Position).String(), "error", personal.Loggable(m.Data, ReasonOf(p.Err)))...)
 	}
 	for _, s := range news.Released {
-		lines.log(log, slog.LevelInfo, lineReleased, append(placeOf(s.Topic, s.Sequence, s.Partition), "since", s.Since)...)
+		lines.log(log, slog.LevelInfo, lineReleased, append(placeOf(s.Topic, s.PartitionKey, s.Partition), "since", s.Since)...)
 	}
 	for _, p := range news.Stopped {
 		lines.log(log, slog.LevelWarn, lineStopped, "redrive", p.Redrive.String(), "failed", p.Failed)

@@ -34,14 +34,14 @@ const lookEvery = time.Second
 type plans struct {
 	next  time.Time // of the next look
 	some  bool      // there were some when it looked last
-	items []parking.Item
+	items []parking.RedriveItem
 }
 
 // Item returns the next item of a running redrive that is to be begun now, if there is one. It asks the database once a
 // second at most, and only while something is set aside or redrives run. What was begun by an owner before is tracked in the
 // set; what has no open letter any more is to be ended as skipped, which skip says. Call [parking.MayBegin] before beginning.
 // An error that says that the set is old takes the lease again at once.
-func (t *Tenure) Item() (i parking.Item, ok, skip bool, err error) {
+func (t *Tenure) Item() (i parking.RedriveItem, ok, skip bool, err error) {
 	p, set, now := &t.plans, t.lease.parked, t.w.now()
 	due := (set.Len() > 0 || p.some) && !time.Now().Before(p.next)
 	if due {
@@ -71,13 +71,13 @@ func (t *Tenure) Item() (i parking.Item, ok, skip bool, err error) {
 		}
 		set.Track(i)
 	}
-	return parking.Item{}, false, false, nil
+	return parking.RedriveItem{}, false, false, nil
 }
 
 // PutOffItem brings an item again at a time.
-func (t *Tenure) PutOffItem(i parking.Item, at time.Time) {
+func (t *Tenure) PutOffItem(i parking.RedriveItem, at time.Time) {
 	i.Due = at
-	t.plans.items = append([]parking.Item{i}, t.plans.items...)
+	t.plans.items = append([]parking.RedriveItem{i}, t.plans.items...)
 }
 
 // unread is an error of reading what is set aside.
@@ -129,13 +129,13 @@ func (t *Tenure) noted(c *parking.Changes) {
 	if c == nil || c.Empty() {
 		return
 	}
-	if c.Raises() {
+	if c.AddsOrRemovesKeys() {
 		t.lease.parkedRev++
 	}
 	altered := c.Altered()
 	c.Committed(t.w.now())
-	t.logNews(c.News())
-	if c.Raises() {
+	t.logNews(c.Transitions())
+	if c.AddsOrRemovesKeys() {
 		t.aside = t.lease.parked.Partitions()
 	}
 	if altered {

@@ -10,7 +10,7 @@ import (
 const sequencePages = 4
 
 // queued reads what comes next of a sequence: everything that was passed by, up to what this owner has committed.
-func (a *application) queued(seq parking.Sequence) (queue, error) {
+func (a *application) queued(seq parking.BlockedKey) (queue, error) {
 	limit := a.w.cfg.BatchSize
 	if a.w.probing {
 		limit = 1
@@ -25,7 +25,7 @@ func (a *application) queued(seq parking.Sequence) (queue, error) {
 		return q, nil
 	}
 	if r, ok := a.w.source.(SequenceReader); ok {
-		page, err := r.ReadSequence(a.work, seq.Partition, seq.Sequence, q.through, upTo, paged(a.lease.filter), limit)
+		page, err := r.ReadSequence(a.work, seq.Partition, seq.PartitionKey, q.through, upTo, paged(a.lease.filter), limit)
 		if err != nil {
 			return q, a.lookedAt(err)
 		}
@@ -39,7 +39,7 @@ func (a *application) queued(seq parking.Sequence) (queue, error) {
 		before := q.through
 		var own []eventstore.RecordedEvent
 		for _, e := range page.Events {
-			if e.PartitionKey == seq.Sequence && !e.Position.After(upTo) {
+			if e.PartitionKey == seq.PartitionKey && !e.Position.After(upTo) {
 				own = append(own, e)
 			}
 		}
@@ -62,7 +62,7 @@ func (q queue) reach(events []eventstore.RecordedEvent, through, upTo eventstore
 }
 
 // heldOf reads what is held, as far as it is there.
-func (a *application) heldOf(seq parking.Sequence, limit int) (queue, error) {
+func (a *application) heldOf(seq parking.BlockedKey, limit int) (queue, error) {
 	rows, err := parking.ReadHeld(a.work, a.db, a.lease.parked.Owner(), seq.Key, limit)
 	if err != nil {
 		return queue{}, a.unread(err)

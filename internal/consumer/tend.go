@@ -86,18 +86,18 @@ func (a *application) step() (did bool, err error) {
 		return true, a.drain(seq)
 	}
 	if a.runs(seq) && now.Before(seq.DueAt.Add(a.w.cfg.policy().WithDefaults().Cap)) { // it may yet end, and then this is an attempt
-		set.PutOff(seq.Key, now.Add(lookEvery))
+		set.Postpone(seq.Key, now.Add(lookEvery))
 		return true, nil
 	}
 	if ok, wait := a.w.cfg.Budget.Retry(now); !ok {
-		set.PutOff(seq.Key, now.Add(wait))
+		set.Postpone(seq.Key, now.Add(wait))
 		return true, nil
 	}
 	return true, a.retry(seq, nil)
 }
 
 // runs reports whether a handler that was left still runs for the message of a letter.
-func (a *application) runs(seq parking.Sequence) bool {
+func (a *application) runs(seq parking.BlockedKey) bool {
 	return a.w.hangsAt(seq.First)
 }
 
@@ -112,7 +112,7 @@ func (a *application) watch(now time.Time) {
 }
 
 // redrive begins with an item, if its plan still lets it.
-func (a *application) redrive(item parking.Item) error {
+func (a *application) redrive(item parking.RedriveItem) error {
 	may, again, err := parking.MayBegin(a.work, a.db, a.lease.parked.Owner(), item, a.w.now())
 	switch {
 	case err != nil:
@@ -127,7 +127,7 @@ func (a *application) redrive(item parking.Item) error {
 }
 
 // retry applies the message of a letter once more. An item begins a new round.
-func (a *application) retry(seq parking.Sequence, item *parking.Item) error {
+func (a *application) retry(seq parking.BlockedKey, item *parking.RedriveItem) error {
 	set := a.lease.parked
 	l, err := parking.OpenLetter(a.work, a.db, set.Owner(), seq.Key)
 	switch {
@@ -143,10 +143,10 @@ func (a *application) retry(seq parking.Sequence, item *parking.Item) error {
 	redriven := item != nil
 	if redriven {
 		c.Begin(*item, now)
-	} else if begun, ok := set.Item(seq.Key); ok {
+	} else if begun, ok := set.RunningItem(seq.Key); ok {
 		item = &begun
 	}
-	c.Applied(l, now)
+	c.CloseDeadLetter(l, now)
 	alone := seq.Queued == 0 && !seq.Last.After(l.Message.Position)
 	if alone {
 		c.Release(seq.Key)
@@ -175,7 +175,7 @@ func (a *application) retry(seq parking.Sequence, item *parking.Item) error {
 }
 
 // failedAgain writes down that a letter has failed once more. The attempt itself is rolled back.
-func (a *application) failedAgain(l parking.Letter, failed *failedError, item *parking.Item, redriven bool) error {
+func (a *application) failedAgain(l parking.DeadLetter, failed *failedError, item *parking.RedriveItem, redriven bool) error {
 	round := l.Round + 1
 	if redriven {
 		round = 1
@@ -218,7 +218,7 @@ type queue struct {
 
 // drain lets a page of what is queued go on, and releases the sequence when nothing is left. An event that fails becomes a
 // letter, and the sequence waits for that.
-func (a *application) drain(seq parking.Sequence) error {
+func (a *application) drain(seq parking.BlockedKey) error {
 	q, err := a.queued(seq)
 	if err != nil {
 		return err
@@ -241,14 +241,14 @@ func (a *application) drain(seq parking.Sequence) error {
 			c.Release(seq.Key)
 		}
 		if a.keeps {
-			c.Drop(seq.Key, through)
+			c.DropHeld(seq.Key, through)
 		}
 		switch {
 		case n == 0 && !released && through.Before(seq.First):
 			if a.keeps { // a message that has a place, and no bytes
-				set.Await(seq.Key)
+				set.Suspend(seq.Key)
 			} else {
-				set.PutOff(seq.Key, a.w.now().Add(backoff.DefaultMin))
+				set.Postpone(seq.Key, a.w.now().Add(backoff.DefaultMin))
 			}
 			return nil
 		case n == 0:
@@ -285,7 +285,7 @@ func (a *application) drain(seq parking.Sequence) error {
 }
 
 // withOthers is how many events of a page of what is queued are tried at once.
-func (a *application) withOthers(seq parking.Sequence, q queue) int {
+func (a *application) withOthers(seq parking.BlockedKey, q queue) int {
 	n := a.atMost(len(q.events))
 	if upTo, ok := a.alone[seq.Key]; ok && n > 0 {
 		if !q.events[0].Position.After(upTo) {
@@ -297,13 +297,13 @@ func (a *application) withOthers(seq parking.Sequence, q queue) int {
 }
 
 // stuck makes the first of what is queued a letter.
-func (a *application) stuck(seq parking.Sequence, e eventstore.RecordedEvent, failed *failedError) error {
+func (a *application) stuck(seq parking.BlockedKey, e eventstore.RecordedEvent, failed *failedError) error {
 	f := a.w.failure(e, failed.kind, failed.err, 1)
 	c := a.lease.parked.Change()
 	c.Advance(seq.Key, eventstore.Position{}, 1)
 	c.Park(f)
 	if a.keeps {
-		c.Drop(seq.Key, e.Position)
+		c.DropHeld(seq.Key, e.Position)
 	}
 	if err := a.commit(a.applied, c, func(*pgx.Batch) {}); err != nil {
 		return err

@@ -127,7 +127,7 @@ func (t *Tenure) unnoted(err error, n noting) error {
 }
 
 func (t *Tenure) queueFence(b *pgx.Batch, to Progress, c *parking.Changes) {
-	t.lease.current().QueueCommit(b, t.applied.floor, to.floor, t.applied.movesTo(to), c != nil && c.Raises())
+	t.lease.current().QueueCommit(b, t.applied.floor, to.floor, t.applied.movesTo(to), c != nil && c.AddsOrRemovesKeys())
 }
 
 // move commits progress without events.

@@ -123,9 +123,9 @@ func (l *Letters) ref(d Letter) registry.Ref {
 }
 
 // stored returns the fields that locate a dead letter and guard a change to it.
-func (l *Letter) stored() parking.Letter {
-	return parking.Letter{
-		ID: l.ID, Key: parking.Key{Topic: l.Topic, Sequence: l.Sequence}, Partition: l.Partition,
+func (l *Letter) stored() parking.DeadLetter {
+	return parking.DeadLetter{
+		ID: l.ID, Key: parking.Key{Topic: l.Topic, PartitionKey: l.Sequence}, Partition: l.Partition,
 		Message: eventstore.RecordedEvent{Position: l.Position}, State: string(l.State), Attempts: l.Attempts, ClosedAt: l.ClosedAt,
 	}
 }

@@ -46,7 +46,7 @@ func TestDiscardLetsTheSequenceGoOn(t *testing.T) {
 	if k.rev != rev+1 || k.floor != floor {
 		t.Errorf("revision %d, floor %d; want %d and %d", k.rev, k.floor, rev+1, floor)
 	}
-	if q, ok := k.set.Get(parking.Key{Sequence: "order-a"}); !ok || q.State != parking.Draining {
+	if q, ok := k.set.Get(parking.Key{PartitionKey: "order-a"}); !ok || q.State != parking.Draining {
 		t.Errorf("the owner's set has %+v", q)
 	}
 	k.drain("order-a", a2)
@@ -73,7 +73,7 @@ func TestManyActOnOneLetter(t *testing.T) {
 		k.take()
 		e := w.append(fmt.Sprint(round), "x")
 		id := k.fail(e, "odd")
-		l := must[parking.Letter](t)(parking.OpenLetter(t.Context(), w.pool, k.owner, parking.Key{Sequence: e.PartitionKey}))
+		l := must[parking.DeadLetter](t)(parking.OpenLetter(t.Context(), w.pool, k.owner, parking.Key{PartitionKey: e.PartitionKey}))
 		var wg sync.WaitGroup
 		var mu sync.Mutex
 		done := 0
@@ -98,7 +98,7 @@ func TestManyActOnOneLetter(t *testing.T) {
 		}
 		act(func(ctx context.Context) error { // the owner's next attempt succeeds
 			c := k.set.Change()
-			c.Applied(l, w.base)
+			c.CloseDeadLetter(l, w.base)
 			c.Release(l.Key)
 			return k.commit(ctx, k.floor, c)
 		})

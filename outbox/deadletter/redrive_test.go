@@ -16,7 +16,7 @@ import (
 )
 
 // look is what the owner finds of plans.
-func (k *worker) look() []parking.Item {
+func (k *worker) look() []parking.RedriveItem {
 	k.w.t.Helper()
 	l, err := parking.LookFor(k.w.t.Context(), k.w.pool, k.owner, 0, 0, partitions-1, time.Now())
 	if err != nil {
@@ -42,7 +42,7 @@ func (k *worker) try(cause string) {
 	case err != nil:
 		k.w.t.Fatal(err)
 	case cause == "":
-		c.Applied(l, time.Now())
+		c.CloseDeadLetter(l, time.Now())
 		c.Release(i.Key)
 		c.End(i, parking.ItemSucceeded, time.Now())
 	default:
@@ -157,8 +157,8 @@ func TestWhatHasBegunIsCounted(t *testing.T) {
 	}
 	p := must[Plan](t)(w.letters.Redrive(t.Context(), Matching(Filter{Consumer: "orders"}), ann))
 	items := k.look()
-	open := func(i parking.Item) parking.Letter {
-		return must[parking.Letter](t)(parking.OpenLetter(t.Context(), w.pool, k.owner, i.Key))
+	open := func(i parking.RedriveItem) parking.DeadLetter {
+		return must[parking.DeadLetter](t)(parking.OpenLetter(t.Context(), w.pool, k.owner, i.Key))
 	}
 	for _, i := range items[:3] { // tried once more each, in a way that is tried again
 		c, l := k.set.Change(), open(i)
@@ -177,14 +177,14 @@ func TestWhatHasBegunIsCounted(t *testing.T) {
 		}
 	}
 	want("begun", "running", 0, 0, 3, 2, false)
-	end := func(i parking.Item, known bool, bad bool) {
+	end := func(i parking.RedriveItem, known bool, bad bool) {
 		c, l := k.set.Change(), open(i)
 		outcome := parking.ItemSucceeded
 		if bad {
 			outcome = parking.ItemFailed
 			c.Failed(l, k.failure(l.Message, "the account is closed"), false)
 		} else {
-			c.Applied(l, time.Now())
+			c.CloseDeadLetter(l, time.Now())
 			c.Release(i.Key)
 		}
 		if known {

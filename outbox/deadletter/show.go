@@ -20,7 +20,7 @@ func (l *Letters) detail(ctx context.Context, tx pgx.Tx, id uuid.UUID) (d Detail
 	if d.Letter, err = l.load(ctx, tx, id); err != nil {
 		return d, err
 	}
-	stored, err := parking.ScanLetter(tx.QueryRow(ctx, l.sql(showSQL), id))
+	stored, err := parking.ScanDeadLetter(tx.QueryRow(ctx, l.sql(showSQL), id))
 	if err != nil {
 		return d, err
 	}
@@ -57,7 +57,7 @@ func (l *Letters) waiting(ctx context.Context, tx pgx.Tx, d Letter, sql string) 
 	return &w, err
 }
 
-const showSQL = `SELECT ` + parking.LetterColumns + ` FROM {schema}.letters l WHERE l.letter = $1`
+const showSQL = `SELECT ` + parking.DeadLetterColumns + ` FROM {schema}.letters l WHERE l.letter = $1`
 
 const waitingSQL = `
 SELECT state, due_at, since, queued, first_position, last_position FROM {schema}.parked

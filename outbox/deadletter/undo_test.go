@@ -47,7 +47,7 @@ func TestUndoPutsALetterBackInFrontOfWhatIsQueued(t *testing.T) {
 		t.Error("the owner commits with an old set")
 	}
 	k.take()
-	if l, err := parking.OpenLetter(t.Context(), w.pool, k.owner, parking.Key{Sequence: "order-a"}); err != nil || l.ID != id {
+	if l, err := parking.OpenLetter(t.Context(), w.pool, k.owner, parking.Key{PartitionKey: "order-a"}); err != nil || l.ID != id {
 		t.Errorf("the open letter is %s, %v", l.ID, err)
 	}
 	if err := w.letters.Undo(t.Context(), uuid.New(), ann); !errors.Is(err, ErrNotFound) {
@@ -111,7 +111,7 @@ func TestUndoWhileTheSequenceDrains(t *testing.T) {
 	w.discard(id)
 	k.take()
 	c := k.set.Change()
-	c.Advance(parking.Key{Sequence: "order-a"}, a2.Position, 1)
+	c.Advance(parking.Key{PartitionKey: "order-a"}, a2.Position, 1)
 	k.mustCommit(k.floor, c)
 	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "position "+a2.Position.String(), "has taken effect")
 }
@@ -148,10 +148,10 @@ func TestUndoOfSeveral(t *testing.T) {
 	}
 	// All is tried again in order, and what fails again opens its letter.
 	k.take()
-	key := parking.Key{Sequence: "order-a"}
-	l := must[parking.Letter](t)(parking.OpenLetter(t.Context(), w.pool, k.owner, key))
+	key := parking.Key{PartitionKey: "order-a"}
+	l := must[parking.DeadLetter](t)(parking.OpenLetter(t.Context(), w.pool, k.owner, key))
 	c := k.set.Change()
-	c.Applied(l, w.base)
+	c.CloseDeadLetter(l, w.base)
 	k.mustCommit(k.floor, c)
 	if again := k.fail(a2, "odd too"); again != second {
 		t.Errorf("a second letter of one message: %s, %s", again, second)

@@ -128,7 +128,7 @@ func (k *worker) commit(ctx context.Context, floor int64, c *parking.Changes) er
 	defer func() { _ = tx.Rollback(context.WithoutCancel(ctx)) }()
 	var b pgx.Batch
 	b.Queue(`SELECT daybook.commit_batch($1, 1, 0, $2, $3, $4, $5, '{}', '{}', '{}', '{}', $6)`,
-		k.owner.Consumer, k.epoch, k.rev, k.floor, floor, c.Raises())
+		k.owner.Consumer, k.epoch, k.rev, k.floor, floor, c.AddsOrRemovesKeys())
 	c.Queue(&b)
 	if err := tx.SendBatch(ctx, &b).Close(); err != nil {
 		return err
@@ -137,7 +137,7 @@ func (k *worker) commit(ctx context.Context, floor int64, c *parking.Changes) er
 		return err
 	}
 	k.floor = floor
-	if c.Raises() {
+	if c.AddsOrRemovesKeys() {
 		k.rev++
 	}
 	c.Committed(time.Now())
@@ -182,7 +182,7 @@ func (k *worker) failure(e eventstore.RecordedEvent, cause string) parking.Failu
 func (k *worker) pass(e eventstore.RecordedEvent) {
 	k.w.t.Helper()
 	c := k.set.Change()
-	c.Passed(parking.Key{Sequence: e.PartitionKey}, e.Position)
+	c.Skip(parking.Key{PartitionKey: e.PartitionKey}, e.Position)
 	k.mustCommit(max(k.floor, e.Position.Ordinal()), c)
 }
 
@@ -195,7 +195,7 @@ func (k *worker) through(e eventstore.RecordedEvent) {
 // drain applies the events that are queued of a sequence, and releases it.
 func (k *worker) drain(sequence string, events ...eventstore.RecordedEvent) {
 	k.w.t.Helper()
-	key := parking.Key{Sequence: sequence}
+	key := parking.Key{PartitionKey: sequence}
 	for _, e := range events {
 		c := k.set.Change()
 		c.Advance(key, e.Position, 1)

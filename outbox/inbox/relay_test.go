@@ -226,7 +226,7 @@ func TestARefusedMessageFromTheRelayToTheInbox(t *testing.T) {
 	if l := s.letter(); l.Sequence != "bad" || l.Topic != topic || l.Attempts != 1 {
 		t.Errorf("the letter is %+v", l)
 	}
-	if h := relay.Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "1 sequences are set aside") || !strings.Contains(h.Reason, "1 wait for people") {
+	if h := relay.Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "1 partition keys are blocked") || !strings.Contains(h.Reason, "1 parked") {
 		t.Errorf("the relay's health is %+v", h)
 	}
 	s.publish(4, 4, "bad", good)

@@ -19,18 +19,19 @@ const (
 	throttleAfter = 8
 )
 
+// follower is the read state of one consumer during one lease term.
 type follower struct {
-	tail      atomic.Pointer[Tail] // the first that it read from; it shares no other
+	tail      atomic.Pointer[Tail] // the first tail that it read from; reads from others bypass their buffer
 	selection *eventstore.Filter   // the types and categories of its filter
-	fetches   int                  // of the buffer, at its last read
+	fetches   int                  // buffer.fetches at its last read
 	skips     int
-	skipped   time.Time
+	lastSkip  time.Time
 }
 
 type followerKey struct{}
 
-// Follow marks the reads of one consumer during one lease. The mark is in the context so that it passes through sources
-// that wrap a log.
+// Follow returns a context that marks the reads of one consumer during one lease term. The mark is a context value
+// because it must pass through user-defined sources that wrap a log.
 //
 // A follower only gets events fetched after its first read. A failover or a new epoch ends all leases, so buffered
 // events of a lost history can never be committed.
@@ -45,7 +46,7 @@ func (t *Tail) followerOf(ctx context.Context) *follower {
 	return nil
 }
 
-// setFilter reports whether f is new for this follower.
+// setFilter stores f and reports whether it differs from the previous filter.
 func (r *follower) setFilter(f eventstore.Filter) bool {
 	if s := r.selection; s != nil && slices.Equal(s.Types, f.Types) && slices.Equal(s.Categories, f.Categories) {
 		return false
@@ -60,17 +61,17 @@ func (r *follower) matches(e eventstore.RecordedEvent) bool {
 }
 
 func (r *follower) countSkips(after int64, page eventstore.Page) {
-	if len(page.Events) > 0 || time.Since(r.skipped) > 3*IdleTick {
+	if len(page.Events) > 0 || time.Since(r.lastSkip) > 3*IdleTick {
 		r.skips = 0
 	}
 	if len(page.Events) == 0 && page.Through.Ordinal() > after {
-		r.skips, r.skipped = r.skips+1, time.Now()
+		r.skips, r.lastSkip = r.skips+1, time.Now()
 	}
 }
 
 // Throttle keeps a follower that skips a steady stream of events from waking for each of them. It sleeps until the next
-// [IdleTick], or until a fetch finds an event for it. One throttled follower, the scout, sleeps for a millisecond only, so
-// that fetches go on when all are throttled.
+// [IdleTick], or until a fetch finds an event that the follower selects. One throttled follower, the scout, sleeps for
+// only a millisecond, so that fetching continues when all followers are throttled.
 func (t *Tail) Throttle(ctx context.Context, after int64) {
 	r := t.followerOf(ctx)
 	t.mu.Lock()
@@ -78,10 +79,10 @@ func (t *Tail) Throttle(ctx context.Context, after int64) {
 	if r == nil || r.skips < throttleAfter || slices.ContainsFunc(t.buffer.after(after), r.matches) {
 		return
 	}
-	until := backoff.NextTick(r.skipped, IdleTick)
+	until := backoff.NextTick(r.lastSkip, IdleTick)
 	if t.scout.TryLock() {
 		defer t.scout.Unlock()
-		until = backoff.NextTick(r.skipped, scoutTick)
+		until = backoff.NextTick(r.lastSkip, scoutTick)
 	}
 	if t.throttled == nil {
 		t.throttled = map[*follower]chan struct{}{}

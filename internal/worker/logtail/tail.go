@@ -1,7 +1,7 @@
 // Package logtail reads the newest events of a log once for all consumers of a process.
 //
-// Consumers opt in with [Follow]. Each gets its own copy of the events that it selects. The buffer is bounded and waits
-// for nobody: a consumer that is behind it reads from the database until it has caught up.
+// Consumers opt in with [Follow]. Each gets its own copy of the events that it selects. The buffer is bounded and does
+// not wait for slow consumers: one that falls behind it reads from the database until it has caught up.
 package logtail
 
 import (
@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// The buffer holds maxEvents and maxBytes, or one fetch if that is larger.
+	// The buffer holds at most maxEvents and maxBytes, or one fetch if that is larger.
 	maxEvents   = 8192
 	maxBytes    = 2 * pagesize.Bytes
 	fetchEvents = maxEvents / 4
-	// fetchTimeout is how long a follower waits for another's fetch, whose connection may hang.
+	// fetchTimeout is how long a follower waits for another follower's fetch, whose connection may hang.
 	fetchTimeout = time.Second
 )
 
@@ -42,7 +42,7 @@ type Tail struct {
 
 // buffer holds all events in (from, through] that filter selects.
 type buffer struct {
-	filter        eventstore.Filter // selects at least what any follower does
+	filter        eventstore.Filter // the union of the followers' filters
 	from, through int64
 	events        []eventstore.RecordedEvent
 	bytes         int
@@ -91,8 +91,8 @@ func (t *Tail) ReadPage(ctx context.Context, after int64, f eventstore.Filter, l
 	return t.Read(ctx, after, f, limit)
 }
 
-// EndsAt lets a follower that reads no events, such as one of the outbox, share the poll of the head. It reports whether
-// that poll found nothing after a position.
+// EndsAt lets a follower that reads no events, such as a reader of the outbox, share the poll of the head. It reports
+// whether that poll found nothing after a position.
 func (t *Tail) EndsAt(ctx context.Context, position int64) bool {
 	r := t.followerOf(ctx)
 	if r == nil {
@@ -105,7 +105,7 @@ func (t *Tail) EndsAt(ctx context.Context, position int64) bool {
 	return ok && t.Head() == position
 }
 
-// readShared reports false if the buffer does not cover the position.
+// readShared reads a page from the buffer. It reports false if the buffer does not cover the position.
 func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f eventstore.Filter, limit int) (_ eventstore.Page, ok bool, _ error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -113,7 +113,7 @@ func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f event
 		t.reset(f)
 	}
 	b := t.buffer
-	// At the end of the buffer, a fetch by anyone since this follower's last read counts as its own.
+	// At the end of the buffer, fetch only if no follower has fetched since this one last read.
 	if after > b.through || after == b.through && (b.fetches == 0 || b.fetches == r.fetches) {
 		if err := t.fetch(ctx, b, max(limit, fetchEvents)); err != nil {
 			return eventstore.Page{}, false, err

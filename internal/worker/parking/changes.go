@@ -9,84 +9,86 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
-// Failure is a failed attempt at a message. Environment is no failure of a message, and does not come here.
+// Failure is a failed attempt to deliver a message. An unavailable dependency ([eventstore.Environment]) is not the
+// message's fault, so it is never stored.
 type Failure struct {
-	Topic   string // of a relay's message; empty otherwise
+	Topic   string // set only by the relay
 	Message eventstore.RecordedEvent
-	// Previous is the position of the message before it in its topic and partition; of a relay's message.
+	// Previous is the position of the preceding message in the same topic and partition. Only the relay sets it.
 	Previous eventstore.Position
 	Kind     eventstore.FailureKind
 	Err      error
-	// Handler is what failed, as people and fingerprints know it.
+	// Handler names the code that failed. It is shown to operators and is part of the fingerprint.
 	Handler string
 	At      time.Time
-	// Due is when it is tried again. Zero: it is parked.
+	// Due is the time of the next attempt. If it is zero, the key is parked.
 	Due time.Time
 }
 
-// Changes are what one transaction does to a set: queue them behind commit_batch, which locks the segment and refuses an
-// owner that is none any more, and call Committed when the transaction is committed. Nothing of the set changes before.
-// Changes that were not committed are thrown away. They are not safe for concurrent use.
+// Changes collects the changes that one transaction makes to a [Set]. Call Queue after queuing commit_batch, which
+// locks the segment and rejects a replaced owner, and call Committed after the commit. The set is unchanged until then,
+// so uncommitted changes can simply be dropped. Changes is not safe for concurrent use.
 type Changes struct {
-	set     *Set
-	byKey   map[Key]*change
-	order   []Key
-	letters []func(*pgx.Batch)
-	held    []Held
-	ends    []func(*pgx.Batch)
-	raises  bool
-	news    News
+	set           *Set
+	byKey         map[Key]*change
+	order         []Key
+	letters       []func(*pgx.Batch)
+	held          []Held
+	trailing      []func(*pgx.Batch)
+	addsOrRemoves bool
+	transitions   Transitions
 }
 
+// change is the pending change of one key.
 type change struct {
-	seq            Sequence
-	before         bool // it was in the set
-	altered        bool // more than counted
-	gone           bool
-	wake           bool // something of it is held
-	dropTo         eventstore.Position
-	item           *Item
-	begins, leaves bool // of the item
+	key                  BlockedKey
+	existed              bool // the key is in the set
+	altered              bool // more than its counters changed
+	removed              bool
+	wake                 bool // a held message may let the key drain further
+	dropTo               eventstore.Position
+	item                 *RedriveItem
+	itemBegins, itemEnds bool
 }
 
-// Change begins changes to the set.
+// Change returns an empty list of changes to s.
 func (s *Set) Change() *Changes { return &Changes{set: s} }
 
-// Empty reports whether nothing is to be done.
+// Empty reports whether there are no changes.
 func (c *Changes) Empty() bool {
-	return len(c.byKey) == 0 && len(c.letters) == 0 && len(c.held) == 0 && len(c.ends) == 0
+	return len(c.byKey) == 0 && len(c.letters) == 0 && len(c.held) == 0 && len(c.trailing) == 0
 }
 
-// Raises reports whether sequences are added or removed: what commit_batch is to be told.
-func (c *Changes) Raises() bool { return c.raises }
+// AddsOrRemovesKeys reports whether a key is blocked or released. commit_batch must then increment parked_rev.
+func (c *Changes) AddsOrRemovesKeys() bool { return c.addsOrRemoves }
 
-// Added is how many sequences are added.
+// Added returns the number of newly blocked keys.
 func (c *Changes) Added() int {
 	n := 0
 	for _, ch := range c.byKey {
-		if !ch.before && !ch.gone {
+		if !ch.existed && !ch.removed {
 			n++
 		}
 	}
 	return n
 }
 
-// Aside reports whether messages of the sequence are to be passed by, as it is after the changes so far.
-func (c *Changes) Aside(k Key) bool {
+// IsBlocked reports whether k is blocked after the changes so far.
+func (c *Changes) IsBlocked(k Key) bool {
 	if ch, ok := c.byKey[k]; ok {
-		return !ch.gone
+		return !ch.removed
 	}
 	_, ok := c.set.byKey[k]
 	return ok
 }
 
-func (c *Changes) of(k Key) *change {
+func (c *Changes) changeFor(k Key) *change {
 	if ch, ok := c.byKey[k]; ok {
 		return ch
 	}
 	ch := &change{}
 	if e, ok := c.set.byKey[k]; ok {
-		ch.seq, ch.before = e.Sequence, true
+		ch.key, ch.existed = e.BlockedKey, true
 	}
 	if c.byKey == nil {
 		c.byKey = map[Key]*change{}
@@ -96,50 +98,50 @@ func (c *Changes) of(k Key) *change {
 	return ch
 }
 
-// begin adds the sequence when it is not there.
-func (c *Changes) begin(k Key, partition int, at eventstore.Position, now time.Time) *change {
-	ch := c.of(k)
-	if ch.before && !ch.gone || ch.altered && !ch.gone {
+// block adds k unless it is blocked already.
+func (c *Changes) block(k Key, partition int, at eventstore.Position, now time.Time) *change {
+	ch := c.changeFor(k)
+	if ch.existed && !ch.removed || ch.altered && !ch.removed {
 		return ch
 	}
-	ch.seq = Sequence{Key: k, Partition: partition, First: at, Last: at, Since: now, State: Draining}
-	ch.altered, ch.gone = true, false
-	c.raises = true
+	ch.key = BlockedKey{Key: k, Partition: partition, First: at, Last: at, Since: now, State: Draining}
+	ch.altered, ch.removed = true, false
+	c.addsOrRemoves = true
 	return ch
 }
 
-// Park sets a sequence aside because of a message of it that was not tried before, or at which a sequence that drains has
-// stopped. The message becomes an open letter; a letter of it that there was goes on.
+// Park makes a message that has failed for the first time the open dead letter of its key, and blocks the key if
+// necessary. An earlier dead letter of the same message is reopened.
 func (c *Changes) Park(f Failure) {
-	ch := c.begin(Key{f.Topic, f.Message.PartitionKey}, f.Message.Partition, f.Message.Position, f.At)
-	ch.seq.First, ch.seq.Previous = f.Message.Position, f.Previous
-	ch.seq.Last = later(ch.seq.Last, f.Message.Position)
+	ch := c.block(Key{f.Topic, f.Message.PartitionKey}, f.Message.Partition, f.Message.Position, f.At)
+	ch.key.First, ch.key.Previous = f.Message.Position, f.Previous
+	ch.key.Last = later(ch.key.Last, f.Message.Position)
 	ch.fail(f)
-	c.letter(parkSQL, f, 1)
-	c.parks(f, 1)
+	c.writeLetter(parkSQL, f, 1)
+	c.noteParked(f, 1)
 }
 
-// Failed notes another failure of an open letter. A letter that is being redriven begins a new round.
-func (c *Changes) Failed(l Letter, f Failure, redriven bool) {
-	ch := c.of(l.Key)
+// Failed records another failure of an open dead letter. A redrive starts a new round of attempts.
+func (c *Changes) Failed(l DeadLetter, f Failure, redriven bool) {
+	ch := c.changeFor(l.Key)
 	ch.fail(f)
 	round := l.Round + 1
 	if redriven {
 		round = 1
 	}
-	c.letter(failedSQL, f, round)
-	c.parks(f, l.Attempts+1)
+	c.writeLetter(failedSQL, f, round)
+	c.noteParked(f, l.Attempts+1)
 }
 
 func (ch *change) fail(f Failure) {
 	ch.altered = true
-	ch.seq.State, ch.seq.DueAt = Parked, time.Time{}
+	ch.key.State, ch.key.DueAt = Parked, time.Time{}
 	if !f.Due.IsZero() {
-		ch.seq.State, ch.seq.DueAt = Retrying, f.Due
+		ch.key.State, ch.key.DueAt = Retrying, f.Due
 	}
 }
 
-func (c *Changes) letter(sql string, f Failure, round int) {
+func (c *Changes) writeLetter(sql string, f Failure, round int) {
 	o := c.set.owner
 	state := Parked
 	if !f.Due.IsZero() {
@@ -156,44 +158,45 @@ func (c *Changes) letter(sql string, f Failure, round int) {
 	c.letters = append(c.letters, func(b *pgx.Batch) { b.Queue(o.sql(sql), args...) })
 }
 
-// Passed counts a message of a sequence that is set aside, which is passed by.
-func (c *Changes) Passed(k Key, at eventstore.Position) {
-	ch := c.of(k)
-	ch.seq.Queued++
-	ch.seq.Last = later(ch.seq.Last, at)
+// Skip counts a message that is skipped because its key is blocked.
+func (c *Changes) Skip(k Key, at eventstore.Position) {
+	ch := c.changeFor(k)
+	ch.key.Queued++
+	ch.key.Last = later(ch.key.Last, at)
 }
 
-// Applied closes a letter: its message has taken effect in this transaction. What is queued behind is next.
-func (c *Changes) Applied(l Letter, at time.Time) {
+// CloseDeadLetter closes a dead letter whose message has been delivered. Its key starts to drain.
+func (c *Changes) CloseDeadLetter(l DeadLetter, at time.Time) {
 	c.letters = append(c.letters, func(b *pgx.Batch) { b.Queue(c.set.owner.sql(closeSQL), l.ID, at) })
-	ch := c.of(l.Key)
+	ch := c.changeFor(l.Key)
 	ch.altered = true
-	ch.seq.State, ch.seq.DueAt = Draining, time.Time{}
-	ch.seq.First = eventstore.PositionAt(l.Message.Position.Ordinal() + 1)
+	ch.key.State, ch.key.DueAt = Draining, time.Time{}
+	ch.key.First = eventstore.PositionAt(l.Message.Position.Ordinal() + 1)
 }
 
-// Advance notes that n messages of what is queued have taken effect in this transaction, and everything up to a position.
+// Advance records that n queued messages have been delivered, and that none is left at or below through.
 func (c *Changes) Advance(k Key, through eventstore.Position, n int) {
-	ch := c.of(k)
+	ch := c.changeFor(k)
 	ch.altered = true
-	ch.seq.First = later(ch.seq.First, eventstore.PositionAt(through.Ordinal()+1))
-	ch.seq.Queued = max(ch.seq.Queued-int64(n), 0)
+	ch.key.First = later(ch.key.First, eventstore.PositionAt(through.Ordinal()+1))
+	ch.key.Queued = max(ch.key.Queued-int64(n), 0)
 }
 
-// Drain lets what is queued behind go on, because there is no open letter.
+// Drain starts draining a key that has no open dead letter.
 func (c *Changes) Drain(k Key) {
-	ch := c.of(k)
+	ch := c.changeFor(k)
 	ch.altered = true
-	ch.seq.State, ch.seq.DueAt = Draining, time.Time{}
+	ch.key.State, ch.key.DueAt = Draining, time.Time{}
 }
 
-// Follow notes the message of a relay's topic and partition before the first that has not taken effect.
-func (c *Changes) Follow(k Key, previous eventstore.Position) {
-	ch := c.of(k)
-	ch.altered, ch.seq.Previous = true, previous
+// SetPrevious sets [BlockedKey.Previous].
+func (c *Changes) SetPrevious(k Key, previous eventstore.Position) {
+	ch := c.changeFor(k)
+	ch.altered, ch.key.Previous = true, previous
 }
 
-// Altered reports whether sequences are more than counted: they come, go, or change their state or place.
+// Altered reports whether a key was added or removed, or changed its state or position. Skipping a message does not
+// count.
 func (c *Changes) Altered() bool {
 	for _, ch := range c.byKey {
 		if ch.altered {
@@ -203,71 +206,72 @@ func (c *Changes) Altered() bool {
 	return false
 }
 
-// Release lets a sequence go on with everybody else. Nothing of it may be queued any more.
+// Release unblocks a key. Its queue must be empty.
 func (c *Changes) Release(k Key) {
-	ch := c.of(k)
-	ch.altered, ch.gone = true, true
-	c.raises = true
+	ch := c.changeFor(k)
+	ch.altered, ch.removed = true, true
+	c.addsOrRemoves = true
 }
 
-// Await sets a sequence aside that waits for a message of it to be held, without a failure.
-func (c *Changes) Await(k Key, partition int, at eventstore.Position, now time.Time) {
-	ch := c.begin(k, partition, at, now)
-	ch.seq.Last = later(ch.seq.Last, at)
-	if at.Before(ch.seq.First) {
-		ch.altered, ch.seq.First = true, at
+// BlockUntilHeld blocks a key without a failure, until the message at the position is held.
+func (c *Changes) BlockUntilHeld(k Key, partition int, at eventstore.Position, now time.Time) {
+	ch := c.block(k, partition, at, now)
+	ch.key.Last = later(ch.key.Last, at)
+	if at.Before(ch.key.First) {
+		ch.altered, ch.key.First = true, at
 	}
 }
 
-// Hold keeps a message that is queued, or, without bytes, its place. A place that was kept is filled, and a message that is
-// there stays as it is.
+// Hold stores a queued message, or a placeholder for one that has not arrived. A message replaces its placeholder, but
+// never a stored message.
 func (c *Changes) Hold(h Held) {
 	c.held = append(c.held, h)
-	if ch := c.of(h.Key); h.Present && (h.Fill || !h.Message.Position.After(ch.seq.First)) {
+	if ch := c.changeFor(h.Key); h.Present && (h.Fill || !h.Message.Position.After(ch.key.First)) {
 		ch.wake = true
 	}
 }
 
-// Forget gives up the place that is kept for a message, unless its bytes are there. What is queued behind may be next.
-func (c *Changes) Forget(k Key, at eventstore.Position) {
+// DropPlaceholder deletes the placeholder at a position, so that the messages after it can drain. A stored message
+// stays.
+func (c *Changes) DropPlaceholder(k Key, at eventstore.Position) {
 	o := c.set.owner
-	c.ends = append(c.ends, func(b *pgx.Batch) { o.queue(b, forgetSQL, k.Topic, k.Sequence, at.Ordinal()) })
-	c.of(k).wake = true
+	c.trailing = append(c.trailing, func(b *pgx.Batch) { o.queue(b, dropPlaceholderSQL, k.Topic, k.PartitionKey, at.Ordinal()) })
+	c.changeFor(k).wake = true
 }
 
-// Also adds statements of the caller's own; nil adds none.
-func (c *Changes) Also(queue func(*pgx.Batch)) {
+// AddStatements adds statements of the caller to the transaction. queue may be nil.
+func (c *Changes) AddStatements(queue func(*pgx.Batch)) {
 	if queue != nil {
-		c.ends = append(c.ends, queue)
+		c.trailing = append(c.trailing, queue)
 	}
 }
 
-// Drop forgets what is held of a sequence up to a position.
-func (c *Changes) Drop(k Key, through eventstore.Position) { c.of(k).dropTo = through }
+// DropHeld deletes the held messages of a key up to a position.
+func (c *Changes) DropHeld(k Key, through eventstore.Position) { c.changeFor(k).dropTo = through }
 
-// Queue adds the statements. Call it once, behind commit_batch.
+// Queue adds the statements to b. Call it once, after commit_batch is queued.
 func (c *Changes) Queue(b *pgx.Batch) {
 	o := c.set.owner
-	var counted counts
+	var counted skipCounts
 	for _, k := range c.order {
 		ch := c.byKey[k]
-		s := ch.seq
+		s := ch.key
 		switch {
-		case ch.gone && ch.before:
-			o.queue(b, removeSQL, k.Topic, k.Sequence)
-		case ch.gone:
-		case !ch.before && ch.altered:
-			o.queue(b, addSQL, k.Topic, k.Sequence, s.Partition, string(s.State), dueOf(s), s.First.Ordinal(),
-				s.Last.Ordinal(), s.Previous.Ordinal(), s.Queued, s.Since, hash(k.Sequence))
+		case ch.removed && ch.existed:
+			o.queue(b, deleteKeySQL, k.Topic, k.PartitionKey)
+		case ch.removed:
+		case !ch.existed && ch.altered:
+			o.queue(b, insertKeySQL, k.Topic, k.PartitionKey, s.Partition, string(s.State), dueOf(s), s.First.Ordinal(),
+				s.Last.Ordinal(), s.Previous.Ordinal(), s.Queued, s.Since, keyHash(k.PartitionKey))
 		case ch.altered:
-			o.queue(b, alterSQL, k.Topic, k.Sequence, string(s.State), dueOf(s), s.First.Ordinal(), s.Last.Ordinal(), s.Previous.Ordinal(),
+			o.queue(b, updateKeySQL, k.Topic, k.PartitionKey, string(s.State), dueOf(s), s.First.Ordinal(), s.Last.Ordinal(), s.Previous.Ordinal(),
 				s.Queued)
-		case ch.before:
+		case ch.existed:
 			counted.add(s)
 		}
 	}
 	if len(counted.topics) > 0 {
-		o.queue(b, countSQL, counted.topics, counted.sequences, counted.queued, counted.last)
+		o.queue(b, countSkippedSQL, counted.topics, counted.sequences, counted.queued, counted.last)
 	}
 	for _, queue := range c.letters {
 		queue(b)
@@ -275,30 +279,30 @@ func (c *Changes) Queue(b *pgx.Batch) {
 	queueHeld(b, o, c.held)
 	for _, k := range c.order {
 		if ch := c.byKey[k]; !ch.dropTo.IsZero() {
-			o.queue(b, dropSQL, k.Topic, k.Sequence, ch.dropTo.Ordinal())
+			o.queue(b, dropHeldSQL, k.Topic, k.PartitionKey, ch.dropTo.Ordinal())
 		}
 	}
-	for _, queue := range c.ends {
+	for _, queue := range c.trailing {
 		queue(b)
 	}
 }
 
-// Committed brings the set up to date. now is when what drains is due.
+// Committed applies the changes to the set. Draining keys become due at now.
 func (c *Changes) Committed(now time.Time) {
 	for _, k := range c.order {
 		ch := c.byKey[k]
 		switch {
-		case ch.gone:
-			if e, ok := c.set.byKey[k]; ok && e.people {
-				c.news.Released = append(c.news.Released, e.Sequence)
+		case ch.removed:
+			if e, ok := c.set.byKey[k]; ok && e.wasParked {
+				c.transitions.Released = append(c.transitions.Released, e.BlockedKey)
 			}
 			c.set.remove(k)
 			continue
 		case ch.altered:
-			c.set.put(ch.seq, now)
-		case ch.before:
+			c.set.put(ch.key, now)
+		case ch.existed:
 			e := c.set.byKey[k]
-			e.Queued, e.Last = ch.seq.Queued, ch.seq.Last
+			e.Queued, e.Last = ch.key.Queued, ch.key.Last
 			if ch.wake && e.State == Draining {
 				c.set.schedule(e, now)
 			}
@@ -307,28 +311,28 @@ func (c *Changes) Committed(now time.Time) {
 		}
 		e := c.set.byKey[k]
 		switch {
-		case ch.begins:
+		case ch.itemBegins:
 			e.item = ch.item
-		case ch.leaves:
+		case ch.itemEnds:
 			e.item = nil
 		}
 	}
 }
 
-// counts are the rows of sequences of which messages were passed by: one statement for all.
-type counts struct {
+// skipCounts holds the arguments of countSkippedSQL, which updates the counters of many keys in one statement.
+type skipCounts struct {
 	topics, sequences []string
 	queued, last      []int64
 }
 
-func (c *counts) add(s Sequence) {
+func (c *skipCounts) add(s BlockedKey) {
 	c.topics = append(c.topics, s.Topic)
-	c.sequences = append(c.sequences, s.Sequence)
+	c.sequences = append(c.sequences, s.PartitionKey)
 	c.queued = append(c.queued, s.Queued)
 	c.last = append(c.last, s.Last.Ordinal())
 }
 
-func dueOf(s Sequence) *time.Time {
+func dueOf(s BlockedKey) *time.Time {
 	if s.DueAt.IsZero() {
 		return nil
 	}

@@ -5,22 +5,22 @@ import (
 	"time"
 )
 
-// Degraded is the state in a health of what has something set aside. It is ready: everything else goes on, and to take the
-// process from its work would help nobody.
+// Degraded is the health state of a worker that has blocked keys. The worker stays ready, because it still processes
+// all other keys.
 const Degraded = "degraded"
 
-// Aside counts what is set aside, for people. It is empty when nothing is.
-func (c Counts) Aside() string {
+// Summary describes the counts for operators. It is empty if no key is blocked.
+func (c Counts) Summary() string {
 	n := c.Retrying + c.Parked + c.Draining
 	if n == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d sequences are set aside since %s: %d are tried again, %d wait for people (see `daybook deadletter list`), %d drain",
+	return fmt.Sprintf("%d partition keys are blocked since %s: %d retrying, %d parked (see `daybook deadletter list`), %d draining",
 		n, c.Oldest.UTC().Format(time.RFC3339), c.Retrying, c.Parked, c.Draining)
 }
 
-// Plus is what two owners have set aside together.
-func (c Counts) Plus(d Counts) Counts {
+// Add returns the sum of c and d.
+func (c Counts) Add(d Counts) Counts {
 	if c.Oldest.IsZero() || !d.Oldest.IsZero() && d.Oldest.Before(c.Oldest) {
 		c.Oldest = d.Oldest
 	}

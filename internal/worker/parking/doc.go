@@ -1,30 +1,22 @@
-// Package parking keeps what is set aside so that others go on: sequences that wait, letters of messages that failed, what
-// is queued behind them, and plans to try letters again. It is the only writer of their tables. When something is tried
-// again, how often, and by whom is decided by its callers.
+// Package parking keeps a failed message from delaying other partition keys. It blocks the message's key, stores the
+// message as a dead letter, queues the key's later messages, and retries them in order. It is the only writer of the
+// tables parked, held, letters, letter_actions, redrives and redrive_items.
 //
-//	set, err := parking.Load(ctx, db, owner, 0, 63)    // after the lease is taken
-//	changes := set.Change()
-//	changes.Park(parking.Failure{Message: event, Kind: eventstore.Permanent, Err: err, Handler: "orders", At: now})
-//	…                                                  // commit_batch(…, changes.Raises())
-//	changes.Queue(batch)                               // in the transaction of the checkpoint
-//	…
-//	changes.Committed()
+// The owner of a segment loads its blocked keys into a [Set] after it has acquired the lease. It collects [Changes] to
+// the set and commits them with its checkpoint. Between batches it runs a [Retrier], which moves each blocked key
+// through these states:
 //
-// # Guarantees
+//	Retrying  the dead letter is retried with backoff; when its attempts are used up, the key is Parked
+//	Parked    an operator must redrive or discard the dead letter
+//	Draining  the dead letter is closed and the queued messages are delivered; one that fails is the next dead letter
 //
-//   - A sequence is set aside, tried again, and released in the transaction of the checkpoint, or not at all.
-//   - Whoever adds or removes a sequence raises the segment's parked_rev, so that nobody commits who does not know.
-//   - A message is one letter for ever, however often it fails and is tried again: its first failure, its last one, and the
-//     number of attempts.
-//   - Looking whether a sequence is set aside asks no database.
+// A key is released when its queue is empty. The methods of [Owner] are the operations of operators.
 //
-// # Caveats
+// # Invariants
 //
-//   - A [Set] belongs to the goroutine of the owner. It is right as long as the owner can commit; the fence decides that.
-//   - The texts of errors are stored as they are.
-//
-// # Errors
-//
-//	ErrNotOpen      the sequence has no open letter (any more): the set is old, take the lease again
-//	all others      of the database, wrapped
+//   - A key is blocked, retried and released in the transaction of the checkpoint.
+//   - Adding or removing a key increments the segment's parked_rev. An owner whose set is stale cannot commit.
+//   - A message has one dead letter, however often it fails. The dead letter records the first failure, the last failure
+//     and the number of attempts. Error texts are stored unchanged.
+//   - Checking whether a key is blocked needs no query.
 package parking

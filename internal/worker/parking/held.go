@@ -13,25 +13,25 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Held is a message that is queued behind others of its sequence, where it cannot be read again from the log.
+// Held is a message that is queued behind its blocked key. It is stored because its source cannot deliver it again.
 type Held struct {
 	Key
 	Message  eventstore.RecordedEvent
-	Previous eventstore.Position // of the message before it in its partition of the topic; zero where there is no chain
-	// Present: Message has its bytes. Without, only its position and partition count, and it keeps a place.
+	Previous eventstore.Position // the preceding message in the same topic and partition; zero if unknown
+	// Present is false for a placeholder, of which only the position and the partition are valid.
 	Present bool
-	// Fill: it is kept only where a place is kept for it.
+	// Fill stores the message only if it has a placeholder.
 	Fill bool
 	// Since is when the row was stored. Only reads set it.
 	Since time.Time
 }
 
-// ReadHeld reads the first messages of a sequence that are held, in their order, up to limit or [pagesize.Bytes].
+// ReadHeld reads the first held messages of a key in order, up to limit or [pagesize.Bytes].
 func ReadHeld(ctx context.Context, q pgsql.DB, o Owner, k Key, limit int) ([]Held, error) {
-	rows, _ := q.Query(ctx, o.sql(heldSQL), o.Consumer, o.Version, k.Topic, k.Sequence, limit)
+	rows, _ := q.Query(ctx, o.sql(heldSQL), o.Consumer, o.Version, k.Topic, k.PartitionKey, limit)
 	all, err := pgx.CollectRows(rows, scanHeld)
 	if err != nil {
-		return nil, fmt.Errorf("parking: read what is held of %q: %w", k.Sequence, err)
+		return nil, fmt.Errorf("parking: read the held messages of key %q: %w", k.PartitionKey, err)
 	}
 	return all, nil
 }
@@ -40,10 +40,10 @@ func scanHeld(row pgx.CollectableRow) (h Held, err error) {
 	var m message
 	var previous int64
 	var partition int
-	err = row.Scan(append([]any{&h.Topic, &h.Sequence, &h.Since, &m.position, &previous, &partition, &h.Present}, m.targets()...)...)
+	err = row.Scan(append([]any{&h.Topic, &h.PartitionKey, &h.Since, &m.position, &previous, &partition, &h.Present}, m.targets()...)...)
 	if err == nil {
 		h.Previous = eventstore.PositionAt(previous)
-		h.Message, err = m.event(partition, h.Sequence)
+		h.Message, err = m.event(partition, h.PartitionKey)
 	}
 	return h, err
 }
@@ -60,7 +60,7 @@ func queueHeld(b *pgx.Batch, o Owner, all []Held) {
 		w.types, w.schemas, w.flags, w.contentTypes, w.tenants, w.correlations, w.causations, w.actors, w.headers, w.data, w.recorded, w.fill)
 }
 
-// heldRows are the columns of one statement.
+// heldRows holds the arguments of holdSQL, one slice per column.
 type heldRows struct {
 	topics, sequences                                                       []string
 	positions, previous, versions                                           []int64
@@ -82,7 +82,7 @@ func (w *heldRows) add(h Held) {
 			stream = e.Stream.String()
 		}
 	}
-	w.topics, w.sequences = append(w.topics, h.Topic), append(w.sequences, h.Sequence)
+	w.topics, w.sequences = append(w.topics, h.Topic), append(w.sequences, h.PartitionKey)
 	w.positions, w.previous = append(w.positions, e.Position.Ordinal()), append(w.previous, h.Previous.Ordinal())
 	w.partitions, w.present, w.fill = append(w.partitions, int32(e.Partition)), append(w.present, h.Present), append(w.fill, h.Fill)
 	w.ids, w.streams, w.versions = append(w.ids, id), append(w.streams, stream), append(w.versions, int64(e.Version))
@@ -93,8 +93,8 @@ func (w *heldRows) add(h Held) {
 	w.recorded = append(w.recorded, e.RecordedAt)
 }
 
-// holdSQL inserts what is not there, and fills places that were kept. The same message twice in one statement would be
-// refused: the one with bytes counts.
+// holdSQL inserts new rows and fills placeholders. PostgreSQL rejects a statement that writes a row twice, so
+// duplicates are removed first; a message wins over its placeholder.
 const holdSQL = `
 WITH u AS MATERIALIZED (
   SELECT DISTINCT ON (u.topic, u.sequence, u.position) u.*
@@ -118,10 +118,10 @@ ON CONFLICT (consumer, version, topic, sequence, position) DO UPDATE
        headers = excluded.headers, data = excluded.data, recorded_at = excluded.recorded_at
  WHERE excluded.present AND NOT h.present`
 
-const dropSQL = `
+const dropHeldSQL = `
 DELETE FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 AND position <= $5`
 
-const forgetSQL = `
+const dropPlaceholderSQL = `
 DELETE FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 AND position = $5 AND NOT present`
 
 var heldSQL = heldPage(`{schema}.held WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4`)

@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Letter is a message that failed, unchanged, and what is known of its failures.
-type Letter struct {
+// DeadLetter is an unchanged copy of a failed message, with the record of its failures.
+type DeadLetter struct {
 	ID uuid.UUID
 	Key
 	Partition int
@@ -23,10 +23,10 @@ type Letter struct {
 	// State is "retrying" or "parked" while the letter is open, "applied", "discarded" or "taken over" when it is closed.
 	State string
 	Kind  eventstore.FailureKind // of the last failure
-	// Attempts is how often it failed, Round how often of that since it was set aside or redriven last.
+	// Attempts counts all failures. Round counts those since the key was blocked or last redriven.
 	Attempts, Round int
 	Fingerprint     string
-	// Errors are the texts of the last failure, outermost first, FirstErrors those of the first.
+	// Errors is the error chain of the last failure, outermost first. FirstErrors is that of the first failure.
 	Errors, FirstErrors         []string
 	FirstFailedAt, LastFailedAt time.Time
 	Handler, Program            string
@@ -34,36 +34,36 @@ type Letter struct {
 	ClosedBy, Reason            string
 }
 
-// OpenLetter reads the open letter of a sequence. It returns [ErrNotOpen] when there is none.
-func OpenLetter(ctx context.Context, q pgsql.DB, o Owner, k Key) (Letter, error) {
-	l, err := ScanLetter(q.QueryRow(ctx, o.sql(openLetterSQL), o.Consumer, o.Version, k.Topic, k.Sequence))
+// OpenLetter reads the open dead letter of a key. It returns [ErrNotOpen] if there is none.
+func OpenLetter(ctx context.Context, q pgsql.DB, o Owner, k Key) (DeadLetter, error) {
+	l, err := ScanDeadLetter(q.QueryRow(ctx, o.sql(openLetterSQL), o.Consumer, o.Version, k.Topic, k.PartitionKey))
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
-		return Letter{}, ErrNotOpen
+		return DeadLetter{}, ErrNotOpen
 	case err != nil:
-		return Letter{}, fmt.Errorf("parking: read the letter of %q: %w", k.Sequence, err)
+		return DeadLetter{}, fmt.Errorf("parking: read the dead letter of key %q: %w", k.PartitionKey, err)
 	}
 	return l, nil
 }
 
-// LetterColumns are the columns that [ScanLetter] wants, of the table letters under the name l.
-const LetterColumns = `l.letter, l.topic, l.sequence, l.partition, l.position, l.state, l.kind, l.attempts, l.round, l.fingerprint,
+// DeadLetterColumns is the select list for [ScanDeadLetter]. The table letters must have the alias l.
+const DeadLetterColumns = `l.letter, l.topic, l.sequence, l.partition, l.position, l.state, l.kind, l.attempts, l.round, l.fingerprint,
        l.errors, l.first_errors, l.first_failed_at, l.last_failed_at, l.handler, l.program, l.closed_at, l.closed_by, l.reason,
        l.id, l.stream_id, l.stream_version, l.type, l.schema_version, l.flags, l.content_type, l.tenant, l.correlation_id,
        l.causation_id, l.actor, l.headers, l.data, l.recorded_at`
 
-// ScanLetter reads one row of [LetterColumns].
-func ScanLetter(row pgx.Row) (Letter, error) {
-	var l Letter
+// ScanDeadLetter scans one row of [DeadLetterColumns].
+func ScanDeadLetter(row pgx.Row) (DeadLetter, error) {
+	var l DeadLetter
 	var m message
 	var kind string
 	var closed *time.Time
 	err := row.Scan(append([]any{
-		&l.ID, &l.Topic, &l.Sequence, &l.Partition, &m.position, &l.State, &kind, &l.Attempts, &l.Round, &l.Fingerprint,
+		&l.ID, &l.Topic, &l.PartitionKey, &l.Partition, &m.position, &l.State, &kind, &l.Attempts, &l.Round, &l.Fingerprint,
 		&l.Errors, &l.FirstErrors, &l.FirstFailedAt, &l.LastFailedAt, &l.Handler, &l.Program, &closed, &l.ClosedBy, &l.Reason,
 	}, m.targets()...)...)
 	if err != nil {
-		return Letter{}, err
+		return DeadLetter{}, err
 	}
 	if kind == eventstore.Permanent.String() {
 		l.Kind = eventstore.Permanent
@@ -71,11 +71,11 @@ func ScanLetter(row pgx.Row) (Letter, error) {
 	if closed != nil {
 		l.ClosedAt = *closed
 	}
-	l.Message, err = m.event(l.Partition, l.Sequence)
+	l.Message, err = m.event(l.Partition, l.PartitionKey)
 	return l, err
 }
 
-// message is a stored message: its columns from id to recorded_at, and its position.
+// message is the scan target for a stored message: its position and the columns from id to recorded_at.
 type message struct {
 	position, version                                               int64
 	id                                                              *uuid.UUID
@@ -115,7 +115,7 @@ func (m *message) event(partition int, key string) (eventstore.RecordedEvent, er
 	return e, nil
 }
 
-// columnsOf are the values of a message's columns, from id to recorded_at.
+// columnsOf returns the values of a message's columns, from id to recorded_at.
 func columnsOf(e eventstore.RecordedEvent) []any {
 	stream := ""
 	if e.Stream != (eventstore.StreamID{}) {
@@ -127,15 +127,15 @@ func columnsOf(e eventstore.RecordedEvent) []any {
 	}
 }
 
-// headersOf is the stored form. Headers came from there, so that encoding them cannot fail.
+// headersOf encodes the headers of e. They were decoded from the same format, so this cannot fail.
 func headersOf(e eventstore.RecordedEvent) []byte {
 	h, _ := eventstore.EncodeHeaders(e.Metadata.Headers)
 	return pgsql.NotNull(h)
 }
 
-// openLetterSQL asks for a range in the order of the index of open letters, which no other index gives.
+// openLetterSQL uses a range and an ORDER BY that only the index of open dead letters satisfies, to force that index.
 const openLetterSQL = `
-SELECT ` + LetterColumns + `
+SELECT ` + DeadLetterColumns + `
   FROM (SELECT * FROM {schema}.letters x
          WHERE x.consumer = $1 AND x.version = $2 AND x.topic = $3 AND x.sequence >= $4 AND x.state IN ('retrying', 'parked')
          ORDER BY x.sequence, x.position LIMIT 1) l

@@ -7,55 +7,56 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// News are what changes have done that somebody may want to hear of.
-type News struct {
-	// Parked are failures after which a sequence waits for people.
-	Parked []ParkedNews
-	// Released are sequences that go on with the others after they have waited for people. What an owner finds on its way
-	// counts as that.
-	Released []Sequence
-	// Stopped are plans that have ended because too much of them failed.
-	Stopped []StoppedNews
+// Transitions lists the results of a transaction that are logged for operators.
+type Transitions struct {
+	// Parked lists the failures that parked a key.
+	Parked []ParkedFailure
+	// Released lists the keys that were unblocked after being parked. A key that was already draining when the set was
+	// loaded counts as parked.
+	Released []BlockedKey
+	// Stopped lists the redrives that reached their failure limit.
+	Stopped []StoppedRedrive
 }
 
-// ParkedNews is the last failure of a message before it is parked, and how many there were, those before a redrive included.
-type ParkedNews struct {
+// ParkedFailure is the failure that parked a key. Attempts includes the attempts before a redrive.
+type ParkedFailure struct {
 	Failure
 	Attempts int
 }
 
-// StoppedNews is a plan that has stopped, and how much of it has failed.
-type StoppedNews struct {
+// StoppedRedrive is a redrive that has stopped, with its number of failed items.
+type StoppedRedrive struct {
 	Redrive uuid.UUID
 	Failed  int
 }
 
-// News returns what the changes have done. Call it after Committed.
-func (c *Changes) News() News { return c.news }
+// Transitions returns the results of the changes. Call it after Committed.
+func (c *Changes) Transitions() Transitions { return c.transitions }
 
-func (c *Changes) parks(f Failure, attempts int) {
+func (c *Changes) noteParked(f Failure, attempts int) {
 	if f.Due.IsZero() {
-		c.news.Parked = append(c.news.Parked, ParkedNews{f, attempts})
+		c.transitions.Parked = append(c.transitions.Parked, ParkedFailure{f, attempts})
 	}
 }
 
-// tally counts an item that has ended. Whether that stops the plan, among several owners, its locked row says.
-func (c *Changes) tally(b *pgx.Batch, i Item, outcome string, now time.Time) {
+// countOutcome adds a finished item to the counters of its redrive. For a failed item it locks the redrive first, so
+// that exactly one of several owners sees it stop.
+func (c *Changes) countOutcome(b *pgx.Batch, i RedriveItem, outcome string, now time.Time) {
 	o := c.set.owner
 	if outcome != ItemFailed {
-		b.Queue(o.sql(tallySQL), i.Redrive, i.Item, outcome, now)
+		b.Queue(o.sql(tallySQL), i.Redrive, i.Number, outcome, now)
 		return
 	}
-	var was, is string
+	var before, after string
 	var failed int
-	b.Queue(o.sql(lockSQL), i.Redrive).Query(func(rows pgx.Rows) error {
-		_, err := pgx.ForEachRow(rows, []any{&was}, func() error { return nil })
+	b.Queue(o.sql(lockRedriveSQL), i.Redrive).Query(func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&before}, func() error { return nil })
 		return err
 	})
-	b.Queue(o.sql(tallySQL), i.Redrive, i.Item, outcome, now).Query(func(rows pgx.Rows) error {
-		_, err := pgx.ForEachRow(rows, []any{&is, &failed}, func() error { return nil })
-		if err == nil && was == "running" && is == "stopped" {
-			c.news.Stopped = append(c.news.Stopped, StoppedNews{i.Redrive, failed})
+	b.Queue(o.sql(tallySQL), i.Redrive, i.Number, outcome, now).Query(func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&after, &failed}, func() error { return nil })
+		if err == nil && before == "running" && after == "stopped" {
+			c.transitions.Stopped = append(c.transitions.Stopped, StoppedRedrive{i.Redrive, failed})
 		}
 		return err
 	})

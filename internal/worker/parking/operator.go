@@ -13,30 +13,30 @@ import (
 
 // Discard closes a dead letter as discarded and lets its key continue. It changes nothing and reports false if the state
 // or the attempts differ from l. The caller locks the segment first and raises its parked_rev.
-func (o Owner) Discard(ctx context.Context, tx pgx.Tx, l Letter, by By) (bool, error) {
+func (o Owner) Discard(ctx context.Context, tx pgx.Tx, l DeadLetter, by By) (bool, error) {
 	tag, err := tx.Exec(ctx, o.sql(discardSQL), l.ID, l.State, l.Attempts, by.Actor, by.Reason)
 	if err != nil || tag.RowsAffected() == 0 {
 		return false, err
 	}
 	b := &pgx.Batch{}
-	o.queue(b, unblockSQL, l.Topic, l.Sequence, l.Message.Position.Ordinal()+1)
+	o.queue(b, unblockSQL, l.Topic, l.PartitionKey, l.Message.Position.Ordinal()+1)
 	o.Audit(b, "discard", l.ID, uuid.Nil, by)
 	return true, tx.SendBatch(ctx, b).Close()
 }
 
-// Reopen reverses [Owner.Discard], with the same duties for the caller. It reports false if the attempts or the closing
-// time differ from l. Other open dead letters of the key are closed and queued behind it; requeued counts them.
-func (o Owner) Reopen(ctx context.Context, tx pgx.Tx, l Letter, by By) (ok bool, requeued int64, err error) {
+// Reopen reverses [Owner.Discard], and requires the same locking. It reports false if the attempts or the closing time
+// differ from l. Other open dead letters of the key are closed and queued behind l; requeued counts them.
+func (o Owner) Reopen(ctx context.Context, tx pgx.Tx, l DeadLetter, by By) (ok bool, requeued int64, err error) {
 	tag, err := tx.Exec(ctx, o.sql(reopenSQL), l.ID, l.Attempts, l.ClosedAt)
 	if err != nil || tag.RowsAffected() == 0 {
 		return false, 0, err
 	}
-	tag, err = tx.Exec(ctx, o.sql(requeueSQL), o.Consumer, o.Version, l.Topic, l.Sequence, l.ID, by.Actor, "letter "+l.ID.String()+" was put back before it")
+	tag, err = tx.Exec(ctx, o.sql(requeueSQL), o.Consumer, o.Version, l.Topic, l.PartitionKey, l.ID, by.Actor, "letter "+l.ID.String()+" was put back before it")
 	if err != nil {
 		return false, 0, err
 	}
 	b := &pgx.Batch{}
-	o.queue(b, parkAgainSQL, l.Topic, l.Sequence, l.Partition, l.Message.Position.Ordinal(), tag.RowsAffected())
+	o.queue(b, parkAgainSQL, l.Topic, l.PartitionKey, l.Partition, l.Message.Position.Ordinal(), tag.RowsAffected())
 	o.Audit(b, "undo", l.ID, uuid.Nil, by)
 	return true, tag.RowsAffected(), tx.SendBatch(ctx, b).Close()
 }
@@ -45,8 +45,8 @@ func (o Owner) Reopen(ctx context.Context, tx pgx.Tx, l Letter, by By) (ok bool,
 type Plan struct {
 	ID        uuid.UUID
 	Selection string
-	// Query, with Args, returns one row whose column "letters" has the IDs in the order of their redrive. They stay on the
-	// server. Result lists the columns of that row that the caller wants.
+	// Query, with Args, returns one row whose column "letters" holds the dead letter IDs in redrive order. The IDs
+	// never leave the server. Result is the select list that CreatePlan returns from that row.
 	Query, Result       string
 	Args                []any
 	Rate                float64
@@ -69,7 +69,8 @@ func CancelPlan(ctx context.Context, tx pgx.Tx, schema string, plan uuid.UUID, b
 	return tag.RowsAffected() > 0, err
 }
 
-// Prune deletes up to limit closed dead letters and one ended plan that are older than age. more asks for another call.
+// Prune deletes up to limit closed dead letters and one finished redrive that are older than age. more reports that
+// another call may delete more.
 func Prune(ctx context.Context, tx pgx.Tx, schema string, age time.Duration, limit int64) (deleted int64, more bool, err error) {
 	letters, err := tx.Exec(ctx, pgsql.Expand(pruneSQL, schema), age.Seconds(), limit)
 	if err != nil {

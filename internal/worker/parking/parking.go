@@ -15,51 +15,54 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// ErrNotOpen: a sequence has no open letter.
-var ErrNotOpen = errors.New("parking: the sequence has no open letter")
+// ErrNotOpen reports that a key has no open dead letter.
+var ErrNotOpen = errors.New("parking: the partition key has no open dead letter")
 
-// Owner names the consumer that has set something aside, and the schema of its store.
+// Owner names the consumer that blocked keys and dead letters belong to, and the schema of its store.
 type Owner struct {
 	Schema, Consumer string
 	Version          int
 }
 
-// Key names a sequence: what is kept in order. Topic is empty for all but relays; Sequence is the partition key.
-type Key struct{ Topic, Sequence string }
+// Key identifies the unit of ordering. Topic is set only by the relay, and by an inbox for unreadable messages and
+// gaps.
+type Key struct{ Topic, PartitionKey string }
 
-// State is what a sequence waits for.
+// State is the state of a blocked key.
 type State string
 
-// The states of a sequence.
+// The states of a blocked key.
 const (
-	// Retrying: its letter is tried again when it is due.
+	// Retrying means that the key's dead letter is retried when it is due.
 	Retrying State = "retrying"
-	// Parked: its letter waits for people.
+	// Parked means that the key's dead letter waits for an operator.
 	Parked State = "parked"
-	// Draining: it has no open letter. What is queued behind goes on step by step; then the sequence is released.
+	// Draining means that the key has no open dead letter. Its queued messages are delivered page by page, and then it
+	// is released.
 	Draining State = "draining"
 )
 
-// Sequence is what is known of one that is set aside.
-type Sequence struct {
+// BlockedKey is a key whose messages are skipped and queued. It is one row of the table parked, which calls the
+// partition key "sequence".
+type BlockedKey struct {
 	Key
 	Partition int
 	State     State
-	// DueAt is when its letter is tried again; of Retrying only.
+	// DueAt is the time of the next retry. It is zero in states other than Retrying.
 	DueAt time.Time
-	// First is where it stands: everything of the sequence below has taken effect. Last is the last message that is known.
+	// All of the key's messages below First have been delivered. Last is its latest known message.
 	First, Last eventstore.Position
-	// Previous is the position of a message of its topic and partition before First; of relays only.
+	// Previous is the position of a message before First in the same topic and partition. Only the relay sets it.
 	Previous eventstore.Position
-	// Queued is how many messages are known behind the one that failed.
+	// Queued is the number of known messages behind the failed one.
 	Queued int64
 	Since  time.Time
 }
 
-// letterSpace is the namespace of the identifiers of letters.
-var letterSpace = uuid.MustParse("5a0c1a3e-6a52-5f0e-9d0c-0d7b3c0f6b11")
+// deadLetterNamespace is the UUID namespace of dead letter IDs.
+var deadLetterNamespace = uuid.MustParse("5a0c1a3e-6a52-5f0e-9d0c-0d7b3c0f6b11")
 
-// LetterID is the identifier of the letter of a message: the same however often it fails.
+// LetterID returns the ID of a message's dead letter. It is the same however often the message fails.
 func LetterID(o Owner, topic string, at eventstore.Position) uuid.UUID {
 	var b []byte
 	for _, s := range [...]string{o.Consumer, topic} {
@@ -68,13 +71,13 @@ func LetterID(o Owner, topic string, at eventstore.Position) uuid.UUID {
 	}
 	b = binary.AppendVarint(b, int64(o.Version))
 	b = binary.AppendVarint(b, at.Ordinal())
-	return uuid.NewSHA1(letterSpace, b)
+	return uuid.NewSHA1(deadLetterNamespace, b)
 }
 
-// hash is that by which a token names a stream; see [eventstore.StreamHash].
-func hash(sequence string) int64 {
+// keyHash is the hash by which a consistency token names a stream; see [eventstore.StreamHash].
+func keyHash(partitionKey string) int64 {
 	h := fnv.New32a()
-	h.Write([]byte(sequence))
+	h.Write([]byte(partitionKey))
 	return int64(h.Sum32())
 }
 

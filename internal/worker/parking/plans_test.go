@@ -41,15 +41,15 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 			index []string
 			args  []any
 		}{
-			"alter":  {o.sql(alterSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s", "parked", nil, int64(1), int64(1), int64(0), int64(0)}},
-			"remove": {o.sql(removeSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s"}},
-			"count":  {o.sql(countSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, []string{""}, []string{"s"}, []int64{1}, []int64{1}}},
+			"alter":  {o.sql(updateKeySQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s", "parked", nil, int64(1), int64(1), int64(0), int64(0)}},
+			"remove": {o.sql(deleteKeySQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s"}},
+			"count":  {o.sql(countSkippedSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, []string{""}, []string{"s"}, []int64{1}, []int64{1}}},
 			"open":   {o.sql(openLetterSQL), []string{"letters_open"}, []any{"c", 1, "", "s"}},
 			"closed": {o.sql(closeSQL), []string{"letters_pkey"}, []any{uuid.New(), now}},
 			"failed": {o.sql(failedSQL), []string{"letters_pkey"}, []any{uuid.New(), "parked", "permanent", 1, "f", []string{}, now, "h", "p"}},
 			"held":   {o.sql(heldSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", 10}},
-			"drop":   {o.sql(dropSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", int64(1)}},
-			"look":   {o.sql(lookSQL), []string{"redrives_running", "redrive_items_"}, []any{"c", 1, 0, 0, 63, now, 10}},
+			"drop":   {o.sql(dropHeldSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", int64(1)}},
+			"look":   {o.sql(pollRedrivesSQL), []string{"redrives_running", "redrive_items_"}, []any{"c", 1, 0, 0, 63, now, 10}},
 			"item":   {o.sql(itemSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1}},
 			"begin":  {o.sql(beginSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1, now}},
 			"end":    {o.sql(endSQL), []string{"redrive_items_"}, []any{uuid.New(), 1, "failed", now}},

@@ -12,108 +12,108 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Item is one letter of a plan to try letters again.
-type Item struct {
+// RedriveItem is one dead letter of a redrive.
+type RedriveItem struct {
 	Redrive uuid.UUID
-	Item    int
+	Number  int
 	Letter  uuid.UUID
 	Key
 	Partition int
-	// Begun: an owner has begun with it, perhaps one before this.
+	// Begun reports that the item is running. A previous owner may have started it.
 	Begun bool
-	// Due is when the plan's rate lets it begin.
+	// Due is the earliest start that the redrive's rate allows.
 	Due time.Time
 }
 
-// The states of items that have ended.
+// The final states of a redrive item.
 const (
 	ItemSucceeded = "succeeded"
 	ItemFailed    = "failed"
-	ItemSkipped   = "skipped" // its letter was no longer open
+	ItemSkipped   = "skipped" // its dead letter was no longer open
 )
 
-// maxItems bounds what one look returns of each plan.
+// maxItems limits the items that one poll returns per redrive.
 const maxItems = 500
 
-// minRate is the lowest rate that a plan keeps: one sequence in eleven days. What lies beyond leads out of the calendar.
+// minRate is the lowest effective rate, one item in eleven days. A lower one would overflow the due times.
 const minRate = 1e-6
 
-// Look is what an owner finds when it looks for plans.
-type Look struct {
-	// Items of the owner's partitions, in the order of their plans: those that were begun, and those that may begin within
-	// a second.
-	Items []Item
-	// Running: there are plans, for whichever partitions.
+// RedrivePoll is the result of polling for redrives.
+type RedrivePoll struct {
+	// Items lists the items in the owner's partitions that are running or may start within a second, oldest redrive
+	// first.
+	Items []RedriveItem
+	// Running reports that the consumer has a running redrive, in any partition.
 	Running bool
-	// ParkedRev is the revision of the segment: another one than the owner's means that its set is old.
+	// ParkedRev is the segment's stored revision. If it differs from the owner's, the owner's [Set] is stale.
 	ParkedRev int64
 }
 
-// LookFor reads which items of running plans are for the owner of a segment. Items behind the canary do not show before
-// all of the canary have ended well, and none of the canary while one of it is being tried.
-func LookFor(ctx context.Context, q pgsql.DB, o Owner, segment, first, last int, now time.Time) (Look, error) {
-	var look Look
-	rows, _ := q.Query(ctx, o.sql(lookSQL), o.Consumer, o.Version, segment, first, last, now, maxItems)
+// LookFor reads the items of running redrives that belong to a segment. Canary items run one at a time, and the other
+// items are returned only after every canary item has succeeded or been skipped.
+func LookFor(ctx context.Context, q pgsql.DB, o Owner, segment, first, last int, now time.Time) (RedrivePoll, error) {
+	var poll RedrivePoll
+	rows, _ := q.Query(ctx, o.sql(pollRedrivesSQL), o.Consumer, o.Version, segment, first, last, now, maxItems)
 	var plan, letter *uuid.UUID
 	var item, partition *int
 	var topic, sequence, state *string
 	var rate *float64
 	var from *time.Time
 	n := map[uuid.UUID]int{}
-	_, err := pgx.ForEachRow(rows, []any{&look.ParkedRev, &plan, &rate, &from, &item, &letter, &topic, &sequence, &partition, &state}, func() error {
-		look.Running = look.Running || plan != nil
+	_, err := pgx.ForEachRow(rows, []any{&poll.ParkedRev, &plan, &rate, &from, &item, &letter, &topic, &sequence, &partition, &state}, func() error {
+		poll.Running = poll.Running || plan != nil
 		if item == nil {
 			return nil
 		}
-		i := Item{Redrive: *plan, Item: *item, Letter: *letter, Key: Key{*topic, *sequence}, Partition: *partition, Begun: *state == "running", Due: now}
+		i := RedriveItem{Redrive: *plan, Number: *item, Letter: *letter, Key: Key{*topic, *sequence}, Partition: *partition, Begun: *state == "running", Due: now}
 		if !i.Begun && *rate > 0 {
 			i.Due = latest(now, *from).Add(time.Duration(float64(n[*plan]) / max(*rate, minRate) * float64(time.Second)))
 			n[*plan]++
 		}
-		look.Items = append(look.Items, i)
+		poll.Items = append(poll.Items, i)
 		return nil
 	})
 	if err != nil {
-		return look, fmt.Errorf("parking: look for redrives of %q: %w", o.Consumer, err)
+		return poll, fmt.Errorf("parking: poll the redrives of %q: %w", o.Consumer, err)
 	}
-	return look, nil
+	return poll, nil
 }
 
-// MayBegin says whether an item may still begin now. Put it off to again when the rate says so; again is zero when it may
-// not begin at all, or not before another one has ended: of a canary one begins at a time, whoever owns its partition, so
-// that what was not mended fails once.
-func MayBegin(ctx context.Context, q pgsql.DB, o Owner, i Item, now time.Time) (may bool, again time.Time, err error) {
+// MayBegin reports whether an item may start now. If only the rate forbids it, retryAt is the time to ask again.
+// Otherwise retryAt is zero: the item or its redrive has ended, or an earlier canary item has not succeeded yet. Canary
+// items run one at a time across all owners, so that an unfixed bug fails only once.
+func MayBegin(ctx context.Context, q pgsql.DB, o Owner, i RedriveItem, now time.Time) (may bool, retryAt time.Time, err error) {
 	var next time.Time
-	err = q.QueryRow(ctx, o.sql(itemSQL), i.Redrive, i.Item).Scan(&next)
+	err = q.QueryRow(ctx, o.sql(itemSQL), i.Redrive, i.Number).Scan(&next)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return false, time.Time{}, nil
 	case err != nil:
-		return false, time.Time{}, fmt.Errorf("parking: look at redrive %s: %w", i.Redrive, err)
+		return false, time.Time{}, fmt.Errorf("parking: read redrive %s: %w", i.Redrive, err)
 	case next.After(now):
 		return false, next, nil
 	}
 	return true, time.Time{}, nil
 }
 
-// Begin notes that the letter of an item is being tried; the transaction also holds how the attempt ended.
-func (c *Changes) Begin(i Item, now time.Time) {
+// Begin marks an item as running. The same transaction must record the result of its first attempt.
+func (c *Changes) Begin(i RedriveItem, now time.Time) {
 	i.Begun = true
-	ch := c.of(i.Key)
-	ch.item, ch.begins = &i, true
+	ch := c.changeFor(i.Key)
+	ch.item, ch.itemBegins = &i, true
 	o := c.set.owner
-	c.ends = append(c.ends, func(b *pgx.Batch) { b.Queue(o.sql(beginSQL), i.Redrive, i.Item, now) })
+	c.trailing = append(c.trailing, func(b *pgx.Batch) { b.Queue(o.sql(beginSQL), i.Redrive, i.Number, now) })
 }
 
-// End ends an item, as one of [ItemSucceeded], [ItemFailed] and [ItemSkipped], counts it, and ends the plan when nothing
-// of it is left, or too much has failed.
-func (c *Changes) End(i Item, outcome string, now time.Time) {
-	ch := c.of(i.Key)
-	ch.begins, ch.leaves = false, true
+// End finishes an item as [ItemSucceeded], [ItemFailed] or [ItemSkipped]. It also ends the redrive if this was its last
+// item or its failure limit is reached.
+func (c *Changes) End(i RedriveItem, outcome string, now time.Time) {
+	ch := c.changeFor(i.Key)
+	ch.itemBegins, ch.itemEnds = false, true
 	o := c.set.owner
-	c.ends = append(c.ends, func(b *pgx.Batch) {
-		b.Queue(o.sql(endSQL), i.Redrive, i.Item, outcome, now)
-		c.tally(b, i, outcome, now)
+	c.trailing = append(c.trailing, func(b *pgx.Batch) {
+		b.Queue(o.sql(endSQL), i.Redrive, i.Number, outcome, now)
+		c.countOutcome(b, i, outcome, now)
 		b.Queue(o.sql(doneSQL), i.Redrive, now)
 	})
 }
@@ -125,8 +125,8 @@ func latest(a, b time.Time) time.Time {
 	return a
 }
 
-// lookSQL always returns a row, with the segment's revision.
-const lookSQL = `
+// pollRedrivesSQL always returns a row, with the segment's revision.
+const pollRedrivesSQL = `
 SELECT s.parked_rev, p.redrive, p.rate, p.next_at, i.item, i.letter, i.topic, i.sequence, i.partition, i.state
   FROM {schema}.segments s
   LEFT JOIN LATERAL (
@@ -148,14 +148,16 @@ SELECT s.parked_rev, p.redrive, p.rate, p.next_at, i.item, i.letter, i.topic, i.
  WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3
  ORDER BY p.created_at, p.redrive, i.item`
 
-// itemSQL and doneSQL find the plan by its key, and not through the index of those that run.
+// itemSQL and doneSQL list the final states, so that the planner uses the primary key and not the index of running
+// redrives.
 const itemSQL = `
 SELECT r.next_at FROM {schema}.redrives r JOIN {schema}.redrive_items i ON i.redrive = r.redrive AND i.item = $2
  WHERE r.redrive = $1 AND r.state NOT IN ('done', 'stopped', 'cancelled') AND i.state = 'waiting'
    AND NOT EXISTS (SELECT FROM {schema}.redrive_items w WHERE w.redrive = r.redrive AND w.item <= r.canary AND w.item < i.item
                       AND w.state NOT IN ('succeeded', 'skipped'))`
 
-// beginSQL leaves a plan without a rate alone: an owner whose clock is ahead would keep the others waiting.
+// beginSQL does not set next_at of a redrive without a rate, because an owner whose clock is ahead would delay the
+// others.
 const beginSQL = `
 WITH i AS (UPDATE {schema}.redrive_items SET state = 'running' WHERE redrive = $1 AND item = $2 AND state = 'waiting' RETURNING redrive)
 UPDATE {schema}.redrives r SET next_at = greatest(r.next_at, $3::timestamptz) + make_interval(secs => 1 / greatest(r.rate, 1e-6))
@@ -164,8 +166,8 @@ UPDATE {schema}.redrives r SET next_at = greatest(r.next_at, $3::timestamptz) + 
 const endSQL = `
 UPDATE {schema}.redrive_items SET state = $3, ended_at = $4 WHERE redrive = $1 AND item = $2 AND state IN ('waiting', 'running')`
 
-// tallySQL locks the plan's row, so that of two owners that end its last items the second sees what the first has done.
-// Who fails in the canary stops the plan, however many may fail.
+// tallySQL locks the redrive's row, so that of two owners that finish its last items the second sees the work of the
+// first. A failed canary item stops the redrive regardless of the failure limit.
 const tallySQL = `
 UPDATE {schema}.redrives r
    SET succeeded = r.succeeded + ($3::text = 'succeeded')::int, failed = r.failed + ($3::text = 'failed')::int,
@@ -176,7 +178,7 @@ UPDATE {schema}.redrives r
  WHERE r.redrive = $1
 RETURNING r.state, r.failed`
 
-const lockSQL = `SELECT state FROM {schema}.redrives WHERE redrive = $1 FOR NO KEY UPDATE`
+const lockRedriveSQL = `SELECT state FROM {schema}.redrives WHERE redrive = $1 FOR NO KEY UPDATE`
 
 const doneSQL = `
 UPDATE {schema}.redrives r SET state = 'done', ended_at = $2

@@ -10,7 +10,7 @@ import (
 // The operations in this file change a consumer's rows without its lease. The caller locks the consumer's segments in
 // an earlier statement and raises their parked_rev in the same transaction.
 
-// By says who made a change, and why.
+// By identifies the operator who made a change, and the reason.
 type By struct{ Actor, Reason string }
 
 // Audit records an operator's action. The dead letter and the plan may be [uuid.Nil].

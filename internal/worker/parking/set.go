@@ -12,175 +12,177 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Set is what an owner knows of its sequences that are set aside. One goroutine uses it.
+// Set is an owner's in-memory copy of its blocked keys, with a schedule of their retries. It is not safe for concurrent
+// use.
 type Set struct {
-	owner   Owner
-	byKey   map[Key]*entry
-	due     dueHeap
-	perPart map[int]int // how many, by partition
-	counts  Counts
-	unknown bool // counts.Oldest is to be found anew
+	owner       Owner
+	byKey       map[Key]*entry
+	due         dueHeap
+	byPartition map[int]int // number of keys per partition
+	counts      Counts
+	oldestStale bool // counts.Oldest must be recomputed
 }
 
-// entry is a sequence with what only its owner knows.
+// entry is a blocked key with the state that is not stored.
 type entry struct {
-	Sequence
-	item *Item     // that its letter is being tried for
-	at   time.Time // when there is something to do
-	n    int       // its place in the heap, -1 outside
-	// people: it has waited for people, or may have, before this owner.
-	people bool
+	BlockedKey
+	item      *RedriveItem // the running redrive item of its dead letter
+	dueAt     time.Time    // of its next retry or drain
+	heapIndex int          // -1 if it is not scheduled
+	// wasParked is set if the key has been parked, or may have been under a previous owner.
+	wasParked bool
 }
 
-// Counts are sequences by state, and since when the oldest has been set aside: zero when there is none.
+// Counts holds the number of blocked keys in each state. Oldest is the time since when the oldest one is blocked, or
+// zero.
 type Counts struct {
 	Retrying, Parked, Draining int
 	Oldest                     time.Time
 }
 
-// Load reads the sequences of the partitions from first to last, inclusive. Call it after the lease is taken.
+// Load reads the blocked keys of the partitions from first to last, inclusive. Call it after the lease is acquired.
 func Load(ctx context.Context, q pgsql.DB, o Owner, first, last int) (*Set, error) {
-	s := &Set{owner: o, byKey: map[Key]*entry{}, perPart: map[int]int{}}
+	s := &Set{owner: o, byKey: map[Key]*entry{}, byPartition: map[int]int{}}
 	rows, _ := q.Query(ctx, o.sql(loadSQL), o.Consumer, o.Version, first, last)
-	var x Sequence
+	var key BlockedKey
 	var due *time.Time
 	var from, to, previous int64
-	_, err := pgx.ForEachRow(rows, []any{&x.Topic, &x.Sequence, &x.Partition, &x.State, &due, &from, &to, &previous, &x.Queued, &x.Since}, func() error {
-		x.First, x.Last, x.Previous = eventstore.PositionAt(from), eventstore.PositionAt(to), eventstore.PositionAt(previous)
-		x.DueAt = time.Time{}
+	_, err := pgx.ForEachRow(rows, []any{&key.Topic, &key.PartitionKey, &key.Partition, &key.State, &due, &from, &to, &previous, &key.Queued, &key.Since}, func() error {
+		key.First, key.Last, key.Previous = eventstore.PositionAt(from), eventstore.PositionAt(to), eventstore.PositionAt(previous)
+		key.DueAt = time.Time{}
 		if due != nil {
-			x.DueAt = *due
+			key.DueAt = *due
 		}
-		s.put(x, time.Time{}).people = x.State != Retrying
+		s.put(key, time.Time{}).wasParked = key.State != Retrying
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("parking: read what %q has set aside: %w", o.Consumer, err)
+		return nil, fmt.Errorf("parking: read the blocked keys of %q: %w", o.Consumer, err)
 	}
 	return s, nil
 }
 
-// Owner is whose set it is.
+// Owner returns the consumer that the set belongs to.
 func (s *Set) Owner() Owner { return s.owner }
 
-// Len is how many sequences are set aside.
+// Len returns the number of blocked keys.
 func (s *Set) Len() int { return len(s.byKey) }
 
-// Partitions are those of which sequences are set aside: a map of its own, nil when there are none.
+// Partitions returns the partitions that have blocked keys, or nil. The result is a copy.
 func (s *Set) Partitions() map[int]struct{} {
-	if len(s.perPart) == 0 {
+	if len(s.byPartition) == 0 {
 		return nil
 	}
-	all := make(map[int]struct{}, len(s.perPart))
-	for p := range s.perPart {
+	all := make(map[int]struct{}, len(s.byPartition))
+	for p := range s.byPartition {
 		all[p] = struct{}{}
 	}
 	return all
 }
 
-// Get returns what is known of a sequence, and false when it is not set aside.
-func (s *Set) Get(k Key) (Sequence, bool) {
+// Get returns the state of k, and false if k is not blocked.
+func (s *Set) Get(k Key) (BlockedKey, bool) {
 	if e, ok := s.byKey[k]; ok {
-		return e.Sequence, true
+		return e.BlockedKey, true
 	}
-	return Sequence{}, false
+	return BlockedKey{}, false
 }
 
-// Due returns the sequence for which there has been something to do the longest: a letter that is due, or what is queued.
-func (s *Set) Due(now time.Time) (Sequence, bool) {
-	if len(s.due) > 0 && !s.due[0].at.After(now) {
-		return s.due[0].Sequence, true
+// Due returns the key whose retry or drain has been due the longest.
+func (s *Set) Due(now time.Time) (BlockedKey, bool) {
+	if len(s.due) > 0 && !s.due[0].dueAt.After(now) {
+		return s.due[0].BlockedKey, true
 	}
-	return Sequence{}, false
+	return BlockedKey{}, false
 }
 
-// NextDue says when there is something to do next, and false when there is nothing until something changes.
+// NextDue returns the time of the next retry or drain, and false if none is scheduled.
 func (s *Set) NextDue() (time.Time, bool) {
 	if len(s.due) > 0 {
-		return s.due[0].at, true
+		return s.due[0].dueAt, true
 	}
 	return time.Time{}, false
 }
 
-// PutOff makes a sequence that is Retrying or Draining due at another time. Nobody else learns of it.
-func (s *Set) PutOff(k Key, at time.Time) {
+// Postpone reschedules a key that is Retrying or Draining. The new time is not stored.
+func (s *Set) Postpone(k Key, at time.Time) {
 	if e, ok := s.byKey[k]; ok && e.State != Parked {
 		s.schedule(e, at)
 	}
 }
 
-// NotAfter brings what is due after a time to that time. Nobody else learns of it.
+// NotAfter moves all later due times forward to at. The new times are not stored.
 func (s *Set) NotAfter(at time.Time) {
 	for _, e := range s.byKey {
-		if e.n >= 0 && e.at.After(at) {
+		if e.heapIndex >= 0 && e.dueAt.After(at) {
 			s.schedule(e, at)
 		}
 	}
 }
 
-// Await takes a sequence off what is due until something of it is held, or its state changes.
-func (s *Set) Await(k Key) {
-	if e, ok := s.byKey[k]; ok && e.n >= 0 {
-		heap.Remove(&s.due, e.n)
+// Suspend removes a key from the schedule until one of its messages is held or its state changes.
+func (s *Set) Suspend(k Key) {
+	if e, ok := s.byKey[k]; ok && e.heapIndex >= 0 {
+		heap.Remove(&s.due, e.heapIndex)
 	}
 }
 
-// Item is the item of a plan for which the letter of a sequence is being tried.
-func (s *Set) Item(k Key) (Item, bool) {
+// RunningItem returns the running redrive item of a key's dead letter.
+func (s *Set) RunningItem(k Key) (RedriveItem, bool) {
 	if e, ok := s.byKey[k]; ok && e.item != nil {
 		return *e.item, true
 	}
-	return Item{}, false
+	return RedriveItem{}, false
 }
 
-// Track notes an item that an owner before has begun with.
-func (s *Set) Track(i Item) {
+// Track records a running item that a previous owner started.
+func (s *Set) Track(i RedriveItem) {
 	if e, ok := s.byKey[i.Key]; ok {
 		e.item = &i
 	}
 }
 
-// Counts are sequences by state.
+// Counts returns the number of keys in each state.
 func (s *Set) Counts() Counts {
-	if s.unknown {
-		s.unknown, s.counts.Oldest = false, time.Time{}
+	if s.oldestStale {
+		s.oldestStale, s.counts.Oldest = false, time.Time{}
 		for _, e := range s.byKey {
-			s.older(e.Since)
+			s.noteSince(e.Since)
 		}
 	}
 	return s.counts
 }
 
-func (s *Set) older(since time.Time) {
+func (s *Set) noteSince(since time.Time) {
 	if s.counts.Oldest.IsZero() || since.Before(s.counts.Oldest) {
 		s.counts.Oldest = since
 	}
 }
 
-// put adds a sequence, or what is new of it. now is when what is queued behind is looked at.
-func (s *Set) put(x Sequence, now time.Time) *entry {
-	e, ok := s.byKey[x.Key]
+// put adds or updates a key. A draining key becomes due at now.
+func (s *Set) put(key BlockedKey, now time.Time) *entry {
+	e, ok := s.byKey[key.Key]
 	if ok {
 		s.count(e.State, -1)
 	} else {
-		e = &entry{n: -1}
-		s.byKey[x.Key] = e
-		s.perPart[x.Partition]++
-		if !s.unknown {
-			s.older(x.Since)
+		e = &entry{heapIndex: -1}
+		s.byKey[key.Key] = e
+		s.byPartition[key.Partition]++
+		if !s.oldestStale {
+			s.noteSince(key.Since)
 		}
 	}
-	e.Sequence = x
-	e.people = e.people || x.State == Parked
-	s.count(x.State, 1)
-	switch x.State {
+	e.BlockedKey = key
+	e.wasParked = e.wasParked || key.State == Parked
+	s.count(key.State, 1)
+	switch key.State {
 	case Retrying:
-		s.schedule(e, x.DueAt)
+		s.schedule(e, key.DueAt)
 	case Draining:
 		s.schedule(e, now)
 	default:
-		if e.n >= 0 {
-			heap.Remove(&s.due, e.n)
+		if e.heapIndex >= 0 {
+			heap.Remove(&s.due, e.heapIndex)
 		}
 	}
 	return e
@@ -191,15 +193,15 @@ func (s *Set) remove(k Key) {
 	if !ok {
 		return
 	}
-	if e.n >= 0 {
-		heap.Remove(&s.due, e.n)
+	if e.heapIndex >= 0 {
+		heap.Remove(&s.due, e.heapIndex)
 	}
 	s.count(e.State, -1)
 	delete(s.byKey, k)
-	if s.perPart[e.Partition]--; s.perPart[e.Partition] == 0 {
-		delete(s.perPart, e.Partition)
+	if s.byPartition[e.Partition]--; s.byPartition[e.Partition] == 0 {
+		delete(s.byPartition, e.Partition)
 	}
-	s.unknown = s.unknown || !e.Since.After(s.counts.Oldest)
+	s.oldestStale = s.oldestStale || !e.Since.After(s.counts.Oldest)
 }
 
 func (s *Set) count(state State, n int) {
@@ -214,25 +216,25 @@ func (s *Set) count(state State, n int) {
 }
 
 func (s *Set) schedule(e *entry, at time.Time) {
-	e.at = at
-	if e.n >= 0 {
-		heap.Fix(&s.due, e.n)
+	e.dueAt = at
+	if e.heapIndex >= 0 {
+		heap.Fix(&s.due, e.heapIndex)
 		return
 	}
 	heap.Push(&s.due, e)
 }
 
-// dueHeap has what is due first at its top.
+// dueHeap orders entries by due time.
 type dueHeap []*entry
 
 func (h dueHeap) Len() int           { return len(h) }
-func (h dueHeap) Less(i, j int) bool { return h[i].at.Before(h[j].at) }
-func (h dueHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i]; h[i].n, h[j].n = i, j }
+func (h dueHeap) Less(i, j int) bool { return h[i].dueAt.Before(h[j].dueAt) }
+func (h dueHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i]; h[i].heapIndex, h[j].heapIndex = i, j }
 
 // Push implements [heap.Interface].
-func (h *dueHeap) Push(x any) {
-	e := x.(*entry)
-	e.n = len(*h)
+func (h *dueHeap) Push(key any) {
+	e := key.(*entry)
+	e.heapIndex = len(*h)
 	*h = append(*h, e)
 }
 
@@ -241,7 +243,7 @@ func (h *dueHeap) Pop() any {
 	old := *h
 	e := old[len(old)-1]
 	old[len(old)-1] = nil
-	*h, e.n = old[:len(old)-1], -1
+	*h, e.heapIndex = old[:len(old)-1], -1
 	return e
 }
 

@@ -1,24 +1,24 @@
 package parking
 
-const addSQL = `
+const insertKeySQL = `
 INSERT INTO {schema}.parked (consumer, version, topic, sequence, partition, state, due_at, first_position, last_position, previous, queued, since, hash)
 VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`
 
-// A row is found by a range of its key in the key's order: of two indexes that begin alike a planner that believes the
-// table to be empty takes either, and only one of them gives that order. The segment, which is locked, keeps others from
-// moving the row meanwhile.
-const rowSQL = `(SELECT k.at FROM (
+// keyRowSQL finds a row with a range and an ORDER BY that only the primary key satisfies. Two indexes begin with the
+// same columns, and with an equality the planner picks either if it believes that the table is empty. The lock on the
+// segment keeps the ctid valid.
+const keyRowSQL = `(SELECT k.at FROM (
     SELECT x.ctid AS at, x.sequence FROM {schema}.parked x
      WHERE x.consumer = $1 AND x.version = $2 AND x.topic = $3 AND x.sequence >= $4
      ORDER BY x.sequence LIMIT 1) k WHERE k.sequence = $4)`
 
-const alterSQL = `
+const updateKeySQL = `
 UPDATE {schema}.parked SET state = $5, due_at = $6, first_position = $7, last_position = $8, previous = $9, queued = $10
- WHERE ctid = ` + rowSQL
+ WHERE ctid = ` + keyRowSQL
 
-const removeSQL = `DELETE FROM {schema}.parked WHERE ctid = ` + rowSQL
+const deleteKeySQL = `DELETE FROM {schema}.parked WHERE ctid = ` + keyRowSQL
 
-const countSQL = `
+const countSkippedSQL = `
 UPDATE {schema}.parked p SET queued = v.queued, last_position = v.last
   FROM (SELECT k.at, u.queued, u.last
           FROM unnest($3::text[], $4::text[], $5::bigint[], $6::bigint[]) AS u(topic, sequence, queued, last),
@@ -28,8 +28,8 @@ UPDATE {schema}.parked p SET queued = v.queued, last_position = v.last
          WHERE k.sequence = u.sequence) v
  WHERE p.ctid = v.at`
 
-// parkSQL goes on with a letter that there was: its first failure stays. The message is written again, because that of an
-// inbox may be of another history than the one that had its position before.
+// parkSQL reopens an existing dead letter and keeps its first failure. It rewrites the message, because an inbox may
+// have received another message at the same position from an earlier history of the publisher.
 const parkSQL = `
 INSERT INTO {schema}.letters AS l (letter, state, kind, attempts, round, fingerprint, errors, first_errors, first_failed_at,
          last_failed_at, handler, program, consumer, version, topic, sequence, partition, position,
@@ -46,8 +46,8 @@ ON CONFLICT (letter) DO UPDATE
        correlation_id = excluded.correlation_id, causation_id = excluded.causation_id, actor = excluded.actor,
        headers = excluded.headers, data = excluded.data, recorded_at = excluded.recorded_at`
 
-// failedSQL and closeSQL do not name the states of open letters: a planner that believes the table to be empty would go
-// through the whole index of those.
+// failedSQL and closeSQL do not name the open states. If they did, a planner that believes that the table is empty
+// would scan the whole index of open dead letters.
 const failedSQL = `
 UPDATE {schema}.letters
    SET state = $2, kind = $3, attempts = attempts + 1, round = $4, fingerprint = $5, errors = $6, last_failed_at = $7, handler = $8, program = $9

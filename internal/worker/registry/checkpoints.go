@@ -22,7 +22,8 @@ SELECT array_agg(greatest(s.floor, c.applied) ORDER BY p.n)
  WHERE s.consumer = $1 AND s.version = $2`
 
 // Fence locks the consumer's segments and revokes their leases. Later statements of a read committed transaction see
-// all that the owners committed. Once it commits, the owners must take new leases and reload their state.
+// everything that the owners committed. After the transaction commits, the owners must acquire new leases and reload
+// their state.
 func Fence(ctx context.Context, tx pgsql.DB, ref Ref) error {
 	return fence(ctx, tx, ref, unowned)
 }
@@ -45,8 +46,8 @@ UPDATE {schema}.segments SET epoch = epoch + 1, parked_rev = parked_rev + 1, `+l
 	return nil
 }
 
-// QueueFenceAll revokes every lease of a restored store. The restore also took fencing tokens back, so they jump by a
-// random distance: a process from before the restore must not find its token valid again.
+// QueueFenceAll revokes every lease of a restored store. The restore also reverted the fencing tokens, so they jump by
+// a random distance: a process from before the restore must not find its token valid again.
 func QueueFenceAll(b *pgx.Batch, store string) {
 	b.Queue(pgsql.Expand(`
 UPDATE {schema}.segments SET epoch = epoch + 1 + floor(random() * 1e12)::bigint, owner = '', expires_at = '-infinity'`, store))
@@ -76,7 +77,8 @@ SELECT (SELECT segment FROM {schema}.segments
 	return segment, err
 }
 
-// ParkedChanged makes a segment's owner reload its blocked keys before it commits. With fence it must also retake its lease.
+// ParkedChanged makes a segment's owner reload its blocked keys before it commits. If fence is set, the owner also
+// loses its lease.
 func ParkedChanged(ctx context.Context, tx pgx.Tx, ref Ref, segment int, fence bool) error {
 	return ref.exec(ctx, tx, `
 UPDATE {schema}.segments SET parked_rev = parked_rev + 1, epoch = epoch + $4::bool::int

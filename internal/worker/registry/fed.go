@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Fed is a consumer whose input the appending process writes.
+// Fed is a consumer whose input is written by the process that appends events.
 type Fed struct{ Name, Kind string }
 
 // FedByAppends lists the inline projections, and the relay unless it is retired.

@@ -20,17 +20,17 @@ type Lease struct {
 	Epoch, ParkedRev int64
 }
 
-// Takeover is what the new owner of a segment starts from.
+// Takeover is the state of a segment at the moment when its lease is acquired.
 type Takeover struct {
 	State, Source string // of the consumer, before the takeover
-	Floor         int64
+	Checkpoint    int64
 	First, Last   int // the partitions of the segment, both inclusive
 	StoreEpoch    uuid.UUID
 	Partitions    int // of the store
 }
 
-// leaseEnded holds for a segment s whose lease is over. A lease that ends later than any can was taken under a clock
-// that has been set back since; the fence keeps its owner from committing.
+// leaseEnded is true for a segment s whose lease has ended. An expiry beyond the longest possible lease means that the
+// clock was set back, so it counts as ended too. The fence keeps that lease's owner from committing.
 const leaseEnded = `(s.expires_at < clock_timestamp() OR s.expires_at > clock_timestamp() + interval '25 hours' OR s.owner = '')`
 
 // Take acquires the lease and sets its Epoch and ParkedRev. The same statement resumes a stopped consumer. An owner that
@@ -50,7 +50,7 @@ r AS (
     FROM u WHERE x.consumer = $1 AND x.version = $2 AND x.state = 'stopped')
 SELECT c.*, u.*, (SELECT epoch::text FROM {schema}.store), (SELECT partitions FROM {schema}.store) FROM c, u`,
 		l.Segment, l.Owner, l.Duration.Seconds()).
-		Scan(&t.State, &t.Source, &l.Epoch, &l.ParkedRev, &t.Floor, &t.First, &t.Last, &t.StoreEpoch, &t.Partitions)
+		Scan(&t.State, &t.Source, &l.Epoch, &l.ParkedRev, &t.Checkpoint, &t.First, &t.Last, &t.StoreEpoch, &t.Partitions)
 	return t, err
 }
 
@@ -66,16 +66,16 @@ UPDATE {schema}.consumers AS c SET state = 'stopped', reason = $5, since = clock
 RETURNING true`, l.Segment, l.Epoch, reason).Scan(new(bool))
 }
 
-// Moves change the checkpoints of single partitions. 0 stands for no row; a row that is not beyond the segment's
-// checkpoint is deleted. No slice may be nil.
+// Moves lists changes to the checkpoints of single partitions. Position 0 means that there is no row. A row that is not
+// beyond the segment's checkpoint is deleted. No slice may be nil.
 type Moves struct {
 	Topics        []string
 	Partitions    []int32
 	Before, After []int64
 }
 
-// QueueCommit queues the fence: it moves the checkpoints, and raises an error unless the lease still holds and they are
-// where the owner left them.
+// QueueCommit queues the fence, commit_batch. It moves the checkpoints, and raises an error if the lease is lost or the
+// checkpoints are not where the owner left them.
 func (l Lease) QueueCommit(b *pgx.Batch, from, to int64, m Moves, parkedChanged bool) {
 	b.Queue(pgsql.Expand(`SELECT {schema}.commit_batch($1, $2, $3, $4, $5, $6, $7, $8::text[], $9::int[], $10::bigint[], $11::bigint[], $12)`, l.Store),
 		l.Name, l.Version, l.Segment, l.Epoch, l.ParkedRev, from, to, m.Topics, m.Partitions, m.Before, m.After, parkedChanged)

@@ -65,7 +65,7 @@ UPDATE {schema}.segments s SET `
 	consumerPaused = `(SELECT c.state = 'paused' FROM {schema}.consumers c WHERE c.consumer = r.consumer AND c.version = r.version)`
 )
 
-// Waiting returns op without its skipping of locked rows. Use it for a single request.
+// Waiting returns a variant of op that waits for locked rows. Use it for a single request.
 func (op LeaseOp) Waiting() LeaseOp {
 	return LeaseOp(strings.Replace(string(op), " SKIP LOCKED", "", 1))
 }
@@ -89,8 +89,8 @@ func (op LeaseOp) Run(ctx context.Context, db pgsql.DB, requests ...LeaseRequest
 		b.Queue("begin isolation level read committed read write")
 	}
 	if op == Advance {
-		// If a crash undoes it, the same events are skipped again. It runs often, so it keeps one plan, which must use the
-		// index even if the table was small when it was analysed.
+		// An advance need not be durable: after a crash the same events are skipped again. The statement runs often, so
+		// it keeps one plan, which must use the index even if the table was small when it was analysed.
 		b.Queue(`SELECT set_config('synchronous_commit', 'off', true), set_config('plan_cache_mode', 'force_generic_plan', true),
        set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`)
 	}

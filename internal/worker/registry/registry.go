@@ -27,7 +27,7 @@ type Ref struct {
 
 func (r Ref) String() string { return fmt.Sprintf("%q version %d", r.Name, r.Version) }
 
-// exec and queryRow pass the consumer's name and version as $1 and $2.
+// exec runs sql with the consumer's name and version as $1 and $2. So does queryRow.
 func (r Ref) exec(ctx context.Context, db pgsql.DB, sql string, args ...any) error {
 	_, err := db.Exec(ctx, pgsql.Expand(sql, r.Store), append([]any{r.Name, r.Version}, args...)...)
 	return err
@@ -73,7 +73,7 @@ type Consumer struct {
 	Segments          int
 	// Since is the time of the last change of state.
 	Since time.Time
-	// Stopped is set while an error that needs an operator has ended the consumer.
+	// Stopped reports that the consumer has stopped at an error that needs an operator.
 	Stopped bool
 }
 

@@ -6,7 +6,8 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// RetiredBy starts the owner of a retired segment. The mark is an expired lease, so a worker of any release replaces it.
+// RetiredBy is the prefix of a retired segment's owner name. The mark is an expired lease, so a worker of any release
+// replaces it.
 const RetiredBy = "retired by "
 
 // Retire marks all versions of an inbox, relay or dispatcher as removed from the application, unless a worker holds a

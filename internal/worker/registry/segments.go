@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Cut is what a consumer has applied at one moment.
+// Cut is a snapshot of a consumer's progress.
 type Cut struct {
 	// Applied is the checkpoint of each partition. It is empty if the consumer has no segments.
 	Applied []int64
@@ -44,7 +44,7 @@ func Hold(ctx context.Context, db pgsql.DB, ref Ref, d time.Duration) error {
 // SetPaused fences a consumer and pauses or resumes it. Resuming also clears the state "stopped".
 func SetPaused(ctx context.Context, tx pgx.Tx, ref Ref, paused bool, reason string) error {
 	state, lease := "running", unowned
-	if paused { // a worker that waits for the segment's lock has already read the old state; a short hold turns it away
+	if paused { // a worker that waits for the segment's lock has already read the old state; a short hold rejects it
 		state, lease = "paused", `owner = 'hold', expires_at = clock_timestamp() + interval '1 second'`
 	}
 	if err := fence(ctx, tx, ref, lease); err != nil {
@@ -93,7 +93,8 @@ WITH gone AS (DELETE FROM {schema}.segments WHERE consumer = $1 AND version = $2
 	return setProgress(ctx, tx, ref, applied)
 }
 
-// CopyProgress gives to the checkpoints and the source of from. Their segments may differ. Call [Fence] on both first.
+// CopyProgress copies the checkpoints and the source of one consumer to another. Their segments may differ. Call
+// [Fence] on both first.
 func CopyProgress(ctx context.Context, tx pgx.Tx, from, to Ref) error {
 	applied, err := Progress(ctx, tx, from)
 	if err != nil || len(applied) == 0 {
