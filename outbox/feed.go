@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // feed is one consumer's view of a subscription. It is in one of three moods: it reads the topic like a log while it is
@@ -119,7 +120,7 @@ func (d *feed) goBack(head eventstore.Position) {
 		marks[p] = eventstore.Mark{Partition: p, Position: at}
 	}
 	behind := d.f
-	behind.Applied = consumer.ProgressAt(d.lowest).Raise(len(d.read), d.lowest, marks)
+	behind.Applied = lease.ProgressAt(d.lowest).Raise(len(d.read), d.lowest, marks)
 	// The feed's goroutine ends with Close, not with the context of one call.
 	d.log, d.until = consumer.FollowLog(context.Background(), d.sub, behind), head
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -55,9 +55,10 @@ type Relay struct {
 	rows      Rows
 	publisher message.Publisher
 	cfg       Config
-	ref       consumer.Ref
-	member    *consumer.Member
+	ref       registry.Ref
+	member    *lease.Member
 	segments  []*segment
+	workers   []*lease.Worker // of the segments
 	log       *slog.Logger
 	life      service.Lifecycle
 	tail      *tail // of this Run
@@ -68,7 +69,7 @@ type Relay struct {
 type segment struct {
 	*Relay
 	number int
-	worker *consumer.Worker
+	worker *lease.Worker
 	watch  *watch // of the publisher
 
 	mu      sync.Mutex
@@ -96,19 +97,16 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	cfg = cfg.withDefaults()
 	r := &Relay{
 		pool: pool, rows: rows, cfg: cfg, publisher: slots{publisher, make(chan struct{}, cfg.Lanes)},
-		ref: consumer.Ref{Store: rows.Schema(), Name: relayName, Version: relayVersion},
+		ref: registry.Ref{Store: rows.Schema(), Name: relayName, Version: relayVersion},
 	}
 	r.log = r.cfg.Logger.With("schema", rows.Schema())
-	inner := r.cfg.inner()
-	inner.Budget = new(retry.Budget) // one for the relay, not one for each of its segments
-	inner.Lines = new(consumer.Lines)
-	r.member = consumer.NewMember(r.ref, inner)
+	shared := r.cfg.leaseConfig().WithDefaults() // one retry budget and log limit for all segments
 	for number := range min(segments, rows.Partitions()) {
 		s := &segment{Relay: r, number: number, watch: &watch{log: r.log, limit: r.cfg.late}}
-		s.worker = consumer.NewTask(r.ref, number, inner, s.publishOutbox)
-		r.member.Add(s.worker)
-		r.segments = append(r.segments, s)
+		s.worker = lease.NewWorker(lease.Spec{Ref: r.ref, Segment: number, Run: s.publishOutbox}, shared)
+		r.segments, r.workers = append(r.segments, s), append(r.workers, s.worker)
 	}
+	r.member = lease.Balance(r.workers...)
 	return r, nil
 }
 
@@ -139,11 +137,7 @@ func (r *Relay) Run(ctx context.Context) error {
 	return r.life.Run(ctx, "outbox: run: the relay", r.pool, r.register, func(pool *service.Pool) error {
 		r.tail = newTail(ctx, r.rows, r.cfg.BatchSize)
 		defer r.tail.close()
-		var workers []*consumer.Worker
-		for _, s := range r.segments {
-			workers = append(workers, s.worker)
-		}
-		return shutDown(consumer.Run(ctx, pool, workers...))
+		return shutDown(consumer.NewShutdownError(lease.Run(ctx, pool, r.workers...)))
 	})
 }
 
@@ -159,7 +153,7 @@ func (r *Relay) register(ctx context.Context, db *pgxpool.Pool) error {
 	if err := r.installed(ctx, db); err != nil {
 		return err
 	}
-	stored, err := registry.Lookup(ctx, db, registry.Ref(r.ref))
+	stored, err := registry.Lookup(ctx, db, r.ref)
 	if err == nil && stored.Kind == "" {
 		err = pgx.BeginTxFunc(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, r.sql(lockRelaySQL)); err != nil {
@@ -169,7 +163,7 @@ func (r *Relay) register(ctx context.Context, db *pgxpool.Pool) error {
 			if err := tx.QueryRow(ctx, r.sql(`SELECT outbox_cleaned FROM {schema}.store`)).Scan(&cleaned); err != nil {
 				return err
 			}
-			return registry.Register(ctx, tx, registry.Ref(r.ref), registry.Spec{Kind: "relay", Segments: segments, Start: eventstore.PositionAt(cleaned)})
+			return registry.Register(ctx, tx, r.ref, registry.Spec{Kind: "relay", Segments: segments, Start: eventstore.PositionAt(cleaned)})
 		})
 	}
 	if err != nil {
@@ -180,11 +174,11 @@ func (r *Relay) register(ctx context.Context, db *pgxpool.Pool) error {
 
 func (r *Relay) sql(text string) string { return pgsql.Expand(text, r.ref.Store) }
 
-// publishOutbox is the work of a tenure.
-func (s *segment) publishOutbox(ctx context.Context, t *consumer.Tenure) error {
+// publishOutbox publishes for one lease term.
+func (s *segment) publishOutbox(t *lease.Term) error {
 	var background sync.WaitGroup
 	defer background.Wait()
-	ctx, stop := context.WithCancel(ctx)
+	ctx, stop := context.WithCancel(t.Held)
 	defer stop()
 	l, err := s.begin(ctx, t)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -95,15 +95,15 @@ const (
 	probeCommitted = "committed" // the cursor has moved
 )
 
-func (c Config) inner() consumer.Config {
-	return consumer.Config{
+func (c Config) leaseConfig() lease.Config {
+	return lease.Config{
 		Lease: c.Lease, BatchSize: c.BatchSize, Logger: c.Logger, Observer: c.Observer, Probe: c.probe,
 		Attempts: c.Attempts, RetryBase: c.RetryBase, RetryCap: c.RetryCap, MaxParked: c.MaxParked, Clock: c.Clock,
 	}
 }
 
 func (c Config) validate(f *service.ConfigErrors) {
-	err := c.inner().Validate()
+	err := c.leaseConfig().Validate()
 	f.Require(err == nil, "%w", err)
 	service.InRange(f, "Config.Lanes", c.Lanes, 1, maxLanes, defaultLanes)
 	for _, topic := range c.HeadTopics {

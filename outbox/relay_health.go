@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -39,10 +39,10 @@ func (r *Relay) Health(context.Context) eventstore.Health {
 		h.State, h.Reason, h.Since = parking.Degraded, aside.Summary(), aside.Oldest
 	}
 	h.Component, h.Parts = "relay", parts
-	if h.Ready && h.State != string(consumer.Paused) {
-		for _, m := range r.member.Missing() {
+	if h.Ready && h.State != string(lease.Paused) {
+		for _, m := range r.member.Unowned() {
 			if time.Since(m.Since) > r.member.Lease()+time.Second {
-				h.Ready, h.State, h.Since = false, string(consumer.Waiting), m.Since
+				h.Ready, h.State, h.Since = false, string(lease.Waiting), m.Since
 				h.Reason = fmt.Sprintf("no relay has published segment %d since %s, although one lives that should: look at `daybook status` and at the log of that process",
 					m.Segment, m.Since.UTC().Format(time.RFC3339))
 				break
@@ -57,13 +57,13 @@ func (r *Relay) Health(context.Context) eventstore.Health {
 func worst(parts []eventstore.Health) eventstore.Health {
 	rank := func(h eventstore.Health) int {
 		switch {
-		case !h.Ready && h.State == string(consumer.Stopped):
+		case !h.Ready && h.State == string(lease.Stopped):
 			return 0
 		case !h.Ready:
 			return 1
-		case h.State == string(consumer.Running), h.State == parking.Degraded:
+		case h.State == string(lease.Running), h.State == parking.Degraded:
 			return 2
-		case h.State == string(consumer.Paused):
+		case h.State == string(lease.Paused):
 			return 3
 		}
 		return 4
@@ -79,11 +79,11 @@ func (s *segment) health() eventstore.Health {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case status.State != consumer.Running:
+	case status.State != lease.Running:
 	case late:
-		status.State, status.Reason, status.Since = consumer.Waiting, c.text(), c.began
+		status.State, status.Reason, status.Since = lease.Waiting, c.text(), c.began
 	case s.trouble != nil:
-		status.State, status.Reason, status.Since = consumer.Waiting, s.trouble.Error(), s.since
+		status.State, status.Reason, status.Since = lease.Waiting, s.trouble.Error(), s.since
 	}
 	return status.Health(fmt.Sprintf("relay segment %d", s.number))
 }
@@ -99,10 +99,10 @@ func (r *segment) troubled(err *PublishError) {
 	r.mu.Unlock()
 	if first {
 		log := r.log
-		if stack := consumer.StackOf(err); stack != "" {
-			log = log.With("stack", stack)
+		if p := parking.PanicOf(err); p != nil {
+			log = log.With("stack", p.Stack)
 		}
-		log.Warn("relay waits for the broker", "reason", consumer.ReasonOf(err))
+		log.Warn("relay waits for the broker", "reason", parking.ReasonOf(err))
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// The relay logs a line when a sequence is parked, with its topic, and one when it is released.
+// The relay logs a line when a partition key parked, with its topic, and one when it is released.
 func TestRelayLogsWhatItParks(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -21,14 +21,14 @@ func TestRelayLogsWhatItParks(t *testing.T) {
 	}
 	w.start(w.relay(b, Config{Classify: permanent, Logger: l.logger()}))
 	w.sent()
-	livetest.Eventually(t, "the parked sequence is logged", func() bool { return strings.Contains(l.String(), "sequence is parked") })
-	if text := l.String(); strings.Count(text, "sequence is parked") != 1 || !strings.Contains(text, "topic=t ") || !strings.Contains(text, "attempts=1 ") {
+	livetest.Eventually(t, "the parked sequence is logged", func() bool { return strings.Contains(l.String(), "partition key parked") })
+	if text := l.String(); strings.Count(text, "partition key parked") != 1 || !strings.Contains(text, "topic=t ") || !strings.Contains(text, "attempts=1 ") {
 		t.Errorf("the log is %s", text)
 	}
 	b.mend()
 	w.redrive("t", key)
-	livetest.Eventually(t, "the release is logged", func() bool { return strings.Contains(l.String(), "sequence is released") })
-	if text := l.String(); strings.Count(text, "sequence is parked")+strings.Count(text, "sequence is released") != 2 {
+	livetest.Eventually(t, "the release is logged", func() bool { return strings.Contains(l.String(), "partition key released") })
+	if text := l.String(); strings.Count(text, "partition key parked")+strings.Count(text, "partition key released") != 2 {
 		t.Errorf("the log is %s", text)
 	}
 }

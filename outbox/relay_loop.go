@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 type publishing struct {
 	*segment
 	first, last int // its partitions
-	tenure      *consumer.Tenure
+	term        *lease.Term
 	epoch       uuid.UUID
 	chains      *chains
 	heads       *headSchedule
@@ -50,18 +50,18 @@ type publishing struct {
 }
 
 // begin learns what was published before this tenure.
-func (r *segment) begin(ctx context.Context, t *consumer.Tenure) (*publishing, error) {
-	first, last := t.Partitions()
+func (r *segment) begin(ctx context.Context, t *lease.Term) (*publishing, error) {
+	first, last, checkpoint := t.First, t.Last, t.Applied().Floor()
 	l := &publishing{
-		segment: r, tenure: t, epoch: r.rows.Epoch(), chains: newChains(first, last), through: t.Floor(), read: t.Floor(),
+		segment: r, term: t, epoch: r.rows.Epoch(), chains: newChains(first, last), through: checkpoint, read: checkpoint,
 		first: first, last: last,
 	}
-	l.heads = newHeadSchedule(time.Now(), l.chains, r.cfg, r.rows.Partitions(), t.Floor())
+	l.heads = newHeadSchedule(time.Now(), l.chains, r.cfg, r.rows.Partitions(), checkpoint)
 	if last == r.rows.Partitions()-1 {
 		l.last = math.MaxInt32 // a row made by hand must not be passed by in silence
 	}
 	l.timeline = timelineStart(r.rows)
-	rows, _ := t.DB().Query(ctx, r.sql(tailsSQL), r.ref.Name, r.ref.Version, l.first, l.last)
+	rows, _ := t.Pool.Work.Query(ctx, r.sql(tailsSQL), r.ref.Name, r.ref.Version, l.first, l.last)
 	var (
 		topic     string
 		partition int
@@ -96,11 +96,11 @@ func (l *publishing) look(ctx context.Context) error {
 		epoch  string
 		topics []string
 	)
-	if err := l.tenure.Poll(ctx, l.sql(lookSQL), &epoch, &topics); err != nil {
+	if err := l.term.Poll(ctx, l.sql(lookSQL), &epoch, &topics); err != nil {
 		return fmt.Errorf("outbox: look for topics: %w", err)
 	}
 	if epoch != l.epoch.String() {
-		return consumer.Stop(&eventstore.HistoryError{
+		return lease.Stop(&eventstore.HistoryError{
 			Reason: fmt.Sprintf("the store's epoch has changed from %s to %s while the program ran", l.epoch, epoch),
 			Remedy: "restart the program",
 		})
@@ -114,20 +114,20 @@ func (l *publishing) look(ctx context.Context) error {
 
 // step publishes one page, and heads when they are due.
 func (l *publishing) step(ctx context.Context) error {
-	if tended, err := l.tend(ctx); err != nil || tended && l.full() {
-		return err // it goes first: the next page may have to wait until there is room
+	if progress, err := l.retryBlocked(); err != nil || progress && l.full() {
+		return err // retries go first, because the next page may have to wait for room
 	}
 	page, err := l.next(ctx)
 	if err != nil {
 		if errors.Is(err, eventstore.ErrHistory) && ctx.Err() == nil {
-			return consumer.Stop(fmt.Errorf("outbox: read after position %s: %w", l.read, err))
+			return lease.Stop(fmt.Errorf("outbox: read after position %s: %w", l.read, err))
 		}
 		return fmt.Errorf("outbox: read after position %s: %w", l.read, err)
 	}
 	if timelineStart(l.rows) != l.timeline {
 		return errFailover
 	}
-	if err := l.tenure.Hold(); err != nil {
+	if err := l.term.Check(); err != nil {
 		return err
 	}
 	if time.Since(l.looked) >= lookEvery {
@@ -140,7 +140,7 @@ func (l *publishing) step(ctx context.Context) error {
 	for i := range page.Messages {
 		l.queue(&page.Messages[i])
 	}
-	l.tenure.Budget().First(l.tenure.Now(), len(page.Messages))
+	l.term.Config.Budget.First(l.term.Retrier.Now(), len(page.Messages))
 	l.heads.queue(time.Now(), page.Through, l.lanes.add)
 	if slices.ContainsFunc(l.lanes.all, func(at *lane) bool { return len(at.jobs) > 0 }) {
 		if err := l.publish(ctx, page.Through); err != nil {
@@ -166,7 +166,7 @@ func (l *publishing) publish(ctx context.Context, through eventstore.Position) e
 	l.reach = through
 	for {
 		began := time.Now()
-		messages, heads, refused := l.lanes.round(l.tenure.Work())
+		messages, heads, refused := l.lanes.round(l.term.Work)
 		l.took.note(l.lanes)
 		seen := eventstore.PublishObservation{Messages: messages, Heads: heads, Through: through, Duration: time.Since(began)}
 		if refused == nil {
@@ -176,7 +176,7 @@ func (l *publishing) publish(ctx context.Context, through eventstore.Position) e
 		}
 		seen.Err = refused
 		l.cfg.Observer.ObservePublish(seen)
-		if err := l.tenure.Work().Err(); err != nil {
+		if err := l.term.Work.Err(); err != nil {
 			return err
 		}
 		if err := l.refused(ctx, through); err != nil {
@@ -187,11 +187,13 @@ func (l *publishing) publish(ctx context.Context, through eventstore.Position) e
 
 // commit moves the cursor, together with the last messages of chains and what is set aside, behind what is published.
 func (l *publishing) commit() error {
-	if l.broken || !l.tenure.Floor().Before(l.through) && l.changes == nil {
+	if l.broken || !l.term.Applied().Floor().Before(l.through) && l.changes == nil {
 		return nil
 	}
 	t := l.chains.movedTails()
-	err := l.tenure.CommitWith(l.through, l.changes, func(b *pgx.Batch) {
+	err := l.term.Commit(lease.ProgressAt(l.through), l.changes, func(b *pgx.Batch) {
+		// The commit need not be durable: if a server crash undoes it, the messages are published again.
+		b.Queue("SELECT set_config('synchronous_commit', 'off', true), set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)")
 		if len(t.topics) > 0 {
 			b.Queue(l.sql(moveTailsSQL), l.ref.Name, l.ref.Version, t.topics, t.partitions, t.positions)
 		}
@@ -200,8 +202,10 @@ func (l *publishing) commit() error {
 		return err
 	}
 	l.chains.committed()
-	l.changes = nil
-	l.tellFailures()
+	for _, f := range l.failed {
+		l.term.ReportFailure(f, 1)
+	}
+	l.changes, l.failed = nil, nil
 	l.moved = time.Now()
 	if l.unsaved {
 		l.unsaved = false

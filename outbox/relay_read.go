@@ -134,8 +134,8 @@ func (l *publishing) own(all []eventstore.OutboxMessage) []eventstore.OutboxMess
 
 // wait blocks at the end of the outbox. It reports true when heads or a move of the cursor that were put off are due.
 func (l *publishing) wait(ctx context.Context) (due bool, err error) {
-	if l.tending() && time.Since(l.glanced) >= glanceEvery {
-		l.glanced = time.Now()
+	if l.retrying() && time.Since(l.readAt) >= readWhileRetrying {
+		l.readAt = time.Now()
 		return false, nil
 	}
 	until := l.due()
@@ -159,10 +159,10 @@ func (l *publishing) wait(ctx context.Context) (due bool, err error) {
 
 // due is when something that was put off must be done; zero when there is nothing.
 func (l *publishing) due() (at time.Time) {
-	if l.tenure.Floor().Before(l.through) {
+	if l.term.Applied().Floor().Before(l.through) {
 		at = l.moved.Add(l.rests())
 	}
-	return backoff.Earliest(at, backoff.Earliest(l.heads.dueAt(l.through), l.tendAt()))
+	return backoff.Earliest(at, backoff.Earliest(l.heads.dueAt(l.through), l.nextRetry()))
 }
 
 // rests is the shortest time between two moves of the cursor while the segment keeps up.

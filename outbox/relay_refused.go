@@ -7,20 +7,18 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // putAside is what a relay does about messages that the broker refuses.
 type putAside struct {
-	changes *parking.Changes // of the next commit; nil for none
-	failed  []failureTold    // observers learn of it then
-	outage  backoff.Exponential
-	refusal error               // of the last message that was published again
-	reach   eventstore.Position // all that lies at or below it is published, or in the lanes
-	beyond  int                 // so many more sequences than may be: those of one position are set aside together
-	planned bool                // redrives were found when the relay looked last
-	glanced time.Time           // for something new, while there is much to tend
+	changes   *parking.Changes  // of the next commit; nil for none
+	failed    []parking.Failure // reported after that commit
+	outage    backoff.Exponential
+	reach     eventstore.Position // all that lies at or below it is published, or in the lanes
+	beyond    int                 // so many more sequences than may be: those of one position are set aside together
+	redriving bool                // the last task was a redrive item
+	readAt    time.Time           // of the last read that readWhileRetrying caused
 }
 
 // refused deals with every lane that has stopped. It returns when all of them can go on.
@@ -55,7 +53,7 @@ func (l *publishing) hold(ctx context.Context, at *lane, through eventstore.Posi
 	if !l.outage.Sleep(ctx) {
 		return ctx.Err()
 	}
-	if err := l.tenure.Hold(); err != nil {
+	if err := l.term.Check(); err != nil {
 		return err
 	}
 	began, messages, heads := time.Now(), at.messages, at.heads
@@ -68,7 +66,7 @@ func (l *publishing) hold(ctx context.Context, at *lane, through eventstore.Posi
 		l.took.note(l.lanes)
 	}
 	l.cfg.Observer.ObservePublish(seen)
-	return l.tenure.Work().Err()
+	return l.term.Work.Err()
 }
 
 // noticed ends the tenure when an operator has made room, or wants something tried again, while so much is set aside that
@@ -77,11 +75,9 @@ func (l *publishing) noticed() error {
 	if !l.full() {
 		return nil
 	}
-	item, some, _, err := l.tenure.Item()
-	if err != nil || !some {
+	if due, err := l.term.Retrier.RedriveDue(l.term.Work); !due {
 		return err
 	}
-	l.tenure.PutOffItem(item, l.tenure.Now())
 	return errors.New("outbox: as many sequences are set aside as Config.MaxParked allows: those that are to be tried again go first")
 }
 
@@ -100,7 +96,7 @@ func (l *publishing) crowded(j *job) bool {
 	if !j.isMessage() {
 		return true
 	}
-	_, aside := l.tenure.Parked().Get(keyOf(j.message))
+	_, aside := l.term.Blocked.Get(keyOf(j.message))
 	return !aside
 }
 
@@ -109,7 +105,7 @@ func (l *publishing) full() bool { return l.room()+l.beyond <= 0 }
 
 // room is how many sequences more may be set aside.
 func (l *publishing) room() int {
-	n := l.tenure.Parked().Len()
+	n := l.term.Blocked.Len()
 	if l.changes != nil {
 		n += l.changes.Added()
 	}
@@ -129,12 +125,12 @@ func (l *publishing) setAside(at *lane, who blame, kind eventstore.FailureKind) 
 		return
 	}
 	f := l.failure(j, kind, refused.Err, 1)
-	if l.tenure.Parked().Len() == 0 {
-		l.log.Warn("relay sets messages aside, and goes on with others", "topic", j.topic, "key", f.Message.PartitionKey, "reason", consumer.ReasonOf(refused))
+	if l.term.Blocked.Len() == 0 {
+		l.log.Warn("relay blocked a partition key; other keys continue", "topic", j.topic, "key", f.Message.PartitionKey, "reason", parking.ReasonOf(refused))
 	}
 	c := l.change()
 	c.Park(f)
-	l.failed = append(l.failed, failureTold{f, 1})
+	l.failed = append(l.failed, f)
 	j.as, j.done = asSkip, who == blameTopic
 	key := parking.Key{Topic: j.topic, PartitionKey: f.Message.PartitionKey}
 	for i := at.next + 1; i < len(at.jobs); i++ {
@@ -149,30 +145,9 @@ func (l *publishing) setAside(at *lane, who blame, kind eventstore.FailureKind) 
 func (l *publishing) failure(j *job, kind eventstore.FailureKind, err error, round int) parking.Failure {
 	m := j.message.RecordedEvent
 	m.PartitionKey = sequenceOf(*j.message)
-	f := parking.Failure{
-		Topic: j.topic, Message: m, Previous: j.previous, Kind: kind, Err: err, Handler: "publish " + j.topic + " " + m.Type, At: l.tenure.Now(),
-	}
-	if policy := l.tenure.Policy(); kind != eventstore.Permanent && !policy.Spent(round) {
-		f.Due = f.At.Add(policy.Delay(round, nil))
-	}
-	return f
-}
-
-// failureTold is one that observers learn of when it is written down.
-type failureTold struct {
-	parking.Failure
-	attempt int
-}
-
-func (l *publishing) tellFailures() {
-	for _, f := range l.failed {
-		l.tenure.LogPanic(f.Failure, f.attempt)
-		l.cfg.Observer.ObserveFailure(eventstore.FailureObservation{
-			Consumer: l.ref.Name, Version: l.ref.Version, Topic: f.Topic, Type: f.Message.Type, Kind: f.Kind, Attempt: f.attempt,
-			Parked: f.Due.IsZero(), Err: f.Err,
-		})
-	}
-	l.failed = nil
+	return l.term.Retrier.Schedule(parking.Failure{
+		Topic: j.topic, Message: m, Previous: j.previous, Kind: kind, Err: err, Handler: "publish " + j.topic + " " + m.Type,
+	}, round)
 }
 
 func keyOf(m *eventstore.OutboxMessage) parking.Key {
@@ -182,7 +157,7 @@ func keyOf(m *eventstore.OutboxMessage) parking.Key {
 // change is what the next commit does to what is set aside.
 func (l *publishing) change() *parking.Changes {
 	if l.changes == nil {
-		l.changes = l.tenure.Parked().Change()
+		l.changes = l.term.Blocked.Change()
 	}
 	return l.changes
 }
@@ -190,9 +165,9 @@ func (l *publishing) change() *parking.Changes {
 // queue adds a message of a page to its lane, or, when its sequence is set aside, the marker that stands in its place.
 func (l *publishing) queue(m *eventstore.OutboxMessage) {
 	j := job{message: m, topic: m.Topic, partition: m.Partition, position: m.Position, previous: l.chains.link(m)}
-	if l.tenure.Parked().Len() > 0 {
+	if l.term.Blocked.Len() > 0 {
 		// From its first message on: one before that is not of those that wait.
-		if seq, aside := l.tenure.Parked().Get(keyOf(m)); aside && !m.Position.Before(seq.First) {
+		if seq, aside := l.term.Blocked.Get(keyOf(m)); aside && !m.Position.Before(seq.First) {
 			j.as = asSkip
 			l.change().Skip(seq.Key, m.Position)
 		}

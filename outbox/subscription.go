@@ -226,7 +226,7 @@ func (s *Subscription) become(ready bool, state, reason string) {
 // applied anything.
 func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
 	var head eventstore.Position
-	if s.cfg.StartAt == AtHead && !consumer.StartIsFixed(ctx) {
+	if s.cfg.StartAt == AtHead && !consumer.StartOf(ctx).Fixed {
 		var err error
 		if head, err = s.headStart(ctx, db, ref); err != nil {
 			return head, err
@@ -258,7 +258,7 @@ SELECT CASE WHEN $3::int < 0 OR EXISTS (SELECT FROM {schema}.segments WHERE cons
             THEN coalesce((SELECT min(start_position) FROM {schema}.subscribers WHERE topic = $1 AND consumer = $2 AND version = abs($3)), 0)
             WHEN $5::bigint = 0 THEN $6::bigint
             WHEN $4 OR $5::bigint >= coalesce((SELECT cleaned FROM {schema}.outbox_topics WHERE topic = $1), 0) THEN $5
-            ELSE $6::bigint END`, ref.Store), s.cfg.Topic, ref.Name, ref.Version, s.cfg.CatchUp != nil, consumer.StartCeiling(ctx), head.Ordinal()).Scan(&start)
+            ELSE $6::bigint END`, ref.Store), s.cfg.Topic, ref.Name, ref.Version, s.cfg.CatchUp != nil, consumer.StartOf(ctx).Ceiling, head.Ordinal()).Scan(&start)
 	return eventstore.PositionAt(start), err
 }
 

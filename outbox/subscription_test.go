@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // run follows a subscription as a worker does, and checks each batch: events of a partition rise, none lies at or below
@@ -216,7 +217,7 @@ func TestSubscriptionStartsAtTheHead(t *testing.T) {
 		messages := someMessages(rand.New(rand.NewPCG(3, 1)), "test", 4, 100)
 		rows.add(messages[:60]...)
 		s := newTestSubscription(t, rows, broker, SubscriptionConfig{StartAt: AtHead})
-		f := &follower{t: t, partitions: 4, applied: consumer.ProgressAt(rows.end())} // as Begin has it
+		f := &follower{t: t, partitions: 4, applied: lease.ProgressAt(rows.end())} // as Begin has it
 		var ready atomic.Bool
 		beside(t, func(ctx context.Context) {
 			<-broker.subs
@@ -231,7 +232,7 @@ func TestSubscriptionStartsAtTheHead(t *testing.T) {
 		}
 		f.complete(messages[60:])
 
-		again := &follower{t: t, partitions: 4, applied: consumer.ProgressAt(messages[9].Position)}
+		again := &follower{t: t, partitions: 4, applied: lease.ProgressAt(messages[9].Position)}
 		if err := again.follow(t.Context(), s, 50, again.has(messages)); err != nil {
 			t.Fatal(err)
 		}
@@ -287,7 +288,7 @@ func TestSubscriptionOfALostGroup(t *testing.T) {
 		rows.add(messages...)
 		rows.clean(messages[20].Position.Ordinal())
 		s := newTestSubscription(t, rows, broker, SubscriptionConfig{})
-		f := &follower{t: t, partitions: 2, applied: consumer.ProgressAt(messages[10].Position)}
+		f := &follower{t: t, partitions: 2, applied: lease.ProgressAt(messages[10].Position)}
 		err := f.follow(t.Context(), s, 50, f.has(messages))
 		var lost *LostError
 		if !errors.Is(err, ErrLost) || !errors.As(err, &lost) || lost.Group != "tests" || lost.Consumer != "test" ||

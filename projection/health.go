@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -50,21 +50,21 @@ func (r *Runner) Health(context.Context) eventstore.Health {
 
 // health combines the rebuild state of d with the worst state of its workers. Inactive builds never fail readiness.
 func (d *definition) health(statuses []buildStatus, polled bool) (h eventstore.Health, hung string) {
-	h = consumer.Status{State: consumer.Standby}.Health("")
+	h = lease.Status{State: lease.Standby}.Health("")
 	var builds []versions.Build
 	var note string
 	for _, s := range statuses {
 		if s.Name != d.ref.Name {
 			continue
 		}
-		behind := func(w consumer.Status) bool { return w.Applied.Ordinal() < s.Target }
+		behind := func(w lease.Status) bool { return w.Applied.Ordinal() < s.Target }
 		s.Complete = s.Complete || len(s.Workers) == max(s.Segments, 1) && !slices.ContainsFunc(s.Workers, behind) // newer than the poll
 		if builds = append(builds, s.Build); s.Number() != d.ref.Version {
 			continue
 		}
 		note = cmp.Or(note, versions.SegmentNote(s.Build))
 		if s.Segments == 0 && !s.IsInline() {
-			s.Workers = []consumer.Status{notInstalled}
+			s.Workers = []lease.Status{notInstalled}
 		}
 		for _, w := range s.Workers {
 			worker := w.Health("")
@@ -87,7 +87,7 @@ func (d *definition) health(statuses []buildStatus, polled bool) (h eventstore.H
 }
 
 // notInstalled stands in for the workers of a build whose rows were deleted.
-var notInstalled = consumer.Status{State: consumer.Waiting, Reason: "not installed in the store: call projection.Install or App.Migrate"}
+var notInstalled = lease.Status{State: lease.Waiting, Reason: "not installed in the store: call projection.Install or App.Migrate"}
 
 func severity(h eventstore.Health) int {
 	ready := []string{"standby", "running", versions.Rebuilding, parking.Degraded, "paused"}

@@ -25,7 +25,7 @@ func TestStackOfAPanicIsLogged(t *testing.T) {
 		var l livetest.LogBuffer
 		w.start(w.runner(Config{Attempts: 1, Logger: l.Logger()}, d))
 		livetest.Eventually(t, "both are logged", func() bool {
-			return strings.Contains(l.String(), "sequence is parked") && strings.Contains(l.String(), "handler panicked")
+			return strings.Contains(l.String(), "partition key parked") && strings.Contains(l.String(), "handler panicked")
 		})
 		text := l.String()
 		if strings.Count(text, "handler panicked") != 1 || strings.Count(text, "projection.runsIntoIt") != 1 || !strings.Contains(text, "level=ERROR") {

@@ -304,7 +304,7 @@ func TestMostThatIsSetAside(t *testing.T) {
 	r := w.runner(soon(Config{Attempts: 1, MaxParked: 4, Logger: lines.Logger()}), p)
 	stop := w.start(r)
 	reason := stopped(t, r, 0)
-	for _, part := range []string{"set aside 4", "MaxParked", "bad", `"test-s5" version 1`} {
+	for _, part := range []string{"has 4 blocked partition keys", "MaxParked", "bad", `"test-s5" version 1`} {
 		if !strings.Contains(reason, part) {
 			t.Errorf("the reason %q lacks %q", reason, part)
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -27,7 +28,7 @@ func TestWorkerOfAFinishedRebuildLogsNoWarning(t *testing.T) {
 	worker := consumer.New(s.spec(s.definitionOf(builds[0]), builds[0], builds), s.source, s.inner)
 	livetest.Start(t, func(ctx context.Context) error { return consumer.Run(ctx, conns, worker) })
 	livetest.Eventually(t, "the worker has looked for its segment", func() bool { return worker.Status().Reason != "" })
-	if status := worker.Status(); status.State != consumer.Standby {
+	if status := worker.Status(); status.State != lease.Standby {
 		t.Errorf("the worker is %s (%s), which is logged as a warning", status.State, status.Reason)
 	}
 }

@@ -82,7 +82,7 @@ const (
 	// Park sets the event's sequence aside, which are the events with its partition key. It is tried again after a pause,
 	// and when it has had its attempts, or when none can help, it waits for people. Everything else goes on; later events
 	// of the sequence wait behind it, and are applied in order.
-	Park = consumer.ParkSequence
+	Park = consumer.BlockKey
 	// Stop tries the event again in place while everything waits, and stops the projection just before it when it has had
 	// its attempts.
 	Stop = consumer.StopConsumer

@@ -77,7 +77,7 @@ func TestStreamRefusesAnotherSource(t *testing.T) {
 			stop := w.run(r)
 			reason := w.reason(r)
 			stop()
-			if !strings.Contains(reason, "has followed "+first+" ") || !strings.Contains(reason, "cannot go on with "+second+":") {
+			if !strings.Contains(reason, "has followed "+first+" ") || !strings.Contains(reason, "cannot switch to "+second+":") {
 				t.Errorf("from %s to %s: %s", first, second, reason)
 			}
 		}

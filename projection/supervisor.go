@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -45,7 +46,7 @@ type workerGroup struct {
 
 type buildStatus struct {
 	versions.Build
-	Workers []consumer.Status
+	Workers []lease.Status
 }
 
 // snapshot returns all builds of the runner's projections as of the last poll.
@@ -189,7 +190,7 @@ const rebuildBatch = 2000
 func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.Spec, replaced *workerGroup) *workerGroup {
 	ctx, stop := context.WithCancel(run)
 	cfg := s.inner
-	if spec.Inactive && spec.Bulk != nil && cfg.BatchSize == 0 {
+	if spec.Rebuild.Inactive && spec.Rebuild.Bulk != nil && cfg.BatchSize == 0 {
 		cfg.BatchSize = rebuildBatch
 	}
 	if spec.Ordered {
@@ -218,9 +219,9 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 	}
 	spec := consumer.Spec{
 		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types}, Ordered: d.ordered,
-		Applier: d.bind(b, s.conns.Background), Inactive: b.Role != versions.Active, OwnerSuffix: b.OwnerSuffix(d.types),
-		AbstainsOnTake: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
-		Abstains: func(ctx context.Context, db pgsql.Conn) (string, error) {
+		Applier: d.bind(b, s.conns.Background), Rebuild: consumer.Rebuild{Inactive: b.Role != versions.Active}, OwnerSuffix: b.OwnerSuffix(d.types),
+		LazyStandbyReason: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
+		StandbyReason: func(ctx context.Context, db pgsql.Conn) (string, error) {
 			if current, err := versions.IsCurrent(ctx, db, b); current || err != nil {
 				return "", err
 			}
@@ -229,18 +230,18 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 		},
 	}
 	if d.bulk != nil {
-		spec.Bulk = func() consumer.Bulk {
-			if spec.Inactive || s.inner.BatchSize == 0 && !latest().Complete { // nobody reads the rows yet
+		spec.Rebuild.Bulk = func() consumer.Bulk {
+			if spec.Rebuild.Inactive || s.inner.BatchSize == 0 && !latest().Complete { // nobody reads the rows yet
 				return d.bulk(b, s.conns.Background)
 			}
 			return nil
 		}
 	}
-	if spec.Inactive {
-		spec.Throttle = func() int { return latest().Throttle }
+	if spec.Rebuild.Inactive {
+		spec.Rebuild.Throttle = func() int { return latest().Throttle }
 	}
-	if active, _ := versions.ActiveOf(siblings); spec.Inactive && !b.IsView() && active.Segments > 0 {
-		spec.Ceiling = func(ctx context.Context) (registry.Cut, error) {
+	if active, _ := versions.ActiveOf(siblings); spec.Rebuild.Inactive && !b.IsView() && active.Segments > 0 {
+		spec.Rebuild.Ceiling = func(ctx context.Context) (registry.Cut, error) {
 			cut, err := versions.Ceiling(ctx, s.conns.Work, s.named(b.Name))
 			if d.ordered { // deferring the active version's dead letters would apply them out of order
 				cut.Parked = nil

@@ -34,8 +34,8 @@ func (c call) String() string {
 	return fmt.Sprintf("%q at position %s", first.Type, first.Position)
 }
 
-// hung describes the worker's abandoned handlers. It is empty if there are none.
-func (w *Worker) hung() string {
+// describeHung describes the worker's abandoned handlers. It is empty if there are none.
+func (w *Worker) describeHung() string {
 	return service.DescribeHung(slices.DeleteFunc(w.cfg.calls.Hung(), func(h *service.Hung[call]) bool { return h.Label.w != w }))
 }
 

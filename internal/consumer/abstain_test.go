@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // answers are what a process that is asked whether it abstains says, one after the other, the last one for good.
@@ -50,11 +51,11 @@ func TestAbstaining(t *testing.T) {
 	w.append("a", "1")
 	var a answers
 	a.from("too old")
-	worker := New(Spec{Ref: testRef, Applier: w, Abstains: a.next}, w.store.Log(), Config{Lease: 400 * time.Millisecond, Timeout: DefaultTimeout})
+	worker := New(Spec{Ref: testRef, Applier: w, StandbyReason: a.next}, w.store.Log(), Config{Lease: 400 * time.Millisecond, Timeout: DefaultTimeout})
 	w.run(worker)
 	const takeovers, owned, seen = "SELECT epoch FROM daybook.segments", "SELECT count(*) FROM daybook.segments WHERE owner <> ''", "SELECT count(*) FROM seen"
 	livetest.Eventually(t, "it is asked more than once", func() bool { return a.asked() > 2 })
-	if s := worker.Status(); s.State != Standby || s.Reason != "too old" {
+	if s := worker.Status(); s.State != lease.Standby || s.Reason != "too old" {
 		t.Errorf("it is %s: %s", s.State, s.Reason)
 	}
 	if n := ask[int](w, takeovers); n != 0 {

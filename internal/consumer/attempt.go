@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,113 +13,81 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// ErrAbstain is returned by an [Applier] that leaves a batch to another process. The worker releases its lease and
-// consults Spec.Abstains before it takes it again.
-var ErrAbstain = errors.Join(ErrEnding, errMoved)
-
-// acquire returns a connection for the Applier. One without a timeout runs no user code in its transaction.
-func (t *Tenure) acquire(ctx context.Context) (*service.Conn, error) {
-	acquire := t.pool.Acquire
-	if t.w.cfg.Timeout == 0 {
-		acquire = t.pool.AcquireShort
-	}
-	conn, err := acquire(ctx)
-	if err != nil {
-		return nil, t.unavailable(err)
-	}
-	return conn, nil
-}
-
-// made is what has come of an attempt that is not committed.
-type made struct {
-	s    *service.Conn // nil when there was none yet
-	plan Plan
-	tx   pgx.Tx
-	last *pgx.Batch
-	err  error
-	user bool // err is of the Applier, and not of the connection
-	late bool // it failed, and its time was over
-}
-
-// stillRunsError is of a handler that ignores its context.
-type stillRunsError struct{ limit time.Duration }
-
-func (e *stillRunsError) Error() string {
-	return fmt.Sprintf("handler still runs: it ignores the end of its context, which came after %v (Config.Timeout)", e.limit)
+// attemptResult is the state of an attempt before its commit.
+type attemptResult struct {
+	conn        *service.Conn // nil if none was acquired
+	plan        Plan
+	last        *pgx.Batch // the statements to send with COMMIT
+	err         error
+	fromApplier bool // err comes from the Applier, not from the worker's own statements
+	timedOut    bool // err occurred after Config.Timeout
 }
 
 // attempt calls f under Config.Timeout, if there is one, and returns its result. The error is set only if f was abandoned,
-// which cuts its connection.
-func (t *Tenure) attempt(ctx context.Context, events []eventstore.RecordedEvent, f func(context.Context, *made)) (made, error) {
-	var m made
-	limit, calls := t.w.cfg.Timeout, t.w.cfg.calls
-	if limit == 0 {
-		f(ctx, &m)
-		return m, nil
+// which closes its connection.
+func (t *term) attempt(ctx context.Context, events []eventstore.RecordedEvent, f func(context.Context, *attemptResult)) (attemptResult, error) {
+	var r attemptResult
+	timeout, calls := t.w.cfg.Timeout, t.w.cfg.calls
+	if timeout == 0 {
+		f(ctx, &r)
+		return r, nil
 	}
 	began := time.Now()
-	err := calls.Call(ctx, call{t.w, events}, limit, func(ctx context.Context) error {
-		f(ctx, &m)
-		m.late = m.err != nil && ctx.Err() != nil
+	err := calls.Call(ctx, call{t.w, events}, timeout, func(ctx context.Context) error {
+		f(ctx, &r)
+		r.timedOut = r.err != nil && ctx.Err() != nil
 		return nil
 	})
 	if !errors.Is(err, service.ErrAbandoned) {
 		if err != nil {
-			m.err, m.user, m.late = err, true, false
-		} else if m.late {
-			t.fewer(len(events))
+			r.err, r.fromApplier, r.timedOut = err, true, false
+		} else if r.timedOut {
+			t.shrinkBatchLimit(len(events))
 		}
-		return m, nil
+		return r, nil
 	}
-	t.w.log.Warn("a handler ignores the end of its context and still runs; what it does takes no effect any more",
+	t.w.Logger().Warn("handler abandoned: it ignores the end of its context; its transaction cannot commit",
 		"type", events[0].Type, "position", events[0].Position.String(), "events", len(events), "since", began)
 	switch hung := calls.Hung(); {
 	case t.work.Err() != nil:
-		return made{}, context.Cause(t.work)
+		return attemptResult{}, context.Cause(t.work)
 	case len(hung) > calls.limit:
-		return made{}, &stopError{fmt.Errorf("consumer: %s cannot go on: %s; a process bears %d: let them watch ctx, and start the process again",
-			t.w.spec.Ref, summarize(hung), calls.limit)}
+		return attemptResult{}, Stop(fmt.Errorf("consumer: %s has stopped: %s; the limit per process is %d: make them return when ctx ends, and restart the process",
+			t.Ref(), summarize(hung), calls.limit))
 	}
-	t.fewer(len(events))
-	return made{}, t.late(&stillRunsError{limit}, len(events))
+	t.shrinkBatchLimit(len(events))
+	return attemptResult{}, t.timeoutError(&stillRunsError{timeout}, len(events))
 }
 
-// fewer lets the next transactions have half as many events as one that took too long.
-func (t *Tenure) fewer(n int) { t.w.most = max(n/2, 1) }
+// shrinkBatchLimit limits the next transactions to half the size of one that has timed out.
+func (t *term) shrinkBatchLimit(n int) { t.w.batchLimit = max(n/2, 1) }
 
-// more lets transactions grow again, as long as they take a small part of their time.
-func (t *Tenure) more(took time.Duration) {
-	if t.w.most == 0 || took > t.w.cfg.Timeout/4 {
+// growBatchLimit doubles the limit after a transaction that took at most a quarter of the timeout.
+func (t *term) growBatchLimit(took time.Duration) {
+	if t.w.batchLimit == 0 || took > t.w.cfg.Timeout/4 {
 		return
 	}
-	if t.w.most *= 2; t.w.most >= t.w.cfg.BatchSize {
-		t.w.most = 0
+	if t.w.batchLimit *= 2; t.w.batchLimit >= t.Config.BatchSize {
+		t.w.batchLimit = 0
 	}
 }
 
-// atMost is how many of n events are tried at once.
-func (t *Tenure) atMost(n int) int {
-	if t.w.most > 0 {
-		return min(n, t.w.most)
-	}
-	return n
-}
+// limitSize returns how many of n events fit the batch limit.
+func (t *term) limitSize(n int) int { return min(n, cmp.Or(t.w.batchLimit, n)) }
 
-// late is a failure through time that was over. Of several events nobody knows which one has used it up. Whatever the handler
-// says, it has failed: the end of its context may look as if the connection had been lost.
-func (t *Tenure) late(err error, n int) *failedError {
-	f := &failedError{index: -1, kind: eventstore.Transient, err: err, late: true}
+// timeoutError returns the failure of an attempt at n events that has timed out. If n is above 1, the slow event is
+// unknown. The connection's state is ignored, because cancelling a statement makes it look lost.
+func (t *term) timeoutError(err error, n int) *failedError {
+	f := &failedError{index: -1, kind: eventstore.Transient, err: err, timedOut: true}
 	if n > 1 {
 		return f
 	}
 	f.index = 0
-	var still *stillRunsError
-	if errors.As(err, &still) {
+	if _, abandoned := errors.AsType[*stillRunsError](err); abandoned {
 		return f
 	}
-	var at *EventError
-	if errors.As(err, &at) {
-		err = at.Err
+	if e, ok := errors.AsType[*EventError](err); ok {
+		err = e.Err
 	}
 	f.err = fmt.Errorf("handler was not done after %v (Config.Timeout): %w", t.w.cfg.Timeout, err)
 	f.kind = t.w.kindOf(err)

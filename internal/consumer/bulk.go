@@ -11,77 +11,79 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // Bulk folds many batches in memory and writes the result once. It is used for one transaction. After any error its
 // events are read again and passed to the [Applier].
 type Bulk interface {
-	// Add folds events. db is not a transaction. full asks for Flush.
+	// Add folds events. db is not a transaction. If full is true, Flush is called next.
 	Add(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error)
 	// Flush writes the result in the transaction of the checkpoint.
 	Flush(ctx context.Context, tx pgx.Tx) error
 }
 
-// maxBulks bounds the memory of a process. Further workers apply single batches meanwhile.
+// maxBulks limits the memory of a process. Further workers apply ordinary batches meanwhile.
 const maxBulks = 2
 
-// bulkFor bounds the work that a crash loses, and the age of the reported progress. It grows if flushes are slow.
-func bulkFor(lastFlush time.Duration) time.Duration {
+// bulkDuration limits the work that a crash loses, and the age of the reported progress. It grows if flushes are slow.
+func bulkDuration(lastFlush time.Duration) time.Duration {
 	return min(max(2*time.Second, 20*lastFlush), 10*time.Second)
 }
 
 type bulksKey struct{}
 
-// applyAll applies a batch, in bulk with the following ones if the worker is far behind.
-func (a *application) applyAll(batch Batch) error {
-	if a.w.spec.Bulk == nil || !batch.More || len(batch.Events) == 0 || a.w.rate() > 0 || a.lease.parked.Len() > 0 || !a.reached.Covers(a.w.bulkFailed) {
-		return a.applyPaced(batch)
+// applyInBulk applies a batch together with the following ones if the worker is far behind, and otherwise alone.
+func (l *batchLoop) applyInBulk(batch Batch) error {
+	if l.w.spec.Rebuild.Bulk == nil || !batch.More || len(batch.Events) == 0 || l.w.rate() > 0 || l.Blocked.Len() > 0 || !l.reached.Covers(l.w.bulkFailed) {
+		return l.applyPaced(batch)
 	}
-	running := shared[atomic.Int64](a.pool, bulksKey{})
+	running := lease.Shared[atomic.Int64](l.Pool, bulksKey{})
 	var bulk Bulk
 	if running.Add(1) <= maxBulks {
-		bulk = a.w.spec.Bulk()
+		bulk = l.w.spec.Rebuild.Bulk()
 	}
 	if bulk == nil {
 		running.Add(-1)
-		return a.applyPaced(batch)
+		return l.applyPaced(batch)
 	}
 	defer running.Add(-1)
 	began := time.Now()
-	to, n, err := a.fill(bulk, batch)
+	to, n, err := l.fill(bulk, batch)
 	if err == nil {
 		filled := time.Now()
-		err = a.transactWith(a.work, flush{bulk}, batch.Events, to, nil)
-		a.lastFlush = time.Since(filled)
+		err = l.transactWith(l.work, flush{bulk}, batch.Events, to, nil)
+		l.lastFlush = time.Since(filled)
 	}
-	a.w.cfg.Observer.ObserveBatch(eventstore.BatchObservation{
-		Consumer: a.w.spec.Name, Version: a.w.spec.Version, Events: n, Through: to.Floor(), Duration: time.Since(began), Err: err,
+	l.Config.Observer.ObserveBatch(eventstore.BatchObservation{
+		Consumer: l.w.spec.Name, Version: l.w.spec.Version, Events: n, Through: to.Floor(), Duration: time.Since(began), Err: err,
 	})
 	if err == nil {
-		a.committed(to)
-		a.reached, a.w.probing = to, false
+		l.SetApplied(to)
+		l.reached = to
+		l.SetRecovered()
 		return nil
 	}
-	if errors.Is(err, errLost) || a.held.Err() != nil {
+	if errors.Is(err, lease.ErrLost) || l.Held.Err() != nil {
 		return err
 	}
-	a.w.bulkFailed = to
-	return a.open()
+	l.w.bulkFailed = to
+	return l.open()
 }
 
 // fill adds batches until bulk is full or the feed has no more. It returns the progress they lead to and their event count.
-func (a *application) fill(bulk Bulk, batch Batch) (to Progress, n int, err error) {
+func (l *batchLoop) fill(bulk Bulk, batch Batch) (to Progress, n int, err error) {
 	began := time.Now()
-	for to = a.reached; err == nil; batch, err = a.next(time.Now()) {
+	for to = l.reached; err == nil; batch, err = l.next(time.Now()) {
 		events, full := batch.Events, false
-		to, n = batch.target(to, a.lease.Partitions, len(events)), n+len(events)
+		to, n = batch.progressAfter(to, l.Partitions, len(events)), n+len(events)
 		if len(events) > 0 {
-			m, err := a.attempt(a.work, events, func(ctx context.Context, m *made) { full, m.err = bulk.Add(ctx, a.db, events) })
-			if err := cmp.Or(err, m.err); err != nil {
+			r, err := l.attempt(l.work, events, func(ctx context.Context, r *attemptResult) { full, r.err = bulk.Add(ctx, l.Pool.Work, events) })
+			if err := cmp.Or(err, r.err); err != nil {
 				return to, n, err
 			}
 		}
-		if full || !batch.More || a.w.rate() > 0 || time.Since(began) > bulkFor(a.lastFlush) {
+		if full || !batch.More || l.w.rate() > 0 || time.Since(began) > bulkDuration(l.lastFlush) {
 			break
 		}
 	}

@@ -7,26 +7,27 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// readCeiling refreshes the tenure's copy of Spec.Ceiling.
-func (t *Tenure) readCeiling() (err error) {
-	if t.w.spec.Ceiling != nil {
-		t.ceiling, err = t.w.spec.Ceiling(t.held)
+// readCeiling refreshes the term's copy of Rebuild.Ceiling.
+func (t *term) readCeiling() (err error) {
+	if t.w.spec.Rebuild.Ceiling != nil {
+		t.ceiling, err = t.w.spec.Rebuild.Ceiling(t.Held)
 	}
 	return err
 }
 
 // deferred reports whether the consumer that sets the ceiling has skipped e because its key is blocked.
-func (t *Tenure) deferred(e eventstore.RecordedEvent) bool {
+func (t *term) deferred(e eventstore.RecordedEvent) bool {
 	first, blocked := t.ceiling.Parked[e.PartitionKey]
 	return blocked && e.Position.Ordinal() >= first
 }
 
 // ceilingFeed reads the log in passes. Each pass brings every partition of the segment to its ceiling and no further.
 type ceilingFeed struct {
-	t       *Tenure
-	reached Progress // handed out
+	t       *term
+	reached Progress // delivered so far
 	pass    *LogFeed // nil between passes
 	delay   backoff.Exponential
 	refresh time.Time // when to read the ceiling again
@@ -34,7 +35,7 @@ type ceilingFeed struct {
 
 // limits returns the ceilings of the segment's partitions.
 func (f *ceilingFeed) limits() []int64 {
-	return f.t.ceiling.Applied[f.t.lease.First : f.t.lease.Last+1]
+	return f.t.ceiling.Applied[f.t.First : f.t.Last+1]
 }
 
 // begin starts a pass if a partition is below its ceiling.
@@ -42,7 +43,7 @@ func (f *ceilingFeed) begin() bool {
 	end := slices.Max(f.limits())
 	from := end
 	for i, limit := range f.limits() {
-		if at := f.reached.at(f.t.lease.First + i); at < limit {
+		if at := f.reached.At(f.t.First + i).Ordinal(); at < limit {
 			from = min(from, at)
 		}
 	}
@@ -50,7 +51,7 @@ func (f *ceilingFeed) begin() bool {
 		return false
 	}
 	f.delay.Reset()
-	f.pass = FollowLog(f.t.held, UpTo(f.t.w.source, eventstore.PositionAt(end)), f.t.follower(Progress{floor: from}))
+	f.pass = FollowLog(f.t.Held, UpTo(f.t.w.source, eventstore.PositionAt(end)), f.t.follower(lease.ProgressAt(eventstore.PositionAt(from))))
 	return true
 }
 
@@ -68,16 +69,16 @@ func (f *ceilingFeed) Next(ctx context.Context, until time.Time) (Batch, error) 
 		return Batch{}, err
 	}
 	batch.Events = slices.DeleteFunc(batch.Events, func(e eventstore.RecordedEvent) bool {
-		return e.Position.Ordinal() <= f.reached.at(e.Partition) || e.Position.Ordinal() > f.t.ceiling.Applied[e.Partition]
+		return !e.Position.After(f.reached.At(e.Partition)) || e.Position.Ordinal() > f.t.ceiling.Applied[e.Partition]
 	})
 	through := batch.Floor.Ordinal()
 	batch.Floor = eventstore.PositionAt(min(through, slices.Min(f.limits())))
 	for i, limit := range f.limits() {
 		if at := eventstore.PositionAt(min(through, limit)); at.After(batch.Floor) {
-			batch.Marks = append(batch.Marks, eventstore.Mark{Partition: f.t.lease.First + i, Position: at})
+			batch.Marks = append(batch.Marks, eventstore.Mark{Partition: f.t.First + i, Position: at})
 		}
 	}
-	f.reached = f.reached.Raise(f.t.lease.Partitions, batch.Floor, batch.Marks)
+	f.reached = f.reached.Raise(f.t.Partitions, batch.Floor, batch.Marks)
 	if through >= slices.Max(f.limits()) {
 		f.Close()
 	}

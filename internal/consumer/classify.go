@@ -12,69 +12,49 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/internal/worker/retry"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// kind is what a failed attempt means.
-type kind uint8
+// errorClass decides how the worker responds to an error.
+type errorClass uint8
 
 const (
-	// failure: of an event or of the code that applies it. Uses up attempts.
-	failure kind = iota
-	// environment: something that the consumer needs is away or busy. Waited out without end.
-	environment
-	// fenced: another worker took over, or the checkpoint is not where this worker left it. Take the lease again.
-	fenced
-	// history: the log is not the one that was read before. The consumer stops.
-	history
+	classFailure errorClass = iota // an event or its handler is at fault; this uses up an attempt
+	classOutage                    // a dependency is unavailable or busy; the worker waits indefinitely
+	classFenced                    // the fence has rejected the commit; the worker acquires the lease again
+	classHistory                   // the log is not the one that was read before
 )
 
-// Codes that the store's functions raise.
-const (
-	codeFenced     = "DB002"
-	codeCheckpoint = "DB003"
-)
-
-// classify judges an error of the database or of the source. dead says that the connection is gone.
-func classify(err error, dead bool) kind {
-	if errors.Is(err, eventstore.ErrHistory) {
-		return history
+// classify classifies an error of the database or of the source. dead reports that the connection is lost.
+func classify(err error, dead bool) errorClass {
+	_, server := errors.AsType[*pgconn.PgError](err)
+	switch {
+	case errors.Is(err, eventstore.ErrHistory):
+		return classHistory
+	case tooLarge(err):
+		return classFailure
+	case lease.IsFenced(err):
+		return classFenced
+	case dead && !server || service.Unavailable(err):
+		return classOutage
 	}
-	if tooLarge(err) {
-		return failure
-	}
-	if pgsql.Is(err, codeFenced, codeCheckpoint) {
-		return fenced
-	}
-	if _, server := errors.AsType[*pgconn.PgError](err); dead && !server || service.Unavailable(err) {
-		return environment
-	}
-	return failure
+	return classFailure
 }
 
-// Away reports whether err says that a database cannot be reached or is not up: what waiting mends, and no repeat.
-func Away(err error) bool {
-	return !pgsql.IsContention(err) && classify(err, false) == environment && !errors.Is(err, eventstore.ErrBusy) && !errors.Is(err, eventstore.ErrUnconfirmed)
+// IsOutage reports whether err means that a database is unreachable or not ready, as opposed to contended or busy.
+func IsOutage(err error) bool {
+	return !pgsql.IsContention(err) && classify(err, false) == classOutage && !errors.Is(err, eventstore.ErrBusy) && !errors.Is(err, eventstore.ErrUnconfirmed)
 }
 
-// tooLarge: the driver sends no message over a gigabyte, and says that it may be sent again. Only fewer events at a time
-// make it smaller. The driver has no type or value for this error.
+// tooLarge reports that pgx has refused to send a message of over a gigabyte. pgx calls that safe to retry, but only a
+// smaller batch helps. The error can only be recognized by its text.
 func tooLarge(err error) bool { return strings.Contains(err.Error(), "message body too large") }
 
-// unencodable reports that an argument of a batch could not be encoded. The driver closes the connection for that.
+// unencodable reports that an argument of a batch could not be encoded. pgx closes the connection in that case.
 func unencodable(err error) bool {
 	failed, ok := errors.AsType[pgx.ErrPreprocessingBatch](err)
 	return ok && strings.Contains(failed.Error(), "(build)")
-}
-
-// classifyStatement judges a failure of the consumer's own statements. They encode and decode users' values, so an error on
-// a live connection is no outage unless the server sent it.
-func classifyStatement(err error, conn connStatus) kind {
-	if _, server := errors.AsType[*pgconn.PgError](err); !server && !conn.dead {
-		return failure
-	}
-	return classify(err, conn.dead)
 }
 
 // notGranted reports a missing privilege, which no event causes. Row-level security raises the same code in another routine.
@@ -83,147 +63,93 @@ func notGranted(err error) bool {
 	return ok && server.Code == pgsql.InsufficientPrivilege && server.Routine == "aclcheck_error"
 }
 
-// classifyHandler judges what user code returned, by the state of the consumer's connection. The error's type proves no
-// outage: it may come from a parser, an HTTP client or another database. A handler whose own context ended has failed like
-// any other; the worker's context is checked before.
-func classifyHandler(err error, conn connStatus) kind {
+// classifyStatement classifies a failure of the worker's own statements. They encode and decode users' values, so an
+// error on a live connection is an outage only if the server sent it.
+func classifyStatement(err error, conn connStatus) errorClass {
+	if _, server := errors.AsType[*pgconn.PgError](err); !server && !conn.dead {
+		return classFailure
+	}
+	return classify(err, conn.dead)
+}
+
+// classifyHandler classifies an error of user code by the state of the worker's connection. The error's type does not
+// prove an outage, because it may come from a parser, an HTTP client or another database. A context error is an ordinary
+// failure; the caller has already checked the worker's own context.
+func classifyHandler(err error, conn connStatus) errorClass {
 	_, server := errors.AsType[*pgconn.PgError](err)
 	switch {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), tooLarge(err), unencodable(err):
-		return failure
+		return classFailure
 	case conn.rejected != nil:
-		if service.Unavailable(conn.rejected) { // not fenced: a handler does not run the consumer's fence
-			return environment
+		if service.Unavailable(conn.rejected) { // never classFenced: a handler does not run the fence
+			return classOutage
 		}
 	case conn.dead && !conn.interrupted:
-		return environment
+		return classOutage
 	case errors.Is(err, eventstore.ErrBusy) && !server: // an append in this transaction asks for a retry
-		return environment
+		return classOutage
 	}
-	return failure
+	return classFailure
 }
 
-// connState says what is left of a connection: gone, and in which transaction state.
-func connState(conn *pgx.Conn) (dead bool, tx byte) {
-	if conn.IsClosed() {
-		return true, 0
+// attemptError is classifyError for a failed attempt at n events, which may have timed out.
+func (t *term) attemptError(r attemptResult, conn connStatus, n int) error {
+	if !r.timedOut || !r.fromApplier || t.work.Err() != nil {
+		return t.classifyError(r.err, conn, r.fromApplier)
 	}
-	return false, conn.PgConn().TxStatus()
-}
-
-// judged says what it means that an attempt has failed.
-func (t *Tenure) judged(m made, conn connStatus, n int) error {
-	if !m.late || !m.user || t.work.Err() != nil {
-		return t.judge(m.err, conn, m.user)
-	}
-	err := spoken(m.err)
+	err := sanitize(r.err)
 	if errors.Is(err, ErrEnding) {
 		return err
 	}
-	return t.late(err, n)
+	return t.timeoutError(err, n)
 }
 
-// failedError is an attempt that failed through an event or its code. index is -1 when nobody can say which event.
-type failedError struct {
-	index int
-	kind  eventstore.FailureKind
-	err   error
-	late  bool // its time was over
-}
-
-func (e *failedError) Error() string { return e.err.Error() }
-func (e *failedError) Unwrap() error { return e.err }
-
-// planStatus stands in for the connection's state when Plan fails, which has no transaction. Errors of user code are an
-// [*EventError]; any other comes from the Applier's own queries, which run with the role's statement_timeout.
-func (t *Tenure) planStatus(err error) connStatus {
-	err = spoken(err)
-	if _, user := errors.AsType[*EventError](err); user {
-		return connStatus{dead: t.pool.ConfirmOutage(t.work, err)}
-	}
-	return connStatus{dead: classify(pgsql.MarkOwn(err), false) == environment}
-}
-
-// judge turns what went wrong into a *failedError, errLost, a *stopError, or an error that is waited out.
-func (t *Tenure) judge(err error, conn connStatus, handler bool) error {
+// classifyError returns a *failedError if an event is at fault. Any other result ends the lease term.
+func (t *term) classifyError(err error, conn connStatus, fromApplier bool) error {
 	if t.work.Err() != nil {
 		return context.Cause(t.work)
 	}
-	err = spoken(err)
-	if _, stop := errors.AsType[*stopError](err); stop || errors.Is(err, ErrEnding) || errors.Is(err, service.ErrYield) {
+	err = sanitize(err)
+	if lease.IsStop(err) || errors.Is(err, ErrEnding) || errors.Is(err, service.ErrYield) {
 		return err
 	}
-	kind, index := failure, -1
-	var at *EventError
-	switch {
-	case errors.As(err, &at):
-		index = at.Index
-		kind = classifyHandler(at.Err, conn)
-		err = at.Err
-	case handler:
-		kind = classifyHandler(err, conn)
-	default:
-		kind = classifyStatement(err, conn)
+	index := -1
+	if e, ok := errors.AsType[*EventError](err); ok {
+		index, err, fromApplier = e.Index, e.Err, true
+	}
+	var class errorClass
+	if fromApplier {
+		class = classifyHandler(err, conn)
+	} else {
+		class = classifyStatement(err, conn)
 	}
 	// A handler may reach the database on another connection, for example to send a command.
-	if kind == failure && !conn.interrupted && conn.rejected == nil && t.pool.OwnOutage(err) {
-		kind = environment
+	if class == classFailure && !conn.interrupted && conn.rejected == nil && t.Pool.OwnOutage(err) {
+		class = classOutage
 	}
-	switch kind {
-	case fenced:
-		return fmt.Errorf("%w: %v", errLost, err)
-	case environment, history:
-		return fmt.Errorf("consumer: apply events for %s after position %s: %w", t.w.spec.Ref, t.applied.Floor(), err)
+	switch class {
+	case classFenced:
+		return fmt.Errorf("%w: %v", lease.ErrLost, err)
+	case classOutage, classHistory:
+		return fmt.Errorf("consumer: apply events for %s after position %s: %w", t.Ref(), t.Applied().Floor(), err)
 	}
 	f := &failedError{index: index, err: err}
-	if at == nil && !handler {
-		return f
-	}
-	if f.kind = t.w.kindOf(err); f.kind == eventstore.Environment && index < 0 {
-		return fmt.Errorf("consumer: %s is waiting for an unavailable dependency: %w", t.w.spec.Ref, err)
+	if fromApplier {
+		if f.kind = t.w.kindOf(err); f.kind == eventstore.Environment && index < 0 {
+			return fmt.Errorf("consumer: %s is waiting for an unavailable dependency: %w", t.Ref(), err)
+		}
 	}
 	return f
 }
 
-// spoken returns err, or its text where one of its methods panics, as those of a nil pointer in an error do.
-func spoken(err error) (said error) {
-	if at, ok := err.(*EventError); ok { //nolint:errorlint // an Applier returns it as it is
-		return &EventError{at.Index, spoken(at.Err)}
-	}
-	defer func() {
-		if recover() != nil {
-			if p, ok := err.(*panicError); ok { //nolint:errorlint // what it wraps panics when it is asked
-				said = p.alone()
-				return
-			}
-			said = errors.New(retry.Chain(err)[0])
-		}
-	}()
-	_ = err.Error()
-	_ = errors.Is(err, ErrEnding) // asks all that it wraps
-	_ = errors.As(err, new(*pgconn.PgError))
-	return err
-}
-
-// blame judges a failure of a transaction that had one event.
-func (a *application) blame(f *failedError) eventstore.FailureKind {
-	if f.index < 0 {
-		f.index, f.kind = 0, a.w.kindOf(f.err)
-	}
-	return f.kind
-}
-
-// kindOf judges a failure that is not the database's.
+// kindOf returns the kind of a failure that the database did not cause.
 func (w *Worker) kindOf(err error) (kind eventstore.FailureKind) {
-	if errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, personal.ErrUnavailable) {
+	switch {
+	case errors.Is(err, eventstore.ErrNewerVersion), errors.Is(err, personal.ErrUnavailable):
 		return eventstore.Environment
-	}
-	var decode *eventstore.DecodeError
-	var unknown *eventstore.UnknownTypeError
-	if errors.As(err, &decode) || errors.As(err, &unknown) {
+	case errors.As(err, new(*eventstore.DecodeError)), errors.As(err, new(*eventstore.UnknownTypeError)):
 		return eventstore.Permanent
-	}
-	if w.cfg.Classify == nil {
+	case w.cfg.Classify == nil:
 		return eventstore.Transient
 	}
 	defer func() {
@@ -234,14 +160,58 @@ func (w *Worker) kindOf(err error) (kind eventstore.FailureKind) {
 	return w.cfg.Classify(err)
 }
 
-// lookedAt turns an error of the source into what the worker does about it.
-func (t *Tenure) lookedAt(err error) error {
-	var stop *stopError
-	if errors.As(err, &stop) {
+// sourceError turns an error of the source into one that stops the worker or makes it wait.
+func (t *term) sourceError(err error) error {
+	switch {
+	case lease.IsStop(err):
 		return err
+	case t.Held.Err() == nil && errors.Is(err, eventstore.ErrHistory):
+		return Stop(fmt.Errorf("consumer: %s at position %s: %w", t.Ref(), t.Applied().Floor(), err))
 	}
-	if t.held.Err() == nil && classify(err, false) == history {
-		return &stopError{fmt.Errorf("consumer: %s at position %s: %w", t.w.spec.Ref, t.applied.Floor(), err)}
+	return fmt.Errorf("consumer: read for %s after position %s: %w", t.Ref(), t.Applied().Floor(), err)
+}
+
+// connStatus is the state of the worker's connection after a failed attempt. It distinguishes a database outage from a
+// handler's own error, which may have the same Go type.
+type connStatus struct {
+	dead        bool
+	interrupted bool            // a context ended during a statement, which makes pgx close the connection
+	rejected    *pgconn.PgError // the error from this connection that caused the failure, if any
+}
+
+// inspect returns the state of conn after the failure err. It pings, because a connection that was lost while idle still
+// looks open.
+func inspect(ctx context.Context, conn *pgx.Conn, err error) connStatus {
+	pg := conn.PgConn()
+	last, interrupted := service.ConnFailures(pg)
+	status := connStatus{interrupted: interrupted}
+	returned, _ := errors.AsType[*pgconn.PgError](sanitize(err))
+	// After a rollback to a savepoint the transaction is intact, and only the error's value shows where it came from.
+	if pg.TxStatus() == 'E' || returned != nil && last != nil && *returned == *last {
+		status.rejected = last
 	}
-	return fmt.Errorf("consumer: read for %s after position %s: %w", t.w.spec.Ref, t.applied.Floor(), err)
+	if !pg.IsClosed() && !pg.IsBusy() {
+		ctx, cancel := service.CleanupContext(ctx, pg)
+		defer cancel()
+		_ = pg.Ping(ctx) // closes the connection if it fails
+	}
+	status.dead = pg.IsClosed()
+	return status
+}
+
+// planStatus replaces inspect when Applier.Plan fails, which has no connection. An error of user code is an
+// [*EventError]. Any other comes from the Applier's own queries, which run with the role's statement_timeout.
+func (t *term) planStatus(err error) connStatus {
+	err = sanitize(err)
+	if _, user := errors.AsType[*EventError](err); user {
+		return connStatus{dead: t.Pool.ConfirmOutage(t.work, err)}
+	}
+	return connStatus{dead: classify(pgsql.MarkOwn(err), false) == classOutage}
+}
+
+// FromConn reports whether err, returned by user code that was given conn, is due to that connection: it is lost, or the
+// server rejected a statement on it. conn must come from a [service.Pool].
+func FromConn(ctx context.Context, conn *pgx.Conn, err error) bool {
+	status := inspect(ctx, conn, err)
+	return status.dead || status.rejected != nil
 }

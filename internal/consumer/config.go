@@ -6,141 +6,77 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-const (
-	defaultLease    = 10 * time.Second
-	minLease        = 100 * time.Millisecond
-	maxLease        = 24 * time.Hour // PostgreSQL's time-outs end at 24 days
-	defaultBatch    = 500
-	maxBatch        = 100_000
-	defaultAttempts = 5
-	defaultParked   = 10_000
-	maxParked       = 100_000
-)
-
-// DefaultTimeout is how long handlers may take for one transaction where nothing else was said.
+// DefaultTimeout is the usual value of Config.Timeout for consumers that run user code.
 const DefaultTimeout = 30 * time.Second
 
-// Config of a worker. The zero value works.
+// Config configures a worker. The zero value is valid.
 type Config struct {
-	// Lease is how long a silent owner keeps the others waiting. Default 10 s.
-	Lease time.Duration
-	// BatchSize is the greatest number of events of one transaction. Default 500.
-	BatchSize int
-	// OnFailure says what becomes of an event that fails. Default [ParkSequence].
+	// OnFailure decides what a failed event does to the consumer. Default [BlockKey].
 	OnFailure OnFailure
-	// Attempts is how often a failing event is applied before its sequence is parked, or before the consumer stops.
-	// Default 5.
-	Attempts int
-	// RetryBase and RetryCap bound the pauses between attempts at a sequence that is set aside; see [retry.Policy].
-	// Default 1 s and 60 s.
-	RetryBase, RetryCap time.Duration
-	// Budget bounds the retries of sequences that are set aside. Workers of one handler share one. Default: one of the
-	// worker's own, with the defaults of [retry.Budget].
-	Budget *retry.Budget
-	// Classify judges what an Applier returns, except what the connection to Daybook's database says, which is judged
-	// before, and events that cannot be decoded or have an unknown type, which are permanent. Default: all is transient.
+	// Classify decides the kind of an Applier's error. It is not called for errors of the store's own connection, nor for
+	// undecodable events and unknown types, which are permanent. Default: every error is transient.
 	Classify eventstore.Classifier
-	// MaxParked is how many sequences may be set aside; before the next failing event the consumer stops. Default 10,000.
-	MaxParked int
-	// Timeout is how long the work of the Applier for one transaction may take: then the context that it got ends, and it has
-	// failed. When it ignores that too, it is left: its transaction is rolled back, everything else goes on, and what it does
-	// takes no effect any more. Several events of which one has hung are tried again one by one. 0: no bound, and a hung
-	// Applier holds its segment; for one that bounds its work itself. What runs code of others wants [DefaultTimeout].
+	// Timeout limits the Applier's work for one transaction. When it expires, the Applier's context ends and the attempt
+	// has failed. An Applier that still does not return is abandoned and its transaction is rolled back. The events of
+	// a batch that has timed out are retried one at a time. 0 means no limit, for an Applier that limits its own work.
 	Timeout time.Duration
-	// Clock says when sequences are due. Default [time.Now]. Leases are by the database's clock.
-	Clock func() time.Time
-	// Logger gets a line per change of state, and one for each sequence that is parked or released and for each redrive that
-	// stops, as far as Lines lets it. Default: none.
-	Logger *slog.Logger
-	// Lines bounds the lines about single sequences. Workers of one handler share one. Default: one of the worker's own.
-	Lines *Lines
-	// Observer is told of each batch. Default: none.
-	Observer eventstore.Observer
-	// Home identifies the database to waiters of this process: the pool that the program itself asks. Default: none.
+	// Home is the application's own pool. Waiters in this process use it to recognize the database. Default: none.
 	Home any
-	// Probe, for tests, is called with the name of each place where a crash would hurt most. Default: none.
-	Probe func(place string)
 
-	calls *abandoned // handlers that were left; those of the process
+	// See [lease.Config] for these fields. With StopConsumer, the consumer stops after Attempts. It also stops at a
+	// failure that would exceed MaxParked.
+	Lease, RetryBase, RetryCap     time.Duration
+	BatchSize, Attempts, MaxParked int
+	Budget                         *retry.Budget
+	Clock                          func() time.Time
+	Logger                         *slog.Logger
+	Observer                       eventstore.Observer
+	Probe                          func(point string)
+
+	calls *abandoned // default: processAbandoned
 }
 
-// OnFailure says what becomes of an event that fails.
+// OnFailure decides what a failed event does to its consumer.
 type OnFailure uint8
 
 const (
-	// ParkSequence sets the event's sequence aside, in the transaction of the checkpoint. It is tried again when it is due,
-	// and everything else goes on.
-	ParkSequence OnFailure = iota
-	// StopConsumer tries the event again in place, with growing pauses, while everything waits, and stops the consumer just
-	// before it when it has had its attempts.
+	// BlockKey blocks the event's partition key and retries the event later. Other keys continue.
+	BlockKey OnFailure = iota
+	// StopConsumer retries the event with backoff while all other events wait. When its attempts are used up, the consumer
+	// stops before the event.
 	StopConsumer
 )
 
-// The places that Config.Probe is told.
+// The points that are passed to Config.Probe, besides [lease.ProbeTaken].
 const (
-	// ProbeApplied: the effects are in the transaction, which is not committed.
-	ProbeApplied = "applied"
-	// ProbeCommitted: the transaction is committed, and the worker does not know it yet.
-	ProbeCommitted = "committed"
-	// ProbeParked: a sequence was set aside, and the transaction is committed.
-	ProbeParked = "parked"
-	// ProbeRetried: the letter of a sequence was tried again, and how that ended is committed.
-	ProbeRetried = "retried"
-	// ProbeDrained: what is queued behind a letter went on, and the transaction is committed.
-	ProbeDrained = "drained"
-	// ProbeReleased: a sequence was released, and the transaction is committed.
-	ProbeReleased = "released"
-	// ProbeTaken: the lease is taken, and nothing is read.
-	ProbeTaken = "taken"
+	ProbeApplied   = "applied"   // the effects are in the transaction, which is not committed
+	ProbeCommitted = "committed" // the transaction is committed, but the worker has not recorded that
+	ProbeParked    = "parked"    // a new dead letter is committed
+	ProbeRetried   = "retried"   // the result of a retry is committed
+	ProbeDrained   = "drained"   // a page of a key's queue is committed
+	ProbeReleased  = "released"  // the release of a key is committed
 )
 
-// Validate joins all faults.
+// Validate returns the joined errors of all invalid fields.
 func (c Config) Validate() error {
 	var f service.ConfigErrors
-	service.InRange(&f, "Config.Lease", c.Lease, minLease, maxLease, defaultLease)
-	service.InRange(&f, "Config.BatchSize", c.BatchSize, 1, maxBatch, defaultBatch)
-	service.NonNegative(&f, "Config.Attempts", c.Attempts, defaultAttempts)
-	err := c.policy().Validate()
-	f.Require(err == nil || c.Attempts < 0, "Config.RetryBase, Config.RetryCap: %v, %v: %w", c.RetryBase, c.RetryCap, err)
+	f.Add(c.leaseConfig().Validate())
 	service.NonNegative(&f, "Config.Timeout", c.Timeout, DefaultTimeout)
-	f.Require(c.OnFailure <= StopConsumer, "Config.OnFailure: %d: must be ParkSequence or StopConsumer", c.OnFailure)
-	service.InRange(&f, "Config.MaxParked", c.MaxParked, 1, maxParked, defaultParked)
+	f.Require(c.OnFailure <= StopConsumer, "Config.OnFailure: %d: must be Park or Stop", c.OnFailure)
 	return f.Err()
 }
 
-// LeaseOrDefault returns the lease that workers use.
-func (c Config) LeaseOrDefault() time.Duration { return cmp.Or(c.Lease, defaultLease) }
+// LeaseOrDefault returns the lease duration that workers use.
+func (c Config) LeaseOrDefault() time.Duration { return cmp.Or(c.Lease, lease.DefaultDuration) }
 
-func (c Config) policy() retry.Policy {
-	return retry.Policy{Attempts: c.Attempts, Base: c.RetryBase, Cap: c.RetryCap}
-}
-
-func (c Config) withDefaults() Config {
-	c.MaxParked = cmp.Or(c.MaxParked, defaultParked)
-	if c.Budget == nil {
-		c.Budget = new(retry.Budget)
+func (c Config) leaseConfig() lease.Config {
+	return lease.Config{
+		Lease: c.Lease, BatchSize: c.BatchSize, Attempts: c.Attempts, RetryBase: c.RetryBase, RetryCap: c.RetryCap,
+		MaxParked: c.MaxParked, Budget: c.Budget, Clock: c.Clock, Logger: c.Logger, Observer: c.Observer, Probe: c.Probe,
 	}
-	c.Lease = c.LeaseOrDefault()
-	c.BatchSize = cmp.Or(c.BatchSize, defaultBatch)
-	c.Attempts = cmp.Or(c.Attempts, defaultAttempts)
-	if c.calls == nil {
-		c.calls = processAbandoned
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
-	if c.Lines == nil {
-		c.Lines = new(Lines)
-	}
-	if c.Observer == nil {
-		c.Observer = eventstore.NopObserver{}
-	}
-	if c.Probe == nil {
-		c.Probe = func(string) {}
-	}
-	return c
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 func TestClassify(t *testing.T) {
@@ -21,35 +22,35 @@ func TestClassify(t *testing.T) {
 	for name, c := range map[string]struct {
 		err           error
 		dead          bool
-		want, handler kind
+		want, handler errorClass
 	}{
-		"fence":                 {code("DB002"), false, fenced, failure},
-		"checkpoint":            {code("DB003"), false, fenced, failure},
-		"wrong isolation":       {code("DB001"), false, failure, failure},
-		"shut down":             {code("57P01"), true, environment, environment},
-		"starting":              {code("57P03"), false, environment, environment},
-		"too many":              {code("53300"), false, environment, environment},
-		"disk full":             {code("53100"), false, environment, environment},
-		"connection":            {code("08006"), true, environment, environment},
-		"io":                    {code("58030"), false, environment, environment},
-		"serialization":         {code("40001"), false, environment, environment},
-		"deadlock":              {code("40P01"), false, environment, environment},
-		"lock timeout":          {code("55P03"), false, environment, environment},
-		"standby":               {code("25006"), false, environment, environment},
-		"statement timeout":     {code("57014"), false, failure, failure},
-		"rested too long":       {code("25P03"), true, failure, failure},
-		"older than the schema": {code("DB006"), false, environment, environment},
-		"unique":                {code("23505"), false, failure, failure},
-		"syntax":                {code("42601"), false, failure, failure},
-		"dead":                  {errors.New("conn closed"), true, environment, environment},
-		"network":               {&net.OpError{Op: "read", Err: errors.New("reset")}, false, environment, failure},
-		"over a gigabyte":       {fmt.Errorf("apply: %w", errors.New("write failed: message body too large")), true, failure, failure},
-		"end of file":           {fmt.Errorf("read: %w", io.ErrUnexpectedEOF), false, environment, failure},
-		"busy":                  {fmt.Errorf("append: %w", eventstore.ErrBusy), false, environment, environment},
-		"history":               {&eventstore.HistoryError{Reason: "x"}, false, history, failure},
-		"user":                  {errors.New("no"), false, failure, failure},
-		"canceled by handler":   {fmt.Errorf("call: %w", context.Canceled), true, environment, failure},
-		"timed out by handler":  {context.DeadlineExceeded, true, environment, failure},
+		"fence":                 {code("DB002"), false, classFenced, classFailure},
+		"checkpoint":            {code("DB003"), false, classFenced, classFailure},
+		"wrong isolation":       {code("DB001"), false, classFailure, classFailure},
+		"shut down":             {code("57P01"), true, classOutage, classOutage},
+		"starting":              {code("57P03"), false, classOutage, classOutage},
+		"too many":              {code("53300"), false, classOutage, classOutage},
+		"disk full":             {code("53100"), false, classOutage, classOutage},
+		"connection":            {code("08006"), true, classOutage, classOutage},
+		"io":                    {code("58030"), false, classOutage, classOutage},
+		"serialization":         {code("40001"), false, classOutage, classOutage},
+		"deadlock":              {code("40P01"), false, classOutage, classOutage},
+		"lock timeout":          {code("55P03"), false, classOutage, classOutage},
+		"standby":               {code("25006"), false, classOutage, classOutage},
+		"statement timeout":     {code("57014"), false, classFailure, classFailure},
+		"rested too long":       {code("25P03"), true, classFailure, classFailure},
+		"older than the schema": {code("DB006"), false, classOutage, classOutage},
+		"unique":                {code("23505"), false, classFailure, classFailure},
+		"syntax":                {code("42601"), false, classFailure, classFailure},
+		"dead":                  {errors.New("conn closed"), true, classOutage, classOutage},
+		"network":               {&net.OpError{Op: "read", Err: errors.New("reset")}, false, classOutage, classFailure},
+		"over a gigabyte":       {fmt.Errorf("apply: %w", errors.New("write failed: message body too large")), true, classFailure, classFailure},
+		"end of file":           {fmt.Errorf("read: %w", io.ErrUnexpectedEOF), false, classOutage, classFailure},
+		"busy":                  {fmt.Errorf("append: %w", eventstore.ErrBusy), false, classOutage, classOutage},
+		"history":               {&eventstore.HistoryError{Reason: "x"}, false, classHistory, classFailure},
+		"user":                  {errors.New("no"), false, classFailure, classFailure},
+		"canceled by handler":   {fmt.Errorf("call: %w", context.Canceled), true, classOutage, classFailure},
+		"timed out by handler":  {context.DeadlineExceeded, true, classOutage, classFailure},
 	} {
 		if got := classify(c.err, c.dead); got != c.want {
 			t.Errorf("%s: classify gives %d, want %d", name, got, c.want)
@@ -63,12 +64,12 @@ func TestClassify(t *testing.T) {
 
 func TestSignals(t *testing.T) {
 	t.Parallel()
-	here := place{Ref{"s", "signals", 1}, 0, uuid.New()}
+	here := signalKey{Ref{"s", "signals", 1}, 0, uuid.New()}
 	if _, moves := ReachedBy(here.ref, here.epoch); moves != nil {
 		t.Error("nobody works, and there is a channel")
 	}
-	signals.enter(here, Reached{Applied: ProgressAt(eventstore.PositionAt(3)), Home: "a"})
-	signals.enter(here, Reached{Applied: ProgressAt(eventstore.PositionAt(4)), Home: "b"}) // takes over
+	signals.enter(here, Reached{Applied: lease.ProgressAt(eventstore.PositionAt(3)), Home: "a"})
+	signals.enter(here, Reached{Applied: lease.ProgressAt(eventstore.PositionAt(4)), Home: "b"}) // takes over
 	if _, moves := ReachedBy(here.ref, uuid.New()); moves != nil {
 		t.Error("another store's worker answers")
 	}
@@ -76,7 +77,7 @@ func TestSignals(t *testing.T) {
 	if p.Applied.Floor() != eventstore.PositionAt(4) || p.Home != "b" || moves == nil {
 		t.Errorf("progress is %v %v", p, moves)
 	}
-	signals.move(here, Reached{Applied: ProgressAt(eventstore.PositionAt(9)), Home: "b"})
+	signals.move(here, Reached{Applied: lease.ProgressAt(eventstore.PositionAt(9)), Home: "b"})
 	<-moves
 	_, moves = ReachedBy(here.ref, here.epoch)
 	signals.leave(here)
@@ -112,7 +113,7 @@ func TestHandlerErrorHasNoPayload(t *testing.T) {
 func TestInside(t *testing.T) {
 	t.Parallel()
 	a, b := Ref{"s", "a", 1}, Ref{"s", "a", 2}
-	ctx := within(t.Context(), a)
+	ctx := markInside(t.Context(), a)
 	if !Inside(ctx, a) || Inside(ctx, b) || Inside(t.Context(), a) {
 		t.Error("a context belongs to the wrong consumer")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // counter counts what a pool sends.
@@ -122,7 +123,7 @@ func BenchmarkSetAside(b *testing.B) {
 				w.exec("UPDATE daybook.segments SET floor = 0")
 				var began time.Time
 				stop := w.run(New(Spec{Ref: testRef, Applier: pure{}}, w.store.Log(), Config{Probe: func(place string) {
-					if place == ProbeTaken { // once what is set aside has been read
+					if place == lease.ProbeTaken { // once what is set aside has been read
 						began = time.Now()
 					}
 				}}))

@@ -1,38 +1,32 @@
-// Package consumer reads a log once per consumer and applies it exactly once: the effects of a batch and the consumer's
-// place in the log commit in one transaction. Projections, and whatever else follows the log, are built on it.
+// Package consumer reads events in batches and applies each exactly once: the effects of a batch commit in the same
+// transaction as the checkpoint. Projections, sagas and inboxes are built on it. Package lease decides which process
+// runs a consumer, and package parking schedules its retries.
 //
 //	worker := consumer.New(spec, source, consumer.Config{})
 //	err := consumer.Run(ctx, pool, worker) // until ctx ends
 //
 // # Guarantees
 //
-//   - Order: events are applied in the order of their positions, one batch after the other, by one worker at a time.
-//   - Once: a batch commits with the move of the floor, or not at all. A worker that lost its lease, or that stood
-//     still while another took over, cannot commit: commit_batch raises in the round trip of the COMMIT.
-//   - No event is passed by unseen: one that fails is set aside with its whole sequence (the events with its partition
-//     key), in the transaction of the checkpoint. What comes later of the sequence waits behind it, and is applied in
-//     order once it has taken effect or an operator has discarded it. With StopConsumer the consumer stops just before it.
-//   - Other keys never wait for a sequence that is set aside: between two batches its owner does one step, or what takes
-//     10 ms of them.
-//   - What is away, be it the database or what Config.Classify says is, is waited for without end and uses up nobody's
-//     attempts. Afterwards one event alone finds out whether it is back.
-//   - With Config.Timeout no handler holds its segment: one that ignores the end of its context is left, with its transaction,
-//     which cannot commit. Its event is found, set aside, and not tried again by this process while the handler still runs.
-//   - Only the worker's own context means shutdown. A handler's is a failure like any other.
-//   - When Run returns nil, every commit is decided and no goroutine is left.
+//   - One worker at a time applies the events of a partition, in position order. A worker that has lost its lease
+//     cannot commit.
+//   - No event is dropped. A failed event blocks its partition key, in the transaction of the checkpoint. Later events
+//     of the key are queued, and applied in order once the failed event has succeeded or an operator has discarded it.
+//     With [StopConsumer], the consumer stops at the failed event instead.
+//   - Blocked keys do not hold up other keys. Between two batches, a worker runs one retry, or as many as fit in 10 ms.
+//   - An outage of the database, or of a dependency that Config.Classify reports, is waited for indefinitely and uses
+//     no attempts. A single event then tests whether the outage is over.
+//   - With Config.Timeout, a handler that ignores its context is abandoned, and its transaction cannot commit. Its key
+//     is blocked, and this process does not retry the event while the handler still runs.
+//   - Only the end of the worker's own context is a shutdown. A context error from a handler is an ordinary failure.
 //
-// # Shared work
+// # Costs and limits
 //
-// Workers on one store read the end of the log once; see package logtail. Workers on one pool renew, poll and release
-// their leases, and advance idle checkpoints, in one statement each. Transactions that apply events stay separate.
-//
-// # Caveats
-//
-//   - A batch may run several times before it commits, so an [Applier] must touch nothing outside the transaction.
-//   - Behind a failure events are applied one by one, each in a savepoint, for a while: two round trips more for each.
-//   - Where events of one batch hang everything waits twice for Config.Timeout, and two goroutines stay until they end. Beyond
-//     64 in a process the consumer that adds to them stops.
-//   - Without Config.Timeout an Applier that hangs holds its segment.
-//   - A consumer whose source is not the whole log keeps the messages that are queued, with their bytes, in the store.
+//   - A batch may run several times before it commits, so an [Applier] must have no effects outside the transaction.
+//   - After a failure, the next batches use a savepoint per event, which costs two more round trips for each.
+//   - A handler that hangs in a batch of several events delays the segment by twice Config.Timeout and leaks two
+//     goroutines. A consumer stops if it would raise the abandoned handlers of the process above 64.
+//   - Without Config.Timeout, a hung Applier holds up its segment.
+//   - If the source is not the whole log, queued messages are copied to the store with their payloads.
 //   - The transaction of a frozen process is terminated by the next owner, or by the server after Timeout plus Lease.
+//   - Workers on one store share their reads of the end of the log (package logtail), but not their transactions.
 package consumer

@@ -168,7 +168,7 @@ func TestFanoutStandbyPollsOnOneConnection(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t)
 	f.takeAll()
-	pool := f.start(Config{Lease: minLease})
+	pool := f.start(Config{Lease: 100 * time.Millisecond})
 	f.eventually("several rounds of polls", func() bool {
 		_, rows, _ := f.count(string(registry.Poll))
 		return rows > 3*fleetSize
@@ -195,14 +195,12 @@ func TestFanoutRenewsBesideALockedRow(t *testing.T) {
 	})
 }
 
-func (f *fleet) lock(consumer string) (unlock func()) {
+func (f *fleet) lock(consumer string) {
 	tx, err := f.pool.Begin(f.t.Context())
 	livetest.Check(f.t, err)
-	unlock = func() { _ = tx.Rollback(context.Background()) }
-	f.t.Cleanup(unlock)
+	f.t.Cleanup(func() { _ = tx.Rollback(context.Background()) })
 	_, err = tx.Exec(f.t.Context(), "SELECT FROM daybook.segments WHERE consumer = $1 FOR UPDATE", consumer)
 	livetest.Check(f.t, err)
-	return unlock
 }
 
 func TestFanoutBatchesKeepTheFence(t *testing.T) {
@@ -213,7 +211,7 @@ func TestFanoutBatchesKeepTheFence(t *testing.T) {
 		f.exec("UPDATE daybook.segments SET "+change+" WHERE consumer = $1", f.refs[i].Name)
 	}
 	f.exec("UPDATE daybook.consumers SET state = 'paused' WHERE consumer = 'c4'")
-	unlock := f.lock("c5")
+	f.lock("c5")
 	const no, ok = registry.NoRow, registry.OK
 	expect := func(name string, op registry.LeaseOp, want ...registry.LeaseResult) {
 		if got, err := op.Run(t.Context(), f.pool, requests...); err != nil || !slices.Equal(got, want) {
@@ -225,15 +223,6 @@ func TestFanoutBatchesKeepTheFence(t *testing.T) {
 	expect("redrive poll", registry.PollParked, ok, ok, no, ok, ok, ok, ok)
 	expect("release", registry.Release, no, no, ok, ok, ok, no, ok)
 	expect("renew after release", registry.Renew, no, no, no, no, no, no, no)
-
-	// A locked row is not a lost lease.
-	l, renewed := &lease{Lease: requests[5].Lease, pool: f.open()}, make(chan error, 1)
-	go func() { renewed <- l.renewOnce(t.Context(), time.Hour) }()
-	f.eventually("the renewal waits", func() bool {
-		return ask[bool](f.world, "SELECT count(*) > 0 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'")
-	})
-	unlock()
-	livetest.Check(t, <-renewed)
 }
 
 func TestFanoutPacesOnlySaturatedViews(t *testing.T) {

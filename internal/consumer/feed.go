@@ -3,151 +3,101 @@ package consumer
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// Source is a log as consumers read it. The logs of the engines satisfy it.
-type Source interface {
-	// ReadPage returns at most limit events after a position that f selects, and how far the page is complete. An
-	// error that matches [eventstore.ErrHistory] stops the consumer; any other is waited out. A source that ignores
-	// f.PageBytes works, but its pages are limited by count only.
-	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
-	// Wait returns when the log may have something beyond a position, or when ctx ends.
-	Wait(ctx context.Context, after eventstore.Position) error
-}
+// Progress holds the checkpoints of a segment.
+type Progress = lease.Progress
 
-// Stream is a Source that is told of events as they are published, each partition by itself. Whoever does not know
-// that it is one can read it like a log.
-type Stream interface {
-	Source
-	Carrier
-	// Follow begins to receive for one consumer.
-	Follow(ctx context.Context, f Follower) (Feed, error)
-}
-
-// Beginner is a source that wants to know who reads it, before the first read of each tenure.
-type Beginner interface {
-	// Begin returns where a consumer starts that has never applied anything; db is the consumers' own pool.
-	Begin(ctx context.Context, db *pgxpool.Pool, ref Ref) (eventstore.Position, error)
-}
-
-// BeginAt is [Beginner.Begin] of a source, and the beginning of the log for any other.
-func BeginAt(ctx context.Context, s Source, db *pgxpool.Pool, ref Ref) (eventstore.Position, error) {
-	if b, ok := s.(Beginner); ok {
-		return b.Begin(ctx, db, ref)
-	}
-	return eventstore.Position{}, nil
-}
-
-// Carrier is a source that is not always the whole log.
-type Carrier interface {
-	// Carries names what the source consists of: empty when it is all that the log has, so that a consumer may change
-	// between the two.
-	Carries() string
-}
-
-// Keeper is a Carrier that keeps more in the record of what a consumer follows than its name.
-type Keeper interface {
-	Carrier
-	// Keeps reports whether it goes on from a record as it stands. It is called at the beginning of each tenure.
-	Keeps(record string) bool
-}
-
-// CarriedBy names what a source consists of; see [Carrier].
-func CarriedBy(s Source) string {
-	if c, ok := s.(Carrier); ok {
-		return c.Carries()
-	}
-	return ""
-}
-
-// Follower is a consumer that begins to follow a [Stream].
+// Follower describes a consumer that starts to read a [Feed].
 type Follower struct {
 	Ref
 	Filter eventstore.Filter
-	// Applied is what is committed.
+	// Applied is the committed progress.
 	Applied Progress
-	// Limit is the greatest number of events of one batch.
+	// Limit is the maximum number of events per batch.
 	Limit int
 }
 
-// Feed hands out what a consumer has not applied yet. One goroutine uses it.
+// Feed delivers the events that a consumer has not applied yet. It is not safe for concurrent use.
 type Feed interface {
-	// Next returns what comes next. When there is nothing it waits, but not beyond until unless that is zero, and
-	// returns an empty batch then. Errors are judged like those of [Source.ReadPage].
+	// Next waits for the next batch. If until is not zero, it returns an empty batch at that time. Its errors are handled
+	// like those of [Source.ReadPage].
 	Next(ctx context.Context, until time.Time) (Batch, error)
-	// Close ends the feed and releases what it holds.
+	// Close ends the feed and releases its resources.
 	Close()
 }
 
-// Batch is what a feed hands out: events, and how far the consumer has come when they are applied.
+// Batch is a list of events with the checkpoints that applying them leads to.
 type Batch struct {
-	// Events of one partition are in order of position.
+	// Events are in position order within each partition. If Floor is set and Marks is empty, all of them are.
 	Events []eventstore.RecordedEvent
-	// Floor is the position up to which all partitions are complete. With a floor that is not zero and no marks, all
-	// Events are in order of position.
+	// Floor is the position up to which all partitions are complete.
 	Floor eventstore.Position
-	// Marks say how far single partitions are complete.
+	// Marks are the positions up to which single partitions are complete.
 	Marks []eventstore.Mark
-	// Held are messages that are not to be applied now, whatever else the batch has: they are written in its transaction,
-	// also when it has no events. A sequence of which something is held is set aside, without a failure, from the lowest of
-	// them on; events of it that follow, in this batch or later, join them. What is held is applied in order of position by
-	// the worker, between batches, as far as the bytes are there; when nothing is left the sequence goes on with the others.
-	// Only sources that do not carry the whole log have any.
+	// Held lists messages that cannot be applied yet. They are stored in the batch's transaction, even if it has no events.
+	// A held message blocks its key from its position on, without a failure, and later events of the key are queued
+	// behind it. The worker drains the key between batches, up to the first placeholder. Only a [NamedSource] with a
+	// name may hold messages.
 	Held []HeldMessage
-	// Queue, if set, adds statements of the feed's own to the transaction of the batch, also when it has no events: to the
-	// last one when it takes several. They come behind the fence.
+	// Queue, if set, adds the feed's own statements after the fence of the batch's last transaction, even if the batch has
+	// no events.
 	Queue func(*pgx.Batch)
-	// More follows at once.
+	// More reports that another batch is available at once.
 	More bool
 }
 
-// HeldMessage is a message that a [Feed] has kept for later.
+// HeldMessage is a message that a [Feed] cannot deliver yet.
 type HeldMessage struct {
 	Kind HeldKind
-	// Event is the message. Of one that is awaited only its position, partition and partition key count.
+	// Event is the message. For Awaited, only its position, partition and partition key are used.
 	Event eventstore.RecordedEvent
-	// Previous is the position of the message before it in its partition of the topic; zero where there is no chain.
+	// Previous is the position of the preceding message in the same topic and partition, or zero if that is unknown.
 	Previous eventstore.Position
-	// Topic and Err are of Refused only: the topic of the letter's sequence, and why.
+	// Topic and Err are the topic and the error of the dead letter for Refused.
 	Topic string
 	Err   error
 }
 
-// HeldKind says what is known of a held message.
+// HeldKind is the reason why a message is held.
 type HeldKind uint8
 
 const (
-	// Queued: the message is here, and has its place in its sequence, which is set aside.
+	// Queued is a message that has arrived and waits in the queue of its key.
 	Queued HeldKind = iota
-	// Awaited: the message has not come, and is not to be waited for by others: a place is kept for it.
+	// Awaited is a message that has not arrived. It gets a placeholder, so that only its key waits for it.
 	Awaited
-	// Redelivered: the message has come after all. It takes the place that was kept for it; when there is none it has taken
-	// effect before, or its sequence has gone on without it, and nothing happens.
+	// Redelivered is an awaited message that has arrived. It replaces its placeholder. Without one it is dropped, because
+	// it has been applied before or its key has continued without it.
 	Redelivered
-	// Discarded: the message never comes. The place that was kept for it goes, unless its bytes are there.
+	// Discarded is an awaited message that will never arrive. Its placeholder is deleted.
 	Discarded
-	// Refused: nothing can be done with the message. It becomes a letter that waits for people, of a sequence of its own.
+	// Refused is an unusable message. It becomes a parked dead letter under a key of its own.
 	Refused
 )
 
-// SequenceReader is a [Source] that reads one sequence without reading all the others. Any other source is read page by
-// page where a sequence is read again.
-type SequenceReader interface {
-	// ReadSequence returns the next events in (after, upTo] with a partition key, at most limit that f selects. A page may
-	// be empty although more follows: go on from its Through until that has come to upTo.
-	ReadSequence(ctx context.Context, partition int, sequence string, after, upTo eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
+func (b Batch) empty() bool { return len(b.Events) == 0 && len(b.Held) == 0 && b.Queue == nil }
+
+// after returns the rest of the batch after a transaction has committed its first n events.
+func (b Batch) after(n int) Batch {
+	b.Events, b.Held = b.Events[n:], nil
+	if len(b.Events) == 0 {
+		b.Queue = nil
+	}
+	return b
 }
 
-// target is the progress that the first n events of a batch lead to.
-func (b Batch) target(from Progress, partitions, n int) Progress {
+// progressAfter returns the progress that the first n events lead to.
+func (b Batch) progressAfter(from Progress, partitions, n int) Progress {
 	switch {
 	case n == len(b.Events):
 		return from.Raise(partitions, b.Floor, b.Marks)
@@ -155,6 +105,17 @@ func (b Batch) target(from Progress, partitions, n int) Progress {
 		return from.Raise(partitions, b.Events[n-1].Position, nil)
 	}
 	return from.Raise(partitions, eventstore.Position{}, marksOf(b.Events[:n]))
+}
+
+// observedMarks returns the marks of the first n events for an observer. It is nil for a batch of a log.
+func (b Batch) observedMarks(n int) []eventstore.Mark {
+	switch {
+	case !b.Floor.IsZero():
+		return nil
+	case n == len(b.Events):
+		return b.Marks
+	}
+	return marksOf(b.Events[:n])
 }
 
 func marksOf(events []eventstore.RecordedEvent) []eventstore.Mark {
@@ -165,14 +126,8 @@ func marksOf(events []eventstore.RecordedEvent) []eventstore.Mark {
 	return marks
 }
 
-// rest is the batch without its first n events.
-func (b Batch) rest(n int) Batch {
-	b.Events = b.Events[n:]
-	return b
-}
-
-// LogFeed reads a log, the next page while the one before it is applied. Events that the consumer has applied already,
-// because it had followed a stream before, are left out.
+// LogFeed reads a log, and prefetches the next page while the current one is applied. It omits events that the consumer
+// has already applied from a [Stream].
 type LogFeed struct {
 	source  Source
 	filter  eventstore.Filter
@@ -180,11 +135,11 @@ type LogFeed struct {
 	applied Progress
 	read    eventstore.Position
 	atEnd   bool // the last page was not full
-	looked  time.Time
+	readAt  time.Time
 
 	ctx     context.Context
 	stop    context.CancelFunc
-	ahead   chan pageResult // a page that is being read, or nil
+	ahead   chan pageResult // the page that is being prefetched, or nil
 	readers sync.WaitGroup
 }
 
@@ -193,19 +148,19 @@ type pageResult struct {
 	err  error
 }
 
-// lookAnyway is how old what is known of the end of the log may become.
-const lookAnyway = 2 * time.Second
+// maxReadInterval is the longest time between two reads at the end of the log.
+const maxReadInterval = 2 * time.Second
 
-// FollowLog begins to read source behind what f has applied, until ctx ends or the feed is closed.
+// FollowLog starts reading source after f.Applied, until ctx ends or the feed is closed.
 func FollowLog(ctx context.Context, source Source, f Follower) *LogFeed {
 	ctx, stop := context.WithCancel(ctx)
 	return &LogFeed{
-		source: source, filter: paged(f.Filter), limit: f.Limit, applied: f.Applied, read: f.Applied.Floor(), ctx: ctx, stop: stop,
+		source: source, filter: withByteLimit(f.Filter), limit: f.Limit, applied: f.Applied, read: f.Applied.Floor(), ctx: ctx, stop: stop,
 	}
 }
 
-// paged adds the byte limit of a batch to a filter.
-func paged(f eventstore.Filter) eventstore.Filter {
+// withByteLimit adds the byte limit of a batch to a filter.
+func withByteLimit(f eventstore.Filter) eventstore.Filter {
 	f.PageBytes = pagesize.Bytes
 	return f
 }
@@ -220,8 +175,8 @@ func (f *LogFeed) Close() {
 func (f *LogFeed) Next(ctx context.Context, until time.Time) (Batch, error) {
 	if f.ahead == nil && f.atEnd {
 		waited, err := f.wait(ctx, until)
-		// A source that is only waited for in pieces may never come to say that it is time to look.
-		if err != nil || !waited && time.Since(f.looked) < lookAnyway {
+		// If every wait is cut short by until, a source that polls may never wake the feed.
+		if err != nil || !waited && time.Since(f.readAt) < maxReadInterval {
 			return Batch{Floor: f.read}, err
 		}
 	}
@@ -240,7 +195,7 @@ func (f *LogFeed) Next(ctx context.Context, until time.Time) (Batch, error) {
 		return Batch{}, r.err
 	}
 	f.atEnd = !pagesize.Full(r.page.Events, f.limit)
-	f.read, f.looked = r.page.Through, time.Now()
+	f.read, f.readAt = r.page.Through, time.Now()
 	if !f.atEnd {
 		ahead, from := make(chan pageResult, 1), f.read
 		f.ahead = ahead
@@ -258,16 +213,10 @@ func (f *LogFeed) readPage(ctx context.Context, after eventstore.Position) pageR
 }
 
 func (f *LogFeed) unapplied(events []eventstore.RecordedEvent) []eventstore.RecordedEvent {
-	if f.applied.ahead == nil {
+	if f.applied.Uniform() {
 		return events
 	}
-	kept := events[:0]
-	for _, e := range events {
-		if e.Position.After(f.applied.At(e.Partition)) {
-			kept = append(kept, e)
-		}
-	}
-	return kept
+	return slices.DeleteFunc(events, func(e eventstore.RecordedEvent) bool { return !e.Position.After(f.applied.At(e.Partition)) })
 }
 
 // wait blocks at the end of the log. It reports false when until has passed.

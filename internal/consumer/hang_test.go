@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -103,7 +104,7 @@ func TestAHandlerThatHangsHoldsNobody(t *testing.T) {
 	if l := w.letter("hung"); l.Kind != "transient" || l.Attempts != 1 || !strings.Contains(l.Errors[0], "handler still runs") {
 		t.Errorf("the letter is %+v", l)
 	}
-	if s := worker.Status(); s.State != Running || !strings.HasPrefix(s.Hung, "2 handlers ignore the end of their context and still run, that of ") {
+	if s := worker.Status(); s.State != lease.Running || !strings.HasPrefix(s.Hung, "2 handlers ignore the end of their context and still run, that of ") {
 		t.Errorf("the status is %+v", s)
 	}
 	if !strings.Contains(said.String(), "takes no effect any more") {
@@ -244,10 +245,10 @@ func TestAHandlerThatEndsItsGoroutine(t *testing.T) {
 func BenchmarkAttempt(b *testing.B) {
 	for _, timeout := range []time.Duration{0, DefaultTimeout} {
 		b.Run(timeout.String(), func(b *testing.B) {
-			t := &Tenure{w: &Worker{cfg: Config{Timeout: timeout}.withDefaults()}, work: context.Background()}
+			t := &term{w: &Worker{cfg: Config{Timeout: timeout, calls: processAbandoned}}, work: context.Background()}
 			events := make([]eventstore.RecordedEvent, 1)
 			for b.Loop() {
-				if _, err := t.attempt(t.work, events, func(context.Context, *made) {}); err != nil {
+				if _, err := t.attempt(t.work, events, func(context.Context, *attemptResult) {}); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -269,7 +270,7 @@ func TestAHandlerThatHangsStopsTheConsumer(t *testing.T) {
 	calls := bounded(10)
 	worker := w.worker(Config{Timeout: hangTimeout, OnFailure: StopConsumer, Attempts: 2, calls: calls})
 	w.run(worker)
-	w.eventually("it stops", func() bool { return worker.Status().State == Stopped })
+	w.eventually("it stops", func() bool { return worker.Status().State == lease.Stopped })
 	if s := worker.Status(); !strings.Contains(s.Reason, "failed 2 times") || !strings.Contains(s.Reason, "handler still runs") {
 		t.Errorf("the reason is %s", s.Reason)
 	}
@@ -295,7 +296,7 @@ func TestTooManyHandlersHang(t *testing.T) {
 	calls := bounded(3)
 	worker := w.worker(Config{Timeout: hangTimeout, calls: calls})
 	w.run(worker)
-	w.eventually("it stops", func() bool { return worker.Status().State == Stopped })
+	w.eventually("it stops", func() bool { return worker.Status().State == lease.Stopped })
 	if s := worker.Status(); !strings.Contains(s.Reason, `4 handlers ignore the end of their context and still run: 4 of "tested" version 1 for "test.happened"`) {
 		t.Errorf("the reason is %s", s.Reason)
 	}

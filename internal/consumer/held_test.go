@@ -53,7 +53,7 @@ func (s *topic) publish(b Batch) {
 	}
 }
 
-// Carries implements [Carrier].
+// Carries implements [NamedSource].
 func (s *topic) Carries() string { return "topic test" }
 
 // ReadPage implements [Source].

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // An event that finds something away is rolled back alone, also while events are applied one by one: what it has done by
@@ -43,7 +44,7 @@ func TestWhatIsAwayTakesBackItsEvent(t *testing.T) {
 	}})
 	w.run(worker)
 	w.becomes("b", "parked")
-	w.eventually("it waits", func() bool { return worker.Status().State == Waiting })
+	w.eventually("it waits", func() bool { return worker.Status().State == lease.Waiting })
 	if diff := cmp.Diff([]string{"good"}, w.seen()); diff != "" {
 		t.Errorf("while it is away: %s", diff)
 	}

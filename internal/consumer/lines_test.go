@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 	"unicode/utf8"
 
@@ -18,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // logged keeps what is logged.
@@ -34,11 +33,15 @@ func (l *logged) with(text string) (lines []string) {
 }
 
 const (
-	saysParked   = `msg="` + lineParked
-	saysReleased = `msg="` + lineReleased
-	saysStopped  = `msg="` + lineStopped
-	saysPanicked = `msg="` + linePanicked
-	saysLeftOut  = `msg="lines left out: `
+	saysParked   = `msg="partition key parked`
+	saysReleased = `msg="partition key released`
+	saysStopped  = `msg="redrive stopped`
+	saysPanicked = `msg="handler panicked`
+	saysLeftOut  = `msg="log lines suppressed: `
+
+	// The limits of parking.LogLimiter.
+	maxLines  = 10
+	maxReason = 500
 )
 
 // leftOut is how many lines were left out, as the log has it.
@@ -50,55 +53,19 @@ func (l *logged) leftOut() (n int) {
 	return n
 }
 
-func TestLinesAreBounded(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var lines Lines
-		var l logged
-		log := l.Logger()
-		for range 10_000 {
-			lines.log(log, slog.LevelWarn, lineParked)
-		}
-		lines.log(log, slog.LevelWarn, lineStopped) // not hidden by the others
-		if n := len(l.with(saysParked)); n != maxLines || len(l.with(saysStopped)) != 1 || l.leftOut() != 0 {
-			t.Fatalf("%d lines, and %q", n, l.String())
-		}
-		<-time.After(time.Second)
-		synctest.Wait()
-		if n := len(l.with(saysLeftOut)); n != 1 || l.leftOut() != 10_000-maxLines {
-			t.Errorf("%d lines tell of %d", n, l.leftOut())
-		}
-		// A steady flood of a thousand a second has ten in each second, and one more that counts.
-		for range 5000 {
-			lines.log(log, slog.LevelWarn, lineParked)
-			<-time.After(time.Millisecond)
-		}
-		lines.flush(log)
-		if n := len(l.with(saysParked)); n != 6*maxLines || n+l.leftOut() != 15_000 || len(l.with(saysLeftOut)) > 7 {
-			t.Errorf("%d lines, %d left out in %d lines", n, l.leftOut(), len(l.with(saysLeftOut)))
-		}
-		before := len(l.String())
-		lines.flush(log)
-		<-time.After(time.Minute)
-		if synctest.Wait(); len(l.String()) != before {
-			t.Errorf("it goes on: %q", l.String()[before:])
-		}
-	})
-}
-
 func TestReasonInALine(t *testing.T) {
 	t.Parallel()
-	text := ReasonOf(errors.New("two\nlines\r\tand " + strings.Repeat("ä", 1000)))
+	text := parking.ReasonOf(errors.New("two\nlines\r\tand " + strings.Repeat("ä", 1000)))
 	if strings.ContainsAny(text, "\n\r\t") || len(text) > maxReason || len(text) < maxReason-5 || !utf8.ValidString(text) {
 		t.Errorf("%d bytes: %q", len(text), text)
 	}
 	for _, value := range []any{"hunter2", errors.New("hunter2"), struct{ Secret string }{"hunter2"}} {
 		err := fmt.Errorf("wrapped: %w", Panicked("test: a handler", value))
-		if text := ReasonOf(err); strings.Contains(text, "hunter2") || !strings.Contains(text, "test: a handler panicked") {
+		if text := parking.ReasonOf(err); strings.Contains(text, "hunter2") || !strings.Contains(text, "test: a handler panicked") {
 			t.Errorf("%q", text)
 		}
 	}
-	if text := ReasonOf((*silent)(nil)); text == "" { // its Error panics
+	if text := parking.ReasonOf((*silent)(nil)); text == "" { // its Error panics
 		t.Error("nothing is said")
 	}
 }

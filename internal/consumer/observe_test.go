@@ -110,7 +110,7 @@ func TestRetriesKeepToTheBudget(t *testing.T) {
 		w.eventually("some are tried again", func() bool { return retries() > window*allowed })
 		for range 8 { // all are due each time, and there are 40
 			clock.step(time.Second)
-			<-time.After(2 * unknownClock)
+			<-time.After(2 * clockPoll)
 		}
 		if n := retries(); n > (window+1)*2*allowed {
 			t.Fatalf("%d retries in %d s, want %d each 10 s at most", n, (window+1)*19, allowed)

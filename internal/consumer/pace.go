@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 const (
@@ -23,26 +24,26 @@ type Pauser interface {
 
 // applyPaced applies a batch. When several views are saturated, each then pauses, so that they run fewer and larger
 // transactions and leave time for appends. A waiter in this process ends the pause.
-func (a *application) applyPaced(batch Batch) error {
-	if p, ok := a.w.spec.Applier.(Pauser); ok && !batch.More {
-		err := a.apply(batch)
+func (l *batchLoop) applyPaced(batch Batch) error {
+	if p, ok := l.w.spec.Applier.(Pauser); ok && !batch.More {
+		err := l.apply(batch)
 		if d := p.Pause(); err == nil && d > 0 {
-			backoff.SleepOrWake(a.held, d, a.awaited)
+			backoff.SleepOrWake(l.Held, d, l.awaited)
 		}
 		return err
 	}
-	if batch.More || !a.w.spec.Applier.Relaxed() {
-		return a.apply(batch)
+	if batch.More || !l.w.spec.Applier.Relaxed() {
+		return l.apply(batch)
 	}
-	busy := shared[atomic.Int64](a.pool, busyViewsKey{})
-	others, previous := busy.Add(1)-1, a.lastBatch
+	busy := lease.Shared[atomic.Int64](l.Pool, busyViewsKey{})
+	others, previous := busy.Add(1)-1, l.lastBatch
 	defer busy.Add(-1)
-	a.lastBatch = time.Now()
-	if err := a.apply(batch); err != nil {
+	l.lastBatch = time.Now()
+	if err := l.apply(batch); err != nil {
 		return err
 	}
-	if d := pauseAfter(batch.Events, a.lastBatch.Sub(previous), time.Since(a.lastBatch), others); d > 0 {
-		backoff.SleepOrWake(a.held, d, a.awaited)
+	if d := pauseAfter(batch.Events, l.lastBatch.Sub(previous), time.Since(l.lastBatch), others); d > 0 {
+		backoff.SleepOrWake(l.Held, d, l.awaited)
 	}
 	return nil
 }
@@ -60,4 +61,25 @@ func pauseAfter(events []eventstore.RecordedEvent, interval, took time.Duration,
 		return 0
 	}
 	return min(time.Duration(others)*min(took, pausePerView), maxPause)
+}
+
+// rate returns this segment's share of Rebuild.Throttle in events per second, or 0 if there is no limit.
+func (w *Worker) rate() float64 {
+	if w.spec.Rebuild.Throttle == nil {
+		return 0
+	}
+	return float64(w.spec.Rebuild.Throttle()) / float64(max(w.spec.Segments, 1))
+}
+
+// throttle waits until the next transaction may begin, and returns how many of n events it may apply. It allows a tenth
+// of a second's worth, so that the load is even and a new limit takes effect soon.
+func (l *batchLoop) throttle(n int) int {
+	rate := l.w.rate()
+	if rate == 0 {
+		return n
+	}
+	backoff.Sleep(l.Held, time.Until(l.throttledUntil))
+	n = min(n, max(int(rate/10), 1))
+	l.throttledUntil = time.Now().Add(time.Duration(float64(n) / rate * float64(time.Second)))
+	return n
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // R-DL01: later events of a key whose event failed wait for it, also those that come while it is tried again.
@@ -129,7 +130,7 @@ func TestTimeoutsAreFailuresAndOneLetter(t *testing.T) {
 		}
 	}
 	w.eventually("the commit is counted", func() bool { return worker.Status().Parked.Parked >= 2 })
-	if s := worker.Status(); s.State != Running || s.Parked.Parked != 2 {
+	if s := worker.Status(); s.State != lease.Running || s.Parked.Parked != 2 {
 		t.Errorf("the worker is %+v", s)
 	}
 	w.reaches(w.append("c", "good too"))
@@ -208,7 +209,7 @@ func TestFailingIsNoHotLoop(t *testing.T) {
 	w.becomes("k", "retrying")
 	for range 100 { // 10 s
 		clock.step(100 * time.Millisecond)
-		<-time.After(2 * unknownClock)
+		<-time.After(2 * clockPoll)
 	}
 	if n := bad.count("v"); n < 3 || n >= 20 {
 		t.Errorf("%d attempts in 10 s", n)
@@ -237,7 +238,7 @@ func TestLetterThatCannotBeWritten(t *testing.T) {
 	weak.run(worker)
 	w.eventually("it is seen", func() bool {
 		s := worker.Status()
-		return s.State == Waiting && strings.Contains(s.Reason, "permission denied for table letters") && strings.Contains(s.Reason, "sets aside")
+		return s.State == lease.Waiting && strings.Contains(s.Reason, "permission denied for table letters") && strings.Contains(s.Reason, "store the blocked keys")
 	})
 	w.eventually("it is tried again", func() bool { return bad.count("bad") >= 3 })
 	if now := w.floor(); now >= at.Ordinal() || now < first {
@@ -304,7 +305,7 @@ func TestEnvironmentHoldsEverybody(t *testing.T) {
 	o := &batches{}
 	worker := w.worker(Config{Observer: o, Attempts: 1, Classify: func(error) eventstore.FailureKind { return eventstore.Environment }})
 	w.run(worker)
-	w.eventually("it waits", func() bool { return worker.Status().State == Waiting && away.count("v3") >= 4 })
+	w.eventually("it waits", func() bool { return worker.Status().State == lease.Waiting && away.count("v3") >= 4 })
 	if n := ask[int](w, "SELECT count(*)::int FROM daybook.letters"); n != 0 {
 		t.Errorf("%d letters", n)
 	}
@@ -361,7 +362,7 @@ func TestTooManyParkedStop(t *testing.T) {
 	w.append("f", "good3")
 	worker := w.worker(Config{MaxParked: 2, Classify: permanent})
 	w.run(worker)
-	w.eventually("it stops", func() bool { return worker.Status().State == Stopped })
+	w.eventually("it stops", func() bool { return worker.Status().State == lease.Stopped })
 	if reason := worker.Status().Reason; !strings.Contains(reason, "MaxParked") || !strings.Contains(reason, `"s-e"`) || !strings.Contains(reason, "it is bad") {
 		t.Errorf("the reason is %q", reason)
 	}

@@ -14,10 +14,11 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // places are where an owner can be lost while something is set aside, tried again, drained, and released.
-var places = []string{ProbeTaken, ProbeApplied, ProbeCommitted, ProbeParked, ProbeRetried, ProbeDrained, ProbeReleased}
+var places = []string{lease.ProbeTaken, ProbeApplied, ProbeCommitted, ProbeParked, ProbeRetried, ProbeDrained, ProbeReleased}
 
 // trouble is a load with everything that can happen to a sequence: one of its two keys fails at an event until it is mended,
 // and once more behind it. A world has one after the other.

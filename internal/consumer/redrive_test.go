@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // items are the states of a plan's items, in their order.
@@ -82,7 +83,7 @@ func TestCanaryBeginsOneAtATime(t *testing.T) {
 	bad.off("v0")
 	id := w.plan(0, 3, 1, "true")
 	w.becomes("k1", "retrying")
-	<-time.After(2*lookEvery + 4*unknownClock)
+	<-time.After(2*parking.PollInterval + 4*clockPoll)
 	if diff := cmp.Diff([]string{"succeeded", "running", "waiting", "waiting"}, w.items(id)); diff != "" {
 		t.Error(diff)
 	}
@@ -137,7 +138,7 @@ func TestPlanKeepsItsRate(t *testing.T) {
 			return ask[int](w, "SELECT succeeded FROM daybook.redrives WHERE redrive = $1", id) >= n
 		})
 		clock.step(1900 * time.Millisecond)
-		<-time.After(2*lookEvery + 4*unknownClock)
+		<-time.After(2*parking.PollInterval + 4*clockPoll)
 		if got := ask[int](w, "SELECT succeeded FROM daybook.redrives WHERE redrive = $1", id); got != n {
 			t.Errorf("%d have succeeded after %d steps just below the rate", got, n)
 		}

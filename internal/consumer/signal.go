@@ -6,92 +6,92 @@ import (
 	"github.com/google/uuid"
 )
 
-// signals tells waiters of this process what workers of this process have committed, so that they need not poll the
-// database. The store's epoch tells databases with consumers of the same name apart.
+// signals passes the commits of workers to waiters in the same process, so that those need not poll the database. The
+// store's epoch distinguishes consumers of the same name in different databases.
 //
-// It is process-wide on purpose, because a waiter knows only its pool. Applications in one process meet here only if they
-// run the same consumer of the same store, and an entry lasts as long as the lease.
-var signals = signalBoard{byPlace: map[place]*signal{}}
+// It is process-wide because a waiter knows only its pool. Applications in one process share an entry only if they run
+// the same consumer of the same store. An entry lasts for one lease term.
+var signals = signalBoard{byKey: map[signalKey]*signal{}}
 
-type place struct {
+type signalKey struct {
 	ref     Ref
 	segment int
 	epoch   uuid.UUID
 }
 
 type signalBoard struct {
-	mu      sync.Mutex
-	byPlace map[place]*signal
+	mu    sync.Mutex
+	byKey map[signalKey]*signal
 }
 
 type signal struct {
 	workers int
 	reached Reached
-	moves   chan struct{}
+	moved   chan struct{}
 	awaited chan struct{} // holds a value once a waiter has asked
 }
 
-// Reached is how far a worker of this process has come.
+// Reached is the progress of a worker in this process.
 type Reached struct {
-	// Applied is committed: whoever asks the database now sees it.
+	// Applied is committed, so any later query sees its effects.
 	Applied Progress
 	// Home is the worker's Config.Home.
 	Home any
-	// Aside are the partitions of which sequences are set aside, so that Applied is not all of them. It is not changed.
+	// BlockedPartitions lists the partitions in which Applied includes skipped events. It is never modified.
 	Aside map[int]struct{}
 	// TimelineStart is where the log resumed after its latest failover. Positions up to it may have been lost.
 	TimelineStart int64
 }
 
-// ReachedBy returns how far a worker of this process has come with the first segment, the only one of what applies events, and a channel that is closed at its next commit, or when
-// it gives the consumer up. The channel is nil when no worker of this process owns the consumer in that store. Get it
-// before looking at the database.
+// ReachedBy returns the progress of a consumer with one segment, and a channel that is closed at its next commit or at
+// the end of its lease term. The channel is nil if no worker in this process owns the consumer. Call ReachedBy before
+// querying the database, so that no commit is missed.
 func ReachedBy(ref Ref, epoch uuid.UUID) (Reached, <-chan struct{}) {
 	signals.mu.Lock()
 	defer signals.mu.Unlock()
-	if s := signals.byPlace[place{ref, 0, epoch}]; s != nil {
+	if s := signals.byKey[signalKey{ref, 0, epoch}]; s != nil {
 		select {
 		case s.awaited <- struct{}{}:
 		default:
 		}
-		return s.reached, s.moves
+		return s.reached, s.moved
 	}
 	return Reached{}, nil
 }
 
-func (b *signalBoard) enter(p place, reached Reached) (awaited <-chan struct{}) {
+func (b *signalBoard) enter(key signalKey, reached Reached) (awaited <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := b.byPlace[p]
+	s := b.byKey[key]
 	if s == nil {
-		s = &signal{moves: make(chan struct{}), awaited: make(chan struct{}, 1)}
-		b.byPlace[p] = s
+		s = &signal{moved: make(chan struct{}), awaited: make(chan struct{}, 1)}
+		b.byKey[key] = s
 	}
-	s.workers++ // two for a moment, when one takes over from another
+	s.workers++ // briefly two, when one takes over from another
 	s.reached = reached
 	return s.awaited
 }
 
-// leave wakes everybody, because who still waits must poll from now on.
-func (b *signalBoard) leave(p place) {
+// leave wakes all waiters, which must poll from now on.
+func (b *signalBoard) leave(key signalKey) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := b.byPlace[p]
+	s := b.byKey[key]
 	if s.workers--; s.workers == 0 {
-		delete(b.byPlace, p)
+		delete(b.byKey, key)
 	}
 	s.wake()
 }
 
-func (b *signalBoard) move(p place, reached Reached) {
+func (b *signalBoard) move(key signalKey, reached Reached) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := b.byPlace[p]
+	s := b.byKey[key]
 	s.reached = reached
 	s.wake()
 }
 
 func (s *signal) wake() {
-	close(s.moves)
-	s.moves = make(chan struct{})
+	close(s.moved)
+	s.moved = make(chan struct{})
 }

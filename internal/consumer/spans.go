@@ -21,7 +21,7 @@ type eventContextsKey struct{}
 
 func (w *Worker) startSpans(ctx context.Context, events []eventstore.RecordedEvent) (context.Context, eventSpans) {
 	hooks, to := instrument.From(ctx), w.spec.Destination
-	if !hooks.Tracing() || to.Name == "" || w.spec.Inactive {
+	if !hooks.Tracing() || to.Name == "" || w.spec.Rebuild.Inactive {
 		return ctx, nil
 	}
 	attempt := Attempt(ctx)

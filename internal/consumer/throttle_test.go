@@ -4,13 +4,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 func TestThrottleIsDividedAmongSegments(t *testing.T) {
 	for limit, want := range map[int]time.Duration{0: 0, 2: 2000 * time.Second, 400: 10 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			w := &Worker{spec: Spec{Segments: 4, Throttle: func() int { return limit }}}
-			a, began := application{Tenure: &Tenure{w: w, held: t.Context()}}, time.Now()
+			w := &Worker{spec: Spec{Segments: 4, Rebuild: Rebuild{Throttle: func() int { return limit }}}}
+			a, began := batchLoop{term: &term{w: w, Term: &lease.Term{Held: t.Context()}}}, time.Now()
 			for left := 1001; left > 0; {
 				left -= a.throttle(left)
 			}

@@ -5,18 +5,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// transact applies events, moves the progress and changes what is set aside, in one transaction of two round trips: BEGIN
-// with what must be read, then the effects with the fence and COMMIT. Handlers add their own statements in between.
-func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) (err error) {
+// transact applies events and commits the progress and the changes, in one transaction of two round trips: BEGIN with
+// the plan's reads, then its writes with the fence and COMMIT. Handlers may run their own statements in between.
+func (t *term) transact(ctx context.Context, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) (err error) {
 	if i := slices.IndexFunc(events, t.deferred); i >= 0 {
 		return &failedError{index: i, kind: eventstore.Permanent, err: parking.ErrDeferred}
 	}
@@ -26,7 +29,7 @@ func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent
 		if err := t.transactWith(ctx, t.w.spec.Applier, events, to, c); !errors.Is(err, errUnfinished) {
 			return err
 		}
-		if err := t.held.Err(); err != nil {
+		if err := t.Held.Err(); err != nil {
 			return err
 		}
 	}
@@ -35,40 +38,39 @@ func (t *Tenure) transact(ctx context.Context, events []eventstore.RecordedEvent
 // errUnfinished reports that a [Partial] plan has committed a part of its work.
 var errUnfinished = errors.New("consumer: the events need another transaction")
 
-func (t *Tenure) transactWith(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) error {
-	reordered := t.reorders(c)
-	m, err := t.attempt(ctx, events, func(ctx context.Context, m *made) { t.prepare(ctx, applier, events, reordered, m) })
+func (t *term) transactWith(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) error {
+	reordered := t.mayReorder(c)
+	r, err := t.attempt(ctx, events, func(ctx context.Context, r *attemptResult) { t.prepare(ctx, applier, events, reordered, r) })
 	if err != nil {
 		return err
 	}
-	if m.s != nil {
-		defer m.s.Release()
+	if r.conn == nil {
+		if r.fromApplier {
+			return t.attemptError(r, t.planStatus(r.err), len(events))
+		}
+		return r.err
 	}
-	switch {
-	case m.err != nil && m.s == nil && !m.user: // no connection
-		return m.err
-	case m.err != nil && m.s == nil:
-		return t.judged(m, t.planStatus(m.err), len(events))
-	case m.err != nil:
-		defer t.clear(m.s)
-		return t.judged(m, inspect(t.work, m.s.Conn, m.err), len(events))
+	defer r.conn.Release()
+	if r.err != nil {
+		defer t.Rollback(r.conn)
+		return t.attemptError(r, inspect(t.work, r.conn.Conn, r.err), len(events))
 	}
-	if p, ok := m.plan.(Partial); ok && p.Unfinished() {
-		return cmp.Or(t.conclude(m.s, m.last, t.applied, nil), errUnfinished)
+	if p, ok := r.plan.(Partial); ok && p.Unfinished() {
+		return cmp.Or(t.commitTx(r.conn, r.last, t.Applied(), nil), errUnfinished)
 	}
-	if err := t.conclude(m.s, m.last, to, c); err != nil {
+	if err := t.commitTx(r.conn, r.last, to, c); err != nil {
 		return err
 	}
-	if c, ok := m.plan.(Committed); ok {
-		c.Committed()
+	if p, ok := r.plan.(Committed); ok {
+		p.Committed()
 	}
 	return nil
 }
 
-// reorders reports whether a transaction with the changes c may apply events in another order than the log's.
-func (t *Tenure) reorders(c *parking.Changes) bool {
+// mayReorder reports whether a transaction with the changes c may apply events in another order than the log's.
+func (t *term) mayReorder(c *parking.Changes) bool {
 	_, stream := t.w.source.(Stream)
-	return stream || t.applied.ahead != nil || t.lease.parked.Len() > 0 || c != nil && c.Added() > 0
+	return stream || !t.Applied().Uniform() || t.Blocked.Len() > 0 || c != nil && c.Added() > 0
 }
 
 func newPlan(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, reordered bool) (Plan, error) {
@@ -79,110 +81,82 @@ func newPlan(ctx context.Context, applier Applier, events []eventstore.RecordedE
 	return plan, err
 }
 
-// prepare does the work of an attempt up to the point where it is to be committed.
-func (t *Tenure) prepare(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, reordered bool, m *made) {
-	if m.plan, m.err = newPlan(ctx, applier, events, reordered); m.err != nil {
-		m.user = true
+// prepare does the work of an attempt up to its commit.
+func (t *term) prepare(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, reordered bool, r *attemptResult) {
+	if r.plan, r.err = newPlan(ctx, applier, events, reordered); r.err != nil {
+		r.fromApplier = true
 		return
 	}
-	if m.s, m.err = t.acquire(ctx); m.err != nil {
+	if r.conn, r.err = t.acquireConn(ctx); r.err != nil {
 		return
 	}
-	first := &pgx.Batch{}
-	first.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
-	first.Queue(t.w.settings)
-	m.plan.Load(first)
-	begun := m.s.SendBatch(ctx, first)
-	m.tx = begun.Tx()
-	if m.err = begun.Close(); m.err != nil {
+	first := t.beginBatch()
+	r.plan.Load(first)
+	begun := r.conn.SendBatch(ctx, first)
+	tx := begun.Tx()
+	if r.err = begun.Close(); r.err != nil {
 		return
 	}
-	m.last = &pgx.Batch{}
-	m.err = m.plan.Apply(ctx, m.tx, m.last)
-	m.user = true
+	r.last = &pgx.Batch{}
+	r.err, r.fromApplier = r.plan.Apply(ctx, tx, r.last), true
 }
 
-// conclude sends the last effects with the fence and COMMIT.
-func (t *Tenure) conclude(s *service.Conn, last *pgx.Batch, to Progress, c *parking.Changes) error {
-	t.w.cfg.Probe(ProbeApplied)
-	var n noting
-	t.queueFence(last, to, c)
-	queueChanges(last, c, &n)
-	last.Queue("commit")
-	if err := s.SendBatch(t.work, last).Close(); err != nil {
-		return t.unnoted(t.rollback(s, err, false), n)
+// acquireConn returns a connection for the Applier. An Applier without a timeout runs no user code in its transaction,
+// so it may use the connections for short work.
+func (t *term) acquireConn(ctx context.Context) (*service.Conn, error) {
+	acquire := t.Pool.Acquire
+	if t.w.cfg.Timeout == 0 {
+		acquire = t.Pool.AcquireShort
 	}
-	t.w.cfg.Probe(ProbeCommitted)
-	t.noted(c)
-	return nil
-}
-
-// unnoted makes of a failure to write down what is set aside something that is waited out.
-func (t *Tenure) unnoted(err error, n noting) error {
-	var failed *failedError
-	if n.failed() && errors.As(err, &failed) {
-		return fmt.Errorf("consumer: write down what %s sets aside: %w", t.w.spec.Ref, failed.err)
-	}
-	return err
-}
-
-func (t *Tenure) queueFence(b *pgx.Batch, to Progress, c *parking.Changes) {
-	t.lease.current().QueueCommit(b, t.applied.floor, to.floor, t.applied.movesTo(to), c != nil && c.AddsOrRemovesKeys())
-}
-
-// move commits progress without events.
-func (t *Tenure) move(to Progress) error { return t.commit(to, nil, func(*pgx.Batch) {}) }
-
-// commit commits progress and changes together with what queue adds, in one round trip. The transaction is an explicit one
-// because the role's default isolation may be any.
-func (t *Tenure) commit(to Progress, c *parking.Changes, queue func(*pgx.Batch)) error {
-	s, err := t.pool.AcquireShort(t.work)
+	conn, err := acquire(ctx)
 	if err != nil {
-		return t.unavailable(err)
+		return nil, t.ConnectError(err)
 	}
-	defer s.Release()
+	return conn, nil
+}
+
+func (t *term) beginBatch() *pgx.Batch {
 	b := &pgx.Batch{}
-	b.Queue("begin isolation level read committed read write")
-	queue(b)
-	var n noting
-	t.queueFence(b, to, c)
-	queueChanges(b, c, &n)
-	b.Queue("commit")
-	if err := s.SendBatch(t.work, b).Close(); err != nil {
-		err = t.unnoted(t.rollback(s, err, false), n)
-		var failed *failedError
-		if errors.As(err, &failed) { // no event is to blame
-			return fmt.Errorf("consumer: move %s to position %s: %w", t.w.spec.Ref, to.Floor(), failed.err)
+	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
+	b.Queue(t.w.settings)
+	return b
+}
+
+// commitTx sends the last statements of a transaction with the fence, the changes and COMMIT.
+func (t *term) commitTx(conn *service.Conn, last *pgx.Batch, to Progress, c *parking.Changes) error {
+	t.Config.Probe(ProbeApplied)
+	t.QueueCommit(last, to, c)
+	if err := conn.SendBatch(t.work, last).Close(); err != nil {
+		err = t.statementError(conn, err)
+		if failed, ok := errors.AsType[*failedError](err); ok && c.WriteFailed() {
+			return t.ChangesError(failed.err)
 		}
 		return err
 	}
-	t.noted(c)
-	t.committed(to)
+	t.Config.Probe(ProbeCommitted)
+	t.ChangesCommitted(c)
 	return nil
 }
 
-// rollback ends the transaction, so that its locks are gone before the next attempt, and judges what went wrong.
-func (t *Tenure) rollback(s *service.Conn, cause error, handler bool) error {
-	defer t.clear(s)
-	return t.judge(cause, inspect(t.work, s.Conn, cause), handler)
+// statementError classifies the failure of a batch that the worker has sent, and rolls back its transaction.
+func (t *term) statementError(conn *service.Conn, err error) error {
+	defer t.Rollback(conn)
+	return t.classifyError(err, inspect(t.work, conn.Conn, err), false)
 }
 
-// clear ends the transaction, if there is one.
-func (t *Tenure) clear(s *service.Conn) {
-	if s.Gone() {
-		return
+// settingsSQL limits how long a frozen process can hold the locks of a transaction. Handlers get all of Config.Timeout,
+// in or between statements; the advisory lock lets [lease.Term.Evict] act sooner. lock_timeout is shorter than
+// statement_timeout, so that waiting for a lock is not mistaken for a slow statement.
+func settingsSQL(spec Spec, cfg Config) string {
+	leaseMillis := cfg.LeaseOrDefault().Milliseconds()
+	limit := min(leaseMillis+cfg.Timeout.Milliseconds(), math.MaxInt32)
+	sql := fmt.Sprintf("SELECT set_config('idle_in_transaction_session_timeout', '%d', true), set_config('statement_timeout', '%d', true), "+
+		"set_config('lock_timeout', '%d', true), pg_try_advisory_xact_lock_shared(%d)",
+		limit, limit, max(leaseMillis/2, 1), lease.LockKey(registry.Ref(spec.Ref), spec.Segment))
+	if spec.Applier.Relaxed() {
+		// These are the statements of views. They must use indexes even if a table was analysed while empty. Planning them
+		// for each batch would take longer than running them. Disabling scans inflates their cost, which would trigger JIT.
+		sql += ", set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true), set_config('synchronous_commit', 'off', true), set_config('plan_cache_mode', 'force_generic_plan', true)"
 	}
-	dead, state := connState(s.Conn)
-	if !dead && state != 'I' {
-		ctx, cancel := service.CleanupContext(t.work, s.PgConn())
-		_, _ = s.Exec(ctx, "rollback") // when it fails the pool closes the connection, which ends the transaction too
-		cancel()
-	}
-}
-
-func (t *Tenure) unavailable(err error) error {
-	if t.work.Err() != nil {
-		return context.Cause(t.work)
-	}
-	return fmt.Errorf("consumer: connect for %s: %w", t.w.spec.Ref, err)
+	return sql
 }

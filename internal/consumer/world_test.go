@@ -21,6 +21,9 @@ import (
 
 const testConsumer = "tested"
 
+// clockPoll is how often a worker with blocked keys reads a custom clock.
+const clockPoll = 20 * time.Millisecond
+
 var testRef = Ref{Store: "daybook", Name: testConsumer, Version: 1}
 
 // steps is a clock that goes on when it is told to.

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -94,7 +94,7 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 	c.mu.Lock()
 	free := min(c.free(), cap(c.slots)-len(c.slots)) // hung handlers hold slots
 	c.mu.Unlock()
-	if free <= 0 || ctx.Err() != nil || c.worker.Status().State != consumer.Standby {
+	if free <= 0 || ctx.Err() != nil || c.worker.Status().State != lease.Standby {
 		return nil
 	}
 	if !c.usable {

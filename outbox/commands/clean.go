@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -26,7 +26,7 @@ func (d *Dispatcher) clean(ctx context.Context) {
 }
 
 func (d *Dispatcher) cleanOnce(ctx context.Context) error {
-	if d.worker.Status().State != consumer.Running {
+	if d.worker.Status().State != lease.Running {
 		return nil
 	}
 	var now *time.Time

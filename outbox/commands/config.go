@@ -3,11 +3,10 @@ package commands
 import (
 	"cmp"
 	"log/slog"
-	"math"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -69,17 +68,14 @@ const (
 	probeReplied = "replied" // the replies are in the transaction, which is not committed
 )
 
-// inner is the configuration of the consumer, which never gives up: no command can make it fail.
-func (c Config) inner() consumer.Config {
-	return consumer.Config{
-		Lease: c.Lease, BatchSize: c.BatchSize, OnFailure: consumer.StopConsumer, Attempts: math.MaxInt32, Logger: c.Logger, Observer: c.Observer, Probe: c.probe,
-	}
+func (c Config) leaseConfig() lease.Config {
+	return lease.Config{Lease: c.Lease, BatchSize: c.BatchSize, Logger: c.Logger, Observer: c.Observer, Probe: c.probe}
 }
 
 // validate joins all faults.
 func (c Config) validate() error {
 	var f service.ConfigErrors
-	f.Add(c.inner().Validate())
+	f.Add(c.leaseConfig().Validate())
 	service.InRange(&f, "Config.Workers", c.Workers, 1, maxWorkers, defaultWorkers)
 	service.NonNegative(&f, "Config.Attempts", c.Attempts, defaultAttempts)
 	service.NonNegative(&f, "Config.Timeout", c.Timeout, defaultTimeout)
@@ -91,7 +87,7 @@ func (c Config) validate() error {
 
 func (c Config) withDefaults() Config {
 	c.Workers = cmp.Or(c.Workers, defaultWorkers)
-	c.Lease = c.inner().LeaseOrDefault()
+	c.Lease = cmp.Or(c.Lease, lease.DefaultDuration)
 	c.BatchSize = cmp.Or(c.BatchSize, defaultBatch)
 	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
 	c.Attempts = cmp.Or(c.Attempts, defaultAttempts)

@@ -9,7 +9,7 @@ import (
 func TestLoggerByDefault(t *testing.T) {
 	t.Parallel()
 	cfg := Config{}.withDefaults()
-	if cfg.Logger == nil || cfg.Logger.Handler() != slog.Default().Handler() || cfg.inner().Logger != cfg.Logger {
+	if cfg.Logger == nil || cfg.Logger.Handler() != slog.Default().Handler() || cfg.leaseConfig().Logger != cfg.Logger {
 		t.Error("the default is not that of the program")
 	}
 	own := slog.New(slog.DiscardHandler)

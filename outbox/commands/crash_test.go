@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // sender sends numbers to tills, each in order from 1, and knows what it sent.
@@ -74,7 +75,7 @@ func TestKilledAtEveryPlace(t *testing.T) {
 		rounds = 2
 	}
 	for _, place := range []string{
-		consumer.ProbeTaken, atDeciding, atAppended, probeTold, probeRan, probeReplied, consumer.ProbeApplied, consumer.ProbeCommitted,
+		lease.ProbeTaken, atDeciding, atAppended, probeTold, probeRan, probeReplied, consumer.ProbeApplied, consumer.ProbeCommitted,
 	} {
 		t.Run(place, func(t *testing.T) {
 			t.Parallel()
@@ -88,7 +89,7 @@ func TestKilledAtEveryPlace(t *testing.T) {
 				switch place {
 				case atDeciding, atAppended:
 					visit = 7 + 9*round
-				case consumer.ProbeTaken, probeTold:
+				case lease.ProbeTaken, probeTold:
 				default:
 					visit = 1 + round%2
 				}

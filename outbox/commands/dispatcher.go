@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
@@ -46,7 +47,7 @@ type Dispatcher struct {
 	outbox   outbox.Schema
 	dispatch func(context.Context, bus.Command) (bus.Reply, error)
 	bus      *bus.Bus
-	worker   *consumer.Worker
+	worker   *lease.Worker
 	sql      statements
 	slots    chan struct{}
 	calls    service.Guard[callLabel]
@@ -106,8 +107,8 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	d.dispatch, d.bus, d.calls.Linger = onceBy(b, d.forgotten), b, linger
 	in := d.expand
 	d.sql = statements{in(finishSQL), in(runSQL), in(relayedSQL), in(cleanSQL), in(standingSQL), in(outcomeSQL)}
-	ref := consumer.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
-	d.worker = consumer.NewFeedTask(consumer.Spec{Ref: ref, Abstains: d.abstains}, source, cfg.inner(), d.lead)
+	ref := registry.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
+	d.worker = lease.NewWorker(lease.Spec{Ref: ref, StandbyReason: d.abstains, Run: d.lead}, cfg.leaseConfig())
 	return d, nil
 }
 
@@ -128,7 +129,7 @@ func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
 	var background sync.WaitGroup
 	background.Go(func() { d.clean(ctx) })
 	background.Go(func() { d.claimOffers(ctx) })
-	err := consumer.Run(ctx, pool, d.worker)
+	err := consumer.NewShutdownError(lease.Run(ctx, pool, d.worker))
 	background.Wait()
 	var late []string
 	for _, h := range d.calls.Hung() {
@@ -172,10 +173,10 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 		return eventstore.Health{Component: "dispatcher", State: "not running", Reason: "call Run"}
 	}
 	h := d.worker.Status().Health("dispatcher")
-	if h.State == string(consumer.Standby) && h.Reason != "" && d.unhandled.Load() != nil {
+	if h.State == string(lease.Standby) && h.Reason != "" && d.unhandled.Load() != nil {
 		h.State = "degraded"
 	}
-	if blocked := d.blocked.Load(); blocked != nil && h.State == string(consumer.Running) {
+	if blocked := d.blocked.Load(); blocked != nil && h.State == string(lease.Running) {
 		h.State, h.Reason = "degraded", blocked.Error()
 	}
 	if hung := d.calls.Hung(); len(hung) > 0 {
@@ -188,7 +189,7 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.waiting > 0 {
-		h.Ready, h.State, h.Reason, h.Since = false, string(consumer.Waiting), d.away, d.since
+		h.Ready, h.State, h.Reason, h.Since = false, string(lease.Waiting), d.away, d.since
 	}
 	return h
 }

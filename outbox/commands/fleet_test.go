@@ -12,9 +12,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -119,7 +119,7 @@ func TestSourcesThatWouldLoseCommands(t *testing.T) {
 func TestOneDispatcherWorks(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	const lease = 600 * time.Millisecond
+	const testLease = 600 * time.Millisecond
 	w := newWorld(t)
 	s := newSender(w)
 	var most, now atomic.Int32
@@ -140,7 +140,7 @@ func TestOneDispatcherWorks(t *testing.T) {
 		if n%2 == 0 {
 			source = Local(w.store.Outbox())
 		}
-		d := w.dispatcher(source, Config{Lease: lease, Workers: 1})
+		d := w.dispatcher(source, Config{Lease: testLease, Workers: 1})
 		all, stops = append(all, d), append(stops, w.start(d))
 	}
 	for n := range 100 {
@@ -155,9 +155,9 @@ func TestOneDispatcherWorks(t *testing.T) {
 		for n, d := range all {
 			h := d.Health(t.Context())
 			switch h.State {
-			case string(consumer.Running):
+			case string(lease.Running):
 				at = n
-			case string(consumer.Standby), "not running":
+			case string(lease.Standby), "not running":
 			default:
 				t.Errorf("dispatcher %d is %+v", n, h)
 			}
@@ -174,7 +174,7 @@ func TestOneDispatcherWorks(t *testing.T) {
 	began := time.Now()
 	s.put("0")
 	s.allDone()
-	if took := time.Since(began); took > lease+2*time.Second {
+	if took := time.Since(began); took > testLease+2*time.Second {
 		t.Errorf("the takeover took %v", took)
 	}
 	if next := working(); next == first || next < 0 {

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
@@ -25,7 +26,8 @@ const commitEvery = 4 * time.Millisecond
 // The checkpoint never passes an unfinished command. A successor skips the finished ones after it by their operations.
 type leader struct {
 	*workers
-	tenure     *consumer.Tenure
+	term       *lease.Term
+	reader     consumer.Reader
 	held, work context.Context // no command starts after held ends; work is for those that have started
 	room       chan struct{}   // for the reader
 
@@ -41,7 +43,7 @@ type leader struct {
 
 	// Guarded by mu.
 	queues   keyQueues
-	read     consumer.Progress
+	read     lease.Progress
 	reading  bool
 	readErr  error
 	failed   []*entry // could not start, because of startErr
@@ -51,12 +53,16 @@ type leader struct {
 	lastUndo time.Time // when an undo was last read
 }
 
-// lead runs one tenure.
-func (d *Dispatcher) lead(ctx context.Context, t *consumer.Tenure) error {
-	held, stop := context.WithCancel(ctx)
-	work, abandon := context.WithCancel(t.Work())
+// lead runs one lease term.
+func (d *Dispatcher) lead(t *lease.Term) error {
+	reader, err := consumer.NewReader(t, d.source)
+	if err != nil {
+		return err
+	}
+	held, stop := context.WithCancel(t.Held)
+	work, abandon := context.WithCancel(t.Work)
 	l := &leader{
-		workers: newWorkers(d), tenure: t, held: held, work: work, room: make(chan struct{}, 1), read: t.Applied(),
+		workers: newWorkers(d), term: t, reader: reader, held: held, work: work, room: make(chan struct{}, 1), read: t.Applied(),
 		queues: newKeyQueues(d.cfg.BatchSize),
 	}
 	defer d.blocked.Store(nil)
@@ -77,21 +83,21 @@ func (l *leader) loop() error {
 		err := l.step()
 		l.mu.Lock()
 		if l.readErr != nil && !l.stopping() {
-			err = errors.Join(err, l.tenure.ReadError(l.readErr))
+			err = errors.Join(err, l.reader.ReadError(l.readErr))
 		}
 		err, l.readErr, l.startErr = cmp.Or(err, l.startErr), nil, nil
 		running, pause := len(l.running), l.pause()
 		last = last && running+len(l.ended) == 0
 		l.mu.Unlock()
 		switch {
-		case err != nil && (running == 0 || consumer.EndsTenure(err)):
+		case err != nil && (running == 0 || lease.EndsTerm(err)):
 			return err
 		case err != nil: // ending the tenure would cancel the running handlers
 			l.waits(err)
 			delay.Sleep(l.work)
 			l.waits(nil)
 		case last:
-			return cmp.Or(l.held.Err(), consumer.ErrAbstain)
+			return cmp.Or(l.held.Err(), lease.ErrHandOver)
 		default:
 			delay.Reset()
 			backoff.SleepOrWake(l.work, pause, l.wake)
@@ -112,7 +118,7 @@ func (l *leader) resume() (last bool) {
 	if from := l.read; !l.reading && l.readErr == nil {
 		l.reading = true
 		l.group.Go(func() {
-			err := l.tenure.Read(l.held, from, l.deliver)
+			err := l.reader.Read(l.held, from, l.deliver)
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			l.reading, l.readErr = false, err
@@ -144,7 +150,7 @@ func (l *leader) pause() time.Duration {
 		pause = time.Until(l.lastCommit.Add(commitEvery))
 	case len(l.running)+len(l.queues.ready) > 0:
 		pause = offerAfter
-	case !l.tenure.Applied().Covers(l.checkpoint()):
+	case !l.term.Applied().Covers(l.checkpoint()):
 		pause = time.Until(l.nextSkip)
 	}
 	if len(l.offered) > 0 {
@@ -154,7 +160,7 @@ func (l *leader) pause() time.Duration {
 }
 
 // deliver queues a batch of the feed and waits until there is room for another.
-func (l *leader) deliver(events []eventstore.RecordedEvent, read consumer.Progress) error {
+func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress) error {
 	entries, err := l.decode(events)
 	if err != nil {
 		return err
@@ -259,21 +265,20 @@ func (l *leader) done(e *entry, err error) {
 
 // checkpoint returns the progress that can be committed with the verdicts. The last commits of a tenure move each
 // partition separately, because a successor of an older release reruns all that follows. The caller holds mu.
-func (l *leader) checkpoint() consumer.Progress {
-	return l.tenure.Before(l.read, l.queues.unfinished(), l.stopping())
+func (l *leader) checkpoint() lease.Progress {
+	return l.term.Before(l.read, l.queues.unfinished(), l.stopping())
 }
 
 // protect keeps a successor of an older release, which skips no finished commands, from overturning a verdict. It
 // moves the checkpoint of the verdict's partition past it, or else sends it back to be sealed. The caller holds mu.
-func (l *leader) protect(to consumer.Progress) consumer.Progress {
-	_, lastPartition := l.tenure.Partitions()
+func (l *leader) protect(to lease.Progress) lease.Progress {
 	l.ended = slices.DeleteFunc(l.ended, func(e *entry) bool {
 		v := *e.verdict
 		if v.irrevocable() || covers(to, e) {
 			return false
 		}
-		if covers(l.tenure.Before(l.read, l.queues.unfinished(), true), e) {
-			to = to.Raise(lastPartition+1, eventstore.Position{}, []eventstore.Mark{{Partition: e.event.Partition, Position: e.event.Position}})
+		if covers(l.term.Before(l.read, l.queues.unfinished(), true), e) {
+			to = to.Raise(l.term.Last+1, eventstore.Position{}, []eventstore.Mark{{Partition: e.event.Partition, Position: e.event.Position}})
 			return false
 		}
 		e.verdict = nil
@@ -283,7 +288,7 @@ func (l *leader) protect(to consumer.Progress) consumer.Progress {
 	return to
 }
 
-func covers(p consumer.Progress, e *entry) bool {
+func covers(p lease.Progress, e *entry) bool {
 	return !e.event.Position.After(p.At(e.event.Partition))
 }
 
@@ -305,12 +310,12 @@ func (l *leader) commit() error {
 	var err error
 	switch {
 	case len(ended)+len(offers) > 0:
-		err = l.tenure.CommitPlan(plan, to)
+		err = l.reader.Commit(plan, to)
 		l.lastCommit = time.Now()
-	case l.tenure.Applied().Covers(to), began.Before(l.nextSkip) && !stopping:
+	case l.term.Applied().Covers(to), began.Before(l.nextSkip) && !stopping:
 		return nil
 	default:
-		err = l.tenure.Skip(to)
+		err = l.reader.Skip(to)
 	}
 	l.nextSkip = backoff.NextTick(time.Now(), logtail.IdleTick)
 	if n := len(ended) + l.elsewhere; n > 0 && l.cfg.Observer != nil {

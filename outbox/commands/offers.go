@@ -43,7 +43,7 @@ func (l *leader) adopt() (err error) {
 		err = l.send(l.held, l.db, func(b *pgx.Batch) {
 			b.Queue(horizonSQL, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
 			if l.canOffer {
-				b.Queue(l.expand(withdrawAllSQL), l.tenure.Epoch())
+				b.Queue(l.expand(withdrawAllSQL), l.term.Epoch())
 				b.Queue(l.expand("SELECT position FROM {schema}.command_offers")).Query(into(&l.adopted, pgx.RowTo))
 			}
 		})
@@ -79,7 +79,7 @@ func (l *leader) withdrawAndExecute(ctx context.Context, e *entry) (verdict, err
 	if e.offer.stored {
 		var withdrawn []int64
 		if err := l.send(ctx, l.db, func(b *pgx.Batch) {
-			b.Queue(l.expand(withdrawSQL), l.tenure.Epoch(), e.position()).Query(into(&withdrawn, pgx.RowTo))
+			b.Queue(l.expand(withdrawSQL), l.term.Epoch(), e.position()).Query(into(&withdrawn, pgx.RowTo))
 		}); err != nil {
 			return verdict{}, fmt.Errorf("commands: withdraw the offer of command %s: %w", e.command.ID, err)
 		}
@@ -139,7 +139,7 @@ func (l *leader) offerArgs(offers []*entry) []any {
 	for _, e := range offers {
 		positions, types, ranks = append(positions, e.position()), append(types, e.command.Type), append(ranks, e.key.rank)
 	}
-	return []any{l.tenure.Epoch(), positions, types, ranks}
+	return []any{l.term.Epoch(), positions, types, ranks}
 }
 
 // pollOffers finds out which offers are claimed and which have finished, if that is due.

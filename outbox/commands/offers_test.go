@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 func (w *world) offers(n int) {
@@ -25,7 +25,7 @@ func (w *world) startOffering() (stop func() error) {
 	livetest.Check(w.t, err)
 	d.yielded[putType.Name()] = true
 	stop = w.start(d)
-	livetest.Eventually(w.t, "it leads", func() bool { return d.worker.Status().State == consumer.Running })
+	livetest.Eventually(w.t, "it leads", func() bool { return d.worker.Status().State == lease.Running })
 	return stop
 }
 

@@ -57,7 +57,7 @@ func (q *Queue) Watch(ctx context.Context, scope string, id uuid.UUID) iter.Seq2
 			case ctx.Err() != nil:
 				yield(bus.Operation{}, ctx.Err())
 				return
-			case err != nil && (!consumer.Away(err) || time.Since(healthy) > watchPatience):
+			case err != nil && (!consumer.IsOutage(err) || time.Since(healthy) > watchPatience):
 				yield(bus.Operation{}, err)
 				return
 			case err == nil && o.Revision != seen:

@@ -66,7 +66,7 @@ func (d *Dispatcher) carryOut(ctx context.Context, e *entry, limit time.Duration
 		}
 		// The second attempt follows at once and finds a refusal that a middleware hid. After a connection error it waits:
 		// a server that is shutting down may still answer the ping.
-		if attempt > 2 || consumer.Away(err) {
+		if attempt > 2 || consumer.IsOutage(err) {
 			delay.Sleep(ctx)
 		}
 	}

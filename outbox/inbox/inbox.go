@@ -132,11 +132,11 @@ func (s source) Begin(_ context.Context, db *pgxpool.Pool, _ consumer.Ref) (even
 	return eventstore.Position{}, nil
 }
 
-// Carries implements [consumer.Carrier].
+// Carries implements [consumer.NamedSource].
 func (s source) Carries() string { return "topic " + s.in.cfg.Topic }
 
-// Keeps implements [consumer.Keeper]: the record has the epochs too.
-func (s source) Keeps(record string) bool {
+// CanResume implements [consumer.ResumableSource]: the record has the epochs too.
+func (s source) CanResume(record string) bool {
 	known, ok := parseRecord(s.Carries(), record)
 	if ok {
 		s.in.epochs = known

@@ -22,7 +22,7 @@ func TestStackOfAPanicIsLogged(t *testing.T) {
 	cfg.Attempts, cfg.Logger = 3, l.Logger()
 	w.start(w.inbox(cfg, func(context.Context, pgx.Tx, Message) error { runsIntoIt(); return nil }))
 	w.broker.send(w.pub.next(1).event())
-	w.eventually("it is parked", func() bool { return strings.Contains(l.String(), "sequence is parked") })
+	w.eventually("it is parked", func() bool { return strings.Contains(l.String(), "partition key parked") })
 	text := l.String()
 	if strings.Count(text, "handler panicked") != 1 || strings.Count(text, "inbox.runsIntoIt") != 1 || !strings.Contains(text, "level=ERROR") {
 		t.Errorf("the log is %s", text)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // complainEvery is the shortest time between two lines about messages that cannot be read.
@@ -80,10 +80,10 @@ func (in *Inbox) Health(context.Context) eventstore.Health {
 	defer in.state.mu.Unlock()
 	switch {
 	case !in.life.Running():
-		s = consumer.Status{State: "not running", Reason: "call Run", Since: s.Since}
-	case s.State != consumer.Running:
+		s = lease.Status{State: "not running", Reason: "call Run", Since: s.Since}
+	case s.State != lease.Running:
 	case in.state.broker != "":
-		s.State, s.Reason = consumer.Waiting, in.state.broker
+		s.State, s.Reason = lease.Waiting, in.state.broker
 	case len(in.state.gaps) > 0:
 		gap := &GapError{in.ref.Name, in.cfg.Topic, in.state.gaps[0]}
 		s.State, s.Reason, s.Since = "gap", gap.Error(), gap.Since

@@ -23,9 +23,9 @@ import (
 
 const (
 	// patience bounds every wait of these tests; none is expected to come near it.
-	patience = livetest.Timeout
-	topic    = "orders"
-	lease    = 500 * time.Millisecond
+	patience  = livetest.Timeout
+	topic     = "orders"
+	testLease = 500 * time.Millisecond
 )
 
 // world is a database of an inbox, and what a store that it cannot see has published.
@@ -72,7 +72,7 @@ func write(ctx context.Context, tx pgx.Tx, m Message) error {
 
 func (w *world) config() Config {
 	return Config{
-		Name: "stock", Topic: topic, Partitions: w.pub.partitions, Lease: lease, HoldFor: 20 * time.Millisecond,
+		Name: "stock", Topic: topic, Partitions: w.pub.partitions, Lease: testLease, HoldFor: 20 * time.Millisecond,
 		RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond,
 	}
 }

@@ -50,7 +50,7 @@ var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbo
 
 // runtimeAnd returns the packages that every kind of consumer is built on, and more.
 func runtimeAnd(more ...string) []string {
-	return append(more, "eventstore", "internal/consumer", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry", "internal/worker/service")
+	return append(more, "eventstore", "internal/consumer", "internal/worker/lease", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry", "internal/worker/service")
 }
 
 // broker is the rule of a broker adapter with the given client modules.
@@ -92,6 +92,7 @@ var rules = []rule{
 	{pkg: "internal/worker/registry", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/worker/service", may: []string{"eventstore", "internal/worker/retry"}, foreign: [][]string{pgx, small}},
 	{pkg: "internal/worker/parking", may: []string{"eventstore", "internal/worker/registry", "internal/worker/retry"}, foreign: [][]string{ids, pgx}},
+	{pkg: "internal/worker/lease", may: []string{"eventstore", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry", "internal/worker/service"}, foreign: [][]string{pgx}},
 	{pkg: "internal/consumer", may: runtimeAnd("internal/worker/logtail"), foreign: [][]string{ids, pgx, small}},
 	{pkg: "internal/pg/eventrows", may: []string{"eventstore"}, foreign: [][]string{ids, pgx}},
 	{pkg: "internal/versions", may: []string{"eventstore", "internal/pg/eventrows", "internal/worker/parking", "internal/worker/registry"}, foreign: [][]string{ids, pgx}},

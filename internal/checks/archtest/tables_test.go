@@ -32,7 +32,7 @@ var tableRules = map[string]tableRule{
 		calls: "erase_all_copies erase_copies", // error texts are linked to a subject across all tables, some of which workers cannot update
 	},
 	"internal/ops/browse": {reads: "events letters outbox saga_commands saga_history saga_inputs sagas streams subject_keys"},
-	"internal/consumer": {
+	"internal/worker/lease": {
 		owns:  "members",
 		reads: "checkpoints consumers segments",
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken

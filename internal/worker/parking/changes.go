@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/worker/retry"
@@ -36,7 +37,8 @@ type Changes struct {
 	held          []Held
 	trailing      []func(*pgx.Batch)
 	addsOrRemoves bool
-	transitions   Transitions
+	transitions   transitions
+	writing       bool // the database is executing the statements of the changes
 }
 
 // change is the pending change of one key.
@@ -54,13 +56,14 @@ type change struct {
 // Change returns an empty list of changes to s.
 func (s *Set) Change() *Changes { return &Changes{set: s} }
 
-// Empty reports whether there are no changes.
+// Empty reports whether there are no changes. c may be nil.
 func (c *Changes) Empty() bool {
-	return len(c.byKey) == 0 && len(c.letters) == 0 && len(c.held) == 0 && len(c.trailing) == 0
+	return c == nil || len(c.byKey) == 0 && len(c.letters) == 0 && len(c.held) == 0 && len(c.trailing) == 0
 }
 
 // AddsOrRemovesKeys reports whether a key is blocked or released. commit_batch must then increment parked_rev.
-func (c *Changes) AddsOrRemovesKeys() bool { return c.addsOrRemoves }
+// c may be nil.
+func (c *Changes) AddsOrRemovesKeys() bool { return c != nil && c.addsOrRemoves }
 
 // Added returns the number of newly blocked keys.
 func (c *Changes) Added() int {
@@ -117,8 +120,7 @@ func (c *Changes) Park(f Failure) {
 	ch.key.First, ch.key.Previous = f.Message.Position, f.Previous
 	ch.key.Last = later(ch.key.Last, f.Message.Position)
 	ch.fail(f)
-	c.writeLetter(parkSQL, f, 1)
-	c.noteParked(f, 1)
+	c.writeLetter(parkSQL, f, 1, 1)
 }
 
 // Failed records another failure of an open dead letter. A redrive starts a new round of attempts.
@@ -129,8 +131,7 @@ func (c *Changes) Failed(l DeadLetter, f Failure, redriven bool) {
 	if redriven {
 		round = 1
 	}
-	c.writeLetter(failedSQL, f, round)
-	c.noteParked(f, l.Attempts+1)
+	c.writeLetter(failedSQL, f, round, l.Attempts+1)
 }
 
 func (ch *change) fail(f Failure) {
@@ -141,11 +142,12 @@ func (ch *change) fail(f Failure) {
 	}
 }
 
-func (c *Changes) writeLetter(sql string, f Failure, round int) {
+func (c *Changes) writeLetter(sql string, f Failure, round, attempts int) {
 	o := c.set.owner
-	state := Parked
-	if !f.Due.IsZero() {
-		state = Retrying
+	state := Retrying
+	if f.Due.IsZero() {
+		state = Parked
+		c.transitions.parked = append(c.transitions.parked, parkedFailure{f, attempts})
 	}
 	args := []any{
 		LetterID(o, f.Topic, f.Message.Position), string(state), f.Kind.String(), round, retry.Fingerprint(f.Handler, f.Kind, f.Err),
@@ -251,6 +253,9 @@ func (c *Changes) DropHeld(k Key, through eventstore.Position) { c.changeFor(k).
 
 // Queue adds the statements to b. Call it once, after commit_batch is queued.
 func (c *Changes) Queue(b *pgx.Batch) {
+	// No user statement follows in this transaction, so these settings affect only the changes.
+	c.writing = false
+	b.Queue("SELECT set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)").Exec(func(pgconn.CommandTag) error { c.writing = true; return nil })
 	o := c.set.owner
 	var counted skipCounts
 	for _, k := range c.order {
@@ -285,7 +290,12 @@ func (c *Changes) Queue(b *pgx.Batch) {
 	for _, queue := range c.trailing {
 		queue(b)
 	}
+	b.Queue("SELECT 1").Exec(func(pgconn.CommandTag) error { c.writing = false; return nil })
 }
+
+// WriteFailed reports whether a batch has failed in the statements that Queue added. No message is at fault then.
+// c may be nil.
+func (c *Changes) WriteFailed() bool { return c != nil && c.writing }
 
 // Committed applies the changes to the set. Draining keys become due at now.
 func (c *Changes) Committed(now time.Time) {
@@ -294,7 +304,7 @@ func (c *Changes) Committed(now time.Time) {
 		switch {
 		case ch.removed:
 			if e, ok := c.set.byKey[k]; ok && e.wasParked {
-				c.transitions.Released = append(c.transitions.Released, e.BlockedKey)
+				c.transitions.released = append(c.transitions.released, e.BlockedKey)
 			}
 			c.set.remove(k)
 			continue

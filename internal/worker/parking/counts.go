@@ -9,6 +9,13 @@ import (
 // all other keys.
 const Degraded = "degraded"
 
+// Counts holds the number of blocked keys in each state. Oldest is the time since when the oldest one is blocked, or
+// zero.
+type Counts struct {
+	Retrying, Parked, Draining int
+	Oldest                     time.Time
+}
+
 // Summary describes the counts for operators. It is empty if no key is blocked.
 func (c Counts) Summary() string {
 	n := c.Retrying + c.Parked + c.Draining

@@ -79,10 +79,10 @@ func LookFor(ctx context.Context, q pgsql.DB, o Owner, segment, first, last int,
 	return poll, nil
 }
 
-// MayBegin reports whether an item may start now. If only the rate forbids it, retryAt is the time to ask again.
+// mayBegin reports whether an item may start now. If only the rate forbids it, retryAt is the time to ask again.
 // Otherwise retryAt is zero: the item or its redrive has ended, or an earlier canary item has not succeeded yet. Canary
 // items run one at a time across all owners, so that an unfixed bug fails only once.
-func MayBegin(ctx context.Context, q pgsql.DB, o Owner, i RedriveItem, now time.Time) (may bool, retryAt time.Time, err error) {
+func mayBegin(ctx context.Context, q pgsql.DB, o Owner, i RedriveItem, now time.Time) (may bool, retryAt time.Time, err error) {
 	var next time.Time
 	err = q.QueryRow(ctx, o.sql(itemSQL), i.Redrive, i.Number).Scan(&next)
 	switch {
@@ -115,6 +115,29 @@ func (c *Changes) End(i RedriveItem, outcome string, now time.Time) {
 		b.Queue(o.sql(endSQL), i.Redrive, i.Number, outcome, now)
 		c.countOutcome(b, i, outcome, now)
 		b.Queue(o.sql(doneSQL), i.Redrive, now)
+	})
+}
+
+// countOutcome adds a finished item to the counters of its redrive. For a failed item it locks the redrive first, so
+// that exactly one of several owners sees it stop.
+func (c *Changes) countOutcome(b *pgx.Batch, i RedriveItem, outcome string, now time.Time) {
+	o := c.set.owner
+	if outcome != ItemFailed {
+		b.Queue(o.sql(tallySQL), i.Redrive, i.Number, outcome, now)
+		return
+	}
+	var before, after string
+	var failed int
+	b.Queue(o.sql(lockRedriveSQL), i.Redrive).Query(func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&before}, func() error { return nil })
+		return err
+	})
+	b.Queue(o.sql(tallySQL), i.Redrive, i.Number, outcome, now).Query(func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&after, &failed}, func() error { return nil })
+		if err == nil && before == "running" && after == "stopped" {
+			c.transitions.stopped = append(c.transitions.stopped, stoppedRedrive{i.Redrive, failed})
+		}
+		return err
 	})
 }
 

@@ -18,7 +18,8 @@ type Set struct {
 	owner       Owner
 	byKey       map[Key]*entry
 	due         dueHeap
-	byPartition map[int]int // number of keys per partition
+	byPartition map[int]int      // number of keys per partition
+	partitions  map[int]struct{} // cached result of Partitions
 	counts      Counts
 	oldestStale bool // counts.Oldest must be recomputed
 }
@@ -31,13 +32,6 @@ type entry struct {
 	heapIndex int          // -1 if it is not scheduled
 	// wasParked is set if the key has been parked, or may have been under a previous owner.
 	wasParked bool
-}
-
-// Counts holds the number of blocked keys in each state. Oldest is the time since when the oldest one is blocked, or
-// zero.
-type Counts struct {
-	Retrying, Parked, Draining int
-	Oldest                     time.Time
 }
 
 // Load reads the blocked keys of the partitions from first to last, inclusive. Call it after the lease is acquired.
@@ -68,16 +62,16 @@ func (s *Set) Owner() Owner { return s.owner }
 // Len returns the number of blocked keys.
 func (s *Set) Len() int { return len(s.byKey) }
 
-// Partitions returns the partitions that have blocked keys, or nil. The result is a copy.
+// Partitions returns the partitions that have blocked keys, or nil. The map is never modified, so other
+// goroutines may read it.
 func (s *Set) Partitions() map[int]struct{} {
-	if len(s.byPartition) == 0 {
-		return nil
+	if s.partitions == nil && len(s.byPartition) > 0 {
+		s.partitions = make(map[int]struct{}, len(s.byPartition))
+		for p := range s.byPartition {
+			s.partitions[p] = struct{}{}
+		}
 	}
-	all := make(map[int]struct{}, len(s.byPartition))
-	for p := range s.byPartition {
-		all[p] = struct{}{}
-	}
-	return all
+	return s.partitions
 }
 
 // Get returns the state of k, and false if k is not blocked.
@@ -88,16 +82,16 @@ func (s *Set) Get(k Key) (BlockedKey, bool) {
 	return BlockedKey{}, false
 }
 
-// Due returns the key whose retry or drain has been due the longest.
-func (s *Set) Due(now time.Time) (BlockedKey, bool) {
+// firstDue returns the key whose retry or drain has been due the longest.
+func (s *Set) firstDue(now time.Time) (BlockedKey, bool) {
 	if len(s.due) > 0 && !s.due[0].dueAt.After(now) {
 		return s.due[0].BlockedKey, true
 	}
 	return BlockedKey{}, false
 }
 
-// NextDue returns the time of the next retry or drain, and false if none is scheduled.
-func (s *Set) NextDue() (time.Time, bool) {
+// nextDue returns the time of the next retry or drain, and false if none is scheduled.
+func (s *Set) nextDue() (time.Time, bool) {
 	if len(s.due) > 0 {
 		return s.due[0].dueAt, true
 	}
@@ -111,8 +105,8 @@ func (s *Set) Postpone(k Key, at time.Time) {
 	}
 }
 
-// NotAfter moves all later due times forward to at. The new times are not stored.
-func (s *Set) NotAfter(at time.Time) {
+// capDueTimes makes no key due later than at. The new times are not stored.
+func (s *Set) capDueTimes(at time.Time) {
 	for _, e := range s.byKey {
 		if e.heapIndex >= 0 && e.dueAt.After(at) {
 			s.schedule(e, at)
@@ -124,21 +118,6 @@ func (s *Set) NotAfter(at time.Time) {
 func (s *Set) Suspend(k Key) {
 	if e, ok := s.byKey[k]; ok && e.heapIndex >= 0 {
 		heap.Remove(&s.due, e.heapIndex)
-	}
-}
-
-// RunningItem returns the running redrive item of a key's dead letter.
-func (s *Set) RunningItem(k Key) (RedriveItem, bool) {
-	if e, ok := s.byKey[k]; ok && e.item != nil {
-		return *e.item, true
-	}
-	return RedriveItem{}, false
-}
-
-// Track records a running item that a previous owner started.
-func (s *Set) Track(i RedriveItem) {
-	if e, ok := s.byKey[i.Key]; ok {
-		e.item = &i
 	}
 }
 
@@ -168,6 +147,7 @@ func (s *Set) put(key BlockedKey, now time.Time) *entry {
 		e = &entry{heapIndex: -1}
 		s.byKey[key.Key] = e
 		s.byPartition[key.Partition]++
+		s.partitions = nil
 		if !s.oldestStale {
 			s.noteSince(key.Since)
 		}
@@ -200,6 +180,7 @@ func (s *Set) remove(k Key) {
 	delete(s.byKey, k)
 	if s.byPartition[e.Partition]--; s.byPartition[e.Partition] == 0 {
 		delete(s.byPartition, e.Partition)
+		s.partitions = nil
 	}
 	s.oldestStale = s.oldestStale || !e.Since.After(s.counts.Oldest)
 }

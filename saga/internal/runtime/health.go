@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -36,7 +36,7 @@ func (sg *Saga) AddHealth(ctx context.Context, h *eventstore.Health, running boo
 // addEvents reports an outdated process as a ready standby, unless no other process handles the events.
 func (sg *Saga) addEvents(h *eventstore.Health) {
 	component, s := fmt.Sprintf("saga %s events", sg.name), sg.Events.Status()
-	if s.State == consumer.Standby {
+	if s.State == lease.Standby {
 		why, missing := sg.standbyReason()
 		if !missing.IsZero() {
 			addPart(h, eventstore.Health{Component: component, State: "outdated", Reason: joinReasons(s.Hung, why), Since: missing})
@@ -70,7 +70,7 @@ func (sg *Saga) addTimers(h *eventstore.Health, part eventstore.Health, late str
 	addPart(h, part)
 }
 
-func addConsumer(h *eventstore.Health, component string, s consumer.Status) {
+func addConsumer(h *eventstore.Health, component string, s lease.Status) {
 	part := s.Health(component)
 	if s.Hung != "" && part.Ready && h.Ready && h.Reason == "" {
 		h.Reason = component + ": " + s.Hung
@@ -104,7 +104,7 @@ func (p *poller) health() (h eventstore.Health, timersOverdueSince *time.Time) {
 		h.Reason = fmt.Sprintf("a definition ignores the end of its context after %v (Config.Timeout) and blocks buffered inputs and "+
 			"operator actions: make it return, and restart the process", p.cfg.Timeout)
 	case p.err != nil:
-		h.Ready, h.State, h.Reason = false, string(consumer.Waiting), p.err.Error()
+		h.Ready, h.State, h.Reason = false, string(lease.Waiting), p.err.Error()
 	case p.status.Stuck > 0:
 		h.State, h.Reason, h.Since = parking.Degraded, describeStuck(p.status.Stuck), *cmp.Or(p.status.StuckSince, &p.since)
 	}

@@ -100,7 +100,7 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 	sg.poller = &poller{Saga: sg, wake: make(chan struct{}, 1), failures: map[store.ID]inputFailure{}}
 	events := consumer.Spec{Ref: consumer.Ref(sg.Store.Events()), Select: sg.filter, Applier: eventApplier{sg}, FixedStart: flow.StartOf(versions) != 0}
 	if sg.reactor == nil {
-		events.Abstains = sg.Outdated
+		events.StandbyReason = sg.Outdated
 		sg.timers, err = sg.newTimers()
 	}
 	sg.Events = consumer.New(events, source, cfg.Config)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
@@ -241,7 +242,7 @@ func (sg *Saga) readBacklog(ctx context.Context, db *pgxpool.Pool, earlier *logM
 			return o, fmt.Errorf("saga: read the checkpoint of %s: %w", ref.Name, cmp.Or(err, errors.New("it is not registered: call saga.Install or App.Migrate")))
 		}
 		at, err := firstUnprocessed(ctx, sg.gate.sources[n], filters[n], applied)
-		if consumer.EndsTenure(err) {
+		if lease.EndsTerm(err) {
 			// The outbox is cleaned beyond the checkpoint, which may have moved since it was read, or is yet to be set to
 			// the head. Only the consumer's owner can tell that from a loss, and then it stops.
 			if c, lookupErr := registry.Lookup(ctx, db, ref); !c.Stopped {

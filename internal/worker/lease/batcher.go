@@ -1,4 +1,4 @@
-package consumer
+package lease
 
 import (
 	"context"
@@ -14,8 +14,8 @@ import (
 // gatherFor is how long a batch waits for the other workers that woke at the same [backoff.NextTick].
 const gatherFor = 2 * time.Millisecond
 
-// batcher joins concurrent lease requests of one kind into one statement. The first caller sends it, and later
-// ones join until it has a connection.
+// batcher joins concurrent lease requests of one kind into one statement. The first caller sends it. Later callers join
+// until the first has a connection.
 type batcher struct {
 	mu   sync.Mutex
 	open *leaseBatch // still accepts requests
@@ -34,15 +34,16 @@ type leaseBatch struct {
 	done     chan struct{}
 }
 
-// shared returns the value that all workers of pool share under key.
-func shared[T any](pool *service.Pool, key any) *T {
+// Shared returns the value that all workers of pool share under key.
+func Shared[T any](pool *service.Pool, key any) *T {
 	v, _ := pool.Shared.LoadOrStore(key, new(T))
 	return v.(*T)
 }
 
-// batched runs op on the lease reserve, together with the requests of other workers. It never waits for a row lock.
-func batched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r registry.LeaseRequest) (registry.LeaseResult, error) {
-	q := shared[batcher](pool, batcherKey{op, r.Store, r.Duration})
+// runBatched runs op on the connections that are reserved for leases, together with the requests of other workers. It
+// never waits for a row lock.
+func runBatched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r registry.LeaseRequest) (registry.LeaseResult, error) {
+	q := Shared[batcher](pool, batcherKey{op, r.Store, r.Duration})
 	q.mu.Lock()
 	if q.open == nil {
 		q.open = &leaseBatch{done: make(chan struct{})}
@@ -59,7 +60,7 @@ func batched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r reg
 			defer q.mu.Unlock()
 			q.open, b.results = nil, make([]registry.LeaseResult, len(b.requests))
 		})
-		b.err = pool.Latency.WithConn(ctx, pool.Leases, takePatience, func(ctx context.Context, db pgsql.Conn) (err error) {
+		b.err = pool.Latency.WithConn(ctx, pool.Leases, statementTimeout, func(ctx context.Context, db pgsql.Conn) (err error) {
 			seal()
 			b.results, err = op.Run(ctx, db, b.requests...)
 			return err
@@ -76,21 +77,21 @@ func batched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r reg
 	}
 }
 
-// update runs op in a batch. If that fails or skips the row, it runs op alone and outside the reserve, where waiting for
+// update runs op in a batch. If that fails or skips the row, it runs op alone on a work connection, where waiting for
 // a row lock delays no other lease. NoRow then means that the lease is lost.
-func (l *lease) update(ctx context.Context, op registry.LeaseOp, timeout time.Duration) (registry.LeaseResult, error) {
-	ctx, cancel := l.pool.Latency.WithTimeout(ctx, l.pool.Latency.Extend(timeout)) // once for each way
+func (t *Term) update(ctx context.Context, op registry.LeaseOp, timeout time.Duration) (registry.LeaseResult, error) {
+	ctx, cancel := t.Pool.Latency.WithTimeout(ctx, t.Pool.Latency.Extend(timeout)) // extended once for each statement
 	defer cancel()
-	r := registry.LeaseRequest{Lease: l.Lease}
-	if result, err := batched(ctx, l.pool, op, r); err == nil && result != registry.NoRow {
+	r := registry.LeaseRequest{Lease: t.lease}
+	if result, err := runBatched(ctx, t.Pool, op, r); err == nil && result != registry.NoRow {
 		return result, nil
 	}
-	results, err := op.Waiting().Run(ctx, l.pool.Work, r)
+	results, err := op.Waiting().Run(ctx, t.Pool.Work, r)
 	return results[0], err
 }
 
-// confirmed reports whether op succeeded in a batch. If not, the caller uses a statement of its own to find out why.
-func (t *Tenure) confirmed(op registry.LeaseOp, to Progress) bool {
-	result, err := batched(t.work, t.pool, op, registry.LeaseRequest{Lease: t.lease.current(), From: t.applied.floor, To: to.floor})
+// tryBatched reports whether op succeeded in a batch. If not, the caller finds out why with its own statement.
+func (t *Term) tryBatched(op registry.LeaseOp, to Progress) bool {
+	result, err := runBatched(t.Work, t.Pool, op, registry.LeaseRequest{Lease: t.currentLease(), From: t.applied.floor, To: to.floor})
 	return err == nil && result == registry.OK
 }

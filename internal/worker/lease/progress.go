@@ -1,27 +1,28 @@
-package consumer
+package lease
 
 import (
+	"math"
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Progress is what a consumer has applied: everything at or below the floor, and in single partitions more. A log is
-// read in one order, so that there only the floor moves; the partitions of a published stream move by themselves. The
-// zero Progress is before everything. A Progress is immutable.
+// Progress holds the checkpoints of a segment. The floor is the checkpoint that all partitions have reached, and single
+// partitions may be ahead of it. A log is read in one order, so only the floor moves; the partitions of a broker's
+// topic advance separately. The zero Progress is before the first event. A Progress is immutable.
 type Progress struct {
 	floor int64
-	ahead []int64 // by partition, 0 where nothing lies beyond the floor; nil when nothing does anywhere
+	ahead []int64 // by partition; 0 for a partition at the floor, and nil if all are
 }
 
-// ProgressAt is everything at or below a position, in all partitions.
+// ProgressAt returns the progress with all partitions at one position.
 func ProgressAt(floor eventstore.Position) Progress { return Progress{floor: floor.Ordinal()} }
 
-// Floor is the position up to which all partitions are applied.
+// Floor returns the checkpoint that all partitions have reached.
 func (p Progress) Floor() eventstore.Position { return eventstore.PositionAt(p.floor) }
 
-// At is the position up to which one partition is applied.
+// At returns the checkpoint of one partition.
 func (p Progress) At(partition int) eventstore.Position {
 	return eventstore.PositionAt(p.at(partition))
 }
@@ -33,10 +34,13 @@ func (p Progress) at(partition int) int64 {
 	return p.floor
 }
 
-// IsZero reports whether nothing was ever applied.
+// IsZero reports whether nothing has been applied.
 func (p Progress) IsZero() bool { return p.floor == 0 && p.ahead == nil }
 
-// Covers reports whether everything that q holds is in p.
+// Uniform reports whether no partition is ahead of the floor.
+func (p Progress) Uniform() bool { return p.ahead == nil }
+
+// Covers reports whether p has reached q in every partition.
 func (p Progress) Covers(q Progress) bool {
 	if p.floor < q.floor && (p.ahead == nil || slices.ContainsFunc(p.ahead, func(at int64) bool { return at < q.floor })) {
 		return false
@@ -49,8 +53,8 @@ func (p Progress) Covers(q Progress) bool {
 	return true
 }
 
-// Raise returns p with all partitions at least at a floor, and those of marks at least at theirs. When every one of the
-// partitions lies beyond the floor, the floor follows.
+// Raise returns p with every partition at or beyond floor, and each marked partition at or beyond its mark. If all
+// partitions are then ahead of the floor, the floor rises to the lowest of them.
 func (p Progress) Raise(partitions int, floor eventstore.Position, marks []eventstore.Mark) Progress {
 	next := Progress{floor: max(p.floor, floor.Ordinal()), ahead: p.ahead}
 	if len(marks) > 0 {
@@ -64,26 +68,44 @@ func (p Progress) Raise(partitions int, floor eventstore.Position, marks []event
 	} else {
 		next.ahead = slices.Clone(p.ahead)
 	}
-	return next.settle()
+	return next.normalize()
 }
 
-// settle lifts the floor to the lowest partition, and forgets partitions that are not beyond it.
-func (p Progress) settle() Progress {
+// normalize raises the floor to the lowest partition, and clears the partitions that are not ahead of it.
+func (p Progress) normalize() Progress {
 	if lowest := slices.Min(p.ahead); lowest > p.floor {
 		p.floor = lowest
 	}
-	some := false
 	for partition, at := range p.ahead {
 		if at <= p.floor {
 			p.ahead[partition] = 0
-		} else {
-			some = true
 		}
 	}
-	if !some {
+	if slices.Max(p.ahead) == 0 {
 		p.ahead = nil
 	}
 	return p
+}
+
+// Before returns the part of read that precedes the unfinished events, and at least the committed progress. With
+// byPartition an event holds back only its own partition, which costs a checkpoint row for each of the others.
+func (t *Term) Before(read Progress, unfinished []eventstore.Mark, byPartition bool) Progress {
+	marks := make([]eventstore.Mark, t.Partitions)
+	limit := int64(math.MaxInt64)
+	if !byPartition {
+		for _, u := range unfinished {
+			limit = min(limit, u.Position.Ordinal()-1)
+		}
+	}
+	for p := range marks {
+		marks[p] = eventstore.Mark{Partition: p, Position: eventstore.PositionAt(min(read.at(p), limit))}
+	}
+	for _, u := range unfinished {
+		if m := &marks[u.Partition]; !m.Position.Before(u.Position) {
+			m.Position = eventstore.PositionAt(u.Position.Ordinal() - 1)
+		}
+	}
+	return t.applied.Raise(len(marks), eventstore.Position{}, marks)
 }
 
 // movesTo returns the changes of single partitions that lead to next.
@@ -103,7 +125,7 @@ func (p Progress) movesTo(next Progress) registry.Moves {
 		m.Topics = append(m.Topics, "")
 		m.Partitions = append(m.Partitions, int32(partition))
 		m.Before = append(m.Before, before)
-		m.After = append(m.After, max(after, before)) // a row that goes is named by where it is
+		m.After = append(m.After, max(after, before)) // a row that is to be deleted keeps its position
 	}
 	return m
 }

@@ -1,4 +1,4 @@
-package consumer
+package lease
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Whoever works it out comes to the same: every segment has one owner who is there, and nobody has two more than another.
@@ -43,42 +45,42 @@ func TestSegmentsAreSharedFairly(t *testing.T) {
 // What is not known, or was found out too long ago, is no reason to take a segment, and none to let one go.
 func TestMemberKnowsHowOldItsKnowledgeIs(t *testing.T) {
 	t.Parallel()
-	m := NewMember(Ref{"s", "shared", 1}, Config{Lease: time.Minute})
+	m := Balance(NewWorker(Spec{Ref: registry.Ref{Store: "s", Name: "shared", Version: 1}}, Config{Lease: time.Minute}))
 	check := func(what string, falls, moved bool) {
 		t.Helper()
-		mine, _, _ := m.falls(0)
-		gone, _ := m.moved(0)
+		mine, _, _ := m.assigned(0)
+		gone, _ := m.reassigned(0)
 		if mine != falls || gone != moved {
 			t.Errorf("%s: it is mine: %v, it has gone: %v", what, mine, gone)
 		}
 	}
 	check("nothing is known", false, false)
-	m.names, m.asked = []string{m.name}, time.Now()
+	m.names, m.readAt = []string{m.name}, time.Now()
 	check("alone", true, false)
-	m.asked = time.Now().Add(-2 * time.Minute)
+	m.readAt = time.Now().Add(-2 * time.Minute)
 	check("it stood still", false, false)
 	m.names = []string{"a", "b"}
 	check("it stood still, and others have been there since", false, true)
 	m.names = nil
 	check("nobody is there", false, false)
-	m.names, m.asked, m.left = []string{m.name}, time.Now(), true
+	m.names, m.readAt, m.stopped = []string{m.name}, time.Now(), true
 	check("a worker has stopped", false, true)
 }
 
 // A lease counts as over when either clock says so: one may have stood still, the other may have been set.
 func TestLeaseIsOverByEitherClock(t *testing.T) {
 	t.Parallel()
-	l := &lease{}
-	l.renewed(time.Now(), time.Minute)
+	l := &Term{}
+	l.setExpiry(time.Now(), time.Minute)
 	if l.expired() {
 		t.Error("a fresh lease is over")
 	}
-	l.renewed(time.Now().Add(-2*time.Minute), time.Minute)
+	l.setExpiry(time.Now().Add(-2*time.Minute), time.Minute)
 	if !l.expired() {
 		t.Error("an old lease holds")
 	}
 	wall := time.Now().Round(0).Add(-time.Second) // no monotonic reading, as after a sleep that it did not count
-	l.until.Store(&wall)
+	l.expiry.Store(&wall)
 	if !l.expired() {
 		t.Error("the wall clock was not asked")
 	}

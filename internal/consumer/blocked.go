@@ -1,0 +1,94 @@
+package consumer
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/parking"
+)
+
+// failure returns the record of a failed attempt at e; see [parking.Retrier.Schedule].
+func (t *term) failure(e eventstore.RecordedEvent, kind eventstore.FailureKind, err error, round int) parking.Failure {
+	handler := fmt.Sprintf("%s v%d %s", t.w.spec.Name, t.w.spec.Version, e.Type)
+	return t.Retrier.Schedule(parking.Failure{Message: e, Kind: kind, Err: err, Handler: handler}, round)
+}
+
+// skip reports whether e must wait because its key is blocked, here or in the ceiling, and records that in c.
+// blockedFrom is the result of hold.
+func (l *batchLoop) skip(c *parking.Changes, blockedFrom map[string]eventstore.Position, e eventstore.RecordedEvent) bool {
+	switch key := (parking.Key{PartitionKey: e.PartitionKey}); {
+	case c.IsBlocked(key) && !e.Position.Before(blockedFrom[e.PartitionKey]):
+		delete(l.culprits, e.Position) // it runs again when its key drains
+		c.Skip(key, e.Position)
+		if l.holdsQueued {
+			c.Hold(parking.Held{Key: key, Message: e, Present: true})
+		}
+	case l.deferred(e):
+		c.Park(l.failure(e, eventstore.Permanent, parking.ErrDeferred, 1))
+	default:
+		return false
+	}
+	return true
+}
+
+// hold records a batch's held messages in c. It returns the first held position of each key that they block.
+func (t *term) hold(c *parking.Changes, held []HeldMessage) (blockedFrom map[string]eventstore.Position) {
+	for _, h := range held {
+		key, at := parking.Key{PartitionKey: h.Event.PartitionKey}, h.Event.Position
+		switch h.Kind {
+		case Discarded:
+			c.DropPlaceholder(key, at)
+			continue
+		case Refused:
+			c.Park(t.refusal(h))
+			continue
+		case Queued, Awaited:
+			if _, blocked := t.Blocked.Get(key); !blocked {
+				if blockedFrom == nil {
+					blockedFrom = map[string]eventstore.Position{}
+				}
+				if first, ok := blockedFrom[key.PartitionKey]; !ok || at.Before(first) {
+					blockedFrom[key.PartitionKey] = at
+				}
+			}
+			c.BlockUntilHeld(key, h.Event.Partition, at, t.Retrier.Now())
+			c.Skip(key, at)
+		}
+		c.Hold(parking.Held{Key: key, Message: h.Event, Previous: h.Previous, Present: h.Kind != Awaited, Fill: h.Kind == Redelivered})
+	}
+	return blockedFrom
+}
+
+func (t *term) refusal(h HeldMessage) parking.Failure {
+	f := t.failure(h.Event, eventstore.Permanent, h.Err, 1)
+	f.Topic = h.Topic
+	return f
+}
+
+// checkRoom stops the consumer if a batch's refused messages would exceed Config.MaxParked. It first commits those that
+// fit. They are delivered again after a restart, which adds no dead letters.
+func (t *term) checkRoom(held []HeldMessage) error {
+	c := t.Blocked.Change()
+	for _, h := range held {
+		if h.Kind != Refused {
+			continue
+		}
+		f := t.refusal(h)
+		if !c.IsBlocked(parking.Key{Topic: f.Topic, PartitionKey: h.Event.PartitionKey}) && t.atMaxParked(c) {
+			return cmp.Or(t.CommitChanges(c), t.maxParkedError(f, "discard the unreadable messages, or fix their sender"))
+		}
+		c.Park(f)
+	}
+	return nil
+}
+
+func (t *term) atMaxParked(c *parking.Changes) bool {
+	return t.Blocked.Len()+c.Added() >= t.Config.MaxParked
+}
+
+// maxParkedError stops the consumer at a failure that would block one key too many.
+func (t *term) maxParkedError(f parking.Failure, remedy string) error {
+	return Stop(fmt.Errorf("consumer: %s has %d blocked partition keys, the limit of Config.MaxParked; %s: %w",
+		t.Ref(), t.Config.MaxParked, remedy, t.w.handlerError(f.Message, 1, f.Err)))
+}

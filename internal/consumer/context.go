@@ -1,0 +1,49 @@
+package consumer
+
+import (
+	"context"
+)
+
+type (
+	// These two values are read by calls that a user's handler makes, so only the context can carry them.
+	insideKey  struct{}
+	attemptKey struct{}
+
+	// startKey carries a Start. The signature of Beginner.Begin is public API, and a user's source may wrap it.
+	startKey struct{}
+)
+
+// markInside marks the context of a consumer's Applier.
+func markInside(ctx context.Context, ref Ref) context.Context {
+	return context.WithValue(ctx, insideKey{}, ref)
+}
+
+// Inside reports whether ctx belongs to a handler of the given consumer, which must not wait for itself.
+func Inside(ctx context.Context, ref Ref) bool {
+	inside, ok := ctx.Value(insideKey{}).(Ref)
+	return ok && inside == ref
+}
+
+// Attempt returns the number of the attempt that ctx belongs to, starting at 1. A run that was rolled back because
+// another event of its batch failed does not count.
+func Attempt(ctx context.Context) int {
+	if n, ok := ctx.Value(attemptKey{}).(int); ok {
+		return n
+	}
+	return 1
+}
+
+// Start restricts the position that a [Beginner] may choose.
+type Start struct {
+	// Fixed reports that the consumer starts at its registered checkpoint and needs every later message.
+	Fixed bool
+	// Ceiling is the lowest position of Rebuild.Ceiling, or 0. A later start would skip events that no version of the
+	// consumer has applied.
+	Ceiling int64
+}
+
+// StartOf returns the restrictions for the call of [Beginner.Begin] that was given ctx.
+func StartOf(ctx context.Context) Start {
+	start, _ := ctx.Value(startKey{}).(Start)
+	return start
+}

@@ -1,0 +1,260 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/logtail"
+	"github.com/daybook-go/daybook/internal/worker/parking"
+)
+
+// batchLoop reads, applies and commits batches for one lease term.
+type batchLoop struct {
+	*term
+	isolator
+	feed    Feed
+	feedCtx context.Context
+	reached Progress        // the committed progress, plus the unselected events since
+	awaited <-chan struct{} // receives when a waiter in this process asks for the progress
+
+	// holdsQueued is set if queued messages are copied to the store, because the source does not retain them.
+	holdsQueued bool
+
+	// nextAdvance is the earliest time at which the checkpoint moves past unselected events. A single such append moves
+	// it at once. A stream of them moves it once per tick, together with the other idle consumers.
+	nextAdvance time.Time
+
+	lastBatch      time.Time // when the last paced batch began
+	throttledUntil time.Time
+	lastFlush      time.Duration // of a Bulk
+}
+
+func (l *batchLoop) run() error {
+	if err := l.open(); err != nil {
+		return err
+	}
+	defer l.close()
+	for l.Held.Err() == nil {
+		until, err := l.retryBlocked()
+		if err != nil {
+			return err
+		}
+		if !l.Applied().Covers(l.reached) {
+			until = backoff.Earliest(l.nextAdvance, until)
+		}
+		batch, err := l.next(until)
+		if err != nil {
+			return l.sourceError(err)
+		}
+		if batch.empty() {
+			err = l.advance(batch)
+		} else {
+			err = l.applyInBulk(batch)
+			l.nextAdvance = backoff.NextTick(time.Now(), logtail.IdleTick)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return l.Held.Err()
+}
+
+// open starts a feed at the committed progress, and closes any earlier one.
+func (l *batchLoop) open() error {
+	l.close()
+	l.reached = l.Applied()
+	if l.w.spec.Rebuild.Ceiling != nil {
+		l.feedCtx, l.feed = l.Held, &ceilingFeed{t: l.term, reached: l.reached, refresh: time.Now(), delay: backoff.Exponential{Max: time.Second}}
+		return nil
+	}
+	ctx, feed, err := l.openFeed(l.Held, l.reached)
+	if err != nil {
+		return l.sourceError(err)
+	}
+	l.feedCtx, l.feed = ctx, feed
+	return nil
+}
+
+func (l *batchLoop) close() {
+	if l.feed != nil {
+		l.feed.Close()
+		l.feed = nil
+	}
+}
+
+// next returns the feed's next batch without the events of other segments.
+func (l *batchLoop) next(until time.Time) (Batch, error) {
+	batch, err := l.feed.Next(l.feedCtx, until)
+	if l.w.spec.Segments > 1 {
+		batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(e eventstore.RecordedEvent) bool {
+			return e.Partition < l.First || e.Partition > l.Last
+		})
+	}
+	return batch, err
+}
+
+// advance moves the checkpoint past unselected events, because readers may be waiting for their positions.
+func (l *batchLoop) advance(batch Batch) error {
+	l.reached = batch.progressAfter(l.reached, l.Partitions, 0)
+	if l.Applied().Covers(l.reached) || !batch.More && time.Now().Before(l.nextAdvance) {
+		return nil
+	}
+	l.nextAdvance = backoff.NextTick(time.Now(), logtail.IdleTick)
+	if _, log := l.feed.(*LogFeed); log && l.TryAdvance(l.reached) {
+		return nil
+	}
+	return l.Commit(l.reached, nil, nil)
+}
+
+// outcome is the result of one transaction for the first events of a batch. If both committed and err are set, the
+// error belongs to the event after the committed ones.
+type outcome struct {
+	done      int // events that were committed, or tried if nothing was
+	to        Progress
+	committed bool
+	ran       int // events of done that were passed to the Applier, and not skipped
+	lastRan   int // index of the last of those; set only with savepoints
+	err       error
+}
+
+// apply commits a batch: in one transaction, or in several if events fail.
+func (l *batchLoop) apply(batch Batch) error {
+	l.Config.Budget.First(l.Retrier.Now(), len(batch.Events))
+	if err := l.checkRoom(batch.Held); err != nil {
+		return err
+	}
+	for n := len(batch.Events); !batch.empty(); {
+		n = l.throttle(n)
+		if err := l.Held.Err(); err != nil {
+			return err
+		}
+		if s := l.suspect; len(batch.Events) > 0 && s.is(batch.Events[0]) && s.attempts >= l.Config.Attempts {
+			return Stop(l.w.handlerError(batch.Events[0], s.attempts, s.err))
+		}
+		n = l.batchSize(batch.Events, n)
+		began := time.Now()
+		var o outcome
+		if l.usesSavepoints() {
+			o = l.applyWithSavepoints(batch, n)
+		} else {
+			o = l.applyAsBatch(batch, n)
+		}
+		l.Config.Observer.ObserveBatch(eventstore.BatchObservation{
+			Consumer: l.w.spec.Name, Version: l.w.spec.Version, Events: o.done, Through: o.to.Floor(), Marks: batch.observedMarks(o.done),
+			Duration: time.Since(began), Err: o.err,
+		})
+		if o.committed {
+			l.SetApplied(o.to)
+			l.reached = o.to
+			if l.noteCommitted(batch.Events[:o.done]) {
+				l.w.SetState(lease.Running, "")
+			}
+			batch = batch.after(o.done)
+			n = len(batch.Events)
+		}
+		if o.err != nil {
+			var err error
+			if n, err = l.handleFailure(batch.Events, o); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// handleFailure returns how many events to try after a failed transaction, or the error that ends the term.
+func (l *batchLoop) handleFailure(events []eventstore.RecordedEvent, o outcome) (int, error) {
+	failed, ok := errors.AsType[*failedError](o.err)
+	if !ok {
+		return 0, o.err
+	}
+	if failed.index < 0 && notGranted(failed.err) {
+		return 0, fmt.Errorf("consumer: %s: %w: give this role the privileges from `daybook grants`, and SELECT, INSERT, UPDATE, DELETE on its read models",
+			l.Ref(), failed.err)
+	}
+	d := l.afterBatchFailure(events, failed, o)
+	switch d.action {
+	case awaitDependency:
+		return 0, l.dependencyError(events[d.index], failed)
+	case abort:
+		return 0, fmt.Errorf("consumer: skip events for %s: %w", l.Ref(), failed.err)
+	case retrySuspect:
+		e, attempts := events[d.index], l.suspect.attempts
+		l.Term.ReportFailure(parking.Failure{Message: e, Err: failed.err, Due: time.Now()}, attempts)
+		l.w.SetState(lease.Retrying, l.w.handlerError(e, attempts, failed.err).Error())
+		if d.index == 0 && attempts < l.Config.Attempts && !backoff.Sleep(l.Held, backoff.Nth(attempts)) {
+			return 0, l.Held.Err()
+		}
+	}
+	return d.size, nil
+}
+
+// dependencyError reports that e needs an unavailable dependency, and returns the error that makes the worker wait.
+func (l *batchLoop) dependencyError(e eventstore.RecordedEvent, failed *failedError) error {
+	l.Term.ReportFailure(parking.Failure{Message: e, Kind: eventstore.Environment, Err: failed.err}, 0)
+	if lease.IsOutdated(failed.err) {
+		return fmt.Errorf("consumer: %s at position %s: %w", l.Ref(), e.Position, failed.err)
+	}
+	return fmt.Errorf("consumer: %s is waiting for an unavailable dependency to process %q at position %s: %w", l.Ref(), e.Type, e.Position, failed.err)
+}
+
+// applyAsBatch applies the first n events with one plan, skipping those of blocked keys.
+func (l *batchLoop) applyAsBatch(batch Batch, n int) outcome {
+	s := l.selectEvents(batch, l.limitSize(n))
+	o := outcome{done: s.n, to: batch.progressAfter(l.reached, l.Partitions, s.n), ran: len(s.events)}
+	if len(s.events) == 0 {
+		o.err = l.Commit(o.to, s.changes, nil)
+		o.committed = o.err == nil
+		return o
+	}
+	began := time.Now()
+	o.err = l.transact(l.work, s.events, o.to, s.changes)
+	if o.committed = o.err == nil; o.committed {
+		l.growBatchLimit(time.Since(began))
+		l.SetRecovered()
+	} else if failed, ok := errors.AsType[*failedError](o.err); ok && failed.index >= 0 && s.indexes != nil {
+		o.err = failed.at(s.indexes[failed.index])
+	}
+	return o
+}
+
+// selection is the part of a batch that one transaction covers.
+type selection struct {
+	n       int                        // events covered
+	events  []eventstore.RecordedEvent // those to apply
+	indexes []int                      // of events in the batch; nil if they are the same
+	changes *parking.Changes           // for the skipped events
+}
+
+// selectEvents covers the first n events of a batch. While the worker recovers from an outage, it selects only one event
+// to apply. It does no work per event unless a key is blocked.
+func (l *batchLoop) selectEvents(batch Batch, n int) selection {
+	if l.Blocked.Len() == 0 && len(l.ceiling.Parked) == 0 && len(batch.Held) == 0 && batch.Queue == nil {
+		if l.Recovering() {
+			n = min(n, 1)
+		}
+		return selection{n: n, events: batch.Events[:n]}
+	}
+	s := selection{changes: l.Blocked.Change(), indexes: make([]int, 0, n)}
+	blockedFrom := l.hold(s.changes, batch.Held)
+	for i, e := range batch.Events[:n] {
+		s.n = i + 1
+		if l.skip(s.changes, blockedFrom, e) {
+			continue
+		}
+		s.indexes, s.events = append(s.indexes, i), append(s.events, e)
+		if l.Recovering() {
+			break
+		}
+	}
+	if s.n == len(batch.Events) {
+		s.changes.AddStatements(batch.Queue)
+	}
+	return s
+}

@@ -1,0 +1,172 @@
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/service"
+)
+
+// applyWithSavepoints applies the first n events one by one in one transaction. An event that fails is rolled back alone
+// and becomes a dead letter. The other events run once and keep their effects.
+func (l *batchLoop) applyWithSavepoints(batch Batch, n int) outcome {
+	conn, err := l.acquireConn(l.work)
+	if err != nil {
+		return outcome{err: err}
+	}
+	defer conn.Release()
+	begun := conn.SendBatch(l.work, l.beginBatch())
+	s := savepointTx{l: l, conn: conn, tx: begun.Tx(), began: time.Now(), changes: l.Blocked.Change()}
+	if err := begun.Close(); err != nil {
+		return outcome{err: l.statementError(conn, err)}
+	}
+	s.blockedFrom = l.hold(s.changes, batch.Held)
+	interrupt := s.applyEach(batch.Events[:n])
+	if s.err != nil || s.done == 0 && interrupt != nil && len(batch.Held) == 0 { // nothing to commit
+		l.Rollback(conn)
+		s.err = cmp.Or(s.err, interrupt)
+		return s.outcome
+	}
+	if s.done == len(batch.Events) {
+		s.changes.AddStatements(batch.Queue)
+	}
+	s.to = batch.progressAfter(l.reached, l.Partitions, s.done)
+	if s.err = l.commitTx(conn, &pgx.Batch{}, s.to, s.changes); s.err != nil {
+		return s.outcome
+	}
+	s.committed, s.err = true, interrupt
+	for _, p := range s.plans {
+		p.Committed()
+	}
+	if s.ran > 0 {
+		l.SetRecovered()
+	}
+	l.noteSavepointsCommitted(s.failures)
+	for _, f := range s.failures {
+		l.Term.ReportFailure(f, 1)
+		l.Config.Probe(ProbeParked)
+	}
+	return s.outcome
+}
+
+// savepointTx is a transaction with a savepoint per event.
+type savepointTx struct {
+	outcome
+	l           *batchLoop
+	conn        *service.Conn
+	tx          pgx.Tx
+	began       time.Time
+	changes     *parking.Changes
+	blockedFrom map[string]eventstore.Position // see batchLoop.hold
+
+	// To notify and to report after the commit.
+	plans    []Committed
+	failures []parking.Failure
+}
+
+// applyEach applies events and counts them in s.done. If an event must end the term, applyEach stops before it and
+// returns the reason; the earlier events can still commit. If the transaction is lost, it sets s.err.
+func (s *savepointTx) applyEach(events []eventstore.RecordedEvent) (interrupt error) {
+	l := s.l
+	for i, e := range events {
+		s.done = i
+		if l.skip(s.changes, s.blockedFrom, e) {
+			continue
+		}
+		failed := l.culprits[e.Position]
+		if failed == nil {
+			if timeout := l.w.cfg.Timeout; s.ran > 0 && (l.Recovering() || timeout > 0 && time.Since(s.began) > timeout) {
+				return nil // the rest gets another transaction
+			}
+			s.ran, s.lastRan = s.ran+1, i
+			plan, err := l.applyInSavepoint(s.conn, s.tx, e, l.mayReorder(s.changes))
+			if err == nil {
+				if p, ok := plan.(Committed); ok {
+					s.plans = append(s.plans, p)
+				}
+				continue
+			}
+			if !errors.As(err, &failed) {
+				s.err = err
+				return nil
+			}
+			if !l.rollbackEvent(s.conn) {
+				s.done, s.err = i+1, failed.at(i)
+				return nil
+			}
+		}
+		if failed.kind == eventstore.Environment {
+			return l.dependencyError(e, failed)
+		}
+		f := l.failure(e, failed.kind, failed.err, 1)
+		if _, blocked := l.Blocked.Get(parking.Key{PartitionKey: e.PartitionKey}); !blocked && l.atMaxParked(s.changes) {
+			l.Term.ReportFailure(f, 1)
+			return l.maxParkedError(f, "check the handler for a bug")
+		}
+		s.changes.Park(f)
+		s.failures = append(s.failures, f)
+	}
+	s.done = len(events)
+	return nil
+}
+
+const (
+	beforeEventSQL = "savepoint daybook_event"
+	undoEventSQL   = "rollback to savepoint daybook_event; release savepoint daybook_event"
+)
+
+// afterEventSQL checks the deferred constraints, so that a violation is charged to this event and not to COMMIT. Rolling
+// back the check keeps the constraints deferred, and undoes the work of their triggers until COMMIT.
+var afterEventSQL = [...]string{
+	"savepoint daybook_check", "set constraints all immediate", "rollback to savepoint daybook_check", "release savepoint daybook_event",
+}
+
+// applyInSavepoint applies one event in a savepoint of tx. Any statement that fails is charged to the event.
+func (t *term) applyInSavepoint(conn *service.Conn, tx pgx.Tx, e eventstore.RecordedEvent, reordered bool) (_ Plan, err error) {
+	events := []eventstore.RecordedEvent{e}
+	ctx, spans := t.w.startSpans(t.work, events)
+	defer spans.end(&err)
+	r, err := t.attempt(ctx, events, func(ctx context.Context, r *attemptResult) {
+		conn.Attach(ctx)
+		first := &pgx.Batch{}
+		first.Queue(beforeEventSQL)
+		var planErr error
+		if r.plan, planErr = newPlan(ctx, t.w.spec.Applier, events, reordered); planErr == nil {
+			r.plan.Load(first)
+		}
+		if r.err = cmp.Or(conn.SendBatch(ctx, first).Close(), planErr); r.err == nil {
+			r.last = &pgx.Batch{}
+			r.err = r.plan.Apply(ctx, tx, r.last)
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	if r.err == nil {
+		for _, sql := range afterEventSQL {
+			r.last.Queue(sql)
+		}
+		if r.err = conn.SendBatch(t.work, r.last).Close(); r.err == nil {
+			return r.plan, nil
+		}
+	}
+	r.fromApplier = true
+	return nil, t.attemptError(r, inspect(t.work, conn.Conn, r.err), 1)
+}
+
+// rollbackEvent rolls back to the savepoint of a failed event. It reports false if the whole transaction is lost.
+func (t *term) rollbackEvent(conn *service.Conn) bool {
+	if conn.Gone() || conn.IsClosed() || conn.PgConn().TxStatus() == 'I' {
+		return false
+	}
+	ctx, cancel := service.CleanupContext(t.work, conn.PgConn())
+	defer cancel()
+	_, err := conn.PgConn().Exec(ctx, undoEventSQL).ReadAll()
+	return err == nil && !conn.IsClosed() && conn.PgConn().TxStatus() == 'T'
+}

@@ -1,0 +1,193 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/retry"
+	"github.com/daybook-go/daybook/internal/worker/service"
+)
+
+var (
+	// ErrLost reports that the fence has rejected the worker, which must acquire the lease again.
+	ErrLost = errors.New("consumer: another owner has taken over")
+	// ErrHandOver ends a lease term so that another process can take the segment. Spec.Run may return it.
+	ErrHandOver = errors.New("consumer: handing the segment over to another process")
+
+	errPaused   = errors.New("consumer: paused by an operator")
+	errShutdown = errors.New("consumer: shutting down")
+)
+
+// StopError ends a worker until it is run again. Use it for errors that waiting cannot fix. An error type that embeds
+// StopError has the same effect.
+type StopError struct{ Err error }
+
+func (e *StopError) Error() string { return e.Err.Error() }
+func (e *StopError) Unwrap() error { return e.Err }
+func (e *StopError) stopsWorker()  {}
+
+type stopper interface {
+	error
+	stopsWorker()
+}
+
+// Stop wraps err in a [StopError].
+func Stop(err error) error { return &StopError{err} }
+
+// IsStop reports whether err contains a [StopError].
+func IsStop(err error) bool {
+	_, ok := errors.AsType[stopper](err)
+	return ok
+}
+
+// EndsTerm reports whether err rules out a retry under the same lease.
+func EndsTerm(err error) bool { return IsStop(err) || errors.Is(err, ErrLost) }
+
+// Spec describes the segment that a worker competes for, and the work that it does there.
+type Spec struct {
+	registry.Ref
+	Segment int
+	// Partitions is the number of partitions of the source. The default is that of the store.
+	Partitions int
+	// OwnerSuffix is appended to the owner's name in the lease.
+	OwnerSuffix string
+	// Run does the work of one lease term, and must return when Term.Held ends. After an error the worker backs off and
+	// acquires the lease again, unless the error is a [StopError].
+	Run func(*Term) error
+	// StandbyReason, if set, returns why this process must leave the segment to others, or "" if it need not. While there
+	// is a reason, the worker stands by and asks again about once a second. A transaction that creates a reason must
+	// also fence the segment, so that a current owner stops committing and asks.
+	StandbyReason func(ctx context.Context, db pgsql.Conn) (string, error)
+	// LazyStandbyReason omits the periodic calls of StandbyReason while another process owns the segment.
+	LazyStandbyReason bool
+	// StopWithSiblings stops the worker if it has resumed a consumer that another worker of its [Member] has stopped.
+	StopWithSiblings bool
+	// Hung, if set, describes the worker's handlers that ignore their context and still run. It returns "" for none.
+	Hung func() string
+}
+
+// Worker competes for the lease of one segment.
+type Worker struct {
+	spec   Spec
+	cfg    Config
+	owner  string
+	log    *slog.Logger
+	member *Member // nil: the first worker that acquires the lease keeps it
+
+	// Used only by the worker's goroutine.
+	recovering    bool      // see Term.Recovering
+	nextReasonAt  time.Time // when a standby next calls Spec.StandbyReason although the segment is owned
+	outdatedAt    Progress  // the checkpoint that only newer code can pass
+	outdatedSince time.Time
+
+	mu     sync.Mutex
+	status Status
+}
+
+// NewWorker returns a worker that does nothing until it is passed to [Run]. cfg must be valid.
+func NewWorker(spec Spec, cfg Config) *Worker {
+	cfg = cfg.WithDefaults()
+	return &Worker{
+		spec: spec, cfg: cfg, owner: service.OwnerName() + spec.OwnerSuffix,
+		log:    cfg.Logger.With("consumer", spec.Name, "version", spec.Version),
+		status: Status{State: Standby, Since: time.Now()},
+	}
+}
+
+// Logger returns the configured logger with the attributes that identify the worker.
+func (w *Worker) Logger() *slog.Logger { return w.log }
+
+// run owns the segment whenever it can, until ctx ends or the worker stops.
+func (w *Worker) run(ctx context.Context, pool *service.Pool) {
+	var delay backoff.Exponential
+	for w.awaitAssignment(ctx) {
+		t, state, reason, err := w.acquire(ctx, pool)
+		switch {
+		case ctx.Err() != nil && t == nil:
+			return
+		case IsOutdated(err):
+			w.yieldToNewerCode(ctx, err)
+			continue
+		case err != nil:
+			w.SetState(Waiting, err.Error())
+			delay.Sleep(ctx)
+			continue
+		case t == nil:
+			w.SetState(state, reason)
+			sleepToTick(ctx, w.standbyPoll())
+			continue
+		}
+		resumed := t.State == string(Stopped)
+		if resumed {
+			w.log.Info("consumer resumed after it had stopped", "position", t.applied.Floor())
+		}
+		w.cfg.Probe(ProbeTaken)
+		t.resetBackoff = delay.Reset
+		err = t.run(ctx)
+		if reason := w.siblingStopReason(); reason != "" && resumed { // the takeover may have erased the sibling's record
+			err = Stop(errors.New(reason))
+		}
+		switch stop, stops := errors.AsType[stopper](err); {
+		case stops:
+			if w.stop(ctx, t, stop.Error()) {
+				w.leaveMember()
+				return
+			}
+		case ctx.Err() != nil:
+			t.release(ctx)
+			w.SetState(Standby, "shut down")
+			return
+		case errors.Is(err, ErrLost):
+			w.SetState(Standby, err.Error())
+		case errors.Is(err, ErrHandOver):
+			t.release(ctx)
+			w.SetState(Standby, "")
+		case errors.Is(err, errPaused):
+			t.release(ctx)
+			w.SetState(Paused, "")
+		case IsOutdated(err):
+			w.releaseOutdated(ctx, t)
+			w.yieldToNewerCode(ctx, err)
+		default:
+			// The last commit may or may not have succeeded. Acquiring the lease again reads the checkpoint.
+			w.SetState(Waiting, err.Error())
+			w.recovering = true
+			delay.Sleep(ctx)
+		}
+	}
+}
+
+func (w *Worker) standbyPoll() time.Duration { return min(w.cfg.Lease/4, time.Second) }
+
+// stop records why the worker has stopped. It tries at least once, and retries until ctx ends. The lease is not renewed
+// meanwhile, so another process may take over and reach its own result. stop reports false in that case, and the worker
+// stands by.
+func (w *Worker) stop(ctx context.Context, t *Term, reason string) bool {
+	reason = retry.Text(reason)
+	w.SetState(Stopped, reason)
+	var delay backoff.Exponential
+	for {
+		bounded, cancel := t.uncancellable(ctx)
+		err := t.lease.Stop(bounded, t.Pool.Work, reason)
+		cancel()
+		switch {
+		case err == nil:
+			return true
+		case errors.Is(err, pgx.ErrNoRows):
+			w.SetState(Standby, ErrLost.Error())
+			return false
+		}
+		w.log.Warn("consumer could not record why it stopped", "error", err.Error())
+		if !delay.Sleep(ctx) {
+			return true
+		}
+	}
+}
