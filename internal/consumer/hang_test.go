@@ -107,7 +107,7 @@ func TestAHandlerThatHangsHoldsNobody(t *testing.T) {
 	if s := worker.Status(); s.State != lease.Running || !strings.HasPrefix(s.Hung, "2 handlers ignore the end of their context and still run, that of ") {
 		t.Errorf("the status is %+v", s)
 	}
-	if !strings.Contains(said.String(), "takes no effect any more") {
+	if !strings.Contains(said.String(), "its transaction cannot commit") {
 		t.Errorf("the log has no word of it: %s", said.String())
 	}
 	// While it runs no other is begun: it is due every few milliseconds.
