@@ -97,7 +97,7 @@ func (p *handlerPlan) runDistinct(ctx context.Context, tap *handlertx.Tap) error
 	if constraint, err := tap.Try(ctx, func() error { return p.runAll(ctx, tap) }); constraint == "" {
 		return err
 	}
-	run := func(parts ...decoded) error { return (&handlerPlan{p.h, p.events, parts}).runAll(ctx, tap) }
+	run := func(parts ...decoded) error { return (&handlerPlan{p.Spans, p.h, p.events, parts}).runAll(ctx, tap) }
 	from := 0
 	for i, part := range p.parts {
 		if !erased(part) {

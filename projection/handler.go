@@ -178,6 +178,7 @@ func (h *handlers) Plan(_ context.Context, events []eventstore.RecordedEvent) (c
 }
 
 type handlerPlan struct {
+	consumer.Spans
 	h      *handlers
 	events []eventstore.RecordedEvent
 	parts  []decoded
@@ -234,5 +235,5 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 
 func (p *handlerPlan) run(ctx context.Context, tx pgx.Tx, one Handler, part decoded) (err error) {
 	defer recovered("a handler of projection "+p.h.name, &err)
-	return one.run(consumer.EventContext(ctx, p.events[part.index].ID), tx, part.payload, part.event)
+	return one.run(p.EventContext(ctx, part.index), tx, part.payload, part.event)
 }

@@ -52,7 +52,7 @@ func (l *batchLoop) applyInBulk(batch Batch) error {
 	to, n, err := l.fill(bulk, batch)
 	if err == nil {
 		filled := time.Now()
-		err = l.transactWith(l.work, flush{bulk}, batch.Events, to, nil)
+		err = l.transactWith(l.work, planInput{applier: flush{bulk}, events: batch.Events}, to, nil)
 		l.lastFlush = time.Since(filled)
 	}
 	l.Config.Observer.ObserveBatch(eventstore.BatchObservation{

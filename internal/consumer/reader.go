@@ -46,7 +46,7 @@ func (r Reader) ReadError(err error) error { return r.t.sourceError(err) }
 
 // Commit durably commits a plan together with the progress. It fails if another owner has taken over.
 func (r Reader) Commit(plan Plan, to Progress) error {
-	err := r.t.transactWith(r.t.work, fixedPlan{plan}, nil, to, nil)
+	err := r.t.transactWith(r.t.work, planInput{applier: fixedPlan{plan}}, to, nil)
 	if err == nil {
 		r.t.SetApplied(to)
 	}

@@ -130,14 +130,14 @@ var afterEventSQL = [...]string{
 // applyInSavepoint applies one event in a savepoint of tx. Any statement that fails is charged to the event.
 func (t *term) applyInSavepoint(conn *service.Conn, tx pgx.Tx, e eventstore.RecordedEvent, reordered bool) (_ Plan, err error) {
 	events := []eventstore.RecordedEvent{e}
-	ctx, spans := t.w.startSpans(t.work, events)
+	spans, traced := t.w.startSpans(t.work, events)
 	defer spans.end(&err)
-	r, err := t.attempt(ctx, events, func(ctx context.Context, r *attemptResult) {
+	r, err := t.attempt(t.work, events, func(ctx context.Context, r *attemptResult) {
 		conn.Attach(ctx)
 		first := &pgx.Batch{}
 		first.Queue(beforeEventSQL)
 		var planErr error
-		if r.plan, planErr = newPlan(ctx, t.w.spec.Applier, events, reordered); planErr == nil {
+		if r.plan, planErr = (planInput{t.w.spec.Applier, events, traced}).newPlan(ctx, reordered); planErr == nil {
 			r.plan.Load(first)
 		}
 		if r.err = cmp.Or(conn.SendBatch(ctx, first).Close(), planErr); r.err == nil {

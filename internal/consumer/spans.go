@@ -5,36 +5,43 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/google/uuid"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
+// Spans gives handlers the spans of their events. A [Plan] embeds it, and the worker fills it before Load.
+type Spans struct{ contexts []context.Context }
+
+func (s *Spans) setSpans(contexts []context.Context) { s.contexts = contexts }
+
+// EventContext adds the span of the plan's event with the given index to ctx, if the event is traced.
+func (s *Spans) EventContext(ctx context.Context, index int) context.Context {
+	if s.contexts == nil {
+		return ctx
+	}
+	return instrument.From(ctx).Tracer.WithSpanOf(ctx, s.contexts[index])
+}
+
 // eventSpans has one span for each event of an attempt. The worker ends them, even if it abandons a handler.
 type eventSpans []instrument.Span
 
-// eventContexts holds the context of each event's span.
-type eventContexts map[uuid.UUID]context.Context
-
-type eventContextsKey struct{}
-
-func (w *Worker) startSpans(ctx context.Context, events []eventstore.RecordedEvent) (context.Context, eventSpans) {
+// startSpans returns the span of each event and its context, or nil if the events are not traced.
+func (w *Worker) startSpans(ctx context.Context, events []eventstore.RecordedEvent) (eventSpans, []context.Context) {
 	hooks, to := instrument.From(ctx), w.spec.Destination
 	if !hooks.Tracing() || to.Name == "" || w.spec.Rebuild.Inactive {
-		return ctx, nil
+		return nil, nil
 	}
 	attempt := Attempt(ctx)
 	to.ChildOnly = to.ChildOnly && attempt == 1
-	spans, contexts := make(eventSpans, len(events)), eventContexts{}
+	spans, contexts := make(eventSpans, len(events)), make([]context.Context, len(events))
 	for i := range events {
-		contexts[events[i].ID], spans[i] = hooks.StartProcess(ctx, to, &events[i])
+		contexts[i], spans[i] = hooks.StartProcess(ctx, to, &events[i])
 		if spans[i].Recording() {
 			spans[i].Set(slog.String("daybook.handler.name", w.spec.Name), slog.Int("daybook.handler.version", w.spec.Version),
 				slog.Int("daybook.delivery.attempt", attempt), slog.Int("daybook.batch.events", len(events)))
 		}
 	}
-	return context.WithValue(ctx, eventContextsKey{}, contexts), spans
+	return spans, contexts
 }
 
 // end ends the spans. If *err is due to one event, only that event's span fails.
@@ -53,13 +60,4 @@ func (s eventSpans) end(err *error) {
 			span.Finish(*err)
 		}
 	}
-}
-
-// EventContext adds the span of an event to the context of an [Applier], for the event's handler.
-func EventContext(ctx context.Context, event uuid.UUID) context.Context {
-	contexts, _ := ctx.Value(eventContextsKey{}).(eventContexts)
-	if traced, ok := contexts[event]; ok {
-		return instrument.From(ctx).Tracer.WithSpanOf(ctx, traced)
-	}
-	return ctx
 }

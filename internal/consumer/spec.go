@@ -35,7 +35,7 @@ type Spec struct {
 	// segment must be fenced.
 	Select  func() eventstore.Filter
 	Applier Applier
-	// Destination, if set, gives each event a span, unless the build is inactive; see [EventContext].
+	// Destination, if set, gives each event a span, unless the build is inactive; see [Spans].
 	Destination instrument.Destination
 	// FixedStart keeps the registered checkpoint even if it is zero and a [Beginner] proposes a later start.
 	FixedStart bool

@@ -23,10 +23,10 @@ func (t *term) transact(ctx context.Context, events []eventstore.RecordedEvent, 
 	if i := slices.IndexFunc(events, t.deferred); i >= 0 {
 		return &failedError{index: i, kind: eventstore.Permanent, err: parking.ErrDeferred}
 	}
-	ctx, spans := t.w.startSpans(ctx, events)
+	spans, traced := t.w.startSpans(ctx, events)
 	defer spans.end(&err)
 	for {
-		if err := t.transactWith(ctx, t.w.spec.Applier, events, to, c); !errors.Is(err, errUnfinished) {
+		if err := t.transactWith(ctx, planInput{applier: t.w.spec.Applier, events: events, traced: traced}, to, c); !errors.Is(err, errUnfinished) {
 			return err
 		}
 		if err := t.Held.Err(); err != nil {
@@ -38,22 +38,22 @@ func (t *term) transact(ctx context.Context, events []eventstore.RecordedEvent, 
 // errUnfinished reports that a [Partial] plan has committed a part of its work.
 var errUnfinished = errors.New("consumer: the events need another transaction")
 
-func (t *term) transactWith(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, to Progress, c *parking.Changes) error {
+func (t *term) transactWith(ctx context.Context, in planInput, to Progress, c *parking.Changes) error {
 	reordered := t.mayReorder(c)
-	r, err := t.attempt(ctx, events, func(ctx context.Context, r *attemptResult) { t.prepare(ctx, applier, events, reordered, r) })
+	r, err := t.attempt(ctx, in.events, func(ctx context.Context, r *attemptResult) { t.prepare(ctx, in, reordered, r) })
 	if err != nil {
 		return err
 	}
 	if r.conn == nil {
 		if r.fromApplier {
-			return t.attemptError(r, t.planStatus(r.err), len(events))
+			return t.attemptError(r, t.planStatus(r.err), len(in.events))
 		}
 		return r.err
 	}
 	defer r.conn.Release()
 	if r.err != nil {
 		defer t.Rollback(r.conn)
-		return t.attemptError(r, inspect(t.work, r.conn.Conn, r.err), len(events))
+		return t.attemptError(r, inspect(t.work, r.conn.Conn, r.err), len(in.events))
 	}
 	if p, ok := r.plan.(Partial); ok && p.Unfinished() {
 		return cmp.Or(t.commitTx(r.conn, r.last, t.Applied(), nil), errUnfinished)
@@ -73,17 +73,30 @@ func (t *term) mayReorder(c *parking.Changes) bool {
 	return stream || !t.Applied().Uniform() || t.Blocked.Len() > 0 || c != nil && c.Added() > 0
 }
 
-func newPlan(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, reordered bool) (Plan, error) {
-	plan, err := applier.Plan(ctx, events)
-	if p, ok := plan.(OrderSensitive); ok && reordered && err == nil {
+// planInput is the input for one attempt's [Plan].
+type planInput struct {
+	applier Applier
+	events  []eventstore.RecordedEvent
+	traced  []context.Context // for Spans
+}
+
+func (in planInput) newPlan(ctx context.Context, reordered bool) (Plan, error) {
+	plan, err := in.applier.Plan(ctx, in.events)
+	if err != nil {
+		return nil, err
+	}
+	if p, ok := plan.(OrderSensitive); ok && reordered {
 		p.ExpectReordering()
 	}
-	return plan, err
+	if p, ok := plan.(interface{ setSpans([]context.Context) }); ok {
+		p.setSpans(in.traced)
+	}
+	return plan, nil
 }
 
 // prepare does the work of an attempt up to its commit.
-func (t *term) prepare(ctx context.Context, applier Applier, events []eventstore.RecordedEvent, reordered bool, r *attemptResult) {
-	if r.plan, r.err = newPlan(ctx, applier, events, reordered); r.err != nil {
+func (t *term) prepare(ctx context.Context, in planInput, reordered bool, r *attemptResult) {
+	if r.plan, r.err = in.newPlan(ctx, reordered); r.err != nil {
 		r.fromApplier = true
 		return
 	}

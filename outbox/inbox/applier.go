@@ -34,6 +34,7 @@ func (a *applier) Plan(_ context.Context, events []eventstore.RecordedEvent) (co
 }
 
 type plan struct {
+	consumer.Spans
 	a      *applier
 	events []eventstore.RecordedEvent
 }
@@ -61,7 +62,7 @@ func (p *plan) run(ctx context.Context, tx, guarded pgx.Tx, i int) (err error) {
 			err = consumer.Panicked("inbox: the handler of "+p.a.in.ref.Name, r)
 		}
 	}()
-	if err := p.a.handle(consumer.EventContext(ctx, p.events[i].ID), guarded, Message{RecordedEvent: p.events[i], Topic: p.a.in.cfg.Topic}); err != nil {
+	if err := p.a.handle(p.EventContext(ctx, i), guarded, Message{RecordedEvent: p.events[i], Topic: p.a.in.cfg.Topic}); err != nil {
 		return err
 	}
 	return consumer.CheckOpen(tx)
