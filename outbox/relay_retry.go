@@ -42,7 +42,7 @@ func (l *publishing) retryBlocked() (progress bool, err error) {
 
 // Deliver implements [parking.Deliverer].
 func (l *publishing) Deliver(a *parking.Attempt) (*parking.Failure, error) {
-	m := &eventstore.OutboxMessage{RecordedEvent: a.Letter.Message, Topic: a.Key.Topic}
+	m := &eventstore.OutboxMessage{RecordedEvent: a.DeadLetter.Message, Topic: a.Key.Topic}
 	// After an operator's action, Key.Previous may be earlier than the predecessor.
 	if f, err := l.republish(m, a.Key.Previous, a.Round); f != nil || err != nil {
 		return f, err

@@ -20,9 +20,9 @@ func (p *viewPlan[K, S]) checkKeys(ctx context.Context, pool *pgxpool.Pool, b ve
 	}
 	switch ok, err := rules.Confirm(ctx, pool, b); {
 	case err != nil:
-		return errors.Join(err, consumer.ErrEnding) // no event is at fault
+		return errors.Join(err, consumer.ErrInterrupted) // no event is at fault
 	case !ok:
-		return consumer.ErrAbstain
+		return consumer.ErrHandOver
 	}
 	return nil
 }

@@ -223,7 +223,7 @@ func (q *question) local(db Querier) (moves <-chan struct{}, known knowledge, se
 			known = unknown
 		case slices.Min(q.positions) <= reached.TimelineStart: // only the database knows whether it survived the failover
 			known = unknown
-		case reached.Home != db || q.aside(reached.Aside): // perhaps a standby, which may not have it yet
+		case reached.Home != db || q.aside(reached.BlockedPartitions): // perhaps a standby, which may not have it yet
 			known = unknown
 		}
 	}

@@ -203,7 +203,7 @@ func TestWaitReportsPlanResult(t *testing.T) {
 	f := newDeadLetterFixture(t, "x", "x")
 	finishItems := func(outcomes ...string) {
 		for i := 0; i < len(outcomes); {
-			look, err := parking.LookFor(f.t.Context(), f.pool, f.owner, 0, 0, 63, time.Now())
+			look, err := parking.PollRedrives(f.t.Context(), f.pool, f.owner, 0, 0, 63, time.Now())
 			if err != nil {
 				t.Error(err)
 				return
@@ -234,12 +234,12 @@ func TestWaitIncludesStartedRetries(t *testing.T) {
 	t.Parallel()
 	f := newDeadLetterFixture(t, "x", "x", "x")
 	id := strings.TrimSuffix(strings.Fields(f.run("redrive", "--consumer", "orders", "--yes"))[1], ":")
-	look, err := parking.LookFor(t.Context(), f.pool, f.owner, 0, 0, 63, time.Now())
+	look, err := parking.PollRedrives(t.Context(), f.pool, f.owner, 0, 0, 63, time.Now())
 	if err != nil || len(look.Items) != 3 {
 		t.Fatalf("got %+v, %v; want 3 items", look, err)
 	}
 	again := look.Items[0]
-	letter, err := parking.OpenLetter(t.Context(), f.pool, f.owner, again.Key)
+	letter, err := parking.ReadDeadLetter(t.Context(), f.pool, f.owner, again.Key)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -142,7 +142,7 @@ func (f *deadLetterFixture) park(position int64, sequence, payload, cause string
 		Kind: eventstore.Permanent, Handler: "orders", At: time.Now(), Err: fmt.Errorf("orders: book: %w", errors.New(cause)),
 	})
 	f.commit(c)
-	f.ids = append(f.ids, parking.LetterID(f.owner, "", at))
+	f.ids = append(f.ids, parking.DeadLetterID(f.owner, "", at))
 }
 
 func (f *deadLetterFixture) commit(c *parking.Changes) {

@@ -98,7 +98,7 @@ func (t *term) attemptError(r attemptResult, conn connStatus, n int) error {
 		return t.classifyError(r.err, conn, r.fromApplier)
 	}
 	err := sanitize(r.err)
-	if errors.Is(err, ErrEnding) {
+	if errors.Is(err, ErrInterrupted) {
 		return err
 	}
 	return t.timeoutError(err, n)
@@ -110,7 +110,7 @@ func (t *term) classifyError(err error, conn connStatus, fromApplier bool) error
 		return context.Cause(t.work)
 	}
 	err = sanitize(err)
-	if lease.IsStop(err) || errors.Is(err, ErrEnding) || errors.Is(err, service.ErrYield) {
+	if lease.IsStop(err) || errors.Is(err, ErrInterrupted) || errors.Is(err, service.ErrYield) {
 		return err
 	}
 	index := -1

@@ -21,10 +21,10 @@ import (
 
 var (
 	// ErrInterrupted is returned by an [Applier] that leaves its events to the next lease term. No event is at fault.
-	ErrEnding = errors.New("consumer: asked to end")
+	ErrInterrupted = errors.New("consumer: asked to end")
 	// ErrHandOver is returned by an [Applier] that leaves its events to another process. The worker releases its lease,
 	// and calls Spec.StandbyReason before it acquires it again.
-	ErrAbstain = errors.Join(ErrEnding, lease.ErrHandOver)
+	ErrHandOver = errors.Join(ErrInterrupted, lease.ErrHandOver)
 )
 
 // EventError reports the index of the event at which an [Applier] has failed.
@@ -148,7 +148,7 @@ func sanitize(err error) (safe error) {
 		}
 	}()
 	_ = err.Error()
-	_ = errors.Is(err, ErrEnding) // walks the whole chain
+	_ = errors.Is(err, ErrInterrupted) // walks the whole chain
 	_ = errors.As(err, new(*pgconn.PgError))
 	return err
 }

@@ -56,12 +56,12 @@ func (l *batchLoop) awaitsHandler(key parking.BlockedKey) bool {
 
 // Deliver implements [parking.Deliverer].
 func (l *batchLoop) Deliver(a *parking.Attempt) (*parking.Failure, error) {
-	e := a.Letter.Message
+	e := a.DeadLetter.Message
 	var err error
 	if l.w.hangsAt(a.Key.First) && !a.Redriven { // only an operator starts a second handler
 		err = l.timeoutError(&stillRunsError{l.w.cfg.Timeout}, 1)
 	} else {
-		ctx := context.WithValue(l.work, attemptKey{}, a.Letter.Attempts+1)
+		ctx := context.WithValue(l.work, attemptKey{}, a.DeadLetter.Attempts+1)
 		err = l.transact(ctx, []eventstore.RecordedEvent{e}, l.Applied(), a.Success)
 	}
 	if err == nil {
@@ -76,7 +76,7 @@ func (l *batchLoop) Deliver(a *parking.Attempt) (*parking.Failure, error) {
 		return nil, l.dependencyError(e, failed)
 	}
 	f := l.failure(e, failed.kind, failed.err, a.Round)
-	f.Topic, a.At = a.Letter.Topic, f.At
+	f.Topic, a.At = a.DeadLetter.Topic, f.At
 	return &f, nil
 }
 

@@ -38,7 +38,7 @@ type Reached struct {
 	// Home is the worker's Config.Home.
 	Home any
 	// BlockedPartitions lists the partitions in which Applied includes skipped events. It is never modified.
-	Aside map[int]struct{}
+	BlockedPartitions map[int]struct{}
 	// TimelineStart is where the log resumed after its latest failover. Positions up to it may have been lost.
 	TimelineStart int64
 }

@@ -95,7 +95,7 @@ func (w *Worker) runTerm(lt *lease.Term) error {
 		key.segment = -1 // waiters do not find this entry, and query the database
 	}
 	reached := func() Reached {
-		return Reached{Applied: t.Applied(), Home: w.cfg.Home, Aside: t.Blocked.Partitions(), TimelineStart: t.TimelineStart}
+		return Reached{Applied: t.Applied(), Home: w.cfg.Home, BlockedPartitions: t.Blocked.Partitions(), TimelineStart: t.TimelineStart}
 	}
 	awaited := signals.enter(key, reached())
 	defer signals.leave(key)

@@ -73,7 +73,7 @@ func TestManyActOnOneLetter(t *testing.T) {
 		k.take()
 		e := w.append(fmt.Sprint(round), "x")
 		id := k.fail(e, "odd")
-		l := must[parking.DeadLetter](t)(parking.OpenLetter(t.Context(), w.pool, k.owner, parking.Key{PartitionKey: e.PartitionKey}))
+		l := must[parking.DeadLetter](t)(parking.ReadDeadLetter(t.Context(), w.pool, k.owner, parking.Key{PartitionKey: e.PartitionKey}))
 		var wg sync.WaitGroup
 		var mu sync.Mutex
 		done := 0

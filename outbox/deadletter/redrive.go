@@ -100,7 +100,7 @@ func (l *Letters) inTheWay(ctx context.Context, tx pgx.Tx, letter uuid.UUID) err
 	if d.Plan != uuid.Nil {
 		return refuse("redrive", letter, "its key is in plan %s, which is running: wait for it, or cancel it", d.Plan)
 	}
-	first, err := parking.OpenLetter(ctx, tx, l.owner(d.Consumer, d.Version), parking.Key{Topic: d.Topic, PartitionKey: d.Sequence})
+	first, err := parking.ReadDeadLetter(ctx, tx, l.owner(d.Consumer, d.Version), parking.Key{Topic: d.Topic, PartitionKey: d.Sequence})
 	switch {
 	case errors.Is(err, parking.ErrNotOpen), err == nil && first.ID == letter: // the statement before saw something else
 		return refuse("redrive", letter, "it was changed concurrently: check its state and try again")

@@ -18,7 +18,7 @@ import (
 // look is what the owner finds of plans.
 func (k *worker) look() []parking.RedriveItem {
 	k.w.t.Helper()
-	l, err := parking.LookFor(k.w.t.Context(), k.w.pool, k.owner, 0, 0, partitions-1, time.Now())
+	l, err := parking.PollRedrives(k.w.t.Context(), k.w.pool, k.owner, 0, 0, partitions-1, time.Now())
 	if err != nil {
 		k.w.t.Fatal(err)
 	}
@@ -35,9 +35,9 @@ func (k *worker) try(cause string) {
 	i := items[0]
 	c := k.set.Change()
 	c.Begin(i, time.Now())
-	l, err := parking.OpenLetter(k.w.t.Context(), k.w.pool, k.owner, i.Key)
+	l, err := parking.ReadDeadLetter(k.w.t.Context(), k.w.pool, k.owner, i.Key)
 	switch {
-	case errors.Is(err, parking.ErrNotOpen) || err == nil && l.ID != i.Letter:
+	case errors.Is(err, parking.ErrNotOpen) || err == nil && l.ID != i.DeadLetter:
 		c.End(i, parking.ItemSkipped, time.Now())
 	case err != nil:
 		k.w.t.Fatal(err)
@@ -79,7 +79,7 @@ func TestAPlanIsFrozenInTheOrderOfPositions(t *testing.T) {
 	k.fail(w.append("new", "x"), "no such account") // after the plan was made
 
 	// The canary first: what is behind it does not show.
-	if items := k.look(); len(items) != 2 || items[0].Letter != want[0] || items[1].Letter != want[1] {
+	if items := k.look(); len(items) != 2 || items[0].DeadLetter != want[0] || items[1].DeadLetter != want[1] {
 		t.Fatalf("the canary: %+v", items)
 	}
 	for range 12 {
@@ -158,7 +158,7 @@ func TestWhatHasBegunIsCounted(t *testing.T) {
 	p := must[Plan](t)(w.letters.Redrive(t.Context(), Matching(Filter{Consumer: "orders"}), ann))
 	items := k.look()
 	open := func(i parking.RedriveItem) parking.DeadLetter {
-		return must[parking.DeadLetter](t)(parking.OpenLetter(t.Context(), w.pool, k.owner, i.Key))
+		return must[parking.DeadLetter](t)(parking.ReadDeadLetter(t.Context(), w.pool, k.owner, i.Key))
 	}
 	for _, i := range items[:3] { // tried once more each, in a way that is tried again
 		c, l := k.set.Change(), open(i)

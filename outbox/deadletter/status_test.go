@@ -188,7 +188,7 @@ func TestRun(t *testing.T) {
 	says(t, &log, "sequences wait for people")
 	w.until("old letters are removed", `SELECT count(*) = 1 FROM daybook.letters`)
 	c := k.set.Change()
-	l := must[parking.DeadLetter](t)(parking.OpenLetter(ctx, w.pool, k.owner, parking.Key{PartitionKey: e.PartitionKey}))
+	l := must[parking.DeadLetter](t)(parking.ReadDeadLetter(ctx, w.pool, k.owner, parking.Key{PartitionKey: e.PartitionKey}))
 	c.CloseDeadLetter(l, w.base)
 	c.Release(l.Key)
 	k.mustCommit(k.floor, c)

@@ -47,7 +47,7 @@ func TestUndoPutsALetterBackInFrontOfWhatIsQueued(t *testing.T) {
 		t.Error("the owner commits with an old set")
 	}
 	k.take()
-	if l, err := parking.OpenLetter(t.Context(), w.pool, k.owner, parking.Key{PartitionKey: "order-a"}); err != nil || l.ID != id {
+	if l, err := parking.ReadDeadLetter(t.Context(), w.pool, k.owner, parking.Key{PartitionKey: "order-a"}); err != nil || l.ID != id {
 		t.Errorf("the open letter is %s, %v", l.ID, err)
 	}
 	if err := w.letters.Undo(t.Context(), uuid.New(), ann); !errors.Is(err, ErrNotFound) {
@@ -149,7 +149,7 @@ func TestUndoOfSeveral(t *testing.T) {
 	// All is tried again in order, and what fails again opens its letter.
 	k.take()
 	key := parking.Key{PartitionKey: "order-a"}
-	l := must[parking.DeadLetter](t)(parking.OpenLetter(t.Context(), w.pool, k.owner, key))
+	l := must[parking.DeadLetter](t)(parking.ReadDeadLetter(t.Context(), w.pool, k.owner, key))
 	c := k.set.Change()
 	c.CloseDeadLetter(l, w.base)
 	k.mustCommit(k.floor, c)
@@ -198,7 +198,7 @@ func TestUndoOfATopicsMessage(t *testing.T) {
 	c := k.set.Change()
 	c.Park(f)
 	k.mustCommit(at, c)
-	id := parking.LetterID(k.owner, "", f.Message.Position)
+	id := parking.DeadLetterID(k.owner, "", f.Message.Position)
 	w.discard(id)
 	k.take()
 	k.mustCommit(message("other"), k.set.Change())

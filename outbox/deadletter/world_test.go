@@ -168,7 +168,7 @@ func (k *worker) fail(e eventstore.RecordedEvent, cause string) uuid.UUID {
 	c := k.set.Change()
 	c.Park(k.failure(e, cause))
 	k.mustCommit(max(k.floor, e.Position.Ordinal()), c)
-	return parking.LetterID(k.owner, "", e.Position)
+	return parking.DeadLetterID(k.owner, "", e.Position)
 }
 
 func (k *worker) failure(e eventstore.RecordedEvent, cause string) parking.Failure {

@@ -33,7 +33,7 @@ type Changes struct {
 	set           *Set
 	byKey         map[Key]*change
 	order         []Key
-	letters       []func(*pgx.Batch)
+	letterWrites  []func(*pgx.Batch)
 	held          []Held
 	trailing      []func(*pgx.Batch)
 	addsOrRemoves bool
@@ -58,7 +58,7 @@ func (s *Set) Change() *Changes { return &Changes{set: s} }
 
 // Empty reports whether there are no changes. c may be nil.
 func (c *Changes) Empty() bool {
-	return c == nil || len(c.byKey) == 0 && len(c.letters) == 0 && len(c.held) == 0 && len(c.trailing) == 0
+	return c == nil || len(c.byKey) == 0 && len(c.letterWrites) == 0 && len(c.held) == 0 && len(c.trailing) == 0
 }
 
 // AddsOrRemovesKeys reports whether a key is blocked or released. commit_batch must then increment parked_rev.
@@ -120,7 +120,7 @@ func (c *Changes) Park(f Failure) {
 	ch.key.First, ch.key.Previous = f.Message.Position, f.Previous
 	ch.key.Last = later(ch.key.Last, f.Message.Position)
 	ch.fail(f)
-	c.writeLetter(parkSQL, f, 1, 1)
+	c.writeDeadLetter(parkSQL, f, 1, 1)
 }
 
 // Failed records another failure of an open dead letter. A redrive starts a new round of attempts.
@@ -131,7 +131,7 @@ func (c *Changes) Failed(l DeadLetter, f Failure, redriven bool) {
 	if redriven {
 		round = 1
 	}
-	c.writeLetter(failedSQL, f, round, l.Attempts+1)
+	c.writeDeadLetter(failedSQL, f, round, l.Attempts+1)
 }
 
 func (ch *change) fail(f Failure) {
@@ -142,7 +142,7 @@ func (ch *change) fail(f Failure) {
 	}
 }
 
-func (c *Changes) writeLetter(sql string, f Failure, round, attempts int) {
+func (c *Changes) writeDeadLetter(sql string, f Failure, round, attempts int) {
 	o := c.set.owner
 	state := Retrying
 	if f.Due.IsZero() {
@@ -150,14 +150,14 @@ func (c *Changes) writeLetter(sql string, f Failure, round, attempts int) {
 		c.transitions.parked = append(c.transitions.parked, parkedFailure{f, attempts})
 	}
 	args := []any{
-		LetterID(o, f.Topic, f.Message.Position), string(state), f.Kind.String(), round, retry.Fingerprint(f.Handler, f.Kind, f.Err),
+		DeadLetterID(o, f.Topic, f.Message.Position), string(state), f.Kind.String(), round, retry.Fingerprint(f.Handler, f.Kind, f.Err),
 		retry.Chain(f.Err), f.At, f.Handler, program(),
 	}
 	if sql == parkSQL {
 		args = append(args, o.Consumer, o.Version, f.Topic, f.Message.PartitionKey, f.Message.Partition, f.Message.Position.Ordinal())
 		args = append(args, columnsOf(f.Message)...)
 	}
-	c.letters = append(c.letters, func(b *pgx.Batch) { b.Queue(o.sql(sql), args...) })
+	c.letterWrites = append(c.letterWrites, func(b *pgx.Batch) { b.Queue(o.sql(sql), args...) })
 }
 
 // Skip counts a message that is skipped because its key is blocked.
@@ -169,7 +169,7 @@ func (c *Changes) Skip(k Key, at eventstore.Position) {
 
 // CloseDeadLetter closes a dead letter whose message has been delivered. Its key starts to drain.
 func (c *Changes) CloseDeadLetter(l DeadLetter, at time.Time) {
-	c.letters = append(c.letters, func(b *pgx.Batch) { b.Queue(c.set.owner.sql(closeSQL), l.ID, at) })
+	c.letterWrites = append(c.letterWrites, func(b *pgx.Batch) { b.Queue(c.set.owner.sql(closeSQL), l.ID, at) })
 	ch := c.changeFor(l.Key)
 	ch.altered = true
 	ch.key.State, ch.key.DueAt = Draining, time.Time{}
@@ -184,8 +184,8 @@ func (c *Changes) Advance(k Key, through eventstore.Position, n int) {
 	ch.key.Queued = max(ch.key.Queued-int64(n), 0)
 }
 
-// Drain starts draining a key that has no open dead letter.
-func (c *Changes) Drain(k Key) {
+// startDraining starts draining a key that has no open dead letter.
+func (c *Changes) startDraining(k Key) {
 	ch := c.changeFor(k)
 	ch.altered = true
 	ch.key.State, ch.key.DueAt = Draining, time.Time{}
@@ -278,7 +278,7 @@ func (c *Changes) Queue(b *pgx.Batch) {
 	if len(counted.topics) > 0 {
 		o.queue(b, countSkippedSQL, counted.topics, counted.sequences, counted.queued, counted.last)
 	}
-	for _, queue := range c.letters {
+	for _, queue := range c.letterWrites {
 		queue(b)
 	}
 	queueHeld(b, o, c.held)

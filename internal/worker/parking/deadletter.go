@@ -34,9 +34,9 @@ type DeadLetter struct {
 	ClosedBy, Reason            string
 }
 
-// OpenLetter reads the open dead letter of a key. It returns [ErrNotOpen] if there is none.
-func OpenLetter(ctx context.Context, q pgsql.DB, o Owner, k Key) (DeadLetter, error) {
-	l, err := ScanDeadLetter(q.QueryRow(ctx, o.sql(openLetterSQL), o.Consumer, o.Version, k.Topic, k.PartitionKey))
+// ReadDeadLetter reads the open dead letter of a key. It returns [ErrNotOpen] if there is none.
+func ReadDeadLetter(ctx context.Context, q pgsql.DB, o Owner, k Key) (DeadLetter, error) {
+	l, err := ScanDeadLetter(q.QueryRow(ctx, o.sql(openDeadLetterSQL), o.Consumer, o.Version, k.Topic, k.PartitionKey))
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return DeadLetter{}, ErrNotOpen
@@ -133,8 +133,8 @@ func headersOf(e eventstore.RecordedEvent) []byte {
 	return pgsql.NotNull(h)
 }
 
-// openLetterSQL uses a range and an ORDER BY that only the index of open dead letters satisfies, to force that index.
-const openLetterSQL = `
+// openDeadLetterSQL uses a range and an ORDER BY that only the index of open dead letters satisfies, to force that index.
+const openDeadLetterSQL = `
 SELECT ` + DeadLetterColumns + `
   FROM (SELECT * FROM {schema}.letters x
          WHERE x.consumer = $1 AND x.version = $2 AND x.topic = $3 AND x.sequence >= $4 AND x.state IN ('retrying', 'parked')

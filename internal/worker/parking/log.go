@@ -129,7 +129,7 @@ func (l *LogLimiter) LogChanges(log *slog.Logger, c *Changes) {
 		m := p.Message
 		l.log(log, lineParked, append(keyAttrs(p.Topic, m.PartitionKey, m.Partition),
 			"position", m.Position.String(), "type", m.Type, "kind", p.Kind.String(), "attempts", p.attempts,
-			"letter", LetterID(c.set.owner, p.Topic, m.Position).String(), "error", personal.Loggable(m.Data, ReasonOf(p.Err)))...)
+			"letter", DeadLetterID(c.set.owner, p.Topic, m.Position).String(), "error", personal.Loggable(m.Data, ReasonOf(p.Err)))...)
 	}
 	for _, k := range c.transitions.released {
 		l.log(log, lineReleased, append(keyAttrs(k.Topic, k.PartitionKey, k.Partition), "since", k.Since)...)

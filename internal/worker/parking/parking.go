@@ -62,8 +62,8 @@ type BlockedKey struct {
 // deadLetterNamespace is the UUID namespace of dead letter IDs.
 var deadLetterNamespace = uuid.MustParse("5a0c1a3e-6a52-5f0e-9d0c-0d7b3c0f6b11")
 
-// LetterID returns the ID of a message's dead letter. It is the same however often the message fails.
-func LetterID(o Owner, topic string, at eventstore.Position) uuid.UUID {
+// DeadLetterID returns the ID of a message's dead letter. It is the same however often the message fails.
+func DeadLetterID(o Owner, topic string, at eventstore.Position) uuid.UUID {
 	var b []byte
 	for _, s := range [...]string{o.Consumer, topic} {
 		b = binary.AppendUvarint(b, uint64(len(s)))

@@ -44,7 +44,7 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 			"alter":  {o.sql(updateKeySQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s", "parked", nil, int64(1), int64(1), int64(0), int64(0)}},
 			"remove": {o.sql(deleteKeySQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s"}},
 			"count":  {o.sql(countSkippedSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, []string{""}, []string{"s"}, []int64{1}, []int64{1}}},
-			"open":   {o.sql(openLetterSQL), []string{"letters_open"}, []any{"c", 1, "", "s"}},
+			"open":   {o.sql(openDeadLetterSQL), []string{"letters_open"}, []any{"c", 1, "", "s"}},
 			"closed": {o.sql(closeSQL), []string{"letters_pkey"}, []any{uuid.New(), now}},
 			"failed": {o.sql(failedSQL), []string{"letters_pkey"}, []any{uuid.New(), "parked", "permanent", 1, "f", []string{}, now, "h", "p"}},
 			"held":   {o.sql(heldSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", 10}},
@@ -53,7 +53,7 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 			"item":   {o.sql(itemSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1}},
 			"begin":  {o.sql(beginSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1, now}},
 			"end":    {o.sql(endSQL), []string{"redrive_items_"}, []any{uuid.New(), 1, "failed", now}},
-			"tally":  {o.sql(tallySQL), []string{"redrives_pkey"}, []any{uuid.New(), 1, "failed", now}},
+			"tally":  {o.sql(countOutcomeSQL), []string{"redrives_pkey"}, []any{uuid.New(), 1, "failed", now}},
 			"done":   {o.sql(doneSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), now}},
 		} {
 			lines := livetest.QueryColumn[string](t, conn, "EXPLAIN "+c.sql, c.args...)

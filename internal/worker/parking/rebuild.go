@@ -41,7 +41,7 @@ func (o Owner) ReplaceWith(ctx context.Context, tx pgx.Tx, from Owner) error {
 	}
 	ids := make(uuid.UUIDs, len(positions)) // an ID depends on the version
 	for i, at := range positions {
-		ids[i] = LetterID(o, "", eventstore.PositionAt(at))
+		ids[i] = DeadLetterID(o, "", eventstore.PositionAt(at))
 	}
 	b := &pgx.Batch{}
 	o.Reset(b, By{Actor: "rebuild", Reason: "the projection was rebuilt"})

@@ -14,9 +14,9 @@ import (
 
 // RedriveItem is one dead letter of a redrive.
 type RedriveItem struct {
-	Redrive uuid.UUID
-	Number  int
-	Letter  uuid.UUID
+	Redrive    uuid.UUID
+	Number     int
+	DeadLetter uuid.UUID
 	Key
 	Partition int
 	// Begun reports that the item is running. A previous owner may have started it.
@@ -49,9 +49,9 @@ type RedrivePoll struct {
 	ParkedRev int64
 }
 
-// LookFor reads the items of running redrives that belong to a segment. Canary items run one at a time, and the other
+// PollRedrives reads the items of running redrives that belong to a segment. Canary items run one at a time, and the other
 // items are returned only after every canary item has succeeded or been skipped.
-func LookFor(ctx context.Context, q pgsql.DB, o Owner, segment, first, last int, now time.Time) (RedrivePoll, error) {
+func PollRedrives(ctx context.Context, q pgsql.DB, o Owner, segment, first, last int, now time.Time) (RedrivePoll, error) {
 	var poll RedrivePoll
 	rows, _ := q.Query(ctx, o.sql(pollRedrivesSQL), o.Consumer, o.Version, segment, first, last, now, maxItems)
 	var plan, letter *uuid.UUID
@@ -65,7 +65,7 @@ func LookFor(ctx context.Context, q pgsql.DB, o Owner, segment, first, last int,
 		if item == nil {
 			return nil
 		}
-		i := RedriveItem{Redrive: *plan, Number: *item, Letter: *letter, Key: Key{*topic, *sequence}, Partition: *partition, Begun: *state == "running", Due: now}
+		i := RedriveItem{Redrive: *plan, Number: *item, DeadLetter: *letter, Key: Key{*topic, *sequence}, Partition: *partition, Begun: *state == "running", Due: now}
 		if !i.Begun && *rate > 0 {
 			i.Due = latest(now, *from).Add(time.Duration(float64(n[*plan]) / max(*rate, minRate) * float64(time.Second)))
 			n[*plan]++
@@ -123,7 +123,7 @@ func (c *Changes) End(i RedriveItem, outcome string, now time.Time) {
 func (c *Changes) countOutcome(b *pgx.Batch, i RedriveItem, outcome string, now time.Time) {
 	o := c.set.owner
 	if outcome != ItemFailed {
-		b.Queue(o.sql(tallySQL), i.Redrive, i.Number, outcome, now)
+		b.Queue(o.sql(countOutcomeSQL), i.Redrive, i.Number, outcome, now)
 		return
 	}
 	var before, after string
@@ -132,7 +132,7 @@ func (c *Changes) countOutcome(b *pgx.Batch, i RedriveItem, outcome string, now 
 		_, err := pgx.ForEachRow(rows, []any{&before}, func() error { return nil })
 		return err
 	})
-	b.Queue(o.sql(tallySQL), i.Redrive, i.Number, outcome, now).Query(func(rows pgx.Rows) error {
+	b.Queue(o.sql(countOutcomeSQL), i.Redrive, i.Number, outcome, now).Query(func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, []any{&after, &failed}, func() error { return nil })
 		if err == nil && before == "running" && after == "stopped" {
 			c.transitions.stopped = append(c.transitions.stopped, stoppedRedrive{i.Redrive, failed})
@@ -189,9 +189,9 @@ UPDATE {schema}.redrives r SET next_at = greatest(r.next_at, $3::timestamptz) + 
 const endSQL = `
 UPDATE {schema}.redrive_items SET state = $3, ended_at = $4 WHERE redrive = $1 AND item = $2 AND state IN ('waiting', 'running')`
 
-// tallySQL locks the redrive's row, so that of two owners that finish its last items the second sees the work of the
+// countOutcomeSQL locks the redrive's row, so that of two owners that finish its last items the second sees the work of the
 // first. A failed canary item stops the redrive regardless of the failure limit.
-const tallySQL = `
+const countOutcomeSQL = `
 UPDATE {schema}.redrives r
    SET succeeded = r.succeeded + ($3::text = 'succeeded')::int, failed = r.failed + ($3::text = 'failed')::int,
        state = CASE WHEN $3 = 'failed' AND r.state = 'running' AND (r.most > 0 AND r.failed + 1 >= r.most OR $2 <= r.canary)

@@ -40,8 +40,8 @@ var ErrPostpone = errors.New("parking: the delivery is postponed")
 
 // Attempt is one retry of a dead letter.
 type Attempt struct {
-	Key    BlockedKey
-	Letter DeadLetter
+	Key        BlockedKey
+	DeadLetter DeadLetter
 	// Redriven reports that a redrive starts with this attempt.
 	Redriven bool
 	// Round is the number of this attempt since the key was blocked or last redriven.
@@ -161,7 +161,7 @@ func (r *Retrier) nextItem(ctx context.Context) (Task, error) {
 		item := r.items[0]
 		r.items = r.items[1:]
 		key, blocked := r.Set.Get(item.Key)
-		open := blocked && key.State != Draining && LetterID(r.Set.owner, item.Topic, key.First) == item.Letter
+		open := blocked && key.State != Draining && DeadLetterID(r.Set.owner, item.Topic, key.First) == item.DeadLetter
 		switch {
 		case !open, item.Begun && key.State == Parked: // an operator has changed the dead letter
 			return Task{Item: &item, skip: true}, nil
@@ -182,7 +182,7 @@ func (r *Retrier) poll(ctx context.Context, now time.Time) error {
 	if r.noRedrives && r.Unchanged() {
 		return nil
 	}
-	poll, err := LookFor(ctx, r.DB, r.Set.owner, r.Segment, r.First, r.Last, now)
+	poll, err := PollRedrives(ctx, r.DB, r.Set.owner, r.Segment, r.First, r.Last, now)
 	if err != nil {
 		return causeOr(ctx, err)
 	}
@@ -228,17 +228,17 @@ func (r *Retrier) Run(ctx context.Context, task Task, d Deliverer) (ran bool, er
 
 // retry delivers the dead letter of a key again. An item starts a new round of attempts.
 func (r *Retrier) retry(ctx context.Context, key BlockedKey, item *RedriveItem, d Deliverer) error {
-	letter, err := OpenLetter(ctx, r.DB, r.Set.owner, key.Key)
+	letter, err := ReadDeadLetter(ctx, r.DB, r.Set.owner, key.Key)
 	switch {
 	case errors.Is(err, ErrNotOpen): // if an operator has closed it, the fence rejects this commit
 		c := r.Set.Change()
-		c.Drain(key.Key)
+		c.startDraining(key.Key)
 		return d.CommitChanges(c)
 	case err != nil:
 		return causeOr(ctx, err)
 	}
 	a := &Attempt{
-		Key: key, Letter: letter, Redriven: item != nil, Round: letter.Round + 1, At: r.Now(), Success: r.Set.Change(),
+		Key: key, DeadLetter: letter, Redriven: item != nil, Round: letter.Round + 1, At: r.Now(), Success: r.Set.Change(),
 		Releases: key.Queued == 0 && !key.Last.After(letter.Message.Position),
 	}
 	if a.Redriven {
