@@ -80,3 +80,22 @@ func (l Lease) QueueCommit(b *pgx.Batch, from, to int64, m Moves, parkedChanged 
 	b.Queue(pgsql.Expand(`SELECT {schema}.commit_batch($1, $2, $3, $4, $5, $6, $7, $8::text[], $9::int[], $10::bigint[], $11::bigint[], $12)`, l.Store),
 		l.Name, l.Version, l.Segment, l.Epoch, l.ParkedRev, from, to, m.Topics, m.Partitions, m.Before, m.After, parkedChanged)
 }
+
+// AnyLeased reports whether a segment of any consumer has an unexpired lease.
+func AnyLeased(ctx context.Context, db pgsql.DB, store string) (leased bool, err error) {
+	const sql = `SELECT EXISTS (SELECT FROM {schema}.segments WHERE owner <> '' AND expires_at > clock_timestamp())`
+	err = db.QueryRow(ctx, pgsql.Expand(sql, store)).Scan(&leased)
+	return leased, err
+}
+
+// NeedsNewerCode is the owner name of a segment whose last worker could not read the next event. Like [RetiredBy], the
+// mark is an expired lease that the next worker replaces.
+const NeedsNewerCode = "waiting for a process with newer code"
+
+// ReleaseOutdated releases the lease and leaves the mark [NeedsNewerCode]. It backdates the release by waited, so that
+// the worker's repeated attempts do not reset the segment's time without a worker.
+func (l Lease) ReleaseOutdated(ctx context.Context, db pgsql.DB, waited time.Duration) error {
+	return l.exec(ctx, db, `
+UPDATE {schema}.segments SET owner = $5, epoch = epoch + 1, expires_at = clock_timestamp() - make_interval(secs => $6)
+ WHERE consumer = $1 AND version = $2 AND segment = $3 AND epoch = $4`, l.Segment, l.Epoch, NeedsNewerCode, waited.Seconds())
+}
