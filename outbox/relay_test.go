@@ -307,7 +307,7 @@ func TestRelayShutdownUnderLoad(t *testing.T) {
 		stop := w.start(w.relay(b, Config{BatchSize: 50}))
 		from := w.cursor()
 		livetest.Eventually(t, "it works", func() bool { return w.cursor() > from })
-		stop() // checks the time
+		livetest.StopWithin(t, 2*time.Second, stop)
 		if owner := relayAsk[string](w, "SELECT string_agg(owner, '') FROM daybook.segments WHERE consumer = 'outbox-relay'"); owner != "" {
 			t.Errorf("the lease is still %q after the stop", owner)
 		}
@@ -379,7 +379,7 @@ func TestRelayWithAnAttentivePublisher(t *testing.T) {
 	w.send(1, "t", 1)
 	stop := w.start(w.relay(waitingBroker{entered}, Config{}))
 	<-entered
-	stop() // checks the time
+	livetest.StopWithin(t, 2*time.Second, stop)
 	if owner := relayAsk[string](w, "SELECT string_agg(owner, '') FROM daybook.segments WHERE consumer = 'outbox-relay'"); owner != "" || w.cursor() != 0 {
 		t.Errorf("the lease is %q and the cursor at %d", owner, w.cursor())
 	}

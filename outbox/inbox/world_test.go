@@ -86,7 +86,7 @@ func (w *world) inbox(cfg Config, h Handler) *Inbox {
 	return in
 }
 
-// start runs an inbox until stop is called, or the test ends. It must end within two seconds.
+// start runs an inbox until stop is called, or the test ends.
 func (w *world) start(in *Inbox) (stop func()) {
 	w.t.Helper()
 	return livetest.Start(w.t, in.Run)
