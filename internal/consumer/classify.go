@@ -23,7 +23,7 @@ const (
 	classFailure errorClass = iota // an event or its handler is at fault; this uses up an attempt
 	classOutage                    // a dependency is unavailable or busy; the worker waits indefinitely
 	classFenced                    // the fence has rejected the commit; the worker acquires the lease again
-	classHistory                   // the log is not the one that was read before
+	classHistory                   // the log's history has changed, for example by a restore
 )
 
 // classify classifies an error of the database or of the source. dead reports that the connection is lost.

@@ -16,7 +16,7 @@ const DefaultTimeout = 30 * time.Second
 
 // Config configures a worker. The zero value is valid.
 type Config struct {
-	// OnFailure decides what a failed event does to the consumer. Default [BlockKey].
+	// OnFailure selects the response to a failed event. Default [BlockKey].
 	OnFailure OnFailure
 	// Classify decides the kind of an Applier's error. It is not called for errors of the store's own connection, nor for
 	// undecodable events and unknown types, which are permanent. Default: every error is transient.
@@ -41,7 +41,7 @@ type Config struct {
 	calls *abandoned // default: processAbandoned
 }
 
-// OnFailure decides what a failed event does to its consumer.
+// OnFailure is a consumer's response to a failed event.
 type OnFailure uint8
 
 const (

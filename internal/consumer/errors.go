@@ -123,12 +123,12 @@ func (e *panicError) Panic() *parking.Panic { return &e.details }
 const workerFrame = "internal/consumer.(*term)."
 
 // Panicked turns a recovered panic into an error, whose stack the worker logs. Call it in the function that recovers.
-// what names the code that panicked, starting with its package.
-func Panicked(what string, value any) error {
-	e := &panicError{details: parking.Panic{What: what, Value: value, Stack: safetext.PanicStack()}}
+// culprit names the code that panicked, starting with its package.
+func Panicked(culprit string, value any) error {
+	e := &panicError{details: parking.Panic{Culprit: culprit, Value: value, Stack: safetext.PanicStack()}}
 	e.details.Origin, _, _ = strings.Cut(e.details.Stack, workerFrame)
 	e.cause, _ = value.(error)
-	e.text = fmt.Sprintf("%s panicked: %v", what, value) // tolerates methods that panic
+	e.text = fmt.Sprintf("%s panicked: %v", culprit, value) // tolerates methods that panic
 	return e
 }
 

@@ -102,7 +102,7 @@ func (s *isolator) noteSavepointsCommitted(failures []parking.Failure) {
 	}
 }
 
-// afterBatchFailure decides what follows a failed transaction for the first o.done of events.
+// afterBatchFailure chooses the step after a failed transaction for the first o.done of events.
 func (s *isolator) afterBatchFailure(events []eventstore.RecordedEvent, failed *failedError, o outcome) decision {
 	at, hadSavepoints := failed.index, s.usesSavepoints()
 	switch {
@@ -163,7 +163,7 @@ func (s *isolator) drainSize(key parking.Key, events []eventstore.RecordedEvent)
 	return len(events)
 }
 
-// afterDrainFailure decides what follows a failed transaction for a key's queued events. Its actions concern the first.
+// afterDrainFailure chooses the step after a failed transaction for a key's queued events. Its actions concern the first.
 func (s *isolator) afterDrainFailure(key parking.Key, events []eventstore.RecordedEvent, failed *failedError) decision {
 	switch n, outage := len(events), failed.kind == eventstore.Environment; {
 	case failed.index > 0: // commit the events before it first

@@ -45,7 +45,7 @@ func TestUnreadableMessagesAreBounded(t *testing.T) {
 		in := w.inbox(cfg, write)
 		stop := w.start(in)
 		w.eventually("the inbox stops", func() bool { return in.Health(context.Background()).State == "stopped" })
-		if h := in.Health(context.Background()); h.Ready || !strings.Contains(h.Reason, "as many as Config.MaxParked allows; discard what cannot be read") {
+		if h := in.Health(context.Background()); h.Ready || !strings.Contains(h.Reason, "the limit of Config.MaxParked; discard the unreadable messages") {
 			t.Errorf("health %+v", h)
 		}
 		stop()

@@ -77,7 +77,7 @@ func runBatched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r 
 	}
 }
 
-// update runs op in a batch. If that fails or skips the row, it runs op alone on a work connection, where waiting for
+// update runs op in a batch. If that fails or skips the row, it runs op alone on Pool.Work, where waiting for
 // a row lock delays no other lease. NoRow then means that the lease is lost.
 func (t *Term) update(ctx context.Context, op registry.LeaseOp, timeout time.Duration) (registry.LeaseResult, error) {
 	ctx, cancel := t.Pool.Latency.WithTimeout(ctx, t.Pool.Latency.Extend(timeout)) // extended once for each statement

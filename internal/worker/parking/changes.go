@@ -184,7 +184,7 @@ func (c *Changes) Advance(k Key, through eventstore.Position, n int) {
 	ch.key.Queued = max(ch.key.Queued-int64(n), 0)
 }
 
-// startDraining starts draining a key that has no open dead letter.
+// startDraining moves a key that has no open dead letter to Draining.
 func (c *Changes) startDraining(k Key) {
 	ch := c.changeFor(k)
 	ch.altered = true

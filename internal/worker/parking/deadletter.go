@@ -20,7 +20,8 @@ type DeadLetter struct {
 	Key
 	Partition int
 	Message   eventstore.RecordedEvent
-	// State is "retrying" or "parked" while the letter is open, "applied", "discarded" or "taken over" when it is closed.
+	// State is "retrying" or "parked" while the dead letter is open. After that it is "applied", "discarded",
+	// "behind" or "taken over".
 	State string
 	Kind  eventstore.FailureKind // of the last failure
 	// Attempts counts all failures. Round counts those since the key was blocked or last redriven.

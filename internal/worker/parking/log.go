@@ -149,10 +149,10 @@ func keyAttrs(topic, partitionKey string, partition int) []any {
 
 // Panic describes a recovered panic of user code. An error reports one with the method Panic() *Panic.
 type Panic struct {
-	// What names the code that panicked.
-	What  string
-	Value any
-	Stack string
+	// Culprit names the code that panicked.
+	Culprit string
+	Value   any
+	Stack   string
 	// Origin is the part of Stack that is the same for a first attempt and a retry.
 	Origin string
 }
@@ -174,7 +174,7 @@ func (l *LogLimiter) LogPanic(log *slog.Logger, f Failure, attempt int) {
 		return
 	}
 	l.log(log, linePanicked, append(keyAttrs(f.Topic, m.PartitionKey, m.Partition), "position", m.Position.String(), "type", m.Type,
-		"attempt", attempt, "panic", oneLine(p.What+": "+personal.Loggable(m.Data, safetext.DescribePanic(p.Value))), "stack", p.Stack)...)
+		"attempt", attempt, "panic", oneLine(p.Culprit+": "+personal.Loggable(m.Data, safetext.DescribePanic(p.Value))), "stack", p.Stack)...)
 }
 
 // addOrigin remembers the origin of a panic and reports whether it is new.
@@ -198,7 +198,7 @@ func (l *LogLimiter) addOrigin(origin string) bool {
 // a payload.
 func ReasonOf(err error) string {
 	if p := PanicOf(err); p != nil {
-		return oneLine(p.What + " panicked: " + safetext.DescribePanic(p.Value))
+		return oneLine(p.Culprit + " panicked: " + safetext.DescribePanic(p.Value))
 	}
 	texts := retry.Chain(err) // tolerates methods that panic
 	if len(texts) == 0 {

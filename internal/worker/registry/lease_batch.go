@@ -45,7 +45,7 @@ SELECT r.n, 'ok' FROM ` + requestedSegments + `
 	Renew LeaseOp = updateLeased + `expires_at = clock_timestamp() + make_interval(secs => r.seconds)` + whereLeased + ` AND s.owner <> ''
 RETURNING r.n, CASE WHEN ` + consumerPaused + ` THEN 'paused' ELSE 'ok' END`
 
-	// Release records when the lease ended, which tells operators since when no worker runs.
+	// Release ends the lease. It records the time, so that operators can see how long a segment has had no worker.
 	Release LeaseOp = updateLeased + `owner = '', expires_at = clock_timestamp()` + whereLeased + ` RETURNING r.n, 'ok'`
 
 	// Advance moves the checkpoint past events that the consumer does not select, with the checks of commit_batch.
