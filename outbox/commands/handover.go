@@ -108,7 +108,7 @@ func (l *leader) runsSlowCommand() bool {
 func (d *Dispatcher) handoverOf(e *entry, registered bool) *handover {
 	c, why := e.command, ""
 	if registered {
-		unknown, err := stored.CheckCommand(d.bus, c.Type, c.ContentType, c.Data)
+		unknown, err := d.bus.CheckStored(c.Type, c.ContentType, c.Data)
 		if _, misread := errors.AsType[*stored.MisreadError](err); misread || errors.Is(err, eventstore.ErrNewerVersion) {
 			return d.unreadable(e, err)
 		}

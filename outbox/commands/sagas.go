@@ -66,7 +66,7 @@ func storable(c bus.Command) error {
 		ID: c.ID, Type: c.Type, ContentType: c.ContentType, Data: c.Data,
 	})
 	w.PartitionKey = c.Target
-	_, _, err := eventstore.Prepare(personal.Accepting(context.Background()), []eventstore.Write{w})
+	_, _, err := eventstore.PreparePersonal(context.Background(), []eventstore.Write{w}, personal.Protected{})
 	var invalid *eventstore.InvalidError
 	if !errors.As(err, &invalid) {
 		return err
