@@ -15,7 +15,7 @@ func TestAsOf(t *testing.T) {
 	t.Parallel()
 	noon := time.Date(2025, 3, 1, 12, 0, 0, 0, time.UTC)
 	for _, cached := range []bool{false, true} {
-		now, seen := noon, &watcher{}
+		now, seen := noon, &spyObserver{}
 		store := memory.New(memory.Config{Clock: func() time.Time { return now }})
 		opts := []aggregate.Option{aggregate.WithObserver(seen), aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1))}
 		if cached {
@@ -43,7 +43,7 @@ func TestAsOf(t *testing.T) {
 	}
 }
 
-func TestAsOfRefusesMistakes(t *testing.T) {
+func TestAsOfRejectsInvalidOptions(t *testing.T) {
 	t.Parallel()
 	for name, opts := range map[string][]aggregate.LoadOption{
 		"zero time":      {aggregate.AsOf(time.Time{})},

@@ -13,21 +13,21 @@ import (
 
 // execute runs attempts until one succeeds or fails for good, or the retries are used up.
 func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
-	c.start, c.aside = time.Now(), map[eventstore.StreamID]any{}
+	c.start, c.resumePoints = time.Now(), map[eventstore.StreamID]any{}
 	if replay.Active(ctx) { // deciding again, on a later state, could refuse a command that succeeded
 		return Receipt{Repeated: true}, nil
 	}
-	if option := cmp.Or(c.config.key, keyOfContext(ctx)); option != nil {
-		if c.key, err = newKeyed(ctx, c.store, option, c.operation, c.config.refusals); err != nil {
+	if option := cmp.Or(c.config.key, keyFromContext(ctx)); option != nil {
+		if c.key, err = newCommandKey(ctx, c.store, option, c.operation, c.config.refusals); err != nil {
 			return Receipt{}, err
 		}
-		leave, err := c.key.enter(ctx)
+		unlock, err := c.key.lock(ctx)
 		if err != nil {
 			return Receipt{}, fmt.Errorf("aggregate: %s: %w", c.operation, err)
 		}
-		defer func() { leave(receipt.Repeated) }()
+		defer func() { unlock(receipt.Repeated) }()
 	}
-	defer c.leaveLanes()
+	defer c.leaveQueues()
 	retry, skippedWait := c.config.retry.WithDefaults(), false
 	for n := 1; ; n++ {
 		receipt, err = c.attempt(ctx, n > 1 && n > retry.Retries)
@@ -51,31 +51,31 @@ func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 // attempt looks up the key if a duplicate is likely, decides, and appends. It keeps the previous decision if
 // [Unaffected] allows that. The last attempt locks its streams.
 func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err error) {
-	lookUp := c.key != nil && (c.key.doubtful || c.attempts > 0)
+	lookUp := c.key != nil && (c.key.likelyDuplicate || c.attempts > 0)
 	if lookUp {
-		outcome, known, err := c.key.first(ctx)
+		outcome, known, err := c.key.lookUp(ctx)
 		if err != nil {
-			return Receipt{}, classify(c.operation, err)
+			return Receipt{}, wrapStoreError(c.operation, err)
 		}
 		if known {
-			return c.repeat(outcome)
+			return c.duplicateReceipt(outcome)
 		}
 	}
 	committed := false
 	defer func() {
 		if !committed && c.work != nil {
-			c.work.forget()
+			c.work.evict()
 		}
 		if c.key == nil || lookUp {
 			return
 		}
 		// A duplicate decides on a later state than the original did, and may panic on it.
 		if p := recover(); p != nil {
-			outcome, known, lookErr := c.key.first(ctx)
-			if lookErr != nil || !known {
+			outcome, known, lookupErr := c.key.lookUp(ctx)
+			if lookupErr != nil || !known {
 				panic(p)
 			}
-			receipt, err = c.repeat(outcome)
+			receipt, err = c.duplicateReceipt(outcome)
 		}
 	}()
 
@@ -86,7 +86,7 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 	if locker == nil && c.conflicting != nil && c.conflicting.merge(ctx) {
 		c.merged++
 		outcome, err = c.append(ctx, c.store)
-	} else if err = c.enterLanes(ctx); err != nil {
+	} else if err = c.enterQueues(ctx); err != nil {
 		return Receipt{}, err
 	} else if locker != nil {
 		outcome, refusal, err = c.decideLocked(ctx, locker)
@@ -100,7 +100,7 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 	case refusal != nil:
 		return c.refuse(ctx, refusal)
 	case err != nil:
-		return c.failed(ctx, err)
+		return c.handleAppendError(ctx, err)
 	case !outcome.Repeated:
 		c.work.committed(ctx)
 		committed = true
@@ -111,9 +111,9 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 // decide runs the caller's function on a new Work. A store error wins over the function's result.
 func (c *command) decide(ctx context.Context) error {
 	c.attempts++
-	w := &Work{ctx: ctx, store: c.store, operation: c.operation, members: map[eventstore.StreamID]member{}, aside: c.aside}
+	w := &Work{ctx: ctx, store: c.store, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints}
 	c.work, c.conflicting = w, nil
-	defer w.over.Store(true)
+	defer w.ended.Store(true)
 	err := c.run(w)
 	return cmp.Or(w.failed, err)
 }
@@ -139,7 +139,7 @@ func (c *command) decideLocked(ctx context.Context, locker eventstore.StreamLock
 }
 
 // append sends the decision once, to the store or to its locked streams.
-func (c *command) append(ctx context.Context, to eventstore.Appender) (eventstore.Outcome, error) {
+func (c *command) append(ctx context.Context, appender eventstore.Appender) (eventstore.Outcome, error) {
 	writes, streams, events := c.work.writes()
 	outcome := eventstore.Outcome{Kind: eventstore.OutcomeDone, Result: c.work.result}
 	if events == 0 { // versions are recorded but not checked
@@ -148,11 +148,11 @@ func (c *command) append(ctx context.Context, to eventstore.Appender) (eventstor
 	c.sent = c.key != nil || events > 0
 	var err error
 	if c.key != nil {
-		// newKeyed has checked that the store has AppendOnce too.
-		outcome, err = to.(eventstore.LockedStreams).AppendOnce(ctx, c.key.claim, outcome, writes...)
+		// newCommandKey has checked that the store has AppendOnce too.
+		outcome, err = appender.(eventstore.LockedStreams).AppendOnce(ctx, c.key.claim, outcome, writes...)
 	} else if events > 0 {
 		var result eventstore.AppendResult
-		result, err = to.Append(ctx, writes...)
+		result, err = appender.Append(ctx, writes...)
 		outcome.Token, outcome.RecordedAt = result.Token, result.RecordedAt
 	}
 	if !outcome.Repeated {

@@ -30,19 +30,19 @@ func WithCache(maxBytes int) Option {
 	return optionFunc(func(c *repositoryConfig) { c.cacheBytes = maxBytes })
 }
 
-// keptState is a state set aside, with what is needed to go on from it.
-type keptState[S any] struct {
-	state kept[S]
-	trail
+// resumePoint is a state set aside, with what is needed to go on from it.
+type resumePoint[S any] struct {
+	state stateCopy[S]
+	stateInfo
 }
 
 // entryOverhead is what an entry takes besides its state, key and types: two nodes, its share of a map that grew by
 // doubling, and the allocator's rounding.
 const entryOverhead = 320
 
-func (k keptState[S]) size(stream eventstore.StreamID) int {
-	n := entryOverhead + int(unsafe.Sizeof(k)) + k.state.size() + 2*len(stream.ID)
-	for _, name := range k.types {
+func (point resumePoint[S]) size(stream eventstore.StreamID) int {
+	n := entryOverhead + int(unsafe.Sizeof(point)) + point.state.size() + 2*len(stream.ID)
+	for _, name := range point.types {
 		n += int(unsafe.Sizeof(name)) + len(name)
 	}
 	return n
@@ -50,60 +50,60 @@ func (k keptState[S]) size(stream eventstore.StreamID) int {
 
 // cache holds the states of a repository. It is safe for concurrent use.
 type cache[S any] struct {
-	max    int
-	warned sync.Once // about a state that cannot be cached
+	maxBytes int
+	warned   sync.Once // about a state that cannot be cached
 
 	mu    sync.Mutex
-	lru   *simplelru.LRU[eventstore.StreamID, cached[S]]
+	lru   *simplelru.LRU[eventstore.StreamID, cacheEntry[S]]
 	bytes int
 }
 
-type cached[S any] struct {
-	state *keptState[S]
+type cacheEntry[S any] struct {
+	state *resumePoint[S]
 	bytes int
 }
 
 func newCache[S any](maxBytes int) *cache[S] {
-	c := &cache[S]{max: maxBytes}
+	c := &cache[S]{maxBytes: maxBytes}
 	// Bounded by bytes, here; the number never counts, so there can be no error.
-	c.lru, _ = simplelru.NewLRU(math.MaxInt, func(_ eventstore.StreamID, gone cached[S]) { c.bytes -= gone.bytes })
+	c.lru, _ = simplelru.NewLRU(math.MaxInt, func(_ eventstore.StreamID, evicted cacheEntry[S]) { c.bytes -= evicted.bytes })
 	return c
 }
 
-func (c *cache[S]) get(stream eventstore.StreamID) (keptState[S], bool) {
+func (c *cache[S]) get(stream eventstore.StreamID) (resumePoint[S], bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	found, ok := c.lru.Get(stream)
 	if !ok {
-		return keptState[S]{}, false
+		return resumePoint[S]{}, false
 	}
 	return *found.state, true
 }
 
 // put keeps a state unless a later one is there, or valid says no, which is asked when nobody can empty the cache.
-func (c *cache[S]) put(stream eventstore.StreamID, k keptState[S], valid func() bool) {
-	size := k.size(stream)
+func (c *cache[S]) put(stream eventstore.StreamID, point resumePoint[S], valid func() bool) {
+	size := point.size(stream)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !valid() {
 		return
 	}
-	if there, ok := c.lru.Peek(stream); ok {
-		if there.state.version > k.version {
+	if existing, ok := c.lru.Peek(stream); ok {
+		if existing.state.version > point.version {
 			return
 		}
-		if there.state.snapshot > k.snapshot { // it was stored since k was loaded
-			k.snapshot, k.since, k.replayed, k.unusable = there.state.snapshot, there.state.since, there.state.replayed, false
+		if existing.state.snapshot > point.snapshot { // it was stored since k was loaded
+			point.snapshot, point.snapshotAt, point.replayed, point.unusable = existing.state.snapshot, existing.state.snapshotAt, existing.state.replayed, false
 		}
 		c.lru.Remove(stream)
 	}
-	if size > c.max {
+	if size > c.maxBytes {
 		return
 	}
 	// The key outlives the call: it must not hold a request that the id was cut out of.
 	stream.ID = strings.Clone(stream.ID)
-	c.lru.Add(stream, cached[S]{state: &k, bytes: size})
-	for c.bytes += size; c.bytes > c.max; {
+	c.lru.Add(stream, cacheEntry[S]{state: &point, bytes: size})
+	for c.bytes += size; c.bytes > c.maxBytes; {
 		c.lru.RemoveOldest()
 	}
 }
@@ -128,26 +128,26 @@ func (c *cache[S]) snapshotTaken(stream eventstore.StreamID, version eventstore.
 	if !ok || found.state.snapshot >= version {
 		return
 	}
-	noted := *found.state
-	noted.snapshot, noted.since, noted.replayed, noted.unusable = version, at, 0, false
-	if noted.version <= version {
-		noted.types = nil
+	updated := *found.state
+	updated.snapshot, updated.snapshotAt, updated.replayed, updated.unusable = version, at, 0, false
+	if updated.version <= version {
+		updated.types = nil
 	}
-	size := noted.size(stream)
+	size := updated.size(stream)
 	c.bytes += size - found.bytes
-	c.lru.Add(stream, cached[S]{state: &noted, bytes: size})
+	c.lru.Add(stream, cacheEntry[S]{state: &updated, bytes: size})
 }
 
-// aside returns what was loaded in a form that nobody can change, to go on from later with loadFrom. It must be called
+// newResumePoint returns what was loaded in a form that nobody can change, to go on from later with loadFrom. It must be called
 // before a decision is given the state. False: states of this type cannot be kept, or this one not; then load again.
-func (r *Repository[S, E]) aside(l loaded[S]) (keptState[S], bool) {
-	if l.kept != nil {
-		return *l.kept, true
+func (r *Repository[S, E]) newResumePoint(l loaded[S]) (resumePoint[S], bool) {
+	if l.resumePoint != nil {
+		return *l.resumePoint, true
 	}
-	if r.vault == nil || l.version == 0 {
-		return keptState[S]{}, false
+	if r.copier == nil || l.version == 0 {
+		return resumePoint[S]{}, false
 	}
-	state, err := r.vault.keep(l.state)
+	state, err := r.copier.copy(l.state)
 	if err != nil && r.cache != nil {
 		r.cache.warned.Do(func() {
 			logger := slog.Default()
@@ -157,88 +157,88 @@ func (r *Repository[S, E]) aside(l loaded[S]) (keptState[S], bool) {
 			logger.Warn("aggregate: state cannot be cached", "category", r.typ.category, "error", err.Error())
 		})
 	}
-	return keptState[S]{state: state, trail: l.trail}, err == nil
+	return resumePoint[S]{state: state, stateInfo: l.stateInfo}, err == nil
 }
 
 // loadFrom reads the stream from the version of a state that was set aside, and folds what came after it. If the event
 // at that version is not the remembered one, or the state cannot be opened, everything is loaded anew.
-func (r *Repository[S, E]) loadFrom(ctx context.Context, stream eventstore.StreamID, from keptState[S]) (loaded[S], error) {
+func (r *Repository[S, E]) loadFrom(ctx context.Context, stream eventstore.StreamID, from resumePoint[S]) (loaded[S], error) {
 	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded[S], error) {
-		state, stands, err := r.goOn(ctx, stream, from)
-		if err == nil && !stands {
-			r.forget(stream)
+		state, valid, err := r.resume(ctx, stream, from)
+		if err == nil && !valid {
+			r.evict(stream)
 			return r.read(ctx, stream)
 		}
-		r.remember(stream, &state)
+		r.cacheLoaded(stream, &state)
 		return state, err
 	})
 }
 
-// goOn is loadFrom without another way out: stands is false when the state is not one of the stream's.
-func (r *Repository[S, E]) goOn(ctx context.Context, stream eventstore.StreamID, from keptState[S]) (state loaded[S], stands bool, err error) {
+// resume is loadFrom without another way out: stands is false when the state is not one of the stream's.
+func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamID, from resumePoint[S]) (state loaded[S], valid bool, err error) {
 	if from.version == 0 {
 		return state, false, nil
 	}
 	if erasures, err := r.countErasures(ctx); err != nil || erasures != from.erasures {
 		return state, false, err
 	}
-	opened, err := from.state.open()
+	opened, err := from.state.restore()
 	if err != nil {
 		return state, false, nil
 	}
-	state = loaded[S]{state: opened, trail: from.trail, cached: true}
-	stands, err = r.foldAfter(&state, stream, r.store.ReadStream(ctx, stream, eventstore.Range{From: from.version}), from.endsWith, nil)
-	if !stands {
+	state = loaded[S]{state: opened, stateInfo: from.stateInfo, cached: true}
+	valid, err = r.foldAfter(&state, stream, r.store.ReadStream(ctx, stream, eventstore.Range{From: from.version}), from.endsWith, nil)
+	if !valid {
 		return loaded[S]{}, false, err
 	}
 	state.replayed = max(state.replayed, state.folded)
 	if state.folded == 0 {
-		state.kept = &from
+		state.resumePoint = &from
 	}
-	return state, stands, nil
+	return state, valid, nil
 }
 
-// remember keeps what was loaded, before anybody is given it.
-func (r *Repository[S, E]) remember(stream eventstore.StreamID, l *loaded[S]) {
-	if r.cache == nil || l.version == 0 || l.kept != nil {
+// cacheLoaded keeps what was loaded, before anybody is given it.
+func (r *Repository[S, E]) cacheLoaded(stream eventstore.StreamID, l *loaded[S]) {
+	if r.cache == nil || l.version == 0 || l.resumePoint != nil {
 		return
 	}
-	k, ok := r.aside(*l)
+	point, ok := r.newResumePoint(*l)
 	if !ok {
-		r.forget(stream)
+		r.evict(stream)
 		return
 	}
-	l.kept = &k
-	r.cache.put(stream, k, func() bool { return r.eras.now(l.era) })
+	l.resumePoint = &point
+	r.cache.put(stream, point, func() bool { return r.generations.isCurrent(l.generation) })
 }
 
-// put remembers the state that a command has committed. Without WithCache it does nothing.
+// cacheCommitted remembers the state that a command has committed. Without WithCache it does nothing.
 //
 // A state that was kept encoded stays as it was before the command, and the next load folds the command's events: a
 // decision may have changed maps of the state that it was given, which must never be found in another's.
-func (r *Repository[S, E]) put(stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, state S) {
-	if r.cache == nil || len(pending) == 0 || !r.vault.plain {
+func (r *Repository[S, E]) cacheCommitted(stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, state S) {
+	if r.cache == nil || len(pending) == 0 || !r.copier.plain {
 		return
 	}
-	k, err := r.vault.keep(state)
+	point, err := r.copier.copy(state)
 	if err != nil {
 		return
 	}
-	after := base.trail
+	after := base.stateInfo
 	after.version += eventstore.Version(len(pending))
-	after.last = pending[len(pending)-1].ID
+	after.lastID = pending[len(pending)-1].ID
 	if r.snapshots != nil {
-		f := r.facts(stream, base, pending, after.version)
-		after.snapshot, after.since, after.replayed, after.types = f.Last, f.LastAt, f.Replayed, f.Events
-		if after.since.IsZero() {
-			after.since = f.Now // its first event has just been recorded
+		f := r.snapshotFacts(stream, base, pending, after.version)
+		after.snapshot, after.snapshotAt, after.replayed, after.types = f.Last, f.LastAt, f.Replayed, f.Events
+		if after.snapshotAt.IsZero() {
+			after.snapshotAt = f.Now // its first event has just been recorded
 		}
 	}
-	r.cache.put(stream, keptState[S]{state: k, trail: after}, func() bool { return base.version == 0 || r.eras.now(base.era) })
+	r.cache.put(stream, resumePoint[S]{state: point, stateInfo: after}, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) })
 }
 
-// forget drops what is remembered of a stream, as after any error of a command on it. Without WithCache it does nothing.
-func (r *Repository[S, E]) forget(stream eventstore.StreamID) {
+// evict drops what is remembered of a stream, as after any error of a command on it. Without WithCache it does nothing.
+func (r *Repository[S, E]) evict(stream eventstore.StreamID) {
 	if r.cache != nil {
 		r.cache.remove(stream)
 	}

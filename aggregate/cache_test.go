@@ -20,28 +20,28 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// watcher notes what an observer is told.
-type watcher struct {
+// spyObserver notes what an observer is told.
+type spyObserver struct {
 	eventstore.NopObserver
 	mu    sync.Mutex
 	loads []eventstore.LoadObservation
 	snaps []eventstore.SnapshotObservation
 }
 
-func (w *watcher) ObserveLoad(l eventstore.LoadObservation) {
+func (w *spyObserver) ObserveLoad(l eventstore.LoadObservation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.loads = append(w.loads, l)
 }
 
-func (w *watcher) ObserveSnapshot(s eventstore.SnapshotObservation) {
+func (w *spyObserver) ObserveSnapshot(s eventstore.SnapshotObservation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.snaps = append(w.snaps, s)
 }
 
 // load returns the last load, and forgets all.
-func (w *watcher) load(t *testing.T) eventstore.LoadObservation {
+func (w *spyObserver) load(t *testing.T) eventstore.LoadObservation {
 	t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -54,7 +54,7 @@ func (w *watcher) load(t *testing.T) eventstore.LoadObservation {
 }
 
 // snapshots returns what was observed of snapshots since the last call.
-func (w *watcher) snapshots() []eventstore.SnapshotObservation {
+func (w *spyObserver) snapshots() []eventstore.SnapshotObservation {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	seen := w.snaps
@@ -62,9 +62,9 @@ func (w *watcher) snapshots() []eventstore.SnapshotObservation {
 	return seen
 }
 
-func TestCachedStatesAreUsedAndBroughtUpToDate(t *testing.T) {
+func TestCachedStateCatchesUp(t *testing.T) {
 	t.Parallel()
-	store, w := newStub(), &watcher{}
+	store, w := newStub(), &spyObserver{}
 	shelves := newShelves(store, aggregate.WithCache(1<<20), aggregate.WithObserver(w))
 	others := newShelves(store) // another process
 	wantLoad := func(what string, cached bool, events int) {
@@ -100,10 +100,10 @@ func TestCachedStatesAreUsedAndBroughtUpToDate(t *testing.T) {
 // States of plain fields need not be folded again after a command.
 func TestPlainStatesAreCachedAfterTheCommit(t *testing.T) {
 	t.Parallel()
-	store, w := newStub(), &watcher{}
+	store, w := newStub(), &spyObserver{}
 	counts := newCounts(store, aggregate.WithCache(1<<20), aggregate.WithObserver(w))
 	for i := range 3 {
-		result := must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", up(4)))
+		result := must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(4)))
 		if l := w.load(t); result.State.N != 4*i+4 || l.Events != 0 || l.Cached != (i > 0) {
 			t.Errorf("command %d: %+v, load %+v", i, result, l)
 		}
@@ -115,11 +115,11 @@ func newCounts(store aggregate.Store, opts ...aggregate.Option) *aggregate.Repos
 }
 
 // Whatever callers, decisions and Evolve do to maps: what is cached is what the events say.
-func TestNobodyChangesACachedState(t *testing.T) {
+func TestCachedStateIsIsolatedFromCallers(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
 	shelves := newShelves(store, aggregate.WithCache(1<<20), aggregate.WithRetry(aggregate.Retry{Retries: 1000}))
-	spoil := func(s shelf) {
+	corrupt := func(s shelf) {
 		for item := range s.Stock {
 			s.Stock[item] = -1000
 		}
@@ -133,7 +133,7 @@ func TestNobodyChangesACachedState(t *testing.T) {
 			for i := range 25 {
 				id := fmt.Sprint(i % 3)
 				result, err := shelves.Handle(context.Background(), id, func(s shelf) ([]event, error) {
-					spoil(s) // a decision must not do this
+					corrupt(s) // a decision must not do this
 					if i%5 == g {
 						return nil, errOutOfStock
 					}
@@ -142,12 +142,12 @@ func TestNobodyChangesACachedState(t *testing.T) {
 				if err != nil && !errors.Is(err, errOutOfStock) {
 					t.Error(err)
 				}
-				spoil(result.State)
+				corrupt(result.State)
 				loaded, err := shelves.Load(context.Background(), id)
 				if err != nil || loaded.State.Stock["pen"] != int(loaded.Version) || loaded.State.Seen != int(loaded.Version) || loaded.State.Stock["spoilt"] != 0 {
 					t.Errorf("loaded %+v, %v", loaded, err)
 				}
-				spoil(loaded.State)
+				corrupt(loaded.State)
 			}
 		})
 	}
@@ -173,13 +173,13 @@ func TestUncommittedStatesAreNotUsed(t *testing.T) {
 			return eventstore.AppendResult{}, nil
 		},
 	} {
-		store, w := newStub(), &watcher{}
+		store, w := newStub(), &spyObserver{}
 		counts := newCounts(store, aggregate.WithCache(1<<20), aggregate.WithObserver(w))
 		shelves := newShelves(store, aggregate.WithCache(1<<20))
-		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", up(1)))
+		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(1)))
 		must[aggregate.Result[shelf]](t)(shelves.Handle(t.Context(), "a", stock("pen")))
 		store.append = fail
-		_, err := counts.Handle(t.Context(), "a", up(5))
+		_, err := counts.Handle(t.Context(), "a", increment(5))
 		_, err2 := shelves.Handle(t.Context(), "a", reserve("pen"))
 		if (name == "commit fails") != errors.Is(err, broken) || (name == "commit fails") != errors.Is(err2, broken) {
 			t.Fatalf("%s: %v, %v", name, err, err2)
@@ -200,9 +200,9 @@ func TestUncommittedStatesAreNotUsed(t *testing.T) {
 	}
 }
 
-func TestAnyErrorForgetsTheState(t *testing.T) {
+func TestErrorEvictsCachedState(t *testing.T) {
 	t.Parallel()
-	store, w := newStub(), &watcher{}
+	store, w := newStub(), &spyObserver{}
 	shelves := newShelves(store, aggregate.WithCache(1<<20), aggregate.WithObserver(w))
 	must[aggregate.Result[shelf]](t)(shelves.Handle(t.Context(), "a", stock("pen")))
 	for name, fail := range map[string]func(){
@@ -237,18 +237,18 @@ func TestAnyErrorForgetsTheState(t *testing.T) {
 	}
 }
 
-// switched is a store that is replaced under the feet of its users, as by a restore.
-type switched struct{ now atomic.Pointer[memory.Store] }
+// replaceableStore is a store that is replaced under the feet of its users, as by a restore.
+type replaceableStore struct{ now atomic.Pointer[memory.Store] }
 
-func (s *switched) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+func (s *replaceableStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	return s.now.Load().Append(ctx, writes...)
 }
 
-func (s *switched) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+func (s *replaceableStore) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	return s.now.Load().ReadStream(ctx, id, r)
 }
 
-func TestARestoredHistoryIsNoticed(t *testing.T) {
+func TestCacheDetectsRestoredHistory(t *testing.T) {
 	t.Parallel()
 	for name, events := range map[string][]string{
 		"other events at the version": {"ink", "ink", "ink"},
@@ -256,9 +256,9 @@ func TestARestoredHistoryIsNoticed(t *testing.T) {
 		"shorter":                     {"ink"},
 		"empty":                       {},
 	} {
-		var store switched
+		var store replaceableStore
 		store.now.Store(memory.New(memory.Config{}))
-		w := &watcher{}
+		w := &spyObserver{}
 		shelves := newShelves(&store, aggregate.WithCache(1<<20), aggregate.WithObserver(w))
 		must[aggregate.Result[shelf]](t)(shelves.Handle(t.Context(), "a", stock("pen", "pen", "pen")))
 		must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
@@ -280,14 +280,14 @@ func TestARestoredHistoryIsNoticed(t *testing.T) {
 	}
 }
 
-// endless is a store of any number of streams with one event each, which keeps nothing.
-type endless struct{ event eventstore.EventData }
+// endlessStore is a store of any number of streams with one event each, which keeps nothing.
+type endlessStore struct{ event eventstore.EventData }
 
-func (e *endless) Append(_ context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+func (e *endlessStore) Append(_ context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	return eventstore.AppendResult{Versions: map[eventstore.StreamID]eventstore.Version{writes[0].Stream: 2}}, nil
 }
 
-func (e *endless) ReadStream(_ context.Context, id eventstore.StreamID, _ eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+func (e *endlessStore) ReadStream(_ context.Context, id eventstore.StreamID, _ eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
 		yield(eventstore.RecordedEvent{EventData: e.event, Stream: id, Version: 1}, nil)
 	}
@@ -323,10 +323,10 @@ func TestCacheIsBoundedByBytes(t *testing.T) {
 	}
 	counted.ID = uuid.New()
 	use := func(cacheBytes int) (grown int, last [2]eventstore.LoadObservation) {
-		w := &watcher{}
+		w := &spyObserver{}
 		grown = heapAfter(func() any {
-			shelves := newShelves(&endless{data}, aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
-			counts := newCounts(&endless{counted}, aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
+			shelves := newShelves(&endlessStore{data}, aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
+			counts := newCounts(&endlessStore{counted}, aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
 			for i := range streams {
 				id := fmt.Sprintf("%030d", i)
 				if _, err := shelves.Handle(t.Context(), id, stock("pen")); err != nil {
@@ -373,7 +373,7 @@ func TestCacheCountsItsOverhead(t *testing.T) {
 	data.ID = uuid.New()
 	const limit = 4 << 20
 	grown := heapAfter(func() any {
-		shelves := newShelves(&endless{data}, aggregate.WithCache(limit))
+		shelves := newShelves(&endlessStore{data}, aggregate.WithCache(limit))
 		for i := range max(testscale.N(100_000), 10_000) {
 			must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), fmt.Sprintf("%030d", i)))
 		}
@@ -384,7 +384,7 @@ func TestCacheCountsItsOverhead(t *testing.T) {
 	}
 }
 
-func TestStatesThatCannotBeCachedAreRefusedAtOnce(t *testing.T) {
+func TestWithCachePanicsOnLossyState(t *testing.T) {
 	t.Parallel()
 	type lossy struct {
 		Stock map[string]int

@@ -22,58 +22,58 @@ type command struct {
 	run       func(*Work) error
 	config    handleConfig
 	start     time.Time
-	key       *keyed // nil: without
+	key       *commandKey // nil: without
 
-	work        *Work                       // of the latest run
-	sent        bool                        // the latest attempt sent an append
-	conflicting member                      // the aggregate whose conflict failed that append, or nil
-	aside       map[eventstore.StreamID]any // see [Work]
-	streams     []eventstore.StreamID       // those of the command, as far as known
-	lanes       []lane                      // those to take
-	entered     []lane                      // those taken
-	leave       func()
+	work          *Work                       // of the latest run
+	sent          bool                        // the latest attempt sent an append
+	conflicting   member                      // the aggregate whose conflict failed that append, or nil
+	resumePoints  map[eventstore.StreamID]any // see [Work]
+	streams       []eventstore.StreamID       // those of the command, as far as known
+	keys          []queueKey                  // those to take
+	heldQueues    []queueKey                  // those taken
+	releaseQueues func()
 
 	attempts, merged int
 }
 
 // refuse answers for a run that did not decide. With a key, a refusal that holds for good is stored first.
 func (c *command) refuse(ctx context.Context, err error) (Receipt, error) {
-	c.learn()
+	c.recordStreams()
 	if c.key == nil {
 		return Receipt{}, err
 	}
-	outcome, lasts := c.key.outcomeOf(err, c.work.refusals())
-	if c.work.failed != nil || !lasts {
-		return c.before(ctx, err)
+	outcome, refused := c.key.refusalOutcome(err, c.work.refusals())
+	if c.work.failed != nil || !refused {
+		return c.resolveDuplicate(ctx, err)
 	}
 	_, streams, _ := c.work.writes()
 	for _, s := range streams { // an erasure finds the refusal by the streams whose state it may quote
 		outcome.Streams = append(outcome.Streams, eventstore.OutcomeStream{Stream: s.Stream, Version: s.Version - eventstore.Version(s.Events)})
 	}
-	stored, failure := c.key.record(ctx, c.config.retry, outcome)
+	stored, storeErr := c.key.storeOutcome(ctx, c.config.retry, outcome)
 	switch {
-	case errors.Is(failure, eventstore.ErrReusedKey):
-		return c.reused(ctx, failure)
-	case failure != nil:
+	case errors.Is(storeErr, eventstore.ErrReusedKey):
+		return c.resolveReusedKey(ctx, storeErr)
+	case storeErr != nil:
 		// The caller must not take as final what a repeat might not find.
-		return Receipt{}, classify(c.operation, fmt.Errorf("store the refusal: %w", failure))
+		return Receipt{}, wrapStoreError(c.operation, fmt.Errorf("store the refusal: %w", storeErr))
 	case stored.Repeated:
-		return c.repeat(stored)
+		return c.duplicateReceipt(stored)
 	}
-	c.key.ended(outcome)
+	c.key.markStored(outcome)
 	return Receipt{}, err
 }
 
-// before answers for a run that ended in an error that is no outcome: the command may have had one all the same.
-func (c *command) before(ctx context.Context, err error) (Receipt, error) {
-	if c.key.doubtful || c.attempts > 1 {
+// resolveDuplicate answers for a run that ended in an error that is no outcome: the command may have had one all the same.
+func (c *command) resolveDuplicate(ctx context.Context, err error) (Receipt, error) {
+	if c.key.likelyDuplicate || c.attempts > 1 {
 		return Receipt{}, err // it was looked for
 	}
-	switch outcome, known, lookErr := c.key.first(ctx); {
+	switch outcome, known, lookupErr := c.key.lookUp(ctx); {
 	case known:
-		return c.repeat(outcome)
-	case errors.Is(lookErr, eventstore.ErrReusedKey):
-		return Receipt{}, classify(c.operation, lookErr)
+		return c.duplicateReceipt(outcome)
+	case errors.Is(lookupErr, eventstore.ErrReusedKey):
+		return Receipt{}, wrapStoreError(c.operation, lookupErr)
 	}
 	return Receipt{}, err
 }
@@ -96,33 +96,33 @@ func (c *command) receipt(outcome eventstore.Outcome) (Receipt, error) {
 	if reporter, ok := c.store.(keydetail.Reporter); ok && outcome.Repeated && c.key.unchecked {
 		reporter.ReportUncheckedDuplicate(c.name)
 	}
-	return receipt, c.key.answer(outcome)
+	return receipt, c.key.outcomeError(outcome)
 }
 
-// repeat returns the outcome of an earlier call with the same key.
-func (c *command) repeat(outcome eventstore.Outcome) (Receipt, error) {
+// duplicateReceipt returns the outcome of an earlier call with the same key.
+func (c *command) duplicateReceipt(outcome eventstore.Outcome) (Receipt, error) {
 	outcome.Repeated = true
 	return c.receipt(outcome)
 }
 
-// reused answers when the key turned out to be that of another request, or of this one, which has expired meanwhile.
-func (c *command) reused(ctx context.Context, err error) (Receipt, error) {
-	first, found, err := c.key.underAlias(ctx, err)
+// resolveReusedKey answers when the key turned out to be that of another request, or of this one, which has expired meanwhile.
+func (c *command) resolveReusedKey(ctx context.Context, err error) (Receipt, error) {
+	first, found, err := c.key.lookUpAliases(ctx, err)
 	if !found {
-		return Receipt{}, classify(c.operation, err)
+		return Receipt{}, wrapStoreError(c.operation, err)
 	}
-	return c.repeat(first)
+	return c.duplicateReceipt(first)
 }
 
-// failed answers for an append that failed, and remembers what is needed to go on from there.
-func (c *command) failed(ctx context.Context, err error) (Receipt, error) {
+// handleAppendError answers for an append that failed, and remembers what is needed to go on from there.
+func (c *command) handleAppendError(ctx context.Context, err error) (Receipt, error) {
 	c.conflicting = nil
 	if c.work == nil { // it never came to a run
-		return Receipt{}, classify(c.operation, err)
+		return Receipt{}, wrapStoreError(c.operation, err)
 	}
-	c.learn()
+	c.recordStreams()
 	if errors.Is(err, eventstore.ErrReusedKey) {
-		return c.reused(ctx, err)
+		return c.resolveReusedKey(ctx, err)
 	}
 	if conflict, ok := errors.AsType[*eventstore.ConflictError](err); ok {
 		m := c.work.members[conflict.Stream]
@@ -131,16 +131,16 @@ func (c *command) failed(ctx context.Context, err error) (Receipt, error) {
 		}
 		c.conflicting = m
 	}
-	if refusal := c.declared(err); refusal != nil {
+	if refusal := c.inlineRefusal(err); refusal != nil {
 		return c.refuse(ctx, refusal)
 	}
-	return Receipt{}, classify(c.operation, err)
+	return Receipt{}, wrapStoreError(c.operation, err)
 }
 
-// declared returns the refusal in the error of an append, or nil. An inline projection can enforce a rule across streams.
-func (c *command) declared(err error) error {
+// inlineRefusal returns the refusal in the error of an append, or nil. An inline projection can enforce a rule across streams.
+func (c *command) inlineRefusal(err error) error {
 	// A failed append has broken the caller's transaction, so no refusal could be stored there.
-	if _, inTx := c.store.(interface{ BoundToTransaction() }); inTx || !lasting(err) {
+	if _, inTx := c.store.(interface{ BoundToTransaction() }); inTx || !isRefusal(err) {
 		return nil
 	}
 	for _, r := range slices.Concat(c.config.refusals, c.work.refusals()) {
@@ -156,11 +156,11 @@ func (c *command) declared(err error) error {
 	return nil
 }
 
-// learn takes from a run which streams and lanes the command needs. Those of Handle are known before.
-func (c *command) learn() {
-	lanes, streams := c.work.place()
+// recordStreams takes from a run which streams and lanes the command needs. Those of Handle are known before.
+func (c *command) recordStreams() {
+	queues, streams := c.work.touchedStreams()
 	if len(streams) > 0 {
-		c.lanes, c.streams = lanes, streams
+		c.keys, c.streams = queues, streams
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 // Commands of one repository on one aggregate do not meet, those on different ones do not wait.
-func TestLanes(t *testing.T) {
+func TestCommandsQueuePerStream(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts, others := newAccounts(store), newAccounts(store) // lanes are those of the process
@@ -77,7 +77,7 @@ func TestLanes(t *testing.T) {
 	}
 }
 
-func TestLanesAreLeftOnEveryPath(t *testing.T) {
+func TestStreamQueueIsReleasedOnEveryPath(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
@@ -141,7 +141,7 @@ func TestNestedCommandsDoNotHang(t *testing.T) {
 }
 
 // A transaction takes the lanes of what its first run has touched, in one order.
-func TestTransactionsTakeLanesAfterAConflict(t *testing.T) {
+func TestTransactQueuesAfterConflict(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
@@ -170,13 +170,13 @@ func TestTransactionsTakeLanesAfterAConflict(t *testing.T) {
 	}
 }
 
-// counting counts the events that are read of it.
-type counting struct {
+// countingStore counts the events that are read of it.
+type countingStore struct {
 	*stub
 	events atomic.Int32
 }
 
-func (c *counting) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+func (c *countingStore) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
 		for e, err := range c.stub.ReadStream(ctx, id, r) {
 			c.events.Add(1)
@@ -187,10 +187,10 @@ func (c *counting) ReadStream(ctx context.Context, id eventstore.StreamID, r eve
 	}
 }
 
-func TestRetriesReadOnlyWhatIsMissing(t *testing.T) {
+func TestRetryReadsOnlyNewEvents(t *testing.T) {
 	t.Parallel()
 	for _, opts := range [][]aggregate.Option{nil, {aggregate.WithoutLanes()}} {
-		store := &counting{stub: newStub()}
+		store := &countingStore{stub: newStub()}
 		shelves := newShelves(store, opts...)
 		items := make([]string, 500)
 		for i := range items {
@@ -253,7 +253,7 @@ func TestIfVersion(t *testing.T) {
 	runs := 0
 	_, err := accounts.Handle(ctx, "b", func(Account) ([]Event, error) {
 		if runs++; runs == 1 {
-			must[accountResult](t)(elsewhere(store).Handle(ctx, "b", Deposit{1}.Decide))
+			must[accountResult](t)(otherProcess(store).Handle(ctx, "b", Deposit{1}.Decide))
 		}
 		return []Event{Deposited{1}}, nil
 	}, aggregate.IfVersion(eventstore.Exactly(2)))
@@ -301,15 +301,15 @@ func TestTellIfRunning(t *testing.T) {
 	tell := key("k", aggregate.TellIfRunning())
 	var running *eventstore.InProgressError
 	must[accountResult](t)(accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) {
-		if _, err := accounts.Handle(t.Context(), "a", never(t), tell); !errors.As(err, &running) || running.Key != "k" {
+		if _, err := accounts.Handle(t.Context(), "a", mustNotDecide(t), tell); !errors.As(err, &running) || running.Key != "k" {
 			t.Errorf("in this process: %v", err)
 		}
-		if _, err := newAccounts(&process{store}).Handle(t.Context(), "a", never(t), tell); !errors.As(err, &running) {
+		if _, err := newAccounts(&otherProcessStore{store}).Handle(t.Context(), "a", mustNotDecide(t), tell); !errors.As(err, &running) {
 			t.Errorf("in another process: %v", err)
 		}
 		return []Event{Deposited{1}}, nil
 	}, tell))
-	if again := must[accountResult](t)(accounts.Handle(t.Context(), "a", otherwise, tell)); !again.Repeated || len(store.once.held) != 0 || store.once.holds != 2 {
+	if again := must[accountResult](t)(accounts.Handle(t.Context(), "a", differentDecision, tell)); !again.Repeated || len(store.once.held) != 0 || store.once.holds != 2 {
 		t.Errorf("%+v, held %v", again, store.once.held)
 	}
 	// A panic lets go of everything.
@@ -324,7 +324,7 @@ func TestTellIfRunning(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	must[accountResult](t)(accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) {
 		cancel()
-		if _, err := accounts.Handle(ctx, "a", never(t), key("w")); !errors.Is(err, context.Canceled) {
+		if _, err := accounts.Handle(ctx, "a", mustNotDecide(t), key("w")); !errors.Is(err, context.Canceled) {
 			t.Errorf("%v", err)
 		}
 		return nil, nil

@@ -21,8 +21,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// inMemory is a store in memory as one of several processes would have it.
-type inMemory struct{ *memory.Store }
+// memoryProcess is a store in memory as one of several processes would have it.
+type memoryProcess struct{ *memory.Store }
 
 // onEngines runs a test on each engine, with one log that two processes have a store of.
 func onEngines(t *testing.T, test func(t *testing.T, stores [2]aggregate.Store)) {
@@ -30,7 +30,7 @@ func onEngines(t *testing.T, test func(t *testing.T, stores [2]aggregate.Store))
 	t.Run("memory", func(t *testing.T) {
 		t.Parallel()
 		store := memory.New(memory.Config{})
-		test(t, [2]aggregate.Store{store, &inMemory{store}})
+		test(t, [2]aggregate.Store{store, &memoryProcess{store}})
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
@@ -44,21 +44,21 @@ func onEngines(t *testing.T, test func(t *testing.T, stores [2]aggregate.Store))
 	})
 }
 
-const accountsOfAll = 100
+const accountCount = 100
 
 // client sends orders, and sends them again: when it lost patience, and sometimes for no reason.
 type client struct {
 	random  *rand.Rand
 	clock   *clock
 	number  int
-	history [accountsOfAll][]porcupine.Operation
-	taken   [accountsOfAll]int64
-	again   int
+	history [accountCount][]porcupine.Operation
+	taken   [accountCount]int64
+	resent  int
 	merged  int
 }
 
 func (c *client) send(ctx context.Context, accounts []*aggregate.Repository[Account, Event], n int) error {
-	place := min(c.random.IntN(accountsOfAll), c.random.IntN(accountsOfAll)) // some are hotter
+	accountID := min(c.random.IntN(accountCount), c.random.IntN(accountCount)) // some are hotter
 	o := order{take: 1 + c.random.Int64N(40), key: fmt.Sprintf("%d-%d", c.number, n)}
 	if c.random.IntN(5) == 0 {
 		o.take, o.put = 0, o.take
@@ -66,30 +66,30 @@ func (c *client) send(ctx context.Context, accounts []*aggregate.Repository[Acco
 	called := c.clock.now.Add(1)
 	unsure := false
 	for try := range 200 {
-		within, cancel := ctx, context.CancelFunc(func() {})
+		callCtx, cancel := ctx, context.CancelFunc(func() {})
 		if try < 3 && c.random.IntN(8) == 0 {
-			within, cancel = context.WithTimeout(ctx, time.Duration(c.random.Int64N(int64(4*time.Millisecond))))
+			callCtx, cancel = context.WithTimeout(ctx, time.Duration(c.random.Int64N(int64(4*time.Millisecond))))
 		}
 		accounts := accounts[c.random.IntN(len(accounts))]
-		result, err := accounts.Handle(within, fmt.Sprint(place), o.Decide, key(o.key, aggregate.InScope("clients")))
+		result, err := accounts.Handle(callCtx, fmt.Sprint(accountID), o.Decide, key(o.key, aggregate.InScope("clients")))
 		cancel()
 		c.merged += result.Merged
 		answer, err := answerOf(result, err)
 		if err != nil {
-			if passing := eventstore.IsRetryable(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, eventstore.ErrUnconfirmed); !passing || ctx.Err() != nil {
+			if temporary := eventstore.IsRetryable(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, eventstore.ErrUnconfirmed); !temporary || ctx.Err() != nil {
 				return fmt.Errorf("%s: %w", o.key, err)
 			}
 			unsure = true
-			c.again++
+			c.resent++
 			continue
 		}
 		answer.unsure = unsure
-		c.history[place] = append(c.history[place], porcupine.Operation{ClientId: c.number, Input: o, Output: answer, Call: called, Return: c.clock.now.Add(1)})
+		c.history[accountID] = append(c.history[accountID], porcupine.Operation{ClientId: c.number, Input: o, Output: answer, Call: called, Return: c.clock.now.Add(1)})
 		if answer.accepted && (!answer.repeated || unsure) {
-			c.taken[place] += o.take - o.put
+			c.taken[accountID] += o.take - o.put
 		}
 		if c.random.IntN(6) == 0 {
-			return c.sendAgain(ctx, accounts, place, o, answer)
+			return c.sendAgain(ctx, accounts, accountID, o, answer)
 		}
 		return nil
 	}
@@ -97,9 +97,9 @@ func (c *client) send(ctx context.Context, accounts []*aggregate.Repository[Acco
 }
 
 // sendAgain sends a duplicate that nobody needs. It must be a repeat.
-func (c *client) sendAgain(ctx context.Context, accounts *aggregate.Repository[Account, Event], place int, o order, first answer) error {
+func (c *client) sendAgain(ctx context.Context, accounts *aggregate.Repository[Account, Event], accountID int, o order, first answer) error {
 	called := c.clock.now.Add(1)
-	result, err := accounts.Handle(ctx, fmt.Sprint(place), o.Decide, key(o.key, aggregate.InScope("clients")))
+	result, err := accounts.Handle(ctx, fmt.Sprint(accountID), o.Decide, key(o.key, aggregate.InScope("clients")))
 	answer, err := answerOf(result, err)
 	if err != nil {
 		return err
@@ -107,8 +107,8 @@ func (c *client) sendAgain(ctx context.Context, accounts *aggregate.Repository[A
 	if !answer.repeated || answer.accepted != first.accepted {
 		return fmt.Errorf("%s: %+v, then %+v", o.key, first, answer)
 	}
-	c.again++
-	c.history[place] = append(c.history[place], porcupine.Operation{ClientId: c.number, Input: o, Output: answer, Call: called, Return: c.clock.now.Add(1)})
+	c.resent++
+	c.history[accountID] = append(c.history[accountID], porcupine.Operation{ClientId: c.number, Input: o, Output: answer, Call: called, Return: c.clock.now.Add(1)})
 	return nil
 }
 
@@ -121,12 +121,12 @@ func TestManyClients(t *testing.T) {
 		const clients, opening = 64, 300
 		retry := aggregate.WithRetry(aggregate.Retry{Retries: 10, Base: time.Millisecond, Cap: 20 * time.Millisecond})
 		accounts := []*aggregate.Repository[Account, Event]{
-			aggregate.NewRepository(stores[0], purses, retry), aggregate.NewRepository(stores[0], purses, retry, aggregate.WithoutLanes()),
-			aggregate.NewRepository(stores[1], purses, retry, aggregate.WithCache(1<<20)), aggregate.NewRepository(stores[1], purses, retry),
+			aggregate.NewRepository(stores[0], mergingAccounts, retry), aggregate.NewRepository(stores[0], mergingAccounts, retry, aggregate.WithoutLanes()),
+			aggregate.NewRepository(stores[1], mergingAccounts, retry, aggregate.WithCache(1<<20)), aggregate.NewRepository(stores[1], mergingAccounts, retry),
 		}
 		var c clock
-		history := make([][]porcupine.Operation, accountsOfAll)
-		for i := range accountsOfAll {
+		history := make([][]porcupine.Operation, accountCount)
+		for i := range accountCount {
 			o := order{put: opening}
 			called := c.now.Add(1)
 			result, err := accounts[0].Handle(t.Context(), fmt.Sprint(i), o.Decide)
@@ -139,12 +139,12 @@ func TestManyClients(t *testing.T) {
 		total := max(testscale.N(10_000), 1000)
 		var next atomic.Int64
 		var all sync.WaitGroup
-		crowd := make([]*client, clients)
-		for i := range crowd {
-			crowd[i] = &client{random: rand.New(rand.NewPCG(uint64(i), 4)), clock: &c, number: i}
+		allClients := make([]*client, clients)
+		for i := range allClients {
+			allClients[i] = &client{random: rand.New(rand.NewPCG(uint64(i), 4)), clock: &c, number: i}
 			all.Go(func() {
 				for n := next.Add(1); n <= int64(total); n = next.Add(1) {
-					if err := crowd[i].send(t.Context(), accounts, int(n)); err != nil {
+					if err := allClients[i].send(t.Context(), accounts, int(n)); err != nil {
 						t.Error(err)
 						return
 					}
@@ -153,9 +153,9 @@ func TestManyClients(t *testing.T) {
 		}
 		all.Wait()
 		again, merged := 0, 0
-		for i := range accountsOfAll {
+		for i := range accountCount {
 			balance := int64(opening)
-			for _, c := range crowd {
+			for _, c := range allClients {
 				history[i] = append(history[i], c.history[i]...)
 				balance -= c.taken[i]
 			}
@@ -167,8 +167,8 @@ func TestManyClients(t *testing.T) {
 				t.Errorf("account %d: no serial order explains %d answers", i, len(history[i]))
 			}
 		}
-		for _, c := range crowd {
-			again, merged = again+c.again, merged+c.merged
+		for _, c := range allClients {
+			again, merged = again+c.resent, merged+c.merged
 		}
 		if again == 0 {
 			t.Error("nothing was sent again")
@@ -211,12 +211,12 @@ func TestTwoProcessesWithOneKey(t *testing.T) {
 		// Who asks to be told is told by the other process.
 		tell := key("tell", aggregate.TellIfRunning())
 		result, err := accounts[0].Handle(t.Context(), "a", func(a Account) ([]Event, error) {
-			if _, err := accounts[1].Handle(t.Context(), "a", never(t), tell); !errors.Is(err, eventstore.ErrInProgress) {
+			if _, err := accounts[1].Handle(t.Context(), "a", mustNotDecide(t), tell); !errors.Is(err, eventstore.ErrInProgress) {
 				t.Errorf("told %v", err)
 			}
 			return order{put: 1}.Decide(a)
 		}, tell)
-		again, err2 := accounts[1].Handle(t.Context(), "a", otherwise, tell)
+		again, err2 := accounts[1].Handle(t.Context(), "a", differentDecision, tell)
 		if err != nil || err2 != nil || result.Repeated || !again.Repeated || again.Version != result.Version {
 			t.Errorf("%+v, %v, then %+v, %v", result, err, again, err2)
 		}
@@ -224,7 +224,7 @@ func TestTwoProcessesWithOneKey(t *testing.T) {
 }
 
 // Writers of another process that never rest cannot starve a command: its last try locks them out.
-func TestNobodyStarves(t *testing.T) {
+func TestBusyStreamDoesNotStarveCommand(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	onEngines(t, func(t *testing.T, stores [2]aggregate.Store) {
@@ -249,7 +249,7 @@ func TestNobodyStarves(t *testing.T) {
 				}
 			})
 		}
-		atIt := func() {
+		awaitWrite := func() {
 			t.Helper()
 			select {
 			case <-busy:
@@ -258,11 +258,11 @@ func TestNobodyStarves(t *testing.T) {
 			}
 		}
 		for range 16 {
-			atIt()
+			awaitWrite()
 		}
 		exclusive := 0
 		for i := range 10 {
-			atIt()
+			awaitWrite()
 			var opts []aggregate.HandleOption
 			if i%2 == 0 {
 				opts = append(opts, key(fmt.Sprint(i)))

@@ -20,17 +20,17 @@ type loadObserver interface {
 	NotePersonalLoad(ctx context.Context)
 }
 
-// erasures keeps a state that was folded from personal fields from outliving an erasure. Cached states and snapshots
+// erasureTracker keeps a state that was folded from personal fields from outliving an erasure. Cached states and snapshots
 // carry the store's count from before they were loaded, and are used only while it is current.
-type erasures struct {
+type erasureTracker struct {
 	personal bool
 	counter  erasureCounter // nil if the store has none
 	observer loadObserver   // nil if the store is none
 	last     atomic.Uint64
 }
 
-func newErasures(store Store, catalog *eventstore.Catalog) *erasures {
-	e := &erasures{personal: slices.ContainsFunc(catalog.Types(), func(name string) bool {
+func newErasureTracker(store Store, catalog *eventstore.Catalog) *erasureTracker {
+	e := &erasureTracker{personal: slices.ContainsFunc(catalog.Types(), func(name string) bool {
 		t, ok := catalog.GoType(name)
 		return ok && personal.Has(t)
 	})}

@@ -139,8 +139,8 @@ type storeError struct {
 func (e *storeError) Error() string { return fmt.Sprintf("aggregate: %s: %v", e.operation, e.err) }
 func (e *storeError) Unwrap() error { return e.err }
 
-// classify wraps an error of the store.
-func classify(operation string, err error) error {
+// wrapStoreError wraps an error of the store.
+func wrapStoreError(operation string, err error) error {
 	if eventstore.IsRetryable(err) && !errors.Is(err, eventstore.ErrUnconfirmed) {
 		return &retryableError{err}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-func TestTheLastTryLocks(t *testing.T) {
+func TestLastAttemptLocksStreams(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	others := 0
@@ -28,29 +28,29 @@ func TestTheLastTryLocks(t *testing.T) {
 		}
 		return next()
 	}
-	result, err := newShelves(store).Handle(t.Context(), "a", reserve2("pen"))
+	result, err := newShelves(store).Handle(t.Context(), "a", reserveUnchecked("pen"))
 	if err != nil || result.Attempts != 4 || others != 3 || len(store.locked) != 1 || result.State.Stock["pen"] != 2 {
 		t.Errorf("%+v, %v, locked %v", result, err, store.locked)
 	}
 	// A transaction locks what the run before has touched.
 	store.locked, others = nil, 0
 	shelves := newShelves(store)
-	var naps sleeps
+	var waits sleeps
 	receipt, err := aggregate.Transact(t.Context(), store, func(w *aggregate.Work) error {
 		if _, err := shelves.In(w, "b").State(); err != nil {
 			return err
 		}
 		_ = shelves.In(w, "never touched")
 		return shelves.In(w, "a").Decide(stock("ink"))
-	}, aggregate.WithRetry(naps.retry()), key("k"))
+	}, aggregate.WithRetry(waits.retry()), key("k"))
 	want := []eventstore.StreamID{shelfType.Stream("b"), shelfType.Stream("a")}
 	if err != nil || receipt.Attempts != 4 || len(store.locked) != 1 || !slices.Equal(store.locked[0], want) {
 		t.Errorf("%+v, %v, locked %v", receipt, err, store.locked)
 	}
 }
 
-// reserve2 reserves whether there is any or not.
-func reserve2(item string) func(shelf) ([]event, error) {
+// reserveUnchecked reserves whether there is any or not.
+func reserveUnchecked(item string) func(shelf) ([]event, error) {
 	return func(shelf) ([]event, error) { return []event{reserved{item}}, nil }
 }
 
@@ -82,7 +82,7 @@ func TestExclusive(t *testing.T) {
 	// Another process stored the outcome before the lock was there.
 	store.lock = func(f func() error) error {
 		store.lock = nil
-		must[accountResult](t)(newAccounts(&process{store}).Handle(t.Context(), "a", Deposit{1}.Decide, key("late")))
+		must[accountResult](t)(newAccounts(&otherProcessStore{store}).Handle(t.Context(), "a", Deposit{1}.Decide, key("late")))
 		return f()
 	}
 	if result, err := accounts.Handle(t.Context(), "a", Deposit{1}.Decide, exclusive, key("late")); err != nil || !result.Repeated {
@@ -127,7 +127,7 @@ func TestExclusive(t *testing.T) {
 }
 
 // The commit of the lock's transaction is not confirmed: the same events are sent again, without the lock.
-func TestLostAnswerOfALock(t *testing.T) {
+func TestUnconfirmedLockedAppendIsResent(t *testing.T) {
 	t.Parallel()
 	for _, stored := range []bool{false, true} {
 		for _, opts := range [][]aggregate.HandleOption{nil, {key("k")}} {

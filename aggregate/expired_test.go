@@ -11,13 +11,13 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// unsure is a store whose look-up of whether a command has expired fails.
-type unsure struct {
+// failingLookupStore is a store whose look-up of whether a command has expired fails.
+type failingLookupStore struct {
 	*memory.Store
 	fails error
 }
 
-func (s *unsure) FirstOutcome(ctx context.Context, c eventstore.Claim) (eventstore.Outcome, bool, error) {
+func (s *failingLookupStore) FirstOutcome(ctx context.Context, c eventstore.Claim) (eventstore.Outcome, bool, error) {
 	if s.fails != nil && bytes.HasPrefix(c.Request, []byte("expire\x00")) {
 		return eventstore.Outcome{}, false, s.fails
 	}
@@ -26,9 +26,9 @@ func (s *unsure) FirstOutcome(ctx context.Context, c eventstore.Claim) (eventsto
 
 // A command that has expired, and a store that cannot say so, or no time to hear it: nobody is told that the key belongs
 // to another request, which would be for good.
-func TestExpiredAndNotTold(t *testing.T) {
+func TestFailedExpiryLookupIsNotReusedKey(t *testing.T) {
 	t.Parallel()
-	store := &unsure{Store: memory.New(memory.Config{})}
+	store := &failingLookupStore{Store: memory.New(memory.Config{})}
 	accounts := newAccounts(store)
 	if _, err := aggregate.Expire(t.Context(), store, "k"); err != nil {
 		t.Fatal(err)

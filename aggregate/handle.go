@@ -32,7 +32,7 @@ type Result[S any] struct {
 
 type versionOption struct{ want eventstore.ExpectedVersion }
 
-func (o versionOption) applyHandle(c *handleConfig) { c.want = &o.want }
+func (o versionOption) applyHandle(c *handleConfig) { c.expectedVersion = &o.want }
 
 // IfVersion lets Handle decide only if the claim about the aggregate's version holds when it is loaded, and when its
 // events are stored; else the answer is a [*VersionError]. It is for callers who have seen a version and mean that
@@ -59,21 +59,21 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 	stream := r.typ.Stream(id)
 	c := command{
 		store: r.store, operation: "handle " + stream.String(), name: "handle " + r.typ.category,
-		config:  handleConfig{retry: r.retry, observer: r.observer, want: versionOfContext(ctx)},
+		config:  handleConfig{retry: r.retry, observer: r.observer, expectedVersion: versionFromContext(ctx)},
 		streams: []eventstore.StreamID{stream},
 	}
 	for _, opt := range opts {
 		opt.applyHandle(&c.config)
 	}
 	c.config.refusals = append(c.config.refusals, r.typ.refusals...)
-	if r.lanes {
-		c.lanes = []lane{{r.store, stream}}
+	if r.useQueues {
+		c.keys = []queueKey{{r.store, stream}}
 	}
-	var m *memberOf[S, E]
+	var m *typedMember[S, E]
 	c.run = func(w *Work) error {
 		member := r.In(w, id)
 		m = member.m
-		if want := c.config.want; want != nil {
+		if want := c.config.expectedVersion; want != nil {
 			have, err := member.Version()
 			if err != nil {
 				return err
@@ -91,7 +91,7 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 	case receipt.Repeated && err == nil:
 		result.Written = receipt.events[stream]
 		result.Version = receipt.Versions[stream]
-		r.stateThen(ctx, stream, &result, receipt)
+		r.loadOriginalState(ctx, stream, &result, receipt)
 	case receipt.Repeated:
 	case err == nil:
 		result.State, result.Version, result.Written = m.state, m.version(), len(m.pending)
@@ -102,16 +102,16 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 	return result, err
 }
 
-// stateThen loads the state that the first call of a repeated command has led to.
-func (r *Repository[S, E]) stateThen(ctx context.Context, stream eventstore.StreamID, result *Result[S], receipt Receipt) {
+// loadOriginalState loads the state that the first call of a repeated command has led to.
+func (r *Repository[S, E]) loadOriginalState(ctx context.Context, stream eventstore.StreamID, result *Result[S], receipt Receipt) {
 	version, known := receipt.Versions[stream]
-	now, err := r.load(ctx, stream) // most repeats come before anything else, and this way is short
-	if err == nil && known && now.version != version {
-		now, err = r.loadAt(ctx, stream, version)
+	current, err := r.load(ctx, stream) // most repeats come before anything else, and this way is short
+	if err == nil && known && current.version != version {
+		current, err = r.loadAt(ctx, stream, version)
 	}
 	if err != nil {
 		result.StateErr = fmt.Errorf("aggregate: load %s: %w", stream, err)
 		return
 	}
-	result.State, result.Version = now.state, now.version
+	result.State, result.Version = current.state, current.version
 }

@@ -58,7 +58,7 @@ func TestHandleReturnsDomainErrorsUntouched(t *testing.T) {
 }
 
 // R-AC08
-func TestHandleWithoutEventsAssertsNothing(t *testing.T) {
+func TestHandleWithoutEventsSkipsVersionCheck(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	store := newStub()
@@ -113,18 +113,18 @@ func TestHandleGivesUpAfterBoundedRetries(t *testing.T) {
 	store.append = func(_ appendFunc, w []eventstore.Write) (eventstore.AppendResult, error) {
 		return eventstore.AppendResult{}, &eventstore.ConflictError{Stream: w[0].Stream, Expected: w[0].Expected, Actual: 9}
 	}
-	var naps sleeps
-	shelves := aggregate.NewRepository(store, shelfType, aggregate.WithRetry(naps.retry()))
+	var waits sleeps
+	shelves := aggregate.NewRepository(store, shelfType, aggregate.WithRetry(waits.retry()))
 	runs := 0
 	result, err := shelves.Handle(t.Context(), "a", func(s shelf) ([]event, error) { runs++; return stock("pen")(s) })
 	var conflict *eventstore.ConflictError
 	if !errors.As(err, &conflict) || conflict.Actual != 9 || !errors.Is(err, eventstore.ErrConflict) {
 		t.Fatalf("got %v, want a *ConflictError", err)
 	}
-	if runs != 4 || len(naps) != 3 || result.Attempts != 4 || result.Written != 0 {
-		t.Errorf("%d runs, %d waits, result %+v; want 4 and 3", runs, len(naps), result)
+	if runs != 4 || len(waits) != 3 || result.Attempts != 4 || result.Written != 0 {
+		t.Errorf("%d runs, %d waits, result %+v; want 4 and 3", runs, len(waits), result)
 	}
-	for i, d := range naps {
+	for i, d := range waits {
 		if d < 0 || d > min(time.Millisecond<<i, 2*time.Millisecond) {
 			t.Errorf("wait %d is %s", i+1, d)
 		}
@@ -204,7 +204,7 @@ func TestFailedAppendLeavesNothingBehind(t *testing.T) {
 	wantVersion(t, store, "a", 0)
 }
 
-func TestPanicOfADecisionWritesNothing(t *testing.T) {
+func TestPanickingDecisionWritesNothing(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	shelves := newShelves(store)
@@ -220,7 +220,7 @@ func TestPanicOfADecisionWritesNothing(t *testing.T) {
 	wantVersion(t, store, "a", 1)
 }
 
-func TestUnconfirmedAppendsBecomeCertain(t *testing.T) {
+func TestUnconfirmedAppendIsResent(t *testing.T) {
 	t.Parallel()
 	lost := fmt.Errorf("connection lost: %w", eventstore.ErrUnconfirmed)
 	fail := func(err error) (eventstore.AppendResult, error) { return eventstore.AppendResult{}, err }
@@ -287,28 +287,28 @@ func TestUnconfirmedAppendsBecomeCertain(t *testing.T) {
 	}
 }
 
-type stubborn struct{ N int }
+type unchangedState struct{ N int }
 
 type unreadable struct{ N int }
 
 func (u unreadable) MarshalText() ([]byte, error) { return []byte("x"), nil }
 func (u *unreadable) UnmarshalText([]byte) error  { return errors.New("cannot be read") }
 
-type blocked struct{ U unreadable }
+type unreadableEvent struct{ U unreadable }
 
-func (blocked) shelfEvent() {}
+func (unreadableEvent) shelfEvent() {}
 
 func TestEventThatCannotBeReadBackIsRefused(t *testing.T) {
 	t.Parallel()
-	typ := aggregate.Define("shelf", func(s stubborn, _ event) stubborn { return s },
-		eventstore.NewCatalog(eventstore.TypeOf[blocked]("shelf.blocked")))
+	typ := aggregate.Define("shelf", func(s unchangedState, _ event) unchangedState { return s },
+		eventstore.NewCatalog(eventstore.TypeOf[unreadableEvent]("shelf.blocked")))
 	store := newStub()
-	_, err := aggregate.NewRepository(store, typ).Handle(t.Context(), "a", func(stubborn) ([]event, error) { return []event{blocked{}}, nil })
+	_, err := aggregate.NewRepository(store, typ).Handle(t.Context(), "a", func(unchangedState) ([]event, error) { return []event{unreadableEvent{}}, nil })
 	if err == nil || !strings.Contains(err.Error(), "cannot be read") {
 		t.Errorf("got %v", err)
 	}
 	wantVersion(t, store, "a", 0)
-	_, err = newShelves(store).Handle(t.Context(), "a", func(shelf) ([]event, error) { return []event{blocked{}}, nil })
+	_, err = newShelves(store).Handle(t.Context(), "a", func(shelf) ([]event, error) { return []event{unreadableEvent{}}, nil })
 	if !errors.Is(err, eventstore.ErrInvalid) {
 		t.Errorf("an event outside the catalog: got %v", err)
 	}

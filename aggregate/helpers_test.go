@@ -127,8 +127,8 @@ func (s *sleeps) retry() aggregate.Retry {
 }
 
 func newShelves(store aggregate.Store, opts ...aggregate.Option) *aggregate.Repository[shelf, event] {
-	var naps sleeps
-	return aggregate.NewRepository(store, shelfType, append([]aggregate.Option{aggregate.WithRetry(naps.retry())}, opts...)...)
+	var waits sleeps
+	return aggregate.NewRepository(store, shelfType, append([]aggregate.Option{aggregate.WithRetry(waits.retry())}, opts...)...)
 }
 
 func must[T any](t *testing.T) func(T, error) T {

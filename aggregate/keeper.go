@@ -59,13 +59,13 @@ func (r *Repository[S, E]) drainSnapshots(ctx context.Context) error {
 
 func (r *Repository[S, E]) dropSnapshots(ctx context.Context, id string) error {
 	stream := r.typ.Stream(id)
-	return r.without(ctx, &stream, "drop snapshots of "+stream.String(), func() error {
+	return r.withSnapshotsSuspended(ctx, &stream, "drop snapshots of "+stream.String(), func() error {
 		return r.snapshots.store.Delete(ctx, stream)
 	})
 }
 
 func (r *Repository[S, E]) dropAllSnapshots(ctx context.Context) error {
-	return r.without(ctx, nil, fmt.Sprintf("drop snapshots of all of %q", r.typ.category), func() error {
+	return r.withSnapshotsSuspended(ctx, nil, fmt.Sprintf("drop snapshots of all of %q", r.typ.category), func() error {
 		_, err := r.snapshots.store.DeleteCategory(ctx, r.typ.category)
 		return err
 	})
@@ -73,7 +73,7 @@ func (r *Repository[S, E]) dropAllSnapshots(ctx context.Context) error {
 
 func (r *Repository[S, E]) rebuildSnapshot(ctx context.Context, id string) error {
 	stream := r.typ.Stream(id)
-	return r.without(ctx, &stream, "rebuild snapshot of "+stream.String(), func() error {
+	return r.withSnapshotsSuspended(ctx, &stream, "rebuild snapshot of "+stream.String(), func() error {
 		if err := r.snapshots.store.Delete(ctx, stream); err != nil {
 			return err
 		}
@@ -85,18 +85,18 @@ func (r *Repository[S, E]) rebuildSnapshot(ctx context.Context, id string) error
 		if err != nil || state.version == 0 {
 			return err
 		}
-		j := snapshotJob{stream: stream, version: state.version, last: state.last, erasures: erasures, takenAt: r.snapshots.policy.Clock()}
-		if j.data, err = r.snapshots.encode(state.state); err != nil {
+		job := snapshotJob{stream: stream, version: state.version, lastID: state.lastID, erasures: erasures, takenAt: r.snapshots.policy.Clock()}
+		if job.data, err = r.snapshots.encode(state.state); err != nil {
 			return err
 		}
-		return r.saveSnapshot(ctx, j)
+		return r.saveSnapshot(ctx, job)
 	})
 }
 
-// without runs do while loads of the stream, or of all, use nothing but events, and after everything that came of
+// withSnapshotsSuspended runs do while loads of the stream, or of all, use nothing but events, and after everything that came of
 // earlier loads is out of the way: states in memory, and snapshots that wait or are being stored.
-func (r *Repository[S, E]) without(ctx context.Context, stream *eventstore.StreamID, doing string, do func() error) error {
-	fail := func(err error) error { return fmt.Errorf("aggregate: %s: %w", doing, err) }
+func (r *Repository[S, E]) withSnapshotsSuspended(ctx context.Context, stream *eventstore.StreamID, operation string, do func() error) error {
+	fail := func(err error) error { return fmt.Errorf("aggregate: %s: %w", operation, err) }
 	if r.snapshots == nil {
 		return fail(errNoSnapshots)
 	}
@@ -105,7 +105,7 @@ func (r *Repository[S, E]) without(ctx context.Context, stream *eventstore.Strea
 			return fail(err)
 		}
 	}
-	end := r.eras.suspend(stream)
+	end := r.generations.suspend(stream)
 	defer end()
 	if r.cache != nil && stream != nil {
 		r.cache.remove(*stream)
@@ -121,9 +121,9 @@ func (r *Repository[S, E]) without(ctx context.Context, stream *eventstore.Strea
 	return nil
 }
 
-// eras tell states that were loaded before snapshots were dropped from later ones: what came of the former must not
+// cacheGenerations tell states that were loaded before snapshots were dropped from later ones: what came of the former must not
 // become a snapshot, or be cached, any more. The zero value is ready. It is safe for concurrent use.
-type eras struct {
+type cacheGenerations struct {
 	current   atomic.Uint64
 	suspended atomic.Int64 // how many suspensions there are; 0, nearly always, spares the lock
 
@@ -133,22 +133,22 @@ type eras struct {
 }
 
 // begin is called before a load. It returns the era of what is loaded, and whether nothing but events may be used.
-func (e *eras) begin(stream eventstore.StreamID) (era uint64, eventsOnly bool) {
-	era = e.current.Load()
+func (e *cacheGenerations) begin(stream eventstore.StreamID) (generation uint64, eventsOnly bool) {
+	generation = e.current.Load()
 	if e.suspended.Load() == 0 {
-		return era, false
+		return generation, false
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return era, e.all > 0 || e.streams[stream] > 0
+	return generation, e.all > 0 || e.streams[stream] > 0
 }
 
-// now reports whether what was loaded in an era may still be kept.
-func (e *eras) now(era uint64) bool { return e.current.Load() == era }
+// isCurrent reports whether what was loaded in an era may still be kept.
+func (e *cacheGenerations) isCurrent(generation uint64) bool { return e.current.Load() == generation }
 
 // suspend makes loads of the stream, or of all, use nothing but events until end is called, and begins a new era. In
 // this order: who sees the new era sees the suspension.
-func (e *eras) suspend(stream *eventstore.StreamID) (end func()) {
+func (e *cacheGenerations) suspend(stream *eventstore.StreamID) (end func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.suspended.Add(1)

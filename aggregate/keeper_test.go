@@ -13,13 +13,13 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// wrongCounts counts in tens, as an Evolve with a mistake would, and leaves snapshots of that.
-func wrongCounts(t *testing.T, store *memory.Store, id string, commands int) {
+// storeWrongSnapshots counts in tens, as an Evolve with a mistake would, and leaves snapshots of that.
+func storeWrongSnapshots(t *testing.T, store *memory.Store, id string, commands int) {
 	t.Helper()
 	typ := aggregate.Define("count", func(s count, _ event) count { s.N += 10; return s }, countedCatalog)
 	wrong := aggregate.NewRepository(store, typ, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)))
 	for range commands {
-		must[aggregate.Result[count]](t)(wrong.Handle(t.Context(), id, up(1)))
+		must[aggregate.Result[count]](t)(wrong.Handle(t.Context(), id, increment(1)))
 	}
 	drain(t, wrong.Snapshots())
 }
@@ -27,8 +27,8 @@ func wrongCounts(t *testing.T, store *memory.Store, id string, commands int) {
 func TestRebuildEqualsAReplay(t *testing.T) {
 	t.Parallel()
 	for _, cacheBytes := range []int{0, 1 << 20} {
-		store, w := memory.New(memory.Config{}), &watcher{}
-		wrongCounts(t, store, "a", 7)
+		store, w := memory.New(memory.Config{}), &spyObserver{}
+		storeWrongSnapshots(t, store, "a", 7)
 		counts := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(100)), aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
 		if loaded := must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a")); loaded.State.N != 70 {
 			t.Fatalf("the mistake does not show: %+v", loaded)
@@ -50,13 +50,13 @@ func TestRebuildEqualsAReplay(t *testing.T) {
 	}
 }
 
-func TestDropRemovesTheSnapshotsOfOne(t *testing.T) {
+func TestDropRemovesOnlySelectedSnapshots(t *testing.T) {
 	t.Parallel()
-	store, w := memory.New(memory.Config{}), &watcher{}
+	store, w := memory.New(memory.Config{}), &spyObserver{}
 	counts := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)), aggregate.WithObserver(w))
 	shelves := newShelves(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)), aggregate.WithObserver(w))
 	for _, id := range []string{"a", "b", "c"} {
-		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), id, up(2)))
+		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), id, increment(2)))
 	}
 	must[aggregate.Result[shelf]](t)(shelves.Handle(t.Context(), "a", stock("pen", "ink")))
 	drain(t, counts.Snapshots())
@@ -85,7 +85,7 @@ func TestDropRemovesTheSnapshotsOfOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantFolded("dropped all counts", 2, 2, 0)
-	must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", up(1)))
+	must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(1)))
 	drain(t, counts.Snapshots())
 	must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a"))
 	if l := w.load(t); !l.Snapshot || l.Events != 0 {
@@ -94,22 +94,22 @@ func TestDropRemovesTheSnapshotsOfOne(t *testing.T) {
 }
 
 // A command that loaded a wrong snapshot before a rebuild leaves nothing of it behind.
-func TestRebuildReachesCommandsThatAreRunning(t *testing.T) {
+func TestRebuildInvalidatesRunningCommands(t *testing.T) {
 	t.Parallel()
 	for _, cacheBytes := range []int{0, 1 << 20} {
-		for name, mend := range map[string]func(*aggregate.SnapshotKeeper) error{
+		for name, repair := range map[string]func(*aggregate.SnapshotKeeper) error{
 			"rebuild":  func(k *aggregate.SnapshotKeeper) error { return k.Rebuild(context.Background(), "a") },
 			"drop":     func(k *aggregate.SnapshotKeeper) error { return k.Drop(context.Background(), "a") },
 			"drop all": func(k *aggregate.SnapshotKeeper) error { return k.DropAll(context.Background()) },
 		} {
 			store := memory.New(memory.Config{})
-			wrongCounts(t, store, "a", 3)
+			storeWrongSnapshots(t, store, "a", 3)
 			counts := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)), aggregate.WithCache(cacheBytes))
 			must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", func(s count) ([]event, error) {
 				if s.N != 30 {
 					t.Errorf("decides on %+v", s)
 				}
-				return []event{counted{}}, mend(counts.Snapshots())
+				return []event{counted{}}, repair(counts.Snapshots())
 			}))
 			drain(t, counts.Snapshots())
 			for range 2 {
@@ -122,34 +122,34 @@ func TestRebuildReachesCommandsThatAreRunning(t *testing.T) {
 }
 
 // What is kept in memory of other aggregates stays, and goes on to become snapshots.
-func TestRebuildLeavesOthersAlone(t *testing.T) {
+func TestRebuildKeepsOtherAggregatesCached(t *testing.T) {
 	t.Parallel()
-	q := newQueued(10, aggregate.WithCache(1<<20))
-	close(q.gate.through)
-	q.up(t, "a")
+	q := newGatedRepository(10, aggregate.WithCache(1<<20))
+	close(q.gate.release)
+	q.increment(t, "a")
 	drain(t, q.Snapshots())
 	if err := q.Snapshots().Rebuild(t.Context(), "b"); err != nil {
 		t.Fatal(err)
 	}
 	for want := range eventstore.Version(3) {
-		q.up(t, "a")
+		q.increment(t, "a")
 		if l := q.w.load(t); !l.Cached || l.Events != 0 {
 			t.Errorf("load %+v", l)
 		}
 		drain(t, q.Snapshots())
-		if got := q.at(t, "a"); got != want+2 {
+		if got := q.snapshotVersion(t, "a"); got != want+2 {
 			t.Errorf("snapshot at %d, want %d", got, want+2)
 		}
 	}
 }
 
 // What waits in the queue when snapshots are dropped is not stored, and what is being stored is waited for.
-func TestDropReachesTheQueue(t *testing.T) {
+func TestDropDiscardsQueuedSnapshots(t *testing.T) {
 	t.Parallel()
-	q := newQueued(10)
-	q.up(t, "a")
+	q := newGatedRepository(10)
+	q.increment(t, "a")
 	<-q.gate.arrived
-	q.up(t, "a", "b")
+	q.increment(t, "a", "b")
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := q.Snapshots().Drop(ended, "a"); !errors.Is(err, context.Canceled) {
@@ -157,23 +157,23 @@ func TestDropReachesTheQueue(t *testing.T) {
 	}
 	done := make(chan error)
 	go func() { done <- q.Snapshots().Drop(context.Background(), "a") }()
-	close(q.gate.through)
+	close(q.gate.release)
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
 	drain(t, q.Snapshots())
-	if a, b := q.at(t, "a"), q.at(t, "b"); a != 0 || b != 1 {
+	if a, b := q.snapshotVersion(t, "a"), q.snapshotVersion(t, "b"); a != 0 || b != 1 {
 		t.Errorf("snapshots at %d and %d, want none of a, and b's", a, b)
 	}
 }
 
 // Rebuilds beside commands that use and take snapshots: every state is right at all times.
-func TestRebuildBesideCommands(t *testing.T) {
+func TestRebuildDuringCommands(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
 	ids := []string{"a", "b", "c"}
 	for _, id := range ids {
-		wrongCounts(t, store, id, 5)
+		storeWrongSnapshots(t, store, id, 5)
 	}
 	counts := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(2)), aggregate.WithCache(1<<20))
 	for _, id := range ids {
@@ -186,7 +186,7 @@ func TestRebuildBesideCommands(t *testing.T) {
 		all.Go(func() {
 			for i := range 60 {
 				id := ids[(g+i)%len(ids)]
-				result, err := counts.Handle(context.Background(), id, up(1), aggregate.WithRetry(aggregate.Retry{Retries: 1000}))
+				result, err := counts.Handle(context.Background(), id, increment(1), aggregate.WithRetry(aggregate.Retry{Retries: 1000}))
 				if err != nil || result.State.N != int(result.Version) {
 					t.Errorf("%+v, %v", result, err)
 				}
@@ -214,7 +214,7 @@ func TestRebuildBesideCommands(t *testing.T) {
 	}
 }
 
-func TestKeeperErrors(t *testing.T) {
+func TestSnapshotKeeperErrors(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
 	without := newCounts(store).Snapshots()
@@ -240,11 +240,11 @@ func TestKeeperErrors(t *testing.T) {
 	broken := &brokenStore{Store: store.Snapshots()}
 	broken.save.Store(true)
 	counts := newCounts(store, aggregate.WithSnapshots(broken, quiet(snapshot.Never)))
-	must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", up(1)))
+	must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(1)))
 	if err := counts.Snapshots().Rebuild(t.Context(), "a"); !errors.Is(err, errTable) {
 		t.Errorf("rebuild without a table: %v", err)
 	}
-	mute := quiet(snapshot.Policy{Codec: &moodyCodec{eventstore.Msgpack, true}})
+	mute := quiet(snapshot.Policy{Codec: &panicCodec{eventstore.Msgpack, true}})
 	if err := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), mute)).Snapshots().Rebuild(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "cannot write today") {
 		t.Errorf("rebuild with a codec that panics: %v", err)
 	}

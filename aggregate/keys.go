@@ -40,11 +40,11 @@ func WithIdempotencyKey(key string, opts ...KeyOption) IdempotencyOption {
 
 // IdempotencyOption is made by [WithIdempotencyKey].
 type IdempotencyOption struct {
-	key       string
-	scope     *string
-	request   []byte
-	tell      bool
-	inContext *contextUse // of a key in a context, else nil
+	key           string
+	scope         *string
+	request       []byte
+	failIfRunning bool
+	usage         *keyUsage // of a key in a context, else nil
 }
 
 func (o IdempotencyOption) applyHandle(c *handleConfig) { c.key = &o }
@@ -66,7 +66,7 @@ func ForRequest(request []byte) KeyOption {
 
 // TellIfRunning returns an [*eventstore.InProgressError] at once while a command with the key is being executed, instead
 // of waiting for its outcome. Other processes are noticed if their calls ask to be told as well.
-func TellIfRunning() KeyOption { return func(o *IdempotencyOption) { o.tell = true } }
+func TellIfRunning() KeyOption { return func(o *IdempotencyOption) { o.failIfRunning = true } }
 
 // maxScope is the longest scope that stores take.
 const maxScope = 200
@@ -95,30 +95,30 @@ func (o *IdempotencyOption) claim(ctx context.Context, operation string) (events
 	if err != nil {
 		return eventstore.Claim{}, err
 	}
-	claim := eventstore.Claim{Scope: scope, Key: o.key, Request: requestOf(operation, o.request), Call: call}
+	claim := eventstore.Claim{Scope: scope, Key: o.key, Request: encodeRequest(operation, o.request), Call: call}
 	return claim, claim.Validate()
 }
 
-// requestOf joins operation and request; the former has no zero byte.
-func requestOf(operation string, request []byte) []byte {
+// encodeRequest joins operation and request; the former has no zero byte.
+func encodeRequest(operation string, request []byte) []byte {
 	return append(append([]byte(operation), 0), request...)
 }
 
-// keyed is a command's key, ready for use.
-type keyed struct {
+// commandKey is a command's key, ready for use.
+type commandKey struct {
 	store    eventstore.OnceAppender
 	claim    eventstore.Claim
 	option   *IdempotencyOption
 	refusals []Refusal
 	// aliases are other requests under which the same command may be stored.
 	aliases [][]byte
-	// doubtful: there is reason to think that an outcome is stored, so it is looked for before anything is decided.
-	doubtful  bool
-	stored    bool // an outcome is known to be stored
-	unchecked bool // there is no request to compare, and no handler has derived the key
+	// likelyDuplicate: there is reason to think that an outcome is stored, so it is looked for before anything is decided.
+	likelyDuplicate bool
+	stored          bool // an outcome is known to be stored
+	unchecked       bool // there is no request to compare, and no handler has derived the key
 }
 
-func newKeyed(ctx context.Context, store any, option *IdempotencyOption, operation string, refusals []Refusal) (*keyed, error) {
+func newCommandKey(ctx context.Context, store any, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
 	once, ok := store.(eventstore.OnceAppender)
 	if !ok {
 		return nil, &storeError{operation, fmt.Errorf("a store of type %T cannot keep the outcome of a command with a key: use one that is an eventstore.OnceAppender", store)}
@@ -127,16 +127,16 @@ func newKeyed(ctx context.Context, store any, option *IdempotencyOption, operati
 	if err != nil {
 		return nil, &storeError{operation, err}
 	}
-	if use := option.inContext; use != nil {
-		if use.ended.Load() {
+	if usage := option.usage; usage != nil {
+		if usage.ended.Load() {
 			return nil, misuse("%s is a second command under the key of one context, which the first has used up: "+
 				"put what belongs together into one Transact, or take the key away for the other (ContextWithIdempotencyKey with an empty key)", operation)
 		}
-		use.taken.Store(true)
+		usage.taken.Store(true)
 	}
-	k := &keyed{store: once, claim: claim, option: option, refusals: refusals, unchecked: option.request == nil && keydetail.From(ctx) == nil}
-	k.aliases = [][]byte{requestOf(expiring, option.request)} // Expire does not know the operation
-	if detail := option.detail(ctx); detail != nil && operation != expiring {
+	k := &commandKey{store: once, claim: claim, option: option, refusals: refusals, unchecked: option.request == nil && keydetail.From(ctx) == nil}
+	k.aliases = [][]byte{encodeRequest(expireOperation, option.request)} // Expire does not know the operation
+	if detail := option.detail(ctx); detail != nil && operation != expireOperation {
 		k.aliases = append(k.aliases, claim.Request) // as stored by earlier releases
 		k.claim.Request = slices.Concat(claim.Request, detail)
 	}
@@ -149,20 +149,20 @@ func (o *IdempotencyOption) detail(ctx context.Context) []byte {
 	if describe == nil {
 		return nil
 	}
-	return describe(keydetail.Key{Name: o.key, Inherited: o.inContext != nil && !o.inContext.inHandler, HasRequest: o.request != nil})
+	return describe(keydetail.Key{Name: o.key, Inherited: o.usage != nil && !o.usage.inHandler, HasRequest: o.request != nil})
 }
 
-// first looks up the first outcome.
-func (k *keyed) first(ctx context.Context) (eventstore.Outcome, bool, error) {
+// lookUp looks up the first outcome.
+func (k *commandKey) lookUp(ctx context.Context) (eventstore.Outcome, bool, error) {
 	outcome, found, err := k.store.FirstOutcome(ctx, k.claim)
 	if errors.Is(err, eventstore.ErrReusedKey) {
-		return k.underAlias(ctx, err)
+		return k.lookUpAliases(ctx, err)
 	}
 	return outcome, found, err
 }
 
-// underAlias looks for the outcome of a key that the store reports as reused. It returns reused if no alias matches.
-func (k *keyed) underAlias(ctx context.Context, reused error) (eventstore.Outcome, bool, error) {
+// lookUpAliases looks for the outcome of a key that the store reports as reused. It returns reused if no alias matches.
+func (k *commandKey) lookUpAliases(ctx context.Context, reused error) (eventstore.Outcome, bool, error) {
 	claim := k.claim
 	for _, claim.Request = range k.aliases {
 		outcome, found, err := k.store.FirstOutcome(ctx, claim)
@@ -173,8 +173,8 @@ func (k *keyed) underAlias(ctx context.Context, reused error) (eventstore.Outcom
 	return eventstore.Outcome{}, false, reused
 }
 
-// record stores an outcome without events.
-func (k *keyed) record(ctx context.Context, retry Retry, outcome eventstore.Outcome) (eventstore.Outcome, error) {
+// storeOutcome stores an outcome without events.
+func (k *commandKey) storeOutcome(ctx context.Context, retry Retry, outcome eventstore.Outcome) (eventstore.Outcome, error) {
 	send := func() (eventstore.Outcome, error) { return k.store.AppendOnce(ctx, k.claim, outcome) }
 	stored, err := send()
 	if errors.Is(err, eventstore.ErrUnconfirmed) {
@@ -183,25 +183,25 @@ func (k *keyed) record(ctx context.Context, retry Retry, outcome eventstore.Outc
 	return stored, err
 }
 
-// ended notes that an outcome is stored under the key, for who gave it by a context.
-func (k *keyed) ended(outcome eventstore.Outcome) {
+// markStored notes that an outcome is stored under the key, for who gave it by a context.
+func (k *commandKey) markStored(outcome eventstore.Outcome) {
 	k.stored = true
-	if use := k.option.inContext; use != nil {
+	if usage := k.option.usage; usage != nil {
 		if outcome.Kind == eventstore.OutcomeRefused {
-			use.refusal.Store(&outcome.Code)
+			usage.refusal.Store(&outcome.Code)
 		}
-		use.repeated.Store(outcome.Repeated)
-		use.ended.Store(true)
+		usage.repeated.Store(outcome.Repeated)
+		usage.ended.Store(true)
 	}
 }
 
-// outcomeOf returns the outcome to store for an error of a decision, and whether there is one.
-func (k *keyed) outcomeOf(err error, more []Refusal) (eventstore.Outcome, bool) {
-	if !lasting(err) {
+// refusalOutcome returns the outcome to store for an error of a decision, and whether there is one.
+func (k *commandKey) refusalOutcome(err error, typeRefusals []Refusal) (eventstore.Outcome, bool) {
+	if !isRefusal(err) {
 		return eventstore.Outcome{}, false
 	}
-	outcome := eventstore.Outcome{Kind: eventstore.OutcomeRefused, Text: safetext.Truncate(err.Error(), maxText)}
-	for _, r := range slices.Concat(k.refusals, more, alwaysRefuses) {
+	outcome := eventstore.Outcome{Kind: eventstore.OutcomeRefused, Text: safetext.Truncate(err.Error(), maxRefusalText)}
+	for _, r := range slices.Concat(k.refusals, typeRefusals, builtinRefusals) {
 		if errors.Is(err, r.err) {
 			outcome.Code = r.code
 			break
@@ -210,27 +210,27 @@ func (k *keyed) outcomeOf(err error, more []Refusal) (eventstore.Outcome, bool) 
 	return outcome, true
 }
 
-// lasting reports whether an error of a decision says something about the command, rather than about the moment.
-func lasting(err error) bool {
+// isRefusal reports whether an error of a decision says something about the command, rather than about the moment.
+func isRefusal(err error) bool {
 	var store *storeError
 	if eventstore.IsRetryable(err) || IsTransient(err) || errors.As(err, &store) {
 		return false
 	}
-	for _, passing := range [...]error{
+	for _, temporary := range [...]error{
 		context.Canceled, context.DeadlineExceeded, eventstore.ErrUnconfirmed, eventstore.ErrInProgress, ErrMisuse, ErrVersion,
 	} {
-		if errors.Is(err, passing) {
+		if errors.Is(err, temporary) {
 			return false
 		}
 	}
 	return true
 }
 
-const maxText = 8 << 10
+const maxRefusalText = 8 << 10
 
-// answer turns a stored outcome into this call's error.
-func (k *keyed) answer(outcome eventstore.Outcome) error {
-	k.ended(outcome)
+// outcomeError turns a stored outcome into this call's error.
+func (k *commandKey) outcomeError(outcome eventstore.Outcome) error {
+	k.markStored(outcome)
 	switch outcome.Kind {
 	case eventstore.OutcomeDone:
 		return nil
@@ -238,7 +238,7 @@ func (k *keyed) answer(outcome eventstore.Outcome) error {
 		return &ExpiredError{Scope: k.claim.Scope, Key: k.claim.Key, At: outcome.At}
 	}
 	refused := &RefusedError{Code: outcome.Code, Text: outcome.Text, At: outcome.At}
-	for _, r := range slices.Concat(k.refusals, alwaysRefuses) {
+	for _, r := range slices.Concat(k.refusals, builtinRefusals) {
 		if r.code == outcome.Code && outcome.Code != "" {
 			refused.sentinel = r.err
 			break

@@ -15,8 +15,8 @@ import (
 )
 
 func newAccounts(store aggregate.Store, opts ...aggregate.Option) *aggregate.Repository[Account, Event] {
-	var naps sleeps
-	return aggregate.NewRepository(store, purses, append([]aggregate.Option{aggregate.WithRetry(naps.retry())}, opts...)...)
+	var waits sleeps
+	return aggregate.NewRepository(store, mergingAccounts, append([]aggregate.Option{aggregate.WithRetry(waits.retry())}, opts...)...)
 }
 
 var (
@@ -24,14 +24,14 @@ var (
 	withdrawn = eventstore.TypeOf[Withdrawn]("account.withdrawn")
 	catalog   = eventstore.NewCatalog(eventstore.TypeOf[Opened]("account.opened"), deposited, withdrawn)
 
-	// purses are accounts whose commands may pass each other.
-	purses = aggregate.Define("account", Account.Evolve, catalog,
+	// mergingAccounts are accounts whose commands may pass each other.
+	mergingAccounts = aggregate.Define("account", Account.Evolve, catalog,
 		aggregate.Unaffected(deposited, deposited, withdrawn), aggregate.Unaffected(withdrawn, deposited),
 		aggregate.Refuses("funds", ErrFunds))
 )
 
-// elsewhere is what another process has: it does not wait for the lanes of this one.
-func elsewhere(store aggregate.Store) *aggregate.Repository[Account, Event] {
+// otherProcess is what another process has: it does not wait for the lanes of this one.
+func otherProcess(store aggregate.Store) *aggregate.Repository[Account, Event] {
 	return newAccounts(store, aggregate.WithoutLanes())
 }
 
@@ -39,16 +39,16 @@ func key(name string, opts ...aggregate.KeyOption) aggregate.HandleOption {
 	return aggregate.WithIdempotencyKey(name, opts...)
 }
 
-func never(t *testing.T) func(Account) ([]Event, error) {
+func mustNotDecide(t *testing.T) func(Account) ([]Event, error) {
 	return func(Account) ([]Event, error) { t.Error("decided"); return nil, errors.New("decided") }
 }
 
-// otherwise is the decision of a repeat. It may be made, but must not be stored.
-func otherwise(Account) ([]Event, error) { return []Event{Deposited{999}}, nil }
+// differentDecision is the decision of a repeat. It may be made, but must not be stored.
+func differentDecision(Account) ([]Event, error) { return []Event{Deposited{999}}, nil }
 
 type accountResult = aggregate.Result[Account]
 
-func TestRepeatReturnsTheFirstOutcome(t *testing.T) {
+func TestDuplicateReturnsFirstOutcome(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
@@ -58,7 +58,7 @@ func TestRepeatReturnsTheFirstOutcome(t *testing.T) {
 		t.Errorf("first %+v", first)
 	}
 	must[accountResult](t)(accounts.Handle(ctx, "a", Withdraw{30}.Decide))
-	again := must[accountResult](t)(newAccounts(store).Handle(ctx, "a", otherwise, key("k")))
+	again := must[accountResult](t)(newAccounts(store).Handle(ctx, "a", differentDecision, key("k")))
 	if !again.Repeated || again.Version != 1 || again.Written != 1 || again.State.Balance != 100 || again.Token.String() != first.Token.String() || again.StateErr != nil {
 		t.Errorf("repeat %+v, first %+v", again, first)
 	}
@@ -67,20 +67,20 @@ func TestRepeatReturnsTheFirstOutcome(t *testing.T) {
 	}
 }
 
-func TestRepeatIsFoundWhenTheStateCannotBeLoaded(t *testing.T) {
+func TestDuplicateSucceedsWhenLoadFails(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
 	first := must[accountResult](t)(accounts.Handle(t.Context(), "a", Deposit{100}.Decide, key("k")))
 	broken := errors.New("disk on fire")
 	store.read = func() error { return broken }
-	again, err := accounts.Handle(t.Context(), "a", otherwise, key("k"))
+	again, err := accounts.Handle(t.Context(), "a", differentDecision, key("k"))
 	if err != nil || !again.Repeated || again.Version != first.Version || !errors.Is(again.StateErr, broken) {
 		t.Errorf("%+v, %v", again, err)
 	}
 }
 
-func TestRepeatedRefusalIsTheFirst(t *testing.T) {
+func TestDuplicateReturnsStoredRefusal(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
@@ -90,7 +90,7 @@ func TestRepeatedRefusalIsTheFirst(t *testing.T) {
 		t.Fatalf("got %v, want the first refusal itself", err)
 	}
 	must[accountResult](t)(accounts.Handle(ctx, "a", Deposit{100}.Decide))
-	again, err := accounts.Handle(ctx, "a", otherwise, key("k"))
+	again, err := accounts.Handle(ctx, "a", differentDecision, key("k"))
 	var refused *aggregate.RefusedError
 	if !errors.As(err, &refused) || !errors.Is(err, ErrFunds) || !errors.Is(err, aggregate.ErrRefused) || refused.Code != "funds" || err.Error() != odd.Error() || !again.Repeated {
 		t.Errorf("%+v, %v", again, err)
@@ -112,7 +112,7 @@ func TestRepeatedRefusalIsTheFirst(t *testing.T) {
 	wantVersion(t, store, "s", 0)
 }
 
-func TestNothingToDoIsRemembered(t *testing.T) {
+func TestOutcomeWithoutEventsIsStored(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
@@ -127,14 +127,14 @@ func TestNothingToDoIsRemembered(t *testing.T) {
 	runs := 0
 	result, err := accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) {
 		runs++
-		must[accountResult](t)(elsewhere(store).Handle(t.Context(), "a", Deposit{1}.Decide))
+		must[accountResult](t)(otherProcess(store).Handle(t.Context(), "a", Deposit{1}.Decide))
 		return nil, nil
 	}, key("k2"))
 	if err != nil || runs != 1 || result.Attempts != 1 || result.Version != 2 {
 		t.Errorf("%d runs, %+v, %v", runs, result, err)
 	}
 	// A repeat has the state that it was decided on, not what came later.
-	late := must[accountResult](t)(accounts.Handle(t.Context(), "a", otherwise, key("k2")))
+	late := must[accountResult](t)(accounts.Handle(t.Context(), "a", differentDecision, key("k2")))
 	if !late.Repeated || late.Version != 2 || late.State.Balance != 0 || late.Written != 0 {
 		t.Errorf("repeat %+v", late)
 	}
@@ -186,7 +186,7 @@ func TestKeysAreForOneRequestAndScope(t *testing.T) {
 }
 
 // What says nothing about the command is not its outcome.
-func TestPassingErrorsAreNotRemembered(t *testing.T) {
+func TestTransientErrorsAreNotStored(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
@@ -226,14 +226,14 @@ func TestPassingErrorsAreNotRemembered(t *testing.T) {
 	}
 }
 
-func TestRefusalIsNotLostForItsWords(t *testing.T) {
+func TestRefusalTextIsSanitized(t *testing.T) {
 	t.Parallel()
 	accounts := newAccounts(newStub())
 	bad := errors.New("bad \x00 \xff " + strings.Repeat("é", 5000))
 	if _, err := accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) { return nil, bad }, key("k")); err != bad {
 		t.Fatalf("%v", err)
 	}
-	_, err := accounts.Handle(t.Context(), "a", otherwise, key("k"))
+	_, err := accounts.Handle(t.Context(), "a", differentDecision, key("k"))
 	if !errors.Is(err, aggregate.ErrRefused) || len(err.Error()) > 8<<10 || !strings.HasSuffix(err.Error(), "é…") {
 		t.Errorf("%d bytes: %.40s", len(err.Error()), err)
 	}
@@ -244,7 +244,7 @@ func TestRefusalThatCannotBeStored(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	broken := errors.New("disk on fire")
-	store.once.instead = func(onceFunc, eventstore.Claim, eventstore.Outcome) (eventstore.Outcome, error) {
+	store.once.intercept = func(onceFunc, eventstore.Claim, eventstore.Outcome) (eventstore.Outcome, error) {
 		return eventstore.Outcome{}, broken
 	}
 	_, err := newAccounts(store).Handle(t.Context(), "a", Withdraw{1}.Decide, key("k"))
@@ -253,14 +253,14 @@ func TestRefusalThatCannotBeStored(t *testing.T) {
 	}
 }
 
-func TestLostAnswersWithAKey(t *testing.T) {
+func TestUnconfirmedAppendWithKeyIsResent(t *testing.T) {
 	t.Parallel()
 	lost := fmt.Errorf("connection lost: %w", eventstore.ErrUnconfirmed)
 	for _, refused := range []bool{false, true} {
 		for _, stored := range []bool{false, true} {
 			store := newStub()
 			n := 0
-			store.once.instead = func(next onceFunc, _ eventstore.Claim, _ eventstore.Outcome) (eventstore.Outcome, error) {
+			store.once.intercept = func(next onceFunc, _ eventstore.Claim, _ eventstore.Outcome) (eventstore.Outcome, error) {
 				if n++; n > 1 {
 					return next()
 				}
@@ -281,14 +281,14 @@ func TestLostAnswersWithAKey(t *testing.T) {
 	}
 	// Timeout, then retry: the caller never learns; the command is there, or it is not, and the retry is right.
 	store := newStub()
-	store.once.instead = func(next onceFunc, _ eventstore.Claim, _ eventstore.Outcome) (eventstore.Outcome, error) {
+	store.once.intercept = func(next onceFunc, _ eventstore.Claim, _ eventstore.Outcome) (eventstore.Outcome, error) {
 		_, _ = next()
 		return eventstore.Outcome{}, lost
 	}
 	if _, err := newAccounts(store).Handle(t.Context(), "a", Deposit{7}.Decide, key("k")); !errors.Is(err, eventstore.ErrUnconfirmed) {
 		t.Fatal(err)
 	}
-	result, err := newAccounts(store).Handle(t.Context(), "a", otherwise, key("k"))
+	result, err := newAccounts(store).Handle(t.Context(), "a", differentDecision, key("k"))
 	if err != nil || !result.Repeated || result.State.Balance != 7 {
 		t.Errorf("%+v, %v", result, err)
 	}
@@ -300,7 +300,7 @@ func TestOutcomeOfAnotherProcessIsFound(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		command func(Account) ([]Event, error)
-		mine    func(Account) ([]Event, error)
+		decided func(Account) ([]Event, error)
 		want    error
 	}{
 		{"both accept", Deposit{1}.Decide, Deposit{1}.Decide, nil}, {"the first accepted", Deposit{1}.Decide, Withdraw{1}.Decide, nil},
@@ -311,9 +311,9 @@ func TestOutcomeOfAnotherProcessIsFound(t *testing.T) {
 		result, err := newAccounts(store).Handle(t.Context(), "a", func(a Account) ([]Event, error) {
 			if runs++; runs == 1 {
 				// Through another store value, which the gate of this process does not see as the same.
-				_, _ = newAccounts(&process{store}).Handle(t.Context(), "a", test.command, key("k"))
+				_, _ = newAccounts(&otherProcessStore{store}).Handle(t.Context(), "a", test.command, key("k"))
 			}
-			return test.mine(a)
+			return test.decided(a)
 		}, key("k"))
 		if !errors.Is(err, test.want) || !result.Repeated || runs != 1 {
 			t.Errorf("%s: %+v, %v after %d runs", test.name, result, err, runs)
@@ -327,12 +327,12 @@ func TestOutcomeOfAnotherProcessIsFound(t *testing.T) {
 	}
 }
 
-// process is a store as another process has it.
-type process struct{ *stub }
+// otherProcessStore is a store as another process has it.
+type otherProcessStore struct{ *stub }
 
 func streamOf(t *testing.T, store eventstore.StreamReader, id string) (events []eventstore.RecordedEvent) {
 	t.Helper()
-	for e, err := range store.ReadStream(t.Context(), purses.Stream(id), eventstore.Range{}) {
+	for e, err := range store.ReadStream(t.Context(), mergingAccounts.Stream(id), eventstore.Range{}) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -366,7 +366,7 @@ func TestKeysInTransactions(t *testing.T) {
 	if err != nil || err2 != nil || runs != 1 || first.Repeated || !again.Repeated || !bytes.Equal(again.Result, []byte("receipt 7")) || !bytes.Equal(first.Result, again.Result) {
 		t.Fatalf("%+v, %v, then %+v, %v after %d runs", first, err, again, err2, runs)
 	}
-	if again.Versions[purses.Stream("a")] != 2 || again.Versions[purses.Stream("b")] != 1 || again.Token.String() != first.Token.String() || !again.RecordedAt.Equal(first.RecordedAt) {
+	if again.Versions[mergingAccounts.Stream("a")] != 2 || again.Versions[mergingAccounts.Stream("b")] != 1 || again.Token.String() != first.Token.String() || !again.RecordedAt.Equal(first.RecordedAt) {
 		t.Errorf("%+v, want as in %+v", again, first)
 	}
 	_, err = aggregate.Transact(t.Context(), store, run(100), key("k2"))
@@ -388,7 +388,7 @@ func TestKeysInTransactions(t *testing.T) {
 	}
 }
 
-func TestKeyOfTheContext(t *testing.T) {
+func TestKeyFromContext(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
@@ -428,12 +428,12 @@ func TestExpire(t *testing.T) {
 			t.Fatalf("%+v, %v", outcome, err)
 		}
 	}
-	_, err := accounts.Handle(ctx, "a", otherwise, key("late", request))
+	_, err := accounts.Handle(ctx, "a", differentDecision, key("late", request))
 	var expired *aggregate.ExpiredError
 	if !errors.As(err, &expired) || expired.Key != "late" || !errors.Is(err, aggregate.ErrExpired) {
 		t.Errorf("after it expired: %v", err)
 	}
-	if _, err = accounts.Handle(ctx, "a", otherwise, key("late")); !errors.Is(err, eventstore.ErrReusedKey) {
+	if _, err = accounts.Handle(ctx, "a", differentDecision, key("late")); !errors.Is(err, eventstore.ErrReusedKey) {
 		t.Errorf("another request: %v", err)
 	}
 	must[accountResult](t)(accounts.Handle(ctx, "a", Deposit{1}.Decide, key("early", request)))
@@ -468,16 +468,16 @@ func TestExpire(t *testing.T) {
 // plainStore can only append and read.
 type plainStore struct{ aggregate.Store }
 
-func TestKeysNeedAStoreThatKeepsThem(t *testing.T) {
+func TestKeysRequireOnceAppender(t *testing.T) {
 	t.Parallel()
 	store := &plainStore{memory.New(memory.Config{})}
-	_, err := newAccounts(store).Handle(t.Context(), "a", otherwise, key("k"))
+	_, err := newAccounts(store).Handle(t.Context(), "a", differentDecision, key("k"))
 	if err == nil || !strings.Contains(err.Error(), "OnceAppender") {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestRefusesRefusesMistakes(t *testing.T) {
+func TestRefusesPanicsOnInvalidArguments(t *testing.T) {
 	t.Parallel()
 	for _, f := range []func(){
 		func() { aggregate.Refuses("", ErrFunds) }, func() { aggregate.Refuses("x", nil) }, func() { aggregate.Refuses("a\x00", ErrFunds) },
@@ -488,18 +488,18 @@ func TestRefusesRefusesMistakes(t *testing.T) {
 	}
 }
 
-type observed struct {
+type commandObserver struct {
 	eventstore.NopObserver
 	commands []eventstore.CommandObservation
 }
 
-func (o *observed) ObserveCommand(c eventstore.CommandObservation) {
+func (o *commandObserver) ObserveCommand(c eventstore.CommandObservation) {
 	o.commands = append(o.commands, c)
 }
 
 func TestCommandsAreObserved(t *testing.T) {
 	t.Parallel()
-	o := &observed{}
+	o := &commandObserver{}
 	store := newStub()
 	accounts := newAccounts(store, aggregate.WithObserver(o))
 	for _, decide := range []func(Account) ([]Event, error){Deposit{1}.Decide, Deposit{1}.Decide, Withdraw{10}.Decide} {

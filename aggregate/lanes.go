@@ -10,192 +10,192 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// patience is how long a turn may last before the next begins beside it.
-const patience = time.Second
+// holdTimeout is how long a turn may last before the next begins beside it.
+const holdTimeout = time.Second
 
 // WithoutLanes lets the commands of a repository on one stream run side by side, as those of different processes do,
 // instead of one after the other with all that this process has for the stream. Each still decides on what is stored, or again.
 func WithoutLanes() Option {
-	return optionFunc(func(c *repositoryConfig) { c.noLanes = true })
+	return optionFunc(func(c *repositoryConfig) { c.noQueues = true })
 }
 
-// turns lets those who name the same key go one after the other, in the order in which they came. It is a courtesy that
+// keyedMutex lets those who name the same key go one after the other, in the order in which they came. It is a courtesy that
 // saves work, never a lock that something depends on: who has had the turn for longer than patience loses it to the next
 // in line. So a command that is given from within another one on the same key cannot hang for ever, and what is slow
 // gains one companion in each such time, not all that wait.
 //
 // It takes memory only for keys in use, and is safe for concurrent use.
-type turns[K comparable] struct {
-	patience time.Duration
+type keyedMutex[K comparable] struct {
+	timeout time.Duration
 
-	mu    sync.Mutex
-	lines map[K]*line
+	mu     sync.Mutex
+	queues map[K]*waitQueue
 }
 
-// line is who has the turn, and who waits.
-type line struct {
-	holder  *turn
+// waitQueue is who has the turn, and who waits.
+type waitQueue struct {
+	holder  *ticket
 	since   time.Time
-	waiting []*turn
+	waiting []*ticket
 }
 
-// turn is one who came. Its channel is closed when its turn has come.
-type turn struct{ come chan struct{} }
+// ticket is one who came. Its channel is closed when its turn has come.
+type ticket struct{ granted chan struct{} }
 
-func newTurns[K comparable](patience time.Duration) *turns[K] {
-	return &turns[K]{patience: patience, lines: map[K]*line{}}
+func newKeyedMutex[K comparable](timeout time.Duration) *keyedMutex[K] {
+	return &keyedMutex[K]{timeout: timeout, queues: map[K]*waitQueue{}}
 }
 
 // enter waits until it is the caller's turn, which the caller leaves. Waiting ends with ctx, whose error comes back then.
-func (t *turns[K]) enter(ctx context.Context, key K) (*turn, error) {
-	me, first := t.queue(key)
+func (m *keyedMutex[K]) lock(ctx context.Context, key K) (*ticket, error) {
+	own, first := m.enqueue(key)
 	if first {
-		return me, nil
+		return own, nil
 	}
-	timer := time.NewTimer(t.patience)
+	timer := time.NewTimer(m.timeout)
 	defer timer.Stop()
 	for {
 		select {
-		case <-me.come:
-			return me, nil
+		case <-own.granted:
+			return own, nil
 		case <-ctx.Done():
-			t.giveUp(key, me)
+			m.cancel(key, own)
 			return nil, ctx.Err()
 		case <-timer.C:
-			timer.Reset(t.hurry(key))
+			timer.Reset(m.preempt(key))
 		}
 	}
 }
 
-// tryEnter takes the turn if nobody has it; else it returns nil.
-func (t *turns[K]) tryEnter(key K) *turn {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.lines[key] != nil {
+// tryLock takes the turn if nobody has it; else it returns nil.
+func (m *keyedMutex[K]) tryLock(key K) *ticket {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.queues[key] != nil {
 		return nil
 	}
-	me := &turn{}
-	t.lines[key] = &line{holder: me, since: time.Now()}
-	return me
+	own := &ticket{}
+	m.queues[key] = &waitQueue{holder: own, since: time.Now()}
+	return own
 }
 
-func (t *turns[K]) queue(key K) (me *turn, first bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	l := t.lines[key]
-	if l == nil {
-		me = &turn{}
-		t.lines[key] = &line{holder: me, since: time.Now()}
-		return me, true
+func (m *keyedMutex[K]) enqueue(key K) (own *ticket, first bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.queues[key]
+	if q == nil {
+		own = &ticket{}
+		m.queues[key] = &waitQueue{holder: own, since: time.Now()}
+		return own, true
 	}
-	me = &turn{come: make(chan struct{})}
-	l.waiting = append(l.waiting, me)
-	return me, false
+	own = &ticket{granted: make(chan struct{})}
+	q.waiting = append(q.waiting, own)
+	return own, false
 }
 
 // leave ends a turn; leaving again, or after the turn was lost, is harmless. open lets all that wait go at once.
-func (t *turns[K]) leave(key K, me *turn, open bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	l := t.lines[key]
-	if l == nil || l.holder != me {
+func (m *keyedMutex[K]) unlock(key K, own *ticket, wakeAll bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.queues[key]
+	if q == nil || q.holder != own {
 		return
 	}
-	if !open {
-		t.next(key, l)
+	if !wakeAll {
+		m.grantNext(key, q)
 		return
 	}
-	for _, w := range l.waiting {
-		close(w.come)
+	for _, w := range q.waiting {
+		close(w.granted)
 	}
-	delete(t.lines, key)
+	delete(m.queues, key)
 }
 
-// giveUp leaves the line, or the turn that came in the same moment.
-func (t *turns[K]) giveUp(key K, me *turn) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	l := t.lines[key]
+// cancel leaves the line, or the turn that came in the same moment.
+func (m *keyedMutex[K]) cancel(key K, own *ticket) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.queues[key]
 	switch {
-	case l == nil:
-	case l.holder == me:
-		t.next(key, l)
+	case q == nil:
+	case q.holder == own:
+		m.grantNext(key, q)
 	default:
-		l.waiting = slices.DeleteFunc(l.waiting, func(w *turn) bool { return w == me })
+		q.waiting = slices.DeleteFunc(q.waiting, func(w *ticket) bool { return w == own })
 	}
 }
 
 // hurry passes the turn on when it has lasted too long, and returns the time until the next look.
-func (t *turns[K]) hurry(key K) time.Duration {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	l := t.lines[key]
-	if l == nil {
-		return t.patience
+func (m *keyedMutex[K]) preempt(key K) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.queues[key]
+	if q == nil {
+		return m.timeout
 	}
-	if time.Since(l.since) >= t.patience {
-		t.next(key, l)
+	if time.Since(q.since) >= m.timeout {
+		m.grantNext(key, q)
 	}
-	return max(t.patience-time.Since(l.since), time.Millisecond)
+	return max(m.timeout-time.Since(q.since), time.Millisecond)
 }
 
-func (t *turns[K]) next(key K, l *line) {
-	if len(l.waiting) == 0 {
-		delete(t.lines, key)
+func (m *keyedMutex[K]) grantNext(key K, q *waitQueue) {
+	if len(q.waiting) == 0 {
+		delete(m.queues, key)
 		return
 	}
-	l.holder, l.since = l.waiting[0], time.Now()
-	l.waiting[0] = nil
-	l.waiting = l.waiting[1:]
-	close(l.holder.come)
+	q.holder, q.since = q.waiting[0], time.Now()
+	q.waiting[0] = nil
+	q.waiting = q.waiting[1:]
+	close(q.holder.granted)
 }
 
-// lane is the way to one stream of a store.
-type lane struct {
+// queueKey is the way to one stream of a store.
+type queueKey struct {
 	store  any
 	stream eventstore.StreamID
 }
 
-// inLanes are the commands of this process that are on their way to a stream, through whichever repository.
-var inLanes = newTurns[lane](patience)
+// streamQueues are the commands of this process that are on their way to a stream, through whichever repository.
+var streamQueues = newKeyedMutex[queueKey](holdTimeout)
 
-// enterLanes takes the lanes, one after the other.
-func enterLanes(ctx context.Context, in *turns[lane], lanes []lane) (leave func(), err error) {
-	entered := make([]*turn, 0, len(lanes))
-	leave = func() {
-		for i, me := range entered {
-			in.leave(lanes[i], me, false)
+// lockQueues takes the lanes, one after the other.
+func lockQueues(ctx context.Context, mutex *keyedMutex[queueKey], keys []queueKey) (unlock func(), err error) {
+	held := make([]*ticket, 0, len(keys))
+	unlock = func() {
+		for i, own := range held {
+			mutex.unlock(keys[i], own, false)
 		}
 	}
-	for _, l := range lanes {
-		me, err := in.enter(ctx, l)
+	for _, q := range keys {
+		own, err := mutex.lock(ctx, q)
 		if err != nil {
-			leave()
+			unlock()
 			return nil, err
 		}
-		entered = append(entered, me)
+		held = append(held, own)
 	}
-	return leave, nil
+	return unlock, nil
 }
 
-// enterLanes takes the lanes that the command is known to need, unless it has them.
-func (c *command) enterLanes(ctx context.Context) error {
-	if slices.Equal(c.lanes, c.entered) {
+// enterQueues takes the lanes that the command is known to need, unless it has them.
+func (c *command) enterQueues(ctx context.Context) error {
+	if slices.Equal(c.keys, c.heldQueues) {
 		return nil
 	}
-	c.leaveLanes()
-	lanes := slices.Clone(c.lanes)
-	leave, err := enterLanes(ctx, inLanes, lanes)
+	c.leaveQueues()
+	keys := slices.Clone(c.keys)
+	unlock, err := lockQueues(ctx, streamQueues, keys)
 	if err != nil {
 		return fmt.Errorf("aggregate: %s: wait for the commands before it: %w", c.operation, err)
 	}
-	c.leave, c.entered = leave, lanes
+	c.releaseQueues, c.heldQueues = unlock, keys
 	return nil
 }
 
-func (c *command) leaveLanes() {
-	if c.leave != nil {
-		c.leave()
+func (c *command) leaveQueues() {
+	if c.releaseQueues != nil {
+		c.releaseQueues()
 	}
-	c.leave, c.entered = nil, nil
+	c.releaseQueues, c.heldQueues = nil, nil
 }

@@ -12,21 +12,21 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-func (t *turns[K]) size() int {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.lines)
+func (m *keyedMutex[K]) size() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.queues)
 }
 
-func TestTurnsComeInOrder(t *testing.T) {
+func TestKeyedMutexIsFIFO(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		turns := newTurns[string](time.Second)
-		held, err := turns.enter(t.Context(), "a")
+		locks := newKeyedMutex[string](time.Second)
+		held, err := locks.lock(t.Context(), "a")
 		if err != nil {
 			t.Fatal(err)
 		}
-		other, err := turns.enter(t.Context(), "b") // another key is free
+		other, err := locks.lock(t.Context(), "b") // another key is free
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -35,7 +35,7 @@ func TestTurnsComeInOrder(t *testing.T) {
 		inside := 0
 		for i := range 20 {
 			go func() {
-				me, err := turns.enter(t.Context(), "a")
+				own, err := locks.lock(t.Context(), "a")
 				if err != nil {
 					t.Error(err)
 					return
@@ -50,35 +50,35 @@ func TestTurnsComeInOrder(t *testing.T) {
 				mu.Lock()
 				inside--
 				mu.Unlock()
-				turns.leave("a", me, false)
-				turns.leave("a", me, true) // more are harmless
+				locks.unlock("a", own, false)
+				locks.unlock("a", own, true) // more are harmless
 			}()
 			synctest.Wait() // it stands in line
 		}
-		turns.leave("a", held, false)
+		locks.unlock("a", held, false)
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if len(order) != 20 || !slices.IsSorted(order) {
 			t.Errorf("order %v", order)
 		}
-		turns.leave("b", other, false)
-		if n := turns.size(); n != 0 {
+		locks.unlock("b", other, false)
+		if n := locks.size(); n != 0 {
 			t.Errorf("%d keys are remembered when nobody waits", n)
 		}
 	})
 }
 
-func TestTurnsThatLastTooLongAreLost(t *testing.T) {
+func TestKeyedMutexPreemptsSlowHolder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		turns := newTurns[string](time.Second)
-		held, _ := turns.enter(t.Context(), "a")
+		locks := newKeyedMutex[string](time.Second)
+		held, _ := locks.lock(t.Context(), "a")
 		start := time.Now()
 		entered := make([]time.Duration, 3)
-		all := make([]*turn, 3)
+		all := make([]*ticket, 3)
 		for i := range 3 {
 			go func() {
-				all[i], _ = turns.enter(t.Context(), "a")
+				all[i], _ = locks.lock(t.Context(), "a")
 				entered[i] = time.Since(start)
 			}()
 			synctest.Wait()
@@ -91,30 +91,30 @@ func TestTurnsThatLastTooLongAreLost(t *testing.T) {
 				t.Errorf("%d entered after %s, want %s", i, d, want)
 			}
 		}
-		turns.leave("a", held, true) // lost long ago: it must not end another's turn
-		turns.leave("a", all[0], false)
-		if turns.tryEnter("a") != nil {
+		locks.unlock("a", held, true) // lost long ago: it must not end another's turn
+		locks.unlock("a", all[0], false)
+		if locks.tryLock("a") != nil {
 			t.Error("who had lost the turn gave away another's")
 		}
-		turns.leave("a", all[2], false)
-		if n := turns.size(); n != 0 {
+		locks.unlock("a", all[2], false)
+		if n := locks.size(); n != 0 {
 			t.Errorf("%d keys are remembered", n)
 		}
 	})
 }
 
-func TestWaitingForATurnEndsWithTheContext(t *testing.T) {
+func TestKeyedMutexWaitEndsWithContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		turns := newTurns[string](time.Second)
-		held, _ := turns.enter(t.Context(), "a")
+		locks := newKeyedMutex[string](time.Second)
+		held, _ := locks.lock(t.Context(), "a")
 		var errs []error
 		var mu sync.Mutex
 		for range 5 {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 			go func() {
 				defer cancel()
-				_, err := turns.enter(ctx, "a")
+				_, err := locks.lock(ctx, "a")
 				mu.Lock()
 				defer mu.Unlock()
 				errs = append(errs, err)
@@ -130,37 +130,37 @@ func TestWaitingForATurnEndsWithTheContext(t *testing.T) {
 		if len(errs) != 5 {
 			t.Errorf("%d gave up", len(errs))
 		}
-		turns.leave("a", held, false)
-		if n := turns.size(); n != 0 {
+		locks.unlock("a", held, false)
+		if n := locks.size(); n != 0 {
 			t.Errorf("%d keys are remembered", n)
 		}
 	})
 }
 
 // When there is nothing to wait for any more, all go at once.
-func TestAllGoWhenTheLineOpens(t *testing.T) {
+func TestKeyedMutexWakesAllWaiters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		turns := newTurns[string](time.Hour)
-		held, _ := turns.enter(t.Context(), "a")
+		locks := newKeyedMutex[string](time.Hour)
+		held, _ := locks.lock(t.Context(), "a")
 		start := make(chan struct{})
 		var all sync.WaitGroup
 		all.Add(10)
 		for range 10 {
 			go func() {
-				me, err := turns.enter(t.Context(), "a")
+				own, err := locks.lock(t.Context(), "a")
 				all.Done()
 				if err != nil {
 					t.Error(err)
 				}
 				<-start
-				turns.leave("a", me, false)
+				locks.unlock("a", own, false)
 			}()
 		}
 		synctest.Wait()
-		turns.leave("a", held, true)
+		locks.unlock("a", held, true)
 		all.Wait() // all have entered, none has left
-		if n := turns.size(); n != 0 {
+		if n := locks.size(); n != 0 {
 			t.Errorf("%d keys are remembered", n)
 		}
 		close(start)
@@ -168,46 +168,46 @@ func TestAllGoWhenTheLineOpens(t *testing.T) {
 }
 
 // A turn that comes in the very moment in which its owner gives up goes to the next.
-func TestTurnsAreNotLostWithWhoGivesUp(t *testing.T) {
+func TestKeyedMutexSurvivesCanceledWaiters(t *testing.T) {
 	t.Parallel()
-	turns := newTurns[int](time.Hour)
+	locks := newKeyedMutex[int](time.Hour)
 	var all sync.WaitGroup
 	for i := range 2000 {
 		ctx, cancel := context.WithCancel(t.Context())
 		all.Go(func() {
-			me, err := turns.enter(ctx, i%3)
+			own, err := locks.lock(ctx, i%3)
 			if err == nil {
-				turns.leave(i%3, me, i%5 == 0)
+				locks.unlock(i%3, own, i%5 == 0)
 			}
 		})
 		all.Go(cancel)
 	}
 	all.Wait()
-	if n := turns.size(); n != 0 {
+	if n := locks.size(); n != 0 {
 		t.Errorf("%d keys are remembered", n)
 	}
 }
 
-func TestEveryLaneOrNone(t *testing.T) {
+func TestLockQueuesTakesAllOrNone(t *testing.T) {
 	t.Parallel()
-	lanes := newTurns[lane](time.Hour)
-	a, b := lane{"s", eventstore.NewStreamID("shelf", "a")}, lane{"s", eventstore.NewStreamID("shelf", "b")}
-	taken, err := enterLanes(t.Context(), lanes, []lane{b})
+	queues := newKeyedMutex[queueKey](time.Hour)
+	a, b := queueKey{"s", eventstore.NewStreamID("shelf", "a")}, queueKey{"s", eventstore.NewStreamID("shelf", "b")}
+	unlockB, err := lockQueues(t.Context(), queues, []queueKey{b})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := enterLanes(ctx, lanes, []lane{a, b}); !errors.Is(err, context.Canceled) || lanes.size() != 1 {
-		t.Errorf("%v, %d lanes are taken", err, lanes.size())
+	if _, err := lockQueues(ctx, queues, []queueKey{a, b}); !errors.Is(err, context.Canceled) || queues.size() != 1 {
+		t.Errorf("%v, %d lanes are taken", err, queues.size())
 	}
-	taken()
-	both, err := enterLanes(t.Context(), lanes, []lane{a, b})
-	if err != nil || lanes.size() != 2 {
-		t.Fatalf("%v, %d lanes", err, lanes.size())
+	unlockB()
+	unlockBoth, err := lockQueues(t.Context(), queues, []queueKey{a, b})
+	if err != nil || queues.size() != 2 {
+		t.Fatalf("%v, %d lanes", err, queues.size())
 	}
-	both()
-	if lanes.size() != 0 {
-		t.Errorf("%d lanes are taken", lanes.size())
+	unlockBoth()
+	if queues.size() != 0 {
+		t.Errorf("%d lanes are taken", queues.size())
 	}
 }

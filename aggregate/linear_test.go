@@ -47,17 +47,17 @@ type answer struct {
 	unsure           bool // an earlier call with the key may have been the first
 }
 
-type machine struct {
+type modelState struct {
 	version, balance int64
 	known            map[string]answer
 }
 
-var account = porcupine.Model{
-	Init: func() any { return machine{} },
+var accountModel = porcupine.Model{
+	Init: func() any { return modelState{} },
 	Step: func(state, input, output any) (bool, any) {
-		m, in, out := state.(machine), input.(order), output.(answer)
+		m, in, out := state.(modelState), input.(order), output.(answer)
 		if first, known := m.known[in.key]; known && in.key != "" {
-			return (out.repeated || out.unsure) && out.accepted == first.accepted && out.fits(first.version, first.balance), m
+			return (out.repeated || out.unsure) && out.accepted == first.accepted && out.matches(first.version, first.balance), m
 		}
 		if out.repeated && !out.unsure || out.accepted != (in.take <= m.balance) {
 			return false, m
@@ -77,16 +77,16 @@ var account = porcupine.Model{
 			}
 			m.known[in.key] = answer{accepted: out.accepted, version: m.version, balance: m.balance}
 		}
-		return out.fits(m.version, m.balance), m
+		return out.matches(m.version, m.balance), m
 	},
 	Equal: func(a, b any) bool {
-		x, y := a.(machine), b.(machine)
+		x, y := a.(modelState), b.(modelState)
 		return x.version == y.version && x.balance == y.balance && maps.Equal(x.known, y.known)
 	},
 	DescribeOperation: func(in, out any) string { return fmt.Sprintf("%+v -> %+v", in, out) },
 }
 
-func (a answer) fits(version, balance int64) bool {
+func (a answer) matches(version, balance int64) bool {
 	return (a.version < 0 || a.version == version) && (a.balance < 0 || a.balance == balance)
 }
 
@@ -113,7 +113,7 @@ type clock struct{ now atomic.Int64 }
 
 // linearizable reports whether a history of one account is one of the machine's.
 func linearizable(t interface{ Fatalf(string, ...any) }, history []porcupine.Operation) bool {
-	switch porcupine.CheckOperationsTimeout(account, history, time.Minute) {
+	switch porcupine.CheckOperationsTimeout(accountModel, history, time.Minute) {
 	case porcupine.Ok:
 		return true
 	case porcupine.Illegal:
@@ -123,8 +123,8 @@ func linearizable(t interface{ Fatalf(string, ...any) }, history []porcupine.Ope
 	return false
 }
 
-// atOnce executes orders on one account so that all have decided before any appends.
-func atOnce(repositories []*aggregate.Repository[Account, Event], c *clock, orders []order) (history []porcupine.Operation, merged int, _ error) {
+// runConcurrently executes orders on one account so that all have decided before any appends.
+func runConcurrently(repositories []*aggregate.Repository[Account, Event], c *clock, orders []order) (history []porcupine.Operation, merged int, _ error) {
 	var mu sync.Mutex
 	var all, decided sync.WaitGroup
 	decided.Add(len(orders))
@@ -156,8 +156,8 @@ func atOnce(repositories []*aggregate.Repository[Account, Event], c *clock, orde
 	return history, merged, errors.Join(errs...)
 }
 
-// bare returns repositories whose commands meet, for processes of their own.
-func bare(store aggregate.Store, typ *aggregate.Type[Account, Event], n int, opts ...aggregate.Option) (all []*aggregate.Repository[Account, Event]) {
+// unqueuedRepositories returns repositories whose commands meet, for processes of their own.
+func unqueuedRepositories(store aggregate.Store, typ *aggregate.Type[Account, Event], n int, opts ...aggregate.Option) (all []*aggregate.Repository[Account, Event]) {
 	for range n {
 		all = append(all, aggregate.NewRepository(store, typ, append([]aggregate.Option{
 			aggregate.WithoutLanes(), aggregate.WithRetry(aggregate.Retry{Retries: 100, Base: time.Nanosecond, Cap: time.Nanosecond}),
@@ -177,7 +177,7 @@ func TestMergedExecutionEqualsASerialOne(t *testing.T) {
 		if rapid.Bool().Draw(r, "cache") {
 			opts = append(opts, aggregate.WithCache(1<<16))
 		}
-		repositories := bare(store, purses, 3, opts...)
+		repositories := unqueuedRepositories(store, mergingAccounts, 3, opts...)
 		cents := rapid.Int64Range(0, 20)
 		var c clock
 		var history []porcupine.Operation
@@ -200,7 +200,7 @@ func TestMergedExecutionEqualsASerialOne(t *testing.T) {
 					orders[i].key = fmt.Sprintf("%d-%d", round, i)
 				}
 			}
-			more, merged, err := atOnce(repositories, &c, orders)
+			more, merged, err := runConcurrently(repositories, &c, orders)
 			if err != nil {
 				r.Fatal(err)
 			}
@@ -211,7 +211,7 @@ func TestMergedExecutionEqualsASerialOne(t *testing.T) {
 			r.Fatalf("no serial order explains %v", history)
 		}
 		var end Account
-		for e, err := range store.ReadStream(context.Background(), purses.Stream("a"), eventstore.Range{}) {
+		for e, err := range store.ReadStream(context.Background(), mergingAccounts.Stream("a"), eventstore.Range{}) {
 			if err != nil {
 				r.Fatal(err)
 			}
@@ -234,17 +234,17 @@ func TestMergedExecutionEqualsASerialOne(t *testing.T) {
 }
 
 // The control: a wrong direction is noticed by what the property test looks at.
-func TestWrongDirectionIsNoticed(t *testing.T) {
+func TestModelDetectsWrongUnaffectedRule(t *testing.T) {
 	t.Parallel()
 	wrong := aggregate.Define("account", Account.Evolve, catalog, aggregate.Unaffected(withdrawn, deposited, withdrawn))
 	for _, test := range []struct {
 		typ   *aggregate.Type[Account, Event]
 		right bool
-	}{{purses, true}, {wrong, false}} {
+	}{{mergingAccounts, true}, {wrong, false}} {
 		var c clock
-		repositories := bare(memory.New(memory.Config{}), test.typ, 2)
-		history, _, err := atOnce(repositories, &c, []order{{put: 10}})
-		more, _, err2 := atOnce(repositories, &c, []order{{take: 10}, {take: 10}})
+		repositories := unqueuedRepositories(memory.New(memory.Config{}), test.typ, 2)
+		history, _, err := runConcurrently(repositories, &c, []order{{put: 10}})
+		more, _, err2 := runConcurrently(repositories, &c, []order{{take: 10}, {take: 10}})
 		if err := errors.Join(err, err2); err != nil {
 			t.Fatal(err)
 		}

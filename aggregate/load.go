@@ -89,37 +89,37 @@ func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOpti
 // loaded is what is known of an aggregate before it decides.
 type loaded[S any] struct {
 	state S
-	trail
-	// kept is the state as it was read, when that is at hand without further work; see aside.
-	kept *keptState[S]
+	stateInfo
+	// resumePoint is the state as it was read, when that is at hand without further work; see aside.
+	resumePoint *resumePoint[S]
 	// folded is how many events this load folded; cached: into a state from memory.
 	folded int
 	cached bool
 }
 
-// trail is how a state came about.
-type trail struct {
+// stateInfo is how a state came about.
+type stateInfo struct {
 	version eventstore.Version
-	// last is the id of the event at version.
-	last uuid.UUID
+	// lastID is the id of the event at version.
+	lastID uuid.UUID
 	// snapshot is the version of the last snapshot that is known to be of use; 0: none.
 	snapshot eventstore.Version
-	// since is when it was taken; without one, when the first event was recorded.
-	since time.Time
+	// snapshotAt is when it was taken; without one, when the first event was recorded.
+	snapshotAt time.Time
 	// replayed is the most events that a load has folded since the snapshot.
 	replayed int
 	// types are those of the events since the snapshot, each once. The slice is shared and never changed.
 	types []string
 	// unusable: a snapshot is there that does not belong to the stream or cannot be read, and is in the way.
 	unusable bool
-	// era is when the load began; see eras. seen is how many snapshots were stored by then.
-	era, seen uint64
+	// generation is when the load began; see eras. seen is how many snapshots were stored by then.
+	generation, snapshotCount uint64
 	// erasures is the count of forgotten subjects when the load began.
 	erasures uint64
 }
 
-func (t trail) endsWith(e eventstore.RecordedEvent) bool {
-	return e.Version == t.version && e.ID == t.last
+func (t stateInfo) endsWith(e eventstore.RecordedEvent) bool {
+	return e.Version == t.version && e.ID == t.lastID
 }
 
 // withType adds a name to a set of few, which may be shared.
@@ -140,24 +140,24 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 	if err != nil {
 		return state, err
 	}
-	era, eventsOnly := r.eras.begin(stream)
+	generation, eventsOnly := r.generations.begin(stream)
 	if r.cache != nil && !eventsOnly {
 		if from, ok := r.cache.get(stream); ok {
-			from.era = era // what was not thrown away then is as good as loaded now
-			var stands bool
-			if state, stands, err = r.goOn(ctx, stream, from); err == nil && stands {
-				r.remember(stream, &state)
+			from.generation = generation // what was not thrown away then is as good as loaded now
+			var valid bool
+			if state, valid, err = r.resume(ctx, stream, from); err == nil && valid {
+				r.cacheLoaded(stream, &state)
 				return state, nil
 			}
-			r.forget(stream)
+			r.evict(stream)
 			if err != nil {
 				return loaded[S]{}, err
 			}
 		}
 	}
-	var seen uint64
+	var snapshotCount uint64
 	if r.snapshots != nil {
-		seen = r.snapshots.queue.count.Load()
+		snapshotCount = r.snapshots.queue.count.Load()
 	}
 	if r.snapshots == nil || eventsOnly {
 		state, err = r.replay(ctx, stream, eventstore.Range{})
@@ -167,13 +167,13 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 	if err != nil {
 		return loaded[S]{}, err
 	}
-	state.era, state.seen, state.replayed, state.erasures = era, seen, state.folded, erasures
-	r.remember(stream, &state)
+	state.generation, state.snapshotCount, state.replayed, state.erasures = generation, snapshotCount, state.folded, erasures
+	r.cacheLoaded(stream, &state)
 	return state, nil
 }
 
 // observeLoad runs load inside a span and reports it. promised is true if the snapshot policy applies to it.
-func (r *Repository[S, E]) observeLoad(ctx context.Context, stream eventstore.StreamID, promised bool,
+func (r *Repository[S, E]) observeLoad(ctx context.Context, stream eventstore.StreamID, policyApplies bool,
 	load func(context.Context) (loaded[S], error)) (state loaded[S], err error) {
 	ctx, span := instrument.Of(r.observer).StartLoad(ctx, stream)
 	defer span.End(&err)
@@ -183,14 +183,14 @@ func (r *Repository[S, E]) observeLoad(ctx context.Context, stream eventstore.St
 		span.Set(slog.Int64("daybook.stream.version", int64(state.version)), slog.Int("daybook.load.events", state.folded),
 			slog.Int64("daybook.snapshot.version", int64(state.snapshot)), slog.Bool("daybook.load.cached", state.cached))
 	}
-	seen := eventstore.LoadObservation{
+	observation := eventstore.LoadObservation{
 		Category: stream.Category, Events: state.folded, Cached: state.cached, Snapshot: !state.cached && state.snapshot > 0,
 		Duration: time.Since(start), Err: err,
 	}
-	if s := r.snapshots; promised && s != nil && s.bound >= 0 {
-		seen.Overshoot = max(state.folded-s.bound, 0)
+	if s := r.snapshots; policyApplies && s != nil && s.bound >= 0 {
+		observation.Overshoot = max(state.folded-s.bound, 0)
 	}
-	r.observer.ObserveLoad(seen)
+	r.observer.ObserveLoad(observation)
 	return state, err
 }
 
@@ -271,7 +271,7 @@ func (r *Repository[S, E]) foldAfter(
 		case !isLast(recorded):
 			return false, nil
 		default:
-			found, state.last = true, recorded.ID
+			found, state.lastID = true, recorded.ID
 		}
 	}
 	return found, nil
@@ -307,10 +307,10 @@ func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID,
 			apply(part.Type, part.Payload.(E)) // checked by Define
 		}
 	}
-	state.version, state.last = recorded.Version, recorded.ID
+	state.version, state.lastID = recorded.Version, recorded.ID
 	state.folded++
-	if r.snapshots != nil && state.since.IsZero() {
-		state.since = recorded.RecordedAt
+	if r.snapshots != nil && state.snapshotAt.IsZero() {
+		state.snapshotAt = recorded.RecordedAt
 	}
 	return nil
 }

@@ -57,10 +57,10 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// holed leaves out the second event of every stream.
-type holed struct{ *stub }
+// gappedStore leaves out the second event of every stream.
+type gappedStore struct{ *stub }
 
-func (h holed) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+func (h gappedStore) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
 		for e, err := range h.stub.ReadStream(ctx, id, r) {
 			if e.Version != 2 && !yield(e, err) {
@@ -70,11 +70,11 @@ func (h holed) ReadStream(ctx context.Context, id eventstore.StreamID, r eventst
 	}
 }
 
-func TestLoadRefusesAHistoryWithAHole(t *testing.T) {
+func TestLoadRejectsVersionGap(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	must[aggregate.Result[shelf]](t)(newShelves(store).Handle(t.Context(), "a", stock("pen", "pen", "ink")))
-	shelves := newShelves(holed{store})
+	shelves := newShelves(gappedStore{store})
 	if _, err := shelves.Load(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "has version 3 where 2 must follow") {
 		t.Errorf("got %v", err)
 	}
@@ -91,11 +91,11 @@ type odd struct {
 
 type foreign struct{ N int }
 
-type pointed struct{ N int }
+type pointerEvent struct{ N int }
 
-func (*pointed) shelfEvent() {}
+func (*pointerEvent) shelfEvent() {}
 
-func TestDefineRefusesMistakes(t *testing.T) {
+func TestDefinePanicsOnInvalidArguments(t *testing.T) {
 	t.Parallel()
 	evolve := shelf.Evolve
 	single := func(s int, _ foreign) int { return s + 1 }
@@ -112,7 +112,7 @@ func TestDefineRefusesMistakes(t *testing.T) {
 			aggregate.Define("shelf", evolve, eventstore.NewCatalog(eventstore.TypeOf[foreign]("order.placed")))
 		}, []string{"order.placed", "aggregate_test.foreign", "does not implement"}},
 		{"pointer", func() {
-			aggregate.Define("shelf", evolve, eventstore.NewCatalog(eventstore.TypeOf[pointed]("shelf.pointed")))
+			aggregate.Define("shelf", evolve, eventstore.NewCatalog(eventstore.TypeOf[pointerEvent]("shelf.pointed")))
 		}, []string{"shelf.pointed", "pointer receiver"}},
 		{"one struct", func() { aggregate.Define("count", single, shelfCatalog) }, []string{"shelf.reserved", "aggregate_test.foreign"}},
 		{"no type", func() { aggregate.NewRepository[shelf, event](newStub(), nil) }, []string{"typ is nil"}},

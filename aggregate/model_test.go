@@ -111,8 +111,8 @@ func runAtOnce(r *rapid.T, store *memory.Store, policy snapshot.Policy, moves []
 	for range 4 {
 		group.Go(func() {
 			shelves := newShelves(store, aggregate.WithSnapshots(store.Snapshots(), policy))
-			var naps sleeps
-			retry := naps.retry()
+			var waits sleeps
+			retry := waits.retry()
 			retry.Retries = 1000
 			for i := range queue {
 				ctx := eventstore.WithMetadata(context.Background(), eventstore.Metadata{CausationID: strconv.Itoa(i)})

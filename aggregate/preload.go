@@ -7,8 +7,8 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 )
 
-// preloadStreams is how many streams share a round trip. Each may buffer a page of events and a snapshot.
-const preloadStreams = 16
+// preloadBatchSize is how many streams share a round trip. Each may buffer a page of events and a snapshot.
+const preloadBatchSize = 16
 
 type preloadKey struct {
 	repository any
@@ -23,7 +23,7 @@ type preloadKey struct {
 // are skipped. After an error, w cannot succeed.
 func (r *Repository[S, E]) Preload(w *Work, ids ...string) error {
 	switch {
-	case w.over.Load():
+	case w.ended.Load():
 		return misuse("Preload was called after the unit of work ended: use a Work only inside its run")
 	case w.store != r.store:
 		return w.fail(misuse("Preload was called on a repository of another store: one append cannot span both"))
@@ -36,14 +36,14 @@ func (r *Repository[S, E]) Preload(w *Work, ids ...string) error {
 	for _, id := range ids {
 		stream := r.typ.Stream(id)
 		_, listed := w.preloaded[preloadKey{r, stream}]
-		if m, ok := w.members[stream].(*memberOf[S, E]); listed || ok && m.known || stream.Validate() != nil {
+		if m, ok := w.members[stream].(*typedMember[S, E]); listed || ok && m.hasBase || stream.Validate() != nil {
 			continue
 		}
 		streams, w.preloaded[preloadKey{r, stream}] = append(streams, stream), nil
 	}
-	for chunk := range slices.Chunk(streams, preloadStreams) {
+	for chunk := range slices.Chunk(streams, preloadBatchSize) {
 		if err := r.preload(w, chunk); err != nil {
-			return w.fail(classify(w.operation, err))
+			return w.fail(wrapStoreError(w.operation, err))
 		}
 	}
 	return nil
@@ -54,12 +54,12 @@ func (r *Repository[S, E]) preload(w *Work, streams []eventstore.StreamID) error
 	if err != nil {
 		return err
 	}
-	era, reads := r.eras.current.Load(), make([]prefetch.Read, len(streams))
+	generation, reads := r.generations.current.Load(), make([]prefetch.Read, len(streams))
 	for i, stream := range streams {
-		reads[i] = r.firstRead(w, stream, erasures)
+		reads[i] = r.predictRead(w, stream, erasures)
 	}
 	// A result must not outlive an erasure, or bring back a snapshot that was dropped meanwhile.
-	ctx := prefetch.Announce(w.ctx, reads, func() bool { return r.eras.now(era) && r.erasures.last.Load() == erasures })
+	ctx := prefetch.Announce(w.ctx, reads, func() bool { return r.generations.isCurrent(generation) && r.erasures.last.Load() == erasures })
 	for _, stream := range streams {
 		state, err := r.loadMember(ctx, w, stream)
 		if err != nil {
@@ -70,11 +70,11 @@ func (r *Repository[S, E]) preload(w *Work, streams []eventstore.StreamID) error
 	return nil
 }
 
-// firstRead predicts the read that loadMember starts with. A wrong prediction only costs a round trip.
-func (r *Repository[S, E]) firstRead(w *Work, stream eventstore.StreamID, erasures uint64) prefetch.Read {
+// predictRead predicts the read that loadMember starts with. A wrong prediction only costs a round trip.
+func (r *Repository[S, E]) predictRead(w *Work, stream eventstore.StreamID, erasures uint64) prefetch.Read {
 	read := prefetch.Read{Stream: stream}
-	_, eventsOnly := r.eras.begin(stream)
-	from, ok := w.aside[stream].(keptState[S])
+	_, eventsOnly := r.generations.begin(stream)
+	from, ok := w.resumePoints[stream].(resumePoint[S])
 	if !ok && r.cache != nil && !eventsOnly {
 		from, ok = r.cache.get(stream)
 	}

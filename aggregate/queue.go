@@ -16,7 +16,7 @@ type snapshotJob struct {
 	ctx      context.Context // of the command, without its end
 	stream   eventstore.StreamID
 	version  eventstore.Version
-	last     uuid.UUID // of the event at version
+	lastID   uuid.UUID // of the event at version
 	unusable bool      // what is there must go first
 	erasures uint64    // see trail
 	data     []byte
@@ -44,9 +44,9 @@ type snapshotQueue struct {
 
 // storedSnapshot is what is remembered of a job.
 type storedSnapshot struct {
-	version eventstore.Version
-	takenAt time.Time
-	number  uint64 // count, when it was stored
+	version  eventstore.Version
+	takenAt  time.Time
+	sequence uint64 // count, when it was stored
 }
 
 func newSnapshotQueue(limit int, store func(snapshotJob) bool) *snapshotQueue {
@@ -58,24 +58,24 @@ func newSnapshotQueue(limit int, store func(snapshotJob) bool) *snapshotQueue {
 
 // offer takes a job, in the place of an older one of its stream. It is dropped, and offer returns false, when the queue
 // is full. A job that is not valid, which is asked when nobody can empty the queue, is left out.
-func (q *snapshotQueue) offer(j snapshotJob, valid func() bool) bool {
+func (q *snapshotQueue) offer(job snapshotJob, valid func() bool) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !valid() {
 		return true
 	}
-	if there := q.waiting[j.stream]; there != nil {
-		if j.version > there.version {
-			j.unusable = j.unusable || there.unusable
-			*there = j
+	if existing := q.waiting[job.stream]; existing != nil {
+		if job.version > existing.version {
+			job.unusable = job.unusable || existing.unusable
+			*existing = job
 		}
 		return true
 	}
 	if len(q.waiting) >= q.limit {
 		return false
 	}
-	q.waiting[j.stream] = &j
-	q.order = append(q.order, j.stream)
+	q.waiting[job.stream] = &job
+	q.order = append(q.order, job.stream)
 	if q.idle == nil {
 		q.idle = make(chan struct{})
 		go q.work()
@@ -85,15 +85,15 @@ func (q *snapshotQueue) offer(j snapshotJob, valid func() bool) bool {
 
 // latest returns the version and time of the latest snapshot of a stream that who has read when count was seen cannot
 // know: it is about to be stored, or was stored since. 0: none.
-func (q *snapshotQueue) latest(stream eventstore.StreamID, seen uint64) (v eventstore.Version, takenAt time.Time) {
+func (q *snapshotQueue) latest(stream eventstore.StreamID, countAtLoad uint64) (v eventstore.Version, takenAt time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if done := q.stored[stream]; done.number > seen {
+	if done := q.stored[stream]; done.sequence > countAtLoad {
 		v, takenAt = done.version, done.takenAt
 	}
-	for _, j := range [...]*snapshotJob{q.running, q.waiting[stream]} {
-		if j != nil && j.stream == stream && j.version > v {
-			v, takenAt = j.version, j.takenAt
+	for _, job := range [...]*snapshotJob{q.running, q.waiting[stream]} {
+		if job != nil && job.stream == stream && job.version > v {
+			v, takenAt = job.version, job.takenAt
 		}
 	}
 	return v, takenAt
@@ -101,11 +101,11 @@ func (q *snapshotQueue) latest(stream eventstore.StreamID, seen uint64) (v event
 
 func (q *snapshotQueue) work() {
 	for done := false; ; {
-		j := q.next(done)
-		if j == nil {
+		job := q.next(done)
+		if job == nil {
 			return
 		}
-		done = q.store(*j)
+		done = q.store(*job)
 	}
 }
 
@@ -115,7 +115,7 @@ func (q *snapshotQueue) next(stored bool) *snapshotJob {
 	defer q.mu.Unlock()
 	if q.running != nil {
 		if stored {
-			q.note(q.running)
+			q.recordStored(q.running)
 		}
 		close(q.done)
 		q.running, q.done = nil, nil
@@ -132,14 +132,14 @@ func (q *snapshotQueue) next(stored bool) *snapshotJob {
 	return q.running
 }
 
-func (q *snapshotQueue) note(j *snapshotJob) {
-	if _, known := q.stored[j.stream]; !known {
-		if q.oldest = append(q.oldest, j.stream); len(q.oldest) > q.limit {
+func (q *snapshotQueue) recordStored(job *snapshotJob) {
+	if _, known := q.stored[job.stream]; !known {
+		if q.oldest = append(q.oldest, job.stream); len(q.oldest) > q.limit {
 			delete(q.stored, q.oldest[0])
 			q.oldest = q.oldest[1:]
 		}
 	}
-	q.stored[j.stream] = storedSnapshot{j.version, j.takenAt, q.count.Add(1)}
+	q.stored[job.stream] = storedSnapshot{job.version, job.takenAt, q.count.Add(1)}
 }
 
 // drain waits until there is no work, or ctx ends.
@@ -153,19 +153,19 @@ func (q *snapshotQueue) drain(ctx context.Context) error {
 // drop takes out what waits, of one stream or, without one, of all, and waits for what is being stored.
 func (q *snapshotQueue) drop(ctx context.Context, stream *eventstore.StreamID) error {
 	q.mu.Lock()
-	var kept []eventstore.StreamID
+	var remaining []eventstore.StreamID
 	for _, s := range q.order {
 		if stream != nil && s != *stream {
-			kept = append(kept, s)
+			remaining = append(remaining, s)
 			continue
 		}
 		delete(q.waiting, s)
 	}
-	q.order = kept
-	for s, there := range q.stored { // it remains known, with nothing to tell
+	q.order = remaining
+	for s, existing := range q.stored { // it remains known, with nothing to tell
 		if stream == nil || s == *stream {
-			there.number = 0
-			q.stored[s] = there
+			existing.sequence = 0
+			q.stored[s] = existing
 		}
 	}
 	done := q.done

@@ -28,7 +28,7 @@ func Refuses(code string, err error) Refusal {
 	if code == "" || err == nil {
 		panic(fmt.Sprintf("aggregate: refuses %q, %v: give the error and a code, for example \"insufficient_funds\"", code, err))
 	}
-	if len(code) > maxText || !safetext.Valid(code) {
+	if len(code) > maxRefusalText || !safetext.Valid(code) {
 		panic(fmt.Sprintf("aggregate: refuses %q: the code cannot be stored: use a short text", code))
 	}
 	return Refusal{code: code, err: err}
@@ -37,11 +37,11 @@ func Refuses(code string, err error) Refusal {
 func (r Refusal) applyType(c *typeConfig)     { c.refusals = append(c.refusals, r) }
 func (r Refusal) applyHandle(c *handleConfig) { c.refusals = append(c.refusals, r) }
 
-// alwaysRefuses are the refusals of this package itself.
-var alwaysRefuses = []Refusal{{"aggregate.exists", ErrExists}}
+// builtinRefusals are the refusals of this package itself.
+var builtinRefusals = []Refusal{{"aggregate.exists", ErrExists}}
 
-// expiring stands in the place of the operation of a command that was never executed.
-const expiring = "expire"
+// expireOperation stands in the place of the operation of a command that was never executed.
+const expireOperation = "expire"
 
 // Expire ends a command with a key unexecuted: from now on it is answered with an [*ExpiredError] and can never run. It is
 // for who carries commands and finds that their deadline has passed.
@@ -54,11 +54,11 @@ const expiring = "expire"
 // It is safe to call at any time, also while the command is being executed: one of the two is stored.
 func Expire(ctx context.Context, store eventstore.OnceAppender, key string, opts ...KeyOption) (eventstore.Outcome, error) {
 	option := WithIdempotencyKey(key, opts...)
-	k, err := newKeyed(ctx, store, &option, expiring, nil)
+	k, err := newCommandKey(ctx, store, &option, expireOperation, nil)
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}
-	stored, err := k.record(ctx, Retry{}, eventstore.Outcome{Kind: eventstore.OutcomeExpired})
+	stored, err := k.storeOutcome(ctx, Retry{}, eventstore.Outcome{Kind: eventstore.OutcomeExpired})
 	if errors.Is(err, eventstore.ErrReusedKey) {
 		return eventstore.Outcome{Kind: eventstore.OutcomeDone, Repeated: true}, nil
 	}

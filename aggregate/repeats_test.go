@@ -14,7 +14,7 @@ import (
 
 // While nobody repeats anything, keys cost no look-up of their own. When clients begin to send again, repeats are looked
 // up, and not decided in vain. Not parallel: what the process has seen counts.
-func TestRepeatsAreLookedUpWhenTheyCome(t *testing.T) {
+func TestKeyIsLookedUpOnlyForLikelyDuplicates(t *testing.T) {
 	store := newStub()
 	accounts := newAccounts(store)
 	send := func(n int) (decided int) {
@@ -31,21 +31,21 @@ func TestRepeatsAreLookedUpWhenTheyCome(t *testing.T) {
 	for n := range fresh {
 		send(n)
 	}
-	looks := store.once.looks
+	looks := store.once.lookups
 	for n := fresh; n < fresh+50; n++ {
 		if send(n) != 1 {
 			t.Fatal("a new command was not decided")
 		}
 	}
-	if store.once.looks != looks {
-		t.Errorf("%d look-ups for 50 new commands", store.once.looks-looks)
+	if store.once.lookups != looks {
+		t.Errorf("%d look-ups for 50 new commands", store.once.lookups-looks)
 	}
-	inVain := 0
+	wasted := 0
 	for n := range 50 {
-		inVain += send(n)
+		wasted += send(n)
 	}
-	if inVain > 5 {
-		t.Errorf("%d of 50 repeats were decided again", inVain)
+	if wasted > 5 {
+		t.Errorf("%d of 50 repeats were decided again", wasted)
 	}
 	loaded := must[aggregate.Loaded[Account]](t)(accounts.Load(t.Context(), "a"))
 	if loaded.State.Balance != fresh+50 {
@@ -54,7 +54,7 @@ func TestRepeatsAreLookedUpWhenTheyCome(t *testing.T) {
 }
 
 // What was refused for good is known at the first call, however the handler puts it; and one key is for one command.
-func TestKeyOfAContextIsForOneCommand(t *testing.T) {
+func TestContextKeyCoversOneCommand(t *testing.T) {
 	t.Parallel()
 	accounts := newAccounts(newStub())
 	for range 2 {
@@ -67,17 +67,17 @@ func TestKeyOfAContextIsForOneCommand(t *testing.T) {
 			t.Errorf("%v, refused: %t, code %q", err, refused, code)
 		}
 	}
-	passing := aggregate.ContextWithIdempotencyKey(t.Context(), "l")
-	_, err := accounts.Handle(passing, "a", func(Account) ([]Event, error) { return nil, aggregate.Transient(errors.New("later")) })
-	if _, refused := aggregate.KeyRefusal(passing); err == nil || !aggregate.IsTransient(err) || refused {
+	retried := aggregate.ContextWithIdempotencyKey(t.Context(), "l")
+	_, err := accounts.Handle(retried, "a", func(Account) ([]Event, error) { return nil, aggregate.Transient(errors.New("later")) })
+	if _, refused := aggregate.KeyRefusal(retried); err == nil || !aggregate.IsTransient(err) || refused {
 		t.Errorf("%v, refused: %t", err, refused)
 	}
-	_, err = accounts.Handle(passing, "a", Deposit{1}.Decide) // tried again
-	if _, refused := aggregate.KeyRefusal(passing); err != nil || refused {
+	_, err = accounts.Handle(retried, "a", Deposit{1}.Decide) // tried again
+	if _, refused := aggregate.KeyRefusal(retried); err != nil || refused {
 		t.Errorf("%v, refused: %t", err, refused)
 	}
 	// A second command under the key would be lost, as the first one's outcome is its answer.
-	if _, err = accounts.Handle(passing, "a", Deposit{5}.Decide); !errors.Is(err, aggregate.ErrMisuse) {
+	if _, err = accounts.Handle(retried, "a", Deposit{5}.Decide); !errors.Is(err, aggregate.ErrMisuse) {
 		t.Errorf("a second command: %v", err)
 	}
 	if now := must[aggregate.Loaded[Account]](t)(accounts.Load(t.Context(), "a")); now.State.Balance != 1 {
@@ -86,7 +86,7 @@ func TestKeyOfAContextIsForOneCommand(t *testing.T) {
 }
 
 // A decision that cannot be made on what has become of the state does not hide the first outcome.
-func TestARepeatThatPanics(t *testing.T) {
+func TestPanickingDuplicateReturnsFirstOutcome(t *testing.T) {
 	t.Parallel()
 	accounts := newAccounts(newStub())
 	panics := func(Account) ([]Event, error) { panic("not made for this state") }
@@ -107,7 +107,7 @@ func TestARepeatThatPanics(t *testing.T) {
 }
 
 // What is bound to a caller's transaction must not be read by anybody else, and IfVersion needs an aggregate.
-func TestOptionsThatDoNotFit(t *testing.T) {
+func TestIncompatibleOptionsAreRejected(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
 	bound := struct {

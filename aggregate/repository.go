@@ -13,27 +13,27 @@ import (
 // state of any aggregate between calls, except with [WithCache], and then asks the store whether the state still stands;
 // so a command never decides on something that was not committed.
 type Repository[S, E any] struct {
-	store     Store
-	typ       *Type[S, E]
-	retry     Retry
-	observer  eventstore.Observer
-	snapshots *snapshots[S] // nil: none
-	vault     *vault[S]     // nil: states of this type cannot be kept aside
-	cache     *cache[S]     // nil: none
-	eras      eras
-	erasures  *erasures
-	lanes     bool
+	store       Store
+	typ         *Type[S, E]
+	retry       Retry
+	observer    eventstore.Observer
+	snapshots   *snapshots[S]   // nil: none
+	copier      *stateCopier[S] // nil: states of this type cannot be kept aside
+	cache       *cache[S]       // nil: none
+	generations cacheGenerations
+	erasures    *erasureTracker
+	useQueues   bool
 }
 
 // Option sets what most repositories leave out; see [WithSnapshots], [WithCache], [WithObserver] and [WithRetry].
 type Option interface{ applyRepository(*repositoryConfig) }
 
 type repositoryConfig struct {
-	retry    Retry
-	store    snapshot.Store
-	policy   snapshot.Policy
-	observer eventstore.Observer
-	noLanes  bool
+	retry         Retry
+	snapshotStore snapshot.Store
+	policy        snapshot.Policy
+	observer      eventstore.Observer
+	noQueues      bool
 	// cacheBytes is how much memory states may take between calls.
 	cacheBytes int
 }
@@ -54,7 +54,7 @@ func (f optionFunc) applyRepository(c *repositoryConfig) { f(c) }
 // Do not give it to a repository on a store that is bound to a caller's transaction: what stores snapshots reads from the
 // store in a goroutine of its own, and would use the transaction beside the caller. NewRepository panics then.
 func WithSnapshots(s snapshot.Store, policy snapshot.Policy) Option {
-	return optionFunc(func(c *repositoryConfig) { c.store, c.policy = s, policy })
+	return optionFunc(func(c *repositoryConfig) { c.snapshotStore, c.policy = s, policy })
 }
 
 // NewRepository returns a repository for aggregates of type typ in store.
@@ -75,7 +75,7 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 	for _, opt := range opts {
 		opt.applyRepository(&config)
 	}
-	if _, bound := store.(transactionBound); bound && config.store != nil {
+	if _, bound := store.(transactionBound); bound && config.snapshotStore != nil {
 		// They would be stored by another goroutine, in the middle of what the transaction's owner does with it.
 		panic(fmt.Sprintf("aggregate: new repository %q: snapshots on a store that is bound to a transaction: leave WithSnapshots out", typ.category))
 	}
@@ -83,14 +83,14 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 	if r.observer == nil {
 		r.observer = eventstore.NopObserver{}
 	}
-	r.lanes, r.erasures = !config.noLanes, newErasures(store, typ.catalog)
-	if r.erasures.personal && r.erasures.counter == nil && (config.cacheBytes > 0 || config.store != nil) {
+	r.useQueues, r.erasures = !config.noQueues, newErasureTracker(store, typ.catalog)
+	if r.erasures.personal && r.erasures.counter == nil && (config.cacheBytes > 0 || config.snapshotStore != nil) {
 		panic(fmt.Sprintf("aggregate: new repository %q: a cache or snapshots would keep forgotten personal fields, because %T has no method Erasures: "+
 			"forward it to the wrapped store, or leave WithCache and WithSnapshots out", typ.category, store))
 	}
-	v, err := newVault[S]()
+	copier, err := newStateCopier[S]()
 	if err == nil {
-		r.vault = v
+		r.copier = copier
 	}
 	if config.cacheBytes > 0 {
 		if err != nil {
@@ -98,14 +98,14 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 		}
 		r.cache = newCache[S](config.cacheBytes)
 	}
-	if config.store != nil {
-		kept, err := newSnapshots[S](config.store, config.policy, typ.catalog, typ.evolve, r.storeSnapshot)
+	if config.snapshotStore != nil {
+		snapshots, err := newSnapshots[S](config.snapshotStore, config.policy, typ.catalog, typ.evolve, r.storeSnapshot)
 		if err != nil {
 			panic(fmt.Sprintf("aggregate: new repository %q: snapshots: %v", typ.category, err))
 		}
-		r.snapshots = kept
-		if r.vault == nil { // a snapshot is made from a copy that no decision has touched
-			r.vault = kept.vault
+		r.snapshots = snapshots
+		if r.copier == nil { // a snapshot is made from a copy that no decision has touched
+			r.copier = snapshots.copier
 		}
 	}
 	return r

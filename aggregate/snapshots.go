@@ -27,9 +27,9 @@ type snapshots[S any] struct {
 	policy      snapshot.Policy
 	fingerprint string
 	bound       int // the most events that the policy lets a load fold; negative: it promises nothing
-	trouble     troubleLog
+	failures    failureLog
 	queue       *snapshotQueue
-	vault       *vault[S]                                            // encodes with the policy's codec
+	copier      *stateCopier[S]                                      // encodes with the policy's codec
 	exact       bool                                                 // see exactFormat
 	audited     *lru.Cache[eventstore.StreamID, eventstore.Position] // unverified snapshots that matched a replay
 	builds      *builds
@@ -40,8 +40,8 @@ func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, events *e
 	if err := checkState[S](policy.Codec); err != nil {
 		return nil, err
 	}
-	bound, promised := policy.Bound()
-	if !promised {
+	bound, bounded := policy.Bound()
+	if !bounded {
 		bound = -1
 	}
 	format := policy.Codec.ContentType() + upcast.Of(events).Fingerprint() // upcasters change the folded state
@@ -58,15 +58,15 @@ func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, events *e
 	}
 	return &snapshots[S]{
 		store: store, policy: policy, fingerprint: fingerprint, bound: bound,
-		trouble: troubleLog{logger: policy.Logger, clock: policy.Clock},
-		queue:   newSnapshotQueue(policy.Queue, save),
-		vault:   encodingVault[S](policy.Codec), exact: exactFormat[S](policy.Codec.ContentType()), audited: audited,
+		failures: failureLog{logger: policy.Logger, clock: policy.Clock},
+		queue:    newSnapshotQueue(policy.Queue, save),
+		copier:   newEncodingCopier[S](policy.Codec), exact: exactFormat[S](policy.Codec.ContentType()), audited: audited,
 		builds: newBuilds(store, evolve),
 	}, nil
 }
 
 func (s *snapshots[S]) encode(state S) (data []byte, err error) {
-	k, err := s.vault.keep(state)
+	k, err := s.copier.copy(state)
 	return k.data, err
 }
 
@@ -87,47 +87,47 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 	s := r.snapshots
 	unusable, before := false, eventstore.Version(0)
 	for range s.policy.Keep {
-		kept, events, err := s.store.Load(ctx, stream, fingerprint, before)
+		stored, events, err := s.store.Load(ctx, stream, fingerprint, before)
 		if err != nil {
-			if !gone(ctx) {
-				s.trouble.failed(ctx, cannotRead, stream, 0, err)
+			if !isCanceled(ctx) {
+				s.failures.recordFailure(ctx, cannotRead, stream, 0, err)
 			}
 			break
 		}
-		s.trouble.worked(ctx, cannotRead, stream)
-		if s.builds.isStale(kept) {
+		s.failures.recordSuccess(ctx, cannotRead, stream)
+		if s.builds.isStale(stored) {
 			unusable = true
 			break
 		}
-		if !kept.IsZero() && s.needsAudit(stream, kept) {
-			state, err := r.audit(ctx, stream, fingerprint, kept)
+		if !stored.IsZero() && s.needsAudit(stream, stored) {
+			state, err := r.loadAndAudit(ctx, stream, fingerprint, stored)
 			state.unusable = state.unusable || unusable
 			return state, err
 		}
 		var state loaded[S]
-		var why error
-		if kept.IsZero() {
+		var rejection error
+		if stored.IsZero() {
 			err = r.fold(&state, stream, events)
 		} else {
-			state, why, err = r.fromSnapshot(stream, kept, events)
+			state, rejection, err = r.fromSnapshot(stream, stored, events)
 		}
 		switch {
 		case err != nil:
 			return loaded[S]{}, err
-		case why == nil:
+		case rejection == nil:
 			if !unusable {
-				s.trouble.worked(ctx, cannotUse, stream)
+				s.failures.recordSuccess(ctx, cannotUse, stream)
 			}
 			state.unusable = unusable
 			return state, nil
 		case !unusable:
-			s.trouble.failed(ctx, cannotUse, stream, kept.Version, why)
+			s.failures.recordFailure(ctx, cannotUse, stream, stored.Version, rejection)
 		}
 		unusable = true
-		if kept.Version <= 1 || before > 0 && kept.Version >= before {
+		if stored.Version <= 1 || before > 0 && stored.Version >= before {
 			break // there can be none before it
 		}
-		before = kept.Version
+		before = stored.Version
 	}
 	state, err := r.replay(ctx, stream, eventstore.Range{})
 	state.unusable = unusable
@@ -137,22 +137,22 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 // fromSnapshot folds events, which begin with the last one in the snapshot, into its state; why says what keeps the
 // snapshot from being used.
 func (r *Repository[S, E]) fromSnapshot(
-	stream eventstore.StreamID, kept snapshot.Snapshot, events iter.Seq2[eventstore.RecordedEvent, error],
-) (state loaded[S], why, err error) {
-	state.trail = trail{version: kept.Version, snapshot: kept.Version, since: kept.TakenAt}
-	if state.state, why = r.snapshots.decode(kept.Data); why != nil {
-		return loaded[S]{}, why, nil
+	stream eventstore.StreamID, stored snapshot.Snapshot, events iter.Seq2[eventstore.RecordedEvent, error],
+) (state loaded[S], rejection, err error) {
+	state.stateInfo = stateInfo{version: stored.Version, snapshot: stored.Version, snapshotAt: stored.TakenAt}
+	if state.state, rejection = r.snapshots.decode(stored.Data); rejection != nil {
+		return loaded[S]{}, rejection, nil
 	}
-	why = errNewerSnapshot
+	rejection = errNewerSnapshot
 	found, err := r.foldAfter(&state, stream, events, func(e eventstore.RecordedEvent) bool {
-		if e.Version == kept.Version && e.Position == kept.Position {
+		if e.Version == stored.Version && e.Position == stored.Position {
 			return true
 		}
-		why = fmt.Errorf("it was taken at position %s, where the stream has version %d at position %s", kept.Position, e.Version, e.Position)
+		rejection = fmt.Errorf("it was taken at position %s, where the stream has version %d at position %s", stored.Position, e.Version, e.Position)
 		return false
 	}, nil)
 	if !found {
-		return loaded[S]{}, why, err
+		return loaded[S]{}, rejection, err
 	}
 	return state, nil, nil
 }
@@ -168,12 +168,12 @@ func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.S
 	var err error
 	defer func() {
 		if err != nil {
-			s.trouble.failed(ctx, cannotEncode, stream, version, err)
+			s.failures.recordFailure(ctx, cannotEncode, stream, version, err)
 			r.observer.ObserveSnapshot(eventstore.SnapshotObservation{Category: stream.Category, Duration: time.Since(start), Err: err})
 		}
 	}()
 	defer recoverAs(&err, "decide whether it is due") // a condition of the user's, for example
-	facts := r.facts(stream, before, pending, version)
+	facts := r.snapshotFacts(stream, before, pending, version)
 	if !s.policy.Due(facts) {
 		return
 	}
@@ -185,25 +185,25 @@ func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.S
 	if err != nil {
 		return
 	}
-	s.trouble.worked(ctx, cannotEncode, stream)
+	s.failures.recordSuccess(ctx, cannotEncode, stream)
 	job := snapshotJob{
-		ctx: context.WithoutCancel(ctx), stream: stream, version: version, last: pending[len(pending)-1].ID,
+		ctx: context.WithoutCancel(ctx), stream: stream, version: version, lastID: pending[len(pending)-1].ID,
 		unusable: before.unusable, erasures: before.erasures, data: data, takenAt: facts.Now, start: start,
 	}
 	// A state of its own events alone is right whatever was dropped before.
-	if !s.queue.offer(job, func() bool { return before.version == 0 || r.eras.now(before.era) }) {
+	if !s.queue.offer(job, func() bool { return before.version == 0 || r.generations.isCurrent(before.generation) }) {
 		r.observer.ObserveSnapshot(eventstore.SnapshotObservation{
 			Category: stream.Category, Bytes: len(data), Dropped: true, Duration: time.Since(start),
 		})
 	}
 }
 
-func (r *Repository[S, E]) facts(stream eventstore.StreamID, before loaded[S], pending []eventstore.EventData, version eventstore.Version) snapshot.Facts {
+func (r *Repository[S, E]) snapshotFacts(stream eventstore.StreamID, before loaded[S], pending []eventstore.EventData, version eventstore.Version) snapshot.Facts {
 	f := snapshot.Facts{
-		Last: before.snapshot, Version: version, LastAt: before.since, Now: r.snapshots.policy.Clock(),
+		Last: before.snapshot, Version: version, LastAt: before.snapshotAt, Now: r.snapshots.policy.Clock(),
 		Replayed: before.replayed, Events: before.types,
 	}
-	if v, takenAt := r.snapshots.queue.latest(stream, before.seen); v > f.Last {
+	if v, takenAt := r.snapshots.queue.latest(stream, before.snapshotCount); v > f.Last {
 		f.Last, f.LastAt, f.Replayed = v, takenAt, int(max(before.version-v, 0))
 		if v >= before.version {
 			f.Events = nil
@@ -216,55 +216,55 @@ func (r *Repository[S, E]) facts(stream eventstore.StreamID, before loaded[S], p
 }
 
 // storeSnapshot is what the queue does with a job. It returns whether it is stored.
-func (r *Repository[S, E]) storeSnapshot(j snapshotJob) (ok bool) {
-	seen := eventstore.SnapshotObservation{Category: j.stream.Category, Bytes: len(j.data)}
-	ctx, cancel := context.WithTimeout(j.ctx, saveTimeout)
+func (r *Repository[S, E]) storeSnapshot(job snapshotJob) (ok bool) {
+	observation := eventstore.SnapshotObservation{Category: job.stream.Category, Bytes: len(job.data)}
+	ctx, cancel := context.WithTimeout(job.ctx, saveTimeout)
 	defer cancel()
 	defer func() { _ = recover() }() // of a logger or an observer: nobody is there to be told
-	if seen.Err = r.saveSnapshot(ctx, j); seen.Err != nil {
-		r.snapshots.trouble.failed(ctx, cannotSave, j.stream, j.version, seen.Err)
+	if observation.Err = r.saveSnapshot(ctx, job); observation.Err != nil {
+		r.snapshots.failures.recordFailure(ctx, cannotSave, job.stream, job.version, observation.Err)
 	} else {
-		r.snapshots.trouble.worked(ctx, cannotSave, j.stream)
+		r.snapshots.failures.recordSuccess(ctx, cannotSave, job.stream)
 		if r.cache != nil {
-			r.cache.snapshotTaken(j.stream, j.version, j.takenAt)
+			r.cache.snapshotTaken(job.stream, job.version, job.takenAt)
 		}
 	}
-	ok, seen.Duration = seen.Err == nil, time.Since(j.start)
-	r.observer.ObserveSnapshot(seen)
+	ok, observation.Duration = observation.Err == nil, time.Since(job.start)
+	r.observer.ObserveSnapshot(observation)
 	return ok
 }
 
-func (r *Repository[S, E]) saveSnapshot(ctx context.Context, j snapshotJob) (err error) {
+func (r *Repository[S, E]) saveSnapshot(ctx context.Context, job snapshotJob) (err error) {
 	defer recoverAs(&err, "store it")
 	// The append does not tell the position of each stream, so the last event is read back.
 	var last eventstore.RecordedEvent
-	for recorded, err := range r.store.ReadStream(ctx, j.stream, eventstore.Range{From: j.version, To: j.version}) {
+	for recorded, err := range r.store.ReadStream(ctx, job.stream, eventstore.Range{From: job.version, To: job.version}) {
 		if err != nil {
 			return err
 		}
 		last = recorded
 	}
-	if last.Version != j.version || last.ID != j.last {
+	if last.Version != job.version || last.ID != job.lastID {
 		return errors.New("its last event cannot be read back")
 	}
 	s := r.snapshots
-	if j.unusable {
+	if job.unusable {
 		// It may claim a later version and would never be replaced.
-		if err := s.store.Delete(ctx, j.stream); err != nil {
+		if err := s.store.Delete(ctx, job.stream); err != nil {
 			return fmt.Errorf("delete the unusable one: %w", err)
 		}
 	}
-	if erasures, err := r.countErasures(ctx); err != nil || erasures != j.erasures {
+	if erasures, err := r.countErasures(ctx); err != nil || erasures != job.erasures {
 		return cmp.Or(err, errors.New("a data subject was forgotten after the state was loaded"))
 	}
 	return s.store.Save(ctx, snapshot.Snapshot{
-		Stream: j.stream, Fingerprint: r.fingerprint(j.erasures), Version: j.version, Position: last.Position,
-		ContentType: s.contentType() + s.builds.parameter(), Data: j.data, TakenAt: j.takenAt.UTC(),
+		Stream: job.stream, Fingerprint: r.fingerprint(job.erasures), Version: job.version, Position: last.Position,
+		ContentType: s.contentType() + s.builds.parameter(), Data: job.data, TakenAt: job.takenAt.UTC(),
 	}, s.policy.Keep)
 }
 
-// gone: the caller gave up, which says nothing about snapshots. A deadline may well be over because of them.
-func gone(ctx context.Context) bool { return errors.Is(ctx.Err(), context.Canceled) }
+// isCanceled: the caller gave up, which says nothing about snapshots. A deadline may well be over because of them.
+func isCanceled(ctx context.Context) bool { return errors.Is(ctx.Err(), context.Canceled) }
 
 // checkState refuses states of which a snapshot would keep only a part. The codecs of eventstore look at the whole type
 // before they encode a value, so an empty list, or a nil pointer, of states brings up every fault without a state; the

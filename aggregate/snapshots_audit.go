@@ -23,8 +23,8 @@ const (
 	// such a snapshot adds creditPerLoad, so about one in a hundred is still checked later.
 	initialCredit = 10_000
 	creditPerLoad = 2
-	// leastCost also charges the round trips for a short stream.
-	leastCost = 200
+	// minAuditCost also charges the round trips for a short stream.
+	minAuditCost = 200
 	// maxBuilds bounds the builds that a repository remembers.
 	maxBuilds = 256
 )
@@ -91,8 +91,8 @@ func (b *builds) isStale(stored snapshot.Snapshot) bool {
 	return b.stale[build]
 }
 
-// affordsAudit reports whether a load checks the snapshot of another build, and charges its cost.
-func (b *builds) affordsAudit(stored snapshot.Snapshot) bool {
+// chargeAudit reports whether a load checks the snapshot of another build, and charges its cost.
+func (b *builds) chargeAudit(stored snapshot.Snapshot) bool {
 	_, build := splitContentType(stored)
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -102,7 +102,7 @@ func (b *builds) affordsAudit(stored snapshot.Snapshot) bool {
 			clear(b.credit)
 		}
 	}
-	cost := max(int(stored.Version), leastCost)
+	cost := max(int(stored.Version), minAuditCost)
 	if cost > credit {
 		b.credit[build] = credit + creditPerLoad
 		return false
@@ -111,8 +111,8 @@ func (b *builds) affordsAudit(stored snapshot.Snapshot) bool {
 	return true
 }
 
-// condemn notes that a snapshot differs from a replay. It reports whether that is news about its build.
-func (b *builds) condemn(stored snapshot.Snapshot) bool {
+// markStale notes that a snapshot differs from a replay. It reports whether that is news about its build.
+func (b *builds) markStale(stored snapshot.Snapshot) bool {
 	_, build := splitContentType(stored)
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -167,7 +167,7 @@ func (r *Repository[S, E]) auditStream(ctx context.Context, stream eventstore.St
 	}
 	fingerprint := r.fingerprint(erasures)
 	stored, _, err := r.snapshots.store.Load(ctx, stream, fingerprint, 0)
-	cost := max(int(stored.Version), leastCost)
+	cost := max(int(stored.Version), minAuditCost)
 	if err != nil || stored.IsZero() || *spent > 0 && *spent+cost > auditBudget {
 		return false, err
 	}
@@ -177,7 +177,7 @@ func (r *Repository[S, E]) auditStream(ctx context.Context, stream eventstore.St
 		return false, err
 	}
 	if stale, _ = r.compareSnapshot(ctx, stream, fingerprint, stored, &state); stale {
-		r.snapshots.builds.condemn(stored)
+		r.snapshots.builds.markStale(stored)
 	}
 	return stale, nil
 }
@@ -188,14 +188,14 @@ func (r *Repository[S, E]) compareSnapshot(
 	ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot, replayed *loaded[S],
 ) (stale bool, difference error) {
 	s := r.snapshots
-	back, err := s.decode(stored.Data)
+	decoded, err := s.decode(stored.Data)
 	switch {
 	case err != nil:
 		return false, err
 	case replayed.version != stored.Version:
 		return false, errNewerSnapshot
 	}
-	if difference = s.vault.verifier.Compare(&replayed.state, &back); difference == nil || !s.isExactCopy(stored) {
+	if difference = s.copier.verifier.Compare(&replayed.state, &decoded); difference == nil || !s.isExactCopy(stored) {
 		return false, difference
 	}
 	for last, err := range r.store.ReadStream(ctx, stream, eventstore.Range{From: stored.Version, To: stored.Version}) {
@@ -211,7 +211,7 @@ func (r *Repository[S, E]) compareSnapshot(
 // discardStale drops all snapshots when a load first finds a stale one of a build, for the sake of the other processes.
 // This process ignores that build from now on, and the next audit removes any that remain.
 func (r *Repository[S, E]) discardStale(ctx context.Context, stored snapshot.Snapshot) {
-	if !r.snapshots.builds.isForeign(stored) || !r.snapshots.builds.condemn(stored) {
+	if !r.snapshots.builds.isForeign(stored) || !r.snapshots.builds.markStale(stored) {
 		return
 	}
 	if report := r.snapshots.builds.report; report != nil {

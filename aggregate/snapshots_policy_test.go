@@ -17,7 +17,7 @@ import (
 func TestLongStreamsAreReadFromTheirSnapshots(t *testing.T) {
 	t.Parallel()
 	for _, every := range []int{100, 1000} {
-		store, w := memory.New(memory.Config{}), &watcher{}
+		store, w := memory.New(memory.Config{}), &spyObserver{}
 		open := func() *aggregate.Repository[count, event] { // as a new program would
 			return newCounts(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(every)), aggregate.WithObserver(w))
 		}
@@ -25,7 +25,7 @@ func TestLongStreamsAreReadFromTheirSnapshots(t *testing.T) {
 		add := func(n int) {
 			t.Helper()
 			counts := open()
-			result := must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", up(n)))
+			result := must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(n)))
 			if l := w.load(t); l.Events >= every || l.Overshoot != 0 || l.Snapshot != (total >= every) {
 				t.Errorf("every %d, at %d: %+v", every, total, l)
 			}
@@ -56,8 +56,8 @@ func TestLongStreamsAreReadFromTheirSnapshots(t *testing.T) {
 
 func TestOvershootIsObserved(t *testing.T) {
 	t.Parallel()
-	store, w := memory.New(memory.Config{}), &watcher{}
-	must[aggregate.Result[count]](t)(newCounts(store).Handle(t.Context(), "a", up(25))) // a program without snapshots
+	store, w := memory.New(memory.Config{}), &spyObserver{}
+	must[aggregate.Result[count]](t)(newCounts(store).Handle(t.Context(), "a", increment(25))) // a program without snapshots
 	for name, test := range map[string]struct {
 		policy snapshot.Policy
 		want   int
@@ -81,8 +81,8 @@ func TestOvershootIsObserved(t *testing.T) {
 	}
 }
 
-// saved is what the watcher has seen stored.
-func saved(t *testing.T, w *watcher) (n int) {
+// countSaved is what the watcher has seen stored.
+func countSaved(t *testing.T, w *spyObserver) (n int) {
 	t.Helper()
 	for _, s := range w.snapshots() {
 		if s.Err != nil || s.Dropped || s.Bytes == 0 || s.Category != "count" || s.Duration <= 0 {
@@ -100,7 +100,7 @@ func (yearEnd) shelfEvent() {}
 var yearEnded = eventstore.TypeOf[yearEnd]("count.year-ended")
 
 // Each policy, as repositories see it: with and without a cache, and in new programs each time.
-func TestPoliciesDecideWhatIsTaken(t *testing.T) {
+func TestSnapshotPolicies(t *testing.T) {
 	t.Parallel()
 	start := time.Date(2024, 5, 6, 7, 8, 9, 0, time.UTC)
 	catalog := eventstore.NewCatalog(eventstore.TypeOf[counted]("count.counted"), yearEnded)
@@ -127,7 +127,7 @@ func TestPoliciesDecideWhatIsTaken(t *testing.T) {
 		for _, cacheBytes := range []int{0, 1 << 20} {
 			now := start
 			clock := func() time.Time { return now }
-			store, w := memory.New(memory.Config{Clock: clock}), &watcher{}
+			store, w := memory.New(memory.Config{Clock: clock}), &spyObserver{}
 			policy := test.policy
 			policy.Clock = clock
 			open := func() *aggregate.Repository[count, event] {
@@ -151,7 +151,7 @@ func TestPoliciesDecideWhatIsTaken(t *testing.T) {
 				}))
 				drain(t, counts.Snapshots())
 				// Who keeps states in memory has less to replay.
-				if got := saved(t, w); got != step.taken && !(cacheBytes > 0 && name == "when replayed") {
+				if got := countSaved(t, w); got != step.taken && !(cacheBytes > 0 && name == "when replayed") {
 					t.Errorf("%s, cache of %d, step %d: %d taken, want %d", name, cacheBytes, i, got, step.taken)
 				}
 			}
@@ -160,16 +160,16 @@ func TestPoliciesDecideWhatIsTaken(t *testing.T) {
 }
 
 // A long way that was folded once is paid for by the next command, also when the state was cached in between.
-func TestWhenReplayedRemembersTheWay(t *testing.T) {
+func TestWhenReplayedCountsReplayBeforeCaching(t *testing.T) {
 	t.Parallel()
-	store, w := memory.New(memory.Config{}), &watcher{}
-	must[aggregate.Result[count]](t)(newCounts(store).Handle(t.Context(), "a", up(50)))
+	store, w := memory.New(memory.Config{}), &spyObserver{}
+	must[aggregate.Result[count]](t)(newCounts(store).Handle(t.Context(), "a", increment(50)))
 	counts := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.WhenReplayed(50)), aggregate.WithCache(1<<20), aggregate.WithObserver(w))
 	must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a"))
 	for i, want := range []int{1, 0, 0} {
-		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", up(1)))
+		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(1)))
 		drain(t, counts.Snapshots())
-		if got := saved(t, w); got != want {
+		if got := countSaved(t, w); got != want {
 			t.Errorf("command %d: %d taken, want %d", i, got, want)
 		}
 	}
@@ -202,8 +202,8 @@ func TestOlderSnapshotsAreTriedBeforeTheEvents(t *testing.T) {
 				c.handle(t, policy, 10)
 			}
 			c.handle(t, policy, 2)
-			c.spoil(t, test.keep, damage, test.damage)
-			codec := &moodyCodec{Codec: eventstore.Msgpack}
+			c.corrupt(t, test.keep, damage, test.damage)
+			codec := &panicCodec{Codec: eventstore.Msgpack}
 			policy.Codec = codec
 			counts := c.repository(policy, 1)
 			loaded := must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a"))
@@ -217,32 +217,32 @@ func TestOlderSnapshotsAreTriedBeforeTheEvents(t *testing.T) {
 	}
 }
 
-// moodyCodec panics on bytes that say so.
-type moodyCodec struct {
+// panicCodec panics on bytes that say so.
+type panicCodec struct {
 	eventstore.Codec
 	marshal bool
 }
 
-func (c *moodyCodec) Marshal(v any) ([]byte, error) {
+func (c *panicCodec) Marshal(v any) ([]byte, error) {
 	if c.marshal {
 		panic("cannot write today")
 	}
 	return c.Codec.Marshal(v)
 }
 
-func (c *moodyCodec) Unmarshal(data []byte, v any) error {
+func (c *panicCodec) Unmarshal(data []byte, v any) error {
 	if string(data) == "panic" {
 		panic("cannot read today")
 	}
 	return c.Codec.Unmarshal(data, v)
 }
 
-// spoil damages the snapshots of the stream at the versions.
-func (c *counter) spoil(t *testing.T, keep int, damage string, versions []eventstore.Version) {
+// corrupt damages the snapshots of the stream at the versions.
+func (c *counter) corrupt(t *testing.T, keep int, damage string, versions []eventstore.Version) {
 	t.Helper()
 	snapshots, all, before := c.store.Snapshots(), []snapshot.Snapshot{}, eventstore.Version(0)
 	for {
-		kept, _, err := snapshots.Load(t.Context(), countStream, c.kept(t).Fingerprint, before)
+		kept, _, err := snapshots.Load(t.Context(), countStream, c.newestSnapshot(t).Fingerprint, before)
 		if err != nil {
 			t.Fatal(err)
 		}

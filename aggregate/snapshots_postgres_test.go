@@ -15,16 +15,16 @@ func TestSnapshotsAndCacheOnPostgreSQL(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
-	w := &watcher{}
+	w := &spyObserver{}
 	open := func(opts ...aggregate.Option) *aggregate.Repository[count, event] {
 		return newCounts(store, append(opts, aggregate.WithSnapshots(store.Snapshots(), quiet(snapshot.Every(100))), aggregate.WithObserver(w))...)
 	}
 	counts := open(aggregate.WithCache(1 << 20))
 	for range 3 {
-		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", up(1100)))
+		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(1100)))
 		drain(t, counts.Snapshots())
 	}
-	must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", up(99)))
+	must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(99)))
 	want := func(what string, of *aggregate.Repository[count, event], cached, snapshot bool, events int) {
 		t.Helper()
 		loaded := must[aggregate.Loaded[count]](t)(of.Load(t.Context(), "a"))
@@ -34,17 +34,17 @@ func TestSnapshotsAndCacheOnPostgreSQL(t *testing.T) {
 	}
 	want("cached", counts, true, false, 0)
 	want("newest", open(), false, true, 99)
-	spoil := func(sql string) {
+	corrupt := func(sql string) {
 		t.Helper()
 		if tag, err := pool.Exec(t.Context(), sql); err != nil || tag.RowsAffected() == 0 {
 			t.Fatal(tag, err)
 		}
 	}
-	spoil(`UPDATE daybook.stream_snapshots SET data = '\x00' WHERE version = 3300`)
+	corrupt(`UPDATE daybook.stream_snapshots SET data = '\x00' WHERE version = 3300`)
 	want("the one before", open(), false, true, 1199)
-	spoil(`UPDATE daybook.stream_snapshots SET version = 9000 WHERE version = 3300`)
+	corrupt(`UPDATE daybook.stream_snapshots SET version = 9000 WHERE version = 3300`)
 	want("from the future", open(), false, true, 1199)
-	spoil(`UPDATE daybook.stream_snapshots SET position = position - 1 WHERE version = 2200`)
+	corrupt(`UPDATE daybook.stream_snapshots SET position = position - 1 WHERE version = 2200`)
 	want("none is of use", open(), false, false, 3399)
 	want("still cached", counts, true, false, 0)
 	if err := counts.Snapshots().Rebuild(t.Context(), "a"); err != nil {

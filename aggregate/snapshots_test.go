@@ -52,7 +52,7 @@ func (c *counter) repository(policy snapshot.Policy, factor int) *aggregate.Repo
 
 func (c *counter) handle(t *testing.T, policy snapshot.Policy, n int) aggregate.Result[count] {
 	t.Helper()
-	result := must[aggregate.Result[count]](t)(c.repository(policy, 1).Handle(t.Context(), "a", up(n)))
+	result := must[aggregate.Result[count]](t)(c.repository(policy, 1).Handle(t.Context(), "a", increment(n)))
 	drain(t, c.last)
 	return result
 }
@@ -66,7 +66,7 @@ func drain(t testing.TB, k *aggregate.SnapshotKeeper) {
 	}
 }
 
-func up(n int) func(count) ([]event, error) {
+func increment(n int) func(count) ([]event, error) {
 	return func(count) (events []event, _ error) {
 		for range n {
 			events = append(events, counted{Price: 2})
@@ -81,7 +81,7 @@ func (*counter) fingerprint() string {
 	return snapshot.Fingerprint(reflect.TypeFor[count](), eventstore.Msgpack.ContentType(), 0)
 }
 
-func (c *counter) kept(t *testing.T) snapshot.Snapshot {
+func (c *counter) newestSnapshot(t *testing.T) snapshot.Snapshot {
 	t.Helper()
 	if c.last != nil {
 		drain(t, c.last)
@@ -96,11 +96,11 @@ func (c *counter) kept(t *testing.T) snapshot.Snapshot {
 func newCounter() *counter { return &counter{store: memory.New(memory.Config{})} }
 
 // R-SN01
-func TestSnapshotAloneGivesTheVersion(t *testing.T) {
+func TestLoadTakesVersionFromSnapshot(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
 	c.handle(t, c.policy(2), 2)
-	kept := c.kept(t)
+	kept := c.newestSnapshot(t)
 	if kept.Version != 2 || kept.TakenAt != time.Unix(1700000000, 0).UTC() || kept.ContentType != "application/msgpack" {
 		t.Fatalf("snapshot %+v, want one at version 2", kept)
 	}
@@ -167,7 +167,7 @@ func TestSnapshotVersionIsThatOfItsLastEvent(t *testing.T) {
 		if loaded.State.N != total || int(loaded.Version) != total || c.folds >= 3 {
 			t.Errorf("after %d events: %+v, %d folds", total, loaded, c.folds)
 		}
-		if kept := c.kept(t); int(kept.Version) != step.snapshot {
+		if kept := c.newestSnapshot(t); int(kept.Version) != step.snapshot {
 			t.Errorf("after %d events: snapshot at %d, want %d", total, kept.Version, step.snapshot)
 		}
 	}
@@ -190,9 +190,9 @@ type moodyState struct {
 }
 
 // R-SN05
-func TestSnapshotThatCannotBeTakenFailsNothing(t *testing.T) {
+func TestFailedSnapshotDoesNotFailCommand(t *testing.T) {
 	t.Parallel()
-	c, w := newCounter(), &watcher{}
+	c, w := newCounter(), &spyObserver{}
 	typ := aggregate.Define("count", func(s moodyState, _ event) moodyState { s.N++; s.Inner.Mood.Bad = true; return s }, countedCatalog)
 	repository := aggregate.NewRepository(c.store, typ, aggregate.WithSnapshots(c.store.Snapshots(), c.policy(1)), aggregate.WithObserver(w))
 	result, err := repository.Handle(t.Context(), "a", func(moodyState) ([]event, error) { return []event{counted{}}, nil })
@@ -229,7 +229,7 @@ func TestUnusableSnapshotsCostAReplayAndAreReplaced(t *testing.T) {
 	} {
 		c := newCounter()
 		c.handle(t, c.policy(3), 3)
-		kept := c.kept(t)
+		kept := c.newestSnapshot(t)
 		test.damage(&kept)
 		if err := errors.Join(c.store.Snapshots().Delete(t.Context(), countStream), c.store.Snapshots().Save(t.Context(), kept, 1)); err != nil {
 			t.Fatal(err)
@@ -243,7 +243,7 @@ func TestUnusableSnapshotsCostAReplayAndAreReplaced(t *testing.T) {
 		if result := c.handle(t, c.policy(3), 1); result.State.N != 4 {
 			t.Errorf("%s: command %+v", test.name, result)
 		}
-		if kept := c.kept(t); kept.Version != 4 {
+		if kept := c.newestSnapshot(t); kept.Version != 4 {
 			t.Errorf("%s: the snapshot is at %d, want it replaced by one at 4", test.name, kept.Version)
 		}
 	}
@@ -254,12 +254,12 @@ func TestSnapshotsAreTakenByTransactions(t *testing.T) {
 	c := newCounter()
 	counters := c.repository(c.policy(2), 1)
 	_, err := aggregate.Transact(t.Context(), c.store, func(w *aggregate.Work) error {
-		return errors.Join(counters.In(w, "b").Decide(up(1)), counters.In(w, "a").Decide(up(3)), counters.In(w, "c").Decide(up(1)))
+		return errors.Join(counters.In(w, "b").Decide(increment(1)), counters.In(w, "a").Decide(increment(3)), counters.In(w, "c").Decide(increment(1)))
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if kept := c.kept(t); kept.Version != 3 {
+	if kept := c.newestSnapshot(t); kept.Version != 3 {
 		t.Errorf("snapshot at %d, want 3", kept.Version)
 	}
 	if loaded := must[aggregate.Loaded[count]](t)(c.repository(c.policy(2), 1).Load(t.Context(), "a")); loaded.State.N != 3 || c.folds != 0 {
@@ -267,15 +267,15 @@ func TestSnapshotsAreTakenByTransactions(t *testing.T) {
 	}
 }
 
-func TestNeverUsesWhatOthersTook(t *testing.T) {
+func TestPolicyNeverStillReadsSnapshots(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
 	c.handle(t, c.policy(2), 4)
-	result := must[aggregate.Result[count]](t)(c.repository(snapshot.Never, 1).Handle(t.Context(), "a", up(5)))
+	result := must[aggregate.Result[count]](t)(c.repository(snapshot.Never, 1).Handle(t.Context(), "a", increment(5)))
 	if result.State.N != 9 || c.folds != 5 {
 		t.Errorf("result %+v after %d folds, want only its own events folded", result, c.folds)
 	}
-	if kept := c.kept(t); kept.Version != 4 {
+	if kept := c.newestSnapshot(t); kept.Version != 4 {
 		t.Errorf("snapshot at %d, want the old one at 4", kept.Version)
 	}
 }
@@ -285,7 +285,7 @@ type hidden struct {
 	inner struct{ secret int }
 }
 
-func TestStatesThatCannotBeKeptAreRefusedAtOnce(t *testing.T) {
+func TestWithSnapshotsPanicsOnLossyState(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
 	for name, make := range map[string]func(){

@@ -14,18 +14,18 @@ import (
 // a test can make them fail.
 type outcomes struct {
 	mu     sync.Mutex
-	stored map[[2]string]remembered
-	// instead, if not nil, stands in for an append with an outcome; next carries it out.
-	instead func(next onceFunc, claim eventstore.Claim, outcome eventstore.Outcome) (eventstore.Outcome, error)
-	claims  []eventstore.Claim // of all appends
-	looks   int
-	held    map[[2]string]bool
-	holds   int
+	stored map[[2]string]storedOutcome
+	// intercept, if not nil, stands in for an append with an outcome; next carries it out.
+	intercept func(next onceFunc, claim eventstore.Claim, outcome eventstore.Outcome) (eventstore.Outcome, error)
+	claims    []eventstore.Claim // of all appends
+	lookups   int
+	held      map[[2]string]bool
+	holds     int
 }
 
 type onceFunc func() (eventstore.Outcome, error)
 
-type remembered struct {
+type storedOutcome struct {
 	claim   eventstore.Claim
 	outcome eventstore.Outcome
 }
@@ -55,13 +55,13 @@ func (s *stub) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome e
 		}
 		outcome.Result = slices.Clone(outcome.Result)
 		if s.once.stored == nil {
-			s.once.stored = map[[2]string]remembered{}
+			s.once.stored = map[[2]string]storedOutcome{}
 		}
-		s.once.stored[[2]string{claim.Scope, claim.Key}] = remembered{claim, outcome}
+		s.once.stored[[2]string{claim.Scope, claim.Key}] = storedOutcome{claim, outcome}
 		return outcome, nil
 	}
-	if s.once.instead != nil {
-		return s.once.instead(next, claim, outcome)
+	if s.once.intercept != nil {
+		return s.once.intercept(next, claim, outcome)
 	}
 	return next()
 }
@@ -69,7 +69,7 @@ func (s *stub) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome e
 func (s *stub) FirstOutcome(_ context.Context, claim eventstore.Claim) (eventstore.Outcome, bool, error) {
 	s.once.mu.Lock()
 	defer s.once.mu.Unlock()
-	s.once.looks++
+	s.once.lookups++
 	return s.once.find(claim)
 }
 
@@ -115,20 +115,20 @@ func (s *stub) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, s
 	return f(ctx, s)
 }
 
-// swapped reads and writes another stream than it is asked for.
-type swapped struct {
+// redirectingStore reads and writes another stream than it is asked for.
+type redirectingStore struct {
 	*stub
 	now eventstore.StreamID
 }
 
-func (s *swapped) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+func (s *redirectingStore) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	if s.now != (eventstore.StreamID{}) {
 		id = s.now
 	}
 	return s.stub.ReadStream(ctx, id, r)
 }
 
-func (s *swapped) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+func (s *redirectingStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	if s.now == (eventstore.StreamID{}) {
 		return s.stub.Append(ctx, writes...)
 	}

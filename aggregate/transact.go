@@ -20,12 +20,12 @@ type Store interface {
 type HandleOption interface{ applyHandle(*handleConfig) }
 
 type handleConfig struct {
-	retry     Retry
-	key       *IdempotencyOption
-	want      *eventstore.ExpectedVersion
-	refusals  []Refusal
-	exclusive bool
-	observer  eventstore.Observer
+	retry           Retry
+	key             *IdempotencyOption
+	expectedVersion *eventstore.ExpectedVersion
+	refusals        []Refusal
+	exclusive       bool
+	observer        eventstore.Observer
 }
 
 // RetryOption is made by [WithRetry].
@@ -89,11 +89,11 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 	for _, opt := range opts {
 		opt.applyHandle(&c.config)
 	}
-	if c.config.want != nil {
+	if c.config.expectedVersion != nil {
 		return Receipt{}, misuse("IfVersion was given to Transact, which does not know the aggregate that is meant: compare Member.Version in the work")
 	}
 	// Only under the command's key is this call known to be the handler's one append.
-	if want := versionOfContext(ctx); want != nil && c.config.key == nil && keyOfContext(ctx) != nil {
+	if want := versionFromContext(ctx); want != nil && c.config.key == nil && keyFromContext(ctx) != nil {
 		c.run = func(w *Work) error {
 			err := run(w)
 			return cmp.Or(w.checkVersion(keydetail.TargetFrom(ctx), *want), err)

@@ -22,8 +22,8 @@ func newTransfer() transfer {
 }
 
 func (x transfer) run(t *testing.T, run func(*aggregate.Work) error) (aggregate.Receipt, error) {
-	var naps sleeps
-	return aggregate.Transact(t.Context(), x.store, run, aggregate.WithRetry(naps.retry()))
+	var waits sleeps
+	return aggregate.Transact(t.Context(), x.store, run, aggregate.WithRetry(waits.retry()))
 }
 
 func (x transfer) stock(t *testing.T, id string, items ...string) {
@@ -60,7 +60,7 @@ func TestTransactWritesAllOrNothing(t *testing.T) {
 }
 
 // R-AC03
-func TestDecisionsOfOneWorkSeeEachOther(t *testing.T) {
+func TestDecisionsInTransactSeeEachOther(t *testing.T) {
 	t.Parallel()
 	x := newTransfer()
 	receipt, err := x.run(t, func(w *aggregate.Work) error {
@@ -87,7 +87,7 @@ func TestDecisionsOfOneWorkSeeEachOther(t *testing.T) {
 	wantVersion(t, x.store, "a", 2)
 }
 
-func TestWhatWasReadIsChecked(t *testing.T) {
+func TestTransactChecksReadOnlyAggregates(t *testing.T) {
 	t.Parallel()
 	x := newTransfer()
 	x.stock(t, "a", "pen")
@@ -170,7 +170,7 @@ func TestCreateDoesNotReadAndIsNotRetried(t *testing.T) {
 	wantVersion(t, x.store, "entry", 3)
 }
 
-func TestConflictBesideACreationIsRetried(t *testing.T) {
+func TestTransactWithCreateRetriesOtherConflicts(t *testing.T) {
 	t.Parallel()
 	x := newTransfer()
 	runs := 0
@@ -205,7 +205,7 @@ func TestFailedReadCannotBeSwallowed(t *testing.T) {
 	}
 }
 
-func TestMisuseOfAWork(t *testing.T) {
+func TestWorkMisuse(t *testing.T) {
 	t.Parallel()
 	x := newTransfer()
 	var late *aggregate.Work

@@ -10,90 +10,90 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// trouble is one way in which snapshots can fail a repository.
-type trouble uint8
+// failureKind is one way in which snapshots can fail a repository.
+type failureKind uint8
 
 const (
-	cannotRead   trouble = iota // the store: every stream is affected
-	cannotSave                  // the store as well
-	cannotEncode                // the state of one stream
-	cannotUse                   // the snapshot of one stream
-	troubles
+	cannotRead   failureKind = iota // the store: every stream is affected
+	cannotSave                      // the store as well
+	cannotEncode                    // the state of one stream
+	cannotUse                       // the snapshot of one stream
+	failureKinds
 )
 
-var troubleText = [troubles]struct{ begins, ends string }{
+var failureMessages = [failureKinds]struct{ begins, ends string }{
 	cannotRead:   {"snapshots cannot be read; whole streams are", "snapshots can be read again"},
 	cannotSave:   {"no snapshot was taken", "snapshots are taken again"},
 	cannotEncode: {"no snapshot was taken, the state cannot be encoded", "the state can be encoded again"},
 	cannotUse:    {"a snapshot cannot be used; an older one or the events are", "the snapshot is no longer in the way"},
 }
 
-// forgetAfter bounds how long the trouble of one stream keeps that of others out of the log.
-const forgetAfter = time.Hour
+// suppressFor bounds how long the trouble of one stream keeps that of others out of the log.
+const suppressFor = time.Hour
 
-// troubleLog writes a line when a trouble begins and one when it ends, however many commands there are in between. It
+// failureLog writes a line when a trouble begins and one when it ends, however many commands there are in between. It
 // remembers one stream for each kind, never one per aggregate. It is safe for concurrent use.
-type troubleLog struct {
+type failureLog struct {
 	logger *slog.Logger
 	clock  func() time.Time
 
-	mu  sync.Mutex // held while a line is written, so that lines are in the order of the changes
-	now [troubles]atomic.Pointer[troubled]
+	mu     sync.Mutex // held while a line is written, so that lines are in the order of the changes
+	active [failureKinds]atomic.Pointer[activeFailure]
 }
 
-type troubled struct {
+type activeFailure struct {
 	stream eventstore.StreamID
 	since  time.Time
-	times  atomic.Int64
+	count  atomic.Int64
 }
 
-// ofStore: a trouble of the store ends with the first success, whatever the stream. One of a stream ends only there:
+// affectsStore: a trouble of the store ends with the first success, whatever the stream. One of a stream ends only there:
 // else a stream that fails and one that works would take turns in the log.
-func (k trouble) ofStore() bool { return k == cannotRead || k == cannotSave }
+func (kind failureKind) affectsStore() bool { return kind == cannotRead || kind == cannotSave }
 
-// failed notes a failure; only the one that begins a trouble is logged.
-func (l *troubleLog) failed(ctx context.Context, k trouble, stream eventstore.StreamID, v eventstore.Version, err error) {
-	if l.known(k, stream) {
+// recordFailure notes a failure; only the one that begins a trouble is logged.
+func (l *failureLog) recordFailure(ctx context.Context, kind failureKind, stream eventstore.StreamID, v eventstore.Version, err error) {
+	if l.countIfLogged(kind, stream) {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.known(k, stream) {
+	if l.countIfLogged(kind, stream) {
 		return
 	}
-	begun := &troubled{stream: stream, since: l.clock()}
-	begun.times.Store(1)
-	l.now[k].Store(begun)
-	l.logger.WarnContext(ctx, "aggregate: "+troubleText[k].begins,
+	failure := &activeFailure{stream: stream, since: l.clock()}
+	failure.count.Store(1)
+	l.active[kind].Store(failure)
+	l.logger.WarnContext(ctx, "aggregate: "+failureMessages[kind].begins,
 		"aggregate", stream.String(), "version", int64(v), "error", err.Error())
 }
 
-// known reports whether the failure belongs to a trouble that has been logged, and counts it.
-func (l *troubleLog) known(k trouble, stream eventstore.StreamID) bool {
-	t := l.now[k].Load()
-	if t == nil || !k.ofStore() && t.stream != stream && l.clock().Sub(t.since) >= forgetAfter {
+// countIfLogged reports whether the failure belongs to a trouble that has been logged, and counts it.
+func (l *failureLog) countIfLogged(kind failureKind, stream eventstore.StreamID) bool {
+	failure := l.active[kind].Load()
+	if failure == nil || !kind.affectsStore() && failure.stream != stream && l.clock().Sub(failure.since) >= suppressFor {
 		return false
 	}
-	t.times.Add(1)
+	failure.count.Add(1)
 	return true
 }
 
-// worked notes a success.
-func (l *troubleLog) worked(ctx context.Context, k trouble, stream eventstore.StreamID) {
-	if !l.endedBy(k, stream) {
+// recordSuccess notes a success.
+func (l *failureLog) recordSuccess(ctx context.Context, kind failureKind, stream eventstore.StreamID) {
+	if !l.endedBy(kind, stream) {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.endedBy(k, stream) {
+	if !l.endedBy(kind, stream) {
 		return
 	}
-	t := l.now[k].Swap(nil)
-	l.logger.InfoContext(ctx, "aggregate: "+troubleText[k].ends,
-		"aggregate", stream.String(), "failures", t.times.Load(), "since", t.since)
+	failure := l.active[kind].Swap(nil)
+	l.logger.InfoContext(ctx, "aggregate: "+failureMessages[kind].ends,
+		"aggregate", stream.String(), "failures", failure.count.Load(), "since", failure.since)
 }
 
-func (l *troubleLog) endedBy(k trouble, stream eventstore.StreamID) bool {
-	t := l.now[k].Load()
-	return t != nil && (k.ofStore() || t.stream == stream)
+func (l *failureLog) endedBy(kind failureKind, stream eventstore.StreamID) bool {
+	failure := l.active[kind].Load()
+	return failure != nil && (kind.affectsStore() || failure.stream == stream)
 }

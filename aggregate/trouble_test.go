@@ -61,7 +61,7 @@ func (c *counter) wantLine(t *testing.T, when string, parts ...string) {
 }
 
 // A table that is away for many commands is one line, and so is its return.
-func TestSnapshotTroubleIsLoggedPerChange(t *testing.T) {
+func TestSnapshotOutageIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
 	store := &brokenStore{Store: c.store.Snapshots()}
@@ -73,7 +73,7 @@ func TestSnapshotTroubleIsLoggedPerChange(t *testing.T) {
 		for _, id := range []string{"a", "b", "c"} {
 			all.Go(func() {
 				for range 5 {
-					_, err := repository.Handle(t.Context(), id, up(1))
+					_, err := repository.Handle(t.Context(), id, increment(1))
 					if err := errors.Join(err, repository.Snapshots().Drain(t.Context())); err != nil {
 						t.Error(err)
 					}
@@ -104,7 +104,7 @@ func TestSnapshotTroubleIsLoggedPerChange(t *testing.T) {
 }
 
 // A caller that gives up is no trouble of snapshots.
-func TestCancelledCommandsAreNoSnapshotTrouble(t *testing.T) {
+func TestCanceledLoadLogsNoSnapshotFailure(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
 	store := &brokenStore{Store: c.store.Snapshots()}
@@ -122,7 +122,7 @@ func TestCancelledCommandsAreNoSnapshotTrouble(t *testing.T) {
 }
 
 // Trouble of one stream ends only with that stream; streams that work in between do not make it new each time.
-func TestUnusableSnapshotIsLoggedPerChange(t *testing.T) {
+func TestUnusableSnapshotIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
 	now := time.Unix(1700000000, 0)
@@ -131,11 +131,11 @@ func TestUnusableSnapshotIsLoggedPerChange(t *testing.T) {
 	repository := c.repository(policy, 1)
 	damage := func(id string) {
 		t.Helper()
-		if _, err := repository.Handle(t.Context(), id, up(3)); err != nil {
+		if _, err := repository.Handle(t.Context(), id, increment(3)); err != nil {
 			t.Fatal(err)
 		}
 		drain(t, repository.Snapshots())
-		kept := c.kept(t)
+		kept := c.newestSnapshot(t)
 		kept.Stream.ID, kept.Version, kept.Position = id, 50, eventstore.PositionAt(1<<40)
 		if err := c.store.Snapshots().Save(t.Context(), kept, 2); err != nil {
 			t.Fatal(err)
@@ -153,7 +153,7 @@ func TestUnusableSnapshotIsLoggedPerChange(t *testing.T) {
 	}
 	damage("a")
 	damage("b")
-	if _, err := repository.Handle(t.Context(), "sound", up(3)); err != nil {
+	if _, err := repository.Handle(t.Context(), "sound", increment(3)); err != nil {
 		t.Fatal(err)
 	}
 	load("a", "sound", "b")

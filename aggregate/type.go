@@ -18,7 +18,7 @@ type Type[S, E any] struct {
 	evolve       func(S, E) S
 	catalog      *eventstore.Catalog
 	partitionKey func(id string) string
-	unaffected   unaffected
+	unaffected   mergeRules
 	refusals     []Refusal
 }
 
@@ -50,28 +50,28 @@ func PartitionedBy(key func(id string) string) TypeOption {
 // panics, naming the remedy, when the category cannot be part of a stream id, when evolve or catalog is nil, when an
 // event of the catalog is not an E, and when [Unaffected] names an event that is not in the catalog.
 func Define[S, E any](category string, evolve func(S, E) S, catalog *eventstore.Catalog, opts ...TypeOption) *Type[S, E] {
-	refuse := func(format string, args ...any) {
+	fail := func(format string, args ...any) {
 		panic(fmt.Sprintf("aggregate: define %q: ", category) + fmt.Sprintf(format, args...))
 	}
 	if err := eventstore.NewStreamID(category, "id").Validate(); err != nil {
-		refuse("%s", strings.TrimPrefix(err.Error(), "eventstore: "))
+		fail("%s", strings.TrimPrefix(err.Error(), "eventstore: "))
 	}
 	if evolve == nil {
-		refuse("evolve is nil: pass the function that folds an event into the state, for example Account.Evolve")
+		fail("evolve is nil: pass the function that folds an event into the state, for example Account.Evolve")
 	}
 	if catalog == nil {
-		refuse("catalog is nil: pass eventstore.NewCatalog with the aggregate's events")
+		fail("catalog is nil: pass eventstore.NewCatalog with the aggregate's events")
 	}
 	if err := checkEvents(catalog, reflect.TypeFor[E]()); err != nil {
-		refuse("%v", err)
+		fail("%v", err)
 	}
 	var config typeConfig
 	for _, opt := range opts {
 		opt.applyType(&config)
 	}
-	rules, err := newUnaffected(catalog, config.unaffected)
+	rules, err := newMergeRules(catalog, config.unaffected)
 	if err != nil {
-		refuse("%v", err)
+		fail("%v", err)
 	}
 	return &Type[S, E]{
 		category: category, evolve: evolve, catalog: catalog,
@@ -117,10 +117,10 @@ func (t *Type[S, E]) decode(recorded eventstore.RecordedEvent) (E, error) {
 	return event.Payload, err
 }
 
-// stored returns the stored form of an event, under a new id, and the event as it will be read back. Folding the
+// encode returns the stored form of an event, under a new id, and the event as it will be read back. Folding the
 // latter makes the state after a command the one that the next load finds, and an event that could be written but
 // never read again is refused before it can block its stream.
-func (t *Type[S, E]) stored(stream eventstore.StreamID, version eventstore.Version, event E) (eventstore.EventData, E, error) {
+func (t *Type[S, E]) encode(stream eventstore.StreamID, version eventstore.Version, event E) (eventstore.EventData, E, error) {
 	var none E
 	data, err := t.catalog.Encode(event)
 	if err != nil {
@@ -129,6 +129,6 @@ func (t *Type[S, E]) stored(stream eventstore.StreamID, version eventstore.Versi
 	if data.ID, err = newEventID(); err != nil {
 		return data, none, err
 	}
-	back, err := t.decode(eventstore.RecordedEvent{EventData: data, Stream: stream, Version: version})
-	return data, back, err
+	decoded, err := t.decode(eventstore.RecordedEvent{EventData: data, Stream: stream, Version: version})
+	return data, decoded, err
 }

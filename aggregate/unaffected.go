@@ -22,35 +22,35 @@ import (
 // A command is decided again all the same when its [Work] has looked at the aggregate in another way: by asking for its
 // State or Version, by a decision that was refused or had no events, or under [IfVersion]. What a decision copies out of
 // the state into variables of the run is not noticed: use State for that.
-func Unaffected(mine eventstore.AnyEventType, by ...eventstore.AnyEventType) TypeOption {
-	return typeOptionFunc(func(c *typeConfig) { c.unaffected = append(c.unaffected, unaffectedRule{mine, by}) })
+func Unaffected(decided eventstore.AnyEventType, by ...eventstore.AnyEventType) TypeOption {
+	return typeOptionFunc(func(c *typeConfig) { c.unaffected = append(c.unaffected, unaffectedRule{decided, by}) })
 }
 
 type unaffectedRule struct {
-	mine eventstore.AnyEventType
-	by   []eventstore.AnyEventType
+	decided eventstore.AnyEventType
+	by      []eventstore.AnyEventType
 }
 
-// unaffected holds the wire names of the events that leave a decision right, by the wire name of what was decided.
-type unaffected map[string]map[string]bool
+// mergeRules holds the wire names of the events that leave a decision right, by the wire name of what was decided.
+type mergeRules map[string]map[string]bool
 
-func newUnaffected(catalog *eventstore.Catalog, rules []unaffectedRule) (unaffected, error) {
-	u := unaffected{}
+func newMergeRules(catalog *eventstore.Catalog, rules []unaffectedRule) (mergeRules, error) {
+	u := mergeRules{}
 	for _, rule := range rules {
-		if rule.mine == nil || len(rule.by) == 0 {
+		if rule.decided == nil || len(rule.by) == 0 {
 			return nil, fmt.Errorf("Unaffected names no events: say by which events which decision stays right, or leave it out")
 		}
-		mine := rule.mine.Name()
-		if u[mine] == nil {
-			u[mine] = map[string]bool{}
+		decided := rule.decided.Name()
+		if u[decided] == nil {
+			u[decided] = map[string]bool{}
 		}
-		for _, by := range append(rule.by[:len(rule.by):len(rule.by)], rule.mine) {
+		for _, by := range append(rule.by[:len(rule.by):len(rule.by)], rule.decided) {
 			if by == nil || !catalog.Contains(by.Name()) {
 				return nil, fmt.Errorf("Unaffected names %s, which is not in the catalog: add it there, or name an event of this type", nameOf(by))
 			}
 		}
 		for _, by := range rule.by {
-			u[mine][by.Name()] = true
+			u[decided][by.Name()] = true
 		}
 	}
 	return u, nil
@@ -63,19 +63,19 @@ func nameOf(t eventstore.AnyEventType) string {
 	return fmt.Sprintf("%q", t.Name())
 }
 
-// stands reports whether a decision that produced all of mine stays right when an event came in between.
-func (u unaffected) stands(mine []eventstore.EventData, by string) bool {
-	for i := range mine {
-		if !u[mine[i].Type][by] {
+// allows reports whether a decision that produced all of mine stays right when an event came in between.
+func (u mergeRules) allows(decided []eventstore.EventData, by string) bool {
+	for i := range decided {
+		if !u[decided[i].Type][by] {
 			return false
 		}
 	}
-	return len(mine) > 0
+	return len(decided) > 0
 }
 
 // mergeable reports whether there are events behind which what is pending could be appended as it is.
-func (m *memberOf[S, E]) mergeable() bool {
-	if m.create || m.asked || !m.canMerge || len(m.pending) == 0 {
+func (m *typedMember[S, E]) mergeable() bool {
+	if m.creating || m.stateObserved || !m.canMerge || len(m.pending) == 0 {
 		return false
 	}
 	for i := range m.pending {
@@ -89,28 +89,28 @@ func (m *memberOf[S, E]) mergeable() bool {
 // merge reads what has come in between, and if it leaves the decisions right, puts what is pending behind it. False
 // means that the aggregate must decide again. What was read is kept for that.
 // Errors are dropped, because the next load meets them again.
-func (m *memberOf[S, E]) merge(ctx context.Context) bool {
+func (m *typedMember[S, E]) merge(ctx context.Context) bool {
 	if !m.mergeable() {
 		return false
 	}
 	r, from := m.repository, m.base.version
-	next := loaded[S]{trail: trail{erasures: m.base.erasures}}
+	next := loaded[S]{stateInfo: stateInfo{erasures: m.base.erasures}}
 	if from > 0 {
-		state, err := m.aside.state.open()
+		state, err := m.resumePoint.state.restore()
 		if err != nil {
 			return false
 		}
-		next = loaded[S]{state: state, trail: m.aside.trail}
+		next = loaded[S]{state: state, stateInfo: m.resumePoint.stateInfo}
 	}
-	stands := true
+	valid := true
 	found, err := r.foldAfter(&next, m.id, r.store.ReadStream(ctx, m.id, eventstore.Range{From: from}), m.base.endsWith, func(by string) {
-		stands = stands && r.typ.unaffected.stands(m.pending, by)
+		valid = valid && r.typ.unaffected.allows(m.pending, by)
 	})
 	if err != nil || !found {
 		return false
 	}
 	m.setBase(next)
-	if !stands || next.version == from {
+	if !valid || next.version == from {
 		return false
 	}
 	m.state, err = m.foldPending(m.state)

@@ -10,13 +10,13 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// meets runs a command that meets others between its decision and its append: between is called at its first run.
-func meets(t *testing.T, store *stub, id string, decide func(Account) ([]Event, error), between func(other *aggregate.Repository[Account, Event]), opts ...aggregate.HandleOption) (accountResult, error) {
+// handleWithInterference runs a command that meets others between its decision and its append: between is called at its first run.
+func handleWithInterference(t *testing.T, store *stub, id string, decide func(Account) ([]Event, error), between func(other *aggregate.Repository[Account, Event]), opts ...aggregate.HandleOption) (accountResult, error) {
 	t.Helper()
 	runs := 0
 	result, err := newAccounts(store).Handle(t.Context(), id, func(a Account) ([]Event, error) {
 		if runs++; runs == 1 {
-			between(elsewhere(store))
+			between(otherProcess(store))
 		}
 		return decide(a)
 	}, opts...)
@@ -26,7 +26,7 @@ func meets(t *testing.T, store *stub, id string, decide func(Account) ([]Event, 
 	return result, err
 }
 
-func handles(t *testing.T, id string, commands ...func(Account) ([]Event, error)) func(*aggregate.Repository[Account, Event]) {
+func runCommands(t *testing.T, id string, commands ...func(Account) ([]Event, error)) func(*aggregate.Repository[Account, Event]) {
 	return func(other *aggregate.Repository[Account, Event]) {
 		t.Helper()
 		for _, c := range commands {
@@ -35,7 +35,7 @@ func handles(t *testing.T, id string, commands ...func(Account) ([]Event, error)
 	}
 }
 
-func both(commands ...func(Account) ([]Event, error)) func(Account) ([]Event, error) {
+func combine(commands ...func(Account) ([]Event, error)) func(Account) ([]Event, error) {
 	return func(a Account) (all []Event, _ error) {
 		for _, c := range commands {
 			events, err := c(a)
@@ -48,13 +48,13 @@ func both(commands ...func(Account) ([]Event, error)) func(Account) ([]Event, er
 	}
 }
 
-func TestDecisionsThatStayRightAreNotMadeAgain(t *testing.T) {
+func TestUnaffectedDecisionIsMerged(t *testing.T) {
 	t.Parallel()
 	deposit, withdraw, open := Deposit{10}.Decide, Withdraw{10}.Decide, Open{"bob"}.Decide
 	type command = func(Account) ([]Event, error)
 	for _, test := range []struct {
 		name             string
-		mine             command
+		decided          command
 		others           []command
 		attempts, merged int
 		balance          int64
@@ -66,8 +66,8 @@ func TestDecisionsThatStayRightAreNotMadeAgain(t *testing.T) {
 		{"a withdrawal behind both", withdraw, []command{deposit, withdraw}, 2, 0, 90},
 		{"a deposit behind what nobody spoke of", deposit, []command{open}, 2, 0, 110},
 		{"what nobody spoke of", open, []command{deposit}, 2, 0, 110},
-		{"two kinds of events", both(deposit, withdraw), []command{deposit}, 1, 1, 110},
-		{"two kinds of events, one of which does not stay right", both(deposit, withdraw), []command{withdraw}, 2, 0, 90},
+		{"two kinds of events", combine(deposit, withdraw), []command{deposit}, 1, 1, 110},
+		{"two kinds of events, one of which does not stay right", combine(deposit, withdraw), []command{withdraw}, 2, 0, 90},
 	} {
 		for _, keyed := range []bool{false, true} {
 			store := newStub()
@@ -77,7 +77,7 @@ func TestDecisionsThatStayRightAreNotMadeAgain(t *testing.T) {
 			if keyed {
 				opts = append(opts, key("k"))
 			}
-			result, err := meets(t, store, "a", test.mine, handles(t, "a", test.others...), opts...)
+			result, err := handleWithInterference(t, store, "a", test.decided, runCommands(t, "a", test.others...), opts...)
 			if err != nil || result.Attempts != test.attempts || result.Merged != test.merged || result.State.Balance != test.balance {
 				t.Errorf("%s: %+v, %v", test.name, result, err)
 			}
@@ -101,17 +101,17 @@ func TestDecisionsThatStayRightAreNotMadeAgain(t *testing.T) {
 	}
 }
 
-func TestMergeFromTheFirstEventOn(t *testing.T) {
+func TestMergeOnNewStream(t *testing.T) {
 	t.Parallel()
 	store := newStub()
-	result, err := meets(t, store, "new", Deposit{1}.Decide, handles(t, "new", Deposit{2}.Decide, Deposit{3}.Decide))
+	result, err := handleWithInterference(t, store, "new", Deposit{1}.Decide, runCommands(t, "new", Deposit{2}.Decide, Deposit{3}.Decide))
 	if err != nil || result.Attempts != 1 || result.Merged != 1 || result.Version != 3 || result.State.Balance != 6 {
 		t.Errorf("%+v, %v", result, err)
 	}
 }
 
 // What the work has seen of the state in another way than by decisions with events is decided again.
-func TestWhatWasLookedAtIsNotMerged(t *testing.T) {
+func TestObservedStatePreventsMerge(t *testing.T) {
 	t.Parallel()
 	type member = aggregate.Member[Account, Event]
 	for _, test := range []struct {
@@ -140,20 +140,20 @@ func TestWhatWasLookedAtIsNotMerged(t *testing.T) {
 		store := newStub()
 		accounts := newAccounts(store)
 		must[accountResult](t)(accounts.Handle(t.Context(), "a", Deposit{100}.Decide))
-		var naps sleeps
+		var waits sleeps
 		runs := 0
 		receipt, err := aggregate.Transact(t.Context(), store, func(w *aggregate.Work) error {
 			err := test.run(accounts.In(w, "a"))
 			if runs++; runs == 1 {
-				must[accountResult](t)(elsewhere(store).Handle(t.Context(), "a", Deposit{5}.Decide))
+				must[accountResult](t)(otherProcess(store).Handle(t.Context(), "a", Deposit{5}.Decide))
 			}
 			return errors.Join(err, accounts.In(w, "b").Decide(Deposit{1}.Decide))
-		}, aggregate.WithRetry(naps.retry()))
+		}, aggregate.WithRetry(waits.retry()))
 		if err != nil || receipt.Merged != test.merged || receipt.Attempts != 2-test.merged {
 			t.Errorf("%s: %+v, %v", test.name, receipt, err)
 		}
-		if v := receipt.Versions[purses.Stream("a")]; int(v) != len(streamOf(t, store, "a")) || test.merged == 1 && len(naps) != 0 {
-			t.Errorf("%s: %+v, %d events, waits %v", test.name, receipt, len(streamOf(t, store, "a")), naps)
+		if v := receipt.Versions[mergingAccounts.Stream("a")]; int(v) != len(streamOf(t, store, "a")) || test.merged == 1 && len(waits) != 0 {
+			t.Errorf("%s: %+v, %d events, waits %v", test.name, receipt, len(streamOf(t, store, "a")), waits)
 		}
 	}
 }
@@ -161,7 +161,7 @@ func TestWhatWasLookedAtIsNotMerged(t *testing.T) {
 func (Withdraw) nothing(Account) ([]Event, error) { return nil, nil }
 
 // A member that is only read, or created, is what it was.
-func TestOnlyWhatWritesIsMerged(t *testing.T) {
+func TestCreatedAndReadOnlyMembersAreNotMerged(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
@@ -171,7 +171,7 @@ func TestOnlyWhatWritesIsMerged(t *testing.T) {
 			return err
 		}
 		runs++
-		must[accountResult](t)(elsewhere(store).Handle(t.Context(), "a", Deposit{5}.Decide))
+		must[accountResult](t)(otherProcess(store).Handle(t.Context(), "a", Deposit{5}.Decide))
 		return nil
 	})
 	if !errors.Is(err, aggregate.ErrExists) || runs != 1 {
@@ -181,7 +181,7 @@ func TestOnlyWhatWritesIsMerged(t *testing.T) {
 	receipt, err := aggregate.Transact(t.Context(), store, func(w *aggregate.Work) error {
 		a, err := accounts.In(w, "a").State()
 		if runs++; runs == 1 {
-			must[accountResult](t)(elsewhere(store).Handle(t.Context(), "a", Deposit{5}.Decide))
+			must[accountResult](t)(otherProcess(store).Handle(t.Context(), "a", Deposit{5}.Decide))
 		}
 		return errors.Join(err, accounts.In(w, "c").Decide(Deposit{a.Balance}.Decide))
 	})
@@ -210,25 +210,25 @@ func TestMergesOfSeveralMembers(t *testing.T) {
 		}
 		return next()
 	}
-	var naps sleeps
-	retry := naps.retry()
+	var waits sleeps
+	retry := waits.retry()
 	retry.Retries = 6
 	receipt, err := aggregate.Transact(t.Context(), store, func(w *aggregate.Work) error {
 		return errors.Join(accounts.In(w, "a").Decide(Deposit{1}.Decide), accounts.In(w, "b").Decide(Deposit{2}.Decide))
 	}, aggregate.WithRetry(retry))
-	if err != nil || receipt.Attempts != 1 || receipt.Merged != 4 || len(naps) != 3 {
-		t.Errorf("%+v, %v, waits %v", receipt, err, naps)
+	if err != nil || receipt.Attempts != 1 || receipt.Merged != 4 || len(waits) != 3 {
+		t.Errorf("%+v, %v, waits %v", receipt, err, waits)
 	}
 	for id, want := range map[string]int64{"a": 2001, "b": 2002} {
 		loaded := must[aggregate.Loaded[Account]](t)(accounts.Load(t.Context(), id))
-		if loaded.State.Balance != want || receipt.Versions[purses.Stream(id)] != 3 {
+		if loaded.State.Balance != want || receipt.Versions[mergingAccounts.Stream(id)] != 3 {
 			t.Errorf("%s: %+v, %+v", id, loaded, receipt)
 		}
 	}
 }
 
 // Merges are bounded like other tries, and a closed stream ends them.
-func TestMergesEnd(t *testing.T) {
+func TestMergesAreBounded(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	faster := true
@@ -258,25 +258,25 @@ func TestMergesEnd(t *testing.T) {
 		}
 		return next()
 	}
-	result, err = meets(t, store, "a", Deposit{1}.Decide, handles(t, "a", Deposit{5}.Decide))
+	result, err = handleWithInterference(t, store, "a", Deposit{1}.Decide, runCommands(t, "a", Deposit{5}.Decide))
 	if !errors.Is(err, eventstore.ErrStreamClosed) || result.Merged != 1 || n != 3 {
 		t.Errorf("closed: %+v, %v after %d appends", result, err, n)
 	}
 }
 
 // When the stream is not what it was, nothing is merged, and the decision is made on what it is.
-func TestAnotherHistoryIsNotMerged(t *testing.T) {
+func TestRestoredHistoryPreventsMerge(t *testing.T) {
 	t.Parallel()
-	store := &swapped{stub: newStub()}
+	store := &redirectingStore{stub: newStub()}
 	accounts := newAccounts(store)
 	must[accountResult](t)(accounts.Handle(t.Context(), "old", Deposit{100}.Decide))
 	must[accountResult](t)(accounts.Handle(t.Context(), "new", Deposit{1}.Decide))
 	must[accountResult](t)(accounts.Handle(t.Context(), "new", Deposit{1}.Decide))
-	store.now = purses.Stream("old")
+	store.now = mergingAccounts.Stream("old")
 	runs := 0
 	result, err := accounts.Handle(t.Context(), "x", func(a Account) ([]Event, error) {
 		if runs++; runs == 1 {
-			store.now = purses.Stream("new") // restored from elsewhere
+			store.now = mergingAccounts.Stream("new") // restored from elsewhere
 		}
 		return Withdraw{2}.Decide(a)
 	})
@@ -285,7 +285,7 @@ func TestAnotherHistoryIsNotMerged(t *testing.T) {
 	}
 }
 
-func TestDefineRefusesWrongUnaffected(t *testing.T) {
+func TestDefinePanicsOnInvalidUnaffected(t *testing.T) {
 	t.Parallel()
 	foreignType := eventstore.TypeOf[foreign]("other.event")
 	for _, test := range []struct {

@@ -41,7 +41,7 @@ func (s *snapshots[S]) contentType() string {
 	if s.exact {
 		return s.policy.Codec.ContentType()
 	}
-	return s.policy.Codec.ContentType() + "; verified=" + s.vault.verifier.Shape()
+	return s.policy.Codec.ContentType() + "; verified=" + s.copier.verifier.Shape()
 }
 
 // isExactCopy reports whether a stored snapshot is known to be an exact copy of its state.
@@ -59,23 +59,23 @@ func (s *snapshots[S]) needsAudit(stream eventstore.StreamID, stored snapshot.Sn
 	if position, ok := s.audited.Get(stream); ok && position == stored.Position {
 		return false
 	}
-	return !exact || s.builds.affordsAudit(stored)
+	return !exact || s.builds.chargeAudit(stored)
 }
 
-// audit loads a stream from its events and compares an unverified snapshot with the state at its version. Later loads
+// loadAndAudit loads a stream from its events and compares an unverified snapshot with the state at its version. Later loads
 // use a snapshot that matches. The result counts as having no snapshot, so that a verified one becomes due.
-func (r *Repository[S, E]) audit(ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot) (loaded[S], error) {
+func (r *Repository[S, E]) loadAndAudit(ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot) (loaded[S], error) {
 	s := r.snapshots
 	state, err := r.replay(ctx, stream, eventstore.Range{To: stored.Version})
 	if err != nil {
 		return loaded[S]{}, err
 	}
-	stale, why := r.compareSnapshot(ctx, stream, fingerprint, stored, &state)
+	stale, difference := r.compareSnapshot(ctx, stream, fingerprint, stored, &state)
 	if stale {
 		r.discardStale(ctx, stored)
 	}
-	if state.unusable = why != nil; state.unusable {
-		s.trouble.failed(ctx, cannotUse, stream, stored.Version, fmt.Errorf("it differs from a replay: %w", why))
+	if state.unusable = difference != nil; state.unusable {
+		s.failures.recordFailure(ctx, cannotUse, stream, stored.Version, fmt.Errorf("it differs from a replay: %w", difference))
 	} else {
 		s.audited.Add(eventstore.NewStreamID(stream.Category, strings.Clone(stream.ID)), stored.Position)
 	}

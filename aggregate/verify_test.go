@@ -45,7 +45,7 @@ func countOnce[S any](S) ([]event, error) { return []event{counted{}}, nil }
 func storeUnverified(t *testing.T, c *counter, state any) {
 	t.Helper()
 	c.handle(t, c.policy(2), 2)
-	s := c.kept(t)
+	s := c.newestSnapshot(t)
 	s.Fingerprint = snapshot.Fingerprint(reflect.TypeOf(state), s.ContentType, 0)
 	s.Data = must[[]byte](t)(eventstore.Msgpack.Marshal(state))
 	if err := c.store.Snapshots().Save(t.Context(), s, 1); err != nil {
@@ -128,7 +128,7 @@ func loadFolds[S any](t *testing.T, c *counter, r *aggregate.Repository[S, event
 	}
 }
 
-func TestSoundStoredSnapshotsStayInUse(t *testing.T) {
+func TestValidUnverifiedSnapshotsStayInUse(t *testing.T) {
 	t.Parallel()
 	type exact struct {
 		Balances map[string]decimal.Decimal

@@ -18,11 +18,11 @@ type Work struct {
 	members   map[eventstore.StreamID]member
 	order     []member           // as first touched
 	preloaded map[preloadKey]any // a loaded of the repository's state type
-	// aside holds what earlier runs have read: a keptState for each stream, of the type of its member.
-	aside  map[eventstore.StreamID]any
-	result []byte
-	failed error // the first failure of the store, or misuse: the work cannot succeed any more
-	over   atomic.Bool
+	// resumePoints holds what earlier runs have read: a resumePoint for each stream, of the type of its member.
+	resumePoints map[eventstore.StreamID]any
+	result       []byte
+	failed       error // the first failure of the store, or misuse: the work cannot succeed any more
+	ended        atomic.Bool
 }
 
 // member is the part of an aggregate in a work that does not depend on its types.
@@ -31,13 +31,13 @@ type member interface {
 	version() eventstore.Version // with what is pending
 	write() (w eventstore.Write, touched bool)
 	created() bool
-	lane() (lane, bool)
+	queueKey() (queueKey, bool)
 	refusals() []Refusal
 	// mergeable and merge are about appending what is pending behind what came in between; see [Unaffected].
 	mergeable() bool
 	merge(ctx context.Context) bool
 	committed(ctx context.Context)
-	forget()
+	evict()
 }
 
 // SetResult gives the transaction a result, which is found in the [Receipt]. With a key it is stored with the events, and
@@ -64,20 +64,20 @@ func (w *Work) writes() (writes []eventstore.Write, streams []eventstore.Outcome
 	return writes, streams, events
 }
 
-// place returns the lanes, in the order in which they are taken, and the streams of the touched members.
-func (w *Work) place() (lanes []lane, streams []eventstore.StreamID) {
+// touchedStreams returns the lanes, in the order in which they are taken, and the streams of the touched members.
+func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamID) {
 	for _, m := range w.order {
 		if _, touched := m.write(); !touched {
 			continue
 		}
 		streams = append(streams, m.stream())
-		if l, ok := m.lane(); ok {
-			lanes = append(lanes, l)
+		if key, ok := m.queueKey(); ok {
+			queues = append(queues, key)
 		}
 	}
 	// One order for all, so that commands that share several lanes do not wait for each other in a circle.
-	slices.SortFunc(lanes, func(a, b lane) int { return strings.Compare(a.stream.String(), b.stream.String()) })
-	return lanes, streams
+	slices.SortFunc(queues, func(a, b queueKey) int { return strings.Compare(a.stream.String(), b.stream.String()) })
+	return queues, streams
 }
 
 func (w *Work) refusals() (all []Refusal) {
@@ -93,9 +93,9 @@ func (w *Work) committed(ctx context.Context) {
 	}
 }
 
-// forget drops what repositories remember of the aggregates: after an error nobody should rely on it.
-func (w *Work) forget() {
+// evict drops what repositories remember of the aggregates: after an error nobody should rely on it.
+func (w *Work) evict() {
 	for _, m := range w.order {
-		m.forget()
+		m.evict()
 	}
 }

@@ -21,10 +21,10 @@ type Scenario[S, E any] struct {
 	state   S
 	version eventstore.Version
 
-	decided bool // When was called
-	open    bool // nothing has looked at its outcome yet
-	events  []E
-	err     error
+	decided   bool // When was called
+	unchecked bool // nothing has looked at its outcome yet
+	events    []E
+	err       error
 }
 
 // For begins a scenario of an aggregate without events.
@@ -32,7 +32,7 @@ func For[S, E any](t testing.TB, typ *aggregate.Type[S, E]) *Scenario[S, E] {
 	t.Helper()
 	s := &Scenario[S, E]{t: t, typ: typ}
 	t.Cleanup(func() {
-		if s.open && !t.Failed() {
+		if s.unchecked && !t.Failed() {
 			t.Errorf("aggregatetest: nothing looked at the outcome of the last When: end the scenario with Then, ThenError or ThenState")
 		}
 	})
@@ -42,7 +42,7 @@ func For[S, E any](t testing.TB, typ *aggregate.Type[S, E]) *Scenario[S, E] {
 // Given adds events to the history, in addition to those that were given or decided before.
 func (s *Scenario[S, E]) Given(events ...E) *Scenario[S, E] {
 	s.t.Helper()
-	s.settled("Given")
+	s.requireChecked("Given")
 	s.decided, s.events, s.err = false, nil, nil
 	s.record("Given", events)
 	return s
@@ -69,8 +69,8 @@ func (s *Scenario[S, E]) GivenStored(events ...eventstore.EventData) *Scenario[S
 // history.
 func (s *Scenario[S, E]) When(decide func(S) ([]E, error)) *Scenario[S, E] {
 	s.t.Helper()
-	s.settled("When")
-	s.decided, s.open = true, true
+	s.requireChecked("When")
+	s.decided, s.unchecked = true, true
 	s.events, s.err = decide(s.state)
 	if s.err == nil {
 		s.record("When", s.events)
@@ -84,7 +84,7 @@ func (s *Scenario[S, E]) When(decide func(S) ([]E, error)) *Scenario[S, E] {
 // happened, and that it was no error.
 func (s *Scenario[S, E]) Then(events ...E) *Scenario[S, E] {
 	s.t.Helper()
-	s.needsWhen("Then")
+	s.requireDecision("Then")
 	if s.err != nil {
 		s.t.Fatalf("aggregatetest: Then: the decision was refused: %v", s.err)
 	}
@@ -100,7 +100,7 @@ func (s *Scenario[S, E]) Then(events ...E) *Scenario[S, E] {
 // ThenError demands that the decision was refused with an error that matches target, as errors.Is does.
 func (s *Scenario[S, E]) ThenError(target error) *Scenario[S, E] {
 	s.t.Helper()
-	s.needsWhen("ThenError")
+	s.requireDecision("ThenError")
 	switch {
 	case target == nil:
 		s.t.Fatalf("aggregatetest: ThenError: the target is nil: use Then to expect success")
@@ -125,10 +125,10 @@ func (s *Scenario[S, E]) ThenState(want S) *Scenario[S, E] {
 // fails the test: look at it with ThenError first.
 func (s *Scenario[S, E]) State() S {
 	s.t.Helper()
-	if s.open && s.err != nil {
+	if s.unchecked && s.err != nil {
 		s.t.Fatalf("aggregatetest: the decision was refused: %v", s.err)
 	}
-	s.open = false
+	s.unchecked = false
 	return s.state
 }
 
@@ -149,31 +149,31 @@ func (s *Scenario[S, E]) record(step string, events []E) {
 		if err != nil {
 			s.t.Fatalf("aggregatetest: %s: event %d, %T, cannot be read back: %v", step, i+1, event, err)
 		}
-		back, ok := decoded.(E)
+		readBack, ok := decoded.(E)
 		if !ok {
 			s.t.Fatalf("aggregatetest: %s: event %d, %T, comes back as %T", step, i+1, event, decoded)
 		}
-		if diff := cmp.Diff(event, back, everything, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
+		if diff := cmp.Diff(event, readBack, everything, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
 			s.t.Fatalf("aggregatetest: %s: event %d, %T, comes back as another (-stored +read):\n%s", step, i+1, event, diff)
 		}
-		s.state = s.typ.Fold(s.state, back)
+		s.state = s.typ.Fold(s.state, readBack)
 	}
 }
 
-// settled refuses to go on from an outcome that nobody has looked at.
-func (s *Scenario[S, E]) settled(step string) {
+// requireChecked refuses to go on from an outcome that nobody has looked at.
+func (s *Scenario[S, E]) requireChecked(step string) {
 	s.t.Helper()
-	if s.open {
+	if s.unchecked {
 		s.t.Fatalf("aggregatetest: %s: nothing looked at the outcome of the When before: put Then or ThenError in between", step)
 	}
 }
 
-func (s *Scenario[S, E]) needsWhen(step string) {
+func (s *Scenario[S, E]) requireDecision(step string) {
 	s.t.Helper()
 	if !s.decided {
 		s.t.Fatalf("aggregatetest: %s: there is no decision to look at: call When first", step)
 	}
-	s.open = false
+	s.unchecked = false
 }
 
 func describe[E any](events []E) string {

@@ -109,8 +109,8 @@ func (f *fakeTB) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// outcome runs a scenario as a test would, and returns what it was told; "" is a test that passes.
-func outcome(run func(s *aggregatetest.Scenario[lamp, event])) string {
+// failureText runs a scenario as a test would, and returns what it was told; "" is a test that passes.
+func failureText(run func(s *aggregatetest.Scenario[lamp, event])) string {
 	f := &fakeTB{}
 	done := make(chan struct{})
 	go func() {
@@ -126,7 +126,7 @@ func outcome(run func(s *aggregatetest.Scenario[lamp, event])) string {
 
 type scenario = *aggregatetest.Scenario[lamp, event]
 
-func TestScenariosFail(t *testing.T) {
+func TestScenarioFailures(t *testing.T) {
 	t.Parallel()
 	decide := func(events ...event) func(lamp) ([]event, error) {
 		return func(lamp) ([]event, error) { return events, nil }
@@ -163,7 +163,7 @@ func TestScenariosFail(t *testing.T) {
 			s.When(func(lamp) ([]event, error) { return []event{switched{}}, errAlready })
 		}, []string{"one or the other"}},
 	} {
-		got := outcome(test.run)
+		got := failureText(test.run)
 		if (got != "") != (test.texts != nil) {
 			t.Errorf("%s: the test was told %q", test.name, got)
 		}
